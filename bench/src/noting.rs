@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use sendoff_brokers::nats::NatsPublisher;
-use sendoff_core::publisher::{Answers, HandOver, PublisherLimits};
+use sendoff_core::publisher::{Answers, HandOver, PublisherLimits, RunLimits, RunResult};
 use sendoff_core::{Message, PublishError, Publisher};
 
 /// What is called with each message when its acknowledgement has come.
@@ -61,6 +61,16 @@ impl Publisher for Noting {
         self.inner
             .hand_over(HandOver { messages: batch.messages, answers: noted })
             .map_err(|HandOver { messages, .. }| HandOver { messages, answers: batch.answers })
+    }
+
+    fn run_limits(&self, message: &Message) -> Option<RunLimits> {
+        self.inner.run_limits(message)
+    }
+
+    async fn publish_run(&self, messages: &[Arc<Message>]) -> RunResult {
+        let result = self.inner.publish_run(messages).await;
+        messages.iter().take(result.confirmed).for_each(|message| (self.note)(message));
+        result
     }
 
     async fn reset(&self) {

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use sendoff_conformance::publisher::{Arrival, Facts, Subject};
-use sendoff_core::memory::MemoryPublisher;
-use sendoff_core::publisher::PublisherLimits;
-use sendoff_core::{Publisher, Result};
+use sendoff_core::memory::{Act, MemoryPublisher, On};
+use sendoff_core::publisher::{PublisherLimits, RunLimits};
+use sendoff_core::{Message, PublishError, Publisher, Result};
 
 struct Memory(MemoryPublisher);
 
@@ -17,11 +17,16 @@ impl Subject for Memory {
 
     async fn empty() -> Result<Self> {
         let limits = PublisherLimits { body_bytes_max: 1 << 20, ..PublisherLimits::default() };
-        Ok(Self(MemoryPublisher::with(limits, true)))
+        Ok(Self(MemoryPublisher::with(limits, true).with_runs(RunLimits::new(100))))
     }
 
     async fn publisher(&self) -> Result<Arc<dyn Publisher>> {
         Ok(Arc::new(self.0.another()))
+    }
+
+    async fn reject(&self, message: Message) -> Result<Option<Message>> {
+        self.0.always(On::Id(message.id().to_owned()), Act::Refuse(PublishError::failed("no")));
+        Ok(Some(message))
     }
 
     async fn arrived(&self) -> Result<Vec<Arrival>> {
@@ -35,4 +40,9 @@ impl Subject for Memory {
 mod memory {
     use super::Memory;
     sendoff_conformance::publisher_suite!(Memory);
+}
+
+mod ordered {
+    use super::Memory;
+    sendoff_conformance::publisher_run_suite!(Memory);
 }

@@ -1,19 +1,20 @@
 //! The publisher to a file.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use async_trait::async_trait;
+use sendoff_core::publisher::{RunLimits, RunResult};
 use sendoff_core::{Error, ErrorKind, Message, PublishError, Publisher, Result};
 
 use crate::file::address::FileAddress;
 use crate::file::journal::Journal;
-use crate::file::writer::{Line, Writer};
+use crate::file::writer::{Line, RUN_LIMITS, Writer};
 
-/// Appends messages to a file as lines of JSON. See [`crate::file`] for the line and for what is
-/// kept when.
+/// Appends messages to a file as JSON lines. See [`crate::file`] for the format and durability.
 ///
-/// The file's lock is given up by [`Publisher::close`] or on drop, which waits for the write that
-/// is under way.
+/// [`Publisher::close`] releases the file's lock. So does dropping the publisher, which waits for
+/// the current write.
 #[derive(Debug)]
 pub struct FilePublisher {
     shown: String,
@@ -21,13 +22,12 @@ pub struct FilePublisher {
 }
 
 impl FilePublisher {
-    /// Opens the file (creates it where it is not there), locks it and cuts off what a crash left
-    /// unfinished. Blocks for as long as the file system needs.
+    /// Opens or creates the file, locks it and truncates an incomplete last line. Blocks.
     ///
     /// # Errors
-    /// [`ErrorKind::Locked`] where another writer has it, named if it can be seen;
-    /// [`ErrorKind::NotFound`] without its folder; [`ErrorKind::Denied`], [`ErrorKind::ReadOnly`],
-    /// [`ErrorKind::DiskFull`] as they say; [`ErrorKind::Invalid`] where it is no regular file.
+    /// [`ErrorKind::Locked`] if another writer has it, [`ErrorKind::NotFound`] if its directory is
+    /// missing, [`ErrorKind::Invalid`] if it is not a regular file, [`ErrorKind::Denied`],
+    /// [`ErrorKind::ReadOnly`] or [`ErrorKind::DiskFull`].
     pub fn open(path: impl AsRef<Path>) -> Result<Self> {
         let address = FileAddress::of(path.as_ref());
         let shown = address.to_string();
@@ -50,7 +50,15 @@ impl Publisher for FilePublisher {
         self.writer.write(Line::of(message)?).await
     }
 
-    /// Takes back what waits. A write that the file system is stuck in cannot be taken back.
+    fn run_limits(&self, _: &Message) -> Option<RunLimits> {
+        Some(RUN_LIMITS)
+    }
+
+    async fn publish_run(&self, messages: &[Arc<Message>]) -> RunResult {
+        self.writer.write_run(messages).await
+    }
+
+    /// Discards queued lines. A write in progress cannot be cancelled.
     async fn reset(&self) {
         self.writer.discard_waiting();
     }

@@ -1,16 +1,16 @@
 //! The publisher to standard output.
 
 use std::io::{self, ErrorKind as IoKind, Write};
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
-use sendoff_core::publisher::PublishClass;
+use sendoff_core::publisher::{PublishClass, RunLimits, RunResult};
 use sendoff_core::{Message, PublishError, Publisher};
 
-use crate::file::writer::{Line, Sink, Writer};
+use crate::file::writer::{Line, RUN_LIMITS, Sink, Writer};
 
-/// Writes messages to standard output as the lines of JSON that a file has. Confirmed means written
-/// and flushed: what reads them owns them from there.
+/// Writes messages to standard output as JSON lines, in the file target's format. A message is
+/// confirmed once it is written and flushed.
 #[derive(Debug, Default)]
 pub struct StdoutPublisher {
     writer: OnceLock<Result<Writer, PublishError>>,
@@ -76,6 +76,17 @@ impl Publisher for StdoutPublisher {
 
     async fn publish(&self, message: &Message) -> Result<(), PublishError> {
         self.writer()?.write(Line::of(message)?).await
+    }
+
+    fn run_limits(&self, _: &Message) -> Option<RunLimits> {
+        Some(RUN_LIMITS)
+    }
+
+    async fn publish_run(&self, messages: &[Arc<Message>]) -> RunResult {
+        match self.writer() {
+            Ok(writer) => writer.write_run(messages).await,
+            Err(error) => RunResult::failed(0, error),
+        }
     }
 
     async fn reset(&self) {

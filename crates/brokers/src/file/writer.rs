@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
-use sendoff_core::publisher::PublishClass;
+use sendoff_core::publisher::{PublishClass, RunLimits, RunResult};
 use sendoff_core::{Message, PublishError};
 use tokio::sync::{oneshot, watch};
 
@@ -15,6 +15,9 @@ const BATCH_BYTES_MAX: usize = 8 << 20;
 /// A message that weighs more is made a line of when its turn has come, so that not every one that waits
 /// is there twice.
 const LINE_AT_ONCE_MAX: usize = 64 << 10;
+
+/// A run is one sequential write, so an interrupted one leaves a prefix.
+pub(crate) const RUN_LIMITS: RunLimits = RunLimits::new(1_000);
 
 /// Where the lines go. It may block.
 pub(crate) trait Sink: Send + 'static {
@@ -47,18 +50,19 @@ struct Queue {
     closed: bool,
 }
 
-/// A message on its way.
+/// What one job writes.
 #[derive(Debug)]
 pub(crate) enum Line {
     Written(Vec<u8>),
-    Large(Box<Message>),
+    /// Encoded by the thread: a large message, or an ordered run.
+    Deferred(Vec<Arc<Message>>),
 }
 
 impl Line {
     /// A message's line; see [`write_line`] for its error.
     pub(crate) fn of(message: &Message) -> Result<Self, PublishError> {
         if message.size_bytes() > LINE_AT_ONCE_MAX {
-            return Ok(Self::Large(Box::new(message.clone())));
+            return Ok(Self::Deferred(vec![Arc::new(message.clone())]));
         }
         let mut line = Vec::with_capacity(256 + message.size_bytes() * 9 / 8);
         write_line(message, &mut line).map_err(unwritable)?;
@@ -68,7 +72,7 @@ impl Line {
     fn len(&self) -> usize {
         match self {
             Self::Written(line) => line.len(),
-            Self::Large(message) => message.size_bytes(),
+            Self::Deferred(messages) => messages.iter().map(|message| message.size_bytes()).sum(),
         }
     }
 
@@ -76,12 +80,14 @@ impl Line {
     fn append_to(&self, lines: &mut Vec<u8>) -> Result<(), PublishError> {
         match self {
             Self::Written(line) => lines.extend_from_slice(line),
-            Self::Large(message) => {
+            Self::Deferred(messages) => {
                 let before = lines.len();
-                write_line(message, lines).map_err(|error| {
-                    lines.truncate(before);
-                    unwritable(error)
-                })?;
+                messages.iter().try_for_each(|message| write_line(message, lines)).map_err(
+                    |error| {
+                        lines.truncate(before);
+                        unwritable(error)
+                    },
+                )?;
             }
         }
         Ok(())
@@ -137,6 +143,16 @@ impl Writer {
                 "the writer stopped before confirming the write",
             ))
         })
+    }
+
+    /// Writes an ordered run in one commit.
+    pub(crate) async fn write_run(&self, messages: &[Arc<Message>]) -> RunResult {
+        match self.write(Line::Deferred(messages.to_vec())).await {
+            Ok(()) => RunResult::confirmed(messages.len()),
+            // One message cannot be encoded; single publishes will find it.
+            Err(error) if error.quarantine_reason().is_some() => RunResult::declined(),
+            Err(error) => RunResult::failed(0, error),
+        }
     }
 
     /// Takes back every line that the thread has not come to.

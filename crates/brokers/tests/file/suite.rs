@@ -46,3 +46,8 @@ mod lines {
     use super::Lines;
     sendoff_conformance::publisher_suite!(Lines);
 }
+
+mod ordered {
+    use super::Lines;
+    sendoff_conformance::publisher_run_suite!(Lines);
+}

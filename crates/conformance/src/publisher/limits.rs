@@ -6,7 +6,7 @@ use super::stage::{confirmed, message, publish_all, refused, soon, with_body};
 use super::subject::Subject;
 
 /// A body over the target's limit, where it has one.
-fn oversize<S: Subject>() -> Result<Option<Message>> {
+pub(super) fn oversize<S: Subject>() -> Result<Option<Message>> {
     S::FACTS.body_bytes_max.map(|max| with_body("oversize", vec![b'x'; max + max / 2])).transpose()
 }
 

@@ -76,3 +76,44 @@ macro_rules! publisher_outage_suite {
         }
     };
 }
+
+/// As [`check_the_list`], for [`super::runs`].
+pub fn check_the_run_list(listed: &[&str]) {
+    check(listed, 7, &[include_str!("runs.rs")]);
+}
+
+/// As [`publisher_suite!`], for a publisher that supports ordered runs.
+#[macro_export]
+macro_rules! publisher_run_suite {
+    ($subject:ident) => {
+        $crate::__suite_tests! { publisher check_the_run_list $subject
+            runs {
+                the_longest_run_is_confirmed_and_stored_in_order
+                concurrent_runs_each_keep_their_order
+                a_run_that_starts_with_duplicates_can_be_completed
+                nothing_is_stored_after_a_rejected_message
+                nothing_is_stored_after_an_oversize_message
+                a_cancelled_run_leaves_a_prefix
+                no_run_is_stored_after_the_close
+            }
+        }
+    };
+}
+
+/// As [`check_the_list`], for [`super::run_outage`].
+pub fn check_the_run_outage_list(listed: &[&str]) {
+    check(listed, 2, &[include_str!("run_outage.rs")]);
+}
+
+/// As [`publisher_suite!`], for ordered runs to a [`Breakable`](crate::publisher::Breakable) target.
+#[macro_export]
+macro_rules! publisher_run_outage_suite {
+    ($subject:ident) => {
+        $crate::__suite_tests! { publisher check_the_run_outage_list $subject
+            run_outage {
+                a_run_that_times_out_leaves_a_prefix
+                a_kill_during_a_run_leaves_a_prefix
+            }
+        }
+    };
+}

@@ -8,6 +8,9 @@
 //! numbers of cases are committed ([`CASES`], [`OUTAGE_CASES`]), so that a case which is lost on the
 //! way turns the run red.
 //!
+//! A publisher with ordered runs adds [`publisher_run_suite!`](crate::publisher_run_suite) and
+//! [`publisher_run_outage_suite!`](crate::publisher_run_outage_suite).
+//!
 //! What does not belong here: what only one broker has (a missing stream, a full disk). That is
 //! tested beside its publisher.
 #![allow(
@@ -21,9 +24,14 @@ pub mod delivery;
 pub mod limits;
 mod list;
 pub mod outage;
+pub mod run_outage;
+pub mod runs;
 mod stage;
 pub mod stop;
 mod subject;
 
-pub use list::{CASES, OUTAGE_CASES, check_the_list, check_the_outage_list};
+pub use list::{
+    CASES, OUTAGE_CASES, check_the_list, check_the_outage_list, check_the_run_list,
+    check_the_run_outage_list,
+};
 pub use subject::{Arrival, Breakable, Facts, Subject};

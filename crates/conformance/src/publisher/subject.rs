@@ -53,6 +53,13 @@ pub trait Subject: Sized + Send + Sync + 'static {
 
     /// All that the target has, in its order, read with nothing of the publisher's connections.
     async fn arrived(&self) -> Result<Vec<Arrival>>;
+
+    /// Arranges for the target to reject `message`, or a variant of it, that passes
+    /// [`Publisher::check`], and returns it. `None` if the target never rejects a single message.
+    async fn reject(&self, message: Message) -> Result<Option<Message>> {
+        drop(message);
+        Ok(None)
+    }
 }
 
 /// A message at the target.

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use super::script::{Act, On, Script};
 use crate::message::Message;
-use crate::publisher::{PublishError, Publisher, PublisherLimits};
+use crate::publisher::{PublishError, Publisher, PublisherLimits, RunLimits, RunResult};
 
 /// A publisher that keeps what it is given, in the order in which it took it. Clones share it.
 ///
@@ -35,6 +35,7 @@ pub struct MemoryPublisher {
     shared: Arc<Shared>,
     /// This handle and its clones are closed; the target and its other handles are not.
     closed: Arc<AtomicBool>,
+    run_limits: Option<RunLimits>,
 }
 
 struct Shared {
@@ -54,6 +55,7 @@ struct Board {
     tally: MemoryTally,
     /// Goes up with each call of `let_go`; a hanging publish waits for the next.
     let_go: u64,
+    runs: Vec<usize>,
 }
 
 /// What the target took.
@@ -118,13 +120,25 @@ impl MemoryPublisher {
     pub fn with(limits: PublisherLimits, deduplicates: bool) -> Self {
         let shared =
             Shared { limits, deduplicates, board: Mutex::default(), changed: Notify::new() };
-        Self { shared: Arc::new(shared), closed: Arc::default() }
+        Self { shared: Arc::new(shared), closed: Arc::default(), run_limits: None }
+    }
+
+    /// Accepts ordered runs. The rules apply to each message of a run in turn.
+    #[must_use]
+    pub fn with_runs(self, limits: RunLimits) -> Self {
+        Self { run_limits: Some(limits), ..self }
+    }
+
+    /// The length of each ordered run so far.
+    #[must_use]
+    pub fn runs(&self) -> Vec<usize> {
+        self.shared.lock().runs.clone()
     }
 
     /// Another handle on the same target, as another process has: closing one leaves the other open.
     #[must_use]
     pub fn another(&self) -> Self {
-        Self { shared: Arc::clone(&self.shared), closed: Arc::default() }
+        Self { closed: Arc::default(), ..self.clone() }
     }
 
     /// For the next `times` publishes that fit.
@@ -330,6 +344,20 @@ impl Publisher for MemoryPublisher {
             }
         }
         Ok(())
+    }
+
+    fn run_limits(&self, _: &Message) -> Option<RunLimits> {
+        self.run_limits
+    }
+
+    async fn publish_run(&self, messages: &[Arc<Message>]) -> RunResult {
+        self.shared.lock().runs.push(messages.len());
+        for (confirmed, message) in messages.iter().enumerate() {
+            if let Err(error) = self.publish(message).await {
+                return RunResult::failed(confirmed, error);
+            }
+        }
+        RunResult::confirmed(messages.len())
     }
 
     async fn reset(&self) {

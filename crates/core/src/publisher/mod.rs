@@ -3,6 +3,7 @@
 pub(crate) mod failure;
 mod hand_over;
 mod permanent;
+mod run;
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 pub use hand_over::{Answers, HandOver};
 pub use permanent::{Permanent, is_permanent, permanent};
+pub use run::{RunLimits, RunResult};
 
 use async_trait::async_trait;
 
@@ -20,7 +22,8 @@ use crate::message::Message;
 ///
 /// The relay runs up to [`PublisherLimits::in_flight_max`] calls to [`Publisher::publish`] at once,
 /// never two for the same key. Do not retry: the relay does. To batch, either collect concurrent
-/// calls or implement [`Publisher::hand_over`].
+/// calls or implement [`Publisher::hand_over`]. To take many messages of one key per round trip,
+/// implement [`Publisher::run_limits`] and [`Publisher::publish_run`].
 ///
 /// The relay catches panics. One in [`Publisher::check`] or [`Publisher::publish`] is a failed
 /// attempt; one in [`Publisher::limits`] marks the target unavailable.
@@ -80,6 +83,31 @@ pub trait Publisher: fmt::Debug + Send + Sync + 'static {
     /// [`Publisher::publish`] for each message.
     fn hand_over(&self, batch: HandOver) -> Result<(), HandOver> {
         Err(batch)
+    }
+
+    /// Whether the message can be part of an ordered run, and within which limits. The default is
+    /// `None`: one message per key and round trip.
+    ///
+    /// The relay asks for each message just before every run, so the call must be cheap. The answer
+    /// may change, for example once [`Publisher::publish`] has connected.
+    fn run_limits(&self, message: &Message) -> Option<RunLimits> {
+        let _ = message;
+        None
+    }
+
+    /// Publishes an ordered run: two or more messages with equal [`Publisher::run_limits`], whose
+    /// keys and topics may differ. Each counts towards [`PublisherLimits::in_flight_max`]. Runs and
+    /// single publishes of unrelated keys may be in flight at the same time.
+    ///
+    /// **The target must store a prefix of the run, in order, and nothing after a message that it
+    /// does not store.** This must also hold if the future is dropped, the connection is lost or
+    /// either side crashes. A message that the target recognises as a duplicate counts as stored.
+    ///
+    /// One publish timeout covers the whole run; the relay then drops the future and calls
+    /// [`Publisher::reset`]. After a timeout or a panic it publishes the messages one at a time.
+    async fn publish_run(&self, messages: &[Arc<Message>]) -> RunResult {
+        let _ = messages;
+        RunResult::declined()
     }
 
     /// Drops the connection and its buffers after a timeout, so that nothing is sent late. The next

@@ -1,12 +1,11 @@
-//! Errors that no repetition mends.
+//! Errors that a retry cannot fix.
 
 use std::error::Error;
 use std::fmt;
 
 use super::PublishError;
 
-/// An error that no repetition mends, with its cause. A relay, or a consumer, puts the message aside
-/// instead of trying it again.
+/// An error that a retry cannot fix. The relay or consumer quarantines the message.
 ///
 /// ```
 /// use sendoff_core::publisher::{is_permanent, permanent};
@@ -19,13 +18,13 @@ use super::PublishError;
 pub struct Permanent(Box<dyn Error + Send + Sync>);
 
 impl Permanent {
-    /// Marks an error.
+    /// Marks an error as permanent.
     #[must_use]
     pub fn of(cause: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self(cause.into())
     }
 
-    /// What was marked.
+    /// The wrapped error.
     #[must_use]
     pub fn cause(&self) -> &(dyn Error + Send + Sync + 'static) {
         self.0.as_ref()
@@ -45,13 +44,13 @@ impl Error for Permanent {
 }
 
 impl From<Permanent> for PublishError {
-    /// A publisher of one's own may end with `?`: the relay quarantines the message.
+    /// Lets a publisher use `?`: the relay quarantines the message.
     fn from(error: Permanent) -> Self {
         Self::permanent(error.to_string())
     }
 }
 
-/// Marks the error of a result; what succeeded stays as it is.
+/// Marks a result's error as permanent.
 ///
 /// # Errors
 /// [`Permanent`], with the result's own error as its cause.
@@ -61,8 +60,7 @@ pub fn permanent<T, E: Into<Box<dyn Error + Send + Sync>>>(
     result.map_err(Permanent::of)
 }
 
-/// Whether an error, or one that it was caused by, is marked; so is a publisher's
-/// where it names a reason for the quarantine.
+/// Whether the error or one of its causes is [`Permanent`] or a permanent [`PublishError`].
 #[must_use]
 pub fn is_permanent(error: &(dyn Error + 'static)) -> bool {
     let mut next = Some(error);

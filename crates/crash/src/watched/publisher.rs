@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use sendoff::publisher::{Answers, HandOver, PublishClass, PublisherLimits};
+use sendoff::publisher::{Answers, HandOver, PublishClass, PublisherLimits, RunLimits, RunResult};
 use sendoff::{Message, PublishError, Publisher};
 use uuid::Uuid;
 
@@ -171,6 +171,39 @@ impl Publisher for WatchedPublisher {
             }
             HandOver { messages, answers }
         })
+    }
+
+    fn run_limits(&self, message: &Message) -> Option<RunLimits> {
+        self.inner.run_limits(message)
+    }
+
+    async fn publish_run(&self, messages: &[Arc<Message>]) -> RunResult {
+        let (mut sent, mut injected) = (Vec::new(), None);
+        for message in messages {
+            let Ok(id) = Uuid::try_parse(message.id()).map(|id| id.as_u128()) else { break };
+            injected = self.fails(message, id);
+            if injected.is_some() {
+                break;
+            }
+            must(self.marks.publish(id));
+            sent.push(Ended { marks: &self.marks, id, phase: Phase::Unknown });
+        }
+        let result = match &messages[..sent.len()] {
+            [] => RunResult::declined(),
+            [one] => match self.inner.publish(one).await {
+                Ok(()) => RunResult::confirmed(1),
+                Err(error) => RunResult::failed(0, error),
+            },
+            run => self.inner.publish_run(run).await,
+        };
+        let rest = result.error.clone().map_or(Phase::Refused, |error| phase_of(&Err(error)));
+        for (index, ended) in sent.iter_mut().enumerate() {
+            ended.phase = if index < result.confirmed { Phase::Confirmed } else { rest };
+        }
+        match injected {
+            Some(error) if result.confirmed == sent.len() => RunResult::failed(sent.len(), error),
+            _ => result,
+        }
     }
 
     async fn reset(&self) {
