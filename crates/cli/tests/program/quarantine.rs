@@ -11,7 +11,7 @@ fn with_an_odd_row() -> Folder {
         .database()
         .execute_batch(
             "INSERT INTO sendoff_outbox (id, source, topic, key, headers)
-                  VALUES ('odd', 'shop', 't', 'ada', '{\"n\": 3}');
+                  VALUES ('odd', 'shop', 't', 'ada', '{\"n\": [3]}');
              INSERT INTO sendoff_outbox (id, source, topic, key) VALUES ('next', 'shop', 't', 'ada');
              INSERT INTO sendoff_outbox (id, source, topic, key) VALUES ('other', 'shop', 't', 'bob');",
         )
@@ -120,7 +120,7 @@ fn a_long_list_comes_in_pages() {
 fn what_two_sources_have_under_one_id_is_mended_only_for_the_one_that_is_named() {
     let folder = Folder::with_store();
     let rows = "INSERT INTO sendoff_outbox (id, source, topic, headers)
-         VALUES ('1', 'billing', 't', '{\"n\": 3}'), ('1', 'shop', 't', '{\"n\": 3}');";
+         VALUES ('1', 'billing', 't', '{\"n\": [3]}'), ('1', 'shop', 't', '{\"n\": [3]}');";
     folder.database().execute_batch(rows).unwrap();
     assert_eq!(once(&folder).0, 3);
     for verb in ["discard", "requeue"] {

@@ -153,7 +153,7 @@ fn logs_are_json_where_that_is_asked_for_and_carry_no_body() {
         .database()
         .execute_batch(
             "INSERT INTO sendoff_outbox (id, source, topic, headers, body)
-                  VALUES ('odd', 'shop', 't', '{\"n\": 3}', 'the-payload')",
+                  VALUES ('odd', 'shop', 't', '{\"n\": [3]}', 'the-payload')",
         )
         .unwrap();
     let said = folder.run(&["relay", "--once", "--to", "file:out.jsonl", "--log-format", "json"]);

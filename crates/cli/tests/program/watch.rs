@@ -178,7 +178,7 @@ fn a_json_log_has_an_event_for_each_report_and_no_payload() {
         .database()
         .execute(
             "INSERT INTO sendoff_outbox (id, source, topic, headers, body) \
-             VALUES ('odd', 'shop', 'orders', '{\"a\": 1}', 'secret-body')",
+             VALUES ('odd', 'shop', 'orders', '{\"a\": [1]}', 'secret-body')",
             [],
         )
         .unwrap();

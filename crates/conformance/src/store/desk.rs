@@ -179,7 +179,7 @@ pub async fn an_undecodable_row_can_be_shown_and_discarded<S: OutboxSubject>() -
         id: "odd".to_owned(),
         source: SOURCE.to_owned(),
         topic: "suite.topic".to_owned(),
-        headers: r#"{"a": 1}"#.to_owned(),
+        headers: r#"{"a": [1]}"#.to_owned(),
         ..PlainRow::default()
     };
     stage.subject.insert(row).await?;

@@ -117,18 +117,26 @@ pub async fn a_name_over_its_limit_is_refused_by_the_store<S: OutboxSubject>() -
     Ok(())
 }
 
-/// A plain INSERT of the caller's columns needs to know nothing else, and is unique too.
+/// A plain INSERT of the caller's columns needs to know nothing else, and is unique too. Number and
+/// boolean header values are read as text, and nulls are omitted.
 pub async fn a_plain_insert_is_complete<S: OutboxSubject>() -> Result<()> {
     let stage = Stage::<S>::new().await?;
     let row = PlainRow {
         key: Some("k".to_owned()),
-        headers: r#"{"b": "2", "a": "1"}"#.to_owned(),
+        headers: r#"{"b": "2", "a": 1, "c": true, "d": null, "e": -12345678901234567890.10}"#
+            .to_owned(),
         body: Bytes::from_static(b"\0body"),
         ..plain("1")
     };
     stage.subject.insert(row.clone()).await?;
-    let sent =
-        message("1").key("k").header("a", "1").header("b", "2").body(&b"\0body"[..]).build()?;
+    let sent = message("1")
+        .key("k")
+        .header("a", "1")
+        .header("b", "2")
+        .header("c", "true")
+        .header("e", "-12345678901234567890.10")
+        .body(&b"\0body"[..])
+        .build()?;
     assert_eq!(messages_of::<S>(&stage).await?, std::slice::from_ref(&sent));
     assert!(stage.subject.insert(row).await.is_err());
     let error = stage.send(&[sent]).await.err();

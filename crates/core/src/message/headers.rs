@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::value::RawValue;
+
 use crate::error::{Error, ErrorKind, Result};
 use crate::message::limits::Limits;
 
@@ -56,10 +58,10 @@ impl Headers {
             .to_string()
     }
 
-    /// Reads headers from what a store kept.
+    /// Decodes stored headers. Numbers and booleans become their JSON text; nulls are omitted.
     ///
     /// # Errors
-    /// [`ErrorKind::Corrupt`] when it is not a JSON object of strings, or breaks a rule of
+    /// [`ErrorKind::Corrupt`] if it is not a JSON object of such values, or breaks a rule of
     /// [`Headers::check`].
     pub fn from_json(json: &[u8]) -> Result<Self> {
         if json == b"{}" {
@@ -68,12 +70,22 @@ impl Headers {
         let corrupt =
             |detail: String| Error::new(ErrorKind::Corrupt, "decoding the headers").detail(detail);
         // The parser's own message is not passed on: it can quote a value.
-        let read: serde_json::Map<String, serde_json::Value> = serde_json::from_slice(json)
+        let read: BTreeMap<String, &RawValue> = serde_json::from_slice(json)
             .map_err(|_| corrupt("they are not a JSON object".to_owned()))?;
         let mut headers = Self::default();
         for (name, value) in read {
-            let serde_json::Value::String(value) = value else {
-                return Err(corrupt(format!("the value of {name:?} is not a string")));
+            // The raw text keeps every digit of a number.
+            let text = value.get();
+            let value = match text.as_bytes().first() {
+                Some(b'n') => continue,
+                Some(b'"') => serde_json::from_str(text)
+                    .map_err(|_| corrupt(format!("the value of {name:?} is not valid Unicode")))?,
+                Some(b'[' | b'{') => {
+                    return Err(corrupt(format!(
+                        "the value of {name:?} is not a string, number, boolean or null"
+                    )));
+                }
+                _ => text.to_owned(),
             };
             headers.0.insert(name, value);
         }

@@ -287,13 +287,14 @@ mod tests {
             ("topic", text("t")),
             ("body", Cell::Bytes(Bytes::from_static(b"\xff"))),
             ("key", text("")),
-            ("headers", text(r#"{"a":"b","eventType":"old"}"#)),
+            ("headers", text(r#"{"a":"b","eventType":"old","n":2,"none":null}"#)),
             ("event_type", text("new")),
         ]);
         let message = MessageRows::of_source("s").read(&row).unwrap();
         assert_eq!((message.id(), message.source(), message.key()), ("7", "s", None));
         assert_eq!((message.headers().get("a"), &message.body()[..]), (Some("b"), &b"\xff"[..]));
         assert_eq!(message.headers().get("eventType"), Some("new"));
+        assert_eq!((message.headers().get("n"), message.headers().get("none")), (Some("2"), None));
     }
 
     #[test]

@@ -109,7 +109,7 @@ pub fn headers_to_json(headers: &HeaderMap) -> String {
     Json::from(object).to_string()
 }
 
-/// Headers from the text of a column.
+/// Decodes a header column. Numbers and booleans become their JSON text; nulls are omitted.
 ///
 /// # Errors
 /// [`EventError::Malformed`], and [`EventError::Headers`] for JSON of another shape.
@@ -118,11 +118,19 @@ pub fn headers_from_json(text: &[u8]) -> Result<HeaderMap, EventError> {
     let Json::Object(object) = json else { return Err(EventError::Headers) };
     let mut headers = HeaderMap::new();
     for (name, list) in object {
-        let Json::Array(list) = list else { return Err(EventError::Headers) };
+        let list = match list {
+            Json::Array(list) => list,
+            Json::Null => continue,
+            // The format requires lists, and rejects a bare string.
+            Json::String(_) | Json::Object(_) => return Err(EventError::Headers),
+            Json::Number(_) | Json::Bool(_) => vec![list],
+        };
         let texts: Option<Vec<String>> = list
             .into_iter()
+            .filter(|value| !matches!(value, Json::Null))
             .map(|value| match value {
                 Json::String(text) => Some(text),
+                Json::Number(_) | Json::Bool(_) => Some(value.to_string()),
                 _ => None,
             })
             .collect();

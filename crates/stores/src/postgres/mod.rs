@@ -1,7 +1,7 @@
 //! The store for PostgreSQL 15 and later.
 //!
 //! - [`send`] writes messages in your transaction. Other languages use [`INSERT_SQL`] or the SQL
-//!   function `sendoff.send`.
+//!   functions `sendoff.send`, `sendoff.send_json` and `sendoff.send_text`.
 //! - [`PostgresStore`] serves the relay and the admin API on its own connections.
 //! - [`PostgresWaker`] notifies relays in other processes after a commit.
 //! - [`Roles`] defines least-privilege grants. Migrations must run as the schema's owner.

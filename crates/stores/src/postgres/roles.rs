@@ -1,7 +1,4 @@
-//! Roles with no more rights in an outbox than their work needs.
-//!
-//! What does not belong here: who is a member of a role, and passwords. They are the database's
-//! administrator's.
+//! Least-privilege roles. Membership and passwords are left to the database administrator.
 
 use sendoff_core::{Error, ErrorKind, Result};
 
@@ -18,13 +15,13 @@ const BYTES_MAX: usize = 63;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Role {
-    /// Sends messages, by INSERT or by `send`, and reads nothing.
+    /// Sends messages, by INSERT or a send function, and reads nothing.
     Writer,
-    /// Acknowledges members of barriers and asks how a barrier stands; nothing else.
+    /// Acknowledges barrier members and reads barrier status.
     Acker,
     /// Creates and changes barriers, acknowledges, and reads outcomes.
     Coordinator,
-    /// Admits messages to the inbox and sets aside what cannot be handled. A handler that sends or
+    /// Admits messages to the inbox and quarantines what cannot be handled. A handler that sends or
     /// acknowledges is a writer, an acker or a coordinator besides.
     Consumer,
     /// Runs a relay: reads, marks and deletes messages, and can change none of them.
@@ -47,7 +44,7 @@ impl Role {
         Self::Operator,
     ];
 
-    /// The word that the grants have for it, which is the usual name too.
+    /// The default role name, such as `sendoff_writer`.
     #[must_use]
     pub fn usual_name(self) -> &'static str {
         match self {
@@ -154,14 +151,12 @@ impl Roles {
 }
 
 impl PostgresStore {
-    /// Makes the roles that are not there and gives each exactly the rights that it needs in this
-    /// store's schema.
+    /// Creates missing roles and grants each exactly the privileges it needs in this store's schema.
     ///
     /// # Errors
-    /// [`ErrorKind::Denied`] where the connection's user owns the schema neither himself nor by a role,
-    /// or may not make the roles that are missing; [`ErrorKind::SchemaMissing`] where the schema has not
-    /// this program's version; [`ErrorKind::Invalid`] where a role owns the schema or is a superuser.
-    /// Nothing is changed then.
+    /// [`ErrorKind::Denied`] if the current user does not own the schema or cannot create the missing
+    /// roles; [`ErrorKind::SchemaMissing`] if the schema is not migrated; [`ErrorKind::Invalid`] if a
+    /// role owns the schema or is a superuser. Nothing is changed on error.
     pub async fn grant(&self, roles: &Roles) -> Result<()> {
         self.admin.bounded(DOING, self.grant_now(roles)).await
     }

@@ -9,19 +9,20 @@ use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
 
+use super::error::error_kind;
 use super::pool::{Checkout, Pool};
 use super::schema_name::SchemaName;
 use super::sql;
 use super::statement::Whole;
 
 /// The version that this program needs.
-pub(super) const VERSION: u32 = 5;
+pub(super) const VERSION: u32 = 6;
 
 /// The least version that a program has to know to use [`VERSION`]: what came since then only added.
 const USABLE_FROM: u32 = 2;
 
 /// Every migration may run again on a schema that has it.
-const MIGRATIONS: [(u32, &str); 5] = [
+const MIGRATIONS: [(u32, &str); 6] = [
     (1, include_str!("migrations/0001_outbox.sql")),
     (
         2,
@@ -53,10 +54,11 @@ const MIGRATIONS: [(u32, &str); 5] = [
         ),
     ),
     (5, include_str!("migrations/0005_keep.sql")),
+    (6, include_str!("migrations/0006_send.sql")),
 ];
 
 /// Tables, indexes and sequences in the schema `sendoff`.
-const RELATIONS: [&str; 55] = [
+const RELATIONS: &[&str] = &[
     "schema_version",
     "outbox",
     "outbox_seq_seq",
@@ -113,8 +115,10 @@ const RELATIONS: [&str; 55] = [
     "item_pkey",
     "item_expiry",
 ];
-const FUNCTIONS: [&str; 46] = [
+const FUNCTIONS: &[&str] = &[
     "send",
+    "send_json",
+    "send_text",
     "record_keys",
     "barrier_message_id",
     "barrier_lacking",
@@ -161,12 +165,21 @@ const FUNCTIONS: [&str; 46] = [
     "keep_turn",
     "resend",
 ];
-const TRIGGERS: [&str; 1] = ["outbox_record_keys"];
+const TRIGGERS: &[&str] = &["outbox_record_keys"];
 
 const READING: &str = "reading the schema version";
 const MIGRATING: &str = "migrating the schema";
 /// So long senders have their turn before a migration tries to lock the table once more.
 const BETWEEN_TRIES: Duration = Duration::from_secs(1);
+
+/// Which migrations to run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// Those not applied yet. Repeating the early ones would lock the outbox exclusively.
+    Pending,
+    /// All of them, to recreate missing objects.
+    All,
+}
 
 pub(super) async fn schema(pool: &Pool) -> Result<Schema> {
     let checkout = pool.checkout(READING).await?;
@@ -178,12 +191,20 @@ pub(super) async fn schema(pool: &Pool) -> Result<Schema> {
 
 pub(super) async fn migrate(pool: &Pool, address: &str) -> Result<Schema> {
     let mut checkout = pool.checkout(MIGRATING).await?;
+    let mut scope = Scope::Pending;
     let schema = loop {
-        match migrate_on(&mut checkout).await {
+        match migrate_on(&mut checkout, scope).await {
+            Ok(schema) if scope == Scope::Pending && schema.state == SchemaState::Missing => {
+                scope = Scope::All;
+            }
             Ok(schema) => break schema,
             Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
                 tracing::info!("the migration is blocked by a sender's transaction; retrying");
                 tokio::time::sleep(BETWEEN_TRIES).await;
+            }
+            // A pending migration may depend on an object that has been dropped.
+            Err(error) if scope == Scope::Pending && is_undefined_object(&error) => {
+                scope = Scope::All
             }
             Err(error) => return Err(checkout.failed(error)),
         }
@@ -206,8 +227,14 @@ pub(super) async fn migrate(pool: &Pool, address: &str) -> Result<Schema> {
     }
 }
 
+fn is_undefined_object(error: &tokio_postgres::Error) -> bool {
+    error_kind(error) == ErrorKind::SchemaMissing
+        || error.code() == Some(&SqlState::UNDEFINED_OBJECT)
+}
+
 async fn migrate_on(
     checkout: &mut Checkout<'_>,
+    scope: Scope,
 ) -> std::result::Result<Schema, tokio_postgres::Error> {
     let name = checkout.schema().clone();
     let transaction = checkout.transaction().await?;
@@ -222,6 +249,9 @@ async fn migrate_on(
         return Ok(before);
     }
     for (version, text) in MIGRATIONS {
+        if scope == Scope::Pending && version <= before.version {
+            continue;
+        }
         // The checksum is of what is the same in every schema.
         transaction.batch_execute(&name.sql(text)).await?;
         ask(transaction.client(), &name, sql::SCHEMA_RECORD, &[&number(version), &text]).await?;
@@ -269,8 +299,7 @@ async fn read(
     let is_usable = usable(version, usable_from);
     let mut missing: Vec<String> = Vec::new();
     if version <= VERSION || is_usable {
-        let params: [&(dyn ToSql + Sync); 4] =
-            [&&RELATIONS[..], &&FUNCTIONS[..], &&TRIGGERS[..], &name.quoted()];
+        let params: [&(dyn ToSql + Sync); 4] = [&RELATIONS, &FUNCTIONS, &TRIGGERS, &name.quoted()];
         let rows = ask(client, name, sql::SCHEMA_MISSING, &params).await?;
         missing.extend(rows.iter().map(|row| row.get::<_, String>(0)));
     }

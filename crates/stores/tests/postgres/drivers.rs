@@ -13,7 +13,7 @@ pub(crate) fn full(id: &str) -> Message {
         .key("ключ")
         .header("content-type", "text/plain")
         .header("ü", "☃ \"quoted\" \\")
-        .body(vec![0, 255, 1])
+        .body([&[0, 255, 1], r#"12\" crêpe pan, C:\\new"#.as_bytes()].concat())
         .due_at(Timestamp::from_microsecond(1_700_000_000_123_456).unwrap())
         .build()
         .unwrap()

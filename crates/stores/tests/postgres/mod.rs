@@ -78,6 +78,7 @@ mod send;
 mod send_deadpool;
 #[cfg(feature = "diesel-async-0_9")]
 mod send_diesel;
+mod send_functions;
 #[cfg(feature = "sea-orm-2")]
 mod send_sea_orm;
 #[cfg(feature = "sqlx-0_9-postgres")]
@@ -93,3 +94,4 @@ mod side_by_side;
 mod stage;
 mod sweep;
 mod tls;
+mod upgrade;

@@ -5,6 +5,8 @@ use sendoff_stores::postgres::Role;
 const SEND: &str = "INSERT INTO sendoff.outbox (id, source, topic, key, headers, body, due_at) \
                     VALUES ('i', 's', 't', 'k', '{}', 'b', now())";
 const SEND_FUNCTION: &str = "SELECT sendoff.send('t', key => 'k', body => 'b')";
+const SEND_JSON: &str = "SELECT sendoff.send_json('t')";
+const SEND_TEXT: &str = "SELECT sendoff.send_text('t')";
 const READ: &str = "SELECT id FROM sendoff.outbox";
 const CREATE: &str = "SELECT sendoff.barrier_create('b', ARRAY['m'])";
 const ACK: &str = "SELECT sendoff.barrier_ack('made', 'm')";
@@ -92,7 +94,7 @@ pub(crate) struct Rights {
 pub(crate) const RIGHTS: &[Rights] = &[
     Rights {
         role: Role::Writer,
-        may: &[SEND, SEND_FUNCTION],
+        may: &[SEND, SEND_FUNCTION, SEND_JSON, SEND_TEXT],
         may_not: &[
             ITEMS,
             PUT_ITEM,
@@ -139,6 +141,8 @@ pub(crate) const RIGHTS: &[Rights] = &[
             DELETE_ITEM,
             SEND,
             SEND_FUNCTION,
+            SEND_JSON,
+            SEND_TEXT,
             READ,
             CREATE,
             CANCEL,
@@ -166,6 +170,8 @@ pub(crate) const RIGHTS: &[Rights] = &[
             DELETE_ITEM,
             SEND,
             SEND_FUNCTION,
+            SEND_JSON,
+            SEND_TEXT,
             READ,
             CLOSE,
             MARK,
@@ -197,6 +203,8 @@ pub(crate) const RIGHTS: &[Rights] = &[
             DELETE_ITEM,
             SEND,
             SEND_FUNCTION,
+            SEND_JSON,
+            SEND_TEXT,
             READ,
             CREATE,
             ACK,
@@ -244,6 +252,8 @@ pub(crate) const RIGHTS: &[Rights] = &[
             DELETE_ITEM,
             SEND,
             SEND_FUNCTION,
+            SEND_JSON,
+            SEND_TEXT,
             CREATE,
             CANCEL,
             SET_RULE,
@@ -258,6 +268,8 @@ pub(crate) const RIGHTS: &[Rights] = &[
         may: &[
             SEND,
             SEND_FUNCTION,
+            SEND_JSON,
+            SEND_TEXT,
             READ,
             CREATE,
             ACK,
@@ -317,6 +329,8 @@ pub(crate) const RIGHTS: &[Rights] = &[
             DELETE_ITEM,
             SEND,
             SEND_FUNCTION,
+            SEND_JSON,
+            SEND_TEXT,
             LANE,
             KEEP,
             ADMIT,

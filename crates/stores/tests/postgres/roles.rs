@@ -293,7 +293,7 @@ async fn a_fresh_schema_gives_everybody_nothing_and_every_definer_has_a_fixed_se
         }
     };
     // 0 is PUBLIC. No list of rights means the default ones: none, but EXECUTE on functions.
-    let everybodys = list(
+    let mut everybodys = list(
         "SELECT p.proname || ' ' || a.privilege_type FROM pg_proc p, \
                 aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) a \
           WHERE p.pronamespace = 'sendoff'::regnamespace AND a.grantee = 0 \
@@ -303,11 +303,12 @@ async fn a_fresh_schema_gives_everybody_nothing_and_every_definer_has_a_fixed_se
                 aclexplode(n.nspacl) a WHERE n.nspname = 'sendoff' AND a.grantee = 0",
     )
     .await;
-    assert_eq!(everybodys, ["send EXECUTE"], "and that one runs with its caller's rights");
+    everybodys.sort();
+    assert_eq!(everybodys, ["send EXECUTE", "send_json EXECUTE", "send_text EXECUTE"]);
     let send_is_definers: bool = client
         .query_one(
-            "SELECT prosecdef FROM pg_proc WHERE pronamespace = 'sendoff'::regnamespace \
-                AND proname = 'send'",
+            "SELECT bool_or(prosecdef) FROM pg_proc WHERE pronamespace = 'sendoff'::regnamespace \
+                AND proname LIKE 'send%'",
             &[],
         )
         .await

@@ -25,7 +25,7 @@ async fn eight_migrations_at_once_make_one_schema() {
     let client = connect(&url).await;
     let applied: i64 =
         client.query_one("SELECT count(*) FROM sendoff.schema_version", &[]).await.unwrap().get(0);
-    assert_eq!(applied, 5);
+    assert_eq!(applied, 6);
 }
 
 #[tokio::test]
@@ -138,9 +138,9 @@ async fn a_store_of_the_second_version_is_upgraded_and_what_failed_goes_on_holdi
         .await
         .unwrap();
     let schema = store.schema().await.unwrap();
-    assert_eq!((schema.version, schema.needed, schema.state), (2, 5, SchemaState::Missing));
+    assert_eq!((schema.version, schema.needed, schema.state), (2, 6, SchemaState::Missing));
     let schema = store.migrate().await.unwrap();
-    assert_eq!((schema.version, schema.state), (5, SchemaState::Current));
+    assert_eq!((schema.version, schema.state), (6, SchemaState::Current));
     store.send_all(&[message("3", "k")]).await.unwrap();
     let rows = Owner::of(&store).await.rows(&store).await;
     assert!(matches!(rows[0].content, sendoff_core::store::Content::Blocked), "{rows:?}");

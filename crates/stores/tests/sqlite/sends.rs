@@ -255,7 +255,7 @@ async fn rows_of_other_programs_that_do_not_decode_are_content_and_quote_no_valu
             .unwrap();
     };
     insert("'a'", "NULL", "'not json: secret'");
-    insert("'b'", "NULL", "'{\"n\": 1}'");
+    insert("'b'", "NULL", "'{\"n\": [1]}'");
     insert("'c'", "CAST(x'ff' AS TEXT)", "'{}'");
     insert("CAST(x'fe' AS TEXT)", "NULL", "'{}'");
     insert("'d' || char(10)", "NULL", "'{}'");

@@ -130,14 +130,21 @@ fn what_was_decoded_is_checked() {
 }
 
 #[test]
+fn number_and_boolean_header_values_become_text_and_nulls_are_omitted() {
+    let written = br#"{"a":[1.50],"b":[null,true],"c":null,"d":7}"#;
+    let clean = br#"{"a":["1.50"],"b":["true"],"d":["7"]}"#;
+    assert_eq!(headers_from_json(written).unwrap(), headers_from_json(clean).unwrap());
+}
+
+#[test]
 fn a_column_of_another_shape_is_refused() {
     for bad in [
         "[]",
         "7",
         r#"{"ce-id":"1"}"#,
-        r#"{"ce-id":[1]}"#,
-        r#"{"ce-id":null}"#,
-        r#"{"ce-id":[null]}"#,
+        r#"{"ce-id":[[1]]}"#,
+        r#"{"ce-id":{}}"#,
+        r#"{"ce-id":[{}]}"#,
     ] {
         assert_eq!(headers_from_json(bad.as_bytes()), Err(EventError::Headers), "{bad}");
     }

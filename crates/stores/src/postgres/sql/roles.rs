@@ -1,10 +1,11 @@
 //! Who may do what. `sendoff_role` and the words for the single roles are put in as names are.
 
-/// After every migration: nothing of the schema is everybody's, but for `send`, which runs with the
-/// rights of whoever calls it.
+/// After every migration: PUBLIC keeps only the send functions, which run with the caller's
+/// privileges.
 pub(in crate::postgres) const PRIVATE: &str = "DO $$ DECLARE f regprocedure; BEGIN \
     FOR f IN SELECT p.oid FROM pg_catalog.pg_proc p \
-              WHERE p.pronamespace = to_regnamespace('sendoff') AND p.proname <> 'send' \
+              WHERE p.pronamespace = to_regnamespace('sendoff') \
+                AND p.proname NOT IN ('send', 'send_json', 'send_text') \
                 AND pg_has_role(p.proowner, 'USAGE') \
     LOOP EXECUTE format('REVOKE ALL ON FUNCTION %s FROM PUBLIC', f); END LOOP; \
     REVOKE ALL ON SCHEMA sendoff FROM PUBLIC; END $$";
@@ -38,7 +39,7 @@ REVOKE ALL ON SCHEMA sendoff FROM sendoff_role;
 pub(in crate::postgres) const WRITER: &str = "\
 GRANT USAGE ON SCHEMA sendoff TO sendoff_writer;
 GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox TO sendoff_writer;
-GRANT EXECUTE ON FUNCTION sendoff.send TO sendoff_writer;
+GRANT EXECUTE ON FUNCTION sendoff.send, sendoff.send_json, sendoff.send_text TO sendoff_writer;
 ";
 
 /// Acknowledges members of barriers, and asks how a barrier stands.
@@ -172,8 +173,8 @@ pub(in crate::postgres) const RELAY: &str = concat!(
     publishing!("sendoff_relay"),
     functions_but!(
         "sendoff_relay",
-        "'send', 'resend', 'barrier_create', 'barrier_insert', 'barrier_grow', 'barrier_seal',
-                                    'barrier_cancel', 'barrier_reopen'"
+        "'send', 'send_json', 'send_text', 'resend', 'barrier_create', 'barrier_insert',
+                                    'barrier_grow', 'barrier_seal', 'barrier_cancel', 'barrier_reopen'"
     )
 );
 
@@ -202,5 +203,5 @@ GRANT UPDATE, DELETE ON sendoff.inbox_quarantine TO sendoff_operator;
 GRANT UPDATE (held, holds, parked, attempts, retry_at, quarantined_at, quarantine_reason, last_error)
     ON sendoff.outbox TO sendoff_operator;
 ",
-    functions_but!("sendoff_operator", "'send'")
+    functions_but!("sendoff_operator", "'send', 'send_json', 'send_text'")
 );

@@ -1,0 +1,113 @@
+//! Upgrading from schema 5, that of release 0.1.0, while its senders keep running.
+
+use std::cell::Cell;
+use std::path::Path;
+
+use sendoff_conformance::cases::scaled;
+use sendoff_core::ErrorKind;
+use sendoff_core::store::{Look, OutboxAdmin, OutboxStore, SchemaState};
+use tokio_postgres::Client;
+
+use crate::postgres::stage::{PATIENCE, connect, database, message, open};
+
+async fn released_schema() -> (String, Client) {
+    let url = database().await;
+    let client = connect(&url).await;
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
+    let files = read("../compat/fixtures/0.1.0/migrations.sha256");
+    for version in 1..=5_i32 {
+        let prefix = format!("postgres/migrations/{version:04}");
+        let paths = files.split_whitespace().filter(|word| word.starts_with(&prefix));
+        let text: String = paths.map(|path| read(&format!("src/{path}"))).collect();
+        client.batch_execute(&text).await.unwrap();
+        let record = "INSERT INTO sendoff.schema_version (version, checksum) VALUES ($1, md5($2))";
+        client.execute(record, &[&version, &text]).await.unwrap();
+    }
+    (url, client)
+}
+
+async fn number(client: &Client, query: &str) -> i64 {
+    client.query_one(query, &[]).await.unwrap().get(0)
+}
+
+#[tokio::test]
+async fn the_upgrade_neither_locks_nor_rewrites_a_backlog_that_is_being_written() {
+    let (url, client) = released_schema().await;
+    let backlog = i64::try_from(scaled(20_000_usize, 1_000_000)).unwrap();
+    let fill = "INSERT INTO sendoff.outbox (id, source, topic) \
+                SELECT n, 'backlog', 't' FROM generate_series(1, $1::bigint) AS n";
+    client.execute(fill, &[&backlog]).await.unwrap();
+    let file = "SELECT pg_relation_filenode('sendoff.outbox')::bigint";
+    let file_before = number(&client, file).await;
+    // Any lock that blocks senders would wait for this transaction.
+    client.batch_execute("BEGIN; SELECT sendoff.send('t')").await.unwrap();
+
+    let (store, migrated) = (open(&url), Cell::new(false));
+    let write = async |text: &str| {
+        let writer = connect(&url).await;
+        let prepared = writer.prepare(text).await.unwrap();
+        let (mut sent, mut afterwards) = (0, 0);
+        while afterwards < 10 {
+            writer.execute(&prepared, &[&sent.to_string()]).await.unwrap();
+            sent += 1_i64;
+            afterwards += u8::from(migrated.get());
+        }
+        sent
+    };
+    let migrate = async {
+        let writers = "SELECT count(*) FROM sendoff.message_key WHERE id = '0'";
+        while number(&client, writers).await < 2 {}
+        assert_eq!(store.migrate().await.unwrap().state, SchemaState::Current);
+        migrated.set(true);
+    };
+    let insert = write("INSERT INTO sendoff.outbox (id, source, topic) VALUES ($1, 'insert', 't')");
+    let call = write("SELECT sendoff.send('t', id => $1)");
+    let all = Box::pin(async { tokio::join!(insert, call, migrate) });
+    let (inserted, called, ()) = tokio::time::timeout(PATIENCE, all).await.unwrap();
+
+    client.batch_execute("COMMIT").await.unwrap();
+    assert_eq!(number(&client, file).await, file_before);
+    for table in ["outbox", "message_key"] {
+        let rows = number(&client, &format!("SELECT count(*) FROM sendoff.{table}")).await;
+        assert_eq!(rows, backlog + 1 + inserted + called, "{table}");
+    }
+    let oldest = "SELECT usable_from::bigint FROM sendoff.schema_version WHERE version = 6";
+    assert!(number(&client, oldest).await <= 5, "released relays accept the schema");
+}
+
+#[tokio::test]
+async fn the_new_functions_inherit_the_grants_of_send() {
+    let (url, client) = released_schema().await;
+    let role = format!("\"Writer {}\"", url.rsplit_once('/').unwrap().1);
+    let grants = format!(
+        "CREATE ROLE {role}; GRANT USAGE ON SCHEMA sendoff TO {role}; \
+         GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox TO {role}; \
+         REVOKE ALL ON FUNCTION sendoff.send FROM PUBLIC; \
+         GRANT EXECUTE ON FUNCTION sendoff.send TO {role} WITH GRANT OPTION"
+    );
+    client.batch_execute(&grants).await.unwrap();
+    open(&url).migrate().await.unwrap();
+    let distinct = "SELECT count(DISTINCT coalesce(proacl::text, '')) FROM pg_proc \
+                    WHERE pronamespace = 'sendoff'::regnamespace AND proname LIKE 'send%'";
+    assert_eq!(number(&client, distinct).await, 1);
+    let send = format!("SET ROLE {role}; SELECT sendoff.send_json('t'), sendoff.send_text('t')");
+    client.batch_execute(&send).await.unwrap();
+}
+
+#[tokio::test]
+async fn before_the_upgrade_senders_work_and_relays_ask_for_it() {
+    let (url, mut client) = released_schema().await;
+    let mut transaction = client.transaction().await.unwrap();
+    sendoff_core::Outbox::new("test").send(&mut transaction, &message("1", "k")).await.unwrap();
+    transaction.commit().await.unwrap();
+    let error = open(&url).look(&Look::default()).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::SchemaMissing);
+}
+
+#[tokio::test]
+async fn a_damaged_schema_is_repaired_by_the_upgrade() {
+    let (url, client) = released_schema().await;
+    client.batch_execute("DROP TABLE sendoff.tally; DROP FUNCTION sendoff.send").await.unwrap();
+    assert_eq!(open(&url).migrate().await.unwrap().state, SchemaState::Current);
+}
