@@ -5,8 +5,8 @@
 
 use sendoff_core::Message;
 use sendoff_core::outbox::Transaction;
-use tokio_postgres::Client;
 use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Client, Statement};
 
 use super::schema_name::{SchemaName, USUAL};
 use super::sql;
@@ -62,7 +62,7 @@ pub(super) async fn insert_all(
 ) -> Result<(), tokio_postgres::Error> {
     for part in parts(messages) {
         match part {
-            [message] => insert_one(client, schema, message).await?,
+            [message] => insert_one(client, schema, None, message).await?,
             many => insert_many(client, schema, many).await?,
         }
     }
@@ -82,9 +82,10 @@ pub(super) fn parts(messages: &[Message]) -> impl Iterator<Item = &[Message]> {
     })
 }
 
-async fn insert_one(
+pub(super) async fn insert_one(
     client: &Client,
     schema: &SchemaName,
+    prepared: Option<&Statement>,
     message: &Message,
 ) -> Result<(), tokio_postgres::Error> {
     let headers = Json(message.headers().to_json());
@@ -99,7 +100,10 @@ async fn insert_one(
         (&body, Type::BYTEA),
         (&due_at, Type::TIMESTAMPTZ),
     ];
-    client.execute_typed(&schema.sql(sql::INSERT_SQL), &params).await?;
+    match prepared {
+        Some(statement) => client.execute(statement, &params.map(|(value, _)| value)).await?,
+        None => client.execute_typed(&schema.sql(sql::INSERT_SQL), &params).await?,
+    };
     Ok(())
 }
 

@@ -4,7 +4,8 @@ use sendoff_core::Message;
 use sendoff_core::outbox::Transaction;
 
 use super::schema_name::USUAL;
-use super::send::insert_all;
+use super::send::{insert_all, insert_one};
+use super::sql;
 use super::within::Within;
 
 /// deadpool-postgres 0.14, as [`Transaction`]'s driver. Callers never write it.
@@ -23,11 +24,30 @@ impl Transaction<Deadpool> for deadpool_postgres::Transaction<'_> {
     }
 }
 
+impl Within<deadpool_postgres::Transaction<'_>> {
+    /// Sends through deadpool's statement cache, so that PostgreSQL plans the `INSERT` once per
+    /// connection. Do not use it behind a pooler that lacks support for prepared statements.
+    #[must_use]
+    pub fn prepared(mut self) -> Self {
+        self.prepared = true;
+        self
+    }
+}
+
 impl Transaction<Deadpool> for Within<deadpool_postgres::Transaction<'_>> {
     type Error = tokio_postgres::Error;
 
     async fn append(&mut self, messages: &[Message]) -> Result<(), Self::Error> {
-        let (transaction, schema, _) = self.parts();
+        let prepared = self.prepared;
+        let (transaction, schema, named) = self.parts();
+        // In a batch, planning is a negligible part of the cost.
+        if prepared
+            && named
+            && let [message] = messages
+        {
+            let statement = transaction.prepare_cached(&schema.sql(sql::INSERT_SQL)).await?;
+            return insert_one(transaction.client(), schema, Some(&statement), message).await;
+        }
         insert_all(transaction.client(), schema, messages).await
     }
 

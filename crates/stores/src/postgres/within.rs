@@ -12,16 +12,24 @@ pub struct Within<T> {
     transaction: T,
     schema: SchemaName,
     named: bool,
+    #[cfg(feature = "deadpool-postgres-0_14")]
+    pub(super) prepared: bool,
 }
 
 impl<T> Within<T> {
     pub(super) fn new(transaction: T, schema: SchemaName) -> Self {
-        Self { transaction, schema, named: true }
+        Self {
+            transaction,
+            schema,
+            named: true,
+            #[cfg(feature = "deadpool-postgres-0_14")]
+            prepared: false,
+        }
     }
 
     /// The same, with statements that get no name on the server: for sqlx behind a pooler in transaction
     /// mode, which would name each. It costs sqlx a round trip for each statement. tokio-postgres and
-    /// deadpool-postgres never name ours, SeaORM always does, and diesel-async only within the transaction.
+    /// deadpool-postgres do not by default, SeaORM always does, and diesel-async only within the transaction.
     #[must_use]
     pub fn unnamed(mut self) -> Self {
         self.named = false;

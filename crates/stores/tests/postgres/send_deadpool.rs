@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use deadpool_postgres::{Manager, Pool};
 use sendoff_core::{Outbox, Wake};
+use sendoff_stores::postgres::SchemaName;
 use tokio_postgres::NoTls;
 
 use crate::postgres::drivers::{bare, full, ids, rows_are_as_sent};
@@ -74,4 +75,22 @@ async fn a_step_on_deadpool_that_is_cancelled_sends_nothing_and_does_not_poison_
     outbox.send(&mut transaction, &bare("kept")).await.unwrap();
     transaction.commit().await.unwrap();
     assert_eq!(ids(&store).await, ["kept"]);
+}
+
+#[tokio::test]
+async fn deadpool_reuses_a_prepared_statement_only_on_request() {
+    let (store, url) = migrated().await;
+    let outbox = Outbox::new("test");
+    let mut client = pool(&url).get().await.unwrap();
+    let mut transaction = SchemaName::default().on(client.transaction().await.unwrap());
+    outbox.send(&mut transaction, &full("1")).await.unwrap();
+    let mut transaction = transaction.prepared();
+    for message in [bare("2"), full("3"), bare("4")] {
+        outbox.send(&mut transaction, &message).await.unwrap();
+    }
+    transaction.into_inner().commit().await.unwrap();
+    let runs = "SELECT generic_plans + custom_plans FROM pg_prepared_statements \
+                WHERE statement LIKE 'INSERT%'";
+    assert_eq!(client.query_one(runs, &[]).await.unwrap().get::<_, i64>(0), 3);
+    rows_are_as_sent(&store).await;
 }
