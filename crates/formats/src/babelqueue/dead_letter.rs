@@ -1,5 +1,6 @@
 //! The block that says why a message is on a dead-letter queue.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use sendoff_core::store::clean_error;
 use sendoff_core::time::Clock;
 
@@ -100,6 +101,29 @@ impl DeadLetter {
     pub fn exception(mut self, exception: &str) -> Self {
         self.exception = Some(exception.to_owned());
         self
+    }
+
+    /// The dead-letter record for a body that is not a valid envelope. A JSON object keeps its bytes
+    /// and gains this block; anything else goes into `raw`, as Base64 unless it is UTF-8.
+    #[must_use]
+    pub fn poison_record(&self, body: &[u8]) -> Vec<u8> {
+        if let Ok(Json::Object(members)) = Json::parse(body)
+            && members.get("dead_letter").is_none()
+            && let Some(open) = body.trim_ascii_end().strip_suffix(b"}")
+        {
+            let comma = if members.is_empty() { "" } else { "," };
+            let block = Json::from(self.write()).to_vec();
+            return [open, comma.as_bytes(), br#""dead_letter":"#, &block, b"}"].concat();
+        }
+        let mut record = match str::from_utf8(body) {
+            Ok(text) => Object::from_iter([("raw", text)]),
+            Err(_) => Object::from_iter([
+                ("raw", BASE64_STANDARD.encode(body).as_str()),
+                ("raw_encoding", "base64"),
+            ]),
+        };
+        record.set("dead_letter", self.write());
+        Json::from(record).to_vec()
     }
 
     pub(super) fn write(&self) -> Object {

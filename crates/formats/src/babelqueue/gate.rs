@@ -2,6 +2,8 @@
 //!
 //! A later version may not be JSON, so unsupported versions are rejected without reading the body.
 
+use super::whitespace::is_blank;
+
 /// The property's name, as brokers carry it.
 pub const PROPERTY: &str = "bq-schema-version";
 /// The same on Artemis, where a name has to be one of Java.
@@ -42,13 +44,10 @@ pub enum Gate {
 /// ```
 #[must_use]
 pub fn check(version: Native<'_>) -> Gate {
-    let blank = |bytes: &[u8]| {
-        bytes.iter().all(|byte| matches!(byte, b' ' | b'\t' | b'\n' | 0x0b | 0x0c | b'\r'))
-    };
     let decode = match version {
         Native::Absent => true,
-        Native::Text(text) => text == "1" || blank(text.as_bytes()),
-        Native::Bytes(bytes) => bytes == b"1" || blank(bytes),
+        Native::Text(text) => text == "1" || is_blank(text),
+        Native::Bytes(bytes) => bytes == b"1" || str::from_utf8(bytes).is_ok_and(is_blank),
         Native::Integer(version) => version == i128::from(super::SCHEMA_VERSION),
         Native::Other => false,
     };

@@ -26,6 +26,7 @@ pub mod registry;
 pub mod replay;
 pub mod trace;
 pub mod transport;
+mod whitespace;
 
 pub use dead_letter::{DeadLetter, Reason, dead_letter_queue};
 pub use envelope::{

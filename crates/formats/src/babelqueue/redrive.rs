@@ -207,7 +207,10 @@ impl<'a> Redrive<'a> {
         let envelope = Envelope::decode(&delivery.body).ok();
         let mut item = self.item(envelope.as_ref());
         let selected = envelope.filter(|envelope| {
-            self.select.as_ref().is_none_or(|select| select(envelope)) && !item.to.is_empty()
+            let wraps_raw_body = envelope.urn().is_empty() && envelope.extra("raw").is_some();
+            !wraps_raw_body
+                && self.select.as_ref().is_none_or(|select| select(envelope))
+                && !item.to.is_empty()
         });
         let Some(envelope) = selected else {
             item.to.clear();

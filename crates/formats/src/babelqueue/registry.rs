@@ -10,6 +10,7 @@ use std::path::Path;
 use sendoff_core::{Error, ErrorKind, Result};
 
 use super::payload::{Schema, Schemas};
+use crate::babelqueue::whitespace::is_blank;
 use crate::json::Json;
 
 /// One line of the registry.
@@ -80,7 +81,7 @@ impl Registry {
                 owner: text("owner"),
                 status: text("status"),
             };
-            if entry.urn.trim().is_empty() || entry.schema.is_empty() {
+            if is_blank(&entry.urn) || entry.schema.is_empty() {
                 return Err(invalid(&format!("schemas[{index}] has no `urn` or no `schema`")));
             }
             entries.push(entry);

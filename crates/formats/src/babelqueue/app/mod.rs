@@ -191,11 +191,12 @@ impl<T: Transport> App<T> {
     }
 
     /// Handles a message, hands it on where that is its verdict, and acknowledges it. Whether it was
-    /// released.
+    /// released or left to the broker.
     async fn dispatch(&mut self, delivery: &Delivery<T::Handle>) -> bool {
         let verdict = self.routes.judge(delivery).await;
         let source = &delivery.queue;
         let hand_on = match &verdict {
+            Verdict::Leave => return true,
             Verdict::Done => None,
             Verdict::Again(body) => Some((source.clone(), body)),
             Verdict::Release => Some((source.clone(), &delivery.body)),

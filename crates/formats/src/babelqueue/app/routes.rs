@@ -11,7 +11,7 @@ use sendoff_core::store::clean_error;
 use super::{AppOptions, HandlerError, UnknownUrnStrategy};
 use crate::babelqueue::gate::{self, Native};
 use crate::babelqueue::transport::Delivery;
-use crate::babelqueue::{DeadLetter, Envelope, EnvelopeError, Reason, replay};
+use crate::babelqueue::{DeadLetter, Envelope, EnvelopeError, Reason, SCHEMA_VERSION, replay};
 
 pub(super) type Handling = Pin<Box<dyn Future<Output = Result<(), HandlerError>> + Send>>;
 type Handler = Box<dyn Fn(Envelope) -> Handling + Send + Sync>;
@@ -26,6 +26,8 @@ pub(super) enum Verdict {
     Release,
     /// This, to the dead-letter queue.
     Aside(Bytes),
+    /// Nothing, and no acknowledgement: the broker keeps it for a newer consumer.
+    Leave,
 }
 
 pub(super) struct Routes {
@@ -102,20 +104,34 @@ impl Routes {
     fn poison<H>(&self, delivery: &Delivery<H>, error: &EnvelopeError) -> Verdict {
         let queue = &delivery.queue;
         let strategy = self.options.on_unknown_urn;
+        let gated = *error == EnvelopeError::Gated;
+        if gated && strategy == UnknownUrnStrategy::Delete {
+            tracing::warn!(queue, "deleting a message of an unsupported schema version");
+            return Verdict::Done;
+        }
+        let envelope = if gated { None } else { Envelope::decode(&delivery.body).ok() };
         if !self.options.dead_letter && strategy != UnknownUrnStrategy::DeadLetter {
+            let is_later = envelope.is_some_and(|read| read.schema_version() > SCHEMA_VERSION);
+            if (gated || is_later) && strategy != UnknownUrnStrategy::Delete {
+                tracing::warn!(
+                    queue,
+                    "leaving a message of an unsupported schema version unacknowledged"
+                );
+                return Verdict::Leave;
+            }
             tracing::warn!(queue, %error, "dropping an invalid envelope");
             return Verdict::Done;
         }
         tracing::warn!(queue, %error, "moving an invalid envelope to the dead-letter queue");
-        match error {
-            EnvelopeError::Refused(_) => Envelope::decode(&delivery.body).ok(),
-            // What does not decode, or must not be, stays as it came.
-            _ => None,
+        if gated {
+            return Verdict::Aside(delivery.body.clone());
         }
-        .map_or_else(
-            || Verdict::Aside(delivery.body.clone()),
-            |envelope| aside(delivery, &envelope, Reason::Poison, Some(&error.to_string())),
-        )
+        let (original, attempts) = match &envelope {
+            Some(envelope) => (envelope.original_queue(queue), envelope.attempts()),
+            None => (queue.as_str(), 0),
+        };
+        let dead = DeadLetter::new(Reason::Poison, original, attempts).error(&error.to_string());
+        Verdict::Aside(dead.poison_record(&delivery.body).into())
     }
 }
 

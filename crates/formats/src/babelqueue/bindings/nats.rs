@@ -12,6 +12,7 @@ use sendoff_core::Outbox;
 use sendoff_core::message::MessageBuilder;
 
 use super::{Facts, Properties, at_least, merge};
+use crate::babelqueue::whitespace::is_blank;
 use crate::babelqueue::{DEFAULT_QUEUE, Envelope};
 
 /// The header by which a stream recognises a repetition.
@@ -57,7 +58,7 @@ pub fn attempts(body_attempts: i64, delivered: Option<u64>) -> i64 {
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub fn message(outbox: &Outbox, envelope: &Envelope) -> MessageBuilder {
-    let queue = if envelope.queue().trim().is_empty() { DEFAULT_QUEUE } else { envelope.queue() };
+    let queue = if is_blank(envelope.queue()) { DEFAULT_QUEUE } else { envelope.queue() };
     let mut builder = outbox.message(queue).body(envelope.encode());
     if !envelope.id().is_empty() {
         builder = builder.id(envelope.id());

@@ -1,5 +1,6 @@
 //! Changed copies. The trace id has no setter: it is the same on every hop.
 
+use super::codec::{FORBIDDEN, META_FORBIDDEN};
 use super::{Envelope, EnvelopeError, KEYS, META_KEYS};
 use crate::babelqueue::dead_letter::DeadLetter;
 use crate::json::{Json, Object};
@@ -35,25 +36,40 @@ impl Envelope {
         self.set_meta("created_at", created_at_ms.into())
     }
 
-    /// With a key that the contract does not know. A forbidden one is dropped with a warning.
+    /// With a key that the contract does not know.
     ///
     /// # Errors
-    /// [`EnvelopeError::OwnKey`] for a key of the contract, and for its alias `urn`.
+    /// [`EnvelopeError::OwnKey`] for a key of the contract or `urn`, and [`EnvelopeError::ForbiddenKey`].
     pub fn with_extra(self, key: &str, value: impl Into<Json>) -> Result<Self, EnvelopeError> {
         if KEYS.contains(&key) || key == "urn" {
             return Err(EnvelopeError::OwnKey(key.to_owned()));
         }
+        if FORBIDDEN.iter().any(|(forbidden, _)| *forbidden == key) {
+            return Err(EnvelopeError::ForbiddenKey(key.to_owned()));
+        }
         Ok(self.set(key, value.into()))
     }
 
-    /// With a key in `meta` that the contract does not know. A forbidden one is dropped with a warning.
+    /// With a key in `meta` that the contract does not know.
     ///
     /// # Errors
-    /// [`EnvelopeError::OwnKey`] for a key of the contract.
-    pub fn with_meta_extra(self, key: &str, value: impl Into<Json>) -> Result<Self, EnvelopeError> {
+    /// [`EnvelopeError::OwnKey`] for a key of the contract, [`EnvelopeError::ForbiddenKey`] and
+    /// [`EnvelopeError::RepeatedKey`]. A decoded key may be replaced.
+    pub fn with_meta_extra(
+        mut self,
+        key: &str,
+        value: impl Into<Json>,
+    ) -> Result<Self, EnvelopeError> {
         if META_KEYS.contains(&key) {
             return Err(EnvelopeError::OwnKey(key.to_owned()));
         }
+        if META_FORBIDDEN.iter().any(|(forbidden, _)| *forbidden == key) {
+            return Err(EnvelopeError::ForbiddenKey(key.to_owned()));
+        }
+        if self.meta_written.iter().any(|written| written == key) {
+            return Err(EnvelopeError::RepeatedKey(key.to_owned()));
+        }
+        self.meta_written.push(key.to_owned());
         Ok(self.set_meta(key, value.into()))
     }
 
@@ -74,15 +90,12 @@ impl Envelope {
     pub fn reset(&self) -> Self {
         let mut fields = self.fields.clone();
         fields.remove("dead_letter");
-        Self { fields, forbidden: Vec::new() }.with_attempts(0)
+        Self { fields, forbidden: Vec::new(), meta_written: Vec::new() }.with_attempts(0)
     }
 
-    fn set(self, key: &str, value: Json) -> Self {
-        let Self { mut fields, forbidden: mut noted } = self;
-        fields.set(key, value);
-        let changed = Self::ordered(fields);
-        noted.extend(changed.forbidden);
-        Self { fields: changed.fields, forbidden: noted }
+    fn set(mut self, key: &str, value: Json) -> Self {
+        self.fields.set(key, value);
+        Self { fields: Self::ordered(self.fields).fields, ..self }
     }
 
     /// Sets a key of `meta`, which is made where there is none.

@@ -1,6 +1,7 @@
 //! Whether an envelope may be handled.
 
 use super::{Envelope, SCHEMA_VERSION};
+use crate::babelqueue::whitespace::is_blank;
 use crate::json::{Json, Number};
 
 /// Why an envelope is not to be handled. An unsupported version is to be put aside and not dropped:
@@ -57,14 +58,14 @@ impl Envelope {
         let attempts_are_integer =
             matches!(attempts, Some(Json::Number(number)) if Number::is_integer(number));
         let checks = [
-            (self.urn().trim().is_empty(), Refusal::MissingUrn),
+            (is_blank(self.urn()), Refusal::MissingUrn),
             (meta.is_none(), Refusal::MissingMeta),
             (
                 meta.is_some() && self.schema_version() != SCHEMA_VERSION,
                 Refusal::UnsupportedSchemaVersion,
             ),
             (self.data().is_none(), Refusal::InvalidData),
-            (self.trace_id().trim().is_empty(), Refusal::MissingTraceId),
+            (is_blank(self.trace_id()), Refusal::MissingTraceId),
             (!attempts_are_integer, Refusal::InvalidAttempts),
         ];
         checks.into_iter().filter_map(|(broken, refusal)| broken.then_some(refusal)).collect()

@@ -2,6 +2,7 @@
 
 use super::{Envelope, EnvelopeError, KEYS, META_KEYS};
 use crate::babelqueue::gate::{self, Gate, Native};
+use crate::babelqueue::whitespace::is_blank;
 use crate::json::{Json, Limits, Object};
 
 /// A key that no envelope may carry. It is dropped when one is decoded and never written.
@@ -20,8 +21,8 @@ impl ForbiddenKey {
 }
 
 /// Under the envelope itself, and under `meta`: the key and its pointer.
-const FORBIDDEN: [(&str, &str); 1] = [("timestamp", "/timestamp")];
-const META_FORBIDDEN: [(&str, &str); 4] = [
+pub(super) const FORBIDDEN: [(&str, &str); 1] = [("timestamp", "/timestamp")];
+pub(super) const META_FORBIDDEN: [(&str, &str); 4] = [
     ("max_retries", "/meta/max_retries"),
     ("attempts", "/meta/attempts"),
     ("source", "/meta/source"),
@@ -48,20 +49,28 @@ impl Envelope {
     pub fn decode_within(body: &[u8], limits: &Limits) -> Result<Self, EnvelopeError> {
         let json = Json::parse_within(body, limits).map_err(EnvelopeError::Malformed)?;
         let Json::Object(read) = json else { return Err(EnvelopeError::NotAnObject) };
+        if read.get("job").is_some_and(|job| job.as_str().is_none()) {
+            tracing::warn!(pointer = "/job", "ignoring a job that is not a string");
+        }
         Ok(Self::ordered(read))
     }
 
     /// Decides by the native property, decodes, and checks: what a consumer does with a delivery.
     ///
     /// # Errors
-    /// [`EnvelopeError::Gated`], those of [`Envelope::decode`], and [`EnvelopeError::Refused`].
+    /// [`EnvelopeError::Gated`], those of [`Envelope::decode`], [`EnvelopeError::Refused`] and
+    /// [`EnvelopeError::Mistyped`].
     pub fn receive(body: &[u8], version: Native<'_>) -> Result<Self, EnvelopeError> {
         if gate::check(version) == Gate::Reject {
             return Err(EnvelopeError::Gated);
         }
         let envelope = Self::decode(body)?;
         let refusals = envelope.refusals();
-        if refusals.is_empty() { Ok(envelope) } else { Err(EnvelopeError::Refused(refusals)) }
+        if !refusals.is_empty() {
+            return Err(EnvelopeError::Refused(refusals));
+        }
+        envelope.check_types()?;
+        Ok(envelope)
     }
 
     /// The bytes of the wire: compact, the contract's keys in their order, then the others.
@@ -75,14 +84,13 @@ impl Envelope {
     /// Brings keys into the wire's order, resolves the alias and drops what is forbidden.
     pub(super) fn ordered(mut read: Object) -> Self {
         let mut forbidden = Vec::new();
-        let alias = read.remove("urn");
-        let blank = |json: Option<&Json>| {
-            json.and_then(Json::as_str).is_none_or(|text| text.trim().is_empty())
-        };
-        if let Some(alias) = alias.filter(|alias| !blank(Some(alias)))
-            && blank(read.get("job"))
-        {
-            read.set("job", alias);
+        let has_text = |json: &Json| json.as_str().is_some_and(|text| !is_blank(text));
+        match read.remove("urn") {
+            Some(_) if read.get("job").is_some_and(has_text) => {
+                forbidden.push(ForbiddenKey("/urn"))
+            }
+            Some(alias) if has_text(&alias) => drop(read.set("job", alias)),
+            _ => {}
         }
         drop_forbidden(&mut read, &FORBIDDEN, &mut forbidden);
         if let Some(Json::Object(meta)) = read.get_mut("meta") {
@@ -97,7 +105,7 @@ impl Envelope {
                 "dropped a forbidden envelope key"
             );
         }
-        Self { fields: read, forbidden }
+        Self { fields: read, forbidden, meta_written: Vec::new() }
     }
 }
 

@@ -25,6 +25,12 @@ pub enum EnvelopeError {
     Gated,
     /// A key was to be set that is the contract's own.
     OwnKey(String),
+    /// The contract forbids this key.
+    ForbiddenKey(String),
+    /// This `meta` key was set twice.
+    RepeatedKey(String),
+    /// This member has the wrong type.
+    Mistyped(&'static str),
 }
 
 impl fmt::Display for EnvelopeError {
@@ -53,6 +59,9 @@ impl fmt::Display for EnvelopeError {
                  quarantine it, do not drop it",
                 super::SCHEMA_VERSION
             ),
+            Self::ForbiddenKey(key) => write!(f, "{key:?} is a forbidden envelope key"),
+            Self::RepeatedKey(key) => write!(f, "the meta key {key:?} was set twice"),
+            Self::Mistyped(member) => write!(f, "invalid envelope: {member} has the wrong type"),
             Self::OwnKey(key) => {
                 write!(f, "{key:?} is a reserved envelope key; use its setter method")
             }

@@ -4,6 +4,7 @@ use sendoff_core::time::Clock;
 use uuid::Uuid;
 
 use super::{DEFAULT_QUEUE, Envelope, EnvelopeError, LANG, SCHEMA_VERSION};
+use crate::babelqueue::whitespace::{is_blank, trim};
 use crate::json::{Json, Object, SerializeError};
 
 /// A type of the caller's own that is a message.
@@ -60,7 +61,7 @@ impl Envelope {
         queue: &str,
         trace_id: Option<&str>,
     ) -> Result<Self, EnvelopeError> {
-        let urn = urn.trim();
+        let urn = trim(urn);
         if urn.is_empty() {
             return Err(EnvelopeError::EmptyUrn);
         }
@@ -69,8 +70,8 @@ impl Envelope {
             Json::Null => Object::new(),
             _ => return Err(EnvelopeError::DataNotAnObject),
         };
-        let trace_id = trace_id.map(str::trim).filter(|trace_id| !trace_id.is_empty());
-        let queue = if queue.trim().is_empty() { DEFAULT_QUEUE } else { queue };
+        let trace_id = trace_id.map(trim).filter(|trace_id| !trace_id.is_empty());
+        let queue = if is_blank(queue) { DEFAULT_QUEUE } else { queue };
         let meta = Object::from_iter([
             ("id", Json::from(Uuid::new_v4().to_string())),
             ("queue", Json::from(queue)),
@@ -86,7 +87,7 @@ impl Envelope {
             ("meta", Json::from(meta)),
             ("attempts", Json::from(0)),
         ]);
-        Ok(Self { fields, forbidden: Vec::new() })
+        Ok(Self { fields, forbidden: Vec::new(), meta_written: Vec::new() })
     }
 
     /// The envelope of a message of the caller's own type.

@@ -5,6 +5,7 @@ mod check;
 mod codec;
 mod error;
 mod make;
+mod types;
 
 use std::fmt;
 
@@ -55,6 +56,8 @@ const META_KEYS: [&str; 5] = ["id", "queue", "lang", "schema_version", "created_
 pub struct Envelope {
     fields: Object,
     forbidden: Vec<ForbiddenKey>,
+    /// Keys set through `with_meta_extra`, as opposed to decoded.
+    meta_written: Vec<String>,
 }
 
 impl PartialEq for Envelope {
@@ -165,7 +168,7 @@ impl Envelope {
         meta.into_iter().flat_map(Object::iter).filter(|(key, _)| !META_KEYS.contains(key))
     }
 
-    /// The forbidden keys that were dropped when this envelope was decoded or changed.
+    /// The forbidden keys that were dropped when this envelope was decoded.
     #[must_use]
     pub fn forbidden(&self) -> &[ForbiddenKey] {
         &self.forbidden

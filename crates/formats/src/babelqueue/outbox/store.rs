@@ -4,6 +4,7 @@ use std::future::Future;
 
 use bytes::Bytes;
 
+use crate::babelqueue::whitespace::is_blank;
 use crate::babelqueue::{DEFAULT_QUEUE, Envelope};
 
 pub use sendoff_core::store::{EnvelopeRecord as OutboxRecord, EnvelopeStore as OutboxStore};
@@ -44,8 +45,7 @@ impl<S: OutboxStore> Outbox<S> {
     /// # Errors
     /// The store's own.
     pub async fn write(&mut self, envelope: &Envelope) -> Result<String, S::Error> {
-        let queue =
-            if envelope.queue().trim().is_empty() { DEFAULT_QUEUE } else { envelope.queue() };
+        let queue = if is_blank(envelope.queue()) { DEFAULT_QUEUE } else { envelope.queue() };
         self.0.save(&envelope.encode(), queue).await
     }
 }

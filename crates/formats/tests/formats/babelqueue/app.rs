@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use sendoff_formats::babelqueue::app::{App, AppOptions, UnknownUrnStrategy};
 use sendoff_formats::babelqueue::outbox::{OutboxTransport, TransportError};
+use sendoff_formats::babelqueue::redrive::Redrive;
 use sendoff_formats::babelqueue::transport::{Delivery, Headers, InMemoryTransport, Transport};
 use sendoff_formats::babelqueue::{DeadLetter, Envelope, Reason, replay};
 use sendoff_formats::json::Json;
@@ -16,10 +17,10 @@ const URN: &str = "urn:babel:orders:created";
 
 /// Queues in memory that note what is asked of them, and refuse to publish to one.
 #[derive(Debug, Clone, Default)]
-struct Broker {
-    inner: InMemoryTransport,
-    asked: Arc<Mutex<Vec<String>>>,
-    refuses: &'static str,
+pub(crate) struct Broker {
+    pub(crate) inner: InMemoryTransport,
+    pub(crate) asked: Arc<Mutex<Vec<String>>>,
+    pub(crate) refuses: &'static str,
 }
 
 impl Broker {
@@ -27,7 +28,7 @@ impl Broker {
         self.asked.lock().unwrap().push(what);
     }
 
-    fn asked(&self) -> Vec<String> {
+    pub(crate) fn asked(&self) -> Vec<String> {
         std::mem::take(&mut *self.asked.lock().unwrap())
     }
 
@@ -228,7 +229,10 @@ async fn a_bad_message_never_stops_the_loop() {
     assert_eq!(app.drain(0).await.unwrap(), 4 + 2);
 
     let dead = broker.inner.bodies("default.dlq");
-    assert_eq!((dead.len(), &dead[0][..]), (3, &b"no json"[..]));
+    assert_eq!(dead.len(), 3);
+    assert!(dead[0].starts_with(br#"{"raw":"no json","dead_letter":{"reason":"poison""#));
+    let report = Redrive::of("default.dlq").run(&mut broker.clone()).await.unwrap();
+    assert_eq!((report.redriven, broker.inner.bodies("default.dlq")), (2, dead[..1].to_vec()));
     let reason = |body: &Bytes| Envelope::decode(body).unwrap().dead_letter().unwrap().reason;
     assert_eq!((reason(&dead[1]), reason(&dead[2])), (Reason::Poison, Reason::Failed));
 }
@@ -246,6 +250,17 @@ async fn a_message_of_a_later_version_is_put_aside_undecoded() {
     app_publish(&broker, &body, later).await;
     app.drain(0).await.unwrap();
     assert_eq!(broker.inner.bodies("default.dlq"), [body]);
+}
+
+#[tokio::test]
+async fn by_default_a_later_version_stays_with_the_broker() {
+    let (mut app, broker, body) = app(AppOptions::default()).await;
+    app.handle(URN, succeeds);
+    app_publish(&broker, &body, Headers::from([("bq-schema-version".into(), "2".into())])).await;
+    let later = str::from_utf8(&body).unwrap().replace(r#"version":1"#, r#"version":2"#);
+    app_publish(&broker, &later.into(), Headers::new()).await;
+    assert_eq!(app.drain(0).await.unwrap(), 3);
+    assert_eq!(broker.asked(), ["ack default"]);
 }
 
 #[tokio::test]

@@ -173,12 +173,10 @@ fn forbidden_keys_are_dropped_and_told_with_their_pointers() {
     assert_eq!(ForbiddenKey::CODE, "BABELQUEUE_FORBIDDEN_KEY");
     assert!(envelope.accepts(), "they are a warning, not a refusal");
     assert_eq!(text(&envelope), BYTES.replace("\"attempts\":2}", "\"attempts\":2,\"kept\":1}"));
-    // One that the caller adds is dropped the same way.
-    let added = decode(BYTES).with_extra("timestamp", 1).unwrap();
-    let added = added.with_meta_extra("source", "x").unwrap().with_attempts(2);
-    let pointers: Vec<_> = added.forbidden().iter().map(|key| key.pointer()).collect();
-    assert_eq!(pointers, ["/timestamp", "/meta/source"]);
-    assert_eq!(text(&added), BYTES);
+    let forbidden = |key: &str| Err(EnvelopeError::ForbiddenKey(key.to_owned()));
+    assert_eq!(decode(BYTES).with_extra("timestamp", 1), forbidden("timestamp"));
+    assert_eq!(decode(BYTES).with_meta_extra("source", "x"), forbidden("source"));
+    assert_eq!(decode(r#"{"job":"urn:a","urn":"urn:b"}"#).forbidden()[0].pointer(), "/urn");
     // The names are forbidden in these places only.
     let data = r#"{"job":"urn:a","data":{"timestamp":1,"meta":{"ts":1}},"ts":1}"#;
     assert!(decode(data).forbidden().is_empty());
@@ -324,4 +322,27 @@ fn data_becomes_a_type_of_rust() {
 fn a_log_line_of_an_envelope_has_no_payload() {
     let log = format!("{:?}", decode(BYTES));
     assert!(log.contains("m-1") && !log.contains("naïve"), "{log}");
+}
+
+#[test]
+fn a_meta_key_is_set_once_per_hop() {
+    let first = decode(BYTES).with_meta_extra("hop", 1).unwrap();
+    assert!(text(&decode(&text(&first)).with_meta_extra("hop", 2).unwrap()).contains(r#""hop":2"#));
+    assert_eq!(first.with_meta_extra("hop", 2), Err(EnvelopeError::RepeatedKey("hop".into())));
+}
+
+#[test]
+fn only_ascii_whitespace_is_blank() {
+    assert_eq!(decode(r#"{"job":"\u2009","urn":"urn:b"}"#).urn(), "\u{2009}");
+    assert_eq!(decode(r#"{"job":"\u000b ","urn":"urn:b"}"#).urn(), "urn:b");
+}
+
+#[test]
+fn a_numeric_id_is_not_received_as_an_empty_one() {
+    let body = BYTES.replace(r#""m-1""#, "17");
+    let version = sendoff_formats::babelqueue::gate::Native::Absent;
+    assert_eq!(
+        Envelope::receive(body.as_bytes(), version),
+        Err(EnvelopeError::Mistyped("meta.id"))
+    );
 }

@@ -38,17 +38,22 @@ impl Subscriber for Log {
     fn exit(&self, _: &Id) {}
 }
 
+/// Runs `work` and returns its result with the warnings it logged.
+pub(crate) fn logged<T>(work: impl FnOnce() -> T) -> (T, Vec<String>) {
+    let log = Log::default();
+    let result = tracing::subscriber::with_default(log.clone(), work);
+    (result, log.0.lock().unwrap().clone())
+}
+
 #[test]
 fn each_forbidden_key_is_one_warning_with_its_pointer_and_no_value() {
-    let log = Log::default();
-    tracing::subscriber::with_default(log.clone(), || {
+    let ((), lines) = logged(|| {
         let body = br#"{"job":"urn:a","timestamp":"secret","meta":{"ts":"secret","id":"m-1"}}"#;
         let envelope = Envelope::decode(body).unwrap();
         assert_eq!(envelope.forbidden().len(), 2);
         // What has none warns of nothing.
         Envelope::decode(&envelope.encode()).unwrap();
     });
-    let lines = log.0.lock().unwrap().clone();
     assert_eq!(lines.len(), 2, "{lines:?}");
     for (line, pointer) in lines.iter().zip(["\"/timestamp\"", "\"/meta/ts\""]) {
         let expected = ["WARN", "code=\"BABELQUEUE_FORBIDDEN_KEY\"", pointer];

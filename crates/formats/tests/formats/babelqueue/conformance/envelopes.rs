@@ -4,12 +4,7 @@ use sendoff_formats::babelqueue::{Envelope, Refusal};
 use sendoff_formats::json::Json;
 use serde_json::Value;
 
-use super::{Suite, cases};
-
-/// By the parser of ours, so that types are compared strictly.
-fn json(value: &Value) -> Json {
-    Json::parse(value.to_string().as_bytes()).unwrap()
-}
+use super::{Suite, cases, json};
 
 fn check(suite: &Suite, case: &Value) {
     let body = suite.file(&case["file"]);

@@ -4,6 +4,8 @@
 //! `SENDOFF_BABELQUEUE_CONFORMANCE` names the folder of the public suite, the one there too.
 
 mod attempts;
+mod codec;
+mod consumer;
 mod envelopes;
 mod idempotency;
 mod payload_schema;
@@ -11,6 +13,7 @@ mod projections;
 
 use std::path::PathBuf;
 
+use sendoff_formats::json::Json;
 use serde_json::Value;
 
 /// The folder of the public suite, where there is one.
@@ -46,7 +49,7 @@ pub(crate) fn suites() -> Vec<Suite> {
     std::iter::once(own).chain(public).map(Suite::read).collect()
 }
 
-/// Makes a test of each case, named after it, and one that finds cases without a test.
+/// Makes a test of each case, named after it, and one that runs the remaining cases.
 macro_rules! cases {
     ($run:path, $pointer:literal, [$($test:ident: $name:literal,)*]) => {
         $(#[test]
@@ -57,12 +60,13 @@ macro_rules! cases {
         })*
 
         #[test]
-        fn every_case_has_a_test() {
+        fn all_other_cases() {
             let tests = [$($name),*];
             for suite in $crate::babelqueue::conformance::suites() {
                 for case in suite.manifest.pointer($pointer).unwrap().as_array().unwrap() {
-                    let name = case["name"].as_str().unwrap();
-                    assert!(tests.contains(&name), "the case {name} has no test");
+                    if !tests.contains(&case["name"].as_str().unwrap()) {
+                        $run(&suite, case);
+                    }
                 }
             }
         }
@@ -70,25 +74,46 @@ macro_rules! cases {
 }
 pub(crate) use cases;
 
+/// Makes a test of each list of cases that only the public suite has.
+macro_rules! sections {
+    ($($test:ident: $pointer:literal => $run:expr,)*) => {
+        $(#[test]
+        #[ignore = "needs the public suite in SENDOFF_BABELQUEUE_CONFORMANCE"]
+        fn $test() {
+            let suite = super::suites().remove(1);
+            let cases = suite.manifest.pointer($pointer).unwrap()["cases"].as_array().unwrap();
+            assert!(!cases.is_empty());
+            for case in cases {
+                println!("case {}", case.get("name").unwrap_or(case));
+                $run(&suite, case);
+            }
+        })*
+    };
+}
+pub(crate) use sections;
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
+}
+
+/// Converts with our own parser, so that types are compared strictly.
+fn json(value: &Value) -> Json {
+    Json::parse(value.to_string().as_bytes()).unwrap()
+}
+
 #[test]
-fn every_part_of_the_suite_has_tests() {
-    let known = [
-        "schema_version",
-        "description",
-        "cases",
-        "idempotency",
-        "sqs",
-        "asb",
-        "pulsar",
-        "kafka",
-        "artemis",
-        "redis",
-        "rabbitmq",
-        "payload_schema",
-    ];
+fn every_section_is_tested_or_known_not_to_apply() {
+    let metadata = "schema_version conformance_version description sections exceptions";
+    let tested = "cases idempotency sqs asb pulsar kafka artemis redis rabbitmq payload_schema roundtrip \
+        data_shape forbidden_keys extension_write encode_reject payload_schema_unicode trim job_type \
+        traceparent poison_dlq identity_verdict kafka_poison version_gate_sqs version_gate_asb";
+    // `App` has no delayed retries and no transport for a particular broker.
+    let not_applicable = "delay backoff retry_backoff redis_layout redis_delay pulsar_exhaustion \
+        version_gate_pulsar version_gate_artemis";
+    let known = [metadata, tested, not_applicable].join(" ");
     for suite in suites() {
-        for part in suite.manifest.as_object().unwrap().keys() {
-            assert!(known.contains(&part.as_str()), "the part {part} has no tests");
+        for section in suite.manifest.as_object().unwrap().keys() {
+            assert!(known.split(' ').any(|name| name == section), "{section} has no tests");
         }
     }
 }

@@ -4,15 +4,25 @@ use sendoff_formats::babelqueue::payload::Schema;
 use sendoff_formats::json::Json;
 use serde_json::Value;
 
-use super::{Suite, cases};
+use super::{Suite, cases, sections};
 
 fn run(suite: &Suite, case: &Value) {
-    let schema = suite.manifest["payload_schema"]["schema"].to_string();
+    check(&suite.manifest["payload_schema"], case);
+}
+
+fn run_unicode(suite: &Suite, case: &Value) {
+    check(&suite.manifest["payload_schema_unicode"], case);
+}
+
+fn check(section: &Value, case: &Value) {
+    let schema = section["schema"].to_string();
     let schema = Schema::parse(schema.as_bytes()).unwrap();
     let data = Json::parse(case["data"].to_string().as_bytes()).unwrap();
     let violations = schema.violations(&data);
     assert_eq!(violations.is_empty(), case["valid"].as_bool().unwrap(), "{violations:?}");
 }
+
+sections! { unicode: "/payload_schema_unicode" => run_unicode, }
 
 cases!(run, "/payload_schema/cases", [
     valid_minimal: "valid-minimal",
