@@ -1,5 +1,8 @@
 //! `sendoff host`: the document's scripts, with a partner that answers in files.
 
+#[cfg(target_os = "linux")]
+mod uploads;
+
 use std::fs;
 use std::io::Read;
 use std::net::TcpListener;

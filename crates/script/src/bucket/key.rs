@@ -49,6 +49,11 @@ pub fn check_key(key: &str) -> Result<()> {
     Ok(())
 }
 
+/// Whether a file name is one that writers choose to keep a file out of a bucket.
+pub(super) fn is_hidden(name: &str) -> bool {
+    name.starts_with('.') || name.to_ascii_lowercase().ends_with(".tmp")
+}
+
 /// Checks a key that becomes a path on this platform.
 pub(super) fn check_file_key(key: &str) -> Result<()> {
     check_key(key)?;

@@ -9,7 +9,7 @@ mod key;
 mod s3;
 
 pub use folder::Folder;
-pub(crate) use folder::tag;
+pub(crate) use folder::{Fingerprint, tag};
 pub use key::check_key;
 #[cfg(feature = "s3")]
 pub(crate) use s3::decode_key;

@@ -3,7 +3,6 @@
 //! Events are outbox messages, so a [`sendoff_core::Relay`] orders and retries them. Bucket watchers,
 //! schedules and external queues produce events by writing to the outbox.
 
-mod closed;
 mod cron;
 mod desk;
 mod desks;

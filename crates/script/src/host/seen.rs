@@ -12,6 +12,8 @@ use sendoff_core::step::{Assumed, Item, ItemQuery, ItemWrite, PAGE_MAX, Step, St
 use sendoff_core::{Error, ErrorKind, Message, Result};
 use uuid::Uuid;
 
+use crate::bucket::Fingerprint;
+
 /// Items of the host's own: no tenant has this name.
 const HOST: &str = "";
 /// Tags that are kept of one object: the last ones. More than two there are where writes were broken off.
@@ -34,7 +36,7 @@ pub(super) struct Seen {
 /// What is known of an object.
 #[derive(Debug, Clone, Default)]
 struct Known {
-    /// Tags, with spaces between.
+    /// Tags and the fingerprint of the last upload, separated by spaces.
     tags: String,
     /// The look before which it was learnt.
     look: u64,
@@ -121,10 +123,29 @@ impl Seen {
             || self.known().get(name).is_some_and(|known| known.has(tag))
     }
 
-    /// Commits that an object was seen, with its event; false where another host has seen it or written it.
-    pub(super) async fn note(&self, name: &[u8], tag: &str, event: Message) -> Result<bool> {
-        let is_new = |tags: &str| (!has(tags, tag)).then(|| with(tags, tag));
-        self.change(name, is_new, Some(event)).await
+    /// Records an object together with its event. Returns false if another host has seen or written it.
+    pub(super) async fn note(
+        &self,
+        name: &[u8],
+        tag: &str,
+        fingerprint: &Fingerprint,
+        event: Message,
+    ) -> Result<bool> {
+        let add = |tags: &str| {
+            let older = tags.split(' ').filter(|tag| Fingerprint::parse(tag).is_none());
+            let older = older.collect::<Vec<_>>().join(" ");
+            (!has(tags, tag)).then(|| with(&with(&older, tag), &fingerprint.to_string()))
+        };
+        self.change(name, add, Some(event)).await
+    }
+
+    /// Records a new tag without an event if it belongs to the upload that was noted last.
+    pub(super) async fn retag(&self, name: &[u8], tag: &str, now: &Fingerprint) -> Result<bool> {
+        let add = |tags: &str| {
+            let last = tags.split(' ').find_map(Fingerprint::parse)?;
+            (last.is_same_upload(now) && !has(tags, tag)).then(|| with(tags, tag))
+        };
+        self.change(name, add, None).await
     }
 
     /// Changes the tags of an object where `to` gives others; false where it gives none.
@@ -174,7 +195,7 @@ impl Seen {
     pub(super) async fn forget(
         &self,
         bucket: &[u8],
-        there: &HashSet<Vec<u8>>,
+        may_exist: impl Fn(&[u8]) -> bool,
         look: u64,
     ) -> Result<()> {
         let gone: Vec<Vec<u8>> = {
@@ -183,7 +204,7 @@ impl Seen {
             let gone = known.iter().filter(|(name, known)| {
                 known.look < look
                     && name.starts_with(bucket)
-                    && !there.contains(*name)
+                    && !may_exist(name)
                     && !writing.contains(*name)
             });
             gone.take(FORGOTTEN_MAX).map(|(name, _)| name.clone()).collect()
@@ -224,14 +245,13 @@ impl Drop for Writing<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashSet;
     use std::sync::Arc;
 
     use sendoff_core::Message;
     use sendoff_core::store::OutboxAdmin;
     use sendoff_stores::sqlite::{SqliteOptions, SqliteStore};
 
-    use super::{Seen, has, name, with};
+    use super::{Fingerprint, Seen, has, name, with};
 
     #[tokio::test]
     async fn what_is_written_while_a_look_goes_on_is_not_forgotten_at_its_end() {
@@ -246,15 +266,15 @@ mod tests {
         writing.expects("t1").await.unwrap();
         let later = seen.look();
         // It is expected, and not there yet.
-        seen.forget(&bucket, &HashSet::new(), later).await.unwrap();
+        seen.forget(&bucket, |_| false, later).await.unwrap();
         writing.written("t1").await.unwrap();
-        seen.forget(&bucket, &HashSet::new(), look).await.unwrap();
+        seen.forget(&bucket, |_| false, look).await.unwrap();
         assert!(seen.is_known(&object, "t1"));
         let another = Seen::new(store);
         another.load().await.unwrap();
         assert!(another.is_known(&object, "t1"), "and the store has it");
         let last = seen.look();
-        seen.forget(&bucket, &HashSet::new(), last).await.unwrap();
+        seen.forget(&bucket, |_| false, last).await.unwrap();
         assert!(!seen.is_known(&object, "t1"), "it is gone");
     }
 
@@ -266,8 +286,9 @@ mod tests {
         store.migrate().await.unwrap();
         let seen = Seen::new(store.clone());
         let object = name("acme", "In", "a");
+        let print = Fingerprint::parse("a@1").unwrap();
         let event = || Message::builder("test", "acme.$object").id("event").build().unwrap();
-        assert!(seen.note(&object, "partners", event()).await.unwrap());
+        assert!(seen.note(&object, "partners", &print, event()).await.unwrap());
         let writing = seen.writing("acme", "In", "a");
         writing.expects("first").await.unwrap();
         // A host that died there knows both, and so does the next one that dies.
@@ -276,7 +297,7 @@ mod tests {
         assert!(next.is_known(&object, "partners") && next.is_known(&object, "first"));
         let writing_again = next.writing("acme", "In", "a");
         writing_again.expects("second").await.unwrap();
-        assert!(!next.note(&object, "first", event()).await.unwrap(), "another host's own");
+        assert!(!next.note(&object, "first", &print, event()).await.unwrap(), "another host's own");
         writing_again.written("second").await.unwrap();
         assert!(next.is_known(&object, "second") && !next.is_known(&object, "first"));
         drop(writing);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use sendoff::backend::Options;
 use sendoff::inbox::ConsumerName;
@@ -67,6 +68,8 @@ pub(super) struct BucketTable {
     #[serde(default = "yes")]
     events: bool,
     notifications: Option<String>,
+    temporary_suffixes: Option<Vec<String>>,
+    quiet_ms: Option<u64>,
 }
 
 /// Whether no folder of a tenant's buckets is another one's, or within it, whose objects are events: what a script puts
@@ -125,7 +128,14 @@ impl Places {
             BucketEntry::Address(url) => (url, true, None),
             BucketEntry::Table(table) => (&table.url, table.events, table.notifications.as_ref()),
         };
+        let (suffixes, quiet_ms) = match entry {
+            BucketEntry::Address(_) => (None, None),
+            BucketEntry::Table(table) => (table.temporary_suffixes.as_ref(), table.quiet_ms),
+        };
         if url.starts_with("s3://") {
+            if suffixes.is_some() || quiet_ms.is_some() {
+                return refuse("`temporary_suffixes` and `quiet_ms` apply to folders only");
+            }
             #[cfg(feature = "s3")]
             return self
                 .s3
@@ -141,7 +151,13 @@ impl Places {
         if notifications.is_some() {
             return refuse("folders are watched directly and take no `notifications`");
         }
-        let folder = Folder::open(&beside.join(path))?;
+        let mut folder = Folder::open(&beside.join(path))?;
+        if let Some(suffixes) = suffixes {
+            folder = folder.with_temporary_suffixes(suffixes)?;
+        }
+        if let Some(quiet_ms) = quiet_ms {
+            folder = folder.with_quiet_period(Duration::from_millis(quiet_ms));
+        }
         tenant.buckets.insert(name.to_owned(), Arc::new(folder.clone()) as Arc<dyn Bucket>);
         Ok(events.then_some(folder))
     }

@@ -1,7 +1,7 @@
 //! Decides which files of a watched folder are completely written.
 //!
 //! A file is complete once it was renamed into place or, on Linux, closed after writing. Without
-//! such an event it is complete once it has stopped changing.
+//! such an event it is complete once it has stopped changing and has no known writer.
 
 use std::collections::HashSet;
 use std::fs::Metadata;
@@ -14,21 +14,36 @@ use notify::{Config, Event, EventKind, EventKindMask, RecommendedWatcher, Recurs
 use sendoff_core::time::Clock;
 use tokio::sync::Notify;
 
+use super::writers::{Writers, are_hidden};
 use crate::bucket::{Object, check_key, tag};
 
 /// Only inotify reports that a file was closed after writing.
 const REPORTS_CLOSE: bool = cfg!(any(target_os = "linux", target_os = "android"));
 /// How long a file without events must be unchanged.
-const QUIET_SECONDS: i64 = 1;
-/// How long a file that is still open for writing must be unchanged.
-const OPEN_SECONDS: i64 = 300;
+const QUIET: Duration = Duration::from_secs(1);
+/// The same if its writer cannot be looked up.
+const QUIET_HIDDEN: Duration = Duration::from_secs(30);
+/// How long to wait for the close that should follow a write.
+const STALLED: Duration = Duration::from_secs(300);
 /// Files tracked per state. Further ones are judged by their change time.
 const TRACKED_MAX: usize = 16_384;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Upload {
+    Incomplete,
+    /// Open for writing, but idle for a long time.
+    Stalled,
+    /// `rewritten` means that a write was observed, so the upload is new even if its content is not.
+    Complete {
+        rewritten: bool,
+    },
+}
 
 /// What the events have shown so far, by object key.
 #[derive(Default)]
 struct Files {
-    open: HashSet<String>,
+    /// Still open, unless also in `complete`.
+    written: HashSet<String>,
     complete: HashSet<String>,
     /// A new folder may hold files that caused no event.
     needs_scan: bool,
@@ -46,32 +61,49 @@ impl Files {
         // An event with both names of a rename repeats two events with one name each.
         let [path] = event.paths.as_slice() else { return false };
         let Some(key) = key(root, path) else { return false };
-        self.open.remove(&key);
-        self.complete.remove(&key);
+        let is_empty = || !path.metadata().is_ok_and(|file| file.len() > 0);
         match event.kind {
             EventKind::Create(_) | EventKind::Modify(ModifyKind::Name(_)) if path.is_dir() => {
                 self.needs_scan = true;
                 return true;
             }
-            EventKind::Remove(_) | EventKind::Modify(ModifyKind::Name(RenameMode::From)) => {}
+            EventKind::Remove(_) | EventKind::Modify(ModifyKind::Name(RenameMode::From)) => {
+                self.forget(&key);
+            }
+            // Some uploaders create the file, close it, and open it again to write.
+            EventKind::Access(_) if is_empty() => self.forget(&key),
             // Close-after-write is the only access event requested.
             EventKind::Access(_) | EventKind::Modify(ModifyKind::Name(_)) => {
-                track(&mut self.complete, key);
+                if !track(&mut self.complete, &key) {
+                    self.forget(&key);
+                }
                 return true;
             }
             // A hard link arrives with its content and is never closed.
-            EventKind::Create(_) if path.metadata().is_ok_and(|file| file.len() > 0) => {}
-            _ if REPORTS_CLOSE => track(&mut self.open, key),
-            _ => {}
+            EventKind::Create(_) if !is_empty() => self.forget(&key),
+            _ => {
+                self.complete.remove(&key);
+                if REPORTS_CLOSE {
+                    track(&mut self.written, &key);
+                }
+            }
         }
         false
     }
+
+    fn forget(&mut self, key: &str) {
+        self.written.remove(key);
+        self.complete.remove(key);
+    }
 }
 
-fn track(keys: &mut HashSet<String>, key: String) {
-    if keys.len() < TRACKED_MAX {
-        keys.insert(key);
+/// Returns false if there is no room.
+fn track(keys: &mut HashSet<String>, key: &str) -> bool {
+    let has_room = keys.len() < TRACKED_MAX;
+    if has_room {
+        keys.insert(key.to_owned());
     }
+    has_room
 }
 
 /// The object key of a path, if it has a valid one.
@@ -97,13 +129,15 @@ impl Shared {
 pub(super) struct Closed {
     root: PathBuf,
     clock: Clock,
+    quiet: Option<Duration>,
+    writers: Option<Writers>,
     watcher: Option<RecommendedWatcher>,
     shared: Arc<Shared>,
 }
 
 impl Closed {
     /// Starts watching. If that fails, files are judged by their change time alone.
-    pub(super) fn new(root: &Path) -> Self {
+    pub(super) fn new(root: &Path, quiet: Option<Duration>) -> Self {
         let shared = Arc::<Shared>::default();
         let handler = {
             let (shared, root) = (shared.clone(), root.to_owned());
@@ -117,7 +151,14 @@ impl Closed {
             (EventKindMask::CORE - EventKindMask::MODIFY_META) | EventKindMask::ACCESS_CLOSE;
         let config = Config::default().with_follow_symlinks(false).with_event_kinds(kinds);
         let watcher = Watcher::new(handler, config).inspect_err(|error| warn(root, error)).ok();
-        let mut closed = Self { root: root.to_owned(), clock: Clock::system(), watcher, shared };
+        let mut closed = Self {
+            root: root.to_owned(),
+            clock: Clock::system(),
+            quiet,
+            writers: None,
+            watcher,
+            shared,
+        };
         closed.watch();
         closed
     }
@@ -157,30 +198,64 @@ impl Closed {
 
     /// Drops the event of an object that needs no processing.
     pub(super) fn forget(&self, key: &str) {
-        self.shared.files().complete.remove(key);
+        let mut files = self.shared.files();
+        if files.complete.contains(key) {
+            files.forget(key);
+        }
     }
 
-    /// Whether an object is complete as listed. Accepting a partial one would cause two events.
-    pub(super) fn is_complete(&mut self, object: &Object) -> bool {
+    /// Call after each scan: its files may have been opened since the writers were listed.
+    pub(super) fn expire_writers(&mut self) {
+        self.writers = None;
+    }
+
+    /// The state of an object as listed. Accepting a partial one would cause two events.
+    pub(super) async fn upload(&mut self, object: &Object) -> Upload {
         // An earlier close must not vouch for a rewrite that began before the listing.
         self.flush();
         let path = self.root.join(&object.key);
-        // Locked before the file is checked, so that a later close cannot vouch for this version.
-        let mut files = self.shared.files();
-        let Ok(metadata) = path.metadata() else { return false };
-        if tag(&metadata) != object.tag {
-            return false;
+        let (file, written) = {
+            // Locked before the file is checked, so that a later close cannot vouch for this version.
+            let mut files = self.shared.files();
+            let Some(file) = path.metadata().ok().filter(|file| tag(file) == object.tag) else {
+                return Upload::Incomplete;
+            };
+            let written = files.written.contains(&object.key) && !has_time_set(&file);
+            if files.complete.contains(&object.key) {
+                files.forget(&object.key);
+                return Upload::Complete { rewritten: written };
+            }
+            (file, written)
+        };
+        let unchanged = seconds_unchanged(&path, &file, self.clock.now().as_second());
+        let unchanged = Duration::from_secs(unchanged.try_into().unwrap_or(0));
+        let quiet =
+            self.quiet.unwrap_or_else(|| if are_hidden(&file) { QUIET_HIDDEN } else { QUIET });
+        if unchanged <= quiet || written && unchanged <= STALLED {
+            return Upload::Incomplete;
         }
-        if files.complete.remove(&object.key) {
-            return true;
+        if self.writers.is_none() {
+            self.writers = tokio::task::spawn_blocking(Writers::list).await.ok();
         }
-        let needed = if files.open.contains(&object.key) { OPEN_SECONDS } else { QUIET_SECONDS };
-        let complete = seconds_unchanged(&path, &metadata, self.clock.now().as_second()) > needed;
-        if complete {
-            files.open.remove(&object.key);
+        if self.writers.as_ref().is_none_or(|writers| writers.hold(&path, &file)) {
+            return if unchanged > STALLED { Upload::Stalled } else { Upload::Incomplete };
         }
-        complete
+        self.shared.files().written.remove(&object.key);
+        Upload::Complete { rewritten: false }
     }
+}
+
+/// Whether the last change was not a write. inotify reports setting the modification time as one.
+#[cfg(unix)]
+fn has_time_set(file: &Metadata) -> bool {
+    use std::os::unix::fs::MetadataExt;
+
+    file.mtime().abs_diff(file.ctime()) > 1
+}
+
+#[cfg(windows)]
+fn has_time_set(_: &Metadata) -> bool {
+    false
 }
 
 fn warn(root: &Path, error: &notify::Error) {
@@ -217,7 +292,7 @@ mod tests {
     use std::io::Write;
     use std::time::Duration;
 
-    use super::Closed;
+    use super::{Closed, Upload};
     use crate::bucket::{Folder, Object, tag};
 
     const SOON: Duration = Duration::from_secs(30);
@@ -226,20 +301,26 @@ mod tests {
     async fn a_file_that_is_written_again_is_not_whole_before_it_is_closed() {
         let place = tempfile::tempdir().unwrap();
         let folder = Folder::open(place.path()).unwrap();
-        let mut closed = Closed::new(place.path());
+        let mut closed = Closed::new(place.path(), None);
         let path = place.path().join("a");
         std::fs::write(&path, "first").unwrap();
         closed.changed(SOON).await;
         // Nobody has looked at the first one yet.
         let mut second = File::create(&path).unwrap();
-        let under_way = folder.object("a").await.unwrap().unwrap();
-        assert!(!closed.is_complete(&under_way), "it was cut to be written");
+        let under_way = folder.object("a").unwrap();
+        assert!(!closed.is_complete(&under_way).await, "it was cut to be written");
         second.write_all(b"second").unwrap();
         drop(second);
-        assert!(!closed.is_complete(&under_way), "it is another one by now");
+        assert!(!closed.is_complete(&under_way).await, "it is another one by now");
         closed.changed(SOON).await;
-        let written = folder.object("a").await.unwrap().unwrap();
-        assert!(closed.is_complete(&written));
+        let written = folder.object("a").unwrap();
+        assert!(closed.is_complete(&written).await);
+    }
+
+    impl Closed {
+        async fn is_complete(&mut self, object: &Object) -> bool {
+            matches!(self.upload(object).await, Upload::Complete { .. })
+        }
     }
 
     fn listed(closed: &Closed, key: &str) -> Object {
@@ -247,21 +328,22 @@ mod tests {
         Object { key: key.to_owned(), bytes: metadata.len(), tag: tag(&metadata) }
     }
 
-    #[test]
-    fn queued_events_are_applied_before_a_file_is_judged() {
+    #[tokio::test]
+    async fn queued_events_are_applied_before_a_file_is_judged() {
         let place = tempfile::tempdir().unwrap();
         std::fs::create_dir(place.path().join("in")).unwrap();
-        let mut closed = Closed::new(place.path());
+        let mut closed = Closed::new(place.path(), None);
         let (path, staged) = (place.path().join("in/a"), place.path().join("in/a.tmp"));
         for _ in 0..50 {
             std::fs::write(&path, "first").unwrap();
-            let rewrite = File::create(&path).unwrap();
-            assert!(!closed.is_complete(&listed(&closed, "in/a")));
+            let mut rewrite = File::create(&path).unwrap();
+            assert!(!closed.is_complete(&listed(&closed, "in/a")).await);
+            rewrite.write_all(b"second").unwrap();
             drop(rewrite);
-            assert!(closed.is_complete(&listed(&closed, "in/a")));
+            assert!(closed.is_complete(&listed(&closed, "in/a")).await);
             std::fs::write(&staged, "renamed").unwrap();
             std::fs::rename(&staged, &path).unwrap();
-            assert!(closed.is_complete(&listed(&closed, "in/a")));
+            assert!(closed.is_complete(&listed(&closed, "in/a")).await);
             assert_eq!(closed.complete_keys(), Some(Vec::new()));
         }
     }
@@ -269,11 +351,11 @@ mod tests {
     #[tokio::test]
     async fn without_events_a_file_is_complete_once_it_stops_changing() {
         let place = tempfile::tempdir().unwrap();
-        let mut closed = Closed::new(&place.path().join("missing"));
+        let mut closed = Closed::new(&place.path().join("missing"), None);
         std::fs::create_dir(&closed.root).unwrap();
         std::fs::write(closed.root.join("a"), "content").unwrap();
         closed.changed(Duration::from_millis(2_100)).await;
         assert_eq!(closed.complete_keys(), Some(Vec::new()));
-        assert!(closed.is_complete(&listed(&closed, "a")));
+        assert!(closed.is_complete(&listed(&closed, "a")).await);
     }
 }

@@ -4,9 +4,13 @@
 //! link is never followed, neither as an object nor on the way to one, so that nothing in the folder
 //! leads out of it.
 
+mod fingerprint;
+mod scan;
+
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -18,22 +22,25 @@ use super::key::check_file_key;
 use super::{Bucket, Object, Staged};
 use crate::limits::OBJECT_BYTES_MAX;
 
-/// The most objects that are looked at for one list.
-const LISTED_MAX: usize = 1_000_000;
+pub(crate) use fingerprint::Fingerprint;
 
 const WRITING: &str = "writing an object";
 
 /// What begins and ends the name of an object that is being written.
 const UNDER_WAY: (&str, &str) = (".sendoff-", ".tmp");
 
-/// No write takes so long: whoever began it was killed.
-const ABANDONED_AFTER: Duration = Duration::from_secs(86_400);
+/// Used by Firefox and FTP clients, WinSCP, rclone and Chrome while a file is incomplete.
+const TEMPORARY_SUFFIXES: [&str; 4] = [".part", ".filepart", ".partial", ".crdownload"];
 
 /// A bucket in a folder.
 #[derive(Debug, Clone)]
 pub struct Folder {
     path: PathBuf,
     address: String,
+    /// In lower case.
+    temporary_suffixes: Arc<[String]>,
+    pub(crate) quiet: Option<Duration>,
+    reported: Arc<Mutex<scan::Reported>>,
 }
 
 impl Folder {
@@ -47,7 +54,43 @@ impl Folder {
         fs::create_dir_all(path).map_err(failed)?;
         // The folder itself may be reached by a link.
         let path = fs::canonicalize(path).map_err(failed)?;
-        Ok(Self { path, address })
+        let temporary_suffixes = TEMPORARY_SUFFIXES.map(str::to_owned).into();
+        Ok(Self { path, address, temporary_suffixes, quiet: None, reported: Arc::default() })
+    }
+
+    /// Replaces the suffixes of files and folders that raise no event: by default `.part`,
+    /// `.filepart`, `.partial` and `.crdownload`. Case is ignored. `.tmp` never raises one.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Invalid`] for a suffix that is empty, a path or a pattern.
+    pub fn with_temporary_suffixes(mut self, suffixes: &[impl AsRef<str>]) -> Result<Self> {
+        let suffixes = suffixes.iter().map(|suffix| suffix.as_ref().trim());
+        self.temporary_suffixes =
+            suffixes.map(|suffix| suffix.trim_start_matches('*').to_lowercase()).collect();
+        let is_invalid =
+            |suffix: &&String| suffix.is_empty() || suffix.contains(['/', '*', '?', ',']);
+        if let Some(suffix) = self.temporary_suffixes.iter().find(is_invalid) {
+            let what = format!("{suffix:?} is not a file name suffix such as \".part\"");
+            return Err(Error::invalid("opening a bucket", what));
+        }
+        Ok(self)
+    }
+
+    /// Sets how long a file must be unchanged before its event if the system did not report its
+    /// upload, as on a network file system. Default: 1 s, or 30 s for another user's file on Linux.
+    #[must_use]
+    pub fn with_quiet_period(mut self, quiet: Duration) -> Self {
+        self.quiet = Some(quiet);
+        self
+    }
+
+    /// Whether an object has a temporary name, or is the empty placeholder for one that has.
+    pub(crate) fn is_temporary(&self, object: &Object) -> bool {
+        let key = object.key.to_lowercase();
+        self.temporary_suffixes.iter().any(|suffix| {
+            key.split('/').any(|name| name.ends_with(suffix))
+                || object.bytes == 0 && self.path.join(format!("{}{suffix}", object.key)).exists()
+        })
     }
 
     /// The folder.
@@ -57,7 +100,7 @@ impl Folder {
     }
 
     /// Runs what blocks on a thread for it.
-    async fn blocking<T: Send + 'static>(
+    pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         doing: &'static str,
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
@@ -83,16 +126,18 @@ impl Folder {
         Ok(path)
     }
 
-    fn read(&self, key: &str) -> io::Result<Option<Bytes>> {
-        let file = match File::open(self.place(key)?) {
-            Ok(file) => file,
-            Err(error) if is_absent(&error) => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        let found = file.metadata()?;
-        if !found.is_file() {
-            return Ok(None);
+    fn open_file(&self, key: &str) -> io::Result<Option<File>> {
+        let path = self.place(key)?;
+        // The type is checked first, because opening a named pipe blocks.
+        let open = |found: fs::Metadata| found.is_file().then(|| File::open(&path)).transpose();
+        match path.metadata().and_then(open) {
+            Err(error) if is_absent(&error) => Ok(None),
+            opened => opened,
         }
+    }
+
+    fn read(&self, key: &str) -> io::Result<Option<Bytes>> {
+        let Some(file) = self.open_file(key)? else { return Ok(None) };
         let mut data = Vec::new();
         let limit = u64::try_from(OBJECT_BYTES_MAX).unwrap_or(u64::MAX);
         file.take(limit + 1).read_to_end(&mut data)?;
@@ -139,70 +184,10 @@ impl Folder {
         Ok(())
     }
 
-    /// An object as a list has it, if it is one.
-    pub(crate) async fn object(&self, key: &str) -> Result<Option<Object>> {
-        if check_file_key(key).is_err() {
-            return Ok(None);
-        }
-        let key = key.to_owned();
-        self.blocking("reading object metadata", move |own| {
-            let about = match own.place(&key).and_then(fs::symlink_metadata) {
-                Ok(about) if about.is_file() => about,
-                Ok(_) => return Ok(None),
-                Err(error) if is_absent(&error) => return Ok(None),
-                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(None),
-                Err(error) => return Err(error),
-            };
-            Ok(Some(Object { key, bytes: about.len(), tag: tag(&about) }))
-        })
-        .await
-    }
-
-    fn objects(&self, prefix: &str, after: Option<&str>) -> io::Result<Vec<Object>> {
-        let mut found = Vec::new();
-        // Only the folder that the prefix leads to has to be walked.
-        let above = prefix.rfind('/').map_or("", |at| &prefix[..at]);
-        if !above.is_empty() && check_file_key(above).is_err() {
-            return Ok(found);
-        }
-        let start = if above.is_empty() { self.path.clone() } else { self.place(above)? };
-        let mut folders = vec![(start, above.to_owned())];
-        while let Some((folder, key)) = folders.pop() {
-            let entries = match fs::read_dir(&folder) {
-                Ok(entries) => entries,
-                Err(error) if is_absent(&error) => continue,
-                Err(error) => return Err(error),
-            };
-            for entry in entries {
-                let entry = entry?;
-                let Some(name) = entry.file_name().to_str().map(str::to_owned) else { continue };
-                if is_abandoned(&name, &entry) {
-                    // Whoever lists next finds it again where it cannot be removed.
-                    drop(fs::remove_file(entry.path()));
-                    continue;
-                }
-                let key = if key.is_empty() { name } else { format!("{key}/{name}") };
-                if check_file_key(&key).is_err() {
-                    continue;
-                }
-                let Ok(kind) = entry.file_type() else { continue };
-                if kind.is_dir() {
-                    folders.push((entry.path(), key));
-                } else if kind.is_file()
-                    && key.starts_with(prefix)
-                    && after.is_none_or(|after| key.as_str() > after)
-                    && let Ok(about) = entry.metadata()
-                {
-                    found.push(Object { key, bytes: about.len(), tag: tag(&about) });
-                    if found.len() > LISTED_MAX {
-                        let what = format!("there are more than {LISTED_MAX} objects");
-                        return Err(io::Error::new(io::ErrorKind::QuotaExceeded, what));
-                    }
-                }
-            }
-        }
-        found.sort_unstable_by(|one, other| one.key.cmp(&other.key));
-        Ok(found)
+    /// The object at a valid key, as a scan would list it.
+    pub(crate) fn object(&self, key: &str) -> Option<Object> {
+        let file = self.place(key).and_then(fs::symlink_metadata).ok()?;
+        file.is_file().then(|| Object { key: key.to_owned(), bytes: file.len(), tag: tag(&file) })
     }
 }
 
@@ -246,14 +231,6 @@ impl Staged for StagedFile {
         let Self { under_way, bucket } = *self;
         bucket.blocking(WRITING, move |_| under_way.rename()).await
     }
-}
-
-/// Whether a write that a crash interrupted has left the file.
-fn is_abandoned(name: &str, entry: &fs::DirEntry) -> bool {
-    let age = || entry.metadata().ok()?.modified().ok()?.elapsed().ok();
-    name.starts_with(UNDER_WAY.0)
-        && name.ends_with(UNDER_WAY.1)
-        && age().is_some_and(|age| age > ABANDONED_AFTER)
 }
 
 fn is_link(path: &Path) -> bool {
@@ -323,7 +300,7 @@ impl Bucket for Folder {
     async fn list(&self, prefix: &str, after: Option<&str>, limit: usize) -> Result<Vec<Object>> {
         let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
         self.blocking("listing objects", move |own| {
-            let mut found = own.objects(&prefix, after.as_deref())?;
+            let mut found = own.scan(&prefix, after.as_deref())?.objects;
             found.truncate(limit);
             Ok(found)
         })

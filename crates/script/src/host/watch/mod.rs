@@ -1,28 +1,27 @@
-//! Watches: objects of a folder that are new or changed become events.
+//! Raises one event for each completed upload to a folder.
 //!
-//! What was seen is kept (`seen`), so that what appeared while the host was down becomes an event at its start,
-//! and nothing becomes one twice. A file is taken once it
-//! was closed or renamed into its place: see `closed`. Where that is not reported, such as on a network's
-//! file system or at the start, a file is taken once it has not changed for some seconds.
-//!
-//! What the host itself writes for a script is no event: a script that is called for what it wrote would
-//! go on for ever.
+//! Uploads are recorded in the store (`seen`), so a file that arrived while the host was down raises
+//! its event at startup. Files that scripts write raise none, which would otherwise loop.
+
+mod closed;
+mod writers;
 
 use std::collections::HashSet;
+use std::fmt::Display;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sendoff_core::{Error, ErrorKind, Message, Result};
 use sha2::{Digest, Sha256};
 
-use super::closed::Closed;
 use super::seen::{Seen, name};
 use crate::bucket::{Bucket, Folder, Object};
 use crate::event::ObjectEvent;
 use crate::topic;
+use closed::{Closed, Upload};
 
-/// Objects of one page of a list.
-const PAGE: usize = 10_000;
+const SCANNING: &str = "scanning a bucket";
 /// The source of the events.
 const SOURCE: &str = "host.buckets";
 /// How long between two looks where nothing is told.
@@ -40,7 +39,7 @@ pub(super) struct Watch {
 impl Watch {
     /// Watches until the task is dropped.
     pub(super) async fn run(self, committed: sendoff_core::Wake) {
-        let mut closed = Closed::new(self.folder.path());
+        let mut closed = Closed::new(self.folder.path(), self.folder.quiet);
         let mut next = Instant::now();
         loop {
             let told = closed.complete_keys().filter(|_| Instant::now() < next);
@@ -62,20 +61,22 @@ impl Watch {
     /// Looks at every object once.
     async fn look(&self, closed: &mut Closed, committed: &sendoff_core::Wake) -> Result<()> {
         let look = self.seen.look();
-        let (mut there, mut after) = (HashSet::new(), None::<String>);
-        loop {
-            let page = self.folder.list("", after.as_deref(), PAGE).await?;
-            let full = page.len() == PAGE;
-            after = page.last().map(|object| object.key.clone());
-            for object in page {
-                there.insert(self.note(&object, closed, committed).await?);
-            }
-            if !full {
-                break;
-            }
+        let scan = self.folder.blocking(SCANNING, |folder| folder.scan("", None)).await?;
+        closed.expire_writers();
+        for object in &scan.objects {
+            self.note(object, closed, committed).await?;
         }
         let bucket = name(&self.tenant, &self.name, "");
-        self.seen.forget(&bucket, &there, look).await
+        let listed: HashSet<_> = scan.objects.iter().map(|object| object.key.as_bytes()).collect();
+        let unreadable: HashSet<_> = scan.unreadable.iter().map(Path::new).collect();
+        // Forgetting an unreadable object would repeat its event once it is readable again.
+        let may_exist = |name: &[u8]| {
+            let key = &name[bucket.len()..];
+            listed.contains(key)
+                || str::from_utf8(key)
+                    .is_ok_and(|key| Path::new(key).ancestors().any(|up| unreadable.contains(up)))
+        };
+        self.seen.forget(&bucket, may_exist, look).await
     }
 
     /// Looks at some objects.
@@ -86,29 +87,49 @@ impl Watch {
         committed: &sendoff_core::Wake,
     ) -> Result<()> {
         for key in keys {
-            match self.folder.object(&key).await? {
-                Some(object) => drop(self.note(&object, closed, committed).await?),
+            let own = key.clone();
+            match self.folder.blocking(SCANNING, move |folder| Ok(folder.object(&own))).await? {
+                Some(object) => self.note(&object, closed, committed).await?,
                 None => closed.forget(&key),
             }
         }
         Ok(())
     }
 
-    /// Makes an event of an object that is whole and new. Answers the name under which it is known.
+    /// Raises the event of an object that is new and complete. Fails only if the store does.
     async fn note(
         &self,
         object: &Object,
         closed: &mut Closed,
         committed: &sendoff_core::Wake,
-    ) -> Result<Vec<u8>> {
+    ) -> Result<()> {
         let name = name(&self.tenant, &self.name, &object.key);
-        if self.seen.is_known(&name, &object.tag) {
+        if self.seen.is_known(&name, &object.tag) || self.folder.is_temporary(object) {
             closed.forget(&object.key);
-        } else if closed.is_complete(object) {
-            self.seen.note(&name, &object.tag, self.event(object)?).await?;
+            return Ok(());
+        }
+        let skip = |reason: &dyn Display| {
+            self.folder.report(&object.key, reason);
+            Ok(())
+        };
+        let rewritten = match closed.upload(object).await {
+            Upload::Incomplete => return Ok(()),
+            Upload::Stalled => return skip(&"still open for writing, but unchanged for 5 minutes"),
+            Upload::Complete { rewritten } => rewritten,
+        };
+        let own = object.clone();
+        let read =
+            self.folder.blocking("reading an upload", move |folder| folder.fingerprint(&own));
+        let (fingerprint, event) = match (read.await, self.event(object)) {
+            (Ok(Some(fingerprint)), Ok(event)) => (fingerprint, event),
+            (Ok(None), _) => return Ok(()),
+            (Err(error), _) | (_, Err(error)) => return skip(&error),
+        };
+        if rewritten || !self.seen.retag(&name, &object.tag, &fingerprint).await? {
+            self.seen.note(&name, &object.tag, &fingerprint, event).await?;
             committed.wake();
         }
-        Ok(name)
+        Ok(())
     }
 
     fn event(&self, object: &Object) -> Result<Message> {
