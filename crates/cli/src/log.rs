@@ -121,15 +121,32 @@ fn log(report: &Report, target: &str, quarantine: &str) {
         Report::Recovered { alert } => {
             tracing::info!(event = "recovered", alert = alert.as_str(), "alert cleared")
         }
+        Report::Stalled(_) | Report::Resumed => stall(report),
         // A report of a later library. It is not printed: it may hold a message.
         _ => tracing::warn!(event = "other", "the relay reported an unknown event"),
+    }
+}
+
+/// Logs the start or end of a stall.
+pub(crate) fn stall(report: &Report) {
+    match report {
+        Report::Stalled(stall) => tracing::error!(
+            event = "stalled",
+            cause = stall.cause.as_str(),
+            detail = stall.detail,
+            advice = stall.advice,
+            blocker_pid = stall.blocker.as_ref().and_then(|blocker| blocker.pid),
+            "delivery has stalled"
+        ),
+        Report::Resumed => tracing::info!(event = "resumed", "the stall has ended"),
+        _ => {}
     }
 }
 
 fn waiting(error: &Error) {
     tracing::warn!(
         event = "waiting", kind = error.kind().as_str(), %error,
-        "the next rows are locked by another process; trying again"
+        "rows are blocked by a lock or constraint; retrying"
     );
 }
 

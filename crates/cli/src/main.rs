@@ -20,6 +20,7 @@ mod log;
 mod members;
 mod output;
 mod secret;
+mod stall;
 mod stop;
 mod store;
 mod target;

@@ -25,6 +25,8 @@ mod seen;
 mod sql;
 #[cfg(feature = "sqlite")]
 pub mod sqlite;
+mod stall;
+mod sweep;
 
 use sendoff_core::backend::Registry;
 use sendoff_core::register_driver;

@@ -4,7 +4,7 @@
 
 use sendoff::inbox::{ConsumerName, judge_inbox_retention};
 use sendoff::store::doctor::Limits;
-use sendoff::store::{Finding, Grade};
+use sendoff::store::{Finding, Grade, Stall, StallCause};
 use sendoff::{Error, target_drivers};
 use serde_json::json;
 
@@ -13,6 +13,7 @@ use crate::configuration::{Configuration, parse_duration, settings};
 use crate::exit::{Ending, Exit, Failure};
 use crate::layout::Table;
 use crate::output::{Form, counted, shown};
+use crate::stall::{self, Read};
 use crate::store::Store;
 use crate::target::subscriber;
 
@@ -32,16 +33,29 @@ pub(crate) async fn run(
         oldest_due: duration("reading --oldest-due", &arguments.oldest_due)?,
         lanes: !matches!(configuration.row_locks(), Ok(Some(_))),
     };
-    let mut findings = match store(configuration, &limits).await {
-        Ok(findings) => findings,
-        Err(Failure::Error { error, exit }) if exit != Exit::Usage => vec![not_there(&error)],
+    let (mut findings, mut stall) = match store(configuration, &limits).await {
+        Ok(Read::Done(findings, stall)) => (findings, stall),
+        Ok(Read::Blocked(stall)) => (Vec::new(), Some(stall)),
+        Err(Failure::Error { error, exit }) if exit != Exit::Usage => {
+            (vec![not_there(&error)], None)
+        }
         Err(failure) => return Err(failure),
     };
-    findings.extend(inbox(configuration, arguments).await?);
+    if !stall.as_ref().is_some_and(|stall| stall.blocks_reads) {
+        findings.extend(inbox(configuration, arguments).await?);
+    }
     findings.push(settings(configuration));
-    findings.extend(targets(configuration).await?);
+    let targets = targets(configuration).await?;
+    if let Some(stall) = &mut stall {
+        blame_target(stall, &targets);
+    }
+    findings.extend(targets);
+    findings.extend(stall.as_ref().map(stalled));
     let worst = findings.iter().map(|finding| finding.grade).max().unwrap_or(Grade::Ok);
-    form.answer(&json!({ "worst": worst, "findings": findings }), &text(&findings))?;
+    form.answer(
+        &json!({ "worst": worst, "findings": findings, "stall": stall }),
+        &text(&findings),
+    )?;
     Ok(match worst {
         Grade::Ok => Exit::Done,
         Grade::Warning => Exit::Warnings,
@@ -50,19 +64,53 @@ pub(crate) async fn run(
 }
 
 /// The checks of the store or external table.
-async fn store(configuration: &Configuration, limits: &Limits) -> Result<Vec<Finding>, Failure> {
+async fn store(
+    configuration: &Configuration,
+    limits: &Limits,
+) -> Result<Read<Vec<Finding>>, Failure> {
     if let Some(layout) = configuration.layout()? {
-        return Ok(Table::open(configuration, layout, false)?.backend.examine(limits).await);
+        let table = Table::open(configuration, layout, false)?;
+        let mut detector = stall::of_table(configuration, &table);
+        return Ok(stall::read(&mut detector, table.backend.examine(limits)).await?);
     }
     let store = Store::open(configuration, false)?;
-    let mut findings = if let Ok(doctor) = store.doctor() {
-        doctor.examine(limits).await
-    } else {
+    if store.doctor().is_err() {
         store.check_schema().await?;
-        vec![Finding::ok("table", "reachable and migrated; this store has no other checks")]
+    }
+    let examine = async {
+        let mut findings = match store.doctor() {
+            Ok(doctor) => doctor.examine(limits).await,
+            Err(_) => {
+                vec![Finding::ok("table", "reachable and migrated; this store has no other checks")]
+            }
+        };
+        findings.extend(pauses(&store).await);
+        findings
     };
-    findings.extend(pauses(&store).await);
-    Ok(findings)
+    Ok(stall::read(&mut stall::of_store(configuration, &store), examine).await?)
+}
+
+/// Only a warning unless the cause is certain, because a slow target looks the same in a short sample.
+fn stalled(stall: &Stall) -> Finding {
+    let found = format!("{}: {}", stall.cause.as_str(), stall.detail);
+    if stall.cause.is_permanent() || stall.cause == StallCause::Locked {
+        Finding::failure("stall", found, &stall.advice)
+    } else {
+        Finding::warning("stall", found, &stall.advice)
+    }
+}
+
+/// Whether the store found no cause, which leaves the target: its outages leave no trace there.
+pub(super) fn is_unexplained(stall: &Stall) -> bool {
+    matches!(stall.cause, StallCause::Unknown | StallCause::Paused)
+}
+
+/// Explains such a stall by a failed check of a target.
+pub(super) fn blame_target(stall: &mut Stall, targets: &[Finding]) {
+    let failure = targets.iter().find(|finding| finding.grade == Grade::Failure);
+    if let Some(failure) = failure.filter(|_| is_unexplained(stall)) {
+        *stall = Stall::new(StallCause::Target, &failure.found);
+    }
 }
 
 fn not_there(error: &Error) -> Finding {
@@ -131,7 +179,7 @@ async fn inbox(
 }
 
 /// The target, where one is named, or each of the file's.
-async fn targets(configuration: &Configuration) -> Result<Vec<Finding>, Failure> {
+pub(super) async fn targets(configuration: &Configuration) -> Result<Vec<Finding>, Failure> {
     if let Some(url) = configuration.text(&settings::TO) {
         return target(configuration, url).await;
     }

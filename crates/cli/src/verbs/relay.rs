@@ -18,6 +18,7 @@ use crate::arguments::RelayArguments;
 use crate::configuration::{Configuration, parse_duration, settings};
 use crate::exit::{Ending, Exit, Failure};
 use crate::output::{Form, grouped, unread};
+use crate::stall;
 use crate::stop::Stop;
 use crate::target::Targets;
 
@@ -35,12 +36,7 @@ pub(crate) async fn run(
     form: Form,
 ) -> Ending {
     let settings = motion::Settings::of(configuration)?;
-    let until = arguments
-        .max_wait
-        .as_deref()
-        .map(|text| parse_duration(text).map_err(|why| Error::invalid("reading --max-wait", why)))
-        .transpose()?
-        .map(|wait| Instant::now() + wait);
+    let until = deadline(arguments)?;
     let from = Origin::open(configuration)?;
     let target = Targets::open(configuration)?;
     let stop = Stop::listen()?;
@@ -58,12 +54,13 @@ pub(crate) async fn run(
         Some(address) => Some(Server::begin(address, &monitor).await?),
         None => None,
     };
+    let startup =
+        stall::check_at_startup(from.detector(configuration), Some(&monitor), schema(&from));
     tokio::select! {
-        checked = schema(&from) => checked?,
+        checked = startup => checked?,
         () = &mut enough => return never_began(arguments.once),
     }
-    let Targets { shown, is_stdout, .. } = &target;
-    let is_stdout = *is_stdout;
+    let (shown, is_stdout) = (&target.shown, target.is_stdout);
     let relay = Motion::build(&from, &target, settings)?;
     monitor.watch(relay.handle(), shown);
     tracing::info!(
@@ -73,7 +70,8 @@ pub(crate) async fn run(
     );
     let has_terminal = !is_stdout || !std::io::stdout().is_terminal();
     let progress = progress::Line::begin(has_terminal.then_some(&relay));
-    let answer = if arguments.once {
+    let counters = relay.handle().progress;
+    let mut answer = if arguments.once {
         let once = relay.run_once(&from, enough).await;
         progress.end();
         drained(&once.map_err(|error| from.explain(error))?, &from.quarantine())
@@ -82,6 +80,7 @@ pub(crate) async fn run(
         progress.end();
         stopped(&tally)
     };
+    answer.add_duplicates(counters.duplicates());
     if let Some(server) = server {
         server.end().await;
     }
@@ -98,6 +97,13 @@ pub(crate) async fn run(
         form.remark(&answer.value, &answer.text)?;
     }
     Ok(answer.exit)
+}
+
+/// When `--max-wait` ends.
+fn deadline(arguments: &RelayArguments) -> Result<Option<Instant>, Error> {
+    let Some(text) = &arguments.max_wait else { return Ok(None) };
+    let wait = parse_duration(text).map_err(|why| Error::invalid("reading --max-wait", why))?;
+    Ok(Some(Instant::now() + wait))
 }
 
 /// Waits until the schema is known to be as needed: a database that is down does not end a relay.
@@ -135,6 +141,15 @@ struct Answer {
     exit: Exit,
     text: String,
     value: serde_json::Value,
+}
+
+impl Answer {
+    fn add_duplicates(&mut self, count: u64) {
+        self.value["duplicates"] = json!(count);
+        if count > 0 {
+            self.text.push_str(&format!("; the target dropped {} as duplicates", grouped(count)));
+        }
+    }
 }
 
 fn drained(once: &Once, quarantine: &str) -> Answer {

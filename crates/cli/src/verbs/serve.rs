@@ -8,6 +8,7 @@ use crate::configuration::{Configuration, FILE_DEFAULT, settings};
 use crate::exit::{Ending, Exit};
 use crate::http::{self, Bounds};
 use crate::output::Form;
+use crate::stall;
 use crate::stop::Stop;
 use crate::store::Store;
 
@@ -27,13 +28,15 @@ pub(crate) async fn run(configuration: &Configuration, form: Form) -> Ending {
     }
     let secrets = configuration.secrets(&settings::SERVE_CALLBACK_SECRET)?;
     let store = Store::open(configuration, false)?;
-    store.check_schema().await?;
+    let detector = stall::of_store(configuration, &store);
+    stall::watch_during(detector.clone(), None, store.check_schema()).await?;
     let (listener, address) =
         http::listen(configuration.text(&settings::SERVE_LISTEN).unwrap_or_default()).await?;
     let stop = Stop::listen()?;
     http::warn_if_exposed(address);
     let callbacks = !secrets.is_empty();
-    let mut api = Api::new().tokens(tokens).barriers(&store).monitor(Monitor::store(&store));
+    let monitor = Monitor::store(&store);
+    let mut api = Api::new().tokens(tokens).barriers(&store).monitor(monitor.clone());
     if callbacks {
         api = api.signer(Signer::new(secrets)?);
     }
@@ -58,7 +61,8 @@ pub(crate) async fn run(configuration: &Configuration, form: Form) -> Ending {
             if callbacks { "on" } else { "off: set SENDOFF_SERVE_CALLBACK_SECRET" },
         ),
     )?;
-    http::serve(listener, routes.fallback(not_found), bounds, stop).await;
+    let server = http::serve(listener, routes.fallback(not_found), bounds, stop);
+    stall::watch_during(detector, Some(&monitor), server).await;
     form.answer(&json!({ "event": "stopped" }), "stopped\n")?;
     Ok(Exit::Done)
 }

@@ -2,29 +2,50 @@
 
 use std::time::Duration;
 
-use sendoff::TableLook;
-use sendoff::store::{Holder, PauseStanding, Place, Stats};
+use sendoff::relay::StallDetector;
+use sendoff::store::{Holder, PauseStanding, Place, Stall, StallCause, Stats};
+use sendoff::{ErrorKind, Result, TableLook};
 use serde::Serialize;
+use serde_json::{Value, json};
+use tokio::time::timeout;
 
+use super::doctor;
 use crate::arguments::StatusArguments;
 use crate::configuration::{Configuration, duration_text, parse_duration};
-use crate::exit::{Ending, Exit, Failure};
+use crate::exit::{Ending, Exit};
 use crate::layout::Table;
 use crate::output::{Form, grouped, shown};
+use crate::stall::{self, Read};
 use crate::stop::Stop;
 use crate::store::Store;
 
 #[derive(Debug, Serialize)]
-struct Status<'a> {
-    store: &'a str,
+struct Answer {
     #[serde(flatten)]
-    stats: &'a Stats,
-    holders: &'a [Holder],
-    pauses: &'a [PauseStanding],
+    counts: Counts,
+    stall: Option<Stall>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+enum Counts {
+    Store(Status),
+    Table(Value),
+}
+
+#[derive(Debug, Serialize)]
+struct Status {
+    store: String,
+    #[serde(flatten)]
+    stats: Stats,
+    holders: Vec<Holder>,
+    pauses: Vec<PauseStanding>,
 }
 
 /// So many messages are named that hold others.
 const HOLDERS_MAX: u32 = 5;
+/// The time allowed for checking whether a target explains a stall.
+const TARGET_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Answers with the counts, once or, with `--watch`, until a signal.
 pub(crate) async fn run(
@@ -43,52 +64,84 @@ pub(crate) async fn run(
         Some(layout) => Counted::Table(Table::open(configuration, layout, false)?),
         None => Counted::Store(Store::open(configuration, false)?),
     };
-    match &store {
-        Counted::Store(store) => store.check_schema().await?,
-        Counted::Table(table) => table.backend.check_table().await?,
-    }
-    answer(&store, form).await?;
-    let Some(every) = every else {
-        return Ok(Exit::Done);
+    let mut detector = match &store {
+        Counted::Store(store) => stall::of_store(configuration, store),
+        Counted::Table(table) => stall::of_table(configuration, table),
     };
-    let stop = Stop::listen()?;
+    let watch = every.map(|every| Stop::listen().map(|stop| (every, stop))).transpose()?;
     loop {
+        match answer(configuration, &store, &mut detector).await {
+            Ok((value, text)) => form.answer(&value, &text)?,
+            // Keep watching until the lock is released.
+            Err(error) if every.is_some() && error.kind() == ErrorKind::Locked => {
+                form.tell(&error.into());
+            }
+            Err(error) => return Err(error.into()),
+        }
+        let Some((every, stop)) = &watch else { return Ok(Exit::Done) };
         tokio::select! {
             () = stop.asked() => return Ok(Exit::Done),
-            () = tokio::time::sleep(every.max(Duration::from_millis(100))) => {}
+            () = tokio::time::sleep(Duration::from_millis(100).max(*every)) => {}
         }
-        answer(&store, form).await?;
     }
 }
 
 /// What is counted.
 enum Counted {
     Store(Store),
-    /// Somebody else's table.
     Table(Table),
 }
 
-async fn answer(counted: &Counted, form: Form) -> Result<(), Failure> {
+/// The counts and any stall, as JSON and as text.
+async fn answer(
+    configuration: &Configuration,
+    counted: &Counted,
+    detector: &mut StallDetector,
+) -> Result<(Answer, String)> {
+    let ((counts, mut text), mut stall) = match stall::read(detector, counts(counted)).await? {
+        // Counts that leave out hidden rows would look like an empty outbox.
+        Read::Blocked(stall)
+        | Read::Done(_, Some(stall @ Stall { cause: StallCause::RowSecurity, .. })) => {
+            return Err(stall.to_error(detector.address()));
+        }
+        Read::Done(counts, stall) => (counts?, stall),
+    };
+    if let Some(stall) = &mut stall {
+        if doctor::is_unexplained(stall)
+            && let Ok(Ok(targets)) = timeout(TARGET_TIMEOUT, doctor::targets(configuration)).await
+        {
+            doctor::blame_target(stall, &targets);
+        }
+        let (cause, detail, advice) =
+            (stall.cause.as_str(), shown(&stall.detail), shown(&stall.advice));
+        text.push_str(&format!("STALLED      {cause}: {detail}\n             -> {advice}\n"));
+    }
+    Ok((Answer { counts, stall }, text))
+}
+
+async fn counts(counted: &Counted) -> Result<(Counts, String)> {
     let store = match counted {
         Counted::Store(store) => store,
-        Counted::Table(table) => return answer_of_table(table, form).await,
+        Counted::Table(table) => return table_counts(table).await,
     };
+    store.check_schema().await?;
     let stats = store.admin().stats().await.map_err(|e| store.explain(e))?;
     let holders = match stats.held + stats.retrying {
         0 => Vec::new(),
         _ => store.admin().holders(HOLDERS_MAX).await.map_err(|e| store.explain(e))?,
     };
     let pauses = store.active_pauses().await?;
-    let status = Status { store: &store.shown, stats: &stats, holders: &holders, pauses: &pauses };
-    form.answer(&status, &text(&status))
+    let status = Status { store: store.shown.clone(), stats, holders, pauses };
+    let text = text(&status);
+    Ok((Counts::Store(status), text))
 }
 
-/// Of somebody else's table little is known.
-async fn answer_of_table(table: &Table, form: Form) -> Result<(), Failure> {
+async fn table_counts(table: &Table) -> Result<(Counts, String)> {
+    table.backend.check_table().await?;
     let stats = table.backend.count().await?;
     let (pending, quarantined) = (stats.pending, stats.quarantined);
     let failing = table.backend.table_rows(&TableLook::Failing(1)).await?.into_iter().next();
-    let value = serde_json::json!({
+    let value = json!({
         "store": table.shown,
         "layout": table.layout.name(),
         "pending": pending,
@@ -106,11 +159,11 @@ async fn answer_of_table(table: &Table, form: Form) -> Result<(), Failure> {
         let error = first.error.as_deref().map_or(String::new(), |why| format!(": {}", shown(why)));
         text.push_str(&format!("failing      {} failed{times}{error}\n", shown(&first.id)));
     }
-    form.answer(&value, &text)
+    Ok((Counts::Table(value), text))
 }
 
-fn text(status: &Status<'_>) -> String {
-    let Status { store: address, stats, holders, pauses } = *status;
+fn text(status: &Status) -> String {
+    let Status { store: address, stats, holders, pauses } = status;
     let pending = format!(
         "{}  (due {}, of these retrying {}, postponed {})",
         grouped(stats.pending),

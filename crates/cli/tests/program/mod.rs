@@ -35,6 +35,7 @@ mod send;
 mod serve;
 mod serve_callback;
 mod sqs;
+mod stall;
 mod stores;
 mod up;
 mod up_batch;

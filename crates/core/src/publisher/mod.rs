@@ -114,6 +114,12 @@ pub trait Publisher: fmt::Debug + Send + Sync + 'static {
     /// publish reconnects.
     async fn reset(&self) {}
 
+    /// How many confirmed publishes the target dropped as duplicates since this publisher was
+    /// created. The default is 0, for targets that do not say.
+    fn duplicates(&self) -> u64 {
+        0
+    }
+
     /// Flushes and closes. The publisher's owner calls it after all relays using it have stopped.
     async fn close(&self) {}
 }

@@ -15,7 +15,8 @@ pub const COUNT_BOUND_MAX: u32 = 1_000_000;
 /// of the first lane does the counting, and a new owner reports active alerts again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AlertSettings {
-    /// The interval between counts, extended if counting is slow. Default 10 s.
+    /// The interval between counts, extended if counting is slow. Default 10 s. It is also the
+    /// [interval of stall checks](super::StallDetector::interval), which always run.
     pub every: Duration,
     /// Alert when the oldest due message reaches this age. Default: off.
     pub age: Option<Duration>,

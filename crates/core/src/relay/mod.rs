@@ -19,6 +19,7 @@ mod receive;
 mod report;
 mod route;
 mod settings;
+mod stall;
 mod sweep;
 mod timings;
 
@@ -41,6 +42,7 @@ pub use receive::Receiver;
 pub use report::{Alert, Progress, Readiness, Report, ReportHook, Tally};
 pub use route::{Routes, RoutesBuilder, TARGET_DEFAULT, TARGETS_MAX};
 pub use settings::RelaySettings;
+pub use stall::StallDetector;
 pub use timings::{Distribution, Timings};
 
 use self::sweep::final_sweep;
@@ -97,6 +99,12 @@ pub(crate) struct Parts {
     pub(crate) gate: Option<Arc<dyn Gate>>,
 }
 
+impl Parts {
+    fn detector(&self) -> StallDetector {
+        StallDetector::new(Arc::clone(&self.store)).interval(self.settings.alerts.every)
+    }
+}
+
 impl Relay {
     /// Returns a builder for a relay that sends every topic to `publisher`.
     pub fn builder(store: Arc<dyn OutboxStore>, publisher: Arc<dyn Publisher>) -> RelayBuilder {
@@ -150,7 +158,8 @@ impl Relay {
     /// Waits for retries, and for the leases of dead relays to expire.
     ///
     /// # Errors
-    /// Permanent store errors, such as [`crate::ErrorKind::SchemaTooNew`].
+    /// Permanent store errors, such as [`crate::ErrorKind::SchemaTooNew`], and a
+    /// [misconfiguration](StallDetector::misconfiguration) that hides rows or breaks their order.
     pub async fn run_once(
         self,
         admin: Arc<dyn OutboxAdmin>,
@@ -159,7 +168,7 @@ impl Relay {
         let progress = self.progress();
         let counts = once::Counts::Admin(admin);
         let is_drained = Box::new(|stats: &Stats| stats.due == 0);
-        let ending = once::Ending { counts, progress, is_drained };
+        let ending = once::Ending { counts, progress, detector: self.parts.detector(), is_drained };
         let store = Arc::clone(&self.parts.store);
         let once =
             once::run_once(ending, stop, |stop| Box::pin(lanes::run(self.parts, stop))).await?;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use crate::error::{Result, Retry};
-use crate::relay::{Progress, Tally};
+use crate::error::{ErrorKind, Result, Retry};
+use crate::relay::{Progress, StallDetector, Tally};
 use crate::store::{ClaimStore, OutboxAdmin, Stats};
 
 /// The result of [`super::Relay::run_once`].
@@ -43,6 +43,7 @@ const COUNT_BESIDE_EVERY: u32 = 20;
 pub(super) struct Ending {
     pub(super) counts: Counts,
     pub(super) progress: Progress,
+    pub(super) detector: StallDetector,
     pub(super) is_drained: Box<dyn Fn(&Stats) -> bool + Send + Sync>,
 }
 
@@ -68,6 +69,12 @@ pub(super) async fn run_once<'a>(
     stop: impl Future<Output = ()> + Send + 'a,
     run: impl FnOnce(Stopping<'a>) -> Pin<Box<dyn Future<Output = Tally> + Send + 'a>>,
 ) -> Result<Once> {
+    let mut stop: Stopping<'a> = Box::pin(stop);
+    tokio::select! {
+        biased;
+        verified = verify(&ending.detector) => { verified?; }
+        () = &mut stop => stop = Box::pin(std::future::ready(())),
+    }
     let (counted, ended) = oneshot::channel();
     let tally = run(Box::pin(async move {
         let stats = tokio::select! {
@@ -88,22 +95,38 @@ pub(super) async fn run_once<'a>(
 }
 
 async fn drained(ending: Ending) -> Result<Stats> {
-    let Ending { counts, progress, is_drained } = ending;
+    let Ending { counts, progress, detector, is_drained } = ending;
     let mut times = 0_u32;
     loop {
         tokio::time::sleep(COUNT_EVERY).await;
         times = times.wrapping_add(1);
+        if let Some(stall) = progress.stall().filter(|stall| stall.cause.is_permanent()) {
+            return Err(stall.to_error(detector.address()));
+        }
         let now = progress.tally();
         let stands_by = now.looks == 0;
         if now.window_rows > 0 || (stands_by && !times.is_multiple_of(COUNT_BESIDE_EVERY)) {
             continue;
         }
         match counts.stats().await {
-            Ok(stats) if is_drained(&stats) => return Ok(stats),
+            Ok(stats) if is_drained(&stats) && verify(&detector).await? => return Ok(stats),
             Ok(_) => {}
             Err(error) if error.retry() == Retry::Never => return Err(error),
             // The relay reports the outage and retries.
             Err(_) => {}
         }
+    }
+}
+
+/// Fails if the store hides rows or breaks their order. Returns `false` if the check must be retried.
+async fn verify(detector: &StallDetector) -> Result<bool> {
+    match detector.misconfiguration().await {
+        Ok(None) => Ok(true),
+        Ok(Some(stall)) => Err(stall.to_error(detector.address())),
+        // Any other error means that this store or role cannot run the check.
+        Err(error) => Ok(!matches!(
+            error.kind(),
+            ErrorKind::Unreachable | ErrorKind::Timeout | ErrorKind::Conflict | ErrorKind::Locked
+        )),
     }
 }

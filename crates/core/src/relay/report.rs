@@ -1,8 +1,8 @@
 //! Reports, readiness and counters of a running relay.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::message::Message;
 use crate::publisher::PublishError;
 use crate::relay::policy::Hold;
-use crate::store::QuarantineReason;
+use crate::store::{QuarantineReason, Stall};
 
 /// A failure or state change, reported after the relay has handled it.
 #[derive(Debug)]
@@ -62,8 +62,8 @@ pub enum Report {
         /// How many lanes there are.
         lanes: u16,
     },
-    /// A row-lock relay is blocked by a lock or lease. It stays ready and retries. Reported once
-    /// until a claim succeeds.
+    /// A lock or lease blocks a claim, or a lock or constraint keeps a row from being settled. The
+    /// relay stays ready and retries. Reported once until it succeeds.
     Waiting(Error),
     /// A store call failed. The relay is not ready until the store recovers.
     StoreFailed(Error),
@@ -95,6 +95,10 @@ pub enum Report {
         /// The alert.
         alert: Alert,
     },
+    /// Delivery has stalled. Reported again if the cause changes. It does not affect readiness.
+    Stalled(Stall),
+    /// The stall has ended.
+    Resumed,
 }
 
 impl Report {
@@ -136,7 +140,7 @@ impl Alert {
     }
 }
 
-/// Receives reports. It runs on the relay's task and must return quickly.
+/// Receives reports. It runs on the relay's tasks and must return quickly.
 pub type ReportHook = Arc<dyn Fn(&Report) + Send + Sync>;
 
 /// Calls the hook, containing any panic.
@@ -186,7 +190,11 @@ macro_rules! progress {
         pub struct Progress(Arc<Counters>);
 
         #[derive(Debug, Default)]
-        struct Counters { $($name: AtomicU64),* }
+        struct Counters {
+            $($name: AtomicU64,)*
+            duplicates: AtomicU64,
+            stall: Mutex<Option<Stall>>,
+        }
 
         /// A snapshot of the counters: totals since the start, or gauges where marked "now".
         #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
@@ -201,6 +209,29 @@ macro_rules! progress {
 
         }
     };
+}
+
+impl Progress {
+    /// The current stall, as of the last check.
+    #[must_use]
+    pub fn stall(&self) -> Option<Stall> {
+        self.0.stall.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Confirmed publishes that the targets dropped as duplicates: the sum of
+    /// [`Publisher::duplicates`](crate::Publisher::duplicates) at the last settlement.
+    #[must_use]
+    pub fn duplicates(&self) -> u64 {
+        self.0.duplicates.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_stall(&self, stall: Option<Stall>) {
+        *self.0.stall.lock().unwrap_or_else(PoisonError::into_inner) = stall;
+    }
+
+    pub(crate) fn set_duplicates(&self, count: u64) {
+        self.0.duplicates.store(count, Ordering::Relaxed);
+    }
 }
 
 macro_rules! adders {

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::{Age, Backlog, Content, QuarantineReason, RelayId, Stats};
-use crate::error::{Error, Result};
+use super::{Age, Backlog, Content, ProgressCheck, QuarantineReason, RelayId, Stats};
+use crate::error::{Error, ErrorKind, Result};
 use crate::message::Message;
 use crate::publisher::PublishError;
 
@@ -99,6 +99,18 @@ pub trait ClaimStore: fmt::Debug + Send + Sync + 'static {
         let Stats { due, held, quarantined, oldest_due_ms, .. } = self.count().await?;
         let oldest_due = oldest_due_ms.map(Duration::from_millis);
         Ok(Backlog { oldest_due, due, held, quarantined })
+    }
+
+    /// Reads the facts for stall detection, like [`super::OutboxStore::check_progress`].
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn check_progress(&self) -> Result<ProgressCheck> {
+        match self.backlog(ProgressCheck::COUNT_MAX).await {
+            // The store cannot count.
+            Err(error) if error.kind() == ErrorKind::Invalid => Ok(ProgressCheck::default()),
+            backlog => backlog.map(ProgressCheck::from),
+        }
     }
 
     /// The relay claims no more: what a store keeps of it between two claims may go.

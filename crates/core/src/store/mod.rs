@@ -19,10 +19,12 @@ mod lease;
 mod look;
 mod pause;
 mod resend;
+mod stall;
 mod tail;
 mod verdict;
 
 use std::fmt;
+use std::time::Duration;
 
 use async_trait::async_trait;
 
@@ -45,6 +47,7 @@ pub use pause::{
     TargetRoom, Tend, Tended,
 };
 pub use resend::{Resend, Resending, Wanted};
+pub use stall::{LockHolder, ProgressCheck, Stall, StallCause};
 pub use tail::TailAdmin;
 pub use verdict::{Outcome, Settled, Verdict};
 
@@ -114,6 +117,31 @@ pub trait OutboxStore: fmt::Debug + Send + Sync + 'static {
     /// [`crate::ErrorKind::Unreachable`] the outcome is unknown. Retrying is safe.
     async fn settle(&self, relay: &RelayId, verdicts: &[Verdict]) -> Result<Settled>;
 
+    /// Like [`OutboxStore::settle`], but waits at most `lock_wait` for a lock. The relay calls this
+    /// one. The default suits stores without row locks.
+    ///
+    /// # Errors
+    /// [`crate::ErrorKind::Locked`] or [`crate::ErrorKind::Invalid`] if a row is locked or violates
+    /// a constraint, and nothing was written. The relay then splits the batch to isolate that row.
+    async fn try_settle(
+        &self,
+        relay: &RelayId,
+        verdicts: &[Verdict],
+        lock_wait: Duration,
+    ) -> Result<Settled> {
+        let _ = lock_wait;
+        self.settle(relay, verdicts).await
+    }
+
+    /// Reads the facts for stall detection. It must be cheap, and must not wait for a fetch or for
+    /// long on a lock. The default uses [`OutboxStore::backlog`].
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn check_progress(&self) -> Result<ProgressCheck> {
+        self.backlog(ProgressCheck::COUNT_MAX).await.map(ProgressCheck::from)
+    }
+
     /// Measures the backlog for alerts and metrics, scanning about `count_max` rows per count at
     /// most. The oldest age is approximate: it considers the first ready row above each lane's
     /// floor and up to `count_max` delayed or failed rows.
@@ -132,10 +160,10 @@ pub trait OutboxStore: fmt::Debug + Send + Sync + 'static {
     /// Deletes up to `rows_max` expired deduplication entries, as many members of expired barriers,
     /// and expired retained messages, and compacts the published counter. Completes any open
     /// barrier left without pending members by an outside change, and logs it. Returns the number
-    /// of rows deleted, excluding dropped partitions.
+    /// of rows deleted, excluding dropped partitions. A job that fails must not stop the others.
     ///
     /// # Errors
-    /// Database errors.
+    /// Database errors that affect every job.
     async fn sweep(&self, rows_max: u32) -> Result<u64>;
 
     /// Reads the pauses and resumes parked rows, in one transaction.

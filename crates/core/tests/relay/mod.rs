@@ -17,4 +17,5 @@ mod panics;
 mod policies;
 mod row_locks;
 mod scene;
+mod stalls;
 mod trouble;

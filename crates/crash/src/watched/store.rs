@@ -80,6 +80,15 @@ impl OutboxStore for WatchedStore {
     }
 
     async fn settle(&self, relay: &RelayId, verdicts: &[Verdict]) -> Result<Settled> {
+        self.try_settle(relay, verdicts, std::time::Duration::MAX).await
+    }
+
+    async fn try_settle(
+        &self,
+        relay: &RelayId,
+        verdicts: &[Verdict],
+        lock_wait: std::time::Duration,
+    ) -> Result<Settled> {
         let published = || {
             verdicts
                 .iter()
@@ -87,7 +96,7 @@ impl OutboxStore for WatchedStore {
                 .map(|verdict| verdict.seq)
         };
         must(self.marks.rows_enter(Phase::Settling, published()));
-        match self.inner.settle(relay, verdicts).await {
+        match self.inner.try_settle(relay, verdicts, lock_wait).await {
             Ok(settled) => {
                 let rows = verdicts.iter().map(|verdict| {
                     let phase = match verdict.outcome {

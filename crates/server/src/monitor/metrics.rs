@@ -1,7 +1,7 @@
 //! Every metric, and the page that has them. `docs/reference/metrics.md` says how to read them.
 
 use sendoff_core::relay::{Tally, Timings};
-use sendoff_core::store::{AgeFrom, Backlog};
+use sendoff_core::store::{AgeFrom, Backlog, StallCause};
 
 use super::exposition::{Kind, Metric, Page};
 
@@ -19,6 +19,13 @@ const fn histogram(name: &'static str, help: &'static str) -> Metric {
 
 const BUILD: Metric = gauge("sendoff_build_info", "Always 1; labelled with the version.");
 const READY: Metric = gauge("sendoff_ready", "1 if /health/ready returns 200, else 0.");
+
+const STALLED: Metric =
+    gauge("sendoff_stalled", "1 while delivery is stalled for this cause, else 0.");
+const DUPLICATES: Metric = counter(
+    "sendoff_relay_publishes_duplicate_total",
+    "Confirmed publishes that the target dropped as duplicates.",
+);
 
 /// A metric of a tally, and which of its numbers it is.
 type OfTally = (Metric, fn(&Tally) -> u64);
@@ -143,6 +150,16 @@ pub(super) fn relay(page: &mut Page, target: &str, tally: &Tally, timings: &Timi
     let of_lanes = if known.lanes { &OF_LANES[..] } else { &[] };
     for (metric, of) in OF_RELAY.iter().chain(of_lanes) {
         page.count(metric, &[], of(tally));
+    }
+}
+
+pub(super) fn duplicates(page: &mut Page, target: &str, count: u64) {
+    page.count(&DUPLICATES, &[("target", target)], count);
+}
+
+pub(super) fn stall(page: &mut Page, current: Option<StallCause>) {
+    for cause in StallCause::ALL {
+        page.value(&STALLED, &[("cause", cause.as_str())], u8::from(current == Some(*cause)));
     }
 }
 

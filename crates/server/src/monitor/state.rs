@@ -3,7 +3,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use sendoff_core::backend::Store;
-use sendoff_core::store::ClaimStore;
+use sendoff_core::relay::Report;
+use sendoff_core::store::{ClaimStore, Stall};
 
 use super::backlog::{Backlogs, Source};
 use super::exposition::Page;
@@ -24,6 +25,8 @@ struct Shared {
     check: Option<StoreCheck>,
     /// The relay and its `target` label.
     relay: Mutex<Option<Arc<(RelayHandle, String)>>>,
+    /// The stall while no relay is watched.
+    stall: Mutex<Option<Stall>>,
 }
 
 impl Monitor {
@@ -46,7 +49,12 @@ impl Monitor {
     }
 
     fn new(source: Source, check: Option<StoreCheck>) -> Self {
-        Self(Arc::new(Shared { backlogs: Backlogs::of(source), check, relay: Mutex::default() }))
+        Self(Arc::new(Shared {
+            backlogs: Backlogs::of(source),
+            check,
+            relay: Mutex::default(),
+            stall: Mutex::default(),
+        }))
     }
 
     /// Reports this relay's readiness and metrics from now on, replacing any earlier relay.
@@ -55,6 +63,25 @@ impl Monitor {
     pub fn watch(&self, relay: impl Into<RelayHandle>, target: &str) {
         let watched = Arc::new((relay.into(), target.to_owned()));
         *self.0.relay.lock().unwrap_or_else(PoisonError::into_inner) = Some(watched);
+    }
+
+    /// Records a report from [`StallDetector::run`](sendoff_core::relay::StallDetector::run). A
+    /// process without a watched relay needs this to expose stalls.
+    pub fn record(&self, report: &Report) {
+        *self.0.stall.lock().unwrap_or_else(PoisonError::into_inner) = match report {
+            Report::Stalled(stall) => Some(stall.clone()),
+            Report::Resumed => None,
+            _ => return,
+        };
+    }
+
+    /// The current stall. This does not query the store.
+    #[must_use]
+    pub fn stall(&self) -> Option<Stall> {
+        match self.watched().as_deref() {
+            Some((relay, _)) => relay.progress.stall(),
+            None => self.0.stall.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+        }
     }
 
     fn watched(&self) -> Option<Arc<(RelayHandle, String)>> {
@@ -74,11 +101,14 @@ impl Monitor {
 
     pub(super) async fn metrics(&self) -> String {
         let mut page = Page::default();
-        metrics::process(&mut page, self.ready().await.is_ok());
-        let backlog = self.0.backlogs.read().await;
+        // Under a lock both time out, and in sequence they would outlast the scrape.
+        let (ready, backlog) = tokio::join!(self.ready(), self.0.backlogs.read());
+        metrics::process(&mut page, ready.is_ok());
+        metrics::stall(&mut page, self.stall().map(|stall| stall.cause));
         if let Some((relay, target)) = self.watched().as_deref() {
             let known = Known { lanes: relay.has_lanes, lag: !self.0.backlogs.is_external() };
             metrics::relay(&mut page, target, &relay.progress.tally(), &relay.timings, known);
+            metrics::duplicates(&mut page, target, relay.progress.duplicates());
         }
         metrics::outbox(&mut page, backlog.as_ref());
         page.text()

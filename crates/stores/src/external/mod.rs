@@ -13,4 +13,5 @@ pub(crate) mod layout;
 pub(crate) mod migrate;
 pub(crate) mod named_sql;
 pub(crate) mod sql;
+pub(crate) mod stall;
 pub(crate) mod table;

@@ -53,13 +53,9 @@ impl Syntax {
     /// The relay's statements for a layout.
     pub(crate) fn statements(&self, layout: &Layout) -> Result<Statements> {
         let mapping = mapping_of(layout);
-        let Terms { table, name, pending, quarantined, order, .. } = Terms::of(layout, self);
-        let order = match order {
-            None => String::new(),
-            Some(order) if order == name => format!(" ORDER BY {order}"),
-            Some(order) => format!(" ORDER BY {order}, {name}"),
-        };
-        let from = format!("FROM {table} t WHERE {pending}{order}");
+        let terms = Terms::of(layout, self);
+        let from = terms.pending_rows();
+        let Terms { table, pending, quarantined, .. } = terms;
         let is_messaging = layout.kind == Kind::Messaging;
         let (columns, weight) = self.selected(layout);
         let claim =
@@ -87,6 +83,19 @@ impl Syntax {
             count: Some(&count),
         };
         Statements::check(&texts, self.dialect)
+    }
+
+    /// Selects the first pending row, with `columns` added.
+    pub(crate) fn first_pending(&self, layout: &Layout, columns: &str) -> String {
+        let terms = Terms::of(layout, self);
+        let age = match layout.kind {
+            Kind::Mapped(_) => String::new(),
+            _ => format!(", {} AS oldest_due_ms", (self.age)(layout.kind == Kind::Messaging)),
+        };
+        let (name, from) = (&terms.name, terms.pending_rows());
+        format!(
+            "SELECT 1 AS pending, CAST({name} AS text) AS first_pending{age}{columns} {from} LIMIT 1"
+        )
     }
 
     /// The columns that a claim selects, and their size.
@@ -304,6 +313,17 @@ fn mapped(mapping: &Mapping, syntax: &Syntax) -> Terms {
 }
 
 impl Terms {
+    /// The FROM, WHERE and ORDER BY clauses that select pending rows.
+    fn pending_rows(&self) -> String {
+        let Self { table, name, pending, .. } = self;
+        let order = match &self.order {
+            None => String::new(),
+            Some(order) if order == name => format!(" ORDER BY {order}"),
+            Some(order) => format!(" ORDER BY {order}, {name}"),
+        };
+        format!("FROM {table} t WHERE {pending}{order}")
+    }
+
     fn of(layout: &Layout, syntax: &Syntax) -> Self {
         let terms = mapped(&mapping_of(layout), syntax);
         match layout.kind {

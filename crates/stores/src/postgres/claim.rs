@@ -7,7 +7,7 @@ use futures_util::future::{OptionFuture, join3};
 use sendoff_core::publisher::PublishError;
 use sendoff_core::store::{
     Backlog, ClaimRequest, ClaimStore, Claimed, ClaimedRow, Mark, MarkVerdict, Marked, OutboxAdmin,
-    OutboxStore, RelayId, Row, Stats, clean_error,
+    OutboxStore, ProgressCheck, RelayId, Row, Stats, clean_error,
 };
 use sendoff_core::{Error, ErrorKind, Message, Result};
 use tokio_postgres::types::ToSql;
@@ -75,6 +75,10 @@ impl ClaimStore for PostgresStore {
             Ok(rows.first().is_some_and(|row| row.get(0)))
         };
         self.claims.bounded(CLAIMING, asked).await
+    }
+
+    async fn check_progress(&self) -> Result<ProgressCheck> {
+        self.inspect(false).await
     }
 
     async fn count(&self) -> Result<Stats> {

@@ -9,7 +9,6 @@ use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
 use super::admin::{count, time};
-use super::pool::Checkout;
 use super::sql;
 use super::store::PostgresStore;
 use super::wire::Time;
@@ -76,13 +75,6 @@ impl RetentionAdmin for PostgresStore {
         };
         self.admin.bounded(DOING, resent).await
     }
-}
-
-/// Drops partitions whose time is over and makes the next ones; forgets marks of what has gone.
-pub(super) async fn sweep(checkout: &mut Checkout<'_>, rows_max: u32) -> Result<()> {
-    checkout.query(sql::KEEP_TURN, &[]).await?;
-    checkout.query(sql::SWEEP_RESENT, &[&i64::from(rows_max)]).await?;
-    Ok(())
 }
 
 fn retention(row: &Row) -> Retention {

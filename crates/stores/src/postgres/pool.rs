@@ -73,6 +73,11 @@ impl Pool {
         Ok(())
     }
 
+    /// Whether a checkout would have to wait for another call.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.permits.available_permits() == 0
+    }
+
     /// A connection for one call. It is closed unless the call ends with [`Checkout::keep`].
     pub(super) async fn checkout(&self, operation: &'static str) -> Result<Checkout<'_>> {
         let permit = self.permits.acquire().await.map_err(|_| {

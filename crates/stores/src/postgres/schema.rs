@@ -54,7 +54,13 @@ const MIGRATIONS: [(u32, &str); 6] = [
         ),
     ),
     (5, include_str!("migrations/0005_keep.sql")),
-    (6, include_str!("migrations/0006_send.sql")),
+    (
+        6,
+        concat!(
+            include_str!("migrations/0006_send.sql"),
+            include_str!("migrations/0006_publication.sql")
+        ),
+    ),
 ];
 
 /// Tables, indexes and sequences in the schema `sendoff`.

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use futures_util::future::{OptionFuture, join3};
 use sendoff_core::store::{Outcome, RelayId, Settled, Verdict, clean_error};
@@ -217,6 +218,7 @@ pub(super) async fn settle(
     keeping: &Keeping,
     relay: &RelayId,
     verdicts: &[Verdict],
+    lock_wait: Duration,
 ) -> Result<Settled> {
     let sorted = Sorted::of(verdicts);
     let claims = Claims::of(verdicts);
@@ -224,7 +226,15 @@ pub(super) async fn settle(
     let mut checkout = pool.checkout(DOING).await?;
     for _ in 0..RETENTION_CHANGES_MAX {
         let keeps = keeping.0.load(Ordering::Relaxed);
-        let (rows, released) = write(&mut checkout, &sorted, &claims, (relay, keeps)).await?;
+        let (rows, released) =
+            match write(&mut checkout, &sorted, &claims, (relay, keeps), lock_wait).await {
+                Err(error) if matches!(error.kind(), ErrorKind::Locked | ErrorKind::Invalid) => {
+                    // The transaction has rolled back, and the relay retries at once.
+                    checkout.keep();
+                    return Err(error);
+                }
+                written => written?,
+            };
         let (gone, holding, is_done): (i64, Vec<i64>, bool) =
             rows.first().map_or((0, Vec::new(), true), |row| (row.get(0), row.get(1), row.get(2)));
         if is_done {
@@ -250,12 +260,15 @@ async fn write(
     sorted: &Sorted<'_>,
     claims: &Claims,
     (relay, keeps): (&str, bool),
+    lock_wait: Duration,
 ) -> Result<(Vec<Row>, i64)> {
     let mut params: Params<'_> = vec![&sorted.published, &relay, &claims.lanes, &claims.epochs];
     if sorted.is_plain() {
         params.push(&sorted.ids);
         let text = if keeps { sql::SETTLE_PUBLISHED_KEEPING } else { sql::SETTLE_PUBLISHED };
-        return Ok((checkout.query(text, &params).await?, 0));
+        let settle = checkout.statement(text).await?;
+        let rows = checkout.query_within(lock_wait, settle.query(checkout.client(), &params)).await;
+        return Ok((rows.map_err(|error| checkout.rejected(DOING, error))?, 0));
     }
     params.extend([
         &sorted.failed.seqs as &(dyn ToSql + Sync),
@@ -271,7 +284,7 @@ async fn write(
     ]);
     let text = if keeps { sql::SETTLE_KEEPING } else { sql::SETTLE };
     let settle = checkout.statement(text).await?;
-    settle_in_transaction(checkout, sorted, (&settle, &params), relay).await
+    settle_in_transaction(checkout, sorted, (&settle, &params), relay, lock_wait).await
 }
 
 /// The order is: verdicts, followers of what failed, rows that were found blocked, and last what is
@@ -282,6 +295,7 @@ async fn settle_in_transaction(
     sorted: &Sorted<'_>,
     (settle, params): (&Prepared, &Params<'_>),
     relay: &str,
+    lock_wait: Duration,
 ) -> Result<(Vec<Row>, i64)> {
     let followers = prepare(checkout, sql::HOLD_FOLLOWERS, &sorted.holding).await?;
     let hold = prepare(checkout, sql::HOLD, &sorted.held).await?;
@@ -300,7 +314,7 @@ async fn settle_in_transaction(
     freed_params.extend([&sorted.freed.keys as &(dyn ToSql + Sync), &release_rows]);
     let promote_params: Params<'_> = vec![&sorted.leaving_lanes, &sorted.leaving_keys];
     let client = checkout.client();
-    let begin = checkout.begin();
+    let begin = checkout.begin_within(lock_wait);
     // Polled, and so sent, in this order. If one fails, those after it do nothing, and the COMMIT
     // is a rollback; so the results are read in this order, too.
     let (begun, (settled, followers, held), (released, promoted, committed)) = join3(
@@ -317,7 +331,7 @@ async fn settle_in_transaction(
         ),
     )
     .await;
-    let failed = |error| checkout.failed(error);
+    let failed = |error| checkout.rejected(DOING, error);
     begun.map_err(failed)?;
     let settled = settled.map_err(failed)?;
     followers.transpose().map_err(failed)?;

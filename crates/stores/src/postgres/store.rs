@@ -2,15 +2,15 @@
 
 use std::fmt;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::barrier::{KeySource, attend};
 use sendoff_core::publisher::PublishError;
 use sendoff_core::store::{
-    Backlog, LeaseGrant, LeaseRequest, Look, OutboxStore, Reading, RelayId, Settled, Sight, Tend,
-    Tended, Verdict,
+    Backlog, LeaseGrant, LeaseRequest, Look, OutboxStore, ProgressCheck, Reading, RelayId, Settled,
+    Sight, Tend, Tended, Verdict,
 };
-use sendoff_core::time::whole_micros;
 use sendoff_core::{Message, Result};
 
 use super::barrier::Rounds;
@@ -19,7 +19,7 @@ use super::listen::Listener;
 use super::options::PostgresOptions;
 use super::pool::Pool;
 use super::session::{Connector, Use};
-use super::{backlog, inbox, keep, lease, look, pause, settle, sql};
+use super::{backlog, lease, look, pause, settle};
 
 /// So many claims of one handle are open at once, at most.
 const CLAIMS_MAX: usize = 8;
@@ -52,13 +52,15 @@ pub struct PostgresStore {
     walks: Pool,
     settles: Pool,
     pub(super) claims: Pool,
-    leases: Pool,
+    pub(super) leases: Pool,
     pub(super) admin: Pool,
+    /// For stall checks while `admin` is exhausted.
+    pub(super) spare: Pool,
     pub(super) snapshots: Pool,
     pub(super) steps: Pool,
     listener: Listener,
     walk: Mutex<Walk>,
-    barriers: Rounds,
+    pub(super) barriers: Rounds,
     looking: look::Habits,
     keeping: settle::Keeping,
     roots: look::RootsIndex,
@@ -91,6 +93,7 @@ impl PostgresStore {
             claims: Pool::new(&connector, Use::Relay, CLAIMS_MAX),
             leases: Pool::new(&connector, Use::Relay, 2),
             admin: Pool::new(&connector, Use::Desk, 4),
+            spare: Pool::new(&connector, Use::Desk, 1),
             snapshots: Pool::new(&connector, Use::Desk, SNAPSHOTS_MAX),
             steps: Pool::new(&connector, Use::Relay, COMMITS_MAX),
             listener: Listener::new(&connector),
@@ -147,10 +150,19 @@ impl OutboxStore for PostgresStore {
     }
 
     async fn settle(&self, relay: &RelayId, verdicts: &[Verdict]) -> Result<Settled> {
+        self.try_settle(relay, verdicts, self.connector.options().answer_timeout).await
+    }
+
+    async fn try_settle(
+        &self,
+        relay: &RelayId,
+        verdicts: &[Verdict],
+        lock_wait: Duration,
+    ) -> Result<Settled> {
         if verdicts.is_empty() {
             return Ok(Settled::default());
         }
-        let settled = settle::settle(&self.settles, &self.keeping, relay, verdicts);
+        let settled = settle::settle(&self.settles, &self.keeping, relay, verdicts, lock_wait);
         self.settles.bounded(settle::DOING, settled).await
     }
 
@@ -159,33 +171,16 @@ impl OutboxStore for PostgresStore {
         self.walks.bounded(backlog::DOING, backlog::backlog(&self.walks, count_max)).await
     }
 
+    async fn check_progress(&self) -> Result<ProgressCheck> {
+        self.inspect(true).await
+    }
+
     async fn news(&self) -> Result<()> {
         self.listener.news().await
     }
 
     async fn sweep(&self, rows_max: u32) -> Result<u64> {
-        const DOING: &str = "sweeping the outbox";
-        let horizon = whole_micros(self.connector.options().horizon);
-        let horizon = i64::try_from(horizon).unwrap_or(i64::MAX);
-        let swept = async {
-            let mut checkout = self.leases.checkout(DOING).await?;
-            checkout.query(sql::SWEEP_TALLY, &[]).await?;
-            let mut swept = lease::sweep_keys(&mut checkout, rows_max, horizon).await?;
-            // The rest of the housekeeping does not depend on it.
-            if let Err(error) = keep::sweep(&mut checkout, rows_max).await {
-                tracing::warn!(%error, "failed to delete expired retained messages; will retry");
-            }
-            match inbox::sweep(&mut checkout, rows_max).await {
-                Ok(gone) => swept += gone,
-                Err(error) => {
-                    tracing::warn!(%error, "failed to delete expired inbox rows; will retry");
-                }
-            }
-            checkout.keep();
-            Ok(swept)
-        };
-        let gone = self.leases.bounded(DOING, swept).await?;
-        Ok(gone + self.barriers.sweep(self, rows_max).await?)
+        self.sweep_all(rows_max).await
     }
 
     async fn tend(&self, request: &Tend) -> Result<Tended> {

@@ -12,7 +12,7 @@ use rusqlite::{Connection, OptionalExtension};
 use sendoff_core::publisher::PublishError;
 use sendoff_core::store::{
     Ask, Backlog, ClaimRequest, ClaimStore, Claimed, ClaimedRow, LaneLease, LeaseRequest, Mark,
-    MarkVerdict, Marked, OutboxAdmin, OutboxStore, RelayId, Stats,
+    MarkVerdict, Marked, OutboxAdmin, OutboxStore, ProgressCheck, RelayId, Stats,
 };
 use sendoff_core::{Message, Result};
 
@@ -68,6 +68,10 @@ impl ClaimStore for SqliteStore {
         self.looks
             .run(CLAIMING, |session| session.read(|tx| Ok(!pause::pauses(tx)?.is_empty())))
             .await
+    }
+
+    async fn check_progress(&self) -> Result<ProgressCheck> {
+        OutboxStore::check_progress(self).await
     }
 
     async fn count(&self) -> Result<Stats> {

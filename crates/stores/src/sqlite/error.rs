@@ -138,6 +138,11 @@ fn explain(error: rusqlite::Error, operation: &'static str, path: &Path) -> Erro
         return error.caused_by(source);
     }
     let told = Error::new(kind, operation).subject(address(path));
+    let told =
+        match (kind == ErrorKind::Conflict).then(|| super::write_lock::holder(path)).flatten() {
+            Some(pid) => told.detail(format!("pid {pid} holds the write lock")),
+            None => told,
+        };
     let told = match advice(code) {
         Some(advice) => told.advice(advice),
         None => told,

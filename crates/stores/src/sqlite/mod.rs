@@ -85,10 +85,12 @@ mod schema;
 mod send;
 mod settle;
 mod sql;
+mod stall;
 mod step;
 mod store;
 mod tail;
 mod worker;
+mod write_lock;
 
 pub(crate) use driver::SqliteDriver;
 pub use engine::{SqliteEngine, SqliteEnvelopes, save_envelope};

@@ -230,7 +230,6 @@ pub(super) fn sweep(
             tx.prepare_cached(sql::SWEEP_DELETE)?.execute([seq])?;
         }
         cursor.store(if ends_young { 0 } else { after }, Ordering::Relaxed);
-        let pairs = u64::try_from(old.len()).unwrap_or(u64::MAX);
-        Ok(pairs + keep::sweep(tx, rows_max)?)
+        Ok(u64::try_from(old.len()).unwrap_or(u64::MAX))
     })
 }

@@ -94,12 +94,14 @@ pub(super) mod claim;
 mod inbox;
 mod keep;
 mod pause;
+mod stall;
 mod step;
 mod sweep;
 pub(super) use admin::*;
 pub(super) use inbox::*;
 pub(super) use keep::*;
 pub(super) use pause::*;
+pub(super) use stall::*;
 pub(super) use step::*;
 pub(super) use sweep::*;
 

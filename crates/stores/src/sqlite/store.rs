@@ -9,12 +9,13 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use async_trait::async_trait;
 use sendoff_core::barrier::KeySource;
 use sendoff_core::store::{
-    Backlog, LeaseGrant, LeaseRequest, Look, OutboxStore, Reading, RelayId, Settled, Sight, Tend,
-    Tended, Verdict,
+    Backlog, LeaseGrant, LeaseRequest, Look, OutboxStore, ProgressCheck, Reading, RelayId, Settled,
+    Sight, Tend, Tended, Verdict,
 };
-use sendoff_core::{Message, PublishError, Result};
+use sendoff_core::{ErrorKind, Message, PublishError, Result};
 
 use super::draft::Readers;
+use super::error::Failure;
 use super::file::{DatabaseFile, Role};
 use super::lease::{self, HeldCursor};
 use super::look;
@@ -23,7 +24,11 @@ use super::options::SqliteOptions;
 use super::pause;
 use super::settle;
 use super::worker::{Session, Worker, Written};
-use super::{backlog, barrier, inbox};
+use super::{backlog, barrier, inbox, keep, stall};
+use crate::sweep::Sweep;
+
+/// A cleanup job, which returns the number of rows it deleted.
+type Job = Box<dyn FnOnce(&Session<'_>) -> Result<u64, Failure> + Send>;
 
 /// An outbox in a SQLite file: the relay's side and the operator's.
 ///
@@ -137,6 +142,10 @@ impl OutboxStore for SqliteStore {
         self.admin.run("counting the backlog", count).await
     }
 
+    async fn check_progress(&self) -> Result<ProgressCheck> {
+        self.admin.run("checking the outbox", stall::check).await
+    }
+
     async fn news(&self) -> Result<()> {
         self.news.wait().await
     }
@@ -144,13 +153,25 @@ impl OutboxStore for SqliteStore {
     async fn sweep(&self, rows_max: u32) -> Result<u64> {
         let cursor = Arc::clone(&self.sweep_cursor);
         let open = Arc::clone(&self.open_cursor);
-        self.writes
-            .run("sweeping the outbox", move |session| {
-                let mut swept = settle::sweep(session, rows_max, &cursor)?;
-                swept += session.write(|tx| inbox::sweep(tx, rows_max))?;
-                Ok(swept + barrier::sweep::sweep(session, rows_max, &open)?)
-            })
-            .await
+        let jobs: [(&str, Job); 5] = [
+            ("message_keys", Box::new(move |session| settle::sweep(session, rows_max, &cursor))),
+            ("retained", Box::new(move |session| session.write(|tx| keep::sweep(tx, rows_max)))),
+            ("inbox", Box::new(move |session| session.write(|tx| inbox::sweep(tx, rows_max)))),
+            (
+                "stalled_barriers",
+                Box::new(move |session| barrier::sweep::resume_stalled(session, &open).map(|()| 0)),
+            ),
+            ("barriers", Box::new(move |session| barrier::sweep::sweep(session, rows_max))),
+        ];
+        let mut sweep = Sweep::default();
+        for (name, job) in jobs {
+            match self.writes.run("sweeping the outbox", job).await {
+                // Every job needs the same write lock.
+                Err(error) if error.kind() == ErrorKind::Conflict => return Err(error),
+                result => sweep.record(name, result)?,
+            }
+        }
+        sweep.finish()
     }
 
     async fn tend(&self, request: &Tend) -> Result<Tended> {

@@ -92,6 +92,7 @@ mod send_sqlx;
 mod senders;
 mod side_by_side;
 mod stage;
+mod stalls;
 mod sweep;
 mod tls;
 mod upgrade;

@@ -21,6 +21,7 @@ use crate::configuration::Configuration;
 use crate::exit::{Ending, Exit};
 use crate::log;
 use crate::output::Form;
+use crate::stall;
 use crate::stop::Stop;
 use crate::store::Store;
 
@@ -60,15 +61,18 @@ pub(crate) async fn from_file(path: &Path) -> Result<Host> {
 async fn build(configuration: &Configuration, file: &HostFile) -> Result<(Host, Store)> {
     let store = file.open_store(configuration)?;
     let steps = store.scripts()?;
-    if file.migrates() {
-        store.admin().migrate().await?;
-    }
-    store.check_schema().await.map_err(|error| match error.kind() {
-        ErrorKind::SchemaMissing => {
-            error.advice("remove `migrate = false` from [db], or run `sendoff migrate`")
+    let prepare = async {
+        if file.migrates() {
+            store.admin().migrate().await?;
         }
-        _ => error,
-    })?;
+        store.check_schema().await.map_err(|error| match error.kind() {
+            ErrorKind::SchemaMissing => {
+                error.advice("remove `migrate = false` from [db], or run `sendoff migrate`")
+            }
+            _ => error,
+        })
+    };
+    stall::check_at_startup(stall::of_store(configuration, &store), None, prepare).await?;
     let mut places = Places::default();
     let residents = file.residents(&mut places).await?;
     let outgoing: Arc<dyn Outgoing> = Arc::new(outgoing::Webhooks);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use sendoff::Error;
+use sendoff::relay::StallDetector;
 use sendoff::server::Monitor;
 use sendoff::store::ClaimStore;
 
@@ -10,6 +11,7 @@ use crate::configuration::Configuration;
 use crate::exit::Failure;
 use crate::layout::Table;
 use crate::log::QUARANTINE;
+use crate::stall;
 use crate::store::Store;
 
 /// Where they come from.
@@ -43,6 +45,13 @@ impl Origin {
         match self {
             Self::Store(store) => Monitor::relay(store),
             Self::Table(table) => Monitor::external_table(table.backend.clone()),
+        }
+    }
+
+    pub(super) fn detector(&self, configuration: &Configuration) -> StallDetector {
+        match self {
+            Self::Store(store) => stall::of_store(configuration, store),
+            Self::Table(table) => stall::of_table(configuration, table),
         }
     }
 

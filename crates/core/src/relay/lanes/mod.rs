@@ -41,6 +41,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::lane::Lane;
 use crate::relay::policy::Hold;
 use crate::relay::report::{Report, Tally, emit};
+use crate::relay::stall::Watchdog;
 use crate::relay::{Parts, Progress};
 use crate::store::{Backlog, LeaseGrant, Settled, Tended, Verdict};
 
@@ -89,11 +90,18 @@ pub(crate) struct Engine {
 }
 
 /// Runs until `stop` completes and all work is settled or cancelled.
-pub(crate) async fn run(parts: Parts, stop: impl Future<Output = ()> + Send) -> Tally {
+pub(crate) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send) -> Tally {
     let progress: Progress = parts.progress.clone();
     let readiness = parts.readiness.clone();
     let wake = parts.wake.clone();
     let receiving = readiness.receiving();
+    let _watchdog = Watchdog::spawn(
+        parts.detector(),
+        &mut parts.report,
+        parts.progress.clone(),
+        parts.readiness.clone(),
+        parts.gate.clone(),
+    );
     let mut holder = gate::Holder::new(parts.gate.clone());
     let listener = Listener::spawn(&parts);
     let mut engine = Engine::new(parts);
@@ -242,7 +250,7 @@ impl Engine {
         let is_open = self.gate == gate::GateState::Open;
         [
             self.leases.deadline().filter(|_| is_open && !self.settles.releasing),
-            self.settles.deadline(!self.verdicts.is_empty()),
+            self.settles.deadline(!self.verdicts.is_empty(), now),
             self.fetch_deadline(now).filter(|_| is_open),
             self.publishing_deadline(now),
             self.pauses.deadline().filter(|_| is_open && self.stop_by.is_none()),
@@ -297,8 +305,7 @@ impl Engine {
         let Some(stop_by) = self.stop_by else {
             return false;
         };
-        let in_order =
-            self.window.in_flight() == 0 && self.verdicts.is_empty() && !self.settles.running;
+        let in_order = self.window.in_flight() == 0 && self.is_settled();
         in_order || now >= stop_by
     }
 

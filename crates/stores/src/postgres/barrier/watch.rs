@@ -1,11 +1,10 @@
-//! What the relay's sweep does for barriers: deletes those whose time is over, and looks for those that
-//! nobody would ever complete.
+//! Finds and resumes open barriers that nothing would ever complete.
 
 use std::collections::HashSet;
 use std::sync::{Mutex, PoisonError};
 
-use sendoff_core::Result;
 use sendoff_core::barrier::{BarrierId, Errand, ErrandAct};
+use sendoff_core::{Error, ErrorKind, Result};
 use serde::Deserialize;
 
 use super::admin::Counter;
@@ -41,25 +40,27 @@ struct Found {
 }
 
 impl Rounds {
-    /// A sweep. Answers how many rows were deleted.
-    pub(in crate::postgres) async fn sweep(&self, store: &PostgresStore, rows: u32) -> Result<u64> {
+    /// Checks the next open barriers. One that cannot be resumed does not hold up the others.
+    pub(in crate::postgres) async fn resume_stalled(&self, store: &PostgresStore) -> Result<()> {
         let mut counter = Counter { store, doing: DOING };
-        let rows = i32::try_from(rows).unwrap_or(i32::MAX);
-        let params = vec![Param::Int(Some(rows))];
-        let gone: u64 = counter.ask(Call { text: sql::BARRIER_SWEEP, params }).await?;
         let after = self.0.lock().unwrap_or_else(PoisonError::into_inner).after;
-        let params = vec![Param::Long(after), Param::Int(Some(LOOKED_AT))];
-        let found: Vec<Found> = counter.ask(Call { text: sql::BARRIER_FINDINGS, params }).await?;
-        let full = found.len() >= usize::try_from(LOOKED_AT).unwrap_or(0);
-        let next = found.last().filter(|_| full).map_or(0, |last| last.no);
-        for one in found {
-            if let Some(finding) = one.finding.clone() {
-                self.alarm(&one, &finding);
-                mend(store, &mut counter, &one, &finding).await?;
+        let rows = store.run_job(sql::BARRIER_FINDINGS, &[&after, &LOOKED_AT]).await?;
+        let found: Vec<Found> =
+            serde_json::from_str(rows.first().map_or("[]", |row| row.get(0)))
+                .map_err(|error| Error::new(ErrorKind::Corrupt, DOING).caused_by(error))?;
+        for one in &found {
+            // Advance first, in case this call is cancelled while it waits for the barrier.
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).after = one.no;
+            let Some(finding) = &one.finding else { continue };
+            match mend(store, &mut counter, one, finding).await {
+                Ok(()) => self.alarm(one, finding),
+                Err(error) => crate::sweep::log_failure("stalled_barriers", &error),
             }
         }
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).after = next;
-        Ok(gone)
+        if found.len() < usize::try_from(LOOKED_AT).unwrap_or(0) {
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).after = 0;
+        }
+        Ok(())
     }
 
     fn alarm(&self, found: &Found, finding: &str) {

@@ -3,7 +3,8 @@
 use async_trait::async_trait;
 use futures_util::future::{try_join, try_join_all};
 use sendoff_core::store::{
-    ClaimRequest, ClaimStore, Claimed, ClaimedRow, ForeignRow, Mark, Marked, Refused, Stats,
+    ClaimRequest, ClaimStore, Claimed, ClaimedRow, ForeignRow, Mark, Marked, ProgressCheck,
+    Refused, Stats,
 };
 use sendoff_core::{Error, ErrorKind, Result};
 use tokio_postgres::error::SqlState;
@@ -44,6 +45,10 @@ impl ClaimStore for PostgresEngine {
         let claimed = self.claims.bounded(CLAIMING, claim(self, request)).await;
         let claimed = claimed.map_err(|error| self.table.explain(error))?;
         Ok(claimed.map(|claimed| Box::new(claimed) as Box<dyn Claimed + 'a>))
+    }
+
+    async fn check_progress(&self) -> Result<ProgressCheck> {
+        self.inspect().await
     }
 
     async fn count(&self) -> Result<Stats> {

@@ -14,6 +14,7 @@ mod migrate;
 mod plain;
 mod shape;
 mod sql;
+mod stall;
 mod wire;
 
 use std::fmt;

@@ -76,6 +76,19 @@ pub(super) fn migration_lock() -> String {
     format!("SELECT pg_advisory_xact_lock({})", schema.lock(!TABLE_LOCK))
 }
 
+/// A column with the transaction that may have locked the row.
+pub(super) const LOCKER: &str = ", nullif(t.xmax::text, '0') AS locker";
+
+/// Returns a row if [`LOCKER`] can be read from the table $1. Views have no `xmax`.
+pub(super) const HAS_XMAX: &str = "SELECT 1 FROM pg_catalog.pg_class c \
+     WHERE c.oid = to_regclass($1::text) AND c.relkind IN ('r', 'p') \
+       AND has_table_privilege(c.oid, 'SELECT')";
+
+/// The tables that this transaction has opened for locking or changing rows.
+pub(super) const CLAIMED_TABLES: &str = "SELECT relation::regclass::text FROM pg_catalog.pg_locks \
+     WHERE pid = pg_backend_pid() AND locktype = 'relation' \
+       AND mode IN ('RowShareLock', 'RowExclusiveLock')";
+
 /// Whether there is a table of this name.
 pub(super) const IS_THERE: &str = "SELECT to_regclass($1::text) IS NOT NULL";
 

@@ -16,16 +16,9 @@ use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
 use crate::postgres::admin::{count, time};
-use crate::postgres::pool::Checkout;
 use crate::postgres::sql;
 use crate::postgres::store::PostgresStore;
 use crate::postgres::wire::Json;
-
-/// Deletes what is over, at most so many rows of each kind.
-pub(in crate::postgres) async fn sweep(checkout: &mut Checkout<'_>, rows_max: u32) -> Result<u64> {
-    let rows = checkout.query(sql::SWEEP_INBOX, &[&i64::from(rows_max)]).await?;
-    Ok(rows.first().map_or(0, |row| count(row, 0)))
-}
 
 impl PostgresStore {
     /// Runs one statement of the admin's and answers how many rows it changed.

@@ -8,5 +8,4 @@ mod admit;
 mod claim;
 mod seen;
 
-pub(super) use admin::sweep;
 pub use seen::{PostgresClaims, PostgresSeen};

@@ -2,7 +2,7 @@
 
 /// Counts.
 pub(in crate::postgres) const STATS: &str = "SELECT c.*, \
-        (SELECT t.published FROM sendoff.total t) \
+        coalesce((SELECT t.published FROM sendoff.total t), 0) \
           + coalesce((SELECT sum(published) FROM sendoff.tally), 0)::bigint, \
         (SELECT count(*) FROM sendoff.lane), \
         (SELECT count(*) FROM sendoff.lane WHERE owner IS NOT NULL AND lease_until > now()), \

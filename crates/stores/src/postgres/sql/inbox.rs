@@ -20,18 +20,24 @@ pub(in crate::postgres) const INBOX_RETENTION_WRITE: &str = "INSERT INTO sendoff
 
 /// Deletes admissions and claims whose time is over, at most $1 of each, the oldest first. Without a
 /// retention's row nothing goes.
-pub(in crate::postgres) const SWEEP_INBOX: &str = "WITH admissions AS ( \
+pub(in crate::postgres) const SWEEP_INBOX: &str = concat!(
+    "WITH admissions AS ( \
         DELETE FROM sendoff.inbox WHERE ctid = ANY (ARRAY( \
             SELECT i.ctid FROM sendoff.inbox i \
              WHERE i.handled_at < now() - (SELECT r.keep_for FROM sendoff.inbox_retention r) \
-             ORDER BY i.handled_at LIMIT $1::bigint)) RETURNING 1), \
+               AND ",
+    is_unlocked!(),
+    "        ORDER BY i.handled_at LIMIT $1::bigint)) RETURNING 1), \
       claims AS ( \
         DELETE FROM sendoff.inbox_claim WHERE ctid = ANY (ARRAY( \
             SELECT c.ctid FROM sendoff.inbox_claim c \
              WHERE c.at < now() - (SELECT r.keep_for FROM sendoff.inbox_retention r) \
                AND (c.expires_at IS NULL OR c.expires_at <= now()) \
-             ORDER BY c.at LIMIT $1)) RETURNING 1) \
-     SELECT (SELECT count(*) FROM admissions) + (SELECT count(*) FROM claims)";
+               AND ",
+    is_unlocked!(),
+    "        ORDER BY c.at LIMIT $1)) RETURNING 1) \
+     SELECT (SELECT count(*) FROM admissions) + (SELECT count(*) FROM claims)"
+);
 
 /// Claims $2 for the consumer $1 with the token $3, for $4 microseconds: one row where it was free or its
 /// time was over.

@@ -14,9 +14,12 @@ pub(in crate::postgres) const KEEP_TURN: &str = "SELECT sendoff.keep_turn()";
 
 /// Forgets marks of rows that are not in the outbox any more: a store that deletes behind leaves them.
 /// At most $1 of the oldest marks are looked at.
-pub(in crate::postgres) const SWEEP_RESENT: &str = "DELETE FROM sendoff.resent WHERE seq = ANY (ARRAY( \
+pub(in crate::postgres) const SWEEP_RESENT: &str = concat!(
+    "DELETE FROM sendoff.resent WHERE seq = ANY (ARRAY( \
         SELECT r.seq FROM (SELECT seq FROM sendoff.resent ORDER BY seq LIMIT $1::bigint) AS r \
-         WHERE NOT EXISTS (SELECT 1 FROM sendoff.outbox o WHERE o.seq = r.seq)))";
+         WHERE NOT EXISTS (SELECT 1 FROM sendoff.outbox o WHERE o.seq = r.seq))) AND ",
+    is_unlocked!()
+);
 
 /// Kept messages in the order of their first publish: published from $1 and before $2, with the id $3,
 /// behind the mark of $4 to $6, at most $7.

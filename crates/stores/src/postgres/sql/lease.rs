@@ -97,7 +97,9 @@ pub(in crate::postgres) const MEND_KEYS: &str = concat!(
     stuck_rows!("", "1"),
     "), mended AS ( \
         UPDATE sendoff.outbox o SET held = false, retry_at = now(), holds = true \
-         WHERE o.seq = ANY (ARRAY(SELECT seq FROM lowest)) AND o.held IS NOT FALSE \
+         WHERE o.seq = ANY (",
+    unlocked!("lowest"),
+    ") AND o.held IS NOT FALSE \
      ) \
      SELECT (SELECT count(*) FROM seen), s.lane, s.key \
        FROM (SELECT 1) AS one \
@@ -123,13 +125,15 @@ pub(in crate::postgres) const SWEEP_KEYS: &str = "WITH old AS MATERIALIZED ( \
      ) \
      SELECT (SELECT count(*) FROM gone), (SELECT count(*) FROM old)";
 
-/// Folds the tally into the total, and forgets relays that are long gone.
+/// Folds the tally into the total.
 pub(in crate::postgres) const SWEEP_TALLY: &str = "WITH folded AS ( \
         DELETE FROM sendoff.tally WHERE ctid = ANY (ARRAY( \
             SELECT ctid FROM sendoff.tally LIMIT 10000 FOR UPDATE SKIP LOCKED)) \
         RETURNING published \
-     ), gone AS ( \
-        DELETE FROM sendoff.relay WHERE lease_until < now() - interval '1 hour' \
      ) \
      UPDATE sendoff.total SET published = published + (SELECT sum(published) FROM folded) \
       WHERE EXISTS (SELECT 1 FROM folded)";
+
+/// Deletes the heartbeats of relays that are long gone.
+pub(in crate::postgres) const SWEEP_RELAYS: &str = "DELETE FROM sendoff.relay WHERE id = ANY (ARRAY( \
+     SELECT id FROM sendoff.relay WHERE lease_until < now() - interval '1 hour' FOR UPDATE SKIP LOCKED))";

@@ -168,6 +168,26 @@ macro_rules! place_and_holder {
     };
 }
 
+/// An array of the seqs in `$rows` that no other session has locked. A later call gets the rest.
+macro_rules! unlocked {
+    ($rows:literal) => {
+        concat!(
+            "ARRAY(SELECT u.seq FROM sendoff.outbox u WHERE u.seq = ANY (ARRAY(SELECT seq FROM ",
+            $rows,
+            ")) FOR NO KEY UPDATE SKIP LOCKED)"
+        )
+    };
+}
+
+/// Like `SKIP LOCKED`, which needs the UPDATE privilege. It misses a lock that several transactions
+/// share; the statement then times out.
+macro_rules! is_unlocked {
+    () => {
+        "xmax <> ALL (ARRAY(SELECT l.transactionid FROM pg_catalog.pg_locks l \
+                             WHERE l.transactionid IS NOT NULL))"
+    };
+}
+
 mod admin;
 mod backlog;
 mod barrier;
@@ -187,6 +207,7 @@ mod roles;
 mod schema;
 #[macro_use]
 mod settle;
+mod stall;
 mod step;
 // Behind the macros that it uses.
 mod claim;
@@ -213,7 +234,7 @@ pub(super) use insert::{INSERT_MANY_PLAIN, INSERT_PLAIN};
 #[cfg(feature = "sea-orm-2")]
 pub(super) use insert::{INSERT_ROWS_MAX, insert_rows};
 pub(super) use keep::{KEEP_TURN, KEPT, RESEND, RETENTION, RETENTION_WRITE, SWEEP_RESENT};
-pub(super) use lease::{LEASE, MEND_KEYS, SWEEP_KEYS, SWEEP_TALLY, lease_lock};
+pub(super) use lease::{LEASE, MEND_KEYS, SWEEP_KEYS, SWEEP_RELAYS, SWEEP_TALLY, lease_lock};
 pub(super) use look::{GLANCE, LAST_SEQ, LOOK_READY, LOOK_READY_SMALL, LOOK_WAITING};
 pub(super) use look_line::LOOK_LINE;
 pub(super) use look_roots::{
@@ -230,6 +251,9 @@ pub(super) use schema::{
 pub(super) use settle::{
     HOLD, HOLD_FOLLOWERS, PROMOTE, RELEASE, SETTLE, SETTLE_KEEPING, SETTLE_PUBLISHED,
     SETTLE_PUBLISHED_KEEPING,
+};
+pub(super) use stall::{
+    STALL_ACCESS, STALL_LOCKS, STALL_PROGRESS, STALL_SCHEMA, STALL_SETTINGS, lock_timeout,
 };
 pub(super) use step::{
     BEGIN_SNAPSHOT, ITEM, ITEMS, ITEMS_DELETE, ITEMS_PUT, ITEMS_SWEEP, item_lock,

@@ -48,7 +48,9 @@ pub(in crate::postgres) const TEND: &str = concat!(
          WHERE r.rows_max > 0 \
      ), recalled AS ( \
         UPDATE sendoff.outbox o SET retry_at = now(), parked = NULL \
-         WHERE o.seq = ANY (ARRAY(SELECT seq FROM chosen)) AND o.parked IS NOT NULL RETURNING 1 \
+         WHERE o.seq = ANY (",
+    unlocked!("chosen"),
+    ") AND o.parked IS NOT NULL RETURNING 1 \
      ) \
      SELECT count(*) FROM recalled",
 );

@@ -38,7 +38,7 @@ pub(in crate::postgres) const SCHEMA_MISSING: &str = "SELECT $4::text || '.' || 
                            AND p.pronamespace = to_regnamespace($4)) \
      UNION ALL SELECT 'the trigger ' || n FROM unnest($3::text[]) AS n \
       WHERE NOT EXISTS (SELECT 1 FROM pg_catalog.pg_trigger t WHERE t.tgname = n \
-                           AND t.tgrelid = to_regclass($4 || '.outbox') AND t.tgenabled <> 'D') \
+                           AND t.tgrelid = to_regclass($4 || '.outbox') AND t.tgenabled IN ('O', 'A')) \
      UNION ALL SELECT 'CACHE 1 on the sequence ' || $4 || '.outbox_seq_seq' \
       WHERE EXISTS (SELECT 1 FROM pg_catalog.pg_sequence s \
                      WHERE s.seqrelid = to_regclass($4 || '.outbox_seq_seq') AND s.seqcache <> 1)";

@@ -285,5 +285,7 @@ pub(in crate::postgres) const PROMOTE: &str = concat!(
      ), lowest AS MATERIALIZED (",
     stuck_rows!("", "1"),
     ") UPDATE sendoff.outbox o SET held = false, retry_at = now(), holds = true \
-      WHERE o.seq = ANY (ARRAY(SELECT seq FROM lowest)) AND o.held IS NOT FALSE",
+      WHERE o.seq = ANY (",
+    unlocked!("lowest"),
+    ") AND o.held IS NOT FALSE",
 );

@@ -6,7 +6,7 @@ use sendoff_core::barrier::{BarrierId, Continuation, plain};
 
 use super::blocking::{Blocking, now};
 use super::ledger::Ledger;
-use crate::sqlite::error::Failure;
+use crate::sqlite::error::{Failure, is_busy};
 use crate::sqlite::sql::barrier as on;
 use crate::sqlite::worker::Session;
 
@@ -16,13 +16,8 @@ const BATCH_MEMBERS: u32 = 1_000;
 const OPEN_LOOKED_AT: u32 = 1_000;
 
 /// Deletes members of barriers whose week is over, at most `rows_max`, and headers that have none
-/// left; completes open barriers that have nothing pending. Answers how many members went.
-pub(in crate::sqlite) fn sweep(
-    session: &Session<'_>,
-    rows_max: u32,
-    cursor: &AtomicI64,
-) -> Result<u64, Failure> {
-    look_after(session, cursor)?;
+/// left. Returns the number of members deleted.
+pub(in crate::sqlite) fn sweep(session: &Session<'_>, rows_max: u32) -> Result<u64, Failure> {
     let mut swept = 0;
     while swept < u64::from(rows_max) {
         let left = u32::try_from(u64::from(rows_max) - swept).unwrap_or(u32::MAX);
@@ -56,7 +51,11 @@ fn batch(session: &Session<'_>, members_max: u32) -> Result<Option<u64>, Failure
     })
 }
 
-fn look_after(session: &Session<'_>, cursor: &AtomicI64) -> Result<(), Failure> {
+/// Completes open barriers that have nothing pending. One that fails does not hold up the others.
+pub(in crate::sqlite) fn resume_stalled(
+    session: &Session<'_>,
+    cursor: &AtomicI64,
+) -> Result<(), Failure> {
     let after = cursor.load(Ordering::Relaxed);
     let (mut stuck, mut last, mut count) = (Vec::new(), 0, 0);
     session.read(|tx| {
@@ -66,19 +65,24 @@ fn look_after(session: &Session<'_>, cursor: &AtomicI64) -> Result<(), Failure> 
             last = row.get(0)?;
             count += 1;
             if row.get(3)? {
-                stuck.push(BarrierId::of_tenant(
-                    row.get::<_, String>(1)?,
-                    row.get::<_, String>(2)?,
-                )?);
+                stuck.push((row.get::<_, String>(1), row.get::<_, String>(2)));
             }
         }
         Ok(())
     })?;
-    for id in stuck {
-        session.write(|tx| {
-            let mut ledger = Ledger(Blocking(tx));
-            Ok(now(plain::mend(&mut ledger, &id))?)
-        })?;
+    for (tenant, id) in stuck {
+        let resumed = session.write(|tx| {
+            let id = BarrierId::of_tenant(tenant?, id?)?;
+            Ok(now(plain::mend(&mut Ledger(Blocking(tx)), &id))?)
+        });
+        match resumed {
+            Ok(_) => {}
+            Err(Failure::Driver(error)) if is_busy(&error) => return Err(error.into()),
+            Err(failure) => {
+                let error = failure.into_error("sweeping barriers", &session.file.path);
+                crate::sweep::log_failure("stalled_barriers", &error);
+            }
+        }
     }
     cursor.store(if count < OPEN_LOOKED_AT { 0 } else { last }, Ordering::Relaxed);
     Ok(())

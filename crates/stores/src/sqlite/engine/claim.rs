@@ -9,8 +9,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use rusqlite::{ErrorCode, Statement};
 use sendoff_core::store::{
-    ClaimRequest, ClaimStore, Claimed, ClaimedRow, Mark, MarkVerdict, Marked, ReadRow, Refused,
-    RelayId, Stats,
+    ClaimRequest, ClaimStore, Claimed, ClaimedRow, Mark, MarkVerdict, Marked, ProgressCheck,
+    ReadRow, Refused, RelayId, Stats,
 };
 use sendoff_core::{Error, ErrorKind, Result};
 
@@ -19,9 +19,11 @@ use super::driver::{bound, execute, read};
 use super::lease::LeaseFile;
 use crate::external::admin::count;
 use crate::external::claim::{Batch, CLAIMING, MARKING, limits, unmarkable, wrong_columns};
-use crate::external::table::Table;
+use crate::external::stall::{CHECKING, record_progress};
+use crate::external::table::{Driver, Table};
 use crate::sqlite::error::Failure;
 use crate::sqlite::worker::Session;
+use crate::sqlite::write_lock;
 
 /// Rows that are claimed under the lease.
 struct EngineClaim<'a> {
@@ -49,6 +51,18 @@ impl ClaimStore for SqliteEngine {
 
     async fn news(&self) -> Result<()> {
         self.news.wait().await
+    }
+
+    async fn check_progress(&self) -> Result<ProgressCheck> {
+        let mut check = ProgressCheck::default();
+        if let Some(sql) = self.table.progress_sql("")? {
+            let rows = self.query(CHECKING, sql, Vec::new()).await;
+            record_progress(&mut check, rows.map_err(|error| self.table.explain(error))?.first());
+        }
+        let path = self.file.path.clone();
+        check.hint =
+            tokio::task::spawn_blocking(move || write_lock::stall(&path)).await.ok().flatten();
+        Ok(check)
     }
 
     async fn count(&self) -> Result<Stats> {

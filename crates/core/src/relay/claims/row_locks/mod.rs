@@ -27,6 +27,7 @@ use crate::relay::once::{self, Once, OnceEnd};
 use crate::relay::receive::{NEVER, NoHandler, handled_by};
 use crate::relay::report::{Progress, Readiness, Report, ReportHook, Tally};
 use crate::relay::route::TARGET_DEFAULT;
+use crate::relay::stall::StallDetector;
 use crate::relay::sweep::final_sweep;
 use crate::relay::timings::Timings;
 use crate::store::{ClaimStore, OutboxAdmin, RelayId, Stats};
@@ -196,7 +197,12 @@ impl RowLockRelay {
             stats.due == 0 && stats.held == 0 || only_paused.load(Ordering::Relaxed)
         };
         let progress = self.progress();
-        let ending = once::Ending { counts, progress, is_drained: Box::new(is_drained) };
+        let ending = once::Ending {
+            counts,
+            progress,
+            detector: self.parts.detector(),
+            is_drained: Box::new(is_drained),
+        };
         // The final sweep would run without holding the gate.
         let store = self.parts.gate.is_none().then(|| Arc::clone(&self.parts.store));
         let once =
@@ -209,6 +215,10 @@ impl RowLockRelay {
 }
 
 impl Parts {
+    fn detector(&self) -> StallDetector {
+        StallDetector::for_claims(Arc::clone(&self.store)).interval(self.settings.alerts.every)
+    }
+
     fn cycle(&self) -> Cycle {
         let delivery = Delivery {
             mode: Mode::RowLocks,

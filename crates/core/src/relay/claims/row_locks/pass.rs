@@ -17,6 +17,7 @@ use crate::relay::claims::cycle::{Aborted, Cycle, Retry, Summary};
 use crate::relay::claims::stop::Stop;
 use crate::relay::gate;
 use crate::relay::report::{Report, Tally};
+use crate::relay::stall::Watchdog;
 
 /// Claims start this many seqs before the last row, to find late commits without a full scan.
 const OVERLAP: i64 = 8_192;
@@ -52,8 +53,15 @@ struct Scheduler<'a> {
 }
 
 /// Runs passes until `stop` completes, then one more if a drain is configured.
-pub(super) async fn run(parts: Parts, stop: impl Future<Output = ()> + Send) -> Tally {
+pub(super) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send) -> Tally {
     let _receiving = parts.readiness.receiving();
+    let _watchdog = Watchdog::spawn(
+        parts.detector(),
+        &mut parts.report,
+        parts.progress.clone(),
+        parts.readiness.clone(),
+        parts.gate.clone(),
+    );
     let mut stop = Stop::new(stop, parts.settings.cancel_after);
     let (cycle, now) = (parts.cycle(), Instant::now());
     let mut scheduler = Scheduler {

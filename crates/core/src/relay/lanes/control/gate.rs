@@ -106,7 +106,7 @@ impl Engine {
         let is_idle = self.tasks.is_empty()
             && self.started.is_empty()
             && self.window.in_flight() == 0
-            && self.verdicts.is_empty();
+            && self.is_settled();
         if is_idle {
             self.gate = GateState::Closed;
             holder.hold = None;

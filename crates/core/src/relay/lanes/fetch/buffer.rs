@@ -30,6 +30,15 @@ impl Engine {
             .filter(|(lane, epoch, _)| self.lanes.accepts(*lane, *epoch, number))
             .map(|(lane, _, after)| (*lane, *after))
             .collect();
+        if self.lanes.has_wrong_floors(&still, &response) {
+            tracing::warn!(
+                event = "sequence_rewound",
+                "sequence numbers went backwards, as after a restore; rescanning the outbox"
+            );
+            self.lanes.clear_floors(self.fetches.started);
+            self.fetches.want();
+            return;
+        }
         let lanes: BTreeMap<Lane, i64> = still.iter().copied().collect();
         let mut rows = std::mem::take(&mut response.rows);
         if still.len() < from.len() {
@@ -53,7 +62,10 @@ impl Engine {
             }
         }
         self.release_deferred(&response, &lanes, number);
-        let lowest = self.window.lowest();
+        let mut lowest = self.window.lowest();
+        for (lane, seq) in self.settles.rejected.skipped() {
+            lowest.entry(lane).and_modify(|low| *low = seq.min(*low)).or_insert(seq);
+        }
         let fetched =
             Fetched { number, from: &still, places: &places, response: &response, late: &late, at };
         self.lanes.fetched(&fetched, &lowest, self.fetches.started);
@@ -65,6 +77,7 @@ impl Engine {
             return false;
         };
         let (seq, lane, epoch) = (row.seq, row.lane, owned.epoch);
+        self.settles.rejected.skip_if_blocked(seq, lane, row.key.as_deref());
         let attempts = row.attempts;
         let mut sink = 0;
         let due = self.fetches.read_at.checked_sub(row.age.so_far).map(|at| (at, row.age.from));

@@ -181,7 +181,8 @@ impl Engine {
             .filter(|(_, owned)| !owned.vacating)
             .map(|(lane, owned)| {
                 let after = if from_floor { owned.floor } else { self.lanes.overlap(owned) };
-                (lane, owned.epoch, after)
+                // A stored floor is wrong if the sequence was reset, so verify it first.
+                (lane, owned.epoch, if owned.fresh { 0 } else { after })
             })
             .partition(|(lane, _, _)| self.window.queued_in(*lane) < cap);
         self.fetches.capped = capped.iter().map(|(lane, _, _)| *lane).collect();
@@ -258,6 +259,7 @@ impl Engine {
             |(lane, _, after): &(Lane, i64, i64)| (*lane, if is_exact { *after } else { 0 });
         request.known = self.window.known(&from.iter().map(after).collect());
         request.known.extend(self.deferred());
+        request.known.extend(self.settles.rejected.skipped().map(|(_, seq)| seq));
         request.reading = self.reading();
         request.lanes =
             from.iter().map(|(lane, _, after)| LaneLook { lane: *lane, after: *after }).collect();

@@ -13,7 +13,7 @@ use std::time::Duration;
 use rustc_hash::FxHashMap;
 
 use crate::lane::Lane;
-use crate::store::{Horizon, LaneLease, Sight};
+use crate::store::{Horizon, LaneLease, Row, Sight};
 
 /// Minimum age of a seq before the floor may pass it. A transaction is invisible to snapshots
 /// between allocating its seq and getting its xid. The full scan covers longer stalls.
@@ -175,6 +175,29 @@ impl Lanes {
             owned.stale_up_to = fetches_started;
             owned.position = owned.floor;
         }
+    }
+
+    /// Whether a fetch shows that the sequence went back: it is below a floor, or a newly acquired
+    /// lane has a ready row there. Later messages of that row's key would overtake it.
+    pub(crate) fn has_wrong_floors(&self, from: &[(Lane, i64)], response: &Sight) -> bool {
+        let last = response.horizon.map_or(i64::MAX, |horizon| horizon.seq.max(0));
+        from.iter().any(|(lane, after)| {
+            let Some(owned) = self.get(*lane) else { return false };
+            let is_below = |row: &Row| row.lane == *lane && !row.waiting && row.seq <= owned.floor;
+            // A capped lane was not read, and its floor may have advanced since the horizon was taken.
+            let is_ahead = *after != i64::MAX && owned.floor.min(*after) > last;
+            is_ahead || (owned.fresh && owned.floor > 0 && response.rows.iter().any(is_below))
+        })
+    }
+
+    /// Forgets everything learned about sequence numbers, and discards running fetches.
+    pub(crate) fn clear_floors(&mut self, fetches_started: u64) {
+        self.horizons.clear();
+        self.seen = 0;
+        for owned in self.owned.values_mut() {
+            (owned.floor, owned.complete) = (0, i64::MIN);
+        }
+        self.rewind_all(fetches_started);
     }
 
     /// Whether fetch `number` is still valid for the lane.

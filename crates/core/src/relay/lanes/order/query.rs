@@ -34,6 +34,11 @@ impl Window {
         lowest
     }
 
+    /// Whether the row's result blocks its key until it is settled.
+    pub(crate) fn blocks_key(&self, seq: i64) -> bool {
+        self.entries.get(&seq).is_some_and(|entry| entry.holds)
+    }
+
     /// The sink's queued and in-flight rows.
     pub(crate) fn rows_of(&self, sink: usize) -> usize {
         self.queues[sink].rows

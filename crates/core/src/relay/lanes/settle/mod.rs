@@ -1,13 +1,17 @@
 //! Stage 6, settle: writes publish results in batches, one batch at a time. Settling is idempotent,
-//! so a failed batch is retried until it succeeds.
+//! so a failed batch is retried until it succeeds. `rejected` isolates rows that fail on their own.
+
+mod rejected;
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use self::rejected::Rejected;
 use super::classify::verdict::{Decided, PendingReport, releases};
+use super::control::gate::GateState;
 use super::{Engine, Event, STORE_BACKOFF};
-use crate::error::{Result, Retry};
+use crate::error::{Error, ErrorKind, Result, Retry};
 use crate::relay::report::Report;
 use crate::store::{Outcome, Settled, Verdict};
 
@@ -17,6 +21,11 @@ const LINGER: Duration = Duration::from_millis(3);
 /// Conflicts retried without backoff.
 const CONFLICTS_AT_ONCE: u32 = 5;
 
+/// How long a batch waits for a lock. A lease renewal holds the lanes for one commit.
+const LOCK_WAIT: Duration = Duration::from_millis(500);
+/// The same while rows are known to be locked, when each wait delays the other results.
+const LOCK_WAIT_SHORT: Duration = Duration::from_millis(10);
+
 pub(crate) struct Settles {
     pub(crate) running: bool,
     /// The running settlement releases held rows and lowers their lanes' floors.
@@ -24,6 +33,9 @@ pub(crate) struct Settles {
     pub(crate) failures: u32,
     /// Bytes of the messages in reports that await settlement.
     pub(crate) report_bytes: usize,
+    pub(crate) rejected: Rejected,
+    /// The latest batch came from `rejected`. Those alternate with new results.
+    retrying: bool,
     not_before: Instant,
     first_decided: Option<Instant>,
 }
@@ -35,6 +47,8 @@ impl Settles {
             releasing: false,
             failures: 0,
             report_bytes: 0,
+            rejected: Rejected::default(),
+            retrying: false,
             not_before: now,
             first_decided: None,
         }
@@ -44,39 +58,55 @@ impl Settles {
         self.first_decided.get_or_insert_with(Instant::now);
     }
 
-    pub(crate) fn deadline(&self, any: bool) -> Option<Instant> {
-        let due = self.first_decided.filter(|_| any && !self.running)? + LINGER;
-        Some(due.max(self.not_before))
+    pub(crate) fn deadline(&self, any: bool, now: Instant) -> Option<Instant> {
+        let gathered = self.first_decided.filter(|_| any).map(|first| first + LINGER);
+        let due = gathered.into_iter().chain(self.rejected.due(now)).min()?;
+        (!self.running).then(|| due.max(self.not_before))
     }
 }
 
 impl Engine {
+    pub(crate) fn is_settled(&self) -> bool {
+        self.verdicts.is_empty() && self.settles.rejected.is_empty() && !self.settles.running
+    }
+
     pub(crate) fn begin_settle(&mut self, now: Instant) {
-        if self.settles.running || self.verdicts.is_empty() || now < self.settles.not_before {
+        if self.settles.running || now < self.settles.not_before {
             return;
         }
         let rows_max = self.parts.settings.settle_rows_max;
         let gathered = self.settles.first_decided.is_none_or(|first| now >= first + LINGER);
-        if self.verdicts.len() < rows_max && !gathered && self.stop_by.is_none() {
-            return;
-        }
-        let count = rows_max.min(self.verdicts.len());
-        let releasing = self.verdicts.iter().take(count).any(|one| releases(&one.verdict));
+        let has_new = !self.verdicts.is_empty()
+            && (self.verdicts.len() >= rows_max || gathered || self.stop_by.is_some());
+        let rejected = &mut self.settles.rejected;
+        let lock_wait = if rejected.is_empty() { LOCK_WAIT } else { LOCK_WAIT_SHORT };
+        let retrying =
+            rejected.due(now).is_some_and(|due| due <= now) && !(has_new && self.settles.retrying);
+        let (queue, count) = match (retrying, has_new) {
+            (true, _) => rejected.next_batch(),
+            (false, true) => (&mut self.verdicts, rows_max),
+            (false, false) => return,
+        };
+        let count = count.min(rows_max).min(queue.len());
+        let releasing = queue.iter().take(count).any(|one| releases(&one.verdict));
         if releasing && self.leases.running {
             // The running renewal would write back the old floors.
-            self.settles.first_decided = Some(now);
+            self.settles.not_before = now + LINGER;
             return;
         }
         let (verdicts, reports): (Vec<Verdict>, Vec<PendingReport>) =
-            self.verdicts.drain(..count).map(|one| (one.verdict, one.report)).unzip();
+            queue.drain(..count).map(|one| (one.verdict, one.report)).unzip();
+        self.settles.retrying = retrying;
         self.settles.running = true;
         self.settles.releasing = releasing;
-        self.settles.first_decided = (!self.verdicts.is_empty()).then_some(now);
+        if !retrying {
+            self.settles.first_decided = (!self.verdicts.is_empty()).then_some(now);
+        }
         let store = self.parts.store.clone();
         let relay = self.parts.id.clone();
         self.parts.progress.settlements(1);
         self.tasks.spawn(async move {
-            let result = store.settle(&relay, &verdicts).await;
+            let result = store.try_settle(&relay, &verdicts, lock_wait).await;
             Event::Settled(verdicts, reports, result)
         });
     }
@@ -93,6 +123,10 @@ impl Engine {
         self.settles.running = false;
         self.settles.releasing = false;
         match result {
+            Err(error) if matches!(error.kind(), ErrorKind::Locked | ErrorKind::Invalid) => {
+                self.settles.failures = 0;
+                self.on_rejected(batch.collect(), error, now);
+            }
             Err(error) => {
                 self.settles.failures += 1;
                 self.lanes.assume_crash();
@@ -119,9 +153,52 @@ impl Engine {
             Ok(settled) => {
                 self.settles.failures = 0;
                 self.store_succeeded();
+                if self.settles.retrying {
+                    self.settles.rejected.accepted(batch.len());
+                }
+                let targets = self.parts.routes.list().iter();
+                self.parts
+                    .progress
+                    .set_duplicates(targets.map(|target| target.publisher.duplicates()).sum());
                 self.record(batch, &settled, now);
                 self.window.fetches_ended(self.fetches.ended());
             }
+        }
+    }
+
+    /// The store works, but a row of the batch is locked or violates a constraint.
+    fn on_rejected(&mut self, batch: Vec<Decided>, error: Error, now: Instant) {
+        let started = self.fetches.started;
+        for Decided { verdict, .. } in &batch {
+            // Releasing the key would miss a row that is not marked as held yet.
+            if verdict.outcome == Outcome::Held && !self.window.blocks_key(verdict.seq) {
+                for lane in self.window.refused(verdict.seq) {
+                    self.lanes.rewind_for_key(lane, started);
+                }
+            }
+            if let Some(key) = verdict.key.as_ref().filter(|_| self.window.blocks_key(verdict.seq))
+            {
+                self.settles.rejected.block(key, verdict.seq);
+            }
+        }
+        if self.settles.rejected.push(batch, now) {
+            self.report(&Report::Waiting(error));
+        }
+        // Dropping a result is as safe as a crash: the row is fetched and published again.
+        let is_leaving = self.stop_by.is_some() || self.gate != GateState::Open;
+        let is_given_up =
+            |lane| is_leaving || self.lanes.get(lane).is_none_or(|owned| owned.vacating);
+        for Decided { verdict, report } in self.settles.rejected.abandon(now, is_given_up) {
+            self.forget(&verdict, report.as_deref());
+            self.window.dismissed(verdict.seq, started);
+            self.lanes.rewind_for_key(verdict.lane, started);
+        }
+    }
+
+    fn forget(&mut self, verdict: &Verdict, report: Option<&Report>) {
+        self.settles.report_bytes -= report.map_or(0, Report::message_bytes);
+        if self.settles.rejected.forget(verdict.seq, verdict.key.as_deref()) {
+            self.lanes.rewind_for_key(verdict.lane, self.fetches.started);
         }
     }
 
@@ -134,7 +211,7 @@ impl Engine {
         let started = self.fetches.started;
         self.roots.settled += batch.len();
         for Decided { verdict, report } in batch {
-            self.settles.report_bytes -= report.as_ref().map_or(0, |report| report.message_bytes());
+            self.forget(&verdict, report.as_deref());
             let fenced = !settled.fenced.is_empty() && settled.fenced.contains(&verdict.seq);
             match &verdict.outcome {
                 Outcome::Published { releases } => {

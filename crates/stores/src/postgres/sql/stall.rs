@@ -1,0 +1,186 @@
+//! Stall detection. The statements that find causes all return: the cause, whether it is a fault
+//! rather than a hint, the detail, and the advice unless the default applies.
+
+use std::time::Duration;
+
+pub(in crate::postgres) fn lock_timeout(wait: Duration) -> String {
+    // 0 would disable the timeout.
+    format!("SET LOCAL lock_timeout = {}", wait.as_millis().clamp(1, 2_000_000_000))
+}
+
+/// A check's plans must not depend on statistics.
+pub(in crate::postgres) const STALL_SETTINGS: &str = "SET LOCAL statement_timeout = '15s'; \
+     SET LOCAL jit = off; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off";
+
+/// From the first due rows of each lane: the oldest age in microseconds, the transactions that may
+/// have locked them, and an error. Then the published count, and whether any relay or pause exists.
+pub(in crate::postgres) const STALL_PROGRESS: &str = concat!(
+    "WITH head AS MATERIALIZED ( \
+        SELECT o.* FROM sendoff.lane l CROSS JOIN LATERAL ( \
+            (SELECT o.created_at, o.due_at, o.xmax::text AS locker, o.id, o.last_error \
+               FROM sendoff.outbox o WHERE o.lane = l.lane AND o.seq > l.floor AND ",
+    is_ready!("o"),
+    "         ORDER BY o.seq LIMIT 1) \
+            UNION ALL \
+            (SELECT o.created_at, o.due_at, o.xmax::text, o.id, o.last_error FROM sendoff.outbox o \
+              WHERE o.lane = l.lane AND coalesce(o.retry_at, o.due_at) < 'infinity' AND ",
+    is_waiting!("o"),
+    "         ORDER BY coalesce(o.retry_at, o.due_at), o.seq LIMIT 4)) AS o \
+         WHERE o.due_at IS NULL OR o.due_at <= now() \
+        UNION ALL \
+        (SELECT o.created_at, o.due_at, o.xmax::text, o.id, NULL FROM sendoff.outbox o \
+          WHERE o.parked IS NOT NULL AND o.parked >= 'target:' ORDER BY o.parked LIMIT 1) \
+     ) \
+     SELECT (extract(epoch FROM now() - min(greatest(due_at, created_at))) * 1000000)::bigint, \
+            coalesce(array_agg(locker) FILTER (WHERE locker <> '0'), '{}'), \
+            min('message ' || id || ' keeps failing: ' || nullif(last_error, '')), \
+            (coalesce((SELECT published FROM sendoff.total), 0) \
+              + coalesce((SELECT sum(published) FROM sendoff.tally), 0))::bigint, \
+            EXISTS (SELECT 1 FROM sendoff.lane WHERE owner IS NOT NULL AND lease_until > now()), \
+            EXISTS (SELECT 1 FROM sendoff.pause) \
+       FROM head",
+);
+
+/// Roles with a session under this application name, which includes the relays'.
+macro_rules! our_roles {
+    () => {
+        "(SELECT r.oid, r.rolname, r.rolsuper, r.rolbypassrls FROM pg_catalog.pg_roles r \
+           WHERE r.rolname = current_user OR r.oid IN ( \
+            SELECT a.usesysid FROM pg_catalog.pg_stat_activity a \
+             WHERE a.datname = current_database() \
+               AND a.application_name = current_setting('application_name')))"
+    };
+}
+
+/// What keeps any of the tables $1 from being read or changed in full. $2 lists the commands, as in
+/// `pg_policy.polcmd`. Row-level security is fine if a policy allows all rows and none restricts them.
+pub(in crate::postgres) const STALL_ACCESS: &str = concat!(
+    "WITH t AS MATERIALIZED ( \
+        SELECT c.oid, c.oid::regclass AS name, c.relowner, c.relrowsecurity, c.relforcerowsecurity \
+          FROM unnest($1::text[]) AS n JOIN pg_catalog.pg_class c ON c.oid = to_regclass(n) \
+     ) \
+     SELECT 'row_security', r.rolname = current_user, \
+            format('row-level security on %s can hide rows from role %I', t.name, r.rolname), \
+            format('disable it, or run CREATE POLICY relay ON %s TO %I USING (true) and exempt the \
+                    role from restrictive policies', t.name, r.rolname) \
+       FROM t, unnest($2::text[]) AS command, ",
+    our_roles!(),
+    " AS r \
+      WHERE t.relrowsecurity AND NOT r.rolsuper AND NOT r.rolbypassrls \
+        AND (t.relforcerowsecurity OR NOT pg_has_role(r.oid, t.relowner, 'USAGE')) \
+        AND CASE command WHEN 'r' THEN has_any_column_privilege(r.oid, t.oid, 'SELECT') \
+                         WHEN 'w' THEN has_any_column_privilege(r.oid, t.oid, 'UPDATE') \
+                         ELSE has_table_privilege(r.oid, t.oid, 'DELETE') END \
+        AND (SELECT bool_or(p.polpermissive AND q = 'true') AND bool_and(p.polpermissive OR q = 'true') \
+               FROM pg_catalog.pg_policy p, pg_get_expr(p.polqual, p.polrelid) AS q \
+              WHERE p.polrelid = t.oid AND p.polcmd::text IN ('*', command) \
+                AND EXISTS (SELECT 1 FROM unnest(p.polroles) AS g \
+                             WHERE CASE WHEN g = 0 THEN true ELSE pg_has_role(r.oid, g, 'USAGE') END) \
+            ) IS NOT TRUE \
+     UNION ALL \
+     SELECT 'read_only', false, 'the database is read-only', NULL \
+      WHERE current_setting('transaction_read_only') = 'on'",
+);
+
+/// Changes to Sendoff's schema that break key order, hide rows or prevent settling. The sequence is
+/// read after the snapshot, so it is never behind a visible row unless it was reset.
+pub(in crate::postgres) const STALL_SCHEMA: &str = concat!(
+    "WITH s AS MATERIALIZED ( \
+        SELECT s.*, s.seqrelid::regclass AS name, to_regclass('sendoff.outbox') AS outbox, \
+               (SELECT last_value - (NOT is_called)::integer FROM sendoff.outbox_seq_seq) AS last \
+          FROM pg_catalog.pg_sequence s WHERE s.seqrelid = to_regclass('sendoff.outbox_seq_seq') \
+     ) \
+     SELECT 'sequence', true, \
+            format('the sequence %s is behind the pending messages, so new ones would overtake them', name), \
+            format('stop the senders and run SELECT setval(%L, max(seq)) FROM %s; messages sent since \
+                    the reset remain ahead', name, outbox) \
+       FROM s WHERE (SELECT true FROM sendoff.outbox o WHERE o.seq > s.last ORDER BY o.seq LIMIT 1) \
+     UNION ALL \
+     SELECT 'sequence', true, \
+            format('the sequence %s caches, cycles or counts down, which breaks key order', name), \
+            format('run ALTER SEQUENCE %s CACHE 1 INCREMENT 1 NO CYCLE', name) \
+       FROM s WHERE seqcache <> 1 OR seqincrement < 0 OR seqcycle \
+     UNION ALL \
+     SELECT 'schema', true, \
+            'the trigger outbox_record_keys is disabled or missing, so duplicate ids are accepted', NULL \
+       FROM s WHERE NOT EXISTS ( \
+            SELECT 1 FROM pg_catalog.pg_trigger t \
+             WHERE t.tgrelid = outbox AND t.tgname = 'outbox_record_keys' AND t.tgenabled IN ('O', 'A')) \
+     UNION ALL \
+     SELECT 'schema', true, format('only %s of 64 lanes exist, so some messages are never fetched', count(*)), \
+            'run INSERT INTO sendoff.lane (lane) SELECT generate_series(0, 63) ON CONFLICT DO NOTHING' \
+       FROM sendoff.lane HAVING count(*) < 64 \
+     UNION ALL \
+     SELECT 'denied', false, format('role %I has no %s privilege on %s', r.rolname, n.privilege, n.name), NULL \
+       FROM (VALUES (to_regclass('sendoff.outbox'), 'SELECT'), (to_regclass('sendoff.outbox'), 'DELETE'), \
+                    (to_regclass('sendoff.tally'), 'INSERT'), (to_regclass('sendoff.relay'), 'INSERT') \
+            ) AS n (name, privilege), ",
+    our_roles!(),
+    " AS r \
+      WHERE has_table_privilege(r.oid, to_regclass('sendoff.lane'), 'UPDATE') \
+        AND NOT has_table_privilege(r.oid, n.name, n.privilege) \
+     UNION ALL \
+     SELECT 'store', false, format('the publication %I may prevent deletes from %s', p.pubname, outbox), \
+            'restore REPLICA IDENTITY DEFAULT, and remove row filters and column lists for this table' \
+       FROM s JOIN pg_catalog.pg_class c ON c.oid = outbox CROSS JOIN pg_catalog.pg_publication p \
+       LEFT JOIN pg_catalog.pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = c.oid \
+      WHERE (p.pubdelete OR p.pubupdate) AND (p.puballtables OR r.oid IS NOT NULL) \
+        AND (c.relreplident = 'n' OR r.prqual IS NOT NULL OR r.prattrs IS NOT NULL) \
+     UNION ALL \
+     SELECT 'store', false, format('%s may prevent deletes from %s', x.what, outbox), 'fix or drop it' \
+       FROM s CROSS JOIN LATERAL ( \
+            SELECT format('the trigger %I', t.tgname) FROM pg_catalog.pg_trigger t \
+             WHERE t.tgrelid = outbox AND t.tgtype & 10 = 10 AND t.tgenabled IN ('O', 'A') \
+            UNION ALL SELECT format('the rule %I', w.rulename) FROM pg_catalog.pg_rewrite w \
+             WHERE w.ev_class = outbox) AS x (what)",
+);
+
+/// The session most likely to block the tables $1, or rows whose `xmax` is in $2. Also returns its
+/// pid, its transaction and whether it blocks reads. It reads only views, so it never waits.
+///
+/// Row locks are not listed in `pg_locks`. A shared lock or a savepoint hides the transaction id,
+/// but still leaves a `RowShareLock` on the table. Sessions under our application name are
+/// row-lock relays. Query texts are left out because they may contain payloads.
+pub(in crate::postgres) const STALL_LOCKS: &str = "WITH l AS MATERIALIZED ( \
+        SELECT l.*, a.usename, a.application_name, a.state, a.xact_start, \
+               (a.application_name = current_setting('application_name') \
+                AND a.datname = current_database()) IS TRUE AS ours, \
+               CASE WHEN l.database = (SELECT d.oid FROM pg_catalog.pg_database d \
+                                        WHERE d.datname = current_database()) \
+                    THEN array_position(ARRAY(SELECT to_regclass(n)::oid FROM unnest($1::text[]) AS n), \
+                                        coalesce(i.indrelid, l.relation)) END AS place \
+          FROM pg_catalog.pg_locks l LEFT JOIN pg_catalog.pg_stat_activity a USING (pid) \
+          LEFT JOIN pg_catalog.pg_index i ON i.indexrelid = l.relation \
+         WHERE l.pid IS DISTINCT FROM pg_backend_pid() \
+     ), found AS ( \
+        SELECT CASE WHEN mode = 'AccessExclusiveLock' THEN 0 ELSE 1 END AS rank, l.*, \
+               CASE WHEN granted THEN format('holds %s on %s', mode, relation::regclass) \
+                    ELSE format('is queued for %s on %s behind pid %s', mode, relation::regclass, \
+                                array_to_string(array_remove(pg_blocking_pids(pid), pg_backend_pid()), ', ')) \
+               END AS what \
+          FROM l WHERE locktype = 'relation' AND place IS NOT NULL \
+           AND mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock') \
+        UNION ALL \
+        SELECT 2, l.*, 'has locked a due row of ' || $1[1] FROM l \
+         WHERE granted AND NOT ours AND transactionid::text = ANY ($2::text[]) \
+        UNION ALL \
+        SELECT CASE WHEN cardinality($2) > 0 THEN 3 ELSE 5 END, l.*, 'has locked rows of ' || $1[1] \
+          FROM l WHERE granted AND NOT ours AND mode = 'RowShareLock' AND place = 1 \
+        UNION ALL \
+        SELECT CASE WHEN ours THEN 6 ELSE 4 END, l.*, 'holds a lock that Sendoff is waiting for' FROM l \
+         WHERE pid IN (SELECT unnest(pg_blocking_pids(w.pid)) FROM l w \
+                        WHERE w.ours AND w.waitstart < clock_timestamp() - interval '200 ms') \
+     ) \
+     SELECT 'locked', f.rank <= 3, \
+            CASE WHEN f.pid IS NULL THEN format('the prepared transaction %L', p.gid) \
+                 ELSE format('pid %s (%s)', f.pid, concat_ws(', ', f.usename, \
+                        nullif(f.application_name, ''), f.state, \
+                        'open for ' || extract(epoch FROM now() - f.xact_start)::bigint || ' s')) \
+            END || ' ' || f.what, \
+            CASE WHEN f.pid IS NULL THEN 'end it with COMMIT PREPARED or ROLLBACK PREPARED' \
+                 ELSE format('wait for it, or run SELECT pg_terminate_backend(%s)', f.pid) END, \
+            f.pid, f.virtualtransaction, f.rank = 0 \
+       FROM found f LEFT JOIN LATERAL ( \
+            SELECT p.gid FROM l JOIN pg_catalog.pg_prepared_xacts p ON p.transaction = l.transactionid \
+             WHERE f.pid IS NULL AND l.virtualtransaction = f.virtualtransaction) AS p ON true \
+      ORDER BY f.rank, f.granted DESC, f.xact_start, f.pid, f.place LIMIT 1";

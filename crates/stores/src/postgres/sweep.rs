@@ -1,0 +1,75 @@
+//! Periodic cleanup. Each job has its own transaction and waits only briefly for locks.
+
+use std::time::Duration;
+
+use sendoff_core::Result;
+use sendoff_core::time::whole_micros;
+use tokio_postgres::Row;
+use tokio_postgres::types::ToSql;
+
+use super::admin::count;
+use super::sql;
+use super::store::PostgresStore;
+use crate::sweep::Sweep;
+
+const DOING: &str = "sweeping the outbox";
+const LOCK_WAIT: Duration = Duration::from_millis(200);
+/// Pages of message keys per sweep. Keys of pending messages are skipped, and must neither make
+/// the sweep fall behind nor run without end.
+const KEY_PAGES_MAX: u32 = 20;
+
+impl PostgresStore {
+    pub(super) async fn sweep_all(&self, rows_max: u32) -> Result<u64> {
+        let rows_max = i64::from(rows_max);
+        let limit: &[&(dyn ToSql + Sync)] = &[&rows_max];
+        let mut sweep = Sweep::default();
+        for (job, statement, params) in [
+            ("counters", sql::SWEEP_TALLY, &[][..]),
+            ("relays", sql::SWEEP_RELAYS, &[]),
+            ("retained", sql::KEEP_TURN, &[]),
+            ("resent", sql::SWEEP_RESENT, limit),
+        ] {
+            sweep.record(job, self.run_job(statement, params).await.map(|_| 0))?;
+        }
+        sweep.record("message_keys", self.sweep_keys(rows_max).await)?;
+        for (job, statement) in [("inbox", sql::SWEEP_INBOX), ("barriers", sql::BARRIER_SWEEP)] {
+            let rows = self.run_job(statement, limit).await;
+            sweep.record(job, rows.map(|rows| rows.first().map_or(0, |row| count(row, 0))))?;
+        }
+        sweep.record("stalled_barriers", self.barriers.resume_stalled(self).await.map(|()| 0))?;
+        sweep.finish()
+    }
+
+    pub(super) async fn run_job(
+        &self,
+        statement: &'static str,
+        params: &[&(dyn ToSql + Sync)],
+    ) -> Result<Vec<Row>> {
+        let job = async {
+            let checkout = self.leases.checkout(DOING).await?;
+            let query = checkout.query_unprepared(statement, params);
+            let rows = checkout.query_within(LOCK_WAIT, query).await;
+            let rows = rows.map_err(|error| checkout.failed(error))?;
+            checkout.keep();
+            Ok(rows)
+        };
+        self.leases.bounded(DOING, job).await
+    }
+
+    async fn sweep_keys(&self, rows_max: i64) -> Result<u64> {
+        let horizon = whole_micros(self.connector.options().horizon);
+        let horizon = i64::try_from(horizon).unwrap_or(i64::MAX);
+        let mut swept = 0;
+        for _ in 0..KEY_PAGES_MAX {
+            let page = rows_max - swept;
+            let rows = self.run_job(sql::SWEEP_KEYS, &[&page, &horizon]).await?;
+            let (gone, seen): (i64, i64) =
+                rows.first().map_or((0, 0), |row| (row.get(0), row.get(1)));
+            swept += gone;
+            if seen < page || swept >= rows_max {
+                break;
+            }
+        }
+        Ok(u64::try_from(swept).unwrap_or(0))
+    }
+}

@@ -1,0 +1,20 @@
+//! Stall detection.
+
+/// From the first due rows at time `?1`: since when the oldest is due, and an error. Then whether
+/// any pause exists.
+pub(in crate::sqlite) const STALL_PROGRESS: &str = concat!(
+    "SELECT min(max(coalesce(due_at, created_at), created_at)),
+            min('message ' || id || ' keeps failing: ' || nullif(last_error, '')),
+            EXISTS (SELECT 1 FROM sendoff_pause)
+       FROM sendoff_outbox WHERE coalesce(due_at, ?1) <= ?1 AND seq IN (
+        SELECT * FROM (SELECT seq FROM sendoff_outbox INDEXED BY sendoff_outbox_ready WHERE ",
+    is_ready!(),
+    " ORDER BY seq LIMIT 1)
+        UNION ALL
+        SELECT * FROM (SELECT seq FROM sendoff_outbox INDEXED BY sendoff_outbox_waiting WHERE ",
+    is_waiting!(),
+    " AND coalesce(retry_at, due_at) < 9223372036854775807
+                        ORDER BY coalesce(retry_at, due_at), seq LIMIT 256)
+        UNION ALL
+        SELECT * FROM (SELECT seq FROM sendoff_parked WHERE mark >= 'target:' ORDER BY mark LIMIT 1))"
+);

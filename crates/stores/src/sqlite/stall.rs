@@ -1,0 +1,33 @@
+//! Reads the facts for stall detection.
+
+use sendoff_core::store::{ProgressCheck, Stall, StallCause};
+
+use super::admin::text;
+use super::backlog::age;
+use super::error::Failure;
+use super::worker::Session;
+use super::{schema, sql, write_lock};
+
+pub(super) fn check(session: &Session<'_>) -> Result<ProgressCheck, Failure> {
+    session.read(|tx| {
+        let mut check = ProgressCheck::default();
+        let missing = schema::schema(tx)?.missing;
+        if !missing.is_empty() {
+            let detail = format!("the schema lacks {}", missing.join(", "));
+            check.fault = Some(Stall::new(StallCause::Schema, detail));
+            return Ok(check);
+        }
+        let now = Session::now(tx)?;
+        let (since, failure, has_pause): (Option<i64>, _, _) = tx
+            .prepare_cached(sql::STALL_PROGRESS)?
+            .query_row([now], |row| Ok((row.get(0)?, text(row, 1)?, row.get(2)?)))?;
+        let has_relay = tx.prepare_cached(sql::STATS_LEASED)?.query_row([now], |row| row.get(0))?;
+        check.has_due = Some(since.is_some());
+        check.oldest_due = since.map(|since| age(now, since));
+        check.published =
+            tx.prepare_cached(sql::STATS_PUBLISHED)?.query_row([], |row| row.get(0))?;
+        check.hint = write_lock::stall(&session.file.path)
+            .or_else(|| crate::stall::hint(has_relay, failure.as_deref(), has_pause));
+        Ok(check)
+    })
+}
