@@ -1,4 +1,4 @@
-//! Findings: what an examination of a store or a target says.
+//! Diagnostic checks of a store or target.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,15 +8,15 @@ use serde::Serialize;
 
 use super::{Schema, SchemaState, Stats};
 
-/// How a check ended.
+/// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Grade {
-    /// As it should be.
+    /// No problem.
     Ok,
-    /// It works, and something should be looked at.
+    /// It works, but needs attention.
     Warning,
-    /// It does not work, or a promise does not hold.
+    /// It does not work, or a guarantee does not hold.
     Failure,
 }
 
@@ -25,42 +25,42 @@ pub enum Grade {
 pub struct Finding {
     /// The check's name, which scripts may rely on.
     pub check: &'static str,
-    /// How it ended.
+    /// The severity.
     pub grade: Grade,
     /// What was found.
     pub found: String,
-    /// What to do, where something is to be done.
+    /// The suggested action, if any.
     pub next: Option<String>,
 }
 
 impl Finding {
-    /// As it should be.
+    /// A passed check.
     #[must_use]
     pub fn ok(check: &'static str, found: impl Into<String>) -> Self {
         Self { check, grade: Grade::Ok, found: found.into(), next: None }
     }
 
-    /// Something to look at, and what to do.
+    /// A warning with a suggested action.
     #[must_use]
     pub fn warning(check: &'static str, found: impl Into<String>, next: impl Into<String>) -> Self {
         Self { check, grade: Grade::Warning, found: found.into(), next: Some(next.into()) }
     }
 
-    /// Something that does not work, and what to do.
+    /// A failure with a suggested action.
     #[must_use]
     pub fn failure(check: &'static str, found: impl Into<String>, next: impl Into<String>) -> Self {
         Self { check, grade: Grade::Failure, found: found.into(), next: Some(next.into()) }
     }
 }
 
-/// From where on a check is no more as it should be.
+/// Warning thresholds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// The age of a transaction that is still open. 10 minutes unless set otherwise.
+    /// The age of a transaction that is still open. Default 10 minutes.
     pub old_transaction: Duration,
-    /// The age of the oldest due message. 1 minute unless set otherwise.
+    /// The age of the oldest due message. Default 1 minute.
     pub oldest_due: Duration,
-    /// Whether relays with lanes are to be there. Those with row locks lease none.
+    /// Whether lanes should be leased. False for row-lock relays.
     pub lanes: bool,
 }
 
@@ -74,11 +74,11 @@ impl Default for Limits {
     }
 }
 
-/// Examines itself. Reads only, and bounded: a doctor's visit changes nothing.
+/// Read-only diagnostics. They wait for table locks, so call
+/// `StallDetector::diagnose` first.
 #[async_trait]
 pub trait Doctor: fmt::Debug + Send + Sync + 'static {
-    /// Every check that can be made, in the order in which a person would want to read it. What
-    /// makes further checks impossible is the last finding.
+    /// Runs the checks. A failure that prevents further checks is the last finding.
     async fn examine(&self, limits: &Limits) -> Vec<Finding>;
 }
 

@@ -166,6 +166,10 @@ async fn read(
     check.has_due = Some(check.oldest_due.is_some());
     check.published = Some(count(row, 3));
     let hint = || crate::stall::hint(row.get(4) || !has_leases, row.get(2), row.get(5));
-    check.hint = check.hint.take().or_else(hint);
+    check.hint = match check.hint.take() {
+        // A trigger or publication may well be harmless.
+        Some(guess) if guess.cause == StallCause::Store => hint().or(Some(guess)),
+        found => found.or_else(hint),
+    };
     Ok(())
 }
