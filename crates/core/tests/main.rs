@@ -1,5 +1,6 @@
 //! Integration tests, in one binary to keep link time down.
 
+mod consumer;
 mod memory;
 mod reactor;
 mod relay;

@@ -11,6 +11,7 @@ use super::answers::Answers;
 use super::away::Aside;
 use super::lines::{Lines, Position};
 use super::port::{Delivery, Receipt};
+use super::retries::Retries;
 use super::step::Handled;
 use super::work::{Bench, End, Ended};
 use super::{ConsumerTally, KeyOrder, Parts, check_retention};
@@ -43,6 +44,8 @@ pub(super) async fn run(
     let mut aside = Aside::begin(&engine.parts);
     loop {
         engine.stand(&mut aside);
+        let pauses = [engine.begins_at, engine.retries.not_before];
+        let resumes_at = pauses.into_iter().filter(|at| *at > Instant::now()).min();
         engine.begin_work();
         engine.make_room().await;
         let subscription = Arc::clone(&engine.parts.subscription);
@@ -67,7 +70,7 @@ pub(super) async fn run(
             _ = engine.ask.tick(), if engine.recovering && engine.ours => engine.ask_all().await,
             _ = engine.miss.tick() => engine.ask_missing().await,
             Ok(()) = aside.ours_until.changed() => {}
-            () = tokio::time::sleep_until(engine.begins_at), if engine.is_paused() => {}
+            () = tokio::time::sleep_until(resumes_at.unwrap_or(asks_at)), if resumes_at.is_some() => {}
             delivered = next, if engine.ours && room > 0 => engine.take_in(delivered).await,
         }
     }
@@ -82,6 +85,7 @@ struct Engine {
     bench: Arc<Bench>,
     answers: Answers,
     lines: Lines,
+    retries: Retries,
     tasks: JoinSet<Ended>,
     tally: ConsumerTally,
     /// Whether the work is this process's now.
@@ -110,6 +114,7 @@ impl Engine {
             bench: Arc::new(Bench::of(&parts)),
             answers: Answers::of(&parts),
             lines: Lines::default(),
+            retries: Retries::new(),
             tasks: JoinSet::new(),
             tally: ConsumerTally::default(),
             ours: false,
@@ -155,6 +160,7 @@ impl Engine {
             self.tasks = JoinSet::new();
             self.bench.cut_off();
             self.lines = Lines::default();
+            self.retries = Retries::new();
             self.answers.forget();
             self.recovering = true;
         }
@@ -178,16 +184,12 @@ impl Engine {
         let most = self.parts.settings.in_flight_max;
         while self.ours
             && !self.recovering
-            && !self.is_paused()
+            && Instant::now() >= self.begins_at
             && self.lines.running() < most
-            && let Some(work) = self.lines.begin()
+            && let Some(work) = self.retries.begin(&mut self.lines, most)
         {
             self.tasks.spawn(Arc::clone(&self.bench).work(work));
         }
-    }
-
-    fn is_paused(&self) -> bool {
-        Instant::now() < self.begins_at
     }
 
     async fn take_in(&mut self, delivered: Result<Vec<Delivery>>) {
@@ -225,10 +227,15 @@ impl Engine {
     async fn make_room(&mut self) {
         let window = self.parts.settings.window;
         let stuck = self.lines.running() == 0 && !self.lines.can_begin();
-        if self.room() > 0 || !(self.recovering || stuck) {
+        let only_failures = self.retries.are_failing
+            && !self.lines.has_untried()
+            && self.lines.running() == self.retries.running();
+        if self.room() > 0 || !(self.recovering || stuck || only_failures) {
             return;
         }
-        let wait = self.parts.settings.backoff.max.min(AWAY_MAX);
+        // Without key order the broker counts attempts, so redeliveries must be rare.
+        let wait = self.parts.settings.backoff.max;
+        let wait = if self.ordered() { wait.min(AWAY_MAX) } else { wait };
         let half = (self.lines.here().min(window) / 2).max(1);
         for position in self.lines.latest(half) {
             self.give_away(position, false, wait).await;
@@ -251,7 +258,11 @@ impl Engine {
 
     async fn ended(&mut self, ended: Option<Ended>) {
         let Some(Ended { position, end }) = ended else { return };
-        if !matches!(end, End::StoreFailed(_)) {
+        let was_retry = self.retries.ended(position);
+        if was_retry {
+            self.retries.are_failing = matches!(end, End::Failed(_) | End::Unavailable(_));
+        }
+        if !matches!(end, End::StoreFailed(_) | End::Unavailable(_)) {
             self.store_failures_in_a_row = 0;
         }
         let consumer = self.parts.name.as_str();
@@ -280,7 +291,7 @@ impl Engine {
                 let wait = self.parts.settings.backoff.wait_with_jitter(failures);
                 self.give_away(position, true, wait).await;
             }
-            End::StoreFailed(error) => {
+            End::StoreFailed(error) | End::Unavailable(error) => {
                 tracing::warn!(consumer, %error, "the store is unavailable; will retry");
                 self.tally.store_failures += 1;
                 self.store_failures_in_a_row = self.store_failures_in_a_row.saturating_add(1);
@@ -291,7 +302,11 @@ impl Engine {
                 self.lines.put_back(position);
                 let backoff = self.parts.settings.backoff;
                 let wait = backoff.wait_with_jitter(self.store_failures_in_a_row);
-                self.begins_at = Instant::now() + wait.min(OUTAGE_WAIT_MAX);
+                self.retries.not_before = Instant::now() + wait.min(OUTAGE_WAIT_MAX);
+                // A message that fails again says nothing about the untried ones.
+                if !was_retry {
+                    self.begins_at = self.retries.not_before;
+                }
             }
         }
     }

@@ -41,6 +41,8 @@ struct Here {
     /// It was delivered before, and this process does not know what became of it.
     suspect: bool,
     running: bool,
+    /// Its place in the retry queue, or 0 if it has not failed.
+    turn: u64,
 }
 
 #[derive(Debug)]
@@ -49,6 +51,7 @@ enum Slot {
     /// With the broker, which is to deliver it again by this time.
     Away {
         failures: u32,
+        is_retry: bool,
         until: Duration,
     },
 }
@@ -71,8 +74,9 @@ pub(super) struct Lines {
     lines: HashMap<Key, BTreeMap<Position, Slot>>,
     /// Whose line a message stands in.
     keys: BTreeMap<Position, Key>,
-    /// Lines whose first message may be worked on.
-    ready: BTreeSet<(Position, Key)>,
+    /// Lines whose first message may be worked on: untried ones, then retries by turn.
+    ready: BTreeSet<(u64, Position)>,
+    turns: u64,
     here: usize,
     bytes: usize,
     running: usize,
@@ -92,6 +96,10 @@ impl Lines {
     /// Whether there is anything to begin.
     pub(super) fn can_begin(&self) -> bool {
         !self.ready.is_empty()
+    }
+
+    pub(super) fn has_untried(&self) -> bool {
+        self.ready.first().is_some_and(|(turn, _)| *turn == 0)
     }
 
     /// Messages that are being worked on.
@@ -149,6 +157,7 @@ impl Lines {
             receipt: Some(delivery.receipt),
             failures,
             suspect: delivery.delivered > 1,
+            turn: 0,
             running: false,
         };
         self.take_in(position, here, ordered);
@@ -166,6 +175,7 @@ impl Lines {
             receipt: None,
             failures: 0,
             suspect: true,
+            turn: 0,
             running: false,
         };
         self.take_in(position, here, ordered);
@@ -180,6 +190,12 @@ impl Lines {
             },
         };
         self.unready(&key);
+        if here.failures > 0
+            || matches!(self.slot(position), Some(Slot::Away { is_retry: true, .. }))
+        {
+            self.turns += 1;
+            here.turn = self.turns;
+        }
         let bytes = here.message.size_bytes();
         let line = self.lines.entry(key.clone()).or_default();
         match line.get_mut(&position) {
@@ -209,8 +225,8 @@ impl Lines {
     }
 
     fn unready(&mut self, key: &Key) {
-        if let Some((position, _)) = self.first(key) {
-            self.ready.remove(&(position, key.clone()));
+        if let Some((position, Slot::Here(here))) = self.first(key) {
+            self.ready.remove(&(here.turn, position));
         }
     }
 
@@ -219,17 +235,27 @@ impl Lines {
     fn make_ready(&mut self, key: &Key) {
         let Some(line) = self.lines.get(key) else { return };
         let at_work = line.values().any(|slot| matches!(slot, Slot::Here(here) if here.running));
-        if let Some((position, Slot::Here(_))) = line.first_key_value()
+        if let Some((position, Slot::Here(here))) = line.first_key_value()
             && !at_work
         {
-            self.ready.insert((*position, key.clone()));
+            self.ready.insert((here.turn, *position));
         }
     }
 
-    /// The next message to work on, lowest first. It is at work from now on.
-    pub(super) fn begin(&mut self) -> Option<Work> {
-        let (position, key) = self.ready.pop_first()?;
-        let Some(Slot::Here(here)) = self.lines.get_mut(&key)?.get_mut(&position) else {
+    /// Starts the lowest message that has not failed before.
+    pub(super) fn begin_untried(&mut self) -> Option<Work> {
+        self.begin(*self.ready.first().filter(|(turn, _)| *turn == 0)?)
+    }
+
+    /// Starts the retry that has waited longest.
+    pub(super) fn begin_retry(&mut self) -> Option<Work> {
+        self.begin(*self.ready.range((1, Position::Aside(i64::MIN))..).next()?)
+    }
+
+    fn begin(&mut self, (turn, position): (u64, Position)) -> Option<Work> {
+        self.ready.remove(&(turn, position));
+        let key = self.keys.get(&position)?;
+        let Some(Slot::Here(here)) = self.lines.get_mut(key)?.get_mut(&position) else {
             return None;
         };
         here.running = true;
@@ -273,6 +299,8 @@ impl Lines {
         {
             self.running -= usize::from(here.running);
             here.running = false;
+            self.turns += 1;
+            here.turn = self.turns;
         }
         self.make_ready(&key);
     }
@@ -294,7 +322,7 @@ impl Lines {
         self.here -= 1;
         self.bytes = self.bytes.saturating_sub(here.message.size_bytes());
         self.running -= usize::from(here.running);
-        *slot = Slot::Away { failures, until };
+        *slot = Slot::Away { failures, is_retry: failed || here.turn > 0, until };
         self.make_ready(&key);
         receipt
     }
@@ -307,14 +335,17 @@ impl Lines {
         }
     }
 
-    /// So many of the broker's messages that nobody works on, the latest first: those to give back where
-    /// memory is short.
+    /// Idle messages to return to the broker when memory is short: the latest untried ones, then
+    /// the retries at the back of the queue.
     pub(super) fn latest(&self, max: usize) -> Vec<Position> {
-        let idle = |position: &&Position| {
-            matches!(position, Position::Broker(_))
-                && matches!(self.slot(**position), Some(Slot::Here(here)) if !here.running)
+        let idle = |position: &Position| match (position, self.slot(*position)?) {
+            (Position::Broker(_), Slot::Here(here)) if !here.running => {
+                Some((here.turn == 0, here.turn, *position))
+            }
+            _ => None,
         };
-        self.keys.keys().rev().filter(idle).take(max).copied().collect()
+        let idle: BTreeSet<_> = self.keys.keys().filter_map(idle).collect();
+        idle.into_iter().rev().take(max).map(|(_, _, position)| position).collect()
     }
 
     /// The receipts of all that is here.

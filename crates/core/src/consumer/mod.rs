@@ -19,6 +19,7 @@ mod deaths;
 mod engine;
 mod lines;
 mod port;
+mod retries;
 mod settings;
 mod step;
 mod work;

@@ -13,6 +13,9 @@ use crate::store::QuarantineReason;
 /// How long a handler whose time is over may take to notice it. One that blocks its thread never does.
 const ENDS_WITHIN: Duration = Duration::from_secs(1);
 
+/// Timeout for checking whether the store responds at all.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// How a message's work ended.
 #[derive(Debug)]
 pub(super) struct Ended {
@@ -30,6 +33,8 @@ pub(super) enum End {
     Failed(String),
     /// The store could not be used.
     StoreFailed(String),
+    /// The step reported an outage although the store responds, so it may be this message's alone.
+    Unavailable(String),
 }
 
 /// What a task takes along.
@@ -84,7 +89,12 @@ impl Bench {
         }
         let end = match ended {
             Ok(Ok(Ok(handled))) => End::Handled(handled),
-            Ok(Ok(Err(StepError::Store(error)))) => End::StoreFailed(error.to_string()),
+            Ok(Ok(Err(StepError::Store(error)))) => {
+                match tokio::time::timeout(PROBE_TIMEOUT, self.store.inbox_retention()).await {
+                    Ok(Ok(_)) => End::Unavailable(error.to_string()),
+                    _ => End::StoreFailed(error.to_string()),
+                }
+            }
             Ok(Ok(Err(StepError::Handler(error)))) if error.is_permanent() => {
                 self.set_aside(&work, QuarantineReason::Permanent, error.to_string()).await
             }

@@ -3,6 +3,7 @@
 //! A [`Message`] is always valid: [`MessageBuilder::build`] rejects malformed or oversized input
 //! before it reaches the database.
 
+pub mod cloudevents;
 mod headers;
 mod limits;
 mod names;

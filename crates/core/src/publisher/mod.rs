@@ -56,6 +56,13 @@ pub trait Publisher: fmt::Debug + Send + Sync + 'static {
         PublisherLimits::default()
     }
 
+    /// A longer publish timeout for a slow target, up to an hour. It applies unless the relay's
+    /// was changed from its default. It may exceed the lease: [`Publisher::publish`] then runs for
+    /// as long as the lease is renewed.
+    fn default_timeout(&self) -> Option<Duration> {
+        None
+    }
+
     /// Checks, without a round trip, whether the target could ever accept the message.
     ///
     /// # Errors
@@ -173,6 +180,7 @@ pub enum PublishClass {
 pub struct PublishError {
     class: PublishClass,
     detail: String,
+    ambiguous: bool,
     source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
@@ -188,7 +196,7 @@ impl PublishError {
     /// A failure of `class`; `detail` is cleaned by [`clean_error`] and must not quote the body.
     #[must_use]
     pub fn new(class: PublishClass, detail: impl AsRef<str>) -> Self {
-        Self { class, detail: clean_error(detail.as_ref()), source: None }
+        Self { class, detail: clean_error(detail.as_ref()), ambiguous: false, source: None }
     }
 
     /// A [`PublishClass::Permanent`] error.
@@ -221,6 +229,19 @@ impl PublishError {
     pub fn caused_by(mut self, source: impl std::error::Error + Send + Sync + 'static) -> Self {
         self.source = Some(Arc::new(source));
         self
+    }
+
+    /// Marks an `Unreachable` or `Failed` error as a rejection that may concern this message or all
+    /// of them, such as an HTTP 404. A relay that can try other messages counts it as an attempt
+    /// only while the target accepts those. Other relays go by the class.
+    #[must_use]
+    pub fn ambiguous(mut self) -> Self {
+        self.ambiguous = true;
+        self
+    }
+
+    pub(crate) fn is_ambiguous(&self) -> bool {
+        self.ambiguous
     }
 
     /// What the failure means.

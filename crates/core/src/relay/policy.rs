@@ -7,8 +7,17 @@ use std::time::Duration;
 use crate::backoff::Backoff;
 use crate::error::{Error, Result};
 use crate::message::{RESERVED_PREFIX, TopicPattern};
+use crate::publisher::Publisher;
 
 const CHECKING: &str = "checking the relay's settings";
+
+pub(super) const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The publisher's own timeout, unless the relay's was changed from its default.
+pub(super) fn timeout_for(publisher: &dyn Publisher, configured: Duration) -> Duration {
+    let own = publisher.default_timeout().filter(|_| configured == PUBLISH_TIMEOUT);
+    own.map_or(configured, |own| own.clamp(PUBLISH_TIMEOUT, Duration::from_secs(3_600)))
+}
 
 /// What a message that failed holds back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -201,9 +210,15 @@ impl Policies {
     }
 
     /// Adds the policy of the next target, in route order.
-    pub(super) fn add_target(&mut self, change: &PolicyChange, lease: Duration) -> Result<()> {
+    pub(super) fn add_target(
+        &mut self,
+        change: &PolicyChange,
+        publisher: &dyn Publisher,
+        lease: Duration,
+    ) -> Result<()> {
         change.check(&self.base, lease)?;
-        self.targets.push(change.over(&self.base));
+        let publish_timeout = timeout_for(publisher, self.base.publish_timeout);
+        self.targets.push(change.over(&Policy { publish_timeout, ..self.base }));
         Ok(())
     }
 
@@ -228,11 +243,14 @@ impl Policies {
         place.and_then(|place| self.targets.get(place)).unwrap_or(&self.base)
     }
 
-    /// The longest time that any publish may take.
-    pub(super) fn longest_timeout(&self) -> Duration {
+    /// The longest publish timeout that fits in one lease. Longer ones span renewals.
+    pub(super) fn longest_timeout(&self, lease: Duration) -> Duration {
         let overrides = self.overrides.iter().filter_map(|one| one.change.publish_timeout);
         let targets = self.targets.iter().map(|target| target.publish_timeout);
-        overrides.chain(targets).fold(self.base.publish_timeout, Duration::max)
+        overrides
+            .chain(targets)
+            .filter(|timeout| *timeout < lease)
+            .fold(self.base.publish_timeout, Duration::max)
     }
 
     /// The policy of the whole relay, and of rows whose topic is not known.

@@ -54,12 +54,15 @@ pub(crate) struct Target {
     pub(crate) policy: PolicyChange,
     /// The mark of rows parked for it.
     pub(crate) mark: Arc<str>,
+    /// The mark of its parked rows that have already failed.
+    pub(super) retry_mark: Arc<str>,
 }
 
 impl Target {
     fn new(name: &str, publisher: Arc<dyn Publisher>, policy: PolicyChange) -> Self {
         let mark = ParkedFor::Target(name.to_owned()).mark().into();
-        Self { name: name.into(), publisher, policy, mark }
+        let retry_mark = ParkedFor::Target(format!("{name}:retry")).mark().into();
+        Self { name: name.into(), publisher, policy, mark, retry_mark }
     }
 
     pub(crate) fn name(&self) -> &str {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::backoff::Backoff;
 use crate::error::{Error, Result};
 use crate::relay::alerts::AlertSettings;
-use crate::relay::policy::{Hold, Override, Policies, Policy};
+use crate::relay::policy::{Hold, Override, PUBLISH_TIMEOUT, Policies, Policy};
 use crate::relay::route::Routes;
 
 /// Settings of a relay. Start from [`RelaySettings::default`] and change what you need.
@@ -13,7 +13,8 @@ use crate::relay::route::Routes;
 pub struct RelaySettings {
     /// Lease duration, and so the failover time after this relay dies. Default 10 s.
     pub lease: Duration,
-    /// Timeout for one publish. Must be shorter than `lease`. Default 5 s.
+    /// Timeout for one publish. Must be shorter than `lease`. The default, 5 s, yields to
+    /// [`crate::Publisher::default_timeout`].
     pub publish_timeout: Duration,
     /// Maximum time between fetches when nothing wakes the relay. Default 200 ms.
     pub poll: Duration,
@@ -54,7 +55,7 @@ impl Default for RelaySettings {
     fn default() -> Self {
         Self {
             lease: Duration::from_secs(10),
-            publish_timeout: Duration::from_secs(5),
+            publish_timeout: PUBLISH_TIMEOUT,
             poll: Duration::from_millis(200),
             in_flight_max: 2_000,
             window_rows: 12_000,
@@ -136,7 +137,7 @@ impl Policies {
         let mut policies = Self::of(settings)?;
         for target in routes.list() {
             policies
-                .add_target(&target.policy, settings.lease)
+                .add_target(&target.policy, &*target.publisher, settings.lease)
                 .map_err(|error| error.subject(format!("the target {}", target.name())))?;
         }
         Ok(policies)

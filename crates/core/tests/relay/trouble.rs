@@ -8,7 +8,7 @@ use sendoff_core::memory::{Act, MemoryStore, On};
 use sendoff_core::relay::{Backoff, RelaySettings};
 use sendoff_core::store::{
     Backlog, LeaseGrant, LeaseRequest, Look, OutboxAdmin, OutboxStore, RelayId, Settled, Sight,
-    Verdict,
+    Tend, Tended, Verdict,
 };
 use sendoff_core::{Error, ErrorKind, Message, PublishError, Result};
 
@@ -18,6 +18,7 @@ use crate::relay::scene::{Scene, assert_key_order, message, quick, until};
 #[derive(Debug)]
 pub(crate) struct Faulty {
     inner: MemoryStore,
+    fetch_latency: Option<Duration>,
     down: AtomicBool,
     stalled: AtomicBool,
     settles_stalled: AtomicBool,
@@ -29,11 +30,17 @@ impl Faulty {
     pub(crate) fn new(inner: MemoryStore) -> Self {
         Self {
             inner,
+            fetch_latency: None,
             down: AtomicBool::new(false),
             stalled: AtomicBool::new(false),
             settles_stalled: AtomicBool::new(false),
             loses_answer: AtomicBool::new(false),
         }
+    }
+
+    /// Paused time stands still while the relay repeats a fetch that takes none.
+    pub(crate) fn with_latency(inner: MemoryStore) -> Self {
+        Self { fetch_latency: Some(Duration::from_millis(1)), ..Self::new(inner) }
     }
 
     pub(crate) fn down(&self, down: bool) {
@@ -68,6 +75,9 @@ impl OutboxStore for Faulty {
 
     async fn look(&self, look: &Look) -> Result<Sight> {
         self.pass().await?;
+        if let Some(latency) = self.fetch_latency {
+            tokio::time::sleep(latency).await;
+        }
         self.inner.look(look).await
     }
 
@@ -81,6 +91,10 @@ impl OutboxStore for Faulty {
             return Err(Error::new(ErrorKind::Unreachable, "settling"));
         }
         Ok(settled)
+    }
+
+    async fn tend(&self, tend: &Tend) -> Result<Tended> {
+        self.inner.tend(tend).await
     }
 
     async fn backlog(&self, count_max: u32) -> Result<Backlog> {

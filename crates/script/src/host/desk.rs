@@ -13,6 +13,7 @@ use sendoff_core::{Headers, Message, PublishError, Wake};
 use url::Url;
 
 use super::library::{Library, ROUTER};
+use super::outages::Outages;
 use super::outgoing::Outgoing;
 use super::seen::Seen;
 use crate::answer::Answer;
@@ -35,6 +36,9 @@ pub(super) struct Desk {
     pub(super) library: Library,
     pub(super) runner: Runner,
     pub(super) turns: Turns,
+    /// Bounds the turns taken by events that have failed before.
+    pub(super) retries: tokio::sync::Semaphore,
+    pub(super) outages: Outages,
     pub(super) seen: Arc<Seen>,
     pub(super) outgoing: Arc<dyn Outgoing>,
     /// The host's relay's.

@@ -5,32 +5,34 @@
 //!
 //! What does not belong here: what is done about a message.
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::message::TopicPattern;
 use sendoff_core::publisher::{Answers, HandOver, PublishClass, PublisherLimits};
-use sendoff_core::relay::{Backoff, Routes};
+use sendoff_core::relay::Routes;
 use sendoff_core::{Message, PublishError, Publisher, Result};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{sleep, timeout};
 use url::Url;
 
 use super::EVENTS_MAX;
 use super::desk::Desk;
+use super::outages::postponed;
 use crate::topic::{self, Kind};
 use crate::turns::{Share, Turns};
 
 /// How long a message waits here before it goes back to the relay, and comes again.
 pub(super) const PATIENCE: Duration = Duration::from_millis(500);
-/// Objects and requests of one tenant that leave at once. They use no processor of the host's.
+/// A tenant's concurrent writes and requests: to one bucket or partner, and in total.
 const ERRANDS_MAX: usize = 16;
-/// How long nothing of a tenant's is tried where what it needs is away.
-const AWAY: Backoff = Backoff { first: Duration::from_millis(200), max: Duration::from_secs(10) };
-
-/// So many buckets and partners of a tenant are known to be away.
-const AWAY_MAX: usize = 256;
+const ERRANDS_TOTAL_MAX: usize = 4 * ERRANDS_MAX;
+/// Buckets and partners are hashed into this many queues, because scripts can name any number.
+const ERRAND_QUEUES: u64 = 1_024;
+/// How long a retry, write or request waits in the store after it got no turn.
+const WAIT_BUSY: Duration = Duration::from_secs(1);
 
 /// So many targets the relay has at most for tenants, where the store does not read them apart; where there
 /// are more, several share one.
@@ -54,15 +56,6 @@ struct Counter {
     errands: Turns,
     /// How long a message may take once it has its turn.
     takes_max: Duration,
-    /// By what is away: a bucket, a partner, or the store, which has no name.
-    away: Mutex<HashMap<String, Away>>,
-}
-
-/// What the tenant needs is away.
-#[derive(Debug, Default)]
-struct Away {
-    times: u32,
-    until: Option<(Instant, PublishError)>,
 }
 
 /// The one answer to a message, also where nobody gives it.
@@ -100,82 +93,54 @@ impl Drop for Reply {
 impl Counter {
     fn new(desk: Arc<Desk>, takes_max: Duration) -> Self {
         let (scripts, errands) =
-            (desk.turns.clone(), Turns::new(usize::MAX, Share::even(ERRANDS_MAX)));
-        Self { desk, scripts, errands, takes_max, away: Mutex::default() }
+            (desk.turns.clone(), Turns::new(ERRANDS_TOTAL_MAX, Share::even(ERRANDS_MAX)));
+        Self { desk, scripts, errands, takes_max }
     }
 
     async fn serve(self: Arc<Self>, message: Arc<Message>, reply: Reply) {
-        let patience = Instant::now() + PATIENCE;
+        let (tenant, outages) = (self.desk.tenant.name(), &self.desk.outages);
         let needs = needs(&message);
-        if let Some((until, error)) = self.away(&needs) {
-            if until > patience {
-                return reply.answer(Err(postponed(until, &error)));
-            }
-            sleep_until(until).await;
+        if let Some(throttled) = outages.throttled(&needs) {
+            outages.record(&message, true);
+            return reply.answer(Err(throttled));
         }
-        let turns = match topic::kind(&message).1 {
-            Kind::Put | Kind::Delete | Kind::Request => &self.errands,
-            _ => &self.scripts,
-        };
-        let turn = timeout(PATIENCE, turns.take(self.desk.tenant.name())).await;
-        let Some(turn) = turn.ok().flatten().filter(|_| reply.may_leave()) else {
-            return reply.not_sent();
+        let is_errand = matches!(topic::kind(&message).1, Kind::Put | Kind::Delete | Kind::Request);
+        let is_retry = outages.has_failed(&message);
+        let turn = timeout(PATIENCE, async {
+            if is_errand {
+                let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one((&needs, is_retry));
+                return (None, self.errands.take(&(hash % ERRAND_QUEUES).to_string()).await);
+            }
+            let permit = if is_retry { self.desk.retries.acquire().await.ok() } else { None };
+            (permit, self.scripts.take(tenant).await)
+        });
+        let (_permit, turn) = match turn.await {
+            Ok((permit, Some(turn))) if reply.may_leave() => (permit, turn),
+            // In memory these would fill the tenant's share while their dependency hangs.
+            Err(_) if is_errand || is_retry => {
+                outages.record(&message, true);
+                return reply
+                    .answer(Err(postponed(WAIT_BUSY, "waiting behind slow or failing events")));
+            }
+            _ => return reply.not_sent(),
         };
         let handled = tokio::select! {
             handled = turn.spend(timeout(self.takes_max, self.desk.handle(&message))) => handled,
             // Another host has it by now: what this one would still write could land behind that one's.
             () = lapse(&reply) => return reply.not_sent(),
         };
+        outages.record(&message, !matches!(handled, Ok(Ok(()))));
         match handled {
             Ok(Err(error)) if is_away(&error) => {
-                let until = self.is_away(&needs, &error);
-                reply.answer(Err(postponed(until, &error)));
+                reply.answer(Err(outages.unavailable(tenant, &needs, error)));
             }
-            Ok(handled) => {
-                self.lock().remove(&needs);
-                reply.answer(handled.map_err(its_own));
-            }
+            Ok(handled) => reply.answer(handled.map_err(its_own)),
             Err(_) => {
                 let detail =
                     format!("timed out after {:?}; the outcome is unknown", self.takes_max);
                 reply.answer(Err(PublishError::failed(detail)));
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, Away>> {
-        self.away.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Until when nothing is tried, and why.
-    fn away(&self, needs: &str) -> Option<(Instant, PublishError)> {
-        let until = self.lock().get(needs)?.until.clone();
-        until.filter(|(until, _)| *until > Instant::now())
-    }
-
-    /// Notes that what the tenant needs is away. Answers until when nothing is tried.
-    fn is_away(&self, needs: &str, error: &PublishError) -> Instant {
-        if let Some((until, _)) = self.away(needs) {
-            return until;
-        }
-        let mut all = self.lock();
-        if all.len() >= AWAY_MAX && !all.contains_key(needs) {
-            // A script may name as many partners as it likes. They are told of anew.
-            all.clear();
-        }
-        let away = all.entry(needs.to_owned()).or_default();
-        away.times = away.times.saturating_add(1);
-        let wait = match error.class() {
-            PublishClass::Throttled { wait } => wait.min(AWAY.max),
-            _ => AWAY.wait_with_jitter(away.times),
-        };
-        let until = Instant::now() + wait;
-        away.until = Some((until, error.clone()));
-        if away.times == 1 {
-            let tenant = self.desk.tenant.name();
-            tracing::warn!(tenant, needs, %error, "a tenant's dependency is unavailable; its events are postponed");
-        }
-        until
     }
 }
 
@@ -202,12 +167,6 @@ async fn lapse(reply: &Reply) {
 /// Whether it says nothing of the message.
 fn is_away(error: &PublishError) -> bool {
     matches!(error.class(), PublishClass::Unreachable | PublishClass::Throttled { .. })
-}
-
-/// The message waits in the store, where it takes nobody's room in memory.
-fn postponed(until: Instant, error: &PublishError) -> PublishError {
-    let wait = until.saturating_duration_since(Instant::now());
-    PublishError::new(PublishClass::Postponed { wait }, error.detail())
 }
 
 /// What a partner did not answer in time is a failure of this message, and not of the host's.

@@ -8,6 +8,7 @@ mod desk;
 mod desks;
 mod intake;
 mod library;
+mod outages;
 mod outgoing;
 mod schedule;
 mod seen;
@@ -203,6 +204,10 @@ impl Host {
                 watched: watched_names,
                 runner: Runner::sharing(Arc::clone(&steps), processors.clone()),
                 turns: turns.clone(),
+                retries: tokio::sync::Semaphore::new(
+                    (settings.tenant_scripts_max / 2).clamp(1, EVENTS_MAX),
+                ),
+                outages: outages::Outages::default(),
                 seen: Arc::clone(&seen),
                 outgoing: Arc::clone(outgoing),
                 wake: wake.clone(),
@@ -304,11 +309,13 @@ impl Host {
         if !self.schedules.is_empty() {
             beside.spawn(schedule::run(self.schedules, Arc::clone(&self.steps), self.wake.clone()));
         }
-        beside.spawn(refresh(self.desks.into_values().collect()));
+        beside.spawn(refresh(self.desks.values().cloned().collect()));
         beside.spawn(sweep(self.steps));
         let (mut intakes, stopping) = (JoinSet::new(), told::Sender::new(false));
         if !self.intakes.is_empty() {
-            beside.spawn(intake::count(self.outbox, self.room));
+            let desks = self.desks;
+            let failing = move || desks.values().map(|desk| desk.outages.failing()).sum();
+            beside.spawn(intake::count(self.outbox, self.room, failing));
         }
         for intake in self.intakes {
             // A host that ends without a word ends its intakes too.

@@ -15,6 +15,7 @@ mod hostile;
 mod intake;
 mod items;
 mod notifications;
+mod outages;
 mod own_objects;
 mod scene;
 mod stage;

@@ -36,7 +36,7 @@ fn lines(deliveries: &[(u64, &str)]) -> Lines {
 
 /// Everything that can be begun.
 fn begun(lines: &mut Lines) -> Vec<u64> {
-    std::iter::from_fn(|| lines.begin())
+    std::iter::from_fn(|| lines.begin_retry().or_else(|| lines.begin_untried()))
         .map(|work| match work.position {
             Position::Broker(n) => n,
             Position::Aside(n) => 1_000 + n.unsigned_abs(),
@@ -78,7 +78,7 @@ fn one_that_is_away_holds_its_keys_later_ones_until_it_has_come_and_is_settled()
     assert_eq!((lines.here(), lines.outstanding(u64::MAX)), (2, 3));
     assert_eq!(lines.bytes(), 2 * message("2", Some("a")).size_bytes());
     lines.deliver(delivery(1, Some("a")), true);
-    let again = lines.begin().unwrap();
+    let again = lines.begin_retry().unwrap();
     assert_eq!((again.position, again.failures), (Position::Broker(1), 1));
     lines.settle(Position::Broker(1));
     assert_eq!(begun(&mut lines), [2]);
@@ -151,7 +151,7 @@ fn without_order_each_is_begun_as_it_comes_and_counts_its_deliveries() {
     let mut lines = Lines::default();
     lines.deliver(Delivery { delivered: 3, ..delivery(1, Some("a")) }, false);
     lines.deliver(delivery(2, Some("a")), false);
-    let first = lines.begin().unwrap();
+    let first = lines.begin_retry().unwrap();
     assert_eq!((first.position, first.failures), (Position::Broker(1), 2));
     assert_eq!(begun(&mut lines), [2]);
 }

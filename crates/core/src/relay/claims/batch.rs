@@ -16,6 +16,7 @@ use super::stop::Stop;
 use super::{check_batch, refuse};
 use crate::error::Result;
 use crate::publisher::{PublishClass, Publisher};
+use crate::relay::policy::timeout_for;
 use crate::relay::report::{Progress, Readiness, Report};
 use crate::relay::route::TARGET_DEFAULT;
 use crate::relay::sweep::final_sweep;
@@ -96,6 +97,12 @@ impl Flushed {
     pub fn attempted(&self) -> u64 {
         self.published + self.failed
     }
+
+    fn add(&mut self, other: Self) {
+        self.published += other.published;
+        self.failed += other.failed;
+        self.quarantined += other.quarantined;
+    }
 }
 
 /// Publishes batches of committed messages on demand, oldest first.
@@ -125,9 +132,17 @@ impl Flushed {
 pub struct BatchRelay {
     cycle: Cycle,
     settings: BatchSettings,
-    /// The seq after which the next batch starts, so that a failing batch does not block later
-    /// rows. The lock serialises batches.
-    cursor: Mutex<i64>,
+    /// The lock serialises batches.
+    cursor: Mutex<Cursor>,
+}
+
+/// Moves past failing batches, so that they do not block later rows.
+#[derive(Default)]
+struct Cursor {
+    /// The seq after which the next batch starts.
+    after: i64,
+    /// The last row tried while the target seemed unavailable, or 0.
+    probed: i64,
 }
 
 impl BatchRelay {
@@ -141,10 +156,11 @@ impl BatchRelay {
         settings: BatchSettings,
     ) -> Result<Self> {
         settings.check()?;
+        let timeout = timeout_for(&*publisher, settings.publish_timeout);
         let delivery = Delivery {
             store,
             publisher,
-            timeout: settings.publish_timeout,
+            timeout,
             attempts_max: settings.attempts_max,
             attempts: Attempts::default(),
             mode: Mode::Batch,
@@ -160,7 +176,7 @@ impl BatchRelay {
             progress: Progress::default(),
             timings: Timings::default(),
         };
-        Ok(Self { cycle, settings, cursor: Mutex::new(0) })
+        Ok(Self { cycle, settings, cursor: Mutex::default() })
     }
 
     /// Sets the hook that receives `Quarantined` and `PublishFailed` after each commit.
@@ -174,11 +190,13 @@ impl BatchRelay {
     /// stays pending with its attempts and error, and does not stop the rest. After releasing the
     /// claim, waits for the longest backoff among the failures.
     ///
+    /// If whole batches keep failing as if the target were down, one later batch is tried as well.
+    ///
     /// # Errors
     /// Store errors. Nothing is marked then, and the whole batch is published again later.
     pub async fn flush(&self) -> Result<Flushed> {
         let mut cursor = self.cursor.lock().await;
-        let flushed = self.flush_batch(&mut cursor, true).await;
+        let flushed = self.flush_or_probe(&mut cursor, true).await;
         self.cycle.leave().await;
         Ok(flushed?.0)
     }
@@ -200,12 +218,29 @@ impl BatchRelay {
         if wraps { self.cycle.claim(0).await } else { Ok(None) }
     }
 
-    /// Runs one cycle. Also returns whether the target appears to be unavailable.
-    async fn flush_batch(&self, cursor: &mut i64, wraps: bool) -> Result<(Flushed, bool)> {
+    /// Runs one cycle. If the target seems unavailable and did so before, the rows may be the cause,
+    /// so a later batch is tried too. Also returns whether it still seems unavailable.
+    async fn flush_or_probe(&self, cursor: &mut Cursor, wraps: bool) -> Result<(Flushed, bool)> {
+        let (mut flushed, stuck_at) = self.flush_batch(&mut cursor.after, wraps).await?;
+        let Some(stuck_at) = stuck_at else { return Ok((flushed, false)) };
+        if cursor.probed == 0 {
+            cursor.probed = stuck_at;
+            return Ok((flushed, true));
+        }
+        let from = cursor.probed.max(stuck_at);
+        let mut after = from;
+        let (probe, stuck_at) = self.flush_batch(&mut after, false).await?;
+        cursor.probed = stuck_at.unwrap_or(if probe.published > 0 { from } else { after });
+        flushed.add(probe);
+        Ok((flushed, probe.published == 0))
+    }
+
+    /// Runs one cycle. If the target seems unavailable, also returns the last seq tried.
+    async fn flush_batch(&self, cursor: &mut i64, wraps: bool) -> Result<(Flushed, Option<i64>)> {
         use PublishClass::{Lost, Throttled, TimedOut, Unreachable};
         let started = Instant::now();
         let Some(claimed) = self.claim(cursor, wraps).await? else {
-            return Ok((Flushed::default(), false));
+            return Ok((Flushed::default(), None));
         };
         let batch = self.cycle.process(claimed, started, &mut Stop::never()).await;
         let batch = batch.map_err(Aborted::into_error)?;
@@ -226,7 +261,10 @@ impl BatchRelay {
             tokio::time::sleep(wait).await;
         }
         let failed = batch.attempted - published;
-        Ok((Flushed { published, failed, quarantined: batch.quarantined }, is_down || hangs))
+        Ok((
+            Flushed { published, failed, quarantined: batch.quarantined },
+            batch.last_seq.filter(|_| is_down || hangs),
+        ))
     }
 
     /// Flushes until a pass over all rows publishes nothing, at most `passes_max` times (0 means
@@ -245,19 +283,18 @@ impl BatchRelay {
         drained
     }
 
-    async fn drain_batches(&self, cursor: &mut i64, passes: u32) -> Result<Flushed> {
+    async fn drain_batches(&self, cursor: &mut Cursor, passes: u32) -> Result<Flushed> {
         let mut total = Flushed::default();
         // Whether something was published since the first rows were last tried.
         let mut any = false;
-        *cursor = 0;
+        cursor.after = 0;
         for _ in 0..passes {
-            let (pass, is_unavailable) = self.flush_batch(cursor, false).await?;
-            total.published += pass.published;
-            total.failed += pass.failed;
-            total.quarantined += pass.quarantined;
+            let (pass, is_unavailable) = self.flush_or_probe(cursor, false).await?;
+            total.add(pass);
             any |= pass.published > 0;
             // Do not try every message against an unavailable target.
-            if is_unavailable || (pass.published == 0 && *cursor == 0 && !std::mem::take(&mut any))
+            if is_unavailable
+                || (pass.published == 0 && cursor.after == 0 && !std::mem::take(&mut any))
             {
                 break;
             }

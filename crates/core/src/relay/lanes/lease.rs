@@ -101,7 +101,7 @@ impl Engine {
     /// Renews early enough that a full publish timeout always fits in the remaining lease.
     fn renew_after(&self) -> Duration {
         let lease = self.parts.settings.lease;
-        let spare = lease.saturating_sub(self.parts.policies.longest_timeout());
+        let spare = lease.saturating_sub(self.parts.policies.longest_timeout(lease));
         (spare / 2).clamp(lease / 20, lease / 3).min(RENEW_EVERY_MAX)
     }
 
@@ -145,6 +145,7 @@ impl Engine {
         self.leases.valid_until = asked_at + self.parts.settings.lease;
         self.store_succeeded();
         let (gained, lost) = self.lanes.granted(&grant.lanes);
+        self.publishing.term.renewed(self.leases.valid_until, lost.is_empty(), &self.parts.clock);
         self.parts.progress.lanes_taken(gained.len() as u64);
         self.parts.progress.lanes_left(lost.len() as u64);
         if !lost.is_empty() {

@@ -169,12 +169,18 @@ pub(super) async fn run(consumer: Consumer, mut stopping: watch::Receiver<bool>)
     }
 }
 
-/// Counts what is due in the store, until the task is dropped.
-pub(super) async fn count(store: Arc<dyn OutboxStore>, room: watch::Sender<bool>) {
+/// Counts what is due in the store, until the task is dropped. Failing events do not count, or
+/// one partner's outage would stop the intake of every tenant.
+pub(super) async fn count(
+    store: Arc<dyn OutboxStore>,
+    room: watch::Sender<bool>,
+    failing: impl Fn() -> usize,
+) {
     loop {
         let begun = Instant::now();
-        match store.backlog(DUE_MAX).await {
-            Ok(backlog) => drop(room.send_replace(backlog.due < u64::from(DUE_MAX))),
+        let limit = DUE_MAX.saturating_add(u32::try_from(failing()).unwrap_or(u32::MAX));
+        match store.backlog(limit).await {
+            Ok(backlog) => drop(room.send_replace(backlog.due < u64::from(limit))),
             Err(error) => tracing::debug!(%error, "failed to count due messages"),
         }
         tokio::time::sleep(COUNT_EVERY.max(COUNT_SELDOM * begun.elapsed())).await;

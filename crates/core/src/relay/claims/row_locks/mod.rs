@@ -24,6 +24,7 @@ use crate::outbox::Wake;
 use crate::publisher::{PublishError, Publisher};
 use crate::relay::gate::Gate;
 use crate::relay::once::{self, Once, OnceEnd};
+use crate::relay::policy::timeout_for;
 use crate::relay::receive::{NEVER, NoHandler, handled_by};
 use crate::relay::report::{Progress, Readiness, Report, ReportHook, Tally};
 use crate::relay::route::TARGET_DEFAULT;
@@ -291,8 +292,10 @@ impl RowLockBuilder {
     ///
     /// # Errors
     /// [`crate::ErrorKind::Invalid`] names the setting that is out of range.
-    pub fn build(self) -> Result<RowLockRelay> {
+    pub fn build(mut self) -> Result<RowLockRelay> {
         self.0.settings.check()?;
+        let timeout = &mut self.0.settings.publish_timeout;
+        *timeout = timeout_for(&*self.0.publisher, *timeout);
         Ok(RowLockRelay { parts: self.0 })
     }
 }

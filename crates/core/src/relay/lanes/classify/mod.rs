@@ -1,8 +1,9 @@
 //! Stage 5, classify: decides whether a failed publish is the message's fault or the target's.
 //!
-//! A target failure opens the circuit breaker and requeues the message in memory. Every other
-//! result becomes a verdict for the store (`verdict`).
+//! A failure that may be the target's opens the circuit breaker (`ambiguous`). Every other result
+//! becomes a verdict for the store (`verdict`).
 
+mod ambiguous;
 pub(crate) mod verdict;
 
 use std::panic::AssertUnwindSafe;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::time::Instant;
 
+use self::ambiguous::Ambiguous;
 use super::publish::Finished;
 use super::{Engine, Event};
 use crate::publisher::{PublishClass, PublishError};
@@ -30,6 +32,9 @@ impl Engine {
         if generation != self.publishing.generation {
             return;
         }
+        if let Some(entry) = self.window.get(seq) {
+            self.sinks[entry.sink].failures.ended(seq);
+        }
         match result {
             Some(Ok(())) => self.on_confirmed(seq, started_at, now),
             Some(Err(error)) => self.on_failed(seq, error, started_at, now),
@@ -44,16 +49,19 @@ impl Engine {
         let sink = entry.sink;
         let alone = self.window.in_flight_of(sink) == 1;
         let is_poison = alone && entry.alone_losses + 1 >= ALONE_LOSSES_MAX;
+        // In strict order no other message can be tried for comparison.
+        let compares = !self.is_strict();
+        let is_retried = error.quarantine_reason().is_none();
+        let failures = &mut self.sinks[sink].failures;
+        let strikes = (compares && is_retried).then(|| failures.failed(seq, now)).flatten();
+        let ambiguous = |error| Ambiguous { sink, seq, error, strikes, alone };
         match error.class() {
             PublishClass::Permanent | PublishClass::TooLarge => self.quarantine(seq, error),
-            PublishClass::Failed => self.fail_attempt(seq, error),
-            PublishClass::Unreachable => {
-                self.target_down(sink, None, error);
-                self.requeue(seq, false, false);
+            PublishClass::Failed if !(compares && error.is_ambiguous()) => {
+                self.fail_attempt(seq, error);
             }
-            PublishClass::Throttled { wait } => {
-                self.target_down(sink, Some(wait), error);
-                self.requeue(seq, false, false);
+            PublishClass::Failed | PublishClass::Unreachable | PublishClass::Throttled { .. } => {
+                self.on_ambiguous(ambiguous(error), now);
             }
             PublishClass::Postponed { wait } => self.postpone(seq, wait, &error),
             PublishClass::Lost => {
@@ -61,8 +69,7 @@ impl Engine {
                 if is_poison {
                     self.blame(sink, seq, error, now);
                 } else {
-                    self.target_down(sink, None, error);
-                    self.requeue(seq, true, alone);
+                    self.on_ambiguous(ambiguous(error), now);
                 }
             }
             PublishClass::TimedOut => {
@@ -78,8 +85,7 @@ impl Engine {
                 } else if is_poison {
                     self.blame(sink, seq, error, now);
                 } else {
-                    self.target_down(sink, None, error);
-                    self.requeue(seq, true, alone);
+                    self.on_ambiguous(ambiguous(error), now);
                 }
             }
         }
@@ -110,6 +116,7 @@ impl Engine {
         let state = &mut self.sinks[sink];
         state.confirmed_at = Some(now);
         state.blamed = None;
+        state.failures.confirmed(seq, started_at);
         if state.breaker.confirmed(started_at) {
             state.down_since = None;
             let target = self.shown(sink);

@@ -82,7 +82,7 @@ impl Engine {
         let mut sink = 0;
         let due = self.fetches.read_at.checked_sub(row.age.so_far).map(|at| (at, row.age.from));
         let (message, obstacle) = match row.content {
-            Content::Message(message) => match self.destination(&message, row.waiting) {
+            Content::Message(message) => match self.destination(&message, seq, row.waiting) {
                 Ok(to) => {
                     sink = to;
                     (Some(message), None)
@@ -112,13 +112,21 @@ impl Engine {
                 self.lanes.rewind_for_key(lane, self.fetches.started);
             }
             (Offered::Taken, Some(obstacle)) => self.decide_unpublished(seq, obstacle),
+            (Offered::Taken, None) if self.sinks[sink].failures.contains(seq) => {
+                self.window.demote(sink, seq);
+            }
             (Offered::Taken, None) | (Offered::Known, _) => {}
         }
         offered == Offered::Taken
     }
 
     /// Routes a message to its sink. `waiting` means it was fetched by due or retry time.
-    fn destination(&self, message: &Arc<Message>, waiting: bool) -> Result<usize, Unpublishable> {
+    fn destination(
+        &self,
+        message: &Arc<Message>,
+        seq: i64,
+        waiting: bool,
+    ) -> Result<usize, Unpublishable> {
         if message.is_reserved() {
             return Ok(self.internal_sink());
         }
@@ -136,8 +144,8 @@ impl Engine {
         if let Some(refusal) = self.refusal(target, message) {
             return refused(refusal);
         }
-        if self.targets() > 1 && !self.can_buffer(target, waiting, Instant::now()) {
-            return Err(Unpublishable::Parked(self.parts.routes.list()[target].mark.clone()));
+        if self.targets() > 1 && !self.can_buffer(target, seq, waiting, Instant::now()) {
+            return Err(Unpublishable::Parked(self.mark_of(target, seq)));
         }
         Ok(target)
     }

@@ -201,6 +201,8 @@ impl Engine {
         }
         // Skip the horizon after a wake-up, for latency. Polls are enough to advance the floors.
         let glance = from_floor && !waiting;
+        let waiting = waiting && self.waiting_rows_max() > 0;
+        let rows_max = if waiting { rows_max.min(self.waiting_rows_max()) } else { rows_max };
         let request = Look { ready: true, waiting, glance, rows_max, ..Look::default() };
         self.begin_fetch(Slot::Head, from, request);
     }
@@ -347,6 +349,15 @@ impl Engine {
             // Rows settled during a slow fetch stay tracked until it finishes.
             && self.window.settled_rows() < rows_max.saturating_mul(16)
             && self.shares_have_capacity(quarters, now)
+    }
+
+    /// Whether the window, a lane or a topic root is too full for the head fetch.
+    pub(crate) fn leaves_rows_unread(&self) -> bool {
+        let settings = &self.parts.settings;
+        self.window.rows() >= settings.window_rows / 2
+            || self.window.bytes() >= settings.window_bytes / 2
+            || !self.fetches.capped.is_empty()
+            || self.roots.left_out
     }
 
     /// Whether the last head fetch skipped the lane's ready rows.

@@ -16,7 +16,7 @@ const ROOTS_AT_ONCE: usize = 16;
 #[derive(Default)]
 pub(crate) struct Roots {
     /// A fetch was truncated.
-    left_out: bool,
+    pub(super) left_out: bool,
     /// Rows settled since the last refill.
     pub(crate) settled: usize,
 }

@@ -10,6 +10,7 @@ mod key;
 mod park;
 mod query;
 mod queue;
+mod retries;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;

@@ -6,8 +6,10 @@ use std::collections::VecDeque;
 pub(super) struct Queue {
     /// Seq and version of each publishable row, in order.
     pub(super) ready: VecDeque<(i64, u64)>,
-    /// Rows to publish in isolation because their outcome was unknown twice.
+    /// Rows to publish in isolation because their outcome is repeatedly unknown.
     pub(super) suspects: VecDeque<(i64, u64)>,
+    /// Rows that have failed before, least recently tried first.
+    pub(super) retries: VecDeque<(i64, u64)>,
     pub(super) in_flight: usize,
     /// The suspect in flight.
     pub(super) alone: Option<i64>,
@@ -18,7 +20,7 @@ pub(super) struct Queue {
 
 impl Queue {
     pub(super) fn has_next(&self) -> bool {
-        !self.ready.is_empty() || !self.suspects.is_empty()
+        !self.ready.is_empty() || !self.suspects.is_empty() || !self.retries.is_empty()
     }
 
     pub(super) fn completed(&mut self, seq: i64) {
@@ -33,7 +35,7 @@ impl Queue {
     }
 
     pub(super) fn retain(&mut self, keeps: impl Fn(i64, u64) -> bool) {
-        for queue in [&mut self.ready, &mut self.suspects] {
+        for queue in [&mut self.ready, &mut self.suspects, &mut self.retries] {
             queue.retain(|(seq, version)| keeps(*seq, *version));
         }
     }

@@ -1,6 +1,6 @@
 //! A target's circuit breaker.
 //!
-//! While it is open, nothing is published and no attempts are counted. After a delay one probe is
+//! While it is open, nothing is published and no attempts are counted. After a delay probes are
 //! allowed, and the first confirmation closes it.
 
 use std::time::Duration;
@@ -9,8 +9,12 @@ use tokio::time::Instant;
 
 use crate::backoff::Backoff;
 
-/// Backoff between probes. Short, because a probe costs one publish.
+/// Backoff between probes. Short, because probes are cheap.
 const WAITS: Backoff = Backoff { first: Duration::from_millis(50), max: Duration::from_secs(2) };
+
+/// Concurrent probes in successive rounds. Wide rounds get past many bad messages; narrow ones get
+/// past a message that breaks the connection for those beside it.
+const PROBES: [usize; 4] = [1, 8, 64, 256];
 
 /// Bounds on a delay requested by the target.
 const ASKED_MIN: Duration = Duration::from_millis(10);
@@ -24,13 +28,15 @@ struct Open {
     since: Instant,
     failures: u32,
     until: Instant,
+    /// The target asked for the delay.
+    throttled: bool,
 }
 
 /// How many publishes may be in flight.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Allows {
     All,
-    /// One probe.
+    /// One round of [`Breaker::probes`].
     One,
     /// None before this time.
     NoneBefore(Instant),
@@ -45,6 +51,12 @@ impl Breaker {
         }
     }
 
+    /// The size of the current round of probes, if the breaker is open.
+    pub(crate) fn probes(&self) -> Option<usize> {
+        let open = self.0.as_ref()?;
+        Some(if open.throttled { 1 } else { PROBES[(open.failures - 1) as usize % PROBES.len()] })
+    }
+
     pub(crate) fn is_open(&self) -> bool {
         self.0.is_some()
     }
@@ -56,6 +68,7 @@ impl Breaker {
         let failures = match &mut self.0 {
             Some(open) if now < open.until => {
                 open.until = open.until.max(now + asked.unwrap_or_default());
+                open.throttled |= asked.is_some();
                 return false;
             }
             Some(open) => open.failures.saturating_add(1),
@@ -64,7 +77,7 @@ impl Breaker {
         let since = self.0.as_ref().map_or(now, |open| open.since);
         let wait = asked.unwrap_or_else(|| WAITS.wait(failures, jitter));
         let opened = self.0.is_none();
-        self.0 = Some(Open { since, failures, until: now + wait });
+        self.0 = Some(Open { since, failures, until: now + wait, throttled: asked.is_some() });
         opened
     }
 

@@ -2,8 +2,10 @@
 //! one.
 
 pub(crate) mod breaker;
+mod failures;
 mod in_flight;
 pub(crate) mod sink;
+mod term;
 mod trace;
 
 use std::panic::AssertUnwindSafe;
@@ -14,6 +16,7 @@ use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use self::in_flight::{InFlight, Pending};
+use self::term::Term;
 use self::trace::PublishSpan;
 use super::Engine;
 use crate::message::Message;
@@ -26,12 +29,14 @@ pub(crate) struct Publishing {
     /// Incremented when the engine restarts, so that older results are ignored.
     pub(crate) generation: u64,
     pub(crate) in_flight: InFlight,
+    pub(crate) term: Term,
 }
 
 impl Publishing {
     pub(crate) fn restart(&mut self) {
         self.generation += 1;
         self.in_flight.evict();
+        self.term = Term::default();
     }
 }
 
@@ -48,8 +53,7 @@ pub(crate) struct Single {
     seq: i64,
     message: Arc<Message>,
     timeout: Duration,
-    /// Lease expiry on the boot clock.
-    valid_until: Duration,
+    term: Term,
     clock: Clock,
     generation: u64,
     started_at: Instant,
@@ -58,13 +62,11 @@ pub(crate) struct Single {
 
 impl Single {
     pub(crate) async fn publish(self) -> Finished {
-        let Self { to, seq, message, timeout, valid_until, clock, .. } = self;
+        let Self { to, seq, message, timeout, term, clock, .. } = self;
         // Check the lease again: the process may have been suspended since.
-        let left = valid_until.saturating_sub(clock.since_boot());
-        let result = if left.is_zero() {
+        let result = if term.left(&clock).is_zero() {
             None
         } else {
-            let timeout = timeout.min(left);
             // A panic fails this message only.
             let publish = AssertUnwindSafe(async {
                 match to {
@@ -73,10 +75,10 @@ impl Single {
                 }
             })
             .catch_unwind();
-            Some(match tokio::time::timeout(timeout, publish).await {
+            Some(match term.run(&clock, timeout, publish).await {
                 Ok(Ok(result)) => result,
                 Ok(Err(_)) => Err(PublishError::failed("the publisher panicked")),
-                Err(_) => Err(timed_out(timeout)),
+                Err(waited) => Err(timed_out(waited)),
             })
         };
         let Self { generation, started_at, span, .. } = self;
@@ -139,7 +141,9 @@ impl Engine {
         let timeout = self.timeout_of(sink);
         let deadline = now + timeout.min(left);
         let mut messages = Vec::new();
-        while self.window.in_flight_of(sink) < in_flight_max {
+        while self.window.in_flight_of(sink) < in_flight_max
+            && self.select_next(sink, in_flight_max, now)
+        {
             let Some((seq, message)) = self.window.next(sink) else {
                 break;
             };
@@ -200,7 +204,7 @@ impl Engine {
             seq,
             timeout: policy.publish_timeout,
             message,
-            valid_until: self.leases.valid_until,
+            term: self.publishing.term.clone(),
             clock: self.parts.clock.clone(),
             generation: self.publishing.generation,
             started_at,

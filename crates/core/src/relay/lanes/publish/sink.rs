@@ -6,16 +6,19 @@
 //!
 //! - its share of the window while it is up. Fetching waits a second for a full share to empty,
 //!   then treats the target as slow;
-//! - a few probe rows once it has been down for a second.
+//! - a few probe rows once it has been down for a second. Rows that have failed are parked apart
+//!   from untried ones, so that they cannot take every probe.
 //!
 //! With a single target there is nothing to isolate, so no rows are parked for it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::breaker::{Allows, Breaker};
+use super::failures::Failures;
 use crate::message::Message;
 use crate::publisher::{PublishError, PublisherLimits};
 use crate::relay::lanes::Engine;
@@ -27,6 +30,10 @@ const GRACE: Duration = Duration::from_secs(1);
 
 /// Rows kept in memory to probe an unavailable target.
 const PROBE_ROWS: usize = 8;
+
+/// After this long an outage may really be a run of bad messages, so more rows are read to find a
+/// good one. Shorter outages are spared the writes.
+const LONG_OUTAGE: Duration = Duration::from_secs(20);
 
 /// While a target confirms nothing, the interval between blamed messages doubles within these
 /// bounds.
@@ -43,6 +50,10 @@ pub(crate) struct Blamed {
 #[derive(Debug, Default)]
 pub(crate) struct Sink {
     pub(crate) breaker: Breaker,
+    pub(crate) failures: Failures,
+    /// The suspect chosen to be published alone, and when.
+    pub(crate) isolated: Option<(i64, Instant)>,
+    pub(crate) next_isolation: Option<Instant>,
     /// The publisher is resetting its connection.
     pub(crate) resetting: bool,
     pub(crate) confirmed_at: Option<Instant>,
@@ -59,6 +70,7 @@ impl Sink {
     pub(crate) fn restart(&mut self) {
         self.confirmed_at = None;
         self.resetting = false;
+        self.failures = Failures::default();
     }
 
     /// Whether missing responses count as an attempt of the only message in flight. An outage looks
@@ -76,6 +88,10 @@ impl Sink {
 
     fn is_slow(&self, now: Instant) -> bool {
         self.full_since.is_some_and(|since| now >= since + GRACE)
+    }
+
+    fn is_in_long_outage(&self, now: Instant) -> bool {
+        self.down_since.is_some_and(|since| now >= since + LONG_OUTAGE)
     }
 
     fn is_in_outage(&self, now: Instant) -> bool {
@@ -99,8 +115,7 @@ impl Engine {
 
     /// The sink's current in-flight limit. A publisher whose `limits` panics counts as down.
     pub(crate) fn in_flight_max(&mut self, sink: usize, now: Instant) -> Option<usize> {
-        let allows = self.sinks[sink].breaker.allows(now);
-        if let Allows::NoneBefore(_) = allows {
+        if let Allows::NoneBefore(_) = self.sinks[sink].breaker.allows(now) {
             return None;
         }
         let Some(limits) = self.limits(sink) else {
@@ -109,10 +124,7 @@ impl Engine {
             self.target_down(sink, None, error);
             return None;
         };
-        Some(match allows {
-            Allows::All => self.parts.settings.in_flight_max.min(limits.in_flight_max).max(1),
-            Allows::One | Allows::NoneBefore(_) => 1,
-        })
+        Some(self.parts.settings.in_flight_max.min(limits.in_flight_max).max(1))
     }
 
     /// The retry policy for the message's topic and target.
@@ -156,14 +168,54 @@ impl Engine {
         self.window.rows_of(target) >= part(rows) || self.window.bytes_of(target) >= part(bytes)
     }
 
+    /// How many rows an unavailable target may buffer.
+    fn probe_rows(&self, target: usize, now: Instant) -> usize {
+        let is_long = self.sinks[target].is_in_long_outage(now);
+        if is_long { PROBE_ROWS.max(self.share().0 / 2) } else { PROBE_ROWS }
+    }
+
+    /// How many more retries one of several targets may buffer.
+    fn retry_capacity(&self, target: usize, now: Instant) -> usize {
+        let is_down = self.sinks[target].is_in_outage(now);
+        let rows = if is_down { self.probe_rows(target, now) } else { self.share().0 };
+        rows.div_ceil(4).saturating_sub(self.window.retries_of(target))
+    }
+
+    /// Whether a failed probe must return to the store, because it or the rows behind it keep
+    /// untried rows from being fetched.
+    pub(crate) fn is_crowded(&self, sink: usize, now: Instant) -> bool {
+        let state = &self.sinks[sink];
+        if self.is_strict() || self.stop_by.is_some() || sink == self.internal_sink() {
+            return false;
+        }
+        if self.targets() > 1 {
+            return state.is_in_outage(now)
+                && (self.retry_capacity(sink, now) == 0
+                    || self.window.rows_of(sink) > self.probe_rows(sink, now)
+                    || self.uses(sink, 3));
+        }
+        state.is_in_long_outage(now) && (self.leaves_rows_unread() || self.waiting_rows_max() == 0)
+    }
+
+    /// The mark under which this row is parked for its target.
+    pub(crate) fn mark_of(&self, target: usize, seq: i64) -> Arc<str> {
+        let route = &self.parts.routes.list()[target];
+        let has_failed = self.sinks[target].failures.contains(seq);
+        Arc::clone(if has_failed { &route.retry_mark } else { &route.mark })
+    }
+
     /// Whether the target can buffer a row. Only waiting rows serve as probes.
-    pub(crate) fn can_buffer(&self, target: usize, waiting: bool, now: Instant) -> bool {
+    pub(crate) fn can_buffer(&self, target: usize, seq: i64, waiting: bool, now: Instant) -> bool {
         if self.targets() == 1 {
             return true;
         }
         let sink = &self.sinks[target];
+        if sink.failures.contains(seq) && self.retry_capacity(target, now) == 0 {
+            return false;
+        }
         if sink.is_in_outage(now) {
-            return waiting && self.window.rows_of(target) < PROBE_ROWS;
+            let rows = self.window.rows_of(target);
+            return waiting && rows < self.probe_rows(target, now) && !self.uses(target, 3);
         }
         // Resumed rows of a slow target take priority over new ones.
         let quarters = if waiting { 4 } else { 2 };
@@ -213,10 +265,9 @@ impl Engine {
             let parks = in_outage && !sink.emptied && self.stop_by.is_none();
             sink.emptied = in_outage && (sink.emptied || parks);
             if parks {
-                let mark = self.parts.routes.list()[target].mark.clone();
                 let queued = self.window.queued_of(|sink, _| sink == target);
                 for seq in queued {
-                    self.park_queued(seq, mark.clone());
+                    self.park_queued(seq, self.mark_of(target, seq));
                 }
             }
         }
@@ -250,17 +301,19 @@ impl Engine {
             return Vec::new();
         }
         (0..self.targets())
-            .map(|target| {
+            .flat_map(|target| {
                 let sink = &self.sinks[target];
                 let rows_max = match &sink.down_since {
-                    Some(_) if sink.is_in_outage(now) => PROBE_ROWS,
+                    _ if self.uses(target, 3) => 0,
+                    Some(_) if sink.is_in_outage(now) => self.probe_rows(target, now),
                     Some(_) => 0,
-                    None if self.uses(target, 3) => 0,
                     None => self.rows_that_fit(target),
                 };
-                let mark = self.parts.routes.list()[target].mark.as_ref().to_owned();
-                let rows_max = rows_max.saturating_sub(self.window.rows_of(target));
-                TargetRoom { mark, rows_max }
+                let route = &self.parts.routes.list()[target];
+                let free = rows_max.saturating_sub(self.window.rows_of(target));
+                let retries = self.retry_capacity(target, now).min(free.div_ceil(2));
+                [(&route.mark, (free - retries).max(free.min(1))), (&route.retry_mark, retries)]
+                    .map(|(mark, rows_max)| TargetRoom { mark: mark.to_string(), rows_max })
             })
             .collect()
     }

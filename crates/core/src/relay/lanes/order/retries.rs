@@ -1,0 +1,58 @@
+//! Queues rows that have failed before apart from untried ones, so that neither starves the other.
+
+use super::entry::State;
+use super::{UNKNOWN_TO_SUSPECT, Window};
+
+impl Window {
+    /// Moves a row that was just offered or requeued to the back of its sink's retries.
+    pub(crate) fn demote(&mut self, sink: usize, seq: i64) {
+        let queue = &mut self.queues[sink];
+        let is_row = |place: &mut (i64, u64)| place.0 == seq;
+        let place = queue
+            .suspects
+            .pop_back_if(is_row)
+            .or_else(|| queue.ready.pop_front_if(is_row))
+            .or_else(|| queue.ready.pop_back_if(is_row));
+        queue.retries.extend(place);
+    }
+
+    /// Makes the oldest retry the sink's next row. Returns it.
+    pub(crate) fn promote(&mut self, sink: usize) -> Option<i64> {
+        let queue = &mut self.queues[sink];
+        if queue.alone.is_some() || !queue.suspects.is_empty() {
+            return None;
+        }
+        loop {
+            let place = self.queues[sink].retries.pop_front()?;
+            if self.is_queued(place) {
+                self.queues[sink].ready.push_front(place);
+                return Some(place.0);
+            }
+        }
+    }
+
+    /// Makes the next requeue of this row publish it in isolation.
+    pub(crate) fn suspect(&mut self, seq: i64) {
+        if let Some(entry) = self.entries.get_mut(&seq) {
+            entry.unknown = entry.unknown.max(UNKNOWN_TO_SUSPECT);
+        }
+    }
+
+    /// Whether the sink has a publishable row other than its retries.
+    pub(crate) fn has_untried(&mut self, sink: usize) -> bool {
+        while self.queues[sink].ready.front().is_some_and(|place| !self.is_queued(*place)) {
+            self.queues[sink].ready.pop_front();
+        }
+        !self.queues[sink].ready.is_empty() || !self.queues[sink].suspects.is_empty()
+    }
+
+    /// The length of the sink's retry queue, which may still list evicted rows.
+    pub(crate) fn retries_of(&self, sink: usize) -> usize {
+        self.queues[sink].retries.len()
+    }
+
+    fn is_queued(&self, (seq, version): (i64, u64)) -> bool {
+        let entry = self.entries.get(&seq);
+        entry.is_some_and(|entry| entry.version == version && entry.state == State::Queued)
+    }
+}

@@ -1,0 +1,154 @@
+//! Whatever subset of deliveries fails for ever, the consumer handles every healthy key.
+#![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use sendoff_core::consumer::{
+    ConsumerSettings, Delivery, DeliveryContent, Handled, HandlerError, KeyOrder, Outstanding,
+    Receipt, Step, StepError, Subscription,
+};
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::memory::MemoryStore;
+use sendoff_core::{Consumer, Error, ErrorKind, Message, Result};
+use tokio::time::{Instant, sleep, timeout};
+
+const SECOND: Duration = Duration::from_secs(1);
+const FAULTS: [&str; 4] = ["unavailable", "failed", "hang", "panic"];
+
+#[derive(Debug)]
+struct Stored {
+    message: Message,
+    delivered: u64,
+    /// `None` while the consumer has it.
+    due: Option<Instant>,
+}
+
+/// Redelivers before it delivers anything new, as JetStream does.
+#[derive(Debug, Default)]
+struct Broker(Mutex<BTreeMap<u64, Stored>>);
+
+#[async_trait]
+impl Subscription for Broker {
+    fn address(&self) -> &str {
+        "memory:"
+    }
+
+    fn ack_wait(&self) -> Duration {
+        SECOND * 30
+    }
+
+    async fn next(&self, max: usize) -> Result<Vec<Delivery>> {
+        sleep(SECOND / 50).await;
+        let (mut all, now) = (self.0.lock().unwrap(), Instant::now());
+        let due = all.iter_mut().filter(|(_, one)| one.due.is_some_and(|due| due <= now));
+        let deliveries = due.take(max).map(|(position, one)| {
+            (one.delivered, one.due) = (one.delivered + 1, None);
+            Delivery {
+                position: *position,
+                delivered: one.delivered,
+                receipt: Receipt(position.to_string()),
+                content: DeliveryContent::Message(one.message.clone()),
+            }
+        });
+        Ok(deliveries.collect())
+    }
+
+    async fn acknowledge(&self, receipt: &Receipt) -> Result<()> {
+        self.0.lock().unwrap().remove(&receipt.0.parse().unwrap());
+        Ok(())
+    }
+
+    async fn give_back(&self, receipt: &Receipt, after: Duration) -> Result<()> {
+        let mut all = self.0.lock().unwrap();
+        all.get_mut(&receipt.0.parse().unwrap()).unwrap().due = Some(Instant::now() + after);
+        Ok(())
+    }
+
+    async fn terminate(&self, receipt: &Receipt) -> Result<()> {
+        self.acknowledge(receipt).await
+    }
+
+    async fn keep(&self, _: &Receipt) -> Result<()> {
+        Ok(())
+    }
+
+    async fn outstanding(&self) -> Result<Outstanding> {
+        let messages = self.0.lock().unwrap().values().filter(|one| one.delivered > 0).count();
+        Ok(Outstanding { messages: messages as u64, up_to: u64::MAX, more: false })
+    }
+
+    async fn is_there(&self, position: u64) -> Result<bool> {
+        Ok(self.0.lock().unwrap().contains_key(&position))
+    }
+
+    async fn redelivers_for(&self) -> Result<Option<Duration>> {
+        Ok(None)
+    }
+}
+
+/// Fails each message in the way that its topic names, and records the others.
+#[derive(Debug, Default)]
+struct ByTopic(Mutex<Vec<Message>>);
+
+#[async_trait]
+impl Step for ByTopic {
+    async fn handle(&self, _: &ConsumerName, message: &Message) -> Result<Handled, StepError> {
+        match message.topic() {
+            "unavailable" => Err(StepError::Store(Error::new(ErrorKind::Timeout, "locking a row"))),
+            "failed" => Err(StepError::Handler(HandlerError::retry("as planned"))),
+            "hang" => std::future::pending().await,
+            "panic" => std::panic::resume_unwind(Box::new(())),
+            _ => {
+                self.0.lock().unwrap().push(message.clone());
+                Ok(Handled::First)
+            }
+        }
+    }
+}
+
+async fn healthy_keys_drain(seed: usize) {
+    fastrand::seed(seed as u64);
+    let order = [KeyOrder::Kept, KeyOrder::Free][seed % 2];
+    let kind = seed / 2 % (FAULTS.len() + 1);
+    let faults = FAULTS.get(kind..=kind).unwrap_or(&FAULTS);
+    let (broker, step) = (Arc::new(Broker::default()), Arc::new(ByTopic::default()));
+    let (bad, mut blocked, mut healthy) = (fastrand::u64(8..50), HashSet::new(), Vec::new());
+    for n in 0..bad + 30 {
+        let (fails, key) = (n < bad || fastrand::u8(..10) == 0, fastrand::u8(..60));
+        let topic = if fails { faults[fastrand::usize(..faults.len())] } else { "good" };
+        let message = Message::builder("test", topic).id(format!("{n:03}")).key(key.to_string());
+        let message = message.build().unwrap();
+        blocked.extend((fails && order == KeyOrder::Kept).then_some(key));
+        healthy.extend((!fails && !blocked.contains(&key)).then(|| message.clone()));
+        let stored = Stored { message, delivered: 0, due: Some(Instant::now()) };
+        broker.0.lock().unwrap().insert(n, stored);
+    }
+    let settings = ConsumerSettings { order, window: 16, ..ConsumerSettings::default() };
+    let (name, store) = (ConsumerName::new("test").unwrap(), Arc::new(MemoryStore::new()));
+    let consumer = Consumer::new(&name, broker, store, step.clone(), settings).unwrap();
+    let run = consumer.run(async {
+        while step.0.lock().unwrap().len() < healthy.len() {
+            sleep(SECOND).await;
+        }
+    });
+    assert!(timeout(SECOND * 900, run).await.is_ok(), "seed {seed}, {order:?}, {faults:?}");
+    let mut handled = step.0.lock().unwrap().clone();
+    for messages in [&mut handled, &mut healthy] {
+        messages.sort_by(|a, b| match order {
+            KeyOrder::Kept => a.key().cmp(&b.key()),
+            KeyOrder::Free => a.id().cmp(b.id()),
+        });
+    }
+    assert_eq!(handled, healthy, "seed {seed}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_healthy_key_drains_whatever_else_fails() {
+    let seeds = if std::env::var_os("SENDOFF_TEST_FULL").is_some() { 300 } else { 30 };
+    for seed in 0..seeds {
+        healthy_keys_drain(seed).await;
+    }
+}
