@@ -123,6 +123,9 @@ need_python_tools() {
 # Pinned, because moto_tuning.py patches its internals.
 need_moto() { need_python_tools moto 'moto[server]==5.2.5'; }
 
+# The official libraries that the webhook tests use as receivers.
+need_receivers() { need_python_tools receivers standardwebhooks==1.4.2 cloudevents==2.2.0; }
+
 need_linters() {
     need_packages lint
     need_python_tools lint ruff==0.17.8 mypy==2.5.0

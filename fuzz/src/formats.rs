@@ -152,7 +152,8 @@ fn event_headers(data: &[u8]) {
         .map(|(name, value)| (name.to_owned(), vec![value.to_owned()]))
         .collect();
     let body = Bytes::copy_from_slice(data.get(end + 2..).unwrap_or_default());
-    if let Ok(event) = binary::decode(&headers, body.clone()) {
+    for decode in [binary::decode, binary::decode_wire] {
+        let Ok(event) = decode(&headers, body.clone()) else { continue };
         assert_eq!(event.data, body);
         let Ok((headers, body)) = binary::encode(&event) else { panic!("it can be written") };
         let again = binary::decode(&headers, body);

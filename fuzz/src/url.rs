@@ -1,7 +1,7 @@
 //! Addresses of stores and targets, and secrets of webhooks: nothing of a password is ever shown.
 
 use sendoff_brokers::Target as Address;
-use sendoff_brokers::webhook::WebhookSecret;
+use sendoff_brokers::webhook::{WebhookExtras, WebhookSecret};
 use sendoff_stores::postgres::{PostgresOptions, PostgresStore};
 
 use crate::{SECRET, Target, assert_discreet};
@@ -73,6 +73,12 @@ pub(crate) const SECRETS: Target = Target {
 
 fn secrets(data: &[u8]) {
     let text = format!("{} {SECRET}", String::from_utf8_lossy(data));
+    for add in [WebhookExtras::header_lines, WebhookExtras::bearer_token, WebhookExtras::proxy] {
+        match add(WebhookExtras::default(), &text) {
+            Ok(extras) => assert_discreet(&extras, ""),
+            Err(error) => assert_discreet(&error, &error.to_string()),
+        }
+    }
     match WebhookSecret::parse_list(&text) {
         Ok(secrets) => assert_discreet(&secrets, ""),
         Err(error) => assert_discreet(&error, &error.to_string()),

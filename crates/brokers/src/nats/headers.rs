@@ -9,6 +9,7 @@ use std::borrow::Cow;
 
 use async_nats::header::IntoHeaderName;
 use async_nats::{HeaderMap, HeaderName};
+use sendoff_core::message::cloudevents;
 use sendoff_core::{Error, ErrorKind, Headers, Message, Result};
 
 use crate::percent;
@@ -43,8 +44,18 @@ impl Packed {
         if let Some(key) = message.key() {
             packed.carry(KEY, key, &mut encoded);
         }
+        let is_event = cloudevents::is_event(message.headers());
         for (name, value) in message.headers().iter() {
-            packed.carry(&encode_name(name), value, &mut encoded);
+            if is_event
+                && cloudevents::is_attribute(name)
+                && let wire = cloudevents::encode(value)
+                && wire != value
+            {
+                let wire = wire.replace(MSG_ID, "%4Eats-Msg-Id");
+                packed.push_encoded(&encode_name(name), &wire, &mut encoded);
+            } else {
+                packed.carry(&encode_name(name), value, &mut encoded);
+            }
         }
         if !encoded.is_empty() {
             packed.push(ENCODED, &encoded);
@@ -57,7 +68,11 @@ impl Packed {
         if can_be_carried(value) {
             return self.push(name, value);
         }
-        self.push(name, &encode_value(value));
+        self.push_encoded(name, &encode_value(value), encoded);
+    }
+
+    fn push_encoded(&mut self, name: &str, value: &str, encoded: &mut String) {
+        self.push(name, value);
         if !encoded.is_empty() {
             encoded.push(' ');
         }

@@ -48,23 +48,26 @@ pub(super) fn read(
         200..=299 => Verdict::Done,
         301..=303 | 307 | 308 => Verdict::Moved,
         300..=399 => everything("unexpected response to a POST; correct the address"),
-        401 | 407 => everything("correct the secret, or the user and password in the address"),
+        // Most receivers answer a bad signature with 400.
+        400 => everything(
+            "check the secret and the content type, or the message if others are accepted",
+        ),
+        407 => everything("correct the proxy's user and password"),
+        401 => everything("correct the secret, the token, or the user and password in the address"),
         403 => everything("give this sender access, or correct the address"),
         404 | 405 | 421 => everything("correct the address"),
         426 => everything("the receiver does not accept HTTP/1.1; correct the address"),
         408 | 425 => failed(),
         429 => throttled(asked.unwrap_or(WAIT_MIN)),
-        410 => Verdict::Refused(PublishError::permanent(format!(
-            "{shown} answered {}: the endpoint no longer exists; remove the target, or correct \
-             its address and requeue",
-            named(status)
-        ))),
+        410 => everything(
+            "the endpoint no longer exists; pause or remove the target, or correct its address",
+        ),
         413 => Verdict::Refused(PublishError::too_large(format!(
             "{shown} answered {}: make the message smaller, or raise the receiver's size limit, \
              then requeue",
             named(status)
         ))),
-        400..=499 => Verdict::Refused(PublishError::permanent(format!(
+        _ if status.is_client_error() => Verdict::Refused(PublishError::permanent(format!(
             "{shown} answered {}: the message was rejected; fix it or the receiver, then requeue \
              or discard",
             named(status)
@@ -188,10 +191,10 @@ mod tests {
                 200..=299 => "done",
                 413 => "toolarge",
                 301..=303 | 307 | 308 => "moved",
-                300..=399 | 401 | 403 | 404 | 405 | 407 | 421 | 426 | 503 => "everything",
+                300..=401 | 403 | 404 | 405 | 407 | 410 | 421 | 426 | 503 => "everything",
                 429 => "wait 1",
                 408 | 425 => "failed",
-                400..=499 => "permanent",
+                402..=499 => "permanent",
                 502 | 504 | 520..=524 => "lost",
                 _ => "failed",
             };

@@ -24,8 +24,9 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 use url::{Host, Url};
 
-use crate::webhook::address::origin;
+use crate::webhook::address::{WebhookAddress, origin};
 use crate::webhook::network::is_private;
+use crate::webhook::tunnel;
 
 /// The most of an answer's status and headers, and of its body, that is read.
 const HEAD_BYTES_MAX: usize = 64 << 10;
@@ -49,10 +50,19 @@ pub(super) struct Connection {
 #[derive(Clone, Copy)]
 pub(super) struct Dial<'a> {
     pub(super) tls: Option<&'a TlsConnector>,
+    pub(super) proxy: Option<&'a WebhookAddress>,
     pub(super) public_only: bool,
     pub(super) timeout: Duration,
     /// What is wrong is wrong for this message alone, unless it is an outage.
     pub(super) one_message: bool,
+}
+
+impl Dial<'_> {
+    /// The proxy, if it is sent the request itself rather than asked for a tunnel. Many proxies
+    /// tunnel to port 443 only, but a tunnel is the only way to pin a checked address.
+    pub(super) fn forwarder(&self, url: &Url) -> Option<&WebhookAddress> {
+        self.proxy.filter(|_| url.scheme() == "http" && !self.public_only)
+    }
 }
 
 /// Why there is no connection.
@@ -89,7 +99,9 @@ impl Connection {
     /// Of class `Unreachable`, with the reason; `Failed` where that is one message's and no outage.
     pub(super) async fn open(url: &Url, dial: Dial<'_>) -> Result<Self, PublishError> {
         let failed = |NoConnection { why, is_outage }| {
-            let what = format!("cannot connect to {}: {why}", origin(url));
+            let via = dial.proxy.map(|proxy| format!(" through the proxy {proxy}"));
+            let what =
+                format!("cannot connect to {}{}: {why}", origin(url), via.unwrap_or_default());
             if dial.one_message && !is_outage {
                 PublishError::failed(what)
             } else {
@@ -172,12 +184,38 @@ fn why(error: &hyper::Error) -> String {
     }
 }
 
-async fn connect(url: &Url, dial: Dial<'_>) -> Result<Connection, NoConnection> {
-    let begun = Instant::now();
-    let addresses = resolve(url, dial.public_only).await?;
-    let stream = connect_to_one_of(&addresses, begun + dial.timeout).await?;
+async fn open_tcp(url: &Url, public_only: bool, by: Instant) -> Result<TcpStream, NoConnection> {
+    let stream = connect_to_one_of(&resolve(url, public_only).await?, by).await?;
     // A request goes out in one piece or two: nothing is gained by waiting for more.
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
+    Ok(stream)
+}
+
+/// A byte stream to the receiver, or to the proxy that forwards to it.
+async fn open_stream(url: &Url, dial: Dial<'_>) -> Result<Box<dyn Socket>, NoConnection> {
+    let by = Instant::now() + dial.timeout;
+    let Some(proxy) = dial.proxy else {
+        return Ok(Box::new(open_tcp(url, dial.public_only, by).await?));
+    };
+    let authority = if dial.public_only {
+        // The proxy could resolve the name differently. IPv4 sorts first.
+        resolve(url, true).await?.iter().min().map(ToString::to_string).unwrap_or_default()
+    } else {
+        format!(
+            "{}:{}",
+            url.host_str().unwrap_or_default(),
+            url.port_or_known_default().unwrap_or(443)
+        )
+    };
+    let stream = open_tcp(proxy.url(), false, by).await?;
+    if dial.forwarder(url).is_some() {
+        return Ok(Box::new(stream));
+    }
+    Ok(Box::new(tunnel::open(stream, proxy, &authority).await?))
+}
+
+async fn connect(url: &Url, dial: Dial<'_>) -> Result<Connection, NoConnection> {
+    let stream = Box::pin(open_stream(url, dial)).await?;
     let socket: Box<dyn Socket> = if url.scheme() == "https" {
         let tls = dial.tls.ok_or_else(|| NoConnection::refused("TLS is not configured"))?;
         let name = server_name(url).map_err(NoConnection::refused)?;
@@ -187,7 +225,7 @@ async fn connect(url: &Url, dial: Dial<'_>) -> Result<Connection, NoConnection> 
         })?;
         Box::new(stream)
     } else {
-        Box::new(stream)
+        stream
     };
     let (sender, driver) = http1::Builder::new()
         .max_buf_size(HEAD_BYTES_MAX)

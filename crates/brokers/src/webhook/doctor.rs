@@ -2,16 +2,20 @@
 
 use sendoff_core::store::Finding;
 
-use crate::webhook::{WebhookAddress, WebhookOptions, WebhookPublisher};
+use crate::webhook::{WebhookAddress, WebhookExtras, WebhookOptions, WebhookPublisher};
 
 /// Connects, with TLS where the address asks for it, and sends no request.
 pub(crate) async fn examine(
     url: &str,
     address: &WebhookAddress,
     options: &WebhookOptions,
+    extras: WebhookExtras,
 ) -> Vec<Finding> {
+    // A proxy contacts a plain HTTP receiver only when it has a request for it.
+    let peer =
+        if extras.proxy.is_some() && url.starts_with("http:") { "proxy for" } else { "host of" };
     let secrets = secrets(options);
-    let publisher = match WebhookPublisher::new(url, options.clone()) {
+    let publisher = match WebhookPublisher::with_extras(url, options.clone(), extras) {
         Ok(publisher) => publisher,
         Err(error) => {
             let next = error.what_next().unwrap_or("correct the setting").to_owned();
@@ -19,7 +23,7 @@ pub(crate) async fn examine(
         }
     };
     let target = match publisher.reach().await {
-        Ok(()) => Finding::ok("target", format!("the host of {address} is reachable")),
+        Ok(()) => Finding::ok("target", format!("the {peer} {address} is reachable")),
         Err(error) => Finding::failure(
             "target",
             error.to_string(),

@@ -6,10 +6,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sendoff_core::backend::{Driver, Options, Setting, SettingKind as Kind};
 use sendoff_core::store::Finding;
-use sendoff_core::{Publisher, Result};
+use sendoff_core::{Error, Publisher, Result};
 
 use super::doctor::examine;
-use super::{Private, Redirects, WebhookAddress, WebhookOptions, WebhookPublisher, WebhookSecret};
+use super::{
+    Private, Redirects, WebhookAddress, WebhookExtras, WebhookOptions, WebhookPublisher,
+    WebhookSecret,
+};
 use crate::driver::TargetDriver;
 
 const SECRETS: Setting = Setting::new("webhook.secrets", Kind::Secret(check_secrets))
@@ -33,7 +36,30 @@ const CONNECT_TIMEOUT: Setting = Setting::new("webhook.connect_timeout", Kind::D
     .help("Timeout for connecting, including TLS");
 const ANSWER_TIMEOUT: Setting = Setting::new("webhook.answer_timeout", Kind::Duration)
     .default("30s")
-    .help("Timeout for a response; `relay.publish_timeout` also applies");
+    .help("Timeout for a response; `relay.publish_timeout` also applies if it is set");
+const BEARER_TOKEN: Setting = Setting::new(
+    "webhook.bearer_token",
+    Kind::Secret(|text| check(WebhookExtras::bearer_token, text)),
+)
+.help("Token to send as `Authorization: Bearer`");
+const HEADERS: Setting =
+    Setting::new("webhook.headers", Kind::Secret(|text| check(WebhookExtras::header_lines, text)))
+        .help("Headers for every request, one `Name: value` per line");
+const CONTENT_TYPE: Setting = Setting::new("webhook.content_type", Kind::Text)
+    .default("application/octet-stream")
+    .help("Content type of messages that have none");
+const CERT_FILE: Setting =
+    Setting::new("webhook.cert_file", Kind::Text).help("PEM client certificate chain");
+const KEY_FILE: Setting = Setting::new("webhook.key_file", Kind::Text)
+    .help("PEM private key, unless it is in the certificate file");
+const PROXY: Setting =
+    Setting::new("webhook.proxy", Kind::Secret(|text| check(WebhookExtras::proxy, text)))
+        .help("HTTP proxy: `http://[user:password@]host:port`");
+
+/// The relay's setting, read only to see whether it was set.
+const RELAY_TIMEOUT: Setting = Setting::new("relay.publish_timeout", Kind::Duration);
+
+type AddExtra = fn(WebhookExtras, &str) -> Result<WebhookExtras>;
 
 #[derive(Debug)]
 pub(crate) struct WebhookDriver;
@@ -46,11 +72,29 @@ impl Driver for WebhookDriver {
     }
 
     fn settings(&self) -> &'static [Setting] {
-        &[SECRETS, CA_FILE, REDIRECTS, PRIVATE, IN_FLIGHT, CONNECT_TIMEOUT, ANSWER_TIMEOUT]
+        &[
+            SECRETS,
+            CA_FILE,
+            REDIRECTS,
+            PRIVATE,
+            IN_FLIGHT,
+            CONNECT_TIMEOUT,
+            ANSWER_TIMEOUT,
+            BEARER_TOKEN,
+            HEADERS,
+            CONTENT_TYPE,
+            CERT_FILE,
+            KEY_FILE,
+            PROXY,
+        ]
     }
 
     fn open(&self, url: &str, options: &Options) -> Result<Self::Output> {
-        Ok(Arc::new(WebhookPublisher::new(url, webhook_options(options)?)?))
+        Ok(Arc::new(WebhookPublisher::with_extras(
+            url,
+            webhook_options(options)?,
+            extras(options)?,
+        )?))
     }
 }
 
@@ -61,12 +105,38 @@ impl TargetDriver for WebhookDriver {
     }
 
     async fn examine(&self, url: &str, options: &Options, _: Duration) -> Result<Vec<Finding>> {
-        Ok(examine(url, &WebhookAddress::parse(url)?, &webhook_options(options)?).await)
+        Ok(examine(url, &WebhookAddress::parse(url)?, &webhook_options(options)?, extras(options)?)
+            .await)
     }
 }
 
 fn check_secrets(text: &str) -> Result<(), String> {
     WebhookSecret::parse_list(text).map(drop).map_err(|error| error.to_string())
+}
+
+fn check(add: AddExtra, text: &str) -> Result<(), String> {
+    add(WebhookExtras::default(), text).map(drop).map_err(|error| error.to_string())
+}
+
+fn extras(options: &Options) -> Result<WebhookExtras> {
+    let keeps_relay_timeout = options.text(&RELAY_TIMEOUT).is_some();
+    let mut extras = WebhookExtras { keeps_relay_timeout, ..WebhookExtras::default() };
+    let settings: [(Setting, AddExtra); 4] = [
+        (BEARER_TOKEN, WebhookExtras::bearer_token),
+        (HEADERS, WebhookExtras::header_lines),
+        (CONTENT_TYPE, WebhookExtras::content_type),
+        (PROXY, WebhookExtras::proxy),
+    ];
+    for (setting, add) in settings.iter().filter(|(setting, _)| options.text(setting).is_some()) {
+        extras = options.parse(setting, |text| add(extras, text))?;
+    }
+    match (options.text(&CERT_FILE), options.text(&KEY_FILE)) {
+        (Some(chain), key) => Ok(extras.client_certificate(chain, key.unwrap_or(chain))),
+        (None, Some(_)) => {
+            Err(Error::invalid("preparing a webhook", "webhook.key_file needs webhook.cert_file"))
+        }
+        (None, None) => Ok(extras),
+    }
 }
 
 fn webhook_options(options: &Options) -> Result<WebhookOptions> {

@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use hyper::HeaderMap;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use sendoff_core::message::cloudevents;
 use sendoff_core::{Error, ErrorKind, Headers, Limits, Message, PublishError, Result};
 
 use crate::percent;
@@ -53,7 +54,10 @@ pub(super) fn webhook_id(message: &Message) -> String {
 /// # Errors
 /// A [`PublishError`] of class `Permanent` where the message has more headers than a request can
 /// carry.
-pub(super) fn render(message: &Message) -> std::result::Result<HeaderMap, PublishError> {
+pub(super) fn render(
+    message: &Message,
+    content_type: Option<&HeaderValue>,
+) -> std::result::Result<HeaderMap, PublishError> {
     let mut request = Request::default();
     request.add(WEBHOOK_ID, &webhook_id(message))?;
     request.add(ID, message.id())?;
@@ -62,11 +66,19 @@ pub(super) fn render(message: &Message) -> std::result::Result<HeaderMap, Publis
     if let Some(key) = message.key() {
         request.add(KEY, key)?;
     }
+    request.is_event = cloudevents::is_event(message.headers());
+    let mut content_type = content_type.cloned();
     let mut taken = HashSet::new();
     let mut names = Vec::new();
     for (name, value) in message.headers().iter() {
         let lower = name.to_ascii_lowercase();
-        if is_plain(&lower) && !is_reserved(&lower) && taken.insert(lower.clone()) {
+        // The HTTP binding forbids this header and carries its value in `content-type`.
+        let is_event_type = request.is_event && lower == "ce-datacontenttype";
+        if is_event_type {
+            content_type = HeaderValue::try_from(value).ok().or(content_type);
+        }
+        if !is_event_type && is_plain(&lower) && !is_reserved(&lower) && taken.insert(lower.clone())
+        {
             request.add(&lower, value)?;
             names.push(name);
         } else {
@@ -80,7 +92,7 @@ pub(super) fn render(message: &Message) -> std::result::Result<HeaderMap, Publis
         let encoded = request.encoded.join(" ");
         request.add(ENCODED, &encoded)?;
     }
-    request.headers.entry(CONTENT_TYPE).or_insert(OCTETS);
+    request.headers.entry(CONTENT_TYPE).or_insert(content_type.unwrap_or(OCTETS));
     Ok(request.headers)
 }
 
@@ -88,13 +100,15 @@ pub(super) fn render(message: &Message) -> std::result::Result<HeaderMap, Publis
 struct Request {
     headers: HeaderMap,
     encoded: Vec<String>,
+    is_event: bool,
 }
 
 impl Request {
     fn add(&mut self, name: &str, value: &str) -> std::result::Result<(), PublishError> {
         let refused = || PublishError::permanent("its headers do not fit into an HTTP request");
-        let carried = encode_value(value);
-        if let Cow::Owned(_) = carried {
+        let is_attribute = self.is_event && cloudevents::is_attribute(name);
+        let carried = if is_attribute { cloudevents::encode(value) } else { encode_value(value) };
+        if carried != value {
             self.encoded.push(name.to_owned());
         }
         let name = HeaderName::try_from(name).map_err(|_| refused())?;
@@ -108,7 +122,7 @@ fn is_plain(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
 }
 
-fn is_reserved(name: &str) -> bool {
+pub(super) fn is_reserved(name: &str) -> bool {
     RESERVED.contains(&name) || RESERVED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
@@ -258,13 +272,13 @@ mod tests {
 
         #[test]
         fn every_message_comes_back_from_its_request(message in message()) {
-            let headers = render(&message).unwrap();
+            let headers = render(&message, None).unwrap();
             prop_assert_eq!(read_delivery(&headers, message.body().clone()).unwrap(), message);
         }
 
         #[test]
         fn what_is_added_on_the_way_is_left_out(message in message()) {
-            let mut headers = render(&message).unwrap();
+            let mut headers = render(&message, None).unwrap();
             for name in ["via", "x-added-by-a-proxy", "x-forwarded-for"] {
                 if !headers.contains_key(name) {
                     headers.insert(name, "proxy".parse().unwrap());
@@ -275,7 +289,7 @@ mod tests {
 
         #[test]
         fn every_header_stands_once_and_is_printable(message in message()) {
-            let headers = render(&message).unwrap();
+            let headers = render(&message, None).unwrap();
             for name in headers.keys() {
                 prop_assert_eq!(headers.get_all(name).iter().count(), 1, "{}", name);
                 let value = headers[name].to_str().unwrap();
@@ -315,7 +329,7 @@ mod tests {
         }
         let message =
             message.header("Content-Type", "text/plain").header("X-Own", "1").build().unwrap();
-        let headers = render(&message).unwrap();
+        let headers = render(&message, None).unwrap();
         for (name, value) in &headers {
             assert!(value != "forged" || name.as_str().starts_with("sendoff-header-"), "{name}");
         }
@@ -334,7 +348,7 @@ mod tests {
             .header("x-name", "Zo\u{eb}")
             .build()
             .unwrap();
-        let headers = render(&message).unwrap();
+        let headers = render(&message, None).unwrap();
         assert_eq!(headers["webhook-id"], "shop/order-1");
         assert_eq!(headers["x-url"], "https://a/b%20c");
         assert_eq!(headers["x-name"], "Zo%C3%AB");
@@ -345,7 +359,7 @@ mod tests {
     #[test]
     fn what_is_no_delivery_is_refused() {
         let message = Message::builder("shop", "t").id("1").header("x", "y").build().unwrap();
-        let whole = render(&message).unwrap();
+        let whole = render(&message, None).unwrap();
         for missing in ["webhook-id", "sendoff-id", "sendoff-source", "sendoff-topic", "x"] {
             let mut headers = whole.clone();
             headers.remove(missing);

@@ -15,7 +15,7 @@
 //! | `webhook-id` | [`sendoff_core::Message::dedup_id`], percent-encoded except for ASCII letters, digits and `-_~/:`. Unique per message and stable across attempts |
 //! | `webhook-timestamp` | Start of this attempt, in Unix seconds |
 //! | `webhook-signature` | For each secret, `v1,` and the Base64 HMAC-SHA256 of `id.timestamp.body`, space-separated. Absent without secrets |
-//! | `content-type` | The message's header of that name in any case, or `application/octet-stream` |
+//! | `content-type` | The message's header of that name in any case, else [`WebhookExtras::content_type`], else `application/octet-stream` |
 //! | `sendoff-id`, `sendoff-source`, `sendoff-topic` | As sent |
 //! | `sendoff-key` | As sent, if there is a key |
 //! | `sendoff-headers` | Space-separated original names of the message headers sent under their own names |
@@ -30,7 +30,8 @@
 //! `x-real-ip`.
 //!
 //! Values with surrounding whitespace, control characters or non-ASCII characters are percent-encoded,
-//! including any `%`. [`read_delivery`] reverses the encoding.
+//! including any `%`. A CloudEvent's attributes are encoded as its HTTP binding requires.
+//! [`read_delivery`] reverses the encoding.
 //!
 //! # Publish results
 //!
@@ -38,12 +39,12 @@
 //! | --- | --- |
 //! | 2xx | Published |
 //! | No connection, invalid certificate, forbidden address | `Unreachable` |
-//! | Redirect not followed, 401, 403, 404, 405, 407, 421, 426, 503 | `Unreachable`. After consecutive rejections of one message (3, doubling until a success) it is `Failed`, so that others are tried |
+//! | Redirect not followed, 400, 401, 403, 404, 405, 407, 410, 421, 426, 503 | `Unreachable`, or `Failed` after consecutive rejections of one message (3, doubling until a success). See [`sendoff_core::PublishError::ambiguous`] |
 //! | 429, or 503 with `Retry-After` | `Throttled` for the requested time, from 1 s (the default) to 1 h |
 //! | 502, 504, 520 to 524 | `Lost`: a gateway responded, so the outcome is unknown |
 //! | 408, 425, other 5xx | `Failed` |
 //! | 413 | `TooLarge` |
-//! | 410, other 4xx | `Permanent` |
+//! | Other 4xx | `Permanent` |
 //! | Connection closed mid-request, or invalid HTTP response | `Lost` |
 //! | No response within [`WebhookOptions::answer_timeout`] | `TimedOut` |
 //!
@@ -53,13 +54,14 @@
 //!
 //! [`WebhookOptions::redirects`] allows up to three 307 or 308 redirects, never from https to http. Basic
 //! credentials go only to the original host. The [`Private`] policy is checked after DNS resolution, on
-//! the address being connected to. Proxy environment variables are ignored.
+//! the address being connected to. Proxy environment variables are ignored: use [`WebhookExtras::proxy`].
 
 mod address;
 mod answer;
 mod connection;
 mod doctor;
 mod driver;
+mod extras;
 mod headers;
 mod network;
 mod pool;
@@ -67,6 +69,7 @@ mod publisher;
 mod redirect;
 mod refusals;
 mod secret;
+mod tunnel;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -75,6 +78,7 @@ use sendoff_core::time::Clock;
 
 pub use address::WebhookAddress;
 pub(crate) use driver::WebhookDriver;
+pub use extras::WebhookExtras;
 pub use headers::read_delivery;
 pub use network::Private;
 pub use publisher::WebhookPublisher;
@@ -84,16 +88,16 @@ pub use secret::WebhookSecret;
 /// How a [`WebhookPublisher`] publishes.
 #[derive(Debug, Clone)]
 pub struct WebhookOptions {
-    /// What requests are signed with, at most [`WebhookSecret::MAX`]. With several, each gives a
-    /// signature, so that a receiver can change from one to another. None unless set.
+    /// Signing secrets, at most [`WebhookSecret::MAX`]. Each adds a signature, which allows rotation.
+    /// Default: none.
     pub secrets: Vec<WebhookSecret>,
     /// A PEM file with the certificates to trust instead of the system's.
     pub ca_file: Option<PathBuf>,
-    /// Whether redirects are followed. Refused unless set otherwise.
+    /// Whether redirects are followed. Default: no.
     pub redirects: Redirects,
-    /// Which hosts may have a private address. The target alone unless set otherwise.
+    /// Which hosts may have a private address. Default: only the target.
     pub private: Private,
-    /// The most requests at once, each on a connection of its own. 64 unless set otherwise.
+    /// Maximum concurrent requests, one connection each. Default 64.
     pub in_flight_max: usize,
     /// The publisher sends one message and no other. What may be wrong for every message, such as a 404, a
     /// certificate or an address that is not allowed, is then this one's failure ([`Failed`]), and only a host that
@@ -101,10 +105,10 @@ pub struct WebhookOptions {
     ///
     /// [`Failed`]: sendoff_core::publisher::PublishClass::Failed
     pub one_message: bool,
-    /// How long connecting may take, with TLS. 2 s unless set otherwise.
+    /// Timeout for connecting, including any proxy and TLS. Default 2 s.
     pub connect_timeout: Duration,
-    /// How long the answer may take once connected, with redirects. 30 s unless set otherwise; the
-    /// relay's publish timeout ends a publish earlier.
+    /// Timeout for a request, including redirects. A relay uses it as its publish timeout unless
+    /// that was changed. Default 30 s.
     pub answer_timeout: Duration,
     /// The clock of `webhook-timestamp`.
     pub clock: Clock,

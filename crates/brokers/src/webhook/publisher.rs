@@ -3,13 +3,15 @@
 use std::fmt;
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{
-    AUTHORIZATION, HOST, HeaderMap, HeaderValue, LOCATION, RETRY_AFTER, USER_AGENT,
+    AUTHORIZATION, HOST, HeaderMap, HeaderValue, LOCATION, PROXY_AUTHORIZATION, RETRY_AFTER,
+    USER_AGENT,
 };
 use hyper::{Method, Request, Response};
 use sendoff_core::publisher::{PublishClass, PublisherLimits};
@@ -23,6 +25,7 @@ use crate::webhook::WebhookOptions;
 use crate::webhook::address::{WebhookAddress, host_and_port, origin, path_and_query, shown};
 use crate::webhook::answer::{self, Verdict};
 use crate::webhook::connection::{Connection, Dial, Failure};
+use crate::webhook::extras::WebhookExtras;
 use crate::webhook::headers::{render, webhook_id};
 use crate::webhook::network::Private;
 use crate::webhook::pool::Pool;
@@ -38,7 +41,10 @@ pub struct WebhookPublisher {
     address: WebhookAddress,
     shown: String,
     options: WebhookOptions,
+    extras: WebhookExtras,
     tls: Option<TlsConnector>,
+    /// For other origins, without the client certificate.
+    redirect_tls: Option<TlsConnector>,
     /// Held by the publishes that are under way.
     turns: Semaphore,
     pool: Pool,
@@ -66,6 +72,18 @@ impl WebhookPublisher {
     /// [`sendoff_core::ErrorKind::Invalid`] for a malformed URL, options out of range, and for TLS
     /// without a certificate to trust.
     pub fn new(url: &str, options: WebhookOptions) -> Result<Self> {
+        Self::with_extras(url, options, WebhookExtras::default())
+    }
+
+    /// Like [`WebhookPublisher::new`], with a token, headers, client certificate or proxy.
+    ///
+    /// # Errors
+    /// As for `new`, and if the client certificate is unusable or credentials are given twice.
+    pub fn with_extras(
+        url: &str,
+        options: WebhookOptions,
+        mut extras: WebhookExtras,
+    ) -> Result<Self> {
         let address = WebhookAddress::parse(url)?;
         let refused = |what: &str| Err(Error::invalid("preparing a webhook", what));
         if !(1..=Semaphore::MAX_PERMITS).contains(&options.in_flight_max) {
@@ -77,18 +95,29 @@ impl WebhookPublisher {
         if options.secrets.len() > WebhookSecret::MAX {
             return refused("too many secrets");
         }
-        let needs_tls = address.url().scheme() == "https" || options.redirects == Redirects::Follow;
-        let files = TlsFiles { ca: options.ca_file.clone(), client: None };
-        let connector = || client_config(&files).map(|config| TlsConnector::from(Arc::new(config)));
+        if let Some(basic) = address.authorization()
+            && extras.headers.insert(AUTHORIZATION, basic.clone()).is_some()
+        {
+            return refused(
+                "the URL has a user, and a bearer token or Authorization header is set too; remove one",
+            );
+        }
+        let connector = |needed: bool, client| {
+            let config =
+                needed.then(|| client_config(&TlsFiles { ca: options.ca_file.clone(), client }));
+            config.transpose().map(|config| config.map(Arc::new).map(TlsConnector::from))
+        };
         Ok(Self {
             shown: address.to_string(),
-            tls: needs_tls.then(connector).transpose()?,
+            tls: connector(address.url().scheme() == "https", extras.client_certificate.clone())?,
+            redirect_tls: connector(options.redirects == Redirects::Follow, None)?,
             turns: Semaphore::new(options.in_flight_max),
             pool: Pool::default(),
             refusals: Mutex::default(),
             closed: watch::Sender::new(false),
             address,
             options,
+            extras,
         })
     }
 
@@ -121,7 +150,13 @@ impl WebhookPublisher {
         body: Bytes,
     ) -> Result<Request<Full<Bytes>>, PublishError> {
         // The target's own have been tried when it was read; a redirect's may be anything.
-        let (Ok(path), Ok(host)) = (path_and_query(url), host_and_port(url)) else {
+        let dial = self.dial(url);
+        let forwarder = dial.forwarder(url);
+        let path = path_and_query(url).and_then(|path| match forwarder {
+            Some(_) => format!("{}{path}", origin(url)).parse(),
+            None => Ok(path),
+        });
+        let (Ok(path), Ok(host)) = (path, host_and_port(url)) else {
             return Err(PublishError::unreachable(format!(
                 "{} is not a valid request URI; correct the address",
                 shown(url)
@@ -132,10 +167,11 @@ impl WebhookPublisher {
         *request.uri_mut() = path;
         *request.headers_mut() = headers.clone();
         request.headers_mut().insert(HOST, host);
-        if self.is_targets_own(url)
-            && let Some(authorization) = self.address.authorization()
-        {
-            request.headers_mut().insert(AUTHORIZATION, authorization.clone());
+        if self.is_targets_own(url) {
+            request.headers_mut().extend(self.extras.headers.clone());
+        }
+        if let Some(credentials) = forwarder.and_then(WebhookAddress::authorization) {
+            request.headers_mut().insert(PROXY_AUTHORIZATION, credentials.clone());
         }
         Ok(request)
     }
@@ -171,10 +207,25 @@ impl WebhookPublisher {
                 }
                 (Verdict::Moved, None) => format!("{seen} answered {}", answer::named(status)),
             };
-            if self.options.one_message {
-                return Err(PublishError::failed(everything));
-            }
-            return Err(self.refusals(|refusals| refusals.refused(id.to_owned(), everything)));
+            return Err(self.rejection(id, status.as_u16(), everything));
+        }
+    }
+
+    /// Classifies a response that may concern this message or all of them.
+    fn rejection(&self, id: &str, status: u16, detail: String) -> PublishError {
+        if self.options.one_message {
+            return match status {
+                400 | 410 if self.options.secrets.is_empty() => PublishError::permanent(detail),
+                _ => PublishError::failed(detail),
+            };
+        }
+        let error = self.refusals(|refusals| refusals.refused(id.to_owned(), detail));
+        match (status, error.class()) {
+            // An overloaded receiver rejects messages at random.
+            (503, _) => error,
+            // Repetition alone must not let wrong credentials or a removed endpoint use up attempts.
+            (400 | 401 | 407 | 410, _) | (_, PublishClass::Unreachable) => error.ambiguous(),
+            _ => error,
         }
     }
 
@@ -227,7 +278,8 @@ impl WebhookPublisher {
             Private::Never => false,
         };
         Dial {
-            tls: self.tls.as_ref(),
+            tls: if self.is_targets_own(url) { &self.tls } else { &self.redirect_tls }.as_ref(),
+            proxy: self.extras.proxy.as_ref(),
             public_only: !private_is_fine,
             timeout: self.options.connect_timeout,
             one_message: self.options.one_message,
@@ -273,13 +325,18 @@ impl Publisher for WebhookPublisher {
         PublisherLimits { in_flight_max: self.options.in_flight_max, ..PublisherLimits::default() }
     }
 
+    fn default_timeout(&self) -> Option<Duration> {
+        (!self.extras.keeps_relay_timeout).then_some(self.options.answer_timeout)
+    }
+
     async fn publish(&self, message: &Message) -> Result<(), PublishError> {
         let turn = self.turns.acquire().await;
         if turn.is_err() || *self.closed.borrow() {
             return Err(PublishError::unreachable("the publisher is closed"));
         }
         let id = webhook_id(message);
-        let headers = self.sign(render(message)?, &id, message.body())?;
+        let headers =
+            self.sign(render(message, self.extras.content_type.as_ref())?, &id, message.body())?;
         let timeout = self.options.answer_timeout;
         let posting = tokio::time::timeout(timeout, self.post(&id, &headers, message.body()));
         self.unless_closed(async {

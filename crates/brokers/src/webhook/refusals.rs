@@ -1,9 +1,8 @@
 //! Telling a receiver that takes nothing from one that refuses one message over and over.
 //!
-//! A status such as 403 or 503 may be about everything or about one message alone, and while the
-//! target counts as unreachable the relay tries it with one and the same message. So one message
-//! that is refused several times in a row, with nothing else asked in between, fails alone: another
-//! one has its turn. If that one is refused as well, it takes twice as many times, so that a long
+//! A status such as 403 may concern every message or just one. The relay finds out by trying others,
+//! unless there are none or its order is strict. So a message that is rejected several times in a
+//! row, with nothing else sent in between, fails alone. The count then doubles, so that a long
 //! outage uses up few attempts.
 
 use sendoff_core::PublishError;

@@ -3,7 +3,9 @@
 #![expect(clippy::unwrap_used, reason = "an error that a test does not expect is its failure")]
 
 mod answers;
+mod extras;
 mod network;
+mod official;
 mod outlandish;
 mod receiver;
 mod relay;

@@ -17,6 +17,7 @@ use hyper_util::rt::TokioIo;
 use sendoff_brokers::webhook::{WebhookOptions, WebhookPublisher, read_delivery};
 use sendoff_conformance::publisher::Arrival;
 use sendoff_conformance::servers::{Certified, free_port};
+use sendoff_core::backend::Options;
 use sendoff_core::{Message, PublishError, Publisher};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio_rustls::TlsAcceptor;
@@ -245,6 +246,15 @@ pub(crate) fn status_with(code: u16, name: &'static str, value: &str) -> Answer 
 
 pub(crate) fn publisher(url: &str) -> WebhookPublisher {
     WebhookPublisher::new(url, WebhookOptions::default()).unwrap()
+}
+
+/// Opens a publisher from settings, as the command line does.
+pub(crate) fn configured(
+    url: &str,
+    settings: &[(&str, &str)],
+) -> sendoff_core::Result<Arc<dyn Publisher>> {
+    let set = |options: Options, (key, text): &(&str, &str)| options.set(key, text);
+    sendoff_brokers::target_drivers().open(url, &settings.iter().fold(Options::default(), set))
 }
 
 pub(crate) fn message(id: &str) -> Message {

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use sendoff_core::memory::MemoryStore;
 use sendoff_core::relay::{Backoff, OnceEnd, RelaySettings};
+use sendoff_core::store::OutboxAdmin;
 use sendoff_core::{Outbox, Relay};
 
-use crate::webhook::receiver::{Receiver, publisher, status};
+use crate::webhook::receiver::{Receiver, message, publisher, status};
 
 #[tokio::test]
 async fn one_message_that_the_receiver_forbids_does_not_keep_the_others_from_it() {
@@ -38,8 +39,14 @@ async fn one_message_that_the_receiver_forbids_does_not_keep_the_others_from_it(
         .settings(settings)
         .build()
         .unwrap();
-    let patience = tokio::time::sleep(Duration::from_secs(60));
-    let once = relay.run_once(store, patience).await.unwrap();
+    // Accepted messages show the relay that the receiver is up.
+    let traffic = async {
+        for n in 0..300 {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            store.send_all(&[message(&n.to_string())]).await.unwrap();
+        }
+    };
+    let once = relay.run_once(store.clone(), traffic).await.unwrap();
     assert_eq!(once.end, OnceEnd::Quarantined, "{once:?}");
     assert_eq!(once.stats.as_ref().unwrap().quarantined, 2, "{once:?}");
     let arrived = server.arrived();

@@ -19,7 +19,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use sendoff_core::message::Headers;
+use sendoff_core::message::{Headers, cloudevents};
 
 use super::{Event, EventError};
 use crate::json::{Json, Object};
@@ -55,7 +55,8 @@ pub fn encode(event: &Event) -> Result<(HeaderMap, Bytes), EventError> {
 ///
 /// Names are compared without their case; where one stands in both, the lower-case one counts. Of a
 /// name's values the first counts; a name without values is as good as absent. Headers that do not begin
-/// with `ce-` are not the event's, but for `content-type`.
+/// with `ce-` are not the event's, but for `content-type`. It takes precedence over
+/// `ce-datacontenttype`, the name in the NATS binding.
 ///
 /// # Errors
 /// [`EventError::SpecVersion`], [`EventError::Time`], and [`EventError::Invalid`] where the event breaks
@@ -76,8 +77,8 @@ pub fn decode(headers: &HeaderMap, body: Bytes) -> Result<Event, EventError> {
     let mut event = Event { data: body, ..Event::default() };
     for (name, value) in found {
         match name.strip_prefix(PREFIX) {
-            // The content type has a header of its own, and no attribute carries data.
-            Some(name @ ("datacontenttype" | "data")) => {
+            // No attribute carries data, so validation rejects this.
+            Some(name @ "data") => {
                 event.extensions.insert(name.to_owned(), value.to_owned());
             }
             Some(name) => event.set(name, value)?,
@@ -87,6 +88,20 @@ pub fn decode(headers: &HeaderMap, body: Bytes) -> Result<Event, EventError> {
     }
     event.validate()?;
     Ok(event)
+}
+
+/// Like [`decode`], for headers as they arrive over HTTP or NATS: unquotes and percent-decodes the
+/// attribute values first.
+///
+/// # Errors
+/// Those of [`decode`], and [`EventError::Encoding`] if a decoded value is not UTF-8.
+pub fn decode_wire(headers: &HeaderMap, body: Bytes) -> Result<Event, EventError> {
+    let mut headers = headers.clone();
+    let attributes = headers.iter_mut().filter(|(name, _)| cloudevents::is_attribute(name));
+    for value in attributes.flat_map(|(_, values)| values) {
+        *value = cloudevents::decode(value).ok_or(EventError::Encoding)?;
+    }
+    decode(&headers, body)
 }
 
 /// The event of a message of Sendoff's.

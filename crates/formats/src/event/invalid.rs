@@ -60,6 +60,8 @@ pub enum EventError {
     TwoData,
     /// `data_base64` is no Base64.
     Base64,
+    /// A percent-encoded header value is not UTF-8.
+    Encoding,
 }
 
 impl fmt::Display for EventError {
@@ -85,6 +87,7 @@ impl fmt::Display for EventError {
             Self::TwoData => {
                 f.write_str("decoding an event: data and data_base64 are mutually exclusive")
             }
+            Self::Encoding => f.write_str("decoding an event: a header value is not UTF-8"),
             Self::Base64 => f.write_str("decoding an event: data_base64 is not valid Base64"),
         }
     }

@@ -1,5 +1,6 @@
 //! A delivery that may be anybody's.
 
+use sendoff_core::message::cloudevents;
 use sendoff_core::{Error, ErrorKind, Headers, Message, Result};
 
 use crate::nats::headers::read_delivery;
@@ -8,6 +9,7 @@ use crate::nats::headers::read_delivery;
 /// message that was sent ([`read_delivery`]). Of anything else the source is `nats:STREAM`, the id the
 /// place in the stream with the time at which the server took it (a stream that was made anew counts from
 /// 1 again), the topic the subject; headers whose names begin with `Nats-` are the server's and left out.
+/// The attributes of a CloudEvent are percent-decoded.
 ///
 /// # Errors
 /// [`ErrorKind::Corrupt`] where it is no delivery of JetStream's, and those of [`Message::builder`].
@@ -25,6 +27,17 @@ pub fn read_foreign(delivery: &async_nats::Message) -> Result<Message> {
         let name = name.to_string();
         if let Some(value) = values.first().filter(|_| !name.starts_with("Nats-")) {
             headers.set(name, value.as_str());
+        }
+    }
+    if cloudevents::is_event(&headers) {
+        for (name, value) in
+            headers.clone().iter().filter(|(name, _)| cloudevents::is_attribute(name))
+        {
+            let plain = cloudevents::decode(value).ok_or_else(|| {
+                Error::new(ErrorKind::Corrupt, "reading a delivery")
+                    .detail("a CloudEvents attribute is not UTF-8")
+            })?;
+            headers.set(name, plain);
         }
     }
     Message::builder(format!("nats:{}", place.stream), delivery.subject.as_str())
@@ -59,7 +72,33 @@ impl<'r> Place<'r> {
 
 #[cfg(test)]
 mod tests {
-    use super::Place;
+    use sendoff_core::Message;
+
+    use super::{Place, read_foreign};
+    use crate::nats::headers::Packed;
+
+    #[test]
+    fn cloudevents_attributes_are_encoded_on_the_wire_only() {
+        let (plain, wire) = ("caf\u{e9} \"a%20b\"", "caf%C3%A9%20%22a%2520b%22");
+        let message = Message::builder("shop", "t").header("ce-specversion", "1.0");
+        let ours = Packed::of(&message.header("ce-subject", plain).build().unwrap()).unpack();
+        assert_eq!(ours.get("ce-subject").unwrap().as_str(), wire);
+        let mut theirs = async_nats::HeaderMap::new();
+        theirs.insert("ce-specversion", "1.0");
+        theirs.insert("ce-subject", wire);
+        for headers in [ours, theirs] {
+            let delivery = async_nats::Message {
+                subject: "t".into(),
+                reply: Some("$JS.ACK.ORDERS.host.1.7.3.1700000000.0".into()),
+                payload: "".into(),
+                headers: Some(headers),
+                status: None,
+                description: None,
+                length: 0,
+            };
+            assert_eq!(read_foreign(&delivery).unwrap().headers().get("ce-subject"), Some(plain));
+        }
+    }
 
     #[test]
     fn both_forms_of_a_reply_tell_the_place() {

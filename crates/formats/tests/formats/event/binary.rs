@@ -125,7 +125,7 @@ fn a_time_is_one_of_rfc_3339() {
 fn what_was_decoded_is_checked() {
     assert!(decode(&with(&[("ce-type", "a b")]), Bytes::new()).is_err());
     assert!(decode(&with(&[("ce-Not_Plain", "x")]), Bytes::new()).is_err());
-    assert!(decode(&with(&[("ce-datacontenttype", "x")]), Bytes::new()).is_err());
+    assert!(decode(&with(&[("ce-data", "x")]), Bytes::new()).is_err());
     assert!(encode(&Event::default()).is_err());
 }
 
@@ -153,4 +153,30 @@ fn a_column_of_another_shape_is_refused() {
     // It has the shape, and is still no event.
     let decoded = headers_from_json(br#"{"ce-id":["1"]}"#).unwrap();
     assert_eq!(decode(&decoded, Bytes::new()), Err(EventError::SpecVersion));
+}
+
+#[test]
+fn wire_values_are_unquoted_and_decoded_once() {
+    use sendoff_formats::event::binary::decode_wire;
+
+    let wire = |subject: &str| {
+        let headers = [
+            ("ce-specversion", "1.0"),
+            ("ce-id", "1"),
+            ("ce-source", "/s"),
+            ("ce-type", "t"),
+            ("ce-datacontenttype", "text/plain"),
+            ("Ce-Subject", subject),
+        ];
+        let headers = headers.map(|(name, value)| (name.to_owned(), vec![value.to_owned()]));
+        decode_wire(&headers.into(), Bytes::new())
+    };
+    for (sent, read) in
+        [("caf%c3%A9", "caf\u{e9}"), ("a%2520b", "a%20b"), (r#""a \"b\"""#, "a \"b\"")]
+    {
+        let event = wire(sent).unwrap();
+        assert_eq!(event.subject.as_deref(), Some(read));
+        assert_eq!(event.data_content_type.as_deref(), Some("text/plain"));
+    }
+    assert!(wire("%C0%A0").is_err(), "overlong UTF-8");
 }
