@@ -59,7 +59,7 @@ missing_server_packages() {
     local name
     has_postgres || echo postgresql
     has psql || echo postgresql-client
-    for name in pgbouncer nats-server sqlite3 curl jq; do has "$name" || echo "$name"; done
+    for name in pgbouncer nats-server sqlite3 curl jq openssl; do has "$name" || echo "$name"; done
     /usr/bin/python3 -c 'import psycopg' 2>/dev/null || echo python3-psycopg
 }
 

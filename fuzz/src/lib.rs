@@ -10,6 +10,7 @@
 mod barrier;
 mod delivery;
 mod formats;
+mod libpq;
 mod message;
 mod script;
 mod url;
@@ -46,6 +47,7 @@ pub const TARGETS: &[Target] = &[
     script::SCRIPT_JSON,
     url::TARGET,
     url::STORE,
+    libpq::LIBPQ,
     url::SECRETS,
 ];
 

@@ -9,7 +9,7 @@ use sendoff::{Error, ExternalTable, Layout, store_drivers};
 
 use crate::configuration::{Configuration, settings};
 use crate::exit::Failure;
-use crate::secret::masked;
+use crate::redact::masked;
 use crate::store;
 
 /// An open external table.

@@ -19,6 +19,7 @@ mod layout;
 mod log;
 mod members;
 mod output;
+mod redact;
 mod secret;
 mod stall;
 mod stop;
@@ -68,7 +69,7 @@ fn misread_code(misread: &clap::Error) -> Exit {
         let _ = misread.print();
         return Exit::Done;
     }
-    let text = without_passwords(&misread.render().to_string());
+    let text = redact::usage_error(&misread.render().to_string());
     if !wants_json {
         let _ = std::io::stderr().write_all(text.as_bytes());
         return Exit::Usage;
@@ -77,17 +78,6 @@ fn misread_code(misread: &clap::Error) -> Exit {
     let error = Error::invalid("reading the command line", what.unwrap_or_default().trim())
         .advice("see `sendoff help` or `sendoff help COMMAND`");
     Form::Json.tell(&Failure::from(error))
-}
-
-/// A text that repeats what was typed, with passwords masked.
-fn without_passwords(text: &str) -> String {
-    std::env::args_os().fold(text.to_owned(), |text, argument| {
-        let argument = argument.to_string_lossy();
-        match secret::masked(&argument) {
-            masked if masked == argument || argument.is_empty() => text,
-            masked => text.replace(argument.as_ref(), &masked),
-        }
-    })
 }
 
 fn run(arguments: &Arguments, flags: Vec<Value>, form: Form) -> Ending {

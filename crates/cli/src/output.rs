@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::exit::{Exit, Failure};
+use crate::redact::without_arguments;
 
 /// Whether answers are text or JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,7 +53,9 @@ impl Form {
     pub(crate) fn tell(self, failure: &Failure) -> Exit {
         let (text, value, exit) = match failure {
             Failure::Closed => return Exit::Done,
-            Failure::Error { exit, error } => (error.to_string(), error_json(error, *exit), *exit),
+            Failure::Error { exit, error } => {
+                (without_arguments(&error.to_string()), error_json(error, *exit), *exit)
+            }
             Failure::Refused { operation, refusal, next } => {
                 let exit = Exit::from(refusal.code());
                 let code = refusal.code().as_str();
@@ -108,8 +111,8 @@ fn error_json(error: &Error, exit: Exit) -> serde_json::Value {
         "kind": error.kind().as_str(),
         "code": error.kind().as_str(),
         "operation": error.operation(),
-        "message": error.to_string(),
-        "next": error.what_next(),
+        "message": without_arguments(&error.to_string()),
+        "next": error.what_next().map(without_arguments),
         "exit": exit.code(),
     }})
 }

@@ -1,4 +1,4 @@
-//! Secrets: passwords in addresses, masked for everything that is shown, and random ones.
+//! Generates and stores random secrets.
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
@@ -64,64 +64,11 @@ pub(crate) fn kept(path: &Path) -> Result<String> {
     Ok(secret)
 }
 
-/// A URL with its password masked. A webhook's is shown as the webhook's own rules have it, or not at
-/// all where it is malformed. Of any other, the user's name stays where a password follows it; a user part
-/// without one may be a token and is masked whole, but for PostgreSQL. Also masks `password=` and the like in queries.
-///
-/// It masks rather too much than too little: whatever stands before the last `@` is credentials,
-/// also in a URL that is malformed.
-pub(crate) fn masked(url: &str) -> String {
-    if url.starts_with("http:") || url.starts_with("https:") {
-        let address = sendoff::Target::read(url);
-        return address.map_or_else(|_| "***".to_owned(), |address| address.to_string());
-    }
-    let start =
-        url.find("://").map(|at| at + 3).or_else(|| url.find(':').map(|at| at + 1)).unwrap_or(0);
-    let (scheme, rest) = url.split_at(start);
-    let mut text = scheme.to_owned();
-    match rest.rfind('@') {
-        Some(at) => {
-            let credentials = &rest[..at];
-            match credentials.split_once(':') {
-                Some((user, _)) => text.push_str(&format!("{user}:***")),
-                // There a user alone is no token, and a command that is shown can be typed.
-                None if matches!(scheme, "postgres://" | "postgresql://")
-                    && !credentials.contains(['/', '?', '=']) =>
-                {
-                    text.push_str(credentials);
-                }
-                None => text.push_str("***"),
-            }
-            text.push_str(&masked_parameters(&rest[at..]));
-        }
-        None => text.push_str(&masked_parameters(rest)),
-    }
-    text
-}
-
-/// Masks the values of parameters whose names say that they are secret.
-fn masked_parameters(text: &str) -> String {
-    const SECRET: [&str; 5] = ["password", "passwd", "sslpassword", "token", "secret"];
-    let mut masked = String::with_capacity(text.len());
-    for part in text.split_inclusive(['?', '&', ' ']) {
-        let separator = part.chars().last().filter(|c| matches!(c, '?' | '&' | ' '));
-        let bare = separator.map_or(part, |_| &part[..part.len() - 1]);
-        match bare.split_once('=') {
-            Some((name, _)) if SECRET.contains(&name.to_lowercase().as_str()) => {
-                masked.push_str(&format!("{name}=***"));
-            }
-            _ => masked.push_str(bare),
-        }
-        masked.extend(separator);
-    }
-    masked
-}
-
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
-    use super::{kept, masked};
+    use super::kept;
 
     #[test]
     fn a_kept_secret_is_its_owners_and_stays_the_same() {
@@ -135,27 +82,5 @@ mod tests {
         // Cut by a crash.
         std::fs::write(&path, "").unwrap();
         assert_ne!(kept(&path).unwrap(), secret);
-    }
-
-    #[test]
-    fn passwords_are_masked_wherever_they_stand() {
-        for (url, shown) in [
-            ("postgres://u:secret@h:5432/d", "postgres://u:***@h:5432/d"),
-            ("postgres://u:se/c@ret@h/d", "postgres://u:***@h/d"),
-            ("postgres:/u:secret@h/d", "postgres:/u:***@h/d"),
-            ("postgres//u:secret@h/d", "postgres//u:***@h/d"),
-            ("postgres://u@h/d", "postgres://u@h/d"),
-            ("postgres://h/d?password=se@cret", "postgres://***@cret"),
-            ("postgres://h/d?user=u&password=secret&x=1", "postgres://h/d?user=u&password=***&x=1"),
-            ("nats://secret@h:4222/S", "nats://***@h:4222/S"),
-            ("host=h password=secret dbname=d", "host=h password=*** dbname=d"),
-            ("sqlite:shop.db", "sqlite:shop.db"),
-            ("https://u:secret@h/a?secret", "https://h/a?***"),
-            ("https://h/hooks/secretsecretsecret01234", "https://h/hooks/***"),
-            ("https:u:secret@h", "***"),
-        ] {
-            assert_eq!(masked(url), shown);
-            assert!(!masked(url).contains("secret"), "{url}");
-        }
     }
 }

@@ -10,7 +10,7 @@ use sendoff::{Error, ErrorKind, StoreContext, store_drivers};
 
 use crate::configuration::{Configuration, FILE_DEFAULT, Origin, settings};
 use crate::exit::{Exit, Failure};
-use crate::secret::masked;
+use crate::redact::masked;
 
 pub(crate) const DOING: &str = "opening the store";
 
@@ -182,8 +182,8 @@ mod tests {
     }
 
     #[test]
-    fn both_names_of_postgres_are_taken() {
-        for url in ["postgres://h/d", "postgresql://h/d"] {
+    fn every_form_of_postgres_connection_string_is_accepted() {
+        for url in ["postgres://h/d", "postgresql://h/d", "host=h password=a:1"] {
             assert!(check(url).is_ok(), "{url}");
         }
     }
@@ -200,8 +200,8 @@ mod tests {
             "sqlite:shop.db?mode=ro",
             "postgres:u:secret@h/d",
             "mysql://u:secret@h/d",
-            "host=h password=secret",
-            "host=h password=secret:1",
+            "mysql host=h password=secret",
+            "mysql host=h password=secret:1",
         ] {
             let error = check(url).unwrap_err();
             assert_eq!(error.kind(), ErrorKind::Invalid, "{url}");

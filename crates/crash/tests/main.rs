@@ -2,4 +2,5 @@
 
 mod chain;
 mod crash;
+mod failover;
 mod mutations;

@@ -266,6 +266,7 @@ impl Configuration {
 
 /// The error for a value that is not of its setting's kind. A secret is not quoted.
 fn wrong(value: &Value, why: &str) -> Error {
+    let why = crate::redact::without_value(why, &value.text);
     Error::invalid("reading the configuration", format!("{} ({}): {why}", value.key, value.origin))
 }
 

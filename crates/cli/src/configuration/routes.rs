@@ -132,6 +132,7 @@ impl Reader<'_> {
             };
             let text = self.text(&format!("target.{target}.{key}"), value)?;
             setting.kind.check(&text).map_err(|why| {
+                let why = crate::redact::without_value(&why, &text);
                 self.refuse(at, format!("target.{target}.{key}: {why}"), "correct it")
             })?;
             values.push(Value { key: setting.key, text, origin: self.origin(at) });

@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::configuration::{Configuration, RouteTable, TargetEntry, settings};
 use crate::exit::{Ending, Exit, Failure};
 use crate::output::{Form, shown, table};
-use crate::secret::masked;
+use crate::redact::masked;
 
 /// One setting, as it is shown.
 #[derive(Debug, Serialize)]

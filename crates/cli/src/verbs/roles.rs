@@ -8,7 +8,7 @@ use crate::arguments::RolesArguments;
 use crate::configuration::Configuration;
 use crate::exit::{Ending, Exit};
 use crate::output::Form;
-use crate::secret::masked;
+use crate::redact::masked;
 use crate::store;
 
 /// Prints the statements, or runs them.
@@ -25,7 +25,9 @@ pub(crate) async fn run(
         return Ok(Exit::Done);
     }
     let url = store::named(configuration)?;
-    if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
+    let is_key_value =
+        sendoff::store_drivers().driver(url).is_ok_and(|driver| driver.recognizes(url));
+    if !is_key_value && !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
         return Err(Error::invalid(store::DOING, "roles need a postgres:// URL")
             .subject(masked(url))
             .advice("for other stores, use file permissions or the provider's access policies")

@@ -23,6 +23,7 @@ mod process;
 mod program;
 mod proxy;
 mod shared;
+mod standby;
 
 pub use authority::{Authority, Certified};
 pub use calls::{Calls, Cut, Held};
@@ -36,3 +37,4 @@ pub use proxy::Proxy;
 pub use shared::{
     AWS_URL, NATS_URL, POSTGRES_URL, amazon, filled_database, fresh_database, nats, postgres,
 };
+pub use standby::{Outage, Standby};

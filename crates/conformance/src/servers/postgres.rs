@@ -72,21 +72,43 @@ impl Postgres {
             fs::set_permissions(&path, fs::Permissions::from_mode(0o600))?;
             account.own(&path)?;
         }
-        let mut postgres = Self { process: None, programs, account, config, port: 0, folder };
+        Self { process: None, programs, account, config, port: 0, folder }.on_free_port()
+    }
+
+    /// Starts a streaming standby that reaches this server on `port`.
+    pub(super) fn replicate(&self, port: u16) -> io::Result<Self> {
+        let (programs, account, config) =
+            (self.programs.clone(), self.account, self.config.clone());
+        let folder = Folder::new(&account)?;
+        let mut backup = account.command(&programs.join("pg_basebackup"));
+        backup
+            .args(["--pgdata=data", "--write-recovery-conf", "--checkpoint=fast", "--no-sync"])
+            .arg(format!("--dbname=postgres://postgres@127.0.0.1:{port}"))
+            .current_dir(folder.path());
+        run(backup, "cloning a private PostgreSQL")?;
+        Self { process: None, programs, account, config, port: 0, folder }.on_free_port()
+    }
+
+    fn on_free_port(mut self) -> io::Result<Self> {
         let mut tries = 0;
-        loop {
-            postgres.port = free_port()?;
-            match postgres.launch() {
-                Ok(process) => postgres.process = Some(process),
+        while self.process.is_none() {
+            self.port = free_port()?;
+            match self.launch() {
+                Ok(process) => self.process = Some(process),
                 // Somebody may have taken the port since.
-                Err(_) if tries < 3 => {
-                    tries += 1;
-                    continue;
-                }
+                Err(_) if tries < 3 => tries += 1,
                 Err(error) => return Err(error),
             }
-            return Ok(postgres);
         }
+        Ok(self)
+    }
+
+    /// The path of the `psql` that belongs to the servers.
+    ///
+    /// # Errors
+    /// PostgreSQL is not installed.
+    pub fn psql() -> io::Result<PathBuf> {
+        super::program::psql()
     }
 
     /// The URL of the database `postgres`, as superuser.

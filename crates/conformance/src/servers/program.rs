@@ -12,9 +12,17 @@ const POSTGRES_MAJOR_MIN: u32 = 15;
 /// Where Debian keeps the programs of each PostgreSQL version.
 const DEBIAN_POSTGRES: &str = "/usr/lib/postgresql";
 
-/// The folder with the newest PostgreSQL's programs.
+/// Names a folder of PostgreSQL's programs to use instead of the newest installed ones.
+const POSTGRES_BIN: &str = "SENDOFF_TEST_POSTGRES_BIN";
+
+/// The folder with PostgreSQL's programs.
 pub(super) fn postgres_folder() -> io::Result<PathBuf> {
     static FOUND: LazyLock<Option<PathBuf>> = LazyLock::new(find_postgres);
+    if let Some(folder) = std::env::var_os(POSTGRES_BIN).filter(|folder| !folder.is_empty()) {
+        return Some(std::path::absolute(folder)?)
+            .filter(|folder| folder.join("initdb").is_file())
+            .ok_or_else(|| missing(&format!("the folder in {POSTGRES_BIN} has no initdb")));
+    }
     FOUND.clone().ok_or_else(|| {
         missing(&format!(
             "no PostgreSQL {POSTGRES_MAJOR_MIN} or later in {DEBIAN_POSTGRES} or in PATH; \

@@ -20,6 +20,11 @@ pub trait Driver: fmt::Debug + Send + Sync + 'static {
         &[]
     }
 
+    /// Whether this driver opens a connection string that has no scheme, such as `host=db`.
+    fn recognizes(&self, _text: &str) -> bool {
+        false
+    }
+
     /// Opens a URL. Network connections are made on first use, so that a process can start while
     /// the server is down.
     ///
@@ -89,7 +94,11 @@ impl<D: Driver + ?Sized> Registry<D> {
                 .advice(format!("supported URLs: {}", self.examples()))
         };
         let scheme = url.split_once(':').map_or("", |(scheme, _)| scheme);
-        if let Some((_, driver)) = self.drivers.iter().rfind(|(all, _)| all.contains(&scheme)) {
+        let found = self
+            .drivers
+            .iter()
+            .rfind(|(all, driver)| all.contains(&scheme) || driver.recognizes(url));
+        if let Some((_, driver)) = found {
             return Ok(Arc::clone(driver));
         }
         if let Some((_, feature)) = self.disabled.iter().find(|(all, _)| all.contains(&scheme)) {

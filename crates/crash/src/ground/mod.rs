@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sendoff::store::OutboxAdmin;
+use sendoff_conformance::servers::Postgres;
 
 use crate::ledger::{Arrival, Committed};
 use crate::writers::Books;
@@ -137,6 +138,22 @@ impl Ground {
     /// Those of the database.
     pub fn foreign_verdicts(&self) -> io::Result<Vec<String>> {
         self.runtime.block_on(self.store.foreign_verdicts())
+    }
+
+    /// The database server.
+    ///
+    /// # Errors
+    /// The store is not PostgreSQL.
+    pub fn postgres(&mut self) -> io::Result<&mut Postgres> {
+        self.store.server()
+    }
+
+    /// Continues on a promoted standby, and returns the former primary.
+    ///
+    /// # Errors
+    /// The store is not PostgreSQL.
+    pub fn replace_postgres(&mut self, promoted: Postgres) -> io::Result<Postgres> {
+        self.store.replace(promoted)
     }
 
     /// Crashes the database server, leaves it down for `down`, and starts it again.

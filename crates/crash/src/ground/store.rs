@@ -143,10 +143,25 @@ impl Store {
         }
     }
 
-    pub(super) fn crash(&mut self, hard: bool, down: Duration) -> io::Result<()> {
-        let Kind::Postgres { server, .. } = &mut self.kind else {
-            return Err(io::Error::other("SQLite has no server to crash"));
+    pub(super) fn server(&mut self) -> io::Result<&mut Postgres> {
+        match &mut self.kind {
+            Kind::Postgres { server, .. } => Ok(server),
+            Kind::Sqlite { .. } => Err(io::Error::other("SQLite has no server")),
+        }
+    }
+
+    pub(super) fn replace(&mut self, new: Postgres) -> io::Result<Postgres> {
+        let Kind::Postgres { server, url } = &mut self.kind else {
+            return Err(io::Error::other("SQLite has no server"));
         };
+        *url = url.replace(&format!(":{}/", server.port()), &format!(":{}/", new.port()));
+        let admin = PostgresStore::new(url, PostgresOptions::default());
+        self.desk = Arc::new(admin.map_err(|error| failed("opening the store", error))?);
+        Ok(std::mem::replace(server.as_mut(), new))
+    }
+
+    pub(super) fn crash(&mut self, hard: bool, down: Duration) -> io::Result<()> {
+        let server = self.server()?;
         if hard {
             server.kill_hard()?;
         } else {

@@ -1,4 +1,4 @@
-//! Opens `postgres:` and `postgresql:` URLs.
+//! Opens `postgres:` and `postgresql:` URLs, and libpq's `key=value` strings.
 
 use std::sync::Arc;
 
@@ -7,6 +7,7 @@ use sendoff_core::backend::{Driver, Options, Setting, SettingKind as Kind, Store
 use sendoff_core::store::ReadRow;
 use sendoff_core::{Error, Result};
 
+use super::connect::is_key_value;
 use super::{Pooler, PostgresEngine, PostgresOptions, PostgresStore, SchemaName};
 use crate::Layout;
 use crate::driver::{ExternalTable, HORIZON, READING_URL, StoreContext, StoreDriver};
@@ -36,6 +37,10 @@ impl Driver for PostgresDriver {
         &[HORIZON, LISTEN, SCHEMA, POOLER]
     }
 
+    fn recognizes(&self, text: &str) -> bool {
+        is_key_value(text)
+    }
+
     fn open(&self, url: &str, options: &Options) -> Result<Store> {
         self.check(url)?;
         let mut store = PostgresStore::new(url, PostgresOptions::from_options(options)?)?;
@@ -48,7 +53,8 @@ impl Driver for PostgresDriver {
 
 impl StoreDriver for PostgresDriver {
     fn check(&self, url: &str) -> Result<()> {
-        if url.split_once(':').is_some_and(|(_, rest)| rest.starts_with("//")) {
+        if is_key_value(url) || url.split_once(':').is_some_and(|(_, rest)| rest.starts_with("//"))
+        {
             return Ok(());
         }
         Err(Error::invalid(READING_URL, "two slashes must follow the scheme")

@@ -15,7 +15,7 @@ pub(super) fn from_driver(
     let Some(said) = error.as_db_error() else {
         let kind = kind_of_silence(&error);
         let answer = Error::new(kind, operation).subject(address);
-        return match refused_by_tls(&error) {
+        return match rejection(&error) {
             Some(advice) => answer.advice(advice).caused_by(error),
             None => answer.caused_by(error),
         };
@@ -36,8 +36,8 @@ pub(super) fn from_driver(
     }
 }
 
-/// What a driver's error means, for a caller whose send or commit failed with it: a second send of
-/// one source and id is [`ErrorKind::Duplicate`], a deadlock is [`ErrorKind::Conflict`].
+/// Classifies the driver's error from a send or commit. For example, a repeated source and id is
+/// [`ErrorKind::Duplicate`], and a deadlock is [`ErrorKind::Conflict`].
 ///
 /// ```no_run
 /// # use sendoff_core::{ErrorKind, Message, Outbox};
@@ -69,22 +69,42 @@ pub(super) fn timed_out(
         .advice("the connection was discarded; the next call reconnects")
 }
 
-/// What to do where TLS, and not the network, kept a connection from being made.
-fn refused_by_tls(error: &tokio_postgres::Error) -> Option<&'static str> {
+/// A server that does not meet the connection string's security requirements.
+#[derive(Debug)]
+pub(super) struct Rejected {
+    pub(super) reason: &'static str,
+    pub(super) advice: &'static str,
+}
+
+impl std::fmt::Display for Rejected {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(self.reason)
+    }
+}
+
+impl std::error::Error for Rejected {}
+
+pub(super) const CLIENT_CERTIFICATE: &str =
+    "set sslcert and sslkey to a client certificate that the server trusts";
+
+/// Advice, if a security check rather than the network prevented a connection.
+pub(super) fn rejection(error: &(dyn std::error::Error + 'static)) -> Option<&'static str> {
     use rustls::{AlertDescription, CertificateError, Error as Tls};
-    use std::error::Error as _;
-    let mut source = error.source();
+    let mut source = Some(error);
     while let Some(cause) = source {
         // An error of I/O does not show what it was made from as its source.
         let inner = cause.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
         let tls = inner.map_or(cause, |inner| inner);
+        if let Some(rejected) = tls.downcast_ref::<Rejected>() {
+            return Some(rejected.advice);
+        }
         match tls.downcast_ref::<Tls>() {
             Some(Tls::InvalidCertificate(
                 CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
             )) => {
                 return Some(
-                    "use the host name in the server's certificate; sslmode=verify-ca skips \
-                     this check",
+                    "use the host name in the server's certificate; with a private CA in \
+                     sslrootcert, sslmode=verify-ca skips this check",
                 );
             }
             Some(Tls::InvalidCertificate(_)) => {
@@ -95,11 +115,7 @@ fn refused_by_tls(error: &tokio_postgres::Error) -> Option<&'static str> {
                 | AlertDescription::BadCertificate
                 | AlertDescription::UnknownCA
                 | AlertDescription::CertificateUnknown,
-            )) => {
-                return Some(
-                    "set sslcert and sslkey to a client certificate that the server trusts",
-                );
-            }
+            )) => return Some(CLIENT_CERTIFICATE),
             Some(_) => return Some("check the TLS settings of client and server"),
             None => {}
         }
@@ -114,7 +130,7 @@ fn refused_by_tls(error: &tokio_postgres::Error) -> Option<&'static str> {
 /// The kind of an error that the server did not send.
 fn kind_of_silence(error: &tokio_postgres::Error) -> ErrorKind {
     use std::error::Error as _;
-    if refused_by_tls(error).is_some() {
+    if rejection(error).is_some() {
         return ErrorKind::Denied;
     }
     let mut source = error.source();

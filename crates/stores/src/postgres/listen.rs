@@ -87,11 +87,9 @@ async fn keep_listening(connector: Arc<Connector>, news: Arc<Notify>) {
 }
 
 /// Listens until the connection fails.
-async fn listen_once(connector: &Connector, news: &Arc<Notify>) -> Result<()> {
+async fn listen_once(connector: &Arc<Connector>, news: &Arc<Notify>) -> Result<()> {
     const DOING: &str = "listening for wake-ups";
-    let tell = Arc::clone(news);
-    let mut session =
-        connector.connect(Use::News, Some(Box::new(move || tell.notify_one()))).await?;
+    let mut session = connector.connect(Use::News, Some(news)).await?;
     let listen = sql::listen(connector.schema());
     if let Err(error) = ask(connector, &session, DOING, &listen).await {
         tokio::time::sleep(PAUSE).await;

@@ -12,6 +12,7 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, IsolationLevel, Row, Transaction};
 
 use super::error::{from_driver, timed_out};
+use super::failover::Counted;
 use super::schema_name::SchemaName;
 use super::session::{Connector, Session, Use};
 use super::sql;
@@ -64,7 +65,7 @@ impl Pool {
     pub(super) async fn reserve(&self, operation: &'static str) -> Result<()> {
         let is_there = self.in_use.load(Ordering::Relaxed) > 0 || {
             let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-            idle.retain(|session| !session.is_closed());
+            idle.retain(|session| session.is_reusable());
             !idle.is_empty()
         };
         if !is_there {
@@ -83,18 +84,25 @@ impl Pool {
         let permit = self.permits.acquire().await.map_err(|_| {
             Error::new(ErrorKind::Unexpected, operation).detail("the store was closed")
         })?;
+        let call = self.connector.activity.start();
         let idle = {
             let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-            idle.retain(|session| !session.is_closed());
+            idle.retain(|session| session.is_reusable());
             idle.pop()
         };
         let session = match idle {
             Some(session) => session,
             None => self.connector.connect(self.usage, None).await?,
         };
-        self.in_use.fetch_add(1, Ordering::Relaxed);
-        let in_use = InUse(&self.in_use);
-        Ok(Checkout { pool: self, session, operation, _in_use: in_use, _permit: permit })
+        let in_use = Counted::new(&self.in_use);
+        Ok(Checkout {
+            pool: self,
+            session,
+            operation,
+            _in_use: in_use,
+            _call: call,
+            _permit: permit,
+        })
     }
 }
 
@@ -104,18 +112,9 @@ pub(super) struct Checkout<'a> {
     pool: &'a Pool,
     session: Session,
     operation: &'static str,
-    _in_use: InUse<'a>,
+    _in_use: Counted<'a>,
+    _call: Counted<'a>,
     _permit: SemaphorePermit<'a>,
-}
-
-/// Counts a connection for as long as a call has it.
-#[derive(Debug)]
-struct InUse<'a>(&'a AtomicUsize);
-
-impl Drop for InUse<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
 }
 
 impl Checkout<'_> {
@@ -211,6 +210,7 @@ impl Checkout<'_> {
     /// The call has ended well, with no transaction open: the connection may serve the next one.
     pub(super) fn keep(self) {
         let Self { pool, session, .. } = self;
+        pool.connector.activity.succeed();
         let mut idle = pool.idle.lock().unwrap_or_else(PoisonError::into_inner);
         idle.push(session);
     }

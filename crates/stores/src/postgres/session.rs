@@ -7,18 +7,20 @@
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use sendoff_core::{Error, ErrorKind, Result};
+use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
-use tokio_postgres::{
-    AsyncMessage, Client, Config, Connection, SimpleQueryMessage, Socket, tls::TlsStream,
-};
-use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio::time::timeout;
+use tokio_postgres::{AsyncMessage, Client, SimpleQueryMessage};
+use tokio_util::sync::CancellationToken;
 
-use super::error::from_driver;
-use super::options::{Pooler, PostgresOptions, Server, parse};
+use super::connect::{Connection, Endpoint, Failure, Fit, Settings, find, handshake};
+use super::failover::{Activity, Primary, Route};
+use super::options::{Pooler, PostgresOptions};
 use super::schema::{VERSION, usable};
 use super::schema_name::SchemaName;
 use super::sql;
@@ -39,16 +41,33 @@ pub(super) enum Use {
     Foreign,
 }
 
-/// Makes connections to one server.
+/// How long a read-only connection is reused. Reads on a former primary never fail, so only a new
+/// connection can discover that the address now leads elsewhere.
+const READ_ONLY_REUSE: Duration = Duration::from_secs(2);
+
+/// Opens connections to one database, following its primary.
 pub(super) struct Connector {
-    config: Config,
-    tls: MakeRustlsConnect,
+    settings: Settings,
+    primary: Mutex<Primary>,
+    pub(super) activity: Arc<Activity>,
+    watchdog: Mutex<Option<Task>>,
     address: String,
     options: PostgresOptions,
     failures: Mutex<Failures>,
     /// The last connection's `synchronous_commit` was off.
     weak_commits: AtomicBool,
     warned: AtomicBool,
+}
+
+/// A connection that is set up but not yet chosen.
+struct Candidate {
+    session: Session,
+    endpoint: Endpoint,
+    /// The result of the set-up statements.
+    answer: Vec<SimpleQueryMessage>,
+    /// The server's start time, if it is writable.
+    primary: Option<String>,
+    close_on: oneshot::Sender<CancellationToken>,
 }
 
 /// Attempts to connect that failed in a row.
@@ -65,13 +84,18 @@ impl std::fmt::Debug for Connector {
 }
 
 impl Connector {
-    pub(super) fn new(url: &str, options: PostgresOptions) -> Result<Self> {
+    pub(super) fn new(url: &str, mut options: PostgresOptions) -> Result<Self> {
         options.check()?;
-        let Server { config, tls, address } = parse(url, &options)?;
+        let settings = Settings::read(url, &options)?;
+        if settings.pgbouncer {
+            options.pooler = Pooler::Transaction;
+        }
         Ok(Self {
-            config,
-            tls,
-            address,
+            address: settings.address.clone(),
+            settings,
+            primary: Mutex::default(),
+            activity: Arc::default(),
+            watchdog: Mutex::default(),
             options,
             failures: Mutex::default(),
             weak_commits: AtomicBool::new(false),
@@ -93,20 +117,23 @@ impl Connector {
 
     /// Connects and sets the connection up. After failures it waits first, 1 s at most, so that
     /// callers who try again at once do not hammer a server that is starting.
-    pub(super) async fn connect(&self, usage: Use, on_news: Option<OnNews>) -> Result<Session> {
-        const DOING: &str = "connecting to the database";
+    pub(super) async fn connect(
+        self: &Arc<Self>,
+        usage: Use,
+        wake: Option<&Arc<Notify>>,
+    ) -> Result<Session> {
         let wait = self.wait_before_connecting();
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;
         }
-        let limit = self.options.connect_timeout;
-        let connected = tokio::time::timeout(limit, self.connect_now(usage, on_news))
-            .await
-            .unwrap_or_else(|_| {
-                Err(Error::new(ErrorKind::Unreachable, DOING)
-                    .subject(self.address.as_str())
-                    .detail(format!("no connection within {} ms", limit.as_millis())))
-            });
+        let replaced = self.primary().replaced.clone();
+        let connected = tokio::select! {
+            biased;
+            // Another call found the new primary, so stop waiting for the old one.
+            () = replaced.cancelled() => self.connect_now(usage, wake).await,
+            connected = self.connect_now(usage, wake) => connected,
+        };
+        self.start_watchdog();
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         match &connected {
             Ok(_) => *failures = Failures::default(),
@@ -141,20 +168,80 @@ impl Connector {
         wait.saturating_sub(last.elapsed())
     }
 
-    async fn connect_now(&self, usage: Use, on_news: Option<OnNews>) -> Result<Session> {
-        const DOING: &str = "connecting to the database";
-        let failed = |error| from_driver(DOING, &self.address, error);
-        let (client, connection) = self.config.connect(self.tls.clone()).await.map_err(failed)?;
+    fn primary(&self) -> MutexGuard<'_, Primary> {
+        self.primary.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn connect_now(
+        self: &Arc<Self>,
+        usage: Use,
+        wake: Option<&Arc<Notify>>,
+    ) -> Result<Session> {
+        let last = self.primary().route.clone().map(|route| route.endpoint);
+        let attempt = |endpoint| self.attempt(endpoint, usage, wake.cloned()).boxed();
+        let found = find(&self.settings, last.as_ref(), &attempt).boxed().await?;
+        self.check(usage, &found.answer)?;
+        let mut primary = self.primary();
+        if found.primary.is_some_and(|started| primary.set_server(&started)) {
+            tracing::info!(
+                store = self.address,
+                server = %found.endpoint,
+                "the database failed over or restarted; closing older connections"
+            );
+        }
+        let (close, previous) = primary.set_route(found.endpoint);
+        // This fails only if the connection has ended already.
+        let _ = found.close_on.send(close);
+        if let Some(route) = previous {
+            tokio::spawn(Arc::clone(self).close_if_silent(route));
+        }
+        Ok(found.session)
+    }
+
+    async fn attempt(
+        &self,
+        endpoint: Endpoint,
+        usage: Use,
+        wake: Option<Arc<Notify>>,
+    ) -> Result<(Fit, Candidate), Failure> {
+        let (client, connection) = handshake(&self.settings, &endpoint).await?;
+        let (close_on, close) = oneshot::channel();
+        let read_only = Arc::new(AtomicBool::new(false));
         let session = Session {
             client,
             schema: self.options.schema.clone(),
             statements: HashMap::new(),
             locals: self.locals(usage),
-            driver: Driver(tokio::spawn(drive(connection, on_news))),
+            driver: Task(tokio::spawn(drive(connection, wake, Arc::clone(&read_only), close))),
+            read_only,
+            opened: Instant::now(),
         };
-        let answer = session.client.simple_query(&self.set_up(usage)).await.map_err(failed)?;
-        self.check(usage, &answer)?;
-        Ok(session)
+        let answer = session.client.simple_query(&self.set_up(usage)).await;
+        let answer = answer.map_err(Failure::Driver)?;
+        let (standby, read_only) = (cell(&answer, 0, 3) == "t", cell(&answer, 0, 4) == "on");
+        session.read_only.fetch_or(read_only, Ordering::Relaxed);
+        let fit = self.settings.fit(standby, read_only).map_err(Failure::Unwanted)?;
+        let primary = (!read_only).then(|| cell(&answer, 0, 5).to_owned());
+        Ok((fit, Candidate { session, endpoint, answer, primary, close_on }))
+    }
+
+    /// A route that lost a race may only be slow, and its connections may be doing useful work.
+    async fn close_if_silent(self: Arc<Self>, route: Route) {
+        let attempt = self.attempt(route.endpoint, Use::News, None).boxed();
+        match timeout(self.settings.timeout, attempt).await {
+            Ok(Ok((_, candidate))) => candidate.session.close().await,
+            Ok(Err(_)) => {}
+            Err(_) => route.close.cancel(),
+        }
+    }
+
+    fn start_watchdog(self: &Arc<Self>) {
+        let mut task = self.watchdog.lock().unwrap_or_else(PoisonError::into_inner);
+        // A store can outlive the runtime that started the task.
+        if task.as_ref().is_none_or(|task| task.0.is_finished()) {
+            let activity = Arc::clone(&self.activity);
+            *task = Some(Task(tokio::spawn(probe_when_stalled(Arc::downgrade(self), activity))));
+        }
     }
 
     /// The settings of a connection's transactions, where the connection can have none of its own.
@@ -194,12 +281,7 @@ impl Connector {
     /// is not the one it needs.
     fn check(&self, usage: Use, answer: &[SimpleQueryMessage]) -> Result<()> {
         const DOING: &str = "checking the database";
-        let mut rows = answer.iter().filter_map(|message| match message {
-            SimpleQueryMessage::Row(row) => Some(row),
-            _ => None,
-        });
-        let server = rows.next();
-        let text = |column| server.and_then(|row| row.try_get(column).ok().flatten()).unwrap_or("");
+        let text = |column| cell(answer, 0, column);
         if let Err((found, needed)) = suits(text(0), text(1)) {
             return Err(Error::new(ErrorKind::Invalid, DOING)
                 .subject(self.address.as_str())
@@ -217,11 +299,7 @@ impl Connector {
                 .detail("the server is a standby"));
         }
         self.warn_of_weak_commits();
-        let schema = rows.next();
-        let number = |column| {
-            let text = schema.and_then(|row| row.try_get(column).ok().flatten());
-            text.and_then(|text| text.parse::<u32>().ok()).unwrap_or(0)
-        };
+        let number = |column| cell(answer, 1, column).parse::<u32>().unwrap_or(0);
         let (version, usable_from) = (number(0), number(1));
         if usable(version, usable_from) {
             return Ok(());
@@ -232,6 +310,30 @@ impl Connector {
             .subject(self.address.as_str())
             .detail(format!("its schema has version {version}, this program needs {VERSION}")))
     }
+}
+
+/// Looks for a new primary while calls are stuck. Finding the same server changes nothing, so slow
+/// statements and lock waits are not interrupted.
+async fn probe_when_stalled(connector: Weak<Connector>, activity: Arc<Activity>) {
+    loop {
+        if activity.is_stalled().await
+            && let Some(connector) = connector.upgrade()
+        {
+            // Not the connection string's timeout: a long one would delay the next probe.
+            let limit = connector.options.connect_timeout;
+            if let Ok(Ok(session)) = timeout(limit, connector.connect_now(Use::News, None)).await {
+                session.close().await;
+            }
+        }
+    }
+}
+
+fn cell(answer: &[SimpleQueryMessage], row: usize, column: usize) -> &str {
+    let mut rows = answer.iter().filter_map(|message| match message {
+        SimpleQueryMessage::Row(row) => Some(row),
+        _ => None,
+    });
+    rows.nth(row).and_then(|row| row.try_get(column).ok().flatten()).unwrap_or("")
 }
 
 /// The oldest server that has what the statements use, as `server_version_num`.
@@ -263,34 +365,44 @@ fn suits(version: &str, encoding: &str) -> std::result::Result<(), (String, Stri
     Ok(())
 }
 
-/// Called for every notification.
-pub(super) type OnNews = Box<dyn Fn() + Send>;
-
-/// The task that moves a connection's bytes; ended with it.
+/// A task that is aborted when dropped.
 #[derive(Debug)]
-struct Driver(JoinHandle<()>);
+struct Task(JoinHandle<()>);
 
-impl Drop for Driver {
+impl Drop for Task {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
-async fn drive<S: TlsStream + Unpin>(
-    mut connection: Connection<Socket, S>,
-    on_news: Option<OnNews>,
+/// Runs a connection's I/O. When this returns, pending and later calls fail as closed.
+async fn drive(
+    mut connection: Connection,
+    wake: Option<Arc<Notify>>,
+    read_only: Arc<AtomicBool>,
+    close: oneshot::Receiver<CancellationToken>,
 ) {
-    loop {
-        match poll_fn(|cx| connection.poll_message(cx)).await {
-            Some(Ok(AsyncMessage::Notification(_))) => {
-                if let Some(on_news) = &on_news {
-                    on_news();
-                }
+    let io = async {
+        let mut poll = |cx: &mut std::task::Context<'_>| {
+            let message = connection.poll_message(cx);
+            // The server reports changes to this setting along with its next response.
+            if connection.parameter("default_transaction_read_only") == Some("on") {
+                read_only.store(true, Ordering::Relaxed);
             }
-            Some(Ok(_)) => {}
-            // Whoever waits for an answer is told; whoever does not finds the client closed.
-            Some(Err(_)) | None => return,
+            message
+        };
+        while let Some(Ok(message)) = poll_fn(&mut poll).await {
+            if let (AsyncMessage::Notification(_), Some(wake)) = (message, &wake) {
+                wake.notify_one();
+            }
         }
+    };
+    // A child token, so that connections do not contend for one lock at every poll.
+    let closed = async { close.await.unwrap_or_default().child_token().cancelled_owned().await };
+    tokio::select! {
+        biased;
+        () = closed => {}
+        () = io => {}
     }
 }
 
@@ -302,7 +414,9 @@ pub(super) struct Session {
     statements: HashMap<&'static str, Prepared>,
     /// What every transaction sets for itself, behind a pooler.
     locals: Option<String>,
-    driver: Driver,
+    driver: Task,
+    read_only: Arc<AtomicBool>,
+    opened: Instant,
 }
 
 impl Session {
@@ -314,8 +428,15 @@ impl Session {
         &mut self.client
     }
 
-    pub(super) fn is_closed(&self) -> bool {
-        self.client.is_closed()
+    pub(super) fn is_reusable(&self) -> bool {
+        !self.client.is_closed()
+            && (!self.read_only.load(Ordering::Relaxed) || self.opened.elapsed() < READ_ONLY_REUSE)
+    }
+
+    /// Disconnects cleanly, so that the server does not log a lost client.
+    async fn close(mut self) {
+        drop(self.client);
+        let _ = timeout(Duration::from_secs(1), &mut self.driver.0).await;
     }
 
     /// Waits for the connection's end.

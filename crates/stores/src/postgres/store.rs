@@ -76,8 +76,8 @@ impl fmt::Debug for PostgresStore {
 }
 
 impl PostgresStore {
-    /// A store at `url`, such as `postgres://user:password@host:5432/database`. Nothing is sent
-    /// before the first call.
+    /// Creates a store from a libpq connection string: a URL or `key=value` pairs. As in libpq,
+    /// `PG*` variables and the service and password files supply defaults. Connects on first use.
     ///
     /// # Errors
     /// [`sendoff_core::ErrorKind::Invalid`] where the URL or an option is not acceptable. The

@@ -19,12 +19,11 @@ const SPACING: Duration = Duration::from_millis(1);
 /// one is told at once, and not when a timer has gone off.
 const BURST: u32 = 8;
 
-/// Tells relays in other processes that something was committed, so that they look at once.
+/// Notifies relays in other processes of a commit, so that they fetch immediately.
 ///
-/// It has a connection of its own and sends at most one notification (without payload) per
-/// millisecond, in bursts of eight at most, never in a sender's transaction: a NOTIFY there would make all commits of the
-/// database queue up. A wake-up is a hint. Where it is lost, or nobody makes a waker, relays find
-/// messages by polling. Clones share the connection, which ends with the last of them.
+/// It uses its own connection, because a NOTIFY in the sender's transaction would serialize commits.
+/// It sends at most one notification per millisecond, in bursts of up to eight. If one is lost,
+/// relays find the messages by polling. Clones share the connection.
 #[derive(Debug, Clone)]
 pub struct PostgresWaker(Arc<Inner>);
 
@@ -48,7 +47,7 @@ impl PostgresWaker {
     /// [`sendoff_core::ErrorKind::Invalid`] where the URL or an option is not acceptable, or no
     /// tokio runtime is there.
     pub fn new(url: &str, options: PostgresOptions) -> Result<Self> {
-        let connector = Connector::new(url, options)?;
+        let connector = Arc::new(Connector::new(url, options)?);
         let runtime = tokio::runtime::Handle::try_current().map_err(|_| {
             Error::invalid("creating a waker", "it must be created inside a tokio runtime")
         })?;
@@ -57,8 +56,7 @@ impl PostgresWaker {
         Ok(Self(Arc::new(Inner { asked, task })))
     }
 
-    /// Call it after the commit. Never blocks and never fails; many calls while a notification is on
-    /// its way are one more.
+    /// Call this after the commit. It never blocks or fails, and concurrent calls are coalesced.
     pub fn wake(&self) {
         self.0.asked.notify_one();
     }
@@ -106,7 +104,7 @@ impl Allowance {
     }
 }
 
-async fn keep_notifying(connector: Connector, asked: Arc<Notify>) {
+async fn keep_notifying(connector: Arc<Connector>, asked: Arc<Notify>) {
     let mut kept: Option<Session> = None;
     let mut allowance = Allowance::new(Instant::now());
     loop {
@@ -114,7 +112,7 @@ async fn keep_notifying(connector: Connector, asked: Arc<Notify>) {
         while let Err(wait) = allowance.take(Instant::now()) {
             tokio::time::sleep(wait).await;
         }
-        let session = kept.take().filter(|session| !session.is_closed());
+        let session = kept.take().filter(Session::is_reusable);
         match notify(&connector, session).await {
             Ok(session) => kept = Some(session),
             Err(error) => {
@@ -128,7 +126,7 @@ async fn keep_notifying(connector: Connector, asked: Arc<Notify>) {
     }
 }
 
-async fn notify(connector: &Connector, session: Option<Session>) -> Result<Session> {
+async fn notify(connector: &Arc<Connector>, session: Option<Session>) -> Result<Session> {
     let session = match session {
         Some(session) => session,
         None => connector.connect(Use::News, None).await?,

@@ -26,6 +26,7 @@ mod drivers;
     feature = "sqlx-0_9-postgres"
 ))]
 mod emit;
+mod failover;
 mod faults;
 mod full_disk;
 mod glance;

@@ -93,7 +93,11 @@ impl HostFile {
         let malformed = |error: toml::de::Error| {
             let line = error.span().map_or(1, |span| text[..span.start].lines().count().max(1));
             // The parser's own Display quotes the line, which may hold a password.
-            Error::invalid(DOING, error.message()).subject(format!("{}:{line}", path.display()))
+            // Its message quotes a value of the wrong type, as in `db = "postgres://..."`.
+            let found = error.message().rsplit_once(", expected").unwrap_or_default().0;
+            let value = found.split_once(['"', '`']).unwrap_or_default().1;
+            let message = crate::redact::without_value(error.message(), value);
+            Error::invalid(DOING, message).subject(format!("{}:{line}", path.display()))
         };
         let mut root = DeTable::parse(&text).map_err(malformed)?;
         let store_settings = take_store_settings(path, &text, root.get_mut())?;

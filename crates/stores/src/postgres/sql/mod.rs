@@ -303,10 +303,10 @@ pub(super) fn relay_questions() -> String {
     format!("{SERVER}; {SCHEMA_VERSION}")
 }
 
-/// What the server and the database are: one row of the version's number, the encoding, and how
-/// durable this connection's commits are, and whether it is a standby.
+/// One row: version, encoding, commit durability, standby, read-only, and start time.
 pub(super) const SERVER: &str = "SELECT current_setting('server_version_num'), \
-     current_setting('server_encoding'), current_setting('synchronous_commit'), pg_is_in_recovery()";
+     current_setting('server_encoding'), current_setting('synchronous_commit'), pg_is_in_recovery(), \
+     current_setting('transaction_read_only'), extract(epoch FROM pg_postmaster_start_time())";
 
 /// The statements of a relay's transaction are sent at once: one that waits for its client has lost
 /// it, and holds lanes that others want.

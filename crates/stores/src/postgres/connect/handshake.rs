@@ -1,0 +1,170 @@
+//! Connects to one address: opens the socket, negotiates TLS and logs in.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+use std::{fmt, io};
+
+use sendoff_core::{Error, ErrorKind};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio_postgres::Client;
+use tokio_postgres::config::{SslMode, SslNegotiation};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::settings::{Host, Settings};
+use super::socket::{self, Socket};
+use super::stream::{Negotiated, Stream, Transport};
+use super::tls::Mode;
+use crate::postgres::error::{CLIENT_CERTIFICATE, Rejected, from_driver, rejection};
+
+pub(super) const DOING: &str = "connecting to the database";
+
+/// The protocol's SSLRequest message.
+const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
+
+pub(crate) type Connection = tokio_postgres::Connection<Stream, Stream>;
+
+/// One address of one host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Endpoint {
+    pub(super) host: Host,
+    /// `None` for a Unix socket.
+    pub(super) address: Option<SocketAddr>,
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.address {
+            Some(address) => address.fmt(f),
+            None => self.host.fmt(f),
+        }
+    }
+}
+
+/// Why an address could not be used.
+#[derive(Debug)]
+pub(crate) enum Failure {
+    Timeout(Duration),
+    Io(io::Error),
+    Driver(tokio_postgres::Error),
+    /// The server does not match `target_session_attrs`.
+    Unwanted(&'static str),
+    Settings(Error),
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Timeout(limit) => write!(f, "no connection within {} ms", limit.as_millis()),
+            Self::Io(error) => error.fmt(f),
+            Self::Driver(error) => match error.as_db_error() {
+                Some(error) => f.write_str(error.message()),
+                None => error.fmt(f),
+            },
+            Self::Unwanted(reason) => f.write_str(reason),
+            Self::Settings(error) => error.fmt(f),
+        }
+    }
+}
+
+impl Failure {
+    pub(super) fn into_error(self, address: &str) -> Error {
+        let new = |kind| Error::new(kind, DOING).subject(address);
+        match self {
+            Self::Timeout(_) => new(ErrorKind::Unreachable).detail(self.to_string()),
+            Self::Io(error) => match rejection(&error) {
+                Some(advice) => new(ErrorKind::Denied).advice(advice).caused_by(error),
+                None => new(ErrorKind::Unreachable).caused_by(error),
+            },
+            Self::Driver(error) => from_driver(DOING, address, error),
+            Self::Unwanted(reason) => new(ErrorKind::Unreachable)
+                .detail(reason)
+                .advice("check the host list and target_session_attrs"),
+            Self::Settings(error) => error,
+        }
+    }
+
+    /// Whether `pg_hba.conf` or the client certificate was the obstacle. libpq also retries in
+    /// plaintext after other failures, but rustls may fail where libpq would have encrypted.
+    fn depends_on_encryption(&self) -> bool {
+        match self {
+            Self::Io(error) => rejection(error) == Some(CLIENT_CERTIFICATE),
+            Self::Driver(error) => {
+                error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION)
+                    || rejection(error) == Some(CLIENT_CERTIFICATE)
+            }
+            _ => false,
+        }
+    }
+}
+
+pub(crate) async fn handshake(
+    settings: &Settings,
+    endpoint: &Endpoint,
+) -> Result<(Client, Connection), Failure> {
+    let host = &endpoint.host;
+    let Some(address) = endpoint.address else {
+        let socket = socket::unix(&host.name, host.port).await?;
+        return log_in(settings, host, socket, false).await;
+    };
+    let mode = settings.tls.mode;
+    let (socket, tls) = open(settings, address, mode >= Mode::Prefer).await?;
+    let first = match log_in(settings, host, socket, tls).await {
+        Err(failure) if failure.depends_on_encryption() => failure,
+        result => return result,
+    };
+    if mode == Mode::Allow || (mode == Mode::Prefer && tls) {
+        let (socket, tls) = open(settings, address, !tls).await?;
+        match log_in(settings, host, socket, tls).await {
+            Err(failure) if failure.depends_on_encryption() => {}
+            result => return result,
+        }
+    }
+    Err(first)
+}
+
+/// Opens a socket, and returns whether the server now expects a TLS handshake.
+async fn open(settings: &Settings, address: SocketAddr, tls: bool) -> io::Result<(Socket, bool)> {
+    let mut socket = settings.socket.tcp(address).await?;
+    if !tls || settings.tls.direct {
+        return Ok((socket, tls));
+    }
+    socket.write_all(&SSL_REQUEST).await?;
+    // Unbuffered, so that no plaintext is mistaken for part of the encrypted session.
+    match socket.read_u8().await? {
+        b'S' => Ok((socket, true)),
+        b'N' if settings.tls.mode < Mode::Require => Ok((socket, false)),
+        b'N' => Err(io::Error::other(Rejected {
+            reason: "server does not support TLS",
+            advice: "turn TLS on in the server (ssl = on), or change sslmode or PGSSLMODE",
+        })),
+        _ => Err(io::Error::other("unexpected response to the TLS request")),
+    }
+}
+
+async fn log_in(
+    settings: &Settings,
+    host: &Host,
+    socket: Socket,
+    tls: bool,
+) -> Result<(Client, Connection), Failure> {
+    let transport = if tls {
+        let mut maker = MakeRustlsConnect::new(settings.tls.config().map_err(Failure::Settings)?);
+        let connector = MakeTlsConnect::<Socket>::make_tls_connect(&mut maker, &host.name);
+        Transport::Right(Box::new(connector.map_err(io::Error::other)?.connect(socket).await?))
+    } else {
+        Transport::Left(socket)
+    };
+    let mut login = settings.login(host);
+    // With these two the driver negotiates nothing, and still asks for the channel binding.
+    login.ssl_mode(SslMode::Require).ssl_negotiation(SslNegotiation::Direct);
+    let stream = Stream::new(transport, settings.auth.clone());
+    login.connect_raw(stream, Negotiated).await.map_err(Failure::Driver)
+}

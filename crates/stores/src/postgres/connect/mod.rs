@@ -1,0 +1,20 @@
+//! From a connection string to an authenticated connection, following libpq.
+//!
+//! `syntax` and `files` parse, `parameters` merges in the service and the environment, and
+//! `settings` validates. `race` chooses among addresses, and `handshake` connects to one.
+
+mod files;
+mod handshake;
+mod parameters;
+mod race;
+mod settings;
+mod socket;
+mod stream;
+mod syntax;
+mod tls;
+mod verify;
+
+pub(super) use handshake::{Connection, Endpoint, Failure, handshake};
+pub(super) use race::find;
+pub(super) use settings::{Fit, Settings};
+pub(super) use syntax::is_key_value;
