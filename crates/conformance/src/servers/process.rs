@@ -137,7 +137,8 @@ pub(super) fn pause_pid(pid: u32) -> io::Result<()> {
 fn stands(pid: u32) -> io::Result<bool> {
     for task in fs::read_dir(format!("/proc/{pid}/task"))? {
         let stat = fs::read_to_string(task?.path().join("stat")).unwrap_or_default();
-        let state = stat.rsplit_once(") ").map(|(_, rest)| rest.starts_with('T'));
+        // A backend that exits under a stopped postmaster stays a zombie.
+        let state = stat.rsplit_once(") ").map(|(_, rest)| rest.starts_with(['T', 'Z']));
         if state == Some(false) {
             return Ok(false);
         }
