@@ -6,6 +6,7 @@ export SENDOFF_TEST_TOOLS=${SENDOFF_TEST_TOOLS:-$HOME/.cache/sendoff-test}
 export PATH=$SENDOFF_TEST_TOOLS/nextest/bin:$PATH:/usr/sbin
 
 nextest_version=0.9.132
+nats_version=2.15.3
 
 has() { command -v "$1" >/dev/null; }
 at_least() { printf '%s\n%s\n' "$2" "$1" | sort --version-sort --check=quiet; }
@@ -125,6 +126,20 @@ need_moto() { need_python_tools moto 'moto[server]==5.2.5'; }
 
 # The official libraries that the webhook tests use as receivers.
 need_receivers() { need_python_tools receivers standardwebhooks==1.4.2 cloudevents==2.2.0; }
+
+# Neither Debian nor conda-forge has a current server, so build it from source (about a minute).
+need_current_nats() {
+    local folder=$SENDOFF_TEST_TOOLS/nats go=go found
+    [ "$("$folder/bin/nats-server" --version 2>/dev/null)" != "nats-server: v$nats_version" ] || return 0
+    found=$(go env GOVERSION 2>/dev/null)
+    if ! at_least "${found:-go0}" go1.26; then
+        has micromamba || die "install Go 1.26 or later, or set SENDOFF_TEST_NATS_SERVER to nats-server 2.14 or later"
+        install_with "Go 1.26" micromamba create -y -p "$scratch/go" -c conda-forge go-nocgo=1.26
+        go=$scratch/go/bin/go
+    fi
+    install_with "nats-server $nats_version" env CGO_ENABLED=0 GOBIN="$folder/bin" \
+        "$go" install -ldflags='-s -w' "github.com/nats-io/nats-server/v2@v$nats_version"
+}
 
 need_linters() {
     need_packages lint

@@ -12,6 +12,7 @@ pub(crate) const TARGET: Target = Target {
     run: target,
     seeds: &[
         b"nats://|@host:4222/STREAM?create=true",
+        b"tls://|@a,tls://[::1]:2/STREAM?replicas=3&domain=hub&tls_first=true&discover=false",
         b"tls://|@host/STREAM?ca=x",
         b"https://|@host/path?a=b",
         b"file:out.jsonl|",

@@ -27,7 +27,7 @@ pub use target::{Target, TargetOptions};
 
 /// The built-in target drivers. Add your own with [`Registry::register`].
 ///
-/// When publishing, a `NatsOptions`, `WebhookOptions` or `AmazonOptions` attached as an
+/// A `NatsOptions`, `WebhookOptions` or `AmazonOptions` attached as an
 /// [extension](sendoff_core::backend::Options::with_extension) replaces that driver's settings.
 #[must_use]
 pub fn target_drivers() -> Registry<dyn TargetDriver> {

@@ -28,10 +28,7 @@ pub(crate) struct TlsFiles {
 pub(crate) fn client_config(files: &TlsFiles) -> Result<ClientConfig> {
     let unexpected =
         |error: rustls::Error| Error::new(ErrorKind::Unexpected, DOING).caused_by(error);
-    let roots = match &files.ca {
-        Some(path) => own_roots(path)?,
-        None => system_roots()?,
-    };
+    let roots = roots(files)?;
     let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(unexpected)?
@@ -45,6 +42,11 @@ pub(crate) fn client_config(files: &TlsFiles) -> Result<ClientConfig> {
         });
     }
     Ok(config.with_no_client_auth())
+}
+
+/// The certificates to trust.
+pub(crate) fn roots(files: &TlsFiles) -> Result<RootCertStore> {
+    files.ca.as_deref().map_or_else(system_roots, own_roots)
 }
 
 fn own_roots(path: &Path) -> Result<RootCertStore> {

@@ -4,3 +4,4 @@ mod chain;
 mod crash;
 mod failover;
 mod mutations;
+mod nats_cluster;

@@ -1,6 +1,7 @@
-//! `nats://[user:password@]host[:port]/STREAM[?parameters]`, taken apart.
+//! Parses `nats://[user:password@]host[:port][,host[:port]...]/STREAM[?parameters]`.
 
 use std::fmt;
+use std::net::SocketAddr;
 
 use sendoff_core::{Error, Result};
 
@@ -11,19 +12,43 @@ use crate::percent;
 const PORT_DEFAULT: u16 = 4222;
 const EXAMPLE: &str = "example: nats://127.0.0.1:4222/ORDERS";
 
-/// Where a stream is and under which prefix its subjects stand.
+/// A stream's servers, name and subject prefix.
 ///
 /// `Display` and `Debug` never show the user or the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NatsAddress {
-    host: String,
-    port: u16,
+    seeds: Vec<Endpoint>,
     login: Option<Login>,
     stream: String,
     prefix: String,
     tls: bool,
-    create: bool,
-    files: Files,
+    parameters: Parameters,
+}
+
+/// A server's host and port.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Endpoint {
+    pub(crate) host: String,
+    port: u16,
+}
+
+impl Endpoint {
+    pub(crate) fn parse(text: &str) -> Result<Self> {
+        parse_host_port(text).map(|(host, port)| Self { host, port })
+    }
+}
+
+impl From<SocketAddr> for Endpoint {
+    fn from(address: SocketAddr) -> Self {
+        Self { host: address.ip().to_string(), port: address.port() }
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { host, port } = self;
+        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
+    }
 }
 
 /// How to log in.
@@ -36,19 +61,18 @@ pub(crate) enum Login {
 }
 
 impl NatsAddress {
-    /// Takes a URL apart; the parameters stand in [`crate::nats`]. Without a port it is 4222; without
-    /// `prefix` it is the stream's name; an empty `prefix` means that subjects have none. User,
-    /// password, stream and parameters are percent-decoded. Files are not opened.
+    /// Parses a URL as described in [`crate::nats`]. The user, password, stream and parameters are
+    /// percent-decoded. No file is opened.
     ///
     /// # Errors
-    /// [`sendoff_core::ErrorKind::Invalid`] with the reason and an example. What could be a part of
-    /// a password is not quoted.
+    /// [`sendoff_core::ErrorKind::Invalid`] with the reason and an example, never with the password.
     pub fn parse(url: &str) -> Result<Self> {
         let (tls, rest) = match (url.strip_prefix("nats://"), url.strip_prefix("tls://")) {
             (Some(rest), _) => (false, rest),
             (None, Some(rest)) => (true, rest),
             (None, None) => return Err(refused("it does not begin with nats:// or tls://")),
         };
+        let rest = strip_repeated_schemes(rest, tls)?;
         let (authority, path) = rest.split_once('/').ok_or_else(|| refused("no stream name"))?;
         if path.contains('@') || rest.contains('#') {
             return Err(refused(
@@ -60,22 +84,22 @@ impl NatsAddress {
             Some((login, host_port)) => (Some(parse_login(login)?), host_port),
             None => (None, authority),
         };
-        let (host, port) = parse_host_port(host_port)?;
+        let seeds = host_port.split(',').map(Endpoint::parse).collect::<Result<_>>()?;
         let (stream, query) = match path.split_once('?') {
             Some((stream, query)) => (stream, Some(query)),
             None => (path, None),
         };
         let stream = parse_stream(stream)?;
-        let Parameters { prefix, create, files } = query.map_or_else(
+        let mut parameters = query.map_or_else(
             || Ok(Parameters::default()),
             |query| parameters::parse(query, tls, login.is_some()).map_err(refused),
         )?;
-        let prefix = prefix.unwrap_or_else(|| stream.clone());
+        let prefix = parameters.prefix.take().unwrap_or_else(|| stream.clone());
         check_prefix(&prefix)?;
-        if create && prefix.is_empty() {
+        if parameters.create && prefix.is_empty() {
             return Err(refused("create=true requires a non-empty prefix"));
         }
-        Ok(Self { host, port, login, stream, prefix, tls, create, files })
+        Ok(Self { seeds, login, stream, prefix, tls, parameters })
     }
 
     /// The stream that has to confirm every message.
@@ -84,7 +108,7 @@ impl NatsAddress {
         &self.stream
     }
 
-    /// What subjects begin with, without the dot; empty for nothing.
+    /// The subject prefix, without the dot. May be empty.
     #[must_use]
     pub fn prefix(&self) -> &str {
         &self.prefix
@@ -96,12 +120,39 @@ impl NatsAddress {
         if self.prefix.is_empty() { ">".to_owned() } else { format!("{}.>", self.prefix) }
     }
 
-    pub(crate) fn server(&self) -> String {
-        if self.host.contains(':') {
-            format!("[{}]:{}", self.host, self.port)
-        } else {
-            format!("{}:{}", self.host, self.port)
-        }
+    /// The servers in the URL. Never empty.
+    pub(crate) fn seeds(&self) -> &[Endpoint] {
+        &self.seeds
+    }
+
+    fn servers(&self) -> String {
+        self.seeds.iter().map(Endpoint::to_string).collect::<Vec<_>>().join(",")
+    }
+
+    pub(crate) fn discover(&self) -> bool {
+        !self.parameters.seeds_only
+    }
+
+    pub(crate) fn tls_first(&self) -> bool {
+        self.parameters.tls_first
+    }
+
+    pub(crate) fn replicas(&self) -> Option<u8> {
+        self.parameters.replicas
+    }
+
+    pub(crate) fn domain(&self) -> Option<&str> {
+        self.parameters.domain.as_deref()
+    }
+
+    /// The subject prefix of the JetStream API.
+    pub(crate) fn api(&self) -> String {
+        self.domain().map_or_else(|| "$JS.API".to_owned(), |domain| format!("$JS.{domain}.API"))
+    }
+
+    /// The subject of an operation on the stream, such as `INFO`.
+    pub(crate) fn stream_api(&self, operation: &str) -> String {
+        format!("{}.STREAM.{operation}.{}", self.api(), self.stream)
     }
 
     /// Whether nothing is said to the server without TLS.
@@ -111,11 +162,11 @@ impl NatsAddress {
 
     /// Whether the stream is to be created where it is not there.
     pub(crate) fn create(&self) -> bool {
-        self.create
+        self.parameters.create
     }
 
     pub(crate) fn files(&self) -> &Files {
-        &self.files
+        &self.parameters.files
     }
 
     pub(crate) fn login(&self) -> Option<&Login> {
@@ -126,9 +177,13 @@ impl NatsAddress {
 impl fmt::Display for NatsAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let scheme = if self.tls { "tls" } else { "nats" };
-        write!(f, "{scheme}://{}/{}", self.server(), self.stream)?;
+        write!(f, "{scheme}://{}/{}", self.servers(), self.stream)?;
         if self.prefix != self.stream {
             write!(f, "?prefix={}", self.prefix)?;
+        }
+        if let Some(domain) = self.domain() {
+            let separator = if self.prefix == self.stream { '?' } else { '&' };
+            write!(f, "{separator}domain={domain}")?;
         }
         Ok(())
     }
@@ -142,6 +197,18 @@ impl fmt::Debug for NatsAddress {
 
 fn refused(reason: impl Into<String>) -> Error {
     Error::invalid("reading a NATS URL", reason).advice(EXAMPLE)
+}
+
+/// NATS tools write a list as `nats://a,nats://b`.
+fn strip_repeated_schemes(rest: &str, tls: bool) -> Result<String> {
+    let (same, other) = if tls { (",tls://", ",nats://") } else { (",nats://", ",tls://") };
+    if rest.contains(other) {
+        return Err(refused("all servers must have the same scheme"));
+    }
+    if rest.split_once(same).is_some_and(|(_, later)| later.contains('@')) {
+        return Err(refused("give the user and password once, before the first server"));
+    }
+    Ok(rest.replace(same, ","))
 }
 
 fn parse_login(text: &str) -> Result<Login> {
@@ -228,7 +295,7 @@ mod tests {
         let address =
             NatsAddress::parse("nats://me:p%40ss@broker.example:5222/ORDERS?prefix=shop.eu")
                 .unwrap();
-        assert_eq!(address.server(), "broker.example:5222");
+        assert_eq!(address.servers(), "broker.example:5222");
         assert_eq!(address.stream(), "ORDERS");
         assert_eq!(address.prefix(), "shop.eu");
         assert_eq!(address.filter(), "shop.eu.>");
@@ -242,12 +309,20 @@ mod tests {
     }
 
     #[test]
+    fn a_seed_list_may_repeat_the_scheme() {
+        for servers in ["a,[::1]:2,c:3", "a,nats://[::1]:2,nats://c:3"] {
+            let address = NatsAddress::parse(&format!("nats://me:p,w@{servers}/S?domain=hub"));
+            assert_eq!(address.unwrap().to_string(), "nats://a:4222,[::1]:2,c:3/S?domain=hub");
+        }
+    }
+
+    #[test]
     fn port_and_prefix_have_defaults() {
         let address = NatsAddress::parse("nats://localhost/ORDERS").unwrap();
         assert_eq!(address.to_string(), "nats://localhost:4222/ORDERS");
         assert_eq!(address.prefix(), "ORDERS");
         let address = NatsAddress::parse("nats://[::1]/ORDERS?prefix=").unwrap();
-        assert_eq!(address.server(), "[::1]:4222");
+        assert_eq!(address.servers(), "[::1]:4222");
         assert_eq!(address.filter(), ">");
         let address = NatsAddress::parse("tls://host:1/ORDERS?prefix=a&create=true").unwrap();
         assert_eq!(address.to_string(), "tls://host:1/ORDERS?prefix=a");
@@ -266,6 +341,9 @@ mod tests {
             ("nats://host:4222", "no stream name"),
             ("nats://host:4222/", "no stream name"),
             ("nats://:4222/S", "no host"),
+            ("nats://a,/S", "no host"),
+            ("nats://a,tls://b/S", "the same scheme"),
+            ("nats://u:p@a,nats://u:p@b/S", "user and password once"),
             ("nats:///S", "no host"),
             ("nats://@host/S", "nothing before the `@`"),
             ("nats://:@host/S", "nothing before the `@`"),
@@ -304,6 +382,7 @@ mod tests {
             "nats://me:hush@host",
             "nats://me:hush@host/S?hush@",
             "nats://me:hush",
+            "nats://me:hush@a,nats://me:hush@b/S",
             "tls://me:hush@host/S?hush",
             "tls://me:hush@host/S?hush=hush",
             "tls://hush@host/S?credentials=hush",

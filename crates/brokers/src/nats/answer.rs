@@ -6,6 +6,8 @@ use sendoff_core::PublishError;
 use sendoff_core::publisher::PublishClass;
 use serde::Deserialize;
 
+use crate::nats::address::NatsAddress;
+
 /// What came back for one publish.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
@@ -26,6 +28,8 @@ struct Reply<'a> {
     error: Option<ApiError<'a>>,
     #[serde(borrow)]
     stream: Option<std::borrow::Cow<'a, str>>,
+    #[serde(borrow, default)]
+    domain: std::borrow::Cow<'a, str>,
     seq: Option<u64>,
     #[serde(default)]
     duplicate: bool,
@@ -42,7 +46,13 @@ struct ApiError<'a> {
 }
 
 /// Reads an answer. Only an acknowledgement with `stream` and a sequence number is success.
-pub(crate) fn read(status: Option<u16>, payload: &[u8], stream: &str, subject: &str) -> Answer {
+pub(crate) fn read(
+    status: Option<u16>,
+    payload: &[u8],
+    address: &NatsAddress,
+    subject: &str,
+) -> Answer {
+    let stream = address.stream();
     match status {
         None => {}
         Some(503) => return Answer::NoResponders,
@@ -63,6 +73,12 @@ pub(crate) fn read(status: Option<u16>, payload: &[u8], stream: &str, subject: &
                 error.description, error.err_code
             ),
         ));
+    }
+    if let Some(domain) = address.domain().filter(|domain| *domain != reply.domain) {
+        return Answer::Refused(PublishError::failed(format!(
+            "a stream outside domain {domain} acknowledged {subject}: correct `domain` in the URL, \
+             or give the streams distinct subjects"
+        )));
     }
     match (reply.stream, reply.seq) {
         (Some(by), Some(1..)) if by == stream => Answer::Stored,
@@ -111,44 +127,20 @@ fn class_of(code: u16, err_code: u16, description: &str) -> PublishClass {
     }
 }
 
-#[derive(Deserialize)]
-struct StreamInfo<'a> {
-    #[serde(borrow)]
-    error: Option<ApiError<'a>>,
-    config: Option<StreamConfig>,
-}
-
-#[derive(Deserialize)]
-struct StreamConfig {
-    #[serde(default)]
-    subjects: Vec<String>,
-}
-
-/// Reads what the server says of a stream: its subjects, or `None` where it is not there.
-///
-/// # Errors
-/// The server's words where it says anything else.
-pub(crate) fn read_stream_info(payload: &[u8]) -> Result<Option<Vec<String>>, String> {
-    let info: StreamInfo<'_> = serde_json::from_slice(payload)
-        .map_err(|_| "cannot parse the JetStream response".to_owned())?;
-    match (info.error, info.config) {
-        (Some(error), _) if error.err_code == 10059 || error.code == 404 => Ok(None),
-        (Some(error), _) => Err(error.description.into_owned()),
-        (None, Some(config)) => Ok(Some(config.subjects)),
-        (None, None) => Err("cannot parse the JetStream response".to_owned()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
     use sendoff_core::publisher::PublishClass;
 
-    use super::{Answer, read, read_stream_info};
+    use super::{Answer, NatsAddress, read};
+
+    fn orders() -> NatsAddress {
+        NatsAddress::parse("nats://h/ORDERS").unwrap()
+    }
 
     fn class(payload: &str) -> PublishClass {
-        match read(None, payload.as_bytes(), "ORDERS", "ORDERS.a") {
+        match read(None, payload.as_bytes(), &orders(), "ORDERS.a") {
             Answer::Refused(error) => error.class(),
             other => panic!("{payload}: {other:?}"),
         }
@@ -161,7 +153,7 @@ mod tests {
             r#"{"stream":"ORDERS", "seq":7,"duplicate": true}"#,
             r#"{"stream":"ORDERS","seq":7,"domain":"hub"}"#,
         ] {
-            assert_eq!(read(None, ack.as_bytes(), "ORDERS", "ORDERS.a"), Answer::Stored);
+            assert_eq!(read(None, ack.as_bytes(), &orders(), "ORDERS.a"), Answer::Stored);
         }
         let staged = r#"{"stream":"ORDERS","seq":0,"duplicate":true}"#;
         assert!(matches!(class(staged), PublishClass::Throttled { .. }));
@@ -183,8 +175,8 @@ mod tests {
         ] {
             assert_eq!(class(no_ack), PublishClass::Failed, "{no_ack}");
         }
-        assert_eq!(read(Some(503), b"", "ORDERS", "a"), Answer::NoResponders);
-        assert!(matches!(read(Some(408), b"", "ORDERS", "a"), Answer::Refused(_)));
+        assert_eq!(read(Some(503), b"", &orders(), "a"), Answer::NoResponders);
+        assert!(matches!(read(Some(408), b"", &orders(), "a"), Answer::Refused(_)));
     }
 
     /// HTTP-like code, JetStream's code, JetStream's words, and what they mean here.
@@ -223,23 +215,10 @@ mod tests {
     }
 
     #[test]
-    fn a_streams_subjects_are_told_from_its_absence() {
-        assert_eq!(
-            read_stream_info(br#"{"config":{"name":"S","subjects":["a.>"]},"state":{}}"#),
-            Ok(Some(vec!["a.>".to_owned()]))
-        );
-        assert_eq!(
-            read_stream_info(
-                br#"{"error":{"code":404,"err_code":10059,"description":"stream not found"}}"#
-            ),
-            Ok(None)
-        );
-        for no_answer in [
-            &br#"{"error":{"code":503,"err_code":10008,"description":"unavailable"}}"#[..],
-            b"{}",
-            b"",
-        ] {
-            assert!(read_stream_info(no_answer).is_err());
-        }
+    fn a_stream_of_the_same_name_in_another_domain_confirms_nothing() {
+        let hub = NatsAddress::parse("nats://h/S?domain=hub").unwrap();
+        let from = |ack: &str| read(None, ack.as_bytes(), &hub, "S.a");
+        assert_eq!(from(r#"{"stream":"S","seq":1,"domain":"hub"}"#), Answer::Stored);
+        assert!(matches!(from(r#"{"stream":"S","seq":1,"domain":"leaf"}"#), Answer::Refused(_)));
     }
 }

@@ -2,9 +2,8 @@
 //! never comes back. Its inside is in `life`.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
-use async_nats::Client;
 use bytes::Bytes;
 use sendoff_core::PublishError;
 use sendoff_core::publisher::HandOver;
@@ -14,16 +13,16 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::nats::NatsOptions;
 use crate::nats::address::NatsAddress;
-use crate::nats::answer::Answer;
 use crate::nats::headers::Packed;
 use crate::nats::in_flight::{InFlight, lost};
-use crate::nats::life::{Greeted, Job, Life, QUEUE};
+use crate::nats::life::{Greeted, Job, Life, QUEUE, Signals};
+use crate::nats::lock::lock;
 use crate::nats::refusal::{not_sent, unreachable_at};
-use crate::nats::standing::Standing;
+use crate::nats::servers::Servers;
 
 /// A connection that has been greeted.
 pub(crate) struct Connection {
-    client: Client,
+    signals: Arc<Signals>,
     jobs: mpsc::Sender<Job>,
     max_payload: usize,
     in_flight: Arc<InFlight>,
@@ -41,7 +40,7 @@ impl Connection {
     pub(crate) async fn open(
         address: &Arc<NatsAddress>,
         options: &NatsOptions,
-        standing: &Arc<Standing>,
+        servers: &Arc<Servers>,
     ) -> Result<Self, PublishError> {
         let (ready, greeted) = oneshot::channel();
         let (stop, stopped) = oneshot::channel();
@@ -52,7 +51,7 @@ impl Connection {
             Arc::clone(address),
             options.clone(),
             Arc::clone(&in_flight),
-            Arc::clone(standing),
+            Arc::clone(servers),
         );
         std::thread::Builder::new()
             .name("sendoff-nats".to_owned())
@@ -63,11 +62,11 @@ impl Connection {
             .map_err(|error| {
                 unreachable_at(address, &format!("cannot start the connection thread: {error}"))
             })?;
-        let Greeted { client, max_payload } = greeted
+        let Greeted { signals, max_payload } = greeted
             .await
             .unwrap_or_else(|_| Err(unreachable_at(address, "the connection thread stopped")))?;
         let stop = Mutex::new(Some(stop));
-        Ok(Self { client, jobs, max_payload, in_flight, stop, gone })
+        Ok(Self { signals, jobs, max_payload, in_flight, stop, gone })
     }
 
     /// The largest message, headers included, that the server takes.
@@ -86,13 +85,13 @@ impl Connection {
         subject: String,
         headers: Packed,
         body: Bytes,
-    ) -> Result<Answer, PublishError> {
+    ) -> Result<(), PublishError> {
         let (answer, answered) = oneshot::channel();
         let job = Job::One { subject, headers, body, answer };
         if self.jobs.send(job).await.is_err() {
             return Err(not_sent(&self.in_flight.ending().unwrap_or_default()));
         }
-        answered.await.map_err(|_| lost(&self.in_flight.ending().unwrap_or_default()))
+        answered.await.map_err(|_| lost(&self.in_flight.ending().unwrap_or_default()))?
     }
 
     /// Takes many at once.
@@ -107,15 +106,19 @@ impl Connection {
         }
     }
 
-    /// The client, to ask the server with.
-    pub(crate) fn client(&self) -> &Client {
-        &self.client
+    /// Whether it only waits for outstanding replies before it closes.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.signals.is_draining()
     }
 
     /// Ends the connection and returns when its socket and buffers are gone. What is in flight
     /// fails with [`PublishClass::Lost`].
     pub(crate) async fn discard(&self) {
         drop(lock(&self.stop).take());
+        self.closed().await;
+    }
+
+    pub(crate) async fn closed(&self) {
         let mut gone = self.gone.clone();
         while gone.changed().await.is_ok() {}
     }
@@ -125,9 +128,4 @@ impl fmt::Debug for Connection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Connection").field("over", &self.is_over()).finish_non_exhaustive()
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing panics under these locks; and what they guard is whole between any two statements.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

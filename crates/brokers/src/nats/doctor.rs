@@ -1,17 +1,17 @@
-//! The examination of a NATS target: the server, the stream, its subjects, its duplicate window.
+//! The checks of `sendoff doctor` for a NATS target.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use async_nats::jetstream::context::GetStreamErrorKind;
-use async_nats::jetstream::stream::{Config, DiscardPolicy, Info, State, StorageType};
-use async_nats::jetstream::{self, ErrorCode};
-use async_nats::{Client, ConnectOptions};
+use async_nats::ConnectOptions;
 use sendoff_core::store::Finding;
 
+use crate::nats::NatsOptions;
 use crate::nats::address::NatsAddress;
+use crate::nats::servers::Servers;
 use crate::nats::standing::listen_too;
+use crate::nats::stream::{self, ApiError, Config, Info};
 use crate::nats::subject::overlap;
-use crate::nats::{NatsOptions, security};
 
 /// Examines the server and the stream. See [`crate::Target::examine`].
 pub(crate) async fn examine(
@@ -19,23 +19,34 @@ pub(crate) async fn examine(
     options: &NatsOptions,
     repeated_after: Duration,
 ) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    let connecting = tokio::time::timeout(options.connect_timeout, connect(address, options));
-    let client = match connecting.await {
-        Ok(Ok(client)) => client,
-        Ok(Err(why)) => return vec![unreachable(address, &why)],
-        Err(_) => return vec![unreachable(address, "the handshake timed out")],
+    let wait = options.connect_timeout;
+    let servers = Servers::new(Arc::new(address.clone()), &options.client_name, wait);
+    let connect = || servers.connect(|| ConnectOptions::new().max_reconnects(1));
+    let link = match connect().await {
+        Ok(link) => link,
+        Err(why) => return vec![unreachable(address, &why)],
     };
-    findings.push(Finding::ok("target", format!("{address} is reachable")));
-    match stream(&client, address, options).await {
-        Ok(Info { config, state, .. }) => {
-            findings.push(Finding::ok("stream", format!("stream {} exists", address.stream())));
-            findings.push(subjects(address, &config));
-            findings.push(duplicate_window(address, &config, repeated_after));
-            findings.push(storage(&config));
-            findings.push(room(address.stream(), &config, &state));
-        }
-        Err(finding) => findings.push(finding),
+    let mut found = stream::info(&link.client, address, wait).await;
+    // This server may be cut off from a healthy cluster.
+    if link.has_peers
+        && !matches!(&found, Ok(Some(info)) if info.cluster.leader.is_some())
+        && let Ok(other) = connect().await
+    {
+        found = stream::info(&other.client, address, wait).await.or(found);
+    }
+    let mut findings = vec![Finding::ok("target", format!("{address} is reachable"))];
+    match found {
+        Ok(Some(info)) => findings.extend([
+            writable(address.stream(), &info.config),
+            subjects(address, &info.config),
+            duplicate_window(address, &info.config, repeated_after),
+            storage(&info.config),
+            replicas(address, &info),
+            retention(address.stream(), &info),
+            room(address.stream(), &info),
+        ]),
+        Ok(None) => findings.extend(missing(address, link.client.server_info().cluster.is_some())),
+        Err(error) => findings.push(uninspected(address, &error)),
     }
     findings
 }
@@ -48,49 +59,46 @@ fn unreachable(address: &NatsAddress, why: &str) -> Finding {
     )
 }
 
-async fn connect(address: &NatsAddress, options: &NatsOptions) -> Result<Client, String> {
-    let plain = ConnectOptions::new()
-        .name(&options.client_name)
-        .connection_timeout(options.connect_timeout)
-        .ignore_discovered_servers();
-    let secure = security::secure(plain, address)?;
-    secure.connect(address.server()).await.map_err(|error| security::refused(&error))
+fn missing(address: &NatsAddress, clustered: bool) -> Vec<Finding> {
+    let found = format!("there is no stream {}", address.stream());
+    if !address.create() {
+        return vec![Finding::failure("stream", found, stream::add_command(address))];
+    }
+    let mut findings = vec![Finding::ok("stream", format!("{found}; a relay will create it"))];
+    match address.replicas() {
+        None if clustered => findings.push(Finding::warning(
+            "replicas",
+            "the stream will have one replica, although the server is in a cluster",
+            "add replicas=3 to the URL, or replicas=1 to accept this",
+        )),
+        Some(count @ 2..) if !clustered && address.domain().is_none() => {
+            let found = format!("{count} replicas need a cluster, and this is a single server");
+            findings.push(Finding::failure("replicas", found, "remove `replicas` from the URL"));
+        }
+        _ => {}
+    }
+    findings
 }
 
-async fn stream(
-    client: &Client,
-    address: &NatsAddress,
-    options: &NatsOptions,
-) -> Result<Info, Finding> {
-    let mut context = jetstream::new(client.clone());
-    context.set_timeout(options.connect_timeout);
-    let (name, filter) = (address.stream(), address.filter());
-    let error = match context.get_stream(name).await {
-        Ok(stream) => return Ok(stream.cached_info().clone()),
-        Err(error) => error,
+fn uninspected(address: &NatsAddress, error: &ApiError) -> Finding {
+    let found = format!("cannot inspect stream {}: {error}", address.stream());
+    let next = if error.timed_out {
+        let api = address.stream_api("INFO");
+        format!("allow this user to publish to {api}, and check that the stream has a leader")
+    } else {
+        "check JetStream's health; behind a leaf node, check `domain` in the URL".to_owned()
     };
-    match error.kind() {
-        GetStreamErrorKind::JetStream(answer)
-            if answer.error_code() == ErrorCode::STREAM_NOT_FOUND && address.create() =>
-        {
-            Err(Finding::ok("stream", format!("there is no stream {name}; a relay will create it")))
-        }
-        GetStreamErrorKind::JetStream(answer)
-            if answer.error_code() == ErrorCode::STREAM_NOT_FOUND =>
-        {
-            Err(Finding::failure(
-                "stream",
-                format!("there is no stream {name}"),
-                format!("nats stream add {name} --subjects='{filter}' --storage=file --defaults"),
-            ))
-        }
-        _ => Err(Finding::warning(
-            "stream",
-            format!("cannot inspect stream {name}: {error}"),
-            format!(
-                "allow this user to publish to $JS.API.STREAM.INFO.{name}, or run as another user"
-            ),
-        )),
+    Finding::warning("stream", found, next)
+}
+
+fn writable(name: &str, config: &Config) -> Finding {
+    if config.sealed {
+        Finding::failure("stream", format!("stream {name} is sealed"), "publish to another stream")
+    } else if config.no_ack {
+        let found = format!("stream {name} does not acknowledge messages");
+        Finding::failure("stream", found, "turn off no_ack in the stream's configuration")
+    } else {
+        Finding::ok("stream", format!("stream {name} exists"))
     }
 }
 
@@ -108,7 +116,7 @@ fn subjects(address: &NatsAddress, config: &Config) -> Finding {
 }
 
 fn duplicate_window(address: &NatsAddress, config: &Config, repeated_after: Duration) -> Finding {
-    let (window, name) = (config.duplicate_window, address.stream());
+    let (window, name) = (Duration::from_nanos(config.duplicate_window_ns), address.stream());
     let (window_s, needed_s) = (window.as_secs_f64(), repeated_after.as_secs_f64());
     if window >= repeated_after {
         return Finding::ok(
@@ -127,7 +135,14 @@ fn duplicate_window(address: &NatsAddress, config: &Config, repeated_after: Dura
 }
 
 fn storage(config: &Config) -> Finding {
-    if config.storage == StorageType::File {
+    if config.persist_mode == "async" {
+        return Finding::warning(
+            "storage",
+            "the stream persists asynchronously: a server crash loses acknowledged messages",
+            "create a stream with the default persist_mode",
+        );
+    }
+    if config.storage == "file" {
         return Finding::ok("storage", format!("file storage, {} replicas", config.num_replicas));
     }
     Finding::warning(
@@ -137,20 +152,74 @@ fn storage(config: &Config) -> Finding {
     )
 }
 
-/// Whether the stream takes one more message.
-fn room(name: &str, config: &Config, state: &State) -> Finding {
-    const CHECK: &str = "room";
-    let has = |limit: i64, used: u64| u64::try_from(limit).is_ok_and(|max| max > 0 && used >= max);
-    let is_full = has(config.max_messages, state.messages) || has(config.max_bytes, state.bytes);
-    let found = format!("{} messages, {} bytes", state.messages, state.bytes);
-    if !is_full || config.discard == DiscardPolicy::Old {
-        return Finding::ok(CHECK, found);
+fn replicas(address: &NatsAddress, Info { config, cluster, .. }: &Info) -> Finding {
+    const CHECK: &str = "replicas";
+    /// Five missed Raft heartbeats.
+    const SILENT_NS_MAX: u64 = 5_000_000_000;
+    let (name, count) = (address.stream(), config.num_replicas);
+    if count > 1 && cluster.leader.is_none() {
+        return Finding::failure(
+            CHECK,
+            "the stream has no leader",
+            "restore a majority of its servers",
+        );
     }
-    Finding::failure(
-        CHECK,
-        format!("the stream is full ({found}) and rejects new messages"),
-        format!(
-            "nats stream edit {name} with larger limits or --discard=old, or purge old messages"
+    let down = cluster.replicas.iter().filter(|one| one.offline || one.silent_ns > SILENT_NS_MAX);
+    let down: Vec<&str> = down.map(|replica| replica.name.as_str()).collect();
+    if !down.is_empty() {
+        let found = format!("replicas are offline: {}", down.join(", "));
+        return Finding::warning(CHECK, found, "restore or replace those servers");
+    }
+    match address.replicas() {
+        Some(wanted) if count < wanted => Finding::warning(
+            CHECK,
+            format!("{count}, but the URL asks for {wanted}"),
+            format!("nats stream edit {name} --replicas={wanted}"),
         ),
-    )
+        None if count < 3 && cluster.name.is_some() => Finding::warning(
+            CHECK,
+            format!("{count} in a cluster: losing one server can stop the stream"),
+            format!("nats stream edit {name} --replicas=3, or add replicas={count} to the URL"),
+        ),
+        _ => Finding::ok(CHECK, count.to_string()),
+    }
+}
+
+fn retention(name: &str, Info { config, state, .. }: &Info) -> Finding {
+    const CHECK: &str = "stream-retention";
+    match (config.retention.as_str(), state.consumer_count) {
+        ("interest", 0) => Finding::warning(
+            CHECK,
+            "interest retention and no consumer: messages are acknowledged and then dropped",
+            format!("create the consumers before starting a relay: nats consumer add {name}"),
+        ),
+        ("interest", _) => Finding::ok(CHECK, "interest: only subjects with a consumer are stored"),
+        (policy, _) => Finding::ok(CHECK, policy),
+    }
+}
+
+fn room(name: &str, Info { config, state, .. }: &Info) -> Finding {
+    const CHECK: &str = "room";
+    let found = format!("{} messages, {} bytes", state.messages, state.bytes);
+    let exceeds = |messages: u64, bytes: u64| {
+        let over = |limit: i64, used| u64::try_from(limit).is_ok_and(|max| max > 0 && used > max);
+        config.discard == "new"
+            && (over(config.max_msgs, state.messages.saturating_add(messages))
+                || over(config.max_bytes, state.bytes.saturating_add(bytes)))
+    };
+    let next = format!(
+        "nats stream edit {name} with larger limits or --discard=old, or purge old messages"
+    );
+    // The server rejects a message that would cross the limit, so the limit is rarely reached.
+    if exceeds(1, state.bytes.div_ceil(state.messages.max(1))) {
+        Finding::failure(
+            CHECK,
+            format!("the stream is full ({found}) and rejects new messages"),
+            next,
+        )
+    } else if exceeds(state.messages / 9, state.bytes / 9) {
+        Finding::warning(CHECK, format!("the stream is over 90% full ({found})"), next)
+    } else {
+        Finding::ok(CHECK, found)
+    }
 }

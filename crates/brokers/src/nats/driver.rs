@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sendoff_core::backend::{Driver, Options};
+use sendoff_core::backend::{Driver, Options, Setting, SettingKind, parse_duration};
 use sendoff_core::consumer::Subscription;
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::store::Finding;
@@ -16,6 +16,10 @@ use super::{
 };
 use crate::driver::{Subscriber, TargetDriver};
 
+const CONNECT_TIMEOUT: Setting = Setting::new("nats.connect_timeout", SettingKind::Duration)
+    .default("2s")
+    .help("Timeout for connecting to one server, including TLS, and for JetStream API requests");
+
 #[derive(Debug)]
 pub(crate) struct NatsDriver;
 
@@ -26,8 +30,12 @@ impl Driver for NatsDriver {
         "nats://127.0.0.1:4222/ORDERS"
     }
 
+    fn settings(&self) -> &'static [Setting] {
+        &[CONNECT_TIMEOUT]
+    }
+
     fn open(&self, url: &str, options: &Options) -> Result<Self::Output> {
-        Ok(Arc::new(NatsPublisher::new(url, nats_options(options))?))
+        Ok(Arc::new(NatsPublisher::new(url, nats_options(options)?)?))
     }
 }
 
@@ -43,7 +51,7 @@ impl TargetDriver for NatsDriver {
         options: &Options,
         repeated_after: Duration,
     ) -> Result<Vec<Finding>> {
-        Ok(examine(&NatsAddress::parse(url)?, &nats_options(options), repeated_after).await)
+        Ok(examine(&NatsAddress::parse(url)?, &nats_options(options)?, repeated_after).await)
     }
 
     fn subscriber(&self) -> Option<&dyn Subscriber> {
@@ -61,24 +69,39 @@ impl Subscriber for NatsDriver {
         &self,
         url: &str,
         consumer: &ConsumerName,
-        _: &Options,
+        options: &Options,
     ) -> Result<Arc<dyn Subscription>> {
-        let lenient = SubscriptionOptions { decode: read_foreign, ..Default::default() };
-        Ok(Arc::new(NatsSubscription::new(url, consumer, lenient)?))
+        Ok(Arc::new(subscription(url, consumer, options)?))
     }
 
     async fn redelivery_horizon(
         &self,
         url: &str,
         consumer: &ConsumerName,
-        _: &Options,
+        options: &Options,
     ) -> Result<Option<Duration>> {
-        NatsSubscription::new(url, consumer, SubscriptionOptions::default())?
-            .redelivery_horizon()
-            .await
+        subscription(url, consumer, options)?.redelivery_horizon().await
     }
 }
 
-fn nats_options(options: &Options) -> NatsOptions {
-    options.extension().cloned().unwrap_or_default()
+fn subscription(url: &str, consumer: &ConsumerName, options: &Options) -> Result<NatsSubscription> {
+    let NatsOptions { connect_timeout, client_name, .. } = nats_options(options)?;
+    let options = options.extension().cloned().unwrap_or(SubscriptionOptions {
+        connect_timeout,
+        client_name,
+        decode: read_foreign,
+        ..SubscriptionOptions::default()
+    });
+    NatsSubscription::new(url, consumer, options)
+}
+
+fn nats_options(options: &Options) -> Result<NatsOptions> {
+    if let Some(typed) = options.extension::<NatsOptions>() {
+        return Ok(typed.clone());
+    }
+    let connect_timeout = options.parse(&CONNECT_TIMEOUT, |text| match parse_duration(text)? {
+        Duration::ZERO => Err("it must be greater than zero".to_owned()),
+        timeout => Ok(timeout),
+    })?;
+    Ok(NatsOptions { connect_timeout, ..NatsOptions::default() })
 }

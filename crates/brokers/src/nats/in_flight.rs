@@ -8,26 +8,27 @@ use sendoff_core::PublishError;
 use sendoff_core::publisher::{Answers, PublishClass};
 use tokio::sync::oneshot;
 
-use crate::nats::answer::Answer;
-use crate::nats::connection::lock;
+use crate::nats::lock::lock;
 
 /// Who asked for a publish.
 #[derive(Debug)]
 pub(crate) enum Asker {
     /// A caller of `publish`, who is gone where nobody waits any more.
-    Caller(oneshot::Sender<Answer>),
+    Caller(oneshot::Sender<Result<(), PublishError>>),
     /// A relay that handed over many, and the ticket of this one.
     Relay(Arc<dyn Answers>, u64),
 }
 
 impl Asker {
-    /// Tells that the publish failed.
-    pub(crate) fn refuse(self, error: PublishError) {
+    pub(crate) fn answer(self, result: Result<(), PublishError>) {
         match self {
-            // Dropped by its caller, who no longer wants to know.
-            Self::Caller(answer) => drop(answer.send(Answer::Refused(error))),
-            Self::Relay(answers, ticket) => answers.answer(ticket, Err(error)),
+            Self::Caller(answer) => drop(answer.send(result)),
+            Self::Relay(answers, ticket) => answers.answer(ticket, result),
         }
+    }
+
+    pub(crate) fn refuse(self, error: PublishError) {
+        self.answer(Err(error));
     }
 
     fn is_gone(&self) -> bool {
@@ -110,6 +111,11 @@ impl InFlight {
         lock(&self.0).ending.clone()
     }
 
+    /// Whether no publish is waiting for a reply.
+    pub(crate) fn is_idle(&self) -> bool {
+        lock(&self.0).waiting.values().all(|waiting| waiting.asker.is_gone())
+    }
+
     pub(crate) fn is_over(&self) -> bool {
         lock(&self.0).ending.is_some()
     }
@@ -126,7 +132,6 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::{Asker, InFlight};
-    use crate::nats::answer::Answer;
 
     #[test]
     fn a_late_answer_to_a_publish_that_was_dropped_confirms_no_other() {
@@ -142,8 +147,8 @@ mod tests {
         let Some(Asker::Caller(answer)) = in_flight.take(token).map(|waiting| waiting.asker) else {
             panic!("nobody waits under the token");
         };
-        answer.send(Answer::Stored).unwrap();
-        assert_eq!(waiting.try_recv(), Ok(Answer::Stored));
+        answer.send(Ok(())).unwrap();
+        assert_eq!(waiting.try_recv(), Ok(Ok(())));
     }
 
     #[test]

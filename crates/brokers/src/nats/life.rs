@@ -5,7 +5,7 @@
 //! goes, the socket and everything that waits to be written go with it, at once.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -13,34 +13,50 @@ use async_nats::{Client, ConnectOptions, Event, ServerError, Subject, Subscriber
 use bytes::Bytes;
 use futures_util::StreamExt;
 use sendoff_core::PublishError;
-use sendoff_core::publisher::{Answers, HandOver};
+use sendoff_core::publisher::{HandOver, PublishClass};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::nats::NatsOptions;
 use crate::nats::address::NatsAddress;
 use crate::nats::answer::{self, Answer};
-use crate::nats::connection::lock;
 use crate::nats::headers::Packed;
 use crate::nats::in_flight::{Asker, InFlight};
+use crate::nats::lock::lock;
 use crate::nats::refusal::{not_sent, oversize, refusal, unreachable_at};
+use crate::nats::servers::{Link, Servers};
 use crate::nats::standing::Standing;
+use crate::nats::stream;
 use crate::nats::subject::Subjects;
-use crate::nats::{security, stream};
 
 /// How many publishes wait to be handed to the client library; more wait in their callers.
 pub(super) const QUEUE: usize = 1_024;
 
 /// What the connection's own tasks share.
 #[derive(Default)]
-struct Signals {
+pub(super) struct Signals {
+    /// The server is shutting down or cannot reach the stream, so another may do better.
+    unfit: Notify,
+    draining: AtomicBool,
     /// The connection is over.
     over: Notify,
     /// Why, if the server said so.
     last_error: Mutex<Option<String>>,
 }
 
+impl Signals {
+    pub(super) fn is_draining(&self) -> bool {
+        self.draining.load(Ordering::Relaxed)
+    }
+
+    fn note_refusal(&self, error: &PublishError) {
+        if error.class() == PublishClass::Unreachable {
+            self.unfit.notify_one();
+        }
+    }
+}
+
 pub(super) struct Greeted {
-    pub(super) client: Client,
+    pub(super) signals: Arc<Signals>,
     /// The largest message, headers included, that the server takes.
     pub(super) max_payload: usize,
 }
@@ -48,7 +64,12 @@ pub(super) struct Greeted {
 /// What is to be published, on its way to the connection's thread.
 #[derive(Debug)]
 pub(super) enum Job {
-    One { subject: String, headers: Packed, body: Bytes, answer: oneshot::Sender<Answer> },
+    One {
+        subject: String,
+        headers: Packed,
+        body: Bytes,
+        answer: oneshot::Sender<Result<(), PublishError>>,
+    },
     Many(HandOver),
 }
 
@@ -78,6 +99,7 @@ pub(super) struct Life {
     address: Arc<NatsAddress>,
     options: NatsOptions,
     in_flight: Arc<InFlight>,
+    servers: Arc<Servers>,
     standing: Arc<Standing>,
     signals: Arc<Signals>,
 }
@@ -87,9 +109,10 @@ impl Life {
         address: Arc<NatsAddress>,
         options: NatsOptions,
         in_flight: Arc<InFlight>,
-        standing: Arc<Standing>,
+        servers: Arc<Servers>,
     ) -> Self {
-        Self { address, options, in_flight, standing, signals: Arc::default() }
+        let standing = Arc::new(Standing::new(Arc::clone(&address), options.connect_timeout));
+        Self { address, options, in_flight, servers, standing, signals: Arc::default() }
     }
 
     /// From the greeting to the end: returns when the socket and everything queued are gone, and
@@ -136,15 +159,11 @@ impl Life {
         taken: &mut VecDeque<Job>,
     ) -> String {
         const DISCARDED: &str = "the connection was discarded";
-        let greeting = tokio::time::timeout(self.options.connect_timeout, self.greet());
         let greeting = tokio::select! {
-            greeting = greeting => greeting.unwrap_or_else(|_| {
-                let wait = self.options.connect_timeout;
-                Err(self.unreachable(&format!("the handshake timed out after {wait:?}")))
-            }),
+            greeting = self.greet() => greeting,
             _ = &mut stopped => return DISCARDED.to_owned(),
         };
-        let (greeted, inbox, answers) = match greeting {
+        let (link, inbox, answers) = match greeting {
             Ok(greeting) => greeting,
             Err(error) => {
                 let detail = error.detail().to_owned();
@@ -152,7 +171,9 @@ impl Life {
                 return detail;
             }
         };
-        let client = greeted.client.clone();
+        let client = link.client.clone();
+        let max_payload = client.server_info().max_payload;
+        let greeted = Greeted { signals: Arc::clone(&self.signals), max_payload };
         if ready.send(Ok(greeted)).is_err() {
             return "the connection attempt was cancelled".to_owned();
         }
@@ -160,9 +181,26 @@ impl Life {
             () = self.publish(&client, &inbox, queue, taken) => {}
             () = self.hand_out(&client, &inbox, answers) => {}
             () = self.signals.over.notified() => {}
+            () = self.drain_when_unfit(), if link.has_peers => {
+                return format!("moving to another server of {}", self.address);
+            }
             _ = stopped => return DISCARDED.to_owned(),
         }
         self.ending().await
+    }
+
+    /// Returns once the server should be left and outstanding replies have had time to arrive.
+    async fn drain_when_unfit(&self) {
+        const STEP: Duration = Duration::from_millis(10);
+        const STEPS_MAX: u32 = 100;
+        self.signals.unfit.notified().await;
+        self.signals.draining.store(true, Ordering::Relaxed);
+        for _ in 0..STEPS_MAX {
+            tokio::time::sleep(STEP).await;
+            if self.in_flight.is_idle() {
+                return;
+            }
+        }
     }
 
     /// Hands publishes to the client library, until there is nobody left to publish.
@@ -237,43 +275,34 @@ impl Life {
                 continue;
             };
             let status = answer.status.map(|status| status.as_u16());
-            let stream = self.address.stream();
-            let read = answer::read(status, &answer.payload, stream, &waiting.subject);
-            match waiting.asker {
-                // Gone between the look and now: dropped by its caller, who no longer wants to know.
-                Asker::Caller(answer) => drop(answer.send(read)),
-                Asker::Relay(answers, ticket) => match read {
-                    Answer::Stored => answers.answer(ticket, Ok(())),
-                    Answer::Refused(error) => answers.answer(ticket, Err(error)),
-                    Answer::NoResponders => {
-                        self.explain(client, waiting.subject, answers, ticket);
-                    }
-                },
+            match answer::read(status, &answer.payload, &self.address, &waiting.subject) {
+                Answer::Stored => waiting.asker.answer(Ok(())),
+                Answer::Refused(error) => {
+                    self.signals.note_refusal(&error);
+                    waiting.asker.refuse(error);
+                }
+                Answer::NoResponders => self.explain(client, waiting.subject, waiting.asker),
             }
         }
     }
 
-    /// Says of a message that nobody listens for why that is, once the server has told.
-    fn explain(&self, client: &Client, subject: Subject, answers: Arc<dyn Answers>, ticket: u64) {
+    /// Fails a publish that had no responders, after asking the server why.
+    fn explain(&self, client: &Client, subject: Subject, asker: Asker) {
         let (standing, client) = (Arc::clone(&self.standing), client.clone());
-        // As many as there are publishes in flight; they wait for one question, and no longer than
-        // that may take.
+        let signals = Arc::clone(&self.signals);
+        let mut unsaid = Unsaid(Some(asker));
+        // At most one task per publish in flight, each bounded by the request's timeout.
         tokio::spawn(async move {
-            let mut unsaid = Unsaid(Some((answers, ticket)));
             let error = standing.explain(&client, &subject).await;
-            if let Some((answers, ticket)) = unsaid.0.take() {
-                answers.answer(ticket, Err(error));
-            }
+            signals.note_refusal(&error);
+            unsaid.refuse(error);
         });
     }
 
-    async fn greet(&self) -> Result<(Greeted, String, Subscriber), PublishError> {
-        let options = security::secure(self.connect_options(), &self.address)
-            .map_err(|why| self.unreachable(&why))?;
-        let client = options
-            .connect(self.address.server())
-            .await
-            .map_err(|error| self.unreachable(&security::refused(&error)))?;
+    async fn greet(&self) -> Result<(Link, String, Subscriber), PublishError> {
+        let link = self.servers.connect(|| self.connect_options()).await;
+        let link = link.map_err(|why| self.unreachable(&why))?;
+        let client = &link.client;
         let inbox = client.new_inbox();
         let answers = client
             .subscribe(format!("{inbox}.*"))
@@ -286,14 +315,13 @@ impl Life {
             ));
         }
         if self.address.create() {
-            // Less than the whole greeting may take, so that the reason is told.
+            // Short, so that the reason is reported before the publish times out.
             let (window, wait) = (self.options.duplicate_window, self.options.connect_timeout / 3);
-            stream::create(&client, &self.address, window, wait)
+            stream::create(client, &self.address, window, wait)
                 .await
                 .map_err(|why| self.unreachable(&why))?;
         }
-        let greeted = Greeted { client, max_payload: info.max_payload };
-        Ok((greeted, inbox, answers))
+        Ok((link, inbox, answers))
     }
 
     fn connect_options(&self) -> ConnectOptions {
@@ -302,10 +330,7 @@ impl Life {
         let signals = Arc::clone(&self.signals);
         let attempts = AtomicUsize::new(0);
         let mut options = ConnectOptions::new()
-            .name(&self.options.client_name)
-            .connection_timeout(self.options.connect_timeout)
             .ping_interval(self.options.ping_interval)
-            .ignore_discovered_servers()
             // Asked before each attempt to connect, on the library's own task: the first is ours,
             // the second means that the connection has just ended.
             .reconnect_delay_callback(move |_| {
@@ -318,8 +343,10 @@ impl Life {
         let signals = Arc::clone(&self.signals);
         let in_flight = Arc::clone(&self.in_flight);
         options = options.event_callback(move |event| {
-            if let Event::ServerError(error) = event {
-                note(&signals, &in_flight, &error);
+            match event {
+                Event::ServerError(error) => note(&signals, &in_flight, &error),
+                Event::LameDuckMode => signals.unfit.notify_one(),
+                _ => {}
             }
             std::future::ready(())
         });
@@ -344,13 +371,19 @@ impl Life {
 
 /// A message that nobody listened for, until it is said why: where the connection ends first, that it
 /// was not taken is known all the same.
-struct Unsaid(Option<(Arc<dyn Answers>, u64)>);
+struct Unsaid(Option<Asker>);
+
+impl Unsaid {
+    fn refuse(&mut self, error: PublishError) {
+        if let Some(asker) = self.0.take() {
+            asker.refuse(error);
+        }
+    }
+}
 
 impl Drop for Unsaid {
     fn drop(&mut self) {
-        if let Some((answers, ticket)) = self.0.take() {
-            answers.answer(ticket, Err(not_sent("no stream responded, and the connection ended")));
-        }
+        self.refuse(not_sent("no stream responded, and the connection ended"));
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! # URL
 //!
-//! `nats://[user:password@]host[:port]/STREAM[?parameters]`, or `tls://` to require TLS. `token@` can
+//! `nats://[user:password@]host[:port][,host...]/STREAM[?parameters]`, or `tls://` to require TLS. `token@` can
 //! replace the user and password. The default port is 4222. Paths are percent-decoded, and files are
 //! reread on every connect.
 //!
@@ -10,6 +10,10 @@
 //! | --- | --- |
 //! | `prefix=subject` | Subject prefix. Defaults to the stream name; may be empty |
 //! | `create=true` | Creates a missing stream with subjects `PREFIX.>`, file storage and [`NatsOptions::duplicate_window`]. Never modifies an existing stream |
+//! | `replicas=3` | Replicas of a created stream, 1 to 5. Defaults to 1 |
+//! | `domain=name` | JetStream domain of the stream |
+//! | `discover=false` | Ignores the servers that a cluster announces |
+//! | `tls_first=true` | With `tls://`: for servers with `handshake_first` |
 //! | `credentials=path` | Credentials file (JWT and seed) |
 //! | `nkey=path` | File containing an nkey seed |
 //! | `ca=path` | With `tls://`: PEM certificates that replace the system roots |
@@ -58,8 +62,8 @@
 //! | Subject outside the stream or not permitted; per-subject limit; any other error | `Failed` |
 //! | Connection closed before the acknowledgement | `Lost` |
 //!
-//! A publish waits up to [`NatsOptions::connect_timeout`] for a connection. Nothing is buffered while
-//! disconnected.
+//! Nothing is buffered while disconnected. Each new connection starts with the least recently tried
+//! server, so a timeout, a lame-duck notice or an unreachable stream moves a client to another node.
 
 mod address;
 mod answer;
@@ -70,13 +74,16 @@ mod driver;
 mod headers;
 mod in_flight;
 mod life;
+mod lock;
 mod parameters;
 mod publisher;
 mod refusal;
 mod security;
+mod servers;
 mod standing;
 mod stream;
 mod subject;
+mod verifier;
 
 use std::time::Duration;
 
@@ -90,17 +97,15 @@ pub use subject::{subject_of, topic_of};
 /// How a [`NatsPublisher`] connects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NatsOptions {
-    /// How long a publish waits for a connection to be there. 2 s unless set otherwise.
+    /// Timeout for connecting to one server, and for JetStream API requests. Default 2 s.
     pub connect_timeout: Duration,
-    /// The most publishes in flight at once, which the relay keeps. 2,000 unless set otherwise.
+    /// Maximum concurrent publishes. Default 2,000.
     pub in_flight_max: usize,
-    /// How often an idle connection is tested; it is given up after three tests without an answer.
-    /// 10 s unless set otherwise.
+    /// Interval between pings. A connection closes after three silent intervals. Default 10 s.
     pub ping_interval: Duration,
-    /// For how long a stream that is created here recognises a repetition (`create=true`). 10 min
-    /// unless set otherwise.
+    /// Duplicate window of a stream created by `create=true`. Default 10 minutes.
     pub duplicate_window: Duration,
-    /// The name under which the server lists the connection.
+    /// The connection's name in the server's monitoring.
     pub client_name: String,
 }
 

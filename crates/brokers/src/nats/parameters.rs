@@ -6,12 +6,28 @@ use crate::nats::security::{Files, Identity};
 use crate::percent;
 use crate::tls::TlsFiles;
 
-const NAMES: [&str; 7] = ["prefix", "create", "credentials", "nkey", "ca", "cert", "key"];
+const NAMES: [&str; 11] = [
+    "prefix",
+    "create",
+    "replicas",
+    "domain",
+    "discover",
+    "tls_first",
+    "credentials",
+    "nkey",
+    "ca",
+    "cert",
+    "key",
+];
 
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Parameters {
     pub(super) prefix: Option<String>,
     pub(super) create: bool,
+    pub(super) replicas: Option<u8>,
+    pub(super) domain: Option<String>,
+    pub(super) seeds_only: bool,
+    pub(super) tls_first: bool,
     pub(super) files: Files,
 }
 
@@ -36,12 +52,38 @@ pub(super) fn parse(query: &str, tls: bool, login: bool) -> Result<Parameters, S
             .ok_or_else(|| format!("`{name}` has invalid percent-encoding"))?;
         values[at] = Some(value.into_owned());
     }
-    let [prefix, create, credentials, nkey, ca, cert, key] = values;
-    let create = match create.as_deref() {
-        None | Some("false") => false,
-        Some("true") => true,
-        Some(_) => return Err("`create` is neither `true` nor `false`".to_owned()),
+    let [prefix, create, replicas, domain, discover, tls_first, files @ ..] = values;
+    let flag = |name: &str, value: Option<String>, default: bool| {
+        let parsed = value.map_or(Ok(default), |value| value.parse());
+        parsed.map_err(|_| format!("`{name}` is neither `true` nor `false`"))
     };
+    let tls_first = flag("tls_first", tls_first, false)?;
+    if tls_first && !tls {
+        return Err("`tls_first` requires tls://".to_owned());
+    }
+    let replicas = match replicas.map(|count| count.parse::<u8>()) {
+        None => None,
+        Some(Ok(count @ 1..=5)) => Some(count),
+        Some(_) => return Err("`replicas` is not a number from 1 to 5".to_owned()),
+    };
+    let forbidden = |c: char| matches!(c, '.' | '*' | '>') || c.is_whitespace() || c.is_control();
+    let invalid = |name: &str| name.is_empty() || name.len() > 255 || name.contains(forbidden);
+    if domain.as_deref().is_some_and(invalid) {
+        return Err("`domain` must be 1 to 255 bytes without dots, wildcards or spaces".to_owned());
+    }
+    Ok(Parameters {
+        prefix,
+        create: flag("create", create, false)?,
+        replicas,
+        domain,
+        seeds_only: !flag("discover", discover, true)?,
+        tls_first,
+        files: parse_files(files, tls, login)?,
+    })
+}
+
+fn parse_files(values: [Option<String>; 5], tls: bool, login: bool) -> Result<Files, String> {
+    let [credentials, nkey, ca, cert, key] = values;
     let file = |name: &str, path: Option<String>| match path {
         Some(path) if path.is_empty() || path.contains('\0') => {
             Err(format!("`{name}` needs a file path"))
@@ -68,7 +110,7 @@ pub(super) fn parse(query: &str, tls: bool, login: bool) -> Result<Parameters, S
     if login && identity.is_some() {
         return Err("a user or token and a credentials file are mutually exclusive".to_owned());
     }
-    Ok(Parameters { prefix, create, files: Files { identity, tls: TlsFiles { ca, client } } })
+    Ok(Files { identity, tls: TlsFiles { ca, client } })
 }
 
 #[cfg(test)]
@@ -115,6 +157,12 @@ mod tests {
             ("key=hush", true, false, "must be given together"),
             ("nkey=hush&credentials=hush", true, false, "mutually exclusive"),
             ("nkey=hush", false, true, "mutually exclusive"),
+            ("tls_first=true", false, false, "requires tls://"),
+            ("discover=hush", false, false, "neither `true` nor `false`"),
+            ("replicas=0", false, false, "from 1 to 5"),
+            ("replicas=6", false, false, "from 1 to 5"),
+            ("domain=", false, false, "`domain` must be"),
+            ("domain=hush.>", false, false, "`domain` must be"),
             ("create=hush", false, false, "neither `true` nor `false`"),
         ] {
             let error = parse(query, tls, login).unwrap_err();

@@ -11,11 +11,11 @@ use sendoff_core::{Message, PublishError, Publisher, Result};
 
 use crate::nats::NatsOptions;
 use crate::nats::address::NatsAddress;
-use crate::nats::answer::Answer;
-use crate::nats::connection::{Connection, lock};
+use crate::nats::connection::Connection;
 use crate::nats::headers::{Packed, wire_bytes_bound};
+use crate::nats::lock::lock;
 use crate::nats::refusal::oversize;
-use crate::nats::standing::Standing;
+use crate::nats::servers::Servers;
 use crate::nats::subject::subject_of;
 
 /// Publishes to one JetStream stream. See [`crate::nats`] for what a delivery looks like.
@@ -27,7 +27,7 @@ pub struct NatsPublisher {
     slot: Mutex<Slot>,
     /// The server's `max_payload`, once it has been seen; kept over reconnects.
     max_payload: AtomicUsize,
-    standing: Arc<Standing>,
+    servers: Arc<Servers>,
 }
 
 type Connecting = Shared<BoxFuture<'static, Result<Arc<Connection>, PublishError>>>;
@@ -46,15 +46,14 @@ impl std::fmt::Debug for Slot {
         f.write_str(match self {
             Self::Empty => "Empty",
             Self::Connecting(_) => "Connecting",
-            Self::Up(_) => "Up",
+            Self::Up(connection) => return std::fmt::Debug::fmt(connection, f),
             Self::Closed => "Closed",
         })
     }
 }
 
 impl NatsPublisher {
-    /// A publisher to the stream that the URL names:
-    /// `nats://[user:password@]host[:port]/STREAM[?prefix=subject]`. Connects at the first publish.
+    /// Creates a publisher for a [NATS URL](crate::nats). It connects at the first publish.
     ///
     /// # Errors
     /// [`sendoff_core::ErrorKind::Invalid`] for a malformed URL, with the reason and an example.
@@ -62,7 +61,11 @@ impl NatsPublisher {
         let address = Arc::new(NatsAddress::parse(url)?);
         Ok(Self {
             shown: address.to_string(),
-            standing: Arc::new(Standing::new(Arc::clone(&address), options.connect_timeout)),
+            servers: Servers::new(
+                Arc::clone(&address),
+                &options.client_name,
+                options.connect_timeout,
+            ),
             address,
             options,
             slot: Mutex::new(Slot::Empty),
@@ -70,8 +73,19 @@ impl NatsPublisher {
         })
     }
 
+    fn current(&self) -> Option<Arc<Connection>> {
+        match &*lock(&self.slot) {
+            Slot::Up(connection) if !connection.is_over() => Some(Arc::clone(connection)),
+            _ => None,
+        }
+    }
+
     /// The connection that is up, or a new one.
     async fn connection(&self) -> Result<Arc<Connection>, PublishError> {
+        // Never two connections, so that a reset discards everything unsent.
+        if let Some(old) = self.current().filter(|connection| connection.is_draining()) {
+            old.closed().await;
+        }
         let connecting = {
             let mut slot = lock(&self.slot);
             match &*slot {
@@ -103,8 +117,8 @@ impl NatsPublisher {
 
     fn connect(&self) -> Connecting {
         let (address, options) = (Arc::clone(&self.address), self.options.clone());
-        let standing = Arc::clone(&self.standing);
-        async move { Connection::open(&address, &options, &standing).await.map(Arc::new) }
+        let servers = Arc::clone(&self.servers);
+        async move { Connection::open(&address, &options, &servers).await.map(Arc::new) }
             .boxed()
             .shared()
     }
@@ -144,21 +158,16 @@ impl Publisher for NatsPublisher {
         let body = message.body().clone();
         self.refuse_oversize(body.len() + headers.wire_bytes())?;
         let subject = subject_of(self.address.prefix(), message.topic());
-        match connection.publish(subject.clone(), headers, body).await? {
-            Answer::Stored => Ok(()),
-            Answer::Refused(error) => Err(error),
-            Answer::NoResponders => Err(self.standing.explain(connection.client(), &subject).await),
-        }
+        connection.publish(subject, headers, body).await
     }
 
     /// Takes them while a connection is up. Making one takes time, so it is left to the publish of
     /// a single message.
     fn hand_over(&self, batch: HandOver) -> Result<(), HandOver> {
-        let connection = match &*lock(&self.slot) {
-            Slot::Up(connection) if !connection.is_over() => Arc::clone(connection),
-            _ => return Err(batch),
-        };
-        connection.hand_over(batch)
+        match self.current() {
+            Some(connection) if !connection.is_draining() => connection.hand_over(batch),
+            _ => Err(batch),
+        }
     }
 
     async fn reset(&self) {

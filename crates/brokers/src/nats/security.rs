@@ -2,13 +2,18 @@
 
 use std::error::Error as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 use std::{fs, io};
 
 use async_nats::{ConnectError, ConnectErrorKind, ConnectOptions};
-use tokio_rustls::rustls;
+use tokio_rustls::rustls::client::WebPkiServerVerifier;
+use tokio_rustls::rustls::pki_types::ServerName;
+use tokio_rustls::rustls::{self, ClientConfig};
 
-use crate::nats::address::{Login, NatsAddress};
-use crate::tls::{TlsFiles, client_config};
+use crate::nats::address::{Endpoint, Login, NatsAddress};
+use crate::nats::verifier::AnyName;
+use crate::tls::{TlsFiles, client_config, roots};
 
 /// The files that a URL names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -34,15 +39,19 @@ pub(crate) enum Identity {
 pub(super) fn secure(
     mut options: ConnectOptions,
     address: &NatsAddress,
+    server: &Endpoint,
 ) -> Result<ConnectOptions, String> {
     // Also for nats://, since the server may ask for TLS: the library's own choice of a provider
     // panics where a program has more than one.
-    match client_config(&address.files().tls) {
+    match tls_config(address, server) {
         Ok(config) => options = options.tls_client_config(config),
-        Err(error) if address.tls() => return Err(error.to_string()),
+        Err(error) if address.tls() => return Err(error),
         Err(_) => {}
     }
     options = options.require_tls(address.tls());
+    if address.tls_first() {
+        options = options.tls_first();
+    }
     options = match address.login() {
         None => options,
         Some(Login::Token(token)) => options.token(token.clone()),
@@ -76,6 +85,37 @@ pub(super) fn secure(
     }
 }
 
+fn tls_config(address: &NatsAddress, server: &Endpoint) -> Result<ClientConfig, String> {
+    let files = &address.files().tls;
+    let mut config = client_config(files).map_err(|error| error.to_string())?;
+    let roots = Arc::new(roots(files).map_err(|error| error.to_string())?);
+    let provider = Arc::clone(config.crypto_provider());
+    let standard = WebPkiServerVerifier::builder_with_provider(roots, provider)
+        .build()
+        .map_err(|error| error.to_string())?;
+    let hosts = trusted_hosts(address, server).into_iter();
+    let names = hosts.filter_map(|host| ServerName::try_from(host).ok()).collect();
+    config.dangerous().set_certificate_verifier(Arc::new(AnyName { standard, names }));
+    Ok(config)
+}
+
+/// The hosts that a server's certificate may name.
+fn trusted_hosts(address: &NatsAddress, server: &Endpoint) -> Vec<String> {
+    if address.seeds().contains(server) {
+        return vec![server.host.clone()];
+    }
+    // Clusters announce IP addresses, which certificates rarely contain. Announcements also precede
+    // the TLS handshake, so a forged one could name any host that has a public certificate.
+    let forgeable = address.tls() && !address.tls_first() && address.files().tls.ca.is_none();
+    let servers = address.seeds().iter().chain((!forgeable).then_some(server));
+    servers.map(|server| server.host.clone()).collect()
+}
+
+pub(super) fn timed_out(address: &NatsAddress, wait: Duration) -> String {
+    let hint = "; if the server has handshake_first, use tls:// and ?tls_first=true";
+    format!("the handshake timed out after {wait:?}{}", if address.tls_first() { "" } else { hint })
+}
+
 fn read(path: &Path) -> Result<String, String> {
     fs::read_to_string(path).map_err(|error| format!("{} cannot be read: {error}", path.display()))
 }
@@ -91,10 +131,29 @@ pub(super) fn refused(error: &ConnectError) -> String {
         (_, Some(rustls::Error::AlertReceived(_))) => {
             "; if the server requires a client certificate, add ?cert=PATH&key=PATH"
         }
+        (_, Some(rustls::Error::InvalidMessage(_))) => {
+            "; check that the server uses TLS, and that tls_first matches its handshake_first"
+        }
         (ConnectErrorKind::AuthorizationViolation | ConnectErrorKind::Authentication, _) => {
             "; correct the user, token or credentials file"
         }
         _ => "",
     };
     format!("{error}{next}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Endpoint, NatsAddress, trusted_hosts};
+
+    #[test]
+    fn a_plaintext_announcement_cannot_add_a_publicly_certified_host() {
+        let hosts = |url, server| {
+            trusted_hosts(&NatsAddress::parse(url).unwrap(), &Endpoint::parse(server).unwrap())
+        };
+        assert_eq!(hosts("tls://a,b/S", "b"), ["b"]);
+        assert_eq!(hosts("tls://a,b/S", "new"), ["a", "b"]);
+        assert_eq!(hosts("tls://a/S?tls_first=true", "new"), ["a", "new"]);
+        assert_eq!(hosts("tls://a/S?ca=ca.pem", "new"), ["a", "new"]);
+    }
 }

@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_nats::Client;
-use bytes::Bytes;
 use sendoff_core::PublishError;
 
 use crate::nats::address::NatsAddress;
-use crate::nats::answer;
+use crate::nats::stream::{add_command, info};
 use crate::nats::subject::overlap;
 
 /// The last look at the stream, so that a thousand refused publishes ask once.
@@ -35,11 +34,12 @@ impl Standing {
             return error.clone();
         }
         let (stream, filter) = (self.address.stream(), self.address.filter());
-        let error = match self.stream_subjects(client, stream).await {
+        let found = info(client, &self.address, self.wait).await;
+        let error = match found.map(|found| found.map(|info| info.config.subjects)) {
             Ok(None) => PublishError::unreachable(format!(
-                "there is no stream {stream} at {}; create it: nats stream add {stream} \
-                 --subjects='{filter}' --storage=file --defaults",
-                self.address
+                "there is no stream {stream} at {}; create it: {}",
+                self.address,
+                add_command(&self.address)
             )),
             Ok(Some(subjects)) if subjects.iter().any(|one| overlap(one, &filter)) => {
                 if subjects.iter().any(|one| overlap(one, subject)) {
@@ -67,29 +67,6 @@ impl Standing {
         };
         *seen = Some((Instant::now(), error.clone()));
         error
-    }
-
-    /// What the server knows of a stream: the subjects it listens to, `None` where there is no such
-    /// stream.
-    ///
-    /// # Errors
-    /// A text that says why it could not be asked.
-    async fn stream_subjects(
-        &self,
-        client: &Client,
-        stream: &str,
-    ) -> Result<Option<Vec<String>>, String> {
-        let question = client.request(format!("$JS.API.STREAM.INFO.{stream}"), Bytes::new());
-        let answer = tokio::time::timeout(self.wait, question)
-            .await
-            .map_err(|_| "the JetStream request timed out".to_owned())?
-            .map_err(|error| match error.kind() {
-                async_nats::RequestErrorKind::NoResponders => {
-                    "JetStream is not enabled for this user".to_owned()
-                }
-                _ => error.to_string(),
-            })?;
-        answer::read_stream_info(&answer.payload)
     }
 }
 

@@ -1,72 +1,220 @@
-//! Creating the stream, when the address asks for it.
+//! Inspects and creates the stream through the JetStream API.
+//!
+//! The client library fixes a stream's fields at compile time; here they follow the server's version.
 
+use std::fmt;
 use std::time::Duration;
 
-use async_nats::Client;
-use async_nats::jetstream;
-use async_nats::jetstream::ErrorCode;
-use async_nats::jetstream::context::{CreateStreamErrorKind, GetStreamErrorKind};
-use async_nats::jetstream::stream::{Config, StorageType};
+use async_nats::{Client, Request, RequestErrorKind};
+use serde::Deserialize;
+use serde_json::json;
 
 use crate::nats::address::NatsAddress;
 
-/// After a creation that failed the stream is looked for so often, with this time between.
-const LOOKS: u32 = 5;
-const BETWEEN_LOOKS: Duration = Duration::from_millis(50);
+const NOT_FOUND: u16 = 10059;
+const SUBJECTS_OVERLAP: u16 = 10065;
 
-/// Creates the address's stream where it is not there, and changes nothing where it is.
+/// After a failed creation, how often to check whether another client created the stream.
+const CHECKS: u32 = 5;
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Info {
+    pub(super) config: Config,
+    pub(super) state: State,
+    #[serde(default)]
+    pub(super) cluster: Cluster,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Config {
+    pub(super) subjects: Vec<String>,
+    pub(super) storage: String,
+    pub(super) persist_mode: String,
+    pub(super) retention: String,
+    pub(super) discard: String,
+    pub(super) max_msgs: i64,
+    pub(super) max_bytes: i64,
+    pub(super) num_replicas: u8,
+    pub(super) no_ack: bool,
+    pub(super) sealed: bool,
+    #[serde(rename = "duplicate_window")]
+    pub(super) duplicate_window_ns: u64,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct State {
+    pub(super) messages: u64,
+    pub(super) bytes: u64,
+    pub(super) consumer_count: u64,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Cluster {
+    pub(super) name: Option<String>,
+    pub(super) leader: Option<String>,
+    pub(super) replicas: Vec<Replica>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Replica {
+    pub(super) name: String,
+    pub(super) offline: bool,
+    #[serde(rename = "active")]
+    pub(super) silent_ns: u64,
+}
+
+/// A failed request.
+#[derive(Debug, Deserialize)]
+pub(super) struct ApiError {
+    #[serde(default)]
+    err_code: u16,
+    description: String,
+    /// Nothing answered, which is also how a missing permission shows.
+    #[serde(skip)]
+    pub(super) timed_out: bool,
+}
+
+impl ApiError {
+    fn new(description: impl Into<String>) -> Self {
+        Self { err_code: 0, description: description.into(), timed_out: false }
+    }
+}
+
+impl fmt::Display for ApiError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.description)
+    }
+}
+
+/// The stream's configuration and state, or `None` if it does not exist.
+pub(super) async fn info(
+    client: &Client,
+    address: &NatsAddress,
+    wait: Duration,
+) -> Result<Option<Info>, ApiError> {
+    request(client, address, "INFO", String::new(), wait).await
+}
+
+async fn request(
+    client: &Client,
+    address: &NatsAddress,
+    operation: &str,
+    body: String,
+    wait: Duration,
+) -> Result<Option<Info>, ApiError> {
+    let request = Request::new().payload(body.into()).timeout(None);
+    let reply = client.send_request(address.stream_api(operation), request);
+    let Ok(reply) = tokio::time::timeout(wait, reply).await else {
+        return Err(ApiError {
+            timed_out: true,
+            ..ApiError::new("the JetStream request timed out")
+        });
+    };
+    let reply = reply.map_err(|error| match (error.kind(), address.domain()) {
+        (RequestErrorKind::NoResponders, Some(domain)) => {
+            ApiError::new(format!("JetStream domain {domain} is not reachable"))
+        }
+        (RequestErrorKind::NoResponders, None) => {
+            ApiError::new("JetStream is not enabled for this user")
+        }
+        _ => ApiError::new(error.to_string()),
+    })?;
+    parse(&reply.payload)
+}
+
+fn parse(payload: &[u8]) -> Result<Option<Info>, ApiError> {
+    #[derive(Deserialize)]
+    struct Failure {
+        error: ApiError,
+    }
+    match serde_json::from_slice(payload) {
+        Ok(Failure { error }) if error.err_code == NOT_FOUND => Ok(None),
+        Ok(Failure { error }) => Err(error),
+        Err(_) => serde_json::from_slice(payload)
+            .map(Some)
+            .map_err(|_| ApiError::new("cannot parse the JetStream response")),
+    }
+}
+
+/// Creates the stream if it is missing. Never modifies an existing one.
 ///
 /// # Errors
-/// A text that says what the server answered and what to do.
+/// The server's reason, and what to do.
 pub(super) async fn create(
     client: &Client,
     address: &NatsAddress,
     duplicate_window: Duration,
     wait: Duration,
 ) -> Result<(), String> {
-    let mut context = jetstream::new(client.clone());
-    context.set_timeout(wait);
-    let (stream, subject) = (address.stream(), address.filter());
-    match context.get_stream(stream).await {
-        Ok(_) => return Ok(()),
-        Err(error) => match error.kind() {
-            GetStreamErrorKind::JetStream(answer)
-                if answer.error_code() == ErrorCode::STREAM_NOT_FOUND => {}
-            // Whoever may not ask may still publish: what is wrong shows at the publish.
-            _ => return Ok(()),
-        },
+    // A user who may not inspect the stream may still publish to it.
+    if !matches!(info(client, address, wait).await, Ok(None)) {
+        return Ok(());
     }
-    let config = Config {
-        name: stream.to_owned(),
-        subjects: vec![subject.clone()],
-        storage: StorageType::File,
-        duplicate_window,
-        ..Config::default()
-    };
-    let Err(error) = context.create_stream(config).await else {
+    let (stream, subject) = (address.stream(), address.filter());
+    let config = json!({
+        "name": stream,
+        "subjects": [subject],
+        "storage": "file",
+        "num_replicas": address.replicas().unwrap_or(1),
+        "duplicate_window": i64::try_from(duplicate_window.as_nanos()).unwrap_or(i64::MAX),
+    });
+    let Err(error) = request(client, address, "CREATE", config.to_string(), wait).await else {
         tracing::info!(target = %address, subject, "created the stream");
         return Ok(());
     };
-    // Somebody may be faster by a moment: the server then says that the name is taken, or that the
-    // subjects overlap with a stream that it does not show yet.
-    for _ in 0..LOOKS {
-        if context.get_stream(stream).await.is_ok() {
-            return Ok(());
+    // If another client was faster, the server reports a conflict before it shows the stream.
+    for _ in 0..CHECKS {
+        match info(client, address, wait).await {
+            Ok(Some(_)) => return Ok(()),
+            Ok(None) => tokio::time::sleep(CHECK_INTERVAL).await,
+            Err(_) => break,
         }
-        tokio::time::sleep(BETWEEN_LOOKS).await;
     }
-    if let CreateStreamErrorKind::JetStream(answer) = error.kind()
-        && answer.error_code() == ErrorCode::STREAM_SUBJECT_OVERLAP
-    {
-        return Err(format!(
-            "cannot create stream {stream}: `{subject}` overlaps another stream's subjects; \
-             publish to that stream, or change the prefix in the URL (?prefix=...)"
-        ));
+    let why = if error.err_code == SUBJECTS_OVERLAP {
+        format!(
+            "`{subject}` overlaps another stream's subjects; publish to that stream, or change \
+             the prefix in the URL (?prefix=...)"
+        )
+    } else if error.timed_out {
+        let (api, add) = (address.stream_api("CREATE"), add_command(address));
+        format!("{error}; allow this user to publish to {api}, or create it: {add}")
+    } else {
+        format!("{error}; check `replicas` in the URL and the account's limits")
+    };
+    Err(format!("cannot create stream {stream}: {why}"))
+}
+
+/// The `nats` command that creates the stream.
+pub(super) fn add_command(address: &NatsAddress) -> String {
+    let replicas = address.replicas().map(|count| format!(" --replicas={count}"));
+    let domain = address.domain().map(|domain| format!(" --js-domain={domain}"));
+    format!(
+        "nats stream add {} --subjects='{}' --storage=file{}{} --defaults",
+        address.stream(),
+        address.filter(),
+        replicas.unwrap_or_default(),
+        domain.unwrap_or_default()
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse;
+
+    #[test]
+    fn a_missing_stream_is_distinguished_from_other_errors() {
+        let found = parse(br#"{"config":{"name":"S","subjects":["a.>"]},"state":{}}"#);
+        assert_eq!(found.unwrap().unwrap().config.subjects, ["a.>"]);
+        let missing = br#"{"error":{"code":404,"err_code":10059,"description":"not found"}}"#;
+        assert!(parse(missing).unwrap().is_none());
+        let down = br#"{"error":{"code":503,"err_code":10008,"description":"unavailable"}}"#;
+        for failure in [&down[..], b"{}", b""] {
+            assert!(parse(failure).is_err());
+        }
     }
-    Err(format!(
-        "cannot create stream {stream}: {}; allow this user to publish to \
-         $JS.API.STREAM.CREATE.{stream}, or create it: nats stream add {stream} \
-         --subjects='{subject}' --storage=file --defaults",
-        error.kind()
-    ))
 }

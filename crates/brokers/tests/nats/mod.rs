@@ -2,7 +2,9 @@
 #![cfg(feature = "nats")]
 #![expect(clippy::unwrap_used, reason = "an error that a test does not expect is its failure")]
 
+mod cluster;
 mod consume;
+mod doctor;
 mod hand_over;
 mod security;
 mod server;

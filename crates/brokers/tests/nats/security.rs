@@ -7,12 +7,15 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use nkeys::KeyPair;
 use sendoff_brokers::nats::{NatsOptions, NatsPublisher, NatsSubscription, SubscriptionOptions};
-use sendoff_conformance::servers::{Authority, Certified, NatsConfig};
+use sendoff_conformance::servers::{Authority, Certified, NatsCluster, NatsConfig};
 use sendoff_core::consumer::Subscription;
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::publisher::PublishClass;
+use sendoff_core::store::Grade;
 use sendoff_core::{Message, PublishError, Publisher};
 
+use crate::nats::cluster::{deliver, publisher, receive, subscription};
+use crate::nats::doctor::expect;
 use crate::nats::server::Server;
 
 /// A folder with the files that a URL names.
@@ -271,4 +274,40 @@ async fn a_file_that_is_wrong_is_named_and_nothing_of_it_is_quoted() {
         assert!(error.contains(expected), "{url}: {error}");
         assert!(!error.to_lowercase().contains("hush"), "{url}: {error}");
     }
+}
+
+/// A server's `tls` block, with a certificate for `localhost` only, and the CA's path for a URL.
+fn tls_block(files: &Files, more: &str) -> (String, String) {
+    let authority = Authority::new().unwrap();
+    files.certified("server", &authority.certify(&["localhost"]).unwrap());
+    let (cert, key) = (files.path("server.crt"), files.path("server.key"));
+    let block = format!("tls {{ cert_file: {cert:?}, key_file: {key:?}, {more} }}");
+    (block, files.write("ca.pem", authority.pem()))
+}
+
+#[tokio::test]
+async fn tls_first_works_for_publisher_consumer_and_doctor() {
+    let files = Files::new();
+    let (block, ca) = tls_block(&files, "handshake_first: true, timeout: 60");
+    let server = Server::current(&[&block]);
+    let url = format!("tls://localhost:{}/SUITE?create=true&ca={ca}", server.nats.port());
+    let error = unreachable(&url).await;
+    assert!(error.contains("tls_first=true"), "{error}");
+    let url = format!("{url}&tls_first=true");
+    deliver(&publisher(&url), "1").await;
+    receive(&subscription(&url), "1").await;
+    expect(&url, "subjects", Grade::Ok).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_announced_address_is_verified_against_the_host_in_the_url() {
+    let files = Files::new();
+    let (block, ca) = tls_block(&files, "timeout: 60");
+    let mut cluster = NatsCluster::start(NatsConfig { lines: vec![block] }).await.unwrap();
+    let port = cluster.node(0).port();
+    let publisher =
+        publisher(&format!("tls://localhost:{port}/SUITE?create=true&replicas=3&ca={ca}"));
+    deliver(&publisher, "1").await;
+    cluster.node(0).stop().unwrap();
+    deliver(&publisher, "2").await;
 }

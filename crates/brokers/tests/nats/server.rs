@@ -10,6 +10,7 @@ use futures_util::StreamExt;
 use sendoff_brokers::nats::{read_delivery, subject_of};
 use sendoff_conformance::publisher::Arrival;
 use sendoff_conformance::servers::{Nats, NatsConfig};
+use serde_json::{Value, json};
 
 pub(crate) struct Server {
     pub(crate) nats: Nats,
@@ -20,6 +21,21 @@ impl Server {
     pub(crate) fn start(lines: &[&str]) -> Self {
         let lines = lines.iter().map(|line| (*line).to_owned()).collect();
         Self { nats: Nats::start_with(NatsConfig { lines }).unwrap() }
+    }
+
+    /// Like [`Server::start`], with a current version.
+    pub(crate) fn current(lines: &[&str]) -> Self {
+        let lines = lines.iter().map(|line| (*line).to_owned()).collect();
+        Self { nats: Nats::start_current(NatsConfig { lines }).unwrap() }
+    }
+
+    /// Creates the stream SUITE, with settings that the client library may not know.
+    pub(crate) async fn create_suite(&self, mut config: Value) {
+        config["name"] = json!("SUITE");
+        config["subjects"] = config.get("subjects").cloned().unwrap_or(json!(["SUITE.>"]));
+        let context = self.context().await;
+        let reply: Value = context.request("STREAM.CREATE.SUITE", &config).await.unwrap();
+        assert!(reply["error"].is_null(), "{reply}");
     }
 
     pub(crate) fn url(&self, stream: &str) -> String {

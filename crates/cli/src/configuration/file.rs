@@ -57,20 +57,20 @@ fn parse(path: &Path, text: &str) -> Result<Contents> {
     Ok(walk.contents)
 }
 
-/// Removes the store drivers' settings from another file's root table, and reads them.
+/// Removes the `known` settings from another file's root table, and reads them.
 ///
 /// # Errors
 /// One of their tables has an unknown key.
 #[cfg(feature = "script")]
-pub(crate) fn take_store_settings(
+pub(crate) fn take_settings(
+    known: &[sendoff::backend::Setting],
     path: &Path,
     text: &str,
     root: &mut DeTable<'_>,
 ) -> Result<Vec<Value>> {
-    let known = store_drivers().settings();
     let (taken, rest): (DeTable<'_>, _) = std::mem::take(root).into_iter().partition(|(key, _)| {
         let key = key.get_ref();
-        settings::is_table(&known, key) || known.iter().any(|setting| setting.key == key)
+        settings::is_table(known, key) || known.iter().any(|setting| setting.key == key)
     });
     *root = rest;
     let mut walk = Walk { reader: Reader { path, text }, contents: Contents::default() };

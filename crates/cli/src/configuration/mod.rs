@@ -21,7 +21,7 @@ use sendoff::relay::{AlertSettings, Backoff, RelaySettings};
 use sendoff::{Error, Limits, Result};
 
 #[cfg(feature = "script")]
-pub(crate) use file::take_store_settings;
+pub(crate) use file::take_settings;
 pub(crate) use list::Item;
 pub(crate) use routes::{RouteTable, TargetEntry};
 pub(crate) use sendoff::backend::parse_duration;
@@ -166,6 +166,13 @@ impl Configuration {
     pub(crate) fn with_file_values(&self, values: &[Value]) -> Self {
         let others = self.values.iter().filter(|value| matches!(value.origin, Origin::Flag(_)));
         Self { values: values.iter().chain(others).cloned().collect(), ..Self::default() }
+    }
+
+    /// `values`, overridden by variables and flags. `sendoff.toml` does not apply.
+    #[cfg(feature = "script")]
+    pub(crate) fn options_over(&self, values: &[Value]) -> Options {
+        let others = self.values.iter().filter(|value| !matches!(value.origin, Origin::File(..)));
+        Self { values: values.iter().chain(others).cloned().collect(), ..Self::default() }.options()
     }
 
     /// The winning values, for drivers and for typed reading.

@@ -18,6 +18,7 @@ mod host_amazon;
 mod host_dynamodb;
 mod host_example;
 mod host_http;
+mod host_nats;
 mod http;
 mod inbox;
 mod job;

@@ -12,10 +12,10 @@ use rustix::process::Signal;
 use super::folder::Folder;
 use super::port::free_port;
 use super::process::{Process, pause_pid};
-use super::program::{Account, nats_server};
+use super::program::{Account, current_nats_server, nats_server};
 
 /// A private NATS server with JetStream on a loopback port. Dropping it stops it and removes its
-/// streams.
+/// streams. `SENDOFF_TEST_NATS_SERVER` overrides the path of the binary.
 #[derive(Debug)]
 pub struct Nats {
     // Before the folder, so that the server ends before its data goes.
@@ -48,7 +48,18 @@ impl Nats {
     /// # Errors
     /// Those of [`Nats::start`].
     pub fn start_with(config: NatsConfig) -> io::Result<Self> {
-        let program = nats_server()?;
+        Self::start_program(nats_server()?, config)
+    }
+
+    /// Starts the current server that `./test` installs, for features that the system's may lack.
+    ///
+    /// # Errors
+    /// Those of [`Nats::start`].
+    pub fn start_current(config: NatsConfig) -> io::Result<Self> {
+        Self::start_program(current_nats_server()?, config)
+    }
+
+    fn start_program(program: PathBuf, config: NatsConfig) -> io::Result<Self> {
         let folder = Folder::new(&Account::Own)?;
         let mut nats = Self { process: None, program, config, port: 0, folder };
         let mut tries = 0;
@@ -131,6 +142,14 @@ impl Nats {
         self.running()?.signal(Signal::CONT)
     }
 
+    /// Starts a lame-duck shutdown: the server tells its clients to move and accepts no new ones.
+    ///
+    /// # Errors
+    /// The server is down or the signal cannot be sent.
+    pub fn enter_lame_duck_mode(&self) -> io::Result<()> {
+        self.running()?.signal(Signal::USR2)
+    }
+
     /// Forgets, while the server is down, what it had delivered to its durable consumers, as though it had
     /// died before it could write any of it down.
     ///
@@ -168,7 +187,7 @@ impl Nats {
     fn launch(&self) -> io::Result<Process> {
         let file = self.folder.path().join("nats.conf");
         let mut text = format!(
-            "listen: \"127.0.0.1:{}\"\njetstream {{ store_dir: {:?} }}\n",
+            "listen: \"127.0.0.1:{}\"\nstore_dir: {:?}\njetstream {{}}\n",
             self.port,
             self.folder.path().join("streams"),
         );
@@ -177,24 +196,28 @@ impl Nats {
             text.push('\n');
         }
         fs::write(&file, text)?;
+        let greets = !self.config.lines.iter().any(|line| line.contains("handshake_first"));
         let mut command = Command::new(&self.program);
         command.arg("--config").arg(&file);
         Process::start(
             command,
             self.folder.pid_file("nats"),
             &self.folder.path().join("nats.log"),
-            |_| serves(self.port),
+            |_| serves(self.port, greets),
         )
     }
 }
 
 /// Whether a NATS server with JetStream greets on the port. It recovers its streams before it
 /// listens.
-fn serves(port: u16) -> bool {
+fn serves(port: u16, greets: bool) -> bool {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let Ok(stream) = TcpStream::connect_timeout(&address, Duration::from_millis(200)) else {
         return false;
     };
+    if !greets {
+        return true;
+    }
     if stream.set_read_timeout(Some(Duration::from_secs(2))).is_err() {
         return false;
     }

@@ -66,8 +66,30 @@ fn major_of(version: &str) -> Option<u32> {
     digits.parse().ok()
 }
 
-/// The NATS server's program.
+fn chosen_nats_server() -> Option<PathBuf> {
+    std::env::var_os("SENDOFF_TEST_NATS_SERVER").filter(|path| !path.is_empty()).map(PathBuf::from)
+}
+
+/// The chosen NATS server, or else the version that `./test` installed.
+pub(super) fn current_nats_server() -> io::Result<PathBuf> {
+    let program = chosen_nats_server().or_else(|| Some(tools()?.join("nats/bin/nats-server")));
+    program.filter(|program| program.is_file()).ok_or_else(|| {
+        missing("no current nats-server; set SENDOFF_TEST_NATS_SERVER to one of 2.14 or later")
+    })
+}
+
+/// Where `./test` installs tools.
+fn tools() -> Option<PathBuf> {
+    std::env::var_os("SENDOFF_TEST_TOOLS")
+        .map(PathBuf::from)
+        .or_else(|| Some(std::env::home_dir()?.join(".cache/sendoff-test")))
+}
+
+/// The chosen NATS server, or else the system's.
 pub(super) fn nats_server() -> io::Result<PathBuf> {
+    if chosen_nats_server().is_some() {
+        return current_nats_server();
+    }
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path)
         // Debian installs it where only root's PATH looks.
@@ -99,10 +121,7 @@ pub(super) fn pgbouncer() -> io::Result<PathBuf> {
 /// The AWS emulator: the version that `./test` installed, or else the one in PATH.
 pub(super) fn moto_server() -> io::Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let tools = std::env::var_os("SENDOFF_TEST_TOOLS")
-        .map(PathBuf::from)
-        .or_else(|| Some(std::env::home_dir()?.join(".cache/sendoff-test")));
-    tools
+    tools()
         .map(|folder| folder.join("moto/bin"))
         .into_iter()
         .chain(std::env::split_paths(&path))

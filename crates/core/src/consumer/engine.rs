@@ -142,7 +142,7 @@ impl Engine {
                 Err(error) if error.kind() == ErrorKind::Invalid => return Err(error),
                 Err(error) => {
                     tracing::warn!(consumer = self.parts.name.as_str(), %error, "not ready yet");
-                    tokio::time::sleep(self.broker_failed()).await;
+                    tokio::time::sleep(self.broker_failed().min(OUTAGE_WAIT_MAX)).await;
                 }
             }
         }
@@ -201,6 +201,7 @@ impl Engine {
                     self.parts.ready.set(true);
                 }
                 let ordered = self.ordered();
+                self.recovering |= ordered && self.parts.subscription.take_gap();
                 for delivery in deliveries {
                     self.lines.deliver(delivery, ordered);
                 }

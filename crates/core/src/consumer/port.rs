@@ -63,6 +63,13 @@ pub trait Subscription: fmt::Debug + Send + Sync + 'static {
     /// Those of the broker.
     async fn outstanding(&self) -> Result<Outstanding>;
 
+    /// Whether the deliveries returned since the last call skipped any that the broker sent, as can
+    /// happen between cluster nodes while the connection stays up. A consumer that keeps key order
+    /// then waits until it holds everything [outstanding](Subscription::outstanding).
+    fn take_gap(&self) -> bool {
+        false
+    }
+
     /// Whether the broker still has the message at this position.
     ///
     /// # Errors

@@ -7,12 +7,13 @@ use std::time::Duration;
 use async_nats::connection::State;
 use async_nats::jetstream::consumer::{AckPolicy, PullConsumer, pull};
 use async_nats::jetstream::stream::Stream;
-use async_nats::{Client, ConnectOptions, Event, jetstream};
+use async_nats::{ConnectOptions, Event, jetstream};
 use sendoff_core::{Error, ErrorKind, Result};
 use tokio::sync::Notify;
 
 use super::NatsSubscription;
-use crate::nats::security;
+use crate::nats::servers::Link;
+use crate::nats::stream::add_command;
 
 /// What the client library tells on its own task.
 #[derive(Debug, Default)]
@@ -41,7 +42,9 @@ impl Signals {
 }
 
 pub(super) struct Line {
-    pub(super) client: Client,
+    pub(super) link: Link,
+    /// Set when the server announces its shutdown or stops answering.
+    unfit: Arc<AtomicBool>,
     pub(super) stream: Stream,
     pub(super) consumer: PullConsumer,
     /// How long after its sending a message can be delivered again.
@@ -53,7 +56,16 @@ const PING_EVERY: Duration = Duration::from_secs(10);
 
 impl Line {
     pub(super) fn is_up(&self) -> bool {
-        self.client.connection_state() == State::Connected
+        self.link.client.connection_state() == State::Connected
+    }
+
+    /// Makes the next request go to another server, if there is one.
+    pub(super) fn mark_unfit(&self) {
+        self.unfit.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn takes_requests(&self) -> bool {
+        self.is_up() && !(self.link.has_peers && self.unfit.load(Ordering::Relaxed))
     }
 
     /// Answers a delivery.
@@ -64,14 +76,15 @@ impl Line {
     ) -> std::result::Result<(), String> {
         /// The library makes everybody wait where the socket takes nothing.
         const WITHIN: Duration = Duration::from_millis(100);
-        match tokio::time::timeout(WITHIN, self.client.publish(receipt, answer.into())).await {
+        match tokio::time::timeout(WITHIN, self.link.client.publish(receipt, answer.into())).await {
             Ok(told) => told.map_err(|error| error.to_string()),
             Err(_) => Err("the server is not accepting requests".to_owned()),
         }
     }
 
     pub(super) async fn open(of: &NatsSubscription) -> Result<Self> {
-        let (client, stream) = connect(of).await?;
+        let unfit = Arc::default();
+        let (link, stream) = connect(of, &unfit).await?;
         let options = &of.options;
         let config = pull::Config {
             durable_name: Some(of.durable.clone()),
@@ -90,55 +103,45 @@ impl Line {
         check(of, there)?;
         let max_age = stream.cached_info().config.max_age;
         let redelivers_for = horizon(max_age, there.max_deliver, there.ack_wait);
-        Ok(Self { client, stream, consumer, redelivers_for })
+        Ok(Self { link, unfit, stream, consumer, redelivers_for })
     }
 }
 
 /// A connection, and the stream.
-async fn connect(of: &NatsSubscription) -> Result<(Client, Stream)> {
-    let (options, address) = (&of.options, &of.address);
-    let signals = Arc::clone(&of.signals);
-    let plain = ConnectOptions::new()
-        .name(&options.client_name)
-        .connection_timeout(options.connect_timeout)
-        .ping_interval(PING_EVERY)
-        .ignore_discovered_servers()
-        // The library would go on for ever with the credentials that it has. One that is made anew reads
-        // the files anew.
-        .max_reconnects(1)
-        .event_callback(move |event| {
-            if matches!(event, Event::Disconnected | Event::SlowConsumer(_)) {
-                signals.disturbed();
-            }
-            std::future::ready(())
-        });
-    let secure = security::secure(plain, address).map_err(|why| of.failed(why))?;
-    let connecting = secure.connect(address.server());
-    let client = match tokio::time::timeout(options.connect_timeout, connecting).await {
-        Ok(Ok(client)) => client,
-        Ok(Err(error)) => return Err(of.failed(security::refused(&error))),
-        Err(_) => return Err(of.failed("the handshake timed out")),
+async fn connect(of: &NatsSubscription, unfit: &Arc<AtomicBool>) -> Result<(Link, Stream)> {
+    let address = &of.address;
+    let options = || {
+        let (signals, unfit) = (Arc::clone(&of.signals), Arc::clone(unfit));
+        ConnectOptions::new()
+            .ping_interval(PING_EVERY)
+            // The library would retry the same server with the same credentials for ever.
+            .max_reconnects(1)
+            .event_callback(move |event| {
+                match event {
+                    Event::Disconnected | Event::SlowConsumer(_) => signals.disturbed(),
+                    Event::LameDuckMode => unfit.store(true, Ordering::Relaxed),
+                    _ => {}
+                }
+                std::future::ready(())
+            })
     };
-    let mut context = jetstream::new(client.clone());
-    context.set_timeout(options.connect_timeout);
+    let link = of.servers.connect(options).await.map_err(|why| of.failed(why))?;
+    let mut context = jetstream::with_prefix(link.client.clone(), &address.api());
+    context.set_timeout(of.options.connect_timeout);
     let stream = context.get_stream(address.stream()).await.map_err(|error| {
-        of.failed(format!("stream {}: {error}", address.stream())).advice(format!(
-            "nats stream add {} --subjects='{}' --storage=file --defaults",
-            address.stream(),
-            address.filter()
-        ))
+        of.failed(format!("stream {}: {error}", address.stream())).advice(add_command(address))
     })?;
-    Ok((client, stream))
+    Ok((link, stream))
 }
 
 impl NatsSubscription {
-    /// How long after its sending a message can be delivered again: `None` for ever. Of a durable that is
-    /// not there yet, as the one that would be made. It makes none: an examination changes nothing.
+    /// How long the server can redeliver a message; `None` for ever. A missing durable consumer is
+    /// not created: the result is for the one that would be.
     ///
     /// # Errors
-    /// [`ErrorKind::Unreachable`] where the server or the stream is not there.
+    /// [`ErrorKind::Unreachable`] if the server or the stream is unavailable.
     pub async fn redelivery_horizon(&self) -> Result<Option<Duration>> {
-        let (_, stream) = connect(self).await?;
+        let (_, stream) = connect(self, &Arc::default()).await?;
         let max_age = stream.cached_info().config.max_age;
         Ok(match stream.consumer_info(&self.durable).await {
             Ok(info) => horizon(max_age, info.config.max_deliver, info.config.ack_wait),

@@ -12,6 +12,7 @@ mod request;
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_nats::jetstream;
@@ -24,6 +25,7 @@ use tokio::sync::Mutex;
 
 use crate::nats::address::NatsAddress;
 use crate::nats::headers::read_delivery;
+use crate::nats::servers::Servers;
 use crate::nats::subject::subject_of;
 use crate::percent;
 
@@ -31,27 +33,24 @@ pub use foreign::read_foreign;
 use line::{Line, Signals};
 use request::Request;
 
-/// How a [`NatsSubscription`] takes part.
+/// Options of a [`NatsSubscription`].
 #[derive(Debug, Clone)]
 pub struct SubscriptionOptions {
-    /// The durable's name. The consumer's name unless set otherwise, with what NATS takes in no name
-    /// percent-encoded.
+    /// The durable consumer's name. Defaults to the consumer's name, percent-encoded as needed.
     pub durable: Option<String>,
-    /// Only messages to these topics: a pattern of NATS, `orders.>` or `orders.*`, under the address's
-    /// prefix. Every message unless set otherwise.
+    /// A topic filter under the URL's prefix, such as `orders.>` or `orders.*`. Defaults to all topics.
     pub topics: Option<String>,
-    /// After which time without a sign the server delivers again. The consumer gives a sign three times
-    /// in it while a message waits or is worked on, so it bounds how long the work of a process that
-    /// died lies idle. 10 s unless set otherwise.
+    /// How long the server waits before redelivering. A live consumer keeps extending it, so it only
+    /// delays messages that were lost in transit or held by a dead process. Default 10 s.
     pub ack_wait: Duration,
-    /// So many messages may be delivered and not yet settled. 10,000 unless set otherwise.
+    /// Maximum unacknowledged deliveries. Default 10,000.
     pub max_ack_pending: i64,
-    /// How long a connect may take. 2 s unless set otherwise.
+    /// Timeout for connecting to one server, and for JetStream API requests. Default 2 s.
     pub connect_timeout: Duration,
-    /// The name under which the server lists the connection.
+    /// The connection's name in the server's monitoring.
     pub client_name: String,
-    /// Reads a delivery. [`read_delivery`] unless set otherwise; another one takes deliveries that no
-    /// publisher of ours has made. It has to give the same source and id for each delivery of a message.
+    /// Decodes a delivery, with the same source and id on every redelivery. Defaults to
+    /// [`read_delivery`]; [`read_foreign`] also accepts messages that Sendoff did not publish.
     pub decode: fn(&async_nats::Message) -> Result<Message>,
 }
 
@@ -71,7 +70,8 @@ impl Default for SubscriptionOptions {
 
 /// Deliveries of one durable consumer. It connects when it is first asked.
 pub struct NatsSubscription {
-    address: NatsAddress,
+    address: Arc<NatsAddress>,
+    servers: Arc<Servers>,
     shown: String,
     durable: String,
     filter: String,
@@ -79,6 +79,9 @@ pub struct NatsSubscription {
     line: Mutex<Option<Arc<Line>>>,
     request: Mutex<Option<Request>>,
     signals: Arc<Signals>,
+    /// The consumer sequence number of the last delivery, and whether one was skipped.
+    last_delivery: AtomicU64,
+    gap: AtomicBool,
 }
 
 impl fmt::Debug for NatsSubscription {
@@ -97,7 +100,7 @@ impl NatsSubscription {
     /// [`ErrorKind::Invalid`] for a malformed URL, name or pattern, and for an `ack_wait` under 300 ms.
     pub fn new(url: &str, consumer: &ConsumerName, options: SubscriptionOptions) -> Result<Self> {
         const DOING: &str = "reading a subscription";
-        let address = NatsAddress::parse(url)?;
+        let address = Arc::new(NatsAddress::parse(url)?);
         let durable = match &options.durable {
             None => percent::encode(consumer.as_str(), not_in_names).into_owned(),
             Some(name) if name.is_empty() || name.contains(not_in_names) => {
@@ -115,6 +118,11 @@ impl NatsSubscription {
         };
         Ok(Self {
             shown: address.to_string(),
+            servers: Servers::new(
+                Arc::clone(&address),
+                &options.client_name,
+                options.connect_timeout,
+            ),
             address,
             durable,
             filter,
@@ -122,6 +130,8 @@ impl NatsSubscription {
             line: Mutex::default(),
             request: Mutex::default(),
             signals: Arc::default(),
+            last_delivery: AtomicU64::new(0),
+            gap: AtomicBool::new(false),
         })
     }
 
@@ -134,7 +144,7 @@ impl NatsSubscription {
     /// The connection, made where there is none that is up.
     async fn line(&self) -> Result<Arc<Line>> {
         let mut slot = self.line.lock().await;
-        if let Some(line) = slot.take().filter(|line| line.is_up()) {
+        if let Some(line) = slot.take().filter(|line| line.takes_requests()) {
             return Ok(Arc::clone(slot.insert(line)));
         }
         let line = Line::open(self).await?;
@@ -190,6 +200,10 @@ impl NatsSubscription {
 
     fn read(&self, delivered: &jetstream::Message) -> Result<Delivery> {
         let info = delivered.info().map_err(|error| self.failed(error.to_string()))?;
+        let previous = self.last_delivery.swap(info.consumer_sequence, Ordering::Relaxed);
+        if info.consumer_sequence != previous.wrapping_add(1) {
+            self.gap.store(true, Ordering::Relaxed);
+        }
         let (position, times) = (info.stream_sequence, info.delivered);
         let receipt = delivered.reply.as_ref().map(ToString::to_string).unwrap_or_default();
         let content = match (self.options.decode)(&delivered.message) {
@@ -271,7 +285,7 @@ impl Subscription for NatsSubscription {
             Some(request) => request,
             None => {
                 let line = self.line().await?;
-                let request = match Request::make(&line, max).await {
+                let request = match Request::make(line, max).await {
                     Ok(request) => request,
                     Err(error) => {
                         self.line.lock().await.take();
@@ -285,7 +299,7 @@ impl Subscription for NatsSubscription {
         while deliveries.len() < max {
             let next = if deliveries.is_empty() {
                 tokio::select! {
-                    next = request.batch.next() => next,
+                    next = request.next() => next,
                     () = self.signals.wait() => None,
                 }
             } else {
@@ -301,9 +315,10 @@ impl Subscription for NatsSubscription {
             match next {
                 Some(Ok(delivered)) => deliveries.push(self.read(&delivered)?),
                 Some(Err(error)) => {
+                    let failed = Arc::clone(request.line());
                     *slot = None;
-                    // The durable may be gone: it is made anew, and the inbox knows what was handled.
-                    self.line.lock().await.take();
+                    // Reconnecting moves to another server, and recreates a deleted durable consumer.
+                    self.line.lock().await.take_if(|line| Arc::ptr_eq(line, &failed));
                     return self.broken(deliveries, &error.to_string());
                 }
                 None => {
@@ -317,6 +332,10 @@ impl Subscription for NatsSubscription {
             }
         }
         Ok(deliveries)
+    }
+
+    fn take_gap(&self) -> bool {
+        self.gap.swap(false, Ordering::Relaxed)
     }
 
     async fn acknowledge(&self, receipt: &Receipt) -> Result<()> {
@@ -342,7 +361,8 @@ impl Subscription for NatsSubscription {
     async fn outstanding(&self) -> Result<Outstanding> {
         let line = self.line().await?;
         // What we have told the server before this question is told when it is answered.
-        let info = line.stream.consumer_info(&self.durable).await;
+        let info =
+            line.stream.consumer_info(&self.durable).await.inspect_err(|_| line.mark_unfit());
         let info = info.map_err(|error| self.failed(error.to_string()))?;
         Ok(Outstanding {
             messages: u64::try_from(info.num_ack_pending).unwrap_or(u64::MAX),

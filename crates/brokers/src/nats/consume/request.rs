@@ -5,7 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_nats::Statistics;
+use async_nats::jetstream::Message;
 use async_nats::jetstream::consumer::pull::{Batch, BatchError};
+use futures_util::StreamExt;
 use tokio::time::Instant;
 
 use super::line::Line;
@@ -20,6 +22,9 @@ const OVERRUN: Duration = Duration::from_secs(6);
 pub(super) struct Request {
     pub(super) batch: Batch,
     since: Instant,
+    /// When the request was sent or last yielded a message.
+    active_at: Instant,
+    line: Arc<Line>,
     client: Arc<Statistics>,
     /// The connection it was made on: the n-th of the client's.
     connection: u64,
@@ -27,12 +32,33 @@ pub(super) struct Request {
 
 impl Request {
     /// Asks for messages, at most `max`.
-    pub(super) async fn make(line: &Line, max: usize) -> Result<Self, BatchError> {
-        let client = line.client.statistics();
+    pub(super) async fn make(line: Arc<Line>, max: usize) -> Result<Self, BatchError> {
+        let client = line.link.client.statistics();
         let connection = client.connects.load(Ordering::SeqCst);
         let asking = line.consumer.batch().max_messages(max.min(MESSAGES_MAX)).expires(FOR);
         let batch = asking.messages().await?;
-        Ok(Self { batch, since: Instant::now(), client, connection })
+        let since = Instant::now();
+        Ok(Self { batch, since, active_at: since, line, client, connection })
+    }
+
+    /// The next message. A healthy server ends the request when it expires, so in a cluster a longer
+    /// silence is an error.
+    pub(super) async fn next(&mut self) -> Option<Result<Message, async_nats::Error>> {
+        let deadline = self.active_at + 2 * FOR;
+        tokio::select! {
+            biased;
+            next = self.batch.next() => {
+                self.active_at = Instant::now();
+                next
+            }
+            () = tokio::time::sleep_until(deadline), if self.line.link.has_peers => {
+                Some(Err("the server stopped responding".into()))
+            }
+        }
+    }
+
+    pub(super) fn line(&self) -> &Arc<Line> {
+        &self.line
     }
 
     pub(super) fn overran(&self) -> bool {

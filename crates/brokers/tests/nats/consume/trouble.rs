@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use async_nats::jetstream::consumer::PullConsumer;
 use async_trait::async_trait;
+use futures_util::StreamExt;
 use sendoff_core::consumer::{ConsumerSettings, Handled, HandlerError, Step, StepError};
 use sendoff_core::inbox::{ConsumerName, DeliveryLook, InboxAdmin};
 use sendoff_core::{Consumer, Error, ErrorKind, Message};
@@ -181,4 +183,23 @@ async fn an_inbox_that_forgets_before_the_broker_does_is_refused() {
     Worker::of(consumer(accepted)).stop().await;
     ground.store.set_inbox_retention(Duration::from_secs(31 * 86_400)).await.unwrap();
     Worker::of(consumer(quick())).stop().await;
+}
+
+/// As when a thawed cluster node forwards the pull request of a client that has left.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_delivery_lost_without_a_disconnect_is_not_overtaken() {
+    let ground = Ground::new().await;
+    ground.publish(&[message(0, "a")]).await;
+    let log = Log::new();
+    let worker = ground.consume("billing", quick(), &log);
+    log.until(1).await;
+    let context = ground.server.context().await;
+    let durable: PullConsumer = context.get_consumer_from_stream("billing", "SUITE").await.unwrap();
+    let stale = durable.batch().max_messages(1).expires(super::PATIENCE);
+    let mut stale = stale.messages().await.unwrap();
+    context.get_stream("SUITE").await.unwrap();
+    ground.publish(&(1..10).map(|id| message(id, "a")).collect::<Vec<_>>()).await;
+    stale.next().await.unwrap().unwrap();
+    assert_eq!(log.until(10).await, (0..10).map(|id| id.to_string()).collect::<Vec<_>>());
+    worker.stop().await;
 }

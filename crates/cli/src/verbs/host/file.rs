@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use sendoff::backend::{Options, Setting};
 use sendoff::script::host::{ForeignQueue, Resident};
 use sendoff::script::{Limits, Tenant, check_name};
-use sendoff::{Error, ErrorKind, Result, StoreContext, store_drivers};
+use sendoff::{Error, ErrorKind, Result, StoreContext, store_drivers, target_drivers};
 use serde::Deserialize;
 use toml::de::{DeTable, Deserializer};
 
 use super::listen::{Listen, Openers, TOKENS_VARIABLE, Tokens};
 use super::places::{BucketEntry, Places, Queue, lie_apart};
-use crate::configuration::{Configuration, Value, take_store_settings};
+use crate::configuration::{Configuration, Value, take_settings};
 use crate::store::Store;
 
 const DOING: &str = "reading the host's file";
@@ -23,7 +24,8 @@ pub(super) struct HostFile {
     folder: PathBuf,
     subject: String,
     contents: Contents,
-    store_settings: Vec<Value>,
+    /// Of the store and of the queue.
+    settings: Vec<Value>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -78,6 +80,13 @@ struct Http {
     private: bool,
 }
 
+/// The settings of the broker that `queue.url` names.
+fn queue_settings(root: &DeTable<'_>) -> Option<&'static [Setting]> {
+    let queue = root.get("queue")?.get_ref().as_table()?;
+    let url = queue.get("url")?.get_ref().as_str()?;
+    Some(target_drivers().driver(url).ok()?.settings())
+}
+
 impl HostFile {
     /// Reads a file.
     ///
@@ -100,10 +109,12 @@ impl HostFile {
             Error::invalid(DOING, message).subject(format!("{}:{line}", path.display()))
         };
         let mut root = DeTable::parse(&text).map_err(malformed)?;
-        let store_settings = take_store_settings(path, &text, root.get_mut())?;
+        let mut known = store_drivers().settings();
+        known.extend(queue_settings(root.get_ref()).unwrap_or_default());
+        let settings = take_settings(&known, path, &text, root.get_mut())?;
         let contents = Contents::deserialize(Deserializer::from(root)).map_err(malformed)?;
         let folder = path.parent().map(Path::to_path_buf).unwrap_or_default();
-        let file = Self { folder, subject: path.display().to_string(), contents, store_settings };
+        let file = Self { folder, subject: path.display().to_string(), contents, settings };
         file.check()?;
         Ok(file)
     }
@@ -204,7 +215,7 @@ impl HostFile {
         let mut context = StoreContext::default();
         context.create = self.migrates();
         context.file = self.database_file();
-        Store::open_url(&configuration.with_file_values(&self.store_settings), self.url(), context)
+        Store::open_url(&configuration.with_file_values(&self.settings), self.url(), context)
     }
 
     /// The foreign queue, and which tenants it is for; `None` where there is only the store's own outbox.
@@ -215,6 +226,11 @@ impl HostFile {
         let Some(queue) = &self.contents.queue else { return Ok(None) };
         let tenants = self.contents.tenant.keys().cloned().collect();
         queue.source(tenants).map_err(|what| self.wrong(what))
+    }
+
+    /// The settings for the queue's subscription.
+    pub(super) fn queue_options(&self, configuration: &Configuration) -> Options {
+        configuration.options_over(&self.settings)
     }
 
     /// The folder of a tenant's scripts.

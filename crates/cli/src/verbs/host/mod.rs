@@ -80,9 +80,7 @@ async fn build(configuration: &Configuration, file: &HostFile) -> Result<(Host, 
     let settings = HostSettings::default();
     let mut host =
         Host::from_parts(store.outbox(), steps, residents, &settings, &outgoing, report)?;
-    for intake in
-        places.intakes(file.queue()?, &configuration.with_file_values(&[]).options()).await?
-    {
+    for intake in places.intakes(file.queue()?, &file.queue_options(configuration)).await? {
         host.take_in(store.inbox()?, intake)?;
     }
     Ok((host, store))
