@@ -33,7 +33,7 @@ impl Fault {
         match self {
             Self::KillRelay | Self::FreezeRelay => true,
             Self::CrashStore => store == StoreKind::Postgres,
-            Self::CrashBroker | Self::SilenceBroker => target == TargetKind::Nats,
+            Self::CrashBroker | Self::SilenceBroker => target != TargetKind::File,
         }
     }
 

@@ -152,7 +152,7 @@ fn start_relay(ground: &Ground, url: &str) -> Relays {
 fn survives(fault: Fault, role: Role) {
     let mut ground = Ground::start(StoreKind::Sqlite, TargetKind::File, Duration::ZERO).unwrap();
     let mut cluster = ground.block_on(NatsCluster::start(NatsConfig::default())).unwrap();
-    let config = json!({ "name": "CRASH", "subjects": ["CRASH.>"], "num_replicas": 3 });
+    let config = json!({ "name": "CRASH", "subjects": ["CRASH.>"], "num_replicas": 3, "allow_atomic": true });
     let (_, leader) =
         Api::connect(&ground, &cluster.node(0).url()).led("STREAM.CREATE.CRASH", &config, None);
     let victim = (leader + role as usize) % 3;

@@ -5,8 +5,7 @@ use std::net::SocketAddr;
 
 use sendoff_core::{Error, Result};
 
-use crate::nats::parameters::{self, Parameters};
-use crate::nats::security::Files;
+use crate::nats::parameters::{self, Files, Parameters};
 use crate::percent;
 
 const PORT_DEFAULT: u16 = 4222;

@@ -5,10 +5,10 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use sendoff_core::PublishError;
-use sendoff_core::publisher::HandOver;
 #[cfg(doc)]
 use sendoff_core::publisher::PublishClass;
+use sendoff_core::publisher::{HandOver, RunLimits, RunResult};
+use sendoff_core::{Message, PublishError};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::nats::NatsOptions;
@@ -18,11 +18,13 @@ use crate::nats::in_flight::{InFlight, lost};
 use crate::nats::life::{Greeted, Job, Life, QUEUE, Signals};
 use crate::nats::lock::lock;
 use crate::nats::refusal::{not_sent, unreachable_at};
+use crate::nats::runs::Runs;
 use crate::nats::servers::Servers;
 
 /// A connection that has been greeted.
 pub(crate) struct Connection {
     signals: Arc<Signals>,
+    runs: Arc<Runs>,
     jobs: mpsc::Sender<Job>,
     max_payload: usize,
     in_flight: Arc<InFlight>,
@@ -62,11 +64,11 @@ impl Connection {
             .map_err(|error| {
                 unreachable_at(address, &format!("cannot start the connection thread: {error}"))
             })?;
-        let Greeted { signals, max_payload } = greeted
+        let Greeted { signals, runs, max_payload } = greeted
             .await
             .unwrap_or_else(|_| Err(unreachable_at(address, "the connection thread stopped")))?;
         let stop = Mutex::new(Some(stop));
-        Ok(Self { signals, jobs, max_payload, in_flight, stop, gone })
+        Ok(Self { signals, runs, jobs, max_payload, in_flight, stop, gone })
     }
 
     /// The largest message, headers included, that the server takes.
@@ -99,11 +101,25 @@ impl Connection {
     /// # Errors
     /// The messages, where the connection is over or has too much to do.
     pub(crate) fn hand_over(&self, batch: HandOver) -> Result<(), HandOver> {
-        use mpsc::error::TrySendError::{Closed, Full};
-        match self.jobs.try_send(Job::Many(batch)) {
-            Ok(()) | Err(Closed(Job::One { .. }) | Full(Job::One { .. })) => Ok(()),
-            Err(Closed(Job::Many(batch)) | Full(Job::Many(batch))) => Err(batch),
+        let Ok(permit) = self.jobs.try_reserve() else { return Err(batch) };
+        permit.send(Job::Many(batch));
+        Ok(())
+    }
+
+    pub(crate) fn run_limits(&self) -> Option<RunLimits> {
+        self.runs.limits()
+    }
+
+    pub(crate) async fn publish_run(&self, messages: &[Arc<Message>]) -> RunResult {
+        let (confirmed, count) = oneshot::channel();
+        if self.jobs.send(Job::Run { messages: messages.to_vec(), confirmed }).await.is_err() {
+            return RunResult::declined();
         }
+        if let Ok(count) = count.await {
+            return RunResult::confirmed(count);
+        }
+        self.discard().await;
+        RunResult::failed(0, lost(&self.in_flight.ending().unwrap_or_default()))
     }
 
     /// Whether it only waits for outstanding replies before it closes.

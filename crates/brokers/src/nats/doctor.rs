@@ -8,6 +8,7 @@ use sendoff_core::store::Finding;
 
 use crate::nats::NatsOptions;
 use crate::nats::address::NatsAddress;
+use crate::nats::runs::Protocol;
 use crate::nats::servers::Servers;
 use crate::nats::standing::listen_too;
 use crate::nats::stream::{self, ApiError, Config, Info};
@@ -44,6 +45,7 @@ pub(crate) async fn examine(
             replicas(address, &info),
             retention(address.stream(), &info),
             room(address.stream(), &info),
+            ordered_runs(&info.config),
         ]),
         Ok(None) => findings.extend(missing(address, link.client.server_info().cluster.is_some())),
         Err(error) => findings.push(uninspected(address, &error)),
@@ -183,6 +185,19 @@ fn replicas(address: &NatsAddress, Info { config, cluster, .. }: &Info) -> Findi
         ),
         _ => Finding::ok(CHECK, count.to_string()),
     }
+}
+
+fn ordered_runs(config: &Config) -> Finding {
+    let wanted = Protocol::for_replicas(config.num_replicas);
+    let found = match Protocol::allowed_by(config) {
+        Some(protocol) => format!("on ({})", protocol.option()),
+        None => format!(
+            "off: one message per key and round trip; for more, set {} on the stream (NATS 2.{} or later)",
+            wanted.option(),
+            wanted.since()
+        ),
+    };
+    Finding::ok("ordered-runs", found)
 }
 
 fn retention(name: &str, Info { config, state, .. }: &Info) -> Finding {

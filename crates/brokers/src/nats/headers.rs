@@ -15,6 +15,8 @@ use sendoff_core::{Error, ErrorKind, Headers, Message, Result};
 use crate::percent;
 
 const MSG_ID: &str = "Nats-Msg-Id";
+/// Begins the headers that the server stores with the messages of an atomic batch.
+const BATCH: &str = "Nats-Batch-";
 const ID: &str = "Sendoff-Id";
 const SOURCE: &str = "Sendoff-Source";
 const TOPIC: &str = "Sendoff-Topic";
@@ -92,6 +94,11 @@ impl Packed {
     pub(crate) fn wire_bytes(&self) -> usize {
         // `Name: value\r\n` has two bytes more than name and value with a NUL each.
         "NATS/1.0\r\n\r\n".len() + self.text.len() + 2 * self.count
+    }
+
+    /// Whether the text could hide a batch header from the server, as with `Nats-Msg-Id`.
+    pub(crate) fn mentions_batch(&self) -> bool {
+        self.text.contains(BATCH)
     }
 
     /// The headers as the client library takes them.
@@ -214,7 +221,7 @@ pub fn read_delivery(delivery: &async_nats::Message) -> Result<Message> {
     let mut own = Headers::new();
     for (name, _) in headers.iter() {
         let name: &str = name.as_ref();
-        if [MSG_ID, ID, SOURCE, TOPIC, KEY, ENCODED].contains(&name) {
+        if [MSG_ID, ID, SOURCE, TOPIC, KEY, ENCODED].contains(&name) || name.starts_with(BATCH) {
             continue;
         }
         let decoded =

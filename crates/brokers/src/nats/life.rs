@@ -12,8 +12,8 @@ use std::time::Duration;
 use async_nats::{Client, ConnectOptions, Event, ServerError, Subject, Subscriber};
 use bytes::Bytes;
 use futures_util::StreamExt;
-use sendoff_core::PublishError;
 use sendoff_core::publisher::{HandOver, PublishClass};
+use sendoff_core::{Message, PublishError};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::nats::NatsOptions;
@@ -23,6 +23,7 @@ use crate::nats::headers::Packed;
 use crate::nats::in_flight::{Asker, InFlight};
 use crate::nats::lock::lock;
 use crate::nats::refusal::{not_sent, oversize, refusal, unreachable_at};
+use crate::nats::runs::{Protocol, Runs};
 use crate::nats::servers::{Link, Servers};
 use crate::nats::standing::Standing;
 use crate::nats::stream;
@@ -57,6 +58,7 @@ impl Signals {
 
 pub(super) struct Greeted {
     pub(super) signals: Arc<Signals>,
+    pub(super) runs: Arc<Runs>,
     /// The largest message, headers included, that the server takes.
     pub(super) max_payload: usize,
 }
@@ -71,6 +73,10 @@ pub(super) enum Job {
         answer: oneshot::Sender<Result<(), PublishError>>,
     },
     Many(HandOver),
+    Run {
+        messages: Vec<Arc<Message>>,
+        confirmed: oneshot::Sender<usize>,
+    },
 }
 
 impl Job {
@@ -78,6 +84,7 @@ impl Job {
     fn refuse(self, error: &PublishError) {
         match self {
             Self::One { answer, .. } => Asker::Caller(answer).refuse(error.clone()),
+            Self::Run { confirmed, .. } => drop(confirmed.send(0)),
             Self::Many(HandOver { messages, answers }) => {
                 for (ticket, _) in messages {
                     answers.answer(ticket, Err(error.clone()));
@@ -101,6 +108,7 @@ pub(super) struct Life {
     in_flight: Arc<InFlight>,
     servers: Arc<Servers>,
     standing: Arc<Standing>,
+    runs: Arc<Runs>,
     signals: Arc<Signals>,
 }
 
@@ -112,7 +120,8 @@ impl Life {
         servers: Arc<Servers>,
     ) -> Self {
         let standing = Arc::new(Standing::new(Arc::clone(&address), options.connect_timeout));
-        Self { address, options, in_flight, servers, standing, signals: Arc::default() }
+        let runs = Arc::new(Runs::new(Arc::clone(&address)));
+        Self { runs, address, options, in_flight, servers, standing, signals: Arc::default() }
     }
 
     /// From the greeting to the end: returns when the socket and everything queued are gone, and
@@ -173,13 +182,18 @@ impl Life {
         };
         let client = link.client.clone();
         let max_payload = client.server_info().max_payload;
-        let greeted = Greeted { signals: Arc::clone(&self.signals), max_payload };
+        let greeted = Greeted {
+            signals: Arc::clone(&self.signals),
+            runs: Arc::clone(&self.runs),
+            max_payload,
+        };
         if ready.send(Ok(greeted)).is_err() {
             return "the connection attempt was cancelled".to_owned();
         }
         tokio::select! {
             () = self.publish(&client, &inbox, queue, taken) => {}
             () = self.hand_out(&client, &inbox, answers) => {}
+            () = self.runs.keep_inspecting(&client, self.options.connect_timeout) => {}
             () = self.signals.over.notified() => {}
             () = self.drain_when_unfit(), if link.has_peers => {
                 return format!("moving to another server of {}", self.address);
@@ -197,7 +211,7 @@ impl Life {
         self.signals.draining.store(true, Ordering::Relaxed);
         for _ in 0..STEPS_MAX {
             tokio::time::sleep(STEP).await;
-            if self.in_flight.is_idle() {
+            if self.in_flight.is_idle() && self.runs.is_idle() {
                 return;
             }
         }
@@ -223,6 +237,10 @@ impl Life {
                     Job::One { subject, headers, body, answer } => {
                         let sending = Sending { subject: subject.into(), headers, body };
                         self.send(client, inbox, sending, Asker::Caller(answer)).await;
+                    }
+                    Job::Run { confirmed, .. } if confirmed.is_closed() => {}
+                    Job::Run { messages, confirmed } => {
+                        self.runs.start(client, &messages, confirmed).await
                     }
                     Job::Many(mut handed) => {
                         // Taken one by one: what is left when the connection ends was not sent.
@@ -317,10 +335,13 @@ impl Life {
         if self.address.create() {
             // Short, so that the reason is reported before the publish times out.
             let (window, wait) = (self.options.duplicate_window, self.options.connect_timeout / 3);
-            stream::create(client, &self.address, window, wait)
+            let protocol = Protocol::for_replicas(self.address.replicas().unwrap_or(1));
+            let option = protocol.is_known_to(client).then(|| protocol.option());
+            stream::create(client, &self.address, window, option, wait)
                 .await
                 .map_err(|why| self.unreachable(&why))?;
         }
+        self.runs.inspect(client, self.options.connect_timeout / 2).await;
         Ok((link, inbox, answers))
     }
 
@@ -342,9 +363,10 @@ impl Life {
             });
         let signals = Arc::clone(&self.signals);
         let in_flight = Arc::clone(&self.in_flight);
+        let runs = Arc::clone(&self.runs);
         options = options.event_callback(move |event| {
             match event {
-                Event::ServerError(error) => note(&signals, &in_flight, &error),
+                Event::ServerError(error) => note(&signals, &in_flight, &runs, &error),
                 Event::LameDuckMode => signals.unfit.notify_one(),
                 _ => {}
             }
@@ -389,11 +411,12 @@ impl Drop for Unsaid {
 
 /// Keeps what the server complained of; a subject that this user may not publish to fails those
 /// who wait for it, since nothing else will answer them.
-fn note(signals: &Signals, in_flight: &InFlight, error: &ServerError) {
+fn note(signals: &Signals, in_flight: &InFlight, runs: &Runs, error: &ServerError) {
     let text = match error {
         ServerError::Other(text) => text.clone(),
         other => other.to_string(),
     };
+    runs.note_server_error(text.clone());
     if let Some(subject) =
         text.split_once("for Publish to \"").and_then(|(_, rest)| rest.strip_suffix('"'))
     {

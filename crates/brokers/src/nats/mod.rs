@@ -50,6 +50,11 @@
 //! that a message cannot override these headers or send directives such as `Nats-Rollup`.
 //! [`read_delivery`] reverses the encoding.
 //!
+//! # Ordered runs
+//!
+//! The publisher takes [ordered runs](sendoff_core::Publisher::publish_run) if a replicated stream has
+//! `allow_atomic` (NATS 2.12) or an unreplicated one has `allow_batched` (2.14). `create=true` sets these.
+//!
 //! # Publish results
 //!
 //! Success requires an acknowledgement, possibly marked `duplicate`, from the stream named in the URL.
@@ -78,6 +83,7 @@ mod lock;
 mod parameters;
 mod publisher;
 mod refusal;
+mod runs;
 mod security;
 mod servers;
 mod standing;

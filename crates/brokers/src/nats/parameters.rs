@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use crate::nats::security::{Files, Identity};
 use crate::percent;
 use crate::tls::TlsFiles;
 
@@ -29,6 +28,22 @@ pub(super) struct Parameters {
     pub(super) seeds_only: bool,
     pub(super) tls_first: bool,
     pub(super) files: Files,
+}
+
+/// The files that a URL names.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Files {
+    pub(crate) identity: Option<Identity>,
+    pub(crate) tls: TlsFiles,
+}
+
+/// A file with a secret of our own.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Identity {
+    /// A JWT and the seed that belongs to it, as NATS' own tools write them.
+    Credentials(PathBuf),
+    /// The seed of an nkey alone.
+    Nkey(PathBuf),
 }
 
 /// Takes the query of a URL apart.
@@ -119,8 +134,7 @@ mod tests {
 
     use proptest::prelude::*;
 
-    use super::parse;
-    use crate::nats::security::Identity;
+    use super::{Identity, parse};
 
     #[test]
     fn every_parameter_is_read() {

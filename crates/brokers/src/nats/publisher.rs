@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use async_trait::async_trait;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
-use sendoff_core::publisher::{HandOver, PublisherLimits};
+use sendoff_core::publisher::{HandOver, PublisherLimits, RunLimits, RunResult};
 use sendoff_core::{Message, PublishError, Publisher, Result};
 
 use crate::nats::NatsOptions;
@@ -167,6 +167,17 @@ impl Publisher for NatsPublisher {
         match self.current() {
             Some(connection) if !connection.is_draining() => connection.hand_over(batch),
             _ => Err(batch),
+        }
+    }
+
+    fn run_limits(&self, _: &Message) -> Option<RunLimits> {
+        self.current()?.run_limits()
+    }
+
+    async fn publish_run(&self, messages: &[Arc<Message>]) -> RunResult {
+        match self.connection().await {
+            Ok(connection) => connection.publish_run(messages).await,
+            Err(error) => RunResult::failed(0, error),
         }
     }
 

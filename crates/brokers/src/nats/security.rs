@@ -1,7 +1,7 @@
 //! TLS, and who we are to the server: what is read from files, at each connect.
 
 use std::error::Error as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
@@ -12,24 +12,9 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{self, ClientConfig};
 
 use crate::nats::address::{Endpoint, Login, NatsAddress};
+use crate::nats::parameters::Identity;
 use crate::nats::verifier::AnyName;
-use crate::tls::{TlsFiles, client_config, roots};
-
-/// The files that a URL names.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Files {
-    pub(crate) identity: Option<Identity>,
-    pub(crate) tls: TlsFiles,
-}
-
-/// A file with a secret of our own.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Identity {
-    /// A JWT and the seed that belongs to it, as NATS' own tools write them.
-    Credentials(PathBuf),
-    /// The seed of an nkey alone.
-    Nkey(PathBuf),
-}
+use crate::tls::{client_config, roots};
 
 /// Adds to the options what the address says about TLS and login. Reads the files anew, so that
 /// credentials that were renewed count from the next connect on.

@@ -11,6 +11,7 @@ use serde_json::json;
 
 use crate::nats::address::NatsAddress;
 
+const INVALID_JSON: u16 = 10025;
 const NOT_FOUND: u16 = 10059;
 const SUBJECTS_OVERLAP: u16 = 10065;
 
@@ -28,7 +29,7 @@ pub(super) struct Info {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Config {
+pub(crate) struct Config {
     pub(super) subjects: Vec<String>,
     pub(super) storage: String,
     pub(super) persist_mode: String,
@@ -37,6 +38,9 @@ pub(super) struct Config {
     pub(super) max_msgs: i64,
     pub(super) max_bytes: i64,
     pub(super) num_replicas: u8,
+    pub(super) max_msg_size: i64,
+    pub(super) allow_atomic: bool,
+    pub(super) allow_batched: bool,
     pub(super) no_ack: bool,
     pub(super) sealed: bool,
     #[serde(rename = "duplicate_window")]
@@ -141,7 +145,7 @@ fn parse(payload: &[u8]) -> Result<Option<Info>, ApiError> {
     }
 }
 
-/// Creates the stream if it is missing. Never modifies an existing one.
+/// Creates the stream if it is missing, with `option` enabled if possible. Never modifies an existing one.
 ///
 /// # Errors
 /// The server's reason, and what to do.
@@ -149,6 +153,7 @@ pub(super) async fn create(
     client: &Client,
     address: &NatsAddress,
     duplicate_window: Duration,
+    option: Option<&str>,
     wait: Duration,
 ) -> Result<(), String> {
     // A user who may not inspect the stream may still publish to it.
@@ -163,7 +168,16 @@ pub(super) async fn create(
         "num_replicas": address.replicas().unwrap_or(1),
         "duplicate_window": i64::try_from(duplicate_window.as_nanos()).unwrap_or(i64::MAX),
     });
-    let Err(error) = request(client, address, "CREATE", config.to_string(), wait).await else {
+    let mut preferred = config.clone();
+    if let Some(option) = option {
+        preferred[option] = json!(true);
+    }
+    let mut created = request(client, address, "CREATE", preferred.to_string(), wait).await;
+    // The server that handles the request can be older than the one we are connected to.
+    if created.as_ref().is_err_and(|error| error.err_code == INVALID_JSON) {
+        created = request(client, address, "CREATE", config.to_string(), wait).await;
+    }
+    let Err(error) = created else {
         tracing::info!(target = %address, subject, "created the stream");
         return Ok(());
     };

@@ -6,6 +6,7 @@ mod cluster;
 mod consume;
 mod doctor;
 mod hand_over;
+mod runs;
 mod security;
 mod server;
 mod stream;

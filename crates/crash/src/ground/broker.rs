@@ -9,8 +9,8 @@ use async_nats::jetstream::{self, consumer::DeliverPolicy, consumer::pull};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::StreamExt;
-use sendoff_conformance::servers::Nats;
-use serde_json::Value;
+use sendoff_conformance::servers::{Nats, NatsConfig};
+use serde_json::{Value, json};
 
 use crate::failed;
 use crate::ledger::Arrival;
@@ -39,19 +39,25 @@ pub(super) enum Broker {
 }
 
 impl Broker {
-    pub(super) async fn nats(dedup_window: Duration) -> io::Result<Self> {
-        let server = Nats::start()?;
-        let stream = jetstream::stream::Config {
-            name: STREAM.to_owned(),
-            subjects: vec![format!("{STREAM}.>")],
-            duplicate_window: dedup_window,
-            ..jetstream::stream::Config::default()
-        };
-        jetstream(&server)
+    pub(super) async fn nats(dedup_window: Duration, batched: bool) -> io::Result<Self> {
+        let server =
+            if batched { Nats::start_current(NatsConfig::default())? } else { Nats::start()? };
+        let mut config = json!({
+            "name": STREAM,
+            "subjects": [format!("{STREAM}.>")],
+            "duplicate_window": dedup_window.as_nanos(),
+        });
+        if batched {
+            config["allow_batched"] = json!(true);
+        }
+        let reply: Value = jetstream(&server)
             .await?
-            .create_stream(stream)
+            .request(format!("STREAM.CREATE.{STREAM}"), &config)
             .await
-            .map_err(|error| failed("making the stream", error))?;
+            .map_err(|error| failed("creating the stream", error))?;
+        if let Some(error) = reply.get("error") {
+            return Err(failed("creating the stream", error));
+        }
         Ok(Self::Nats { server, seen: 0 })
     }
 

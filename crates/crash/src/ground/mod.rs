@@ -38,6 +38,8 @@ pub enum StoreKind {
 pub enum TargetKind {
     /// A private NATS server with JetStream.
     Nats,
+    /// A current NATS server, with a stream that takes ordered runs.
+    NatsBatched,
     /// A file of JSON lines.
     File,
 }
@@ -72,7 +74,8 @@ impl Ground {
                 StoreKind::Sqlite => Store::sqlite(folder.path()).await?,
             };
             let broker = match target {
-                TargetKind::Nats => Broker::nats(dedup_window).await?,
+                TargetKind::Nats => Broker::nats(dedup_window, false).await?,
+                TargetKind::NatsBatched => Broker::nats(dedup_window, true).await?,
                 TargetKind::File => Broker::file(folder.path()),
             };
             io::Result::Ok((store, broker))

@@ -1,0 +1,232 @@
+//! Ordered runs on one connection, as JetStream batches (NATS ADR-50).
+//!
+//! A run never blames a message. Whatever it does not confirm, the relay publishes one at a time,
+//! which finds the exact error.
+
+mod protocol;
+mod replies;
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_nats::{Client, Subject, Subscriber};
+use futures_util::StreamExt;
+use sendoff_core::Message;
+use sendoff_core::publisher::RunLimits;
+use tokio::sync::{Notify, broadcast, oneshot};
+use tokio::time::{sleep, timeout};
+
+use crate::nats::address::NatsAddress;
+use crate::nats::headers::Packed;
+use crate::nats::lock::lock;
+use crate::nats::stream::{self, Config};
+use crate::nats::subject::{Subjects, overlap};
+
+pub(super) use protocol::Protocol;
+use replies::{Outcome, Replies};
+
+/// The server's default limit for an atomic batch.
+const MESSAGES_MAX: usize = 1_000;
+/// Bounds on the interval between reads of the stream's configuration.
+const REFRESH_MIN: Duration = Duration::from_secs(1);
+const REFRESH_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(super) struct Runs {
+    address: Arc<NatsAddress>,
+    support: Mutex<Option<(Protocol, Arc<Config>)>>,
+    /// Zero once runs are ruled out for this connection.
+    messages_max: AtomicUsize,
+    /// The stream's configuration may have changed.
+    stale: Notify,
+    /// The server's errors. A permission violation is the only response to what it forbids.
+    server_errors: broadcast::Sender<String>,
+}
+
+/// A run that has been sent.
+struct Sent {
+    inbox: String,
+    last_subject: Subject,
+    len: usize,
+    subscriber: Subscriber,
+    errors: broadcast::Receiver<String>,
+}
+
+impl Runs {
+    pub(super) fn new(address: Arc<NatsAddress>) -> Self {
+        Self {
+            address,
+            support: Mutex::default(),
+            messages_max: AtomicUsize::new(MESSAGES_MAX),
+            stale: Notify::new(),
+            server_errors: broadcast::Sender::new(128),
+        }
+    }
+
+    pub(super) fn limits(&self) -> Option<RunLimits> {
+        let max = self.messages_max.load(Ordering::Relaxed);
+        (max > 1 && lock(&self.support).is_some()).then(|| RunLimits::new(max))
+    }
+
+    /// Whether nothing is waiting for a reply.
+    pub(super) fn is_idle(&self) -> bool {
+        self.server_errors.receiver_count() == 0
+    }
+
+    pub(super) fn note_server_error(&self, text: String) {
+        drop(self.server_errors.send(text));
+    }
+
+    /// Reads which protocol the stream allows.
+    pub(super) async fn inspect(&self, client: &Client, wait: Duration) {
+        if !Protocol::Atomic.is_known_to(client) || self.messages_max.load(Ordering::Relaxed) == 0 {
+            return;
+        }
+        let mut errors = self.server_errors.subscribe();
+        let api = format!(".STREAM.INFO.{}\"", self.address.stream());
+        tokio::select! {
+            info = stream::info(client, &self.address, wait) => match info {
+                Ok(Some(stream::Info { config, .. })) => {
+                    let protocol = Protocol::allowed_by(&config);
+                    *lock(&self.support) = protocol.map(|protocol| (protocol, Arc::new(config)));
+                }
+                Ok(None) | Err(_) => self.stale.notify_one(),
+            },
+            _ = next_error(&mut errors, |text| text.contains(&api)) => {
+                self.messages_max.store(0, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Follows changes to the stream. Never returns.
+    pub(super) async fn keep_inspecting(&self, client: &Client, wait: Duration) {
+        loop {
+            sleep(REFRESH_MIN).await;
+            let _ = timeout(REFRESH_MAX - REFRESH_MIN, self.stale.notified()).await;
+            self.inspect(client, wait).await;
+        }
+    }
+
+    /// Sends a run and reports to `confirmed` later. The caller sends one run at a time, so the
+    /// connection uses one of the server's batch slots however many runs await their result.
+    pub(super) async fn start(
+        self: &Arc<Self>,
+        client: &Client,
+        messages: &[Arc<Message>],
+        mut confirmed: oneshot::Sender<usize>,
+    ) {
+        match self.send(client, messages).await {
+            Ok(Some(sent)) => {
+                let runs = Arc::clone(self);
+                tokio::spawn(async move {
+                    tokio::select! {
+                        Some(count) = runs.wait(sent) => drop(confirmed.send(count)),
+                        () = confirmed.closed() => {}
+                    }
+                });
+            }
+            Ok(None) => drop(confirmed.send(0)),
+            // Dropping the sender reports an unknown outcome.
+            Err(error) => tracing::debug!(%error, "failed to send an ordered run"),
+        }
+    }
+
+    async fn send(
+        &self,
+        client: &Client,
+        messages: &[Arc<Message>],
+    ) -> Result<Option<Sent>, async_nats::Error> {
+        let Some((protocol, config)) = lock(&self.support).clone() else { return Ok(None) };
+        let members = self.members(messages, &config, client.server_info().max_payload);
+        let [_, .., (last_subject, _)] = members.as_slice() else { return Ok(None) };
+        let inbox = client.new_inbox();
+        let sent = Sent {
+            errors: self.server_errors.subscribe(),
+            subscriber: client.subscribe(format!("{inbox}.>")).await?,
+            last_subject: last_subject.clone(),
+            len: members.len(),
+            inbox,
+        };
+        for (index, ((subject, headers), message)) in members.into_iter().zip(messages).enumerate()
+        {
+            let (mut headers, body) = (headers.unpack(), message.body().clone());
+            match protocol.frame(&sent.inbox, index + 1, sent.len, &mut headers) {
+                Some(reply) => {
+                    client.publish_with_reply_and_headers(subject, reply, headers, body).await?;
+                }
+                None => client.publish_with_headers(subject, headers, body).await?,
+            }
+        }
+        Ok(Some(sent))
+    }
+
+    /// The leading messages that will reach the stream's batch logic. Any other could be stored by
+    /// another stream, or leave the batch open on the server.
+    fn members(
+        &self,
+        messages: &[Arc<Message>],
+        config: &Config,
+        max_payload: usize,
+    ) -> Vec<(Subject, Packed)> {
+        let stream_max = usize::try_from(config.max_msg_size).unwrap_or(usize::MAX);
+        let bytes_max = max_payload.min(stream_max).saturating_sub(protocol::HEADER_BYTES_MAX);
+        let mut subjects = Subjects::default();
+        let member = |message: &Arc<Message>| {
+            let subject = subjects.of(self.address.prefix(), message.topic());
+            let headers = Packed::of(message);
+            let fits = message.body().len() + headers.wire_bytes() <= bytes_max
+                && !headers.mentions_batch()
+                && config.subjects.iter().any(|filter| overlap(filter, &subject));
+            fits.then_some((subject, headers))
+        };
+        messages.iter().map_while(member).collect()
+    }
+
+    /// How many messages are confirmed; `None` if the connection ends first.
+    async fn wait(&self, sent: Sent) -> Option<usize> {
+        let Sent { inbox, last_subject, len, mut subscriber, mut errors } = sent;
+        let mut replies = Replies::new(&self.address, len);
+        let commit = format!("Publish to \"{last_subject}\"");
+        let is_fatal = |text: &str| text.contains(&commit) || text.contains(&inbox);
+        loop {
+            let reply = tokio::select! {
+                biased;
+                reply = subscriber.next() => reply?,
+                error = next_error(&mut errors, is_fatal) => {
+                    if error.contains(&inbox) {
+                        self.messages_max.store(0, Ordering::Relaxed);
+                    }
+                    return Some(0);
+                }
+            };
+            let Some(position) = protocol::position(&reply.subject) else { continue };
+            match replies.read(position, &reply.payload) {
+                Outcome::Pending => {}
+                Outcome::TooLong => {
+                    self.messages_max.fetch_min(len / 2, Ordering::Relaxed);
+                    return Some(0);
+                }
+                Outcome::Confirmed(count) => {
+                    if count < len {
+                        self.stale.notify_one();
+                    }
+                    return Some(count);
+                }
+            }
+        }
+    }
+}
+
+async fn next_error(
+    errors: &mut broadcast::Receiver<String>,
+    wanted: impl Fn(&str) -> bool,
+) -> String {
+    loop {
+        match errors.recv().await {
+            Ok(text) if wanted(&text) => return text,
+            Ok(_) | Err(broadcast::error::RecvError::Lagged(_)) => {}
+            Err(broadcast::error::RecvError::Closed) => std::future::pending().await,
+        }
+    }
+}
