@@ -54,7 +54,7 @@ impl Fault {
     }
 }
 
-/// The failing node's role in the stream.
+/// The failing node's role in the stream. A leader also leads the durable consumer.
 #[derive(Debug, Clone, Copy)]
 enum Role {
     Leader,
@@ -123,6 +123,18 @@ impl<'a> Api<'a> {
         })
     }
 
+    fn move_consumer_to(&self, node: usize) {
+        let placement = json!({ "placement": { "preferred": format!("n{node}") } });
+        wait_for("the consumer to move", || {
+            if self.led(CONSUMER_INFO, &json!({}), None).1 == node {
+                return Some(());
+            }
+            let request = self.1.request("CONSUMER.LEADER.STEPDOWN.CRASH.ledger", &placement);
+            let _: Value = self.0.block_on(request).ok()?;
+            None
+        });
+    }
+
     fn stored(&self, not: Option<usize>) -> u64 {
         self.led(STREAM_INFO, &json!({}), not).0["state"]["messages"].as_u64().unwrap()
     }
@@ -163,6 +175,10 @@ fn survives(fault: Fault, role: Role) {
     let writers = Writers::start(&ground.books(), 2, scaled(60.0, 200.0), 1).unwrap();
     let applied = |what, count| wait_for(what, || (recorder.count() >= count).then_some(()));
     applied("the first messages", 30);
+    if matches!(role, Role::Leader) {
+        api.move_consumer_to(victim);
+        applied("the consumer's new leader", recorder.count() + 10);
+    }
 
     fault.inject(&mut cluster, victim);
     let failed_at = Instant::now();

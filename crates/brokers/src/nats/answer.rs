@@ -11,8 +11,10 @@ use crate::nats::address::NatsAddress;
 /// What came back for one publish.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
-    /// The named stream has the message, now or since an earlier publish of the same id.
+    /// The named stream has the message.
     Stored,
+    /// It already had a message with this id.
+    Duplicate,
     /// Nobody listens on the subject: no stream takes it.
     NoResponders,
     /// Anything else.
@@ -81,6 +83,7 @@ pub(crate) fn read(
         )));
     }
     match (reply.stream, reply.seq) {
+        (Some(by), Some(1..)) if by == stream && reply.duplicate => Answer::Duplicate,
         (Some(by), Some(1..)) if by == stream => Answer::Stored,
         (Some(by), Some(1..)) => Answer::Refused(PublishError::failed(format!(
             "stream {by} stored {subject} instead of {stream}: assign the subject to the \
@@ -148,13 +151,13 @@ mod tests {
 
     #[test]
     fn only_the_named_streams_acknowledgement_counts() {
-        for ack in [
-            r#"{"stream":"ORDERS", "seq":1}"#,
-            r#"{"stream":"ORDERS", "seq":7,"duplicate": true}"#,
-            r#"{"stream":"ORDERS","seq":7,"domain":"hub"}"#,
-        ] {
+        for ack in
+            [r#"{"stream":"ORDERS", "seq":1}"#, r#"{"stream":"ORDERS","seq":7,"domain":"hub"}"#]
+        {
             assert_eq!(read(None, ack.as_bytes(), &orders(), "ORDERS.a"), Answer::Stored);
         }
+        let duplicate = br#"{"stream":"ORDERS", "seq":7,"duplicate": true}"#;
+        assert_eq!(read(None, duplicate, &orders(), "ORDERS.a"), Answer::Duplicate);
         let staged = r#"{"stream":"ORDERS","seq":0,"duplicate":true}"#;
         assert!(matches!(class(staged), PublishClass::Throttled { .. }));
         for no_ack in [

@@ -2,6 +2,7 @@
 //! never comes back. Its inside is in `life`.
 
 use std::fmt;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -43,6 +44,7 @@ impl Connection {
         address: &Arc<NatsAddress>,
         options: &NatsOptions,
         servers: &Arc<Servers>,
+        duplicates: Arc<AtomicU64>,
     ) -> Result<Self, PublishError> {
         let (ready, greeted) = oneshot::channel();
         let (stop, stopped) = oneshot::channel();
@@ -54,6 +56,7 @@ impl Connection {
             options.clone(),
             Arc::clone(&in_flight),
             Arc::clone(servers),
+            duplicates,
         );
         std::thread::Builder::new()
             .name("sendoff-nats".to_owned())

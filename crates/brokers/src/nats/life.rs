@@ -5,7 +5,7 @@
 //! goes, the socket and everything that waits to be written go with it, at once.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -107,6 +107,7 @@ pub(super) struct Life {
     options: NatsOptions,
     in_flight: Arc<InFlight>,
     servers: Arc<Servers>,
+    duplicates: Arc<AtomicU64>,
     standing: Arc<Standing>,
     runs: Arc<Runs>,
     signals: Arc<Signals>,
@@ -118,10 +119,20 @@ impl Life {
         options: NatsOptions,
         in_flight: Arc<InFlight>,
         servers: Arc<Servers>,
+        duplicates: Arc<AtomicU64>,
     ) -> Self {
         let standing = Arc::new(Standing::new(Arc::clone(&address), options.connect_timeout));
         let runs = Arc::new(Runs::new(Arc::clone(&address)));
-        Self { runs, address, options, in_flight, servers, standing, signals: Arc::default() }
+        Self {
+            runs,
+            address,
+            options,
+            in_flight,
+            servers,
+            duplicates,
+            standing,
+            signals: Arc::default(),
+        }
     }
 
     /// From the greeting to the end: returns when the socket and everything queued are gone, and
@@ -295,6 +306,10 @@ impl Life {
             let status = answer.status.map(|status| status.as_u16());
             match answer::read(status, &answer.payload, &self.address, &waiting.subject) {
                 Answer::Stored => waiting.asker.answer(Ok(())),
+                Answer::Duplicate => {
+                    self.duplicates.fetch_add(1, Ordering::Relaxed);
+                    waiting.asker.answer(Ok(()));
+                }
                 Answer::Refused(error) => {
                     self.signals.note_refusal(&error);
                     waiting.asker.refuse(error);

@@ -1,6 +1,6 @@
 //! The publisher: connects when it is first needed, and again when the connection is over.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
@@ -28,6 +28,7 @@ pub struct NatsPublisher {
     /// The server's `max_payload`, once it has been seen; kept over reconnects.
     max_payload: AtomicUsize,
     servers: Arc<Servers>,
+    duplicates: Arc<AtomicU64>,
 }
 
 type Connecting = Shared<BoxFuture<'static, Result<Arc<Connection>, PublishError>>>;
@@ -68,6 +69,7 @@ impl NatsPublisher {
             ),
             address,
             options,
+            duplicates: Arc::default(),
             slot: Mutex::new(Slot::Empty),
             max_payload: AtomicUsize::new(usize::MAX),
         })
@@ -117,8 +119,8 @@ impl NatsPublisher {
 
     fn connect(&self) -> Connecting {
         let (address, options) = (Arc::clone(&self.address), self.options.clone());
-        let servers = Arc::clone(&self.servers);
-        async move { Connection::open(&address, &options, &servers).await.map(Arc::new) }
+        let (servers, duplicates) = (Arc::clone(&self.servers), Arc::clone(&self.duplicates));
+        async move { Connection::open(&address, &options, &servers, duplicates).await.map(Arc::new) }
             .boxed()
             .shared()
     }
@@ -197,6 +199,10 @@ impl Publisher for NatsPublisher {
         if let Some(connection) = connection {
             connection.discard().await;
         }
+    }
+
+    fn duplicates(&self) -> u64 {
+        self.duplicates.load(Ordering::Relaxed)
     }
 
     async fn close(&self) {

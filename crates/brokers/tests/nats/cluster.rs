@@ -162,3 +162,27 @@ async fn a_domain_reaches_the_hubs_stream_through_a_leaf_node() {
     let found = expect(&leaf.url("SUITE?domain=typo"), "stream", Grade::Warning).await;
     assert!(found.contains("domain typo"), "{found}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_does_not_trust_a_leader_that_is_cut_off() {
+    let mut cluster = NatsCluster::start(NatsConfig::default()).await.unwrap();
+    let seed = cluster.node(0).url();
+    let url = format!("{seed}/SUITE?create=true&replicas=3");
+    deliver(&publisher(&url), "1").await;
+    receive(&subscription(&url), "1").await;
+    let context = async_nats::jetstream::new(async_nats::connect(seed).await.unwrap());
+    let info = context.get_stream("SUITE").await.unwrap().consumer_info("billing").await.unwrap();
+    let leader = info.cluster.unwrap().leader.unwrap()[1..].parse().unwrap();
+    let subscription =
+        subscription(&format!("{}/SUITE?discover=false", cluster.node(leader).url()));
+    subscription.outstanding().await.unwrap();
+    cluster.routes(leader).for_each(Proxy::stall);
+    let begun = Instant::now();
+    let error = loop {
+        match subscription.next(1).await {
+            Ok(_) => assert!(begun.elapsed() < PATIENCE),
+            Err(error) => break error,
+        }
+    };
+    assert!(error.to_string().contains("lost its quorum"), "{error}");
+}

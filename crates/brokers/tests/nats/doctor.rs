@@ -41,7 +41,7 @@ async fn a_stream_is_full_before_it_reaches_its_byte_limit() {
     expect(&url, "room", Grade::Failure).await;
     let stream = server.context().await.get_stream("SUITE").await.unwrap();
     assert!(stream.cached_info().state.bytes < 10_000);
-    stream.delete_message(1).await.unwrap();
+    stream.delete_message(stream.cached_info().state.last_sequence).await.unwrap();
     expect(&url, "room", Grade::Warning).await;
 }
 

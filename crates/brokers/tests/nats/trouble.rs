@@ -246,6 +246,8 @@ async fn no_header_of_a_message_hides_the_id_from_the_server() {
         publish(&publisher, &message).await.unwrap();
     }
     assert_eq!(server.arrived("SUITE").await.len(), 32);
+    publisher.reset().await;
+    assert_eq!(publisher.duplicates(), 32);
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_nats::connection::State;
 use async_nats::jetstream::consumer::{AckPolicy, PullConsumer, pull};
-use async_nats::jetstream::stream::Stream;
+use async_nats::jetstream::stream::{ClusterInfo, Stream};
 use async_nats::{ConnectOptions, Event, jetstream};
 use sendoff_core::{Error, ErrorKind, Result};
 use tokio::sync::Notify;
@@ -148,6 +148,14 @@ impl NatsSubscription {
             Err(_) => horizon(max_age, -1, self.options.ack_wait),
         })
     }
+}
+
+/// Whether a leader still hears from a majority. One that is cut off keeps answering for up to 20 s.
+pub(super) fn has_quorum(cluster: &ClusterInfo) -> bool {
+    /// Three Raft heartbeats.
+    const SILENT_MAX: Duration = Duration::from_secs(3);
+    let heard = cluster.replicas.iter().filter(|peer| peer.active < SILENT_MAX).count();
+    2 * (heard + 1) > cluster.replicas.len() + 1
 }
 
 /// Whether a durable that is there can be used.

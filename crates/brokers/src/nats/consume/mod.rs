@@ -30,7 +30,7 @@ use crate::nats::subject::subject_of;
 use crate::percent;
 
 pub use foreign::read_foreign;
-use line::{Line, Signals};
+use line::{Line, Signals, has_quorum};
 use request::Request;
 
 /// Options of a [`NatsSubscription`].
@@ -308,6 +308,7 @@ impl Subscription for NatsSubscription {
                     Some(next) => next,
                 }
             };
+            request.received |= next.is_some();
             if request.outlived_its_connection() {
                 *slot = None;
                 return self.broken(deliveries, "connection lost; reconnecting");
@@ -322,10 +323,12 @@ impl Subscription for NatsSubscription {
                     return self.broken(deliveries, &error.to_string());
                 }
                 None => {
-                    let overran = request.overran();
+                    let (overran, suspect) = (request.overran(), request.may_be_cut_off());
                     *slot = None;
                     if overran {
                         self.signals.disturbed();
+                    } else if suspect {
+                        self.outstanding().await?;
                     }
                     return Ok(deliveries);
                 }
@@ -364,6 +367,10 @@ impl Subscription for NatsSubscription {
         let info =
             line.stream.consumer_info(&self.durable).await.inspect_err(|_| line.mark_unfit());
         let info = info.map_err(|error| self.failed(error.to_string()))?;
+        if !info.cluster.as_ref().is_none_or(has_quorum) {
+            line.mark_unfit();
+            return Err(self.failed("the durable consumer's leader has lost its quorum"));
+        }
         Ok(Outstanding {
             messages: u64::try_from(info.num_ack_pending).unwrap_or(u64::MAX),
             up_to: info.delivered.stream_sequence,

@@ -21,6 +21,7 @@ const OVERRUN: Duration = Duration::from_secs(6);
 
 pub(super) struct Request {
     pub(super) batch: Batch,
+    pub(super) received: bool,
     since: Instant,
     /// When the request was sent or last yielded a message.
     active_at: Instant,
@@ -38,7 +39,7 @@ impl Request {
         let asking = line.consumer.batch().max_messages(max.min(MESSAGES_MAX)).expires(FOR);
         let batch = asking.messages().await?;
         let since = Instant::now();
-        Ok(Self { batch, since, active_at: since, line, client, connection })
+        Ok(Self { batch, received: false, since, active_at: since, line, client, connection })
     }
 
     /// The next message. A healthy server ends the request when it expires, so in a cluster a longer
@@ -55,6 +56,11 @@ impl Request {
                 Some(Err("the server stopped responding".into()))
             }
         }
+    }
+
+    /// To a pull request, a node that is cut off looks the same as an idle stream.
+    pub(super) fn may_be_cut_off(&self) -> bool {
+        !self.received && self.line.link.has_peers && self.line.is_up()
     }
 
     pub(super) fn line(&self) -> &Arc<Line> {
