@@ -1,4 +1,4 @@
-//! The causes of a stall that every SQL store can read from its own tables.
+//! The causes of a stall that every store can read from its own tables.
 
 use sendoff_core::store::{Stall, StallCause, clean_error};
 

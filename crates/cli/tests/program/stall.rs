@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::{ChildStdin, Command};
 
-use sendoff_conformance::servers::{Postgres, free_port, fresh_database};
+use sendoff_conformance::servers::{Postgres, free_port, fresh_database, nats};
 use serde_json::Value;
 
 use crate::program::folder::{Folder, Process, until};
@@ -245,4 +245,20 @@ fn a_move_to_another_cluster_keeps_key_order_and_is_refused_without_the_sequence
     folder.run(&["send", "--topic", "t", "--key", "k", "--id", "3", "x"]).ok();
     let ids: Vec<Value> = folder.arrived("t").iter().map(|line| line["id"].clone()).collect();
     assert_eq!(ids, ["1", "2", "3"]);
+}
+
+#[test]
+fn a_resend_that_nats_drops_is_counted_as_a_duplicate() {
+    let folder = folder("sqlite:shop.db");
+    let stream = format!("resent{}", fastrand::u64(..));
+    let to = format!("{}/{stream}?create=true&prefix={stream}", nats().unwrap());
+    configure(&folder, "sqlite:shop.db", &to);
+    folder.run(&["send", "--topic", "t", "--key", "k", "x"]).ok();
+    folder.run(&["retention", "--keep", "1d"]).ok();
+    assert_eq!(folder.run(&["relay", "--once", "--json"]).ok().json()["duplicates"], 0);
+    for mode in &MODES[..2] {
+        folder.run(&["resend", "--from", "1h", "--yes"]).ok();
+        let said = folder.run(&[&["relay", "--once"], *mode].concat()).ok();
+        assert!(said.out.contains("the target dropped 2 as duplicates"), "{said:?}");
+    }
 }

@@ -10,7 +10,8 @@ use sendoff_core::barrier::{KeySource, attend};
 use sendoff_core::lane::Lane;
 use sendoff_core::publisher::PublishError;
 use sendoff_core::store::{
-    Backlog, LeaseGrant, LeaseRequest, Look, OutboxStore, RelayId, Settled, Sight, Verdict,
+    Backlog, LeaseGrant, LeaseRequest, Look, OutboxStore, ProgressCheck, RelayId, Settled, Sight,
+    Verdict,
 };
 use sendoff_core::time::{Clock, Timestamp};
 use sendoff_core::{Message, Result};
@@ -121,6 +122,17 @@ impl OutboxStore for DynamoDbStore {
 
     async fn settle(&self, relay: &RelayId, verdicts: &[Verdict]) -> Result<Settled> {
         self.settle_all(relay, verdicts).await
+    }
+
+    async fn check_progress(&self) -> Result<ProgressCheck> {
+        let mut check = ProgressCheck::from(self.count_backlog(10).await?);
+        // Reads are billed, so an idle outbox skips this one.
+        if check.has_due == Some(true) {
+            let (lanes_leased, _, published) = self.tallies().await?;
+            check.published = Some(published);
+            check.hint = crate::stall::hint(lanes_leased > 0, None, false);
+        }
+        Ok(check)
     }
 
     async fn backlog(&self, count_max: u32) -> Result<Backlog> {

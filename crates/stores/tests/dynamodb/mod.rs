@@ -15,5 +15,6 @@ mod queue;
 mod races;
 mod scene;
 mod schema;
+mod stalls;
 mod suite;
 mod tricks;
