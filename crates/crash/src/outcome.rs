@@ -25,6 +25,8 @@ pub struct Outcome {
     pub struck_nothing: u64,
     /// Where the strikes landed, by fault.
     pub landed: BTreeMap<Fault, Landed>,
+    /// Relays that were killed while an ordered run was in flight.
+    pub killed_in_run: u64,
     /// Transactions that were rolled back on purpose.
     pub rolled_back: u64,
     /// Transactions that a crash broke, at a point that nobody knows.

@@ -72,6 +72,9 @@ pub struct RelayArguments {
     /// Of so many messages one fails for a second or two in each process.
     #[arg(long, default_value_t = 400)]
     pub stubborn_one_in: u128,
+    /// Delays the result of each ordered run, so that faults can hit it.
+    #[arg(long, default_value_t = 0)]
+    pub run_delay_ms: u64,
 }
 
 /// Runs a relay until SIGTERM, or until the harness is gone.
@@ -90,6 +93,7 @@ pub async fn run(arguments: RelayArguments) -> io::Result<Tally> {
         Trouble {
             fails_one_in: arguments.fails_one_in,
             stubborn_one_in: arguments.stubborn_one_in,
+            run_delay: Duration::from_millis(arguments.run_delay_ms),
             healed: (arguments.mode == Mode::Lanes).then_some(arguments.healed),
         },
         publish_timeout,

@@ -152,6 +152,7 @@ fn wait_for(
         let good_enough = match wanted {
             _ if waited > 4 * WANTED_MAX => counts.any(),
             Phase::Read => counts.any(),
+            Phase::InRun => relays.live[at].log.is_in_run(),
             _ => waited > WANTED_MAX && counts.any_sent(),
         };
         if counts.of(wanted) > 0 || good_enough {

@@ -18,7 +18,7 @@ use crate::outcome::Outcome;
 use crate::relay::Mode;
 use crate::relays::Relays;
 use crate::round::{Fault, Strike, strike};
-use crate::writers::Writers;
+use crate::writers::{KEYS, Writers};
 
 /// What a run is to be.
 #[derive(Debug, Clone, clap::Args)]
@@ -48,6 +48,9 @@ pub struct Settings {
     /// Everything drains and is compared after so many rounds at most.
     #[arg(long, default_value_t = 30)]
     pub compare_every: u64,
+    /// Writes to three hot keys, and aims faults at their ordered runs.
+    #[arg(long)]
+    pub runs: bool,
     /// Orders a second.
     #[arg(long, default_value_t = 600.0)]
     pub rate: f64,
@@ -156,6 +159,7 @@ impl<'a> Run<'a> {
             ("--to", ground.target_url()),
             ("--healed", healed(&ground)),
             ("--lease-ms", settings.lease_ms.to_string()),
+            ("--run-delay-ms", if settings.runs { "50" } else { "0" }.to_owned()),
             ("--hold", settings.hold.to_string()),
             ("--mode", settings.mode.as_str().to_owned()),
         ];
@@ -181,6 +185,7 @@ impl<'a> Run<'a> {
                 rounds: 0,
                 struck_nothing: 0,
                 landed: Default::default(),
+                killed_in_run: 0,
                 rolled_back: 0,
                 broken: 0,
                 fenced: 0,
@@ -199,10 +204,13 @@ impl<'a> Run<'a> {
             self.relays.start()?;
         }
         let books = self.ground.books();
-        let writers = Writers::start(&books, WRITERS, self.settings.rate, self.random.u64(..))?;
+        let keys = if self.settings.runs { 3 } else { KEYS };
+        let writers =
+            Writers::start(&books, WRITERS, keys, self.settings.rate, self.random.u64(..))?;
         let mut counted = 0;
         while counted < rounds {
             let (fault, phase) = self.next_aim();
+            let phase = if self.settings.runs { Phase::InRun } else { phase };
             let lease = Duration::from_millis(self.settings.lease_ms);
             let strike =
                 strike(fault, phase, &mut self.ground, &mut self.relays, lease, &mut self.random)?;
@@ -280,6 +288,7 @@ impl<'a> Run<'a> {
         self.ledger.book(orders, &arrivals, &explained);
         self.tell_suspects(say)?;
         for (relay, log) in self.relays.logs() {
+            self.outcome.killed_in_run += u64::from(log.is_in_run());
             self.outcome.fenced += log.fenced();
             self.outcome.fenced_early += log.fenced_early();
             // Whoever is stopped between a look at the clock and the publish cannot know: one each.

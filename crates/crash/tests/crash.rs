@@ -58,6 +58,13 @@ fn nothing_is_lost_overtaken_or_made_up_between_sqlite_and_a_file() {
 }
 
 #[test]
+fn hot_keys_keep_their_order_when_a_relay_is_killed_during_a_run_to_a_file() {
+    let arguments = "--runs --to file --faults kill-relay --lease-ms 600 --relays 1 --rate 250 --compare-every 5";
+    let outcome = survives(scaled(5, 30), arguments);
+    assert!(outcome.killed_in_run > 0, "{outcome}");
+}
+
+#[test]
 fn under_all_one_relay_publishes_in_order_and_the_others_take_over() {
     survives(scaled(5, 12), "--hold all --lease-ms 600 --relays 1,3 --rate 40");
 }

@@ -18,6 +18,7 @@ mod policy;
 mod receive;
 mod report;
 mod route;
+mod run;
 mod settings;
 mod stall;
 mod sweep;

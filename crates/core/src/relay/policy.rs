@@ -27,7 +27,7 @@ pub enum Hold {
     #[default]
     Key,
     /// All later messages, until it is published or quarantined. One relay owns every lane and
-    /// publishes one message at a time, in global order; other relays stand by.
+    /// publishes in global order; other relays stand by.
     All,
     /// Nothing, not even messages with the same key.
     None,

@@ -116,7 +116,6 @@ impl RelaySettings {
     /// Shrinks the window under [`Hold::All`], where each failure forces it to be fetched again.
     pub(super) fn bounded_by_hold(mut self) -> Self {
         if self.hold == Hold::All {
-            self.in_flight_max = 1;
             self.window_rows = self.window_rows.min(STRICT_ROWS_MAX);
         }
         self

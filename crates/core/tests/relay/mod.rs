@@ -17,6 +17,7 @@ mod ownership;
 mod panics;
 mod policies;
 mod row_locks;
+mod runs;
 mod scene;
 mod slow_target;
 mod stalls;

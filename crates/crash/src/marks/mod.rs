@@ -45,6 +45,8 @@ pub enum Phase {
     Late = 14,
     /// It failed and will fail again for a while; the verdict that says so is not in the store.
     Failing = 15,
+    /// Like [`Self::Published`], behind another message in an ordered run.
+    InRun = 16,
 }
 
 impl Phase {
@@ -70,6 +72,7 @@ impl Phase {
             Self::Held => "held",
             Self::Late => "late",
             Self::Failing => "failing",
+            Self::InRun => "published in a run",
         }
     }
 
@@ -90,6 +93,7 @@ impl Phase {
             Self::Held,
             Self::Late,
             Self::Failing,
+            Self::InRun,
         ]
         .into_iter()
         .find(|phase| *phase as u8 == byte)
@@ -105,7 +109,10 @@ impl Phase {
 
     /// Whether a second delivery is possible when the process dies now.
     fn in_flight(self) -> bool {
-        matches!(self, Self::Published | Self::Confirmed | Self::Settling | Self::Unknown)
+        matches!(
+            self,
+            Self::Published | Self::InRun | Self::Confirmed | Self::Settling | Self::Unknown
+        )
     }
 }
 

@@ -116,7 +116,7 @@ impl Log {
         for (phase, _) in self.now.values() {
             let at = match phase {
                 Phase::Read => 0,
-                Phase::Published | Phase::Unknown => 1,
+                Phase::Published | Phase::InRun | Phase::Unknown => 1,
                 Phase::Confirmed => 2,
                 Phase::Settling => 3,
                 _ => continue,
@@ -130,6 +130,12 @@ impl Log {
     #[must_use]
     pub fn failing(&self) -> usize {
         self.now.values().filter(|(phase, _)| *phase == Phase::Failing).count()
+    }
+
+    /// Whether an ordered run is in flight, as far as [`Log::counts`] has read.
+    #[must_use]
+    pub fn is_in_run(&self) -> bool {
+        self.now.values().any(|(phase, _)| *phase == Phase::InRun)
     }
 
     /// Every time in which a message was in flight so far; those that still are have no end.

@@ -24,6 +24,8 @@ pub struct Trouble {
     pub stubborn_one_in: u128,
     /// Messages to [`POISON_TOPIC`] fail for good until this file is there. Without one there is no poison.
     pub healed: Option<PathBuf>,
+    /// Delays the result of each ordered run.
+    pub run_delay: Duration,
 }
 
 /// How often a stubborn message fails in one process.
@@ -80,7 +82,9 @@ impl WatchedPublisher {
     fn fails(&self, message: &Message, id: u128) -> Option<PublishError> {
         let healed = self.trouble.healed.as_ref().is_none_or(|healed| healed.exists());
         if message.topic() == POISON_TOPIC && !healed {
-            return Some(PublishError::permanent(self.on_purpose("poison")));
+            let class =
+                if id.is_multiple_of(2) { PublishClass::TooLarge } else { PublishClass::Permanent };
+            return Some(PublishError::new(class, self.on_purpose("poison")));
         }
         let times = if id.is_multiple_of(self.trouble.stubborn_one_in) {
             STUBBORN_TIMES
@@ -185,7 +189,12 @@ impl Publisher for WatchedPublisher {
             if injected.is_some() {
                 break;
             }
-            must(self.marks.publish(id));
+            // The relay checks its lease once per run.
+            must(if sent.is_empty() {
+                self.marks.publish(id)
+            } else {
+                self.marks.enter(Phase::InRun, id)
+            });
             sent.push(Ended { marks: &self.marks, id, phase: Phase::Unknown });
         }
         let result = match &messages[..sent.len()] {
@@ -196,6 +205,7 @@ impl Publisher for WatchedPublisher {
             },
             run => self.inner.publish_run(run).await,
         };
+        tokio::time::sleep(self.trouble.run_delay).await;
         let rest = result.error.clone().map_or(Phase::Refused, |error| phase_of(&Err(error)));
         for (index, ended) in sent.iter_mut().enumerate() {
             ended.phase = if index < result.confirmed { Phase::Confirmed } else { rest };

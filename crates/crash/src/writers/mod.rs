@@ -53,6 +53,7 @@ impl Shared {
 struct Task {
     books: Books,
     seed: u64,
+    keys: u32,
     /// Orders per second.
     rate: f64,
     shared: Arc<Shared>,
@@ -68,16 +69,17 @@ pub struct Wrote {
 }
 
 impl Writers {
-    /// Starts `writers` writers that place `rate` orders a second together.
+    /// Starts `writers` writers that place `rate` orders a second together, over `keys` keys.
     ///
     /// # Errors
     /// Where a thread cannot be started.
-    pub fn start(books: &Books, writers: u32, rate: f64, seed: u64) -> io::Result<Self> {
+    pub fn start(books: &Books, writers: u32, keys: u32, rate: f64, seed: u64) -> io::Result<Self> {
         let shared = Arc::new(Shared::default());
         let threads = (0..writers)
             .map(|writer| {
                 let task = Task {
                     books: books.clone(),
+                    keys,
                     seed: seed.wrapping_mul(1_000).wrapping_add(u64::from(writer)),
                     rate: rate / f64::from(writers),
                     shared: shared.clone(),

@@ -47,9 +47,9 @@ pub(super) struct Placing {
 }
 
 impl Plan {
-    pub(super) fn random(random: &mut fastrand::Rng) -> Self {
+    pub(super) fn random(random: &mut fastrand::Rng, keys: u32) -> Self {
         let mut keys: Vec<Option<u32>> = (0..random.u32(1..=4))
-            .map(|_| (random.u32(..10) < 8).then(|| random.u32(..KEYS)))
+            .map(|_| (random.u32(..10) < 8).then(|| random.u32(..keys)))
             .collect();
         keys.sort_unstable();
         let steps = keys

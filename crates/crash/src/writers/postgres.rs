@@ -32,7 +32,7 @@ pub(super) fn write(task: &Task, url: &str) -> io::Result<()> {
                 client = connect(url).await;
                 continue;
             };
-            let plan = Plan::random(&mut random);
+            let plan = Plan::random(&mut random, task.keys);
             let written = transact(connected, &outbox, &plan).await;
             match written {
                 Ok(()) if plan.commits => {}

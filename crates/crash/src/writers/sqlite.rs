@@ -29,7 +29,7 @@ pub(super) fn write(task: &Task, path: &Path) -> io::Result<()> {
     let outbox = Outbox::new(SOURCE);
     let mut random = fastrand::Rng::with_seed(task.seed);
     while !task.shared.stopping() {
-        let plan = Plan::random(&mut random);
+        let plan = Plan::random(&mut random, task.keys);
         transact(&mut connection, &outbox, &plan)
             .map_err(|error| failed("writing orders", error))?;
         if !plan.commits {

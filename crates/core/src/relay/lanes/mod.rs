@@ -2,7 +2,7 @@
 //!
 //! 1. `lease` acquires a fair share of the lanes.
 //! 2. `fetch` reads their due rows without locks.
-//! 3. `order` buffers the rows and releases one per key at a time.
+//! 3. `order` buffers the rows and releases one message or ordered run per key at a time.
 //! 4. `publish` sends them to their targets.
 //! 5. `classify` turns each result into a success, retry or quarantine.
 //! 6. `settle` writes the results in batches.
@@ -72,6 +72,7 @@ pub(crate) struct Engine {
     sinks: Vec<sink::Sink>,
     verdicts: VecDeque<verdict::Decided>,
     started: Vec<publish::Single>,
+    started_runs: Vec<publish::run::Run>,
     tasks: JoinSet<Event>,
     fetches: fetch::Fetches,
     joins: HashMap<i64, delayed::Join>,
@@ -107,6 +108,7 @@ pub(crate) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
     let mut engine = Engine::new(parts);
     let mut stop = pin!(stop.fuse());
     let mut publishes = FuturesUnordered::new();
+    let mut runs = FuturesUnordered::new();
     let replies = engine.publishing.in_flight.replies();
     loop {
         let now = Instant::now();
@@ -118,6 +120,7 @@ pub(crate) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
             break;
         }
         publishes.extend(engine.started.drain(..).map(publish::Single::publish));
+        runs.extend(engine.started_runs.drain(..).map(publish::run::Run::publish));
         let wait_until = engine.next_deadline(now);
         tokio::select! {
             biased;
@@ -133,6 +136,7 @@ pub(crate) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
                     engine.on_published(ended, now);
                 }
             }
+            Some((run, result)) = runs.next() => engine.on_run(run, result, Instant::now()),
             () = wake.woken(), if engine.stop_by.is_none() => engine.fetches.want(),
             () = tokio::time::sleep_until(wait_until) => {}
         }
@@ -208,6 +212,7 @@ impl Engine {
             sinks: std::iter::repeat_with(Default::default).take(sinks).collect(),
             verdicts: VecDeque::new(),
             started: Vec::new(),
+            started_runs: Vec::new(),
             tasks: JoinSet::new(),
             cancel_at: None,
             drain: None,
@@ -216,7 +221,7 @@ impl Engine {
         }
     }
 
-    /// Whether messages are published one at a time in global order.
+    /// Whether messages are published in global order.
     fn is_strict(&self) -> bool {
         self.parts.settings.hold == Hold::All
     }

@@ -4,6 +4,7 @@
 //! becomes a verdict for the store (`verdict`).
 
 mod ambiguous;
+mod run;
 pub(crate) mod verdict;
 
 use std::panic::AssertUnwindSafe;
@@ -113,7 +114,9 @@ impl Engine {
             self.parts.timings.arrived(now.saturating_duration_since(since), from);
         }
         self.parts.progress.confirmed(1);
+        let timeout = self.timeout_of(sink);
         let state = &mut self.sinks[sink];
+        state.run_length.after_confirmation(now - started_at, timeout);
         state.confirmed_at = Some(now);
         state.blamed = None;
         state.failures.confirmed(seq, started_at);
@@ -149,21 +152,26 @@ impl Engine {
     /// Requeues the row at the head of its key, unless this relay may no longer publish it.
     fn requeue(&mut self, seq: i64, unknown: bool, alone: bool) {
         self.window.requeue(seq, unknown, alone);
-        let Some(entry) = self.window.get(seq) else {
-            return;
-        };
-        let (lane, epoch) = (entry.lane, entry.epoch);
-        let still_ours = self
-            .lanes
-            .get(lane)
-            .is_some_and(|owned| owned.epoch == epoch && (!owned.vacating || entry.unknown > 0));
-        if self.stop_by.is_some() && entry.unknown > 0 {
-            // Keep the row, so that its lane is not released before the lease expires.
-            return;
+        if !self.may_requeue(seq, unknown) {
+            self.evict(seq);
         }
-        if (!still_ours || self.stop_by.is_some())
-            && let Some(lane) = self.window.evict(seq)
-        {
+    }
+
+    fn may_requeue(&self, seq: i64, unknown: bool) -> bool {
+        let Some(entry) = self.window.get(seq) else {
+            return false;
+        };
+        // Such a row keeps its lane from being released before the lease expires.
+        let unknown = unknown || entry.unknown > 0;
+        if self.stop_by.is_some() {
+            return unknown;
+        }
+        let owned = self.lanes.get(entry.lane);
+        owned.is_some_and(|owned| owned.epoch == entry.epoch && (!owned.vacating || unknown))
+    }
+
+    fn evict(&mut self, seq: i64) {
+        if let Some(lane) = self.window.evict(seq) {
             self.rewind_lane(lane);
         }
     }

@@ -126,8 +126,11 @@ impl Engine {
     }
 
     /// Parks newly paused rows, except those in flight or with an unknown outcome.
-    fn park_paused(&mut self) {
+    pub(crate) fn park_paused(&mut self) {
         let matcher = &self.pauses.matcher;
+        if matcher.pauses.is_empty() {
+            return;
+        }
         let queued = self
             .window
             .queued_of(|target, message| matcher.mark_of(message, Some(target)).is_some());

@@ -63,6 +63,8 @@ pub(crate) struct Fetches {
     reserved: usize,
     /// Lanes the last head fetch skipped because they have too many queued rows.
     pub(crate) capped: Vec<Lane>,
+    /// How many lanes the last head fetch skipped or could not read to their end.
+    backlogged: usize,
 }
 
 /// A finished fetch.
@@ -97,6 +99,7 @@ impl Fetches {
             read_at: now,
             reserved: 0,
             capped: Vec::new(),
+            backlogged: 0,
         }
     }
 
@@ -249,7 +252,11 @@ impl Engine {
             Slot::Head => &mut self.fetches.head,
             Slot::Rescan => &mut self.fetches.rescan,
         } = Some(number);
-        request.lane_rows_max = (request.rows_max / from.len()).max(LANE_ROWS_MIN);
+        // An even share would starve the ordered runs of a few hot lanes.
+        let hot =
+            self.lane_cap().checked_div(self.fetches.backlogged).filter(|_| slot == Slot::Head);
+        let hot = hot.unwrap_or(0).min(request.rows_max);
+        request.lane_rows_max = (request.rows_max / from.len()).max(hot).max(LANE_ROWS_MIN);
         let free = self.parts.settings.window_bytes.saturating_sub(self.bytes_taken());
         // Split the free bytes so that neither fetch starves the other.
         let quarter = (free / 4).max(1);
@@ -320,6 +327,10 @@ impl Engine {
                     self.fetches.waiting_in(now, after);
                 }
                 self.fetches.read_at = done.ended;
+                if done.slot == Slot::Head {
+                    let cut = done.from.iter().filter(|(lane, ..)| response.is_cut(*lane));
+                    self.fetches.backlogged = cut.count() + self.fetches.capped.len();
+                }
                 let found = response.truncated || !response.rows.is_empty();
                 self.drain_fetched(done.number, done.slot == Slot::Head, done.full, found);
                 self.buffer_rows(response, done.number, &done.from, done.at);

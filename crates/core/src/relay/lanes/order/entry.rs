@@ -34,6 +34,8 @@ pub(crate) struct Entry {
     pub(super) unknown_at: Option<Instant>,
     /// Unknown outcomes while it was the only message in flight.
     pub(crate) alone_losses: u32,
+    /// It was in a run that the publisher declined, so it joins no other.
+    pub(super) declined: bool,
 }
 
 impl Entry {
@@ -104,7 +106,7 @@ pub(crate) enum Offered {
 pub(super) struct Key {
     /// The row that is in flight or next.
     pub(super) active: Option<i64>,
-    /// The rows after it.
+    /// The rows after it, except those in flight in its run.
     pub(super) queue: VecDeque<i64>,
     /// Rows with an unsettled result that blocks the key.
     pub(super) holding: u32,

@@ -1,6 +1,6 @@
 //! Stage 3, order: the window of buffered rows, which decides what may be published next.
 //!
-//! It does no I/O. Each key has at most one message in flight, in the order offered, and none while
+//! It does no I/O. Each key has one message or run in flight, in the order offered, and none while
 //! an earlier failure is unsettled. A strict window orders all rows by seq, as if they had one key.
 //! Each sink has its own ready queue, but key order applies across sinks.
 
@@ -11,6 +11,7 @@ mod park;
 mod query;
 mod queue;
 mod retries;
+mod run;
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -149,6 +150,7 @@ impl Window {
                 unknown: 0,
                 unknown_at: None,
                 alone_losses: 0,
+                declined: false,
             },
         );
         Offered::Taken
@@ -253,12 +255,23 @@ impl Window {
 
     /// Returns a row to the head of its key after a target failure or an unknown outcome.
     pub(crate) fn requeue(&mut self, seq: i64, unknown: bool, alone: bool) {
-        let Some(entry) = self.entries.get_mut(&seq) else {
+        let Some(&Entry { sink, unknown, version, .. }) = self.mark_queued(seq, unknown, alone)
+        else {
             return;
         };
-        if entry.state != State::InFlight {
+        if self.yield_to_late_commit(seq) {
             return;
         }
+        let queue = &mut self.queues[sink];
+        if unknown >= UNKNOWN_TO_SUSPECT {
+            queue.suspects.push_back((seq, version));
+        } else {
+            queue.ready.push_front((seq, version));
+        }
+    }
+
+    fn mark_queued(&mut self, seq: i64, unknown: bool, alone: bool) -> Option<&Entry> {
+        let entry = self.entries.get_mut(&seq).filter(|entry| entry.state == State::InFlight)?;
         entry.state = State::Queued;
         self.in_flight -= 1;
         let queue = &mut self.queues[entry.sink];
@@ -269,16 +282,7 @@ impl Window {
             entry.unknown_at = Some(Instant::now());
             entry.alone_losses += u32::from(alone);
         }
-        let (sink, unknown, version) = (entry.sink, entry.unknown, entry.version);
-        if self.yield_to_late_commit(seq) {
-            return;
-        }
-        let queue = &mut self.queues[sink];
-        if unknown >= UNKNOWN_TO_SUSPECT {
-            queue.suspects.push_back((seq, version));
-        } else {
-            queue.ready.push_front((seq, version));
-        }
+        Some(entry)
     }
 
     /// Marks the row settled. It stays tracked until the running fetches have finished.
@@ -365,7 +369,9 @@ impl Window {
         while let Some(next) = state.queue.pop_front() {
             if let Some(entry) = self.entries.get(&next) {
                 state.active = Some(next);
-                self.queues[entry.sink].ready.push_back((next, entry.version));
+                if entry.state == State::Queued {
+                    self.queues[entry.sink].ready.push_back((next, entry.version));
+                }
                 return;
             }
         }

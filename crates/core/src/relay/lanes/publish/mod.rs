@@ -1,9 +1,10 @@
-//! Stage 4, publish: sends messages in batches where the publisher supports it, otherwise one by
-//! one.
+//! Stage 4, publish: sends messages in ordered runs or batches where the publisher supports them,
+//! otherwise one by one.
 
 pub(crate) mod breaker;
 mod failures;
 mod in_flight;
+pub(crate) mod run;
 pub(crate) mod sink;
 mod term;
 mod trace;
@@ -20,7 +21,8 @@ use self::term::Term;
 use self::trace::PublishSpan;
 use super::Engine;
 use crate::message::Message;
-use crate::publisher::{HandOver, PublishClass, PublishError, Publisher};
+use crate::publisher::{HandOver, PublishError, Publisher};
+use crate::relay::run::timed_out;
 use crate::store::OutboxStore;
 use crate::time::Clock;
 
@@ -86,11 +88,6 @@ impl Single {
     }
 }
 
-fn timed_out(timeout: Duration) -> PublishError {
-    let detail = format!("no response within {timeout:?}; the outcome is unknown");
-    PublishError::new(PublishClass::TimedOut, detail)
-}
-
 /// A finished publish.
 pub(crate) struct Finished {
     pub(crate) seq: i64,
@@ -147,6 +144,9 @@ impl Engine {
             let Some((seq, message)) = self.window.next(sink) else {
                 break;
             };
+            if self.begin_run(sink, (seq, &message), in_flight_max, now) {
+                continue;
+            }
             let (message, span) = PublishSpan::begin(message, self.address_of(sink));
             let pending = Pending { seq, started_at: now, span, deadline };
             let ticket = self.publishing.in_flight.begin(sink, pending);

@@ -23,6 +23,7 @@ use crate::message::Message;
 use crate::publisher::{PublishError, PublisherLimits};
 use crate::relay::lanes::Engine;
 use crate::relay::policy::Policy;
+use crate::relay::run::RunLength;
 use crate::store::TargetRoom;
 
 /// How long a target may be down or full before its rows are parked.
@@ -54,6 +55,7 @@ pub(crate) struct Sink {
     /// The suspect chosen to be published alone, and when.
     pub(crate) isolated: Option<(i64, Instant)>,
     pub(crate) next_isolation: Option<Instant>,
+    pub(crate) run_length: RunLength,
     /// The publisher is resetting its connection.
     pub(crate) resetting: bool,
     pub(crate) confirmed_at: Option<Instant>,

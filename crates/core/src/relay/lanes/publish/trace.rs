@@ -81,7 +81,7 @@ mod with_opentelemetry {
             match result {
                 Some(Ok(())) => {}
                 Some(Err(error)) => span.set_status(Status::error(error.detail().to_owned())),
-                None => span.set_status(Status::error("not sent: the lease had expired")),
+                None => span.set_status(Status::error("not sent; it will be retried")),
             }
             span.end();
         }
