@@ -130,7 +130,10 @@ impl Configuration {
 
     /// The text of a setting: the winning value's, else the default.
     pub(crate) fn text(&self, setting: &Setting) -> Option<&str> {
-        self.set(setting).map(|value| value.text.as_str()).or(setting.default)
+        self.set(setting)
+            .map(|value| value.text.as_str())
+            .or_else(|| self.layout_default(setting))
+            .or(setting.default)
     }
 
     /// Where a setting's value came from.

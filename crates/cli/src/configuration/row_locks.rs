@@ -1,15 +1,14 @@
 //! The settings of a relay with row locks, and which of the others it has not.
 
 use sendoff::backend::{Options, Setting};
-use sendoff::relay::RowLockSettings;
-use sendoff::{Error, Result};
+use sendoff::relay::{Hold, RowLockSettings};
+use sendoff::{Error, Layout, Result};
 
 use super::layout::NO_LAYOUT;
 use super::routes::POLICY;
 use super::{Configuration, settings, wrong};
 
-/// Settings that only a relay with lanes has. What a failure holds back is a rule of row locks' own, for all
-/// topics.
+/// Settings that only a relay with lanes has, except that layouts also have `hold`.
 const OF_LANES: [Setting; 7] = [
     settings::RELAY_LEASE,
     settings::RELAY_IN_FLIGHT,
@@ -21,13 +20,39 @@ const OF_LANES: [Setting; 7] = [
 ];
 
 impl Configuration {
+    fn has_layout(&self) -> bool {
+        self.set(&settings::LAYOUT_NAME).is_some_and(|name| name.text != NO_LAYOUT)
+    }
+
+    /// The setting's default, if a layout changes it.
+    pub(super) fn layout_default(&self, setting: &Setting) -> Option<&'static str> {
+        const _: () = assert!(Layout::DEFAULT_BATCH == 1000);
+        let defaults = [(settings::RELAY_BATCH.key, "1000"), (settings::RELAY_HOLD.key, "all")];
+        let (_, text) = defaults.into_iter().find(|(key, _)| *key == setting.key)?;
+        self.has_layout().then_some(text)
+    }
+
+    /// What a failure holds back under row locks.
+    ///
+    /// # Errors
+    /// It is set to `none`.
+    pub(crate) fn row_lock_hold(&self) -> Result<Hold> {
+        match self.set(&settings::RELAY_HOLD) {
+            Some(hold) if hold.text == "key" => Ok(Hold::Key),
+            Some(hold) if hold.text != "all" => {
+                Err(wrong(hold, "a layout supports `all` and `key`"))
+            }
+            _ => Ok(Hold::All),
+        }
+    }
+
     /// The settings of a relay with row locks, where that mode or a layout was asked for: those that both
     /// kinds have, and its own.
     ///
     /// # Errors
     /// A value that is out of range, by itself or beside another, and one that only the other mode has.
     pub(crate) fn row_locks(&self) -> Result<Option<RowLockSettings>> {
-        let of_layout = self.text(&settings::LAYOUT_NAME).is_some_and(|name| name != NO_LAYOUT);
+        let of_layout = self.has_layout();
         if let (true, Some(mode)) = (of_layout, self.set(&settings::RELAY_MODE))
             && mode.text == "lanes"
         {
@@ -44,6 +69,7 @@ impl Configuration {
         }
         let of_lanes: Vec<String> = OF_LANES
             .iter()
+            .filter(|setting| !of_layout || setting.key != settings::RELAY_HOLD.key)
             .filter_map(|setting| self.set(setting))
             .map(|value| format!("{} ({})", value.key, value.origin))
             .collect();
@@ -66,9 +92,13 @@ impl Configuration {
         if let (Some(value), None) = (of_target, self.set(&settings::TO)) {
             return Err(wrong(value, "a per-target value requires `relay.mode = \"lanes\"`"));
         }
+        self.row_lock_hold()?;
         let options = self.options();
         let settings = RowLockSettings {
-            batch: options.count(&settings::RELAY_BATCH)?,
+            batch: match self.set(&settings::RELAY_BATCH) {
+                None if of_layout => Layout::DEFAULT_BATCH,
+                _ => options.count(&settings::RELAY_BATCH)?,
+            },
             batch_bytes: options.bytes(&settings::RELAY_WINDOW_BYTES)?,
             publish_timeout: options.duration(&settings::RELAY_PUBLISH_TIMEOUT)?,
             poll: options.duration(&settings::RELAY_POLL)?,

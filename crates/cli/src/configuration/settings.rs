@@ -29,7 +29,7 @@ settings! { RELAY:
         .default("lanes").flag("mode", "MODE")
         .help("How relays share work: leased lanes, or rows locked while they are published");
     RELAY_BATCH = Setting::new("relay.batch", Kind::Count).default("1").flag("batch", "N")
-        .help("Messages claimed at once in row-locks mode; a crash can duplicate this many");
+        .help("Rows per row-lock claim (1000 with a layout); a crash can duplicate this many");
     RELAY_LEASE = Setting::new("relay.lease", Kind::Duration)
         .default("10s").flag("lease", "DURATION")
         .help("Lease duration: how long other relays wait after this one crashes");
@@ -60,7 +60,7 @@ settings! { RELAY:
         .default("never").flag("attempts-max", "N")
         .help("Failed attempts before a message is quarantined; outages do not count");
     RELAY_HOLD = Setting::new("relay.hold", Kind::Word(&["key", "all", "none"]))
-        .default("key").flag("hold", "SCOPE").help("Which later messages wait for a failed one");
+        .default("key").flag("hold", "SCOPE").help("Which later messages wait for a failed one; a layout defaults to all");
     RELAY_DRAIN = Setting::new("relay.drain", Kind::Duration)
         .default("0s").flag("drain", "DURATION")
         .help("How long to keep fetching new messages after a stop signal");

@@ -234,7 +234,7 @@ fn settings_that_do_not_go_together_are_refused_by_name() {
     let folder = letters();
     for (arguments, words) in [
         (&["relay", "--mode", "lanes"][..], "row locks"),
-        (&["relay", "--hold", "key"], "--hold"),
+        (&["relay", "--hold", "none"], "--hold"),
         (&["relay", "--in-flight", "5"], "--in-flight"),
         (&["relay", "--layout", "other"], "messaging"),
         (&["relay", "--layout", "messaging"], "layout.table"),
@@ -259,4 +259,32 @@ fn where_the_file_has_a_layout_the_advice_for_sendoffs_own_outbox_names_it() {
     assert_eq!(folder.run(&["migrate", "--layout", "none"]).code, 0);
     let sent = folder.run(&["send", "--topic", "orders.placed", "a tent"]);
     assert_eq!(sent.code, 0, "{}", sent.err);
+}
+
+#[test]
+fn a_layout_claims_in_batches_unless_told_otherwise() {
+    for (flags, commits) in [(&[][..], 1), (&["--hold", "key"], 1), (&["--batch", "1"], 2)] {
+        let said = letters().run(&[&["relay", "--once", "--json"], flags].concat()).ok().json();
+        assert_eq!(said["tally"]["settlements"], commits, "{said}");
+    }
+}
+
+#[test]
+fn a_layout_follows_routes_and_quarantines_what_has_none() {
+    let folder = letters();
+    let database = rusqlite::Connection::open(folder.path("post.db")).unwrap();
+    database
+        .execute_batch("INSERT INTO letters (about, body) VALUES ('lost', ''), ('mail', '')")
+        .unwrap();
+    let routes = ["orders", "mail"].map(|name| {
+        format!(
+            "[target.{name}]\nto = 'file:{name}'\n[[route]]\ntopics = '{name}'\ntarget = '{name}'\n"
+        )
+    });
+    folder.write("sendoff.toml", LAYOUT.replace("to = 'file:out.jsonl'\n", "") + &routes.concat());
+    let said = folder.run(&["relay", "--once"]);
+    assert_eq!(said.code, 3, "{said:?}");
+    assert_eq!((folder.deliveries("orders").len(), folder.deliveries("mail").len()), (2, 1));
+    let unrouted = "SELECT no FROM letters WHERE why LIKE 'no_route%'";
+    assert_eq!(database.query_row(unrouted, [], |row| row.get(0)), Ok(3));
 }

@@ -39,6 +39,9 @@ const COUNT_EVERY: Duration = Duration::from_millis(50);
 /// A standby relay counts only once in this many intervals, while another drains the store.
 const COUNT_BESIDE_EVERY: u32 = 20;
 
+/// So does a relay that claimed this many rows of an external table during the last interval.
+const BUSY_ROWS: u64 = 500;
+
 /// Detects that the store is drained.
 pub(super) struct Ending {
     pub(super) counts: Counts,
@@ -96,7 +99,7 @@ pub(super) async fn run_once<'a>(
 
 async fn drained(ending: Ending) -> Result<Stats> {
     let Ending { counts, progress, detector, is_drained } = ending;
-    let mut times = 0_u32;
+    let (mut times, mut read) = (0_u32, 0);
     loop {
         tokio::time::sleep(COUNT_EVERY).await;
         times = times.wrapping_add(1);
@@ -104,8 +107,10 @@ async fn drained(ending: Ending) -> Result<Stats> {
             return Err(stall.to_error(detector.address()));
         }
         let now = progress.tally();
-        let stands_by = now.looks == 0;
-        if now.window_rows > 0 || (stands_by && !times.is_multiple_of(COUNT_BESIDE_EVERY)) {
+        let claimed = now.read - std::mem::replace(&mut read, now.read);
+        let is_busy = matches!(counts, Counts::Claims(_)) && claimed >= BUSY_ROWS;
+        let seldom = now.looks == 0 || is_busy;
+        if now.window_rows > 0 || (seldom && !times.is_multiple_of(COUNT_BESIDE_EVERY)) {
             continue;
         }
         match counts.stats().await {

@@ -40,6 +40,17 @@ pub trait ClaimStore: fmt::Debug + Send + Sync + 'static {
     /// without locks, so both would publish the same rows. And those of the database.
     async fn claim<'a>(&'a self, request: &ClaimRequest) -> Result<Option<Box<dyn Claimed + 'a>>>;
 
+    /// Rows per claim for a `RowLockRelay` that is given no settings.
+    fn default_batch(&self) -> usize {
+        1
+    }
+
+    /// Whether rows can be marked as quarantined. If not, a row that can never be published blocks
+    /// later rows like any other failure.
+    fn can_quarantine(&self) -> bool {
+        true
+    }
+
     /// Whether anything is paused, so that what is due may not be there to be claimed.
     ///
     /// # Errors

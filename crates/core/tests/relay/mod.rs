@@ -15,6 +15,7 @@ mod isolation;
 mod order;
 mod ownership;
 mod panics;
+mod pipelined;
 mod policies;
 mod row_locks;
 mod runs;

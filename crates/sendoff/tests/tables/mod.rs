@@ -25,6 +25,7 @@ macro_rules! on_both {
 }
 
 mod babelqueue;
+mod batches;
 mod layouts;
 mod marks;
 mod messaging_relay;

@@ -1,5 +1,6 @@
 //! Claimed rows, and the statements that record their publish results.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use sendoff_core::store::{
@@ -30,8 +31,8 @@ pub(crate) fn wrong_columns(address: &str, why: String) -> Error {
 /// The rows of one claim.
 pub(crate) struct Batch {
     pub(crate) rows: Vec<ClaimedRow>,
-    /// Each row's key in the table.
-    names: Vec<Cell>,
+    /// Each row's key in the table, by seq.
+    names: HashMap<i64, Cell>,
 }
 
 /// The statement that records one row's publish result.
@@ -39,7 +40,7 @@ pub(crate) struct Marking<'a> {
     pub(crate) seq: i64,
     pub(crate) statement: &'a NamedSql,
     pub(crate) params: Params,
-    row: String,
+    pub(crate) row: &'a Cell,
     state: &'static str,
 }
 
@@ -52,7 +53,7 @@ impl Batch {
         request: &ClaimRequest,
     ) -> Result<Self> {
         let (mut claimed, mut names) =
-            (Vec::with_capacity(rows.len()), Vec::with_capacity(rows.len()));
+            (Vec::with_capacity(rows.len()), HashMap::with_capacity(rows.len()));
         let mut bytes: usize = 0;
         for (number, row) in (1..).zip(rows.into_iter().take(request.rows_max)) {
             bytes = bytes.saturating_add(row.size_bytes());
@@ -61,6 +62,8 @@ impl Batch {
             }
             let name = match row.get("seq") {
                 Some(name @ (Cell::Integer(_) | Cell::Text(_))) => name.clone(),
+                // The rows before it can still be published.
+                _ if !claimed.is_empty() => break,
                 _ => {
                     return Err(Error::invalid(
                         CLAIMING,
@@ -88,24 +91,22 @@ impl Batch {
                 _ => None,
             };
             claimed.push(ClaimedRow { seq, key, attempts, age: None, content });
-            names.push(name);
+            names.entry(seq).or_insert(name);
         }
         Ok(Self { rows: claimed, names })
     }
 
     /// The statements to run for `marks`, and the rows that the table cannot quarantine.
     pub(crate) fn markings<'a>(
-        &self,
+        &'a self,
         address: &str,
         statements: &'a Statements,
         marks: &[Mark],
     ) -> (Vec<Marking<'a>>, Option<Refused>) {
         let (mut markings, mut refused) = (Vec::new(), None);
         for mark in marks {
-            let at = self.rows.iter().position(|row| row.seq == mark.seq);
-            let name = at.and_then(|at| self.names.get(at)).cloned().unwrap_or(Cell::Null);
-            let row = shown(&name);
-            let mut params = vec![("seq", name)];
+            let row = self.names.get(&mark.seq).unwrap_or(&Cell::Null);
+            let mut params = vec![("seq", row.clone())];
             let (state, statement) = match &mark.verdict {
                 MarkVerdict::Published => ("published", Some(&statements.published)),
                 // The table's other users would mistake an outage for a failure of this message.
@@ -118,7 +119,7 @@ impl Batch {
                     let reason = format!("{}: {}", reason.as_str(), clean_error(error));
                     if statements.quarantine.is_none() {
                         Refused::add(&mut refused, mark.seq, || {
-                            no_quarantine(address, &row, &reason)
+                            no_quarantine(address, &shown(row), &reason)
                         });
                     }
                     params.push(("reason", Cell::Text(reason)));
@@ -139,7 +140,7 @@ impl Marking<'_> {
 
     /// The error for a statement that did not change exactly one row.
     pub(crate) fn miscounted(&self, changed: u64) -> Error {
-        let Self { row, state, .. } = self;
+        let (row, state) = (shown(self.row), self.state);
         Error::new(ErrorKind::Unexpected, MARKING)
             .detail(format!("marking row {row} {state} changed {changed} rows, want 1"))
             .advice("check the statement, and the table's triggers and policies")

@@ -68,6 +68,9 @@ pub(crate) struct Statements {
     pub(crate) emit: Option<NamedSql>,
     pub(crate) claim: NamedSql,
     pub(crate) published: NamedSql,
+    /// Like `published`, with an array as `seq`.
+    #[cfg_attr(not(feature = "postgres"), allow(dead_code, reason = "SQLite has no arrays"))]
+    pub(crate) published_many: Option<NamedSql>,
     pub(crate) quarantine: Option<NamedSql>,
     pub(crate) failed: Option<NamedSql>,
     pub(crate) count: Option<NamedSql>,
@@ -79,6 +82,7 @@ pub(crate) struct Texts<'a> {
     pub(crate) emit: Option<&'a str>,
     pub(crate) claim: &'a str,
     pub(crate) published: &'a str,
+    pub(crate) published_many: Option<&'a str>,
     pub(crate) quarantine: Option<&'a str>,
     pub(crate) failed: Option<&'a str>,
     pub(crate) count: Option<&'a str>,
@@ -91,6 +95,7 @@ impl Engine {
             emit: Some(&self.emit),
             claim: &self.claim_row,
             published: &self.mark_published,
+            published_many: None,
             quarantine: Some(&self.quarantine),
             failed: self.mark_failed.as_deref(),
             count: self.count.as_deref(),
@@ -127,6 +132,7 @@ impl Statements {
         let emit = read(&EMIT, texts.emit);
         let claim = read(&CLAIM, Some(texts.claim));
         let published = read(&PUBLISHED, Some(texts.published));
+        let published_many = read(&PUBLISHED, texts.published_many);
         let quarantine = read(&QUARANTINE, texts.quarantine);
         let failed = read(&FAILED, texts.failed);
         let count = read(&COUNT, texts.count);
@@ -138,7 +144,16 @@ impl Statements {
                 .subject(texts.name)
                 .advice("parameters are written :name; see the documentation of Engine"));
         };
-        Ok(Self { name: texts.name.to_owned(), emit, claim, published, quarantine, failed, count })
+        Ok(Self {
+            name: texts.name.to_owned(),
+            emit,
+            claim,
+            published,
+            published_many,
+            quarantine,
+            failed,
+            count,
+        })
     }
 
     /// Every statement, with what it is called.

@@ -1,19 +1,15 @@
-//! Layouts: outbox tables that others have made, relayed as they are.
-//!
-//! A [`Layout`] is a named engine whose statements are ours. It needs no table of ours beside it and
-//! writes afterwards what the table's own programs expect. Each store has the statements; here is what
-//! they are about.
+//! Layouts: descriptions of existing outbox tables, from which the relay's SQL is generated.
 
 use sendoff_core::{Error, Result};
 
-/// How relays of one table get on with each other.
+/// How relays share a table.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Sharing {
-    /// One at a time: rows leave in the table's order whatever fails. PostgreSQL keeps the others out
+    /// One at a time: rows are published in the table's order. PostgreSQL keeps the others out
     /// with an advisory lock, SQLite with a lease.
     #[default]
     Alone,
-    /// Rows are locked and shared out, and leave in no particular order. On SQLite it is as
+    /// Rows are locked individually and published in no particular order. On SQLite it is as
     /// [`Sharing::Alone`], since it has no locks on rows.
     Rows,
 }
@@ -34,6 +30,9 @@ pub(crate) enum Kind {
 }
 
 impl Layout {
+    /// Rows per claim, unless the relay's settings say otherwise.
+    pub const DEFAULT_BATCH: usize = 1_000;
+
     /// `messaging_outbox`: events in binary mode, with `published_at` and a quarantine. Its rows are
     /// read by `EventRows`.
     #[must_use]
@@ -57,7 +56,7 @@ impl Layout {
         Ok(Self { name: name.into(), kind, sharing: Sharing::Alone })
     }
 
-    /// The same, shared in another way.
+    /// Sets how relays share the table.
     #[must_use]
     pub fn with_sharing(mut self, sharing: Sharing) -> Self {
         self.sharing = sharing;
@@ -138,7 +137,7 @@ impl Layout {
         }
     }
 
-    /// Whether a row that can never be published can be set aside: whether a column says so.
+    /// Whether a column can mark a row as quarantined.
     #[must_use]
     pub fn has_quarantine(&self) -> bool {
         match &self.kind {
@@ -148,7 +147,7 @@ impl Layout {
     }
 }
 
-/// Which columns of a table are what. A column that is `None` is not there.
+/// Maps a table's columns to message fields. `None` means that there is no such column.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Mapping {
     /// The table; `schema.table` where it is not on the search path.

@@ -18,6 +18,8 @@ pub(crate) struct Syntax {
     pub(crate) cut: fn(&str, (&str, &str)) -> String,
     /// Milliseconds since `t.created_at`, given whether that column has a time zone.
     pub(crate) age: fn(bool) -> String,
+    /// Matches any element of the array `:seq`, if the database has arrays.
+    pub(crate) any_seq: Option<&'static str>,
     /// Builds the `claim_row` statement.
     pub(crate) claim: fn(&Claim<'_>) -> String,
 }
@@ -36,6 +38,7 @@ pub(crate) struct Claim<'a> {
 /// The statements that record a publish result.
 struct Changes {
     published: String,
+    published_many: Option<String>,
     quarantine: Option<String>,
     failed: Option<String>,
 }
@@ -78,6 +81,7 @@ impl Syntax {
             emit: is_messaging.then_some(emit.as_str()),
             claim: &(self.claim)(&claim),
             published: &changes.published,
+            published_many: changes.published_many.as_deref(),
             quarantine: changes.quarantine.as_deref(),
             failed: changes.failed.as_deref(),
             count: Some(&count),
@@ -177,9 +181,9 @@ impl Syntax {
             .into_iter()
             .chain(set(&mapping.published_at, self.now))
             .collect();
-        let published = match published.is_empty() {
-            true => format!("DELETE FROM {table} WHERE {id} = :seq"),
-            false => update(published, ""),
+        let published = |seq: &str| match published.is_empty() {
+            true => format!("DELETE FROM {table} WHERE {id} = {seq}"),
+            false => format!("UPDATE {table} SET {} WHERE {id} = {seq}", published.join(", ")),
         };
         let attempts = mapping.attempts.as_deref().map(quoted);
         let noted = |error: &str| -> Vec<String> {
@@ -201,7 +205,8 @@ impl Syntax {
         let told =
             |parameter: &str| format!(" AND {} IS NOT NULL", (self.typed)(parameter, "text"));
         Changes {
-            published,
+            published: published(":seq"),
+            published_many: self.any_seq.map(published),
             quarantine: mapping.has_quarantine().then(|| update(aside, &told(":reason"))),
             failed: (!failed.is_empty()).then(|| update(failed, &told(":error"))),
         }

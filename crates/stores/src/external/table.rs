@@ -66,6 +66,10 @@ impl Table {
         Ok(Self { statements, reader: Box::new(reader), layout: Some(layout.clone()), syntax })
     }
 
+    pub(crate) fn default_batch(&self) -> usize {
+        if self.layout.is_some() { Layout::DEFAULT_BATCH } else { 1 }
+    }
+
     /// Turns the faults found by preparing the statements into one error. `missing` means that a
     /// table, column or function does not exist.
     pub(crate) fn verified(&self, address: &str, faults: &[String], missing: bool) -> Result<()> {

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 
-use sendoff::relay::{Once, Relay, RelaySettings, RowLockRelay, RowLockSettings, Tally};
+use sendoff::relay::{Hold, Once, Relay, RelaySettings, RowLockRelay, RowLockSettings, Tally};
 use sendoff::server::RelayHandle;
 use sendoff::store::RelayId;
 use sendoff::{Error, Result};
@@ -15,7 +15,7 @@ use crate::target::Targets;
 /// The settings of either.
 pub(super) enum Settings {
     Lanes(RelaySettings),
-    RowLocks(RowLockSettings),
+    RowLocks(RowLockSettings, Hold),
 }
 
 impl Settings {
@@ -23,7 +23,7 @@ impl Settings {
     /// A value that is out of range, by itself or beside another.
     pub(super) fn of(configuration: &Configuration) -> Result<Self, Error> {
         Ok(match configuration.row_locks()? {
-            Some(settings) => Self::RowLocks(settings),
+            Some(settings) => Self::RowLocks(settings, configuration.row_lock_hold()?),
             None => Self::Lanes(configuration.relay()?),
         })
     }
@@ -50,16 +50,18 @@ impl Motion {
             (Settings::Lanes(_), Origin::Table(_)) => {
                 return Err(Error::invalid("building the relay", "an external table has no lanes"));
             }
-            (Settings::RowLocks(settings), from) => {
+            (Settings::RowLocks(settings, hold), Origin::Table(table)) => {
+                table.check_attempts(settings.attempts_max)?;
+                let relay = RowLockRelay::routed(from.claims()?, target.routes.clone()).hold(hold);
+                Self::RowLocks(Box::new(relay.settings(settings).report(hook).build()?))
+            }
+            (Settings::RowLocks(settings, _), Origin::Store(_)) => {
+                // A claim can honour the pause of only one target.
                 let (name, publisher) = target.routes.sole().ok_or_else(|| {
                     Error::invalid("building the relay", "row locks publish to one target")
                         .advice("name it with --to, or use lanes for routes")
                 })?;
-                if let Origin::Table(table) = from {
-                    table.check_attempts(settings.attempts_max)?;
-                }
-                let relay = RowLockRelay::builder(from.claims()?, publisher);
-                let relay = relay.target_name(name);
+                let relay = RowLockRelay::builder(from.claims()?, publisher).target_name(name);
                 Self::RowLocks(Box::new(relay.settings(settings).report(hook).build()?))
             }
         })

@@ -16,9 +16,9 @@ use super::stop::Stop;
 use super::{check_batch, refuse};
 use crate::error::Result;
 use crate::publisher::{PublishClass, Publisher};
-use crate::relay::policy::timeout_for;
+use crate::relay::policy::{Hold, timeout_for};
 use crate::relay::report::{Progress, Readiness, Report};
-use crate::relay::route::TARGET_DEFAULT;
+use crate::relay::route::{Routes, TARGET_DEFAULT};
 use crate::relay::sweep::final_sweep;
 use crate::relay::timings::Timings;
 use crate::store::{ClaimStore, Claimed, RelayId};
@@ -159,7 +159,8 @@ impl BatchRelay {
         let timeout = timeout_for(&*publisher, settings.publish_timeout);
         let delivery = Delivery {
             store,
-            publisher,
+            routes: Routes::single(publisher),
+            hold: Hold::None,
             timeout,
             attempts_max: settings.attempts_max,
             attempts: Attempts::default(),
@@ -169,7 +170,8 @@ impl BatchRelay {
             id: RelayId::new(),
             delivery,
             target_name: TARGET_DEFAULT.to_owned(),
-            rows_max: settings.batch,
+            pacing: Default::default(),
+            down: Default::default(),
             bytes_max: settings.batch_bytes,
             report: Arc::new(|_| {}),
             readiness: Readiness::default(),
@@ -203,7 +205,7 @@ impl BatchRelay {
 
     /// Claims the rows after the cursor. At the end, resets it and, if `wraps`, starts over.
     async fn claim(&self, cursor: &mut i64, wraps: bool) -> Result<Option<Box<dyn Claimed + '_>>> {
-        let claimed = self.cycle.claim(*cursor).await?;
+        let claimed = self.cycle.claim(*cursor, self.settings.batch).await?;
         if *cursor == 0 {
             return Ok(claimed);
         }
@@ -215,7 +217,7 @@ impl BatchRelay {
             claimed.give_back().await?;
         }
         *cursor = 0;
-        if wraps { self.cycle.claim(0).await } else { Ok(None) }
+        if wraps { self.cycle.claim(0, self.settings.batch).await } else { Ok(None) }
     }
 
     /// Runs one cycle. If the target seems unavailable and did so before, the rows may be the cause,
@@ -307,7 +309,7 @@ impl fmt::Debug for BatchRelay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("BatchRelay")
             .field("from", &self.cycle.delivery.store.address())
-            .field("to", &self.cycle.delivery.publisher.address())
+            .field("to", &self.cycle.delivery.routes.shown_all())
             .field("settings", &self.settings)
             .finish_non_exhaustive()
     }

@@ -4,10 +4,12 @@
 //! three quarters, which leaves a quarter for the mark. A row that is published but not marked in
 //! time would be published again by every later claim.
 
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::pipeline::{Pacing, Pipeline, Scope, lock};
 use super::publish::{Delivered, Delivery, End, Mode};
 use super::stop::Stop;
 use crate::error::{Error, ErrorKind, Result};
@@ -15,9 +17,7 @@ use crate::publisher::{PublishClass, PublishError};
 use crate::relay::policy::Hold;
 use crate::relay::report::{Progress, Readiness, Report, ReportHook, emit};
 use crate::relay::timings::Timings;
-use crate::store::{
-    Age, ClaimRequest, Claimed, ClaimedRow, Content, Mark, Marked, RelayId, clean_error,
-};
+use crate::store::{ClaimRequest, Claimed, ClaimedRow, Content, Mark, Marked, RelayId};
 
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -25,7 +25,9 @@ pub(super) struct Cycle {
     pub(super) id: RelayId,
     pub(super) delivery: Delivery,
     pub(super) target_name: String,
-    pub(super) rows_max: usize,
+    pub(super) pacing: Mutex<Pacing>,
+    /// The targets whose last publish found them unavailable.
+    pub(super) down: Mutex<Vec<usize>>,
     pub(super) bytes_max: usize,
     pub(super) report: ReportHook,
     pub(super) readiness: Readiness,
@@ -49,6 +51,7 @@ pub(super) struct Summary {
 
 /// A row that failed and stays pending.
 pub(super) struct Retry {
+    pub(super) scope: Scope,
     pub(super) class: PublishClass,
     pub(super) failed_before: u32,
     /// Whether the failure used up an attempt.
@@ -73,13 +76,17 @@ impl Aborted {
 
 impl Cycle {
     /// Claims the oldest pending rows above `after`.
-    pub(super) async fn claim(&self, after: i64) -> Result<Option<Box<dyn Claimed + '_>>> {
+    pub(super) async fn claim(
+        &self,
+        after: i64,
+        rows_max: usize,
+    ) -> Result<Option<Box<dyn Claimed + '_>>> {
         let request = ClaimRequest {
             relay: self.id.clone(),
-            target: Some(clean_error(self.delivery.publisher.address())),
+            target: Some(self.delivery.routes.shown_all()),
             target_name: self.target_name.clone(),
             after,
-            rows_max: self.rows_max,
+            rows_max,
             bytes_max: self.bytes_max,
             lasts: self.delivery.timeout * 2,
         };
@@ -99,10 +106,13 @@ impl Cycle {
             return Err(Aborted::SlowClaim(self.slow_claim(took)));
         }
         self.progress.read(claimed.rows().len() as u64);
-        let delivered = self.publish(claimed.rows(), started, stop).await;
+        let pipeline =
+            Pipeline::new(&self.delivery, &self.pacing, (&self.progress, &self.timings), started);
+        let delivered = pipeline.publish(claimed.rows(), stop).await;
         let expires = started + timeout * 2;
         if self.delivery.mode == Mode::RowLocks && Instant::now() >= expires {
-            let report = claimed.rows()[..delivered.len()].last().and_then(overran);
+            let last = delivered.last().map(|one| one.seq);
+            let report = claimed.rows().iter().find(|row| Some(row.seq) == last).and_then(overran);
             self.release(claimed).await.map_err(Aborted::Expired)?;
             self.progress.unknown(1);
             if let Some(report) = report {
@@ -114,46 +124,6 @@ impl Cycle {
         let marked = tokio::time::timeout_at(expires, claimed.mark(&marks)).await;
         let marked = marked.unwrap_or_else(|_| Err(self.expired())).map_err(Aborted::MarkFailed)?;
         Ok(self.record(delivered, marked))
-    }
-
-    /// Publishes until time runs out, a failure holds back the rest, or the stop cancels it.
-    async fn publish(
-        &self,
-        rows: &[ClaimedRow],
-        started: Instant,
-        stop: &mut Stop<'_>,
-    ) -> Vec<Delivered> {
-        let (claimed_at, timeout) = (Instant::now(), self.delivery.timeout);
-        let mut delivered = Vec::with_capacity(rows.len());
-        for row in rows {
-            let now = Instant::now();
-            if !delivered.is_empty() && now - started > timeout / 2 {
-                break;
-            }
-            self.progress.begun(1);
-            self.progress.are_in_flight(1);
-            let time = (timeout * 3 / 2).saturating_sub(now - started).min(timeout);
-            let one = stop.unless_cancelled(self.delivery.deliver(row, time)).await;
-            self.progress.are_in_flight(0);
-            let Some(one) = one else {
-                self.progress.unknown(1);
-                self.delivery.reset().await;
-                break;
-            };
-            if matches!(one.end, End::Published) {
-                let confirmed_at = Instant::now();
-                self.timings.published(confirmed_at - now);
-                if let Some(Age { so_far, from }) = row.age {
-                    self.timings.arrived(so_far + (confirmed_at - claimed_at), from);
-                }
-            }
-            let failed = matches!(one.end, End::Failed { .. });
-            delivered.push(one);
-            if failed && self.delivery.mode.holds() == Hold::All {
-                break;
-            }
-        }
-        delivered
     }
 
     /// Counts and reports a marked batch.
@@ -171,28 +141,29 @@ impl Cycle {
             self.delivery.count_attempt(&one);
             summary.attempted += 1;
             summary.last_seq = Some(one.seq);
-            let is_marked = !marked.leaves(one.seq);
+            let (is_marked, target) = (!marked.leaves(one.seq), one.target);
             match &one.end {
                 End::Published => {
                     summary.confirmed += 1;
                     self.progress.confirmed(1);
-                    self.progress.targets_are_down(0);
+                    self.set_down(target, false);
                 }
                 End::Quarantined { .. } => {
                     summary.quarantined += u64::from(is_marked);
                     self.progress.quarantined(u64::from(is_marked));
                 }
-                End::Failed { error, counts, .. } => {
+                End::Failed { message, error, counts } => {
                     let class = error.class();
-                    self.count_failure(class);
+                    self.count_failure(target, class);
                     summary.retries.push(Retry {
+                        scope: Scope::of_failure(&self.delivery.routes, message, error),
                         class,
                         failed_before: one.attempts,
                         counts: *counts,
                     });
                 }
             }
-            if is_marked && let Some(report) = one.report(self.delivery.mode.holds()) {
+            if is_marked && let Some(report) = one.report(self.delivery.hold) {
                 self.report(&report);
             }
         }
@@ -200,14 +171,21 @@ impl Cycle {
         summary
     }
 
-    fn count_failure(&self, class: PublishClass) {
+    fn count_failure(&self, target: Option<usize>, class: PublishClass) {
         match class {
             PublishClass::Lost | PublishClass::TimedOut => self.progress.unknown(1),
             _ => self.progress.failed(1),
         }
         // A target that rejects a particular message is up.
         let is_up = matches!(class, PublishClass::Failed | PublishClass::Postponed { .. });
-        self.progress.targets_are_down(u64::from(!is_up));
+        self.set_down(target, !is_up);
+    }
+
+    fn set_down(&self, target: Option<usize>, is_down: bool) {
+        let mut down = lock(&self.down);
+        down.retain(|other| Some(*other) != target);
+        down.extend(target.filter(|_| is_down));
+        self.progress.targets_are_down(down.len() as u64);
     }
 
     /// Releases a claim unmarked. Only a batch relay has a caller to return a failure to.

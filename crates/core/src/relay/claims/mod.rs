@@ -6,6 +6,7 @@
 mod attempts;
 pub(super) mod batch;
 mod cycle;
+mod pipeline;
 mod publish;
 pub(super) mod row_locks;
 mod stop;

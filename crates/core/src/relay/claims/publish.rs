@@ -1,4 +1,4 @@
-//! Publishes one claimed row and classifies the result.
+//! Checks and publishes one claimed row, and classifies the result.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -9,9 +9,11 @@ use futures_util::FutureExt;
 use super::attempts::{self, Attempts};
 use crate::error::{Error, ErrorKind};
 use crate::message::Message;
-use crate::publisher::{PublishClass, PublishError, Publisher};
+use crate::publisher::{PublishClass, PublishError};
 use crate::relay::policy::Hold;
 use crate::relay::report::Report;
+use crate::relay::route::Routes;
+use crate::relay::run::timed_out;
 use crate::store::{
     ClaimStore, ClaimedRow, Content, Mark, MarkVerdict, QuarantineReason, clean_error,
 };
@@ -24,14 +26,6 @@ pub(super) enum Mode {
 }
 
 impl Mode {
-    /// What a failed message holds back.
-    pub(super) fn holds(self) -> Hold {
-        match self {
-            Self::RowLocks => Hold::All,
-            Self::Batch => Hold::None,
-        }
-    }
-
     /// Whether a retryable failure uses up an attempt.
     fn counts(self, class: PublishClass) -> bool {
         match class {
@@ -47,7 +41,9 @@ impl Mode {
 pub(super) struct Delivery {
     pub(super) mode: Mode,
     pub(super) store: Arc<dyn ClaimStore>,
-    pub(super) publisher: Arc<dyn Publisher>,
+    pub(super) routes: Routes,
+    /// What a failed message holds back.
+    pub(super) hold: Hold,
     pub(super) timeout: Duration,
     pub(super) attempts_max: Option<u32>,
     pub(super) attempts: Attempts,
@@ -56,6 +52,7 @@ pub(super) struct Delivery {
 /// The publish result of a row.
 pub(super) struct Delivered {
     pub(super) seq: i64,
+    pub(super) target: Option<usize>,
     /// Failed attempts before this one.
     pub(super) attempts: u32,
     /// Set if attempts are counted in memory.
@@ -126,22 +123,55 @@ impl Failure {
 }
 
 impl Delivery {
-    /// Publishes one row within `time`.
-    pub(super) async fn deliver(&self, row: &ClaimedRow, time: Duration) -> Delivered {
-        let uncounted = match (row.attempts, &row.content) {
-            (None, Content::Message(message)) => Some(attempts::name_of(message)),
-            _ => None,
-        };
-        let remembered = || uncounted.as_ref().map_or(0, |name| self.attempts.of(name));
-        let attempts = row.attempts.unwrap_or_else(remembered);
-        let end = match &row.content {
-            Content::Message(message) => self.deliver_message(message, attempts, time).await,
-            Content::Undecodable(detail) => undecodable(detail.clone()),
+    /// The row's message and its target, which is `None` for an internal task.
+    ///
+    /// # Errors
+    /// The result of a row that must not be sent.
+    pub(super) fn route<'r>(
+        &self,
+        row: &'r ClaimedRow,
+    ) -> Result<(&'r Arc<Message>, Option<usize>), Box<End>> {
+        let message = match &row.content {
+            Content::Message(message) => message,
+            Content::Undecodable(detail) => return Err(undecodable(detail)),
             Content::Blocked => {
-                undecodable("the store returned the row without its message".to_owned())
+                return Err(undecodable("the store returned the row without its message"));
             }
         };
-        Delivered { seq: row.seq, attempts, uncounted, end }
+        if message.is_reserved() {
+            return Ok((message, None));
+        }
+        let Some(target) = self.routes.place_of(message.topic()) else {
+            let error = format!("no route matches the topic {}", message.topic());
+            return Err(Box::new(End::Quarantined {
+                message: Some(Message::clone(message)),
+                reason: QuarantineReason::NoRoute,
+                error: Failure::Publish(PublishError::permanent(error)),
+            }));
+        };
+        match self.refusal(target, message) {
+            Some(error) => Err(Box::new(self.failed(row, message, error))),
+            None => Ok((message, Some(target))),
+        }
+    }
+
+    pub(super) fn delivered(&self, row: &ClaimedRow, end: End) -> Delivered {
+        let (attempts, uncounted) = self.attempts_of(row);
+        let target = match &row.content {
+            Content::Message(message) => self.routes.place_of(message.topic()),
+            Content::Undecodable(_) | Content::Blocked => None,
+        };
+        Delivered { seq: row.seq, target, attempts, uncounted, end }
+    }
+
+    fn attempts_of(&self, row: &ClaimedRow) -> (u32, Option<attempts::Name>) {
+        match (row.attempts, &row.content) {
+            (None, Content::Message(message)) => {
+                let name = attempts::name_of(message);
+                (self.attempts.of(&name), Some(name))
+            }
+            (attempts, _) => (attempts.unwrap_or(0), None),
+        }
     }
 
     /// Updates the in-memory attempt count once the mark is stored.
@@ -154,26 +184,15 @@ impl Delivery {
         }
     }
 
-    async fn deliver_message(
-        &self,
-        message: &Arc<Message>,
-        failed_before: u32,
-        time: Duration,
-    ) -> End {
-        let error = match self.refusal(message) {
-            Some(refusal) => refusal,
-            None => match self.publish(message, time).await {
-                Ok(()) => return End::Published,
-                Err(error) => error,
-            },
-        };
+    /// Decides between a retry and quarantine.
+    pub(super) fn failed(&self, row: &ClaimedRow, message: &Message, error: PublishError) -> End {
         let message = Message::clone(message);
         if let Some(reason) = error.quarantine_reason() {
             let (message, error) = (Some(message), Failure::Publish(error));
             return End::Quarantined { message, reason, error };
         }
         let counts = self.mode.counts(error.class());
-        let attempts = failed_before.saturating_add(1);
+        let attempts = self.attempts_of(row).0.saturating_add(1);
         if counts && self.attempts_max.is_some_and(|max| attempts >= max) {
             let reason = QuarantineReason::Attempts;
             let (message, error) = (Some(message), Failure::Publish(error));
@@ -182,34 +201,29 @@ impl Delivery {
         End::Failed { message, error, counts }
     }
 
-    async fn publish(&self, message: &Message, time: Duration) -> Result<(), PublishError> {
+    pub(super) async fn publish(
+        &self,
+        target: Option<usize>,
+        message: &Message,
+        time: Duration,
+    ) -> Result<(), PublishError> {
         // A panic fails this message only.
         let publish = AssertUnwindSafe(async {
-            if message.is_reserved() {
-                return self.store.attend(message).await;
+            match target {
+                Some(target) => self.routes.list()[target].publisher.publish(message).await,
+                None => self.store.attend(message).await,
             }
-            self.publisher.publish(message).await
-        })
-        .catch_unwind();
-        let result = match tokio::time::timeout(time, publish).await {
+        });
+        match tokio::time::timeout(time, publish.catch_unwind()).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(panicked()),
-            Err(_) => Err(PublishError::new(
-                PublishClass::TimedOut,
-                format!("no response within {time:?}; the outcome is unknown"),
-            )),
-        };
-        if let Err(error) = &result
-            && error.class() == PublishClass::TimedOut
-        {
-            self.reset().await;
+            Err(_) => Err(timed_out(time)),
         }
-        result
     }
 
     /// Resets the connection so that buffered data is not sent later.
-    pub(super) async fn reset(&self) {
-        let reset = AssertUnwindSafe(self.publisher.reset()).catch_unwind();
+    pub(super) async fn reset(&self, target: usize) {
+        let reset = AssertUnwindSafe(self.routes.list()[target].publisher.reset()).catch_unwind();
         // Kept short, because the rows are still claimed.
         if !matches!(tokio::time::timeout(self.timeout / 4, reset).await, Ok(Ok(()))) {
             tracing::warn!("failed to reset the target's connection");
@@ -217,17 +231,15 @@ impl Delivery {
     }
 
     /// Checks before publishing whether the target can accept the message.
-    fn refusal(&self, message: &Message) -> Option<PublishError> {
-        if message.is_reserved() {
-            return None;
-        }
+    fn refusal(&self, target: usize, message: &Message) -> Option<PublishError> {
+        let publisher = &self.routes.list()[target].publisher;
         let ask = || {
-            let (max, size) = (self.publisher.limits().body_bytes_max, message.body().len());
+            let (max, size) = (publisher.limits().body_bytes_max, message.body().len());
             if size > max {
                 let error = format!("the body has {size} bytes, the target's limit is {max}");
                 return Some(PublishError::too_large(error));
             }
-            let refused = self.publisher.check(message).err()?;
+            let refused = publisher.check(message).err()?;
             // A failed check is permanent, whatever its class.
             Some(match refused.quarantine_reason() {
                 Some(_) => refused,
@@ -242,7 +254,7 @@ fn panicked() -> PublishError {
     PublishError::failed("the publisher panicked")
 }
 
-fn undecodable(detail: String) -> End {
-    let error = Failure::Undecodable(detail);
-    End::Quarantined { message: None, reason: QuarantineReason::Undecodable, error }
+fn undecodable(detail: &str) -> Box<End> {
+    let error = Failure::Undecodable(detail.to_owned());
+    Box::new(End::Quarantined { message: None, reason: QuarantineReason::Undecodable, error })
 }

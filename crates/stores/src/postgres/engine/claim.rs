@@ -13,7 +13,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 use super::PostgresEngine;
 use super::shape::Shape;
 use super::sql;
-use super::wire::{execute, query};
+use super::wire::{array, execute, query};
 use crate::external::admin::count;
 use crate::external::claim::{
     Batch, CLAIMING, MARKING, Marking, limits, unmarkable, wrong_columns,
@@ -26,7 +26,7 @@ const LOCK_WAIT: &str = "SET LOCAL lock_timeout = 1000";
 /// Marks may meet locks of their own, of triggers for instance: each waits as long as a statement may take.
 const LOCK_WAIT_OF_MARKS: &str = "SET LOCAL lock_timeout = 0";
 
-const GIVING_BACK: &str = "giving claimed messages back";
+const GIVING_BACK: &str = "releasing claimed messages";
 
 /// Rows whose transaction is open. Dropping it closes the connection, and the server rolls back.
 struct EngineClaim<'a> {
@@ -49,6 +49,14 @@ impl ClaimStore for PostgresEngine {
 
     async fn check_progress(&self) -> Result<ProgressCheck> {
         self.inspect().await
+    }
+
+    fn default_batch(&self) -> usize {
+        self.table.default_batch()
+    }
+
+    fn can_quarantine(&self) -> bool {
+        self.table.statements.quarantine.is_some()
     }
 
     async fn count(&self) -> Result<Stats> {
@@ -82,9 +90,10 @@ async fn claim<'a>(
         return Ok(None);
     };
     let read: Result<Vec<ForeignRow>> = match Shape::of(first.columns(), &*engine.table.reader) {
-        Ok(shape) => {
-            found.iter().map(|row| shape.row(row).map_err(|error| checkout.failed(error))).collect()
-        }
+        Ok(shape) => found
+            .into_iter()
+            .map(|row| shape.row(&row).map_err(|error| checkout.failed(error)))
+            .collect(),
         Err(why) => Err(wrong_columns(&engine.address, why)),
     };
     match read.and_then(|rows| Batch::read(&engine.address, rows, &*engine.table.reader, request)) {
@@ -149,7 +158,11 @@ async fn mark(claim: EngineClaim<'_>, marks: &[Mark]) -> Result<Marked> {
     let client = checkout.client();
     let failed = |error| checkout.failed(error);
     // Polled, and so sent, in this order: one round trip.
-    let marked = try_join(client.batch_execute(LOCK_WAIT_OF_MARKS), run(client, &published)).await;
+    let marked = try_join(
+        client.batch_execute(LOCK_WAIT_OF_MARKS),
+        mark_published(engine, client, &published),
+    )
+    .await;
     let ((), wrong) = marked.map_err(failed)?;
     if let Some(wrong) = wrong {
         roll_back(checkout).await?;
@@ -168,6 +181,25 @@ async fn mark(claim: EngineClaim<'_>, marks: &[Mark]) -> Result<Marked> {
     checkout.keep();
     let published = u64::try_from(published.len()).unwrap_or(0);
     Ok(Marked { published, fenced: Vec::new(), refused })
+}
+
+/// Uses one statement for a layout's batch. Returns what is wrong if the row count differs.
+async fn mark_published(
+    engine: &PostgresEngine,
+    client: &Client,
+    markings: &[Marking<'_>],
+) -> Result<Option<Error>, tokio_postgres::Error> {
+    let (Some(statement), wanted @ 2..) = (&engine.table.statements.published_many, markings.len())
+    else {
+        return run(client, markings).await;
+    };
+    let params = vec![("seq", array(markings.iter().map(|one| one.row)))];
+    let changed = execute(client, statement, &params).await?;
+    Ok((changed != wanted as u64).then(|| {
+        Error::new(ErrorKind::Unexpected, MARKING)
+            .detail(format!("marking {wanted} rows published changed {changed} rows"))
+            .advice("check that the id column is unique, and the table's triggers and policies")
+    }))
 }
 
 /// Marks behind a savepoint. Answers why they were undone, if they were.

@@ -42,9 +42,8 @@ const CLAIMS_MAX: usize = 8;
 
 /// An outbox in PostgreSQL that is an external table.
 ///
-/// It is a [`sendoff_core::store::ClaimStore`]: `RowLockRelay` runs it, with `hold = all` (what fails for
-/// now holds back what comes behind it), and `BatchRelay` flushes it on demand. It needs no migration and
-/// no table of ours.
+/// It is a [`sendoff_core::store::ClaimStore`]: `RowLockRelay` relays it continuously and `BatchRelay`
+/// on demand. It needs none of Sendoff's tables.
 ///
 /// ```no_run
 /// use std::sync::Arc;

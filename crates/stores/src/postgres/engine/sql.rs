@@ -50,6 +50,7 @@ pub(super) static SYNTAX: Syntax = Syntax {
         let now = if has_zone { "statement_timestamp()" } else { "localtimestamp" };
         format!("(extract(epoch FROM {now} - t.created_at) * 1000)::bigint")
     },
+    any_seq: Some("ANY (:seq)"),
     claim,
 };
 

@@ -40,6 +40,16 @@ impl ToSql for Value<'_> {
     to_sql_checked!();
 }
 
+/// Row keys as an array literal, whose element type the server infers.
+pub(super) fn array<'a>(keys: impl Iterator<Item = &'a Cell>) -> Cell {
+    let elements = keys.map(|key| match key {
+        Cell::Integer(number) => number.to_string(),
+        Cell::Text(text) => format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\"")),
+        Cell::Null | Cell::Bytes(_) => "NULL".to_owned(),
+    });
+    Cell::Text(format!("{{{}}}", elements.collect::<Vec<_>>().join(",")))
+}
+
 /// The server infers the parameter types.
 fn untyped<'a>(values: &'a [Value<'_>]) -> Vec<(&'a (dyn ToSql + Sync), Type)> {
     values.iter().map(|value| (value as _, Type::UNKNOWN)).collect()

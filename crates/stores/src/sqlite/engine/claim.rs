@@ -65,6 +65,14 @@ impl ClaimStore for SqliteEngine {
         Ok(check)
     }
 
+    fn default_batch(&self) -> usize {
+        self.table.default_batch()
+    }
+
+    fn can_quarantine(&self) -> bool {
+        self.table.statements.quarantine.is_some()
+    }
+
     async fn count(&self) -> Result<Stats> {
         count(self).await
     }
@@ -77,7 +85,7 @@ impl ClaimStore for SqliteEngine {
                 .and_then(|locked| locked.give_back(relay.as_str()))
                 .map_err(|error| lease_failed(session, &lease, error))
         };
-        self.writes.run("giving the lease back", leave).await
+        self.writes.run("releasing the lease", leave).await
     }
 }
 

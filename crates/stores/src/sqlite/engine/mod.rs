@@ -36,9 +36,8 @@ use lease::LeaseFile;
 
 /// An outbox in a SQLite file that is an external table.
 ///
-/// It is a [`sendoff_core::store::ClaimStore`]: `RowLockRelay` runs it, with `hold = all` (what fails for
-/// now holds back what comes behind it), and `BatchRelay` flushes it on demand. It needs no migration and
-/// no table of ours.
+/// It is a [`sendoff_core::store::ClaimStore`]: `RowLockRelay` relays it continuously and `BatchRelay`
+/// on demand. It needs none of Sendoff's tables.
 ///
 /// What differs from the one on PostgreSQL, where a claim is a transaction with a lock on its row:
 ///

@@ -12,6 +12,7 @@ pub(super) static SYNTAX: Syntax = Syntax {
     cut: |text, _| format!("substr({text}, 1, 500)"),
     typed: |value, _| value.to_owned(),
     age: |_| "CAST((julianday('now') - julianday(t.created_at)) * 86400000 AS INTEGER)".to_owned(),
+    any_seq: None,
     claim: |Claim { columns, from, .. }| format!("SELECT {columns} {from} LIMIT :rows_max"),
 };
 

@@ -1,7 +1,7 @@
 //! [`RowLockRelay`]: runs the claim cycle continuously.
 //!
-//! The oldest row goes first, and a failure holds back later rows. It is slower than the lane relay
-//! and keeps a transaction open while publishing, but needs no lease tables.
+//! The oldest row goes first, and a failure holds back later rows. Unlike the lane relay it
+//! keeps a transaction open while publishing, but needs no lease tables.
 
 mod housekeeping;
 mod pass;
@@ -18,16 +18,17 @@ pub use settings::RowLockSettings;
 use super::attempts::Attempts;
 use super::cycle::Cycle;
 use super::publish::{Delivery, Mode};
+use super::refuse;
 use crate::error::Result;
 use crate::message::Message;
 use crate::outbox::Wake;
 use crate::publisher::{PublishError, Publisher};
 use crate::relay::gate::Gate;
 use crate::relay::once::{self, Once, OnceEnd};
-use crate::relay::policy::timeout_for;
+use crate::relay::policy::{Hold, PolicyChange, timeout_for};
 use crate::relay::receive::{NEVER, NoHandler, handled_by};
 use crate::relay::report::{Progress, Readiness, Report, ReportHook, Tally};
-use crate::relay::route::TARGET_DEFAULT;
+use crate::relay::route::{Routes, TARGET_DEFAULT};
 use crate::relay::stall::StallDetector;
 use crate::relay::sweep::final_sweep;
 use crate::relay::timings::Timings;
@@ -38,6 +39,9 @@ use crate::store::{ClaimStore, OutboxAdmin, RelayId, Stats};
 /// It claims the oldest pending rows, skipping those claimed by another relay. Undecodable rows and
 /// permanent failures are quarantined. Any other failure ends the pass, and the row is retried
 /// after the poll interval, without limit unless [`RowLockSettings::attempts_max`] is set.
+///
+/// A batch is published in ordered runs if the publisher supports them. For other publishers, see
+/// [`RowLockBuilder::hold`].
 ///
 /// Paused messages are not claimed ([`ClaimStore::claim`]).
 ///
@@ -72,7 +76,8 @@ pub struct RowLockRelay {
 pub(super) struct Parts {
     id: RelayId,
     store: Arc<dyn ClaimStore>,
-    publisher: Arc<dyn Publisher>,
+    routes: Routes,
+    hold: Hold,
     target_name: String,
     settings: RowLockSettings,
     /// For `run_once`: set when nothing can be claimed and a pause exists.
@@ -88,12 +93,20 @@ pub(super) struct Parts {
 impl RowLockRelay {
     /// Returns a builder for a relay from `store` to `publisher`.
     pub fn builder(store: Arc<dyn ClaimStore>, publisher: Arc<dyn Publisher>) -> RowLockBuilder {
+        Self::routed(store, Routes::single(publisher))
+    }
+
+    /// Returns a builder for a relay with several targets. Order applies across them, and pauses
+    /// know them together under one [name](RowLockBuilder::target_name).
+    pub fn routed(store: Arc<dyn ClaimStore>, routes: Routes) -> RowLockBuilder {
+        let batch = store.default_batch();
         RowLockBuilder(Parts {
             id: RelayId::new(),
             store,
-            publisher,
+            routes,
+            hold: Hold::All,
             target_name: TARGET_DEFAULT.to_owned(),
-            settings: RowLockSettings::default(),
+            settings: RowLockSettings { batch, ..RowLockSettings::default() },
             only_paused: None,
             wake: Wake::new(),
             report: Arc::new(|_| {}),
@@ -159,7 +172,7 @@ impl RowLockRelay {
         H: Fn(Arc<Message>) -> F + Send + Sync + 'static,
         F: Future<Output = Result<(), PublishError>> + Send + 'static,
     {
-        self.parts.publisher = handled_by(handler);
+        self.parts.routes = Routes::single(handled_by(handler));
         pass::run(self.parts, stop).await
     }
 
@@ -224,7 +237,8 @@ impl Parts {
         let delivery = Delivery {
             mode: Mode::RowLocks,
             store: Arc::clone(&self.store),
-            publisher: Arc::clone(&self.publisher),
+            routes: self.routes.clone(),
+            hold: self.hold,
             timeout: self.settings.publish_timeout,
             attempts_max: self.settings.attempts_max,
             attempts: Attempts::default(),
@@ -233,7 +247,8 @@ impl Parts {
             id: self.id.clone(),
             delivery,
             target_name: self.target_name.clone(),
-            rows_max: self.settings.batch,
+            pacing: Default::default(),
+            down: Default::default(),
             bytes_max: self.settings.batch_bytes,
             report: Arc::clone(&self.report),
             readiness: self.readiness.clone(),
@@ -248,7 +263,7 @@ impl fmt::Debug for RowLockRelay {
         f.debug_struct("RowLockRelay")
             .field("id", &self.parts.id)
             .field("from", &self.parts.store.address())
-            .field("to", &self.parts.publisher.address())
+            .field("to", &self.parts.routes.shown_all())
             .finish_non_exhaustive()
     }
 }
@@ -258,9 +273,18 @@ impl fmt::Debug for RowLockRelay {
 pub struct RowLockBuilder(Parts);
 
 impl RowLockBuilder {
-    /// Replaces the default settings.
+    /// Replaces the default settings, including the store's [`ClaimStore::default_batch`].
     pub fn settings(mut self, settings: RowLockSettings) -> Self {
         self.0.settings = settings;
+        self
+    }
+
+    /// Chooses total order ([`Hold::All`], the default) or per-key order ([`Hold::Key`]).
+    ///
+    /// In per-key order the keys of a batch are published concurrently. A failure holds back only
+    /// its key, until the waiting rows fill a batch. A quarantined row holds nothing back.
+    pub fn hold(mut self, hold: Hold) -> Self {
+        self.0.hold = hold;
         self
     }
 
@@ -294,8 +318,17 @@ impl RowLockBuilder {
     /// [`crate::ErrorKind::Invalid`] names the setting that is out of range.
     pub fn build(mut self) -> Result<RowLockRelay> {
         self.0.settings.check()?;
-        let timeout = &mut self.0.settings.publish_timeout;
-        *timeout = timeout_for(&*self.0.publisher, *timeout);
+        if self.0.hold == Hold::None {
+            refuse("with row locks, hold must be `all` or `key`")?;
+        }
+        if self.0.routes.list().iter().any(|target| target.policy != PolicyChange::default()) {
+            refuse("per-target policies require a relay with lanes")?;
+        }
+        // One claim serves all targets, so the slowest sets its timeout.
+        let configured = self.0.settings.publish_timeout;
+        let targets = self.0.routes.list().iter();
+        let longest = targets.map(|target| timeout_for(&*target.publisher, configured)).max();
+        self.0.settings.publish_timeout = longest.unwrap_or(configured);
         Ok(RowLockRelay { parts: self.0 })
     }
 }

@@ -14,12 +14,15 @@ use crate::backoff::Backoff;
 use crate::error::{Error, ErrorKind};
 use crate::publisher::PublishClass;
 use crate::relay::claims::cycle::{Aborted, Cycle, Retry, Summary};
+use crate::relay::claims::pipeline::lock;
 use crate::relay::claims::stop::Stop;
 use crate::relay::gate;
+use crate::relay::policy::Hold;
 use crate::relay::report::{Report, Tally};
 use crate::relay::stall::Watchdog;
+use crate::store::{ClaimedRow, Content};
 
-/// Claims start this many seqs before the last row, to find late commits without a full scan.
+/// Claims start this many seqs before the last claim, to find late commits without a full scan.
 const OVERLAP: i64 = 8_192;
 /// Full scans run at most this often, and use at most 1/20 of the time.
 const FULL_EVERY: Duration = Duration::from_secs(1);
@@ -44,8 +47,11 @@ struct Scheduler<'a> {
     parts: &'a Parts,
     cycle: &'a Cycle,
     housekeeping: Housekeeping,
-    /// The last row processed.
+    /// The first row of the last claim. Any row from there on may still be pending.
     position: i64,
+    /// Rows for the next claim. It restarts at one after a failure and then doubles, so that a row
+    /// that cannot be locked or marked neither blocks nor duplicates the rows before it for long.
+    rows_max: usize,
     next_full: Instant,
     /// Consecutive failures to write marks.
     marks_failed: u32,
@@ -69,6 +75,7 @@ pub(super) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
         cycle: &cycle,
         housekeeping: Housekeeping::new(now),
         position: 0,
+        rows_max: parts.settings.batch,
         next_full: now,
         marks_failed: 0,
         reported_waiting: false,
@@ -118,8 +125,12 @@ impl Scheduler<'_> {
         let started = Instant::now();
         let is_full = started >= self.next_full;
         let after = if is_full { 0 } else { (self.position - OVERLAP).max(0) };
-        let claimed = match stop.while_claiming(self.cycle.claim(after)).await {
-            None => return Break(PassEnd::Stopped),
+        let rows_max = std::mem::replace(&mut self.rows_max, 1);
+        let claimed = match stop.while_claiming(self.cycle.claim(after, rows_max)).await {
+            None => {
+                self.rows_max = rows_max;
+                return Break(PassEnd::Stopped);
+            }
             Some(Err(error)) if error.kind() == ErrorKind::Locked => {
                 return Break(self.locked_out(error));
             }
@@ -132,14 +143,35 @@ impl Scheduler<'_> {
             self.next_full = Instant::now() + FULL_EVERY.max(started.elapsed() * FULL_SHARE);
         }
         let Some(claimed) = claimed else {
+            self.rows_max = self.parts.settings.batch;
             return self.on_empty(is_full, stop).await;
         };
+        self.position = claimed.rows().first().map_or(self.position, |row| row.seq);
+        let grown = self.grown(rows_max, claimed.rows());
         match self.cycle.process(claimed, started, stop).await {
-            Ok(batch) => self.on_marked(batch, stop),
+            Ok(batch) => {
+                // In total order, one row is enough to retry a failure.
+                let is_stuck = batch.confirmed == 0 && !batch.retries.is_empty();
+                if !is_stuck || self.parts.hold == Hold::Key {
+                    self.rows_max = grown;
+                }
+                self.on_marked(batch, stop)
+            }
             Err(Aborted::SlowClaim(error)) => Break(self.store_failed(error, stop)),
             Err(Aborted::Expired(_)) => Break(PassEnd::Failed(None)),
             Err(Aborted::MarkFailed(error)) => Break(self.mark_failed(error, stop)),
         }
+    }
+
+    /// The next claim's size. The database reads and locks rows beyond the byte limit in vain.
+    fn grown(&self, rows_max: usize, rows: &[ClaimedRow]) -> usize {
+        let sizes = rows.iter().map(|row| match &row.content {
+            Content::Message(message) => message.size_bytes(),
+            Content::Undecodable(_) | Content::Blocked => 0,
+        });
+        let average = sizes.sum::<usize>() / rows.len().max(1);
+        let fitting = self.parts.settings.batch_bytes / average.max(1);
+        (rows_max.min(fitting).max(1) * 2).min(self.parts.settings.batch)
     }
 
     async fn on_empty(&mut self, is_full: bool, stop: &mut Stop<'_>) -> ControlFlow<PassEnd> {
@@ -157,12 +189,18 @@ impl Scheduler<'_> {
     }
 
     fn on_marked(&mut self, batch: Summary, stop: &Stop<'_>) -> ControlFlow<PassEnd> {
-        self.position = batch.last_seq.unwrap_or(self.position);
+        let by_key = self.parts.hold == Hold::Key;
+        for retry in batch.retries.iter().filter(|_| by_key) {
+            let delay = self.retry_delay(retry).unwrap_or_default().max(self.parts.settings.poll);
+            lock(&self.cycle.pacing).retry_at.insert(retry.scope.clone(), Instant::now() + delay);
+        }
         if batch.rejected.is_none() || batch.settled > 0 {
             self.marks_failed = 0;
         }
         match (batch.rejected, batch.retries.last()) {
             (Some(error), _) => Break(self.mark_failed(error, stop)),
+            (None, _) if by_key && batch.confirmed + batch.quarantined > 0 => Continue(()),
+            (None, _) if by_key => Break(PassEnd::Failed(None)),
             (None, Some(retry)) => Break(PassEnd::Failed(self.retry_delay(retry))),
             (None, None) => Continue(()),
         }

@@ -10,7 +10,8 @@ use crate::relay::settings::check_stop;
 /// Settings of a [`super::RowLockRelay`]. Start from the default and change what you need.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RowLockSettings {
-    /// Rows per claim, and so the most duplicates that a crash can cause. Default 1.
+    /// Rows per claim, and so the most duplicates that a crash can cause. Default 1. After a
+    /// failure the relay may claim fewer for a while.
     pub batch: usize,
     /// Maximum bytes of bodies and headers per claim; a single message may exceed it. Default 32
     /// MiB.

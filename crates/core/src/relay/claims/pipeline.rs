@@ -1,0 +1,294 @@
+//! Publishes the rows of one claim.
+//!
+//! The rows form sequences: one in total order, or one per key. Sequences run concurrently within
+//! each target's in-flight limit. Each advances by ordered runs if it can, otherwise row by row.
+
+use std::collections::HashMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use super::attempts::{Name, name_of};
+use super::publish::{Delivered, Delivery, End};
+use super::stop::Stop;
+use crate::message::Message;
+use crate::publisher::{PublishClass, PublishError, RunResult};
+use crate::relay::policy::Hold;
+use crate::relay::report::Progress;
+use crate::relay::route::Routes;
+use crate::relay::run::{RUN_MIN, RunLength, is_unknown, publish_run, run_len};
+use crate::relay::timings::Timings;
+use crate::store::{Age, ClaimedRow};
+
+/// What waits after a failure, in per-key order.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) enum Scope {
+    Target(usize),
+    Key(String),
+    Keyless(Name),
+}
+
+impl Scope {
+    pub(super) fn of_failure(routes: &Routes, message: &Message, error: &PublishError) -> Self {
+        use PublishClass::{Lost, Throttled, TimedOut, Unreachable};
+        let is_outage = matches!(error.class(), Lost | Throttled { .. } | TimedOut | Unreachable);
+        let target =
+            routes.place_of(message.topic()).filter(|_| is_outage && !message.is_reserved());
+        target.map_or_else(|| Self::of(message), Self::Target)
+    }
+
+    fn of(message: &Message) -> Self {
+        message
+            .key()
+            .map_or_else(|| Self::Keyless(name_of(message)), |key| Self::Key(key.to_owned()))
+    }
+}
+
+/// What one claim passes on to the next.
+#[derive(Default)]
+pub(super) struct Pacing {
+    run_lengths: HashMap<usize, RunLength>,
+    /// When each scope may be retried.
+    pub(super) retry_at: HashMap<Scope, Instant>,
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub(super) struct Pipeline<'a> {
+    delivery: &'a Delivery,
+    pacing: &'a Mutex<Pacing>,
+    progress: &'a Progress,
+    timings: &'a Timings,
+    /// When the claim was requested, and when it arrived.
+    started: Instant,
+    claimed_at: Instant,
+    /// Each target's in-flight limit and its permits.
+    capacity: Vec<(usize, Semaphore)>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    has_begun: bool,
+    in_flight: u64,
+    /// Targets that failed during this claim.
+    down: Vec<usize>,
+    delivered: Vec<Delivered>,
+}
+
+impl<'a> Pipeline<'a> {
+    pub(super) fn new(
+        delivery: &'a Delivery,
+        pacing: &'a Mutex<Pacing>,
+        (progress, timings): (&'a Progress, &'a Timings),
+        started: Instant,
+    ) -> Self {
+        let capacity = delivery.routes.list().iter().map(|target| {
+            let limit = catch_unwind(AssertUnwindSafe(|| target.publisher.limits().in_flight_max));
+            let limit = limit.unwrap_or(1).clamp(1, usize::from(u16::MAX));
+            (limit, Semaphore::new(limit))
+        });
+        let (capacity, claimed_at) = (capacity.collect(), Instant::now());
+        lock(pacing).retry_at.retain(|_, at| *at > claimed_at);
+        Self {
+            delivery,
+            pacing,
+            progress,
+            timings,
+            started,
+            claimed_at,
+            capacity,
+            state: Mutex::default(),
+        }
+    }
+
+    /// Publishes until time runs out, failures hold back the rest, or the stop cancels it.
+    pub(super) async fn publish(self, rows: &[ClaimedRow], stop: &mut Stop<'_>) -> Vec<Delivered> {
+        let sequences = sequences(rows, self.delivery.hold);
+        let all = join_all(sequences.iter().map(|rows| self.publish_sequence(rows)));
+        if stop.unless_cancelled(all).await.is_none() {
+            self.progress.unknown(lock(&self.state).in_flight);
+            self.progress.are_in_flight(0);
+            join_all((0..self.capacity.len()).map(|target| self.delivery.reset(target))).await;
+        }
+        std::mem::take(&mut lock(&self.state).delivered)
+    }
+
+    async fn publish_sequence(&self, mut rows: &[&ClaimedRow]) {
+        // Rows of a declined run that are still to be published singly.
+        let mut singles: usize = 0;
+        while let Some(row) = rows.first() {
+            let failure = match self.delivery.route(row) {
+                Err(end) => {
+                    self.progress.begun(1);
+                    Some(*end)
+                }
+                Ok((message, target)) => {
+                    let run = target
+                        .filter(|_| singles == 0)
+                        .and_then(|target| self.run_at(rows, target));
+                    let messages = run.as_deref().unwrap_or(std::slice::from_ref(message));
+                    let Some(result) = self.send(rows, messages, target).await else { return };
+                    rows = &rows[result.confirmed..];
+                    let rest = &messages[result.confirmed..];
+                    let declined = if result.error.is_none() { rest.len() } else { 0 };
+                    singles = singles.saturating_sub(1).max(declined);
+                    result.error.map(|error| self.failure(rows[0], rest, error))
+                }
+            };
+            if let Some(end) = failure {
+                if !self.record_failure(rows[0], end) {
+                    return;
+                }
+                rows = &rows[1..];
+            }
+        }
+    }
+
+    /// The ordered run that starts at the first row, if there is one.
+    fn run_at(&self, rows: &[&ClaimedRow], target: usize) -> Option<Vec<Arc<Message>>> {
+        if rows.len() < RUN_MIN {
+            return None;
+        }
+        let len_max = lock(self.pacing).run_lengths.entry(target).or_default().get();
+        let mut run = Vec::new();
+        let candidates = rows.iter().take(len_max.min(self.capacity[target].0)).map_while(|row| {
+            let (message, to) = self.delivery.route(row).ok()?;
+            run.push(Arc::clone(message));
+            (to == Some(target)).then_some(message)
+        });
+        let len = run_len(&*self.delivery.routes.list()[target].publisher, candidates)?;
+        run.truncate(len);
+        Some(run)
+    }
+
+    /// Publishes one message or a run, and records the confirmations. `None` if it may not start.
+    async fn send(
+        &self,
+        rows: &[&ClaimedRow],
+        messages: &[Arc<Message>],
+        target: Option<usize>,
+    ) -> Option<RunResult> {
+        let (len, timeout) = (messages.len(), self.delivery.timeout);
+        let _permits = match target {
+            Some(target) => {
+                self.capacity[target].1.acquire_many(u32::try_from(len).ok()?).await.ok()
+            }
+            None => None,
+        };
+        let now = Instant::now();
+        let time = self.begin(messages, target, now)?;
+        let result = match target.filter(|_| len > 1) {
+            Some(target) => {
+                publish_run(&*self.delivery.routes.list()[target].publisher, messages, time).await
+            }
+            None => match self.delivery.publish(target, &messages[0], time).await {
+                Ok(()) => RunResult::confirmed(1),
+                Err(error) => RunResult::failed(0, error),
+            },
+        };
+        let took = now.elapsed();
+        self.end(len, &rows[..result.confirmed], took);
+        let Some(target) = target else { return Some(result) };
+        if let Some(length) = lock(self.pacing).run_lengths.get_mut(&target) {
+            match (len, result.confirmed) {
+                (1, 0) => {}
+                (1, _) => length.after_confirmation(took, timeout),
+                _ => length.after_run(len, &result, took, timeout),
+            }
+        }
+        if result.error.as_ref().is_some_and(|error| error.class() == PublishClass::TimedOut) {
+            self.delivery.reset(target).await;
+        }
+        Some(result)
+    }
+
+    /// Counts the messages as in flight and returns their timeout, unless they have to wait.
+    fn begin(
+        &self,
+        messages: &[Arc<Message>],
+        target: Option<usize>,
+        now: Instant,
+    ) -> Option<Duration> {
+        let (used, timeout) = (now - self.started, self.delivery.timeout);
+        let (mut state, pacing) = (lock(&self.state), lock(self.pacing));
+        let waits = |scope| pacing.retry_at.contains_key(&scope);
+        if (state.has_begun && used > timeout / 2)
+            || target
+                .is_some_and(|target| state.down.contains(&target) || waits(Scope::Target(target)))
+            || (!pacing.retry_at.is_empty() && waits(Scope::of(&messages[0])))
+        {
+            return None;
+        }
+        state.has_begun = true;
+        state.in_flight += messages.len() as u64;
+        self.progress.begun(messages.len() as u64);
+        self.progress.are_in_flight(state.in_flight);
+        Some((timeout * 3 / 2).saturating_sub(used).min(timeout))
+    }
+
+    fn end(&self, sent: usize, confirmed: &[&ClaimedRow], took: Duration) {
+        let (mut state, since_claim) = (lock(&self.state), self.claimed_at.elapsed());
+        state.in_flight -= sent as u64;
+        self.progress.are_in_flight(state.in_flight);
+        for row in confirmed {
+            self.timings.published(took);
+            if let Some(Age { so_far, from }) = row.age {
+                self.timings.arrived(so_far + since_claim, from);
+            }
+            state.delivered.push(self.delivery.delivered(row, End::Published));
+        }
+    }
+
+    /// The result of `row`, the first of the `unconfirmed` messages of a publish.
+    fn failure(&self, row: &ClaimedRow, unconfirmed: &[Arc<Message>], error: PublishError) -> End {
+        if unconfirmed.len() == 1 || !is_unknown(&error) {
+            return self.delivery.failed(row, &unconfirmed[0], error);
+        }
+        // Any of them may be the cause, so none is charged an attempt.
+        self.progress.unknown(unconfirmed.len() as u64 - 1);
+        End::Failed { message: Message::clone(&unconfirmed[0]), error, counts: false }
+    }
+
+    /// Returns whether the row's sequence continues.
+    fn record_failure(&self, row: &ClaimedRow, end: End) -> bool {
+        let Delivery { hold, routes, store, .. } = self.delivery;
+        let mut state = lock(&self.state);
+        if let (Hold::Key, End::Failed { message, error, .. }) = (hold, &end)
+            && let Scope::Target(target) = Scope::of_failure(routes, message, error)
+        {
+            // Report an outage once per claim, not once per key.
+            if state.down.contains(&target) {
+                self.progress.unknown(u64::from(is_unknown(error)));
+                return false;
+            }
+            state.down.push(target);
+        }
+        let is_quarantined = matches!(end, End::Quarantined { .. }) && store.can_quarantine();
+        state.delivered.push(self.delivery.delivered(row, end));
+        is_quarantined || *hold == Hold::None
+    }
+}
+
+/// Groups the rows that must keep their order.
+fn sequences(rows: &[ClaimedRow], hold: Hold) -> Vec<Vec<&ClaimedRow>> {
+    if hold != Hold::Key {
+        return vec![rows.iter().collect()];
+    }
+    let (mut sequences, mut by_key) = (Vec::<Vec<_>>::new(), HashMap::new());
+    for row in rows {
+        let new = sequences.len();
+        let index = row.key.as_deref().map_or(new, |key| *by_key.entry(key).or_insert(new));
+        match sequences.get_mut(index) {
+            Some(sequence) => sequence.push(row),
+            None => sequences.push(vec![row]),
+        }
+    }
+    sequences
+}
