@@ -10,16 +10,16 @@ pub(in crate::postgres) const BACKLOG: &str = concat!(
                FROM sendoff.lane l \
               CROSS JOIN LATERAL ( \
                 SELECT o.created_at FROM sendoff.outbox o \
-                 WHERE o.lane = l.lane AND o.seq > l.floor AND ",
+                 WHERE (o.lane, o.seq) > (l.lane, l.floor) AND o.lane <= l.lane AND ",
     is_ready!("o"),
-    "            ORDER BY o.seq LIMIT 1) AS o) AS first, \
+    "            ORDER BY o.lane, o.seq LIMIT 1) AS o) AS first, \
             (SELECT count(*) AS n FROM ( \
                 SELECT 1 FROM sendoff.lane l \
                  CROSS JOIN LATERAL ( \
                     SELECT 1 FROM sendoff.outbox o \
-                     WHERE o.lane = l.lane AND o.seq > l.floor AND ",
+                     WHERE (o.lane, o.seq) > (l.lane, l.floor) AND o.lane <= l.lane AND ",
     is_ready!("o"),
-    "                ORDER BY o.seq LIMIT $1::bigint) AS o LIMIT $1::bigint) AS c) AS ready, \
+    "                ORDER BY o.lane, o.seq LIMIT $1::bigint) AS o LIMIT $1::bigint) AS c) AS ready, \
             (SELECT count(*) AS n, min(greatest(c.due_at, c.created_at)) AS at FROM ( \
                 SELECT o.* FROM sendoff.lane l \
                  CROSS JOIN LATERAL ( \

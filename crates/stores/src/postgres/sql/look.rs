@@ -89,10 +89,10 @@ macro_rules! ready_rows {
             is_blocked!("o.seq", "l.blocks", "l.holds"),
             " AS blocked \
                   FROM sendoff.outbox o \
-                 WHERE o.lane = l.lane AND o.seq > l.after AND ",
+                 WHERE (o.lane, o.seq) > (l.lane, l.after) AND o.lane <= l.lane AND ",
             is_ready!("o"),
             " AND o.seq NOT IN (SELECT k FROM unnest($3::bigint[]) AS k) \
-                 ORDER BY o.seq LIMIT $5::bigint) AS p \
+                 ORDER BY o.lane, o.seq LIMIT $5::bigint) AS p \
              LIMIT $4::bigint"
         )
     };

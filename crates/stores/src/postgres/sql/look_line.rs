@@ -57,11 +57,11 @@ pub(in crate::postgres) const LOOK_LINE: &str = concat!(
           FROM unnest($1::smallint[], $2::bigint[]) AS l (lane, after) \
          CROSS JOIN LATERAL ( \
             SELECT o.seq FROM sendoff.outbox o \
-             WHERE o.lane = l.lane AND o.seq > l.after AND ",
+             WHERE (o.lane, o.seq) > (l.lane, l.after) AND o.lane <= l.lane AND ",
     is_ready!("o"),
-    " AND o.seq < (SELECT seq FROM upto) \
-               AND o.seq NOT IN (SELECT k FROM unnest($3::bigint[]) AS k) \
-             ORDER BY o.seq LIMIT $6::bigint + 1) AS p \
+    " AND o.seq NOT IN (SELECT k FROM unnest($3::bigint[]) AS k) \
+             ORDER BY o.lane, o.seq LIMIT $6::bigint + 1) AS p \
+         WHERE p.seq < (SELECT seq FROM upto) \
         UNION ALL \
         SELECT p.seq, 0 FROM unnest($1::smallint[]) AS l (lane) \
          CROSS JOIN LATERAL ( \

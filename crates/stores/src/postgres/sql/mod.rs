@@ -27,6 +27,9 @@ macro_rules! blocks {
 }
 
 /// Neither due later nor retrying, held or in quarantine: exactly the ready index's predicate.
+///
+/// Read a lane with a row comparison and `ORDER BY lane, seq`, which only this index can serve. With
+/// an equality and statistics of one hot lane, the planner walks the primary key for every lane.
 macro_rules! is_ready {
     ($o:literal) => {
         concat!(

@@ -226,10 +226,10 @@ pub(in crate::postgres) const HOLD_FOLLOWERS: &str = concat!(
           FROM (SELECT lane, min(seq) AS first FROM failed GROUP BY lane) AS l \
          CROSS JOIN LATERAL ( \
             SELECT o.seq, o.key FROM sendoff.outbox o \
-             WHERE o.lane = l.lane AND o.seq > l.first AND ",
+             WHERE (o.lane, o.seq) > (l.lane, l.first) AND o.lane <= l.lane AND ",
     is_ready!("o"),
     // First one probe of a hash table for each row; the few that pass are compared.
-    " ORDER BY o.seq LIMIT $5::bigint) AS o \
+    " ORDER BY o.lane, o.seq LIMIT $5::bigint) AS o \
          WHERE (o.key NOT IN (SELECT f.key FROM failed f)) IS FALSE \
            AND EXISTS (SELECT 1 FROM failed f WHERE f.key = o.key AND f.seq < o.seq) \
      ) \

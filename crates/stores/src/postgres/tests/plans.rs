@@ -11,6 +11,7 @@ use tokio_postgres::{Client, NoTls};
 use crate::postgres::{PostgresOptions, PostgresStore, sql};
 
 mod costs;
+mod hot_lane;
 mod roots;
 
 async fn connect(url: &str) -> Client {
