@@ -57,8 +57,15 @@ impl Syntax {
     pub(crate) fn statements(&self, layout: &Layout) -> Result<Statements> {
         let mapping = mapping_of(layout);
         let terms = Terms::of(layout, self);
-        let from = terms.pending_rows();
-        let Terms { table, pending, quarantined, .. } = terms;
+        let Terms { table, pending, quarantined, .. } = &terms;
+        let from = match (&layout.kind, self.dialect) {
+            // This selects the index on (status, id). With an equality, the planner may walk the
+            // primary key past every published row.
+            (Kind::BabelQueue, Dialect::Postgres) => format!(
+                "FROM {table} t WHERE t.status = ANY ('{{pending}}') ORDER BY t.status, t.id"
+            ),
+            _ => terms.pending_rows(),
+        };
         let is_messaging = layout.kind == Kind::Messaging;
         let (columns, weight) = self.selected(layout);
         let claim =
