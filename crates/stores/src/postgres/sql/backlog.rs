@@ -9,14 +9,14 @@ pub(in crate::postgres) const BACKLOG: &str = concat!(
        FROM (SELECT min(o.created_at) AS at \
                FROM sendoff.lane l \
               CROSS JOIN LATERAL ( \
-                SELECT o.created_at FROM sendoff.outbox o \
+                SELECT o.created_at, generate_series(l.lane::int, l.lane::int) FROM sendoff.outbox o \
                  WHERE (o.lane, o.seq) > (l.lane, l.floor) AND o.lane <= l.lane AND ",
     is_ready!("o"),
     "            ORDER BY o.lane, o.seq LIMIT 1) AS o) AS first, \
             (SELECT count(*) AS n FROM ( \
                 SELECT 1 FROM sendoff.lane l \
                  CROSS JOIN LATERAL ( \
-                    SELECT 1 FROM sendoff.outbox o \
+                    SELECT 1, generate_series(l.lane::int, l.lane::int) FROM sendoff.outbox o \
                      WHERE (o.lane, o.seq) > (l.lane, l.floor) AND o.lane <= l.lane AND ",
     is_ready!("o"),
     "                ORDER BY o.lane, o.seq LIMIT $1::bigint) AS o LIMIT $1::bigint) AS c) AS ready, \

@@ -87,7 +87,7 @@ macro_rules! ready_rows {
             " AS since, ",
             $weight,
             is_blocked!("o.seq", "l.blocks", "l.holds"),
-            " AS blocked \
+            " AS blocked, generate_series(l.lane::int, l.lane::int) \
                   FROM sendoff.outbox o \
                  WHERE (o.lane, o.seq) > (l.lane, l.after) AND o.lane <= l.lane AND ",
             is_ready!("o"),

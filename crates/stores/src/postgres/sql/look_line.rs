@@ -56,7 +56,7 @@ pub(in crate::postgres) const LOOK_LINE: &str = concat!(
         SELECT p.seq, row_number() OVER (PARTITION BY l.lane ORDER BY p.seq) AS n \
           FROM unnest($1::smallint[], $2::bigint[]) AS l (lane, after) \
          CROSS JOIN LATERAL ( \
-            SELECT o.seq FROM sendoff.outbox o \
+            SELECT o.seq, generate_series(l.lane::int, l.lane::int) FROM sendoff.outbox o \
              WHERE (o.lane, o.seq) > (l.lane, l.after) AND o.lane <= l.lane AND ",
     is_ready!("o"),
     " AND o.seq NOT IN (SELECT k FROM unnest($3::bigint[]) AS k) \

@@ -30,6 +30,8 @@ macro_rules! blocks {
 ///
 /// Read a lane with a row comparison and `ORDER BY lane, seq`, which only this index can serve. With
 /// an equality and statistics of one hot lane, the planner walks the primary key for every lane.
+/// Also select a one-row `generate_series`. The planner expects 1,000 rows of it, so the LIMIT favours
+/// the ordered scan over a sort even when the statistics say that the table is empty.
 macro_rules! is_ready {
     ($o:literal) => {
         concat!(

@@ -225,7 +225,7 @@ pub(in crate::postgres) const HOLD_FOLLOWERS: &str = concat!(
         SELECT o.seq \
           FROM (SELECT lane, min(seq) AS first FROM failed GROUP BY lane) AS l \
          CROSS JOIN LATERAL ( \
-            SELECT o.seq, o.key FROM sendoff.outbox o \
+            SELECT o.seq, o.key, generate_series(l.lane::int, l.lane::int) FROM sendoff.outbox o \
              WHERE (o.lane, o.seq) > (l.lane, l.first) AND o.lane <= l.lane AND ",
     is_ready!("o"),
     // First one probe of a hash table for each row; the few that pass are compared.

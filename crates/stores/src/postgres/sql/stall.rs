@@ -17,10 +17,12 @@ pub(in crate::postgres) const STALL_SETTINGS: &str = "SET LOCAL statement_timeou
 pub(in crate::postgres) const STALL_PROGRESS: &str = concat!(
     "WITH head AS MATERIALIZED ( \
         SELECT o.* FROM sendoff.lane l CROSS JOIN LATERAL ( \
-            (SELECT o.created_at, o.due_at, o.xmax::text AS locker, o.id, o.last_error \
-               FROM sendoff.outbox o WHERE o.lane = l.lane AND o.seq > l.floor AND ",
+            (SELECT r.created_at, r.due_at, r.locker, r.id, r.last_error FROM ( \
+             SELECT o.*, o.xmax::text AS locker, generate_series(l.lane::int, l.lane::int) \
+               FROM sendoff.outbox o \
+              WHERE (o.lane, o.seq) > (l.lane, l.floor) AND o.lane <= l.lane AND ",
     is_ready!("o"),
-    "         ORDER BY o.seq LIMIT 1) \
+    "         ORDER BY o.lane, o.seq LIMIT 1) AS r) \
             UNION ALL \
             (SELECT o.created_at, o.due_at, o.xmax::text, o.id, o.last_error FROM sendoff.outbox o \
               WHERE o.lane = l.lane AND coalesce(o.retry_at, o.due_at) < 'infinity' AND ",
