@@ -66,13 +66,15 @@ async fn without_runs_only_per_key_order_overlaps_publishes() {
 
 #[tokio::test(start_paused = true)]
 async fn a_failing_key_waits_for_its_retry_while_the_others_continue() {
-    let scene = backlog(500, 50).await;
-    scene.target.always(id(0), Act::Refuse(PublishError::failed("no")));
-    let progress = start(&scene, Hold::Key);
-    tokio::time::sleep(Duration::from_millis(100)).await;
-    assert_eq!((scene.target.ids().len(), progress.tally().failed), (490, 1));
-    scene.target.clear();
-    assert_drains_in_order(&scene, 500).await;
+    for error in [PublishError::failed("no"), PublishError::unreachable("404").ambiguous()] {
+        let scene = backlog(500, 50).await;
+        scene.target.always(id(0), Act::Refuse(error));
+        let progress = start(&scene, Hold::Key);
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        assert_eq!((scene.target.ids().len(), progress.tally().failed), (490, 1));
+        scene.target.clear();
+        assert_drains_in_order(&scene, 500).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

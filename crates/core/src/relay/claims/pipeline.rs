@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::attempts::{Name, name_of};
-use super::publish::{Delivered, Delivery, End};
+use super::publish::{Delivered, Delivery, End, Mode};
 use super::stop::Stop;
 use crate::message::Message;
 use crate::publisher::{PublishClass, PublishError, RunResult};
@@ -23,6 +23,9 @@ use crate::relay::route::Routes;
 use crate::relay::run::{RUN_MIN, RunLength, is_unknown, publish_run, run_len};
 use crate::relay::timings::Timings;
 use crate::store::{Age, ClaimedRow};
+
+/// How long a row-lock claim starts publishes, whatever the timeout. A stop waits for the claim.
+const STARTS_FOR_MAX: Duration = Duration::from_millis(2_500);
 
 /// What waits after a failure, in per-key order.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -35,7 +38,8 @@ pub(super) enum Scope {
 impl Scope {
     pub(super) fn of_failure(routes: &Routes, message: &Message, error: &PublishError) -> Self {
         use PublishClass::{Lost, Throttled, TimedOut, Unreachable};
-        let is_outage = matches!(error.class(), Lost | Throttled { .. } | TimedOut | Unreachable);
+        let is_outage = matches!(error.class(), Lost | Throttled { .. } | TimedOut | Unreachable)
+            && !error.is_ambiguous();
         let target =
             routes.place_of(message.topic()).filter(|_| is_outage && !message.is_reserved());
         target.map_or_else(|| Self::of(message), Self::Target)
@@ -219,7 +223,9 @@ impl<'a> Pipeline<'a> {
         let (used, timeout) = (now - self.started, self.delivery.timeout);
         let (mut state, pacing) = (lock(&self.state), lock(self.pacing));
         let waits = |scope| pacing.retry_at.contains_key(&scope);
-        if (state.has_begun && used > timeout / 2)
+        let is_long =
+            self.delivery.mode == Mode::RowLocks && now - self.claimed_at > STARTS_FOR_MAX;
+        if (state.has_begun && (used > timeout / 2 || is_long))
             || target
                 .is_some_and(|target| state.down.contains(&target) || waits(Scope::Target(target)))
             || (!pacing.retry_at.is_empty() && waits(Scope::of(&messages[0])))

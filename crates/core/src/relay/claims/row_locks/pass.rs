@@ -14,7 +14,7 @@ use crate::backoff::Backoff;
 use crate::error::{Error, ErrorKind};
 use crate::publisher::PublishClass;
 use crate::relay::claims::cycle::{Aborted, Cycle, Retry, Summary};
-use crate::relay::claims::pipeline::lock;
+use crate::relay::claims::pipeline::{Scope, lock};
 use crate::relay::claims::stop::Stop;
 use crate::relay::gate;
 use crate::relay::policy::Hold;
@@ -30,6 +30,8 @@ const FULL_SHARE: u32 = 20;
 /// The limit on a delay requested by the target.
 const REQUESTED_DELAY_MAX: Duration = Duration::from_secs(3_600);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+/// In per-key order, the delay after a rejection that may concern every key.
+const AMBIGUOUS_DELAY: Duration = Duration::from_secs(5);
 /// The delay between passes while sweeps have more to delete.
 const SWEEP_AGAIN: Duration = Duration::from_millis(20);
 const MARK_BACKOFF: Backoff =
@@ -191,7 +193,10 @@ impl Scheduler<'_> {
     fn on_marked(&mut self, batch: Summary, stop: &Stop<'_>) -> ControlFlow<PassEnd> {
         let by_key = self.parts.hold == Hold::Key;
         for retry in batch.retries.iter().filter(|_| by_key) {
-            let delay = self.retry_delay(retry).unwrap_or_default().max(self.parts.settings.poll);
+            let is_ambiguous = retry.class == PublishClass::Unreachable
+                && !matches!(retry.scope, Scope::Target(_));
+            let delay = self.retry_delay(retry).or(is_ambiguous.then_some(AMBIGUOUS_DELAY));
+            let delay = delay.unwrap_or_default().max(self.parts.settings.poll);
             lock(&self.cycle.pacing).retry_at.insert(retry.scope.clone(), Instant::now() + delay);
         }
         if batch.rejected.is_none() || batch.settled > 0 {
