@@ -65,6 +65,15 @@ fn hot_keys_keep_their_order_when_a_relay_is_killed_during_a_run_to_a_file() {
 }
 
 #[test]
+fn hot_keys_keep_their_order_when_faults_hit_runs_to_jetstream() {
+    let faults = "--faults kill-relay,crash-broker,silence-broker";
+    let arguments =
+        format!("--runs --to nats-batched {faults} --lease-ms 600 --relays 1 --rate 250");
+    let outcome = survives(scaled(6, 40), &arguments);
+    assert!(outcome.killed_in_run > 0, "{outcome}");
+}
+
+#[test]
 fn under_all_one_relay_publishes_in_order_and_the_others_take_over() {
     survives(scaled(5, 12), "--hold all --lease-ms 600 --relays 1,3 --rate 40");
 }

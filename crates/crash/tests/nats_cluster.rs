@@ -172,7 +172,7 @@ fn survives(fault: Fault, role: Role) {
     let url = format!("{}/CRASH", cluster.node(victim).url());
     let recorder = Recorder::start(&ground, &url);
     let mut relays = start_relay(&ground, &url);
-    let writers = Writers::start(&ground.books(), 2, scaled(60.0, 200.0), 1).unwrap();
+    let writers = Writers::start(&ground.books(), 2, 3, scaled(60.0, 200.0), 1).unwrap();
     let applied = |what, count| wait_for(what, || (recorder.count() >= count).then_some(()));
     applied("the first messages", 30);
     if matches!(role, Role::Leader) {
