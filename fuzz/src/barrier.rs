@@ -1,7 +1,7 @@
 //! Messages of barriers, outcomes and names.
 
 use sendoff_core::barrier::{
-    BarrierId, Continuation, Errand, Json, MemberName, Outcome, near_forms,
+    BarrierId, Continuation, Errand, Json, MemberName, Outcome, invisible_difference, near_forms,
 };
 
 use crate::{Target, lines};
@@ -79,8 +79,13 @@ pub(crate) const NAMES: Target = Target {
 fn names(data: &[u8]) {
     if let Ok(name) = MemberName::new(data) {
         assert_eq!(name.as_bytes(), data);
+        let (one, other) = data.split_at(data.len() / 2);
+        assert_eq!(
+            invisible_difference(one, other).is_some(),
+            invisible_difference(other, one).is_some()
+        );
         let forms = near_forms(data);
-        assert!((1..=3).contains(&forms.len()), "{forms:?}");
+        assert!((1..=4).contains(&forms.len()), "{forms:?}");
     }
     let mut lines = lines(data);
     let (tenant, id) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());

@@ -13,6 +13,7 @@ mod formats;
 mod libpq;
 mod message;
 mod script;
+mod text;
 mod url;
 
 /// A decoder and inputs to begin with.
@@ -45,6 +46,8 @@ pub const TARGETS: &[Target] = &[
     formats::EVENT,
     formats::EVENT_HEADERS,
     script::SCRIPT_JSON,
+    script::RESULT,
+    text::TEXT,
     url::TARGET,
     url::STORE,
     libpq::LIBPQ,

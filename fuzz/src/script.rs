@@ -1,5 +1,6 @@
 //! JSON on its way into a script: what a tenant's partner has sent.
 
+use sendoff_core::barrier::{Json, Outcome};
 use sendoff_script::{Integers, json_again};
 
 use crate::{SECRET, Target, assert_discreet};
@@ -31,5 +32,15 @@ fn script_json(data: &[u8]) {
     let secret = [data, SECRET.as_bytes()].concat();
     if let Err(error) = json_again(&secret, Integers::Refused) {
         assert_discreet(&error, &error.to_string());
+    }
+}
+
+/// A result that a barrier accepts can be read by a script.
+pub(crate) const RESULT: Target = Target { name: "result", run: result, seeds: SCRIPT_JSON.seeds };
+
+fn result(data: &[u8]) {
+    let Ok(json) = Json::parse(String::from_utf8_lossy(data)) else { return };
+    if Outcome::ok().with_result(json.clone()).encode().is_ok() {
+        assert_eq!(json_again(json.as_str().as_bytes(), Integers::Text).err(), None);
     }
 }

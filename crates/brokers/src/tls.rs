@@ -61,8 +61,9 @@ fn own_roots(path: &Path) -> Result<RootCertStore> {
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     let unreadable = |error| refused(path, &why(error));
-    let certificates: Vec<_> = CertificateDer::pem_file_iter(path)
-        .and_then(Iterator::collect::<std::result::Result<_, _>>)
+    let certificates: Vec<_> = sendoff_core::text::read_pem(path)
+        .map_err(pem::Error::Io)
+        .and_then(|text| CertificateDer::pem_slice_iter(&text).collect())
         .map_err(unreadable)?;
     if certificates.is_empty() {
         return Err(refused(path, "the file contains no certificate"));
@@ -71,7 +72,8 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
 }
 
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>> {
-    PrivateKeyDer::from_pem_file(path).map_err(|error| {
+    let text = sendoff_core::text::read_pem(path).map_err(pem::Error::Io);
+    text.and_then(|text| PrivateKeyDer::from_pem_slice(&text)).map_err(|error| {
         Error::invalid(DOING, why(error))
             .subject(path.display().to_string())
             .advice("provide a PEM file with the private key")

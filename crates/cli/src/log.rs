@@ -1,5 +1,7 @@
 //! Structured logs, to standard error. No password and no body is ever logged.
 
+mod escape;
+
 use std::io::IsTerminal;
 use std::time::Duration;
 
@@ -34,9 +36,11 @@ pub(crate) fn begin(configuration: &Configuration, quiet_scripts: bool) {
         .with_ansi(std::io::stderr().is_terminal());
     // An error means that somebody has begun already: then there are logs.
     let _ = if configuration.text(&settings::LOG_FORMAT) == Some("json") {
-        tracing::subscriber::set_global_default(builder.json().flatten_event(true).finish())
+        tracing::subscriber::set_global_default(
+            builder.json().flatten_event(true).with_writer(|| escape::JsonLines(Above)).finish(),
+        )
     } else {
-        tracing::subscriber::set_global_default(builder.finish())
+        tracing::subscriber::set_global_default(builder.fmt_fields(escape::Fields).finish())
     };
     for stray in &configuration.strays {
         tracing::warn!(

@@ -1,20 +1,21 @@
 //! Reads a barrier's members from a file: one name per line, or JSON.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
 use sendoff::barrier::{MEMBERS_MAX, MemberName, Refusal, RefusalCode};
 use sendoff::server::json::{Members, misread};
+use sendoff::text::{self, Line, Lines};
 use sendoff::{Error, ErrorKind};
 
 use crate::exit::Failure;
 
 const READING: &str = "reading the members";
 /// The most bytes of a JSON list: as many as the most members take with names of some 100 bytes.
-const JSON_BYTES_MAX: u64 = 128 << 20;
+const JSON_BYTES_MAX: usize = 128 << 20;
 
-/// Reads a file with one name a line: the bytes as they are, the line feed ends the name.
+/// Reads a file with one name per line.
 ///
 /// # Errors
 /// The file cannot be read; a name that is over the limit or more names than a barrier may have,
@@ -30,19 +31,9 @@ pub(crate) fn from_lines(path: &Path) -> Result<Members, Failure> {
 /// # Errors
 /// The file cannot be read, is too large, or is something else.
 pub(crate) fn from_json(path: &Path) -> Result<Members, Failure> {
-    let (subject, mut file) = open(path)?;
-    let mut text = Vec::new();
-    file.by_ref()
-        .take(JSON_BYTES_MAX + 1)
-        .read_to_end(&mut text)
-        .map_err(|error| unreadable(&subject, error))?;
-    if u64::try_from(text.len()).unwrap_or(u64::MAX) > JSON_BYTES_MAX {
-        return Err(Error::new(ErrorKind::TooLarge, READING)
-            .subject(subject)
-            .detail(format!("it exceeds the limit of {JSON_BYTES_MAX} bytes"))
-            .into());
-    }
-    serde_json::from_slice(&text).map_err(|error| {
+    let (subject, file) = open(path)?;
+    let text = text::read(file, JSON_BYTES_MAX).map_err(|error| unreadable(&subject, error))?;
+    serde_json::from_str(&text).map_err(|error| {
             Error::invalid(READING, misread(&error))
                 .subject(subject)
                 .advice(
@@ -62,44 +53,74 @@ fn open(path: &Path) -> Result<(String, Box<dyn BufRead>), Failure> {
 }
 
 fn unreadable(subject: &str, error: io::Error) -> Error {
-    Error::new(ErrorKind::Invalid, READING)
-        .subject(subject)
-        .caused_by(error)
-        .advice("give a readable file, or - for standard input")
+    match error.kind() {
+        io::ErrorKind::FileTooLarge => Error::new(ErrorKind::TooLarge, READING),
+        io::ErrorKind::InvalidData => Error::new(ErrorKind::Invalid, READING),
+        _ => Error::new(ErrorKind::Invalid, READING)
+            .advice("give a readable file, or - for standard input"),
+    }
+    .subject(subject)
+    .caused_by(error)
 }
 
-fn lines(mut from: impl BufRead, subject: &str) -> Result<Vec<Vec<u8>>, Failure> {
-    let too_large = |detail| Failure::refused(READING, Refusal::new(RefusalCode::TooLarge, detail));
-    let bound = u64::try_from(MemberName::BYTES_MAX).unwrap_or(u64::MAX) + 1;
-    let mut names = Vec::new();
-    loop {
-        let mut name = Vec::new();
-        from.by_ref()
-            .take(bound)
-            .read_until(b'\n', &mut name)
-            .map_err(|error| unreadable(subject, error))?;
-        let line = names.len() + 1;
-        if name.is_empty() {
-            return Ok(names);
+fn lines(from: impl BufRead, subject: &str) -> Result<Vec<Vec<u8>>, Failure> {
+    let refuse = |code, detail: String| Err(Failure::refused(READING, Refusal::new(code, detail)));
+    let failed = |error| unreadable(subject, error);
+    let mut lines = Lines::new(from, MemberName::BYTES_MAX).map_err(failed)?;
+    let (mut names, mut warned) = (Vec::new(), false);
+    while let Some(line) = lines.read().map_err(failed)? {
+        let place = || format!("line {} of {subject}", lines.number());
+        let Line::Text(mut name) = line else {
+            let limit = MemberName::BYTES_MAX;
+            let detail = format!("{} has more than {limit} bytes, the limit of a name", place());
+            return refuse(RefusalCode::TooLarge, detail);
+        };
+        if names.len() == MEMBERS_MAX {
+            let detail =
+                format!("{subject} has more than {MEMBERS_MAX} names, the limit of a barrier");
+            return refuse(RefusalCode::TooLarge, detail);
         }
-        if name.last() == Some(&b'\n') {
-            name.pop();
-        } else if name.len() > MemberName::BYTES_MAX {
-            return Err(too_large(format!(
-                "line {line} of {subject} has more than {} bytes, the limit of a name",
-                MemberName::BYTES_MAX
-            )));
+        if !lines.is_unix() {
+            name = unquoted(&name).unwrap_or(name);
         }
-        if name.is_empty() {
-            let detail = format!("line {line} of {subject} is empty");
-            return Err(Failure::refused(READING, Refusal::new(RefusalCode::Invalid, detail)));
-        }
-        if line > MEMBERS_MAX {
-            return Err(too_large(format!(
-                "{subject} has more than {MEMBERS_MAX} lines, the limit of a barrier's members"
-            )));
+        match ambiguity(&name) {
+            Some(why) if !lines.is_unix() || name.contains(&0) => {
+                let detail = format!("{} {why}; correct it, or use --members-json", place());
+                return refuse(RefusalCode::Invalid, detail);
+            }
+            // Unix programs pipe in arbitrary file names and rely on getting them byte for byte.
+            Some(why) if !warned => {
+                warned = true;
+                tracing::warn!("{} {why}; acknowledgements must match it byte for byte", place());
+            }
+            _ => {}
         }
         names.push(name);
+    }
+    // `echo "$UNSET"` must not create a barrier that completes at once.
+    if names.is_empty() && lines.number() > 0 {
+        return refuse(RefusalCode::Invalid, format!("{subject} has only blank lines"));
+    }
+    Ok(names)
+}
+
+/// The content of a line that is one quoted CSV field.
+fn unquoted(line: &[u8]) -> Option<Vec<u8>> {
+    let inner = str::from_utf8(line).ok()?.strip_prefix('"')?.strip_suffix('"')?;
+    (!inner.replace("\"\"", "").contains('"')).then(|| inner.replace("\"\"", "\"").into())
+}
+
+/// Why a line may not be the name that its author sees.
+fn ambiguity(name: &[u8]) -> Option<&'static str> {
+    let Ok(name) = str::from_utf8(name) else { return Some("is not UTF-8") };
+    if name.trim() != name {
+        Some("starts or ends with whitespace")
+    } else if name.contains('\t') || name.starts_with([',', ';']) || name.ends_with([',', ';']) {
+        Some("seems to have several columns")
+    } else if name.contains(char::is_control) {
+        Some("has a control character")
+    } else {
+        (name.starts_with('"') && name.ends_with('"')).then_some("has surrounding quotes")
     }
 }
 
@@ -108,18 +129,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_a_name_as_it_is() {
-        let names = lines(&b"a.xml\n b \r\n\xff\xfe\nlast"[..], "list").unwrap();
-        assert_eq!(names, [&b"a.xml"[..], b" b \r", b"\xff\xfe", b"last"]);
+    fn a_unix_line_is_a_name_as_it_is() {
+        let names = lines(&b"a.xml\n b \n\xff\xfe\n\"last\""[..], "list").unwrap();
+        assert_eq!(names, [&b"a.xml"[..], b" b ", b"\xff\xfe", b"\"last\""]);
         assert!(lines(&b""[..], "list").unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_spreadsheet_column_gives_the_names_in_its_cells() {
+        let names = lines("\u{feff}a\r\n\r\n\"b, \"\"c\"\"\"\r\n".as_bytes(), "list").unwrap();
+        assert_eq!(names, [&b"a"[..], b"b, \"c\""]);
     }
 
     #[test]
     fn a_line_that_is_no_name_is_told_by_its_number() {
         let long = [b"a\n".as_slice(), &[b'x'; 1_025]].concat();
-        for (bytes, code) in
-            [(&b"a\n\nb\n"[..], RefusalCode::Invalid), (&long, RefusalCode::TooLarge)]
-        {
+        for (bytes, code) in [
+            (&long[..], RefusalCode::TooLarge),
+            (b"a\r\nb \r\n", RefusalCode::Invalid),
+            (b"a\r\nM\xfcller\r\n", RefusalCode::Invalid),
+            (b"a\r\nb;;\r\n", RefusalCode::Invalid),
+            (b"a\r\n\"b\",\"c\"\r\n", RefusalCode::Invalid),
+        ] {
             let Err(Failure::Refused { refusal, .. }) = lines(bytes, "list") else {
                 panic!("it was taken");
             };

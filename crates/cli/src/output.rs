@@ -9,6 +9,7 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use sendoff::Error;
 use sendoff::barrier::Refusal;
+use sendoff::text::{escape, escape_json, is_unprintable};
 use serde::Serialize;
 use serde_json::json;
 
@@ -67,8 +68,8 @@ impl Form {
             }
         };
         let text = match self {
-            Self::Text => format!("error: {text}"),
-            Self::Json => value.to_string(),
+            Self::Text => format!("error: {}", escape(&text)),
+            Self::Json => escape_json(&value.to_string()),
         };
         // There is nowhere left to report a standard error that is closed.
         let _ = line(io::stderr().lock(), &text);
@@ -117,12 +118,15 @@ fn error_json(error: &Error, exit: Exit) -> serde_json::Value {
     }})
 }
 
-fn as_json(value: &impl Serialize) -> io::Result<String> {
-    serde_json::to_string(value).map_err(io::Error::other)
+/// A value as JSON on one printable line.
+pub(crate) fn as_json(value: &impl Serialize) -> io::Result<String> {
+    serde_json::to_string(value).map(|json| escape_json(&json)).map_err(io::Error::other)
 }
 
 fn line(mut to: impl Write, text: &str) -> io::Result<()> {
-    to.write_all(text.as_bytes())?;
+    // Callers keep untrusted text on its line; this stops escape sequences if one forgets.
+    let lines: Vec<String> = text.split('\n').map(escape).collect();
+    to.write_all(lines.join("\n").as_bytes())?;
     if !text.ends_with('\n') {
         to.write_all(b"\n")?;
     }
@@ -150,7 +154,7 @@ pub(crate) fn counted(number: u64, thing: &str) -> String {
 
 /// A text from outside on one line, fit for a terminal: no control characters.
 pub(crate) fn shown(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
+    text.chars().map(|c| if is_unprintable(c) { '\u{fffd}' } else { c }).collect()
 }
 
 /// Rows under headings, in columns that line up.
@@ -164,7 +168,7 @@ pub(crate) fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
     let one = |cells: &mut dyn Iterator<Item = &str>| {
         let mut text = String::new();
         for (cell, width) in cells.zip(&widths) {
-            text.push_str(cell);
+            text.push_str(&shown(cell));
             let padding = width.saturating_sub(cell.chars().count()) + 2;
             text.extend(std::iter::repeat_n(' ', padding));
         }

@@ -40,7 +40,7 @@ pub(crate) fn kept(path: &Path) -> Result<String> {
             .subject(path.display().to_string())
             .caused_by(error)
     };
-    match fs::read_to_string(path) {
+    match sendoff::text::read_file(path) {
         Ok(text) if text.trim().len() >= KEPT_CHARACTERS_MIN => return Ok(text.trim().to_owned()),
         Ok(_) => {}
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}

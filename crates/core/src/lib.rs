@@ -36,6 +36,8 @@ pub mod reactor;
 pub mod relay;
 pub mod step;
 pub mod store;
+#[doc(hidden)]
+pub mod text;
 pub mod time;
 
 pub use consumer::Consumer;

@@ -60,6 +60,8 @@
 //! `server` has the HTTP API, health checks and metrics as an axum router.
 //! A target of your own is one small trait: [`Publisher`].
 
+#[doc(hidden)]
+pub use sendoff_core::text;
 pub use sendoff_core::{
     Consumer, Error, ErrorKind, Headers, Inbox, Limits, Message, Outbox, PublishError, Publisher,
     Relay, Result, Wake,

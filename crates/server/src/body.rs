@@ -78,18 +78,26 @@ fn is_limit(error: &axum::Error) -> bool {
 }
 
 impl Held {
+    /// Whether the body starts like a JSON array, in UTF-8 or UTF-16.
+    pub(crate) fn is_list(&self) -> bool {
+        self.bytes.iter().find(|byte| byte.is_ascii_graphic()) == Some(&b'[')
+    }
+
     /// Decodes JSON. `example` is what it should look like.
     pub(crate) async fn json<T: DeserializeOwned + Send + 'static>(
         self,
         example: &'static str,
     ) -> Result<T, Problem> {
         let decode = move |held: &Self| {
-            serde_json::from_slice(&held.bytes).map_err(|error| {
+            let invalid = |why: String| {
                 Problem::new(
                     Code::Invalid,
-                    format!("invalid request body: {}; example: {example}", misread(&error)),
+                    format!("invalid request body: {why}; example: {example}"),
                 )
-            })
+            };
+            let text =
+                sendoff_core::text::decode(&held.bytes).map_err(|e| invalid(e.to_string()))?;
+            serde_json::from_slice(&text).map_err(|error| invalid(misread(&error)))
         };
         if self.bytes.len() <= SMALL {
             return decode(&self);

@@ -101,7 +101,10 @@ impl Problem {
 
     /// Drops the similar names, for a caller who may not learn of other members.
     pub(crate) fn without_near(mut self) -> Self {
-        self.near.clear();
+        if !std::mem::take(&mut self.near).is_empty() {
+            // The detail may describe one of them.
+            self.detail = "the barrier has no such member".to_owned();
+        }
         self
     }
 }

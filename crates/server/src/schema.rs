@@ -163,6 +163,8 @@ pub(crate) struct Status {
     #[schema(inline)]
     reason: Option<Reason>,
     epoch: u32,
+    /// Differs each time the id is reused. An acknowledgement can name it.
+    run: String,
     sealed: bool,
     #[schema(format = DateTime)]
     created_at: String,

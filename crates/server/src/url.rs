@@ -4,6 +4,8 @@ use axum::extract::OriginalUri;
 use axum::http::request::Parts;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
 
+use crate::problem::{Code, Problem};
+
 /// What RFC 3986 calls unreserved stays as it is.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
@@ -49,6 +51,15 @@ pub(crate) fn parameters(query: &str) -> Vec<(String, Option<Vec<u8>>)> {
             (percent_decode(name.as_bytes()).decode_utf8_lossy().into_owned(), value)
         })
         .collect()
+}
+
+/// A boolean parameter, as HTTP clients write it. Without a value it is true.
+pub(crate) fn flag(name: &str, value: Option<&[u8]>) -> Result<bool, Problem> {
+    match value.unwrap_or_default().to_ascii_lowercase().as_slice() {
+        b"" | b"true" | b"1" | b"yes" | b"on" => Ok(true),
+        b"false" | b"0" | b"no" | b"off" => Ok(false),
+        _ => Err(Problem::new(Code::Invalid, format!("{name} must be true or false"))),
+    }
 }
 
 #[cfg(test)]

@@ -119,3 +119,20 @@ fn unusable_settings_are_refused_without_showing_secrets() {
     assert!(Signer::new([TOKEN]).unwrap_err().to_string().contains("shorter than 32 bytes"));
     assert!(Signer::new(Vec::<String>::new()).is_err());
 }
+
+#[tokio::test]
+async fn an_ack_is_checked_for_its_run_and_result() {
+    let service = Service::at_root(api()).await;
+    service.post("/v1/barriers", json!({ "id": "b", "members": ["a"] }), 201).await;
+    let run = &service.get("/v1/barriers/b", 200).await.json["run"];
+    service.post("/v1/barriers/b/acks", json!({ "member": "a", "run": "earlier" }), 409).await;
+    let list = format!(
+        "\u{feff}[{},{}]",
+        r#"{"member":"a","result":1e999}"#,
+        json!({ "member": "a", "run": run })
+    );
+    let applied =
+        service.raw("POST", "/v1/barriers/b/acks?all_or_nothing=False", BEARER, &list).await;
+    assert_eq!(applied.json["answers"][0]["code"], "invalid", "{applied:?}");
+    assert_eq!(applied.json["answers"][1]["answer"], "resolved");
+}

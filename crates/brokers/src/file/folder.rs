@@ -1,11 +1,12 @@
 //! A folder as a source of keys: `folder:acks/batch-7/`.
 
+mod answer;
+
 use std::fs::{File, ReadDir};
-use std::io::Read;
 use std::path::{Path, PathBuf, is_separator};
 
 use async_trait::async_trait;
-use sendoff_core::barrier::{Ack, KeyPages, KeySource, MemberName, OUTCOME_BYTES_MAX, Outcome};
+use sendoff_core::barrier::{Ack, KeyPages, KeySource, MemberName, Outcome};
 use sendoff_core::{Error, ErrorKind, Result};
 
 const LISTING: &str = "listing the files under a prefix";
@@ -22,8 +23,9 @@ const DEPTH_MAX: usize = 16;
 /// gone into, 16 deep at most; links are not followed. Names that begin with a dot or end in `.tmp`
 /// are none: write a file under such a name and rename it once it is whole.
 ///
-/// A file whose content is a JSON object of `ok`, `error` and `result`, at most 8,192 bytes, says what
-/// the outcome is. An empty one, or one with anything else in it, says that it went well.
+/// A JSON object with `ok`, and optionally `error`, `result` and `run`, is the outcome. A file that
+/// looks like an outcome but cannot be read as one leaves its member pending. Any other file,
+/// including an empty one, means success.
 ///
 /// ```
 /// use sendoff_brokers::file::FolderKeys;
@@ -135,7 +137,7 @@ impl Walk {
                     Err(error) => return Err(fault(&path, error)),
                 }
             } else if kind.is_file() && !file_name.as_encoded_bytes().ends_with(b".tmp") {
-                page.extend(self.ack(&path)?);
+                page.extend(self.ack(&path));
             }
         }
         Ok(page)
@@ -146,15 +148,15 @@ impl Walk {
         with_slashes(path).starts_with(&self.prefix)
     }
 
-    fn ack(&self, path: &Path) -> Result<Option<Ack>> {
-        let name = &with_slashes(path)[self.prefix.len()..];
-        let Ok(member) = MemberName::new(name) else { return Ok(None) };
-        match outcome(path) {
-            Ok(outcome) => Ok(Some(Ack { member, outcome })),
+    fn ack(&self, path: &Path) -> Option<Ack> {
+        let member = MemberName::new(&with_slashes(path)[self.prefix.len()..]).ok()?;
+        let outcome = match File::open(path).and_then(answer::read) {
+            Ok(outcome) => outcome,
             // Renamed or taken away since it was listed.
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(fault(path, error)),
-        }
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return None,
+            Err(error) => Outcome::unreadable(format!("{}: {error}", path.display())),
+        };
+        Some(Ack { member, outcome })
     }
 }
 
@@ -162,18 +164,6 @@ impl Walk {
 fn with_slashes(path: &Path) -> Vec<u8> {
     let bytes = path.as_os_str().as_encoded_bytes().iter();
     bytes.map(|&byte| if is_separator(byte.into()) { b'/' } else { byte }).collect()
-}
-
-/// What a file says; never more of it than an outcome may have is read.
-fn outcome(path: &Path) -> std::io::Result<Outcome> {
-    let mut content = Vec::new();
-    let most = u64::try_from(OUTCOME_BYTES_MAX).unwrap_or(u64::MAX).saturating_add(1);
-    File::open(path)?.take(most).read_to_end(&mut content)?;
-    if content.len() > OUTCOME_BYTES_MAX || !content.trim_ascii_start().starts_with(b"{") {
-        return Ok(Outcome::ok());
-    }
-    let told = serde_json::from_slice::<Outcome>(&content).ok();
-    Ok(told.filter(|told| told.encode().is_ok()).unwrap_or_else(Outcome::ok))
 }
 
 fn fault(path: &Path, error: std::io::Error) -> Error {
@@ -190,6 +180,8 @@ fn fault(path: &Path, error: std::io::Error) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use sendoff_core::barrier::OUTCOME_BYTES_MAX;
+
     use super::*;
 
     async fn all(prefix: &str) -> Vec<(String, Outcome)> {
@@ -247,7 +239,10 @@ mod tests {
             .map(|(_, told)| (told.is_ok(), told.error(), told.result().is_some()))
             .collect();
         let well = (true, None, false);
-        assert_eq!(said, [well, (false, Some("no"), false), (true, None, true), well, well, well]);
+        assert_eq!(said[..4], [well, (false, Some("no"), false), (true, None, true), well]);
+        for (name, unreadable) in &found[4..6] {
+            assert!(unreadable.encode().unwrap_err().detail().contains(&format!("/{name}: ")));
+        }
     }
 
     #[tokio::test]

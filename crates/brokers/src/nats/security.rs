@@ -4,7 +4,7 @@ use std::error::Error as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
+use std::io;
 
 use async_nats::{ConnectError, ConnectErrorKind, ConnectOptions};
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
@@ -102,7 +102,8 @@ pub(super) fn timed_out(address: &NatsAddress, wait: Duration) -> String {
 }
 
 fn read(path: &Path) -> Result<String, String> {
-    fs::read_to_string(path).map_err(|error| format!("{} cannot be read: {error}", path.display()))
+    sendoff_core::text::read_file(path)
+        .map_err(|error| format!("{} cannot be read: {error}", path.display()))
 }
 
 /// Why the server did not let us in, and what to do.

@@ -55,7 +55,7 @@ pub(crate) struct MemberArguments {
 /// A list of members.
 #[derive(Debug, Args)]
 pub(crate) struct MembersArguments {
-    /// File with one name per line, taken byte for byte; - for stdin
+    /// File with one name per line; - for stdin
     #[arg(long, value_name = "FILE")]
     pub(crate) members_file: Option<PathBuf>,
     /// File with a JSON array of names, or an object with an array per group; - for stdin
@@ -133,7 +133,10 @@ pub(crate) struct AckArguments {
     /// Small JSON result to record
     #[arg(long, value_name = "JSON", conflicts_with = "lines")]
     pub(crate) result: Option<String>,
-    /// Read stdin, one JSON object per line with member, ok, error and result
+    /// Acknowledge only this run of the barrier, as shown by `barrier status`
+    #[arg(long, value_name = "RUN")]
+    pub(crate) run: Option<String>,
+    /// Read stdin, one JSON object per line with member, ok, error, result and run
     #[arg(long)]
     pub(crate) lines: bool,
     /// With --lines: acknowledgements per transaction

@@ -1,5 +1,6 @@
 //! The environment's part of the configuration: `SENDOFF_*`.
 
+use sendoff::text::BYTE_ORDER_MARK;
 use sendoff::{Error, Result};
 
 use super::{Origin, Value, settings};
@@ -46,7 +47,11 @@ pub(super) fn read() -> Result<Environment> {
         };
         environment.values.push(Value {
             key: setting.key,
-            text,
+            // `$(cat file)` keeps both of these from a file saved on Windows.
+            text: text
+                .trim_start_matches(BYTE_ORDER_MARK)
+                .trim_end_matches(['\r', '\n'])
+                .to_owned(),
             origin: Origin::Environment(name.to_owned()),
         });
     }

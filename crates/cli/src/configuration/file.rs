@@ -31,7 +31,7 @@ pub(super) struct Contents {
 /// is no setting. The error names the file and the line.
 pub(super) fn read(path: &Path, named: bool) -> Result<Option<Contents>> {
     let subject = path.display().to_string();
-    let text = match std::fs::read_to_string(path) {
+    let text = match sendoff::text::read_file(path) {
         Ok(text) => text,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound && !named => return Ok(None),
         Err(error) => {

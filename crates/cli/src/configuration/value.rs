@@ -11,6 +11,7 @@ pub(super) fn check_secrets<const LENGTH_MIN: usize>(text: &str) -> Parsed<()> {
 
 /// Reads secrets, separated by commas. What is wrong with one is told without quoting it.
 pub(crate) fn secrets(text: &str, length_min: usize) -> Parsed<Vec<String>> {
+    let text = text.trim_start_matches(sendoff::text::BYTE_ORDER_MARK);
     let secrets: Vec<String> = text.split(',').map(|secret| secret.trim().to_owned()).collect();
     for (index, secret) in secrets.iter().enumerate() {
         if secret.len() < length_min {

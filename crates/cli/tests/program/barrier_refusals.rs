@@ -37,7 +37,7 @@ fn what_cannot_be_created_is_refused_and_not_there() {
     on_each(|folder| {
         for (list, code) in [
             ("a\nb\na\n", "duplicate_name"),
-            ("a\n\nb\n", "invalid"),
+            ("\n\n", "invalid"),
             (&format!("{}\n", "x".repeat(1_025)), "too_large"),
         ] {
             folder.write("members", list);

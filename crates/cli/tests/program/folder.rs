@@ -90,6 +90,8 @@ impl Folder {
                 command.env_remove(name);
             }
         }
+        command.env("AWS_ACCESS_KEY_ID", "local").env("AWS_SECRET_ACCESS_KEY", "local");
+        command.env("AWS_EC2_METADATA_DISABLED", "true");
         command.stdin(Stdio::null());
         command
     }

@@ -43,6 +43,7 @@ mod stores;
 mod up;
 mod up_batch;
 mod up_scripts;
+mod user_files;
 mod verify;
 mod watch;
 mod webhook;

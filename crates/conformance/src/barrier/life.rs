@@ -149,3 +149,17 @@ pub async fn a_continuation_has_an_id_of_its_own<S: Subject>() -> Result<()> {
     assert_eq!(ids.len(), 3);
     Ok(())
 }
+
+/// A late acknowledgement that names its run does not count for a barrier that reuses the id.
+pub async fn an_acknowledgement_for_an_earlier_run_is_refused<S: Subject>() -> Result<()> {
+    let stage = Stage::<S>::with(&["a"]).await?;
+    let late = Outcome::ok().for_run(stage.status("b").await?.incarnation);
+    stage.subject.age(7 * DAY + MINUTE).await?;
+    let again = plan("b", ["a"]).new_run();
+    let run = super::stage::built(again.clone()).run().unwrap_or_default().to_owned();
+    stage.create(again).await?;
+    assert_eq!(refused(stage.try_ack("b", "a", late).await?), RefusalCode::Conflict);
+    assert_eq!(stage.names("b", Which::Pending).await?, ["a"]);
+    assert!(stage.ack("b", "a", Outcome::ok().for_run(run)).await?.complete);
+    Ok(())
+}

@@ -4,7 +4,7 @@ use crate::cases::check;
 
 /// How many cases the suite has. Committed: a case that is written and not listed, or listed no
 /// more, turns every store's run red.
-pub const CASES: usize = 91;
+pub const CASES: usize = 92;
 
 /// The sources of the cases, to count what is written.
 const WRITTEN: [&str; 13] = [
@@ -87,6 +87,7 @@ macro_rules! barrier_suite {
                 a_barrier_lives_a_week
                 the_last_hour_takes_no_acknowledgement
                 an_id_is_free_after_the_week
+                an_acknowledgement_for_an_earlier_run_is_refused
                 #[needs(Sweeps)]
                 a_barrier_outlives_its_unpublished_continuation
                 #[needs(Sweeps)]

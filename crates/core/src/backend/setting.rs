@@ -110,45 +110,49 @@ impl Setting {
     }
 }
 
-/// Reads a duration: a whole number and one of `ms`, `s`, `m`, `h`, `d`.
+/// Reads a duration such as `200ms`, `1.5s`, `90min`, `1h30m` or `2 days`, in whole milliseconds.
 ///
 /// # Errors
-/// A message that shows the expected form.
+/// A message that names the problem and shows the expected form.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let refuse =
-        || format!("`{text}` is not a duration; write a number and a unit: 200ms, 10s, 5m, 1h");
-    let (number, unit) = split(text).ok_or_else(refuse)?;
-    let unit_ms: u64 = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err(refuse()),
-    };
-    let whole_ms = number.checked_mul(unit_ms).ok_or_else(refuse)?;
-    Ok(Duration::from_millis(whole_ms))
+    let refuse = |advice: &str| Err(format!("`{text}` is not a duration; {advice}"));
+    let lower = text.trim().to_ascii_lowercase();
+    let mut units = text.split(|c: char| !c.is_alphabetic());
+    if units.any(|unit| unit == "M") {
+        return refuse("M can mean minutes or months, so write min or days");
+    }
+    if lower.split(|c: char| !c.is_alphabetic()).any(|u| u.starts_with("mo") || u.starts_with('y'))
+    {
+        return refuse("months and years vary in length, so write days");
+    }
+    match humantime::parse_duration(&lower) {
+        Ok(duration) if !duration.subsec_nanos().is_multiple_of(1_000_000) => {
+            refuse("write whole milliseconds")
+        }
+        Ok(duration) if u64::try_from(duration.as_millis()).is_err() => refuse("it is too long"),
+        Ok(duration) if lower.ends_with(char::is_alphabetic) && !has_split_number(text) => {
+            Ok(duration)
+        }
+        _ => refuse("write a number and a unit: 200ms, 1.5s, 5m, 1h30m"),
+    }
 }
 
-/// Reads a size in bytes: a whole number, alone or with `KiB`, `MiB` or `GiB`; at least 1.
+/// Reads a size of at least one byte. `16MB` is decimal and `16MiB` is binary.
 pub(super) fn parse_bytes(text: &str) -> Result<usize, String> {
-    let refuse = || format!("`{text}` is not a size; write bytes or a unit: 1048576, 64KiB, 16MiB");
-    let (number, unit) = split(text).ok_or_else(refuse)?;
-    let unit_bytes: u64 = match unit {
-        "" => 1,
-        "KiB" => 1 << 10,
-        "MiB" => 1 << 20,
-        "GiB" => 1 << 30,
-        _ => return Err(refuse()),
-    };
-    let size = number.checked_mul(unit_bytes).filter(|size| *size > 0);
-    size.and_then(|size| usize::try_from(size).ok()).ok_or_else(refuse)
+    // In `1.024` the dot is probably a thousands separator.
+    let is_fraction_of_byte = text.contains('.') && !text.contains(|c| "kmgtKMGT".contains(c));
+    parse_size::parse_size(text.trim())
+        .ok()
+        .filter(|size| *size > 0 && !is_fraction_of_byte && !has_split_number(text))
+        .and_then(|size| usize::try_from(size).ok())
+        .ok_or_else(|| {
+            format!("`{text}` is not a size; write bytes or a unit: 1048576, 64KiB, 16MB")
+        })
 }
 
-fn split(text: &str) -> Option<(u64, &str)> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let number = text[..digits].parse().ok()?;
-    Some((number, &text[digits..]))
+/// Both parsers would read `1 30` as 130.
+fn has_split_number(text: &str) -> bool {
+    text.split(char::is_alphabetic).any(|number| number.trim().contains(char::is_whitespace))
 }
 
 #[cfg(test)]
@@ -159,18 +163,43 @@ mod tests {
     fn durations_need_a_unit_and_do_not_overflow() {
         assert_eq!(parse_duration("200ms"), Ok(Duration::from_millis(200)));
         assert_eq!(parse_duration("5m"), Ok(Duration::from_secs(300)));
-        for bad in
-            ["", "10", "s", "-1s", "1.5s", "10 s", "99999999999999999999s", "18446744073709551615d"]
-        {
+        for (text, ms) in [
+            ("1h30m", 5_400_000),
+            ("90min", 5_400_000),
+            ("1.5H", 5_400_000),
+            ("1.5s", 1_500),
+            (" 10 s ", 10_000),
+            ("2 days", 172_800_000),
+            ("0s", 0),
+        ] {
+            assert_eq!(parse_duration(text), Ok(Duration::from_millis(ms)), "{text}");
+        }
+        for bad in [
+            "",
+            "10",
+            "s",
+            "-1s",
+            "1,5s",
+            "1 30s",
+            "1h30",
+            "5M",
+            "1month",
+            "1y",
+            "500us",
+            "99999999999999999999s",
+            "18446744073709551615d",
+        ] {
             assert!(parse_duration(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn sizes_take_binary_units_and_are_not_zero() {
+    fn sizes_take_decimal_and_binary_units_and_are_not_zero() {
         assert_eq!(parse_bytes("16MiB"), Ok(16 << 20));
+        assert_eq!(parse_bytes("16MB"), Ok(16_000_000));
+        assert_eq!(parse_bytes("1.5 mib"), Ok(3 << 19));
         assert_eq!(parse_bytes("7"), Ok(7));
-        for bad in ["", "0", "16MB", "x", "18446744073709551615GiB"] {
+        for bad in ["", "0", "1.024", "1,5MB", "1 5MB", "-1", "x", "18446744073709551615GiB"] {
             assert!(parse_bytes(bad).is_err(), "{bad}");
         }
     }

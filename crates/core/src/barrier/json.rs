@@ -2,9 +2,12 @@
 
 use std::fmt;
 
+use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
+use super::refusal::{Refusal, RefusalCode};
+use super::{Answer, JSON_DEPTH_MAX};
 use crate::error::{Error, Result};
 
 /// A JSON value as text: numbers, order and spaces stay as they were given.
@@ -12,7 +15,7 @@ use crate::error::{Error, Result};
 pub struct Json(Box<RawValue>);
 
 impl Json {
-    /// Takes text that is one JSON value.
+    /// Checks the syntax of one JSON value. Limits apply when it is used as a result or state.
     ///
     /// # Errors
     /// [`crate::ErrorKind::Invalid`] where it is not, with the place and never the text.
@@ -32,7 +35,91 @@ impl Json {
     #[must_use]
     pub fn same_value(&self, other: &Self) -> bool {
         let value = |json: &Self| serde_json::from_str::<serde_json::Value>(json.as_str()).ok();
-        self == other || value(self) == value(other)
+        self == other || value(self).is_some_and(|own| Some(own) == value(other))
+    }
+
+    /// Refuses what a continuation could not decode. It runs on writes only, so that stored values
+    /// stay readable. `barrier_json_problem` is the same rule in PostgreSQL.
+    pub(super) fn check(&self, what: &str) -> Answer<()> {
+        let mut json = serde_json::Deserializer::from_str(self.as_str());
+        Walk { depth: 0 }.deserialize(&mut json).map_err(|error| {
+            // The syntax is valid, so only a number or a string escape can fail to decode.
+            let problem = if error.is_data() {
+                format!("is nested deeper than {JSON_DEPTH_MAX} levels")
+            } else if error.to_string().contains("number") {
+                "has a number outside the range of a 64-bit float; send it as a string".to_owned()
+            } else {
+                "has an unpaired surrogate, such as half an emoji".to_owned()
+            };
+            Refusal::new(RefusalCode::Invalid, format!("the {what} {problem}"))
+        })
+    }
+}
+
+/// Decodes every string and number of a value and keeps none.
+#[derive(Clone, Copy)]
+struct Walk {
+    depth: usize,
+}
+
+impl Walk {
+    fn deeper<E: de::Error>(self) -> Result<Self, E> {
+        if self.depth == JSON_DEPTH_MAX {
+            return Err(E::custom("too deep"));
+        }
+        Ok(Self { depth: self.depth + 1 })
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for Walk {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
+        from.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Walk {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_unit<E>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_bool<E>(self, _: bool) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_i64<E>(self, _: i64) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_u64<E>(self, _: u64) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_f64<E>(self, _: f64) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_str<E>(self, _: &str) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut from: A) -> Result<(), A::Error> {
+        let inner = self.deeper::<A::Error>()?;
+        while from.next_element_seed(inner)?.is_some() {}
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut from: A) -> Result<(), A::Error> {
+        let inner = self.deeper::<A::Error>()?;
+        while from.next_entry_seed(inner, inner)?.is_some() {}
+        Ok(())
     }
 }
 
@@ -77,6 +164,7 @@ mod tests {
     fn the_same_value_may_be_written_otherwise() {
         let json = |text: &str| Json::parse(text).unwrap();
         assert!(json(r#"{"a":1,"b":2}"#).same_value(&json(r#"{ "b": 2, "a": 1 }"#)));
+        assert!(!json("1e999").same_value(&json("2e999")));
         assert!(!json("1").same_value(&json("2")));
     }
 

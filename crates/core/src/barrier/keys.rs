@@ -71,7 +71,8 @@ pub trait KeySource: fmt::Debug + Send + Sync + 'static {
 #[async_trait]
 pub trait KeyPages: Send {
     /// The next page, at most about 1,000 keys with their outcomes; an empty one is the end. A key
-    /// whose rest cannot be a name is left out.
+    /// whose rest cannot be a name is left out. Use [`super::Outcome::unreadable`] for an answer that
+    /// cannot be read.
     ///
     /// # Errors
     /// Those of the source.

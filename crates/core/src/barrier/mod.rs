@@ -37,7 +37,7 @@ pub use failed::Failed;
 pub use json::Json;
 pub use keys::{KeyPages, KeyProbe, KeySource};
 pub use name::{BarrierId, MemberName};
-pub use near::near_forms;
+pub use near::{invisible_difference, near_forms};
 pub use outcome::Outcome;
 pub use plan::{Member, OnDeadline, Parent, Plan, PlanBuilder, Probe};
 pub use policy::{Counting, Policy, Quota, Tally, Wanted};
@@ -61,6 +61,8 @@ pub const LAST_ACK_BEFORE: Duration = Duration::from_secs(3600);
 pub const OUTCOME_BYTES_MAX: usize = 8_192;
 /// Maximum size of the state passed to the continuation, in bytes.
 pub const STATE_BYTES_MAX: usize = 262_144;
+/// Maximum nesting of arrays and objects in a result or state.
+pub const JSON_DEPTH_MAX: usize = 64;
 /// Maximum members per barrier.
 pub const MEMBERS_MAX: usize = 1_000_000;
 /// Maximum diagnostic records (near misses and late acknowledgements) per barrier.

@@ -4,6 +4,7 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest, Sha256};
 
@@ -138,7 +139,7 @@ impl fmt::Display for MemberName {
             return write!(f, "{}", self.0.escape_ascii());
         };
         for character in text.chars() {
-            if character.is_control() {
+            if crate::text::is_unprintable(character) {
                 write!(f, "{}", character.escape_default())?;
             } else {
                 fmt::Write::write_char(f, character)?;
@@ -177,19 +178,28 @@ impl Serialize for MemberName {
 
 impl<'de> Deserialize<'de> for MemberName {
     fn deserialize<D: Deserializer<'de>>(from: D) -> std::result::Result<Self, D::Error> {
-        #[derive(Deserialize)]
-        #[serde(untagged)]
-        enum Form {
-            Text(String),
-            Bytes(Encoded),
-        }
-        let bytes = match Form::deserialize(from)? {
-            Form::Text(text) => text.into_bytes(),
-            Form::Bytes(encoded) => {
-                STANDARD.decode(encoded.base64).map_err(serde::de::Error::custom)?
-            }
-        };
-        Self::new(bytes).map_err(serde::de::Error::custom)
+        // An untagged enum would buffer a value of any size before rejecting it.
+        from.deserialize_any(NameVisitor)
+    }
+}
+
+struct NameVisitor;
+
+impl<'de> Visitor<'de> for NameVisitor {
+    type Value = MemberName;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a member name: a string, or an object with base64")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<MemberName, E> {
+        MemberName::new(text).map_err(E::custom)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, from: A) -> Result<MemberName, A::Error> {
+        let encoded = Encoded::deserialize(de::value::MapAccessDeserializer::new(from))?;
+        let bytes = STANDARD.decode(encoded.base64).map_err(de::Error::custom)?;
+        MemberName::new(bytes).map_err(de::Error::custom)
     }
 }
 

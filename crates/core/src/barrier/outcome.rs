@@ -8,7 +8,7 @@ use super::json::Json;
 use super::refusal::{Refusal, RefusalCode};
 use super::{Answer, OUTCOME_BYTES_MAX};
 
-/// A member's outcome: whether it went well, an error text, and a small result.
+/// A member's outcome: success or failure, an error message and a small result.
 ///
 /// A failed outcome resolves its member as a good one does. At most [`OUTCOME_BYTES_MAX`] bytes as
 /// encoded; put anything larger elsewhere and send its address as the result.
@@ -21,6 +21,11 @@ pub struct Outcome {
     error: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     result: Option<Json>,
+    // These two decide whether the outcome is accepted, and are never stored.
+    #[serde(skip)]
+    run: Option<Box<str>>,
+    #[serde(skip)]
+    unreadable: bool,
 }
 
 fn well() -> bool {
@@ -28,16 +33,37 @@ fn well() -> bool {
 }
 
 impl Outcome {
-    /// It went well.
+    /// A success.
     #[must_use]
     pub fn ok() -> Self {
-        Self { ok: true, error: None, result: None }
+        Self { ok: true, error: None, result: None, run: None, unreadable: false }
     }
 
-    /// It failed.
+    /// A failure.
     #[must_use]
     pub fn failed() -> Self {
         Self { ok: false, ..Self::ok() }
+    }
+
+    /// For a probe that found an answer it cannot read. Every store refuses it, so the member stays
+    /// pending. `reason` should name the object and must not quote its content.
+    #[must_use]
+    pub fn unreadable(reason: impl Into<String>) -> Self {
+        Self { unreadable: true, ..Self::failed().with_error(reason) }
+    }
+
+    /// Restricts the acknowledgement to one run of the barrier ([`super::Status::incarnation`]). A
+    /// later barrier that reuses the id refuses it with `conflict`.
+    #[must_use]
+    pub fn for_run(mut self, run: impl Into<String>) -> Self {
+        self.run = Some(run.into().into());
+        self
+    }
+
+    /// The run that it is restricted to.
+    #[must_use]
+    pub fn run(&self) -> Option<&str> {
+        self.run.as_deref()
     }
 
     /// With an error text.
@@ -54,7 +80,7 @@ impl Outcome {
         self
     }
 
-    /// Whether it went well.
+    /// Whether it is a success.
     #[must_use]
     pub fn is_ok(&self) -> bool {
         self.ok
@@ -76,8 +102,12 @@ impl Outcome {
     /// and `error` and `result` where they are given.
     ///
     /// # Errors
-    /// A [`Refusal`] with [`RefusalCode::TooLarge`] over the limit.
+    /// A [`Refusal`] with [`RefusalCode::TooLarge`] over the limit, or [`RefusalCode::Invalid`] for
+    /// a result that a continuation could not decode.
     pub fn encode(&self) -> Answer<String> {
+        if self.unreadable {
+            return Err(Refusal::new(RefusalCode::Invalid, self.error().unwrap_or_default()));
+        }
         let encoded = serde_json::to_string(self)
             .map_err(|error| Refusal::new(RefusalCode::Invalid, error.to_string()))?;
         if encoded.len() > OUTCOME_BYTES_MAX {
@@ -90,7 +120,22 @@ impl Outcome {
                 ),
             ));
         }
+        if let Some(result) = &self.result {
+            result.check("result")?;
+        }
         Ok(encoded)
+    }
+
+    /// [`Outcome::encode`] for a store whose barrier is at the run `current`.
+    ///
+    /// # Errors
+    /// Also [`RefusalCode::Conflict`] if the outcome is for another run.
+    pub fn encode_for_run(&self, current: &str) -> Answer<String> {
+        if self.run().is_some_and(|run| !run.trim().eq_ignore_ascii_case(current)) {
+            let detail = "the acknowledgement is for another run of the barrier";
+            return Err(Refusal::new(RefusalCode::Conflict, detail));
+        }
+        self.encode()
     }
 
     /// Reads the encoded form. A stored text that is none is taken as a failure that says so.

@@ -39,6 +39,7 @@ pub struct Plan {
     parent: Option<Parent>,
     probe: Option<Probe>,
     strict: bool,
+    run: Option<String>,
 }
 
 /// A member to be: its name and its group.
@@ -98,6 +99,7 @@ impl Plan {
                 parent: None,
                 probe: None,
                 strict: false,
+                run: None,
             },
             given: None,
         }
@@ -167,6 +169,12 @@ impl Plan {
     #[must_use]
     pub fn digest(&self) -> String {
         digest(self.members.iter().map(|m| &m.name))
+    }
+
+    /// The run chosen by [`PlanBuilder::new_run`]. Without one the store generates it.
+    #[must_use]
+    pub fn run(&self) -> Option<&str> {
+        self.run.as_deref()
     }
 
     /// Whether other members under an id that is there already are refused.
@@ -257,6 +265,13 @@ impl PlanBuilder {
         self
     }
 
+    /// Generates the run now, for a step that needs it before its commit. Do not keep such a plan
+    /// to create the barrier again after it has expired.
+    pub fn new_run(mut self) -> Self {
+        self.plan.run = Some(uuid::Uuid::now_v7().to_string());
+        self
+    }
+
     /// Checks and gives the plan.
     ///
     /// # Errors
@@ -325,6 +340,9 @@ impl Plan {
                     state.as_str().len()
                 ),
             ));
+        }
+        if let Some(state) = &self.state {
+            state.check("state")?;
         }
         self.check_deadline()?;
         if let Some(parent) = &self.parent {

@@ -5,6 +5,7 @@ use std::fmt;
 use serde::Serialize;
 
 use super::name::{BarrierId, MemberName};
+use super::near::invisible_difference;
 
 /// Why, as a stable word.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
@@ -100,6 +101,17 @@ impl Refusal {
         self
     }
 
+    /// [`Refusal::with_near`], and explains how `given` differs from a member that looks the same.
+    #[must_use]
+    pub fn suggesting(mut self, given: &MemberName, near: Vec<MemberName>) -> Self {
+        let how =
+            near.iter().find_map(|name| invisible_difference(given.as_bytes(), name.as_bytes()));
+        if let Some(how) = how {
+            self.detail.push_str(&format!("; a member looks the same, but {how}"));
+        }
+        self.with_near(near)
+    }
+
     /// The stable code.
     #[must_use]
     pub fn code(&self) -> RefusalCode {
@@ -112,7 +124,7 @@ impl Refusal {
         &self.detail
     }
 
-    /// Members that differ from an unknown name in case, surrounding space or URL encoding only.
+    /// Members that differ from an unknown name only in case, URL encoding or invisibly.
     #[must_use]
     pub fn near(&self) -> &[MemberName] {
         &self.near

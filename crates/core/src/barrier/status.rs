@@ -1,6 +1,7 @@
 //! How a barrier stands.
 
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::json::Json;
 use super::name::{BarrierId, MemberName};
@@ -145,8 +146,8 @@ pub struct Status {
     /// The barrier of which it is a member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parent: Option<Parent>,
-    /// Made at the creation, so that a later barrier of the same id is another one.
-    #[serde(skip)]
+    /// The barrier's run, which differs each time the id is reused. See [`Outcome::for_run`].
+    #[serde(rename = "run")]
     pub incarnation: String,
 }
 
@@ -226,11 +227,11 @@ pub struct Why {
 }
 
 /// An acknowledgement that was refused and may explain something.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Evidence {
     /// When it came.
     pub at: Timestamp,
-    /// Why it was refused.
+    /// Why it was refused, unless [`Evidence::unusable`] gives a reason.
     pub kind: EvidenceKind,
     /// The name that it named.
     pub member: MemberName,
@@ -240,6 +241,47 @@ pub struct Evidence {
     pub ok: bool,
     /// By which channel.
     pub channel: String,
+}
+
+/// The channel of what a probe finds.
+pub(super) const PROBE: &str = "probe";
+
+impl Evidence {
+    /// Evidence that a probe found an answer it could not use.
+    ///
+    /// Released programs fail on an unknown kind, so the reason is stored in the channel, after a
+    /// tab. [`super::AckBatch::by`] removes tabs from ordinary channels.
+    #[must_use]
+    pub fn of_unusable(member: MemberName, reason: &str, at: Timestamp) -> Self {
+        let reason = crate::text::escape(&reason[..reason.floor_char_boundary(2_000)]);
+        let channel = format!("{PROBE}\t{reason}");
+        Self { at, kind: EvidenceKind::Unknown, member, near: Vec::new(), ok: false, channel }
+    }
+
+    /// Why a probe could not use the member's answer, if that is what happened.
+    #[must_use]
+    pub fn unusable(&self) -> Option<&str> {
+        self.channel.strip_prefix(PROBE)?.strip_prefix('\t')
+    }
+}
+
+impl Serialize for Evidence {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let unusable = self.unusable();
+        let mut map = to.serialize_map(Some(6 + usize::from(unusable.is_some())))?;
+        map.serialize_entry("at", &self.at)?;
+        if let Some(detail) = unusable {
+            map.serialize_entry("kind", "unusable")?;
+            map.serialize_entry("detail", detail)?;
+        } else {
+            map.serialize_entry("kind", &self.kind)?;
+        }
+        map.serialize_entry("member", &self.member)?;
+        map.serialize_entry("near", &self.near)?;
+        map.serialize_entry("ok", &self.ok)?;
+        map.serialize_entry("channel", if unusable.is_some() { PROBE } else { &self.channel })?;
+        map.end()
+    }
 }
 
 /// Why an acknowledgement is kept as evidence.

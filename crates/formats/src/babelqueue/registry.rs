@@ -107,10 +107,15 @@ fn name(path: &Path) -> String {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>> {
-    std::fs::read(path).map_err(|error| {
+    let bytes_max = crate::json::Limits::default().bytes_max;
+    let text = std::fs::File::open(path).and_then(|file| sendoff_core::text::read(file, bytes_max));
+    text.map(String::into_bytes).map_err(|error| {
         let kind = match error.kind() {
             std::io::ErrorKind::NotFound => ErrorKind::NotFound,
             std::io::ErrorKind::PermissionDenied => ErrorKind::Denied,
+            std::io::ErrorKind::InvalidData | std::io::ErrorKind::FileTooLarge => {
+                ErrorKind::Invalid
+            }
             _ => ErrorKind::Unexpected,
         };
         Error::new(kind, DOING).subject(name(path)).caused_by(error)

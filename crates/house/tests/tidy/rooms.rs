@@ -40,6 +40,7 @@ const CORE_RANKS: &[(&str, u8)] = &[
     ("compat", 0),
     ("error", 0),
     ("platform", 0),
+    ("text", 0),
     ("time", 0),
     ("lane", 0),
     ("message", 1),

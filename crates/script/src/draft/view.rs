@@ -133,6 +133,6 @@ pub(super) fn begun(plan: &Plan, now: Timestamp, complete: bool) -> Status {
         continue_with: plan.continue_with().map(str::to_owned),
         state_value: plan.state().cloned(),
         parent: plan.parent().cloned(),
-        incarnation: String::new(),
+        incarnation: plan.run().unwrap_or_default().to_owned(),
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::SystemTime;
 
-use sendoff_core::{Error, ErrorKind, Result};
+use sendoff_core::{Error, ErrorKind, Result, text};
 
 use crate::tenant::check_name;
 use crate::vm::Program;
@@ -72,7 +72,7 @@ impl Library {
             }
             let compiled = check_name("script", &name)
                 .map_err(|error| error.to_string())
-                .and_then(|()| std::fs::read_to_string(&path).map_err(|error| error.to_string()))
+                .and_then(|()| text::read_file(&path).map_err(|error| error.to_string()))
                 .and_then(|source| {
                     Program::compile(&self.tenant, &name, &source).map_err(|e| e.to_string())
                 });

@@ -2,7 +2,7 @@
 
 use super::Binder;
 use crate::failure::HostError;
-use crate::value::{Integers, decode, encode, mark_array};
+use crate::value::{Integers, Nulls, decode, encode, mark_array};
 
 pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
     binder.function("json.encode", |lua, _, arguments| encode(lua, &arguments.value(0)))?;
@@ -25,6 +25,7 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
             mark_array(lua, &table)?;
             Ok(table)
         }
+        mlua::Value::Table(table) if Nulls::of(&table).is_some() => Ok(table),
         mlua::Value::Table(table) if !table.is_readonly() && !table.has_metatable() => {
             mark_array(lua, &table)?;
             Ok(table)

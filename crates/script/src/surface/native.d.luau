@@ -27,7 +27,7 @@ export type Request = {
 -- The response of `on_callback`. It may also return a string body, nil for 204, or a value to send as JSON.
 export type Answer = { status: number?, headers: { [string]: string }?, body: any? }
 
-export type Outcome = { ok: boolean?, error: string?, result: any? }
+export type Outcome = { ok: boolean?, error: string?, result: any?, run: string? }
 
 export type KnownOutcome = { ok: boolean, error: string?, result: any?, at: number, channel: string }
 
@@ -57,6 +57,7 @@ export type BarrierStatus = {
   state: string,
   reason: string?,
   epoch: number,
+  run: string,
   sealed: boolean,
   created_at: number,
   deadline_at: number?,

@@ -3,7 +3,7 @@
 
 use mlua::{IntoLua, Lua, Value};
 
-use super::{DEPTH_MAX, Halt, INTEGER_MAX, JSON_BYTES_MAX, Pace, mark_array, refused};
+use super::{DEPTH_MAX, Halt, INTEGER_MAX, JSON_BYTES_MAX, Nulls, Pace, mark_array, refused};
 
 /// What becomes of an integer above 2^53.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +22,8 @@ pub(crate) fn decode(lua: &Lua, text: &[u8], integers: Integers) -> Result<Value
             text.len()
         )));
     }
+    let text = sendoff_core::text::decode(text).map_err(|error| refused(error.to_string()))?;
+    let text = text.as_ref();
     if std::str::from_utf8(text).is_err() {
         return Err(refused("the text is not UTF-8"));
     }
@@ -66,7 +68,7 @@ impl Reader<'_> {
 
     fn value(&mut self, depth: usize) -> Result<Value, Halt> {
         self.pace.step()?;
-        if depth > DEPTH_MAX {
+        if depth >= DEPTH_MAX && matches!(self.peek(), Some(b'{' | b'[')) {
             return Err(self.wrong("arrays and objects are nested too deep"));
         }
         match self.peek() {
@@ -100,16 +102,18 @@ impl Reader<'_> {
             mark_array(self.lua, &table)?;
             return Ok(Value::Table(table));
         }
-        let mut place = 0_i64;
+        let (mut place, mut has_nulls) = (0_usize, false);
         loop {
             self.space();
             let value = self.value(depth + 1)?;
             place += 1;
+            has_nulls |= value.is_nil();
             if !value.is_nil() {
                 table.raw_set(place, value)?;
             }
             self.space();
             if self.takes(b']') {
+                let table = if has_nulls { Nulls::mark(self.lua, &table, place)? } else { table };
                 return Ok(Value::Table(table));
             }
             if !self.takes(b',') {

@@ -4,7 +4,7 @@ use std::io;
 
 use mlua::{Lua, LuaString, Table, Value};
 
-use super::{DEPTH_MAX, Halt, INTEGER_MAX, JSON_BYTES_MAX, Pace, is_array, refused};
+use super::{DEPTH_MAX, Halt, INTEGER_MAX, JSON_BYTES_MAX, Nulls, Pace, is_array, refused};
 
 /// A value as compact JSON. Names of an object are in the order of their bytes, so that equal values
 /// give equal texts.
@@ -106,27 +106,39 @@ impl Writer<'_> {
                 }
             }
         }
+        let nulls = Nulls::of(table);
         match (names.is_empty(), places.is_empty()) {
             (false, false) => Err(refused(
                 "a table with both string and integer keys is neither an array nor an object",
             )),
-            (true, true) => {
+            (true, true) if nulls.is_none() => {
                 let empty = if is_array(self.lua, table)? { "[]" } else { "{}" };
                 self.text.push_str(empty);
                 Ok(())
             }
-            (true, false) => self.array(places, depth),
+            (true, _) => self.array(places, nulls.unwrap_or_default(), depth),
             (false, true) => self.object(names, depth),
         }
     }
 
-    fn array(&mut self, mut places: Vec<(i64, Value)>, depth: usize) -> Result<(), Halt> {
+    fn array(
+        &mut self,
+        mut places: Vec<(i64, Value)>,
+        nulls: Nulls,
+        depth: usize,
+    ) -> Result<(), Halt> {
         places.sort_unstable_by_key(|(place, _)| *place);
         self.text.push('[');
-        for (next, (place, value)) in (1..).zip(&places) {
-            if *place != next {
-                return Err(refused(format!("an array has a hole at index {next}")));
-            }
+        let mut places = places.iter().peekable();
+        for next in 1.. {
+            let value = match places.next_if(|(place, _)| *place == next) {
+                Some((_, value)) => value,
+                None if next <= nulls.length && (nulls.at_end || places.peek().is_some()) => {
+                    &Value::Nil
+                }
+                None if places.peek().is_none() => break,
+                None => return Err(refused(format!("an array has a hole at index {next}"))),
+            };
             if next > 1 {
                 self.text.push(',');
             }

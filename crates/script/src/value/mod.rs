@@ -8,10 +8,12 @@
 
 mod decode;
 mod encode;
+mod nulls;
 
 pub use decode::Integers;
 pub(crate) use decode::decode;
 pub(crate) use encode::encode;
+pub(crate) use nulls::Nulls;
 
 use std::rc::Rc;
 
@@ -22,7 +24,7 @@ use crate::failure::{Code, HostError, ScriptError};
 use crate::vm::Guard;
 
 /// How deep tables and arrays may be nested.
-pub(crate) const DEPTH_MAX: usize = 64;
+pub(crate) const DEPTH_MAX: usize = sendoff_core::barrier::JSON_DEPTH_MAX;
 /// The most bytes of JSON, either way.
 pub(crate) const JSON_BYTES_MAX: usize = 16 << 20;
 /// The largest integer up to which every integer is a number of Luau's.

@@ -7,7 +7,7 @@ use mlua::chunk::Compiler;
 use crate::failure::{Code, ScriptError};
 
 /// The longest script.
-const SOURCE_BYTES_MAX: usize = 1 << 20;
+const SOURCE_BYTES_MAX: usize = sendoff_core::text::FILE_BYTES_MAX;
 
 /// What is put behind a script: its entry points are found as globals and as locals alike, since a
 /// router is mostly written as `local function on_route`.
@@ -70,6 +70,7 @@ impl Program {
                 format!("it has {} bytes, the limit is {SOURCE_BYTES_MAX}", source.len()),
             ));
         }
+        let source = source.trim_start_matches(sendoff_core::text::BYTE_ORDER_MARK);
         let compiler = Compiler::new().set_optimization_level(1).set_debug_level(1);
         // One that ends with a `return` of its own cannot have another one behind it.
         let compiled = compiler

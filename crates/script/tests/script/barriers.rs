@@ -303,3 +303,15 @@ async fn a_message_that_is_tried_again_tells_of_its_refusal_once() {
     let id = BarrierId::of_tenant("acme", "b").unwrap();
     assert_eq!(scene.store.barrier_why(&id).await.unwrap().unwrap().evidence.len(), 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_run_is_known_at_creation_and_an_ack_for_another_is_refused() {
+    let scene = Scene::new().await;
+    let create = "native.barrier.create({ id = 'b', members = { 'a' } })";
+    let run = scene.gives(&format!("{create} return native.barrier.status('b').run")).await;
+    let ack =
+        |run: &str| format!("return native.barrier.ack('b', 'a', {{ run = {run} }}).complete");
+    let failed = scene.run(&ack("'earlier'")).await.unwrap_err();
+    assert!(failed.error.message.contains("another run"), "{failed}");
+    assert_eq!(scene.gives(&ack(&run)).await, "true");
+}

@@ -96,3 +96,20 @@ async fn null_is_nil() {
         .await;
     assert_eq!(given, "[true,1]");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn arrays_keep_their_nulls() {
+    let scene = Scene::new().await;
+    for json in ["[null]", "[1,null]", "[1,null,2]", r#"{"a":[null,[null,null],false]}"#] {
+        assert_eq!(scene.gives(&format!("return native.json.decode('{json}')")).await, json);
+    }
+    for (luau, json) in [
+        ("return { t[2] == nil, #t }", "[true,3]"),
+        ("table.insert(t, 4) return table.clone(t)", "[1,null,3,4]"),
+        ("table.remove(t, 2) return t", "[1,3]"),
+        ("native.db.put('k', native.json.array(t)) return (native.db.get('k'))", "[1,null,3]"),
+    ] {
+        let script = format!("local t = native.json.decode('[1,null,3]') {luau}");
+        assert_eq!(scene.gives(&script).await, json, "{luau}");
+    }
+}

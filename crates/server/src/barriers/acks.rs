@@ -14,7 +14,7 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 
 use super::context::{Context, IdParameter, barrier};
 use crate::body::ACKS_BYTES_MAX;
-use crate::json::Acknowledgement;
+use crate::json::{Acknowledgement, Capped};
 use crate::openapi::with_problems;
 use crate::problem::{Code, Problem};
 use crate::schema;
@@ -157,9 +157,8 @@ async fn ack(State(api): State<Arc<Context>>, request: Request) -> Result<Respon
     let id = barrier(head.uri.path())?;
     let all_or_nothing = all_or_nothing(head.uri.query().unwrap_or_default())?;
     let held = api.bodies.read(&head.headers, body, ACKS_BYTES_MAX).await?;
-    let is_list = held.bytes.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'[');
-    if is_list {
-        let acks: Vec<Acknowledgement> = held.json(EXAMPLE).await?;
+    if held.is_list() {
+        let acks = held.json(EXAMPLE).await?;
         return many(&api, id, acks, all_or_nothing).await;
     }
     let (_, ack) = held.json::<Acknowledgement>(EXAMPLE).await?.checked();
@@ -172,7 +171,7 @@ async fn ack(State(api): State<Arc<Context>>, request: Request) -> Result<Respon
 fn all_or_nothing(query: &str) -> Result<bool, Problem> {
     match url::parameters(query).as_slice() {
         [] => Ok(false),
-        [(name, value)] if name == "all_or_nothing" => Ok(value.as_deref() != Some(b"false")),
+        [(name, value)] if name == "all_or_nothing" => url::flag(name, value.as_deref()),
         _ => Err(Problem::new(Code::Invalid, "the only parameter is all_or_nothing")),
     }
 }
@@ -180,19 +179,19 @@ fn all_or_nothing(query: &str) -> Result<bool, Problem> {
 async fn many(
     api: &Context,
     id: BarrierId,
-    said: Vec<Acknowledgement>,
+    said: Capped<Acknowledgement, ACKS_MAX>,
     all_or_nothing: bool,
 ) -> Result<Response, Problem> {
-    if said.len() > ACKS_MAX {
+    if said.count > ACKS_MAX {
         return Err(Problem::new(
             Code::TooLarge,
-            format!("{} acknowledgements exceed the limit of {ACKS_MAX} per request", said.len()),
+            format!("{} acknowledgements exceed the limit of {ACKS_MAX} per request", said.count),
         ));
     }
-    let mut acks = Vec::with_capacity(said.len());
+    let mut acks = Vec::with_capacity(said.count);
     // What is over a limit is refused for itself, as what is unknown is.
-    let mut places = Vec::with_capacity(said.len());
-    for one in said {
+    let mut places = Vec::with_capacity(said.count);
+    for one in said.items {
         let (member, ack) = one.checked();
         let failed = ack.as_ref().is_ok_and(|ack| !ack.outcome.is_ok());
         match ack {

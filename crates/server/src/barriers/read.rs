@@ -120,11 +120,11 @@ fn page(path: &str, query: &str) -> Result<Page, Problem> {
             _ => None,
         };
         match (name.as_str(), which) {
-            (_, Some(which)) => match value.as_deref() {
-                Some(b"false") => {}
-                None | Some(b"" | b"true") => page.which = which,
-                Some(_) => return Err(invalid(format!("{name} must be true or false"))),
-            },
+            (_, Some(which)) => {
+                if url::flag(&name, value.as_deref())? {
+                    page.which = which;
+                }
+            }
             // An empty one is what a client sends that begins with the first page.
             ("after", None) => {
                 page.after = value

@@ -13,6 +13,7 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 
 use super::context::{Context, IdParameter, barrier};
 use crate::body::ACKS_BYTES_MAX;
+use crate::json::Capped;
 use crate::openapi::with_problems;
 use crate::problem::{Code, Problem};
 use crate::schema;
@@ -26,7 +27,7 @@ pub(super) const TOKENS_MAX: usize = 10_000;
 #[serde(deny_unknown_fields)]
 struct Tokens {
     #[schema(value_type = Vec<schema::Name>, max_items = 10000)]
-    members: Vec<MemberName>,
+    members: Capped<MemberName, TOKENS_MAX>,
     /// Lifetime in seconds. A token never outlives its barrier.
     #[schema(default = a_week)]
     #[serde(default = "a_week")]
@@ -64,13 +65,13 @@ async fn make(State(api): State<Arc<Context>>, request: Request) -> Result<Respo
     api.signer()?;
     let held = api.bodies.read(&head.headers, body, ACKS_BYTES_MAX).await?;
     let asked: Tokens = held.json(r#"{"members":["a.xml"],"expires_s":86400}"#).await?;
-    if asked.members.len() > TOKENS_MAX {
+    if asked.members.count > TOKENS_MAX {
         return Err(Problem::new(
             Code::TooLarge,
-            format!("{} tokens exceed the limit of {TOKENS_MAX} per request", asked.members.len()),
+            format!("{} tokens exceed the limit of {TOKENS_MAX} per request", asked.members.count),
         ));
     }
-    let (epoch, tokens) = issue(&api, &head, &id, &asked.members, asked.expires_s).await?;
+    let (epoch, tokens) = issue(&api, &head, &id, &asked.members.items, asked.expires_s).await?;
     let made = TokensMade { id: id.id().to_owned(), epoch, tokens };
     Ok(([(header::CACHE_CONTROL, "no-store")], axum::Json(made)).into_response())
 }

@@ -20,6 +20,9 @@ pub struct Acknowledgement {
     #[serde(default)]
     #[schema(value_type = Value)]
     result: Option<Json>,
+    /// Refuse the acknowledgement unless the barrier's status has this run.
+    #[serde(default)]
+    run: Option<String>,
 }
 
 fn well() -> bool {
@@ -35,6 +38,9 @@ impl Acknowledgement {
         }
         if let Some(result) = self.result {
             outcome = outcome.with_result(result);
+        }
+        if let Some(run) = self.run {
+            outcome = outcome.for_run(run);
         }
         let ack = outcome.encode().map(|_| Ack { member: self.member.clone(), outcome });
         (self.member, ack)

@@ -2,9 +2,12 @@
 
 use std::fmt;
 
+use sendoff_core::Limits;
 use sendoff_core::barrier::{Change, MEMBERS_MAX, MemberName, PlanBuilder, Refusal};
-use serde::de::{MapAccess, SeqAccess, Visitor};
+use serde::de::{self, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+
+use super::Capped;
 
 /// Names by group; the group without a name is the usual one.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -52,27 +55,42 @@ impl<'de> Visitor<'de> for Listed {
         f.write_str("a list of names, or an object of groups with a list of names each")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut from: A) -> Result<Members, A::Error> {
-        let mut names = Vec::new();
-        while let Some(name) = from.next_element::<MemberName>()? {
-            if names.len() == MEMBERS_MAX {
-                return Err(serde::de::Error::custom(format!(
-                    "more than {MEMBERS_MAX} members, the limit of a barrier"
-                )));
-            }
-            names.push(name.as_bytes().to_vec());
-        }
-        Ok(Members::ungrouped(names))
+    fn visit_seq<A: SeqAccess<'de>>(self, from: A) -> Result<Members, A::Error> {
+        let names = Names::deserialize(de::value::SeqAccessDeserializer::new(from))?;
+        check_count::<A::Error>(names.count, "members")?;
+        Ok(Members::ungrouped(bytes(names)))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut from: A) -> Result<Members, A::Error> {
-        let mut groups = Vec::new();
-        while let Some((group, names)) = from.next_entry::<String, Vec<MemberName>>()? {
-            let names = names.iter().map(|name| name.as_bytes().to_vec()).collect();
-            groups.push((group, names));
+        let (mut groups, mut count) = (Vec::new(), 0);
+        while let Some(group) = from.next_key::<String>()? {
+            // Checked now, because every member gets a copy of its group's name.
+            if group.len() > Limits::NAME_BYTES_MAX {
+                let why =
+                    format!("a group name exceeds the limit of {} bytes", Limits::NAME_BYTES_MAX);
+                return Err(de::Error::custom(why));
+            }
+            let names: Names = from.next_value()?;
+            count += names.count;
+            check_count::<A::Error>(count, "members")?;
+            check_count::<A::Error>(groups.len() + 1, "groups")?;
+            groups.push((group, bytes(names)));
         }
         Ok(Members(groups))
     }
+}
+
+type Names = Capped<MemberName, MEMBERS_MAX>;
+
+fn bytes(names: Names) -> Vec<Vec<u8>> {
+    names.items.into_iter().map(|name| name.as_bytes().to_vec()).collect()
+}
+
+fn check_count<E: de::Error>(count: usize, what: &str) -> Result<(), E> {
+    if count > MEMBERS_MAX {
+        return Err(E::custom(format!("more than {MEMBERS_MAX} {what}, the limit of a barrier")));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -94,5 +112,16 @@ mod tests {
         let error = serde_json::from_str::<Members>(r#""a secret""#).unwrap_err();
         let told = misread(&error);
         assert!(!told.contains("secret") && told.contains("expected a list"), "{told}");
+    }
+
+    #[test]
+    fn a_misshapen_list_is_refused_before_the_rest_is_read() {
+        let long_group = format!(r#"{{"{}":["a","#, "g".repeat(256));
+        for start in [r#"[[{"n":"a"},"#, r#"[{"n":[1,"#, r#"{"g":[[1,"#, &long_group] {
+            let error = serde_json::from_str::<Members>(start).unwrap_err();
+            assert!(error.is_data(), "{start}: {error}");
+        }
+        let capped: Capped<u8, 2> = serde_json::from_str("[1,2,3,4]").unwrap();
+        assert_eq!((capped.items, capped.count), (vec![1, 2], 4));
     }
 }

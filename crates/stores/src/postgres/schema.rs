@@ -58,7 +58,8 @@ const MIGRATIONS: [(u32, &str); 6] = [
         6,
         concat!(
             include_str!("migrations/0006_send.sql"),
-            include_str!("migrations/0006_publication.sql")
+            include_str!("migrations/0006_publication.sql"),
+            include_str!("migrations/0006_barrier_input.sql"),
         ),
     ),
 ];
@@ -168,6 +169,12 @@ const FUNCTIONS: &[&str] = &[
     "barrier_create",
     "barrier_ack",
     "barrier_status",
+    "barrier_ack_run",
+    "barrier_json_problem",
+    "barrier_jsonb",
+    "barrier_lookalike",
+    "barrier_run",
+    "barrier_unusable",
     "keep_turn",
     "resend",
 ];

@@ -2,7 +2,7 @@
 //! have to compute alike.
 
 use sendoff_core::barrier::{
-    BarrierAdmin, BarrierId, Barriers, Counting, Errand, Outcome, Plan, Policy, Probe, Quota,
+    BarrierAdmin, BarrierId, Barriers, Counting, Errand, Json, Outcome, Plan, Policy, Probe, Quota,
     Tally, Wanted, continuation_id,
 };
 use sendoff_core::store::{OutboxAdmin, SchemaState};
@@ -268,4 +268,82 @@ async fn who_holds_a_members_row_for_long_makes_others_busy_and_loses_nothing() 
         store.ack_members(&batch("b", &b)).await.unwrap().unwrap();
     }
     assert!(store.barrier_status(&id("b")).await.unwrap().unwrap().complete);
+}
+
+#[tokio::test]
+async fn sql_and_rust_accept_the_same_results_and_state() {
+    let (_store, _url, client) = stage().await;
+    ask(&client, "sendoff.barrier_create('b', ARRAY['a'])").await;
+    let nested = |pairs| format!("{}1{}", r#"[{"a":"#.repeat(pairs), "}]".repeat(pairs));
+    for (json, accepted) in [
+        (nested(32), true),
+        (format!("[{}]", nested(32)), false),
+        ("[".repeat(65) + &"]".repeat(65), false),
+        (r#"[1.7e308, "1e999", null, "\ud83d\udc1f"]"#.to_owned(), true),
+        ("1e999".to_owned(), false),
+        (r#"{"n": ["x", -1.8e308]}"#.to_owned(), false),
+    ] {
+        let value = Json::parse(&json).unwrap();
+        assert_eq!(Outcome::ok().with_result(value.clone()).encode().is_ok(), accepted, "{json}");
+        assert_eq!(plan("b").members(["a"]).state(value).build().is_ok(), accepted, "{json}");
+        for call in ["ack('b', 'a', result", "create('b', ARRAY['a'], state"] {
+            let said = ask(&client, &format!("sendoff.barrier_{call} => '{json}')")).await;
+            assert_eq!(said["refused"].as_str(), (!accepted).then_some("invalid"), "{call} {json}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_duplicate_from_sql_reads_any_stored_outcome() {
+    let (_store, _url, client) = stage().await;
+    ask(&client, "sendoff.barrier_create('b', ARRAY['a'])").await;
+    ask(&client, "sendoff.barrier_ack('b', 'a')").await;
+    for (stored, read) in [
+        (
+            r#""\ud83d \udc1f \ud83d\udc1f \u0000 \\u0000""#,
+            Some("\u{fffd} \u{fffd} \u{1f41f} \u{fffd} \\u0000"),
+        ),
+        ("1e999999", None),
+    ] {
+        let outcome = format!(r#"{{"ok":true,"result":{stored}}}"#);
+        client
+            .execute("UPDATE sendoff.barrier_member SET outcome = $1", &[&outcome])
+            .await
+            .unwrap();
+        let winner = &ask(&client, "sendoff.barrier_ack('b', 'a')").await["winner"];
+        assert_eq!((winner["ok"].as_bool(), winner["result"].as_str()), (Some(true), read));
+    }
+}
+
+#[tokio::test]
+async fn an_ack_from_sql_names_its_run_with_the_grant_it_had() {
+    let (store, url, client) = stage().await;
+    ask(&client, "sendoff.barrier_create('b', ARRAY['a'])").await;
+    let run = ask(&client, "sendoff.barrier_status('b')").await["run"].clone();
+    let role = format!("acker_{}", url.rsplit_once('/').unwrap().1);
+    let before_upgrade = format!(
+        "CREATE ROLE {role}; GRANT USAGE ON SCHEMA sendoff TO {role}; DROP FUNCTION sendoff.barrier_run;
+         GRANT EXECUTE ON FUNCTION sendoff.barrier_ack(text, text, boolean, text, jsonb, text, text) TO {role}"
+    );
+    client.batch_execute(&before_upgrade).await.unwrap();
+    store.migrate().await.unwrap();
+    client.batch_execute(&format!("SET ROLE {role}")).await.unwrap();
+    for (arguments, code) in
+        [("'b', 'earlier'", "conflict"), ("'b', NULL", "conflict"), ("'c', ''", "not_found")]
+    {
+        assert_eq!(
+            ask(&client, &format!("sendoff.barrier_ack_run({arguments}, 'a')")).await["refused"],
+            code
+        );
+    }
+    let ack =
+        |member| format!("sendoff.barrier_ack_run('b', '{}', '{member}')", run.as_str().unwrap());
+    let unknown = ask(&client, &ack("a\r")).await.to_string();
+    assert!(unknown.contains("its bytes are 61, not 610d"), "{unknown}");
+    let acked = ask(&client, &ack("a")).await;
+    assert!(acked["complete"] == true && acked["duplicate"] == false, "{acked}");
+    client
+        .batch_execute(&format!("RESET ROLE; DROP OWNED BY {role}; DROP ROLE {role}"))
+        .await
+        .unwrap();
 }

@@ -37,6 +37,9 @@ fn outcome(arguments: &AckArguments) -> Result<Outcome, Failure> {
     if let Some(result) = json("--result", arguments.result.as_deref())? {
         outcome = outcome.with_result(result);
     }
+    if let Some(run) = &arguments.run {
+        outcome = outcome.for_run(run);
+    }
     // Over the limit is refused before anything is opened.
     outcome.encode().map_err(|refusal| Failure::refused(DOING, refusal))?;
     Ok(outcome)

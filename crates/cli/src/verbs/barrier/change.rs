@@ -1,6 +1,6 @@
 //! `sendoff barrier cancel`, `grow`, `seal`, `reopen`, `exclude` and `reconcile`.
 
-use sendoff::barrier::{BarrierId, Change, Changed};
+use sendoff::barrier::{BarrierId, Change, Changed, MemberAnswer, RefusalCode};
 use serde_json::json;
 
 use super::{answered, member, members, open};
@@ -78,6 +78,14 @@ pub(super) async fn reconcile(configuration: &Configuration, id: &BarrierId, for
     const DOING: &str = "reconciling the barrier";
     let store = open(configuration).await?;
     let found = answered(&store, DOING, store.barriers()?.reconcile_barrier(id).await)?;
+    let unusable = found.answers.iter().any(|answer| {
+        matches!(answer, MemberAnswer::Refused(refusal) if refusal.code() != RefusalCode::UnknownMember)
+    });
+    let next = match (found.complete, unusable) {
+        (true, _) => "; it is complete",
+        (false, true) => "; some answers could not be used, see `sendoff barrier why`",
+        (false, false) => "",
+    };
     form.answer(
         &json!({
             "id": id.id(),
@@ -88,10 +96,9 @@ pub(super) async fn reconcile(configuration: &Configuration, id: &BarrierId, for
             "remaining": found.remaining,
         }),
         &format!(
-            "the probe found {} lost acknowledgements of barrier {}{}",
+            "the probe found {} lost acknowledgements of barrier {}{next}",
             grouped(found.resolved()),
             shown(id.id()),
-            if found.complete { "; it is complete" } else { "" }
         ),
     )?;
     Ok(Exit::Done)

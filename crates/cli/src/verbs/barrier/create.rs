@@ -5,6 +5,7 @@ use sendoff::barrier::{
 };
 use sendoff::file::FolderKeys;
 use sendoff::server::json::misread;
+use sendoff::text::BYTE_ORDER_MARK;
 use sendoff::{Error, Result};
 
 use super::{answered, duration, json, member, members, open};
@@ -75,7 +76,7 @@ fn policy(arguments: &CreateArguments) -> Result<Policy> {
         _ => Counting::Resolved,
     };
     let policy = match (&arguments.policy, arguments.at_least) {
-        (Some(text), _) => serde_json::from_str(text).map_err(|error| {
+        (Some(text), _) => serde_json::from_str(text.trim_start_matches(BYTE_ORDER_MARK)).map_err(|error| {
             Error::invalid("reading --policy", misread(&error)).advice(
                 r#"write {"groups":{"core":{"wanted":"all"},"rest":{"wanted":{"at_least":3},"counting":"successful"}}}"#,
             )

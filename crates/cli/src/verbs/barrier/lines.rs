@@ -3,7 +3,7 @@
 //! Memory stays bounded: one transaction is being written while the next is being read, a line has a
 //! most, and only the first refusals are kept.
 
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead};
 use std::time::Duration;
 
 use sendoff::barrier::{
@@ -11,6 +11,7 @@ use sendoff::barrier::{
     RefusalCode,
 };
 use sendoff::server::json::{Acknowledgement, misread};
+use sendoff::text::{Line, Lines};
 use sendoff::{Error, ErrorKind, Result};
 use serde::Serialize;
 use tokio::sync::mpsc;
@@ -65,6 +66,7 @@ struct Batch {
     /// Lines that are none, or say too much.
     malformed: Vec<Refused>,
     read: u64,
+    first_line: u64,
 }
 
 /// Applies every line, and says what became of them, also where it fails half way.
@@ -79,8 +81,13 @@ pub(super) async fn run(
     let mut summary = Summary::of(&id);
     let mut progress = Progress::begin();
     while let Some(batch) = batches.recv().await {
-        let Batch { acks, lines, malformed, read } = batch.map_err(|error| summary.after(error))?;
-        let first_line = summary.lines + 1;
+        let Batch { mut acks, lines, malformed, read, first_line } =
+            batch.map_err(|error| summary.after(error))?;
+        if let Some(run) = &arguments.run {
+            for ack in acks.iter_mut().filter(|ack| ack.outcome.run().is_none()) {
+                ack.outcome = ack.outcome.clone().for_run(run);
+            }
+        }
         summary.lines += read;
         for refused in malformed {
             summary.refuse(refused);
@@ -106,9 +113,12 @@ pub(super) async fn run(
 fn read(rows_max: usize) -> mpsc::Receiver<Result<Batch>> {
     let (give, take) = mpsc::channel(1);
     std::thread::spawn(move || {
-        let mut reader = Reader { from: io::stdin().lock(), lines: 0 };
+        let mut lines = match Lines::new(io::stdin().lock(), LINE_BYTES_MAX) {
+            Ok(lines) => lines,
+            Err(error) => return drop(give.blocking_send(Err(unreadable(error)))),
+        };
         loop {
-            let batch = reader.batch(rows_max);
+            let batch = next_batch(&mut lines, rows_max);
             let last = !matches!(&batch, Ok(batch) if batch.read > 0);
             if give.blocking_send(batch).is_err() || last {
                 return;
@@ -118,57 +128,36 @@ fn read(rows_max: usize) -> mpsc::Receiver<Result<Batch>> {
     take
 }
 
-struct Reader<R> {
-    from: R,
-    lines: u64,
+fn unreadable(error: io::Error) -> Error {
+    let is_encoding = error.kind() == io::ErrorKind::InvalidData;
+    let kind = if is_encoding { ErrorKind::Invalid } else { ErrorKind::Unexpected };
+    Error::new(kind, "reading acknowledgements").subject("standard input").caused_by(error)
 }
 
-impl<R: BufRead> Reader<R> {
-    /// The next lines; none at the end of the input.
-    fn batch(&mut self, rows_max: usize) -> Result<Batch> {
-        let mut batch = Batch::default();
-        while batch.acks.len() + batch.malformed.len() < rows_max {
-            let Some(text) = self.line()? else { break };
-            batch.read += 1;
-            match text.map_err(|refusal| (None, refusal)).and_then(|text| ack(&text)) {
-                Ok(ack) => {
-                    batch.acks.push(ack);
-                    batch.lines.push(self.lines);
-                }
-                Err((member, refusal)) => {
-                    batch.malformed.push(Refused { line: self.lines, member, refusal });
-                }
+/// The next lines; none at the end of the input.
+fn next_batch(lines: &mut Lines<impl BufRead>, rows_max: usize) -> Result<Batch> {
+    let mut batch = Batch { first_line: lines.number() + 1, ..Batch::default() };
+    while batch.acks.len() + batch.malformed.len() < rows_max {
+        let read = match lines.read().map_err(unreadable)? {
+            None => break,
+            Some(Line::Text(text)) => ack(&text),
+            Some(Line::TooLong) => {
+                let detail = format!("the line has more than {LINE_BYTES_MAX} bytes, the limit");
+                Err((None, Refusal::new(RefusalCode::TooLarge, detail)))
+            }
+        };
+        batch.read += 1;
+        match read {
+            Ok(ack) => {
+                batch.acks.push(ack);
+                batch.lines.push(lines.number());
+            }
+            Err((member, refusal)) => {
+                batch.malformed.push(Refused { line: lines.number(), member, refusal });
             }
         }
-        Ok(batch)
     }
-
-    /// The next line; a refusal where it is too long, which is then skipped.
-    fn line(&mut self) -> Result<Option<Result<Vec<u8>, Refusal>>> {
-        let bound = u64::try_from(LINE_BYTES_MAX).unwrap_or(u64::MAX) + 1;
-        let number = self.lines + 1;
-        let failed = |error| {
-            Error::new(ErrorKind::Unexpected, "reading acknowledgements")
-                .subject(format!("standard input (line {number})"))
-                .caused_by(error)
-        };
-        let mut line = Vec::new();
-        (&mut self.from).take(bound).read_until(b'\n', &mut line).map_err(failed)?;
-        if line.is_empty() {
-            return Ok(None);
-        }
-        self.lines = number;
-        if line.last() == Some(&b'\n') {
-            line.pop();
-        } else if line.len() > LINE_BYTES_MAX {
-            self.from.skip_until(b'\n').map_err(failed)?;
-            return Ok(Some(Err(Refusal::new(
-                RefusalCode::TooLarge,
-                format!("the line has more than {LINE_BYTES_MAX} bytes, the limit"),
-            ))));
-        }
-        Ok(Some(Ok(line)))
-    }
+    Ok(batch)
 }
 
 fn ack(text: &[u8]) -> Result<Ack, (Option<MemberName>, Refusal)> {
@@ -313,7 +302,7 @@ mod tests {
     use super::*;
 
     fn batch(input: &[u8], rows_max: usize) -> Batch {
-        Reader { from: input, lines: 0 }.batch(rows_max).unwrap()
+        next_batch(&mut Lines::new(input, LINE_BYTES_MAX).unwrap(), rows_max).unwrap()
     }
 
     #[test]
@@ -323,7 +312,7 @@ mod tests {
         let batch = batch(input, 10);
         assert_eq!(batch.lines, [1, 4]);
         let refused: Vec<u64> = batch.malformed.iter().map(|refused| refused.line).collect();
-        assert_eq!(refused, [2, 3]);
+        assert_eq!(refused, [2]);
         assert!(!batch.acks[1].outcome.is_ok());
     }
 
@@ -338,10 +327,10 @@ mod tests {
     #[test]
     fn a_transaction_has_so_many_lines_at_most() {
         let mut reader =
-            Reader { from: &b"{\"member\":\"a\"}\n{\"member\":\"b\"}\n"[..], lines: 0 };
-        assert_eq!(reader.batch(1).unwrap().lines, [1]);
-        assert_eq!(reader.batch(1).unwrap().lines, [2]);
-        assert_eq!(reader.batch(1).unwrap().read, 0);
+            Lines::new(&b"{\"member\":\"a\"}\n{\"member\":\"b\"}\n"[..], LINE_BYTES_MAX).unwrap();
+        assert_eq!(next_batch(&mut reader, 1).unwrap().lines, [1]);
+        assert_eq!(next_batch(&mut reader, 1).unwrap().lines, [2]);
+        assert_eq!(next_batch(&mut reader, 1).unwrap().read, 0);
     }
 
     #[test]

@@ -103,7 +103,7 @@ fn duration(flag: &'static str, text: &str) -> Result<Duration> {
 /// The JSON that a flag gives. It is not quoted where it is none.
 fn json(flag: &'static str, text: Option<&str>) -> Result<Option<Json>> {
     text.map(|text| {
-        Json::parse(text).map_err(|error| {
+        Json::parse(text.trim_start_matches(sendoff::text::BYTE_ORDER_MARK)).map_err(|error| {
             Error::invalid(READING, format!("{flag} is not JSON"))
                 .caused_by(error)
                 .advice(format!("quote it for the shell: {flag} '{{\"ref\": 7}}'"))

@@ -8,7 +8,7 @@ use super::{member, open, text, there};
 use crate::arguments::ResultsArguments;
 use crate::configuration::Configuration;
 use crate::exit::{Ending, Exit, Failure};
-use crate::output::{Form, grouped};
+use crate::output::{Form, as_json, grouped};
 use crate::store::Store;
 
 const DOING: &str = "reading the barrier's results";
@@ -69,7 +69,7 @@ impl Writer {
     fn begin(form: Form, id: &BarrierId) -> Result<Self, Failure> {
         let mut to = BufWriter::with_capacity(1 << 16, io::stdout());
         if form == Form::Json {
-            let id = serde_json::to_string(id.id()).map_err(io::Error::from)?;
+            let id = as_json(&id.id())?;
             write!(to, "{{\"id\":{id},\"members\":[")?;
         }
         Ok(Self { form, to, written: 0 })
@@ -83,7 +83,7 @@ impl Writer {
                 if self.written > 0 {
                     self.to.write_all(b",")?;
                 }
-                serde_json::to_writer(&mut self.to, member).map_err(io::Error::from)?;
+                self.to.write_all(as_json(member)?.as_bytes())?;
             }
             self.written += 1;
         }
@@ -93,7 +93,7 @@ impl Writer {
     fn end(mut self, next_after: Option<&MemberName>) -> Result<(), Failure> {
         match (self.form, next_after) {
             (Form::Json, _) => {
-                let after = serde_json::to_string(&next_after).map_err(io::Error::from)?;
+                let after = as_json(&next_after)?;
                 writeln!(self.to, "],\"next_after\":{after}}}")?;
             }
             (Form::Text, Some(after)) => {

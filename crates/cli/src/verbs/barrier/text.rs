@@ -1,6 +1,8 @@
 //! How barriers are shown to people.
 
-use sendoff::barrier::{Evidence, EvidenceKind, MemberOutcome, Status, Why};
+use std::collections::BTreeMap;
+
+use sendoff::barrier::{Evidence, EvidenceKind, MemberOutcome, Status, Why, invisible_difference};
 use sendoff::time::Timestamp;
 
 use crate::output::{grouped, shown, table};
@@ -54,6 +56,7 @@ pub(super) fn status(status: &Status) -> String {
         }
     }
     field("expires", status.expires_at.to_string());
+    field("run", status.incarnation.clone());
     text
 }
 
@@ -77,11 +80,24 @@ pub(super) fn why(why: &Why) -> String {
         let id = quoted(&shown(&why.status.id));
         field("", format!("and {more} more: sendoff barrier results {id} --pending"));
     }
-    for (index, evidence) in why.evidence.iter().take(EVIDENCE_SHOWN).enumerate() {
+    // Each run of a probe records the same answers again; the latest is enough.
+    let unusable: BTreeMap<_, _> = why
+        .evidence
+        .iter()
+        .filter_map(|one| Some((&one.member, (one.unusable()?, one.at))))
+        .collect();
+    for (index, (member, (reason, at))) in unusable.iter().enumerate() {
+        field(
+            if index == 0 { "unusable" } else { "" },
+            format!("{member:?}: {} ({at})", shown(reason)),
+        );
+    }
+    let others: Vec<_> = why.evidence.iter().filter(|one| one.unusable().is_none()).collect();
+    for (index, evidence) in others.iter().take(EVIDENCE_SHOWN).enumerate() {
         field(if index == 0 { "refused" } else { "" }, refused(evidence));
     }
-    if why.evidence.len() > EVIDENCE_SHOWN {
-        field("", format!("and {} more", why.evidence.len() - EVIDENCE_SHOWN));
+    if others.len() > EVIDENCE_SHOWN {
+        field("", format!("and {} more", others.len() - EVIDENCE_SHOWN));
     }
     text
 }
@@ -126,6 +142,10 @@ fn refused(evidence: &Evidence) -> String {
     if !evidence.near.is_empty() {
         let near: Vec<String> = evidence.near.iter().map(|name| format!("{name:?}")).collect();
         text.push_str(&format!("; near {}", near.join(", ")));
+        let given = evidence.member.as_bytes();
+        let how =
+            evidence.near.iter().find_map(|name| invisible_difference(given, name.as_bytes()));
+        text.extend(how.map(|how| format!("; {how}")));
     }
     text
 }

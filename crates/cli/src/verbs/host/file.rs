@@ -93,7 +93,7 @@ impl HostFile {
     /// # Errors
     /// It cannot be read, is no TOML, or has a key that is none. The error names the file and the line.
     pub(super) fn read(path: &Path) -> Result<Self> {
-        let text = std::fs::read_to_string(path).map_err(|error| {
+        let text = sendoff::text::read_file(path).map_err(|error| {
             Error::new(ErrorKind::Invalid, DOING)
                 .subject(path.display().to_string())
                 .caused_by(error)

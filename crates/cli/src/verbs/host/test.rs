@@ -3,18 +3,19 @@
 //! What a call wants is committed to that store as a host commits it, so the next event sees it; nothing leaves.
 //! Buckets are read where they are, and not written.
 
-use std::io::Read;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
-use sendoff::barrier::{AckBatch, MemberAnswer};
+use sendoff::barrier::{AckBatch, Json, MemberAnswer};
 use sendoff::script::{
     Call, Entry, Event, Failed, LogLine, Program, Ran, Runner, Tenant, check_name,
 };
+use sendoff::server::json::misread;
 use sendoff::sqlite::{SqliteOptions, SqliteStore};
 use sendoff::step::{BarrierAct, Handled, ItemWrite, Step, StepEnd, StepSnapshot, StepStore};
 use sendoff::store::OutboxAdmin;
+use sendoff::text::{self, escape};
 use sendoff::{Error, ErrorKind, Result};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -26,13 +27,14 @@ use crate::exit::{Ending, Exit};
 use crate::output::Form;
 
 const DOING: &str = "testing scripts";
+const EVENTS_BYTES_MAX: usize = 64 << 20;
 
 /// A line of the file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Line {
     #[serde(default)]
-    event: Value,
+    event: Option<Json>,
     script: Option<String>,
     entry: Option<String>,
 }
@@ -105,12 +107,13 @@ pub(super) async fn run(file: &HostFile, arguments: &HostTestArguments, form: Fo
     let store = Arc::new(Watched { store, last: Mutex::default() });
     let runner = Runner::new(Arc::clone(&store) as Arc<dyn StepStore>);
     let mut exit = Exit::Done;
-    for (number, line) in (1..).zip(read(&arguments.events)?.lines()) {
+    let events = read(&arguments.events).map_err(|error| failed(&arguments.events, error))?;
+    for (number, line) in (1..).zip(events.lines()) {
         if line.trim().is_empty() {
             continue;
         }
         let line: Line = serde_json::from_str(line).map_err(|error| {
-            Error::invalid(DOING, format!("line {number} of the events: {error}"))
+            Error::invalid(DOING, format!("line {number} of the events: {}", misread(&error)))
         })?;
         let handled = Handled {
             consumer: format!("host.{}", arguments.tenant),
@@ -125,8 +128,9 @@ pub(super) async fn run(file: &HostFile, arguments: &HostTestArguments, form: Fo
             Err(Trouble { error, logs }) => {
                 exit = Exit::Failed;
                 let logs = logged(&logs);
-                let said: String = logs.iter().map(|line| format!("\n  log {line}")).collect();
-                let text = format!("{number}: {error}{said}\n");
+                let said: String =
+                    logs.iter().map(|line| format!("\n  log {}", escape(line))).collect();
+                let text = format!("{number}: {}{said}\n", escape(&error.to_string()));
                 (json!({ "line": number, "error": error.to_string(), "logs": logs }), text)
             }
         };
@@ -139,20 +143,19 @@ fn failed(path: &Path, error: std::io::Error) -> Error {
     Error::new(ErrorKind::Invalid, DOING).subject(path.display().to_string()).caused_by(error)
 }
 
-fn read(path: &Path) -> Result<String> {
+/// The events, as text.
+fn read(path: &Path) -> std::io::Result<String> {
     if path == Path::new("-") {
-        let mut text = String::new();
-        std::io::stdin().read_to_string(&mut text).map_err(|error| failed(path, error))?;
-        return Ok(text);
+        return text::read(std::io::stdin(), EVENTS_BYTES_MAX);
     }
-    std::fs::read_to_string(path).map_err(|error| failed(path, error))
+    text::read(std::fs::File::open(path)?, EVENTS_BYTES_MAX)
 }
 
 fn program(tenant: &Tenant, scripts: &Path, name: &str) -> Result<Option<Arc<Program>>> {
     check_name("script", name)?;
     for ending in ["luau", "lua"] {
         let path = scripts.join(format!("{name}.{ending}"));
-        match std::fs::read_to_string(&path) {
+        match text::read_file(&path) {
             Ok(source) => {
                 let program = Program::compile(tenant.name(), name, &source)
                     .map_err(|error| Error::new(ErrorKind::Invalid, DOING).caused_by(error))?;
@@ -174,7 +177,7 @@ async fn call(
     line: Line,
     handled: Handled,
 ) -> Result<Value, Trouble> {
-    let event = Event::Json(line.event.to_string().into());
+    let event = Event::Json(line.event.as_ref().map_or("null", Json::as_str).to_owned().into());
     let entry = match line.entry.as_deref() {
         None | Some("on_queue") => Entry::Queue,
         Some("on_schedule") => Entry::Schedule,
@@ -268,7 +271,7 @@ fn words(did: &Value) -> String {
     {
         for one in did[list].as_array().into_iter().flatten() {
             let one = one.as_str().map_or_else(|| one.to_string(), str::to_owned);
-            text.push_str(&format!("\n  {what} {one}"));
+            text.push_str(&format!("\n  {what} {}", escape(&one)));
         }
     }
     text

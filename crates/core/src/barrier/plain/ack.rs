@@ -9,12 +9,9 @@ use crate::barrier::Answer;
 use crate::barrier::answer::{Ack, AckBatch, AckedBatch, Late, MemberAnswer, Winner};
 use crate::barrier::name::{BarrierId, MemberName};
 use crate::barrier::refusal::{Refusal, RefusalCode};
-use crate::barrier::status::BarrierState;
+use crate::barrier::status::{BarrierState, PROBE};
 use crate::error::Result;
 use crate::time::Timestamp;
-
-/// The channel of what a probe finds.
-const PROBE: &str = "probe";
 
 /// Acknowledges what a probe has found: members that are still pending or were given up. The others
 /// are passed over, since a probe finds everything each time.
@@ -24,14 +21,28 @@ const PROBE: &str = "probe";
 pub async fn ack_found<M: Members>(
     m: &mut M,
     id: &BarrierId,
-    mut acks: Vec<Ack>,
+    acks: Vec<Ack>,
 ) -> Result<Answer<AckedBatch>, M::Error> {
+    Ok(ack_probed(m, id, acks).await?.1)
+}
+
+/// [`ack_found`], also returning the batch that was applied, for [`super::evidence`].
+///
+/// # Errors
+/// As [`ack_found`].
+pub async fn ack_probed<M: Members>(
+    m: &mut M,
+    id: &BarrierId,
+    mut acks: Vec<Ack>,
+) -> Result<(AckBatch, Answer<AckedBatch>), M::Error> {
     if let Some(header) = readable(m, id).await? {
         let names: Vec<MemberName> = acks.iter().map(|ack| ack.member.clone()).collect();
         let mut found = m.find(header.no, &names).await?.into_iter();
         acks.retain(|_| found.next().flatten().is_some_and(|one| one.resolved.is_none()));
     }
-    ack(m, &AckBatch::new(id.clone(), acks).by(PROBE)).await
+    let batch = AckBatch::new(id.clone(), acks).by(PROBE);
+    let answer = ack(m, &batch).await?;
+    Ok((batch, answer))
 }
 
 /// [`super::super::BarrierTransaction::ack_members`].
@@ -55,7 +66,7 @@ pub async fn ack<M: Members>(m: &mut M, batch: &AckBatch) -> Result<Answer<Acked
             ),
         )));
     }
-    let mut admin = Sorted::of(batch);
+    let mut admin = Sorted::of(batch, &header.incarnation);
     if batch.all_or_nothing
         && let Some(refusal) = refused_whole(m, &header, &admin).await?
     {
@@ -96,7 +107,7 @@ struct Sorted<'a> {
 }
 
 impl<'a> Sorted<'a> {
-    fn of(batch: &'a AckBatch) -> Self {
+    fn of(batch: &'a AckBatch, run: &str) -> Self {
         let count = batch.acks.len();
         let mut sorted = Self {
             batch,
@@ -107,7 +118,7 @@ impl<'a> Sorted<'a> {
         };
         let mut seen: HashMap<&MemberName, usize> = HashMap::with_capacity(count);
         for (index, ack) in batch.acks.iter().enumerate() {
-            match ack.outcome.encode() {
+            match ack.outcome.encode_for_run(run) {
                 Ok(encoded) => sorted.encoded.push(encoded),
                 Err(refusal) => {
                     sorted.encoded.push(String::new());

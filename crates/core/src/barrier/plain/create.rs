@@ -34,7 +34,7 @@ pub async fn create<M: Members>(m: &mut M, plan: &Plan) -> Result<Answer<Created
     let mut header = Header {
         no: 0,
         id: plan.id().clone(),
-        incarnation: uuid::Uuid::now_v7().to_string(),
+        incarnation: plan.run().map_or_else(|| uuid::Uuid::now_v7().to_string(), str::to_owned),
         epoch: 1,
         state: BarrierState::Open,
         reason: None,

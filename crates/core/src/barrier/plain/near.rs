@@ -36,7 +36,10 @@ pub(super) async fn refusals<M: Members>(
         .zip(near)
         .map(|(unknown, near)| {
             let detail = format!("the barrier {} has no member {:?}", header.id, unknown.name);
-            (unknown.index, Refusal::new(RefusalCode::UnknownMember, detail).with_near(near))
+            (
+                unknown.index,
+                Refusal::new(RefusalCode::UnknownMember, detail).suggesting(unknown.name, near),
+            )
         })
         .collect())
 }

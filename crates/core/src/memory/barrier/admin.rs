@@ -136,9 +136,13 @@ impl MemoryStore {
         let mut transaction = self.begin();
         let mut ledger = transaction.ledger().await?;
         let marks = ledger.marks();
-        let done = plain::ack_found(&mut ledger, id, acks).await;
-        let answer = ledger.end(marks, done)?;
-        end(transaction, answer).await
+        let done = plain::ack_probed(&mut ledger, id, acks).await;
+        let (batch, answer) = ledger.end(marks, done)?;
+        let answer = end(transaction, answer).await?;
+        if let Ok(acked) = &answer {
+            self.keep_evidence(&batch, &acked.answers).await;
+        }
+        Ok(answer)
     }
 
     async fn keep_evidence(&self, batch: &AckBatch, answers: &[MemberAnswer]) {

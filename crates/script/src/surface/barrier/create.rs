@@ -47,7 +47,7 @@ pub(super) fn create(
 fn plan(lua: &Lua, draft: &Draft, options: &Fields, id: String) -> Result<Plan, Halt> {
     let invalid = |what: &str| Halt::from(HostError::invalid(format!("barrier.create: {what}")));
     let tenant = draft.tenant.name();
-    let mut plan = Plan::builder(BarrierId::of_tenant(tenant, id)?);
+    let mut plan = Plan::builder(BarrierId::of_tenant(tenant, id)?).new_run();
     match options.value("members")? {
         Value::Nil => {
             return Err(invalid("members is nil; pass an empty table to complete immediately"));

@@ -79,11 +79,14 @@ fn member(arguments: &Arguments, place: usize) -> Result<MemberName, Halt> {
 
 fn ack(lua: &Lua, draft: &mut Draft, arguments: &Arguments) -> Result<mlua::Table, Halt> {
     let (id, name) = (id(draft, arguments)?, member(arguments, 1)?);
-    let options = arguments.options(2, &["ok", "error", "result"])?;
+    let options = arguments.options(2, &["ok", "error", "result", "run"])?;
     let mut outcome =
         if options.flag("ok")?.unwrap_or(true) { Outcome::ok() } else { Outcome::failed() };
     if let Some(error) = options.text("error")? {
         outcome = outcome.with_error(error);
+    }
+    if let Some(run) = options.text("run")? {
+        outcome = outcome.for_run(run);
     }
     let result = options.value("result")?;
     if !result.is_nil() {

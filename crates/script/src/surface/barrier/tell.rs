@@ -6,14 +6,19 @@ use sendoff_core::time::Timestamp;
 
 use super::super::plain::seconds;
 use crate::draft::Member;
+use crate::failure::Code;
 use crate::topic;
 use crate::value::{Halt, Integers, decode};
 
 /// Numbers that a result or a state has above 2^53 become strings: they came from elsewhere.
 fn json(lua: &Lua, json: Option<&Json>) -> Result<Value, Halt> {
-    match json {
-        Some(json) => decode(lua, json.as_str().as_bytes(), Integers::Text),
-        None => Ok(Value::Nil),
+    let Some(json) = json else { return Ok(Value::Nil) };
+    match decode(lua, json.as_str().as_bytes(), Integers::Text) {
+        // Earlier versions stored values that scripts cannot decode. Those arrive as JSON text.
+        Err(Halt::Told(error)) if error.code == Code::Json => {
+            Ok(Value::String(lua.create_string(json.as_str())?))
+        }
+        decoded => decoded,
     }
 }
 
@@ -80,6 +85,7 @@ pub(super) fn status(lua: &Lua, tenant: &str, status: &Status) -> Result<Table, 
     table.raw_set("state", status.state.as_str())?;
     table.raw_set("reason", status.reason.map(Reason::as_str))?;
     table.raw_set("epoch", status.epoch)?;
+    table.raw_set("run", status.incarnation.as_str())?;
     table.raw_set("sealed", status.sealed)?;
     table.raw_set("created_at", seconds(status.created_at))?;
     table.raw_set("deadline_at", time(status.deadline_at))?;

@@ -40,6 +40,7 @@ enum Deed<'a> {
 enum Done {
     Created(Answer<Created>),
     Acked(Answer<AckedBatch>),
+    Probed((AckBatch, Answer<AckedBatch>)),
     Changed(Answer<Changed>),
     Ran(Option<(AckBatch, Vec<MemberAnswer>)>),
 }
@@ -49,7 +50,9 @@ impl Deed<'_> {
         Ok(match self {
             Self::Create(plan) => Done::Created(ledger.create(plan).await?),
             Self::Ack(batch) => Done::Acked(ledger.ack(batch).await?),
-            Self::Found(id, acks) => Done::Acked(ledger.ack_found(id, acks).await?),
+            Self::Found(id, acks) => {
+                Done::Probed(plain::ack_probed(ledger, id, acks.to_vec()).await?)
+            }
             Self::Change(id, change) => Done::Changed(ledger.change(id, change).await?),
             Self::Errand(errand) => Done::Ran(ledger.errand(errand).await?),
         })
@@ -119,8 +122,11 @@ impl DynamoDbStore {
         let pages = if acks.is_empty() { vec![&acks[..]] } else { acks.chunks(ACKS_MAX).collect() };
         for some in pages {
             let acked = match self.settle_deed(Deed::Found(id, some)).await? {
-                Done::Acked(Ok(acked)) => acked,
-                Done::Acked(Err(refusal)) => return Ok(Err(refusal)),
+                Done::Probed((batch, Ok(acked))) => {
+                    self.keep_evidence(&batch, &acked.answers).await?;
+                    acked
+                }
+                Done::Probed((_, Err(refusal))) => return Ok(Err(refusal)),
                 other => return Err(odd(&other)),
             };
             match &mut whole {

@@ -2,8 +2,8 @@
 
 use sendoff_core::Result;
 use sendoff_core::barrier::{
-    Ack, AckBatch, AckedBatch, Answer, BarrierId, Change, Changed, Created, Errand, MemberAnswer,
-    Plan, Probe, Refusal, RefusalCode, plain,
+    AckBatch, AckedBatch, Answer, BarrierId, Change, Changed, Created, Errand, MemberAnswer, Plan,
+    Probe, Refusal, RefusalCode, plain,
 };
 
 use super::dispatch::Dispatched;
@@ -40,15 +40,6 @@ impl Ledger<'_> {
             acked.remaining = acked.remaining.filter(|_| is_counted || acked.complete);
             acked
         }))
-    }
-
-    /// Acknowledges what a probe has found.
-    pub(super) async fn ack_found(
-        &mut self,
-        id: &BarrierId,
-        acks: &[Ack],
-    ) -> Result<Answer<AckedBatch>> {
-        plain::ack_found(self, id, acks.to_vec()).await
     }
 
     pub(in crate::dynamodb) async fn change(

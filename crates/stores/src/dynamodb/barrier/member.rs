@@ -112,9 +112,9 @@ impl Known {
             }
             Stands::Missing => vec![row(Kind::Missing)],
             Stands::Resolved(Resolved { outcome, at, channel }) => {
-                let encoded = outcome
-                    .encode()
-                    .map_err(|refusal| Error::invalid("writing an outcome", refusal.to_string()))?;
+                // Not `encode`: an outcome that is already stored must not be checked again.
+                let encoded = serde_json::to_string(outcome)
+                    .map_err(|error| Error::invalid("writing an outcome", error.to_string()))?;
                 let kinds = [Kind::Resolved, Kind::Failed];
                 let kinds = kinds.into_iter().take(if outcome.is_ok() { 1 } else { 2 });
                 let row = |kind| {

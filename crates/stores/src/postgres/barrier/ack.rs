@@ -26,6 +26,7 @@ struct Said {
     complete: bool,
     closing: bool,
     undone: bool,
+    run: String,
     rows: Vec<Row>,
 }
 
@@ -33,11 +34,18 @@ pub(super) async fn ack<A: Asks>(
     asks: &mut A,
     batch: &AckBatch,
 ) -> Result<Answer<AckedBatch>, A::Error> {
+    let mut current = Said::default();
+    if batch.acks.iter().any(|ack| ack.outcome.run().is_some()) {
+        current = asks.ask(call(sql::BARRIER_RUN, &batch.id, [])).await?;
+    }
+    if let Some(refusal) = refusal(current.refused, current.detail, &batch.id) {
+        return Ok(Err(refusal));
+    }
     let mut answers = Vec::with_capacity(batch.acks.len());
     let mut given = Vec::with_capacity(batch.acks.len());
     let mut outcomes = Vec::with_capacity(batch.acks.len());
     for ack in &batch.acks {
-        match ack.outcome.encode() {
+        match ack.outcome.encode_for_run(&current.run) {
             Ok(encoded) => {
                 answers.push(MemberAnswer::Resolved);
                 given.push(ack);
@@ -115,7 +123,7 @@ fn unknown(ack: &Ack, near: Vec<MemberName>) -> Refusal {
         RefusalCode::UnknownMember,
         format!("{:?} is not on the barrier's list of members", ack.member),
     )
-    .with_near(near)
+    .suggesting(&ack.member, near)
 }
 
 /// For the first few unknown names, in order: members that they may have meant.

@@ -6,15 +6,16 @@ use std::time::Duration;
 use futures_util::TryStreamExt;
 
 use sendoff_core::barrier::{
-    Ack, AckBatch, AckedBatch, Answer, BarrierId, Json, KeyProbe, MEMBERS_MAX, MemberName, Outcome,
-    Probe, Refusal, RefusalCode,
+    Ack, AckBatch, AckedBatch, Answer, BarrierId, EVIDENCE_MAX, Json, KeyProbe, MEMBERS_MAX,
+    MemberName, Outcome, Probe, Refusal, RefusalCode, plain,
 };
+use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, Result};
 use tokio_postgres::types::{FromSql, Type};
 use tokio_postgres::{Row, Transaction};
 
-use super::ack;
 use super::admin::Counter;
+use super::{Asks, Param, ack, call};
 use crate::postgres::PostgresStore;
 use crate::postgres::sql;
 
@@ -58,7 +59,25 @@ pub(super) async fn reconcile(
 
 async fn take(store: &PostgresStore, id: &BarrierId, acks: Vec<Ack>) -> Result<Answer<AckedBatch>> {
     let batch = AckBatch::new(id.clone(), acks).by("probe");
-    ack::ack(&mut Counter { store, doing: DOING }, &batch).await
+    let mut counter = Counter { store, doing: DOING };
+    let answer = ack::ack(&mut counter, &batch).await?;
+    let Ok(acked) = &answer else { return Ok(answer) };
+    // In parts, because only the database knows which of these are unresolved members.
+    for (acks, answers) in batch.acks.chunks(EVIDENCE_MAX).zip(acked.answers.chunks(EVIDENCE_MAX)) {
+        let part = AckBatch::new(id.clone(), acks.to_vec()).by(&batch.channel);
+        let unusable = plain::evidence(&part, answers, Timestamp::UNIX_EPOCH);
+        if unusable.is_empty() {
+            continue;
+        }
+        let params = [
+            Param::Names(unusable.iter().map(|one| one.member.as_bytes()).collect()),
+            Param::Texts(Some(unusable.iter().map(|one| one.channel.as_str()).collect())),
+        ];
+        if let Err(error) = counter.ask::<u64>(call(sql::BARRIER_UNUSABLE, id, params)).await {
+            tracing::warn!(%error, barrier = %id, "failed to record rejected acknowledgements");
+        }
+    }
+    Ok(answer)
 }
 
 /// Runs the query, read-only, in a transaction that is rolled back. It is one statement, since the
@@ -138,8 +157,10 @@ fn read_row(row: &Row) -> std::result::Result<Ack, Trouble> {
     if row.len() > 3
         && let Some(Text(text)) = row.try_get::<_, Option<Text>>(3)?
     {
-        let result = Json::parse(text).map_err(|error| Trouble::Shape(error.to_string()))?;
-        outcome = outcome.with_result(result);
+        outcome = match Json::parse(text) {
+            Ok(result) => outcome.with_result(result),
+            Err(_) => Outcome::unreadable("the query's result column is not JSON"),
+        };
     }
     Ok(Ack { member, outcome })
 }

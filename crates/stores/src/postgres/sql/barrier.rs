@@ -8,6 +8,9 @@ pub(in crate::postgres) const BARRIER_RESOLVE: &str =
     "SELECT sendoff.barrier_resolve($1, $2, $3, $4, $5, $6, $7, $8)";
 pub(in crate::postgres) const BARRIER_RESOLVE_ONE: &str =
     "SELECT sendoff.barrier_resolve_one($1, $2, $3, $4, $5, $6, $7)";
+pub(in crate::postgres) const BARRIER_RUN: &str = "SELECT sendoff.barrier_run($1, $2)";
+pub(in crate::postgres) const BARRIER_UNUSABLE: &str =
+    "SELECT sendoff.barrier_unusable($1, $2, $3, $4)::text";
 pub(in crate::postgres) const BARRIER_GROW: &str = "SELECT sendoff.barrier_grow($1, $2, $3, $4)";
 pub(in crate::postgres) const BARRIER_SEAL: &str = "SELECT sendoff.barrier_seal($1, $2)";
 pub(in crate::postgres) const BARRIER_CANCEL: &str = "SELECT sendoff.barrier_cancel($1, $2)";

@@ -139,7 +139,7 @@ impl SqliteStore {
 
     /// Keeps what was refused and may explain something: the last ones of each barrier. What was
     /// acknowledged is committed by now, so a failure here is told in the log only.
-    async fn keep_evidence(&self, batch: &AckBatch, answers: &[MemberAnswer]) {
+    pub(super) async fn keep_evidence(&self, batch: &AckBatch, answers: &[MemberAnswer]) {
         if let Err(error) = self.write_refused(batch, answers).await {
             tracing::warn!(barrier = %batch.id, %error, "failed to record rejected acknowledgements");
         }

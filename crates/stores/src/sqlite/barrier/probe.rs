@@ -96,7 +96,13 @@ impl SqliteStore {
 
     async fn take(&self, id: &BarrierId, acks: Vec<Ack>) -> Result<Answer<AckedBatch>> {
         let id = id.clone();
-        self.write_barrier(PROBING, move |admin| now(plain::ack_found(admin, &id, acks))).await
+        let (batch, answer) = self
+            .write_barrier(PROBING, move |admin| now(plain::ack_probed(admin, &id, acks)))
+            .await?;
+        if let Ok(acked) = &answer {
+            self.keep_evidence(&batch, &acked.answers).await;
+        }
+        Ok(answer)
     }
 }
 
@@ -145,12 +151,11 @@ fn ack(row: &Row<'_>, columns: usize) -> Result<Option<Ack>, Failure> {
         ValueRef::Null | ValueRef::Real(_) => return Ok(None),
     };
     let Ok(member) = MemberName::new(name) else { return Ok(None) };
-    let failed = match at(1)? {
-        ValueRef::Integer(number) => number == 0,
-        ValueRef::Text(text) => matches!(text, b"false" | b"f" | b"0"),
-        _ => false,
+    let Some(ok) = success(at(1)?) else {
+        let outcome = Outcome::unreadable("the query's ok column is neither true nor false");
+        return Ok(Some(Ack { member, outcome }));
     };
-    let mut outcome = if failed { Outcome::failed() } else { Outcome::ok() };
+    let mut outcome = if ok { Outcome::ok() } else { Outcome::failed() };
     if let Some(error) = text(at(2)?) {
         outcome = outcome.with_error(error);
     }
@@ -161,6 +166,15 @@ fn ack(row: &Row<'_>, columns: usize) -> Result<Option<Ack>, Failure> {
         outcome = outcome.with_result(result);
     }
     Ok(Some(Ack { member, outcome }))
+}
+
+/// The `ok` column. Null means success, as in an acknowledgement that omits it.
+fn success(value: ValueRef<'_>) -> Option<bool> {
+    match text(value).map(|text| text.trim().to_ascii_lowercase()).as_deref() {
+        None | Some("1" | "true" | "t" | "yes" | "y" | "ok") => Some(true),
+        Some("0" | "false" | "f" | "no" | "n") => Some(false),
+        Some(_) => matches!(value, ValueRef::Integer(_)).then_some(true),
+    }
 }
 
 fn text(value: ValueRef<'_>) -> Option<String> {

@@ -1,0 +1,144 @@
+//! Reads a partner's answer file. When in doubt it fails: a rejection must never count as a success.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::{self, Read};
+
+use sendoff_core::barrier::{Json, Outcome};
+use sendoff_core::text::{self, FILE_BYTES_MAX};
+use serde::de::{self, Deserializer, MapAccess, Visitor};
+
+const FIELDS: [&str; 5] = ["ok", "error", "errors", "result", "run"];
+
+/// The outcome that a file reports. An error gives the reason and never quotes the file.
+pub(super) fn read(file: impl Read) -> io::Result<Outcome> {
+    let mut bytes = Vec::new();
+    file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    // Without NULs and other bytes, the ASCII of a text is the same in every common encoding.
+    let ascii = bytes.iter().filter(|byte| (1..0x80).contains(*byte));
+    let ascii: String = ascii.map(|byte| char::from(byte.to_ascii_lowercase())).collect();
+    let start = ascii.trim_start();
+    let mut fields = BTreeMap::new();
+    if start.starts_with('{') && !start.starts_with("{\\rtf") {
+        let text = text::read(&bytes[..], FILE_BYTES_MAX)?;
+        let mut json = serde_json::Deserializer::from_str(&text);
+        let read = json.deserialize_map(Fields).and_then(|fields| json.end().map(|()| fields));
+        fields = read.map_err(|error| io::Error::other(format!("invalid JSON: {error}")))?;
+    } else if ascii.contains("\"ok\":") {
+        return Err(io::Error::other("it has an ok field but is not a single JSON object"));
+    }
+    outcome(&fields, &ascii).map_err(io::Error::other)
+}
+
+fn outcome(fields: &BTreeMap<String, Json>, ascii: &str) -> Result<Outcome, String> {
+    let field = |name: &str| fields.get(name).filter(|value| value.as_str() != "null");
+    let is_set = |name: &str| {
+        field(name)
+            .is_some_and(|value| !["\"\"", "false", "0", "[]", "{}"].contains(&value.as_str()))
+    };
+    let mut outcome = match fields.get("ok").map(Json::as_str) {
+        Some("true") => Outcome::ok(),
+        Some("false") => Outcome::failed(),
+        Some(_) => return Err("ok must be true or false, without quotes".to_owned()),
+        None if is_set("error") || is_set("errors") || suggests_failure(ascii) => {
+            return Err("it seems to report a failure, but is not a JSON object with ok".to_owned());
+        }
+        None => Outcome::ok(),
+    };
+    // A value such as `"error": 422` is kept as its JSON text.
+    let as_text = |value: &Json| {
+        serde_json::from_str::<String>(value.as_str()).unwrap_or_else(|_| value.as_str().to_owned())
+    };
+    if let Some(error) = field("error") {
+        outcome = outcome.with_error(as_text(error));
+    }
+    if let Some(result) = field("result") {
+        outcome = outcome.with_result(result.clone());
+    }
+    if let Some(run) = field("run") {
+        outcome = outcome.for_run(as_text(run));
+    }
+    outcome.encode().map_err(|refusal| refusal.to_string())?;
+    Ok(outcome)
+}
+
+/// Finds `ok: false` and its usual synonyms in any syntax: nested JSON, YAML, XML, `key=value`.
+fn suggests_failure(ascii: &str) -> bool {
+    let words =
+        || ascii.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    words().zip(words().skip(1)).any(|pair| match pair {
+        ("ok" | "success", value) => value == "false",
+        ("status", value) => ["error", "failed", "failure", "rejected"].contains(&value),
+        _ => false,
+    })
+}
+
+/// Collects the [`FIELDS`] of an object, in any letter case, and ignores the others.
+struct Fields;
+
+impl<'de> Visitor<'de> for Fields {
+    type Value = BTreeMap<String, Json>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut from: A) -> Result<Self::Value, A::Error> {
+        let mut fields = BTreeMap::new();
+        while let Some((name, value)) = from.next_entry::<String, Json>()? {
+            let name = name.trim().to_ascii_lowercase();
+            if FIELDS.contains(&name.as_str()) && fields.insert(name.clone(), value).is_some() {
+                return Err(de::Error::custom(format!("duplicate field `{name}`")));
+            }
+        }
+        Ok(fields)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const REJECTION: &str = r#"{"ok":false,"error":"422"}"#;
+
+    #[test]
+    fn ordinary_variations_of_a_rejection_are_the_same_failure() {
+        let marked = format!("\u{feff}{REJECTION}\r\n");
+        let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for file in [marked.as_bytes(), &utf16, br#"{"Ok":false,"Error":422,"sent":"today"}"#] {
+            assert_eq!(read(file).unwrap(), Outcome::failed().with_error("422"));
+        }
+    }
+
+    #[test]
+    fn a_doubtful_answer_is_unreadable() {
+        let huge = format!(r#"{{"pad":"{}","ok":false}}"#, "x".repeat(FILE_BYTES_MAX));
+        for (file, why) in [
+            (&b"{\"ok\":false,\"error\":\"ung\xfcltig\"}"[..], "not UTF-8"),
+            (br#"{"ok":"false"}"#, "true or false"),
+            (br#"{"ok":null}"#, "true or false"),
+            (br#"{"ok":false,"ok":true}"#, "duplicate"),
+            (br#"{"ok":true} {"ok":false}"#, "trailing"),
+            (br#"[{"ok":false}]"#, "single JSON object"),
+            (br#"{"answer":{"ok":false}}"#, "failure"),
+            (br#"{"error":"no"}"#, "failure"),
+            (br#"{"status":"Rejected"}"#, "failure"),
+            (b"ok: False", "failure"),
+            (br#"{"ok":true,"result":1e999}"#, "64-bit float"),
+            (huge.as_bytes(), "limit"),
+        ] {
+            let error = read(file).unwrap_err().to_string();
+            assert!(error.contains(why), "{why}: {error}");
+        }
+        for end in 1..REJECTION.len() {
+            assert!(read(&REJECTION.as_bytes()[..end]).is_err(), "cut at {end}");
+        }
+    }
+
+    #[test]
+    fn a_receipt_is_a_success() {
+        for file in [&b""[..], b"ok\n", b"%PDF\xff\0", br#"{"status":"ok","errors":[]}"#] {
+            assert_eq!(read(file).unwrap(), Outcome::ok());
+        }
+    }
+}

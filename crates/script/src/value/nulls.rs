@@ -1,0 +1,35 @@
+//! Arrays with nulls. A table cannot hold nil, so the array's length is kept in its metatable.
+
+use mlua::{Lua, Table, Value};
+
+const LENGTH: &str = "__json_length";
+const AT_END: &str = "__json_ends_in_null";
+
+/// What `encode` needs to restore the nulls of a decoded array.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Nulls {
+    /// A gap up to this index is a null.
+    pub(super) length: i64,
+    /// The array ends in null, so its last value does not give its length.
+    pub(super) at_end: bool,
+}
+
+impl Nulls {
+    /// Copies the values into a marked array. Allocating it whole lets `#` and `table.insert` see
+    /// past inner nulls.
+    pub(super) fn mark(lua: &Lua, values: &Table, length: usize) -> mlua::Result<Table> {
+        let array = lua.create_table_with_capacity(length, 0)?;
+        values.for_each(|index: Value, value: Value| array.raw_set(index, value))?;
+        // Not protected with `__metatable`, which would break `table.clone` and `table.freeze`.
+        let mark = lua.create_table()?;
+        mark.raw_set(LENGTH, length)?;
+        mark.raw_set(AT_END, array.raw_get::<Value>(length)?.is_nil())?;
+        array.set_metatable(Some(mark))?;
+        Ok(array)
+    }
+
+    pub(crate) fn of(table: &Table) -> Option<Self> {
+        let mark = table.metatable()?;
+        Some(Self { length: mark.raw_get(LENGTH).ok()?, at_end: mark.raw_get(AT_END).ok()? })
+    }
+}
