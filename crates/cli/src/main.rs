@@ -31,7 +31,7 @@ mod verbs;
 use std::io::Write;
 use std::process::ExitCode;
 
-use clap::error::ErrorKind as Misread;
+use clap::error::{ContextValue, ErrorKind as Misread};
 use sendoff::{Error, ErrorKind};
 
 use arguments::{Arguments, ConfigVerb, Verb};
@@ -69,7 +69,7 @@ fn misread_code(misread: &clap::Error) -> Exit {
         let _ = misread.print();
         return Exit::Done;
     }
-    let text = redact::usage_error(&misread.render().to_string());
+    let text = usage_error(misread);
     if !wants_json {
         let _ = std::io::stderr().write_all(text.as_bytes());
         return Exit::Usage;
@@ -78,6 +78,19 @@ fn misread_code(misread: &clap::Error) -> Exit {
     let error = Error::invalid("reading the command line", what.unwrap_or_default().trim())
         .advice("see `sendoff help` or `sendoff help COMMAND`");
     Form::Json.tell(&Failure::from(error))
+}
+
+/// clap's message, with the arguments that it quotes masked and escaped.
+fn usage_error(error: &clap::Error) -> String {
+    let mut text = redact::usage_error(&error.render().to_string());
+    for (_, value) in error.context() {
+        if let ContextValue::String(typed) = value {
+            // Rendering has already removed ANSI sequences from the argument.
+            let quoted = redact::usage_error(&clap::builder::StyledStr::from(typed).to_string());
+            text = text.replace(&quoted, &sendoff::text::escape(&quoted));
+        }
+    }
+    text
 }
 
 fn run(arguments: &Arguments, flags: Vec<Value>, form: Form) -> Ending {

@@ -67,6 +67,7 @@ fn lines(from: impl BufRead, subject: &str) -> Result<Vec<Vec<u8>>, Failure> {
     let refuse = |code, detail: String| Err(Failure::refused(READING, Refusal::new(code, detail)));
     let failed = |error| unreadable(subject, error);
     let mut lines = Lines::new(from, MemberName::BYTES_MAX).map_err(failed)?;
+    let is_table = subject.to_ascii_lowercase().ends_with(".csv");
     let (mut names, mut warned) = (Vec::new(), false);
     while let Some(line) = lines.read().map_err(failed)? {
         let place = || format!("line {} of {subject}", lines.number());
@@ -80,11 +81,17 @@ fn lines(from: impl BufRead, subject: &str) -> Result<Vec<Vec<u8>>, Failure> {
                 format!("{subject} has more than {MEMBERS_MAX} names, the limit of a barrier");
             return refuse(RefusalCode::TooLarge, detail);
         }
-        if !lines.is_unix() {
-            name = unquoted(&name).unwrap_or(name);
+        let is_saved_by_app = is_table || !lines.is_unix();
+        let mut why = None;
+        match unquoted(&name) {
+            Some(cell) if is_saved_by_app => name = cell,
+            _ if is_table && name.iter().any(|byte| b",;\"".contains(byte)) => {
+                why = Some("is not a single CSV field");
+            }
+            _ => {}
         }
-        match ambiguity(&name) {
-            Some(why) if !lines.is_unix() || name.contains(&0) => {
+        match why.or_else(|| ambiguity(&name)) {
+            Some(why) if is_saved_by_app || name.contains(&0) => {
                 let detail = format!("{} {why}; correct it, or use --members-json", place());
                 return refuse(RefusalCode::Invalid, detail);
             }
@@ -117,6 +124,8 @@ fn ambiguity(name: &[u8]) -> Option<&'static str> {
         Some("starts or ends with whitespace")
     } else if name.contains('\t') || name.starts_with([',', ';']) || name.ends_with([',', ';']) {
         Some("seems to have several columns")
+    } else if name.starts_with("```") {
+        Some("is a Markdown fence")
     } else if name.contains(char::is_control) {
         Some("has a control character")
     } else {
@@ -139,6 +148,8 @@ mod tests {
     fn a_spreadsheet_column_gives_the_names_in_its_cells() {
         let names = lines("\u{feff}a\r\n\r\n\"b, \"\"c\"\"\"\r\n".as_bytes(), "list").unwrap();
         assert_eq!(names, [&b"a"[..], b"b, \"c\""]);
+        assert_eq!(lines(&b"\"a,b\"\n"[..], "list.csv").unwrap(), [b"a,b"]);
+        assert!(lines(&b"a,checked\n"[..], "list.csv").is_err());
     }
 
     #[test]

@@ -131,8 +131,9 @@ async fn an_ack_is_checked_for_its_run_and_result() {
         r#"{"member":"a","result":1e999}"#,
         json!({ "member": "a", "run": run })
     );
+    let headers = format!("{BEARER}content-length: {}\r\n", list.len());
     let applied =
-        service.raw("POST", "/v1/barriers/b/acks?all_or_nothing=False", BEARER, &list).await;
+        service.raw("POST", "/v1/barriers/b/acks?all_or_nothing=False", &headers, &list).await;
     assert_eq!(applied.json["answers"][0]["code"], "invalid", "{applied:?}");
     assert_eq!(applied.json["answers"][1]["answer"], "resolved");
 }

@@ -102,12 +102,11 @@ fn files_saved_on_windows_give_the_same_result() {
         folder.write("host.toml", saved(&format!("{HOST}buckets.In = 'folder:in'\n")));
         std::fs::create_dir(folder.path("in")).unwrap();
         folder.write("in/a", saved("[7]\n"));
-        let script =
-            "function on_queue(_, key)\nreturn native.json.decode(native.bucket.In.get(key)) end";
+        let script = "function on_queue(_, key)\nprint(native.json.decode(native.bucket.In.get(key))[1]) end";
         folder.write("default.lua", saved(script));
         let said = folder
             .feed(&["host", "test", "--tenant", "acme", "--json"], &saved("{\"event\":\"a\"}\n"));
-        assert_eq!(said.ok().json()["did"]["returned"], json!([7]));
+        assert_eq!(said.ok().json()["did"]["logs"], json!(["info 7"]));
     }
 }
 

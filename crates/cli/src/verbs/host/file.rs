@@ -100,7 +100,7 @@ impl HostFile {
                 .advice("name the host's file with --config")
         })?;
         let malformed = |error: toml::de::Error| {
-            let line = error.span().map_or(1, |span| text[..span.start].lines().count().max(1));
+            let line = error.span().map_or(1, |span| text[..span.start].split('\n').count());
             // The parser's own Display quotes the line, which may hold a password.
             // Its message quotes a value of the wrong type, as in `db = "postgres://..."`.
             let found = error.message().rsplit_once(", expected").unwrap_or_default().0;
