@@ -61,7 +61,7 @@ fn own_roots(path: &Path) -> Result<RootCertStore> {
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
     let unreadable = |error| refused(path, &why(error));
-    let certificates: Vec<_> = sendoff_core::text::read_pem(path)
+    let certificates: Vec<_> = sendoff_core::text::read_file_bytes(path)
         .map_err(pem::Error::Io)
         .and_then(|text| CertificateDer::pem_slice_iter(&text).collect())
         .map_err(unreadable)?;
@@ -72,7 +72,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
 }
 
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>> {
-    let text = sendoff_core::text::read_pem(path).map_err(pem::Error::Io);
+    let text = sendoff_core::text::read_file_bytes(path).map_err(pem::Error::Io);
     text.and_then(|text| PrivateKeyDer::from_pem_slice(&text)).map_err(|error| {
         Error::invalid(DOING, why(error))
             .subject(path.display().to_string())

@@ -1,10 +1,10 @@
 //! TLS, and who we are to the server: what is read from files, at each connect.
 
 use std::error::Error as _;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use std::io;
 
 use async_nats::{ConnectError, ConnectErrorKind, ConnectOptions};
 use tokio_rustls::rustls::client::WebPkiServerVerifier;

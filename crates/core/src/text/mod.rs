@@ -17,7 +17,7 @@ use std::path::Path;
 
 /// Maximum size of a configuration, script or secret file.
 pub const FILE_BYTES_MAX: usize = 1 << 20;
-const PEM_BYTES_MAX: usize = 16 << 20;
+const BUNDLE_BYTES_MAX: usize = 16 << 20;
 
 /// Reads a text file of at most [`FILE_BYTES_MAX`] bytes.
 ///
@@ -40,12 +40,12 @@ pub fn read(from: impl Read, bytes_max: usize) -> io::Result<String> {
     Ok(if text.contains('\r') { text.replace("\r\n", "\n").replace('\r', "\n") } else { text })
 }
 
-/// Reads a PEM file. Bundles can be large, and their comments can be in any code page.
+/// Reads a PEM or libpq file. These can be large, and may contain bytes that are not UTF-8.
 ///
 /// # Errors
 /// The file is unreadable or too large.
-pub fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
-    read_bytes(File::open(path)?, PEM_BYTES_MAX)
+pub fn read_file_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    read_bytes(File::open(path)?, BUNDLE_BYTES_MAX)
 }
 
 fn read_bytes(from: impl Read, bytes_max: usize) -> io::Result<Vec<u8>> {

@@ -161,7 +161,7 @@ impl Parameters {
         );
         let system = folders.iter().map(|folder| PathBuf::from(folder).join("pg_service.conf"));
         for path in user.into_iter().chain(system.filter(|path| path.exists())) {
-            let file = std::fs::read(&path)
+            let file = sendoff_core::text::read_file_bytes(&path)
                 .map_err(|error| Error::invalid(DOING, format!("{}: {error}", path.display())))?;
             let file = String::from_utf8_lossy(&file);
             let Some(lines) = files::service(&file, service) else { continue };

@@ -153,7 +153,7 @@ fn read_passfile(path: &Path) -> Option<Vec<u8>> {
     #[cfg(not(unix))]
     let private = true;
     if private && metadata.is_file() {
-        return std::fs::read(path).ok();
+        return sendoff_core::text::read_file_bytes(path).ok();
     }
     WARNING.call_once(|| {
         tracing::warn!(

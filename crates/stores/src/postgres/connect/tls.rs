@@ -160,7 +160,8 @@ impl Tls {
         let chain: Vec<CertificateDer<'_>> = read_pem("sslcert", path)?;
         let path =
             self.key.as_ref().ok_or_else(|| unusable("sslcert", path, "sslkey is missing"))?;
-        let bytes = std::fs::read(path).map_err(|error| unusable("sslkey", path, error))?;
+        let bytes = sendoff_core::text::read_file_bytes(path)
+            .map_err(|error| unusable("sslkey", path, error))?;
         let key = PrivateKeyDer::from_pem_slice(&bytes)
             .ok()
             .or_else(|| PrivateKeyDer::try_from(bytes).ok())
@@ -203,7 +204,8 @@ fn system_roots() -> Result<Arc<Trust>> {
 }
 
 fn read_pem<T: PemObject>(parameter: &str, path: &Path) -> Result<Vec<T>> {
-    match T::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
+    let text = sendoff_core::text::read_file_bytes(path).map_err(pem::Error::Io);
+    match text.and_then(|text| T::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>()) {
         Ok(items) if !items.is_empty() => Ok(items),
         Err(pem::Error::Io(error)) => Err(unusable(parameter, path, error)),
         // The parser's own errors quote the file.
