@@ -38,7 +38,7 @@ settings! { RELAY:
         .help("Timeout for one publish; must be shorter than the lease");
     RELAY_POLL = Setting::new("relay.poll", Kind::Duration)
         .default("200ms").flag("poll", "DURATION")
-        .help("Maximum time between polls; the latency of a send that triggers no wake-up");
+        .help("Time between polls when idle; polls are quicker while messages flow");
     RELAY_IN_FLIGHT = Setting::new("relay.in_flight", Kind::Count)
         .default("2000").flag("in-flight", "N")
         .help("Maximum concurrent publishes per target; a target may allow fewer");

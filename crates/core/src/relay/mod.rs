@@ -14,6 +14,7 @@ mod claims;
 mod gate;
 mod lanes;
 mod once;
+mod pace;
 mod policy;
 mod receive;
 mod report;

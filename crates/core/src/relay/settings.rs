@@ -16,7 +16,7 @@ pub struct RelaySettings {
     /// Timeout for one publish. Must be shorter than `lease`. The default, 5 s, yields to
     /// [`crate::Publisher::default_timeout`].
     pub publish_timeout: Duration,
-    /// Maximum time between fetches when nothing wakes the relay. Default 200 ms.
+    /// Time between polls when idle. Polls are quicker while messages flow. Default 200 ms.
     pub poll: Duration,
     /// Maximum concurrent publishes per target. A publisher may set a lower limit. Default 2,000.
     pub in_flight_max: usize,

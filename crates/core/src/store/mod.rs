@@ -93,6 +93,24 @@ pub trait OutboxStore: fmt::Debug + Send + Sync + 'static {
     /// Database errors. A row that cannot be decoded is returned as [`Content::Undecodable`].
     async fn look(&self, look: &Look) -> Result<Sight>;
 
+    /// An optional, cheap check that replaces both [`Self::look`] and [`Self::tend`] while a relay
+    /// has nothing to do. Return `true` only if there is no pause or parked row, and `lanes` have
+    /// neither a ready row above their `after` nor a waiting row that is due `within` this time.
+    /// Return `false` if the sequence was reset below an `after`, so that the relay notices.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn is_idle(&self, lanes: &[LaneLook], within: Duration) -> Result<bool> {
+        let _ = (lanes, within);
+        Ok(false)
+    }
+
+    /// Whether a relay may poll every few milliseconds while messages flow. Return `false` if
+    /// reads are billed.
+    fn allows_quick_polls(&self) -> bool {
+        true
+    }
+
     /// Whether the store supports [`Reading::Roots`]. The first such fetch may create an index.
     fn reads_roots(&self) -> bool {
         false

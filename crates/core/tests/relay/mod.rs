@@ -17,6 +17,7 @@ mod ownership;
 mod panics;
 mod pipelined;
 mod policies;
+mod polling;
 mod row_locks;
 mod runs;
 mod scene;

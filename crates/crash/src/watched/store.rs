@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff::lane::Lane;
 use sendoff::store::{
-    Backlog, Content, LeaseGrant, LeaseRequest, Look, OutboxStore, Outcome, RelayId, Settled,
-    Sight, Tend, Tended, Verdict,
+    Backlog, Content, LaneLook, LeaseGrant, LeaseRequest, Look, OutboxStore, Outcome, RelayId,
+    Settled, Sight, Tend, Tended, Verdict,
 };
 use sendoff::{Message, PublishError, Result};
 use uuid::Uuid;
@@ -77,6 +78,10 @@ impl OutboxStore for WatchedStore {
             .collect();
         must(self.marks.read(&rows));
         Ok(sight)
+    }
+
+    async fn is_idle(&self, lanes: &[LaneLook], within: Duration) -> Result<bool> {
+        self.inner.is_idle(lanes, within).await
     }
 
     async fn settle(&self, relay: &RelayId, verdicts: &[Verdict]) -> Result<Settled> {

@@ -116,6 +116,10 @@ impl OutboxStore for DynamoDbStore {
         self.lease_lanes(request).await
     }
 
+    fn allows_quick_polls(&self) -> bool {
+        false
+    }
+
     async fn look(&self, look: &Look) -> Result<Sight> {
         self.look_at(look).await
     }

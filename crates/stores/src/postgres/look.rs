@@ -1,6 +1,7 @@
 //! Looks: which statements are sent, and how their rows are read.
 
 mod glance;
+mod idle;
 mod index;
 mod mixed;
 
@@ -21,6 +22,7 @@ use super::pool::{Checkout, Pool};
 use super::sql;
 use super::wire::{Json, Time};
 
+pub(super) use idle::is_idle;
 pub(super) use index::RootsIndex;
 
 pub(super) const DOING: &str = "reading the outbox";

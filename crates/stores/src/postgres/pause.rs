@@ -1,7 +1,6 @@
 //! Pauses, and bringing parked rows back.
 
 use async_trait::async_trait;
-use futures_util::future::join;
 use sendoff_core::Result;
 use sendoff_core::store::{
     PAUSE_REASON_CHARS_MAX, Pause, PauseAdmin, PauseScope, PauseStanding, Tend, Tended,
@@ -17,24 +16,15 @@ use super::wire::Time;
 
 pub(super) const TENDING: &str = "resuming parked messages";
 
-/// Two statements in one round trip. Between the two a pause may begin or end; the next call sees it.
 pub(super) async fn tend(pool: &Pool, tend: &Tend) -> Result<Tended> {
     let mut checkout = pool.checkout(TENDING).await?;
-    let recall = checkout.statement(sql::TEND).await?;
-    let pauses = checkout.statement(sql::PAUSES).await?;
     let marks: Vec<&str> = tend.targets.iter().map(|room| room.mark.as_str()).collect();
     let number = |rows: usize| i64::try_from(rows).unwrap_or(i64::MAX);
     let rooms: Vec<i64> = tend.targets.iter().map(|room| number(room.rows_max)).collect();
     let (relay, rows_max) = (tend.relay.as_str(), number(tend.rows_max));
     let params: [&(dyn ToSql + Sync); 4] = [&relay, &marks, &rooms, &rows_max];
-    let client = checkout.client();
-    let asked = async {
-        let (recalled, pauses) =
-            join(recall.query(client, &params), pauses.query(client, &[])).await;
-        Ok((recalled?, pauses?))
-    };
-    let (recalled, pauses) = checkout.alone(asked).await.map_err(|error| checkout.failed(error))?;
-    let recalled: i64 = recalled.first().map_or(0, |row| row.get(0));
+    let pauses = checkout.query(sql::TEND, &params).await?;
+    let recalled: i64 = pauses.first().map_or(0, |row| row.get(4));
     checkout.keep();
     Ok(Tended {
         pauses: pauses.iter().filter_map(pause).collect(),
@@ -44,7 +34,7 @@ pub(super) async fn tend(pool: &Pool, tend: &Tend) -> Result<Tended> {
 
 /// What a newer program has written and this one does not know is none of its pauses.
 fn pause(row: &Row) -> Option<Pause> {
-    let scope = PauseScope::parse(row.get(0), row.get(1))?;
+    let scope = PauseScope::parse(row.get::<_, Option<&str>>(0)?, row.get(1))?;
     let paused_at = row.get::<_, Option<Time>>(3).map_or(Timestamp::UNIX_EPOCH, |Time(time)| time);
     Some(Pause { scope, reason: row.get(2), paused_at })
 }

@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use sendoff_core::barrier::{KeySource, attend};
 use sendoff_core::publisher::PublishError;
 use sendoff_core::store::{
-    Backlog, LeaseGrant, LeaseRequest, Look, OutboxStore, ProgressCheck, Reading, RelayId, Settled,
-    Sight, Tend, Tended, Verdict,
+    Backlog, LaneLook, LeaseGrant, LeaseRequest, Look, OutboxStore, ProgressCheck, Reading,
+    RelayId, Settled, Sight, Tend, Tended, Verdict,
 };
 use sendoff_core::{Message, Result};
 
@@ -143,6 +143,10 @@ impl OutboxStore for PostgresStore {
         self.settles.bounded(look::DOING, self.settles.reserve(look::DOING)).await?;
         let pool = if look.background { &self.walks } else { &self.looks };
         Box::pin(pool.bounded(look::DOING, look::look(pool, &self.looking, look))).await
+    }
+
+    async fn is_idle(&self, lanes: &[LaneLook], within: Duration) -> Result<bool> {
+        self.looks.bounded(look::DOING, look::is_idle(&self.looks, lanes, within)).await
     }
 
     fn reads_roots(&self) -> bool {

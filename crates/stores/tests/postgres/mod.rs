@@ -31,6 +31,7 @@ mod faults;
 mod full_disk;
 mod glance;
 mod held;
+mod idle;
 #[cfg(all(
     feature = "deadpool-postgres-0_14",
     feature = "diesel-async-0_9",

@@ -137,7 +137,7 @@ pub(crate) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
                 }
             }
             Some((run, result)) = runs.next() => engine.on_run(run, result, Instant::now()),
-            () = wake.woken(), if engine.stop_by.is_none() => engine.fetches.want(),
+            () = wake.woken(), if engine.stop_by.is_none() => engine.fetches.wake(),
             () = tokio::time::sleep_until(wait_until) => {}
         }
     }

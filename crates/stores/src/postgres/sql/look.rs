@@ -145,6 +145,27 @@ pub(in crate::postgres) const LOOK_READY_SMALL: &str = concat!(
     ") AS r",
 );
 
+/// One row if a relay has anything to do, otherwise none. $1 lanes, $2 their afters, $3 how many
+/// microseconds ahead a waiting row counts. Each ORDER BY selects the matching partial index. With
+/// an equality on the lane, the planner may walk the primary key for ready rows instead.
+pub(in crate::postgres) const ANY_WORK: &str = concat!(
+    "SELECT 1 FROM sendoff.pause \
+     UNION ALL SELECT 1 FROM sendoff.outbox_seq_seq s \
+      WHERE s.last_value - (NOT s.is_called)::integer < ANY ($2::bigint[]) \
+     UNION ALL (SELECT 1 FROM sendoff.outbox o WHERE o.parked IS NOT NULL ORDER BY o.parked LIMIT 1) \
+     UNION ALL SELECT 1 FROM unnest($1::smallint[], $2::bigint[]) AS l (lane, after) \
+      CROSS JOIN LATERAL ( \
+        (SELECT 1 FROM sendoff.outbox o \
+          WHERE (o.lane, o.seq) > (l.lane, l.after) AND o.lane <= l.lane AND ",
+    is_ready!("o"),
+    " ORDER BY o.lane, o.seq LIMIT 1) \
+        UNION ALL (SELECT 1 FROM sendoff.outbox o WHERE o.lane = l.lane \
+            AND coalesce(o.retry_at, o.due_at) <= now() + $3::bigint * interval '1 microsecond' AND ",
+    is_waiting!("o"),
+    " ORDER BY coalesce(o.retry_at, o.due_at) LIMIT 1)) AS w \
+     LIMIT 1",
+);
+
 /// What a glance gives of the rows that it meets.
 macro_rules! is_wanted {
     () => {

@@ -7,15 +7,12 @@ macro_rules! mark_of {
     };
 }
 
-/// The pauses, oldest first.
-pub(in crate::postgres) const PAUSES: &str =
-    "SELECT kind, name, reason, paused_at FROM sendoff.pause ORDER BY paused_at, kind, name";
-
 /// Whether anything is paused.
 pub(in crate::postgres) const HAS_PAUSES: &str = "SELECT EXISTS (SELECT 1 FROM sendoff.pause)";
 
 /// Brings parked rows back. $1 the relay, $2 marks of its targets, $3 how many of each at most, $4 how
-/// many under any other mark. Gives how many came back.
+/// many under any other mark. Returns the pauses, oldest first (a row of nulls if there are none), each
+/// followed by how many rows came back.
 ///
 /// The marks are found by seeking from one to the next, so that a million rows under a mark that is
 /// still paused cost nothing. Whoever does it, the order is kept: a row that comes back stays what its
@@ -52,7 +49,9 @@ pub(in crate::postgres) const TEND: &str = concat!(
     unlocked!("chosen"),
     ") AND o.parked IS NOT NULL RETURNING 1 \
      ) \
-     SELECT count(*) FROM recalled",
+     SELECT p.kind, p.name, p.reason, p.paused_at, r.count \
+       FROM (SELECT count(*) FROM recalled) AS r LEFT JOIN sendoff.pause p ON true \
+      ORDER BY p.paused_at, p.kind, p.name",
 );
 
 /// Pauses. $1 the kind, $2 the name, $3 the reason. Gives whether it was not paused before.

@@ -8,6 +8,7 @@ use crate::postgres::statement::types_of;
 #[test]
 fn every_parameter_has_a_cast() {
     for (name, text) in [
+        ("any_work", sql::ANY_WORK),
         ("count_stuck", sql::COUNT_STUCK),
         ("discard", sql::DISCARD),
         ("examine_transactions", sql::EXAMINE_TRANSACTIONS),

@@ -12,6 +12,7 @@ use crate::postgres::{PostgresOptions, PostgresStore, sql};
 
 mod costs;
 mod hot_lane;
+mod idle;
 mod roots;
 
 async fn connect(url: &str) -> Client {

@@ -17,6 +17,7 @@ use crate::relay::claims::cycle::{Aborted, Cycle, Retry, Summary};
 use crate::relay::claims::pipeline::{Scope, lock};
 use crate::relay::claims::stop::Stop;
 use crate::relay::gate;
+use crate::relay::pace::Pace;
 use crate::relay::policy::Hold;
 use crate::relay::report::{Report, Tally};
 use crate::relay::stall::Watchdog;
@@ -58,6 +59,11 @@ struct Scheduler<'a> {
     /// Consecutive failures to write marks.
     marks_failed: u32,
     reported_waiting: bool,
+    pace: Pace,
+    /// A wake-up started this pass.
+    woken: bool,
+    /// The duration of the last claim.
+    claim_took: Duration,
 }
 
 /// Runs passes until `stop` completes, then one more if a drain is configured.
@@ -81,12 +87,15 @@ pub(super) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
         next_full: now,
         marks_failed: 0,
         reported_waiting: false,
+        pace: Pace::default(),
+        woken: false,
+        claim_took: Duration::ZERO,
     };
     while !stop.is_asked() {
         let end = scheduler.pass(&mut stop).await;
         if !stop.is_asked() {
             scheduler.housekeeping.sweep(&parts, &mut stop).await;
-            scheduler.wait(&end, &mut stop).await;
+            scheduler.woken = scheduler.wait(&end, &mut stop).await;
         }
     }
     if parts.settings.drain > Duration::ZERO {
@@ -140,9 +149,10 @@ impl Scheduler<'_> {
             Some(Ok(claimed)) => claimed,
         };
         self.reported_waiting = false;
+        self.claim_took = started.elapsed();
         self.parts.progress.looks(1);
         if is_full {
-            self.next_full = Instant::now() + FULL_EVERY.max(started.elapsed() * FULL_SHARE);
+            self.next_full = Instant::now() + FULL_EVERY.max(self.claim_took * FULL_SHARE);
         }
         let Some(claimed) = claimed else {
             self.rows_max = self.parts.settings.batch;
@@ -199,6 +209,9 @@ impl Scheduler<'_> {
             let delay = delay.unwrap_or_default().max(self.parts.settings.poll);
             lock(&self.cycle.pacing).retry_at.insert(retry.scope.clone(), Instant::now() + delay);
         }
+        if batch.settled > 0 && !self.woken {
+            self.pace.found(Instant::now());
+        }
         if batch.rejected.is_none() || batch.settled > 0 {
             self.marks_failed = 0;
         }
@@ -249,12 +262,14 @@ impl Scheduler<'_> {
         PassEnd::Failed(None)
     }
 
-    /// Waits for the next pass. Wake-ups shorten the wait only after an empty one.
-    async fn wait(&self, end: &PassEnd, stop: &mut Stop<'_>) {
+    /// Waits for the next pass and returns whether it was woken. Wake-ups and recent messages
+    /// shorten the wait only after an empty pass.
+    async fn wait(&self, end: &PassEnd, stop: &mut Stop<'_>) -> bool {
         let poll = self.parts.settings.poll;
         let delay = match end {
             PassEnd::Failed(Some(delay)) => poll.max(*delay),
             PassEnd::Empty if self.housekeeping.is_sweep_due() => poll.min(SWEEP_AGAIN),
+            PassEnd::Empty => self.pace.delay(Instant::now(), self.claim_took, poll),
             _ => poll,
         };
         let woken = async {
@@ -268,9 +283,9 @@ impl Scheduler<'_> {
         };
         tokio::select! {
             biased;
-            () = stop.asked() => {}
-            () = woken, if matches!(end, PassEnd::Empty) => {}
-            () = tokio::time::sleep(delay) => {}
+            () = stop.asked() => false,
+            () = woken, if matches!(end, PassEnd::Empty) => true,
+            () = tokio::time::sleep(delay) => false,
         }
     }
 }

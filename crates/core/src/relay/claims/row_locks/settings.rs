@@ -18,8 +18,8 @@ pub struct RowLockSettings {
     pub batch_bytes: usize,
     /// Timeout for one publish. A claim lasts at most twice as long. Default 5 s.
     pub publish_timeout: Duration,
-    /// The delay after a failed pass, and after an empty one unless the relay is woken. Default 200
-    /// ms.
+    /// The delay after a failed pass, and the longest delay after an empty one. Polls are quicker
+    /// while messages flow. Default 200 ms.
     pub poll: Duration,
     /// Quarantine a message after this many rejections. Retry delays then double from `poll` up to
     /// a minute. Default: never.

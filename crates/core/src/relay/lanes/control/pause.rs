@@ -35,6 +35,10 @@ impl Pauses {
         Self { running: false, failures: 0, next: now, loaded: false, matcher: Matcher::default() }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.matcher.pauses.is_empty()
+    }
+
     pub(crate) fn deadline(&self) -> Option<Instant> {
         (!self.running).then_some(self.next)
     }
@@ -117,6 +121,14 @@ impl Engine {
                     self.park_paused();
                 }
             }
+        }
+    }
+
+    /// An idle poll found no pause or parked row, which is all that a refresh would have found.
+    /// There is no jitter here, so that the next poll comes first.
+    pub(crate) fn confirm_no_pauses(&mut self, now: Instant) {
+        if self.pauses.is_empty() && self.pauses.failures == 0 {
+            self.pauses.next = now + self.parts.settings.poll.min(REFRESH_EVERY_MAX);
         }
     }
 

@@ -10,6 +10,7 @@
 
 mod buffer;
 pub(crate) mod delayed;
+mod poll;
 pub(crate) mod roots;
 pub(crate) mod watermark;
 
@@ -21,6 +22,7 @@ use self::watermark::OwnedLane;
 use super::{Engine, Event, STORE_BACKOFF};
 use crate::error::Result;
 use crate::lane::Lane;
+use crate::relay::pace::Pace;
 use crate::store::{LaneLook, Look, Reading, Sight};
 
 /// The head fetch starts at the floors while no position is further ahead than this.
@@ -49,6 +51,11 @@ pub(crate) struct Fetches {
     head: Option<u64>,
     rescan: Option<u64>,
     wanted: bool,
+    /// A wake-up arrived since the last head fetch started.
+    woken: bool,
+    pace: Pace,
+    /// When a fetch last returned rows.
+    found_at: Option<Instant>,
     /// Rows were refused because their key had just failed: fetch again once that is settled.
     pub(crate) refused: bool,
     pub(crate) failures: u32,
@@ -72,6 +79,7 @@ pub(crate) struct Completed {
     slot: Slot,
     number: u64,
     full: bool,
+    woken: bool,
     /// Lane, epoch and starting seq.
     from: Vec<(Lane, i64, i64)>,
     bytes_max: usize,
@@ -79,7 +87,8 @@ pub(crate) struct Completed {
     at: (Duration, Duration),
     started: Instant,
     ended: Instant,
-    result: Result<Sight>,
+    /// `None` if the store was idle.
+    result: Result<Option<Sight>>,
 }
 
 impl Fetches {
@@ -89,6 +98,9 @@ impl Fetches {
             head: None,
             rescan: None,
             wanted: true,
+            woken: false,
+            pace: Pace::default(),
+            found_at: None,
             refused: false,
             failures: 0,
             not_before: now,
@@ -105,6 +117,10 @@ impl Fetches {
 
     pub(crate) fn want(&mut self) {
         self.wanted = true;
+    }
+
+    pub(crate) fn wake(&mut self) {
+        (self.wanted, self.woken) = (true, true);
     }
 
     /// Requests an immediate fetch of ready and waiting rows.
@@ -174,9 +190,7 @@ impl Engine {
         if self.fetches.head.is_some() || !wanted || !self.has_capacity(3, now) {
             return;
         }
-        // The other modes always start at the floor, because late commits must go first.
-        let from_floor = self.reading() != Reading::Lanes
-            || self.lanes.iter().all(|(_, owned)| owned.position - owned.floor <= FROM_FLOOR_SEQS);
+        let from_floor = self.starts_at_floor();
         let cap = self.lane_cap();
         let (mut from, capped): (Vec<_>, Vec<_>) = self
             .lanes
@@ -189,10 +203,12 @@ impl Engine {
             })
             .partition(|(lane, _, _)| self.window.queued_in(*lane) < cap);
         self.fetches.capped = capped.iter().map(|(lane, _, _)| *lane).collect();
+        let idle_within = (from_floor && self.is_idle(now) && self.pauses.is_empty())
+            .then_some(self.parts.settings.poll);
         self.fetches.wanted = false;
         let rows_max = (self.parts.settings.window_rows - self.window.rows())
             .min(self.rows_that_shares_allow(now));
-        let waiting = now >= self.fetches.next_waiting || now >= self.fetches.next_poll;
+        let waiting = now >= self.fetches.next_waiting;
         self.fetches.next_poll = now + self.poll_interval();
         if waiting {
             self.fetches.next_waiting = self.fetches.next_poll;
@@ -202,12 +218,19 @@ impl Engine {
         if from_floor {
             self.fetches.next_rescan = now + RESCAN_EVERY;
         }
-        // Skip the horizon after a wake-up, for latency. Polls are enough to advance the floors.
+        // Wake-ups and quick polls skip the horizon, for latency. Regular polls advance the floors.
         let glance = from_floor && !waiting;
         let waiting = waiting && self.waiting_rows_max() > 0;
         let rows_max = if waiting { rows_max.min(self.waiting_rows_max()) } else { rows_max };
         let request = Look { ready: true, waiting, glance, rows_max, ..Look::default() };
-        self.begin_fetch(Slot::Head, from, request);
+        self.begin_fetch(Slot::Head, from, request, idle_within);
+        self.fetches.woken = false;
+    }
+
+    fn starts_at_floor(&self) -> bool {
+        // The other modes always do, because late commits must go first.
+        self.reading() != Reading::Lanes
+            || self.lanes.iter().all(|(_, owned)| owned.position - owned.floor <= FROM_FLOOR_SEQS)
     }
 
     fn begin_rescan(&mut self, now: Instant) {
@@ -217,10 +240,9 @@ impl Engine {
             |lane: Lane, owned: &OwnedLane| !owned.vacating && self.window.queued_in(lane) < cap;
         let fresh = self.lanes.iter().any(|(lane, owned)| owned.fresh && is_read(lane, owned));
         let full = fresh || now >= self.fetches.next_full;
-        if self.fetches.rescan.is_some()
-            || !(full || now >= self.fetches.next_rescan)
-            || !self.has_capacity(4, now)
-        {
+        // An idle poll from the floors covers the same range.
+        let due = now >= self.fetches.next_rescan && !(self.is_idle(now) && self.starts_at_floor());
+        if self.fetches.rescan.is_some() || !(full || due) || !self.has_capacity(4, now) {
             return;
         }
         self.fetches.next_rescan = now + RESCAN_EVERY;
@@ -236,10 +258,16 @@ impl Engine {
         let rows_max =
             RESCAN_ROWS_MAX.min(self.parts.settings.window_rows.saturating_sub(self.window.rows()));
         let request = Look { ready: true, background: true, rows_max, ..Look::default() };
-        self.begin_fetch(Slot::Rescan, from, request);
+        self.begin_fetch(Slot::Rescan, from, request, None);
     }
 
-    fn begin_fetch(&mut self, slot: Slot, mut from: Vec<(Lane, i64, i64)>, mut request: Look) {
+    fn begin_fetch(
+        &mut self,
+        slot: Slot,
+        mut from: Vec<(Lane, i64, i64)>,
+        mut request: Look,
+        idle_within: Option<Duration>,
+    ) {
         if from.is_empty() || request.rows_max == 0 {
             return;
         }
@@ -272,7 +300,7 @@ impl Engine {
         request.reading = self.reading();
         request.lanes =
             from.iter().map(|(lane, _, after)| LaneLook { lane: *lane, after: *after }).collect();
-        let bytes_max = request.bytes_max;
+        let (bytes_max, woken) = (request.bytes_max, self.fetches.woken);
         let full = from.iter().all(|(_, _, after)| *after == 0);
         let store = self.parts.store.clone();
         let clock = self.parts.clock.clone();
@@ -280,13 +308,14 @@ impl Engine {
         self.parts.progress.looks(1);
         self.tasks.spawn(async move {
             let started = Instant::now();
-            let result = store.look(&request).await;
+            let result = poll::fetch(store.as_ref(), &request, idle_within).await;
             let ended = Instant::now();
             let at = (started_at, clock.since_boot());
             Event::Fetched(Completed {
                 slot,
                 number,
                 full,
+                woken,
                 from,
                 bytes_max,
                 at,
@@ -303,8 +332,9 @@ impl Engine {
             Slot::Head => &mut self.fetches.head,
             Slot::Rescan => &mut self.fetches.rescan,
         } = None;
+        let took = done.ended.saturating_duration_since(done.started);
         if done.slot == Slot::Rescan {
-            let pause = done.ended.saturating_duration_since(done.started) * RESCAN_SHARE;
+            let pause = took * RESCAN_SHARE;
             self.fetches.next_rescan = now + pause.max(RESCAN_EVERY);
             if done.full {
                 self.fetches.next_full = now + pause.max(FULL_EVERY);
@@ -319,7 +349,8 @@ impl Engine {
                     now + STORE_BACKOFF.wait_with_jitter(self.fetches.failures);
                 self.store_failed(error);
             }
-            Ok(response) => {
+            Ok(None) => self.confirm_no_pauses(now),
+            Ok(Some(response)) => {
                 self.fetches.failures = 0;
                 self.store_succeeded();
                 self.fetches.wanted |= response.truncated && !self.waits_for_roots();
@@ -333,7 +364,14 @@ impl Engine {
                 }
                 let found = response.truncated || !response.rows.is_empty();
                 self.drain_fetched(done.number, done.slot == Slot::Head, done.full, found);
+                self.fetches.found_at = found.then_some(now).or(self.fetches.found_at);
+                // Rows that are read again, as during an outage, must not keep the polls quick.
+                let newest = self.lanes.newest();
                 self.buffer_rows(response, done.number, &done.from, done.at);
+                if self.lanes.newest() > newest && !done.woken {
+                    self.fetches.pace.found(now);
+                }
+                self.schedule_quick_poll(now, took);
             }
         }
         self.window.fetches_ended(self.fetches.ended());
@@ -378,10 +416,5 @@ impl Engine {
 
     fn bytes_taken(&self) -> usize {
         self.window.bytes() + self.fetches.reserved + self.settles.report_bytes
-    }
-
-    /// Jittered so that relays do not poll in step.
-    pub(crate) fn poll_interval(&self) -> Duration {
-        self.parts.settings.poll.mul_f64(0.8 + 0.2 * fastrand::f64())
     }
 }

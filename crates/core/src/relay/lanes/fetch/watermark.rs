@@ -285,6 +285,11 @@ impl Lanes {
         owned.position.min(complete).max(owned.floor)
     }
 
+    /// The highest seq fetched so far.
+    pub(crate) fn newest(&self) -> i64 {
+        self.seen
+    }
+
     pub(crate) fn has_horizons(&self) -> bool {
         !self.horizons.is_empty()
     }

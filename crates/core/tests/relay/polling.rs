@@ -1,0 +1,177 @@
+//! Adaptive polling, with default settings and a store that sends no notifications.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use sendoff_core::memory::MemoryStore;
+use sendoff_core::relay::{Progress, RelaySettings, RowLockRelay};
+use sendoff_core::store::{
+    Backlog, ClaimRequest, ClaimStore, Claimed, LaneLook, LeaseGrant, LeaseRequest, Look,
+    OutboxAdmin, OutboxStore, PauseAdmin, PauseScope, RelayId, Settled, Sight, Tend, Tended,
+    Verdict,
+};
+use sendoff_core::{Relay, Result};
+use tokio::time::{Instant, sleep};
+
+use crate::relay::scene::{Scene, message};
+
+#[derive(Debug)]
+struct Silent {
+    store: MemoryStore,
+    quick: bool,
+    /// Calls of `look` and `tend`.
+    costly_calls: AtomicU64,
+}
+
+impl Silent {
+    fn of(scene: &Scene, quick: bool) -> Arc<Self> {
+        Arc::new(Self { store: scene.store.another(), quick, costly_calls: AtomicU64::new(0) })
+    }
+}
+
+#[async_trait::async_trait]
+impl OutboxStore for Silent {
+    fn address(&self) -> &str {
+        "silent:"
+    }
+
+    async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {
+        self.store.lease(request).await
+    }
+
+    async fn look(&self, look: &Look) -> Result<Sight> {
+        self.costly_calls.fetch_add(1, Ordering::Relaxed);
+        self.store.look(look).await
+    }
+
+    async fn tend(&self, request: &Tend) -> Result<Tended> {
+        self.costly_calls.fetch_add(1, Ordering::Relaxed);
+        self.store.tend(request).await
+    }
+
+    async fn is_idle(&self, _: &[LaneLook], _: Duration) -> Result<bool> {
+        let stats = self.store.stats().await?;
+        Ok(stats.pending + stats.paused == 0 && self.store.pauses().await?.is_empty())
+    }
+
+    async fn settle(&self, relay: &RelayId, verdicts: &[Verdict]) -> Result<Settled> {
+        self.store.settle(relay, verdicts).await
+    }
+
+    async fn backlog(&self, count_max: u32) -> Result<Backlog> {
+        OutboxStore::backlog(&self.store, count_max).await
+    }
+
+    async fn news(&self) -> Result<()> {
+        pending().await
+    }
+
+    async fn sweep(&self, rows_max: u32) -> Result<u64> {
+        OutboxStore::sweep(&self.store, rows_max).await
+    }
+
+    fn allows_quick_polls(&self) -> bool {
+        self.quick
+    }
+}
+
+#[async_trait::async_trait]
+impl ClaimStore for Silent {
+    fn address(&self) -> &str {
+        "silent:"
+    }
+
+    async fn claim<'a>(&'a self, request: &ClaimRequest) -> Result<Option<Box<dyn Claimed + 'a>>> {
+        ClaimStore::claim(&self.store, request).await
+    }
+}
+
+/// Starts a relay that ends with the test's runtime, and lets it become idle.
+async fn start(row_locks: bool, quick: bool) -> (Scene, Progress) {
+    let scene = Scene::new();
+    let store = Silent::of(&scene, quick);
+    let (target, wake) = (Arc::new(scene.target.clone()), scene.wake.clone());
+    let progress;
+    if row_locks {
+        let relay = RowLockRelay::builder(store, target).wake(wake).build().expect("defaults");
+        progress = relay.progress();
+        tokio::spawn(relay.run(pending()));
+    } else {
+        let relay = Relay::builder(store, target).clock(scene.clock.clone()).wake(wake);
+        let relay = relay.build().expect("defaults");
+        progress = relay.progress();
+        tokio::spawn(relay.run(pending()));
+    }
+    sleep(Duration::from_millis(1_050)).await;
+    (scene, progress)
+}
+
+/// The longest latency in a steady flow, after its first message.
+async fn latency(scene: &Scene) -> Duration {
+    let mut latencies = Vec::new();
+    for n in 1..=200 {
+        sleep(Duration::from_millis(1)).await;
+        scene.store.send_all(&[message(n, None)]).await.expect("sent");
+        let sent = Instant::now();
+        scene.delivered(n).await;
+        latencies.push(sent.elapsed());
+    }
+    latencies.into_iter().skip(1).max().expect("not empty")
+}
+
+async fn polls_in(seconds: u64, progress: &Progress) -> u64 {
+    let before = progress.tally().looks;
+    sleep(Duration::from_secs(seconds)).await;
+    progress.tally().looks - before
+}
+
+#[tokio::test(start_paused = true)]
+async fn polls_are_quick_while_messages_flow_and_slow_down_afterwards() {
+    for row_locks in [false, true] {
+        let (scene, progress) = start(row_locks, true).await;
+        let latency = latency(&scene).await;
+        assert!(latency <= Duration::from_millis(4), "row locks {row_locks}: {latency:?}");
+        let (slowing, idle) = (polls_in(1, &progress).await, polls_in(10, &progress).await);
+        assert!(slowing <= 16, "row locks {row_locks}: {slowing}");
+        assert!((49..=60).contains(&idle), "row locks {row_locks}: {idle}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wake_up_causes_no_quick_polls() {
+    for row_locks in [false, true] {
+        let (scene, progress) = start(row_locks, true).await;
+        scene.send(&[message(1, None)]).await;
+        scene.delivered(1).await;
+        let polls = polls_in(1, &progress).await;
+        assert!(polls <= 8, "row locks {row_locks}: {polls}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_can_opt_out_of_quick_polls() {
+    let (scene, _) = start(false, false).await;
+    assert!(latency(&scene).await >= Duration::from_millis(100));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_relay_makes_one_cheap_call_per_poll_and_still_notices_a_pause() {
+    let scene = Scene::new();
+    let store = Silent::of(&scene, true);
+    let target = Arc::new(scene.target.clone());
+    let relay = scene.relay_between(store.clone(), target, RelaySettings::default());
+    let polls = polls_in(60, &relay.progress).await;
+    let costly = store.costly_calls.load(Ordering::Relaxed);
+    assert!(polls >= 300 && costly <= polls / 4, "{costly} costly calls in {polls} polls");
+
+    scene.store.pause(&PauseScope::Key("k".to_owned()), "").await.expect("paused");
+    sleep(Duration::from_millis(202)).await;
+    scene.send(&[message(1, Some("k"))]).await;
+    sleep(Duration::from_secs(5)).await;
+    assert!(scene.target.ids().is_empty());
+    scene.store.resume(None).await.expect("resumed");
+    scene.delivered(1).await;
+    relay.stop().await;
+}
