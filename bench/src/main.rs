@@ -60,12 +60,16 @@ struct Arguments {
 enum Name {
     /// What a send costs the caller's transaction.
     Send,
+    /// PostgreSQL's CPU time per send, relative to a plain outbox table.
+    SendCpu,
     /// What the database alone allows: read and settled, published nowhere.
     Drain,
     /// From rows in PostgreSQL to JetStream acknowledgements.
     RelayNats,
     /// From the commit to the acknowledgement, by kind of wake-up.
     Latency,
+    /// Transactions per second of an idle relay.
+    Idle,
     /// What acknowledgements of a barrier cost, one at a time and in batches.
     Barrier,
     /// What a claim takes with millions of rows beside it.
@@ -87,9 +91,11 @@ impl Name {
     fn parts(self) -> Vec<(Self, &'static str)> {
         let all = [
             (Self::Send, "send"),
+            (Self::SendCpu, "send-cpu"),
             (Self::Drain, "drain"),
             (Self::RelayNats, "relay-nats"),
             (Self::Latency, "latency"),
+            (Self::Idle, "idle"),
             (Self::Barrier, "barrier"),
             (Self::Claim, "claim"),
             (Self::Memory, "memory"),
@@ -185,9 +191,11 @@ async fn measure(arguments: &Arguments) -> Result<String> {
 async fn measure_one(ground: &Ground, name: Name, effort: &Effort) -> Result<Answer> {
     match name {
         Name::Send => measure::send::measure(ground, effort).await,
+        Name::SendCpu => measure::send_cpu::measure(ground, effort).await,
         Name::Drain => measure::drain::measure(ground, effort).await,
         Name::RelayNats => measure::relay_nats::measure(ground, effort).await,
         Name::Latency => measure::latency::measure(ground, effort).await,
+        Name::Idle => measure::idle::measure(ground, effort).await,
         Name::Barrier => measure::barrier::measure(ground, effort).await,
         Name::Claim => measure::claim::measure(ground, effort).await,
         Name::Memory => measure::memory::measure(ground, effort).await,

@@ -35,7 +35,7 @@ enum Hint {
     InProcess,
     /// PostgreSQL's notification, after the commit, on the waker's own connection.
     Notification,
-    /// None: the relay looks at this interval.
+    /// None: the relay polls, at this interval when idle.
     Poll(Duration),
 }
 
@@ -68,7 +68,7 @@ pub(crate) async fn measure(ground: &Ground, effort: &Effort) -> Result<Answer> 
     writers::create_business(ground.admin()).await?;
     let entries = entries(effort);
     let mut found: Vec<Vec<Latencies>> = vec![Vec::new(); entries.len()];
-    let repeats = 3;
+    let repeats = effort.pick(2, 3);
     for repeat in 0..repeats {
         let begun = Instant::now();
         ground.sample_disk()?;
@@ -99,8 +99,8 @@ fn entries(effort: &Effort) -> Vec<Entry> {
     let entry = |name, title, hint, per_s| Entry { name, title, hint, per_s };
     const PROCESS: &str = "in-process wake-up";
     const NOTIFIED: &str = "notification after the commit";
-    const POLL_5: &str = "poll every 5 ms";
-    const POLL_200: &str = "poll every 200 ms (default)";
+    const POLL_5: &str = "none, --poll 5ms";
+    const POLL_200: &str = "none, default polling";
     let mut entries = vec![
         entry("wake_1000", PROCESS, Hint::InProcess, 1_000),
         entry("notification_1000", NOTIFIED, Hint::Notification, 1_000),
@@ -126,7 +126,7 @@ async fn run(ground: &Ground, entry: &Entry, effort: &Effort) -> Result<Latencie
         .await
         .doing("emptying the tables")?;
     let stream = ground.fresh_stream().await?;
-    let time = WARM_UP + Duration::from_millis(effort.pick(1_800, 8_000));
+    let time = WARM_UP + Duration::from_millis(effort.pick(1_200, 8_000));
     let schedule = Schedule::new(entry.per_s, time);
     let stamps = Arc::new(Stamps::new(schedule.messages()));
     let stamping = Arc::clone(&stamps);
@@ -263,10 +263,16 @@ fn answer(entries: &[Entry], found: &[Vec<Latencies>]) -> Answer {
             }),
         );
     }
-    let text = format!(
+    let mut text = format!(
         "From the commit to the acknowledgement ({WRITERS} connections, open loop; medians of the \
          runs' percentiles)\n\n{table}"
     );
+    let p50 = |name: &str| json.get(name).and_then(|entry| entry["p50_ms"].as_f64());
+    if let (Some(default), Some(short)) = (p50("poll_200ms_1000"), p50("poll_5ms_1000")) {
+        let times = ratio(default, short);
+        text += &format!("\nAt 1,000/s, the default's p50 is {times} times that of --poll 5ms.\n");
+        json.insert("default_to_poll_5ms".to_owned(), json!(times));
+    }
     Answer { text, json }
 }
 

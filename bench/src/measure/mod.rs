@@ -8,10 +8,12 @@ pub(crate) mod claim;
 pub(crate) mod drain;
 pub(crate) mod envelope;
 pub(crate) mod host;
+pub(crate) mod idle;
 pub(crate) mod latency;
 pub(crate) mod memory;
 pub(crate) mod relay_nats;
 pub(crate) mod send;
+pub(crate) mod send_cpu;
 mod side_by_side;
 pub(crate) mod soak;
 
