@@ -40,6 +40,59 @@ impl Held {
     }
 }
 
+/// A response to send instead of moto's, for AWS behaviour that moto does not have.
+#[derive(Debug, Clone)]
+pub struct Reply {
+    status: u16,
+    body: String,
+    times: usize,
+    forwards: bool,
+}
+
+impl Reply {
+    /// A response that is sent once. The request does not reach moto.
+    #[must_use]
+    pub fn new(status: u16, body: impl Into<String>) -> Self {
+        Self { status, body: body.into(), times: 1, forwards: false }
+    }
+
+    /// A DynamoDB or SQS error.
+    #[must_use]
+    pub fn error(code: &str, message: &str) -> Self {
+        Self::new(400, serde_json::json!({ "__type": code, "message": message }).to_string())
+    }
+
+    /// Answers this many requests.
+    #[must_use]
+    pub fn times(self, times: usize) -> Self {
+        Self { times, ..self }
+    }
+
+    /// Lets moto execute the request first.
+    #[must_use]
+    pub fn after_forwarding(self) -> Self {
+        Self { forwards: true, ..self }
+    }
+
+    fn into_message(self) -> (Vec<u8>, Vec<u8>) {
+        let (status, length) = (self.status, self.body.len());
+        let head = format!(
+            "HTTP/1.1 {status} Injected\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n"
+        );
+        (head.into_bytes(), self.body.into_bytes())
+    }
+}
+
+/// A recorded request.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Exchange {
+    /// The request line, headers and body.
+    pub request: String,
+    /// The size of the response body.
+    pub response_bytes: usize,
+}
+
 #[derive(Debug)]
 struct Hold {
     at: &'static str,
@@ -55,6 +108,8 @@ struct Seen {
     writes: Option<usize>,
     hold: Option<Hold>,
     is_down: bool,
+    replies: Vec<(&'static str, Reply)>,
+    exchanges: Option<Vec<Exchange>>,
 }
 
 /// A line. Once it is cut nothing gets through, as if the process behind it were dead.
@@ -142,6 +197,16 @@ impl Calls {
         Held { reached: has_reached, _goes_on: go }
     }
 
+    /// Answers requests whose head or body contains `at`. Replies are used in the order given.
+    pub fn inject(&self, at: &'static str, reply: Reply) {
+        self.lock().replies.push((at, reply));
+    }
+
+    /// Starts a new recording, and returns the previous one.
+    pub fn record(&self) -> Vec<Exchange> {
+        self.lock().exchanges.replace(Vec::new()).unwrap_or_default()
+    }
+
     /// Whether it was cut.
     #[must_use]
     pub fn is_down(&self) -> bool {
@@ -163,18 +228,37 @@ impl Calls {
         let mut client = BufReader::new(client);
         let mut upstream = BufReader::new(TcpStream::connect(self.server)?);
         loop {
-            let (head, body) = message(&mut client)?;
+            let (head, body) = message(&mut client, true)?;
             self.wait(&body);
             let turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
             let Some(behind) = self.passes(&head, &body) else { return Ok(()) };
-            upstream.get_mut().write_all(&[head, body].concat())?;
-            let (head, body) = message(&mut upstream)?;
+            let sent = [head, body].concat();
+            let request = String::from_utf8_lossy(&sent).into_owned();
+            let (head, body) = match self.reply_to(&request) {
+                Some(reply) if !reply.forwards => reply.into_message(),
+                reply => {
+                    upstream.get_mut().write_all(&sent)?;
+                    let response = message(&mut upstream, !request.starts_with("HEAD "))?;
+                    reply.map_or(response, Reply::into_message)
+                }
+            };
+            if let Some(exchanges) = &mut self.lock().exchanges {
+                exchanges.push(Exchange { request, response_bytes: body.len() });
+            }
             drop(turn);
             if behind {
                 return Ok(());
             }
             client.get_mut().write_all(&[head, body].concat())?;
         }
+    }
+
+    fn reply_to(&self, request: &str) -> Option<Reply> {
+        let replies = &mut self.lock().replies;
+        let (_, reply) =
+            replies.iter_mut().find(|(at, reply)| reply.times > 0 && request.contains(at))?;
+        reply.times -= 1;
+        Some(reply.clone())
     }
 
     fn wait(&self, body: &[u8]) {
@@ -211,7 +295,7 @@ impl Calls {
 }
 
 /// A request or an answer: its head, and as much of a body as the head says.
-fn message(from: &mut BufReader<TcpStream>) -> io::Result<(Vec<u8>, Vec<u8>)> {
+fn message(from: &mut BufReader<TcpStream>, has_body: bool) -> io::Result<(Vec<u8>, Vec<u8>)> {
     let (mut head, mut length) = (Vec::new(), 0);
     loop {
         let begun = head.len();
@@ -226,7 +310,7 @@ fn message(from: &mut BufReader<TcpStream>) -> io::Result<(Vec<u8>, Vec<u8>)> {
             break;
         }
     }
-    let mut body = vec![0; length];
+    let mut body = vec![0; if has_body { length } else { 0 }];
     from.read_exact(&mut body)?;
     Ok((head, body))
 }

@@ -27,7 +27,7 @@ mod shared;
 mod standby;
 
 pub use authority::{Authority, Certified};
-pub use calls::{Calls, Cut, Held};
+pub use calls::{Calls, Cut, Exchange, Held, Reply};
 pub use disk::Disk;
 pub use moto::{Moto, MotoConfig};
 pub use nats::{Nats, NatsConfig};
