@@ -1,75 +1,116 @@
 //! The operator's side of the queue.
 
 use std::collections::{BTreeMap, HashSet};
-use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::lane::Lane;
 use sendoff_core::message::Headers;
 use sendoff_core::step::{Step, StepStore};
 use sendoff_core::store::{
-    Backlog, Holder, Mended, OutboxAdmin, Place, QuarantinedMessage, Schema, Standing, Stats, Which,
+    Holder, Mended, OutboxAdmin, Place, QuarantinedMessage, Schema, Standing, Stats, Which,
 };
-use sendoff_core::time::Timestamp;
 use sendoff_core::{Message, Result};
 
-use super::look::{Holders, SCAN_MAX, WAITING_MAX, wakes_at};
+use super::backlog::count;
+use super::error::is_outage;
+use super::index::{Entry, Waiting};
+use super::notice::Notice;
 use super::rows::{Row, micros, number};
-use super::send::{LANES, pair_key, ready, seq_of, source_in, waiting};
+use super::send::{LANES, pair_key, ready, source_in, waiting};
+use super::sql;
 use super::store::DynamoDbStore;
-use super::table::Range;
+use super::table::{Act, Part, Range, Said};
 
 const READING: &str = "reading the queue";
 const CHANGING: &str = "changing quarantined messages";
 /// Messages of one commit where many are sent.
 const SEND_AT_ONCE: usize = 500;
+/// The most rows of one partition that an admin call scans.
+pub(super) const SCAN_MAX: usize = 100_000;
 
-/// A row, its lane, and where it is.
-struct Seen {
+/// A message without its body, and its state.
+pub(super) struct Seen {
     lane: Lane,
+    seq: i64,
     row: Row,
-    place: Place,
+    pub(super) entry: Entry,
+    pub(super) place: Place,
     held_behind: Option<i64>,
 }
 
 impl DynamoDbStore {
-    /// The messages in seq order, reading at most `limit` rows of each partition.
-    async fn scan(&self, limit: usize) -> Result<Vec<Seen>> {
-        let mut seen = BTreeMap::new();
-        for lane in (0..LANES).map(Lane) {
-            // Rows only move from ready to waiting, so reading in that order misses none.
-            let rows = self.table.query(READING, &ready(lane), Range::default(), limit).await?;
-            let waits = self
-                .table
-                .query(READING, &waiting(lane), Range::default(), limit.min(WAITING_MAX))
-                .await?;
-            let (holders, now) = (Holders::of(&waits)?, self.now());
-            for row in rows.into_iter().chain(waits) {
-                let seq = seq_of(&row)?;
-                let holder = holders.before(&row, seq);
-                let place = place_of(&row, holder.is_some(), now);
-                let held_behind = holder.filter(|_| place == Place::Held);
-                seen.insert((seq, lane), Seen { lane, row, place, held_behind });
+    /// Up to `limit` messages of a partition, without their bodies.
+    pub(super) async fn scan_rows(
+        &self,
+        partition: &str,
+        mut after: i64,
+        limit: usize,
+    ) -> Result<Vec<(i64, Entry, Row)>> {
+        let mut rows = Vec::new();
+        while after < i64::MAX && rows.len() < limit {
+            let page = self.page(partition, after, limit - rows.len()).await?;
+            after = page.through;
+            for (seq, mut row) in page.rows {
+                row.0.remove("body_bytes");
+                rows.push((seq, Entry::of(&row), row));
             }
+        }
+        if rows.len() >= SCAN_MAX {
+            tracing::warn!(partition, limit, "scan limit reached; later messages are not included");
+        }
+        Ok(rows)
+    }
+
+    /// A lane's messages, reading at most `limit` rows of each partition.
+    pub(super) async fn scan_lane(&self, lane: Lane, limit: usize) -> Result<Vec<Seen>> {
+        // Rows only move from ready to waiting, so reading in that order misses none.
+        let rows = self.scan_rows(&ready(lane), 0, limit).await?;
+        let waits = self.scan_rows(&waiting(lane), 0, limit).await?;
+        let holders = holders(waits.iter().map(|(seq, entry, _)| (*seq, entry)));
+        let (mut seen, now) = (BTreeMap::new(), self.now());
+        for (seq, entry, row) in rows.into_iter().chain(waits) {
+            let holder = holders.holder_of(seq, &entry);
+            let place = entry.place(holder.is_some(), now);
+            let held_behind = holder.filter(|_| place == Place::Held);
+            seen.insert(seq, Seen { lane, seq, row, entry, place, held_behind });
         }
         Ok(seen.into_values().collect())
     }
 
+    /// All messages in seq order.
     async fn seen(&self) -> Result<Vec<Seen>> {
-        self.scan(SCAN_MAX).await
+        let mut seen = Vec::new();
+        for lane in (0..LANES).map(Lane) {
+            seen.extend(self.scan_lane(lane, SCAN_MAX).await?);
+        }
+        seen.sort_by_key(|one| one.seq);
+        Ok(seen)
     }
 
-    pub(super) async fn count_backlog(&self, count_max: u32) -> Result<Backlog> {
-        let seen = self.scan(usize::try_from(count_max).unwrap_or(SCAN_MAX)).await?;
-        let stats = count(&seen, self.now());
-        let [due, held, quarantined] =
-            [stats.due, stats.held, stats.quarantined].map(|n| n.min(count_max.into()));
-        Ok(Backlog {
-            due,
-            held,
-            quarantined,
-            oldest_due: stats.oldest_due_ms.map(Duration::from_millis),
-        })
+    /// Applies `act` to the messages that are still quarantined, and returns their seqs. A message
+    /// that cannot be changed does not stop the others.
+    async fn change_quarantined(&self, chosen: &[Seen], act: Act) -> Result<HashSet<i64>> {
+        let (mut changed, mut result) = (HashSet::new(), Ok(()));
+        for one in chosen {
+            let condition = Some(Said::plain(sql::IS_QUARANTINED));
+            let parts = [
+                Part { key: one.row.key()?, act: act.clone(), condition },
+                self.notice(one.lane, &Notice::Waiting(vec![one.seq])),
+            ];
+            match self.table.transact_if(CHANGING, &parts).await {
+                Ok(true) => {
+                    changed.insert(one.seq);
+                    self.cache(one.lane).expect_notices();
+                    if act == Act::Delete {
+                        result = result.and(self.forget_body(&one.row).await);
+                    }
+                }
+                Ok(false) => {}
+                Err(error) if is_outage(&error) => return Err(error),
+                Err(error) => result = Err(error),
+            }
+        }
+        result.map(|()| changed)
     }
 
     /// Deduplication keys that may be for this id. Without a source, that is its whole partition.
@@ -97,38 +138,12 @@ impl Seen {
     }
 }
 
-fn count(seen: &[Seen], now: Timestamp) -> Stats {
-    let mut stats = Stats::default();
-    for one in seen {
-        match one.place {
-            Place::Quarantined => stats.quarantined += 1,
-            Place::Held => stats.held += 1,
-            Place::DueLater => stats.pending += 1,
-            place => {
-                stats.pending += 1;
-                stats.due += 1;
-                stats.retrying += u64::from(place == Place::Retrying);
-                let since = one.row.maybe_time("due_us").max(one.row.maybe_time("sent_us"));
-                let age =
-                    since.and_then(|at| u64::try_from(now.duration_since(at).as_millis()).ok());
-                stats.oldest_due_ms = stats.oldest_due_ms.max(age);
-            }
-        }
+fn holders<'a>(messages: impl Iterator<Item = (i64, &'a Entry)>) -> Waiting {
+    let mut holders = Waiting::default();
+    for (seq, entry) in messages.filter(|(_, entry)| entry.holds_key) {
+        holders.insert(seq, entry.clone());
     }
-    stats
-}
-
-fn place_of(row: &Row, is_held: bool, now: Timestamp) -> Place {
-    if row.maybe_text("quarantine_why").is_some() {
-        return Place::Quarantined;
-    }
-    let is_retrying = row.maybe_number("retry_us").is_some();
-    match wakes_at(row) {
-        Some(at) if at > now && !is_retrying => Place::DueLater,
-        _ if is_held => Place::Held,
-        _ if is_retrying => Place::Retrying,
-        _ => Place::Ready,
-    }
+    holders
 }
 
 fn attempts(row: &Row) -> u32 {
@@ -162,7 +177,8 @@ impl OutboxAdmin for DynamoDbStore {
 
     async fn stats(&self) -> Result<Stats> {
         let (lanes_leased, relays, published) = self.tallies().await?;
-        let counts = count(&self.seen().await?, self.now());
+        let counts =
+            count(self.seen().await?.iter().map(|one| (&one.entry, one.place)), self.now());
         Ok(Stats { published, lanes: u64::from(LANES), lanes_leased, relays, ..counts })
     }
 
@@ -173,7 +189,7 @@ impl OutboxAdmin for DynamoDbStore {
                 && source.is_none_or(|source| one.row.maybe_text("msg_source") == Some(source))
         };
         let id_at = |seq: i64| {
-            let holder = seen.iter().find(|one| seq_of(&one.row).is_ok_and(|found| found == seq));
+            let holder = seen.iter().find(|one| one.seq == seq);
             holder.map(|one| words(&one.row, "msg_id"))
         };
         let mut found = Vec::new();
@@ -186,7 +202,7 @@ impl OutboxAdmin for DynamoDbStore {
                 place: one.place,
                 topic: words(row, "topic_name"),
                 key: row.maybe_text("order_key").map(str::to_owned),
-                seq: Some(seq_of(row)?),
+                seq: Some(one.seq),
                 lane: Some(one.lane.0),
                 body_bytes: Some(row.count("body_size")),
                 sent_at: row.maybe_time("sent_us"),
@@ -230,7 +246,7 @@ impl OutboxAdmin for DynamoDbStore {
         let seen = self.seen().await?;
         let mut found = Vec::new();
         for one in seen.iter().filter(|one| one.place == Place::Quarantined) {
-            let (row, seq) = (&one.row, seq_of(&one.row)?);
+            let (row, seq) = (&one.row, one.seq);
             if seq <= after_seq || found.len() >= usize::try_from(rows_max).unwrap_or(1) {
                 continue;
             }
@@ -257,7 +273,7 @@ impl OutboxAdmin for DynamoDbStore {
         let seen = self.seen().await?;
         let mut holders = Vec::new();
         for one in seen.iter().filter(|one| one.row.flag("holds_key")) {
-            let (row, seq) = (&one.row, seq_of(&one.row)?);
+            let (row, seq) = (&one.row, one.seq);
             holders.push(Holder {
                 seq,
                 id: words(row, "msg_id"),
@@ -282,40 +298,24 @@ impl OutboxAdmin for DynamoDbStore {
     }
 
     async fn requeue(&self, which: &Which) -> Result<Mended> {
-        let mut mended = Mended::default();
         let mut seen = self.seen().await?;
         seen.retain(|one| one.is_quarantined_as(which));
-        for one in seen {
-            let mut row = one.row.clone();
-            row.0.remove("quarantine_why");
-            row.0.remove("quarantined_us");
-            row.set("attempt_count", number(0));
-            row.set("retry_us", micros(self.now()));
-            let parts = self.moving(&one.row, row, one.lane)?;
-            // Another call may be first.
-            mended.messages += u64::from(self.table.transact_if(CHANGING, &parts).await?);
-            self.has_sent();
-        }
-        Ok(mended)
+        let values = vec![(":zero", number(0)), (":now", micros(self.now()))];
+        let retry = Act::Update(Said::with(sql::RETRY_NOW, values));
+        let requeued = self.change_quarantined(&seen, retry).await?;
+        Ok(Mended { messages: requeued.len() as u64, released: 0 })
     }
 
     async fn discard(&self, which: &Which) -> Result<Mended> {
         let (chosen, rest): (Vec<_>, Vec<_>) =
             self.seen().await?.into_iter().partition(|one| one.is_quarantined_as(which));
-        let mut deleted = HashSet::new();
-        for one in chosen {
-            let Some(row) = self.table.delete(CHANGING, &one.row.key()?).await? else { continue };
-            self.let_go(one.lane);
-            self.has_sent();
-            self.forget_body(&row).await?;
-            deleted.insert(seq_of(&row)?);
-        }
-        let holders = Holders::of(rest.iter().map(|one| &one.row))?;
+        let deleted = self.change_quarantined(&chosen, Act::Delete).await?;
+        let holders = holders(rest.iter().map(|one| (one.seq, &one.entry)));
         let mut mended = Mended { messages: deleted.len() as u64, released: 0 };
         for one in
             rest.iter().filter(|one| one.held_behind.is_some_and(|seq| deleted.contains(&seq)))
         {
-            mended.released += u64::from(!holders.hold(&one.row, seq_of(&one.row)?));
+            mended.released += u64::from(holders.holder_of(one.seq, &one.entry).is_none());
         }
         Ok(mended)
     }

@@ -26,6 +26,7 @@ impl Driver for DynamoDbDriver {
         let store = Arc::new(store);
         Ok(Store::new(store.clone())
             .with_barriers(store.clone())
+            .with_doctor(store.clone())
             .with_inbox(store.clone())
             .with_scripts(store))
     }

@@ -14,6 +14,16 @@ pub(super) fn code<E: ProvideErrorMetadata>(error: &SdkError<E, HttpResponse>) -
     error.as_service_error().and_then(ProvideErrorMetadata::code)
 }
 
+/// Whether the failure is unrelated to the content of the request.
+pub(super) fn is_outage(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::Unreachable | ErrorKind::Timeout)
+}
+
+/// Whether a transaction exceeded 4 MB. DynamoDB has no separate error code for that.
+pub(super) fn is_oversized(error: &Error) -> bool {
+    error.kind() == ErrorKind::Invalid && error.to_string().replace(' ', "").contains("4MB")
+}
+
 /// An error of the client's as one of ours.
 pub(super) fn failed<E>(
     operation: &'static str,

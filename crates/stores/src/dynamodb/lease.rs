@@ -19,11 +19,13 @@ const RELAYS_MAX: usize = 1_000;
 
 /// A lane as it stands.
 pub(super) struct Held {
-    lane: Lane,
+    pub(super) lane: Lane,
     owner: Option<String>,
-    epoch: i64,
+    pub(super) epoch: i64,
     until: Option<Timestamp>,
     published: u64,
+    /// The owner's backlog counts; empty if it stored none.
+    pub(super) summary: Row,
 }
 
 impl Held {
@@ -97,6 +99,14 @@ impl DynamoDbStore {
             }
             Ask::Nothing | Ask::Leave => {}
         }
+        for held in &lanes {
+            let mut owner = self.cache(held.lane).owner();
+            if held.owner.as_deref() == Some(me) {
+                *owner = Some((me.to_owned(), held.epoch));
+            } else {
+                owner.take_if(|(relay, _)| relay == me);
+            }
+        }
         let mine = lanes.iter().filter(|held| {
             held.owner.as_deref() == Some(me) && held.until.is_some_and(|until| until > now)
         });
@@ -112,7 +122,10 @@ impl DynamoDbStore {
     }
 
     async fn renew(&self, me: &str, held: &Held, until: Timestamp) -> Result<bool> {
-        let renew = Said::with(sql::LANE_RENEW, vec![(":until", micros(until))]);
+        let renew = Said::with(
+            sql::LANE_RENEW,
+            vec![(":until", micros(until)), (":summary", self.summary(held))],
+        );
         let mine = is_mine(me, held.epoch);
         self.table.update(DOING, &lane_key(held.lane), &renew, Some(&mine)).await
     }
@@ -166,7 +179,14 @@ impl DynamoDbStore {
     pub(super) async fn lanes(&self) -> Result<Vec<Held>> {
         let rows = self.table.query(DOING, LANES_AT, Range::default(), usize::from(LANES)).await?;
         let mut lanes: Vec<Held> = (0..LANES)
-            .map(|lane| Held { lane: Lane(lane), owner: None, epoch: 0, until: None, published: 0 })
+            .map(|lane| Held {
+                lane: Lane(lane),
+                owner: None,
+                epoch: 0,
+                until: None,
+                published: 0,
+                summary: Row::default(),
+            })
             .collect();
         for row in &rows {
             let key = row.key()?;
@@ -175,6 +195,8 @@ impl DynamoDbStore {
                 held.epoch = row.maybe_number("lane_epoch").unwrap_or(0);
                 held.until = row.maybe_time("lane_until_us");
                 held.published = row.count("published_count");
+                let summary = row.0.get("lane_summary").and_then(|value| value.as_m().ok());
+                held.summary = Row(summary.cloned().unwrap_or_default());
             }
         }
         Ok(lanes)

@@ -1,47 +1,39 @@
 //! Fetching from the queue.
 //!
-//! Delayed, retrying and quarantined rows have a second partition per lane. A fetch reads all of it
-//! to learn which keys are blocked, and skips their later rows. So that skipped rows are found again,
-//! the lane is read from its start while a key is blocked and for a short time afterwards.
+//! The lane's index says which rows are due, held or already known to the relay. The table is read
+//! only for the rows to return, and at a limited rate to find new ones.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use sendoff_core::lane::Lane;
 use sendoff_core::message::{Headers, StoredMessage};
-use sendoff_core::store::{Age, AgeFrom, Content, Look, Reading, Row as Found, Sight};
+use sendoff_core::store::{Age, AgeFrom, Content, LaneLook, Look, Reading, Row as Found, Sight};
 use sendoff_core::time::Timestamp;
-use sendoff_core::{Message, Result};
+use sendoff_core::{Error, ErrorKind, Message, Result};
 
+use super::cache::{AT_ONCE, IDLE_POLL, LaneState, PAGE_ROWS};
+use super::index::{ENTRIES_MAX, Entry, Index, Ready};
 use super::rows::Row;
-use super::send::{place, ready, seq_of, waiting};
-use super::store::{DynamoDbStore, Quiet, later};
-use super::table::Range;
+use super::send::LANES;
+use super::store::{DynamoDbStore, later};
 
-const DOING: &str = "reading the queue";
-/// So much of what waits in a lane is looked at.
-pub(super) const WAITING_MAX: usize = 20_000;
-/// So long an empty lane is not asked again.
-const QUIET_FOR: Duration = Duration::from_millis(400);
-/// So much longer a lane is read from its front than something holds in it.
-pub(super) const REREAD_FOR: Duration = Duration::from_secs(10);
-
-/// The most rows of one lane that a fetch or an admin call scans.
-pub(super) const SCAN_MAX: usize = 100_000;
-/// The page size when scanning past held rows.
-const SCAN_PAGE: usize = 1_000;
+/// The pause after a poll that found messages.
+const BUSY_POLL: Duration = Duration::from_millis(100);
+/// The relay reads past held rows. So while a lane has holds, and for this long afterwards, fetches
+/// also return rows below their starting point.
+const REWIND_FOR: Duration = Duration::from_secs(10);
 
 /// A row that is neither held nor known to the relay.
 struct Candidate {
     lane: Lane,
     seq: i64,
-    /// When a delayed or retrying row is due; `None` for a ready row.
-    at: Option<Timestamp>,
-    row: Row,
+    entry: Entry,
+    /// `None` for a waiting row, which is read only if it is returned.
+    row: Option<Row>,
 }
 
 /// What was read of one lane.
@@ -59,7 +51,7 @@ struct LaneRows {
 impl DynamoDbStore {
     pub(super) async fn look_at(&self, look: &Look) -> Result<Sight> {
         if look.waiting {
-            self.queue_deadlines().await?;
+            self.queue_deadlines().await;
         }
         let lanes = self.read_lanes(look).await?;
         let mut basket = Basket { store: self, look, sight: Sight::default(), bytes: 0 };
@@ -78,159 +70,165 @@ impl DynamoDbStore {
 
     async fn read_lanes(&self, look: &Look) -> Result<Vec<LaneRows>> {
         let known: HashSet<i64> = look.known.iter().copied().collect();
-        try_join_all(look.lanes.iter().map(|one| self.read_lane(look, &known, one.lane, one.after)))
-            .await
+        try_join_all(look.lanes.iter().map(|asked| self.read_lane(look, &known, *asked))).await
     }
 
     async fn read_lane(
         &self,
         look: &Look,
         known: &HashSet<i64>,
-        lane: Lane,
-        after: i64,
+        asked: LaneLook,
     ) -> Result<LaneRows> {
-        let sends = self.sends.load(Ordering::SeqCst);
-        let quiet = self.quiet_lanes().get(&lane).copied().filter(|quiet| quiet.after <= after);
-        if let Some(Quiet { until, next_due, first_retry, .. }) = quiet
-            && until > self.clock.since_boot()
+        let (lane, mut rows) = (asked.lane, LaneRows::default());
+        if lane.0 >= LANES {
+            return Ok(rows);
+        }
+        let mut state = self.synced(lane).await?;
+        state.rewind_until = if state.index.waiting.has_holders() {
+            Duration::MAX
+        } else {
+            state.rewind_until.min(self.clock.since_boot() + REWIND_FOR)
+        };
+        let (now, is_line) = (self.now(), look.reading == Reading::Line);
+        if is_line {
+            let holders = state.index.waiting.scheduled().filter(|(_, _, entry)| entry.holds_key);
+            rows.first_retry = holders.map(|(_, seq, _)| seq).min();
+        }
+        for (at, seq, entry) in
+            state.index.waiting.scheduled().take_while(|_| is_line || look.waiting)
         {
-            return Ok(LaneRows { next_due, first_retry, ..LaneRows::default() });
-        }
-        let waits = self.table.query(DOING, &waiting(lane), Range::default(), WAITING_MAX).await?;
-        let holders = Holders::of(&waits)?;
-        // Rereading the whole range that was empty lets one read answer all of a relay's fetches.
-        let after =
-            if self.is_reread(lane, &waits) { 0 } else { quiet.map_or(after, |quiet| quiet.after) };
-        let (now, mut rows) = (self.now(), LaneRows::default());
-        let mut is_idle = look.ready;
-        for row in waits {
-            let seq = seq_of(&row)?;
-            let Some(at) = wakes_at(&row).filter(|_| !holders.hold(&row, seq)) else { continue };
-            rows.first_retry = rows.first_retry.or(row.flag("holds_key").then_some(seq));
             if at > now {
-                rows.next_due = Some(rows.next_due.map_or(at, |next| next.min(at)));
-            } else if !known.contains(&seq) {
-                rows.due.push(Candidate { lane, seq, at: Some(at), row });
+                rows.next_due = Some(at);
+                break;
             }
-            is_idle &= at > now;
+            if !known.contains(&seq) {
+                rows.due.push(Candidate { lane, seq, entry: entry.clone(), row: None });
+            }
         }
-        if look.waiting && look.reading != Reading::Line {
-            self.withhold_overtakers(lane, &mut rows).await?;
+        // A delayed message goes after everything of its key that was sent before it fell due.
+        if rows.due.iter().any(|one| one.entry.key.is_some() && !one.entry.holds_key) {
+            state.next_poll = Duration::ZERO;
         }
         if look.ready {
-            is_idle &= !self.scan_ready(look, known, &holders, (lane, after), &mut rows).await?;
+            self.read_ready(look, known, asked, &mut state, &mut rows).await?;
         }
-        let mut quiet = self.quiet_lanes();
-        if is_idle && self.sends.load(Ordering::SeqCst) == sends {
-            let LaneRows { next_due, first_retry, .. } = rows;
-            let wait = next_due.map_or(QUIET_FOR, |at| self.time_until(at).min(QUIET_FOR));
-            let until = self.clock.since_boot() + wait;
-            quiet.insert(lane, Quiet { until, after, next_due, first_retry });
-        } else {
-            quiet.remove(&lane);
+        if !is_line {
+            self.withhold_overtakers(lane, &mut state.index, &mut rows).await?;
+        }
+        if state.is_behind {
+            rows.next_due = Some(now);
         }
         Ok(rows)
     }
 
     /// A row can be parked while an earlier row of its key is still ready. Due rows are fetched
     /// separately from ready ones, so it has to wait until that row is gone.
-    async fn withhold_overtakers(&self, lane: Lane, rows: &mut LaneRows) -> Result<()> {
-        let key_of = |row: &Row| row.maybe_text("order_key").map(str::to_owned);
-        let held_key = |one: &Candidate| key_of(&one.row).filter(|_| one.row.flag("holds_key"));
-        let keyed = rows.due.iter().filter(|one| held_key(one).is_some());
-        let Some(last) = keyed.map(|one| one.seq).max() else { return Ok(()) };
-        let (from, end) = (place(0), place(last));
-        let range = Range { after: Some(&from), end: Some(&end), ..Range::default() };
-        let mut first_ready: HashMap<String, i64> = HashMap::new();
-        for row in self.table.query(DOING, &ready(lane), range, SCAN_MAX).await? {
-            if let Some(key) = key_of(&row) {
-                first_ready.entry(key).or_insert(seq_of(&row)?);
-            }
-        }
+    async fn withhold_overtakers(
+        &self,
+        lane: Lane,
+        index: &mut Index,
+        rows: &mut LaneRows,
+    ) -> Result<()> {
         let due = rows.due.len();
-        rows.due.retain(|one| {
-            held_key(one)
-                .and_then(|key| first_ready.get(&key))
-                .is_none_or(|first| *first >= one.seq)
-        });
+        let mut after = index.ready.complete;
+        // Query only while the index cannot decide.
+        while let Some(last) = remove_overtakers(&index.ready, &mut rows.due)
+            && after < last
+            && index.ready.len() < ENTRIES_MAX
+        {
+            let indexed = index.ready.above(after).take_while(|(seq, _)| *seq < last).count();
+            after = self.ready_page(lane, index, after, indexed + AT_ONCE).await?.through;
+        }
         if rows.due.len() < due {
-            let again = later(self.now(), QUIET_FOR);
+            let again = later(self.now(), IDLE_POLL);
             rows.next_due = Some(rows.next_due.map_or(again, |next| next.min(again)));
         }
         Ok(())
     }
 
-    /// Reads ready rows up to the fetch's limit, which held and known rows do not count against.
-    /// Returns whether it met any row that is not held.
-    async fn scan_ready(
+    /// Reads ready rows up to the fetch's limits, which held and known rows do not count against.
+    async fn read_ready(
         &self,
         look: &Look,
         known: &HashSet<i64>,
-        holders: &Holders,
-        (lane, mut after): (Lane, i64),
+        LaneLook { lane, after }: LaneLook,
+        state: &mut LaneState,
         rows: &mut LaneRows,
-    ) -> Result<bool> {
-        let wanted = look.lane_rows_max.min(look.rows_max);
-        // One extra row shows whether any were left out.
-        let mut limit = wanted.saturating_add(known.iter().filter(|seq| **seq > after).count() + 1);
-        let mut any_free = false;
-        for _ in 0..=SCAN_MAX / SCAN_PAGE {
-            let from = place(after);
-            let range = Range { after: Some(&from), ..Range::default() };
-            let page = self.table.query(DOING, &ready(lane), range, limit).await?;
-            let is_last = page.len() < limit;
-            for row in page {
-                let seq = seq_of(&row)?;
-                let is_free = !holders.hold(&row, seq);
-                any_free |= is_free;
-                if is_free && !known.contains(&seq) {
-                    if rows.ready.len() == wanted {
-                        rows.cut_after = Some(after);
-                        return Ok(true);
-                    }
-                    rows.ready.push(Candidate { lane, seq, at: None, row });
-                }
-                after = seq;
-            }
-            if is_last {
-                return Ok(any_free);
-            }
-            limit = SCAN_PAGE;
-        }
-        rows.cut_after = Some(after);
-        Ok(any_free)
-    }
-
-    fn is_reread(&self, lane: Lane, waiting: &[Row]) -> bool {
+    ) -> Result<()> {
         let now = self.clock.since_boot();
-        let mut rereads = self.rereads.lock().unwrap_or_else(PoisonError::into_inner);
-        if waiting.iter().any(|row| row.flag("holds_key")) {
-            rereads.insert(lane, now + REREAD_FOR);
-            return true;
+        let floor = if now < state.rewind_until || state.was_empty { 0 } else { after };
+        let is_wanted = |index: &Index, seq: i64, entry: &Entry| {
+            seq > floor && !known.contains(&seq) && index.waiting.holder_of(seq, entry).is_none()
+        };
+        let from = state.index.ready.poll_from(after);
+        let polls = floor < i64::MAX && (now >= state.next_poll || from < state.polled_from);
+        let rows_max = look.lane_rows_max.min(look.rows_max);
+        let (index, mut cursor, mut bytes) = (&mut state.index, 0, 0_usize);
+        let ahead = index.ready.above(from).take(PAGE_ROWS);
+        let skipped = ahead.filter(|(seq, entry)| !is_wanted(index, *seq, entry)).count();
+        // One extra row shows whether any were left out.
+        let mut limit = rows_max.saturating_add(skipped + 1);
+        while cursor < i64::MAX {
+            let indexed =
+                index.ready.above(cursor).find(|(seq, entry)| is_wanted(index, *seq, entry));
+            let indexed = indexed.map(|(seq, _)| seq - 1);
+            if indexed.is_none() && index.ready.len() >= ENTRIES_MAX {
+                // The relay repeats a truncated fetch at once.
+                tokio::time::sleep(BUSY_POLL).await;
+                rows.cut_after = Some(index.ready.poll_from(i64::MAX));
+                return Ok(());
+            }
+            let start = indexed.into_iter().chain(polls.then_some(from.max(cursor))).min();
+            let Some(start) = start else { break };
+            let page = self.ready_page(lane, index, start, limit).await?;
+            state.was_empty = start == 0 && page.rows.is_empty();
+            for (seq, row) in page.rows {
+                let entry = Entry::of(&row);
+                if !is_wanted(index, seq, &entry) {
+                    continue;
+                }
+                if rows.ready.len() == rows_max || bytes > look.bytes_max {
+                    (rows.cut_after, state.next_poll) = (Some(seq - 1), Duration::ZERO);
+                    return Ok(());
+                }
+                bytes = bytes.saturating_add(entry.message_bytes);
+                rows.ready.push(Candidate { lane, seq, entry, row: Some(row) });
+            }
+            (cursor, limit) = (page.through, limit.saturating_mul(2));
         }
-        rereads.get(&lane).is_some_and(|until| *until > now)
+        if polls {
+            let pause = if rows.ready.is_empty() { IDLE_POLL } else { BUSY_POLL };
+            (state.polled_from, state.next_poll) = (from, self.clock.since_boot() + pause);
+        }
+        Ok(())
     }
 
-    async fn found(&self, candidate: &Candidate) -> Result<Found> {
-        let (row, now) = (&candidate.row, self.now());
-        let due = row.maybe_time("due_us");
-        let since = row.time("sent_us")?;
-        let since = due.map_or(since, |due| due.max(since));
-        let so_far = Duration::try_from(now.duration_since(since)).unwrap_or(Duration::ZERO);
+    /// Loads a candidate. Returns `None` if it changed since it was indexed.
+    async fn found(&self, candidate: &Candidate) -> Result<Option<Found>> {
+        let Candidate { lane, seq, entry, row } = candidate;
+        let waiting = match row {
+            Some(_) => None,
+            None => self.waiting_row(*lane, *seq).await?.filter(|row| Entry::of(row) == *entry),
+        };
+        let Some(row) = row.as_ref().or(waiting.as_ref()) else {
+            self.cache(*lane).state.lock().await.stale.insert(*seq);
+            return Ok(None);
+        };
+        let so_far = entry.since.and_then(|at| self.now().duration_since(at).try_into().ok());
         let content = match self.message_of(row).await? {
             Ok(message) => Content::Message(Arc::new(message)),
             Err(error) => Content::Undecodable(error.to_string()),
         };
-        Ok(Found {
-            seq: candidate.seq,
-            lane: candidate.lane,
-            key: row.maybe_text("order_key").map(Arc::from),
+        Ok(Some(Found {
+            seq: *seq,
+            lane: *lane,
+            key: entry.key.clone(),
             attempts: u32::try_from(row.count("attempt_count")).unwrap_or(u32::MAX),
-            blocker: row.flag("holds_key"),
-            waiting: candidate.at.is_some(),
-            age: Age { so_far, from: AgeFrom::Creation },
+            blocker: entry.holds_key,
+            waiting: waiting.is_some(),
+            age: Age { so_far: so_far.unwrap_or_default(), from: AgeFrom::Creation },
             content,
-        })
+        }))
     }
 
     /// A row's message, or why it is none.
@@ -240,6 +238,11 @@ impl DynamoDbStore {
             None => row.bytes("body_bytes").map(Bytes::copy_from_slice).unwrap_or_default(),
         };
         let read = || -> Result<Message> {
+            let (found, size) = (body.len() as u64, row.count("body_size"));
+            if found != size {
+                return Err(Error::new(ErrorKind::Corrupt, "reading a message")
+                    .detail(format!("the stored body has {found} of {size} bytes")));
+            }
             Message::restore(StoredMessage {
                 id: row.text("msg_id")?,
                 source: row.text("msg_source")?,
@@ -254,39 +257,23 @@ impl DynamoDbStore {
     }
 }
 
-/// When a row is to be tried: none where it is ready, or stands in quarantine.
-pub(super) fn wakes_at(row: &Row) -> Option<Timestamp> {
-    if row.maybe_text("quarantine_why").is_some() {
-        return None;
-    }
-    row.maybe_time("retry_us").or_else(|| row.maybe_time("due_us"))
-}
-
-/// Rows that hold their keys' later ones: by key, where the first one stands.
-pub(super) struct Holders(HashMap<String, Vec<i64>>);
-
-impl Holders {
-    pub(super) fn of<'a>(waiting: impl IntoIterator<Item = &'a Row>) -> Result<Self> {
-        let mut holders: HashMap<String, Vec<i64>> = HashMap::new();
-        for row in waiting.into_iter().filter(|row| row.flag("holds_key")) {
-            if let Some(key) = row.maybe_text("order_key") {
-                holders.entry(key.to_owned()).or_default().push(seq_of(row)?);
-            }
+/// Removes holders that come after a ready row of their key. Returns the last remaining holder.
+fn remove_overtakers(ready: &Ready, due: &mut Vec<Candidate>) -> Option<i64> {
+    let last_holder = |due: &[Candidate]| {
+        due.iter().filter(|one| one.entry.held_key().is_some()).map(|one| one.seq).max()
+    };
+    let last = last_holder(due)?;
+    let mut first_ready = HashMap::new();
+    for (seq, entry) in ready.above(0).take_while(|(seq, _)| *seq < last) {
+        if let Some(key) = &entry.key {
+            first_ready.entry(Arc::clone(key)).or_insert(seq);
         }
-        Ok(Self(holders))
     }
-
-    /// The row that this one waits for. One that falls due for the first time stands behind all that has
-    /// failed; every other one behind those with a lower place.
-    pub(super) fn before(&self, row: &Row, seq: i64) -> Option<i64> {
-        let held = self.0.get(row.maybe_text("order_key")?)?;
-        let is_new = row.maybe_time("due_us").is_some() && row.maybe_time("retry_us").is_none();
-        held.iter().copied().filter(|other| if is_new { *other != seq } else { *other < seq }).min()
-    }
-
-    pub(super) fn hold(&self, row: &Row, seq: i64) -> bool {
-        self.before(row, seq).is_some()
-    }
+    due.retain(|one| {
+        let first = one.entry.held_key().and_then(|key| first_ready.get(key));
+        first.is_none_or(|first| *first >= one.seq)
+    });
+    last_holder(due)
 }
 
 /// Rows taken so far, against the bounds of a look.
@@ -309,7 +296,7 @@ impl Basket<'_> {
         }
         if self.look.waiting {
             let mut due: Vec<_> = lanes.iter().flat_map(|lane| &lane.due).collect();
-            due.sort_unstable_by_key(|one| (one.at, one.seq));
+            due.sort_unstable_by_key(|one| (one.entry.wakes_at, one.seq));
             if !self.take(due, rows_max.saturating_add(self.sight.rows.len())).await? {
                 self.sight.next_due_in = Some(Duration::ZERO);
             }
@@ -323,7 +310,9 @@ impl Basket<'_> {
         let Some(newest) = in_seq_order(first_pass).last().map(|one| one.seq) else {
             return Ok(());
         };
-        self.store.has_sent();
+        for asked in &self.look.lanes {
+            self.store.cache(asked.lane).expect_ready();
+        }
         let lanes = self.store.read_lanes(self.look).await?;
         let cut = lanes
             .iter()
@@ -340,16 +329,22 @@ impl Basket<'_> {
 
     /// Takes rows until the result has `rows_max` rows or too many bytes. Returns whether all fit.
     async fn take(&mut self, candidates: Vec<&Candidate>, rows_max: usize) -> Result<bool> {
-        for one in candidates {
-            let (taken, bytes) =
-                (self.sight.rows.len(), self.bytes.saturating_add(size_of(&one.row)));
+        let mut fitting = 0;
+        for one in &candidates {
+            let taken = self.sight.rows.len() + fitting;
+            let bytes = self.bytes.saturating_add(one.entry.message_bytes);
             if taken >= rows_max || (bytes > self.look.bytes_max && taken > 0) {
-                return Ok(false);
+                break;
             }
-            self.bytes = bytes;
-            self.sight.rows.push(self.store.found(one).await?);
+            (self.bytes, fitting) = (bytes, fitting + 1);
         }
-        Ok(true)
+        for batch in candidates[..fitting].chunks(AT_ONCE) {
+            for found in try_join_all(batch.iter().map(|one| self.store.found(one))).await? {
+                let Some(found) = found else { return Ok(false) };
+                self.sight.rows.push(found);
+            }
+        }
+        Ok(fitting == candidates.len())
     }
 }
 
@@ -364,9 +359,4 @@ fn in_seq_order(lanes: &[LaneRows]) -> Vec<&Candidate> {
     let mut rows: Vec<_> = all.filter(|one| one.seq <= end).collect();
     rows.sort_unstable_by_key(|one| one.seq);
     rows
-}
-
-fn size_of(row: &Row) -> usize {
-    let body = usize::try_from(row.count("body_size")).unwrap_or(usize::MAX);
-    body.saturating_add(row.maybe_text("headers_json").map_or(0, str::len))
 }

@@ -4,12 +4,16 @@
 //! caller's transaction. `docs/explanation/dynamodb.md` explains which operations are atomic.
 
 mod admin;
+mod backlog;
 mod barrier;
+mod cache;
 mod driver;
 mod error;
 mod inbox;
+mod index;
 mod lease;
 mod look;
+mod notice;
 mod options;
 mod rows;
 mod schema;
@@ -18,6 +22,7 @@ mod settle;
 mod sql;
 mod step;
 mod store;
+mod sweep;
 mod table;
 
 pub(crate) use driver::DynamoDbDriver;

@@ -6,23 +6,23 @@ use sendoff_core::{Error, Result};
 
 const DOING: &str = "reading the address of a DynamoDB table";
 
-/// Where the table is, and how it is used. [`DynamoDbOptions::parse`] reads an address.
+/// Connection options. [`DynamoDbOptions::parse`] reads them from a URL.
 #[derive(Debug, Clone)]
 pub struct DynamoDbOptions {
     /// The region, such as `eu-central-1`.
     pub region: String,
     /// The table's name.
     pub table: String,
-    /// Another endpoint than the region's, such as a local server's.
+    /// Overrides the region's endpoint, for example with a local server.
     pub endpoint: Option<String>,
-    /// Other credentials than those that Amazon's own programs find.
+    /// Overrides the default AWS credential chain.
     pub credentials: Option<Credentials>,
-    /// DynamoDB tells no time, so it is this machine's: hosts of one table keep their clocks together.
+    /// DynamoDB has no server clock, so hosts that share a table must keep theirs in sync.
     pub clock: Clock,
 }
 
 impl DynamoDbOptions {
-    /// A table.
+    /// Default options for a table.
     #[must_use]
     pub fn new(region: impl Into<String>, table: impl Into<String>) -> Self {
         Self {
@@ -34,7 +34,7 @@ impl DynamoDbOptions {
         }
     }
 
-    /// Reads `dynamodb://region/table`, with `?endpoint=http://host:port` for a server of one's own.
+    /// Reads `dynamodb://region/table`, with `?endpoint=http://host:port` for a local server.
     ///
     /// ```
     /// use sendoff_stores::dynamodb::DynamoDbOptions;
@@ -44,7 +44,7 @@ impl DynamoDbOptions {
     /// ```
     ///
     /// # Errors
-    /// [`sendoff_core::ErrorKind::Invalid`] where it is no such address, or no table can have the name.
+    /// [`sendoff_core::ErrorKind::Invalid`] if the URL or the table name is invalid.
     pub fn parse(url: &str) -> Result<Self> {
         let wrong =
             |what: &str| Err(Error::invalid(DOING, what).advice("write dynamodb://region/table"));
@@ -74,7 +74,7 @@ impl DynamoDbOptions {
         Ok(options)
     }
 
-    /// The address, for people.
+    /// The URL shown in logs and errors.
     #[must_use]
     pub fn address(&self) -> String {
         format!("dynamodb://{}/{}", self.region, self.table)

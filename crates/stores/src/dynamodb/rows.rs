@@ -95,6 +95,16 @@ impl Row {
         self.maybe_time(ENDS).is_none_or(|ends| ends > now)
     }
 
+    /// The approximate stored size.
+    pub(super) fn size_bytes(&self) -> usize {
+        let size = |value: &AttributeValue| match value {
+            AttributeValue::S(text) => text.len(),
+            AttributeValue::B(blob) => blob.as_ref().len(),
+            _ => 10,
+        };
+        self.0.iter().map(|(name, value)| name.len() + size(value)).sum()
+    }
+
     pub(super) fn key(&self) -> Result<Key> {
         Ok(Key::new(self.text(PARTITION)?, self.bytes(SORT)?))
     }

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use aws_sdk_dynamodb::types::{
-    AttributeDefinition, BillingMode, KeySchemaElement, KeyType, ScalarAttributeType, TableStatus,
-    TimeToLiveSpecification, TimeToLiveStatus,
+    AttributeDefinition, BillingMode, KeySchemaElement, KeyType, ScalarAttributeType,
+    TableDescription, TableStatus, TimeToLiveSpecification, TimeToLiveStatus,
 };
-use sendoff_core::store::{Schema, SchemaState};
+use sendoff_core::store::doctor::{Limits, judge_schema};
+use sendoff_core::store::{Doctor, Finding, Schema, SchemaState};
 use sendoff_core::{Error, ErrorKind, Result};
 
 use super::error::{NO_TABLE, code, failed};
@@ -21,6 +23,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 const MAKING: &str = "creating the table";
 const READING: &str = "describing the table";
+const ONE_REGION: &str =
+    "run all hosts and commands in one region: transactions and leases do not span regions";
 
 impl DynamoDbStore {
     /// Makes the table where it is not there, and switches its time to live on. Safe twice and at once.
@@ -111,24 +115,51 @@ impl DynamoDbStore {
         }
     }
 
+    async fn describe(&self) -> Result<Option<TableDescription>> {
+        let call = self.table.client().await?.describe_table().table_name(&self.table.name);
+        match call.send().await {
+            Ok(found) => Ok(found.table),
+            Err(error) if code(&error) == Some(NO_TABLE) => Ok(None),
+            Err(error) => Err(failed(READING, &self.table.address, error)),
+        }
+    }
+
     /// Whether the table is what this program needs.
     pub(super) async fn table_schema(&self) -> Result<Schema> {
+        let table = self.describe().await?;
+        if let Some(regions) = table.as_ref().and_then(replica_regions) {
+            tracing::warn!(
+                store = self.table.address,
+                regions,
+                "this is a global table; {ONE_REGION}"
+            );
+        }
+        self.schema_of(table.as_ref()).await
+    }
+
+    async fn findings(&self) -> Result<Vec<Finding>> {
+        let table = self.describe().await?;
+        let schema = self.schema_of(table.as_ref()).await?;
+        if schema.state != SchemaState::Current {
+            return Ok(vec![Finding { check: "reachable", ..judge_schema(&schema) }]);
+        }
+        let mut findings = vec![Finding::ok("table", "reachable and migrated")];
+        findings.extend(table.as_ref().and_then(replica_regions).map(|regions| {
+            Finding::warning("global-table", format!("replicated to {regions}"), ONE_REGION)
+        }));
+        Ok(findings)
+    }
+
+    async fn schema_of(&self, table: Option<&TableDescription>) -> Result<Schema> {
         let schema = |version, state, missing: Vec<String>| {
             Ok(Schema { version, needed: VERSION, state, missing, changed: Vec::new() })
         };
-        let found =
-            self.table.client().await?.describe_table().table_name(&self.table.name).send().await;
-        let table = match found {
-            Ok(found) => found.table,
-            Err(error) if code(&error) == Some(NO_TABLE) => {
-                let missing = vec![format!("the table {}", self.table.name)];
-                return schema(0, SchemaState::Missing, missing);
-            }
-            Err(error) => return Err(failed(READING, &self.table.address, error)),
+        let Some(table) = table else {
+            return schema(0, SchemaState::Missing, vec![format!("the table {}", self.table.name)]);
         };
         let keys: Vec<(String, String)> = table
+            .attribute_definitions()
             .iter()
-            .flat_map(|table| table.attribute_definitions())
             .map(|one| (one.attribute_name.clone(), one.attribute_type.as_str().to_owned()))
             .collect();
         let has = |name: &str, holds: &str| keys.contains(&(name.to_owned(), holds.to_owned()));
@@ -145,5 +176,21 @@ impl DynamoDbStore {
             return schema(VERSION, SchemaState::Missing, missing);
         }
         schema(VERSION, SchemaState::Current, Vec::new())
+    }
+}
+
+/// The regions of a global table.
+fn replica_regions(table: &TableDescription) -> Option<String> {
+    let regions: Vec<_> = table.replicas().iter().filter_map(|one| one.region_name()).collect();
+    (!regions.is_empty()).then(|| regions.join(", "))
+}
+
+#[async_trait]
+impl Doctor for DynamoDbStore {
+    async fn examine(&self, _limits: &Limits) -> Vec<Finding> {
+        self.findings().await.unwrap_or_else(|error| {
+            let next = error.what_next().unwrap_or("check the URL and network access to AWS");
+            vec![Finding::failure("reachable", error.to_string(), next)]
+        })
     }
 }

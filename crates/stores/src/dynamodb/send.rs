@@ -25,9 +25,8 @@ const PAIR_PARTITIONS: u16 = 64;
 const BODY_INLINE_MAX: usize = 64 << 10;
 /// The bytes of a row of a larger one.
 const BODY_PART: usize = 320 << 10;
-/// Journals, and how many of them one sweep looks at.
+/// The partition that lists committed journals.
 const JOURNALS: &str = "j";
-const SWEEP_MAX: usize = 25;
 /// Rows of a journal that are read at once, and put in their places at once.
 const PAGE: usize = 200;
 const AT_ONCE: usize = 8;
@@ -47,6 +46,18 @@ pub(super) struct Queued {
 }
 
 impl Queued {
+    pub(super) fn lane(&self) -> Lane {
+        Lane(u16::try_from(self.pair.count("lane_no")).unwrap_or(0))
+    }
+
+    pub(super) fn seq(&self) -> i64 {
+        self.pair.maybe_number("seq_no").unwrap_or(0)
+    }
+
+    pub(super) fn is_delayed(&self) -> bool {
+        self.row.maybe_number("due_us").is_some()
+    }
+
     fn inline_bytes(&self) -> usize {
         self.row.bytes("body_bytes").map_or(0, <[u8]>::len)
             + self.row.maybe_text("headers_json").map_or(0, str::len)
@@ -150,7 +161,7 @@ impl DynamoDbStore {
         Ok(Queued { pair, row })
     }
 
-    /// Reads a body that has rows of its own.
+    /// Reads what is left of a body that has rows of its own. The caller checks its size.
     pub(super) async fn large_body(&self, at: &str) -> Result<Vec<u8>> {
         let rows = self
             .table
@@ -158,7 +169,7 @@ impl DynamoDbStore {
             .await?;
         let mut body = Vec::new();
         for row in rows {
-            body.extend_from_slice(row.bytes("body_part")?);
+            body.extend_from_slice(row.bytes("body_part").unwrap_or_default());
         }
         Ok(body)
     }
@@ -201,9 +212,10 @@ impl DynamoDbStore {
         for tries in 0..6 {
             let mut parts: Vec<Part> = queued.parts(&self.free())?.into_iter().collect();
             parts.extend(more.clone());
+            parts.extend(self.notices([&queued]));
             match self.table.transact(DOING, &parts).await? {
                 Ended::Done => {
-                    self.has_sent();
+                    self.enqueued(&[queued]).await;
                     return Ok(());
                 }
                 // The pair is there: it was sent.
@@ -297,10 +309,12 @@ impl DynamoDbStore {
                 parts.extend(queued.parts(&self.free())?);
                 parts.push(done.clone());
             }
+            let sent: Vec<Queued> = batch.iter().map(|(queued, _)| queued.clone()).collect();
+            parts.extend(self.notices(&sent));
             // DynamoDB rejects a transaction that touches an item twice.
             let distinct = parts.iter().map(|part| &part.key).collect::<HashSet<_>>().len();
             if distinct == parts.len() && self.table.transact(DOING, &parts).await? == Ended::Done {
-                self.has_sent();
+                self.enqueued(&sent).await;
                 continue;
             }
             // A duplicate, or another process is moving the same journal.
@@ -313,13 +327,13 @@ impl DynamoDbStore {
 
     /// Goes on with the journals of calls that died.
     pub(super) async fn sweep_journals(&self) -> Result<()> {
-        let now = self.now();
-        for row in self.table.query(RELEASING, JOURNALS, Range::default(), SWEEP_MAX).await? {
-            if later(row.time("made_us")?, LEASE) <= now {
-                self.release(&row.key()?).await?;
+        let finish = |row: Row| async move {
+            if later(row.time("made_us")?, LEASE) > self.now() {
+                return Ok(());
             }
-        }
-        Ok(())
+            Box::pin(self.release(&row.key()?)).await
+        };
+        self.sweep_partition(RELEASING, JOURNALS, None, finish).await
     }
 }
 

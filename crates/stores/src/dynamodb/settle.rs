@@ -1,18 +1,21 @@
-//! Verdicts on messages of the queue.
+//! Writes publish results.
 //!
-//! That a message was handled is a fact: its row is deleted whoever holds the lane by now. Everything else
-//! moves the row, in one transaction with a check that the lane is still the relay's.
+//! A published row is deleted whoever owns the lane. Other results move the row to the waiting
+//! partition, in a transaction that checks the lease. Transactions that check the same row conflict,
+//! so each lane runs one at a time. A result that cannot be written does not stop the others.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 
-use futures_util::{StreamExt, TryStreamExt, stream};
-use sendoff_core::Result;
+use futures_util::future::{join_all, try_join_all};
 use sendoff_core::lane::Lane;
 use sendoff_core::store::{Outcome, RelayId, Settled, Verdict};
+use sendoff_core::{Error, ErrorKind, Result};
 
+use super::cache::AT_ONCE;
+use super::error::is_outage;
+use super::index::Entry;
 use super::lease::{fence, lane_key};
-use super::look::REREAD_FOR;
+use super::notice::Notice;
 use super::rows::{Key, Row, micros, number, text};
 use super::send::{pause, place, ready, waiting};
 use super::sql::{self, PARTITION};
@@ -20,16 +23,16 @@ use super::store::{DynamoDbStore, later};
 use super::table::{Act, Ended, Part, Said};
 
 const DOING: &str = "settling messages";
-/// Verdicts that are written at once.
-const AT_ONCE: usize = 16;
-/// How often a row is moved anew that another call was at.
+/// Attempts of a transaction whose rows another call is changing.
 const TRIES_MAX: u32 = 6;
 
-/// What became of one verdict.
-enum Done {
-    Published,
-    Changed,
-    Fenced,
+/// The lease under which a group of results was produced.
+#[derive(Clone, Copy)]
+struct Lease<'a> {
+    relay: &'a str,
+    lane: Lane,
+    epoch: i64,
+    is_current: bool,
 }
 
 impl DynamoDbStore {
@@ -38,65 +41,91 @@ impl DynamoDbStore {
         relay: &RelayId,
         verdicts: &[Verdict],
     ) -> Result<Settled> {
-        let lanes = self.lanes().await?;
-        let mut settled = Settled::default();
-        let mut published: BTreeMap<Lane, i64> = BTreeMap::new();
-        let mut writes = Vec::with_capacity(verdicts.len());
+        let (relay, lanes) = (relay.as_str(), self.lanes().await?);
+        let mut groups: BTreeMap<(Lane, i64), Vec<&Verdict>> = BTreeMap::new();
         for verdict in verdicts {
-            writes.push(self.settle_one(relay.as_str(), verdict));
+            groups.entry((verdict.lane, verdict.epoch)).or_default().push(verdict);
         }
-        let done: Result<Vec<Done>> = stream::iter(writes).buffered(AT_ONCE).try_collect().await;
-        // Held rows may be free now, even if only some of the writes succeeded.
-        self.has_sent();
-        for (verdict, done) in verdicts.iter().zip(done?) {
-            let is_owner = lanes
-                .iter()
-                .any(|one| one.is_leased_to(relay.as_str(), verdict.lane, verdict.epoch));
-            if !is_owner || matches!(done, Done::Fenced) {
-                settled.fenced.push(verdict.seq);
-            }
-            if matches!(done, Done::Published) {
-                settled.published += 1;
-                *published.entry(verdict.lane).or_default() += 1;
-            }
+        let mut writes = Vec::new();
+        for (&(lane, epoch), group) in &groups {
+            let is_current = lanes.iter().any(|one| one.is_leased_to(relay, lane, epoch));
+            writes.push(self.settle_lane(Lease { relay, lane, epoch, is_current }, group));
         }
-        for (lane, count) in published {
-            let tally = Said::with(sql::TALLY, vec![(":count", number(count))]);
-            self.table.update(DOING, &lane_key(lane), &tally, None).await?;
+        let mut settled = Settled::default();
+        for lane in join_all(writes).await {
+            let lane = lane?;
+            settled.published += lane.published;
+            settled.fenced.extend(lane.fenced);
         }
+        settled.fenced.sort_unstable();
         Ok(settled)
     }
 
-    async fn settle_one(&self, me: &str, verdict: &Verdict) -> Result<Done> {
-        match &verdict.outcome {
-            Outcome::Published { .. } => self.published(verdict).await,
-            // It is passed over by looks as long as something holds it.
-            Outcome::Held => Ok(Done::Changed),
-            _ => self.moved(me, verdict).await,
-        }
-    }
-
-    async fn published(&self, verdict: &Verdict) -> Result<Done> {
-        for partition in [ready(verdict.lane), waiting(verdict.lane)] {
-            let key = Key::new(partition, place(verdict.seq));
-            let Some(row) = self.table.delete(DOING, &key).await? else { continue };
-            self.forget_body(&row).await?;
-            if row.flag("holds_key") {
-                self.let_go(verdict.lane);
+    async fn settle_lane(&self, lease: Lease<'_>, verdicts: &[&Verdict]) -> Result<Settled> {
+        let (mut published, mut failed) = (Vec::new(), Vec::new());
+        for verdict in verdicts {
+            match verdict.outcome {
+                Outcome::Published { .. } => published.push(verdict.seq),
+                // Holds are derived, not stored.
+                Outcome::Held => {}
+                _ => failed.push(*verdict),
             }
-            return Ok(Done::Published);
         }
-        Ok(Done::Changed)
+        let published = self.delete_published(lease, &published).await;
+        let fenced = if lease.is_current {
+            self.move_failed(lease, &failed).await?
+        } else {
+            verdicts.iter().map(|verdict| verdict.seq).collect()
+        };
+        Ok(Settled { published: published?, fenced, released: 0 })
     }
 
-    /// What was held in a lane is found by the next look at it.
-    pub(super) fn let_go(&self, lane: Lane) {
-        let until = self.clock.since_boot() + REREAD_FOR;
-        self.rereads.lock().unwrap_or_else(PoisonError::into_inner).insert(lane, until);
+    /// Returns how many rows were deleted.
+    async fn delete_published(&self, lease: Lease<'_>, seqs: &[i64]) -> Result<u64> {
+        let (mut count, mut result) = (0_u32, Ok(()));
+        for batch in seqs.chunks(AT_ONCE) {
+            let deleted = join_all(batch.iter().map(|seq| self.delete_message(lease, *seq))).await;
+            let is_down = deleted.iter().all(|one| one.as_ref().is_err_and(is_outage));
+            for one in deleted {
+                result = result.and(one.map(|existed| count += u32::from(existed)));
+            }
+            if is_down {
+                break;
+            }
+        }
+        let tally = Said::with(sql::TALLY, vec![(":count", number(count.into()))]);
+        // Retrying the settlement would not restore the count, because the rows are gone.
+        if count > 0
+            && let Err(error) = self.table.update(DOING, &lane_key(lease.lane), &tally, None).await
+        {
+            tracing::warn!(%error, count, "could not update the count of published messages");
+        }
+        result.map(|()| count.into())
+    }
+
+    async fn delete_message(&self, lease: Lease<'_>, seq: i64) -> Result<bool> {
+        let lane = lease.lane;
+        let mut row = self.table.delete(DOING, &Key::new(ready(lane), place(seq))).await?;
+        if row.is_none() {
+            row = self.table.delete(DOING, &Key::new(waiting(lane), place(seq))).await?;
+            if !lease.is_current {
+                self.notify(lane, Notice::Waiting(vec![seq])).await;
+            }
+        }
+        {
+            let index = &mut self.cache(lane).state.lock().await.index;
+            index.ready.remove(seq);
+            index.waiting.remove(seq);
+        }
+        let Some(row) = row else { return Ok(false) };
+        if let Err(error) = self.forget_body(&row).await {
+            tracing::warn!(%error, seq, "could not delete the body of a published message");
+        }
+        Ok(true)
     }
 
     /// The row of a position, wherever it stands.
-    pub(super) async fn row_at(&self, lane: Lane, seq: i64) -> Result<Option<Row>> {
+    async fn row_at(&self, lane: Lane, seq: i64) -> Result<Option<Row>> {
         for partition in [ready(lane), waiting(lane)] {
             if let Some(row) = self.table.get(DOING, &Key::new(partition, place(seq))).await? {
                 return Ok(Some(row));
@@ -105,37 +134,61 @@ impl DynamoDbStore {
         Ok(None)
     }
 
-    async fn moved(&self, me: &str, verdict: &Verdict) -> Result<Done> {
-        for tries in 0..TRIES_MAX {
-            let Some(row) = self.row_at(verdict.lane, verdict.seq).await? else {
-                return Ok(Done::Changed);
-            };
-            let changed = self.changed(row.clone(), &verdict.outcome);
-            let mut parts = vec![fence(me, verdict.lane, verdict.epoch)];
-            parts.extend(self.moving(&row, changed, verdict.lane)?);
-            match self.table.transact(DOING, &parts).await? {
-                Ended::Done => return Ok(Done::Changed),
-                Ended::Unmet(0) => return Ok(Done::Fenced),
-                Ended::Unmet(_) | Ended::InTheWay => tokio::time::sleep(pause(tries)).await,
+    /// Returns the seqs that were fenced.
+    async fn move_failed(&self, lease: Lease<'_>, verdicts: &[&Verdict]) -> Result<Vec<i64>> {
+        let (mut fenced, mut result) = (Vec::new(), Ok(()));
+        let mut batches: Vec<_> = verdicts.chunks(AT_ONCE).rev().collect();
+        while let Some(batch) = batches.pop() {
+            match self.move_batch(lease, batch).await {
+                Ok(true) => {}
+                Ok(false) => fenced.extend(batch.iter().map(|verdict| verdict.seq)),
+                Err(error) if is_outage(&error) => return Err(error),
+                // One row may be the cause, or the batch may be too large.
+                Err(_) if batch.len() > 1 => batches.extend(batch.chunks(1).rev()),
+                Err(error) => result = Err(error),
             }
         }
-        Err(sendoff_core::Error::new(sendoff_core::ErrorKind::Conflict, DOING)
-            .subject(&self.table.address))
+        result.map(|()| fenced)
     }
 
-    /// The parts of a transaction that put a changed row among those that wait.
-    pub(super) fn moving(&self, from: &Row, mut row: Row, lane: Lane) -> Result<Vec<Part>> {
-        let key = from.key()?;
-        row.set(PARTITION, text(waiting(lane)));
-        let there = Some(Said::plain(sql::IS_THERE));
-        let to = row.key()?;
-        if to == key {
-            return Ok(vec![Part { key: to, act: Act::Put(row), condition: there }]);
+    /// Moves rows in one transaction. Returns `false` if the lease was lost.
+    async fn move_batch(&self, lease: Lease<'_>, batch: &[&Verdict]) -> Result<bool> {
+        let lane = lease.lane;
+        for tries in 0..TRIES_MAX {
+            let rows = try_join_all(batch.iter().map(|one| self.row_at(lane, one.seq))).await?;
+            let (mut parts, mut moved) = (vec![fence(lease.relay, lane, lease.epoch)], Vec::new());
+            for (verdict, row) in batch.iter().zip(rows) {
+                let Some(row) = row else { continue };
+                let from = row.key()?;
+                let row = self.changed(row, &verdict.outcome).with(PARTITION, text(waiting(lane)));
+                moved.push((verdict.seq, Entry::of(&row)));
+                let (key, mut condition) = (row.key()?, Some(Said::plain(sql::IS_THERE)));
+                if key != from {
+                    parts.push(Part { key: from, act: Act::Delete, condition: condition.take() });
+                }
+                parts.push(Part { key, act: Act::Put(row), condition });
+            }
+            if moved.is_empty() {
+                return Ok(true);
+            }
+            let mut state = self.cache(lane).state.lock().await;
+            // The transaction may commit even if this call fails or is cancelled.
+            state.stale.extend(moved.iter().map(|(seq, _)| *seq));
+            match self.table.transact(DOING, &parts).await? {
+                Ended::Done => {
+                    for (seq, entry) in moved {
+                        state.stale.remove(&seq);
+                        state.index.ready.remove(seq);
+                        state.index.waiting.insert(seq, entry);
+                    }
+                    return Ok(true);
+                }
+                Ended::Unmet(0) => return Ok(false),
+                Ended::Unmet(_) | Ended::InTheWay => drop(state),
+            }
+            tokio::time::sleep(pause(tries)).await;
         }
-        Ok(vec![
-            Part { key, act: Act::Delete, condition: there },
-            Part { key: to, act: Act::Put(row), condition: None },
-        ])
+        Err(Error::new(ErrorKind::Conflict, DOING).subject(&self.table.address))
     }
 
     fn changed(&self, mut row: Row, outcome: &Outcome) -> Row {

@@ -58,8 +58,13 @@ pub(super) const REQUEUE: &str = "SET requeued_us = :at";
 pub(super) const MAY_REQUEUE: &str = "attribute_exists(pk) AND attribute_not_exists(requeued_us)";
 pub(super) const IS_REQUEUED: &str = "attribute_exists(requeued_us)";
 
+/// Requeuing a quarantined message of the queue.
+pub(super) const RETRY_NOW: &str =
+    "SET attempt_count = :zero, retry_us = :now REMOVE quarantine_why, quarantined_us";
+pub(super) const IS_QUARANTINED: &str = "attribute_exists(quarantine_why)";
+
 /// Lanes of the queue: renewed, given back, taken.
-pub(super) const LANE_RENEW: &str = "SET lane_until_us = :until";
+pub(super) const LANE_RENEW: &str = "SET lane_until_us = :until, lane_summary = :summary";
 pub(super) const LANE_IS_MINE: &str = "lane_owner = :me AND lane_epoch = :epoch";
 pub(super) const LANE_GIVE: &str = "REMOVE lane_owner, lane_until_us";
 pub(super) const LANE_TAKE: &str =

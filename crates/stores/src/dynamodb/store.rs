@@ -1,8 +1,7 @@
 //! The store, and the relay's side of its queue. What it does is in `lease`, `look` and `settle`.
 
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -16,8 +15,10 @@ use sendoff_core::store::{
 use sendoff_core::time::{Clock, Timestamp};
 use sendoff_core::{Message, Result};
 
+use super::cache::LaneCache;
 use super::inbox::Keeps;
 use super::options::DynamoDbOptions;
+use super::send::LANES;
 use super::table::Table;
 
 /// A DynamoDB table that holds a host's items, barriers and queue.
@@ -29,26 +30,12 @@ pub struct DynamoDbStore {
     pub(super) clock: Clock,
     /// The last position that was given out by this process.
     last_seq: AtomicI64,
-    /// Lanes in which a key was let go lately: until when they are read from the front.
-    pub(super) rereads: Mutex<HashMap<Lane, Duration>>,
-    quiet: Mutex<HashMap<Lane, Quiet>>,
-    /// Goes up with everything that may have put something into the queue.
-    pub(super) sends: AtomicU64,
+    caches: Box<[LaneCache; LANES as usize]>,
     /// When deadlines are looked for again.
     pub(super) next_deadlines: Mutex<Duration>,
     pub(super) keys: Option<Arc<dyn KeySource>>,
     /// How long the inbox keeps admissions, as it was read last.
     pub(super) keeps: Mutex<Option<Keeps>>,
-}
-
-/// A lane that had nothing to publish. Reads cost money, so it is not read again for a moment.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Quiet {
-    pub(super) until: Duration,
-    /// Nothing is known about ready rows at or below this seq.
-    pub(super) after: i64,
-    pub(super) next_due: Option<Timestamp>,
-    pub(super) first_retry: Option<i64>,
 }
 
 impl DynamoDbStore {
@@ -59,9 +46,7 @@ impl DynamoDbStore {
             table: Table::new(options),
             clock: options.clock.clone(),
             last_seq: AtomicI64::new(0),
-            rereads: Mutex::default(),
-            quiet: Mutex::default(),
-            sends: AtomicU64::new(0),
+            caches: Box::default(),
             next_deadlines: Mutex::default(),
             keys: None,
             keeps: Mutex::default(),
@@ -80,14 +65,13 @@ impl DynamoDbStore {
         self.clock.now()
     }
 
-    /// Something may be in the queue now.
-    pub(super) fn has_sent(&self) {
-        self.sends.fetch_add(1, Ordering::SeqCst);
-        self.quiet_lanes().clear();
+    pub(super) fn cache(&self, lane: Lane) -> &LaneCache {
+        &self.caches[usize::from(lane.0 % LANES)]
     }
 
-    pub(super) fn quiet_lanes(&self) -> MutexGuard<'_, HashMap<Lane, Quiet>> {
-        self.quiet.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The lowest seq that could have been assigned `age` ago.
+    pub(super) fn seq_before(&self, age: Duration) -> i64 {
+        self.now().checked_sub(age).map_or(0, |at| at.as_microsecond() << 10)
     }
 
     /// A position behind every one that this process has given out, and about in the order of time

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use aws_sdk_dynamodb::Client;
+use aws_sdk_dynamodb::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_dynamodb::operation::transact_write_items::TransactWriteItemsError;
 use aws_sdk_dynamodb::types::{
     AttributeValue, ConditionCheck, Delete, Put, PutRequest, ReturnValue, Select,
@@ -27,10 +28,13 @@ pub(super) const PARTS_MAX: usize = 100;
 const BATCH_MAX: usize = 25;
 /// How often what a batch left undone is asked for again.
 const BATCH_TRIES: u32 = 8;
-/// How often a transaction is tried that others are in the way of.
+/// Attempts of a write that conflicts with a transaction.
 const TRANSACT_TRIES: u32 = 8;
-/// The most pages of one read: each has at most 1 MB.
-const PAGES_MAX: usize = 64;
+/// Repeats of a transaction that is still in progress. The pauses add up to 6.35 s, because DynamoDB
+/// recovers a stuck transaction on a request that comes more than 5 s after the first.
+const IN_PROGRESS_TRIES: u32 = 7;
+const IN_PROGRESS: &str = "TransactionInProgressException";
+const CONFLICT: &str = "TransactionConflictException";
 
 /// A condition, or an update: its text with its values.
 #[derive(Debug, Clone, PartialEq)]
@@ -133,14 +137,16 @@ impl Table {
     /// Writes a row, whatever is there.
     pub(super) async fn put(&self, doing: &'static str, row: Row) -> Result<()> {
         let call = self.client().await?.put_item().table_name(&self.name).set_item(Some(row.0));
-        call.send().await.map(drop).map_err(|error| failed(doing, &self.address, error))
+        let written = retry_conflicts(|| call.clone().send()).await;
+        written.map(drop).map_err(|error| failed(doing, &self.address, error))
     }
 
     /// Deletes a row; gives it back where it was there.
     pub(super) async fn delete(&self, doing: &'static str, key: &Key) -> Result<Option<Row>> {
         let call = self.client().await?.delete_item().table_name(&self.name);
         let call = call.set_key(Some(key.attributes())).return_values(ReturnValue::AllOld);
-        let gone = call.send().await.map_err(|error| failed(doing, &self.address, error))?;
+        let gone = retry_conflicts(|| call.clone().send()).await;
+        let gone = gone.map_err(|error| failed(doing, &self.address, error))?;
         Ok(gone.attributes.filter(|row| !row.is_empty()).map(Row))
     }
 
@@ -159,7 +165,7 @@ impl Table {
             .set_expression_attribute_values(values(Some(update), condition));
         let names = update.words.contains("#ttl").then(|| ("#ttl".to_owned(), TTL.to_owned()));
         let call = call.set_expression_attribute_names(names.map(|name| HashMap::from([name])));
-        match call.send().await {
+        match retry_conflicts(|| call.clone().send()).await {
             Ok(_) => Ok(true),
             Err(error) if code(&error) == Some(CONDITION_FAILED) => Ok(false),
             Err(error) => Err(failed(doing, &self.address, error)),
@@ -175,6 +181,8 @@ impl Table {
         limit: usize,
     ) -> Result<Vec<Row>> {
         let Range { prefix, after, end } = range;
+        // DynamoDB rejects an empty key value.
+        let after = after.filter(|after| !after.is_empty());
         let mut given = HashMap::from([(":pk".to_owned(), text(partition))]);
         let mut give = |name: &str, value: &[u8]| drop(given.insert(name.to_owned(), bytes(value)));
         let condition = match (after, end) {
@@ -195,7 +203,7 @@ impl Table {
             }
         };
         let (mut rows, mut start) = (Vec::new(), None::<Attributes>);
-        for _ in 0..PAGES_MAX {
+        loop {
             // Both ends come along where they are given.
             let page = i32::try_from((limit - rows.len()).saturating_add(2)).unwrap_or(i32::MAX);
             let call = self.client().await?.query().table_name(&self.name).consistent_read(true);
@@ -216,7 +224,26 @@ impl Table {
                 return Ok(rows);
             }
         }
-        Ok(rows)
+    }
+
+    /// One request for rows above a sort key, so at most 1 MB. Also returns whether more may follow.
+    pub(super) async fn page(
+        &self,
+        doing: &'static str,
+        partition: &str,
+        after: &[u8],
+        limit: usize,
+    ) -> Result<(Vec<Row>, bool)> {
+        let call = self.client().await?.query().table_name(&self.name).consistent_read(true);
+        let call = call
+            .key_condition_expression("pk = :pk AND sk > :after")
+            .expression_attribute_values(":pk", text(partition))
+            .expression_attribute_values(":after", bytes(after))
+            .limit(i32::try_from(limit).unwrap_or(i32::MAX));
+        let found =
+            Box::pin(call.send()).await.map_err(|error| failed(doing, &self.address, error))?;
+        let has_more = found.last_evaluated_key.is_some_and(|key| !key.is_empty());
+        Ok((found.items.unwrap_or_default().into_iter().map(Row).collect(), has_more))
     }
 
     /// How many rows a partition has.
@@ -271,15 +298,30 @@ impl Table {
             .detail(format!("DynamoDB left {} items of a batch unprocessed", batch.len())))
     }
 
-    /// Does all parts, or none.
+    /// Does all parts, or none. After an error, the transaction may still commit.
     pub(super) async fn transact(&self, doing: &'static str, parts: &[Part]) -> Result<Ended> {
         let items: Result<Vec<TransactWriteItem>> =
             parts.iter().map(|part| self.part(part).map_err(|error| odd(doing, error))).collect();
         let call = self.client().await?.transact_write_items().set_transact_items(Some(items?));
-        let error = match call.send().await {
-            Ok(_) => return Ok(Ended::Done),
-            Err(error) => error,
+        // The SDK would generate a new token, and so a new transaction, for each `send`.
+        let call = call.client_request_token(uuid::Uuid::now_v7().to_string());
+        let mut repeats = 0;
+        let error = loop {
+            match Box::pin(call.clone().send()).await {
+                Ok(_) => return Ok(Ended::Done),
+                Err(error) if code(&error) == Some(IN_PROGRESS) && repeats < IN_PROGRESS_TRIES => {}
+                Err(error) => break error,
+            }
+            tokio::time::sleep(Duration::from_millis(50 << repeats)).await;
+            repeats += 1;
         };
+        // A rejected repeat does not prove that the original request failed.
+        if repeats > 0 {
+            return Err(Error::new(ErrorKind::Timeout, doing)
+                .subject(&self.address)
+                .detail("the transaction was still in progress, and its outcome is unknown")
+                .caused_by(error));
+        }
         if let Some(TransactWriteItemsError::TransactionCanceledException(cancelled)) =
             error.as_service_error()
         {
@@ -301,9 +343,7 @@ impl Table {
             }
         }
         match code(&error) {
-            Some("TransactionConflictException" | "TransactionInProgressException") => {
-                Ok(Ended::InTheWay)
-            }
+            Some(CONFLICT) => Ok(Ended::InTheWay),
             _ => Err(failed(doing, &self.address, error)),
         }
     }
@@ -364,6 +404,22 @@ impl Table {
         }
         .build())
     }
+}
+
+/// A plain write fails while a transaction involves its item, and the SDK does not retry that.
+async fn retry_conflicts<T, E, F>(send: impl Fn() -> F) -> Result<T, SdkError<E>>
+where
+    E: ProvideErrorMetadata,
+    F: Future<Output = Result<T, SdkError<E>>>,
+{
+    for tries in 1..TRANSACT_TRIES {
+        match Box::pin(send()).await {
+            Err(error) if code(&error) == Some(CONFLICT) => {}
+            result => return result,
+        }
+        tokio::time::sleep(pause(tries)).await;
+    }
+    Box::pin(send()).await
 }
 
 /// The values of an update and its condition: they share a map, and what is named alike is alike.

@@ -4,11 +4,14 @@
 
 mod actions;
 mod barriers;
+mod cost;
+mod faults;
 mod host;
 mod inbox;
 mod kills;
 mod meet;
 mod outbox;
+mod owner;
 mod parts;
 mod protocol;
 mod queue;

@@ -23,11 +23,11 @@ async fn with_the_machines_clock() -> (Scene, Arc<DynamoDbStore>) {
     (scene, store)
 }
 
-fn message(id: &str, key: &str) -> Message {
+pub(crate) fn message(id: &str, key: &str) -> Message {
     Message::builder("tests", "acme.x").id(id).key(key).body(id.to_owned()).build().unwrap()
 }
 
-async fn send(store: &DynamoDbStore, messages: Vec<Message>) {
+pub(crate) async fn send(store: &DynamoDbStore, messages: Vec<Message>) {
     store.commit(&Step { messages, ..Step::default() }).await.unwrap();
 }
 

@@ -57,6 +57,18 @@ impl Scene {
         aws_sdk_dynamodb::Client::new(amazon.await.unwrap().config())
     }
 
+    /// Deletes the rows of every partition that starts with `prefix`.
+    pub(crate) async fn delete_partitions(&self, prefix: &str) {
+        let (client, table) = (self.client().await, &self.options.table);
+        let scan = client.scan().table_name(table).projection_expression("pk, sk");
+        let mut keys = scan.send().await.unwrap().items.unwrap();
+        keys.retain(|key| key["pk"].as_s().unwrap().starts_with(prefix));
+        assert!(!keys.is_empty());
+        for key in keys {
+            client.delete_item().table_name(table).set_key(Some(key)).send().await.unwrap();
+        }
+    }
+
     /// How many rows the table has.
     pub(crate) async fn rows(&self) -> i32 {
         let scan = self.client().await.scan().table_name(&self.options.table);

@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use sendoff_core::barrier::plain::Header as Plain;
 use sendoff_core::barrier::{BarrierId, Continuation, Errand, ErrandAct};
-use sendoff_core::{ErrorKind, Message, Result};
+use sendoff_core::{Message, Result};
 
 use super::header::{Header, header_key};
 use super::write::Written;
 use crate::dynamodb::rows::{Key, Row, micros, text};
 use crate::dynamodb::sql;
 use crate::dynamodb::store::{DynamoDbStore, later};
-use crate::dynamodb::table::{Range, Said};
+use crate::dynamodb::table::Said;
 
 /// How long a claim holds.
 pub(in crate::dynamodb) const LEASE: Duration = Duration::from_secs(60);
@@ -24,8 +24,6 @@ pub(in crate::dynamodb) const LEASE: Duration = Duration::from_secs(60);
 const DOING: &str = "sending the continuation of a barrier";
 /// Where barriers stand that have ended and are not finished with that.
 const TO_SEND: &str = "s";
-/// So many of them one sweep looks at.
-const SWEEP_MAX: usize = 100;
 
 /// What became of a dispatch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,25 +101,22 @@ impl DynamoDbStore {
 
     /// Goes on with what calls that died have left. One that cannot be finished keeps none of the others back.
     pub(in crate::dynamodb) async fn sweep_dispatches(&self) -> Result<()> {
-        let rows = self.table.query(DOING, TO_SEND, Range::default(), SWEEP_MAX).await?;
-        let now = self.now();
-        for row in rows {
+        let finish = |row: Row| async move {
             // The call that completed it is most likely about to send it.
-            if later(row.time("ended_us")?, LEASE) > now {
-                continue;
+            if later(row.time("ended_us")?, LEASE) > self.now() {
+                return Ok(());
             }
             let id = BarrierId::of_tenant(row.text("tenant_name")?, row.text("barrier_id")?)?;
-            match self.dispatch(&id).await {
-                Ok(Dispatched::Busy | Dispatched::Sent) => {}
-                // A call that died behind its mark has left the row.
-                Ok(Dispatched::Nothing) => drop(self.table.delete(DOING, &row.key()?).await?),
-                Err(error) if error.kind() == ErrorKind::Unreachable => return Err(error),
-                Err(error) => {
-                    tracing::warn!(barrier = %id, %error, "could not send the continuation; will retry");
-                }
+            let dispatched = Box::pin(self.dispatch(&id)).await.inspect_err(|error| {
+                tracing::warn!(barrier = %id, %error, "could not send the continuation; will retry");
+            })?;
+            // A call that crashed after marking it as sent left the row behind.
+            if dispatched == Dispatched::Nothing {
+                self.table.delete(DOING, &row.key()?).await?;
             }
-        }
-        Ok(())
+            Ok(())
+        };
+        self.sweep_partition(DOING, TO_SEND, None, finish).await
     }
 }
 

@@ -245,9 +245,9 @@ impl InboxAdmin for DynamoDbStore {
             let n = seq_of(&marker)?;
             // Another call may have settled or discarded it since, also while its body was read.
             let Some(row) = self.table.get(READING, &aside_key(n)).await? else { continue };
-            let message = self.message_of(&row).await??;
-            if u64::try_from(message.body().len()).ok() == Some(row.count("body_size")) {
-                requeued.push(Requeued { n, message });
+            match self.message_of(&row).await? {
+                Ok(message) => requeued.push(Requeued { n, message }),
+                Err(error) => tracing::warn!(n, %error, "skipped an unreadable requeued message"),
             }
         }
         Ok(requeued)

@@ -36,7 +36,7 @@ pub(super) enum Means {
 pub(super) struct Prepared {
     /// That the step's message is handled.
     admission: Option<Row>,
-    queued: Vec<Queued>,
+    pub(super) queued: Vec<Queued>,
     items: BTreeMap<Key, ItemWrite>,
     /// The row that makes what was written beforehand count.
     pub(super) journal: Option<Row>,
@@ -149,6 +149,7 @@ impl DynamoDbStore {
         step: &Step,
         judged: &Judged<'_>,
         prepared: &Prepared,
+        check_large: bool,
     ) -> Result<Assembled> {
         let barriers = judged.ledger.written()?;
         let mut made = Assembled { parts: Vec::new(), means: Vec::new(), barriers };
@@ -181,6 +182,12 @@ impl DynamoDbStore {
         if let Some(journal) = &prepared.journal {
             made.put(journal.clone(), None)?;
         }
+        // If a notice does not fit, the owner's next reload finds the message.
+        let room = PARTS_MAX.saturating_sub(made.parts.len());
+        for notice in self.notices(&prepared.queued).into_iter().take(room) {
+            made.add(notice);
+        }
+        conditions.retain(|key, _| check_large || !judged.large.contains(&key.sort));
         self.checks(judged, conditions, &mut made);
         if made.parts.len() > PARTS_MAX {
             return Err(Error::invalid(

@@ -4,10 +4,13 @@ use std::collections::BTreeSet;
 
 use sendoff_core::Result;
 use sendoff_core::barrier::{AckedBatch, BarrierId};
-use sendoff_core::step::{Assumed, BarrierAct, BarrierAnswer, Conflict, Step, StepEnd};
+use sendoff_core::step::{Assumed, BarrierAct, BarrierAnswer, Conflict, Item, Step, StepEnd};
 
 use super::DynamoDbStore;
 use crate::dynamodb::barrier::Ledger;
+
+/// A hundred items of this size fit in a transaction beside its writes.
+const SMALL_BYTES_MAX: usize = 16 << 10;
 
 /// How a step stands.
 pub(super) enum Judgement<'a> {
@@ -22,11 +25,21 @@ pub(super) struct Judged<'a> {
     pub(super) ledger: Ledger<'a>,
     /// Barriers that the handler read.
     pub(super) read: BTreeSet<BarrierId>,
+    /// The keys of large items that it read.
+    pub(super) large: BTreeSet<Vec<u8>>,
+}
+
+impl Judged<'_> {
+    fn note_sizes(&mut self, items: &[Item]) {
+        let large = items.iter().filter(|item| item.value.len() > SMALL_BYTES_MAX);
+        self.large.extend(large.map(|item| item.key.clone()));
+    }
 }
 
 impl DynamoDbStore {
     pub(super) async fn judge(&self, step: &Step) -> Result<Judgement<'_>> {
-        let mut judged = Judged { ledger: Ledger::new(self), read: BTreeSet::new() };
+        let mut judged =
+            Judged { ledger: Ledger::new(self), read: BTreeSet::new(), large: BTreeSet::new() };
         for assumed in &step.assumed {
             if let Some(detail) = self.otherwise(&step.tenant, assumed, &mut judged).await? {
                 return Ok(ended(detail, Vec::new()));
@@ -53,11 +66,14 @@ impl DynamoDbStore {
     ) -> Result<Option<String>> {
         match assumed {
             Assumed::Item { key, version } => {
-                let found = self.item_of(tenant, key).await?.map(|item| item.version);
+                let found = self.item_of(tenant, key).await?;
+                judged.note_sizes(found.as_slice());
+                let found = found.map(|item| item.version);
                 Ok((found != *version).then(|| format!("the item {}", key.escape_ascii())))
             }
             Assumed::Items { query, found } => {
                 let now = self.items_of(tenant, query).await?;
+                judged.note_sizes(&now);
                 let now: Vec<_> = now.into_iter().map(|item| (item.key, item.version)).collect();
                 Ok((now != *found)
                     .then(|| format!("the items that begin with {}", query.prefix.escape_ascii())))

@@ -21,6 +21,7 @@ use sendoff_core::step::{
 };
 use sendoff_core::{Error, ErrorKind, Result};
 
+use super::error::is_oversized;
 use super::rows::{Key, Row};
 use super::send::pause;
 use super::sql::{ENDS, ITEM_VALUE, ITEM_VERSION, SORT};
@@ -63,9 +64,8 @@ impl StepStore for DynamoDbStore {
 
     /// DynamoDB deletes items by itself. What calls that died have left is finished here.
     async fn sweep_items(&self, _rows_max: u32) -> Result<u64> {
-        self.sweep_journals().await?;
-        self.sweep_dispatches().await?;
-        Ok(0)
+        let journals = self.sweep_journals().await;
+        journals.and(self.sweep_dispatches().await).map(|()| 0)
     }
 }
 
@@ -75,6 +75,7 @@ impl DynamoDbStore {
         step: &Step,
         prepared: &mut Option<assemble::Prepared>,
     ) -> Result<StepEnd> {
+        let mut check_large = true;
         for tries in 0..TRIES_MAX {
             if let Some(handled) = &step.handled
                 && self.is_admitted(handled).await?
@@ -90,15 +91,23 @@ impl DynamoDbStore {
                 *prepared = Some(self.prepare(step).await?);
             }
             let Some(ready) = prepared.as_ref() else { continue };
-            let Assembled { parts, means, barriers } = self.assemble(step, &judged, ready)?;
+            let Assembled { parts, means, barriers } =
+                self.assemble(step, &judged, ready, check_large)?;
             self.write_beforehand(&barriers).await?;
             let ended = match parts.as_slice() {
                 [] => Ended::Done,
-                parts => self.table.transact(DOING, parts).await?,
+                parts => match self.table.transact(DOING, parts).await {
+                    // Items that are only checked may count towards the size limit.
+                    Err(error) if check_large && is_oversized(&error) => {
+                        check_large = false;
+                        continue;
+                    }
+                    ended => ended?,
+                },
             };
             match ended {
                 Ended::Done => {
-                    self.has_sent();
+                    self.enqueued(&ready.queued).await;
                     self.finish(&barriers.finish, ready.journal.as_ref()).await?;
                     return Ok(StepEnd::Committed);
                 }

@@ -1,0 +1,235 @@
+//! Keeps each lane's [`Index`] in step with the table.
+//!
+//! DynamoDB bills every byte read. So a lane's owner reads the waiting rows once per lease, applies
+//! its own writes, and learns of other writes from [`Notice`]s. An occasional reload finds changes
+//! that came without a notice, such as those of an older release.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use sendoff_core::Result;
+use sendoff_core::lane::Lane;
+
+use super::index::{ENTRIES_MAX, Entry, Index, Waiting};
+use super::lease::fence;
+use super::notice::{Notice, STABLE_AFTER};
+use super::rows::{Key, Row};
+use super::send::{place, ready, seq_of, waiting};
+use super::store::DynamoDbStore;
+use super::table::{Act, Ended, PARTS_MAX, Part, Range};
+
+const DOING: &str = "reading the queue";
+/// How often an idle lane is polled, however often the relay fetches.
+pub(super) const IDLE_POLL: Duration = Duration::from_millis(400);
+pub(super) const PAGE_ROWS: usize = 1_000;
+/// Concurrent single-row requests.
+pub(super) const AT_ONCE: usize = 16;
+/// Reloads are at least this far apart, and average at most one read unit a second.
+const RELOAD_EVERY: Duration = Duration::from_secs(10);
+const RELOAD_BYTES_PER_S: u64 = 4_096;
+
+/// A relay's id and epoch.
+pub(super) type Owner = (String, i64);
+
+#[derive(Debug, Default)]
+pub(super) struct LaneCache {
+    /// Locked during fenced transactions too, which would otherwise conflict on the lane's row.
+    pub(super) state: tokio::sync::Mutex<LaneState>,
+    // The rest is outside that lock, so that sends and lease renewals never wait for a fetch.
+    owner: Mutex<Option<Owner>>,
+    has_ready: AtomicBool,
+    has_notices: AtomicBool,
+}
+
+impl LaneCache {
+    /// The relay that leased the lane through this handle, if any.
+    pub(super) fn owner(&self) -> MutexGuard<'_, Option<Owner>> {
+        self.owner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes the next fetch poll for ready rows.
+    pub(super) fn expect_ready(&self) {
+        self.has_ready.store(true, Ordering::SeqCst);
+    }
+
+    /// Makes the next fetch poll for notices.
+    pub(super) fn expect_notices(&self) {
+        self.has_notices.store(true, Ordering::SeqCst);
+    }
+}
+
+/// Times are on the boot clock.
+#[derive(Debug, Default)]
+pub(super) struct LaneState {
+    pub(super) index: Index,
+    /// Waiting rows to read again before the index is used.
+    pub(super) stale: BTreeSet<i64>,
+    /// Ready rows above `polled_from` are not polled again until `next_poll`.
+    pub(super) polled_from: i64,
+    pub(super) next_poll: Duration,
+    /// The last poll found the partition empty, so any row is new, even one with a low seq.
+    pub(super) was_empty: bool,
+    /// Until then, fetches also return rows below their starting point.
+    pub(super) rewind_until: Duration,
+    /// The last poll left notices unread.
+    pub(super) is_behind: bool,
+    owner: Option<Owner>,
+    /// How far the waiting rows are loaded, so that an interrupted load can resume.
+    loaded_through: i64,
+    loaded_at: Duration,
+    next_reload_check: Duration,
+    next_notices: Duration,
+}
+
+impl LaneState {
+    pub(super) fn is_loaded_at(&self, epoch: i64) -> bool {
+        self.loaded_through == i64::MAX && self.owner.as_ref().is_some_and(|owner| owner.1 == epoch)
+    }
+
+    fn reload(&mut self) {
+        self.index.waiting = Waiting::default();
+        self.index.ready.complete = 0;
+        self.loaded_through = 0;
+    }
+}
+
+/// One query's worth of messages.
+pub(super) struct Page {
+    pub(super) rows: Vec<(i64, Row)>,
+    /// The last seq covered: `i64::MAX` at the end of the partition.
+    pub(super) through: i64,
+}
+
+impl DynamoDbStore {
+    /// Locks a lane's state and brings its waiting rows up to date.
+    pub(super) async fn synced(
+        &self,
+        lane: Lane,
+    ) -> Result<tokio::sync::MutexGuard<'_, LaneState>> {
+        let cache = self.cache(lane);
+        let mut state = cache.state.lock().await;
+        let (owner, now) = (cache.owner().clone(), self.clock.since_boot());
+        if state.owner != owner {
+            *state = LaneState { owner: owner.clone(), ..LaneState::default() };
+        }
+        if cache.has_ready.swap(false, Ordering::SeqCst) {
+            (state.next_poll, state.was_empty) = (Duration::ZERO, false);
+        }
+        if cache.has_notices.swap(false, Ordering::SeqCst) {
+            state.next_notices = Duration::ZERO;
+        }
+        if now >= state.next_notices {
+            match &owner {
+                Some(owner) => self.take_notices(lane, owner, &mut state).await?,
+                // Notices are for the owner only.
+                None => state.reload(),
+            }
+            state.next_notices = if state.is_behind { now } else { now + IDLE_POLL };
+        }
+        if now >= state.next_reload_check && state.loaded_through == i64::MAX {
+            state.next_reload_check = now + RELOAD_EVERY;
+            self.report_overflow(lane, &state.index);
+            let pause = Duration::from_secs(state.index.row_bytes() / RELOAD_BYTES_PER_S);
+            if now >= state.loaded_at + pause.max(RELOAD_EVERY) {
+                state.reload();
+            }
+        }
+        self.load_waiting(lane, &mut state).await?;
+        Ok(state)
+    }
+
+    fn report_overflow(&self, lane: Lane, index: &Index) {
+        if index.waiting.overflowed || index.ready.len() >= ENTRIES_MAX {
+            tracing::error!(
+                store = self.table.address,
+                %lane,
+                limit = ENTRIES_MAX,
+                "too many delayed, failed or held messages in one lane; later ones are not \
+                 delivered until there is room. Requeue or discard quarantined messages"
+            );
+        }
+    }
+
+    async fn take_notices(&self, lane: Lane, owner: &Owner, state: &mut LaneState) -> Result<()> {
+        let limit = PARTS_MAX - 1;
+        let rows =
+            self.table.query(DOING, &Notice::partition(lane), Range::default(), limit).await?;
+        // Fenced, so that a former owner cannot consume its successor's notices.
+        let mut parts = vec![fence(&owner.0, lane, owner.1)];
+        for row in &rows {
+            match Notice::read(row) {
+                Notice::Waiting(seqs) => state.stale.extend(seqs),
+                Notice::Late(seqs) => {
+                    let ready = &mut state.index.ready;
+                    ready.complete = seqs.into_iter().fold(ready.complete, i64::min);
+                    state.next_poll = Duration::ZERO;
+                }
+            }
+            parts.push(Part { key: row.key()?, act: Act::Delete, condition: None });
+        }
+        let deleted = !rows.is_empty() && self.table.transact(DOING, &parts).await? == Ended::Done;
+        state.is_behind = deleted && rows.len() == limit;
+        Ok(())
+    }
+
+    async fn load_waiting(&self, lane: Lane, state: &mut LaneState) -> Result<()> {
+        if state.loaded_through == 0 {
+            state.stale.clear();
+        }
+        while state.loaded_through < i64::MAX {
+            let page = self.page(&waiting(lane), state.loaded_through, PAGE_ROWS).await?;
+            for (seq, row) in &page.rows {
+                state.index.waiting.insert(*seq, Entry::of(row));
+            }
+            (state.loaded_through, state.loaded_at) = (page.through, self.clock.since_boot());
+        }
+        while !state.stale.is_empty() {
+            let seqs: Vec<i64> = state.stale.iter().copied().take(AT_ONCE).collect();
+            let rows = try_join_all(seqs.iter().map(|seq| self.waiting_row(lane, *seq))).await?;
+            for (seq, row) in seqs.into_iter().zip(rows) {
+                match row {
+                    Some(row) => {
+                        state.index.ready.remove(seq);
+                        state.index.waiting.insert(seq, Entry::of(&row));
+                    }
+                    None => state.index.waiting.remove(seq),
+                }
+                state.stale.remove(&seq);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn waiting_row(&self, lane: Lane, seq: i64) -> Result<Option<Row>> {
+        self.table.get(DOING, &Key::new(waiting(lane), place(seq))).await
+    }
+
+    /// Reads and indexes a page of ready rows.
+    pub(super) async fn ready_page(
+        &self,
+        lane: Lane,
+        index: &mut Index,
+        after: i64,
+        limit: usize,
+    ) -> Result<Page> {
+        let stable = self.seq_before(STABLE_AFTER);
+        let page = self.page(&ready(lane), after, limit).await?;
+        index.ready.replace((after, page.through), &page.rows, stable);
+        Ok(page)
+    }
+
+    pub(super) async fn page(&self, partition: &str, after: i64, limit: usize) -> Result<Page> {
+        let (rows, has_more) =
+            self.table.page(DOING, partition, &place(after), limit.clamp(1, PAGE_ROWS)).await?;
+        // An item whose sort key is not a seq is not a message.
+        let rows: Vec<_> = rows
+            .into_iter()
+            .filter_map(|row| Some((seq_of(&row).ok().filter(|seq| *seq > after)?, row)))
+            .collect();
+        let through = rows.last().filter(|_| has_more).map_or(i64::MAX, |(seq, _)| *seq);
+        Ok(Page { rows, through })
+    }
+}
