@@ -96,8 +96,8 @@ where
 {
     if lacks_credentials(&error) {
         return Error::new(ErrorKind::Denied, doing).subject(subject).caused_by(error).advice(
-            "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, name a profile with AWS_PROFILE, or run \
-             under a role",
+            "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, select a profile with AWS_PROFILE, or run \
+             under a role; if the profile's session has expired, log in again",
         );
     }
     let told = Error::new(kind(&error), doing).subject(subject);

@@ -3,8 +3,10 @@
 //! Each backend builds its client from [`Amazon::config`], which sets the region, credentials, endpoint,
 //! TLS and timeouts. [`explain`] converts an SDK error into a [`sendoff_core::Error`].
 //!
-//! Credentials come from environment variables, a profile, a web identity, or the container or instance
-//! role. `AWS_ENDPOINT_URL`, or a variant such as `AWS_ENDPOINT_URL_S3`, overrides the endpoint.
+//! Credentials come from environment variables, a profile (including SSO, `aws login` and
+//! `credential_process`), a web identity, or the container or instance role. `AWS_ENDPOINT_URL`, or a
+//! variant such as `AWS_ENDPOINT_URL_S3`, overrides the endpoint. `HTTPS_PROXY`, `HTTP_PROXY` and
+//! `NO_PROXY` select a proxy.
 
 mod failure;
 
@@ -13,8 +15,11 @@ use std::time::Duration;
 use aws_config::retry::RetryConfig;
 use aws_config::timeout::TimeoutConfig;
 use aws_config::{BehaviorVersion, Region, SdkConfig};
+use aws_smithy_http_client::proxy::ProxyConfig;
 use aws_smithy_http_client::tls::Provider;
 use aws_smithy_http_client::tls::rustls_provider::CryptoMode;
+use aws_smithy_http_client::{Builder, Connector};
+use aws_smithy_runtime_api::client::http::SharedHttpClient;
 use sendoff_core::{Error, Result};
 
 pub use aws_config;
@@ -26,42 +31,38 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 /// How long a call may take: longer than a queue is listened to at once, and than 16 MiB take.
 const CALL_WITHIN: Duration = Duration::from_secs(30);
 
-/// What is not to be taken from the environment. The default takes everything from there.
+/// Overrides for settings that otherwise come from the environment.
 #[derive(Debug, Clone, Default)]
 pub struct AmazonOptions {
     /// The region.
     pub region: Option<String>,
-    /// The endpoint of every service: of one that is compatible, or of a test server.
+    /// One endpoint for all services, such as a local emulator.
     pub endpoint: Option<String>,
     /// The credentials.
     pub credentials: Option<Credentials>,
-    /// How often a call is tried that fails for a reason that passes, the first time included. 3 unless
-    /// set otherwise.
+    /// Attempts per request on transient failures, including the first. Defaults to 3.
     pub attempts_max: Option<u32>,
 }
 
-/// What every client is built of. Clones share the connections and the credentials.
+/// The configuration for AWS clients. Clones share the connections and the credentials.
 #[derive(Debug, Clone)]
 pub struct Amazon {
     config: SdkConfig,
 }
 
 impl Amazon {
-    /// Finds out where the services are. Credentials are asked for with the first call.
+    /// Loads the configuration. Credentials are resolved on the first request.
     ///
     /// # Errors
-    /// [`sendoff_core::ErrorKind::Invalid`] where nobody names a region.
+    /// [`sendoff_core::ErrorKind::Invalid`] if no region is configured.
     pub async fn connect(options: AmazonOptions) -> Result<Self> {
-        let http = aws_smithy_http_client::Builder::new()
-            .tls_provider(Provider::Rustls(CryptoMode::Ring))
-            .build_https();
         let patience = TimeoutConfig::builder()
             .connect_timeout(CONNECT_WITHIN)
             .operation_attempt_timeout(CALL_WITHIN)
             .build();
         let attempts = options.attempts_max.unwrap_or(3).max(1);
         let mut loader = aws_config::defaults(BehaviorVersion::latest())
-            .http_client(http)
+            .http_client(http_client())
             .timeout_config(patience)
             .retry_config(RetryConfig::standard().with_max_attempts(attempts));
         if let Some(region) = options.region {
@@ -81,7 +82,7 @@ impl Amazon {
         Ok(Self { config })
     }
 
-    /// What a client is built of: `aws_sdk_sqs::Client::new(amazon.config())`.
+    /// The SDK configuration: `aws_sdk_sqs::Client::new(amazon.config())`.
     #[must_use]
     pub fn config(&self) -> &SdkConfig {
         &self.config
@@ -93,10 +94,22 @@ impl Amazon {
         self.config.region().map_or("", Region::as_ref)
     }
 
-    /// Whether an endpoint is named for all services or for this one (`S3`): it is not Amazon's own then.
+    /// Whether the endpoint is overridden, for all services or for this one (such as `S3`).
     #[must_use]
     pub fn is_elsewhere(&self, service: &str) -> bool {
         self.config.endpoint_url().is_some()
             || std::env::var_os(format!("AWS_ENDPOINT_URL_{service}")).is_some()
     }
+}
+
+/// Built like the SDK's default client, but on ring. `build_https` would ignore the proxy variables.
+fn http_client() -> SharedHttpClient {
+    Builder::new().build_with_connector_fn(|settings, components| {
+        let mut connector = Connector::builder()
+            .tls_provider(Provider::Rustls(CryptoMode::Ring))
+            .proxy_config(ProxyConfig::from_env());
+        connector.set_connector_settings(settings.cloned());
+        connector.set_sleep_impl(components.and_then(|components| components.sleep_impl()));
+        connector.build()
+    })
 }

@@ -14,11 +14,24 @@ use sendoff_core::publisher::PublishClass;
 use sendoff_core::{ErrorKind, PublishError};
 
 /// Codes that are of the queue: it takes nothing as it is set up.
-const OF_THE_QUEUE: [&str; 5] =
-    ["InvalidAddress", "InvalidSecurity", "UnsupportedOperation", "Kms", "KMS."];
-/// Codes that are of a message, which it can never take.
-const OF_THE_MESSAGE: [&str; 4] =
-    ["InvalidMessageContents", "InvalidParameterValue", "MissingParameter", "BatchRequestTooLong"];
+const OF_THE_QUEUE: [&str; 8] = [
+    "InvalidAddress",
+    "InvalidSecurity",
+    "UnsupportedOperation",
+    "Kms",
+    "KMS.",
+    "AccessDenied",
+    "NonExistentQueue",
+    "QueueDoesNotExist",
+];
+/// Codes for a message that can never be sent.
+const OF_THE_MESSAGE: [&str; 5] = [
+    "InvalidMessageContents",
+    "InvalidParameterValue",
+    "InvalidAttribute",
+    "MissingParameter",
+    "TooLong",
+];
 /// How long is waited where SQS says that it was too much.
 const THROTTLED: PublishClass = PublishClass::Throttled { wait: Duration::from_secs(1) };
 
@@ -38,7 +51,10 @@ fn refusal(one: &BatchResultErrorEntry) -> PublishError {
     let class = match one.code() {
         code if is_throttled(code) => THROTTLED,
         code if OF_THE_QUEUE.iter().any(|of| code.contains(of)) => PublishClass::Unreachable,
-        _ if one.sender_fault() => PublishClass::Permanent,
+        // Any other sender fault might be the queue's, and must not quarantine every message.
+        code if one.sender_fault() && OF_THE_MESSAGE.iter().any(|of| code.contains(of)) => {
+            PublishClass::Permanent
+        }
         _ => PublishClass::Failed,
     };
     PublishError::new(class, format!("SQS rejected the message: {}", one.code()))
@@ -133,6 +149,8 @@ mod tests {
             .failed(refused("2", "InternalError", false))
             .failed(refused("3", "RequestThrottled", true))
             .failed(refused("4", "KMS.DisabledException", true))
+            .failed(refused("5", "AccessDenied", true))
+            .failed(refused("6", "SomethingNew", true))
             .build()
             .unwrap();
         let results = results(&answer);
@@ -142,6 +160,7 @@ mod tests {
         assert_eq!(class("2"), PublishClass::Failed);
         assert_eq!(class("3"), THROTTLED);
         assert_eq!(class("4"), PublishClass::Unreachable);
+        assert_eq!((class("5"), class("6")), (PublishClass::Unreachable, PublishClass::Failed));
         assert!(!format!("{results:?}").contains("hush"));
     }
 

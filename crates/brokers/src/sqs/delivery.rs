@@ -12,6 +12,8 @@ use sendoff_core::{Message, PublishError};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::babelqueue;
+
 pub(super) const ID: &str = "sendoff-id";
 pub(super) const SOURCE: &str = "sendoff-source";
 pub(super) const TOPIC: &str = "sendoff-topic";
@@ -25,6 +27,8 @@ const OURS: &str = "sendoff-";
 pub(super) const BYTES_MAX: usize = 1 << 20;
 const ATTRIBUTES_MAX: usize = 10;
 const TEXT: &str = "String";
+/// As long as [`TEXT`], so both count the same towards the size.
+const NUMBER: &str = "Number";
 /// The longest name of an attribute, of a group, and of what tells a repetition.
 const ATTRIBUTE_NAME_MAX: usize = 256;
 const NAME_MAX: usize = 128;
@@ -120,24 +124,7 @@ impl Parcel {
                 STANDARD.encode(message.body())
             }
         };
-        let (plain, beyond): (Vec<_>, Vec<_>) = message
-            .headers()
-            .iter()
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .partition(|(name, value)| is_attribute_name(name) && is_text(value));
-        more.headers.extend(beyond);
-        let has_more = more != More::default();
-        let mut room = ATTRIBUTES_MAX - attributes.len() - usize::from(has_more);
-        if plain.len() > room && !has_more {
-            room -= 1;
-        }
-        for (place, header) in plain.into_iter().enumerate() {
-            if place < room {
-                attributes.push(header);
-            } else {
-                more.headers.insert(header.0, header.1);
-            }
-        }
+        add_headers(message, &mut attributes, &mut more);
         if more != More::default() {
             attributes.push((MORE.to_owned(), more.to_json()?));
         }
@@ -165,7 +152,8 @@ impl Parcel {
         let odd = |error| PublishError::permanent(format!("cannot build the SQS request: {error}"));
         let mut attributes = HashMap::new();
         for (name, value) in &self.attributes {
-            let value = MessageAttributeValue::builder().data_type(TEXT).string_value(value);
+            let kind = if babelqueue::is_number(name, value) { NUMBER } else { TEXT };
+            let value = MessageAttributeValue::builder().data_type(kind).string_value(value);
             attributes.insert(name.clone(), value.build().map_err(odd)?);
         }
         let (group, repeats) = self.fifo.clone().unzip();
@@ -178,6 +166,34 @@ impl Parcel {
             .build()
             .map_err(odd)
     }
+}
+
+/// Adds headers as attributes while there is room, and the rest to `more`.
+fn add_headers(message: &Message, attributes: &mut Vec<(String, String)>, more: &mut More) {
+    let created_at = babelqueue::created_at(message);
+    let is_envelope = created_at.is_some();
+    let (mut plain, beyond): (Vec<_>, Vec<_>) = message
+        .headers()
+        .iter()
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .chain(created_at)
+        .partition(|(name, value)| is_attribute_name(name) && is_text(value));
+    more.headers.extend(beyond);
+    let room = ATTRIBUTES_MAX - attributes.len() - usize::from(*more != More::default());
+    if is_envelope && plain.len() > room {
+        // The body has it too.
+        plain.retain(|(name, _)| name != babelqueue::ATTEMPTS);
+    }
+    if plain.len() > room {
+        // BabelQueue's consumers cannot read `more`, so their attributes displace even the key.
+        plain.sort_by_key(|(name, _)| !babelqueue::is_required(name));
+        let required = plain.partition_point(|(name, _)| babelqueue::is_required(name));
+        if attributes.len() + required >= ATTRIBUTES_MAX {
+            more.key = attributes.pop().map(|(_, key)| key);
+        }
+        more.headers.extend(plain.drain(ATTRIBUTES_MAX - 1 - attributes.len()..));
+    }
+    attributes.extend(plain);
 }
 
 /// Whether SQS takes it as a body or as the value of an attribute.
@@ -239,6 +255,49 @@ mod tests {
         received.build()
     }
 
+    fn queue(is_fifo: bool) -> &'static str {
+        if is_fifo { "orders.fifo" } else { "orders" }
+    }
+
+    #[test]
+    fn an_envelope_has_the_attributes_of_babelqueues_sqs_binding() {
+        let expected = [
+            ("bq-job", "String", "urn:babel:orders:created"),
+            ("bq-trace-id", "String", "t-1"),
+            ("bq-message-id", "String", "m-1"),
+            ("bq-schema-version", "Number", "1"),
+            ("bq-source-lang", "String", "php"),
+            ("bq-created-at", "Number", "1749132727000"),
+        ];
+        for case in 0..8 {
+            let [is_fifo, has_key, has_header] = [1, 2, 4].map(|bit| case & bit != 0);
+            let mut builder = Message::builder("babelqueue", "orders")
+                .header("bq-attempts", "0")
+                .body(r#"{"meta":{"created_at":1749132727000}}"#);
+            if has_key {
+                builder = builder.key("a key");
+            }
+            if has_header {
+                builder = builder.header("a", "b");
+            }
+            for (name, _, value) in &expected[..5] {
+                builder = builder.header(*name, *value);
+            }
+            let sent = builder.build().unwrap();
+            let received = received(&sent, is_fifo);
+            for (name, kind, value) in expected {
+                let found = &received.message_attributes().unwrap()[name];
+                assert_eq!((found.data_type(), found.string_value()), (kind, Some(value)));
+            }
+            let content = delivery(queue(is_fifo), &received).unwrap().content;
+            let DeliveryContent::Message(read) = content else { panic!("{content:?}") };
+            assert_eq!(
+                (read.key(), read.headers().get("a")),
+                (sent.key(), sent.headers().get("a"))
+            );
+        }
+    }
+
     fn name() -> impl Strategy<Value = String> {
         prop_oneof!["[a-zA-Z.]{1,5}", "aws\\.[a-z]", "Sendoff-(id|more)", "[ -~]{0,3}x\\PC{0,3}"]
             .prop_filter("white space and colons are refused before", |name| {
@@ -268,7 +327,7 @@ mod tests {
 
         #[test]
         fn every_message_comes_back_as_it_was(message in message(), is_fifo: bool) {
-            let delivery = delivery("orders", &received(&message, is_fifo)).unwrap();
+            let delivery = delivery(queue(is_fifo), &received(&message, is_fifo)).unwrap();
             let DeliveryContent::Message(read) = delivery.content else {
                 panic!("it decodes: {delivery:?}")
             };

@@ -35,7 +35,9 @@ pub(crate) async fn examine(
         }
     };
     let there = Finding::ok("target", format!("{address} exists"));
-    vec![there, repetitions(address, repeated_after), size(&client, &url, address).await]
+    let mut findings = vec![there, repetitions(address, repeated_after)];
+    findings.extend(attributes(&client, &url, address).await);
+    findings
 }
 
 async fn reach(address: &SqsAddress, options: &AmazonOptions) -> Result<(Client, String)> {
@@ -62,21 +64,37 @@ fn repetitions(address: &SqsAddress, repeated_after: Duration) -> Finding {
     )
 }
 
-async fn size(client: &Client, url: &str, address: &SqsAddress) -> Finding {
-    const CHECK: &str = "message-size";
-    let name = QueueAttributeName::MaximumMessageSize;
-    let asked = client.get_queue_attributes().queue_url(url).attribute_names(name.clone()).send();
+async fn attributes(client: &Client, url: &str, address: &SqsAddress) -> Vec<Finding> {
+    let asked = client.get_queue_attributes().queue_url(url);
+    let asked = asked.attribute_names(QueueAttributeName::All).send();
     let found = match asked.await {
         Ok(found) => found,
         Err(error) => {
             let error = explain("reading queue attributes", &address.to_string(), error);
             let next =
                 "allow sqs:GetQueueAttributes, or use another role; the relay does not need it";
-            return Finding::warning(CHECK, error.to_string(), next);
+            return vec![Finding::warning("message-size", error.to_string(), next)];
         }
     };
-    let value = found.attributes().and_then(|all| all.get(&name));
-    let max = value.and_then(|value| value.parse().ok()).unwrap_or(BYTES_MAX);
+    let value = |name| found.attributes().and_then(|all| all.get(&name));
+    let max = value(QueueAttributeName::MaximumMessageSize).and_then(|value| value.parse().ok());
+    let key = value(QueueAttributeName::KmsMasterKeyId).and_then(|key| encryption(key));
+    [size(max.unwrap_or(BYTES_MAX))].into_iter().chain(key).collect()
+}
+
+/// Only a send would show whether the role may use the key. The AWS managed key needs no grant.
+fn encryption(key: &str) -> Option<Finding> {
+    (!key.is_empty() && !key.ends_with("alias/aws/sqs")).then(|| {
+        Finding::warning(
+            "kms-key",
+            format!("the queue is encrypted with the KMS key {key}; access to it was not checked"),
+            "make sure that senders have kms:GenerateDataKey and kms:Decrypt, and receivers kms:Decrypt",
+        )
+    })
+}
+
+fn size(max: usize) -> Finding {
+    const CHECK: &str = "message-size";
     if max >= BYTES_MAX {
         return Finding::ok(CHECK, format!("the maximum message size is {max} bytes"));
     }

@@ -7,7 +7,7 @@
 //! | id | The `sendoff-id` attribute, or the SQS message id |
 //! | source | The `sendoff-source` attribute, or `sqs:QUEUE` |
 //! | topic | The `sendoff-topic` attribute, or the queue name |
-//! | key | The `sendoff-key` attribute, or the message group |
+//! | key | The `sendoff-key` attribute, or the message group of a FIFO queue |
 //! | headers | The other attributes; binary ones in Base64 |
 //! | body | The body |
 //!
@@ -16,6 +16,7 @@
 
 mod address;
 mod answer;
+mod babelqueue;
 mod consume;
 mod delivery;
 mod doctor;

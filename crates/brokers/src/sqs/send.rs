@@ -127,7 +127,7 @@ impl Queue {
             Ok(results) => answer(batch, results),
             // One of them is to blame, and SQS does not say which.
             Err(error) if is_of_a_message(&error) && batch.len() > 1 => {
-                for post in batch {
+                for post in batch.into_iter().filter(Post::is_wanted) {
                     let alone = vec![post];
                     match self.call(&alone).await {
                         Ok(results) => answer(alone, results),

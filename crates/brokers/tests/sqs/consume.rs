@@ -6,10 +6,11 @@ use aws_sdk_sqs::Client;
 use aws_sdk_sqs::types::QueueAttributeName;
 use sendoff_amazon::Amazon;
 use sendoff_brokers::sqs::{SqsAddress, SqsOptions, SqsSubscription};
+use sendoff_conformance::servers::{Calls, Reply};
 use sendoff_core::ErrorKind;
 use sendoff_core::consumer::{Delivery, DeliveryContent, Subscription};
 
-use crate::sqs::{REGION, amazon};
+use crate::sqs::{REGION, amazon, options};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -192,4 +193,57 @@ async fn a_queue_that_is_not_there_is_named() {
     let options = SqsOptions { visibility: Duration::from_millis(300) };
     let address = "sqs://eu-central-1/orders".parse().unwrap();
     assert!(SqsSubscription::new(address, &amazon().await, options).is_err());
+}
+
+/// A FIFO subscription whose receives return one message of each group in turn.
+async fn scripted(groups: usize) -> (SqsSubscription, Calls) {
+    let proxy = Calls::start().unwrap();
+    let url = serde_json::json!({ "QueueUrl": proxy.url() });
+    proxy.inject(".GetQueueUrl", Reply::new(200, url.to_string()));
+    let counts = r#"{"Attributes":{"ApproximateNumberOfMessagesNotVisible":"0"}}"#;
+    proxy.inject(".GetQueueAttributes", Reply::new(200, counts).times(usize::MAX));
+    for n in (0..groups).map(|n| n.to_string()) {
+        let body = serde_json::json!({ "Messages": [
+            { "MessageId": n, "ReceiptHandle": n, "Attributes": { "MessageGroupId": n } }
+        ] });
+        proxy.inject(".ReceiveMessage", Reply::new(200, body.to_string()));
+    }
+    let amazon = Amazon::connect(options(Some(proxy.url()))).await.unwrap();
+    (subscription(&amazon, "scripted.fifo", PATIENCE), proxy)
+}
+
+#[tokio::test]
+async fn fifo_groups_are_received_in_parallel() {
+    let (subscription, proxy) = scripted(30).await;
+    assert_eq!(subscription.next(100).await.unwrap().len(), 1);
+    let mut slow = proxy.hold("WaitTimeSeconds");
+    for _ in 0..10 {
+        let next = tokio::time::timeout(PATIENCE, subscription.next(100)).await;
+        assert_eq!(next.unwrap().unwrap().len(), 1);
+    }
+    slow.reached().await;
+}
+
+#[tokio::test]
+async fn refused_deletes_and_extensions_are_warned_about_once_with_their_codes() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let logger = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
+    let _logging =
+        tracing::subscriber::set_default(logger.with_writer(log.reopen().unwrap()).finish());
+    let (subscription, proxy) = scripted(2).await;
+    let failed =
+        r#"{"Successful":[],"Failed":[{"Id":"0","Code":"MessageNotInflight","SenderFault":true}]}"#;
+    proxy.inject(".ChangeMessageVisibilityBatch", Reply::new(200, failed).times(2));
+    proxy.inject(".DeleteMessageBatch", Reply::error("AccessDenied", "no").times(2));
+    for _ in 0..2 {
+        let receipt = subscription.next(1).await.unwrap().remove(0).receipt;
+        subscription.keep(&receipt).await.unwrap();
+        subscription.outstanding().await.unwrap();
+        subscription.acknowledge(&receipt).await.unwrap();
+        subscription.outstanding().await.unwrap();
+    }
+    let log = std::fs::read_to_string(log.path()).unwrap();
+    for word in ["sqs:DeleteMessage", "AccessDenied", "MessageNotInflight"] {
+        assert_eq!(log.matches(word).count(), 1, "{log}");
+    }
 }

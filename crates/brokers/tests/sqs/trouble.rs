@@ -79,3 +79,18 @@ async fn an_examination_says_what_a_relay_would_meet() {
     let found = target.examine(&options, minute).await;
     assert_eq!(found[0].grade, Grade::Failure, "{found:?}");
 }
+
+#[tokio::test]
+async fn doctor_names_the_permissions_for_a_customer_managed_key() {
+    let client = Client::new(amazon().await.config());
+    let options = TargetOptions { sqs: options(None), ..TargetOptions::default() };
+    for (key, warns) in [("alias/orders", true), ("alias/aws/sqs", false)] {
+        let name = name();
+        let create = client.create_queue().queue_name(&name);
+        create.attributes(QueueAttributeName::KmsMasterKeyId, key).send().await.unwrap();
+        let target = Target::read(&format!("sqs://{REGION}/{name}")).unwrap();
+        let found = target.examine(&options, std::time::Duration::ZERO).await;
+        let mut advice = found.iter().filter_map(|one| one.next.as_ref());
+        assert_eq!(advice.any(|next| next.contains("kms:GenerateDataKey")), warns, "{found:?}");
+    }
+}

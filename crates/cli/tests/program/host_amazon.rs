@@ -10,7 +10,7 @@ use aws_sdk_s3::types::{Event, NotificationConfiguration, QueueConfiguration};
 use aws_sdk_sqs::types::{MessageAttributeValue, QueueAttributeName};
 use rustix::process::{Pid, Signal, kill_process};
 use sendoff::amazon::{Amazon, AmazonOptions, Credentials};
-use sendoff_conformance::servers::{Moto, MotoConfig};
+use sendoff_conformance::servers::{Calls, Moto, MotoConfig, free_port};
 use tempfile::TempDir;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -188,4 +188,37 @@ async fn a_host_asks_amazon_for_the_documented_rights_and_for_nothing_else() {
     let log = scene.log();
     assert!(!log.contains("hosts-secret") && !log.contains("handled before"), "{log}");
     assert!(!log.contains("object out/"), "what a script writes is no event: {log}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_does_not_start_with_a_misspelt_bucket() {
+    let scene = Scene::new().await;
+    let misspelt = FILE.replace("s3://acme-docs", "s3://acme-dcos");
+    fs::write(scene.folder.path().join("host.toml"), misspelt).unwrap();
+    let mut host = scene.start();
+    scene.wait("it exits", async || host.0.try_wait().unwrap().is_some()).await;
+    assert!(!host.0.wait().unwrap().success());
+    assert!(scene.log().contains("NoSuchBucket"), "{}", scene.log());
+}
+
+#[test]
+fn requests_use_the_proxy_and_a_profiles_credential_process() {
+    let (proxy, home) = (Calls::start().unwrap(), tempfile::tempdir().unwrap());
+    let keys = r#"{"Version":1,"AccessKeyId":"FROMPROCESS","SecretAccessKey":"secret"}"#;
+    let config = home.path().join("config");
+    fs::write(&config, format!("[profile test]\ncredential_process = echo '{keys}'\n")).unwrap();
+    // Nothing listens there, so only the proxy can answer.
+    let endpoint = format!("http://127.0.0.1:{}", free_port().unwrap());
+    proxy.record();
+    let output = Command::new(env!("CARGO_BIN_EXE_sendoff"))
+        .args(["migrate", "--store", &format!("dynamodb://{}/scripts", proxy.region())])
+        .env_clear()
+        .env("HOME", home.path())
+        .env("AWS_CONFIG_FILE", config)
+        .envs([("AWS_PROFILE", "test"), ("AWS_EC2_METADATA_DISABLED", "true")])
+        .envs([("AWS_ENDPOINT_URL", endpoint), ("HTTP_PROXY", proxy.url())])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert!(proxy.record()[0].request.contains("Credential=FROMPROCESS/"));
 }

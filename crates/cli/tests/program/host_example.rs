@@ -230,8 +230,6 @@ async fn the_main_example_at_amazons_survives_a_kill_and_asks_for_what_its_role_
     let others = others.iter().filter(|action| !action.starts_with("dynamodb:"));
     let mut asked: BTreeSet<String> =
         others.map(|a| a.to_ascii_lowercase()).chain(tables).collect();
-    // Nobody calls it: by that right S3 says of an object that is gone that it is.
-    asked.insert("s3:listbucket".to_owned());
     // Called only where a delivery is given back, which is not so in every run.
     asked.insert("sqs:changemessagevisibility".to_owned());
     assert_eq!(asked, allowed());

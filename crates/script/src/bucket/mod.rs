@@ -12,9 +12,9 @@ pub use folder::Folder;
 pub(crate) use folder::{Fingerprint, tag};
 pub use key::check_key;
 #[cfg(feature = "s3")]
-pub(crate) use s3::decode_key;
-#[cfg(feature = "s3")]
 pub use s3::{S3, S3Address};
+#[cfg(feature = "s3")]
+pub(crate) use s3::{Standing, decode_key};
 
 use std::fmt;
 

@@ -112,6 +112,7 @@ pub struct Host {
     intakes: Vec<Consumer>,
     outbox: Arc<dyn OutboxStore>,
     room: told::Sender<bool>,
+    arrivals: Arc<tokio::sync::Notify>,
 }
 
 impl fmt::Debug for Host {
@@ -239,6 +240,7 @@ impl Host {
             intakes,
             outbox,
             room,
+            arrivals: Arc::default(),
         })
     }
 
@@ -259,6 +261,7 @@ impl Host {
             steps: Arc::clone(&self.steps),
             wake: self.wake.clone(),
             room: self.room.subscribe(),
+            arrivals: Arc::clone(&self.arrivals),
         };
         let subscription = intake.subscription;
         let consumer = Consumer::new(&intake.name, subscription, inbox, Arc::new(step), settings)?;
@@ -315,7 +318,7 @@ impl Host {
         if !self.intakes.is_empty() {
             let desks = self.desks;
             let failing = move || desks.values().map(|desk| desk.outages.failing()).sum();
-            beside.spawn(intake::count(self.outbox, self.room, failing));
+            beside.spawn(intake::count(self.outbox, self.room, self.arrivals, failing));
         }
         for intake in self.intakes {
             // A host that ends without a word ends its intakes too.

@@ -25,9 +25,13 @@ pub(crate) struct Place {
 
 impl Place {
     pub(crate) async fn new() -> Self {
+        Self::at(servers::amazon().unwrap()).await
+    }
+
+    pub(crate) async fn at(endpoint: String) -> Self {
         let options = AmazonOptions {
             region: Some(REGION.to_owned()),
-            endpoint: Some(servers::amazon().unwrap()),
+            endpoint: Some(endpoint),
             credentials: Some(Credentials::new("test", "test", None, None, "test")),
             ..AmazonOptions::default()
         };
@@ -44,6 +48,10 @@ impl Place {
         let place = CreateBucketConfiguration::builder().location_constraint(there).build();
         let made = self.s3.create_bucket().bucket(&self.name).create_bucket_configuration(place);
         drop(made.send().await);
+        self.open(prefix, writer)
+    }
+
+    pub(crate) fn open(&self, prefix: &str, writer: &str) -> S3 {
         let address: S3Address = format!("s3://{}/{prefix}", self.name).parse().unwrap();
         S3::new(address, &self.amazon, writer)
     }

@@ -4,12 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
+use sendoff_conformance::servers::{Calls, Reply};
+use sendoff_core::ErrorKind;
 use sendoff_core::consumer::{ConsumerStore, Subscription};
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::step::StepStore;
 use sendoff_core::store::{OutboxAdmin, OutboxStore};
 use sendoff_script::bucket::{Bucket, S3};
 use sendoff_script::host::{Intake, IntakeKind, Notified};
+use serde_json::json;
 use tempfile::TempDir;
 
 use crate::script::amazon::Place;
@@ -154,4 +157,77 @@ async fn what_is_no_notification_stands_in_quarantine_and_a_test_is_left_out() {
     assert_eq!(host.until_set_aside(3).await.len(), 3);
     assert_eq!(host.seen().await.1, "0");
     host.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn notifications_through_sns_and_eventbridge_raise_events() {
+    let place = Place::new().await;
+    place.bucket("acme", "acme/In").await;
+    for key in ["sns 1", "bridge+1", "bridge 2", "both", "tagged"] {
+        place.drop_object(&format!("acme/{key}"), b"x").await;
+    }
+    let (host, bucket, queue) = start(&place, sqlite().await, 0).await;
+    let etag = bucket.list("", None, 1).await.unwrap().remove(0).tag;
+    let sns = |message: &str| json!({ "Type": "Notification", "Message": message }).to_string();
+    let bridge = |kind: &str, key: &str| {
+        let object = json!({ "key": key, "etag": etag, "sequencer": "617f08299329d189" });
+        let detail = json!({ "bucket": { "name": place.queue_name() }, "object": object });
+        json!({ "source": "aws.s3", "detail-type": kind, "detail": detail }).to_string()
+    };
+    for body in [
+        sns(r#"{"Service":"Amazon S3","Event":"s3:TestEvent"}"#),
+        bridge("Object Tags Added", "acme/tagged"),
+        sns(&format!("{{\"Records\":[{}]}}", record(&place, "acme/sns+1", "1"))),
+        bridge("Object Created", "acme/bridge+1"),
+        bridge("Object Created", "acme/bridge+2"),
+        sns(&bridge("Object Created", "acme/both")),
+    ] {
+        tell(&place, &queue, &body).await;
+    }
+    until_empty(&place, &queue).await;
+    let expected = ["sns 1", "bridge+1", "bridge 2", "both"].map(|key| format!("In {key} 1 x"));
+    assert_eq!(host.until_seen(4).await, expected.into());
+    assert_eq!(host.until_set_aside(0).await, []);
+    host.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_of_a_scripts_object_raises_an_event() {
+    let place = Place::new().await;
+    let (host, bucket, _queue) = start(&place, sqlite().await, 0).await;
+    bucket.put("draft", b"").await.unwrap();
+    let name = place.queue_name();
+    // Tools copy a large object by uploading it with the source's metadata.
+    let source = place.s3.head_object().bucket(name).key("acme/draft").send().await.unwrap();
+    let upload = place.s3.put_object().bucket(name).key("acme/uploaded");
+    upload.set_metadata(source.metadata).send().await.unwrap();
+    // An older release wrote only this marker.
+    let old = place.s3.put_object().bucket(name).key("acme/old");
+    old.metadata("sendoff-script", "acme/In").send().await.unwrap();
+    let copy = place.s3.copy_object().bucket(name).key("acme/copied");
+    copy.copy_source(format!("{name}/acme/old")).send().await.unwrap();
+    let expected = ["In uploaded 0 ", "In copied 0 "].map(str::to_owned);
+    assert_eq!(host.until_seen(2).await, expected.into());
+    host.stop().await;
+}
+
+/// Only `Invalid` and `NotFound` quarantine a notification.
+#[tokio::test]
+async fn a_failed_head_request_is_classified_by_its_cause() {
+    let proxy = Calls::start().unwrap();
+    let place = Place::at(proxy.url()).await;
+    let missing = place.open("acme", "acme/In").exists("a").await.unwrap_err();
+    assert!(missing.to_string().contains("NoSuchBucket"), "{missing}");
+    let bucket = place.bucket("acme", "acme/In").await;
+    for (code, kind) in
+        [("ExpiredToken", ErrorKind::Denied), ("InvalidToken", ErrorKind::Unreachable)]
+    {
+        proxy.inject("HEAD /", Reply::new(400, ""));
+        proxy.inject("list-type", Reply::new(400, format!("<Error><Code>{code}</Code></Error>")));
+        assert_eq!(bucket.exists("a").await.unwrap_err().kind(), kind);
+    }
+    proxy.inject("HEAD /", Reply::new(400, ""));
+    assert!(!bucket.exists("a").await.unwrap(), "the token was refreshed in between");
+    proxy.inject("HEAD /", Reply::new(400, "").times(2));
+    assert_eq!(bucket.exists("a").await.unwrap_err().kind(), ErrorKind::Invalid);
 }

@@ -2,48 +2,45 @@
 //!
 //! A queue keeps no order and tells no place of a message: take them as they come
 //! ([`sendoff_core::consumer::KeyOrder::Free`]). In a queue that is first-in-first-out SQS itself holds the
-//! later messages of a group until the earlier one is deleted; they are received one by one.
+//! later messages of a group until the earlier one is deleted; each request receives one.
 //!
 //! What does not belong here: when a message is tried again.
 
+mod pace;
 mod read;
 mod tell;
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use aws_sdk_sqs::Client;
-use aws_sdk_sqs::types::{MessageSystemAttributeName, QueueAttributeName};
+use aws_sdk_sqs::types::{Message as Received, MessageSystemAttributeName, QueueAttributeName};
 use sendoff_amazon::{Amazon, explain};
 use sendoff_core::consumer::{Delivery, Outstanding, Receipt, Subscription};
 use sendoff_core::{Error, ErrorKind, Result};
 use tokio::sync::{Mutex, OnceCell};
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 
 use super::SqsAddress;
 use super::queue::find;
+use pace::{HIDE_MAX, Pace};
 #[cfg(test)]
 pub(super) use read::delivery;
 use tell::{Act, Teller};
 
-/// SQS is listened to for so many seconds at once. At the end the last of these is waited for: what is given
-/// back while it stands comes by it.
-const LISTEN_S: i32 = 1;
-/// So many messages SQS gives at once.
+/// The most messages in one response.
 const RECEIVE_MAX: usize = 10;
-/// How long that wait takes at most.
+/// How long shutdown waits for running receives.
 const ANSWER_WITHIN: Duration = Duration::from_millis(1_500);
-/// The longest that SQS hides a message.
-const HIDE_S_MAX: u64 = 43_200;
 
-/// How a [`SqsSubscription`] takes part.
+/// Options of an [`SqsSubscription`].
 #[derive(Debug, Clone)]
 pub struct SqsOptions {
-    /// For how long a message is hidden from others unless a sign is given. The consumer gives a sign
-    /// three times in it while the message waits or is worked on, so it bounds how long the work of a
-    /// process that died lies idle. 30 s unless set otherwise; whole seconds.
+    /// The visibility timeout, in whole seconds; 30 s by default. The consumer extends it while it has
+    /// the message, so it bounds the delay after a crash. SQS allows 12 h per receive in total.
     pub visibility: Duration,
 }
 
@@ -53,7 +50,7 @@ impl Default for SqsOptions {
     }
 }
 
-/// Deliveries of one queue. It connects when it is first asked.
+/// Receives from one queue. It connects on first use.
 pub struct SqsSubscription {
     address: SqsAddress,
     shown: String,
@@ -61,6 +58,7 @@ pub struct SqsSubscription {
     client: Client,
     queue: OnceCell<Queue>,
     inbound: Mutex<Inbound>,
+    pace: std::sync::Mutex<Pace>,
 }
 
 /// The queue's own address, and who tells it.
@@ -70,21 +68,12 @@ struct Queue {
     teller: Teller,
 }
 
-/// What was received and not yet asked for, and the request that stands.
+/// Running receives, and messages that the consumer has not taken yet.
 #[derive(Default)]
 struct Inbound {
-    request: Option<Request>,
+    /// They outlive a cancelled call, whose messages would otherwise stay hidden.
+    receives: JoinSet<Result<Vec<Received>>>,
     here: VecDeque<Delivery>,
-}
-
-/// A request that stands with the server. It outlives a call that is dropped: what the server has given
-/// for it would be hidden from everybody.
-struct Request(JoinHandle<Result<Vec<Delivery>>>);
-
-impl Drop for Request {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
 }
 
 impl fmt::Debug for SqsSubscription {
@@ -94,13 +83,13 @@ impl fmt::Debug for SqsSubscription {
 }
 
 impl SqsSubscription {
-    /// Deliveries of a queue. Take a configuration of the queue's region.
+    /// Subscribes to a queue. `amazon` must be configured for the queue's region.
     ///
     /// # Errors
     /// [`ErrorKind::Invalid`] where the visibility is not 1 s to 12 h.
     pub fn new(address: SqsAddress, amazon: &Amazon, options: SqsOptions) -> Result<Self> {
         let seconds = options.visibility.as_secs();
-        if seconds == 0 || seconds > HIDE_S_MAX {
+        if seconds == 0 || seconds > HIDE_MAX.as_secs() {
             let what = "the visibility timeout must be between 1 s and 12 h";
             return Err(Error::invalid("reading a subscription", what));
         }
@@ -111,6 +100,7 @@ impl SqsSubscription {
             client: Client::new(amazon.config()),
             queue: OnceCell::new(),
             inbound: Mutex::default(),
+            pace: Pace::new().into(),
         })
     }
 
@@ -122,33 +112,64 @@ impl SqsSubscription {
         found.await
     }
 
-    async fn request(&self, max: usize) -> Result<Request> {
-        let url = self.queue().await?.url.clone();
-        // Of a group SQS may give several at once, and gives none while one is out.
-        let most = if self.address.is_fifo() { 1 } else { RECEIVE_MAX };
-        let max = i32::try_from(max.clamp(1, most)).unwrap_or(1);
+    fn pace(&self) -> MutexGuard<'_, Pace> {
+        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// One response may have several messages of a FIFO group, but SQS sends none while one is in flight.
+    fn batch_size(&self) -> usize {
+        if self.address.is_fifo() { 1 } else { RECEIVE_MAX }
+    }
+
+    /// Starts receives for up to `max` messages in total.
+    fn start_receives(&self, url: &str, max: usize, inbound: &mut Inbound) {
+        let (each, mut pace) = (max.min(self.batch_size()), self.pace());
+        let width = pace.width.min(max / each);
+        if inbound.receives.len() >= width {
+            return;
+        }
         let asked = self
             .client
             .receive_message()
             .queue_url(url)
-            .max_number_of_messages(max)
-            .wait_time_seconds(LISTEN_S)
+            .max_number_of_messages(i32::try_from(each).unwrap_or(1))
+            .wait_time_seconds(seconds(pace.poll_time()))
             .visibility_timeout(seconds(self.options.visibility))
             .message_system_attribute_names(MessageSystemAttributeName::ApproximateReceiveCount)
             .message_system_attribute_names(MessageSystemAttributeName::MessageGroupId)
             .message_attribute_names("All");
-        let (shown, queue) = (self.shown.clone(), self.address.queue().to_owned());
-        Ok(Request(tokio::spawn(async move {
-            let received = asked.send().await;
-            let received =
-                received.map_err(|error| explain("receiving messages", &shown, error))?;
-            received
-                .messages
-                .unwrap_or_default()
-                .iter()
-                .map(|m| read::delivery(&queue, m))
-                .collect()
-        })))
+        for _ in inbound.receives.len()..width {
+            let (asked, shown) = (asked.clone(), self.shown.clone());
+            inbound.receives.spawn(async move {
+                let received = asked.send().await;
+                let received =
+                    received.map_err(|error| explain("receiving messages", &shown, error))?;
+                Ok(received.messages.unwrap_or_default())
+            });
+        }
+    }
+
+    /// Waits for one receive and buffers its messages. Cancel-safe.
+    async fn finish_receive(&self, inbound: &mut Inbound) -> Result<()> {
+        let Some(joined) = inbound.receives.join_next().await else { return Ok(()) };
+        let (queue, mut pace) = (self.address.queue(), self.pace());
+        let received = joined
+            .map_err(|error| {
+                Error::new(ErrorKind::Unexpected, "receiving messages").caused_by(error)
+            })?
+            .inspect_err(|_| pace.failed())?;
+        let group = received.first().and_then(|first| read::fifo_group(queue, first));
+        pace.responded(received.len() == self.batch_size(), group);
+        for message in &received {
+            match read::delivery(queue, message) {
+                Ok(delivery) => {
+                    pace.received(&delivery.receipt.0, self.options.visibility);
+                    inbound.here.push_back(delivery);
+                }
+                Err(error) => tracing::warn!(queue, %error, "skipped an unreadable SQS message"),
+            }
+        }
+        Ok(())
     }
 
     async fn tell(&self, receipt: &Receipt, act: Act) -> Result<()> {
@@ -159,12 +180,15 @@ impl SqsSubscription {
     /// What was received and not asked for would be hidden from everybody until its time is over.
     async fn give_back_unasked(&self, teller: &Teller) {
         let mut inbound = self.inbound.lock().await;
-        if let Some(mut request) = inbound.request.take()
-            && let Ok(Ok(Ok(received))) = tokio::time::timeout(ANSWER_WITHIN, &mut request.0).await
-        {
-            inbound.here.extend(received);
-        }
+        let finish = async {
+            while !inbound.receives.is_empty() {
+                // A failed receive has nothing to return.
+                drop(self.finish_receive(&mut inbound).await);
+            }
+        };
+        let _ = tokio::time::timeout(ANSWER_WITHIN, finish).await;
         for delivery in inbound.here.drain(..) {
+            self.pace().finished(&delivery.receipt.0);
             teller.tell(delivery.receipt.0, Act::Hide(0));
         }
     }
@@ -185,7 +209,7 @@ impl SqsSubscription {
 
 fn seconds(time: Duration) -> i32 {
     let whole = time.as_secs() + u64::from(time.subsec_nanos() > 0);
-    i32::try_from(whole.min(HIDE_S_MAX)).unwrap_or(0)
+    i32::try_from(whole.min(HIDE_MAX.as_secs())).unwrap_or(0)
 }
 
 #[async_trait]
@@ -205,36 +229,38 @@ impl Subscription for SqsSubscription {
             return Ok(inbound.here.drain(..).collect());
         }
         if inbound.here.is_empty() {
-            // It stays in its place while it is waited for: this call may be dropped.
-            let standing = match &mut inbound.request {
-                Some(request) => request,
-                none => none.insert(self.request(max).await?),
-            };
-            let received = (&mut standing.0).await;
-            inbound.request = None;
-            let received = received.map_err(|error| {
-                Error::new(ErrorKind::Unexpected, "receiving messages").caused_by(error)
-            })?;
-            inbound.here.extend(received?);
+            self.start_receives(&self.queue().await?.url, max, &mut inbound);
+            self.finish_receive(&mut inbound).await?;
         }
         let count = max.min(inbound.here.len());
         Ok(inbound.here.drain(..count).collect())
     }
 
     async fn acknowledge(&self, receipt: &Receipt) -> Result<()> {
+        self.pace().finished(&receipt.0);
         self.tell(receipt, Act::Delete).await
     }
 
     async fn give_back(&self, receipt: &Receipt, after: Duration) -> Result<()> {
+        let after = self.pace().hide(&receipt.0, after);
+        self.pace().finished(&receipt.0);
         self.tell(receipt, Act::Hide(seconds(after))).await
     }
 
     async fn terminate(&self, receipt: &Receipt) -> Result<()> {
-        self.tell(receipt, Act::Delete).await
+        self.acknowledge(receipt).await
     }
 
     async fn keep(&self, receipt: &Receipt) -> Result<()> {
-        self.tell(receipt, Act::Hide(seconds(self.options.visibility))).await
+        let allowed = self.pace().hide(&receipt.0, self.options.visibility);
+        if allowed.is_zero() {
+            tracing::warn!(
+                queue = self.shown,
+                "a message has been in flight for 12 h; SQS will redeliver it"
+            );
+            return Ok(());
+        }
+        self.tell(receipt, Act::Hide(seconds(allowed))).await
     }
 
     async fn outstanding(&self) -> Result<Outstanding> {

@@ -71,12 +71,17 @@ fn message(queue: &str, id: &str, received: &Received) -> Result<Message> {
         .id(of(ID, &more.id).unwrap_or_else(|| id.to_owned()))
         .headers(headers)
         .body(body);
-    let group = system(received, &MessageSystemAttributeName::MessageGroupId);
-    let group = group.filter(|_| !more.keyless).map(str::to_owned);
+    let group = fifo_group(queue, received).filter(|_| !more.keyless).map(str::to_owned);
     if let Some(key) = of(KEY, &more.key).or(group) {
         message = message.key(key);
     }
     message.build()
+}
+
+/// On a standard queue, a group names a tenant for fair queuing and implies no order.
+pub(super) fn fifo_group<'r>(queue: &str, received: &'r Received) -> Option<&'r str> {
+    system(received, &MessageSystemAttributeName::MessageGroupId)
+        .filter(|_| queue.ends_with(".fifo"))
 }
 
 /// The parsers' own words would quote the message.
@@ -139,6 +144,15 @@ mod tests {
         assert_eq!((message.topic(), message.key()), ("acme.orders", Some("ada")));
         assert_eq!(message.headers().get("tenant"), Some("acme"));
         assert_eq!(message.headers().get("seal"), Some("AP8="));
+    }
+
+    #[test]
+    fn a_group_is_a_key_only_on_a_fifo_queue() {
+        let grouped = received().attributes("MessageGroupId".into(), "acme").build();
+        for (queue, key) in [("orders", None), ("orders.fifo", Some("acme"))] {
+            let content = delivery(queue, &grouped).unwrap().content;
+            assert!(matches!(content, DeliveryContent::Message(message) if message.key() == key));
+        }
     }
 
     #[test]

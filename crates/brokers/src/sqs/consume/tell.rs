@@ -6,10 +6,13 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use aws_sdk_sqs::Client;
+use aws_sdk_sqs::error::ProvideErrorMetadata;
 use aws_sdk_sqs::types::{
-    ChangeMessageVisibilityBatchRequestEntry, DeleteMessageBatchRequestEntry,
+    BatchResultErrorEntry, ChangeMessageVisibilityBatchRequestEntry, DeleteMessageBatchRequestEntry,
 };
+use futures_util::future::join_all;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 /// So many of one call.
 const BATCH_MAX: usize = 10;
@@ -17,6 +20,12 @@ const BATCH_MAX: usize = 10;
 const GATHER_FOR: Duration = Duration::from_millis(10);
 /// So many may wait to be told; of more than that the queue is not told.
 const WAITING_MAX: usize = 20_000;
+const CALLS_MAX: usize = 8;
+/// Each kind of failure is logged at most this often.
+const WARN_EVERY: Duration = Duration::from_secs(10);
+
+/// The IAM action and the error code.
+type Refusal = (&'static str, String);
 
 /// What is done about a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +70,7 @@ impl Teller {
 }
 
 async fn run(client: Client, url: String, mut spoken: mpsc::Receiver<Word>) {
+    let mut warned: HashMap<Refusal, Instant> = HashMap::new();
     while let Some(first) = spoken.recv().await {
         let (mut acts, mut waiting) = (HashMap::new(), Vec::new());
         let mut take = |word: Word| match word {
@@ -80,11 +90,21 @@ async fn run(client: Client, url: String, mut spoken: mpsc::Receiver<Word>) {
         }
         let (done, hidden): (Vec<_>, Vec<_>) =
             acts.into_iter().partition(|(_, act)| *act == Act::Delete);
-        for batch in done.chunks(BATCH_MAX) {
-            delete(&client, &url, batch).await;
-        }
-        for batch in hidden.chunks(BATCH_MAX) {
-            hide(&client, &url, batch).await;
+        let batches: Vec<_> = done.chunks(BATCH_MAX).chain(hidden.chunks(BATCH_MAX)).collect();
+        warned.retain(|_, at| at.elapsed() < WARN_EVERY);
+        for calls in batches.chunks(CALLS_MAX) {
+            let refusals = join_all(calls.iter().map(|batch| send(&client, &url, batch))).await;
+            for refusal in refusals.into_iter().flatten() {
+                warned.entry(refusal).or_insert_with_key(|(action, code)| {
+                    tracing::warn!(
+                        queue = url,
+                        action,
+                        code,
+                        "an SQS request failed; the messages will be redelivered"
+                    );
+                    Instant::now()
+                });
+            }
         }
         for told in waiting {
             let _ = told.send(());
@@ -92,7 +112,15 @@ async fn run(client: Client, url: String, mut spoken: mpsc::Receiver<Word>) {
     }
 }
 
-async fn delete(client: &Client, url: &str, batch: &[(String, Act)]) {
+/// Sends a batch of deletes or a batch of visibility changes.
+async fn send(client: &Client, url: &str, batch: &[(String, Act)]) -> Vec<Refusal> {
+    match batch {
+        [(_, Act::Delete), ..] => delete(client, url, batch).await,
+        _ => hide(client, url, batch).await,
+    }
+}
+
+async fn delete(client: &Client, url: &str, batch: &[(String, Act)]) -> Vec<Refusal> {
     let mut call = client.delete_message_batch().queue_url(url);
     for (place, (receipt, _)) in batch.iter().enumerate() {
         let entry = DeleteMessageBatchRequestEntry::builder().id(place.to_string());
@@ -100,16 +128,10 @@ async fn delete(client: &Client, url: &str, batch: &[(String, Act)]) {
             call = call.entries(entry);
         }
     }
-    match call.send().await {
-        Ok(answer) if answer.failed().is_empty() => {}
-        Ok(answer) => untold(answer.failed().len()),
-        Err(error) => {
-            tracing::debug!(error = %error.into_service_error(), "messages were not deleted");
-        }
-    }
+    refusals("sqs:DeleteMessage", call.send().await.map(|answer| answer.failed))
 }
 
-async fn hide(client: &Client, url: &str, batch: &[(String, Act)]) {
+async fn hide(client: &Client, url: &str, batch: &[(String, Act)]) -> Vec<Refusal> {
     let mut call = client.change_message_visibility_batch().queue_url(url);
     for (place, (receipt, act)) in batch.iter().enumerate() {
         let Act::Hide(seconds) = act else { continue };
@@ -119,18 +141,15 @@ async fn hide(client: &Client, url: &str, batch: &[(String, Act)]) {
             call = call.entries(entry);
         }
     }
-    match call.send().await {
-        Ok(answer) if answer.failed().is_empty() => {}
-        Ok(answer) => untold(answer.failed().len()),
-        Err(error) => {
-            tracing::debug!(error = %error.into_service_error(), "could not change message visibility");
-        }
-    }
+    refusals("sqs:ChangeMessageVisibility", call.send().await.map(|answer| answer.failed))
 }
 
-fn untold(count: usize) {
-    tracing::debug!(
-        count,
-        "an SQS delete or visibility request failed; the messages will be redelivered"
-    );
+fn refusals(
+    action: &'static str,
+    failed: Result<Vec<BatchResultErrorEntry>, impl ProvideErrorMetadata>,
+) -> Vec<Refusal> {
+    match failed {
+        Ok(entries) => entries.into_iter().map(|entry| (action, entry.code)).collect(),
+        Err(error) => vec![(action, error.code().unwrap_or("no response").to_owned())],
+    }
 }

@@ -7,7 +7,7 @@ use sendoff_core::{Error, Result};
 
 use super::super::check_key;
 
-/// Where a bucket of S3's is: the bucket, what its keys begin with there, and the region.
+/// An S3 bucket's name, key prefix and region.
 ///
 /// ```
 /// use sendoff_script::bucket::S3Address;
@@ -74,6 +74,11 @@ impl FromStr for S3Address {
                 "the bucket name must be 3 to 63 lowercase letters, digits, hyphens or dots",
             );
         }
+        if bucket.ends_with("--x-s3") || bucket.ends_with("--xa-s3") {
+            return refuse(
+                "directory buckets cannot list keys in order; use a general purpose bucket",
+            );
+        }
         let region = match query.split_once('=') {
             None if query.is_empty() => None,
             Some(("region", region)) if !region.is_empty() && region.chars().all(plain) => {
@@ -119,6 +124,7 @@ mod tests {
             "s3://acme?zone=1",
             "s3://acme?region=",
             "s3://acme?region=a/b",
+            "s3://acme--usw2-az1--x-s3/in",
             "folder:x",
         ] {
             assert!(read(wrong).is_err(), "{wrong}");

@@ -5,6 +5,9 @@
 
 mod address;
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use async_trait::async_trait;
 use aws_sdk_s3::Client;
 use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
@@ -15,6 +18,7 @@ use aws_sdk_s3::types::EncodingType;
 use bytes::{Bytes, BytesMut};
 use sendoff_amazon::{Amazon, explain, kind};
 use sendoff_core::{Error, ErrorKind, Result};
+use sha2::{Digest, Sha256};
 
 use super::key::check_key;
 use super::{Bucket, Object};
@@ -22,18 +26,22 @@ use crate::limits::OBJECT_BYTES_MAX;
 
 pub use address::S3Address;
 
+const CHECKING: &str = "checking whether an object exists";
 /// The metadata that says who wrote an object.
 const WRITER: &str = "sendoff-script";
+/// A hash of the bucket and key that were written, because a copy keeps the metadata.
+const WRITTEN_TO: &str = "sendoff-written-to";
 /// The most objects that S3 gives at once.
 const PAGE: usize = 1_000;
 
-/// A bucket of S3's.
+/// An S3 bucket.
 #[derive(Debug, Clone)]
 pub struct S3 {
     client: Client,
     place: S3Address,
     address: String,
     writer: String,
+    is_checked: Arc<AtomicBool>,
 }
 
 /// An object as it stands.
@@ -46,7 +54,7 @@ pub(crate) struct Standing {
 }
 
 impl S3 {
-    /// A bucket. The writer is whoever writes through it: the tenant's and the bucket's name, say.
+    /// Opens a bucket without contacting S3. Objects written through it are marked with `writer`.
     #[must_use]
     pub fn new(place: S3Address, amazon: &Amazon, writer: &str) -> Self {
         let config = aws_sdk_s3::config::Builder::from(amazon.config())
@@ -54,7 +62,13 @@ impl S3 {
             .force_path_style(amazon.is_elsewhere("S3"))
             .build();
         let (address, writer) = (place.to_string(), writer.to_owned());
-        Self { client: Client::from_conf(config), place, address, writer }
+        Self {
+            client: Client::from_conf(config),
+            place,
+            address,
+            writer,
+            is_checked: Arc::default(),
+        }
     }
 
     /// Where it is.
@@ -63,23 +77,64 @@ impl S3 {
         &self.place
     }
 
+    /// Checks that the bucket exists, by listing one key.
+    ///
+    /// # Errors
+    /// [`ErrorKind::NotFound`] if it does not, and any other error from S3.
+    pub async fn check(&self) -> Result<()> {
+        self.page(&Begin { prefix: "", after: None, token: None }, 1).await.map(drop)
+    }
+
+    fn location_hash(&self, key: &str) -> String {
+        let hash = Sha256::digest(format!("{}{key}", self.address));
+        hash.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
     /// An object as it stands; `None` where it is not there.
     pub(crate) async fn standing(&self, key: &str) -> Result<Option<Standing>> {
         Ok(self.head(key).await?.map(|head| {
-            let writer = head.metadata().and_then(|metadata| metadata.get(WRITER));
+            let metadata = |name| head.metadata().and_then(|metadata| metadata.get(name));
             Standing {
                 bytes: bytes_of(head.content_length()),
                 tag: tag_of(head.e_tag()),
-                is_own: writer.is_some_and(|writer| *writer == self.writer),
+                // Older releases wrote no hash.
+                is_own: metadata(WRITER) == Some(&self.writer)
+                    && metadata(WRITTEN_TO).is_none_or(|hash| *hash == self.location_hash(key)),
             }
         }))
     }
 
+    /// A failed HEAD has a status but no error code. A list request, which has one, tells an expired
+    /// token from a bad request (400) and a missing bucket from a missing key (404).
     async fn head(&self, key: &str) -> Result<Option<HeadObjectOutput>> {
+        match self.head_once(key).await {
+            Err(error) if error.kind() == ErrorKind::Invalid => {
+                self.check().await.map_err(|error| match error.kind() {
+                    ErrorKind::Invalid => {
+                        Error::new(ErrorKind::Unreachable, CHECKING).caused_by(error)
+                    }
+                    _ => error,
+                })?;
+                // The token may have been refreshed since.
+                self.head_once(key).await
+            }
+            Ok(None) if !self.is_checked.load(Ordering::Relaxed) => match self.check().await {
+                // Only a bucket that exists can deny the listing.
+                Err(error) if error.kind() != ErrorKind::Denied => Err(error),
+                _ => {
+                    self.is_checked.store(true, Ordering::Relaxed);
+                    Ok(None)
+                }
+            },
+            result => result,
+        }
+    }
+
+    async fn head_once(&self, key: &str) -> Result<Option<HeadObjectOutput>> {
         let asked = self.client.head_object().bucket(self.place.bucket());
         match asked.key(self.place.outer(key)).send().await {
             Ok(head) => Ok(Some(head)),
-            Err(error) => self.absent("checking whether an object exists", error).map(|()| None),
+            Err(error) => self.absent(CHECKING, error).map(|()| None),
         }
     }
 
@@ -216,6 +271,7 @@ impl Bucket for S3 {
         let written = asked
             .key(self.place.outer(key))
             .metadata(WRITER, &self.writer)
+            .metadata(WRITTEN_TO, self.location_hash(key))
             .body(ByteStream::from(data.to_vec()))
             .send()
             .await

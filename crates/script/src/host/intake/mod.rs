@@ -9,6 +9,8 @@
 
 mod foreign;
 #[cfg(feature = "s3")]
+mod notification;
+#[cfg(feature = "s3")]
 mod objects;
 
 use std::fmt;
@@ -23,7 +25,7 @@ use sendoff_core::inbox::ConsumerName;
 use sendoff_core::step::{self, StepEnd, StepStore};
 use sendoff_core::store::OutboxStore;
 use sendoff_core::{Consumer, Error, ErrorKind, Message, Wake};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 pub use foreign::ForeignQueue;
 #[cfg(feature = "s3")]
@@ -92,6 +94,7 @@ pub(super) struct TakeIn {
     pub(super) steps: Arc<dyn StepStore>,
     pub(super) wake: Wake,
     pub(super) room: watch::Receiver<bool>,
+    pub(super) arrivals: Arc<Notify>,
 }
 
 impl fmt::Debug for TakeIn {
@@ -107,6 +110,7 @@ impl Step for TakeIn {
         consumer: &ConsumerName,
         delivered: &Message,
     ) -> Result<Handled, StepError> {
+        self.arrivals.notify_one();
         // Meanwhile the consumer tells the broker that it is in work. Nobody counts any more at the end.
         let _ = self.room.clone().wait_for(|room| *room).await;
         let messages = self.kind.messages(delivered).await?;
@@ -174,6 +178,7 @@ pub(super) async fn run(consumer: Consumer, mut stopping: watch::Receiver<bool>)
 pub(super) async fn count(
     store: Arc<dyn OutboxStore>,
     room: watch::Sender<bool>,
+    arrivals: Arc<Notify>,
     failing: impl Fn() -> usize,
 ) {
     loop {
@@ -184,5 +189,9 @@ pub(super) async fn count(
             Err(error) => tracing::debug!(%error, "failed to count due messages"),
         }
         tokio::time::sleep(COUNT_EVERY.max(COUNT_SELDOM * begun.elapsed())).await;
+        // Some stores bill each count, and an idle intake needs none.
+        if *room.borrow() {
+            arrivals.notified().await;
+        }
     }
 }
