@@ -20,6 +20,8 @@ use super::sql::ENDS;
 use super::store::{DynamoDbStore, later};
 
 const SUMMARY_VALID_FOR: Duration = Duration::from_secs(300);
+/// Stall detection needs the count even while a stuck fetch has the index locked.
+const INDEX_WAIT: Duration = Duration::from_secs(2);
 
 impl DynamoDbStore {
     pub(super) async fn count_backlog(&self, count_max: u32) -> Result<Backlog> {
@@ -39,8 +41,9 @@ impl DynamoDbStore {
     async fn count_lane(&self, held: &Held, limit: usize) -> Result<Stats> {
         let (lane, now) = (held.lane, self.now());
         let owner = held.live_owner(now).map(|relay| (relay, held.epoch));
-        if owner.is_some() && *self.cache(lane).owner() == owner {
-            let index = &mut self.synced(lane).await?.index;
+        let is_owner = owner.is_some() && *self.cache(lane).owner() == owner;
+        if is_owner && let Ok(state) = tokio::time::timeout(INDEX_WAIT, self.synced(lane)).await {
+            let index = &mut state?.index;
             let mut after = index.ready.poll_from(0);
             loop {
                 let stats = count(index.places(now), now);

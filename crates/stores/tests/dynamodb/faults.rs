@@ -7,7 +7,7 @@ use aws_sdk_dynamodb::types::AttributeValue;
 use sendoff_conformance::servers::{Calls, Cut, Reply};
 use sendoff_core::step::{Assumed, ItemQuery, Step, StepEnd, StepStore};
 use sendoff_core::store::doctor::Limits;
-use sendoff_core::store::{Content, Doctor, Grade, OutboxAdmin, Outcome};
+use sendoff_core::store::{Content, Doctor, Grade, OutboxAdmin, OutboxStore, Outcome};
 use sendoff_core::{ErrorKind, Message};
 
 use crate::dynamodb::owner::{Owner, quarantine};
@@ -183,4 +183,19 @@ async fn doctor_warns_about_a_global_table() {
     let warning = store.examine(&Limits::default()).await.pop().unwrap();
     assert_eq!((warning.check, warning.grade), ("global-table", Grade::Warning));
     assert!(warning.found.contains("us-west-2"), "{warning:?}");
+}
+
+#[tokio::test]
+async fn the_backlog_is_counted_while_a_fetch_hangs() {
+    let owner = Owner::new(&Scene::new().await).await;
+    send(&owner.store, vec![message("1", "k")]).await;
+    let mut request = owner.proxy.hold("notice/");
+    let count = async {
+        request.reached().await;
+        owner.store.backlog(10).await.unwrap()
+    };
+    tokio::select! {
+        _ = owner.fetch(&[]) => panic!("the count waited for the fetch to time out"),
+        backlog = count => assert_eq!(backlog.due, 1),
+    }
 }
