@@ -202,7 +202,7 @@ fn start_servers() -> Result<(Postgres, Nats)> {
     Ok((postgres, nats))
 }
 
-async fn connect(url: &str) -> Result<Client> {
+pub(crate) async fn connect(url: &str) -> Result<Client> {
     let (client, connection) =
         tokio_postgres::connect(url, NoTls).await.doing("connecting to PostgreSQL")?;
     // It ends with its client; a failure reaches whoever waits for an answer.

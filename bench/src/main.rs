@@ -11,6 +11,7 @@
 //!
 //! Start it with `bench/run NAME`. `docs/explanation/benchmarks.md` has the tables.
 
+mod backlog;
 mod contenders;
 mod failure;
 mod figures;
@@ -76,6 +77,8 @@ enum Name {
     Claim,
     /// The most memory that a relay has at once.
     Memory,
+    /// One hot key and external tables, with and without network delay.
+    Ordered,
     /// What calls of scripts cost, how long they wait, and the memory of a host.
     Host,
     /// What an envelope costs over bare JSON, decoded and encoded. Needs no server.
@@ -99,6 +102,7 @@ impl Name {
             (Self::Barrier, "barrier"),
             (Self::Claim, "claim"),
             (Self::Memory, "memory"),
+            (Self::Ordered, "ordered"),
             (Self::Host, "host"),
             (Self::Soak, "soak"),
             (Self::Envelope, "envelope"),
@@ -199,6 +203,7 @@ async fn measure_one(ground: &Ground, name: Name, effort: &Effort) -> Result<Ans
         Name::Barrier => measure::barrier::measure(ground, effort).await,
         Name::Claim => measure::claim::measure(ground, effort).await,
         Name::Memory => measure::memory::measure(ground, effort).await,
+        Name::Ordered => measure::ordered::measure(ground, effort).await,
         Name::Host => measure::host::measure(ground, effort).await,
         Name::Soak => measure::soak::measure(ground, effort).await,
         Name::Envelope => measure::envelope::measure(effort.quick),

@@ -18,7 +18,7 @@ use crate::table::Table;
 const SETTLES: Duration = Duration::from_secs(3);
 
 pub(super) async fn measure() -> Result<Answer> {
-    let program = crate::measure::memory::program()?;
+    let program = crate::backlog::program()?;
     let mut table = Table::new(&["tenants configured", "resident MiB", "most at once MiB"]);
     let mut json = Map::new();
     for tenants in [1, 1_000] {

@@ -1,0 +1,116 @@
+//! Fills a table and drains it with `sendoff relay --once`, as a user would.
+
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use tokio::process::Command;
+
+use crate::failure::{Doing, Failure, Result};
+use crate::figures::{tenth, to_f64};
+use crate::ground::Ground;
+use crate::machine;
+
+/// The path of the `sendoff` binary, set by `bench/run`.
+const PROGRAM: &str = "SENDOFF_BENCH_PROGRAM";
+
+pub(crate) fn program() -> Result<PathBuf> {
+    let unset = || Failure::new(format!("{PROGRAM} is not set; use bench/run"));
+    std::env::var_os(PROGRAM).map(PathBuf::from).ok_or_else(unset)
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    /// Sendoff's outbox, with this many keys.
+    Outbox(u32),
+    /// Debezium's table as it comes, which has no order column.
+    Debezium,
+    /// Debezium's table with the order column and index of the guide.
+    OrderedDebezium,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Backlog {
+    pub(crate) source: Source,
+    pub(crate) messages: u64,
+    pub(crate) body_bytes: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Drained {
+    pub(crate) peak_mib: f64,
+    /// From the start of the process to its exit.
+    pub(crate) took: Duration,
+}
+
+impl Backlog {
+    fn table(self) -> &'static str {
+        if matches!(self.source, Source::Outbox(_)) { "sendoff.outbox" } else { "outboxevent" }
+    }
+
+    async fn fill(self, ground: &Ground) -> Result<()> {
+        let Self { source, messages, body_bytes } = self;
+        let body = format!("to_jsonb(repeat(chr(97 + n % 26), {body_bytes} - 2))");
+        let order = match source {
+            Source::OrderedDebezium => ", no bigint GENERATED ALWAYS AS IDENTITY UNIQUE",
+            _ => "",
+        };
+        let insert = match source {
+            Source::Outbox(keys) => format!(
+                "TRUNCATE sendoff.outbox, sendoff.message_key; \
+                 INSERT INTO sendoff.outbox (id, source, topic, key, body) \
+                 SELECT gen_random_uuid(), 'shop', 'orders.placed', 'customer-' || n % {keys}, \
+                        convert_to({body}::text, 'UTF8')"
+            ),
+            _ => format!(
+                "DROP TABLE IF EXISTS outboxevent; \
+                 CREATE TABLE outboxevent (id uuid PRIMARY KEY, aggregatetype varchar(255) NOT NULL, \
+                     aggregateid varchar(255) NOT NULL, type varchar(255) NOT NULL, payload jsonb{order}); \
+                 INSERT INTO outboxevent \
+                 SELECT gen_random_uuid(), 'Order', 'customer-' || n % 10000, 'Placed', {body}"
+            ),
+        };
+        let sql = format!("{insert} FROM generate_series(1, {messages}) AS n; CHECKPOINT");
+        ground.admin().batch_execute(&sql).await.doing("filling the table")
+    }
+
+    /// `arguments` name at least the store and the target. Fails if a row is left.
+    pub(crate) async fn drain(self, ground: &Ground, arguments: &[&str]) -> Result<Drained> {
+        self.fill(ground).await?;
+        let folder = tempfile::tempdir().doing("creating a folder")?;
+        let (config, log) = (folder.path().join("sendoff.toml"), folder.path().join("log"));
+        let layout = match self.source {
+            Source::Outbox(_) => "",
+            Source::Debezium => "layout.name = 'debezium'",
+            Source::OrderedDebezium => "layout.name = 'debezium'\nlayout.order = 'no'",
+        };
+        std::fs::write(&config, layout).doing("writing the configuration")?;
+        let begun = Instant::now();
+        let mut relay = Command::new(program()?)
+            .args(["relay", "--once"])
+            .args(arguments)
+            .env("SENDOFF_CONFIG", config)
+            .current_dir(folder.path())
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(std::fs::File::create(&log).doing("creating the log")?)
+            .kill_on_drop(true)
+            .spawn()
+            .doing("starting the relay")?;
+        let mut peak_kib = 0;
+        let status = loop {
+            peak_kib = peak_kib.max(relay.id().and_then(machine::peak_resident_kib).unwrap_or(0));
+            if let Ok(status) = tokio::time::timeout(Duration::from_millis(5), relay.wait()).await {
+                break status.doing("waiting for the relay")?;
+            }
+        };
+        let took = begun.elapsed();
+        let count = format!("SELECT count(*) FROM {}", self.table());
+        let left: i64 = ground.admin().query_one(&count, &[]).await.doing("counting rows")?.get(0);
+        if !status.success() || left > 0 {
+            let log = std::fs::read_to_string(log).unwrap_or_default();
+            return Err(Failure::new(format!("the relay left {left} rows ({status}): {log}")));
+        }
+        Ok(Drained { peak_mib: tenth(to_f64(peak_kib) / 1024.0), took })
+    }
+}
