@@ -8,7 +8,7 @@ use sendoff_core::store::OutboxAdmin;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-use crate::postgres::stage::{PATIENCE, connect, message, migrated, open, through};
+use crate::postgres::stage::{PATIENCE, connect, eventually, message, migrated, open, through};
 
 async fn proxy(url: &str) -> Proxy {
     Proxy::to_port(url.parse::<tokio_postgres::Config>().unwrap().get_ports()[0]).await.unwrap()
@@ -65,4 +65,22 @@ async fn a_probe_does_not_interrupt_a_slow_call() {
     });
     sent.unwrap();
     assert_eq!(store.stats().await.unwrap().pending, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_that_only_reads_leaves_a_server_that_became_read_only() {
+    let (old, new) = (Postgres::start().unwrap(), Postgres::start().unwrap());
+    let migrated = open(&new.url()).migrate().await.unwrap().state;
+    let to_new = proxy(&new.url()).await;
+    let first = format!("@127.0.0.1:{},", old.port());
+    let store = open(&through(&new.url(), to_new.port()).replace('@', &first));
+    to_new.refuse();
+    assert_ne!(store.schema().await.unwrap().state, migrated);
+    to_new.resume();
+    old.execute("postgres", "ALTER SYSTEM SET default_transaction_read_only = on").unwrap();
+    old.execute("postgres", "SELECT pg_reload_conf()").unwrap();
+    eventually("it reads the new server", || async {
+        (store.schema().await.unwrap().state == migrated).then_some(())
+    })
+    .await;
 }
