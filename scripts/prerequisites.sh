@@ -141,6 +141,13 @@ need_current_nats() {
         "$go" install -ldflags='-s -w' "github.com/nats-io/nats-server/v2@v$nats_version"
 }
 
+# Not kept with the other tools: under root, the server runs as `postgres`, who cannot read root's home.
+need_current_postgres() {
+    has micromamba || die "install micromamba, or run ./test tests with SENDOFF_TEST_POSTGRES_BIN set"
+    chmod a+x "$scratch"
+    install_with "PostgreSQL 18" micromamba create -y -p "$scratch/postgres" -c conda-forge postgresql=18
+}
+
 need_linters() {
     need_packages lint
     need_python_tools lint ruff==0.17.8 mypy==2.5.0

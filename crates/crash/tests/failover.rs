@@ -42,7 +42,7 @@ fn fail_over(ground: &mut Ground, outage: Outage, seed: u64) {
     let mut standby = Standby::start(ground.postgres().unwrap()).unwrap();
     let folder = tempfile::tempdir().unwrap();
     let mut relays = start_relays(ground, &standby.url("shop"), folder.path());
-    let mut old_writers = Some(Writers::start(&ground.books(), 4, 300.0, 2 * seed).unwrap());
+    let mut old_writers = Some(Writers::start(&ground.books(), 4, 50, 300.0, 2 * seed).unwrap());
     let primary = ground.postgres().unwrap();
 
     // The standby fails first, which blocks every commit until it is back.
@@ -60,7 +60,7 @@ fn fail_over(ground: &mut Ground, outage: Outage, seed: u64) {
     standby.take_over(primary, outage).unwrap();
     let promoted = Instant::now();
     let mut old = ground.replace_postgres(standby.server).unwrap();
-    let writers = Writers::start(&ground.books(), 4, 300.0, 2 * seed + 1).unwrap();
+    let writers = Writers::start(&ground.books(), 4, 50, 300.0, 2 * seed + 1).unwrap();
     let primary = ground.postgres().unwrap();
     wait_for_deliveries(primary);
     let resumed = promoted.elapsed();
