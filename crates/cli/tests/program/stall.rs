@@ -229,8 +229,9 @@ fn a_move_to_another_cluster_keeps_key_order_and_is_refused_without_the_sequence
     let folder = folder(&url);
     folder.run(&["relay", "--once"]).ok();
     folder.run(&["send", "--topic", "t", "--key", "k", "--id", "2", "x"]).ok();
-    let dump =
-        String::from_utf8(Command::new("pg_dump").arg(&url).output().unwrap().stdout).unwrap();
+    let dump = Command::new("pg_dump").arg(&url).output().unwrap();
+    assert!(dump.status.success(), "{}", String::from_utf8_lossy(&dump.stderr));
+    let dump = String::from_utf8(dump.stdout).unwrap();
     // Logical replication copies the rows, but not the sequences.
     let (sequences, rest): (Vec<_>, Vec<_>) =
         dump.lines().partition(|line| line.starts_with("SELECT pg_catalog.setval("));
