@@ -28,12 +28,12 @@ fn from_outbox_to_file_each_transfer_is_applied_once_whatever_is_killed() {
 
 #[test]
 fn a_consumer_without_an_inbox_is_told_from_one_that_has_it() {
-    let verdict = verdict_of(10, Broken::NoInbox);
+    let verdict = verdict_of(scaled(0, 10), Broken::NoInbox);
     assert!(verdict.twice > 0 && verdict.wrong_accounts > 0, "{verdict}");
 }
 
 #[test]
 fn a_consumer_that_acknowledges_before_its_commit_is_told_from_one_that_does_it_after() {
-    let verdict = verdict_of(10, Broken::AckFirst);
+    let verdict = verdict_of(scaled(0, 10), Broken::AckFirst);
     assert!(verdict.lost > 0 && verdict.wrong_accounts > 0, "{verdict}");
 }

@@ -168,8 +168,6 @@ impl Step for NoInbox {
         Outbox::new("bank").send(&mut transaction, &receipt).await.map_err(failed)?;
         transaction.commit().await.map_err(failed)?;
         task.abort();
-        // Whoever is killed here has applied it and not said so: wide enough that some kill finds it.
-        tokio::time::sleep(Duration::from_millis(20)).await;
         Ok(Handled::First)
     }
 }

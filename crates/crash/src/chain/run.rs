@@ -53,8 +53,11 @@ pub fn run(settings: &ChainSettings, program: &Path) -> io::Result<Verdict> {
     let stop = Arc::new(AtomicBool::new(false));
     let writing = runtime.spawn(order(ground.bank.clone(), Arc::clone(&stop)));
     let mut chance = fastrand::Rng::with_seed(settings.seed.unwrap_or_else(|| fastrand::u64(..)));
+    // Random kills can miss the two moments that matter most.
+    runtime.block_on(ground.kill_consumers(Moment::AfterCommit))?;
+    runtime.block_on(ground.kill_consumers(Moment::BeforeCommit))?;
     let end = Instant::now() + Duration::from_secs(settings.seconds);
-    let mut kills = 0;
+    let mut kills = 2;
     while Instant::now() < end {
         let wait = settings.between_ms / 2 + chance.u64(..=settings.between_ms / 2);
         std::thread::sleep(Duration::from_millis(wait));
@@ -119,6 +122,25 @@ async fn connect(url: &str) -> io::Result<Client> {
     let (client, connection) = connecting.map_err(|error| failed("connecting", error))?;
     tokio::spawn(connection);
     Ok(client)
+}
+
+/// Polls until an SQL condition holds.
+async fn until(client: &Client, condition: &str) -> io::Result<()> {
+    let (query, begun) = (format!("SELECT {condition}"), Instant::now());
+    while begun.elapsed() < PATIENCE {
+        if client.query_one(&query, &[]).await.map_err(|error| failed("polling", error))?.get(0) {
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    Err(failed("waiting", condition))
+}
+
+/// Where a handler is when its consumer is killed.
+enum Moment {
+    BeforeCommit,
+    /// Before the broker has the acknowledgement.
+    AfterCommit,
 }
 
 /// Servers and processes.
@@ -218,6 +240,28 @@ impl Ground {
             part("relay-books", &["chain-relay", "--store", &books, "--to", &to_file])?,
         ];
         Ok(Self { postgres, nats, bank, books, receipts, parts, folder })
+    }
+
+    async fn kill_consumers(&mut self, moment: Moment) -> io::Result<()> {
+        let locking = |error| failed("holding a handler", error);
+        let client = connect(&self.books).await?;
+        client.batch_execute("BEGIN; LOCK book IN SHARE MODE").await.map_err(locking)?;
+        let blocked = "EXISTS (SELECT FROM pg_locks WHERE relation = 'book'::regclass \
+                       AND mode = 'RowExclusiveLock' AND NOT granted)";
+        until(&client, blocked).await?;
+        let after_commit = matches!(moment, Moment::AfterCommit);
+        if after_commit {
+            let count = "(SELECT count(*) FROM book)";
+            let before: i64 = client.query_one(count, &[]).await.map_err(locking)?.get(0);
+            self.nats.kill()?;
+            client.batch_execute("COMMIT").await.map_err(locking)?;
+            until(&client, &format!("{count} > {before}")).await?;
+        }
+        self.parts[1..=2].iter_mut().try_for_each(Part::kill)?;
+        if after_commit {
+            self.nats.restart()?;
+        }
+        self.parts[1..=2].iter_mut().try_for_each(Part::restart)
     }
 
     /// Kills something, and starts it again a moment later.
