@@ -20,15 +20,13 @@ pub(crate) struct TlsFiles {
     pub(crate) client: Option<(PathBuf, PathBuf)>,
 }
 
-/// Reads the files and, without one, the system's certificates.
+/// A configuration that trusts `roots` and presents the client certificate in `files`, if any.
 ///
 /// # Errors
-/// [`ErrorKind::Invalid`] where there is no certificate to trust, or a file has not what it should.
-/// Nothing of a file is quoted.
-pub(crate) fn client_config(files: &TlsFiles) -> Result<ClientConfig> {
+/// [`ErrorKind::Invalid`] if the certificate or key is unusable. Errors never quote a file.
+pub(crate) fn client_config(files: &TlsFiles, roots: Arc<RootCertStore>) -> Result<ClientConfig> {
     let unexpected =
         |error: rustls::Error| Error::new(ErrorKind::Unexpected, DOING).caused_by(error);
-    let roots = roots(files)?;
     let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(unexpected)?
@@ -44,9 +42,9 @@ pub(crate) fn client_config(files: &TlsFiles) -> Result<ClientConfig> {
     Ok(config.with_no_client_auth())
 }
 
-/// The certificates to trust.
-pub(crate) fn roots(files: &TlsFiles) -> Result<RootCertStore> {
-    files.ca.as_deref().map_or_else(system_roots, own_roots)
+/// The certificates to trust: the CA file's, or else the system's.
+pub(crate) fn roots(files: &TlsFiles) -> Result<Arc<RootCertStore>> {
+    files.ca.as_deref().map_or_else(system_roots, own_roots).map(Arc::new)
 }
 
 fn own_roots(path: &Path) -> Result<RootCertStore> {

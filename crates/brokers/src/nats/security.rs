@@ -72,8 +72,8 @@ pub(super) fn secure(
 
 fn tls_config(address: &NatsAddress, server: &Endpoint) -> Result<ClientConfig, String> {
     let files = &address.files().tls;
-    let mut config = client_config(files).map_err(|error| error.to_string())?;
-    let roots = Arc::new(roots(files).map_err(|error| error.to_string())?);
+    let roots = roots(files).map_err(|error| error.to_string())?;
+    let mut config = client_config(files, Arc::clone(&roots)).map_err(|error| error.to_string())?;
     let provider = Arc::clone(config.crypto_provider());
     let standard = WebPkiServerVerifier::builder_with_provider(roots, provider)
         .build()

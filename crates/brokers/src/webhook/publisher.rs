@@ -20,7 +20,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio_rustls::TlsConnector;
 use url::Url;
 
-use crate::tls::{TlsFiles, client_config};
+use crate::tls::{TlsFiles, client_config, roots};
 use crate::webhook::WebhookOptions;
 use crate::webhook::address::{WebhookAddress, host_and_port, origin, path_and_query, shown};
 use crate::webhook::answer::{self, Verdict};
@@ -103,8 +103,8 @@ impl WebhookPublisher {
             );
         }
         let connector = |needed: bool, client| {
-            let config =
-                needed.then(|| client_config(&TlsFiles { ca: options.ca_file.clone(), client }));
+            let files = TlsFiles { ca: options.ca_file.clone(), client };
+            let config = needed.then(|| client_config(&files, roots(&files)?));
             config.transpose().map(|config| config.map(Arc::new).map(TlsConnector::from))
         };
         Ok(Self {

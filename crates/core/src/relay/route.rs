@@ -121,6 +121,11 @@ impl Routes {
         rule.map(|(_, place)| *place)
     }
 
+    /// Publishes that the targets dropped as duplicates.
+    pub(crate) fn duplicates(&self) -> u64 {
+        self.targets.iter().map(|target| target.publisher.duplicates()).sum()
+    }
+
     /// All targets, as stored with the relay's heartbeat.
     pub(crate) fn shown_all(&self) -> String {
         let all: Vec<String> = (0..self.targets.len()).map(|place| self.shown(place)).collect();

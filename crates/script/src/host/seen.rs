@@ -123,43 +123,42 @@ impl Seen {
             || self.known().get(name).is_some_and(|known| known.has(tag))
     }
 
-    /// Records an object together with its event. Returns false if another host has seen or written it.
+    /// Records an object, together with its event unless only the times of the last upload changed.
+    /// Returns false if another host has seen or written it.
     pub(super) async fn note(
         &self,
         name: &[u8],
         tag: &str,
         fingerprint: &Fingerprint,
+        rewritten: bool,
         event: Message,
     ) -> Result<bool> {
         let add = |tags: &str| {
+            if has(tags, tag) {
+                return None;
+            }
+            let last = tags.split(' ').find_map(Fingerprint::parse);
+            if !rewritten && last.is_some_and(|last| last.is_same_upload(fingerprint)) {
+                return Some((with(tags, tag), None));
+            }
             let older = tags.split(' ').filter(|tag| Fingerprint::parse(tag).is_none());
             let older = older.collect::<Vec<_>>().join(" ");
-            (!has(tags, tag)).then(|| with(&with(&older, tag), &fingerprint.to_string()))
+            Some((with(&with(&older, tag), &fingerprint.to_string()), Some(event.clone())))
         };
-        self.change(name, add, Some(event)).await
+        self.change(name, add).await
     }
 
-    /// Records a new tag without an event if it belongs to the upload that was noted last.
-    pub(super) async fn retag(&self, name: &[u8], tag: &str, now: &Fingerprint) -> Result<bool> {
-        let add = |tags: &str| {
-            let last = tags.split(' ').find_map(Fingerprint::parse)?;
-            (last.is_same_upload(now) && !has(tags, tag)).then(|| with(tags, tag))
-        };
-        self.change(name, add, None).await
-    }
-
-    /// Changes the tags of an object where `to` gives others; false where it gives none.
+    /// Commits the tags and the event that `to` derives from the stored tags; false if it gives none.
     async fn change(
         &self,
         name: &[u8],
-        to: impl Fn(&str) -> Option<String>,
-        event: Option<Message>,
+        to: impl Fn(&str) -> Option<(String, Option<Message>)>,
     ) -> Result<bool> {
-        let mut event = event;
+        let mut is_sent = false;
         for _ in 0..TRIES {
             let kept = self.store.snapshot().await?.item(HOST, name).await?;
             let tags = kept.as_ref().map_or("", |item| item.value.as_str());
-            let Some(changed) = to(tags) else {
+            let Some((changed, event)) = to(tags) else {
                 self.learn(name, tags.to_owned());
                 return Ok(false);
             };
@@ -170,7 +169,7 @@ impl Seen {
                 tenant: HOST.to_owned(),
                 assumed: vec![Assumed::Item { key: name.to_vec(), version }],
                 items: vec![ItemWrite::Put { item, lives: None }],
-                messages: event.iter().cloned().collect(),
+                messages: event.filter(|_| !is_sent).into_iter().collect(),
                 ..Step::default()
             };
             match self.store.commit(&step).await {
@@ -180,8 +179,8 @@ impl Seen {
                 }
                 Ok(StepEnd::Conflict(_)) => {}
                 // Another host has told of it: the event has an id of its object's.
-                Err(error) if error.kind() == ErrorKind::Duplicate && event.is_some() => {
-                    event = None
+                Err(error) if error.kind() == ErrorKind::Duplicate && !step.messages.is_empty() => {
+                    is_sent = true;
                 }
                 Err(error) if error.kind() == ErrorKind::Conflict => {}
                 Err(error) => return Err(error),
@@ -228,12 +227,12 @@ impl Seen {
 impl Writing<'_> {
     /// It will have this tag, and may have it from now on.
     pub(super) async fn expects(&self, tag: &str) -> Result<()> {
-        self.seen.change(&self.name, |tags| Some(with(tags, tag)), None).await.map(drop)
+        self.seen.change(&self.name, |tags| Some((with(tags, tag), None))).await.map(drop)
     }
 
     /// It was written, with this tag.
     pub(super) async fn written(self, tag: &str) -> Result<()> {
-        self.seen.change(&self.name, |_| Some(tag.to_owned()), None).await.map(drop)
+        self.seen.change(&self.name, |_| Some((tag.to_owned(), None))).await.map(drop)
     }
 }
 
@@ -288,7 +287,7 @@ mod tests {
         let object = name("acme", "In", "a");
         let print = Fingerprint::parse("a@1").unwrap();
         let event = || Message::builder("test", "acme.$object").id("event").build().unwrap();
-        assert!(seen.note(&object, "partners", &print, event()).await.unwrap());
+        assert!(seen.note(&object, "partners", &print, false, event()).await.unwrap());
         let writing = seen.writing("acme", "In", "a");
         writing.expects("first").await.unwrap();
         // A host that died there knows both, and so does the next one that dies.
@@ -297,7 +296,10 @@ mod tests {
         assert!(next.is_known(&object, "partners") && next.is_known(&object, "first"));
         let writing_again = next.writing("acme", "In", "a");
         writing_again.expects("second").await.unwrap();
-        assert!(!next.note(&object, "first", &print, event()).await.unwrap(), "another host's own");
+        assert!(
+            !next.note(&object, "first", &print, false, event()).await.unwrap(),
+            "another host's own"
+        );
         writing_again.written("second").await.unwrap();
         assert!(next.is_known(&object, "second") && !next.is_known(&object, "first"));
         drop(writing);

@@ -130,8 +130,7 @@ impl Cycle {
     fn record(&self, delivered: Vec<Delivered>, marked: Marked) -> Summary {
         self.readiness.set(true);
         self.progress.settlements(1);
-        let targets = self.delivery.routes.list().iter();
-        self.progress.set_duplicates(targets.map(|target| target.publisher.duplicates()).sum());
+        self.progress.set_duplicates(self.delivery.routes.duplicates());
         self.progress.settled(marked.published);
         if self.delivery.mode == Mode::RowLocks && !marked.fenced.is_empty() {
             self.progress.fenced(marked.fenced.len() as u64);

@@ -125,10 +125,8 @@ impl Watch {
             (Ok(None), _) => return Ok(()),
             (Err(error), _) | (_, Err(error)) => return skip(&error),
         };
-        if rewritten || !self.seen.retag(&name, &object.tag, &fingerprint).await? {
-            self.seen.note(&name, &object.tag, &fingerprint, event).await?;
-            committed.wake();
-        }
+        self.seen.note(&name, &object.tag, &fingerprint, rewritten, event).await?;
+        committed.wake();
         Ok(())
     }
 

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::publisher::{PublishClass, PublishError};
 use crate::relay::lanes::Engine;
+use crate::relay::run::is_unknown;
 
 /// From this many strikes, a rejection or a missing response may count as an attempt.
 const STRIKES_TO_BLAME: u32 = 2;
@@ -32,7 +33,7 @@ pub(super) struct Ambiguous {
 impl Engine {
     pub(super) fn on_ambiguous(&mut self, failure: Ambiguous, now: Instant) {
         let Ambiguous { sink, seq, error, strikes, alone } = failure;
-        let unknown = matches!(error.class(), PublishClass::Lost | PublishClass::TimedOut);
+        let unknown = is_unknown(&error);
         let asked = match error.class() {
             PublishClass::Throttled { wait } => Some(wait),
             _ => None,
@@ -49,7 +50,7 @@ impl Engine {
             self.target_down(sink, asked, error.clone());
         }
         if let Some(strikes) = strikes {
-            return self.on_strike((sink, seq), error, strikes, unknown, now);
+            return self.on_strike((sink, seq), error, strikes, now);
         }
         let must_leave = self.is_crowded(sink, now);
         if must_leave && self.targets() == 1 {
@@ -68,7 +69,6 @@ impl Engine {
         (sink, seq): (usize, i64),
         error: PublishError,
         strikes: u32,
-        unknown: bool,
         now: Instant,
     ) {
         let timeout = self.timeout_of(sink);
@@ -76,7 +76,10 @@ impl Engine {
         let is_suspect = strikes >= STRIKES_TO_BLAME;
         if is_suspect && error.is_ambiguous() {
             self.fail_attempt(seq, error);
-        } else if is_suspect && unknown && state.next_isolation.is_none_or(|at| now >= at) {
+        } else if is_suspect
+            && is_unknown(&error)
+            && state.next_isolation.is_none_or(|at| now >= at)
+        {
             // It may only have shared a connection with the message that broke it.
             state.isolated = Some((seq, now));
             state.next_isolation = Some(now + timeout * ISOLATION_SHARE);

@@ -156,10 +156,7 @@ impl Engine {
                 if self.settles.retrying {
                     self.settles.rejected.accepted(batch.len());
                 }
-                let targets = self.parts.routes.list().iter();
-                self.parts
-                    .progress
-                    .set_duplicates(targets.map(|target| target.publisher.duplicates()).sum());
+                self.parts.progress.set_duplicates(self.parts.routes.duplicates());
                 self.record(batch, &settled, now);
                 self.window.fetches_ended(self.fetches.ended());
             }
