@@ -127,6 +127,11 @@ need_moto() { need_python_tools moto 'moto[server]==5.2.5'; }
 # The official libraries that the webhook tests use as receivers.
 need_receivers() { need_python_tools receivers standardwebhooks==1.4.2 cloudevents==2.2.0; }
 
+# BabelQueue's own SDK, with its broker clients and the CloudEvents SDK.
+need_babelqueue() {
+    need_python_tools babelqueue babelqueue==1.24.0 confluent-kafka==2.16.2 pika==1.5.2 redis==8.2.1 cloudevents==2.2.0
+}
+
 # Neither Debian nor conda-forge has a current server, so build it from source (about a minute).
 need_current_nats() {
     local folder=$SENDOFF_TEST_TOOLS/nats go=go found

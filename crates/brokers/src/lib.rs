@@ -3,21 +3,29 @@
 //! A folder has `address.rs` (the URL), `publisher.rs` (the [`sendoff_core::Publisher`]) and
 //! `driver.rs` (its settings, and how to open it). Brokers that can be read from also have `consume`.
 //! Retries, ordering and batching belong to the relay and the consumer, not here.
+#![cfg_attr(
+    not(all(feature = "kafka", feature = "nats", feature = "rabbitmq", feature = "redis")),
+    allow(dead_code, reason = "each target uses only part of the shared modules")
+)]
 
+mod babelqueue;
+mod broker_url;
 mod driver;
+mod endpoint;
 #[cfg(feature = "file")]
 pub mod file;
+mod lock;
 #[cfg(feature = "nats")]
 pub mod nats;
-#[cfg(any(feature = "nats", feature = "webhook"))]
 mod percent;
 #[cfg(feature = "sqs")]
 pub mod sqs;
 mod target;
-#[cfg(any(feature = "nats", feature = "webhook"))]
+#[cfg(any(feature = "nats", feature = "rabbitmq", feature = "redis", feature = "webhook"))]
 mod tls;
 #[cfg(feature = "webhook")]
 pub mod webhook;
+mod wire;
 
 use sendoff_core::backend::Registry;
 use sendoff_core::register_driver;

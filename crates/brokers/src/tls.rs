@@ -1,6 +1,6 @@
 //! TLS by rustls and ring: the certificates to trust, and a client's own.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use sendoff_core::{Error, ErrorKind, Result};
@@ -9,16 +9,9 @@ use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::{self, ClientConfig, RootCertStore};
 
-const DOING: &str = "preparing TLS";
+pub(crate) use crate::broker_url::TlsFiles;
 
-/// The files that TLS is set up from.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct TlsFiles {
-    /// Certificates to trust instead of the system's.
-    pub(crate) ca: Option<PathBuf>,
-    /// The client's certificate and its key.
-    pub(crate) client: Option<(PathBuf, PathBuf)>,
-}
+const DOING: &str = "preparing TLS";
 
 /// A configuration that trusts `roots` and presents the client certificate in `files`, if any.
 ///

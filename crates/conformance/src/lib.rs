@@ -15,6 +15,7 @@ pub mod relay;
 pub mod servers;
 pub mod step;
 pub mod store;
+pub mod subscription;
 
 pub use capability::{Capability, run_without};
 pub use outbox::{AnySubject, OutboxSubject};

@@ -9,6 +9,7 @@ use sendoff_core::{Message, PublishError};
 use tokio::sync::{oneshot, watch};
 
 use crate::file::line::write_line;
+use crate::lock::lock;
 
 /// The most bytes in one write, unless a single line has more.
 const BATCH_BYTES_MAX: usize = 8 << 20;
@@ -251,11 +252,6 @@ fn work(shared: &Shared, mut sink: impl Sink) {
         // What one large message needed is not kept for the small ones.
         lines.shrink_to(BATCH_BYTES_MAX);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing panics under these locks; and what they guard is whole between any two statements.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! Parses `nats://[user:password@]host[:port][,host[:port]...]/STREAM[?parameters]`.
 
 use std::fmt;
-use std::net::SocketAddr;
 
 use sendoff_core::{Error, Result};
 
+use crate::endpoint::Endpoint;
 use crate::nats::parameters::{self, Files, Parameters};
 use crate::percent;
 
@@ -22,32 +22,6 @@ pub struct NatsAddress {
     prefix: String,
     tls: bool,
     parameters: Parameters,
-}
-
-/// A server's host and port.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Endpoint {
-    pub(crate) host: String,
-    port: u16,
-}
-
-impl Endpoint {
-    pub(crate) fn parse(text: &str) -> Result<Self> {
-        parse_host_port(text).map(|(host, port)| Self { host, port })
-    }
-}
-
-impl From<SocketAddr> for Endpoint {
-    fn from(address: SocketAddr) -> Self {
-        Self { host: address.ip().to_string(), port: address.port() }
-    }
-}
-
-impl fmt::Display for Endpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { host, port } = self;
-        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
-    }
 }
 
 /// How to log in.
@@ -83,7 +57,7 @@ impl NatsAddress {
             Some((login, host_port)) => (Some(parse_login(login)?), host_port),
             None => (None, authority),
         };
-        let seeds = host_port.split(',').map(Endpoint::parse).collect::<Result<_>>()?;
+        let seeds = host_port.split(',').map(parse_endpoint).collect::<Result<_>>()?;
         let (stream, query) = match path.split_once('?') {
             Some((stream, query)) => (stream, Some(query)),
             None => (path, None),
@@ -125,7 +99,7 @@ impl NatsAddress {
     }
 
     fn servers(&self) -> String {
-        self.seeds.iter().map(Endpoint::to_string).collect::<Vec<_>>().join(",")
+        Endpoint::join(&self.seeds)
     }
 
     pub(crate) fn discover(&self) -> bool {
@@ -227,29 +201,8 @@ fn parse_login(text: &str) -> Result<Login> {
     }
 }
 
-fn parse_host_port(text: &str) -> Result<(String, u16)> {
-    let (host, port) = if let Some(bracketed) = text.strip_prefix('[') {
-        let (host, port) = bracketed
-            .split_once(']')
-            .ok_or_else(|| refused("the `[` of an IPv6 address is not closed"))?;
-        (host, port.strip_prefix(':').or(port.is_empty().then_some("")))
-    } else {
-        match text.split_once(':') {
-            Some((host, port)) => (host, Some(port)),
-            None => (text, Some("")),
-        }
-    };
-    if host.is_empty() || host.contains(|c: char| c.is_whitespace() || c.is_control()) {
-        return Err(refused("no host"));
-    }
-    let port = match port {
-        Some("") if !text.ends_with(':') => PORT_DEFAULT,
-        port => port
-            .and_then(|port| port.parse().ok())
-            .filter(|port| *port > 0)
-            .ok_or_else(|| refused("the port is not a number from 1 to 65535"))?,
-    };
-    Ok((host.to_owned(), port))
+pub(super) fn parse_endpoint(text: &str) -> Result<Endpoint> {
+    Endpoint::parse(text, PORT_DEFAULT).map_err(refused)
 }
 
 fn parse_stream(text: &str) -> Result<String> {

@@ -12,12 +12,12 @@ use sendoff_core::publisher::{HandOver, RunLimits, RunResult};
 use sendoff_core::{Message, PublishError};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::lock::lock;
 use crate::nats::NatsOptions;
 use crate::nats::address::NatsAddress;
 use crate::nats::headers::Packed;
 use crate::nats::in_flight::{InFlight, lost};
 use crate::nats::life::{Greeted, Job, Life, QUEUE, Signals};
-use crate::nats::lock::lock;
 use crate::nats::refusal::{not_sent, unreachable_at};
 use crate::nats::runs::Runs;
 use crate::nats::servers::Servers;

@@ -13,14 +13,11 @@ use sendoff_core::message::cloudevents;
 use sendoff_core::{Error, ErrorKind, Headers, Message, Result};
 
 use crate::percent;
+use crate::wire::{ID, KEY, SOURCE, TOPIC};
 
 const MSG_ID: &str = "Nats-Msg-Id";
 /// Begins the headers that the server stores with the messages of an atomic batch.
 const BATCH: &str = "Nats-Batch-";
-const ID: &str = "Sendoff-Id";
-const SOURCE: &str = "Sendoff-Source";
-const TOPIC: &str = "Sendoff-Topic";
-const KEY: &str = "Sendoff-Key";
 const ENCODED: &str = "Sendoff-Encoded";
 
 /// The headers of a delivery, names and values in turn, each with a NUL after it: NATS can have

@@ -8,7 +8,7 @@ use sendoff_core::PublishError;
 use sendoff_core::publisher::{Answers, PublishClass};
 use tokio::sync::oneshot;
 
-use crate::nats::lock::lock;
+use crate::lock::lock;
 
 /// Who asked for a publish.
 #[derive(Debug)]

@@ -16,12 +16,12 @@ use sendoff_core::publisher::{HandOver, PublishClass};
 use sendoff_core::{Message, PublishError};
 use tokio::sync::{Notify, mpsc, oneshot};
 
+use crate::lock::lock;
 use crate::nats::NatsOptions;
 use crate::nats::address::NatsAddress;
 use crate::nats::answer::{self, Answer};
 use crate::nats::headers::Packed;
 use crate::nats::in_flight::{Asker, InFlight};
-use crate::nats::lock::lock;
 use crate::nats::refusal::{not_sent, oversize, refusal, unreachable_at};
 use crate::nats::runs::{Protocol, Runs};
 use crate::nats::servers::{Link, Servers};

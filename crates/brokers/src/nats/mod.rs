@@ -79,7 +79,6 @@ mod driver;
 mod headers;
 mod in_flight;
 mod life;
-mod lock;
 mod parameters;
 mod publisher;
 mod refusal;

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
+use crate::broker_url::{TlsFiles, file};
 use crate::percent;
-use crate::tls::TlsFiles;
 
 const NAMES: [&str; 11] = [
     "prefix",
@@ -99,19 +99,8 @@ pub(super) fn parse(query: &str, tls: bool, login: bool) -> Result<Parameters, S
 
 fn parse_files(values: [Option<String>; 5], tls: bool, login: bool) -> Result<Files, String> {
     let [credentials, nkey, ca, cert, key] = values;
-    let file = |name: &str, path: Option<String>| match path {
-        Some(path) if path.is_empty() || path.contains('\0') => {
-            Err(format!("`{name}` needs a file path"))
-        }
-        path => Ok(path.map(PathBuf::from)),
-    };
-    let ca = file("ca", ca)?;
-    let client = match (file("cert", cert)?, file("key", key)?) {
-        (Some(cert), Some(key)) => Some((cert, key)),
-        (None, None) => None,
-        _ => return Err("`cert` and `key` must be given together".to_owned()),
-    };
-    if !tls && (ca.is_some() || client.is_some()) {
+    let tls_files = TlsFiles::new(ca, cert, key)?;
+    if !tls && tls_files != TlsFiles::default() {
         return Err("`ca`, `cert` and `key` require tls://".to_owned());
     }
     let identity = match (file("credentials", credentials)?, file("nkey", nkey)?) {
@@ -125,7 +114,7 @@ fn parse_files(values: [Option<String>; 5], tls: bool, login: bool) -> Result<Fi
     if login && identity.is_some() {
         return Err("a user or token and a credentials file are mutually exclusive".to_owned());
     }
-    Ok(Files { identity, tls: TlsFiles { ca, client } })
+    Ok(Files { identity, tls: tls_files })
 }
 
 #[cfg(test)]

@@ -9,11 +9,11 @@ use futures_util::future::{BoxFuture, Shared};
 use sendoff_core::publisher::{HandOver, PublisherLimits, RunLimits, RunResult};
 use sendoff_core::{Message, PublishError, Publisher, Result};
 
+use crate::lock::lock;
 use crate::nats::NatsOptions;
 use crate::nats::address::NatsAddress;
 use crate::nats::connection::Connection;
 use crate::nats::headers::{Packed, wire_bytes_bound};
-use crate::nats::lock::lock;
 use crate::nats::refusal::oversize;
 use crate::nats::servers::Servers;
 use crate::nats::subject::subject_of;

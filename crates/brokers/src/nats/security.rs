@@ -11,7 +11,8 @@ use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{self, ClientConfig};
 
-use crate::nats::address::{Endpoint, Login, NatsAddress};
+use crate::endpoint::Endpoint;
+use crate::nats::address::{Login, NatsAddress};
 use crate::nats::parameters::Identity;
 use crate::nats::verifier::AnyName;
 use crate::tls::{client_config, roots};
@@ -135,7 +136,10 @@ mod tests {
     #[test]
     fn a_plaintext_announcement_cannot_add_a_publicly_certified_host() {
         let hosts = |url, server| {
-            trusted_hosts(&NatsAddress::parse(url).unwrap(), &Endpoint::parse(server).unwrap())
+            trusted_hosts(
+                &NatsAddress::parse(url).unwrap(),
+                &Endpoint::parse(server, 4222).unwrap(),
+            )
         };
         assert_eq!(hosts("tls://a,b/S", "b"), ["b"]);
         assert_eq!(hosts("tls://a,b/S", "new"), ["a", "b"]);

@@ -14,8 +14,9 @@ use futures_util::stream::FuturesUnordered;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::nats::address::{Endpoint, NatsAddress};
-use crate::nats::lock::lock;
+use crate::endpoint::Endpoint;
+use crate::lock::lock;
+use crate::nats::address::{NatsAddress, parse_endpoint};
 use crate::nats::security;
 
 /// The head start of each attempt over the next (RFC 8305).
@@ -149,7 +150,7 @@ impl Servers {
             .map_err(|error| security::refused(&error))?;
         if self.address.discover() {
             let announced = client.server_info().connect_urls;
-            let valid = announced.iter().filter_map(|text| Endpoint::parse(text).ok());
+            let valid = announced.iter().filter_map(|text| parse_endpoint(text).ok());
             let others = valid.filter(|server| !self.address.seeds().contains(server));
             let mut discovered: Vec<_> = others.take(DISCOVERED_MAX).collect();
             let mut known = lock(&self.discovered);
@@ -211,11 +212,11 @@ fn expand(server: &Endpoint, addresses: &[SocketAddr]) -> Vec<Candidate> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Endpoint, expand};
+    use super::{expand, parse_endpoint};
 
     #[test]
     fn each_address_of_a_name_gets_its_own_attempt() {
-        let server = Endpoint::parse("broker:1").unwrap();
+        let server = parse_endpoint("broker:1").unwrap();
         let addresses = ["127.0.0.1:1".parse().unwrap(), "[::1]:1".parse().unwrap()];
         let dialled = |count: usize| -> Vec<String> {
             expand(&server, &addresses[..count]).iter().map(|one| one.dial.to_string()).collect()

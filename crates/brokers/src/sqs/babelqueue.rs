@@ -4,24 +4,14 @@
 //! `bq-created-at` and types two attributes as numbers.
 
 use sendoff_core::Message;
-use serde::Deserialize;
+
+pub(super) use crate::babelqueue::ATTEMPTS;
+use crate::babelqueue::Envelope;
 
 const SCHEMA_VERSION: &str = "bq-schema-version";
 const CREATED_AT: &str = "bq-created-at";
 const COPIED: [&str; 5] =
     ["bq-job", "bq-trace-id", "bq-message-id", SCHEMA_VERSION, "bq-source-lang"];
-/// Set on every envelope, but not part of the binding.
-pub(super) const ATTEMPTS: &str = "bq-attempts";
-
-#[derive(Deserialize)]
-struct Envelope {
-    meta: Meta,
-}
-
-#[derive(Deserialize)]
-struct Meta {
-    created_at: i64,
-}
 
 /// Whether the binding requires this attribute.
 pub(super) fn is_required(name: &str) -> bool {
@@ -36,10 +26,9 @@ pub(super) fn is_number(name: &str, value: &str) -> bool {
 
 /// The attribute that an envelope's headers lack.
 pub(super) fn created_at(message: &Message) -> Option<(String, String)> {
-    let headers = message.headers();
-    if headers.get(ATTEMPTS).is_none() || headers.get(CREATED_AT).is_some() {
+    if message.headers().get(CREATED_AT).is_some() {
         return None;
     }
-    let at = serde_json::from_slice::<Envelope>(message.body()).ok()?.meta.created_at;
-    (at > 0).then(|| (CREATED_AT.to_owned(), at.to_string()))
+    let at = Envelope::of(message)?.meta.created_at?;
+    Some((CREATED_AT.to_owned(), at.to_string()))
 }

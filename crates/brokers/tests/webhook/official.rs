@@ -1,7 +1,6 @@
 //! The official Standard Webhooks and CloudEvents libraries as receivers.
 
 use std::io::{BufRead, BufReader, Lines};
-use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,11 +27,7 @@ struct Official {
 
 impl Official {
     fn start(tls: &[&str]) -> Self {
-        let tools = std::env::var_os("SENDOFF_TEST_TOOLS").map(PathBuf::from);
-        let tools =
-            tools.unwrap_or_else(|| std::env::home_dir().unwrap().join(".cache/sendoff-test"));
-        let python = tools.join("receivers/bin/python");
-        assert!(python.exists(), "{} is missing: ./test installs it", python.display());
+        let python = sendoff_conformance::servers::python("receivers").unwrap();
         let mut command = Command::new(python);
         command.args(["-c", include_str!("official.py"), SECRET.1]).args(tls);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();

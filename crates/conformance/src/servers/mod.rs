@@ -35,6 +35,7 @@ pub use nats_cluster::NatsCluster;
 pub use pgbouncer::{PgBouncer, pooled};
 pub use port::free_port;
 pub use postgres::{Postgres, PostgresConfig};
+pub use program::python;
 pub use proxy::Proxy;
 pub use shared::{
     AWS_URL, NATS_URL, POSTGRES_URL, amazon, filled_database, fresh_database, nats, postgres,

@@ -70,6 +70,17 @@ fn chosen_nats_server() -> Option<PathBuf> {
     std::env::var_os("SENDOFF_TEST_NATS_SERVER").filter(|path| !path.is_empty()).map(PathBuf::from)
 }
 
+/// The interpreter of a Python environment that `./test` installs, such as `babelqueue`.
+///
+/// # Errors
+/// It is not installed.
+pub fn python(environment: &str) -> io::Result<PathBuf> {
+    let path = tools().map(|tools| tools.join(environment).join("bin/python"));
+    path.filter(|path| path.exists()).ok_or_else(|| {
+        io::Error::other(format!("Python environment {environment} is missing: ./test installs it"))
+    })
+}
+
 /// The chosen NATS server, or else the version that `./test` installed.
 pub(super) fn current_nats_server() -> io::Result<PathBuf> {
     let program = chosen_nats_server().or_else(|| Some(tools()?.join("nats/bin/nats-server")));

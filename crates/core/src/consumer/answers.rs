@@ -13,6 +13,8 @@ use super::port::{Receipt, Subscription};
 use crate::error::Result;
 use crate::inbox::ConsumerName;
 
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+
 pub(super) struct Answers {
     consumer: ConsumerName,
     subscription: Arc<dyn Subscription>,
@@ -55,9 +57,12 @@ impl Answers {
         }
     }
 
-    /// What was handled is another process's to acknowledge.
-    pub(super) fn forget(&mut self) {
+    /// Leaves all deliveries, handled or not, to another process.
+    pub(super) async fn release(&mut self) {
         self.untold.clear();
+        if let Ok(told) = tokio::time::timeout(RELEASE_TIMEOUT, self.subscription.release()).await {
+            self.told(&told);
+        }
     }
 
     /// Says that these are in work.

@@ -43,7 +43,7 @@ pub(super) async fn run(
     checked?;
     let mut aside = Aside::begin(&engine.parts);
     loop {
-        engine.stand(&mut aside);
+        engine.stand(&mut aside).await;
         let pauses = [engine.begins_at, engine.retries.not_before];
         let resumes_at = pauses.into_iter().filter(|at| *at > Instant::now()).min();
         engine.begin_work();
@@ -59,7 +59,7 @@ pub(super) async fn run(
             () = &mut stop => break,
             Some(ended) = engine.tasks.join_next() => {
                 // What is another's by now is his to acknowledge: he counts what the broker has out.
-                engine.stand(&mut aside);
+                engine.stand(&mut aside).await;
                 engine.ended(ended.ok()).await;
             }
             Some(requeued) = aside.requeued.recv() => {
@@ -75,6 +75,7 @@ pub(super) async fn run(
         }
     }
     engine.drain().await;
+    engine.answers.release().await;
     aside.release(RELEASE_WITHIN).await;
     engine.parts.ready.set(false);
     Ok(engine.tally)
@@ -150,7 +151,7 @@ impl Engine {
 
     /// Sees whether the work is ours. When it is another's, everything that is here is forgotten: it will
     /// be delivered to him.
-    fn stand(&mut self, aside: &mut Aside) {
+    async fn stand(&mut self, aside: &mut Aside) {
         let ours = self.parts.clock.since_boot() < *aside.ours_until.borrow_and_update();
         if self.ours && !ours {
             tracing::warn!(
@@ -161,7 +162,7 @@ impl Engine {
             self.bench.cut_off();
             self.lines = Lines::default();
             self.retries = Retries::new();
-            self.answers.forget();
+            self.answers.release().await;
             self.recovering = true;
         }
         if ours && !self.ours {

@@ -11,12 +11,13 @@
 //! - With [`KeyOrder::Kept`], one process holds a lease in the store and the others stand by.
 //! - The broker's acknowledgement deadline is extended while a message is queued or being handled.
 //!
-//! Brokers implement [`Subscription`], and database drivers implement [`Step`].
+//! Brokers implement [`Subscription`] or [`Feed`], and database drivers implement [`Step`].
 
 mod answers;
 mod away;
 mod deaths;
 mod engine;
+mod feed;
 mod lines;
 mod port;
 mod retries;
@@ -29,6 +30,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+pub use feed::{Feed, FeedSubscription, Fetched};
 pub use port::{Delivery, DeliveryContent, Outstanding, Receipt, Subscription};
 pub use settings::{ConsumerSettings, KeyOrder};
 pub use step::{Handled, HandlerError, Handling, Step, StepError};
@@ -168,7 +170,7 @@ async fn check_retention(parts: &Parts) -> Result<()> {
             .subject(parts.name.as_str())
             .advice(
                 "increase the retention (`sendoff inbox retention`), shorten the stream's \
-                 max_age, or set accept_short_retention",
+                 max_age or the topic's retention, or set accept_short_retention",
             ))
         }
         _ => {

@@ -81,6 +81,15 @@ pub trait Subscription: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// Those of the broker.
     async fn redelivers_for(&self) -> Result<Option<Duration>>;
+
+    /// Gives up all deliveries, because the consumer has stopped or lost its lease. Needed for
+    /// brokers that redeliver only after a consumer leaves. [`Subscription::next`] may follow.
+    ///
+    /// # Errors
+    /// Those of the broker.
+    async fn release(&self) -> Result<()> {
+        Ok(())
+    }
 }
 
 /// What a broker has handed out and has back from nobody.

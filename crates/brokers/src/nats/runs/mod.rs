@@ -17,9 +17,9 @@ use sendoff_core::publisher::RunLimits;
 use tokio::sync::{Notify, broadcast, oneshot};
 use tokio::time::{sleep, timeout};
 
+use crate::lock::lock;
 use crate::nats::address::NatsAddress;
 use crate::nats::headers::Packed;
-use crate::nats::lock::lock;
 use crate::nats::stream::{self, Config};
 use crate::nats::subject::{Subjects, overlap};
 

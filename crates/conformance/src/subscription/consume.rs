@@ -1,0 +1,88 @@
+//! The cases. Messages take turns among three keys.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sendoff_core::Result;
+use sendoff_core::inbox::{DeliveryLook, InboxAdmin};
+
+use super::SubscriptionSubject;
+use super::stage::{Stage, Worker};
+
+/// After a clean stop, the next process receives only new messages.
+pub async fn duplicates_are_applied_once_and_acknowledged<S: SubscriptionSubject>() -> Result<()> {
+    let stage = Stage::<S>::new(None).await?;
+    stage.publish(0..12).await?;
+    stage.publish(6..18).await?;
+    let first = stage.start().await?;
+    stage.expect_applied(18).await?;
+    first.stop().await?;
+
+    stage.publish(18..21).await?;
+    let second = stage.start().await?;
+    stage.expect_applied(21).await?;
+    let tally = second.stop().await?;
+    assert_eq!((tally.handled, tally.repeats), (3, 0));
+    Ok(())
+}
+
+/// A consumer that keeps retrying message 3, and has applied all that is not behind it.
+async fn blocked<S: SubscriptionSubject>() -> Result<(Stage<S>, Worker)> {
+    let stage = Stage::<S>::new(Some("3")).await?;
+    stage.publish(0..18).await?;
+    let worker = stage.start().await?;
+    stage.until(|log| log.failures >= 3 && log.applied.len() >= 13).await;
+    assert_eq!(stage.log.borrow().applied.len(), 13);
+    Ok((stage, worker))
+}
+
+async fn unblock<S: SubscriptionSubject>(stage: &Stage<S>, worker: Worker) -> Result<()> {
+    stage.publish(18..24).await?;
+    stage.log.send_modify(|log| log.failing = None);
+    stage.expect_applied(24).await?;
+    assert_eq!(worker.stop().await?.quarantined, 0);
+    Ok(())
+}
+
+/// It is redelivered until it succeeds.
+pub async fn a_failing_message_holds_back_only_its_key<S: SubscriptionSubject>() -> Result<()> {
+    let (stage, worker) = blocked::<S>().await?;
+    unblock(&stage, worker).await
+}
+
+/// A stopped consumer gives up its messages, even if its subscription is never dropped.
+pub async fn a_standby_continues_in_order_after_a_stop<S: SubscriptionSubject>() -> Result<()> {
+    let (stage, first) = blocked::<S>().await?;
+    let standby = stage.start().await?;
+    let _open = Arc::clone(&first.subscription);
+    first.stop().await?;
+    unblock(&stage, standby).await
+}
+
+/// Acknowledging later messages did not acknowledge the failing one, and new ones do not overtake it.
+pub async fn a_standby_continues_in_order_after_a_crash<S: SubscriptionSubject>() -> Result<()> {
+    let (stage, first) = blocked::<S>().await?;
+    let standby = stage.start().await?;
+    first.crash().await;
+    unblock(&stage, standby).await
+}
+
+/// Its body is kept, and later messages are applied.
+pub async fn an_undecodable_message_is_quarantined_with_its_reason<S: SubscriptionSubject>()
+-> Result<()> {
+    let stage = Stage::<S>::new(None).await?;
+    stage.subject.publish_undecodable(b"\xffjunk").await?;
+    stage.publish(0..3).await?;
+    let worker = stage.start().await?;
+    stage.expect_applied(3).await?;
+    let all = DeliveryLook { rows_max: 10, ..DeliveryLook::default() };
+    while stage.store.quarantined_deliveries(&all).await?.is_empty() {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    worker.stop().await?;
+    let kept = stage.store.quarantined_deliveries(&all).await?;
+    assert_eq!((kept.len(), kept[0].reason.as_str(), kept[0].body_bytes), (1, "undecodable", 5));
+    let error = kept[0].error.as_deref().unwrap_or_default();
+    assert!(error.contains("Sendoff-Source"), "{error}");
+    Ok(())
+}

@@ -1,0 +1,142 @@
+//! A feed's unacknowledged messages, and when each is next delivered.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Fetched;
+use crate::consumer::port::{Delivery, DeliveryContent, Receipt};
+use crate::message::Message;
+
+const MESSAGES_MAX: usize = 10_000;
+const BYTES_MAX: usize = 64 << 20;
+
+struct Entry<H> {
+    fetched: Fetched<H>,
+    due: Instant,
+    is_new: bool,
+}
+
+/// Positions count arrivals and are never reused, so an old receipt matches nothing.
+pub(super) struct Held<H> {
+    entries: HashMap<u64, Entry<H>>,
+    schedule: BTreeSet<(Instant, u64)>,
+    by_id: HashMap<String, u64>,
+    last_position: u64,
+    /// Entries that have not been delivered yet.
+    new: usize,
+    bytes: usize,
+}
+
+impl<H: Clone + PartialEq> Held<H> {
+    pub(super) fn new() -> Self {
+        Self {
+            entries: HashMap::new(),
+            schedule: BTreeSet::new(),
+            by_id: HashMap::new(),
+            last_position: 0,
+            new: 0,
+            bytes: 0,
+        }
+    }
+
+    pub(super) fn clear(&mut self) {
+        *self = Self { last_position: self.last_position, ..Self::new() };
+    }
+
+    pub(super) fn room(&self) -> usize {
+        if self.bytes >= BYTES_MAX { 0 } else { MESSAGES_MAX.saturating_sub(self.entries.len()) }
+    }
+
+    pub(super) fn has_new(&self) -> bool {
+        self.new > 0
+    }
+
+    pub(super) fn outstanding(&self) -> usize {
+        self.entries.len() - self.new
+    }
+
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        self.schedule.first().map(|(due, _)| *due)
+    }
+
+    pub(super) fn handle(&self, position: u64) -> Option<H> {
+        self.entries.get(&position).map(|entry| entry.fetched.handle.clone())
+    }
+
+    pub(super) fn handles(&self) -> Vec<H> {
+        self.entries.values().map(|entry| entry.fetched.handle.clone()).collect()
+    }
+
+    /// A redelivery of a held message only renews its handle, so reconnects do not pile up copies.
+    pub(super) fn insert(&mut self, fetched: Fetched<H>, is_current: impl Fn(&H) -> bool) {
+        let message = message_of(&fetched.content);
+        let id = message.dedup_id();
+        if let Some(position) = self.by_id.get(&id)
+            && let Some(Entry { fetched: known, .. }) = self.entries.get_mut(position)
+            && (known.handle == fetched.handle || !is_current(&known.handle))
+            && message_of(&known.content).body() == message.body()
+        {
+            known.handle = fetched.handle;
+            return;
+        }
+        self.last_position += 1;
+        self.new += 1;
+        self.bytes += message.size_bytes();
+        let (position, due) = (self.last_position, Instant::now());
+        self.by_id.entry(id).or_insert(position);
+        self.schedule.insert((due, position));
+        self.entries.insert(position, Entry { fetched, due, is_new: true });
+    }
+
+    /// Delivers what is due, and schedules it again in case it is never answered.
+    pub(super) fn deliver(&mut self, max: usize, ack_wait: Duration) -> Vec<Delivery> {
+        let due = self.schedule.range(..=(Instant::now(), u64::MAX));
+        let positions: Vec<u64> = due.take(max).map(|(_, position)| *position).collect();
+        let mut deliveries = Vec::with_capacity(positions.len());
+        for position in positions {
+            self.postpone(position, ack_wait);
+            let Some(entry) = self.entries.get_mut(&position) else { continue };
+            self.new -= usize::from(std::mem::take(&mut entry.is_new));
+            deliveries.push(Delivery {
+                position,
+                delivered: entry.fetched.delivered,
+                receipt: Receipt(position.to_string()),
+                content: entry.fetched.content.clone(),
+            });
+            entry.fetched.delivered = entry.fetched.delivered.saturating_add(1);
+        }
+        deliveries
+    }
+
+    pub(super) fn postpone(&mut self, position: u64, delay: Duration) {
+        let Some(entry) = self.entries.get_mut(&position) else { return };
+        self.schedule.remove(&(entry.due, position));
+        entry.due = Instant::now() + delay;
+        self.schedule.insert((entry.due, position));
+    }
+
+    /// Removes a message, unless its handle was renewed while `handle` was being acknowledged.
+    pub(super) fn remove(&mut self, position: u64, handle: &H) {
+        if self.handle(position).as_ref() != Some(handle) {
+            return self.postpone(position, Duration::ZERO);
+        }
+        let Some(entry) = self.entries.remove(&position) else { return };
+        let message = message_of(&entry.fetched.content);
+        self.schedule.remove(&(entry.due, position));
+        self.new -= usize::from(entry.is_new);
+        self.bytes -= message.size_bytes();
+        let id = message.dedup_id();
+        if self.by_id.get(&id) == Some(&position) {
+            self.by_id.remove(&id);
+        }
+    }
+}
+
+fn message_of(content: &DeliveryContent) -> &Message {
+    match content {
+        DeliveryContent::Message(message)
+        | DeliveryContent::Undecodable { stands_for: message, .. } => message,
+    }
+}

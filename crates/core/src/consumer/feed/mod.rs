@@ -1,0 +1,107 @@
+//! Subscriptions for brokers that cannot redeliver one message after a delay.
+//!
+//! Partitioned logs, queues and consumer groups implement [`Feed`]. [`FeedSubscription`] holds their
+//! unacknowledged messages in memory and redelivers them itself.
+
+mod held;
+mod subscription;
+
+use std::fmt;
+use std::time::Duration;
+
+use async_trait::async_trait;
+
+use super::port::DeliveryContent;
+use crate::error::Result;
+
+pub use subscription::FeedSubscription;
+
+/// A broker that delivers messages in order, and delivers the unacknowledged ones again after a
+/// consumer leaves.
+#[async_trait]
+pub trait Feed: fmt::Debug + Send + Sync + 'static {
+    /// Identifies a delivery to the broker: an offset, a delivery tag or an entry id.
+    type Handle: Clone + PartialEq + Send + Sync + 'static;
+
+    /// The address for logs, without credentials.
+    fn address(&self) -> &str;
+
+    /// Returns up to `max` messages, waiting up to about a second for the first. It joins the group
+    /// or queue if necessary. After joining, and after an error, all unacknowledged messages must
+    /// come first, oldest first.
+    ///
+    /// One call runs at a time, concurrently with the other methods. It is cancelled only before
+    /// [`Feed::release`] or a drop, and is not called while the consumer's memory is full.
+    ///
+    /// # Errors
+    /// The broker's.
+    async fn fetch(&self, max: usize) -> Result<Vec<Fetched<Self::Handle>>>;
+
+    /// Acknowledges one message. Calls come in any order, and may be buffered.
+    ///
+    /// # Errors
+    /// The broker's. The call is repeated later.
+    async fn acknowledge(&self, handle: &Self::Handle) -> Result<()>;
+
+    /// Flushes acknowledgements and leaves, so that another process receives the rest. It may be
+    /// called without a fetch before it, and a later fetch joins again.
+    ///
+    /// # Errors
+    /// The broker's. The next fetch must start over even then, or if this call was cancelled.
+    async fn release(&self) -> Result<()>;
+
+    /// How long the broker can redeliver a message; `None` for ever. Standby processes call this,
+    /// so it must not join.
+    ///
+    /// # Errors
+    /// The broker's.
+    async fn redelivers_for(&self) -> Result<Option<Duration>>;
+
+    /// `false` once the handle's channel or partition is gone. It is then never acknowledged.
+    fn is_current(&self, handle: &Self::Handle) -> bool {
+        let _ = handle;
+        true
+    }
+
+    /// How long a message stays with this consumer without a call to [`Feed::keep`].
+    fn ack_wait(&self) -> Duration {
+        Duration::from_secs(30)
+    }
+
+    /// Extends the deadline of all held messages. Called about three times per [`Feed::ack_wait`].
+    ///
+    /// # Errors
+    /// The broker's.
+    async fn keep(&self, handles: &[Self::Handle]) -> Result<()> {
+        let _ = handles;
+        Ok(())
+    }
+}
+
+/// A message from a [`Feed`].
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Fetched<H> {
+    /// What acknowledges it.
+    pub handle: H,
+    /// The message, or why it does not decode.
+    pub content: DeliveryContent,
+    /// The number of deliveries, including this one.
+    pub delivered: u64,
+}
+
+impl<H> Fetched<H> {
+    /// A first delivery.
+    #[must_use]
+    pub fn new(handle: H, content: DeliveryContent) -> Self {
+        Self { handle, content, delivered: 1 }
+    }
+
+    /// Sets the number of deliveries. Above 1, the consumer counts crashes while it handles the
+    /// message, at the cost of extra writes.
+    #[must_use]
+    pub fn delivered(mut self, times: u64) -> Self {
+        self.delivered = times.max(1);
+        self
+    }
+}

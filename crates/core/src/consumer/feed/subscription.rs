@@ -1,0 +1,171 @@
+//! Makes a [`Subscription`] of a [`Feed`].
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::Feed;
+use super::held::Held;
+use crate::consumer::port::{Delivery, Outstanding, Receipt, Subscription};
+use crate::error::{Error, ErrorKind, Result};
+
+/// How often to check for room while memory is full.
+const FULL_POLL: Duration = Duration::from_millis(50);
+
+/// A [`Subscription`] to a [`Feed`].
+///
+/// A failed message stays in memory and unacknowledged until it is retried. Fetching pauses while
+/// 10,000 messages or 64 MiB are held.
+pub struct FeedSubscription<F: Feed> {
+    shared: Arc<Shared<F>>,
+    /// At most one fetch. It is a task because the consumer cancels `next` all the time.
+    fetch: tokio::sync::Mutex<JoinSet<Result<()>>>,
+}
+
+struct Shared<F: Feed> {
+    feed: F,
+    held: Mutex<Held<F::Handle>>,
+    kept_at: tokio::sync::Mutex<Instant>,
+}
+
+impl<F: Feed> FeedSubscription<F> {
+    /// Wraps a feed. Nothing is fetched until the consumer asks.
+    #[must_use]
+    pub fn new(feed: F) -> Self {
+        let kept_at = tokio::sync::Mutex::new(Instant::now());
+        let shared = Arc::new(Shared { feed, held: Mutex::new(Held::new()), kept_at });
+        Self { shared, fetch: tokio::sync::Mutex::new(JoinSet::new()) }
+    }
+}
+
+impl<F: Feed> fmt::Debug for FeedSubscription<F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("FeedSubscription").field(&self.shared.feed.address()).finish()
+    }
+}
+
+impl<F: Feed> Shared<F> {
+    fn held(&self) -> MutexGuard<'_, Held<F::Handle>> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn fetch(self: Arc<Self>, max: usize) -> Result<()> {
+        self.keep_all().await?;
+        let room = self.held().room().min(max);
+        if room == 0 {
+            tokio::time::sleep(FULL_POLL).await;
+            return Ok(());
+        }
+        let batch = self.feed.fetch(room).await?;
+        let mut held = self.held();
+        for fetched in batch {
+            held.insert(fetched, |handle| self.feed.is_current(handle));
+        }
+        Ok(())
+    }
+
+    async fn keep_all(&self) -> Result<()> {
+        let Ok(mut kept_at) = self.kept_at.try_lock() else { return Ok(()) };
+        if kept_at.elapsed() < self.feed.ack_wait() / 4 {
+            return Ok(());
+        }
+        let mut handles = self.held().handles();
+        handles.retain(|handle| self.feed.is_current(handle));
+        let kept = if handles.is_empty() { Ok(()) } else { self.feed.keep(&handles).await };
+        *kept_at = Instant::now();
+        kept
+    }
+}
+
+/// No message has position 0.
+fn position(receipt: &Receipt) -> u64 {
+    receipt.0.parse().unwrap_or(0)
+}
+
+#[async_trait]
+impl<F: Feed> Subscription for FeedSubscription<F> {
+    fn address(&self) -> &str {
+        self.shared.feed.address()
+    }
+
+    fn ack_wait(&self) -> Duration {
+        self.shared.feed.ack_wait()
+    }
+
+    async fn next(&self, max: usize) -> Result<Vec<Delivery>> {
+        if max == 0 {
+            return Ok(Vec::new());
+        }
+        let mut fetch = self.fetch.lock().await;
+        let (has_new, due) = {
+            let held = self.shared.held();
+            (held.has_new(), held.next_due())
+        };
+        if !has_new {
+            if fetch.is_empty() {
+                fetch.spawn(Arc::clone(&self.shared).fetch(max));
+            }
+            let ended = match due {
+                Some(due) => tokio::time::timeout_at(due, fetch.join_next()).await.ok().flatten(),
+                None => fetch.join_next().await,
+            };
+            if let Some(ended) = ended {
+                ended.map_err(|error| {
+                    Error::new(ErrorKind::Unexpected, "receiving messages").caused_by(error)
+                })??;
+            }
+        }
+        let deliveries = self.shared.held().deliver(max, self.ack_wait());
+        Ok(deliveries)
+    }
+
+    async fn acknowledge(&self, receipt: &Receipt) -> Result<()> {
+        let position = position(receipt);
+        let handle = self.shared.held().handle(position);
+        let Some(handle) = handle else { return Ok(()) };
+        if self.shared.feed.is_current(&handle) {
+            self.shared.feed.acknowledge(&handle).await?;
+        }
+        self.shared.held().remove(position, &handle);
+        Ok(())
+    }
+
+    async fn give_back(&self, receipt: &Receipt, after: Duration) -> Result<()> {
+        self.shared.held().postpone(position(receipt), after);
+        Ok(())
+    }
+
+    async fn terminate(&self, receipt: &Receipt) -> Result<()> {
+        self.acknowledge(receipt).await
+    }
+
+    async fn keep(&self, receipt: &Receipt) -> Result<()> {
+        self.shared.held().postpone(position(receipt), self.ack_wait());
+        self.shared.keep_all().await
+    }
+
+    async fn outstanding(&self) -> Result<Outstanding> {
+        let messages = u64::try_from(self.shared.held().outstanding()).unwrap_or(u64::MAX);
+        Ok(Outstanding { messages, up_to: u64::MAX, more: false })
+    }
+
+    async fn is_there(&self, position: u64) -> Result<bool> {
+        let handle = self.shared.held().handle(position);
+        Ok(handle.is_some())
+    }
+
+    async fn redelivers_for(&self) -> Result<Option<Duration>> {
+        self.shared.feed.redelivers_for().await
+    }
+
+    async fn release(&self) -> Result<()> {
+        let mut fetch = self.fetch.lock().await;
+        fetch.shutdown().await;
+        self.shared.held().clear();
+        self.shared.feed.release().await
+    }
+}
