@@ -65,3 +65,51 @@ mod jetstream {
         sendoff_conformance::publisher_outage_suite!(JetStream);
     }
 }
+
+mod subscription {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use async_trait::async_trait;
+    use sendoff_brokers::nats::{NatsSubscription, SubscriptionOptions};
+    use sendoff_conformance::subscription::SubscriptionSubject;
+    use sendoff_core::consumer::Subscription;
+    use sendoff_core::inbox::ConsumerName;
+    use sendoff_core::{Publisher, Result};
+
+    use super::{JetStream, Subject};
+
+    #[async_trait]
+    impl SubscriptionSubject for JetStream {
+        async fn empty() -> Result<Self> {
+            Subject::empty().await
+        }
+
+        fn topic(&self) -> &str {
+            "placed"
+        }
+
+        async fn publisher(&self) -> Result<Arc<dyn Publisher>> {
+            Subject::publisher(self).await
+        }
+
+        async fn subscribe(&self, consumer: &ConsumerName) -> Result<Arc<dyn Subscription>> {
+            let options =
+                SubscriptionOptions { ack_wait: Duration::from_secs(5), ..Default::default() };
+            Ok(Arc::new(NatsSubscription::new(&self.0.url("SUITE"), consumer, options)?))
+        }
+
+        async fn publish_undecodable(&self, body: &[u8]) -> Result<()> {
+            let client = async_nats::connect(self.0.nats.url()).await.unwrap();
+            let mut headers = async_nats::HeaderMap::new();
+            headers.insert("Sendoff-Id", "1");
+            client
+                .request_with_headers("SUITE.placed", headers, body.to_vec().into())
+                .await
+                .unwrap();
+            Ok(())
+        }
+    }
+
+    sendoff_conformance::subscription_suite!(JetStream);
+}

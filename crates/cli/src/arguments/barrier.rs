@@ -12,6 +12,8 @@ pub(crate) enum BarrierVerb {
     Create(Box<CreateArguments>),
     /// Acknowledge one member, or many with --lines; a member's first acknowledgement wins
     Ack(AckArguments),
+    /// Apply acknowledgements from a broker's topic or queue, until stopped
+    Consume,
     /// Show a barrier's status
     Status(BarrierArguments),
     /// List members and their outcomes, sorted by name

@@ -6,8 +6,8 @@ use sendoff::{store_drivers, target_drivers};
 
 use crate::configuration::{Origin, Value, settings};
 
-/// The settings whose flags a subcommand and its own subcommands accept.
-fn accepted_by(subcommand: &str) -> Vec<Setting> {
+/// The settings whose flags a subcommand accepts. `leaf` is its own subcommand, if any.
+fn accepted_by(subcommand: &str, leaf: Option<&str>) -> Vec<Setting> {
     let targets = || [vec![settings::TO], target_drivers().settings()].concat();
     let own = match subcommand {
         "up" | "verify" | "completions" => return Vec::new(),
@@ -17,6 +17,7 @@ fn accepted_by(subcommand: &str) -> Vec<Setting> {
         "doctor" => [&targets()[..], settings::LAYOUT].concat(),
         "migrate" | "status" | "show" | "quarantine" => settings::LAYOUT.to_vec(),
         "send" => vec![settings::SOURCE, settings::BODY_BYTES_MAX],
+        "barrier" if leaf == Some("consume") => settings::ACKS.to_vec(),
         "serve" => settings::SERVE.to_vec(),
         _ => Vec::new(),
     };
@@ -27,13 +28,15 @@ fn accepted_by(subcommand: &str) -> Vec<Setting> {
 pub(super) fn add(root: Command) -> Command {
     let global = settings::LOG.iter().filter_map(|setting| Some(flag(setting, true)?.global(true)));
     root.args(global.map(|flag| flag.help_heading(super::GLOBAL))).mut_subcommands(|subcommand| {
-        let name = subcommand.get_name();
-        let flags: Vec<Arg> =
-            accepted_by(name).iter().filter_map(|setting| flag(setting, name != "host")).collect();
+        let name = subcommand.get_name().to_owned();
+        let add = |command: Command| {
+            let accepted = accepted_by(&name, Some(command.get_name()).filter(|own| *own != name));
+            command.args(accepted.iter().filter_map(|setting| flag(setting, name != "host")))
+        };
         if subcommand.is_subcommand_required_set() {
-            subcommand.mut_subcommands(|leaf| leaf.args(&flags))
+            subcommand.mut_subcommands(add)
         } else {
-            subcommand.args(flags)
+            add(subcommand)
         }
     })
 }
@@ -71,5 +74,6 @@ pub(super) fn given(matches: &ArgMatches) -> Vec<Value> {
         let text = leaf.try_get_one::<String>(setting.key).ok()??.clone();
         Some(Value { key: setting.key, text, origin: Origin::Flag(long) })
     };
-    accepted_by(subcommand).iter().chain(settings::LOG).filter_map(value).collect()
+    let accepted = accepted_by(subcommand, matches.subcommand_name());
+    accepted.iter().chain(settings::LOG).filter_map(value).collect()
 }

@@ -138,6 +138,17 @@ settings! { SERVE:
         .default("30s").flag("request-timeout", "DURATION").help("Timeout for one request");
 }
 
+settings! { ACKS:
+    ACKS_FROM = Setting::new("acks.from", Kind::Text).flag("from", "URL")
+        .help("Topic or queue that `barrier consume` reads acknowledgements from");
+    ACKS_CONSUMER = Setting::new("acks.consumer", Kind::Text)
+        .default("barrier-acks").flag("consumer", "NAME")
+        .help("Consumer name on the broker and in the inbox quarantine");
+    ACKS_BATCH = Setting::new("acks.batch", Kind::Count)
+        .default("500").flag("batch", "N")
+        .help("Maximum acknowledgements per transaction, up to 5000");
+}
+
 settings! { LOG:
     LOG_FORMAT = Setting::new("log.format", Kind::Word(&["text", "json"]))
         .default("text").flag("log-format", "FORMAT").help("Format of the logs on stderr");
@@ -148,7 +159,7 @@ settings! { LOG:
 /// Every setting, in the order of `config show` and of the reference.
 pub(crate) static ALL: LazyLock<Vec<Setting>> = LazyLock::new(|| {
     let (stores, targets) = (store_drivers().settings(), target_drivers().settings());
-    [GENERAL, &stores, &targets, RELAY, LAYOUT, COLUMNS, SERVE, LOG].concat()
+    [GENERAL, &stores, &targets, RELAY, LAYOUT, COLUMNS, SERVE, ACKS, LOG].concat()
 });
 
 /// A list of tables in the file, `[[key]]`. It has no variable, no flag and no default.

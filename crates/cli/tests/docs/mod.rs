@@ -41,6 +41,7 @@ pages! {
     the_barriers_tutorial_does_what_it_says: "docs/tutorial/first-barrier.md",
     the_scripts_tutorial_does_what_it_says: "docs/tutorial/first-script.md",
     waiting_for_acknowledgements_works: "docs/how-to/barriers.md",
+    acknowledging_from_a_broker_works: "docs/how-to/acknowledge-from-a-broker.md",
     sending_from_any_language_works: "docs/how-to/send-from-any-language.md",
     sending_from_php_node_go_and_java_works: "docs/how-to/send-from-php-node-go-and-java.md",
     securing_the_database_works: "docs/how-to/secure-the-database.md",

@@ -6,6 +6,7 @@ mod backends;
 mod bad_input;
 mod barrier;
 mod barrier_change;
+mod barrier_consume;
 mod barrier_lines;
 mod barrier_refusals;
 mod completions;

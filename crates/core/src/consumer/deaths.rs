@@ -48,6 +48,8 @@ pub(super) struct Deaths {
     places: Arc<Semaphore>,
     in_flight_max: u32,
     open: Mutex<Open>,
+    /// Without it, every concurrent handler would delete every note.
+    taking_back: tokio::sync::Mutex<()>,
 }
 
 /// What is noted by this process.
@@ -69,6 +71,7 @@ impl Deaths {
             places: Arc::new(Semaphore::new(parts.settings.in_flight_max)),
             in_flight_max,
             open: Mutex::default(),
+            taking_back: tokio::sync::Mutex::default(),
         }
     }
 
@@ -123,6 +126,7 @@ impl Deaths {
 
     /// Takes back what is noted of handlers that have ended.
     pub(super) async fn take_back(&self) -> Result<()> {
+        let _turn = self.taking_back.lock().await;
         loop {
             let Some(note) = self.open().left.last().cloned() else { return Ok(()) };
             self.store.forget(&self.name, &note).await?;

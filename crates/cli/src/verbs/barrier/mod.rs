@@ -4,6 +4,7 @@
 
 mod ack;
 mod change;
+mod consume;
 mod create;
 mod lines;
 mod read;
@@ -43,6 +44,7 @@ pub(crate) async fn run(
             lines::run(configuration, barrier(&ack.id)?, ack, form).await
         }
         BarrierVerb::Ack(ack) => self::ack::run(configuration, barrier(&ack.id)?, ack, form).await,
+        BarrierVerb::Consume => consume::run(configuration, tenant, form).await,
         BarrierVerb::Status(which) => read::status(configuration, &barrier(&which.id)?, form).await,
         BarrierVerb::Why(which) => read::why(configuration, &barrier(&which.id)?, form).await,
         BarrierVerb::List(list) => read::list(configuration, tenant, list, form).await,
