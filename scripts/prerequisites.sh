@@ -60,6 +60,7 @@ missing_server_packages() {
     local name
     has_postgres || echo postgresql
     has psql || echo postgresql-client
+    has redis-server || echo redis-server
     for name in pgbouncer nats-server sqlite3 curl jq openssl; do has "$name" || echo "$name"; done
     /usr/bin/python3 -c 'import psycopg' 2>/dev/null || echo python3-psycopg
 }
@@ -144,6 +145,13 @@ need_current_nats() {
     fi
     install_with "nats-server $nats_version" env CGO_ENABLED=0 GOBIN="$folder/bin" \
         "$go" install -ldflags='-s -w' "github.com/nats-io/nats-server/v2@v$nats_version"
+}
+
+need_valkey() {
+    local folder=$SENDOFF_TEST_TOOLS/valkey version=9.1.0
+    [[ $("$folder/bin/valkey-server" --version 2>/dev/null) != *"v=$version "* ]] || return 0
+    has micromamba || die "install micromamba, or run ./test tests with SENDOFF_TEST_REDIS_SERVER set"
+    install_with "Valkey $version" micromamba create -y -p "$folder" -c conda-forge "valkey-server=$version"
 }
 
 # Not kept with the other tools: under root, the server runs as `postgres`, who cannot read root's home.

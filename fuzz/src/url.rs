@@ -17,6 +17,8 @@ pub(crate) const TARGET: Target = Target {
         b"https://|@host/path?a=b",
         b"file:out.jsonl|",
         b"stdout:|",
+        b"rediss://|@a,b:2/3?sentinel=main&stream=s&maxlen=9&ack_wait=1s",
+        b"redis://|@host?binding=babelqueue&queue=q",
     ],
 };
 
@@ -29,7 +31,8 @@ fn with_secret(data: &[u8]) -> String {
 
 /// Whether the secret stands where a login is, in front of whatever follows; in a path it is none.
 fn has_login(url: &str) -> bool {
-    const SCHEMES: [&str; 6] = ["nats", "tls", "http", "https", "postgres", "postgresql"];
+    const SCHEMES: &[&str] =
+        &["redis", "rediss", "nats", "tls", "http", "https", "postgres", "postgresql"];
     let login = format!("me:{SECRET}");
     url.split_once("://")
         .is_some_and(|(scheme, rest)| SCHEMES.contains(&scheme) && rest.starts_with(&login))

@@ -18,6 +18,8 @@ mod lock;
 #[cfg(feature = "nats")]
 pub mod nats;
 mod percent;
+#[cfg(feature = "redis")]
+pub mod redis;
 #[cfg(feature = "sqs")]
 pub mod sqs;
 mod target;
@@ -43,6 +45,7 @@ pub fn target_drivers() -> Registry<dyn TargetDriver> {
     register_driver!(all, "nats", ["nats", "tls"], nats::NatsDriver);
     register_driver!(all, "webhook", ["https", "http"], webhook::WebhookDriver);
     register_driver!(all, "sqs", ["sqs"], sqs::SqsDriver);
+    register_driver!(all, "redis", ["redis", "rediss"], redis::RedisDriver);
     register_driver!(all, "file", ["file"], file::FileDriver);
     register_driver!(all, "file", ["stdout"], file::StdoutDriver);
     all

@@ -2,5 +2,6 @@
 
 mod file;
 mod nats;
+mod redis;
 mod sqs;
 mod webhook;

@@ -52,6 +52,7 @@ pages! {
     following_a_trace_works: "docs/how-to/follow-a-trace.md",
     consuming_works: "docs/how-to/consume-once.md",
     using_webhooks_works: "docs/how-to/use-webhooks.md",
+    using_redis_works: "docs/how-to/use-redis.md",
     using_nats_works: "docs/how-to/use-nats.md",
     replacing_a_debezium_router_works: "docs/how-to/replace-a-debezium-router.md",
     relaying_babelqueue_outbox_works: "docs/how-to/relay-babelqueue-outbox.md",

@@ -51,6 +51,7 @@ struct Session {
     blocks: PathBuf,
     work: PathBuf,
     programs: PathBuf,
+    redis: Option<servers::Redis>,
     database: String,
     nats: String,
 }
@@ -65,6 +66,7 @@ impl Session {
             blocks: folder.join("blocks"),
             work: folder.join("work"),
             programs: folder.join("programs"),
+            redis: uses("REDIS_URL").then(servers::Redis::start).transpose()?,
             database: if postgres { servers::fresh_database()? } else { String::new() },
             nats: if uses("NATS_URL") { servers::nats()? } else { String::new() },
         };
@@ -121,6 +123,7 @@ impl Session {
             .current_dir(&self.work)
             .stdin(std::process::Stdio::null())
             .env("PATH", format!("{}:{path}", self.programs.display()))
+            .envs(self.redis.as_ref().map(|redis| ("REDIS_URL", redis.url())))
             .env("DATABASE_URL", &self.database)
             .env("NATS_URL", &self.nats);
         // A reader has no variable of ours set, unless the page told him to.

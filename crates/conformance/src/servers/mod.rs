@@ -23,6 +23,7 @@ mod postgres;
 mod process;
 mod program;
 mod proxy;
+mod redis;
 mod shared;
 mod standby;
 
@@ -37,6 +38,7 @@ pub use port::free_port;
 pub use postgres::{Postgres, PostgresConfig};
 pub use program::python;
 pub use proxy::Proxy;
+pub use redis::Redis;
 pub use shared::{
     AWS_URL, NATS_URL, POSTGRES_URL, amazon, filled_database, fresh_database, nats, postgres,
 };

@@ -11,7 +11,7 @@ const ROOMS: [(&str, &[&str], &[&str]); 17] = [
     ("crates/core", &[], &[]),
     ("crates/amazon", &["core"], &["conformance"]),
     ("crates/stores", &["core", "amazon"], &["conformance"]),
-    ("crates/brokers", &["core", "amazon"], &["conformance"]),
+    ("crates/brokers", &["core", "amazon", "formats"], &["conformance"]),
     ("crates/formats", &["core"], &[]),
     ("crates/script", &["core", "amazon"], &["stores", "brokers", "conformance"]),
     ("crates/server", &["core", "script"], &[]),

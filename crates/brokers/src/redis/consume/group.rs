@@ -1,0 +1,110 @@
+//! A consumer group and its commands.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redis::{Cmd, cmd};
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::{Error, Result};
+
+use crate::redis::address::Layout;
+use crate::redis::connector::Connector;
+
+/// Entries are reclaimed by idle time, not by owner, so all processes share one name and none is
+/// left behind in the group.
+const CONSUMER: &str = "sendoff";
+
+/// No new entries are read while the group has this many pending.
+pub(super) const PENDING_MAX: u64 = 100_000;
+
+const FETCH: &str = concat!(include_str!("group.lua"), include_str!("fetch.lua"));
+const OUTSTANDING: &str = concat!(
+    include_str!("group.lua"),
+    "local last, pending = join()
+     return { pending, last, #redis.call('XRANGE', stream, '(' .. last, '+', 'COUNT', 1) }"
+);
+const LOOK_UP: &str = concat!(
+    include_str!("group.lua"),
+    "local id, last = ARGV[2], join()
+     local pending = redis.call('XPENDING', stream, group, id, id, 1)
+     return { #redis.call('XRANGE', stream, id, id), #pending, last }"
+);
+
+#[derive(Debug)]
+pub(super) struct Group {
+    pub(super) connector: Arc<Connector>,
+    /// The stream or list that the URL names.
+    pub(super) key: String,
+    /// The same, or the stream that holds the elements reserved from the list.
+    stream: String,
+    name: String,
+    is_list: bool,
+}
+
+impl Group {
+    pub(super) fn new(url: &str, consumer: &ConsumerName) -> Result<Self> {
+        let connector = Connector::new(url)?;
+        let address = &connector.address;
+        let is_list = address.layout == Layout::List;
+        let Some(key) = address.key.clone() else {
+            let parameter = if is_list { "queue" } else { "stream" };
+            return Err(Error::invalid("subscribing", format!("{address} names no {parameter}"))
+                .advice(format!("add the parameter `{parameter}=NAME`")));
+        };
+        let name = address.group.as_deref().unwrap_or(consumer.as_str()).to_owned();
+        let stream = if is_list { format!("{key}:sendoff:{name}") } else { key.clone() };
+        Ok(Self { connector, key, stream, name, is_list })
+    }
+
+    pub(super) fn ack_wait(&self) -> Duration {
+        self.connector.address.ack_wait
+    }
+
+    fn script(&self, source: &str) -> Cmd {
+        let list = self.is_list.then_some(&self.key);
+        let keys = 1 + usize::from(self.is_list);
+        cmd("EVAL").arg(source).arg(keys).arg(&self.stream).arg(list).arg(&self.name).take()
+    }
+
+    /// An empty `cursor` skips the search for idle entries.
+    pub(super) fn fetch(&self, cursor: &str, count: usize) -> Cmd {
+        let idle_ms = self.ack_wait().as_millis();
+        self.script(FETCH).arg((CONSUMER, cursor, idle_ms, count, PENDING_MAX)).take()
+    }
+
+    /// Blocks until there is something to fetch, without taking it.
+    pub(super) fn wait(&self, after: &str, limit: Duration) -> Cmd {
+        let key = &self.key;
+        if self.is_list {
+            return cmd("BLMOVE").arg((key, key, "LEFT", "LEFT", limit.as_secs_f64())).take();
+        }
+        cmd("XREAD").arg(("COUNT", 1, "BLOCK", limit.as_millis(), "STREAMS", key, after)).take()
+    }
+
+    /// Returns the pending count, the last delivered id, and whether entries follow it.
+    pub(super) fn outstanding(&self) -> Cmd {
+        self.script(OUTSTANDING)
+    }
+
+    /// Returns whether the entry exists, whether it is pending, and the last delivered id.
+    pub(super) fn look_up(&self, id: &str) -> Cmd {
+        self.script(LOOK_UP).arg(id).take()
+    }
+
+    /// Fails if the stream is forbidden or of another type. Creates nothing.
+    pub(super) fn probe(&self) -> Cmd {
+        cmd("XLEN").arg(&self.stream).take()
+    }
+
+    pub(super) fn acknowledge(&self, id: &str) -> impl Iterator<Item = Cmd> {
+        let delete = self.is_list.then(|| cmd("XDEL").arg((&self.stream, id)).take());
+        delete.into_iter().chain([cmd("XACK").arg((&self.stream, &self.name, id)).take()])
+    }
+
+    /// Sets the idle time so that the entry is reclaimed after `delay`, at most `ack_wait`.
+    pub(super) fn defer(&self, id: &str, delay: Duration) -> Cmd {
+        let idle_ms = self.ack_wait().saturating_sub(delay).as_millis();
+        let claim = (&self.stream, &self.name, CONSUMER, 0, id);
+        cmd("XCLAIM").arg(claim).arg(("IDLE", idle_ms, "JUSTID")).take()
+    }
+}
