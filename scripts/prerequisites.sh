@@ -54,6 +54,19 @@ has_postgres() {
     return 1
 }
 
+# For librdkafka.
+missing_build_packages() {
+    has cmake || echo cmake
+    has pkg-config || echo pkg-config
+    pkg-config --exists openssl 2>/dev/null || echo libssl-dev
+    pkg-config --exists zlib 2>/dev/null || echo zlib1g-dev
+}
+
+missing_java_packages() {
+    has javac || echo default-jdk-headless
+    has mvn || echo maven
+}
+
 missing_lint_packages() { has shellcheck || echo shellcheck; }
 
 missing_server_packages() {
@@ -94,7 +107,7 @@ apt_install() (
     "${apt[@]}" install "$@" || { "${apt[@]}" update; "${apt[@]}" install "$@"; }
 )
 
-# $1 is a group: lint, python, server or language.
+# $1 is a group: build, java, lint, python, server or language.
 need_packages() {
     local packages
     mapfile -t packages < <("missing_$1_packages")
@@ -152,6 +165,23 @@ need_valkey() {
     [[ $("$folder/bin/valkey-server" --version 2>/dev/null) != *"v=$version "* ]] || return 0
     has micromamba || die "install micromamba, or run ./test tests with SENDOFF_TEST_REDIS_SERVER set"
     install_with "Valkey $version" micromamba create -y -p "$folder" -c conda-forge "valkey-server=$version"
+}
+
+install_kafka() {
+    local source=$1 folder=$2
+    rm -rf "$folder"
+    mvn --batch-mode --file "$source/pom.xml" -DoutputDirectory="$folder" -DmarkersDirectory="$scratch/markers" \
+        org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies &&
+        javac -proc:none -cp "$folder/*" -d "$scratch/classes" "$source/Broker.java" &&
+        jar --create --file "$folder/broker.jar" -C "$scratch/classes" . &&
+        echo "$3" >"$folder/installed"
+}
+
+need_kafka() {
+    local source=crates/conformance/src/servers/kafka folder=$SENDOFF_TEST_TOOLS/kafka sum
+    need_packages java
+    sum=$(cat "$source/pom.xml" "$source/Broker.java" | cksum)
+    [ "$(cat "$folder/installed" 2>/dev/null)" = "$sum" ] || install_with Kafka install_kafka "$source" "$folder" "$sum"
 }
 
 # Not kept with the other tools: under root, the server runs as `postgres`, who cannot read root's home.

@@ -11,6 +11,7 @@ pub(crate) const TARGET: Target = Target {
     name: "target_url",
     run: target,
     seeds: &[
+        b"kafkas://|@a,b:1/t?group=g&linger.ms=5&sasl.mechanism=SCRAM-SHA-256",
         b"nats://|@host:4222/STREAM?create=true",
         b"tls://|@a,tls://[::1]:2/STREAM?replicas=3&domain=hub&tls_first=true&discover=false",
         b"tls://|@host/STREAM?ca=x",
@@ -31,8 +32,18 @@ fn with_secret(data: &[u8]) -> String {
 
 /// Whether the secret stands where a login is, in front of whatever follows; in a path it is none.
 fn has_login(url: &str) -> bool {
-    const SCHEMES: &[&str] =
-        &["redis", "rediss", "nats", "tls", "http", "https", "postgres", "postgresql"];
+    const SCHEMES: &[&str] = &[
+        "redis",
+        "rediss",
+        "kafka",
+        "kafkas",
+        "nats",
+        "tls",
+        "http",
+        "https",
+        "postgres",
+        "postgresql",
+    ];
     let login = format!("me:{SECRET}");
     url.split_once("://")
         .is_some_and(|(scheme, rest)| SCHEMES.contains(&scheme) && rest.starts_with(&login))

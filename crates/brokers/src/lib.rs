@@ -14,6 +14,8 @@ mod driver;
 mod endpoint;
 #[cfg(feature = "file")]
 pub mod file;
+#[cfg(feature = "kafka")]
+pub mod kafka;
 mod lock;
 #[cfg(feature = "nats")]
 pub mod nats;
@@ -43,6 +45,7 @@ pub use target::{Target, TargetOptions};
 pub fn target_drivers() -> Registry<dyn TargetDriver> {
     let mut all = Registry::<dyn TargetDriver>::new("reading a target");
     register_driver!(all, "nats", ["nats", "tls"], nats::NatsDriver);
+    register_driver!(all, "kafka", ["kafka", "kafkas"], kafka::KafkaDriver);
     register_driver!(all, "webhook", ["https", "http"], webhook::WebhookDriver);
     register_driver!(all, "sqs", ["sqs"], sqs::SqsDriver);
     register_driver!(all, "redis", ["redis", "rediss"], redis::RedisDriver);

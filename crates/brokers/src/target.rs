@@ -148,7 +148,7 @@ mod tests {
             ("", "has no scheme"),
             ("out.jsonl", "has no scheme"),
             ("./a:b", "has no scheme"),
-            ("kafka://h/t", "unknown scheme \"kafka\""),
+            ("pigeon://h/t", "unknown scheme \"pigeon\""),
             ("stdout:x", "takes no path"),
             ("nats:x", "does not begin with nats://"),
             ("http:x", "does not begin with https:// or http://"),

@@ -53,6 +53,7 @@ pages! {
     consuming_works: "docs/how-to/consume-once.md",
     using_webhooks_works: "docs/how-to/use-webhooks.md",
     using_redis_works: "docs/how-to/use-redis.md",
+    using_kafka_works: "docs/how-to/use-kafka.md",
     using_nats_works: "docs/how-to/use-nats.md",
     replacing_a_debezium_router_works: "docs/how-to/replace-a-debezium-router.md",
     relaying_babelqueue_outbox_works: "docs/how-to/relay-babelqueue-outbox.md",

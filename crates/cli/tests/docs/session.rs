@@ -54,6 +54,13 @@ struct Session {
     redis: Option<servers::Redis>,
     database: String,
     nats: String,
+    kafka: String,
+}
+
+/// Topic names are global to the shared broker, so each page publishes to a topic of its own.
+fn kafka_url() -> std::io::Result<String> {
+    let kafka = servers::kafka()?;
+    Ok(format!("{}/{}", kafka.url(), kafka.fresh_topic(1, &[])?))
 }
 
 impl Session {
@@ -68,6 +75,7 @@ impl Session {
             programs: folder.join("programs"),
             redis: uses("REDIS_URL").then(servers::Redis::start).transpose()?,
             database: if postgres { servers::fresh_database()? } else { String::new() },
+            kafka: if uses("KAFKA_URL") { kafka_url()? } else { String::new() },
             nats: if uses("NATS_URL") { servers::nats()? } else { String::new() },
         };
         for made in [&session.blocks, &session.work, &session.programs] {
@@ -124,6 +132,7 @@ impl Session {
             .stdin(std::process::Stdio::null())
             .env("PATH", format!("{}:{path}", self.programs.display()))
             .envs(self.redis.as_ref().map(|redis| ("REDIS_URL", redis.url())))
+            .env("KAFKA_URL", &self.kafka)
             .env("DATABASE_URL", &self.database)
             .env("NATS_URL", &self.nats);
         // A reader has no variable of ours set, unless the page told him to.

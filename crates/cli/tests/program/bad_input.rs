@@ -43,7 +43,7 @@ fn a_malformed_store_url_is_refused_with_an_example_and_no_password() {
 #[test]
 fn a_malformed_target_url_is_refused_with_an_example_and_no_password() {
     let folder = Folder::with_store();
-    for url in ["out.jsonl", "file:", "kafka://u:secret@h", "nats://u:secret@h:4222", "stdout:x"] {
+    for url in ["out.jsonl", "file:", "pigeon://u:secret@h", "nats://u:secret@h:4222", "stdout:x"] {
         let error = refused(&folder, &["relay", "--once", "--to", url], 2);
         let text = error.to_string();
         assert!(text.contains("file:") || text.contains("nats://"), "{url}: {text}");

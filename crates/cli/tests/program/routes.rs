@@ -131,7 +131,7 @@ fn what_is_wrong_with_targets_and_routes_is_told_with_its_line() {
         ("target = 'a'\n".to_owned(), 1, "`target` is not a table"),
         ("[route]\ntopics = '>'\n".to_owned(), 1, "`route` is not a list of tables"),
         (
-            "[target.a]\nto = 'kafka://x'\n[[route]]\ntopics = '>'\ntarget = 'a'\n".to_owned(),
+            "[target.a]\nto = 'pigeon://x'\n[[route]]\ntopics = '>'\ntarget = 'a'\n".to_owned(),
             1,
             "unknown scheme",
         ),

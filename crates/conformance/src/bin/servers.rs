@@ -12,7 +12,7 @@ use std::process::{Command, ExitCode, ExitStatus};
 
 use rustix::process::{Pid, Signal, kill_process};
 use sendoff_conformance::servers::{
-    AWS_URL, Moto, NATS_URL, Nats, POSTGRES_URL, Postgres, PostgresConfig,
+    AWS_URL, KAFKA_FOLDER, Kafka, Moto, NATS_URL, Nats, POSTGRES_URL, Postgres, PostgresConfig,
 };
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot::error::RecvError;
@@ -35,10 +35,16 @@ fn run() -> io::Result<ExitCode> {
     })?;
     // The slowest of them starts meanwhile.
     let moto = std::thread::spawn(Moto::start);
+    let is_missing = |variable| std::env::var_os(variable).is_none();
+    let kafka = std::thread::spawn(move || is_missing(KAFKA_FOLDER).then(Kafka::start).transpose());
     let postgres = Postgres::start_with(many_databases())?;
     let nats = Nats::start()?;
     let moto = moto.join().map_err(|_| io::Error::other("starting moto panicked"))??;
-    let variables = [(POSTGRES_URL, postgres.url()), (NATS_URL, nats.url()), (AWS_URL, moto.url())];
+    let kafka = kafka.join().map_err(|_| io::Error::other("starting Kafka panicked"))??;
+    let mut variables =
+        vec![(POSTGRES_URL, postgres.url()), (NATS_URL, nats.url()), (AWS_URL, moto.url())];
+    variables
+        .extend(kafka.iter().map(|kafka| (KAFKA_FOLDER, kafka.folder().display().to_string())));
     let mut arguments = std::env::args_os().skip(1);
     let mut command = None;
     let ended = if let Some(program) = arguments.next() {

@@ -89,6 +89,13 @@ pub(super) fn current_nats_server() -> io::Result<PathBuf> {
     })
 }
 
+/// The folder with Kafka's jars.
+pub(super) fn kafka_folder() -> io::Result<PathBuf> {
+    let folder = tools().map(|tools| tools.join("kafka"));
+    let folder = folder.filter(|folder| folder.join("installed").is_file());
+    std::path::absolute(folder.ok_or_else(|| missing("Kafka is missing; `./test` installs it"))?)
+}
+
 /// Where `./test` installs tools.
 fn tools() -> Option<PathBuf> {
     std::env::var_os("SENDOFF_TEST_TOOLS")

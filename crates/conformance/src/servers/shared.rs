@@ -104,7 +104,7 @@ fn filled_name(name: &str) -> io::Result<String> {
     Ok(format!("sendoff_test_filled_{:016x}", hasher.finish()))
 }
 
-fn shared<S>(
+pub(super) fn shared<S>(
     variable: &str,
     slot: &Mutex<Option<S>>,
     start: fn() -> io::Result<S>,

@@ -390,7 +390,7 @@ mod tests {
             ("max_data_ops = 1000", "max_data_ops = 10001", "10001"),
             ("queue = true", "queues = true", "queues"),
             ("url = \"store:\"", "url = \"sqs://x\"", "queue.url"),
-            ("url = \"store:\"", "url = \"kafka://x\"", "queue.url"),
+            ("url = \"store:\"", "url = \"pigeon://x\"", "queue.url"),
             ("url = \"store:\"", "url = \"store:\"\ntenant = \"acme\"", "queue.tenant"),
             ("folder:buckets/Acks", "folder:buckets/./In/Acks", "Acks is inside In"),
             ("url = \"folder:buckets/Acks\"", "url = \"folder:a\", notifications = \"x\"", "Acks"),

@@ -1,0 +1,49 @@
+//! Parses `kafka[s]://[user:password@]host[:9092][,host...][/TOPIC[,TOPIC...]][?name=value&...]`.
+
+use std::fmt;
+
+use sendoff_core::{Error, Result};
+
+use super::properties::Properties;
+use super::topic::check_name;
+use crate::broker_url::BrokerUrl;
+
+pub(super) const EXAMPLE: &str = "kafka://127.0.0.1:9092";
+
+#[derive(Clone)]
+pub(super) struct Address {
+    /// Without credentials and parameters.
+    pub(super) shown: String,
+    pub(super) topics: Vec<String>,
+    pub(super) group: Option<String>,
+    pub(super) properties: Properties,
+}
+
+impl Address {
+    pub(super) fn parse(url: &str) -> Result<Self> {
+        Self::read(url).map_err(invalid)
+    }
+
+    fn read(url: &str) -> Result<Self, String> {
+        let mut url = BrokerUrl::parse(url, &[("kafka", 9092), ("kafkas", 9092)])?;
+        let topics: Vec<_> = url.path.split_terminator(',').map(str::to_owned).collect();
+        topics.iter().try_for_each(|topic| check_name(topic))?;
+        let group = url.parameters.take("group");
+        if group.as_ref().is_some_and(|group| group.is_empty() || group.contains('\0')) {
+            return Err("`group` needs a name".to_owned());
+        }
+        let slash = if topics.is_empty() { "" } else { "/" };
+        let shown = format!("{}://{}{slash}{}", url.scheme, url.hosts(), url.path);
+        Ok(Self { shown, topics, group, properties: Properties::from_url(url)? })
+    }
+}
+
+impl fmt::Debug for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.shown)
+    }
+}
+
+pub(super) fn invalid(reason: impl Into<String>) -> Error {
+    Error::invalid("reading a Kafka URL", reason).advice(format!("example: {EXAMPLE}"))
+}

@@ -1,0 +1,105 @@
+//! Consumes topics as a member of a consumer group.
+
+mod member;
+mod offsets;
+
+use std::fmt;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use sendoff_core::Result;
+use sendoff_core::consumer::{Feed, FeedSubscription, Fetched, Subscription};
+use sendoff_core::inbox::ConsumerName;
+
+use self::member::Member;
+use self::offsets::Position;
+use super::address::{Address, invalid};
+use super::inspect::inspect;
+use crate::lock::lock;
+
+const LEAVE_WAIT: Duration = Duration::from_secs(10);
+
+/// Subscribes to `kafka://host:9092/TOPIC[,TOPIC...]`. The group is named after `consumer`, unless
+/// the URL has `group=NAME`. It is joined at the first fetch.
+///
+/// A partition's committed offset never passes a record that has not been acknowledged.
+///
+/// # Errors
+/// The URL is invalid or names no topic.
+pub fn subscribe(url: &str, consumer: &ConsumerName) -> Result<Arc<dyn Subscription>> {
+    let address = Address::parse(url)?;
+    if address.topics.is_empty() {
+        return Err(invalid("it names no topic to consume").advice("append /TOPIC to the hosts"));
+    }
+    let group = address.group.clone().unwrap_or_else(|| consumer.as_str().to_owned());
+    Ok(Arc::new(FeedSubscription::new(KafkaFeed { address, group, member: Mutex::default() })))
+}
+
+struct KafkaFeed {
+    address: Address,
+    group: String,
+    member: Mutex<Option<Arc<Member>>>,
+}
+
+impl KafkaFeed {
+    fn join(&self) -> Result<Arc<Member>> {
+        let mut slot = lock(&self.member);
+        if let Some(member) = slot.as_ref().filter(|member| !member.has_left()) {
+            return Ok(Arc::clone(member));
+        }
+        Ok(Arc::clone(slot.insert(Member::join(&self.address, &self.group)?)))
+    }
+
+    fn leave(&self) -> Option<Arc<Member>> {
+        lock(&self.member).take().inspect(|member| member.leave())
+    }
+}
+
+#[async_trait]
+impl Feed for KafkaFeed {
+    type Handle = Position;
+
+    fn address(&self) -> &str {
+        &self.address.shown
+    }
+
+    async fn fetch(&self, max: usize) -> Result<Vec<Fetched<Position>>> {
+        self.join()?.take(max).await
+    }
+
+    async fn acknowledge(&self, position: &Position) -> Result<()> {
+        position.acknowledge();
+        Ok(())
+    }
+
+    fn is_current(&self, position: &Position) -> bool {
+        position.is_assigned()
+    }
+
+    async fn release(&self) -> Result<()> {
+        if let Some(member) = self.leave() {
+            // Its thread keeps trying. Whatever it fails to commit is delivered again.
+            drop(tokio::time::timeout(LEAVE_WAIT, member.left()).await);
+        }
+        Ok(())
+    }
+
+    async fn redelivers_for(&self) -> Result<Option<Duration>> {
+        let topics = inspect(&self.address).await?;
+        let longest = |so_far: Duration, next: Option<Duration>| Some(so_far.max(next?));
+        Ok(topics.iter().map(|topic| topic.retention()).try_fold(Duration::ZERO, longest))
+    }
+}
+
+impl Drop for KafkaFeed {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
+
+impl fmt::Debug for KafkaFeed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("KafkaFeed").field(&self.address).field(&self.group).finish()
+    }
+}

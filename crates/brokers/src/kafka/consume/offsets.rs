@@ -1,0 +1,77 @@
+//! The low watermark of each assigned partition: the offset of its oldest unacknowledged record.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, Weak};
+
+use rdkafka::{Offset, TopicPartitionList};
+
+use crate::lock::lock;
+
+/// Lives for one assignment of a partition.
+#[derive(Default)]
+struct Progress {
+    unacknowledged: BTreeSet<i64>,
+    next: i64,
+    stored: Option<i64>,
+}
+
+/// A received record. Once its partition is revoked, acknowledging it has no effect, even if the
+/// partition comes back.
+#[derive(Clone)]
+pub(super) struct Position {
+    progress: Weak<Mutex<Progress>>,
+    offset: i64,
+}
+
+impl Position {
+    pub(super) fn is_assigned(&self) -> bool {
+        self.progress.strong_count() > 0
+    }
+
+    pub(super) fn acknowledge(&self) {
+        if let Some(progress) = self.progress.upgrade() {
+            lock(&progress).unacknowledged.remove(&self.offset);
+        }
+    }
+}
+
+impl PartialEq for Position {
+    fn eq(&self, other: &Self) -> bool {
+        self.progress.ptr_eq(&other.progress) && self.offset == other.offset
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Offsets(HashMap<(String, i32), Arc<Mutex<Progress>>>);
+
+impl Offsets {
+    pub(super) fn receive(&mut self, topic: &str, partition: i32, offset: i64) -> Position {
+        let shared = self.0.entry((topic.to_owned(), partition)).or_default();
+        // The log was truncated or recreated, so these offsets now name other records.
+        if offset < lock(shared).next {
+            *shared = Arc::default();
+        }
+        let mut progress = lock(shared);
+        progress.unacknowledged.insert(offset);
+        progress.next = offset + 1;
+        Position { progress: Arc::downgrade(shared), offset }
+    }
+
+    pub(super) fn revoke(&mut self, topic: &str, partition: i32) {
+        self.0.remove(&(topic.to_owned(), partition));
+    }
+
+    /// The low watermarks that have moved since the last call.
+    pub(super) fn take_moved(&self) -> TopicPartitionList {
+        let mut moved = TopicPartitionList::new();
+        for ((topic, partition), progress) in &self.0 {
+            let mut progress = lock(progress);
+            let low = progress.unacknowledged.first().copied().unwrap_or(progress.next);
+            if progress.stored.replace(low) != Some(low) {
+                // Fails only for a negative offset.
+                let _ = moved.add_partition_offset(topic, *partition, Offset::Offset(low));
+            }
+        }
+        moved
+    }
+}

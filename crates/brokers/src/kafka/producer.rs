@@ -1,0 +1,280 @@
+//! One librdkafka producer, the thread that polls it, and the topic metadata that it has fetched.
+//!
+//! librdkafka cannot withdraw a single record, and a gap in its sequence numbers is hard to recover
+//! from. So whenever a record must not be sent, the whole producer is retired and replaced.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use rdkafka::error::RDKafkaErrorCode as Code;
+use rdkafka::producer::{
+    BaseProducer, BaseRecord, DeliveryResult, Producer as _, ProducerContext, PurgeConfig,
+};
+use sendoff_core::publisher::PublishClass;
+use sendoff_core::{PublishError, Result};
+use tokio::sync::{OnceCell, SetOnce, oneshot};
+use tokio::time::{Instant, timeout_at};
+
+use super::diagnosis::{Diagnosis, code, setup_failed};
+use super::properties::Properties;
+use super::record::Record;
+use super::topic::{Partitions, is_missing};
+use crate::lock::lock;
+
+const POLL: Duration = Duration::from_millis(100);
+const DRAIN_POLL: Duration = Duration::from_millis(5);
+/// How long a producer that lost all connections may take to get a response.
+const PROBE: Duration = Duration::from_millis(500);
+/// How long metadata is used: that of a healthy topic, and of any other.
+const HEALTHY_FOR: Duration = Duration::from_secs(30);
+const UNHEALTHY_FOR: Duration = Duration::from_secs(1);
+/// Far below the brokers' `producer.id.expiration.ms`.
+const SEQUENCED_FOR: Duration = Duration::from_secs(10);
+/// librdkafka never forgets a topic.
+const TOPICS_MAX: usize = 10_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// Unrelated records share batches, and a rejected batch does not stop later ones.
+    Batched,
+    /// One record per batch, to find which record of a rejected batch is at fault.
+    Isolated,
+    /// For ordered runs: nothing more is sent after a rejection.
+    Gapless,
+}
+
+type Client = BaseProducer<Diagnosis>;
+type Report = Result<(), Code>;
+/// A topic's metadata and its expiry, fetched once for all who wait.
+type Lookup = OnceCell<(Result<Partitions, Code>, Instant)>;
+
+impl ProducerContext for Diagnosis {
+    type DeliveryOpaque = Box<oneshot::Sender<Report>>;
+
+    fn delivery(&self, result: &DeliveryResult<'_>, sender: Self::DeliveryOpaque) {
+        let _ = sender.send(result.as_ref().map(drop).map_err(|(error, _)| code(error)));
+    }
+}
+
+pub(super) struct Producer {
+    /// `None` once retired. Locked while a record is queued, so that none follows the purge.
+    client: Mutex<Option<Arc<Client>>>,
+    pub(super) diagnosis: Arc<Diagnosis>,
+    /// Why unconfirmed records must fail, instead of moving to the next producer.
+    failure: OnceLock<PublishError>,
+    destroyed: SetOnce<()>,
+    topics: Mutex<HashMap<String, Arc<Lookup>>>,
+    sequenced: Mutex<HashMap<(String, i32), Instant>>,
+    timeout: Duration,
+}
+
+impl Producer {
+    /// `topic` is only used to probe the connection.
+    pub(super) fn start(properties: &Properties, mode: Mode, topic: &str) -> Result<Arc<Self>> {
+        let timeout = properties.delivery_timeout;
+        let mut config = properties.config(&[("linger.ms", "1")]);
+        config.set("enable.idempotence", "true").set("acks", "all");
+        config.set("message.max.bytes", properties.record_bytes_max.to_string());
+        // For a process that was suspended; otherwise our own deadline comes first.
+        config.set("message.timeout.ms", timeout.as_millis().to_string());
+        if mode == Mode::Isolated {
+            config.set("batch.num.messages", "1");
+        } else if mode == Mode::Gapless {
+            // The guarantee does not cover expiry, which could drop just the start of a run.
+            config.set("enable.gapless.guarantee", "true").set("message.timeout.ms", "0");
+        }
+        let client = config.create_with_context(Diagnosis::default()).map_err(setup_failed)?;
+        let client: Arc<Client> = Arc::new(client);
+        let producer = Arc::new(Self {
+            client: Mutex::new(Some(Arc::clone(&client))),
+            diagnosis: Arc::clone(client.context()),
+            failure: OnceLock::new(),
+            destroyed: SetOnce::new(),
+            topics: Mutex::default(),
+            sequenced: Mutex::default(),
+            timeout,
+        });
+        let (polled, topic) = (Arc::clone(&producer), topic.to_owned());
+        let thread = std::thread::Builder::new().name("kafka-producer".to_owned());
+        thread.spawn(move || polled.run(client, &topic)).map_err(setup_failed)?;
+        Ok(producer)
+    }
+
+    fn run(&self, client: Arc<Client>, topic: &str) {
+        while self.is_open() {
+            client.poll(POLL);
+            if client.client().fatal_error().is_some() {
+                self.retire();
+            } else if self.diagnosis.take_all_down()
+                && client.client().fetch_metadata(Some(topic), PROBE).is_err()
+            {
+                self.fail(self.diagnosis.outage().to_string());
+            }
+        }
+        // Requests that were already sent may still be confirmed, but not retried.
+        let end = Instant::now() + self.timeout;
+        while self.failure().is_none() && client.in_flight_count() > 0 && Instant::now() < end {
+            client.purge(PurgeConfig::default().queue());
+            client.poll(DRAIN_POLL);
+        }
+        client.purge(PurgeConfig::default().queue().inflight());
+        client.poll(DRAIN_POLL);
+        drop(client);
+        let _ = self.destroyed.set(());
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        lock(&self.client).is_some()
+    }
+
+    pub(super) fn failure(&self) -> Option<&PublishError> {
+        self.failure.get()
+    }
+
+    /// Stops accepting records, and reports those not yet sent as [`Code::PurgeQueue`].
+    pub(super) fn retire(&self) {
+        let mut slot = lock(&self.client);
+        let Some(client) = slot.take() else { return };
+        let advice = match client.client().fatal_error() {
+            Some((Code::ClusterAuthorizationFailed, _)) => Some(
+                "grant the Write ACL on a topic, or IdempotentWrite on the cluster before Kafka 2.8",
+            ),
+            Some((Code::UnsupportedFeature, _)) => Some("it needs Kafka 0.11 or later"),
+            _ => None,
+        };
+        if let Some(advice) = advice {
+            let detail = format!("Kafka refused an idempotent producer; {advice}");
+            let _ = self.failure.set(PublishError::unreachable(detail));
+        }
+        client.purge(PurgeConfig::default().queue().non_blocking());
+    }
+
+    /// Retires it without waiting for outstanding responses.
+    pub(super) fn fail(&self, reason: impl AsRef<str>) {
+        let _ = self.failure.set(PublishError::new(PublishClass::Lost, reason));
+        self.retire();
+    }
+
+    pub(super) async fn destroyed(&self) {
+        self.destroyed.wait().await;
+    }
+
+    /// The metadata in the cache, unless it has expired.
+    pub(super) fn cached(&self, topic: &str) -> Option<Result<Partitions, Code>> {
+        let topics = lock(&self.topics);
+        let (partitions, expiry) = topics.get(topic)?.get()?;
+        (Instant::now() < *expiry).then(|| partitions.clone())
+    }
+
+    /// Fetches metadata. The error is [`Code::PurgeQueue`] if the producer is retired meanwhile.
+    pub(super) async fn look_up(self: &Arc<Self>, topic: &str) -> Result<Partitions, Code> {
+        let (lookup, is_new) = {
+            let mut topics = lock(&self.topics);
+            if topics.len() > TOPICS_MAX {
+                self.retire();
+            }
+            let lookup = topics.entry(topic.to_owned()).or_default();
+            let is_new = !lookup.initialized();
+            if lookup.get().is_some_and(|(_, expiry)| *expiry <= Instant::now()) {
+                *lookup = Arc::default();
+            }
+            (Arc::clone(lookup), is_new)
+        };
+        let fetch = || async {
+            let (producer, topic) = (Arc::clone(self), topic.to_owned());
+            let fetched = tokio::task::spawn_blocking(move || producer.fetch(&topic, is_new));
+            let fetched = fetched.await.unwrap_or(Err(Code::PurgeQueue));
+            let healthy = fetched.as_ref().is_ok_and(|all| all.leaderless.is_empty());
+            (fetched, Instant::now() + if healthy { HEALTHY_FOR } else { UNHEALTHY_FOR })
+        };
+        lookup.get_or_init(fetch).await.0.clone()
+    }
+
+    fn fetch(&self, topic: &str, is_new: bool) -> Result<Partitions, Code> {
+        let end = Instant::now() + self.timeout;
+        // The first request may make the broker create the topic, which takes a moment.
+        let mut creation_waits = if is_new { 5 } else { 0 };
+        // Short calls at first, because a call cannot be interrupted.
+        let mut wait = PROBE / 2;
+        while Instant::now() < end {
+            let client = lock(&self.client).clone().ok_or(Code::PurgeQueue)?;
+            let metadata = client.client().fetch_metadata(Some(topic), wait);
+            match metadata.ok().and_then(|all| all.topics().first().map(Partitions::of)) {
+                Some(Err(code))
+                    if creation_waits > 0
+                        && (is_missing(code) || code == Code::LeaderNotAvailable) =>
+                {
+                    creation_waits -= 1;
+                    std::thread::sleep(POLL);
+                }
+                Some(partitions) => return partitions,
+                None => {
+                    wait = (wait * 2).min(end.saturating_duration_since(Instant::now()));
+                    std::thread::sleep(DRAIN_POLL);
+                }
+            }
+        }
+        self.fail(self.diagnosis.outage().to_string());
+        Err(Code::PurgeQueue)
+    }
+
+    /// Caches an error that a publish revealed. The lookup after it also clears librdkafka's copy.
+    pub(super) fn mark_unusable(&self, topic: &str, code: Code) {
+        let lookup = Lookup::from((Err(code), Instant::now() + UNHEALTHY_FOR));
+        lock(&self.topics).insert(topic.to_owned(), Arc::new(lookup));
+    }
+
+    /// Whether the partition's leader enforces this producer's sequence numbers. Until it has stored
+    /// a batch it accepts any number, so a second batch could overtake a rejected first one.
+    pub(super) fn is_sequenced(&self, partition: &(String, i32)) -> bool {
+        lock(&self.sequenced).get(partition).is_some_and(|at| at.elapsed() < SEQUENCED_FOR)
+    }
+
+    pub(super) fn mark_sequenced(&self, partition: (String, i32)) {
+        lock(&self.sequenced).insert(partition, Instant::now());
+    }
+
+    /// Queues a record.
+    pub(super) fn send(
+        &self,
+        record: &Record<'_>,
+        partition: Option<i32>,
+    ) -> Result<Sent<'_>, Code> {
+        let (sender, report) = oneshot::channel();
+        let record = BaseRecord {
+            topic: record.topic,
+            partition,
+            payload: record.value,
+            key: record.key.as_deref(),
+            timestamp: record.timestamp_ms(),
+            headers: Some(record.headers()),
+            delivery_opaque: Box::new(sender),
+        };
+        let client = lock(&self.client);
+        client.as_ref().ok_or(Code::PurgeQueue)?.send(record).map_err(|(error, _)| code(&error))?;
+        Ok(Sent { producer: self, report })
+    }
+}
+
+/// A queued record. Dropping it before its report retires the producer: the caller may have lost its
+/// lease, so the record must not be sent later.
+pub(super) struct Sent<'a> {
+    producer: &'a Producer,
+    report: oneshot::Receiver<Report>,
+}
+
+impl Sent<'_> {
+    pub(super) async fn report(mut self, deadline: Instant) -> Report {
+        let report = timeout_at(deadline, &mut self.report).await;
+        report.map_err(|_| Code::MessageTimedOut)?.unwrap_or(Err(Code::PurgeInflight))
+    }
+}
+
+impl Drop for Sent<'_> {
+    fn drop(&mut self) {
+        if self.report.try_recv() == Err(oneshot::error::TryRecvError::Empty) {
+            self.producer.retire();
+        }
+    }
+}

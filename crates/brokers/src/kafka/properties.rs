@@ -1,0 +1,161 @@
+//! librdkafka's configuration: what the URL says, our defaults, and what the guarantees depend on.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use rdkafka::ClientConfig;
+use rdkafka::config::RDKafkaLogLevel;
+
+use crate::broker_url::BrokerUrl;
+
+/// Other spellings, which would bypass a check or compete with a default.
+const ALIASES: [(&str, &str); 8] = [
+    ("request.required.acks", "acks"),
+    ("metadata.broker.list", "bootstrap.servers"),
+    ("message.send.max.retries", "retries"),
+    ("auto.commit.enable", "enable.auto.commit"),
+    ("queue.buffering.max.ms", "linger.ms"),
+    ("sasl.mechanisms", "sasl.mechanism"),
+    ("message.timeout.ms", "delivery.timeout.ms"),
+    ("max.in.flight.requests.per.connection", "max.in.flight"),
+];
+
+/// Why a property cannot have this value, if it cannot.
+fn refusal(name: &str, value: &str) -> Option<&'static str> {
+    Some(match (name, value) {
+        ("acks", "all" | "-1")
+        | ("enable.idempotence", "true")
+        | ("partitioner", "murmur2_random")
+        | ("isolation.level", "read_committed")
+        | ("max.in.flight", "1" | "2" | "3" | "4" | "5") => return None,
+        ("acks", _) => "a broker failure would lose acknowledged messages",
+        ("enable.idempotence" | "enable.gapless.guarantee" | "queuing.strategy", _)
+        | ("max.in.flight" | "retries", _) => "a key's messages could be reordered",
+        ("partitioner", _) => "keys are partitioned as by the Java client",
+        ("delivery.report.only.error", _) => "every publish needs a confirmation",
+        ("transactional.id", _) => "the relay does not use Kafka transactions",
+        ("isolation.level", _) => "aborted records would be applied",
+        ("enable.auto.commit" | "enable.auto.offset.store" | "offset.store.method", _)
+        | ("enable.partition.eof", _) => "Sendoff manages offsets, to commit only handled records",
+        ("bootstrap.servers", _) => "list the brokers before the path",
+        ("group.id", _) => "use `group`",
+        ("ssl.key.pem", _) => "a private key in a URL could be displayed; use `key`",
+        ("plugin.library.paths", _) => "plugins can change any other property",
+        _ if name.starts_with("test.") => "messages would go to a mock cluster",
+        _ => return None,
+    })
+}
+
+/// Validated properties. Not `Debug`, because of passwords.
+#[derive(Clone)]
+pub(super) struct Properties {
+    given: BTreeMap<String, String>,
+    pub(super) delivery_timeout: Duration,
+    pub(super) record_bytes_max: usize,
+    pub(super) batch_bytes_max: usize,
+}
+
+impl Properties {
+    pub(super) fn from_url(mut url: BrokerUrl) -> Result<Self, String> {
+        let files = url.parameters.tls_files()?;
+        let mut given = BTreeMap::new();
+        for (name, value) in url.parameters.take_prefixed("") {
+            // librdkafka also accepts topic properties with this prefix.
+            let bare = name.trim_start_matches("topic.");
+            let alias = ALIASES.iter().find(|(alias, _)| *alias == bare).map(|(_, name)| *name);
+            let bare = alias.unwrap_or(bare);
+            if let Some(reason) = refusal(bare, &value) {
+                return Err(format!("`{name}` cannot be changed: {reason}"));
+            }
+            let name = if alias.is_some() || bare == "delivery.timeout.ms" { bare } else { &name };
+            given.insert(name.to_owned(), value);
+        }
+        let (cert, key) = files.client.unzip();
+        let path = |path: Option<std::path::PathBuf>| Some(path?.display().to_string());
+        let from_url = [
+            ("bootstrap.servers", Some(url.hosts())),
+            ("sasl.username", url.user),
+            ("sasl.password", url.password),
+            ("ssl.ca.location", path(files.ca)),
+            ("ssl.certificate.location", path(cert)),
+            ("ssl.key.location", path(key)),
+        ];
+        given.extend(from_url.into_iter().filter_map(|(name, value)| Some((name.into(), value?))));
+        set_protocol(&mut given, url.scheme == "kafkas")?;
+        for (name, value) in &given {
+            // librdkafka's own message quotes the value.
+            ClientConfig::new().set(name, value).create_native_config().map_err(|_| {
+                format!("{name:?} is not a librdkafka property, or its value is invalid")
+            })?;
+        }
+        let number = |name: &str, default: usize, range: RangeInclusive<usize>| {
+            let value = given.get(name).map_or(Some(default), |text| text.parse().ok());
+            let value = value.filter(|value| range.contains(value));
+            value.ok_or_else(|| format!("`{name}` must be {} to {}", range.start(), range.end()))
+        };
+        // Below the relay's default publish timeout, so that we can say which partition is stuck.
+        let timeout_ms = number("delivery.timeout.ms", 4_000, 100..=3_000_000)?;
+        Ok(Self {
+            delivery_timeout: Duration::from_millis(timeout_ms as u64),
+            // The broker's default.
+            record_bytes_max: number("message.max.bytes", 1_048_588, 1_000..=1_000_000_000)?,
+            batch_bytes_max: number("batch.size", 1_000_000, 1..=1_000_000_000)?,
+            given,
+        })
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.given.get(name).map(String::as_str)
+    }
+
+    /// The given properties over `defaults`.
+    pub(super) fn config(&self, defaults: &[(&str, &str)]) -> ClientConfig {
+        let common = [
+            ("client.id", "sendoff"),
+            ("socket.keepalive.enable", "true"),
+            ("reconnect.backoff.ms", "50"),
+        ];
+        let given = self.given.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let mut config = ClientConfig::new();
+        for (name, value) in common.into_iter().chain(defaults.iter().copied()).chain(given) {
+            if name != "delivery.timeout.ms" {
+                config.set(name, value);
+            }
+        }
+        config.set_log_level(RDKafkaLogLevel::Debug);
+        config
+    }
+}
+
+fn set_protocol(given: &mut BTreeMap<String, String>, tls: bool) -> Result<(), String> {
+    let any = |prefix| given.keys().any(|name| name.starts_with(prefix));
+    let sasl = any("sasl.");
+    if !tls && any("ssl.") {
+        return Err("TLS parameters need kafkas://".to_owned());
+    }
+    if sasl {
+        if !(any("sasl.username") && any("sasl.password")) {
+            return Err("SASL needs a user and a password".to_owned());
+        }
+        let mechanism = given.entry("sasl.mechanism".to_owned()).or_insert("PLAIN".to_owned());
+        mechanism.make_ascii_uppercase();
+        if !["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"].contains(&mechanism.as_str()) {
+            return Err("`sasl.mechanism` must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512".to_owned());
+        }
+    }
+    let protocol = match (sasl, tls) {
+        (false, false) => "plaintext",
+        (false, true) => "ssl",
+        (true, false) => "sasl_plaintext",
+        (true, true) => "sasl_ssl",
+    };
+    match given.insert("security.protocol".to_owned(), protocol.to_owned()) {
+        Some(other) if !other.eq_ignore_ascii_case(protocol) => {
+            Err("`security.protocol` contradicts the URL: use kafkas:// for TLS, and \
+                 user:password@ for SASL"
+                .to_owned())
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,131 @@
+//! Maps a message to a record and back, with the CloudEvents and BabelQueue bindings.
+
+use std::borrow::Cow;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use rdkafka::message::{Header, Headers, OwnedHeaders};
+use sendoff_core::consumer::DeliveryContent;
+use sendoff_core::message::cloudevents;
+use sendoff_core::{Message, PublishError, Result};
+
+use super::topic::{Partitions, check_name};
+use crate::babelqueue::Envelope;
+use crate::wire::{self, Received};
+
+/// With `true`, the record's value is null. The body must be empty. Also set on consumed tombstones.
+pub const TOMBSTONE: &str = "kafka-tombstone";
+/// The record's partition, instead of the one that its key hashes to.
+pub const PARTITION: &str = "kafka-partition";
+/// The record's key in Base64, for binary keys. The message's key still orders it in the outbox.
+pub const KEY_BASE64: &str = "kafka-key-base64";
+/// Exactly the record's headers, as a JSON array of `[name, value]` pairs. A value is a string or
+/// null. Neither Sendoff's headers nor the message's are added.
+pub const HEADERS: &str = "kafka-headers";
+
+const DELIVERY_ID: &str = "Sendoff-Delivery-Id";
+
+/// A message whose topic and control headers are valid.
+pub(super) struct Record<'a> {
+    message: &'a Message,
+    pub(super) topic: &'a str,
+    pub(super) key: Option<Cow<'a, [u8]>>,
+    pub(super) value: Option<&'a [u8]>,
+    partition: Option<i32>,
+    exact_headers: Option<Vec<(String, Option<String>)>>,
+}
+
+impl<'a> Record<'a> {
+    pub(super) fn new(message: &'a Message, topic: &'a str) -> Result<Self, PublishError> {
+        check_name(topic).map_err(PublishError::permanent)?;
+        let tombstone = control(message, TOMBSTONE, "false, or true with an empty body", |text| {
+            text.parse::<bool>().ok().filter(|null| !null || message.body().is_empty())
+        })?;
+        let key = control(message, KEY_BASE64, "Base64", |text| BASE64_STANDARD.decode(text).ok())?;
+        Ok(Self {
+            message,
+            topic,
+            key: key.map(Cow::Owned).or(message.key().map(|key| key.as_bytes().into())),
+            value: (tombstone != Some(true)).then(|| &message.body()[..]),
+            partition: control(message, PARTITION, "a partition number", |text| {
+                text.parse::<i32>().ok().filter(|partition| *partition >= 0)
+            })?,
+            exact_headers: control(message, HEADERS, "a JSON array of [name, value]", |text| {
+                serde_json::from_str(text).ok()
+            })?,
+        })
+    }
+
+    /// `None` leaves the choice to librdkafka.
+    pub(super) fn partition(&self, partitions: &Partitions) -> Option<i32> {
+        self.partition.or_else(|| partitions.for_key(self.key.as_deref()))
+    }
+
+    /// `None` is the time of the publish, so that a late record is not born expired.
+    pub(super) fn timestamp_ms(&self) -> Option<i64> {
+        Envelope::of(self.message)?.meta.created_at
+    }
+
+    pub(super) fn headers(&self) -> OwnedHeaders {
+        let mut headers = OwnedHeaders::new_with_capacity(5 + self.message.headers().len());
+        if let Some(exact) = &self.exact_headers {
+            let each = exact.iter().map(|(key, value)| Header { key, value: value.as_ref() });
+            return each.fold(headers, OwnedHeaders::insert);
+        }
+        let is_event = cloudevents::is_event(self.message.headers());
+        for (mut name, value) in wire::headers(self.message, |_| false) {
+            if is_event && cloudevents::is_attribute(&name) {
+                name = format!("ce_{}", name[3..].to_ascii_lowercase()).into();
+            }
+            if ![TOMBSTONE, PARTITION, KEY_BASE64].contains(&&*name) {
+                headers = headers.insert(Header { key: &name, value: Some(&*value) });
+            }
+        }
+        headers.insert(Header { key: DELIVERY_ID, value: Some(&self.message.dedup_id()) })
+    }
+}
+
+fn control<T>(
+    message: &Message,
+    name: &str,
+    expected: &str,
+    parse: impl FnOnce(&str) -> Option<T>,
+) -> Result<Option<T>, PublishError> {
+    let invalid = || PublishError::permanent(format!("header {name} must be {expected}"));
+    message.headers().get(name).map(|text| parse(text).ok_or_else(invalid)).transpose()
+}
+
+/// Decodes a consumed record. One from another producer gets the source `kafka:TOPIC` and the id
+/// `PARTITION-OFFSET-TIMESTAMP`. Headers with a null value are omitted.
+///
+/// # Errors
+/// Never because of the record's content, which gives [`DeliveryContent::Undecodable`] instead.
+pub fn read_delivery(record: &impl rdkafka::Message) -> Result<DeliveryContent> {
+    // The timestamp tells a recreated topic's offsets from the old ones.
+    let timestamp = record.timestamp().to_millis().unwrap_or(0);
+    let mut received = Received {
+        source: &format!("kafka:{}", record.topic()),
+        id: &format!("{}-{}-{timestamp}", record.partition(), record.offset()),
+        topic: record.topic(),
+        key: record.key(),
+        headers: Vec::new(),
+        body: Bytes::copy_from_slice(record.payload().unwrap_or_default()),
+    };
+    let headers = record.headers().into_iter().flat_map(Headers::iter);
+    let headers = headers.filter_map(|header| Some((header.key.into(), header.value?.to_vec())));
+    // rdkafka panics on such a name, and has no other way to read headers.
+    if catch_unwind(AssertUnwindSafe(|| received.headers.extend(headers))).is_err() {
+        return received.undecodable("a header name is not UTF-8".to_owned());
+    }
+    if received.headers.iter().any(|(name, _)| name == "ce_specversion") {
+        for (name, _) in received.headers.iter_mut().filter(|(name, _)| name.starts_with("ce_")) {
+            name.replace_range(..3, "ce-");
+        }
+    }
+    if record.payload().is_none() {
+        received.headers.push((TOMBSTONE.to_owned(), b"true".to_vec()));
+    }
+    received.decode()
+}

@@ -1,0 +1,158 @@
+//! The subscription suite, committed offsets and rebalances.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::future::join_all;
+use sendoff_brokers::kafka;
+use sendoff_conformance::subscription::SubscriptionSubject;
+use sendoff_core::consumer::{Delivery, Subscription};
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::{ErrorKind, Publisher, Result};
+use tokio::time::{sleep, timeout};
+
+use super::topic::{PATIENT, Topic, decoded, until};
+
+#[async_trait]
+impl SubscriptionSubject for Topic {
+    async fn empty() -> Result<Self> {
+        Ok(Self::new(2, &[]))
+    }
+
+    fn topic(&self) -> &str {
+        &self.name
+    }
+
+    async fn publisher(&self) -> Result<Arc<dyn Publisher>> {
+        Ok(Arc::new(self.open("")))
+    }
+
+    async fn subscribe(&self, consumer: &ConsumerName) -> Result<Arc<dyn Subscription>> {
+        kafka::subscribe(&format!("{}/{}?{PATIENT}", self.kafka.url(), self.name), consumer)
+    }
+
+    async fn publish_undecodable(&self, body: &[u8]) -> Result<()> {
+        let message = self.draft("1").header(kafka::HEADERS, r#"[["Sendoff-Id","1"]]"#);
+        self.open("").publish(&message.body(body.to_vec()).build()?).await.unwrap();
+        Ok(())
+    }
+}
+
+mod suite {
+    use super::Topic;
+    sendoff_conformance::subscription_suite!(Topic);
+}
+
+/// A member of the group that is named after the topic.
+pub(super) fn member(topic: &Topic, parameters: &str) -> Arc<dyn Subscription> {
+    let (url, name) = (topic.kafka.url(), &topic.name);
+    let url = format!("{url}/{name}?group={name}&{PATIENT}&{parameters}");
+    kafka::subscribe(&url, &ConsumerName::new("billing").unwrap()).unwrap()
+}
+
+pub(super) async fn receive(subscription: &dyn Subscription, count: usize) -> Vec<Delivery> {
+    let mut all = Vec::new();
+    until("the deliveries arrive", async || {
+        all.extend(subscription.next(count - all.len()).await.unwrap_or_default());
+        all.len() == count
+    })
+    .await;
+    all
+}
+
+fn id(delivery: &Delivery) -> usize {
+    decoded(delivery.content.clone()).id().parse().unwrap()
+}
+
+/// Message `n` has the key `n % keys`.
+async fn fill(topic: &Topic, count: usize, keys: usize) {
+    let publisher = topic.open("");
+    join_all((0..keys).map(async |key| {
+        let nth = |n: usize| topic.draft(&n.to_string()).key(key.to_string()).build().unwrap();
+        let run: Vec<_> = (key..count).step_by(keys).map(nth).map(Arc::new).collect();
+        assert_eq!(publisher.publish_run(&run).await.confirmed, run.len());
+    }))
+    .await;
+}
+
+#[tokio::test]
+async fn the_committed_offset_stays_behind_the_oldest_unacknowledged_record() {
+    let topic = Topic::new(1, &[("retention.ms", "3600000")]);
+    fill(&topic, 10, 1).await;
+    let subscription = member(&topic, "group.protocol=consumer");
+    assert_eq!(subscription.redelivers_for().await.unwrap(), Some(Duration::from_secs(3_600)));
+    for delivery in receive(&*subscription, 10).await.iter().rev().filter(|next| id(next) != 4) {
+        subscription.acknowledge(&delivery.receipt).await.unwrap();
+    }
+    let committed = || topic.kafka.committed(&topic.name, &topic.name).unwrap();
+    until("offsets are committed", async || committed() >= 4).await;
+    subscription.release().await.unwrap();
+    assert_eq!(committed(), 4);
+    let again = receive(&*subscription, 6).await;
+    assert_eq!(again.iter().map(id).collect::<Vec<_>>(), [4, 5, 6, 7, 8, 9]);
+    assert_eq!(again[0].delivered, 2, "a record that crashes the process would go unnoticed");
+}
+
+/// What an inbox would let through: each key's first deliveries, which must be in order.
+#[derive(Default)]
+struct Applied(BTreeMap<usize, BTreeSet<usize>>);
+
+impl Applied {
+    const KEYS: usize = 12;
+
+    async fn handle(&mut self, subscription: &dyn Subscription, deliveries: &[Delivery]) {
+        for delivery in deliveries {
+            let id = id(delivery);
+            let of_key = self.0.entry(id % Self::KEYS).or_default();
+            assert!(id / Self::KEYS <= of_key.len(), "{id} overtook an earlier message");
+            of_key.insert(id);
+            subscription.acknowledge(&delivery.receipt).await.unwrap();
+        }
+    }
+}
+
+#[tokio::test]
+async fn keys_keep_their_order_when_a_stuck_member_loses_partitions_and_regains_them() {
+    // More than the member buffers, so that it pauses.
+    const COUNT: usize = 2_400;
+    join_all(["range", "cooperative-sticky"].map(async |strategy| {
+        let (topic, mut applied) = (Topic::new(4, &[]), Applied::default());
+        fill(&topic, COUNT, Applied::KEYS).await;
+        let parameters =
+            format!("heartbeat.interval.ms=100&partition.assignment.strategy={strategy}");
+        let (first, second) = (member(&topic, &parameters), member(&topic, &parameters));
+        let early = receive(&*first, 200).await;
+        applied.handle(&*first, &early[..100]).await;
+        sleep(Duration::from_millis(1_500)).await;
+        applied.handle(&*second, &receive(&*second, 300).await[..150]).await;
+        applied.handle(&*first, &early[100..]).await;
+        second.release().await.unwrap();
+        until("everything is committed", async || {
+            if let Ok(deliveries) = timeout(Duration::from_millis(200), first.next(1_000)).await {
+                applied.handle(&*first, &deliveries.unwrap()).await;
+            }
+            topic.kafka.committed(&topic.name, &topic.name).unwrap() == COUNT as u64
+        })
+        .await;
+        assert_eq!(applied.0.values().map(BTreeSet::len).sum::<usize>(), COUNT);
+    }))
+    .await;
+}
+
+#[tokio::test]
+async fn a_subscription_outlasts_a_missing_topic_and_an_outage() {
+    let topic = Topic::new(1, &[]);
+    let (proxy, publisher, name) =
+        (topic.kafka.proxy().await.unwrap(), topic.open(""), &topic.name);
+    let url = format!("kafka://{}/absent,{name}?reconnect.backoff.max.ms=200", proxy.address());
+    let subscription = kafka::subscribe(&url, &ConsumerName::new(name.as_str()).unwrap()).unwrap();
+    let fails = async |kind| subscription.next(1).await.is_err_and(|error| error.kind() == kind);
+    until("the topic is missed", async || fails(ErrorKind::NotFound).await).await;
+    proxy.refuse();
+    until("the outage is reported", async || fails(ErrorKind::Unreachable).await).await;
+    publisher.publish(&topic.message(7)).await.unwrap();
+    proxy.resume();
+    assert_eq!(id(&receive(&*subscription, 1).await[0]), 7);
+}

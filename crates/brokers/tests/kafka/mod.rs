@@ -1,0 +1,11 @@
+//! The Kafka publisher and subscription against Apache Kafka.
+#![cfg(feature = "kafka")]
+#![expect(clippy::unwrap_used, reason = "an error that a test does not expect is its failure")]
+
+mod clients;
+mod cluster;
+mod consume;
+mod failures;
+mod settings;
+mod suite;
+mod topic;
