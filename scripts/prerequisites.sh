@@ -76,6 +76,7 @@ missing_server_packages() {
     has redis-server || echo redis-server
     for name in pgbouncer nats-server sqlite3 curl jq openssl; do has "$name" || echo "$name"; done
     /usr/bin/python3 -c 'import psycopg' 2>/dev/null || echo python3-psycopg
+    [ -x /usr/lib/rabbitmq/bin/rabbitmq-server ] || echo rabbitmq-server
 }
 
 missing_python_packages() {

@@ -20,6 +20,8 @@ mod lock;
 #[cfg(feature = "nats")]
 pub mod nats;
 mod percent;
+#[cfg(feature = "rabbitmq")]
+pub mod rabbitmq;
 #[cfg(feature = "redis")]
 pub mod redis;
 #[cfg(feature = "sqs")]
@@ -47,6 +49,7 @@ pub fn target_drivers() -> Registry<dyn TargetDriver> {
     register_driver!(all, "nats", ["nats", "tls"], nats::NatsDriver);
     register_driver!(all, "kafka", ["kafka", "kafkas"], kafka::KafkaDriver);
     register_driver!(all, "webhook", ["https", "http"], webhook::WebhookDriver);
+    register_driver!(all, "rabbitmq", ["amqp", "amqps"], rabbitmq::RabbitMqDriver);
     register_driver!(all, "sqs", ["sqs"], sqs::SqsDriver);
     register_driver!(all, "redis", ["redis", "rediss"], redis::RedisDriver);
     register_driver!(all, "file", ["file"], file::FileDriver);

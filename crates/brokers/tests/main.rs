@@ -3,6 +3,7 @@
 mod file;
 mod kafka;
 mod nats;
+mod rabbitmq;
 mod redis;
 mod sqs;
 mod webhook;

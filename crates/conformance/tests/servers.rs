@@ -129,6 +129,7 @@ fn a_private_moto_answers_and_tells_who_called_what() {
 
 fn program(arguments: &[&str]) -> Child {
     Command::new(env!("CARGO_BIN_EXE_sendoff-servers"))
+        .env(sendoff_conformance::servers::RABBITMQ, "")
         // Spares each of these tests the start of a JVM.
         .env(sendoff_conformance::servers::KAFKA_FOLDER, "unused")
         .args(arguments)

@@ -54,7 +54,7 @@
 //! `sqlx-0_9-sqlite` are stores, with sends from that driver's transactions;
 //! `deadpool-postgres-0_14`, `diesel-async-0_9` and `sea-orm-2` let these drivers' transactions send;
 //! `opentelemetry` carries the trace of the sender's span through the outbox to the publish.
-//! `kafka`, `nats`, `webhook`, `sqs`, `redis` and `file` are targets; `formats` has the envelopes of BabelQueue and
+//! `kafka`, `nats`, `rabbitmq`, `webhook`, `sqs`, `redis` and `file` are targets; `formats` has the envelopes of BabelQueue and
 //! CloudEvents; `script` runs tenants' Luau scripts as steps, and `dynamodb` is a store for those. `s3` gives
 //! these buckets of S3's; `amazon` says who and where you are there.
 //! `server` has the HTTP API, health checks and metrics as an axum router.

@@ -52,6 +52,7 @@ pages! {
     following_a_trace_works: "docs/how-to/follow-a-trace.md",
     consuming_works: "docs/how-to/consume-once.md",
     using_webhooks_works: "docs/how-to/use-webhooks.md",
+    using_rabbitmq_works: "docs/how-to/use-rabbitmq.md",
     using_redis_works: "docs/how-to/use-redis.md",
     using_kafka_works: "docs/how-to/use-kafka.md",
     using_nats_works: "docs/how-to/use-nats.md",

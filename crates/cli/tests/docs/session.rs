@@ -51,6 +51,7 @@ struct Session {
     blocks: PathBuf,
     work: PathBuf,
     programs: PathBuf,
+    rabbitmq: Option<servers::VirtualHost>,
     redis: Option<servers::Redis>,
     database: String,
     nats: String,
@@ -73,6 +74,7 @@ impl Session {
             blocks: folder.join("blocks"),
             work: folder.join("work"),
             programs: folder.join("programs"),
+            rabbitmq: uses("AMQP_URL").then(servers::rabbitmq).transpose()?,
             redis: uses("REDIS_URL").then(servers::Redis::start).transpose()?,
             database: if postgres { servers::fresh_database()? } else { String::new() },
             kafka: if uses("KAFKA_URL") { kafka_url()? } else { String::new() },
@@ -131,6 +133,7 @@ impl Session {
             .current_dir(&self.work)
             .stdin(std::process::Stdio::null())
             .env("PATH", format!("{}:{path}", self.programs.display()))
+            .envs(self.rabbitmq.as_ref().map(|host| ("AMQP_URL", host.url())))
             .envs(self.redis.as_ref().map(|redis| ("REDIS_URL", redis.url())))
             .env("KAFKA_URL", &self.kafka)
             .env("DATABASE_URL", &self.database)

@@ -13,6 +13,7 @@ use std::process::{Command, ExitCode, ExitStatus};
 use rustix::process::{Pid, Signal, kill_process};
 use sendoff_conformance::servers::{
     AWS_URL, KAFKA_FOLDER, Kafka, Moto, NATS_URL, Nats, POSTGRES_URL, Postgres, PostgresConfig,
+    RABBITMQ, RabbitMq,
 };
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot::error::RecvError;
@@ -34,9 +35,9 @@ fn run() -> io::Result<ExitCode> {
         io::Result::Ok((signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?))
     })?;
     // The slowest of them starts meanwhile.
+    let rabbitmq = std::thread::spawn(|| optional(RABBITMQ, RabbitMq::start));
     let moto = std::thread::spawn(Moto::start);
-    let is_missing = |variable| std::env::var_os(variable).is_none();
-    let kafka = std::thread::spawn(move || is_missing(KAFKA_FOLDER).then(Kafka::start).transpose());
+    let kafka = std::thread::spawn(|| optional(KAFKA_FOLDER, Kafka::start));
     let postgres = Postgres::start_with(many_databases())?;
     let nats = Nats::start()?;
     let moto = moto.join().map_err(|_| io::Error::other("starting moto panicked"))??;
@@ -45,6 +46,9 @@ fn run() -> io::Result<ExitCode> {
         vec![(POSTGRES_URL, postgres.url()), (NATS_URL, nats.url()), (AWS_URL, moto.url())];
     variables
         .extend(kafka.iter().map(|kafka| (KAFKA_FOLDER, kafka.folder().display().to_string())));
+    let rabbitmq =
+        rabbitmq.join().map_err(|_| io::Error::other("starting RabbitMQ panicked"))??;
+    variables.extend(rabbitmq.iter().map(|node| (RABBITMQ, node.to_variable())));
     let mut arguments = std::env::args_os().skip(1);
     let mut command = None;
     let ended = if let Some(program) = arguments.next() {
@@ -76,6 +80,15 @@ fn run() -> io::Result<ExitCode> {
         let _ = kill_process(command, Signal::TERM);
         code_of(ended.await)
     })
+}
+
+/// Starts a server unless `variable` is set or the server is not installed. Tests that need a
+/// missing one fail when they try to start their own.
+fn optional<S>(variable: &str, start: fn() -> io::Result<S>) -> io::Result<Option<S>> {
+    match std::env::var_os(variable).is_none().then(start) {
+        Some(Err(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        started => started.transpose(),
+    }
 }
 
 /// A run leaves a thousand databases behind. Vacuuming them is wasted work.

@@ -24,6 +24,8 @@ mod postgres;
 mod process;
 mod program;
 mod proxy;
+mod rabbitmq;
+mod rabbitmq_vhost;
 mod redis;
 mod shared;
 mod standby;
@@ -40,6 +42,8 @@ pub use port::free_port;
 pub use postgres::{Postgres, PostgresConfig};
 pub use program::python;
 pub use proxy::Proxy;
+pub use rabbitmq::{RABBITMQ, RabbitMq, rabbitmq};
+pub use rabbitmq_vhost::VirtualHost;
 pub use redis::Redis;
 pub use shared::{
     AWS_URL, NATS_URL, POSTGRES_URL, amazon, filled_database, fresh_database, nats, postgres,

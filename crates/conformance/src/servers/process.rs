@@ -27,6 +27,17 @@ pub(super) struct Process {
 impl Process {
     /// Starts `command` with its output in `log`, and waits until `ready` says that it serves.
     pub(super) fn start(
+        command: Command,
+        pid_file: PathBuf,
+        log: &Path,
+        ready: impl Fn(u32) -> bool,
+    ) -> io::Result<Self> {
+        Self::start_within(PATIENCE, command, pid_file, log, ready)
+    }
+
+    /// Like [`Process::start`], for a server that boots slowly.
+    pub(super) fn start_within(
+        timeout: Duration,
         mut command: Command,
         pid_file: PathBuf,
         log: &Path,
@@ -47,8 +58,8 @@ impl Process {
             if let Some(status) = process.child.try_wait()? {
                 return Err(process.error(&format!("ended with {status} before it served")));
             }
-            if begun.elapsed() > PATIENCE {
-                return Err(process.error(&format!("did not serve within {PATIENCE:?}")));
+            if begun.elapsed() > timeout {
+                return Err(process.error(&format!("did not serve within {timeout:?}")));
             }
             thread::sleep(STEP);
         }

@@ -1,0 +1,197 @@
+//! Connects to the first host that answers, and declares the topology for `create=true`.
+
+use std::io;
+use std::net::{Shutdown, SocketAddr};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lapin::options::{ExchangeDeclareOptions, QueueBindOptions, QueueDeclareOptions};
+use lapin::types::{AMQPValue, FieldTable, ShortString};
+use lapin::{AsyncTcpStream, ConnectionProperties, ExchangeKind, Queue};
+use sendoff_core::{Error, ErrorKind, Result};
+use socket2::SockRef;
+
+use super::address::Address;
+use super::rejection::{NOT_FOUND, explain, reply};
+use crate::endpoint::Endpoint;
+use crate::lock::lock;
+use crate::tls;
+
+const CONNECTING: &str = "connecting to RabbitMQ";
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(super) struct Connector {
+    pub(super) address: Address,
+    attempts: AtomicUsize,
+}
+
+/// Dropping it resets the TCP connection.
+#[derive(Debug)]
+pub(super) struct Connection {
+    // Dropped first, because lapin would flush its buffers.
+    socket: Socket,
+    pub(super) amqp: lapin::Connection,
+}
+
+/// A second handle to the socket that lapin's thread owns.
+#[derive(Debug)]
+struct Socket(socket2::Socket);
+
+impl Socket {
+    fn abort(&self) {
+        // A zero linger also discards what the kernel has not sent.
+        drop(self.0.set_linger(Some(Duration::ZERO)));
+        drop(self.0.shutdown(Shutdown::Both));
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        self.abort();
+    }
+}
+
+impl Connector {
+    pub(super) fn new(address: Address) -> Result<Self> {
+        if address.is_tls {
+            // Fail early. The files are read again for each connection, so they can be rotated.
+            tls_config(&address)?;
+        }
+        Ok(Self { address, attempts: AtomicUsize::new(0) })
+    }
+
+    /// Tries each host once, starting after the one that was tried last.
+    pub(super) async fn connect(&self) -> Result<Connection> {
+        let Address { endpoints, create, .. } = &self.address;
+        let mut failure = Error::new(ErrorKind::Unreachable, CONNECTING);
+        for _ in endpoints {
+            let next = self.attempts.fetch_add(1, Ordering::Relaxed) % endpoints.len();
+            match self.connect_to(&endpoints[next]).await {
+                Ok(connection) => {
+                    if *create {
+                        let declared = connection.declare(&self.address);
+                        self.within("declaring the exchange and queue", declared).await?;
+                    }
+                    return Ok(connection);
+                }
+                // A host that is down must not hide a wrong password.
+                Err(_) if failure.kind() == ErrorKind::Denied => {}
+                Err(error) => failure = error,
+            }
+        }
+        Err(failure)
+    }
+
+    pub(super) async fn connect_to(&self, endpoint: &Endpoint) -> Result<Connection> {
+        let connected = self.within(CONNECTING, Box::pin(self.handshake(endpoint))).await;
+        connected.map_err(|error| error.subject(endpoint.to_string()))
+    }
+
+    /// Applies the timeout to a request and explains its failure.
+    pub(super) async fn within<T>(
+        &self,
+        doing: &'static str,
+        request: impl Future<Output = lapin::Result<T>>,
+    ) -> Result<T> {
+        let timeout = self.address.timeout;
+        match tokio::time::timeout(timeout, request).await {
+            Ok(result) => result.map_err(|error| explain(doing, &error)),
+            Err(_) => Err(Error::new(ErrorKind::Timeout, doing)
+                .detail(format!("no response within {timeout:?}"))
+                .advice("check the server and the network, or raise connection_timeout")),
+        }
+    }
+
+    async fn handshake(&self, endpoint: &Endpoint) -> lapin::Result<Connection> {
+        let runtime = lapin::runtime::default_runtime()?;
+        let host = endpoint.host.as_str();
+        let found: Vec<SocketAddr> =
+            tokio::net::lookup_host((host, endpoint.port)).await?.collect();
+        let mut stream = AsyncTcpStream::connect(&runtime, found).await?;
+        let AsyncTcpStream::Plain(tcp) = &stream else {
+            return Err(io::Error::from(io::ErrorKind::Unsupported).into());
+        };
+        let socket = Socket(SockRef::from(tcp.get_ref()).try_clone()?);
+        if self.address.is_tls {
+            let config = tls_config(&self.address).map_err(io::Error::other)?;
+            stream = stream.into_rustls(&config.into(), host).await?;
+        }
+        let stream = Mutex::new(Some(stream));
+        let take = move |_, _| {
+            let used = || lapin::Error::from(io::Error::from(io::ErrorKind::NotConnected));
+            std::future::ready(lock(&stream).take().ok_or_else(used))
+        };
+        let properties = ConnectionProperties::default().with_connection_name("sendoff".into());
+        let login = self.address.login.clone();
+        let amqp = lapin::Connection::connector(login, runtime, take, properties).await?;
+        Ok(Connection { socket, amqp })
+    }
+}
+
+pub(super) fn tls_config(address: &Address) -> Result<Arc<tokio_rustls::rustls::ClientConfig>> {
+    tls::client_config(&address.tls_files, tls::roots(&address.tls_files)?).map(Arc::new)
+}
+
+impl Connection {
+    pub(super) fn abort(&self) {
+        self.socket.abort();
+    }
+
+    /// Closes with a handshake, so that the server logs no warning.
+    pub(super) async fn close(&self) {
+        drop(tokio::time::timeout(CLOSE_TIMEOUT, self.amqp.close(200, "OK".into())).await);
+        self.abort();
+    }
+
+    pub(super) async fn find_exchange(&self, name: &ShortString) -> lapin::Result<()> {
+        if name.is_empty() { Ok(()) } else { self.exchange(name, true).await }
+    }
+
+    pub(super) async fn find_queue(&self, name: &ShortString) -> lapin::Result<Queue> {
+        let (channel, options) =
+            (self.amqp.create_channel().await?, QueueDeclareOptions::default());
+        channel.queue_declare(name.clone(), options.passive(), FieldTable::default()).await
+    }
+
+    async fn exchange(&self, name: &ShortString, passive: bool) -> lapin::Result<()> {
+        let options = ExchangeDeclareOptions { passive, durable: true, ..Default::default() };
+        let channel = self.amqp.create_channel().await?;
+        channel
+            .exchange_declare(name.clone(), ExchangeKind::Topic, options, FieldTable::default())
+            .await
+    }
+
+    /// Creates what is missing. An existing exchange or queue keeps its type and arguments.
+    async fn declare(&self, address: &Address) -> lapin::Result<()> {
+        let Address { exchange, queue, binding_key, shared, .. } = address;
+        if is_missing(self.find_exchange(exchange).await)? {
+            self.exchange(exchange, false).await?;
+        }
+        let Some(queue) = queue else { return Ok(()) };
+        let channel = self.amqp.create_channel().await?;
+        if is_missing(self.find_queue(queue).await)? {
+            let mut arguments = FieldTable::default();
+            arguments.insert("x-queue-type".into(), AMQPValue::LongString("quorum".into()));
+            arguments.insert("x-single-active-consumer".into(), AMQPValue::Boolean(!shared));
+            // RabbitMQ 4 drops a message after 20 deliveries by default; 3.x has no "unlimited".
+            arguments.insert("x-delivery-limit".into(), AMQPValue::LongInt(i32::MAX));
+            channel.queue_declare(queue.clone(), QueueDeclareOptions::durable(), arguments).await?;
+        }
+        if exchange.is_empty() {
+            return Ok(());
+        }
+        let (options, arguments) = (QueueBindOptions::default(), FieldTable::default());
+        channel
+            .queue_bind(queue.clone(), exchange.clone(), binding_key.clone(), options, arguments)
+            .await
+    }
+}
+
+fn is_missing<T>(found: lapin::Result<T>) -> lapin::Result<bool> {
+    match found {
+        Err(error) if matches!(reply(&error), Some((NOT_FOUND, _))) => Ok(true),
+        other => other.map(|_| false),
+    }
+}

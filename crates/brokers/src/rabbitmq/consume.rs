@@ -1,0 +1,169 @@
+//! Consumes a queue as a [`Feed`].
+//!
+//! Nothing is nacked, because a quorum queue would requeue the message at the back. Unacknowledged
+//! messages return to the front, in order, when the connection ends.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::StreamExt;
+use lapin::options::{BasicAckOptions, BasicConsumeOptions, BasicQosOptions};
+use lapin::types::{FieldTable, ShortString};
+use sendoff_core::consumer::{Feed, FeedSubscription, Fetched, Subscription};
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::{Error, ErrorKind, Result};
+
+use super::address::{Address, short};
+use super::connection::{Connection, Connector};
+use super::delivery::read_delivery;
+use super::rejection::explain;
+use crate::lock::lock;
+
+const CONSUMING: &str = "consuming from RabbitMQ";
+const FETCH_WAIT: Duration = Duration::from_secs(1);
+
+/// Subscribes to `amqp://HOST/VHOST?queue=NAME`. The queue defaults to the consumer's name. It
+/// connects on first use, and waits while the queue has another consumer unless `shared=true`.
+///
+/// # Errors
+/// The URL or a TLS file is invalid.
+pub fn subscribe(url: &str, consumer: &ConsumerName) -> Result<Arc<dyn Subscription>> {
+    let mut address = Address::parse(url)?;
+    let name =
+        short("consumer name", consumer.as_str()).map_err(|why| Error::invalid(CONSUMING, why))?;
+    Ok(Arc::new(FeedSubscription::new(QueueFeed {
+        queue: address.queue.get_or_insert(name).clone(),
+        connector: Connector::new(address)?,
+        joins: AtomicU64::new(0),
+        member: Mutex::new(None),
+    })))
+}
+
+#[derive(Debug)]
+struct QueueFeed {
+    connector: Connector,
+    queue: ShortString,
+    joins: AtomicU64,
+    member: Mutex<Option<Arc<Member>>>,
+}
+
+/// One connection's registration as a consumer.
+#[derive(Debug)]
+struct Member {
+    // Dropped first, so that lapin cannot cancel the consumer while it still holds messages.
+    connection: Connection,
+    channel: lapin::Channel,
+    deliveries: tokio::sync::Mutex<lapin::Consumer>,
+    generation: u64,
+}
+
+/// Delivery tags restart at 1 on each channel.
+#[derive(Clone, PartialEq)]
+struct Handle {
+    generation: u64,
+    tag: u64,
+}
+
+impl QueueFeed {
+    fn member(&self) -> Option<Arc<Member>> {
+        lock(&self.member).clone()
+    }
+
+    fn owner(&self, handle: &Handle) -> Option<Arc<Member>> {
+        self.member().filter(|member| member.generation == handle.generation)
+    }
+
+    async fn join(&self) -> Result<Arc<Member>> {
+        let Self { connector, queue, .. } = self;
+        let connection = connector.connect().await?;
+        // A previous consumer may still hold earlier messages. Quorum queues ignore the
+        // `exclusive` flag, so count consumers instead.
+        let found = connector.within(CONSUMING, connection.find_queue(queue)).await?;
+        if found.consumer_count() > 0 && !connector.address.shared {
+            connection.close().await;
+            return Err(Error::new(ErrorKind::Locked, CONSUMING)
+                .subject(queue.as_str())
+                .detail("the queue has another consumer")
+                .advice("stop it, or add shared=true if order does not matter"));
+        }
+        let consume = async {
+            let channel = connection.amqp.create_channel().await?;
+            channel.basic_qos(connector.address.prefetch, BasicQosOptions::default()).await?;
+            let (options, arguments) = (BasicConsumeOptions::default(), FieldTable::default());
+            let deliveries =
+                channel.basic_consume(queue.clone(), "".into(), options, arguments).await?;
+            Ok((channel, tokio::sync::Mutex::new(deliveries)))
+        };
+        let (channel, deliveries) = connector.within(CONSUMING, consume).await?;
+        let generation = self.joins.fetch_add(1, Ordering::Relaxed);
+        let member = Arc::new(Member { connection, channel, deliveries, generation });
+        *lock(&self.member) = Some(Arc::clone(&member));
+        Ok(member)
+    }
+
+    async fn receive(&self, member: &Member, max: usize) -> Result<Vec<Fetched<Handle>>> {
+        let mut deliveries = member.deliveries.lock().await;
+        let mut batches = deliveries.by_ref().ready_chunks(max.max(1));
+        let batch = match tokio::time::timeout(FETCH_WAIT, batches.next()).await {
+            Ok(Some(batch)) => batch,
+            Err(_) if member.channel.status().connected() => Vec::new(),
+            _ => {
+                return Err(Error::new(ErrorKind::Unreachable, CONSUMING)
+                    .detail("the server cancelled the consumer")
+                    .advice("check that the queue exists and its node is up"));
+            }
+        };
+        let read = |delivery: lapin::Result<lapin::message::Delivery>| {
+            let delivery = delivery.map_err(|error| explain(CONSUMING, &error))?;
+            let handle = Handle { generation: member.generation, tag: delivery.delivery_tag };
+            let times = 1 + u64::from(delivery.redelivered);
+            Ok(Fetched::new(handle, read_delivery(self.queue.as_str(), delivery)?).delivered(times))
+        };
+        batch.into_iter().map(read).collect()
+    }
+}
+
+#[async_trait]
+impl Feed for QueueFeed {
+    type Handle = Handle;
+
+    fn address(&self) -> &str {
+        &self.connector.address.shown
+    }
+
+    async fn fetch(&self, max: usize) -> Result<Vec<Fetched<Handle>>> {
+        let member = match self.member() {
+            Some(member) => member,
+            None => self.join().await?,
+        };
+        self.receive(&member, max).await.inspect_err(|_| *lock(&self.member) = None)
+    }
+
+    async fn acknowledge(&self, handle: &Handle) -> Result<()> {
+        let Some(member) = self.owner(handle) else { return Ok(()) };
+        let ack = member.channel.basic_ack(handle.tag, BasicAckOptions::default());
+        // Repeating an ack that did arrive is a protocol error, so start over instead.
+        self.connector.within(CONSUMING, ack).await.inspect_err(|_| member.connection.abort())
+    }
+
+    async fn release(&self) -> Result<()> {
+        let Some(member) = lock(&self.member).take() else { return Ok(()) };
+        self.connector.within(CONSUMING, member.channel.close(200, "OK".into())).await?;
+        member.connection.close().await;
+        Ok(())
+    }
+
+    async fn redelivers_for(&self) -> Result<Option<Duration>> {
+        // The consumer calls this at startup, so a wrong password or queue is reported then.
+        let connection = self.connector.connect().await?;
+        let found = self.connector.within(CONSUMING, connection.find_queue(&self.queue)).await;
+        connection.close().await;
+        found.map(|_| None)
+    }
+
+    fn is_current(&self, handle: &Handle) -> bool {
+        self.owner(handle).is_some_and(|member| member.channel.status().connected())
+    }
+}

@@ -1,0 +1,22 @@
+//! RabbitMQ over AMQP 0-9-1: [`RabbitMqPublisher`] publishes to an exchange, and [`subscribe`]
+//! consumes a queue.
+//!
+//! The URL is `amqp://USER:PASSWORD@HOST[,HOST]/VHOST?exchange=NAME&queue=NAME`, or `amqps://` for
+//! TLS. `docs/how-to/use-rabbitmq.md` lists all parameters.
+
+mod address;
+mod batch;
+mod connection;
+mod consume;
+mod delivery;
+mod doctor;
+mod driver;
+mod management;
+mod publisher;
+mod rejection;
+mod session;
+
+pub use consume::subscribe;
+pub use delivery::read_delivery;
+pub(crate) use driver::RabbitMqDriver;
+pub use publisher::RabbitMqPublisher;

@@ -1,0 +1,118 @@
+//! The subscription suite on both queue types, takeovers, and other producers' messages.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use lapin::BasicProperties;
+use lapin::types::{AMQPValue, FieldTable};
+use sendoff_conformance::servers::{Proxy, VirtualHost};
+use sendoff_conformance::subscription::SubscriptionSubject;
+use sendoff_core::consumer::{Delivery, Subscription};
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::{ErrorKind, Publisher, Result};
+use serde_json::json;
+
+use super::client::{PATIENT, decoded, host_with_queue, message, publish_raw, publisher, until};
+
+struct Queue<const QUORUM: bool>(VirtualHost);
+
+#[async_trait]
+impl<const QUORUM: bool> SubscriptionSubject for Queue<QUORUM> {
+    async fn empty() -> Result<Self> {
+        Ok(Self(host_with_queue(if QUORUM { "quorum" } else { "classic" }, "#")))
+    }
+
+    fn topic(&self) -> &str {
+        "orders.placed"
+    }
+
+    async fn publisher(&self) -> Result<Arc<dyn Publisher>> {
+        Ok(Arc::new(publisher(&self.0.url(), "")))
+    }
+
+    async fn subscribe(&self, consumer: &ConsumerName) -> Result<Arc<dyn Subscription>> {
+        sendoff_brokers::rabbitmq::subscribe(
+            &format!("{}?queue=q&{PATIENT}", self.0.url()),
+            consumer,
+        )
+    }
+
+    async fn publish_undecodable(&self, body: &[u8]) -> Result<()> {
+        let mut headers = FieldTable::default();
+        headers.insert("Sendoff-Id".into(), AMQPValue::LongString("1".into()));
+        publish_raw(&self.0, BasicProperties::default().with_headers(headers), body).await;
+        Ok(())
+    }
+}
+
+mod classic {
+    type Classic = super::Queue<false>;
+    sendoff_conformance::subscription_suite!(Classic);
+}
+
+mod quorum {
+    type Quorum = super::Queue<true>;
+    sendoff_conformance::subscription_suite!(Quorum);
+}
+
+pub(super) fn subscribe(url: &str, more: &str) -> Arc<dyn Subscription> {
+    let url = format!("{url}?{PATIENT}&{more}");
+    sendoff_brokers::rabbitmq::subscribe(&url, &ConsumerName::new("q").unwrap()).unwrap()
+}
+
+pub(super) async fn next(subscription: &Arc<dyn Subscription>) -> Delivery {
+    until(async || subscription.next(1).await.ok()?.pop()).await
+}
+
+#[tokio::test]
+async fn a_successor_waits_for_the_messages_that_a_silent_consumer_holds() {
+    for kind in ["classic", "quorum"] {
+        let host = host_with_queue(kind, "#");
+        let publisher = publisher(&host.url(), "");
+        for n in 0..80 {
+            publisher.publish(&message("t", n)).await.unwrap();
+        }
+        let proxy = Proxy::to_port(host.port()).await.unwrap();
+        let silent = subscribe(&host.url_at(proxy.port()), "prefetch=50");
+        next(&silent).await;
+        proxy.stall();
+        let successor = subscribe(&host.url(), "");
+        assert_eq!(successor.next(1).await.unwrap_err().kind(), ErrorKind::Locked);
+        proxy.refuse();
+        for n in 0..80 {
+            assert_eq!(decoded(next(&successor).await.content), message("t", n), "{kind}");
+        }
+        assert!(subscribe(&host.url(), "shared=true").next(1).await.unwrap().is_empty());
+    }
+}
+
+#[tokio::test]
+async fn a_receipt_from_an_old_connection_acknowledges_no_other_message() {
+    let host = host_with_queue("classic", "#");
+    let (publisher, subscription) = (publisher(&host.url(), ""), subscribe(&host.url(), ""));
+    publisher.publish(&message("t", 1)).await.unwrap();
+    let old = next(&subscription).await;
+    // The server cancels the consumer, and the next message gets the same delivery tag.
+    host.api("DELETE", "queues/VHOST/q", &json!({})).unwrap();
+    host.queue("q", "#", &json!({})).unwrap();
+    publisher.publish(&message("t", 2)).await.unwrap();
+    assert_eq!(decoded(next(&subscription).await.content).id(), "2");
+    subscription.acknowledge(&old.receipt).await.unwrap();
+    subscription.release().await.unwrap();
+    let again = next(&subscription).await;
+    assert_eq!((again.delivered, decoded(again.content).id()), (2, "2"));
+}
+
+#[tokio::test]
+async fn identical_messages_without_an_id_stay_distinct() {
+    let host = host_with_queue("classic", "#");
+    let subscription = subscribe(&host.url(), "");
+    let mut ids = Vec::new();
+    for _ in 0..2 {
+        publish_raw(&host, BasicProperties::default(), b"tick").await;
+        let read = decoded(next(&subscription).await.content);
+        assert_eq!((read.source(), read.topic(), &read.body()[..]), ("q", "q", &b"tick"[..]));
+        ids.push(read.dedup_id());
+    }
+    assert_ne!(ids[0], ids[1]);
+}

@@ -1,0 +1,11 @@
+//! RabbitMQ, on a virtual host per test.
+#![cfg(feature = "rabbitmq")]
+#![expect(clippy::unwrap_used, reason = "test helpers fail by panicking")]
+
+mod babelqueue;
+mod client;
+mod connect;
+mod consume;
+mod doctor;
+mod rejections;
+mod suite;
