@@ -1,6 +1,6 @@
 //! Apache Kafka, through librdkafka: [`KafkaPublisher`] and [`subscribe`].
 //!
-//! A message's topic, key and body become the record's topic, key and value. Four message headers
+//! A message's topic, key and body become the record's topic, key and value. Some message headers
 //! control the record and are not sent themselves:
 //!
 //! ```
@@ -32,4 +32,4 @@ mod topic;
 pub use consume::subscribe;
 pub(crate) use driver::KafkaDriver;
 pub use publisher::KafkaPublisher;
-pub use record::{HEADERS, KEY_BASE64, PARTITION, TOMBSTONE, read_delivery};
+pub use record::{HEADERS, KEY_BASE64, PARTITION, TIMESTAMP, TOMBSTONE, read_delivery};

@@ -4,6 +4,7 @@
 //! from. So whenever a record must not be sent, the whole producer is retired and replaced.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -64,6 +65,7 @@ pub(super) struct Producer {
     /// Why unconfirmed records must fail, instead of moving to the next producer.
     failure: OnceLock<PublishError>,
     destroyed: SetOnce<()>,
+    has_responded: AtomicBool,
     topics: Mutex<HashMap<String, Arc<Lookup>>>,
     sequenced: Mutex<HashMap<(String, i32), Instant>>,
     timeout: Duration,
@@ -91,6 +93,7 @@ impl Producer {
             diagnosis: Arc::clone(client.context()),
             failure: OnceLock::new(),
             destroyed: SetOnce::new(),
+            has_responded: AtomicBool::new(false),
             topics: Mutex::default(),
             sequenced: Mutex::default(),
             timeout,
@@ -208,6 +211,9 @@ impl Producer {
                     creation_waits -= 1;
                     std::thread::sleep(POLL);
                 }
+                // librdkafka asks for its producer id on a metadata response, or else after 500 ms.
+                // The first response often misses, because it also closes the bootstrap connection.
+                Some(Ok(_)) if !self.has_responded.swap(true, Ordering::Relaxed) => {}
                 Some(partitions) => return partitions,
                 None => {
                     wait = (wait * 2).min(end.saturating_duration_since(Instant::now()));

@@ -89,6 +89,10 @@ impl KafkaPublisher {
         Ok(Arc::clone(slot.insert(started)))
     }
 
+    fn batched(&self) -> Option<Arc<Producer>> {
+        lock(&self.producers).as_ref()?[Mode::Batched as usize].clone()
+    }
+
     /// The topic's partitions and the record's, if it can be sent now. Nothing is queued before a
     /// broker has responded, so a failure here is certain.
     async fn route(
@@ -144,7 +148,7 @@ impl KafkaPublisher {
         let error = PublishError::new(PublishClass::Postponed { wait: HOLD }, reason.to_string());
         let (mut holds, key) = (lock(&self.holds), (topic.to_owned(), scope));
         if holds.get(&key).is_none_or(|(_, at)| at.elapsed() >= HOLD) {
-            tracing::warn!(to = self.address.shown, topic, %error, "messages are postponed");
+            tracing::warn!(target_address = self.address.shown, topic, %error, "messages are postponed");
             holds.retain(|_, (_, at)| at.elapsed() < HOLD);
             holds.insert(key, (error.clone(), Instant::now()));
         }
@@ -314,8 +318,7 @@ impl Publisher for KafkaPublisher {
 
     fn run_limits(&self, message: &Message) -> Option<RunLimits> {
         let record = self.record(message).ok()?;
-        let batched = lock(&self.producers).as_ref()?[Mode::Batched as usize].clone()?;
-        let partition = record.partition(&batched.cached(record.topic)?.ok()?)?;
+        let partition = record.partition(&self.batched()?.cached(record.topic)?.ok()?)?;
         // Otherwise a denied topic would keep retiring the producer that all runs share.
         self.check_holds(record.topic, Some(partition)).ok()?;
         let group = BuildHasherDefault::<DefaultHasher>::new().hash_one((record.topic, partition));
@@ -323,6 +326,10 @@ impl Publisher for KafkaPublisher {
     }
 
     async fn publish_run(&self, messages: &[Arc<Message>]) -> RunResult {
+        // After an outage, a single publish reconnects first.
+        if self.batched().is_some_and(|producer| producer.failure().is_some()) {
+            return RunResult::declined();
+        }
         let records: Vec<_> = messages.iter().map_while(|next| self.record(next).ok()).collect();
         let mut confirmed = 0;
         match self.send_run(&records, &mut confirmed).await {

@@ -19,6 +19,8 @@ use crate::wire::{self, Received};
 pub const TOMBSTONE: &str = "kafka-tombstone";
 /// The record's partition, instead of the one that its key hashes to.
 pub const PARTITION: &str = "kafka-partition";
+/// The record's timestamp in Unix milliseconds. 0 is the time of the publish.
+pub const TIMESTAMP: &str = "kafka-timestamp";
 /// The record's key in Base64, for binary keys. The message's key still orders it in the outbox.
 pub const KEY_BASE64: &str = "kafka-key-base64";
 /// Exactly the record's headers, as a JSON array of `[name, value]` pairs. A value is a string or
@@ -34,6 +36,7 @@ pub(super) struct Record<'a> {
     pub(super) key: Option<Cow<'a, [u8]>>,
     pub(super) value: Option<&'a [u8]>,
     partition: Option<i32>,
+    timestamp_ms: Option<i64>,
     exact_headers: Option<Vec<(String, Option<String>)>>,
 }
 
@@ -52,6 +55,9 @@ impl<'a> Record<'a> {
             partition: control(message, PARTITION, "a partition number", |text| {
                 text.parse::<i32>().ok().filter(|partition| *partition >= 0)
             })?,
+            timestamp_ms: control(message, TIMESTAMP, "Unix milliseconds", |text| {
+                text.parse::<i64>().ok().filter(|timestamp| *timestamp >= 0)
+            })?,
             exact_headers: control(message, HEADERS, "a JSON array of [name, value]", |text| {
                 serde_json::from_str(text).ok()
             })?,
@@ -63,9 +69,9 @@ impl<'a> Record<'a> {
         self.partition.or_else(|| partitions.for_key(self.key.as_deref()))
     }
 
-    /// `None` is the time of the publish, so that a late record is not born expired.
+    /// `None` is the time of the publish, so that a late record does not expire at once.
     pub(super) fn timestamp_ms(&self) -> Option<i64> {
-        Envelope::of(self.message)?.meta.created_at
+        self.timestamp_ms.or_else(|| Envelope::of(self.message)?.meta.created_at)
     }
 
     pub(super) fn headers(&self) -> OwnedHeaders {
@@ -79,7 +85,7 @@ impl<'a> Record<'a> {
             if is_event && cloudevents::is_attribute(&name) {
                 name = format!("ce_{}", name[3..].to_ascii_lowercase()).into();
             }
-            if ![TOMBSTONE, PARTITION, KEY_BASE64].contains(&&*name) {
+            if ![TOMBSTONE, PARTITION, TIMESTAMP, KEY_BASE64].contains(&&*name) {
                 headers = headers.insert(Header { key: &name, value: Some(&*value) });
             }
         }

@@ -14,7 +14,11 @@ if sdk == "babelqueue":
     assert app.consume(topic, max_messages=1, timeout=120) == 1
     app.publish("urn:babel:orders:paid", {"order": 7}, queue=replies, trace_id="trace-1")
 else:
-    from cloudevents.core.bindings.kafka import KafkaMessage, from_kafka_event, to_binary_event
+    from cloudevents.core.bindings.kafka import (
+        KafkaMessage,
+        from_kafka_event,
+        to_binary_event,
+    )
     from confluent_kafka import Consumer, Producer, TopicPartition
 
     consumer = Consumer({"bootstrap.servers": hosts, "group.id": topic})

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use rdkafka::Message as _;
 use rdkafka::message::{Headers, OwnedMessage};
 use sendoff_brokers::Target;
-use sendoff_brokers::kafka::read_delivery;
+use sendoff_brokers::kafka::{TIMESTAMP, read_delivery};
 use sendoff_conformance::cases::scaled;
 use sendoff_conformance::publisher::{Arrival, Breakable, Facts, Subject};
 use sendoff_conformance::servers::{Kafka, Proxy, kafka};
@@ -52,10 +52,9 @@ impl<const BREAKS: bool> Subject for Broker<BREAKS> {
         self.topic.records().iter().map(arrival).collect()
     }
 
-    /// An envelope's creation time is the record's timestamp, and the topic refuses old ones.
+    /// The topic refuses old timestamps.
     async fn reject(&self, message: Message) -> Result<Option<Message>> {
-        let old = self.topic.draft(message.id()).key("a").header("bq-attempts", "0");
-        old.body(r#"{"meta":{"created_at":1}}"#).build().map(Some)
+        self.topic.draft(message.id()).key("a").header(TIMESTAMP, "1").build().map(Some)
     }
 }
 
