@@ -137,3 +137,22 @@ async fn a_batch_is_sent_only_while_the_lease_is_valid() {
     }
     assert_eq!(bodies(&server, "t"), ["1", "2"]);
 }
+
+#[tokio::test]
+async fn a_reset_discards_a_batch_that_is_partly_written() {
+    let server = Redis::start().unwrap();
+    let publisher = publisher(&server.url());
+    publisher.publish(&message("first", 1)).await.unwrap();
+    server.pause().unwrap();
+    let large = Arc::new(Message::builder("shop", "t").body(vec![0; 2 << 20]).build().unwrap());
+    let messages = (0..24).map(|n| (n, Arc::clone(&large))).collect();
+    let lease = Arc::new(Lease { is_valid: true, results: Mutex::default() });
+    publisher.hand_over(HandOver { messages, answers: lease.clone() }).unwrap();
+    // Lets the writer fill the socket. The assertions hold however far it gets.
+    tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+    publisher.reset().await;
+    assert_eq!(*lease.results.lock().unwrap(), Vec::from_iter((0..24).map(|n| (n, Some(false)))));
+    server.resume().unwrap();
+    until(async || query::<String>(&server, "CLIENT LIST").lines().count() == 1).await;
+    assert!(query::<u8>(&server, "XLEN t") < 12);
+}

@@ -54,6 +54,8 @@ impl Subject for Stream {
 
 #[async_trait]
 impl Breakable for Stream {
+    const CROWD: usize = 10_000;
+
     async fn kill(&mut self) -> Result<()> {
         self.0.kill().unwrap();
         Ok(())
