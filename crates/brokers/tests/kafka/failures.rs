@@ -28,7 +28,14 @@ async fn a_rejected_record_is_not_overtaken_by_later_batches() {
         let publisher = topic.open("batch.num.messages=1");
         let mut run: Vec<_> = (0..12).map(|id| Arc::new(topic.message(id))).collect();
         run[bad] = Arc::new(topic.draft("big").key("k").body(vec![0; 3_000]).build().unwrap());
-        assert_eq!(publisher.publish_run(&run).await, RunResult::confirmed(bad));
+        // Order must not depend on how soon the publisher sees the rejection.
+        let mut sending = publisher.publish_run(&run);
+        let starved = std::future::poll_fn(|context| {
+            let poll = sending.as_mut().poll(context);
+            std::thread::sleep(Duration::from_millis(if poll.is_pending() { 500 } else { 0 }));
+            poll
+        });
+        assert_eq!(starved.await, RunResult::confirmed(bad));
         let error = publisher.publish(&run[bad]).await.unwrap_err();
         assert_eq!(error.class(), PublishClass::TooLarge);
         assert!(error.detail().contains(&format!("{} bytes", run[bad].size_bytes())), "{error}");
