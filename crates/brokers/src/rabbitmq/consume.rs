@@ -80,8 +80,13 @@ impl QueueFeed {
         let connection = connector.connect().await?;
         // A previous consumer may still hold earlier messages. Quorum queues ignore the
         // `exclusive` flag, so count consumers instead.
-        let found = connector.within(CONSUMING, connection.find_queue(queue)).await?;
-        if found.consumer_count() > 0 && !connector.address.shared {
+        let mut has_consumer = false;
+        // The server reports zero if a quorum queue is slow to answer, so ask more than once.
+        for _ in 0..3 {
+            let found = connector.within(CONSUMING, connection.find_queue(queue)).await?;
+            has_consumer |= found.consumer_count() > 0;
+        }
+        if has_consumer && !connector.address.shared {
             connection.close().await;
             return Err(Error::new(ErrorKind::Locked, CONSUMING)
                 .subject(queue.as_str())

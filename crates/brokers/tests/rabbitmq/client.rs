@@ -85,7 +85,8 @@ pub(super) async fn drain(host: &VirtualHost) -> Vec<Arrival> {
             .unwrap()
             .message_count()
     };
-    let expected = count().await as usize;
+    // A quorum queue that is slow to answer is reported as empty.
+    let expected = count().await.max(count().await).max(count().await);
     let mut arrivals = Vec::new();
     if expected > 0 {
         let options = BasicConsumeOptions::default();

@@ -42,6 +42,12 @@ impl<const BREAKABLE: bool> Subject for Queue<BREAKABLE> {
             (Outage::Simulated(Proxy::to_port(host.port()).await.unwrap()), host)
         };
         host.queue("q", "#", &json!({"x-queue-type": scaled("classic", "quorum")})).unwrap();
+        if let Outage::Real(node) = &outage {
+            // RabbitMQ 3 writes metadata with a delay. A kill before that loses the binding or
+            // leaves the new quorum queue without a leader.
+            node.control(&["eval", "catch mnesia:sync_log(), [dets:sync(T) || T <- dets:all()]."])
+                .unwrap();
+        }
         Ok(Self { host, outage, arrived: Mutex::default() })
     }
 
@@ -77,7 +83,13 @@ impl Breakable for Queue<true> {
     async fn start(&mut self) -> Result<()> {
         match &mut self.outage {
             Outage::Simulated(proxy) => proxy.resume(),
-            Outage::Real(node) => node.restart().unwrap(),
+            Outage::Real(node) => {
+                node.restart().unwrap();
+                // The queue nacks until it has a leader.
+                let wait =
+                    "[ra:members(amqqueue:get_pid(Q), 60000) || Q <- rabbit_amqqueue:list()].";
+                node.control(&["eval", wait]).unwrap();
+            }
         }
         Ok(())
     }
