@@ -145,7 +145,7 @@ mod tests {
     fn the_displayed_address_has_defaults_and_no_credentials() {
         for (url, shown) in [
             ("amqp://a", "amqp://a:5672/%2F"),
-            ("amqp://a/%2f?queue=q&management=http://u:secret@a", "amqp://a:5672/%2F?queue=q"),
+            ("amqp://a/%2f?queue=q&management=http://u:secret%40a", "amqp://a:5672/%2F?queue=q"),
             ("amqps://u:secret@a,b:1/v?exchange=x%20y", "amqps://a:5671,b:1/v?exchange=x%20y"),
         ] {
             assert_eq!(format!("{:?}", Address::parse(url).unwrap()), shown);
