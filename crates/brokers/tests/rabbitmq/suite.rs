@@ -1,5 +1,5 @@
 //! The publisher suites. The default run uses a classic queue and simulates outages with a proxy,
-//! because a boot takes seconds. The full run uses a quorum queue and kills a private node.
+//! because a boot takes seconds. The full run kills a private node, and otherwise uses a quorum queue.
 
 use std::sync::Arc;
 
@@ -41,12 +41,12 @@ impl<const BREAKABLE: bool> Subject for Queue<BREAKABLE> {
             let host = rabbitmq().unwrap();
             (Outage::Simulated(Proxy::to_port(host.port()).await.unwrap()), host)
         };
-        host.queue("q", "#", &json!({"x-queue-type": scaled("classic", "quorum")})).unwrap();
+        // On Debian's 3.10.8, a new quorum queue has no leader after its only node is killed.
+        let kind = if BREAKABLE { "classic" } else { scaled("classic", "quorum") };
+        host.queue("q", "#", &json!({"x-queue-type": kind})).unwrap();
         if let Outage::Real(node) = &outage {
-            // RabbitMQ 3 writes metadata with a delay. A kill before that loses the binding or
-            // leaves the new quorum queue without a leader.
-            node.control(&["eval", "catch mnesia:sync_log(), [dets:sync(T) || T <- dets:all()]."])
-                .unwrap();
+            // RabbitMQ 3 writes a new binding to disk with a delay.
+            node.control(&["eval", "catch mnesia:sync_log(), ok."]).unwrap();
         }
         Ok(Self { host, outage, arrived: Mutex::default() })
     }
@@ -83,13 +83,7 @@ impl Breakable for Queue<true> {
     async fn start(&mut self) -> Result<()> {
         match &mut self.outage {
             Outage::Simulated(proxy) => proxy.resume(),
-            Outage::Real(node) => {
-                node.restart().unwrap();
-                // The queue nacks until it has a leader.
-                let wait =
-                    "[ra:members(amqqueue:get_pid(Q), 60000) || Q <- rabbit_amqqueue:list()].";
-                node.control(&["eval", wait]).unwrap();
-            }
+            Outage::Real(node) => node.restart().unwrap(),
         }
         Ok(())
     }
