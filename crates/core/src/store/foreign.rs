@@ -89,6 +89,24 @@ impl ForeignColumn {
     }
 }
 
+/// A column's definition in PostgreSQL's catalog.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TableColumn {
+    /// The column's name.
+    pub name: String,
+    /// The type's internal name, such as `int4` or `timestamptz`.
+    pub type_name: String,
+    /// The type modifier, such as a timestamp's precision, or -1.
+    pub type_modifier: i32,
+    /// Whether it allows null.
+    pub nullable: bool,
+    /// The default, as an SQL expression.
+    pub default: Option<String>,
+    /// The labels of an enum type, in order.
+    pub labels: Vec<String>,
+}
+
 /// A row, as a claim's statement gave it: values by the names of the result's columns.
 #[derive(Debug, Clone)]
 pub struct ForeignRow {
@@ -190,6 +208,15 @@ pub trait ReadRow: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// Why it is none, without quoting a value. The row goes to quarantine.
     fn read(&self, row: &ForeignRow) -> Result<Message, Unreadable>;
+
+    /// A reader that maps the table's own columns, instead of those that the layout selects. A WAL
+    /// relay asks whenever the table's definition changes, and then passes it whole rows.
+    ///
+    /// # Errors
+    /// A column is missing, or has a type that cannot be mapped.
+    fn for_table(&self, _columns: &[TableColumn]) -> Result<Option<Box<dyn ReadRow>>, Unreadable> {
+        Ok(None)
+    }
 }
 
 impl ReadRow for Box<dyn ReadRow> {
@@ -199,6 +226,10 @@ impl ReadRow for Box<dyn ReadRow> {
 
     fn read(&self, row: &ForeignRow) -> Result<Message, Unreadable> {
         (**self).read(row)
+    }
+
+    fn for_table(&self, columns: &[TableColumn]) -> Result<Option<Box<dyn ReadRow>>, Unreadable> {
+        (**self).for_table(columns)
     }
 }
 

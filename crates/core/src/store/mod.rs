@@ -38,7 +38,9 @@ pub use claim::{
 };
 pub use doctor::{Doctor, Finding, Grade};
 pub use envelope::{EnvelopeRecord, EnvelopeStore};
-pub use foreign::{Cell, ColumnKind, ForeignColumn, ForeignRow, MessageRows, ReadRow, Unreadable};
+pub use foreign::{
+    Cell, ColumnKind, ForeignColumn, ForeignRow, MessageRows, ReadRow, TableColumn, Unreadable,
+};
 pub use kept::{KeptLook, KeptMark, KeptMessage, Resent, Retention, RetentionAdmin};
 pub use lease::{Ask, LaneLease, LeaseGrant, LeaseRequest, RelayId};
 pub use look::{Age, AgeFrom, Content, Horizon, LaneLook, Look, Reading, Row, Share, Sight};
