@@ -15,6 +15,7 @@ mod message;
 mod script;
 mod text;
 mod url;
+mod wal;
 
 /// A decoder and inputs to begin with.
 #[derive(Debug, Clone, Copy)]
@@ -51,6 +52,7 @@ pub const TARGETS: &[Target] = &[
     url::TARGET,
     url::STORE,
     libpq::LIBPQ,
+    wal::WAL,
     url::SECRETS,
 ];
 

@@ -12,6 +12,21 @@ use crate::exit::Failure;
 use crate::redact::masked;
 use crate::store;
 
+/// The reader for a layout's rows.
+pub(crate) fn rows(
+    configuration: &Configuration,
+    layout: &Layout,
+) -> Result<Box<dyn ReadRow>, Error> {
+    Ok(match layout.name() {
+        "messaging" => Box::new(EventRows),
+        "babelqueue" => Box::new(EnvelopeRows),
+        name => {
+            let source = configuration.set(&settings::SOURCE).map_or(name, |value| &value.text);
+            Box::new(MessageRows::of_source(source))
+        }
+    })
+}
+
 /// An open external table.
 #[derive(Debug)]
 pub(crate) struct Table {
@@ -40,14 +55,7 @@ impl Table {
             .advice("qualify `table` in [layout], or put the schema on the search path")
             .into());
         }
-        let rows: Box<dyn ReadRow> = match layout.name() {
-            "messaging" => Box::new(EventRows),
-            "babelqueue" => Box::new(EnvelopeRows),
-            name => {
-                let source = configuration.set(&settings::SOURCE).map_or(name, |value| &value.text);
-                Box::new(MessageRows::of_source(source))
-            }
-        };
+        let rows = rows(configuration, &layout)?;
         let options = configuration.options().with_extension(store::context(create));
         let driver = store_drivers().driver(url)?;
         let backend = driver.open_table(url, &options, &layout, rows).map_err(store::unopened)?;

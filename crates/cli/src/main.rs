@@ -27,6 +27,8 @@ mod store;
 mod target;
 mod terminal;
 mod verbs;
+#[cfg(feature = "postgres")]
+mod wal;
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -132,9 +134,13 @@ async fn verb(configuration: &Configuration, arguments: &Arguments, form: Form) 
         Verb::Verify(verify) => demo::verify::run(verify, form),
         Verb::Migrate(migrate) => verbs::migrate::run(configuration, migrate, form).await,
         #[cfg(not(feature = "postgres"))]
-        Verb::Roles(_) => Err(exit::not_built("running the command", "postgres").into()),
+        Verb::Roles(_) | Verb::Wal { .. } => {
+            Err(exit::not_built("running the command", "postgres").into())
+        }
         #[cfg(feature = "postgres")]
         Verb::Roles(roles) => verbs::roles::run(configuration, roles, form).await,
+        #[cfg(feature = "postgres")]
+        Verb::Wal { verb } => Box::pin(verbs::wal::run(configuration, verb, form)).await,
         Verb::Send(send) => verbs::send::run(configuration, send, form).await,
         Verb::Relay(relay) => verbs::relay::run(configuration, relay, form).await,
         Verb::Status(status) => verbs::status::run(configuration, status, form).await,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sendoff::backend::{self, Setting};
 use sendoff::file::FolderKeys;
-use sendoff::store::PauseStanding;
+use sendoff::store::{PauseStanding, SlotStatus};
 use sendoff::{Error, ErrorKind, StoreContext, store_drivers};
 
 use crate::configuration::{Configuration, FILE_DEFAULT, Origin, settings};
@@ -69,6 +69,16 @@ impl Store {
         Ok(Self { backend, shown: masked(url), remedy })
     }
 
+    /// Wraps a backend that was opened from the configured URL.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn of(
+        configuration: &Configuration,
+        backend: backend::Store,
+    ) -> Result<Self, Error> {
+        let url = named(configuration)?;
+        Ok(Self { backend, shown: masked(url), remedy: remedy(configuration, url) })
+    }
+
     /// Completes advice to run `sendoff migrate` with this store's flags.
     pub(crate) fn explain(&self, error: Error) -> Error {
         explained(error, &self.remedy)
@@ -100,6 +110,22 @@ pub(crate) fn named(configuration: &Configuration) -> Result<&str, Error> {
             store_drivers().examples()
         ))
     })
+}
+
+/// The replication slots in an external table's database, which need not have Sendoff's schema.
+pub(crate) async fn slots_beside_table(configuration: &Configuration) -> Vec<SlotStatus> {
+    if named(configuration).is_ok_and(is_postgres)
+        && let Ok(store) = Store::open(configuration, false)
+        && store.check_schema().await.is_ok()
+    {
+        return store.outbox().replication_slots().await.unwrap_or_default();
+    }
+    Vec::new()
+}
+
+pub(crate) fn is_postgres(url: &str) -> bool {
+    let is_key_value = store_drivers().driver(url).is_ok_and(|driver| driver.recognizes(url));
+    is_key_value || url.starts_with("postgres://") || url.starts_with("postgresql://")
 }
 
 /// The context for an operator's command, whose barrier probes may list local folders.

@@ -13,9 +13,14 @@ fn accepted_by(subcommand: &str, leaf: Option<&str>) -> Vec<Setting> {
         "up" | "verify" | "completions" => return Vec::new(),
         // The store's URL is in the host's file.
         "host" => return store_drivers().settings(),
-        "relay" => [&targets()[..], settings::LAYOUT, settings::RELAY].concat(),
-        "doctor" => [&targets()[..], settings::LAYOUT].concat(),
-        "migrate" | "status" | "show" | "quarantine" => settings::LAYOUT.to_vec(),
+        "relay" => [&targets()[..], settings::LAYOUT, settings::RELAY, settings::WAL].concat(),
+        "doctor" => {
+            [&targets()[..], settings::LAYOUT, &[settings::RELAY_MODE], settings::WAL].concat()
+        }
+        "wal" => [settings::LAYOUT, settings::WAL].concat(),
+        "migrate" | "status" | "show" | "quarantine" => {
+            [settings::LAYOUT, &[settings::RELAY_MODE]].concat()
+        }
         "send" => vec![settings::SOURCE, settings::BODY_BYTES_MAX],
         "barrier" if leaf == Some("consume") => settings::ACKS.to_vec(),
         "serve" => settings::SERVE.to_vec(),

@@ -9,6 +9,7 @@ mod pause;
 mod quarantine;
 mod roles;
 mod send;
+mod wal;
 
 use std::path::PathBuf;
 
@@ -33,6 +34,7 @@ pub(crate) use quarantine::{
 };
 pub(crate) use roles::RolesArguments;
 pub(crate) use send::SendArguments;
+pub(crate) use wal::WalVerb;
 
 /// The help heading of the flags that every subcommand accepts.
 const GLOBAL: &str = "Global options";
@@ -72,6 +74,11 @@ pub(crate) enum Verb {
     Migrate(MigrateArguments),
     /// Print or apply least-privilege PostgreSQL roles
     Roles(RolesArguments),
+    /// Manage the replication slot of `relay --mode wal`
+    Wal {
+        #[command(subcommand)]
+        verb: WalVerb,
+    },
     /// Write messages to the outbox
     Send(SendArguments),
     /// Publish committed messages to a target

@@ -10,11 +10,23 @@ use super::{Configuration, Value, settings, wrong};
 pub(super) const NO_LAYOUT: &str = "none";
 
 impl Configuration {
+    pub(crate) fn is_wal(&self) -> bool {
+        self.text(&settings::RELAY_MODE) == Some("wal")
+    }
+
+    /// The layout whose table holds the messages' state. In WAL mode, Sendoff's outbox does.
+    ///
+    /// # Errors
+    /// As for [`Self::named_layout`].
+    pub(crate) fn layout(&self) -> Result<Option<Layout>> {
+        Ok(self.named_layout()?.filter(|_| !self.is_wal()))
+    }
+
     /// The layout, where one was asked for.
     ///
     /// # Errors
     /// A mapping that lacks something, and one of a table whose columns are known.
-    pub(crate) fn layout(&self) -> Result<Option<Layout>> {
+    pub(crate) fn named_layout(&self) -> Result<Option<Layout>> {
         let Some(name) = self.text(&settings::LAYOUT_NAME) else {
             // Without a name the relay would work on another table than the one that is meant.
             let named = COLUMNS

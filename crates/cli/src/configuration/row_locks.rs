@@ -22,6 +22,7 @@ const OF_LANES: [Setting; 7] = [
 impl Configuration {
     fn has_layout(&self) -> bool {
         self.set(&settings::LAYOUT_NAME).is_some_and(|name| name.text != NO_LAYOUT)
+            && !self.is_wal()
     }
 
     /// The setting's default, if a layout changes it.

@@ -25,9 +25,9 @@ settings! { GENERAL:
 }
 
 settings! { RELAY:
-    RELAY_MODE = Setting::new("relay.mode", Kind::Word(&["lanes", "row-locks"]))
+    RELAY_MODE = Setting::new("relay.mode", Kind::Word(&["lanes", "row-locks", "wal"]))
         .default("lanes").flag("mode", "MODE")
-        .help("How relays share work: leased lanes, or rows locked while they are published");
+        .help("How messages are read: leased lanes, locked rows, or PostgreSQL's logical replication");
     RELAY_BATCH = Setting::new("relay.batch", Kind::Count).default("1").flag("batch", "N")
         .help("Rows per row-lock claim (1000 with a layout); a crash can duplicate this many");
     RELAY_LEASE = Setting::new("relay.lease", Kind::Duration)
@@ -79,6 +79,21 @@ settings! { RELAY:
         .help("Alert when this many messages are held");
     RELAY_ALERT_QUARANTINED = Setting::new("relay.alert_quarantined", Kind::CountOrNever)
         .default("1").help("Alert when this many messages are quarantined");
+}
+
+settings! { WAL:
+    WAL_SLOT = Setting::new("wal.slot", Kind::Text)
+        .default("sendoff").flag("slot", "NAME")
+        .help("Replication slot that WAL mode reads");
+    WAL_PUBLICATION = Setting::new("wal.publication", Kind::Text)
+        .default("sendoff").flag("publication", "NAME")
+        .help("Publication that contains the layout's table");
+    WAL_SPILL_BYTES = Setting::new("wal.spill_bytes", Kind::Bytes)
+        .default("1GiB").flag("spill-bytes", "SIZE")
+        .help("Slot lag at which waiting messages move to Sendoff's outbox");
+    WAL_PREFIX = Setting::new("wal.prefix", Kind::Text)
+        .default("sendoff")
+        .help("Prefix of the `pg_logical_emit_message` calls to publish, or `none`");
 }
 
 settings! { LAYOUT:
@@ -159,7 +174,7 @@ settings! { LOG:
 /// Every setting, in the order of `config show` and of the reference.
 pub(crate) static ALL: LazyLock<Vec<Setting>> = LazyLock::new(|| {
     let (stores, targets) = (store_drivers().settings(), target_drivers().settings());
-    [GENERAL, &stores, &targets, RELAY, LAYOUT, COLUMNS, SERVE, ACKS, LOG].concat()
+    [GENERAL, &stores, &targets, RELAY, WAL, LAYOUT, COLUMNS, SERVE, ACKS, LOG].concat()
 });
 
 /// A list of tables in the file, `[[key]]`. It has no variable, no flag and no default.

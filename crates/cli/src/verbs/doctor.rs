@@ -44,6 +44,10 @@ pub(crate) async fn run(
     if !stall.as_ref().is_some_and(|stall| stall.blocks_reads) {
         findings.extend(inbox(configuration, arguments).await?);
     }
+    #[cfg(feature = "postgres")]
+    if !stall.as_ref().is_some_and(|stall| stall.blocks_reads) {
+        crate::wal::examine(configuration, &limits, &mut findings).await?;
+    }
     findings.push(settings(configuration));
     let targets = targets(configuration).await?;
     if let Some(stall) = &mut stall {
@@ -203,7 +207,7 @@ async fn target(configuration: &Configuration, url: &str) -> Result<Vec<Finding>
     Ok(driver.examine(url, &configuration.options(), repeated_after).await?)
 }
 
-fn text(findings: &[Finding]) -> String {
+pub(super) fn text(findings: &[Finding]) -> String {
     let mut text = String::new();
     for finding in findings {
         let grade = match finding.grade {

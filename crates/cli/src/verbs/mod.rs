@@ -25,3 +25,5 @@ pub(crate) mod show;
 pub(crate) mod status;
 mod table;
 pub(crate) mod tail;
+#[cfg(feature = "postgres")]
+pub(crate) mod wal;

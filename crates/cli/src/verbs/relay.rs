@@ -4,8 +4,10 @@ mod listen;
 mod motion;
 mod origin;
 mod progress;
+mod slot;
 
 use std::io::IsTerminal;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -25,6 +27,7 @@ use crate::target::Targets;
 use listen::Server;
 use motion::Motion;
 use origin::Origin;
+use slot::Slot;
 
 /// Between two looks at a store that cannot be reached at the start.
 const SCHEMA_RETRY: Duration = Duration::from_secs(1);
@@ -37,25 +40,25 @@ pub(crate) async fn run(
 ) -> Ending {
     let settings = motion::Settings::of(configuration)?;
     let until = deadline(arguments)?;
-    let from = Origin::open(configuration)?;
+    let (from, slot) = Slot::open(configuration)?;
     let target = Targets::open(configuration)?;
     let stop = Stop::listen()?;
-    let is_unread = AtomicBool::new(false);
-    let enough = async {
+    let (is_unread, gap) = (AtomicBool::new(false), OnceLock::new());
+    let mut enough = Box::pin(async {
         tokio::select! {
             () = stop.asked() => {}
+            error = slot.gap() => drop(gap.set(error)),
             () = tokio::time::sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => {}
             () = unread(), if target.only_stdout => is_unread.store(true, Ordering::Relaxed),
         }
-    };
-    tokio::pin!(enough);
+    });
     let monitor = from.monitor();
     let server = match configuration.text(&settings::RELAY_LISTEN) {
         Some(address) => Some(Server::begin(address, &monitor).await?),
         None => None,
     };
     let startup =
-        stall::check_at_startup(from.detector(configuration), Some(&monitor), schema(&from));
+        stall::check_at_startup(from.detector(configuration), Some(&monitor), schema(&from, &slot));
     tokio::select! {
         checked = startup => checked?,
         () = &mut enough => return never_began(arguments.once),
@@ -63,8 +66,9 @@ pub(crate) async fn run(
     let (shown, is_stdout) = (&target.shown, target.is_stdout);
     let relay = Motion::build(&from, &target, settings)?;
     monitor.watch(relay.handle(), shown);
+    let mode = if configuration.is_wal() { "wal" } else { relay.mode() };
     tracing::info!(
-        event = "started", relay = %relay.id(), mode = relay.mode(), from = from.shown(), to = shown,
+        event = "started", relay = %relay.id(), mode, from = from.shown(), to = shown,
         once = arguments.once,
         "the relay starts"
     );
@@ -83,6 +87,9 @@ pub(crate) async fn run(
     answer.add_duplicates(counters.duplicates());
     if let Some(server) = server {
         server.end().await;
+    }
+    if let Some(error) = gap.into_inner() {
+        return Err(error.into());
     }
     if is_unread.load(Ordering::Relaxed) {
         // There is nobody to tell, but a run to the end says whether it came there.
@@ -107,9 +114,13 @@ fn deadline(arguments: &RelayArguments) -> Result<Option<Instant>, Error> {
 }
 
 /// Waits until the schema is known to be as needed: a database that is down does not end a relay.
-async fn schema(from: &Origin) -> Result<(), Error> {
+async fn schema(from: &Origin, slot: &Slot) -> Result<(), Error> {
     loop {
-        match from.check().await {
+        let check = async {
+            slot.check().await?;
+            from.check().await
+        };
+        match check.await {
             Err(error) if is_passing(error.kind()) => {
                 tracing::error!(
                     event = "not_ready", kind = error.kind().as_str(), %error,

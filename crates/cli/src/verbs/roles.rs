@@ -25,9 +25,7 @@ pub(crate) async fn run(
         return Ok(Exit::Done);
     }
     let url = store::named(configuration)?;
-    let is_key_value =
-        sendoff::store_drivers().driver(url).is_ok_and(|driver| driver.recognizes(url));
-    if !is_key_value && !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
+    if !store::is_postgres(url) {
         return Err(Error::invalid(store::DOING, "roles need a postgres:// URL")
             .subject(masked(url))
             .advice("for other stores, use file permissions or the provider's access policies")

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sendoff::relay::StallDetector;
-use sendoff::store::{Holder, PauseStanding, Place, Stall, StallCause, Stats};
+use sendoff::store::{Holder, PauseStanding, Place, SlotStatus, Stall, StallCause, Stats};
 use sendoff::{ErrorKind, Result, TableLook};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -24,6 +24,8 @@ struct Answer {
     #[serde(flatten)]
     counts: Counts,
     stall: Option<Stall>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    wal: Vec<SlotStatus>,
 }
 
 #[derive(Debug, Serialize)]
@@ -106,6 +108,11 @@ async fn answer(
         }
         Read::Done(counts, stall) => (counts?, stall),
     };
+    let wal = match counted {
+        Counted::Store(store) => store.outbox().replication_slots().await?,
+        Counted::Table(_) => crate::store::slots_beside_table(configuration).await,
+    };
+    text.extend(wal.iter().map(slot_line));
     if let Some(stall) = &mut stall {
         if doctor::is_unexplained(stall)
             && let Ok(Ok(targets)) = timeout(TARGET_TIMEOUT, doctor::targets(configuration)).await
@@ -116,7 +123,7 @@ async fn answer(
             (stall.cause.as_str(), shown(&stall.detail), shown(&stall.advice));
         text.push_str(&format!("STALLED      {cause}: {detail}\n             -> {advice}\n"));
     }
-    Ok((Answer { counts, stall }, text))
+    Ok((Answer { counts, stall, wal }, text))
 }
 
 async fn counts(counted: &Counted) -> Result<(Counts, String)> {
@@ -134,6 +141,15 @@ async fn counts(counted: &Counted) -> Result<(Counts, String)> {
     let status = Status { store: store.shown.clone(), stats, holders, pauses };
     let text = text(&status);
     Ok((Counts::Store(status), text))
+}
+
+fn slot_line(slot: &SlotStatus) -> String {
+    if let Some(gap) = &slot.gap {
+        return format!("WAL GAP      {}\n", shown(gap));
+    }
+    let state = if slot.active { "active" } else { "inactive" };
+    let (bytes, seconds) = (grouped(slot.lag_bytes), grouped(slot.lag_ms / 1000));
+    format!("wal lag      {bytes} bytes, {seconds} s (slot {}, {state})\n", slot.slot)
 }
 
 async fn table_counts(table: &Table) -> Result<(Counts, String)> {

@@ -55,6 +55,8 @@ struct Session {
     redis: Option<servers::Redis>,
     database: String,
     nats: String,
+    /// A private server with logical replication.
+    wal: Option<servers::Postgres>,
     kafka: String,
 }
 
@@ -70,7 +72,12 @@ impl Session {
             |word: &str| page.blocks.iter().any(|block| block.runs() && block.text.contains(word));
         let postgres =
             uses("DATABASE_URL") || page.blocks.iter().any(|block| block.act == Act::Postgres);
+        let settings = vec![("wal_level".to_owned(), "logical".to_owned())];
+        let logical = servers::PostgresConfig { settings, ..Default::default() };
         let session = Self {
+            wal: uses("WAL_DATABASE_URL")
+                .then(|| servers::Postgres::start_with(logical))
+                .transpose()?,
             blocks: folder.join("blocks"),
             work: folder.join("work"),
             programs: folder.join("programs"),
@@ -137,6 +144,7 @@ impl Session {
             .envs(self.redis.as_ref().map(|redis| ("REDIS_URL", redis.url())))
             .env("KAFKA_URL", &self.kafka)
             .env("DATABASE_URL", &self.database)
+            .envs(self.wal.as_ref().map(|server| ("WAL_DATABASE_URL", server.url())))
             .env("NATS_URL", &self.nats);
         // A reader has no variable of ours set, unless the page told him to.
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("SENDOFF_")) {

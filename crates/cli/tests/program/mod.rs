@@ -46,5 +46,6 @@ mod up_batch;
 mod up_scripts;
 mod user_files;
 mod verify;
+mod wal;
 mod watch;
 mod webhook;

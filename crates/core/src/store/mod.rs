@@ -19,6 +19,7 @@ mod lease;
 mod look;
 mod pause;
 mod resend;
+mod slot;
 mod stall;
 mod tail;
 mod verdict;
@@ -49,6 +50,7 @@ pub use pause::{
     TargetRoom, Tend, Tended,
 };
 pub use resend::{Resend, Resending, Wanted};
+pub use slot::SlotStatus;
 pub use stall::{LockHolder, ProgressCheck, Stall, StallCause};
 pub use tail::TailAdmin;
 pub use verdict::{Outcome, Settled, Verdict};
@@ -169,6 +171,14 @@ pub trait OutboxStore: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// Database errors.
     async fn backlog(&self, count_max: u32) -> Result<Backlog>;
+
+    /// The replication slots that feed this outbox. By default there are none.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn replication_slots(&self) -> Result<Vec<SlotStatus>> {
+        Ok(Vec::new())
+    }
 
     /// Waits for a notification that new rows may exist. The relay also polls, so a store without
     /// notifications may wait forever. After reconnecting it should return once.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sendoff_core::Result;
-use sendoff_core::store::{Backlog, ClaimStore, OutboxStore};
+use sendoff_core::store::{Backlog, ClaimStore, OutboxStore, SlotStatus};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
@@ -21,6 +21,7 @@ pub(super) struct Backlogs {
     source: Source,
     /// The last count; `None` where the store did not answer.
     last: Mutex<Option<(Instant, Option<Backlog>)>>,
+    slots: Mutex<Option<(Instant, Vec<SlotStatus>)>>,
 }
 
 /// Who counts.
@@ -42,11 +43,24 @@ impl Source {
 
 impl Backlogs {
     pub(super) fn of(source: Source) -> Self {
-        Self { source, last: Mutex::new(None) }
+        Self { source, last: Mutex::new(None), slots: Mutex::new(None) }
     }
 
     pub(super) fn is_external(&self) -> bool {
         matches!(self.source, Source::Table(_))
+    }
+
+    /// The replication slots, at most a second old; none if the store did not respond.
+    pub(super) async fn slots(&self) -> Vec<SlotStatus> {
+        let Source::Store(store) = &self.source else { return Vec::new() };
+        let mut last = self.slots.lock().await;
+        if let Some((at, slots)) = &*last
+            && at.elapsed() < Duration::from_secs(1)
+        {
+            return slots.clone();
+        }
+        let slots = timeout(PATIENCE, store.replication_slots()).await.ok().and_then(Result::ok);
+        last.insert((Instant::now(), slots.unwrap_or_default())).1.clone()
     }
 
     /// The backlog, at most [`GOOD_FOR`] old. However many ask, one counts.

@@ -83,7 +83,7 @@ impl Page {
         self.line(&format!("{}_count", metric.name), &labels, read.count);
     }
 
-    fn head(&mut self, metric: &Metric) {
+    pub(super) fn head(&mut self, metric: &Metric) {
         if std::mem::replace(&mut self.last, metric.name) == metric.name {
             return;
         }

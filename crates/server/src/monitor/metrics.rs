@@ -1,7 +1,7 @@
 //! Every metric, and the page that has them. `docs/reference/metrics.md` says how to read them.
 
 use sendoff_core::relay::{Tally, Timings};
-use sendoff_core::store::{AgeFrom, Backlog, StallCause};
+use sendoff_core::store::{AgeFrom, Backlog, SlotStatus, StallCause};
 
 use super::exposition::{Kind, Metric, Page};
 
@@ -121,6 +121,17 @@ const OF_BACKLOG: [OfBacklog; 3] = [
     ),
 ];
 
+type OfSlot = (Metric, fn(&SlotStatus) -> f64);
+
+const OF_SLOT: [OfSlot; 4] = [
+    (gauge("sendoff_wal_lag_bytes", "WAL written since the slot's position."), |s| {
+        s.lag_bytes as f64
+    }),
+    (gauge("sendoff_wal_lag_seconds", "Age of the slot's position."), |s| s.lag_ms as f64 / 1e3),
+    (gauge("sendoff_wal_retained_bytes", "WAL kept for the slot."), |s| s.retained_bytes as f64),
+    (gauge("sendoff_wal_gap", "1 if messages may be missing, else 0."), |s| s.gap.is_some().into()),
+];
+
 /// Which of the optional relay metrics have a value.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Known {
@@ -175,6 +186,15 @@ pub(super) fn outbox(page: &mut Page, backlog: Option<&Backlog>) {
     }
     for (metric, of) in &OF_BACKLOG {
         page.count(metric, &[], of(backlog));
+    }
+}
+
+pub(super) fn slots(page: &mut Page, slots: &[SlotStatus]) {
+    for (metric, of) in &OF_SLOT {
+        page.head(metric);
+        for slot in slots {
+            page.value(metric, &[("slot", &slot.slot)], of(slot));
+        }
     }
 }
 

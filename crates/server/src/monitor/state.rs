@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use sendoff_core::backend::Store;
 use sendoff_core::relay::Report;
-use sendoff_core::store::{ClaimStore, Stall};
+use sendoff_core::store::{ClaimStore, SlotStatus, Stall};
 
 use super::backlog::{Backlogs, Source};
 use super::exposition::Page;
@@ -99,10 +99,15 @@ impl Monitor {
         }
     }
 
+    pub(crate) async fn slots(&self) -> Vec<SlotStatus> {
+        self.0.backlogs.slots().await
+    }
+
     pub(super) async fn metrics(&self) -> String {
         let mut page = Page::default();
-        // Under a lock both time out, and in sequence they would outlast the scrape.
-        let (ready, backlog) = tokio::join!(self.ready(), self.0.backlogs.read());
+        // Under a lock all time out, and in sequence they would outlast the scrape.
+        let (ready, backlog, slots) =
+            tokio::join!(self.ready(), self.0.backlogs.read(), self.slots());
         metrics::process(&mut page, ready.is_ok());
         metrics::stall(&mut page, self.stall().map(|stall| stall.cause));
         if let Some((relay, target)) = self.watched().as_deref() {
@@ -111,6 +116,7 @@ impl Monitor {
             metrics::duplicates(&mut page, target, relay.progress.duplicates());
         }
         metrics::outbox(&mut page, backlog.as_ref());
+        metrics::slots(&mut page, &slots);
         page.text()
     }
 }

@@ -96,6 +96,12 @@ impl Syntax {
         Statements::check(&texts, self.dialect)
     }
 
+    /// The FROM, WHERE and ORDER BY clauses for the pending rows.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn pending_rows(&self, layout: &Layout) -> String {
+        Terms::of(layout, self).pending_rows()
+    }
+
     /// Selects the first pending row, with `columns` added.
     pub(crate) fn first_pending(&self, layout: &Layout, columns: &str) -> String {
         let terms = Terms::of(layout, self);

@@ -110,13 +110,7 @@ impl PostgresStore {
         statement: &'static str,
         params: &[&(dyn ToSql + Sync)],
     ) -> Result<Vec<Row>> {
-        let read = async {
-            let mut checkout = self.admin.checkout(operation).await?;
-            let rows = checkout.query(statement, params).await?;
-            checkout.keep();
-            Ok(rows)
-        };
-        self.admin.bounded(operation, read).await
+        self.admin.read(operation, statement, params).await
     }
 }
 

@@ -13,6 +13,7 @@ use tokio_postgres::Row;
 
 use super::sql;
 use super::store::PostgresStore;
+use super::wal::slots;
 
 const DOING: &str = "checking the store";
 
@@ -33,7 +34,7 @@ impl Doctor for PostgresStore {
 }
 
 /// What made further checks impossible.
-fn unreadable(error: &Error) -> Finding {
+pub(super) fn unreadable(error: &Error) -> Finding {
     let next = error.what_next().unwrap_or("fix this, then run `sendoff doctor` again");
     let check = match error.kind() {
         ErrorKind::Invalid => "server",
@@ -87,6 +88,8 @@ impl PostgresStore {
             findings.push(judge_versions(&versions, env!("CARGO_PKG_VERSION")));
             findings.push(kept_rest(row.get(1)));
         }
+        findings
+            .extend(slots::registered(&self.admin).await?.iter().map(|slot| slot.finding(limits)));
         Ok(())
     }
 }

@@ -158,7 +158,7 @@ fn kind_of_silence(error: &tokio_postgres::Error) -> ErrorKind {
 }
 
 /// What an SQLSTATE means for us.
-fn kind_of(code: &str) -> ErrorKind {
+pub(super) fn kind_of(code: &str) -> ErrorKind {
     match code {
         "23505" => ErrorKind::Duplicate,
         // Deadlock, serialization, a lock that was not to be had, a plan that a migration outdated.

@@ -3,6 +3,7 @@
 //! - [`send`] writes messages in your transaction. Other languages use [`INSERT_SQL`] or the SQL
 //!   functions `sendoff.send`, `sendoff.send_json` and `sendoff.send_text`.
 //! - [`PostgresStore`] serves the relay and the admin API on its own connections.
+//! - [`WalStore`] feeds a relay from logical replication.
 //! - [`PostgresWaker`] notifies relays in other processes after a commit.
 //! - [`Roles`] defines least-privilege grants. Migrations must run as the schema's owner.
 //! - [`SchemaName`] selects a schema other than `sendoff`.
@@ -51,6 +52,7 @@ mod store;
 mod sweep;
 mod tail;
 mod waker;
+mod wal;
 mod wire;
 mod within;
 
@@ -64,6 +66,7 @@ pub use schema_name::SchemaName;
 pub use sql::INSERT_SQL;
 pub use store::PostgresStore;
 pub use waker::PostgresWaker;
+pub use wal::{WalDrop, WalInit, WalOptions, WalStore};
 pub use within::Within;
 
 #[cfg(test)]

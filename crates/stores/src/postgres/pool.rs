@@ -61,6 +61,22 @@ impl Pool {
             .unwrap_or_else(|_| Err(timed_out(operation, self.connector.address(), self.timeout)))
     }
 
+    /// Runs one statement as its own transaction.
+    pub(super) async fn read(
+        &self,
+        operation: &'static str,
+        statement: &'static str,
+        params: &[&(dyn ToSql + Sync)],
+    ) -> Result<Vec<Row>> {
+        let read = async {
+            let mut checkout = self.checkout(operation).await?;
+            let rows = checkout.query(statement, params).await?;
+            checkout.keep();
+            Ok(rows)
+        };
+        self.bounded(operation, read).await
+    }
+
     /// Sees to it that there is a connection, so that one is there when it is needed.
     pub(super) async fn reserve(&self, operation: &'static str) -> Result<()> {
         let is_there = self.in_use.load(Ordering::Relaxed) > 0 || {
@@ -145,6 +161,21 @@ impl Checkout<'_> {
         let statement = self.statement(template).await?;
         let rows = self.alone(statement.query(self.client(), params)).await;
         rows.map_err(|error| self.failed(error))
+    }
+
+    /// Runs one statement in the open transaction.
+    pub(super) async fn query_in_transaction(
+        &mut self,
+        template: &'static str,
+        params: &[&(dyn ToSql + Sync)],
+    ) -> Result<Vec<Row>> {
+        let statement = self.statement(template).await?;
+        statement.query(self.client(), params).await.map_err(|error| self.failed(error))
+    }
+
+    /// Runs SQL unchanged, and ignores its rows.
+    pub(super) async fn command(&self, text: &str) -> Result<()> {
+        self.client().batch_execute(text).await.map_err(|error| self.failed(error))
     }
 
     /// What every transaction here sets for itself, behind a pooler.

@@ -60,6 +60,7 @@ const MIGRATIONS: [(u32, &str); 6] = [
             include_str!("migrations/0006_send.sql"),
             include_str!("migrations/0006_publication.sql"),
             include_str!("migrations/0006_barrier_input.sql"),
+            include_str!("migrations/0006_wal.sql"),
         ),
     ),
 ];
@@ -121,6 +122,7 @@ const RELATIONS: &[&str] = &[
     "item",
     "item_pkey",
     "item_expiry",
+    "wal_slot",
 ];
 const FUNCTIONS: &[&str] = &[
     "send",

@@ -47,7 +47,7 @@ const READ_ONLY_REUSE: Duration = Duration::from_secs(2);
 
 /// Opens connections to one database, following its primary.
 pub(super) struct Connector {
-    settings: Settings,
+    pub(super) settings: Settings,
     primary: Mutex<Primary>,
     pub(super) activity: Arc<Activity>,
     watchdog: Mutex<Option<Task>>,
@@ -172,12 +172,17 @@ impl Connector {
         self.primary.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The address that worked last.
+    pub(super) fn endpoint(&self) -> Option<Endpoint> {
+        self.primary().route.clone().map(|route| route.endpoint)
+    }
+
     async fn connect_now(
         self: &Arc<Self>,
         usage: Use,
         wake: Option<&Arc<Notify>>,
     ) -> Result<Session> {
-        let last = self.primary().route.clone().map(|route| route.endpoint);
+        let last = self.endpoint();
         let attempt = |endpoint| self.attempt(endpoint, usage, wake.cloned()).boxed();
         let found = find(&self.settings, last.as_ref(), &attempt).boxed().await?;
         self.check(usage, &found.answer)?;
@@ -328,7 +333,7 @@ async fn probe_when_stalled(connector: Weak<Connector>, activity: Arc<Activity>)
     }
 }
 
-fn cell(answer: &[SimpleQueryMessage], row: usize, column: usize) -> &str {
+pub(super) fn cell(answer: &[SimpleQueryMessage], row: usize, column: usize) -> &str {
     let mut rows = answer.iter().filter_map(|message| match message {
         SimpleQueryMessage::Row(row) => Some(row),
         _ => None,

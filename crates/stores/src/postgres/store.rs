@@ -9,7 +9,7 @@ use sendoff_core::barrier::{KeySource, attend};
 use sendoff_core::publisher::PublishError;
 use sendoff_core::store::{
     Backlog, LaneLook, LeaseGrant, LeaseRequest, Look, OutboxStore, ProgressCheck, Reading,
-    RelayId, Settled, Sight, Tend, Tended, Verdict,
+    RelayId, Settled, Sight, SlotStatus, Tend, Tended, Verdict,
 };
 use sendoff_core::{Message, Result};
 
@@ -19,6 +19,7 @@ use super::listen::Listener;
 use super::options::PostgresOptions;
 use super::pool::Pool;
 use super::session::{Connector, Use};
+use super::wal::slots;
 use super::{backlog, lease, look, pause, settle};
 
 /// So many claims of one handle are open at once, at most.
@@ -177,6 +178,10 @@ impl OutboxStore for PostgresStore {
 
     async fn check_progress(&self) -> Result<ProgressCheck> {
         self.inspect(true).await
+    }
+
+    async fn replication_slots(&self) -> Result<Vec<SlotStatus>> {
+        Ok(slots::registered(&self.admin).await?.into_iter().map(|slot| slot.status).collect())
     }
 
     async fn news(&self) -> Result<()> {

@@ -49,6 +49,14 @@ impl<'a> FromSql<'a> for Json<&'a [u8]> {
 pub(super) struct Time(pub(super) Timestamp);
 
 impl Time {
+    pub(super) fn from_micros(micros: i64) -> Self {
+        let edge = if micros < 0 { Timestamp::MIN } else { Timestamp::MAX };
+        let time = micros
+            .checked_add(EPOCH_MICROS)
+            .and_then(|micros| Timestamp::from_microsecond(micros).ok());
+        Self(time.unwrap_or(edge))
+    }
+
     /// Microseconds as PostgreSQL counts them.
     pub(super) fn micros(self) -> i64 {
         self.0.as_microsecond().saturating_sub(EPOCH_MICROS)
@@ -70,12 +78,7 @@ impl ToSql for Time {
 
 impl<'a> FromSql<'a> for Time {
     fn from_sql(_: &Type, raw: &'a [u8]) -> Result<Self, Box<dyn Error + Sync + Send>> {
-        let micros = i64::from_be_bytes(raw.try_into()?);
-        let edge = if micros < 0 { Timestamp::MIN } else { Timestamp::MAX };
-        let time = micros
-            .checked_add(EPOCH_MICROS)
-            .and_then(|micros| Timestamp::from_microsecond(micros).ok());
-        Ok(Self(time.unwrap_or(edge)))
+        Ok(Self::from_micros(i64::from_be_bytes(raw.try_into()?)))
     }
 
     fn accepts(ty: &Type) -> bool {

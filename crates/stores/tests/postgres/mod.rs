@@ -98,3 +98,4 @@ mod stalls;
 mod sweep;
 mod tls;
 mod upgrade;
+mod wal;

@@ -109,20 +109,31 @@ pub(crate) async fn handshake(
     settings: &Settings,
     endpoint: &Endpoint,
 ) -> Result<(Client, Connection), Failure> {
+    handshake_through(settings, endpoint, &|transport| transport).await
+}
+
+/// Wraps the transport of each login.
+type Wrap<'a> = dyn Fn(Transport) -> Transport + Sync + 'a;
+
+pub(super) async fn handshake_through(
+    settings: &Settings,
+    endpoint: &Endpoint,
+    wrap: &Wrap<'_>,
+) -> Result<(Client, Connection), Failure> {
     let host = &endpoint.host;
     let Some(address) = endpoint.address else {
         let socket = socket::unix(&host.name, host.port).await?;
-        return log_in(settings, host, socket, false).await;
+        return log_in(settings, host, socket, false, wrap).await;
     };
     let mode = settings.tls.mode;
     let (socket, tls) = open(settings, address, mode >= Mode::Prefer).await?;
-    let first = match log_in(settings, host, socket, tls).await {
+    let first = match log_in(settings, host, socket, tls, wrap).await {
         Err(failure) if failure.depends_on_encryption() => failure,
         result => return result,
     };
     if mode == Mode::Allow || (mode == Mode::Prefer && tls) {
         let (socket, tls) = open(settings, address, !tls).await?;
-        match log_in(settings, host, socket, tls).await {
+        match log_in(settings, host, socket, tls, wrap).await {
             Err(failure) if failure.depends_on_encryption() => {}
             result => return result,
         }
@@ -154,6 +165,7 @@ async fn log_in(
     host: &Host,
     socket: Socket,
     tls: bool,
+    wrap: &Wrap<'_>,
 ) -> Result<(Client, Connection), Failure> {
     let transport = if tls {
         let mut maker = MakeRustlsConnect::new(settings.tls.config().map_err(Failure::Settings)?);
@@ -165,6 +177,6 @@ async fn log_in(
     let mut login = settings.login(host);
     // With these two the driver negotiates nothing, and still asks for the channel binding.
     login.ssl_mode(SslMode::Require).ssl_negotiation(SslNegotiation::Direct);
-    let stream = Stream::new(transport, settings.auth.clone());
+    let stream = Stream::new(wrap(transport), settings.auth.clone());
     login.connect_raw(stream, Negotiated).await.map_err(Failure::Driver)
 }

@@ -7,6 +7,7 @@ mod files;
 mod handshake;
 mod parameters;
 mod race;
+mod replication;
 mod settings;
 mod socket;
 mod stream;
@@ -16,5 +17,7 @@ mod verify;
 
 pub(super) use handshake::{Connection, Endpoint, Failure, handshake};
 pub(super) use race::find;
+pub(super) use replication::replication_handshake;
 pub(super) use settings::{Fit, Settings};
+pub(super) use stream::Transport;
 pub(super) use syntax::is_key_value;

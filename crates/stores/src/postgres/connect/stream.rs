@@ -52,7 +52,7 @@ impl AuthMethods {
     }
 }
 
-pub(super) type Transport = Either<Socket, Box<dyn TlsStream + Unpin + Send>>;
+pub(crate) type Transport = Either<Socket, Box<dyn TlsStream + Unpin + Send>>;
 
 pub(crate) struct Stream {
     transport: Transport,

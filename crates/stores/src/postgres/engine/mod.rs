@@ -24,6 +24,7 @@ use sendoff_core::store::ReadRow;
 use sendoff_core::{ErrorKind, Result};
 
 pub use envelopes::PostgresEnvelopes;
+pub(super) use sql::SYNTAX;
 
 use super::error::error_kind;
 use super::options::PostgresOptions;

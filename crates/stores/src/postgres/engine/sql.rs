@@ -29,7 +29,7 @@ fn claim(claim: &Claim<'_>) -> String {
     )
 }
 
-pub(super) static SYNTAX: Syntax = Syntax {
+pub(in crate::postgres) static SYNTAX: Syntax = Syntax {
     dialect: Dialect::Postgres,
     now: "statement_timestamp()",
     yes: "true",

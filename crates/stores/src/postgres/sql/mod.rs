@@ -217,6 +217,7 @@ mod step;
 // Behind the macros that it uses.
 mod claim;
 mod tail;
+pub(super) mod wal;
 
 pub(super) use admin::{COUNT_STUCK, DISCARD, FIND, HOLDERS, QUARANTINED, REQUEUE, STATS};
 pub(super) use backlog::BACKLOG;

@@ -1,0 +1,27 @@
+//! `sendoff wal`.
+
+use clap::Subcommand;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum WalVerb {
+    /// Check the server, then create or adopt the publication and slot
+    Init {
+        /// Publish the table's existing rows first
+        #[arg(long)]
+        snapshot: bool,
+        /// Continue after a lost slot or altered publication, although messages may be missing
+        #[arg(long)]
+        accept_gap: bool,
+    },
+    /// Check the setup and show the slot's lag
+    Status,
+    /// Drop the slot, and the publication if `init` created it
+    Drop {
+        /// Drop it even if it has unpublished messages
+        #[arg(long)]
+        force: bool,
+        /// Only stop tracking the slot, to hand it to another program
+        #[arg(long, conflicts_with = "force")]
+        keep_slot: bool,
+    },
+}

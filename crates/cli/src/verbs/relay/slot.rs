@@ -1,0 +1,54 @@
+//! The replication slot that feeds the relay in WAL mode.
+
+#[cfg(feature = "postgres")]
+use std::sync::Arc;
+
+use sendoff::{Error, Result};
+
+use super::origin::Origin;
+use crate::configuration::Configuration;
+use crate::exit::Failure;
+
+/// Empty in the other modes.
+#[derive(Default)]
+pub(super) struct Slot {
+    #[cfg(feature = "postgres")]
+    store: Option<Arc<sendoff::postgres::WalStore>>,
+}
+
+impl Slot {
+    /// Opens the relay's origin, and its slot if it has one.
+    pub(super) fn open(configuration: &Configuration) -> Result<(Origin, Self), Failure> {
+        match configuration.is_wal() {
+            false => Ok((Origin::open(configuration)?, Self::default())),
+            #[cfg(not(feature = "postgres"))]
+            true => Err(crate::exit::not_built("reading the WAL", "postgres").into()),
+            #[cfg(feature = "postgres")]
+            true => {
+                let wal = Arc::new(crate::wal::open(configuration)?);
+                let store = crate::store::Store::of(
+                    configuration,
+                    sendoff::backend::Store::new(wal.clone()),
+                )?;
+                Ok((Origin::Store(Box::new(store)), Self { store: Some(wal) }))
+            }
+        }
+    }
+
+    pub(super) async fn check(&self) -> Result<()> {
+        #[cfg(feature = "postgres")]
+        if let Some(store) = &self.store {
+            Box::pin(store.verify()).await?;
+        }
+        Ok(())
+    }
+
+    /// Completes if messages may be missing.
+    pub(super) async fn gap(&self) -> Error {
+        #[cfg(feature = "postgres")]
+        if let Some(store) = &self.store {
+            return Box::pin(store.gap()).await;
+        }
+        std::future::pending().await
+    }
+}

@@ -1,0 +1,53 @@
+//! `sendoff wal`: sets up, checks and drops a replication slot.
+
+use sendoff::postgres::{WalDrop, WalInit};
+use sendoff::store::doctor::Limits;
+use sendoff::store::{Doctor, Grade, OutboxStore};
+use serde_json::json;
+
+use super::doctor;
+use crate::arguments::WalVerb;
+use crate::configuration::Configuration;
+use crate::exit::{Ending, Exit};
+use crate::output::Form;
+
+pub(crate) async fn run(configuration: &Configuration, verb: &WalVerb, form: Form) -> Ending {
+    let store = crate::wal::open(configuration)?;
+    let name = &store.options().slot;
+    let findings = match *verb {
+        WalVerb::Init { snapshot, accept_gap } => {
+            let mut init = WalInit::default();
+            (init.snapshot, init.accept_gap) = (snapshot, accept_gap);
+            store.init(init).await?
+        }
+        WalVerb::Status => store.examine(&Limits::default()).await,
+        WalVerb::Drop { force, keep_slot } => {
+            let (how, done) = match (keep_slot, force) {
+                (true, _) => {
+                    (WalDrop::KeepSlot, "is no longer tracked, and retains WAL until it is read")
+                }
+                (_, true) => (WalDrop::Force, "was dropped"),
+                _ => (WalDrop::IfDrained, "was dropped"),
+            };
+            let found = store.drop_slot(how).await?;
+            let text = format!(
+                "slot {name} {}",
+                if found { done } else { "is not set up; nothing changed" }
+            );
+            form.answer(
+                &json!({ "slot": name, "found": found, "dropped": found && !keep_slot }),
+                &text,
+            )?;
+            return Ok(Exit::Done);
+        }
+    };
+    // If this fails, the findings say why.
+    let slots = store.replication_slots().await.unwrap_or_default();
+    let slot = slots.iter().find(|slot| slot.slot == *name);
+    let worst = findings.iter().map(|finding| finding.grade).max().unwrap_or(Grade::Ok);
+    form.answer(
+        &json!({ "worst": worst, "findings": findings, "slot": slot }),
+        &doctor::text(&findings),
+    )?;
+    Ok(if worst == Grade::Failure { Exit::Failures } else { Exit::Done })
+}

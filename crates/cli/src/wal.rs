@@ -1,0 +1,62 @@
+//! Opens and checks the WAL store that the configuration describes.
+
+use sendoff::Error;
+use sendoff::postgres::{PostgresOptions, PostgresStore, WalOptions, WalStore};
+use sendoff::store::doctor::{Doctor, Finding, Limits};
+
+use crate::configuration::{Configuration, settings};
+use crate::redact::masked;
+use crate::{layout, store};
+
+pub(crate) fn open(configuration: &Configuration) -> Result<WalStore, Error> {
+    let url = store::named(configuration)?;
+    if !store::is_postgres(url) {
+        return Err(
+            Error::invalid(store::DOING, "WAL mode needs a postgres:// URL").subject(masked(url))
+        );
+    }
+    let layout = configuration.named_layout()?.ok_or_else(|| {
+        Error::invalid(store::DOING, "WAL mode reads an external table, and no layout is named")
+            .advice("pass --layout; Sendoff's own outbox needs no --mode")
+    })?;
+    let given = configuration.options();
+    let text = |setting| given.text(setting).unwrap_or_default().to_owned();
+    let mut options = WalOptions::default();
+    options.slot = text(&settings::WAL_SLOT);
+    options.publication = text(&settings::WAL_PUBLICATION);
+    options.spill_bytes = given.bytes(&settings::WAL_SPILL_BYTES)? as u64;
+    options.prefix = Some(text(&settings::WAL_PREFIX)).filter(|prefix| prefix != "none");
+    let mut outbox = PostgresStore::new(url, PostgresOptions::from_options(&given)?)?;
+    if let Some(keys) = store::context(false).key_source {
+        outbox = outbox.with_key_source(keys);
+    }
+    WalStore::new(outbox, &layout, layout::rows(configuration, &layout)?, options)
+}
+
+/// Adds to `doctor`'s findings: the setup in WAL mode, and the slots' lag beside an external table.
+pub(crate) async fn examine(
+    configuration: &Configuration,
+    limits: &Limits,
+    findings: &mut Vec<Finding>,
+) -> sendoff::Result<()> {
+    if !configuration.is_wal() {
+        if configuration.layout()?.is_some() {
+            findings.extend(
+                store::slots_beside_table(configuration)
+                    .await
+                    .iter()
+                    .map(|slot| slot.finding(limits)),
+            );
+        }
+        return Ok(());
+    }
+    for finding in open(configuration)?.examine(limits).await {
+        if !findings
+            .iter()
+            .any(|known| (known.check, known.grade) == (finding.check, finding.grade))
+        {
+            findings.push(finding);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,205 @@
+//! `relay --mode wal` as a process: what operators see, memory, and crash rounds.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use rustix::process::Signal;
+use sendoff_conformance::cases::scaled;
+use sendoff_conformance::servers::{Nats, Postgres, PostgresConfig};
+use serde_json::Value;
+
+use crate::program::folder::{Folder, PATIENCE, Process, until};
+use crate::program::http;
+
+const KEYS: usize = 10;
+
+fn shop(to: &str) -> (Folder, Postgres) {
+    let settings = vec![("wal_level".to_owned(), "logical".to_owned())];
+    let server =
+        Postgres::start_with(PostgresConfig { settings, ..PostgresConfig::default() }).unwrap();
+    sql(
+        &server,
+        "CREATE TABLE outboxevent (id int, aggregatetype text, aggregateid text, type text, payload text)",
+    );
+    let folder = Folder::new();
+    let rest = "layout.name = 'debezium'\nrelay.mode = 'wal'";
+    folder.write("sendoff.toml", format!("store = '{}'\nto = '{to}'\n{rest}", server.url()));
+    let early = folder.run(&["relay"]);
+    assert!(early.code == 5 && early.err.contains("sendoff wal init"), "{early:?}");
+    folder.run(&["wal", "init"]).ok();
+    (folder, server)
+}
+
+fn sql(server: &Postgres, sql: &str) -> String {
+    server.execute("postgres", sql).unwrap().trim().to_owned()
+}
+
+/// Commits `count` events whose payload is their padded number, and leaves no row.
+fn events(from: usize, count: usize, bytes: usize) -> String {
+    format!(
+        "BEGIN; INSERT INTO outboxevent SELECT n, 'order', n % {KEYS}, 'Placed', rpad(n::text, {bytes}) \
+         FROM generate_series({from}, {from} + {count} - 1) n; DELETE FROM outboxevent; COMMIT;"
+    )
+}
+
+/// A field of the first log event with this name.
+fn logged(relay: &Process, event: &str, field: &str) -> String {
+    let find = || {
+        let log = relay.err();
+        let mut events = log.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+        Some(events.find(|one| one["event"] == event)?[field].as_str()?.to_owned())
+    };
+    until(event, || find().is_some());
+    find().unwrap()
+}
+
+#[test]
+fn lag_is_reported_and_a_briefly_altered_publication_stops_the_relay() {
+    let (folder, server) = shop("file:out.jsonl");
+    sql(&server, &events(0, 100, 1000));
+    for mode in ["wal", "row-locks"] {
+        let slot = &folder.run(&["status", "--json", "--mode", mode]).ok().json()["wal"][0];
+        assert!(
+            slot["lag_bytes"].as_u64() > Some(100_000) && slot["lag_ms"].as_u64() > Some(0),
+            "{slot}"
+        );
+        assert!(
+            folder.run(&["doctor", "--mode", mode]).out.contains("slot sendoff is inactive; lag")
+        );
+    }
+    let relay = folder.start(&["relay", "--listen", "127.0.0.1:0", "--log-format", "json"]);
+    let port = logged(&relay, "listening", "address").rsplit(':').next().unwrap().parse().unwrap();
+    until("the lag falls", || {
+        let page = http::text(port, "/metrics");
+        let lag = page
+            .lines()
+            .find_map(|line| line.strip_prefix("sendoff_wal_lag_bytes{slot=\"sendoff\"} "));
+        lag.is_some_and(|lag| lag.parse::<u64>().unwrap() < 100_000)
+            && page.contains("wal_lag_seconds{")
+    });
+    assert!(folder.run(&["wal", "drop"]).err.contains("in use"));
+
+    let publish = |what| format!("ALTER PUBLICATION sendoff SET (publish = '{what}');");
+    sql(&server, &(publish("truncate") + &publish("insert")));
+    let ended = relay.wait();
+    assert!(ended.code == 5 && ended.err.contains("may be missing"), "{ended:?}");
+    assert!(folder.run(&["status"]).out.contains("WAL GAP"));
+    assert_eq!(folder.run(&["wal", "status", "--json"]).json()["worst"], "failure");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_huge_transaction_is_relayed_in_bounded_memory() {
+    let (folder, server) = shop("file:out.jsonl");
+    let (rows, bytes) = (scaled(20_000, 1_000_000), scaled(10, 300));
+    let relay = folder.start(&["relay", "--log-format", "json"]);
+    // A relay's id starts with its process id.
+    let status =
+        format!("/proc/{}/status", logged(&relay, "started", "relay").split('-').next().unwrap());
+    let peak_mib = || {
+        let status = std::fs::read_to_string(&status).unwrap();
+        let mut words = status.split_whitespace().skip_while(|word| *word != "VmHWM:");
+        words.nth(1).unwrap().parse::<u64>().unwrap() / 1024
+    };
+    let before = peak_mib();
+    sql(&server, &events(0, rows, bytes));
+    let published = "SELECT published + (SELECT coalesce(sum(published), 0) FROM sendoff.tally) FROM sendoff.total";
+    for part in (20_000..=rows).step_by(20_000) {
+        until("more is published", || {
+            std::thread::sleep(Duration::from_millis(200));
+            sql(&server, published).parse::<usize>().unwrap() >= part
+        });
+    }
+    println!("peak memory: {before} MiB, then {} MiB", peak_mib());
+    assert!(peak_mib() < before + 128);
+    assert!(folder.read("out.jsonl").lines().count() >= rows);
+}
+
+/// The numbers of the events in the stream.
+#[tokio::main(flavor = "current_thread")]
+async fn stream(nats: &Nats) -> Vec<usize> {
+    let context = async_nats::jetstream::new(async_nats::connect(nats.url()).await.unwrap());
+    let stream = context.get_stream("SHOP").await.unwrap();
+    let count = usize::try_from(stream.cached_info().state.messages).unwrap();
+    let ordered = async_nats::jetstream::consumer::pull::OrderedConfig::default();
+    let messages = stream.create_consumer(ordered).await.unwrap().messages().await.unwrap();
+    let numbers = messages.take(count).map(|message| {
+        str::from_utf8(&message.unwrap().payload).unwrap().trim().parse::<usize>().unwrap()
+    });
+    tokio::time::timeout(PATIENCE, numbers.collect()).await.unwrap()
+}
+
+#[test]
+fn killing_relays_the_database_and_the_broker_loses_and_reorders_nothing() {
+    let mut nats = Nats::start().unwrap();
+    let (folder, mut server) = shop(&format!("{}/SHOP?create=true", nats.url()));
+    let start = || {
+        folder.start(&[
+            "relay",
+            "--lease",
+            "3s",
+            "--publish-timeout",
+            "2s",
+            "--spill-bytes",
+            "16KiB",
+        ])
+    };
+    let (mut relays, mut sent) = ([start(), start()], 0);
+    let mut write = |server: &Postgres| {
+        sql(server, &(0..10).map(|n| events(sent + n * 30, 30, 10)).collect::<String>());
+        sent += 300;
+    };
+    let slot_catches_up = |server: &Postgres| {
+        let end = sql(server, "SELECT pg_current_wal_lsn()");
+        until("the slot advances", || {
+            std::thread::sleep(Duration::from_millis(200));
+            sql(server, &format!("SELECT confirmed_flush_lsn >= '{end}' FROM pg_replication_slots"))
+                == "t"
+        });
+    };
+    for round in 0..scaled(4_u64, 60) {
+        // Pausing another key each round keeps messages moving into and out of the outbox.
+        write(&server);
+        slot_catches_up(&server);
+        sql(
+            &server,
+            &format!(
+                "DELETE FROM sendoff.pause; INSERT INTO sendoff.pause VALUES ('key', {round} % {KEYS})"
+            ),
+        );
+        write(&server);
+        std::thread::sleep(Duration::from_millis(round * 137 % 700));
+        write(&server);
+        match round % 5 {
+            0 | 3 => {
+                relays.iter().for_each(|relay| relay.signal(Signal::KILL));
+                relays = [start(), start()];
+            }
+            1 => server.kill().and_then(|()| server.restart()).unwrap(),
+            2 => {
+                nats.kill().unwrap();
+                write(&server);
+                slot_catches_up(&server);
+                nats.restart().unwrap();
+            }
+            _ => {
+                relays[0].signal(Signal::STOP);
+                write(&server);
+                slot_catches_up(&server);
+                relays[0].signal(Signal::CONT);
+            }
+        }
+    }
+    sql(&server, "DELETE FROM sendoff.pause");
+    folder.run(&["relay", "--once"]).ok();
+    let (mut next, mut distinct) = (HashMap::new(), 0);
+    for number in stream(&nats) {
+        let next = next.entry(number % KEYS).or_insert(number % KEYS);
+        assert!(number <= *next, "{number} arrived before {next}");
+        if number == *next {
+            (*next, distinct) = (number + KEYS, distinct + 1);
+        }
+    }
+    assert_eq!(distinct, sent);
+}

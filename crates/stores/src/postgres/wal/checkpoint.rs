@@ -1,0 +1,144 @@
+//! A session's only writer. It stores messages and the read position in one transaction, and
+//! advances the slot afterwards.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use sendoff_core::time::Timestamp;
+use sendoff_core::{ErrorKind, Result};
+use tokio::time::{Instant, timeout};
+use tokio_postgres::types::ToSql;
+use tokio_util::sync::CancellationToken;
+
+use super::connection::{DOING, Feedback};
+use super::queue::{Checkpoint, KEYS_MAX};
+use super::shared::Shared;
+use super::spill;
+use crate::postgres::look::number;
+use crate::postgres::sql::{COMMIT, wal as sql};
+use crate::postgres::wire::Time;
+
+/// The interval while messages are published. A crash duplicates about this much.
+const BUSY: Duration = Duration::from_millis(100);
+/// The interval otherwise. These heartbeats move the slot past other tables' WAL.
+const IDLE: Duration = Duration::from_secs(1);
+/// How often the outbox is checked while a message waits for its key.
+const KEYS: Duration = Duration::from_millis(20);
+
+pub(super) struct Writer<'a> {
+    pub(super) shared: &'a Shared,
+    pub(super) feedback: Feedback,
+    pub(super) revision: i64,
+    pub(super) server: String,
+    /// The end of the WAL at the previous checkpoint.
+    pub(super) wal_end: i64,
+}
+
+impl Writer<'_> {
+    /// Runs until `stop`, then writes an exact checkpoint.
+    pub(super) async fn run(&mut self, stop: &CancellationToken) -> Result<()> {
+        let (mut saved_at, mut keys_at) = (Instant::now(), Instant::now());
+        loop {
+            let (last, now) = (stop.is_cancelled(), Instant::now());
+            let waits = self.shared.queue().key_wait().is_some();
+            if waits && now >= keys_at {
+                self.read_keys().await?;
+                keys_at = now + (now.elapsed() * 10).clamp(KEYS, IDLE);
+            }
+            let checkpoint = {
+                let mut queue = self.shared.queue();
+                let seqs = queue.select();
+                let is_busy =
+                    queue.published > 0 || self.shared.drain_lsn.load(Ordering::Relaxed) > 0;
+                let is_due = now - saved_at >= if is_busy { BUSY } else { IDLE };
+                (last || is_due || !seqs.is_empty()).then(|| queue.checkpoint(seqs, last))
+            };
+            if let Some(checkpoint) = &checkpoint {
+                self.save(checkpoint).await?;
+                saved_at = now;
+            }
+            if last {
+                return Ok(());
+            }
+            if checkpoint.is_none() {
+                let woken = stop.run_until_cancelled(self.shared.spill.notified());
+                let _ = timeout(if waits { KEYS } else { BUSY }, woken).await;
+            }
+        }
+    }
+
+    pub(super) async fn read_keys(&mut self) -> Result<()> {
+        let rows =
+            self.shared.source.writes.read(DOING, sql::STORED_KEYS, &[&number(KEYS_MAX)]).await?;
+        if rows.len() < KEYS_MAX {
+            let keys = rows
+                .iter()
+                .filter_map(|row| row.get::<_, Option<&str>>(0).map(Arc::from))
+                .collect();
+            self.shared.queue().set_stored_keys(keys);
+            self.shared.news.notify_one();
+        }
+        Ok(())
+    }
+
+    async fn save(&mut self, checkpoint: &Checkpoint) -> Result<()> {
+        let shared = self.shared;
+        let lsn = checkpoint.positions.first().map_or(0, |first| first.lsn);
+        self.wal_end = shared.source.writes.bounded(DOING, self.write(checkpoint, lsn)).await?;
+        self.revision += 1;
+        shared.set_failure(None);
+        if !checkpoint.records.is_empty() {
+            shared.queue().committed(checkpoint);
+            shared.outbox_changed.store(true, Ordering::Relaxed);
+            shared.news.notify_one();
+            shared.space.notify_one();
+        }
+        let lag_bytes = u64::try_from(self.wal_end - lsn).unwrap_or(0);
+        if lag_bytes > shared.source.options.spill_bytes && shared.queue().overflow(self.wal_end) {
+            tracing::warn!(
+                event = "wal_spilling",
+                slot = shared.source.options.slot,
+                lag_bytes,
+                "moving waiting messages to the outbox, so that the slot can advance"
+            );
+        }
+        // Responses would pile up in the server while reading is paused.
+        let ping = !shared.queue().is_full();
+        self.feedback.confirm(lsn, ping).await
+    }
+
+    /// Returns the end of the WAL.
+    async fn write(&mut self, checkpoint: &Checkpoint, lsn: i64) -> Result<i64> {
+        let source = &self.shared.source;
+        let Checkpoint { records, positions, oldest, published, .. } = checkpoint;
+        let positions: Vec<i64> = positions.iter().flat_map(|at| [at.lsn, at.ordinal]).collect();
+        let complete_at = oldest.or((lsn >= self.wal_end).then_some(Time(Timestamp::MAX)));
+        let parameters: [&(dyn ToSql + Sync); 7] = [
+            &source.options.slot,
+            &self.revision,
+            &self.server,
+            &lsn,
+            &positions,
+            &complete_at,
+            published,
+        ];
+        let mut checkout = source.writes.checkout(DOING).await?;
+        let rows = if records.is_empty() {
+            checkout.query(sql::CHECKPOINT, &parameters).await?
+        } else {
+            checkout.command(&checkout.begin()).await?;
+            spill::store(&mut checkout, records).await?;
+            checkout.query_in_transaction(sql::CHECKPOINT, &parameters).await?
+        };
+        let Some(saved) = rows.first() else {
+            return Err(source
+                .error(ErrorKind::Conflict, "the slot's owner, server or publication changed"));
+        };
+        if !records.is_empty() {
+            checkout.command(COMMIT).await?;
+        }
+        checkout.keep();
+        Ok(saved.get(0))
+    }
+}

@@ -1,0 +1,233 @@
+//! Checks the server, role, table and publication, and names the statement that fixes each.
+
+use async_trait::async_trait;
+use sendoff_core::store::doctor::{Limits, judge_schema};
+use sendoff_core::store::{Doctor, Finding, Grade, OutboxAdmin};
+use sendoff_core::{ErrorKind, Result};
+use tokio_postgres::Row;
+
+use super::connection::DOING;
+use super::project::Projection;
+use super::slots::{INIT, Registration};
+use super::source::Source;
+use super::store::WalStore;
+use crate::postgres::doctor::unreadable;
+use crate::postgres::sql::wal::{self as sql, Change};
+
+pub(super) fn needs(check: &'static str, found: impl Into<String>, change: &Change<'_>) -> Finding {
+    let restart =
+        if matches!(change, Change::Setting(..)) { ", then restart PostgreSQL" } else { "" };
+    Finding::failure(check, found, format!("run as an administrator{restart}: {}", change.sql()))
+}
+
+pub(super) fn failure(findings: &[Finding]) -> Option<&Finding> {
+    findings.iter().find(|finding| finding.grade == Grade::Failure)
+}
+
+fn is(facts: &Row, name: &str) -> bool {
+    facts.get(name)
+}
+
+fn server(facts: &Row, spill_bytes: u64) -> Finding {
+    const CHECK: &str = "wal-settings";
+    let (level, slots): (&str, i64) = (facts.get("wal_level"), facts.get("slots"));
+    if level != "logical" {
+        needs(CHECK, format!("wal_level is {level}"), &Change::Setting("wal_level", "logical"))
+    } else if !is(facts, "has_senders") {
+        needs(CHECK, "max_wal_senders is 0", &Change::Setting("max_wal_senders", "10"))
+    } else if !is(facts, "has_slot") && slots >= facts.get::<_, i64>("slots_max") {
+        let more = (slots + 10).to_string();
+        needs(
+            CHECK,
+            "no replication slot is free",
+            &Change::Setting("max_replication_slots", &more),
+        )
+    } else if is(facts, "any_standby") {
+        let found = "synchronous_standby_names has *, so commits could wait for the relay and hang";
+        Finding::warning(CHECK, found, "list the standbys by name")
+    } else if u64::try_from(facts.get::<_, i64>("keep_bytes")).is_ok_and(|keep| keep <= spill_bytes)
+    {
+        let found = "in an outage, the slot would be invalidated before messages spill";
+        Finding::warning(CHECK, found, "set wal.spill_bytes well below max_slot_wal_keep_size")
+    } else if is(facts, "outruns") {
+        let found = "the relay can publish transactions that no standby has received";
+        Finding::warning(CHECK, found, "list the standbys' slots in synchronized_standby_slots")
+    } else {
+        Finding::ok(CHECK, "wal_level is logical")
+    }
+}
+
+fn role(facts: &Row) -> Finding {
+    let role = facts.get("role");
+    match facts.get("replicates") {
+        true => Finding::ok("wal-role", format!("{role} may replicate")),
+        false => {
+            needs("wal-role", format!("{role} may not replicate"), &Change::Replication { role })
+        }
+    }
+}
+
+fn publication(facts: &Row, publication: &str, table: &str) -> Finding {
+    const CHECK: &str = "wal-publication";
+    let it = |what: &str| format!("publication {publication} {what}");
+    let set = |name, value| Change::Parameter { publication, name, value };
+    if facts.get::<_, Option<i64>>("publication_id").is_none() {
+        match is(facts, "owns") && is(facts, "creates") {
+            true => Finding::warning(CHECK, it("does not exist"), INIT),
+            false => needs(CHECK, it("does not exist"), &Change::Publish { publication, table }),
+        }
+    } else if !is(facts, "inserts") {
+        needs(CHECK, it("omits inserts"), &set("publish", facts.get("operations")))
+    } else if is(facts, "by_partition") {
+        // A change would name only its partition, which may be gone by the time it is read.
+        needs(
+            CHECK,
+            it("publishes partitions separately"),
+            &set("publish_via_partition_root", "true"),
+        )
+    } else if facts.get::<_, Option<Vec<&str>>>("published").is_none() {
+        needs(CHECK, it(&format!("omits {table}")), &Change::AddTable { publication, table })
+    } else if is(facts, "filtered") {
+        Finding::warning(
+            CHECK,
+            it("has a row filter"),
+            "check that the other rows need no publishing",
+        )
+    } else {
+        Finding::ok(CHECK, it(&format!("has the inserts into {table}")))
+    }
+}
+
+impl Source {
+    /// The checks that need neither a slot nor Sendoff's schema.
+    pub(super) async fn prerequisites(&self, facts: &Row) -> Result<Vec<Finding>> {
+        const CHECK: &str = "wal-table";
+        const FIX: &str = "fix the table or the layout";
+        let mut findings = vec![server(facts, self.options.spill_bytes), role(facts)];
+        let Some(table) = facts.get::<_, Option<&str>>("name") else {
+            findings.push(Finding::failure(
+                CHECK,
+                format!("table {} does not exist", self.layout.table()),
+                FIX,
+            ));
+            return Ok(findings);
+        };
+        let mut columns = self.columns(facts.get("table_id")).await?;
+        if let Some(published) = facts.get::<_, Option<Vec<String>>>("published") {
+            columns.retain(|column| published.contains(&column.definition.name));
+        }
+        findings.push(match Projection::new(&self.layout, &self.reader, columns).check(&[]) {
+            Err(why) => Finding::failure(CHECK, format!("{table}: {why}"), FIX),
+            Ok(()) if is(facts, "logged") => {
+                Finding::ok(CHECK, format!("{table} matches the layout"))
+            }
+            Ok(()) => needs(CHECK, format!("{table} is unlogged"), &Change::Logged { table }),
+        });
+        findings.push(publication(facts, &self.options.publication, table));
+        if is(facts, "has_slot") && !is(facts, "readable") {
+            let found = format!(
+                "slot {} belongs to another database or plugin, or is temporary or two-phase",
+                self.options.slot
+            );
+            findings.push(Finding::failure("wal-slot", found, "choose another name with --slot"));
+        }
+        Ok(findings)
+    }
+
+    /// Failures to do with Sendoff's schema: privileges, and a slot that serves something else.
+    pub(super) async fn conflicts(
+        &self,
+        facts: &Row,
+        slot: Option<&Registration>,
+    ) -> Result<Vec<Finding>> {
+        let mut findings = Vec::new();
+        if !self.writes.read(DOING, sql::MAY_STORE, &[]).await?.iter().any(|row| row.get(0)) {
+            let (role, schema) = (facts.get("role"), self.outbox.connector.schema());
+            let found = format!("{role} may not store messages or checkpoints");
+            findings.push(needs("wal-privileges", found, &Change::Store { role, schema }));
+        }
+        if let Some(Registration { status, publication, table_id, .. }) = slot
+            && (*publication != self.options.publication
+                || (status.gap.is_none()
+                    && Some(*table_id) != facts.get::<_, Option<i64>>("table_id")))
+        {
+            let found = format!("slot {} was set up for another table or publication", status.slot);
+            findings.push(Finding::failure(
+                "wal-slot",
+                found,
+                "use its settings, or another --slot",
+            ));
+        }
+        Ok(findings)
+    }
+
+    /// Returns the facts if a relay can read the slot.
+    pub(super) async fn verify(&self) -> Result<Row> {
+        let (slot, facts) = (self.intact().await?, self.facts().await?);
+        let findings =
+            [self.prerequisites(&facts).await?, self.conflicts(&facts, Some(&slot)).await?]
+                .concat();
+        match failure(&findings) {
+            Some(Finding { found, next, .. }) => Err(self
+                .error(ErrorKind::SchemaMissing, found)
+                .advice(next.as_deref().unwrap_or(INIT))),
+            None => Ok(facts),
+        }
+    }
+
+    pub(super) async fn examine(&self, limits: &Limits) -> Result<Vec<Finding>> {
+        let facts = self.facts().await?;
+        let mut findings = self.prerequisites(&facts).await?;
+        let mut slot = None;
+        if judge_schema(&self.outbox.schema().await?).grade != Grade::Failure {
+            slot = self.registration().await?;
+            findings.extend(self.conflicts(&facts, slot.as_ref()).await?);
+        }
+        if slot.is_some()
+            && is(&facts, "has_slot")
+            && is(&facts, "has_failover")
+            && !is(&facts, "failover")
+        {
+            let next = "run `sendoff wal init` while nothing reads the slot";
+            findings.push(Finding::warning(
+                "wal-failover",
+                "the slot would not survive a failover",
+                next,
+            ));
+        }
+        findings.push(match slot {
+            Some(slot) => slot.finding(limits),
+            None => Finding::failure(
+                "wal-slot",
+                format!("slot {} is not set up", self.options.slot),
+                INIT,
+            ),
+        });
+        Ok(findings)
+    }
+}
+
+impl WalStore {
+    /// Checks that a relay can read the slot without missing messages.
+    ///
+    /// # Errors
+    /// [`ErrorKind::SchemaMissing`] with the reason and its remedy, or a database error.
+    pub async fn verify(&self) -> Result<()> {
+        if self.outbox().schema().await?.version == 0 {
+            return Err(self
+                .shared
+                .source
+                .error(ErrorKind::SchemaMissing, "WAL mode is not set up")
+                .advice(INIT));
+        }
+        self.shared.source.verify().await.map(drop)
+    }
+}
+
+/// Checks replication only. [`WalStore::outbox`] has the other checks.
+#[async_trait]
+impl Doctor for WalStore {
+    async fn examine(&self, limits: &Limits) -> Vec<Finding> {
+        self.shared.source.examine(limits).await.unwrap_or_else(|error| vec![unreadable(&error)])
+    }
+}

@@ -1,0 +1,182 @@
+//! A replication connection: commands through the driver, then the stream of changes.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, BytesMut};
+use futures_util::FutureExt;
+use sendoff_core::time::Clock;
+use sendoff_core::{Error, ErrorKind, Result};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_postgres::Client;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::options::WalOptions;
+use crate::postgres::connect::{Endpoint, Failure, Fit, Transport, find, replication_handshake};
+use crate::postgres::error::{kind_of, timed_out};
+use crate::postgres::session::{Connector, cell};
+use crate::postgres::sql::wal as sql;
+use crate::postgres::wire::Time;
+
+pub(super) const DOING: &str = "reading the replication slot";
+const READ_BYTES: usize = 128 << 10;
+
+pub(super) fn lsn_text(lsn: i64) -> String {
+    format!("{:X}/{:X}", lsn >> 32, lsn & 0xFFFF_FFFF)
+}
+
+pub(super) struct Connection {
+    pub(super) client: Client,
+    pub(super) pid: i32,
+    /// The server's start time.
+    pub(super) server: String,
+    driver: AbortOnDropHandle<()>,
+    transport: mpsc::Receiver<Transport>,
+    address: String,
+    timeout: Duration,
+}
+
+impl Connection {
+    pub(super) async fn open(connector: &Connector) -> Result<Self> {
+        let attempt = |endpoint| Self::attempt(connector, endpoint).boxed();
+        find(&connector.settings, connector.endpoint().as_ref(), &attempt).boxed().await
+    }
+
+    async fn attempt(connector: &Connector, endpoint: Endpoint) -> Result<(Fit, Self), Failure> {
+        let (client, driver, transport) =
+            replication_handshake(&connector.settings, &endpoint).await?;
+        let driver = AbortOnDropHandle::new(tokio::spawn(driver.map(drop)));
+        // A busy server responds only after half of its own timeout, so ours is no shorter.
+        let timeout = (connector.options().answer_timeout * 2).max(Duration::from_secs(4));
+        let answer = client.simple_query(&sql::session(timeout)).await.map_err(Failure::Driver)?;
+        let text = |column| cell(&answer, 0, column);
+        let fit =
+            connector.settings.fit(text(3) == "t", text(4) == "on").map_err(Failure::Unwanted)?;
+        let (server, pid) = (text(5).to_owned(), text(6).parse().unwrap_or(0));
+        let address = connector.address().to_owned();
+        Ok((fit, Self { client, pid, server, driver, transport, address, timeout }))
+    }
+
+    /// Streams from `lsn`, or from the slot's confirmed position if that is later.
+    pub(super) async fn start(self, options: &WalOptions, lsn: i64) -> Result<(Changes, Feedback)> {
+        // The client outlives the driver, which would otherwise log out.
+        let Self { client: _client, driver, mut transport, address, timeout, .. } = self;
+        drop(driver);
+        let transport = transport.recv().await.ok_or_else(|| closed(&address))?;
+        let (from, to) = tokio::io::split(transport);
+        let mut feedback = Feedback { to, address: address.clone(), timeout };
+        let mut changes = Changes { from, buffer: BytesMut::new(), address, timeout };
+        let command = sql::start(&options.slot, &options.publication, &lsn_text(lsn)) + "\0";
+        feedback.send(b'Q', command.as_bytes()).await?;
+        while changes.next()?.is_none() {
+            changes.receive().await?;
+        }
+        Ok((changes, feedback))
+    }
+}
+
+fn lost(address: &str, error: io::Error) -> Error {
+    Error::new(ErrorKind::Unreachable, DOING).subject(address).caused_by(error)
+}
+
+fn closed(address: &str) -> Error {
+    lost(address, io::Error::other("the server ended the stream"))
+}
+
+/// The receiving half.
+pub(super) struct Changes {
+    from: ReadHalf<Transport>,
+    buffer: BytesMut,
+    address: String,
+    timeout: Duration,
+}
+
+impl Changes {
+    /// Waits for data, and returns whether a lot arrived. The server responds to pings, so
+    /// silence means a half-open connection.
+    pub(super) async fn receive(&mut self) -> Result<bool> {
+        self.buffer.reserve(READ_BYTES);
+        let mut space = (&mut self.buffer).limit(READ_BYTES);
+        let mut total = match timeout(self.timeout, self.from.read_buf(&mut space)).await {
+            Err(_) => return Err(timed_out(DOING, &self.address, self.timeout)),
+            Ok(Ok(0)) => return Err(closed(&self.address)),
+            Ok(read) => read.map_err(|error| lost(&self.address, error))?,
+        };
+        // TLS yields one record per read. An error recurs at the next call.
+        while let Some(Ok(read @ 1..)) = self.from.read_buf(&mut space).now_or_never() {
+            total += read;
+        }
+        Ok(total >= READ_BYTES / 2)
+    }
+
+    /// The next buffered `CopyBothResponse`, which comes first, or `CopyData`.
+    pub(super) fn next(&mut self) -> Result<Option<BytesMut>> {
+        while let [tag, a, b, c, d, ..] = self.buffer[..] {
+            let length = u32::from_be_bytes([a, b, c, d]).max(4) as usize;
+            if self.buffer.len() <= length {
+                break;
+            }
+            self.buffer.advance(5);
+            let body = self.buffer.split_to(length - 4);
+            match tag {
+                b'W' | b'd' => return Ok(Some(body)),
+                b'N' | b'S' => {}
+                b'E' => return Err(self.server_error(&body)),
+                _ => return Err(closed(&self.address)),
+            }
+        }
+        Ok(None)
+    }
+
+    fn server_error(&self, body: &[u8]) -> Error {
+        let body = String::from_utf8_lossy(body);
+        let field = |tag| body.split('\0').find_map(|field| field.strip_prefix(tag)).unwrap_or("");
+        let (code, message) = (field('C'), field('M'));
+        let error = match code {
+            "55006" => Error::new(ErrorKind::Locked, DOING).advice("stop the slot's other reader"),
+            _ => Error::new(kind_of(code), DOING),
+        };
+        error.subject(&self.address).detail(format!("{message} (SQLSTATE {code})"))
+    }
+
+    /// Logs out, and waits until the server has processed all feedback and released the slot.
+    pub(super) async fn close(mut self, mut feedback: Feedback) -> Result<()> {
+        feedback.send(b'X', &[]).await?;
+        // A reset means the same as the end of the stream.
+        drop(timeout(self.timeout, tokio::io::copy(&mut self.from, &mut tokio::io::sink())).await);
+        Ok(())
+    }
+}
+
+/// The sending half.
+pub(super) struct Feedback {
+    to: WriteHalf<Transport>,
+    address: String,
+    timeout: Duration,
+}
+
+impl Feedback {
+    /// Advances the slot to `lsn`, unless that is 0. With `ping`, requests a keepalive.
+    pub(super) async fn confirm(&mut self, lsn: i64, ping: bool) -> Result<()> {
+        let mut update = vec![b'r'];
+        for number in [lsn, lsn, lsn, Time(Clock::system().now()).micros()] {
+            update.put_i64(number);
+        }
+        update.put_u8(ping.into());
+        self.send(b'd', &update).await
+    }
+
+    async fn send(&mut self, tag: u8, body: &[u8]) -> Result<()> {
+        let length = u32::try_from(body.len() + 4).unwrap_or(u32::MAX).to_be_bytes();
+        let write = async {
+            self.to.write_all(&[&[tag][..], &length, body].concat()).await?;
+            self.to.flush().await
+        };
+        match timeout(self.timeout, write).await {
+            Ok(written) => written.map_err(|error| lost(&self.address, error)),
+            Err(_) => Err(timed_out(DOING, &self.address, self.timeout)),
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Turns replication events into messages with their positions.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use sendoff_core::store::TableColumn;
+use sendoff_core::time::Timestamp;
+use sendoff_core::{ErrorKind, Result};
+use tokio_postgres::Row;
+use tokio_postgres::types::Type;
+
+use super::connection::Changes;
+use super::logical::{Envelope, SOURCE};
+use super::pgoutput::{Event, parse};
+use super::project::{Column, Format, Projection};
+use super::queue::{Change, Position};
+use super::source::Source;
+use super::spill::{Payload, Record, Undecodable};
+use crate::postgres::wire::Time;
+
+pub(super) struct Decoder<'a> {
+    source: &'a Source,
+    table_id: i64,
+    /// The table and its partitions. Changes to other tables in the publication are ignored.
+    relations: Vec<u32>,
+    projections: HashMap<u32, Projection<'a>>,
+    /// Every change before this has been decoded.
+    pub(super) next: Position,
+    in_transaction: bool,
+    committed_at: Time,
+    age: Duration,
+    warned: bool,
+}
+
+impl<'a> Decoder<'a> {
+    pub(super) fn new(source: &'a Source, facts: &Row, lsn: i64) -> Self {
+        Self {
+            source,
+            table_id: facts.try_get("table_id").unwrap_or(0),
+            relations: facts.get("relations"),
+            projections: HashMap::new(),
+            next: Position::first(lsn),
+            in_transaction: false,
+            committed_at: Time(Timestamp::MAX),
+            age: Duration::ZERO,
+            warned: false,
+        }
+    }
+
+    /// Decodes everything received so far.
+    pub(super) async fn decode(&mut self, from: &mut Changes) -> Result<Vec<Change>> {
+        let mut changes = Vec::new();
+        while let Some(data) = from.next()? {
+            match parse(&data) {
+                None => {
+                    return Err(self
+                        .source
+                        .error(ErrorKind::Corrupt, "malformed pgoutput message"));
+                }
+                Some(Event::Relation { id, columns }) if self.relations.contains(&id) => {
+                    let current = self.source.columns(self.table_id).await?;
+                    let columns =
+                        columns.iter().map(|column| describe(*column, &current)).collect();
+                    let Source { layout, reader, .. } = self.source;
+                    self.projections.insert(id, Projection::new(layout, reader, columns));
+                }
+                Some(event) => changes.extend(self.apply(event)),
+            }
+        }
+        Ok(changes)
+    }
+
+    fn apply(&mut self, event: Event<'_>) -> Option<Change> {
+        let wanted = self.source.options.prefix.as_deref().map(str::as_bytes);
+        match event {
+            Event::Keepalive { lsn } if !self.in_transaction => {
+                self.next = self.next.max(Position::first(lsn));
+            }
+            Event::Begin { commit_lsn, committed_at, sent_at } => {
+                (self.next, self.in_transaction) = (Position::first(commit_lsn), true);
+                self.committed_at = Time::from_micros(committed_at);
+                self.age = Duration::from_micros(
+                    sent_at.saturating_sub(committed_at).try_into().unwrap_or(0),
+                );
+            }
+            Event::Commit { end_lsn } => {
+                (self.next, self.in_transaction) = (Position::first(end_lsn), false)
+            }
+            Event::Insert { relation, values } => {
+                let projection = self.projections.get(&relation);
+                return self
+                    .count(projection.map(|table| table.read(&values, || self.default_id())));
+            }
+            Event::Message { transactional: true, prefix, content } => {
+                return self
+                    .count((Some(prefix) == wanted).then(|| logical(content, self.default_id())));
+            }
+            Event::Message { prefix, .. } if Some(prefix) == wanted && !self.warned => {
+                self.warned = true;
+                tracing::warn!(
+                    event = "wal_message_ignored",
+                    "ignoring non-transactional messages; pass true to pg_logical_emit_message"
+                );
+            }
+            _ => {}
+        }
+        None
+    }
+
+    /// Ignored changes count too, so that positions do not depend on the settings.
+    fn count(&mut self, payload: Option<Payload>) -> Option<Change> {
+        let position = self.next;
+        self.next.ordinal += 1;
+        let record = Record { payload: payload?, committed_at: self.committed_at, outcome: None };
+        Some(Change { position, age: self.age, record })
+    }
+
+    /// Stays the same on replay. The time tells clusters and timelines apart.
+    fn default_id(&self) -> String {
+        format!("{:x}-{:x}-{}", self.committed_at.micros(), self.next.lsn, self.next.ordinal)
+    }
+}
+
+/// The catalog's description of a column, unless it has changed since the row was written.
+fn describe((name, type_id): (&str, u32), current: &[Column]) -> Column {
+    let same =
+        current.iter().find(|column| column.definition.name == name && column.type_id == type_id);
+    same.cloned().unwrap_or_else(|| {
+        let mut definition = TableColumn::default();
+        definition.name = name.to_owned();
+        definition.type_name = Type::from_oid(type_id).unwrap_or(Type::TEXT).name().to_owned();
+        (definition.type_modifier, definition.nullable) = (-1, true);
+        Column { format: Format::of(&definition.type_name), definition, type_id }
+    })
+}
+
+fn logical(content: &[u8], id: String) -> Payload {
+    let envelope = Envelope::parse(content);
+    let message = match &envelope {
+        Some(envelope) => envelope.message(&id),
+        None => Err("the content does not start with a JSON object".to_owned()),
+    };
+    Payload::new(message, |reason| {
+        let field = |name| envelope.as_ref()?.text(name).ok()?;
+        Undecodable::new(
+            reason,
+            SOURCE,
+            (field("id"), id),
+            field("key"),
+            Bytes::copy_from_slice(content),
+        )
+    })
+}

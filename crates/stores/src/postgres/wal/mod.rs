@@ -1,0 +1,32 @@
+//! Relays an external table from logical replication. The ADR on WAL mode explains the design.
+//!
+//! ```text
+//! connection ─► pgoutput ─► decode ─► queue ◄─ fetch, settle ─► store ◄─► relay
+//!     ▲                                 │                         ▲
+//!     └──── confirmed LSN ──────── checkpoint ─► spill ─► outbox ─┘
+//! ```
+//!
+//! `session` runs this while `lease` holds the slot. `setup`, `checks` and `slots` serve operators.
+
+mod admin;
+mod checkpoint;
+mod checks;
+mod connection;
+mod decode;
+mod lease;
+mod logical;
+mod options;
+mod pgoutput;
+mod project;
+mod queue;
+mod session;
+mod setup;
+mod shared;
+pub(super) mod slots;
+mod snapshot;
+mod source;
+mod spill;
+mod store;
+
+pub use options::{WalDrop, WalInit, WalOptions};
+pub use store::WalStore;

@@ -1,0 +1,104 @@
+//! Reads the slot into the queue. After any failure, a new session starts from the last checkpoint.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sendoff_core::relay::Backoff;
+use sendoff_core::store::{RelayId, Stall};
+use sendoff_core::{ErrorKind, Result};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::checkpoint::Writer;
+use super::connection::{Changes, Connection, DOING, lsn_text};
+use super::decode::Decoder;
+use super::queue::Position;
+use super::shared::Shared;
+use crate::postgres::sql::wal as sql;
+
+const BACKOFF: Backoff = Backoff { first: Duration::from_millis(50), max: Duration::from_secs(1) };
+
+/// The server sends each change separately. With this many queued, latency no longer depends on
+/// reading at once, so changes are gathered for [`LINGER`].
+const LINGER_ROWS: usize = 256;
+const LINGER: Duration = Duration::from_millis(1);
+
+/// Runs sessions until `stop`.
+pub(super) async fn run(shared: Arc<Shared>, relay: RelayId, stop: CancellationToken) {
+    let mut failures = 0_u32;
+    while let Err(error) = Box::pin(session(&shared, &relay, &stop)).await {
+        shared.queue().clear();
+        failures = if shared.failure.borrow().is_some() { failures.saturating_add(1) } else { 1 };
+        if shared.set_failure(Some(Stall::from(&error))) {
+            tracing::error!(
+                event = "wal_failed", slot = shared.source.options.slot, kind = error.kind().as_str(), %error,
+                "cannot read the replication slot"
+            );
+        }
+        if stop.run_until_cancelled(sleep(BACKOFF.wait_with_jitter(failures))).await.is_none() {
+            return;
+        }
+    }
+}
+
+async fn session(shared: &Shared, relay: &RelayId, stop: &CancellationToken) -> Result<()> {
+    let source = &shared.source;
+    let (slot, relay) = (&source.options.slot, relay.as_str());
+    match source.writes.read(DOING, sql::END_SENDER, &[slot, &relay]).await {
+        // Another role's sender ends at its own timeout.
+        Err(error) if error.kind() != ErrorKind::Denied => return Err(error),
+        _ => {}
+    }
+    let facts = source.verify().await?;
+    let connection = Connection::open(&source.outbox.connector).await?;
+    let (pid, server) = (connection.pid, connection.server.clone());
+    let saved = source.writes.read(DOING, sql::BEGIN_SESSION, &[slot, &relay, &pid]).await?.pop();
+    let saved =
+        saved.ok_or_else(|| source.error(ErrorKind::Conflict, "another relay owns the slot"))?;
+    let (mut changes, feedback) = connection.start(&source.options, saved.get(1)).await?;
+    // Only now can nobody else move the slot.
+    let lsn = source.intact().await?.confirmed_lsn;
+    let positions: Vec<i64> = saved.get(2);
+    let positions =
+        positions.as_chunks().0.iter().map(|&[lsn, ordinal]| Position { lsn, ordinal }).collect();
+    shared.queue().resume(lsn, positions);
+    let wal_end = source.wal_end().await?;
+    let mut writer = Writer { shared, feedback, revision: saved.get(0), server, wal_end };
+    writer.read_keys().await?;
+    tracing::info!(
+        event = "wal_started",
+        slot,
+        lsn = lsn_text(lsn),
+        "reading the replication slot"
+    );
+    tokio::select! {
+        stopped = writer.run(stop) => stopped?,
+        failed = read(shared, Decoder::new(source, &facts, lsn), &mut changes) => match failed? {},
+    }
+    changes.close(writer.feedback).await
+}
+
+async fn read(shared: &Shared, mut decoder: Decoder<'_>, from: &mut Changes) -> Result<Infallible> {
+    let mut is_behind = false;
+    loop {
+        let changes = decoder.decode(from).await?;
+        let found = !changes.is_empty();
+        if shared.queue().push(changes, decoder.next) {
+            shared.spill.notify_one();
+        }
+        if found {
+            shared.news.notify_one();
+        }
+        if is_behind {
+            // Lets the writer run, which shares this task.
+            tokio::task::yield_now().await;
+        } else if shared.queue().len() >= LINGER_ROWS {
+            sleep(LINGER).await;
+        }
+        while shared.queue().is_full() {
+            shared.space.notified().await;
+        }
+        is_behind = from.receive().await?;
+    }
+}

@@ -1,0 +1,239 @@
+//! Creates, adopts and drops a slot and its publication.
+
+use sendoff_core::store::doctor::Limits;
+use sendoff_core::store::{Finding, OutboxAdmin, SchemaState};
+use sendoff_core::{Error, ErrorKind, Result};
+use tokio_postgres::Row;
+
+use super::checks::{failure, needs};
+use super::connection::Connection;
+use super::decode::Decoder;
+use super::options::{WalDrop, WalInit, WalOptions};
+use super::slots::Registration;
+use super::snapshot;
+use super::source::Source;
+use super::store::WalStore;
+use crate::postgres::error::from_driver;
+use crate::postgres::sql::COMMIT;
+use crate::postgres::sql::wal::{self as sql, Change};
+
+const DOING: &str = "setting up the replication slot";
+const DROPPING: &str = "dropping the replication slot";
+
+impl WalStore {
+    /// Migrates the outbox, and creates the publication and slot or adopts existing ones. It is
+    /// safe to repeat. Creating a slot waits for open transactions.
+    ///
+    /// The setup is complete unless a finding is a [failure](sendoff_core::store::Grade::Failure),
+    /// which says what an administrator has to do.
+    ///
+    /// # Errors
+    /// Database errors, or [`ErrorKind::Invalid`] if an existing slot cannot be adopted.
+    pub async fn init(&self, init: WalInit) -> Result<Vec<Finding>> {
+        let (source, limits) = (&self.shared.source, Limits::default());
+        let facts = source.facts().await?;
+        let mut findings = source.prerequisites(&facts).await?;
+        if failure(&findings).is_none()
+            && source.outbox.schema().await?.state == SchemaState::Missing
+        {
+            match source.outbox.migrate().await {
+                Err(error)
+                    if error.kind() == ErrorKind::Denied && !facts.get::<_, bool>("creates") =>
+                {
+                    let change =
+                        Change::Create { role: facts.get("role"), database: facts.get("database") };
+                    findings.push(needs(
+                        "wal-privileges",
+                        "cannot migrate Sendoff's schema",
+                        &change,
+                    ));
+                }
+                migrated => drop(migrated?),
+            }
+        }
+        if failure(&findings).is_some() {
+            return Ok(findings);
+        }
+        let slot = source.registration().await?;
+        let gap = slot.as_ref().and_then(|slot| slot.status.gap.as_ref());
+        let mut notes = Vec::new();
+        if source.conflicts(&facts, slot.as_ref()).await?.is_empty()
+            && (gap.is_none() || init.accept_gap)
+        {
+            if gap.is_some() || !slot.as_ref().is_some_and(|slot| slot.is_complete) {
+                notes.extend(Box::pin(source.set_up(&facts, slot.as_ref(), init.snapshot)).await?);
+            } else if init.snapshot {
+                let found = "the slot was set up earlier, so no rows were copied now";
+                notes.push(Finding::warning(
+                    "wal-snapshot",
+                    found,
+                    "to copy them, drop the slot first",
+                ));
+            }
+            notes.extend(
+                gap.map(|gap| Finding::warning("wal-gap", gap, "send them again if needed")),
+            );
+            source.enable_failover().await?;
+        }
+        Ok([source.examine(&limits).await?, notes].concat())
+    }
+
+    /// Undoes [`init`](Self::init), except for the outbox. Returns whether the slot was set up.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Locked`] if the slot is being read, [`ErrorKind::Invalid`] if messages would be
+    /// lost, or a database error.
+    pub async fn drop_slot(&self, how: WalDrop) -> Result<bool> {
+        let source = &self.shared.source;
+        let Some(slot) = source.registration().await? else { return Ok(false) };
+        let (name, facts) = (&slot.status.slot, source.facts().await?);
+        if slot.status.active {
+            let error =
+                Error::new(ErrorKind::Locked, DROPPING).detail(format!("slot {name} is in use"));
+            return Err(error.advice("stop its readers first"));
+        }
+        if how != WalDrop::KeepSlot && facts.get("readable") {
+            let may_lose = how == WalDrop::IfDrained
+                && slot.is_complete
+                && !facts.get::<_, bool>("invalidated");
+            if may_lose && (slot.status.gap.is_some() || Box::pin(source.has_unread(&slot)).await?)
+            {
+                return Err(Error::invalid(
+                    DROPPING,
+                    format!("slot {name} may have unpublished messages"),
+                )
+                .advice(
+                    "run `sendoff relay --mode wal --once` first, or pass --force to lose them",
+                ));
+            }
+            source.outbox.read(DROPPING, sql::DROP_SLOT, &[name]).await?;
+        }
+        let users = super::slots::registered(&source.outbox.admin).await?;
+        if how != WalDrop::KeepSlot
+            && slot.owns_publication
+            && facts.get::<_, Option<i64>>("publication_id") == Some(slot.publication_id)
+            && users.iter().filter(|user| user.publication_id == slot.publication_id).count() == 1
+        {
+            source.apply(DROPPING, &Change::Unpublish { publication: &slot.publication }).await?;
+        }
+        source.outbox.read(DROPPING, sql::UNREGISTER, &[name]).await?;
+        Ok(true)
+    }
+}
+
+impl Source {
+    async fn apply(&self, operation: &'static str, change: &Change<'_>) -> Result<()> {
+        let pool = &self.outbox.admin;
+        pool.bounded(operation, async {
+            pool.checkout(operation).await?.command(&change.sql()).await
+        })
+        .await
+    }
+
+    async fn command(&self, connection: &Connection, command: &str) -> Result<()> {
+        let failed = |error| from_driver(DOING, self.outbox.connector.address(), error);
+        self.outbox
+            .admin
+            .bounded(DOING, async {
+                connection.client.batch_execute(command).await.map_err(failed)
+            })
+            .await
+    }
+
+    async fn set_up(
+        &self,
+        facts: &Row,
+        earlier: Option<&Registration>,
+        copies: bool,
+    ) -> Result<Option<Finding>> {
+        let WalOptions { slot, publication, .. } = &self.options;
+        let (table_id, publication_id): (i64, Option<i64>) =
+            (facts.get("table_id"), facts.get("publication_id"));
+        // A slot cannot decode WAL from a time when its publication did not exist.
+        let is_usable = publication_id.is_some()
+            && !facts.get::<_, bool>("invalidated")
+            && earlier.is_none_or(|earlier| {
+                earlier.is_complete && Some(earlier.publication_id) == publication_id
+            });
+        let exists: bool = facts.get("has_slot");
+        let (is_new, publishes) = (!exists || !is_usable, publication_id.is_none());
+        if exists && is_new && earlier.is_none() {
+            return Err(Error::invalid(
+                DOING,
+                format!(
+                    "slot {slot} exists, but is invalidated or has no publication {publication}"
+                ),
+            )
+            .advice("name its publication with --publication, or choose another --slot"));
+        }
+        if copies && !is_new {
+            return Err(Error::invalid(
+                DOING,
+                format!("slot {slot} exists, and a snapshot needs a new slot"),
+            )
+            .advice("omit --snapshot, or drop the slot first"));
+        }
+        let connection = Connection::open(&self.outbox.connector).await?;
+        if exists && is_new {
+            self.outbox.read(DOING, sql::DROP_SLOT, &[slot]).await?;
+        }
+        if publishes {
+            self.apply(DOING, &Change::Publish { publication, table: facts.get("name") }).await?;
+        }
+        let registration =
+            [slot as _, publication as _, &publishes as _, &table_id as _, &is_new as _];
+        if is_new {
+            // Recorded first, so that an interrupted setup is reported and can start again.
+            self.outbox.read(DOING, sql::REGISTER, &registration).await?;
+            for command in sql::create_slot(slot, facts.get("has_failover")) {
+                self.command(&connection, &command).await?;
+            }
+        }
+        let mut checkout = self.outbox.admin.checkout(DOING).await?;
+        checkout.command(&checkout.begin()).await?;
+        let mut copied = None;
+        if copies {
+            let rows = snapshot::copy(self, table_id, &connection.client, &mut checkout).await?;
+            copied = Some(Finding::ok(
+                "wal-snapshot",
+                format!("existing rows copied to the outbox: {rows}"),
+            ));
+        }
+        if !is_new {
+            checkout.query_in_transaction(sql::REGISTER, &registration).await?;
+        }
+        checkout.query_in_transaction(sql::COMPLETE, &[slot, &is_new]).await?;
+        checkout.command(COMMIT).await?;
+        checkout.keep();
+        Ok(copied)
+    }
+
+    /// Makes an adopted slot a failover slot, if nothing is reading it.
+    async fn enable_failover(&self) -> Result<()> {
+        let facts = self.facts().await?;
+        if ["has_failover", "failover", "active"].map(|name| facts.get::<_, bool>(name))
+            == [true, false, false]
+        {
+            let connection = Connection::open(&self.outbox.connector).await?;
+            self.command(&connection, &sql::enable_failover(&self.options.slot)).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads up to the first message or the end of the WAL, without advancing the slot.
+    async fn has_unread(&self, slot: &Registration) -> Result<bool> {
+        let (facts, end) = (self.verify().await?, self.wal_end().await?);
+        let connection = Connection::open(&self.outbox.connector).await?;
+        let (mut changes, mut feedback) =
+            connection.start(&self.options, slot.confirmed_lsn).await?;
+        let mut decoder = Decoder::new(self, &facts, slot.confirmed_lsn);
+        loop {
+            let found = !decoder.decode(&mut changes).await?.is_empty();
+            if found || decoder.next.lsn >= end {
+                return changes.close(feedback).await.map(|()| found);
+            }
+            feedback.confirm(0, false).await?;
+            changes.receive().await?;
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The table and slot that a WAL store reads, and the catalog queries about them.
+
+use sendoff_core::store::{ReadRow, SlotStatus, TableColumn};
+use sendoff_core::{Error, ErrorKind, Result};
+use tokio_postgres::Row;
+
+use super::connection::DOING;
+use super::options::WalOptions;
+use super::project::{Column, Format};
+use super::slots::{self, Registration};
+use crate::external::layout::{Layout, quoted};
+use crate::postgres::PostgresStore;
+use crate::postgres::pool::Pool;
+use crate::postgres::session::Use;
+use crate::postgres::sql::wal as sql;
+
+#[derive(Debug)]
+pub(super) struct Source {
+    pub(super) outbox: PostgresStore,
+    pub(super) layout: Layout,
+    pub(super) reader: Box<dyn ReadRow>,
+    pub(super) options: WalOptions,
+    /// For checkpoints.
+    pub(super) writes: Pool,
+    /// Has the user's search path, to find the table.
+    catalog: Pool,
+}
+
+impl Source {
+    pub(super) fn new(
+        outbox: PostgresStore,
+        layout: Layout,
+        reader: Box<dyn ReadRow>,
+        options: WalOptions,
+    ) -> Self {
+        let writes = Pool::new(&outbox.connector, Use::Relay, 1);
+        let catalog = Pool::new(&outbox.connector, Use::Foreign, 1);
+        Self { outbox, layout, reader, options, writes, catalog }
+    }
+
+    pub(super) fn error(&self, kind: ErrorKind, detail: impl Into<String>) -> Error {
+        Error::new(kind, DOING).subject(self.outbox.connector.address()).detail(detail)
+    }
+
+    pub(super) fn gap(&self, gap: String) -> Error {
+        self.error(ErrorKind::SchemaMissing, gap).advice(SlotStatus::GAP_ADVICE)
+    }
+
+    /// The row of [`sql::FACTS`].
+    pub(super) async fn facts(&self) -> Result<Row> {
+        let (table, WalOptions { publication, slot, .. }) =
+            (quoted(self.layout.table()), &self.options);
+        let mut rows = self.catalog.read(DOING, sql::FACTS, &[&table, publication, slot]).await?;
+        rows.pop().ok_or_else(|| self.error(ErrorKind::Unexpected, "the catalog returned no row"))
+    }
+
+    pub(super) async fn columns(&self, table_id: i64) -> Result<Vec<Column>> {
+        let column = |row: &Row| {
+            let mut definition = TableColumn::default();
+            definition.name = row.get(0);
+            definition.type_name = row.get(1);
+            definition.type_modifier = row.get(2);
+            definition.nullable = row.get(3);
+            definition.default = row.get(4);
+            definition.labels = row.get(5);
+            let format = Format::of(row.get::<_, &str>(7).trim_end_matches("out"));
+            Column { definition, type_id: row.get(6), format }
+        };
+        Ok(self.catalog.read(DOING, sql::COLUMNS, &[&table_id]).await?.iter().map(column).collect())
+    }
+
+    pub(super) async fn registration(&self) -> Result<Option<Registration>> {
+        // This pool rejects a standby, where the slot would seem to be missing.
+        let all = slots::registered(&self.outbox.leases).await?;
+        Ok(all.into_iter().find(|slot| slot.status.slot == self.options.slot))
+    }
+
+    /// The slot's registration, if reading it misses nothing.
+    pub(super) async fn intact(&self) -> Result<Registration> {
+        let missing = |detail| self.error(ErrorKind::SchemaMissing, detail);
+        match self.registration().await?.filter(|slot| slot.is_complete) {
+            None => {
+                Err(missing(format!("slot {} is not set up", self.options.slot))
+                    .advice(slots::INIT))
+            }
+            Some(slot) => match &slot.status.gap {
+                Some(gap) => Err(self.gap(gap.clone())),
+                None => Ok(slot),
+            },
+        }
+    }
+
+    pub(super) async fn wal_end(&self) -> Result<i64> {
+        Ok(self.catalog.read(DOING, sql::WAL_END, &[]).await?.first().map_or(0, |row| row.get(0)))
+    }
+}

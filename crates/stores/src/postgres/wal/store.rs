@@ -1,0 +1,262 @@
+//! The relay's view: the outbox, plus one lane that is served from memory.
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use sendoff_core::store::{
+    Backlog, LaneLook, LeaseGrant, LeaseRequest, Look, OutboxStore, ProgressCheck, ReadRow,
+    Reading, RelayId, Settled, Sight, SlotStatus, Stall, Tend, Tended, Verdict,
+};
+use sendoff_core::{Error, ErrorKind, Message, PublishError, Result};
+use tokio::sync::Mutex;
+
+use super::lease::{Owner, lease};
+use super::options::WalOptions;
+use super::queue::{FIRST_SEQ, LANE};
+use super::shared::Shared;
+use super::source::Source;
+use crate::Layout;
+use crate::postgres::PostgresStore;
+
+/// Feeds a [`Relay`](sendoff_core::Relay) the inserts into an external table, in commit order, from
+/// PostgreSQL's logical replication. It never changes that table.
+///
+/// Messages that fail or have to wait move to Sendoff's outbox, which the same relay polls. Of
+/// several relays, one reads the slot and all share the outbox.
+///
+/// ```no_run
+/// use std::sync::Arc;
+/// use sendoff_core::{Relay, store::MessageRows};
+/// use sendoff_stores::postgres::{PostgresStore, WalOptions, WalStore};
+/// use sendoff_stores::{Layout, Mapping};
+/// # async fn example(outbox: PostgresStore) -> sendoff_core::Result<()> {
+/// # let publisher = Arc::new(sendoff_core::memory::MemoryPublisher::new());
+/// let layout = Layout::mapped("debezium", Mapping::debezium())?;
+/// let store = WalStore::new(outbox, &layout, MessageRows::of_source("shop"), WalOptions::default())?;
+/// store.verify().await?; // after `init`, or `sendoff wal init`
+/// Relay::builder(Arc::new(store), publisher).build()?.run(std::future::pending()).await;
+/// # Ok(()) }
+/// ```
+pub struct WalStore {
+    pub(super) shared: Arc<Shared>,
+    owner: Mutex<Option<Owner>>,
+    /// The outbox's notifications. As a stream, its wait survives each wake-up from the slot.
+    notifications: Mutex<BoxStream<'static, ()>>,
+}
+
+impl fmt::Debug for WalStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WalStore")
+            .field("address", &self.address())
+            .field("options", self.options())
+            .finish_non_exhaustive()
+    }
+}
+
+impl WalStore {
+    /// Creates a store for a table in the outbox's database. Connects on first use.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Invalid`] if the slot or publication name is invalid.
+    pub fn new(
+        outbox: PostgresStore,
+        layout: &Layout,
+        rows: impl ReadRow,
+        options: WalOptions,
+    ) -> Result<Self> {
+        options.check()?;
+        let shared =
+            Arc::new(Shared::new(Source::new(outbox, layout.clone(), Box::new(rows), options)));
+        let notifications = stream::unfold(Arc::clone(&shared), |shared| async {
+            if shared.source.outbox.news().await.is_err() {
+                // Polling covers lost notifications, and fetches report an outage.
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            Some(((), shared))
+        });
+        Ok(Self {
+            shared,
+            owner: Mutex::default(),
+            notifications: Mutex::new(notifications.boxed()),
+        })
+    }
+
+    /// The outbox, for pauses, retention and the rest of its admin API.
+    #[must_use]
+    pub fn outbox(&self) -> &PostgresStore {
+        &self.shared.source.outbox
+    }
+
+    /// The options it was created with.
+    #[must_use]
+    pub fn options(&self) -> &WalOptions {
+        &self.shared.source.options
+    }
+
+    /// Waits until this store's relay finds that messages may be missing, as after the loss of the
+    /// slot. The relay then reports a stall and publishes only from the outbox.
+    pub async fn gap(&self) -> Error {
+        let mut failure = self.shared.failure.subscribe();
+        loop {
+            let has_failed = failure.borrow_and_update().is_some();
+            if has_failed
+                && let Ok(Some(slot)) = self.shared.source.registration().await
+                && let Some(gap) = slot.status.gap
+            {
+                return self.shared.source.gap(gap);
+            }
+            // The timeout repeats a check that failed.
+            let _ = tokio::time::timeout(Duration::from_secs(10), failure.changed()).await;
+        }
+    }
+
+    async fn look_in_outbox(&self, look: &Look) -> Result<Sight> {
+        let changed = &self.shared.outbox_changed;
+        // A wake-up from the slot must not wait for the database. Regular polls are no glances.
+        if look.glance && look.reading == Reading::Lanes && !changed.swap(false, Relaxed) {
+            return Ok(Sight::default());
+        }
+        let mut look = look.clone();
+        look.lanes.retain(|lane| lane.lane != LANE);
+        look.known.retain(|seq| *seq < FIRST_SEQ);
+        if look.lanes.is_empty() {
+            return Ok(Sight::default());
+        }
+        if !self.shared.queue().is_empty() {
+            // Leave room for the slot's messages.
+            (look.rows_max, look.bytes_max) =
+                (look.rows_max.div_ceil(2), look.bytes_max.div_ceil(2));
+        }
+        let sight = self.outbox().look(&look).await;
+        let is_quiet = sight.as_ref().is_ok_and(|sight| sight.rows.is_empty() && !sight.truncated);
+        changed.fetch_or(!is_quiet || !look.known.is_empty(), Relaxed);
+        sight
+    }
+
+    /// Records the results of the slot's messages, and returns the others. A failure is stored by
+    /// a later checkpoint, and the slot waits for that.
+    fn settle_queued(&self, verdicts: &[Verdict]) -> Vec<Verdict> {
+        let (mut queue, mut others) = (self.shared.queue(), Vec::new());
+        for verdict in verdicts {
+            if verdict.lane != LANE {
+                others.push(verdict.clone());
+            } else if queue.settle(verdict.seq, &verdict.outcome) {
+                self.shared.spill.notify_one();
+            }
+        }
+        self.shared.space.notify_one();
+        others
+    }
+}
+
+#[async_trait]
+impl OutboxStore for WalStore {
+    fn address(&self) -> &str {
+        self.outbox().address()
+    }
+
+    async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {
+        let grant = lease(&self.shared, &mut *self.owner.lock().await, request).await;
+        self.shared.outbox_changed.store(true, Relaxed);
+        grant
+    }
+
+    async fn look(&self, look: &Look) -> Result<Sight> {
+        let mut sight = self.look_in_outbox(look).await?;
+        sight.whole.push(LANE);
+        // Only head fetches read the queue. They never overlap, so `known` has every earlier offer.
+        let Some(lane) = look.lanes.iter().find(|lane| lane.lane == LANE && !look.background)
+        else {
+            return Ok(sight);
+        };
+        let mut known = look.known.clone();
+        known.sort_unstable();
+        let bytes: usize = sight.rows.iter().map(|row| row.content.size_bytes()).sum();
+        let is_capped = lane.after == i64::MAX;
+        // Half, so that a slow key does not keep the outbox's rows out of the window.
+        let rows_max =
+            if is_capped { 0 } else { look.rows_max.saturating_sub(sight.rows.len()).div_ceil(2) };
+        let (rows, more) =
+            self.shared.queue().offer(&known, rows_max, look.bytes_max.saturating_sub(bytes));
+        if more && !is_capped {
+            self.shared.news.notify_one();
+        }
+        sight.rows.extend(rows);
+        Ok(sight)
+    }
+
+    async fn is_idle(&self, lanes: &[LaneLook], within: Duration) -> Result<bool> {
+        let lanes: Vec<_> = lanes.iter().filter(|lane| lane.lane != LANE).copied().collect();
+        Ok(self.outbox().is_idle(&lanes, within).await? && self.shared.queue().is_empty())
+    }
+
+    async fn settle(&self, relay: &RelayId, verdicts: &[Verdict]) -> Result<Settled> {
+        self.try_settle(relay, verdicts, self.outbox().connector.options().answer_timeout).await
+    }
+
+    async fn try_settle(
+        &self,
+        relay: &RelayId,
+        verdicts: &[Verdict],
+        lock_wait: Duration,
+    ) -> Result<Settled> {
+        self.outbox().try_settle(relay, &self.settle_queued(verdicts), lock_wait).await
+    }
+
+    async fn check_progress(&self) -> Result<ProgressCheck> {
+        let mut check = self.outbox().check_progress().await?;
+        let (queued, age) = self.shared.queue().backlog();
+        let failure = self.shared.failure.borrow().clone();
+        if check.fault.is_none() {
+            check.fault = match self.shared.source.intact().await {
+                Ok(_) => failure.clone().filter(|stall| stall.cause.is_permanent()),
+                Err(error) if error.kind() == ErrorKind::SchemaMissing => Some(Stall::from(&error)),
+                Err(error) => return Err(error),
+            };
+        }
+        if queued > 0 || failure.is_some() {
+            (check.has_due, check.oldest_due) = (Some(true), check.oldest_due.max(age));
+        }
+        check.hint = failure.or(check.hint);
+        Ok(check)
+    }
+
+    async fn backlog(&self, count_max: u32) -> Result<Backlog> {
+        let backlog = self.outbox().backlog(count_max).await?;
+        let (queued, age) = self.shared.queue().backlog();
+        Ok(Backlog {
+            due: backlog.due + queued,
+            oldest_due: backlog.oldest_due.max(age),
+            ..backlog
+        })
+    }
+
+    async fn replication_slots(&self) -> Result<Vec<SlotStatus>> {
+        self.outbox().replication_slots().await
+    }
+
+    async fn news(&self) -> Result<()> {
+        let mut notifications = self.notifications.lock().await;
+        tokio::select! {
+            () = self.shared.news.notified() => {}
+            _ = notifications.next() => self.shared.outbox_changed.store(true, Relaxed),
+        }
+        Ok(())
+    }
+
+    async fn sweep(&self, rows_max: u32) -> Result<u64> {
+        self.outbox().sweep(rows_max).await
+    }
+
+    async fn tend(&self, tend: &Tend) -> Result<Tended> {
+        self.outbox().tend(tend).await
+    }
+
+    async fn attend(&self, message: &Message) -> Result<(), PublishError> {
+        self.outbox().attend(message).await
+    }
+}
