@@ -43,6 +43,7 @@ struct Notes {
 pub(super) struct Deaths {
     name: ConsumerName,
     store: Arc<dyn ConsumerStore>,
+    is_enabled: bool,
     most: u32,
     /// So many handlers at once. One who was there when the process died has all places to himself.
     places: Arc<Semaphore>,
@@ -67,6 +68,7 @@ impl Deaths {
         Self {
             name: parts.name.clone(),
             store: Arc::clone(&parts.store),
+            is_enabled: parts.counts_crashes,
             most: parts.settings.deaths_max,
             places: Arc::new(Semaphore::new(parts.settings.in_flight_max)),
             in_flight_max,
@@ -85,7 +87,7 @@ impl Deaths {
             Position::Aside(n) => (format!("{NOTE}.requeued.{n}"), 2),
             Position::Broker(_) => (of_message(work), self.most),
         };
-        if !work.suspect {
+        if !(work.suspect && self.is_enabled) {
             return Ok(Before::Begin(Begun { _place: self.places(1).await, notes: None }));
         }
         self.take_back().await?;

@@ -59,6 +59,7 @@ pub(crate) struct Parts {
     settings: ConsumerSettings,
     clock: Clock,
     ready: ConsumerReadiness,
+    counts_crashes: bool,
 }
 
 impl fmt::Debug for Consumer {
@@ -92,8 +93,16 @@ impl Consumer {
                 settings,
                 clock: Clock::system(),
                 ready: ConsumerReadiness::default(),
+                counts_crashes: true,
             },
         })
+    }
+
+    /// Turns off [`ConsumerSettings::deaths_max`], which costs two commits per redelivered message.
+    /// For steps that batch their commits and that no message can crash.
+    pub fn without_crash_counting(mut self) -> Self {
+        self.parts.counts_crashes = false;
+        self
     }
 
     /// A handle for checking readiness while the consumer runs.

@@ -64,7 +64,7 @@ pub(super) async fn run(configuration: &Configuration, tenant: &str, form: Form)
         &json!({ "event": "started", "from": from, "consumer": name.as_str() }),
         &format!("consuming acknowledgements from {from}"),
     )?;
-    let tally = consumer.run(stop.asked()).await?;
+    let tally = consumer.without_crash_counting().run(stop.asked()).await?;
     let transactions = step.batcher.transactions();
     form.answer(
         &json!({
