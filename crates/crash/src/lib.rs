@@ -9,7 +9,7 @@
 //! lost, what arrived without a commit, what overtook its key, and which duplicates no fault
 //! explains.
 //!
-//! [`chain`] is another run: from an outbox through NATS and an inbox to a file, with everything killed.
+//! [`chain`] is another run: from an outbox through a broker and an inbox to a file, with everything killed.
 //!
 //! Read it from the top down: [`run`] is the whole run, [`round`] one round, [`ledger`] the
 //! comparison, [`ground`] the database and the broker, [`writers`] the business, [`relays`] the

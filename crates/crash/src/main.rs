@@ -13,7 +13,7 @@ use sendoff_crash::run::{Settings, run};
 /// Kills relays, databases and brokers at random points while orders are placed, and compares what
 /// committed with what arrived.
 ///
-/// Starts a PostgreSQL and a NATS server of its own. Ends with 0 when the promise was kept, with 1
+/// Starts a PostgreSQL and a broker of its own. Ends with 0 when the promise was kept, with 1
 /// when it was not, and with 2 when the run could not go on.
 #[derive(Debug, Parser)]
 #[command(name = "sendoff-crash", args_conflicts_with_subcommands = true)]
@@ -32,7 +32,7 @@ enum Role {
     /// A relay process, as the harness starts it.
     #[command(hide = true)]
     Relay(RelayArguments),
-    /// The whole chain: outbox, NATS, inbox, outbox, file, and money that has to be conserved
+    /// The whole chain: outbox, broker, inbox, outbox, file, and money that has to be conserved
     Chain(ChainSettings),
     /// A relay of the chain, as the harness starts it.
     #[command(hide = true)]

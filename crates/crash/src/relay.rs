@@ -1,17 +1,15 @@
 //! The relay process: the library as a user would put it together, and the wrappers that mark.
 
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff::file::FilePublisher;
-use sendoff::nats::{NatsOptions, NatsPublisher};
 use sendoff::postgres::{PostgresOptions, PostgresStore};
 use sendoff::relay::{Backoff, Hold, RelaySettings, RowLockRelay, RowLockSettings, Tally};
 use sendoff::sqlite::{SqliteOptions, SqliteStore};
 use sendoff::store::{ClaimStore, OutboxStore};
-use sendoff::{Publisher, Relay};
+use sendoff::{Relay, Target};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::failed;
@@ -48,7 +46,7 @@ pub struct RelayArguments {
     /// `postgres://...` or `sqlite:PATH`.
     #[arg(long)]
     pub store: String,
-    /// `nats://.../STREAM` or `file:PATH`.
+    /// The target's URL.
     #[arg(long)]
     pub to: String,
     /// Where to write marks: a file that is not there.
@@ -88,7 +86,7 @@ pub async fn run(arguments: RelayArguments) -> io::Result<Tally> {
     let lease = Duration::from_millis(arguments.lease_ms);
     let publish_timeout = lease.mul_f64(0.6);
     let publisher = Arc::new(WatchedPublisher::new(
-        open_publisher(&arguments.to)?,
+        Target::parse(&arguments.to).map_err(|error| failed("opening the publisher", error))?,
         marks.clone(),
         Trouble {
             fails_one_in: arguments.fails_one_in,
@@ -160,14 +158,4 @@ fn open_store(url: &str) -> io::Result<Sides> {
     let store = PostgresStore::new(url, PostgresOptions::default());
     let store = Arc::new(store.map_err(|error| failed(doing, error))?);
     Ok((store.clone(), store))
-}
-
-fn open_publisher(url: &str) -> io::Result<Arc<dyn Publisher>> {
-    let doing = "opening the publisher";
-    if let Some(path) = url.strip_prefix("file:") {
-        let publisher = FilePublisher::open(Path::new(path));
-        return Ok(Arc::new(publisher.map_err(|error| failed(doing, error))?));
-    }
-    let publisher = NatsPublisher::new(url, NatsOptions::default());
-    Ok(Arc::new(publisher.map_err(|error| failed(doing, error))?))
 }

@@ -153,7 +153,10 @@ fn stretches(settings: &Settings) -> Vec<(usize, u64)> {
 impl<'a> Run<'a> {
     fn new(settings: &'a Settings, program: &Path, seed: u64) -> io::Result<Self> {
         let dedup = Duration::from_millis(settings.dedup_ms);
-        let ground = Ground::start(settings.store, settings.to, dedup)?;
+        let faults = faults(settings)?;
+        let breakable =
+            faults.contains(&Fault::CrashBroker) || faults.contains(&Fault::SilenceBroker);
+        let ground = Ground::start(settings.store, settings.to, breakable, dedup)?;
         let arguments = [
             ("--store", ground.store_url()),
             ("--to", ground.target_url()),
@@ -175,7 +178,7 @@ impl<'a> Run<'a> {
             relays,
             ledger: Ledger::of(settings.mode, settings.hold),
             random: fastrand::Rng::with_seed(seed),
-            faults: faults(settings)?,
+            faults,
             strikes: Vec::new(),
             began: Instant::now(),
             outcome: Outcome {

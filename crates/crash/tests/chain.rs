@@ -9,12 +9,16 @@ use sendoff_conformance::cases::scaled;
 use sendoff_crash::chain::Broken;
 use sendoff_crash::chain::run::{ChainSettings, run};
 use sendoff_crash::chain::verdict::Verdict;
+use sendoff_crash::ground::TargetKind;
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_sendoff-crash");
 
 fn verdict_of(seconds: u64, broken: Broken) -> Verdict {
-    let settings = ChainSettings { seconds, between_ms: 500, broken, seed: None };
-    let verdict = run(&settings, Path::new(PROGRAM)).unwrap();
+    verdict(&ChainSettings { seconds, between_ms: 500, to: TargetKind::Nats, broken, seed: None })
+}
+
+fn verdict(settings: &ChainSettings) -> Verdict {
+    let verdict = run(settings, Path::new(PROGRAM)).unwrap();
     println!("{verdict}");
     verdict
 }
@@ -36,4 +40,16 @@ fn a_consumer_without_an_inbox_is_told_from_one_that_has_it() {
 fn a_consumer_that_acknowledges_before_its_commit_is_told_from_one_that_does_it_after() {
     let verdict = verdict_of(scaled(0, 10), Broken::AckFirst);
     assert!(verdict.lost > 0 && verdict.wrong_accounts > 0, "{verdict}");
+}
+
+/// Kafka and RabbitMQ are slow to restart, so only a full run includes them.
+#[test]
+fn each_transfer_is_applied_once_through_the_other_brokers() {
+    let all = [TargetKind::Redis, TargetKind::Kafka, TargetKind::Rabbitmq];
+    for to in all.into_iter().take(scaled(1, 3)) {
+        let (seconds, broken) = (scaled(3, 30), Broken::No);
+        let verdict =
+            verdict(&ChainSettings { seconds, between_ms: 2_000, to, broken, seed: None });
+        assert!(verdict.kept() && verdict.ordered > 0, "{to:?}: {verdict}");
+    }
 }

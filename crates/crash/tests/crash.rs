@@ -73,6 +73,32 @@ fn hot_keys_keep_their_order_when_faults_hit_runs_to_jetstream() {
     assert!(outcome.killed_in_run > 0, "{outcome}");
 }
 
+/// Only a full run restarts a broker that is slow to start.
+fn survives_on_a_slow_broker(arguments: &str) -> Outcome {
+    let faults = scaled("--faults kill-relay,crash-store --relays 1", "--relays 1,2");
+    survives(scaled(2, 20), &format!("{arguments} {faults} --lease-ms 4000 --rate 100"))
+}
+
+#[test]
+fn nothing_is_lost_overtaken_or_made_up_between_postgres_and_kafka() {
+    for keys in ["--runs", ""].into_iter().take(scaled(1, 2)) {
+        survives_on_a_slow_broker(&format!("--to kafka {keys}"));
+    }
+}
+
+#[test]
+fn nothing_is_lost_overtaken_or_made_up_between_postgres_and_rabbitmq() {
+    survives_on_a_slow_broker("--to rabbitmq");
+}
+
+#[test]
+fn nothing_is_lost_overtaken_or_made_up_between_postgres_and_redis() {
+    for keys in ["--runs --relays 1", "--relays 1,2"].into_iter().take(scaled(1, 2)) {
+        let outcome = survives(scaled(5, 40), &format!("--to redis {keys} --rate 200"));
+        assert_eq!(outcome.landed.len(), Fault::value_variants().len(), "{outcome}");
+    }
+}
+
 #[test]
 fn under_all_one_relay_publishes_in_order_and_the_others_take_over() {
     survives(scaled(5, 12), "--hold all --lease-ms 600 --relays 1,3 --rate 40");

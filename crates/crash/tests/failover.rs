@@ -82,7 +82,7 @@ fn fail_over(ground: &mut Ground, outage: Outage, seed: u64) {
 #[test]
 fn nothing_is_lost_or_reordered_when_a_synchronous_standby_takes_over() {
     let window = Duration::from_millis(100);
-    let mut ground = Ground::start(StoreKind::Postgres, TargetKind::Nats, window).unwrap();
+    let mut ground = Ground::start(StoreKind::Postgres, TargetKind::Nats, false, window).unwrap();
     let mut ledger = Ledger::default();
     let outages = [Outage::Killed, Outage::CutOff, Outage::Frozen, Outage::ReadOnly];
     for (seed, outage) in (0..scaled(2, 8)).zip(outages.into_iter().cycle()) {

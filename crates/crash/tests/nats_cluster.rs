@@ -162,7 +162,8 @@ fn start_relay(ground: &Ground, url: &str) -> Relays {
 }
 
 fn survives(fault: Fault, role: Role) {
-    let mut ground = Ground::start(StoreKind::Sqlite, TargetKind::File, Duration::ZERO).unwrap();
+    let mut ground =
+        Ground::start(StoreKind::Sqlite, TargetKind::File, false, Duration::ZERO).unwrap();
     let mut cluster = ground.block_on(NatsCluster::start(NatsConfig::default())).unwrap();
     let config = json!({ "name": "CRASH", "subjects": ["CRASH.>"], "num_replicas": 3, "allow_atomic": true });
     let (_, leader) =

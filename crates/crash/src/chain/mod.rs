@@ -1,7 +1,7 @@
-//! The whole chain: outbox, NATS, inbox, outbox, file. Money is moved from one end to the other while
+//! The whole chain: outbox, broker, inbox, outbox, file. Money is moved from one end to the other while
 //! everything is killed.
 //!
-//! A bank orders transfers: a message each, from its outbox through a relay to JetStream. A consumer moves
+//! A bank orders transfers: a message each, from its outbox through a relay to a broker. A consumer moves
 //! the money between accounts, writes a line into a book and sends a receipt, all in one commit with the
 //! inbox; another relay writes receipts to a file. Afterwards every account has to have what the transfers
 //! that were ordered make of it, one line in the book and one receipt for each, and each payer's lines in the
@@ -42,8 +42,6 @@ impl Broken {
 pub const ACCOUNTS: u32 = 12;
 /// What each has at the beginning.
 pub const BALANCE: i64 = 10_000;
-/// The stream between the two databases.
-pub const STREAM: &str = "BANK";
 
 /// The bank's side: what was ordered. The consumer's: accounts, and the book, whose lines are numbered as
 /// they are written. Nothing in them keeps a line from being written twice.

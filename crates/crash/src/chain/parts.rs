@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use sendoff::backend::Options;
 use sendoff::consumer::{
     ConsumerSettings, ConsumerTally, Delivery, Handled, HandlerError, Outstanding, Receipt, Step,
     StepError, Subscription,
 };
-use sendoff::file::FilePublisher;
 use sendoff::inbox::ConsumerName;
-use sendoff::nats::{NatsOptions, NatsPublisher, NatsSubscription, SubscriptionOptions};
+use sendoff::nats::SubscriptionOptions;
 use sendoff::postgres::{PostgresOptions, PostgresStore};
 use sendoff::relay::{Backoff, RelaySettings};
-use sendoff::{Consumer, Error, ErrorKind, Message, Outbox, Publisher, Relay, Result};
+use sendoff::{Consumer, Error, ErrorKind, Message, Outbox, Relay, Result, Target, target_drivers};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_postgres::NoTls;
 
@@ -30,7 +30,7 @@ pub struct ChainRelay {
     /// `postgres://...`
     #[arg(long)]
     pub store: String,
-    /// `nats://.../STREAM` or `file:PATH`.
+    /// The target's URL.
     #[arg(long)]
     pub to: String,
 }
@@ -41,7 +41,7 @@ pub struct ChainConsumer {
     /// `postgres://...`
     #[arg(long)]
     pub store: String,
-    /// `nats://.../STREAM`
+    /// The broker's URL.
     #[arg(long)]
     pub from: String,
     /// How it is broken.
@@ -56,18 +56,17 @@ pub struct ChainConsumer {
 pub async fn relay(arguments: ChainRelay) -> io::Result<()> {
     let store = PostgresStore::new(&arguments.store, PostgresOptions::default())
         .map_err(|error| failed("opening the store", error))?;
-    let publisher: Arc<dyn Publisher> = match arguments.to.strip_prefix("file:") {
-        Some(path) => {
-            Arc::new(FilePublisher::open(path).map_err(|error| failed("opening the file", error))?)
-        }
-        None => Arc::new(
-            NatsPublisher::new(&arguments.to, NatsOptions::default())
-                .map_err(|error| failed("making the publisher", error))?,
-        ),
+    let publisher =
+        Target::parse(&arguments.to).map_err(|error| failed("opening the target", error))?;
+    // Their handshakes take several round trips and disk writes.
+    let slowness = if ["kafka:", "amqp:"].iter().any(|scheme| arguments.to.starts_with(scheme)) {
+        4
+    } else {
+        1
     };
     let settings = RelaySettings {
-        lease: LEASE,
-        publish_timeout: Duration::from_millis(400),
+        lease: LEASE * slowness,
+        publish_timeout: Duration::from_millis(400) * slowness,
         backoff: Backoff { first: Duration::from_millis(20), max: Duration::from_millis(200) },
         ..RelaySettings::default()
     };
@@ -84,12 +83,11 @@ pub async fn consumer(arguments: ChainConsumer) -> io::Result<ConsumerTally> {
     let bank = ConsumerName::new("bank").map_err(|error| failed("naming the consumer", error))?;
     let store = PostgresStore::new(&arguments.store, PostgresOptions::default())
         .map_err(|error| failed("opening the store", error))?;
-    let options = SubscriptionOptions { ack_wait: ACK_WAIT, ..SubscriptionOptions::default() };
-    let subscription = NatsSubscription::new(&arguments.from, &bank, options)
-        .map_err(|error| failed("subscribing", error))?;
+    let subscription =
+        subscribe(&arguments.from, &bank).await.map_err(|error| failed("subscribing", error))?;
     let subscription: Arc<dyn Subscription> = match arguments.broken {
         Broken::AckFirst => Arc::new(AckFirst(subscription)),
-        Broken::No | Broken::NoInbox => Arc::new(subscription),
+        Broken::No | Broken::NoInbox => subscription,
     };
     let step: Arc<dyn Step> = match arguments.broken {
         Broken::NoInbox => Arc::new(NoInbox(arguments.store)),
@@ -112,6 +110,14 @@ pub async fn consumer(arguments: ChainConsumer) -> io::Result<ConsumerTally> {
     let consumer = consumer.map_err(|error| failed("making the consumer", error))?;
     let tally = consumer.run(stopped()?).await;
     tally.map_err(|error| failed("consuming", error))
+}
+
+async fn subscribe(url: &str, name: &ConsumerName) -> Result<Arc<dyn Subscription>> {
+    let nats = SubscriptionOptions { ack_wait: ACK_WAIT, ..SubscriptionOptions::default() };
+    let driver = target_drivers().driver(url)?;
+    let subscriber =
+        driver.subscriber().ok_or_else(|| Error::invalid("subscribing", "not a broker"))?;
+    subscriber.subscribe(url, name, &Options::default().with_extension(nats)).await
 }
 
 /// Payer, payee and amount of a transfer.
@@ -174,7 +180,7 @@ impl Step for NoInbox {
 
 /// A subscription that acknowledges what it delivers at once.
 #[derive(Debug)]
-struct AckFirst(NatsSubscription);
+struct AckFirst(Arc<dyn Subscription>);
 
 #[async_trait]
 impl Subscription for AckFirst {

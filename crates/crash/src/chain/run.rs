@@ -9,16 +9,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use async_nats::jetstream;
 use sendoff::postgres::{PostgresOptions, PostgresStore};
 use sendoff::store::OutboxAdmin;
 use sendoff::{Message, Outbox};
-use sendoff_conformance::servers::{Nats, Postgres};
+use sendoff_conformance::servers::Postgres;
 use tokio_postgres::{Client, NoTls};
 
 use super::verdict::{Transfer, Verdict};
-use super::{ACCOUNTS, BALANCE, BANK, BOOKS, Broken, STREAM};
+use super::{ACCOUNTS, BALANCE, BANK, BOOKS, Broken};
 use crate::failed;
+use crate::ground::{Broker, TargetKind};
 
 /// How long everything may take to arrive once nothing is killed any more.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -34,6 +34,9 @@ pub struct ChainSettings {
     /// The time between two kills, in milliseconds; half of it is chance.
     #[arg(long, default_value_t = 700)]
     pub between_ms: u64,
+    /// The broker.
+    #[arg(long, value_enum, default_value_t = TargetKind::Nats)]
+    pub to: TargetKind,
     /// How the consumer is broken.
     #[arg(long, value_enum, default_value_t)]
     pub broken: Broken,
@@ -49,7 +52,7 @@ pub struct ChainSettings {
 pub fn run(settings: &ChainSettings, program: &Path) -> io::Result<Verdict> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let mut ground = runtime.block_on(Ground::start(program, settings.broken))?;
+    let mut ground = runtime.block_on(Ground::start(program, settings.to, settings.broken))?;
     let stop = Arc::new(AtomicBool::new(false));
     let writing = runtime.spawn(order(ground.bank.clone(), Arc::clone(&stop)));
     let mut chance = fastrand::Rng::with_seed(settings.seed.unwrap_or_else(|| fastrand::u64(..)));
@@ -66,7 +69,7 @@ pub fn run(settings: &ChainSettings, program: &Path) -> io::Result<Verdict> {
     }
     stop.store(true, Ordering::SeqCst);
     let transfers = runtime.block_on(writing).map_err(|error| failed("ordering", error))??;
-    let verdict = runtime.block_on(ground.settle(&transfers))?;
+    let verdict = runtime.block_on(ground.settle(&transfers, settings.broken))?;
     Ok(Verdict { kills, ..verdict })
 }
 
@@ -146,7 +149,7 @@ enum Moment {
 /// Servers and processes.
 struct Ground {
     postgres: Postgres,
-    nats: Nats,
+    broker: Broker,
     bank: String,
     books: String,
     receipts: PathBuf,
@@ -191,9 +194,9 @@ impl Drop for Part {
 }
 
 impl Ground {
-    async fn start(program: &Path, broken: Broken) -> io::Result<Self> {
+    async fn start(program: &Path, to: TargetKind, broken: Broken) -> io::Result<Self> {
         let folder = tempfile::Builder::new().prefix("sendoff-chain-").tempdir()?;
-        let (postgres, nats) = (Postgres::start()?, Nats::start()?);
+        let postgres = Postgres::start()?;
         let (bank, books) = (postgres.create_database("bank")?, postgres.create_database("books")?);
         for (url, tables) in [(&bank, BANK), (&books, BOOKS)] {
             let store = PostgresStore::new(url, PostgresOptions::default());
@@ -209,19 +212,9 @@ impl Ground {
         );
         let made = connect(&books).await?.batch_execute(&accounts).await;
         made.map_err(|error| failed("opening accounts", error))?;
-        let client = async_nats::connect(nats.url()).await;
-        let client = client.map_err(|error| failed("connecting to NATS", error))?;
-        let stream = jetstream::stream::Config {
-            name: STREAM.to_owned(),
-            subjects: vec![format!("{STREAM}.>")],
-            // Hardly any: a repetition of the relay's has to be the inbox's to recognise.
-            duplicate_window: Duration::from_millis(100),
-            ..jetstream::stream::Config::default()
-        };
-        let made = jetstream::new(client).create_stream(stream).await;
-        made.map_err(|error| failed("making the stream", error))?;
-
-        let stream = format!("{}/{STREAM}", nats.url());
+        // A tiny duplicate window leaves duplicates for the inbox to detect.
+        let broker = Broker::start(to, true, Duration::from_millis(100), folder.path()).await?;
+        let stream = broker.url();
         let receipts = folder.path().join("receipts.jsonl");
         let to_file = format!("file:{}", receipts.display());
         let words = |name: &str| folder.path().join(format!("{name}.log"));
@@ -239,7 +232,7 @@ impl Ground {
             part("consumer-2", &consumer)?,
             part("relay-books", &["chain-relay", "--store", &books, "--to", &to_file])?,
         ];
-        Ok(Self { postgres, nats, bank, books, receipts, parts, folder })
+        Ok(Self { postgres, broker, bank, books, receipts, parts, folder })
     }
 
     async fn kill_consumers(&mut self, moment: Moment) -> io::Result<()> {
@@ -253,13 +246,13 @@ impl Ground {
         if after_commit {
             let count = "(SELECT count(*) FROM book)";
             let before: i64 = client.query_one(count, &[]).await.map_err(locking)?.get(0);
-            self.nats.kill()?;
+            self.broker.kill()?;
             client.batch_execute("COMMIT").await.map_err(locking)?;
             until(&client, &format!("{count} > {before}")).await?;
         }
         self.parts[1..=2].iter_mut().try_for_each(Part::kill)?;
         if after_commit {
-            self.nats.restart()?;
+            self.broker.restart()?;
         }
         self.parts[1..=2].iter_mut().try_for_each(Part::restart)
     }
@@ -273,11 +266,7 @@ impl Ground {
                 std::thread::sleep(down);
                 self.postgres.restart()
             }
-            1 => {
-                self.nats.kill()?;
-                std::thread::sleep(down);
-                self.nats.restart()
-            }
+            1 => self.broker.crash(down),
             n => {
                 // The consumers most of the time.
                 let place = [1, 2, 1, 2, 1, 0, 3, 2][usize::from(n - 2)];
@@ -290,7 +279,7 @@ impl Ground {
     }
 
     /// Waits until everything has arrived, or nothing moves any more, and compares.
-    async fn settle(&mut self, transfers: &[Transfer]) -> io::Result<Verdict> {
+    async fn settle(&mut self, transfers: &[Transfer], broken: Broken) -> io::Result<Verdict> {
         let begun = Instant::now();
         let (mut last, mut moved) = (Verdict::default(), Instant::now());
         loop {
@@ -302,7 +291,11 @@ impl Ground {
             }
             let complete = last.lost == 0 && last.without_receipt == 0;
             // What comes too much comes a little later.
-            let enough = if complete { STILL / 3 } else { STILL };
+            let enough = match broken {
+                _ if complete => STILL / 3,
+                Broken::No => PATIENCE,
+                Broken::NoInbox | Broken::AckFirst => STILL,
+            };
             if moved.elapsed() > enough || begun.elapsed() > PATIENCE {
                 return Ok(last);
             }

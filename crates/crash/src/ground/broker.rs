@@ -1,45 +1,76 @@
-//! The broker, and what a consumer finds there.
+//! The broker of a run: starting, addressing, killing and pausing it.
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use async_nats::jetstream::{self, consumer::DeliverPolicy, consumer::pull};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use futures_util::StreamExt;
-use sendoff_conformance::servers::{Nats, NatsConfig};
+use sendoff_conformance::servers::{self, Kafka, Nats, NatsConfig, RabbitMq, Redis, VirtualHost};
 use serde_json::{Value, json};
 
+use super::TargetKind;
+use super::arrivals::{self, STREAM, jetstream};
 use crate::failed;
 use crate::ledger::Arrival;
 
-const STREAM: &str = "CRASH";
+const PARTITIONS: u8 = 3;
 
-/// How long the next delivery may take when the stream says that there is one.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// `seen` is how far it has been read. `server` is `None` for the server that all tests share.
+pub(crate) enum Broker {
+    Nats { server: Nats, seen: u64 },
+    Kafka { server: Option<Kafka>, hosts: String, topic: String, seen: Vec<i64> },
+    RabbitMq { host: VirtualHost, server: Option<RabbitMq> },
+    Redis { server: Redis, seen: String },
+    File { path: PathBuf, seen: usize },
+}
 
-/// The broker of a run.
-pub(super) enum Broker {
-    /// JetStream, read by an ordered consumer.
-    Nats {
-        /// The server.
-        server: Nats,
-        /// The stream's last message that was read.
-        seen: u64,
-    },
-    /// A file of JSON lines.
-    File {
-        /// Where.
-        path: PathBuf,
-        /// Bytes that were read.
-        seen: usize,
-    },
+/// Calls a method that all private servers have.
+macro_rules! control {
+    ($broker:expr, $method:ident) => {
+        match $broker {
+            Broker::Nats { server, .. } => server.$method(),
+            Broker::Kafka { server: Some(server), .. } => server.$method(),
+            Broker::RabbitMq { server: Some(server), .. } => server.$method(),
+            Broker::Redis { server, .. } => server.$method(),
+            _ => Err(io::Error::other("this target has no private server")),
+        }
+    };
 }
 
 impl Broker {
-    pub(super) async fn nats(dedup_window: Duration, batched: bool) -> io::Result<Self> {
+    /// Kafka and RabbitMQ are slow to start, so they are private only if they must be `breakable`.
+    pub(crate) async fn start(
+        kind: TargetKind,
+        breakable: bool,
+        dedup_window: Duration,
+        folder: &Path,
+    ) -> io::Result<Self> {
+        Ok(match kind {
+            TargetKind::Nats => Self::nats(dedup_window, false).await?,
+            TargetKind::NatsBatched => Self::nats(dedup_window, true).await?,
+            TargetKind::Kafka => {
+                let server = breakable.then(Kafka::start).transpose()?;
+                let access = server.as_deref().cloned().map_or_else(servers::kafka, Ok)?;
+                let topic = access.fresh_topic(PARTITIONS.into(), &[])?;
+                Self::Kafka {
+                    server,
+                    hosts: access.hosts(),
+                    topic,
+                    seen: vec![0; PARTITIONS.into()],
+                }
+            }
+            TargetKind::Rabbitmq => {
+                let server = breakable.then(RabbitMq::start).transpose()?;
+                let host =
+                    server.as_ref().map_or_else(servers::rabbitmq, RabbitMq::virtual_host)?;
+                host.queue(STREAM, "#", &json!({ "x-queue-type": "quorum" }))?;
+                Self::RabbitMq { host, server }
+            }
+            TargetKind::Redis => Self::Redis { server: Redis::start()?, seen: "0-0".to_owned() },
+            TargetKind::File => Self::File { path: folder.join("out.jsonl"), seen: 0 },
+        })
+    }
+
+    async fn nats(dedup_window: Duration, batched: bool) -> io::Result<Self> {
         let server =
             if batched { Nats::start_current(NatsConfig::default())? } else { Nats::start()? };
         let mut config = json!({
@@ -61,120 +92,49 @@ impl Broker {
         Ok(Self::Nats { server, seen: 0 })
     }
 
-    pub(super) fn file(folder: &Path) -> Self {
-        Self::File { path: folder.join("out.jsonl"), seen: 0 }
-    }
-
-    pub(super) fn url(&self) -> String {
+    /// For relays and consumers.
+    pub(crate) fn url(&self) -> String {
         match self {
             Self::Nats { server, .. } => format!("{}/{STREAM}", server.url()),
+            Self::Kafka { hosts, topic, .. } => {
+                format!("kafka://{hosts}/{topic}?session.timeout.ms=2000&heartbeat.interval.ms=200")
+            }
+            Self::RabbitMq { host, .. } => {
+                format!("{}?exchange=amq.topic&queue={STREAM}", host.url())
+            }
+            Self::Redis { server, .. } => format!("{}?stream={STREAM}&ack_wait=1s", server.url()),
             Self::File { path, .. } => format!("file:{}", path.display()),
         }
     }
 
     pub(super) async fn arrived(&mut self) -> io::Result<Vec<Arrival>> {
-        match self {
-            Self::Nats { server, seen } => arrived_in_stream(server, seen).await,
-            Self::File { path, seen } => arrived_in_file(path, seen),
-        }
+        let read = match self {
+            Self::Nats { server, seen } => return arrivals::in_nats(server, seen).await,
+            Self::Kafka { hosts, topic, seen, .. } => arrivals::in_kafka(hosts, topic, seen),
+            Self::RabbitMq { host, .. } => arrivals::in_rabbitmq(&host.url()).await,
+            Self::Redis { server, seen } => arrivals::in_redis(&server.url(), seen),
+            Self::File { path, seen } => return arrivals::in_file(path, seen),
+        };
+        read.map_err(|error| failed("reading from the broker", error))
     }
 
-    pub(super) fn crash(&mut self, down: Duration) -> io::Result<()> {
-        let server = self.server()?;
-        server.kill()?;
+    pub(crate) fn kill(&mut self) -> io::Result<()> {
+        control!(self, kill)
+    }
+
+    pub(crate) fn restart(&mut self) -> io::Result<()> {
+        control!(self, restart)
+    }
+
+    pub(crate) fn crash(&mut self, down: Duration) -> io::Result<()> {
+        self.kill()?;
         std::thread::sleep(down);
-        server.restart()
+        self.restart()
     }
 
     pub(super) fn silence(&mut self, silent: Duration) -> io::Result<()> {
-        let server = self.server()?;
-        server.pause()?;
+        control!(self, pause)?;
         std::thread::sleep(silent);
-        server.resume()
+        control!(self, resume)
     }
-
-    fn server(&mut self) -> io::Result<&mut Nats> {
-        match self {
-            Self::Nats { server, .. } => Ok(server),
-            Self::File { .. } => Err(io::Error::other("a file has no server")),
-        }
-    }
-}
-
-async fn jetstream(server: &Nats) -> io::Result<jetstream::Context> {
-    let client = async_nats::connect(server.url())
-        .await
-        .map_err(|error| failed("connecting to the broker", error))?;
-    Ok(jetstream::new(client))
-}
-
-async fn arrived_in_stream(server: &Nats, seen: &mut u64) -> io::Result<Vec<Arrival>> {
-    let doing = "reading the stream";
-    let stream =
-        jetstream(server).await?.get_stream(STREAM).await.map_err(|error| failed(doing, error))?;
-    let last = stream.cached_info().state.last_sequence;
-    let mut arrivals = Vec::new();
-    if last <= *seen {
-        return Ok(arrivals);
-    }
-    let consumer = stream
-        .create_consumer(pull::OrderedConfig {
-            deliver_policy: DeliverPolicy::ByStartSequence { start_sequence: *seen + 1 },
-            ..pull::OrderedConfig::default()
-        })
-        .await
-        .map_err(|error| failed(doing, error))?;
-    let mut messages = consumer.messages().await.map_err(|error| failed(doing, error))?;
-    while *seen < last {
-        let message = tokio::time::timeout(PATIENCE, messages.next())
-            .await
-            .map_err(|_| failed(doing, format!("nothing came after message {seen} of {last}")))?
-            .ok_or_else(|| failed(doing, "it ended early"))?
-            .map_err(|error| failed(doing, error))?;
-        *seen = message.info().map_err(|error| failed(doing, error))?.stream_sequence;
-        let header = |name: &str| {
-            let value = message.headers.as_ref()?.get(name)?;
-            Some(value.as_str().to_owned())
-        };
-        arrivals.push(Arrival {
-            dedup_id: header("Nats-Msg-Id").unwrap_or_default(),
-            key: header("Sendoff-Key"),
-            body: message.payload.to_vec(),
-        });
-    }
-    Ok(arrivals)
-}
-
-fn arrived_in_file(path: &Path, seen: &mut usize) -> io::Result<Vec<Arrival>> {
-    let text = match fs::read(path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(error),
-    };
-    let new = text
-        .get(*seen..)
-        .ok_or_else(|| failed("reading the file", "lines that were read are gone"))?;
-    let whole = new.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-    *seen += whole;
-    new[..whole]
-        .split_inclusive(|byte| *byte == b'\n')
-        .map(|line| {
-            arrival_of_line(line)
-                .ok_or_else(|| failed("reading the file", "a line does not decode"))
-        })
-        .collect()
-}
-
-fn arrival_of_line(line: &[u8]) -> Option<Arrival> {
-    let line: Value = serde_json::from_slice(line).ok()?;
-    let text = |name: &str| line.get(name).and_then(Value::as_str);
-    let body = match text("body_base64") {
-        Some(encoded) => STANDARD.decode(encoded).ok()?,
-        None => text("body")?.as_bytes().to_vec(),
-    };
-    Some(Arrival {
-        dedup_id: format!("{}/{}", text("source")?, text("id")?),
-        key: text("key").map(str::to_owned),
-        body,
-    })
 }

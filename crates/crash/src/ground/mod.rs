@@ -3,6 +3,7 @@
 //!
 //! What does not belong here: when to strike; that is [`crate::round`]'s.
 
+mod arrivals;
 mod broker;
 mod store;
 mod verdicts;
@@ -19,7 +20,7 @@ use sendoff_conformance::servers::Postgres;
 use crate::ledger::{Arrival, Committed};
 use crate::writers::Books;
 
-use broker::Broker;
+pub(crate) use broker::Broker;
 use store::Store;
 
 /// Which database.
@@ -40,6 +41,12 @@ pub enum TargetKind {
     Nats,
     /// A current NATS server, with a stream that takes ordered runs.
     NatsBatched,
+    /// A Kafka topic with three partitions.
+    Kafka,
+    /// A RabbitMQ quorum queue.
+    Rabbitmq,
+    /// A Redis stream, with `appendfsync always`.
+    Redis,
     /// A file of JSON lines.
     File,
 }
@@ -60,11 +67,16 @@ impl fmt::Debug for Ground {
 
 impl Ground {
     /// Starts both, with empty tables and an empty stream that forgets message ids after
-    /// `dedup_window`.
+    /// `dedup_window`. Only a `breakable` broker may be killed or paused.
     ///
     /// # Errors
     /// Where a server does not start or the tables cannot be made.
-    pub fn start(store: StoreKind, target: TargetKind, dedup_window: Duration) -> io::Result<Self> {
+    pub fn start(
+        store: StoreKind,
+        target: TargetKind,
+        breakable: bool,
+        dedup_window: Duration,
+    ) -> io::Result<Self> {
         let folder = tempfile::Builder::new().prefix("sendoff-crash-").tempdir()?;
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
@@ -73,11 +85,7 @@ impl Ground {
                 StoreKind::Postgres => Store::postgres().await?,
                 StoreKind::Sqlite => Store::sqlite(folder.path()).await?,
             };
-            let broker = match target {
-                TargetKind::Nats => Broker::nats(dedup_window, false).await?,
-                TargetKind::NatsBatched => Broker::nats(dedup_window, true).await?,
-                TargetKind::File => Broker::file(folder.path()),
-            };
+            let broker = Broker::start(target, breakable, dedup_window, folder.path()).await?;
             io::Result::Ok((store, broker))
         })?;
         Ok(Self { store, broker, runtime, folder })
