@@ -14,6 +14,9 @@ use crate::machine;
 /// The path of the `sendoff` binary, set by `bench/run`.
 const PROGRAM: &str = "SENDOFF_BENCH_PROGRAM";
 
+/// The exit code after `--max-wait`.
+const GAVE_UP: i32 = 4;
+
 pub(crate) fn program() -> Result<PathBuf> {
     let unset = || Failure::new(format!("{PROGRAM} is not set; use bench/run"));
     std::env::var_os(PROGRAM).map(PathBuf::from).ok_or_else(unset)
@@ -39,6 +42,7 @@ pub(crate) struct Backlog {
 #[derive(Debug)]
 pub(crate) struct Drained {
     pub(crate) peak_mib: f64,
+    pub(crate) published: u64,
     /// From the start of the process to its exit.
     pub(crate) took: Duration,
 }
@@ -74,7 +78,8 @@ impl Backlog {
         ground.admin().batch_execute(&sql).await.doing("filling the table")
     }
 
-    /// `arguments` name at least the store and the target. Fails if a row is left.
+    /// `arguments` name at least the store and the target. Fails if a row is left, unless they have a
+    /// `--max-wait` that ran out.
     pub(crate) async fn drain(self, ground: &Ground, arguments: &[&str]) -> Result<Drained> {
         self.fill(ground).await?;
         let folder = tempfile::tempdir().doing("creating a folder")?;
@@ -107,10 +112,12 @@ impl Backlog {
         let took = begun.elapsed();
         let count = format!("SELECT count(*) FROM {}", self.table());
         let left: i64 = ground.admin().query_one(&count, &[]).await.doing("counting rows")?.get(0);
-        if !status.success() || left > 0 {
+        let published = self.messages - left.unsigned_abs();
+        let ran_out = status.code() == Some(GAVE_UP) && published > 0;
+        if !ran_out && (!status.success() || left > 0) {
             let log = std::fs::read_to_string(log).unwrap_or_default();
             return Err(Failure::new(format!("the relay left {left} rows ({status}): {log}")));
         }
-        Ok(Drained { peak_mib: tenth(to_f64(peak_kib) / 1024.0), took })
+        Ok(Drained { peak_mib: tenth(to_f64(peak_kib) / 1024.0), published, took })
     }
 }

@@ -12,6 +12,7 @@
 //! Start it with `bench/run NAME`. `docs/explanation/benchmarks.md` has the tables.
 
 mod backlog;
+mod brokers;
 mod contenders;
 mod failure;
 mod figures;
@@ -67,6 +68,8 @@ enum Name {
     Drain,
     /// From rows in PostgreSQL to JetStream acknowledgements.
     RelayNats,
+    /// From PostgreSQL to Kafka, RabbitMQ and Redis: throughput, one hot key and memory.
+    Brokers,
     /// From the commit to the acknowledgement, by kind of wake-up.
     Latency,
     /// Transactions per second of an idle relay.
@@ -97,6 +100,7 @@ impl Name {
             (Self::SendCpu, "send-cpu"),
             (Self::Drain, "drain"),
             (Self::RelayNats, "relay-nats"),
+            (Self::Brokers, "brokers"),
             (Self::Latency, "latency"),
             (Self::Idle, "idle"),
             (Self::Barrier, "barrier"),
@@ -198,6 +202,7 @@ async fn measure_one(ground: &Ground, name: Name, effort: &Effort) -> Result<Ans
         Name::SendCpu => measure::send_cpu::measure(ground, effort).await,
         Name::Drain => measure::drain::measure(ground, effort).await,
         Name::RelayNats => measure::relay_nats::measure(ground, effort).await,
+        Name::Brokers => measure::brokers::measure(ground, effort).await,
         Name::Latency => measure::latency::measure(ground, effort).await,
         Name::Idle => measure::idle::measure(ground, effort).await,
         Name::Barrier => measure::barrier::measure(ground, effort).await,

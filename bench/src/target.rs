@@ -1,13 +1,16 @@
-//! Where messages go: a JetStream stream, or nowhere.
+//! Where messages go: a JetStream stream, another broker, or nowhere.
 //!
 //! The peers publish here with async-nats as its documentation says: all of a batch is sent, then
 //! all acknowledgements are awaited. The product publishes through its own publisher, to the same
 //! stream.
 
+use std::sync::Arc;
+
 use async_nats::jetstream::Context;
 use async_nats::jetstream::context::ContextBuilder;
 use async_nats::jetstream::message::PublishMessage;
 
+use crate::brokers::Destination;
 use crate::contenders::PeerRow;
 use crate::failure::{Doing, Result};
 
@@ -18,6 +21,8 @@ pub(crate) enum Target {
     Nowhere,
     /// A stream.
     Stream(Box<StreamTarget>),
+    /// A topic or queue of another broker.
+    Broker(Arc<Destination>),
 }
 
 /// A stream, with the peers' connection to it.
@@ -51,8 +56,10 @@ impl Target {
     /// The first publish that the stream did not confirm.
     pub(crate) async fn publish_all(&self, rows: Vec<PeerRow>) -> Result<()> {
         const DOING: &str = "publishing to JetStream";
-        let Self::Stream(stream) = self else {
-            return Ok(());
+        let stream = match self {
+            Self::Nowhere => return Ok(()),
+            Self::Broker(destination) => return destination.client.publish_all(&rows).await,
+            Self::Stream(stream) => stream,
         };
         let mut acks = Vec::with_capacity(rows.len());
         for row in rows {

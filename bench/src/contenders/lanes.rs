@@ -36,6 +36,7 @@ pub(crate) async fn drain(
     let publisher: Arc<dyn Publisher> = match target {
         Target::Nowhere => Arc::new(Nowhere),
         Target::Stream(stream) => Arc::new(product::publisher(&stream.address)?),
+        Target::Broker(destination) => Arc::clone(&destination.publisher),
     };
     let relay = RunningRelay::start(ground, publisher, Setup::default())?;
     let drained = loop {

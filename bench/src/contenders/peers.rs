@@ -14,7 +14,7 @@ use crate::failure::{Doing, Result};
 pub(crate) const COLUMNS: &str = "seq, id, source, topic, key, headers::text, body";
 
 /// A message as a peer reads it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct PeerRow {
     /// Its position.
     pub(crate) seq: i64,
@@ -33,6 +33,20 @@ pub(crate) struct PeerRow {
 }
 
 impl PeerRow {
+    /// The id by which a duplicate is recognised.
+    pub(crate) fn dedup_id(&self) -> String {
+        format!("{}/{}", self.source, self.id)
+    }
+
+    /// The headers that the product sends.
+    pub(crate) fn wire_headers(&self) -> impl Iterator<Item = (&str, &str)> {
+        [("Sendoff-Id", &self.id), ("Sendoff-Source", &self.source), ("Sendoff-Topic", &self.topic)]
+            .into_iter()
+            .chain(self.key.iter().map(|key| ("Sendoff-Key", key)))
+            .chain(self.headers.iter().map(|(name, value)| (name.as_str(), value)))
+            .map(|(name, value)| (name, value.as_str()))
+    }
+
     /// Decodes a row of [`COLUMNS`].
     ///
     /// # Errors

@@ -33,7 +33,7 @@ pub(crate) async fn measure(ground: &Ground, effort: &Effort) -> Result<Answer> 
         }
         tell(title);
         let backlog = Backlog { source, messages, body_bytes };
-        let Drained { peak_mib, took } =
+        let Drained { peak_mib, took, .. } =
             backlog.drain(ground, &["--store", ground.url(), "--to", to]).await?;
         let seconds = tenth(took.as_secs_f64());
         let mut row = vec![title.to_owned()];

@@ -4,6 +4,7 @@
 //! decided here.
 
 pub(crate) mod barrier;
+pub(crate) mod brokers;
 pub(crate) mod claim;
 pub(crate) mod drain;
 pub(crate) mod envelope;
@@ -48,6 +49,11 @@ impl Effort {
     pub(crate) fn new(begun: Instant, quick: bool, only: &[String]) -> Self {
         let time = Duration::from_secs(if quick { 36 } else { 300 });
         Self { quick, deadline: begun + time, only: only.to_vec() }
+    }
+
+    /// The effort for a part that has `time` from now.
+    pub(crate) fn within(&self, time: Duration) -> Self {
+        Self { deadline: Instant::now() + time, ..self.clone() }
     }
 
     /// Whether an entry is to run.

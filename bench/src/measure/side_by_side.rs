@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value, json};
 
+use crate::brokers::{Broker, Destination};
 use crate::contenders::Contender;
 use crate::failure::{Doing, Failure, Result};
 use crate::figures::{Run, Series, Summary, tenth};
@@ -42,8 +43,10 @@ impl Entry {
 }
 
 /// Where the messages of a match go.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Goal {
+#[derive(Clone, Copy)]
+pub(crate) enum Goal<'a> {
+    /// To another broker, where they are counted.
+    Broker(&'a dyn Broker),
     /// To a JetStream stream, which is counted.
     Stream,
     /// Nowhere: the database alone.
@@ -117,7 +120,7 @@ impl Outcome {
 pub(crate) async fn side_by_side(
     ground: &Ground,
     entries: &[Entry],
-    goal: Goal,
+    goal: Goal<'_>,
     effort: &Effort,
 ) -> Result<Outcome> {
     let repeats = 5;
@@ -126,7 +129,9 @@ pub(crate) async fn side_by_side(
     }
     // A small run of each that does not count: the first use of everything is slower.
     for entry in entries {
-        let warm = Entry { messages: entry.messages.min(2_000), ..*entry };
+        // A JVM needs more before it compiles.
+        let count = if matches!(goal, Goal::Broker(_)) { entry.messages / 2 } else { 2_000 };
+        let warm = Entry { messages: entry.messages.min(count), ..*entry };
         run(ground, &warm, goal, 0, effort).await?;
     }
     let mut series = vec![Series::default(); entries.len()];
@@ -156,7 +161,7 @@ pub(crate) async fn side_by_side(
 async fn run(
     ground: &Ground,
     entry: &Entry,
-    goal: Goal,
+    goal: Goal<'_>,
     repeat: usize,
     effort: &Effort,
 ) -> Result<Run> {
@@ -166,6 +171,7 @@ async fn run(
     entry.contender.fill(ground.admin(), &workload).await?;
     let target = match goal {
         Goal::Stream => Target::Stream(Box::new(ground.fresh_stream().await?)),
+        Goal::Broker(broker) => Target::Broker(Destination::open(broker).await?.into()),
         Goal::Nowhere => Target::Nowhere,
     };
     let mark = ground.mark().await?;
@@ -173,7 +179,7 @@ async fn run(
     let until = mark.start + Duration::from_secs(effort.pick(3, 30));
     let drained = entry.contender.drain(ground, &target, messages, until).await?;
     let run = ground.since(&mark, drained.settled, drained.end).await?;
-    check(ground, entry, goal, messages, drained.settled).await?;
+    check(ground, entry, &target, messages, drained.settled).await?;
     Ok(run)
 }
 
@@ -181,15 +187,16 @@ async fn run(
 async fn check(
     ground: &Ground,
     entry: &Entry,
-    goal: Goal,
+    target: &Target,
     messages: u64,
     settled: u64,
 ) -> Result<()> {
     let left = entry.contender.left(ground.admin()).await?;
     let gone = messages.saturating_sub(left);
-    let arrived = match goal {
-        Goal::Stream => ground.stream_messages().await?,
-        Goal::Nowhere => gone,
+    let arrived = match target {
+        Target::Broker(destination) => destination.messages().await?,
+        Target::Stream(_) => ground.stream_messages().await?,
+        Target::Nowhere => gone,
     };
     // What was in flight when the time was up is settled after the count was taken.
     if arrived == gone && settled <= gone {

@@ -1,0 +1,111 @@
+//! `brokers`: from PostgreSQL to Kafka, RabbitMQ and Redis, beside a batch-500 `SKIP LOCKED` loop.
+
+use std::time::Duration;
+
+use serde_json::{Map, Value, json};
+
+use crate::backlog::{Backlog, Source};
+use crate::brokers::{Broker, CASES, Case};
+use crate::contenders::{Contender, Form};
+use crate::failure::{Doing, Result};
+use crate::figures::{ratio, to_f64};
+use crate::ground::Ground;
+use crate::measure::side_by_side::{Entry, Goal, side_by_side};
+use crate::measure::{Answer, Effort, tell};
+use crate::table::{Table, thousands};
+use crate::workload::Keys;
+
+const KEYS: u32 = 10_000;
+const RATIO_MIN: f64 = 1.0;
+const HOT_KEY_RATIO_MIN: f64 = 0.3;
+const PEAK_MIB_MAX: f64 = 96.0;
+
+pub(crate) async fn measure(ground: &Ground, effort: &Effort) -> Result<Answer> {
+    let mut table = Table::new(&[
+        "broker",
+        "Sendoff /s",
+        "batch 500 /s",
+        "ratio",
+        "one key /s (ratio)",
+        "peak MiB",
+        "backlog drained",
+        "targets",
+    ]);
+    let mut json = Map::new();
+    for case in CASES.iter().filter(|case| effort.wants(case.name)) {
+        tell(case.title);
+        let broker = (case.start)().doing("starting the broker")?;
+        table.row(measure_one(ground, case, broker.as_ref(), effort, &mut json).await?);
+    }
+    let text = format!(
+        "PostgreSQL to each broker, with 10,000 ordered keys\n\n{table}\n\
+         Targets: a ratio of at least {RATIO_MIN:.1}; one key at least {HOT_KEY_RATIO_MIN} of that \
+         rate on Kafka and Redis; at most {PEAK_MIB_MAX} MiB.\n"
+    );
+    Ok(Answer { text, json })
+}
+
+/// Adds a broker's figures to `json` and returns its table row.
+async fn measure_one(
+    ground: &Ground,
+    case: &Case,
+    broker: &dyn Broker,
+    effort: &Effort,
+    json: &mut Map<String, Value>,
+) -> Result<Vec<String>> {
+    let messages = case.messages / effort.pick(4, 1);
+    let lanes =
+        Entry { name: "lanes", contender: Contender::Lanes, keys: Keys::Uniform(KEYS), messages };
+    let entries = [
+        lanes,
+        Entry {
+            name: "batch",
+            contender: Contender::Batch { workers: 1, form: Form::Plain },
+            ..lanes
+        },
+        Entry {
+            name: "one_key",
+            keys: Keys::One,
+            messages: messages / if case.has_runs { 2 } else { 100 },
+            ..lanes
+        },
+    ];
+    let part = effort.within(Duration::from_secs(effort.pick(7, 38)));
+    let outcome = side_by_side(ground, &entries, Goal::Broker(broker), &part).await?;
+    let [lanes, batch, one_key] = entries.map(|entry| outcome.per_s(entry.name));
+    let (to_batch, hot) = (ratio(lanes, batch), ratio(one_key, lanes));
+
+    // The relay's window fills within seconds, so a slow broker need not take the whole backlog.
+    let (messages, max_wait) = effort.pick((50_000, "2s"), (1_000_000, "25s"));
+    let (url, _) = broker.fresh().await?;
+    let backlog = Backlog { source: Source::Outbox(KEYS), messages, body_bytes: 256 };
+    let drained = backlog
+        .drain(ground, &["--store", ground.url(), "--to", &url, "--max-wait", max_wait])
+        .await?;
+
+    let met = to_batch >= RATIO_MIN
+        && (hot >= HOT_KEY_RATIO_MIN || !case.has_runs)
+        && drained.peak_mib <= PEAK_MIB_MAX;
+    let figures = [
+        ("per_s", json!(lanes)),
+        ("batch_per_s", json!(batch)),
+        ("ratio", json!(to_batch)),
+        ("hot_key_per_s", json!(one_key)),
+        ("hot_key_ratio", json!(hot)),
+        ("peak_mib", json!(drained.peak_mib)),
+        ("backlog", json!(messages)),
+        ("backlog_drained", json!(drained.published)),
+        ("targets_met", json!(met)),
+    ];
+    json.extend(figures.map(|(key, value)| (format!("{}_{key}", case.name), value)));
+    Ok(vec![
+        case.title.to_owned(),
+        thousands(lanes),
+        thousands(batch),
+        format!("{to_batch:.2}"),
+        format!("{} ({hot:.2})", thousands(one_key)),
+        drained.peak_mib.to_string(),
+        [drained.published, messages].map(|count| thousands(to_f64(count))).join(" of "),
+        if met { "met" } else { "missed" }.to_owned(),
+    ])
+}
