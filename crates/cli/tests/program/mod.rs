@@ -9,6 +9,7 @@ mod barrier_change;
 mod barrier_consume;
 mod barrier_lines;
 mod barrier_refusals;
+mod brokers;
 mod completions;
 mod configuration;
 mod doctor;

@@ -1,0 +1,69 @@
+//! `relay`, `doctor`, `barrier consume` and `host` on Kafka, RabbitMQ and Redis.
+
+use rustix::process::Signal;
+use sendoff_conformance::servers::{self, Redis};
+
+use super::barrier_consume::{ack, create, status, stop};
+use super::folder::{Folder, until};
+
+const MEMBERS: usize = 300;
+
+/// Each URL is both published to and consumed from. Acknowledgements sent to `acks` complete a
+/// barrier, whose continuation reaches a script through `events`.
+fn end_to_end(acks: &str, events: &str) {
+    let folder = Folder::with_store();
+    create(&folder, "b", MEMBERS);
+    let lines: String = (0..MEMBERS).map(|n| ack("b", n) + "\n").collect();
+    folder.feed(&["send", "--topic", "acks", "--key", "b", "--lines"], lines.as_bytes()).ok();
+    let relayed = folder.run(&["relay", "--once", "--to", acks, "--json"]).ok().json();
+    assert_eq!(relayed["tally"]["settled"], MEMBERS);
+
+    let doctor = folder.run(&["doctor", "--to", acks, "--inbox-from", acks, "--json"]);
+    assert_ne!(doctor.json()["worst"], "failure", "{doctor:?}");
+    let scheme = acks.split_inclusive("://").next().unwrap();
+    assert!(doctor.out.contains(scheme) && doctor.out.contains("inbox-retention"), "{doctor:?}");
+
+    folder.write("sendoff.toml", format!("store = 'sqlite:shop.db'\nacks.from = '{acks}'"));
+    let consumer = folder.start(&["barrier", "consume", "--json"]);
+    until("the barrier is complete", || status(&folder, "b")["complete"] == true);
+    let summary = stop(consumer);
+    assert_eq!(summary["resolved"], MEMBERS);
+    assert!(summary["transactions"].as_u64().unwrap() < 150, "not batched: {summary}");
+
+    folder.run(&["relay", "--once", "--to", events]).ok();
+    let host =
+        format!("db.url = 'sqlite:host.db'\nqueue.url = '{events}'\ntenant.acme.scripts = '.'");
+    folder.write("host.toml", host);
+    let script = "function on_queue(ctx, ev) native.log('info', 'got ' .. ev.topic) end";
+    folder.write("default.lua", script);
+    let host = folder.start(&["host"]);
+    until("the script has run", || host.err().contains("got acme.done"));
+    host.signal(Signal::TERM);
+    assert_eq!(host.wait().ok().err.matches("got acme.").count(), 1);
+}
+
+#[test]
+fn a_barrier_completes_and_continues_through_kafka() {
+    let kafka = servers::kafka().unwrap();
+    let url = || {
+        let topic = kafka.fresh_topic(2, &[]).unwrap();
+        format!("{}/{topic}?group={topic}&delivery.timeout.ms=60000", kafka.url())
+    };
+    end_to_end(&url(), &url());
+}
+
+#[test]
+fn a_barrier_completes_and_continues_through_rabbitmq() {
+    let host = servers::rabbitmq().unwrap();
+    let url = |name| {
+        format!("{}?exchange={name}&queue={name}&create=true&connection_timeout=60000", host.url())
+    };
+    end_to_end(&url("acks"), &url("events"));
+}
+
+#[test]
+fn a_barrier_completes_and_continues_through_redis() {
+    let redis = Redis::start().unwrap();
+    let url = |name| format!("{}?stream={name}&connect_timeout=60s", redis.url());
+    end_to_end(&url("acks"), &url("events"));
+}
