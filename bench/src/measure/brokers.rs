@@ -70,7 +70,7 @@ async fn measure_one(
             ..lanes
         },
     ];
-    let part = effort.within(Duration::from_secs(effort.pick(7, 38)));
+    let part = effort.within(Duration::from_secs(effort.pick(10, 38)));
     let outcome = side_by_side(ground, &entries, Goal::Broker(broker), &part).await?;
     let [lanes, batch, one_key] = entries.map(|entry| outcome.per_s(entry.name));
     let (to_batch, hot) = (ratio(lanes, batch), ratio(one_key, lanes));

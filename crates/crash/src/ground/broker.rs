@@ -63,6 +63,13 @@ impl Broker {
                 let host =
                     server.as_ref().map_or_else(servers::rabbitmq, RabbitMq::virtual_host)?;
                 host.queue(STREAM, "#", &json!({ "x-queue-type": "quorum" }))?;
+                if let Some(server) = &server {
+                    // RabbitMQ 3 writes metadata late, and a kill before that breaks the new queue.
+                    server.control(&[
+                        "eval",
+                        "catch mnesia:sync_log(), [dets:sync(T) || T <- dets:all()].",
+                    ])?;
+                }
                 Self::RabbitMq { host, server }
             }
             TargetKind::Redis => Self::Redis { server: Redis::start()?, seen: "0-0".to_owned() },
