@@ -58,6 +58,9 @@ pub(super) struct Properties {
 
 impl Properties {
     pub(super) fn from_url(mut url: BrokerUrl) -> Result<Self, String> {
+        // Before any call into librdkafka. This disables OpenSSL's atexit cleanup, which races with
+        // exiting threads and corrupts the heap.
+        openssl_sys::init();
         let files = url.parameters.tls_files()?;
         let mut given = BTreeMap::new();
         for (name, value) in url.parameters.take_prefixed("") {
