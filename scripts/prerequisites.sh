@@ -83,6 +83,10 @@ missing_python_packages() {
     /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || printf '%s\n' python3-venv ca-certificates
 }
 
+missing_browser_packages() { has chromium || printf '%s\n' chromium fonts-inter; }
+
+missing_node_packages() { has npm || printf '%s\n' nodejs npm; }
+
 missing_language_packages() {
     php -r 'exit((int) !extension_loaded("pdo_pgsql"));' 2>/dev/null || printf '%s\n' php-cli php-pgsql
     has npm || printf '%s\n' nodejs npm
@@ -108,7 +112,7 @@ apt_install() (
     "${apt[@]}" install "$@" || { "${apt[@]}" update; "${apt[@]}" install "$@"; }
 )
 
-# $1 is a group: build, java, lint, python, server or language.
+# $1 names a missing_*_packages function.
 need_packages() {
     local packages
     mapfile -t packages < <("missing_$1_packages")
@@ -192,7 +196,25 @@ need_current_postgres() {
     install_with "PostgreSQL 18" micromamba create -y -p "$scratch/postgres" -c conda-forge postgresql=18
 }
 
+need_playwright() { need_python_tools browser playwright==1.66.1; }
+
+need_browser() {
+    need_packages browser
+    need_playwright
+}
+
+need_javascript_linters() {
+    local folder=$SENDOFF_TEST_TOOLS/javascript packages=(oxlint@1.99.0 typescript@7.1.2 uplot@1.6.32)
+    need_packages node
+    [ "$(cat "$folder/installed" 2>/dev/null)" != "${packages[*]}" ] || return 0
+    at_least "$(node --version)" v20.19 || die "linting the console needs Node.js 20.19 or later"
+    install_with "${packages[*]}" npm install --no-audit --no-fund --prefix "$folder" "${packages[@]}"
+    echo "${packages[*]}" >"$folder/installed"
+}
+
 need_linters() {
+    need_playwright
+    need_javascript_linters
     need_packages lint
     need_python_tools lint ruff==0.17.8 mypy==2.5.0
 }

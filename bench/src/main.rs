@@ -78,6 +78,8 @@ enum Name {
     Barrier,
     /// What a claim takes with millions of rows beside it.
     Claim,
+    /// The console's page times over a large backlog, and what ten open tabs cost a relay.
+    Console,
     /// The most memory that a relay has at once.
     Memory,
     /// One hot key and external tables, with and without network delay.
@@ -105,6 +107,7 @@ impl Name {
             (Self::Idle, "idle"),
             (Self::Barrier, "barrier"),
             (Self::Claim, "claim"),
+            (Self::Console, "console"),
             (Self::Memory, "memory"),
             (Self::Ordered, "ordered"),
             (Self::Host, "host"),
@@ -207,6 +210,7 @@ async fn measure_one(ground: &Ground, name: Name, effort: &Effort) -> Result<Ans
         Name::Idle => measure::idle::measure(ground, effort).await,
         Name::Barrier => measure::barrier::measure(ground, effort).await,
         Name::Claim => measure::claim::measure(ground, effort).await,
+        Name::Console => measure::console::measure(ground, effort).await,
         Name::Memory => measure::memory::measure(ground, effort).await,
         Name::Ordered => measure::ordered::measure(ground, effort).await,
         Name::Host => measure::host::measure(ground, effort).await,

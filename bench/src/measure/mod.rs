@@ -6,6 +6,7 @@
 pub(crate) mod barrier;
 pub(crate) mod brokers;
 pub(crate) mod claim;
+pub(crate) mod console;
 pub(crate) mod drain;
 pub(crate) mod envelope;
 pub(crate) mod host;

@@ -9,6 +9,7 @@
     allow(dead_code, reason = "shared modules have items that only the demo or the host uses")
 )]
 
+mod admin;
 mod arguments;
 mod configuration;
 #[cfg(feature = "demo")]

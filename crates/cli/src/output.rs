@@ -9,7 +9,8 @@ use std::time::Duration;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use sendoff::Error;
 use sendoff::barrier::Refusal;
-use sendoff::text::{escape, escape_json, is_unprintable};
+pub(crate) use sendoff::server::operations::display::{counted, grouped, shown};
+use sendoff::text::{escape, escape_json};
 use serde::Serialize;
 use serde_json::json;
 
@@ -131,30 +132,6 @@ fn line(mut to: impl Write, text: &str) -> io::Result<()> {
         to.write_all(b"\n")?;
     }
     to.flush()
-}
-
-/// A whole number with commas between the thousands, as people read it.
-pub(crate) fn grouped(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::with_capacity(digits.len() + digits.len() / 3);
-    for (at, digit) in digits.chars().enumerate() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
-
-/// So many of a thing, whose name takes an `s` where they are not one.
-pub(crate) fn counted(number: u64, thing: &str) -> String {
-    let plural = if number == 1 { "" } else { "s" };
-    format!("{} {thing}{plural}", grouped(number))
-}
-
-/// A text from outside on one line, fit for a terminal: no control characters.
-pub(crate) fn shown(text: &str) -> String {
-    text.chars().map(|c| if is_unprintable(c) { '\u{fffd}' } else { c }).collect()
 }
 
 /// Rows under headings, in columns that line up.

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use sendoff::backend::{self, Setting};
 use sendoff::file::FolderKeys;
+pub(crate) use sendoff::server::operations::display::quoted;
+use sendoff::server::operations::pauses;
 use sendoff::store::{PauseStanding, SlotStatus};
 use sendoff::{Error, ErrorKind, StoreContext, store_drivers};
 
@@ -97,8 +99,7 @@ impl Store {
     /// # Errors
     /// The database's.
     pub(crate) async fn active_pauses(&self) -> Result<Vec<PauseStanding>, Error> {
-        let Ok(admin) = self.pauses() else { return Ok(Vec::new()) };
-        admin.pauses().await.map_err(|error| self.explain(error))
+        pauses::list(self).await.map_err(|error| self.explain(error))
     }
 }
 
@@ -188,15 +189,6 @@ fn remedy(configuration: &Configuration, url: &str) -> String {
         command.push_str(&format!(" --{flag} {}", quoted(value)));
     }
     command
-}
-
-/// A word as a POSIX shell takes it.
-pub(crate) fn quoted(word: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "_./:@=-+%,".contains(c);
-    if !word.is_empty() && word.chars().all(plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', "'\\''"))
 }
 
 #[cfg(test)]

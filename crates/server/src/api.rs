@@ -8,6 +8,7 @@ use sendoff_core::backend::Store;
 use sendoff_core::{Error, Result, Wake};
 use utoipa_axum::router::OpenApiRouter;
 
+use crate::admin::{self, Admin, Service};
 use crate::auth::Keys;
 use crate::body::Bodies;
 use crate::monitor::{self, Monitor};
@@ -16,7 +17,7 @@ use crate::signer::Signer;
 #[cfg(feature = "script")]
 use crate::tenants::{self, Tenants};
 use crate::timeout::with_timeout;
-use crate::{barriers, openapi, problem};
+use crate::{barriers, console, openapi, problem};
 
 const BUILDING: &str = "building the HTTP API";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -26,6 +27,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 #[must_use]
 pub struct Api {
     tokens: Secrets,
+    admin: Option<Admin>,
     barriers: Option<Store>,
     signer: Option<Signer>,
     wake: Wake,
@@ -52,6 +54,14 @@ impl Api {
     /// Adds `/v1/barriers` and `/v1/callbacks` for the store's barriers.
     pub fn barriers(self, store: &Store) -> Self {
         Self { barriers: Some(store.clone()), ..self }
+    }
+
+    /// Adds the admin API under `/v1` and the web console at `/console`, if `admin` has a token.
+    /// Stalls and target outages come from the [monitor](Self::monitor).
+    ///
+    /// Inside a Tokio runtime, the router samples the backlog every five seconds for the charts.
+    pub fn admin(self, admin: Admin) -> Self {
+        Self { admin: Some(admin).filter(Admin::is_enabled), ..self }
     }
 
     /// Enables callback tokens. Without a signer, requests that need one fail with `callbacks_off`.
@@ -111,6 +121,9 @@ impl Api {
         let keys = Keys::new(&self.tokens)?;
         let bodies = Bodies::new();
         let all = self.describe_all_routes;
+        let start =
+            |admin| Service::start(admin, self.monitor.clone(), self.wake.clone(), bodies.clone());
+        let admin = self.admin.map(start).transpose()?;
         let barriers = match self.barriers {
             Some(_) if self.tokens.is_empty() && self.signer.is_none() => {
                 return Err(Error::invalid(BUILDING, "the barrier routes need a bearer token")
@@ -135,7 +148,9 @@ impl Api {
             let context = self.tenants.map(|tenants| tenants.context(keys, bodies)).transpose()?;
             routes.merge(chosen(tenants::routes(), context, all))
         };
-        let router = openapi::with_document(routes);
+        let routes = routes.merge(chosen(admin::routes(), admin.clone(), all));
+        let router =
+            openapi::with_document(routes).merge(admin.map(console::router).unwrap_or_default());
         Ok(with_timeout(router.method_not_allowed_fallback(problem::method_not_allowed), timeout))
     }
 }

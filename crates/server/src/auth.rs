@@ -17,7 +17,7 @@ use crate::openapi::with_problems;
 use crate::problem::{Code, Problem};
 use crate::secret::{self, Secrets};
 
-const TOKEN_BYTES_MIN: usize = 16;
+pub(crate) const TOKEN_BYTES_MIN: usize = 16;
 
 /// The tokens that are accepted, kept as keyed hashes and compared in constant time.
 #[derive(Clone)]

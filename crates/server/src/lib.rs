@@ -1,4 +1,4 @@
-//! Sendoff's HTTP API, health checks and Prometheus metrics as an [`axum::Router`].
+//! Sendoff's HTTP API, web console, health checks and Prometheus metrics as an [`axum::Router`].
 //!
 //! Choose the routes with [`Api`] and mount the router in your service, at the root or under a prefix:
 //!
@@ -16,14 +16,18 @@
 //! The router checks tokens and limits body sizes and request time. Your service provides the
 //! listener, and with it TLS and the limits on connections and request headers.
 
+mod admin;
 mod api;
 mod auth;
 mod barriers;
 mod body;
+mod console;
 #[doc(hidden)]
 pub mod json;
 mod monitor;
 mod openapi;
+#[doc(hidden)]
+pub mod operations;
 mod problem;
 mod schema;
 mod secret;
@@ -33,6 +37,7 @@ mod tenants;
 mod timeout;
 mod url;
 
+pub use admin::{Admin, DemoControls};
 pub use api::Api;
 pub use monitor::{Monitor, RelayHandle};
 pub use problem::not_found;

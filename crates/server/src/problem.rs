@@ -39,6 +39,8 @@ pub(crate) enum Code {
     Timeout,
     CallbacksOff,
     DiskFull,
+    ReadOnly,
+    CountChanged,
 }
 
 impl Code {
@@ -47,7 +49,9 @@ impl Code {
             Self::Invalid => (400, "Invalid request"),
             Self::Unauthorized => (401, "Missing or invalid token"),
             Self::Forbidden => (403, "Invalid callback token"),
-            Self::NotFound => (404, "Barrier not found"),
+            Self::NotFound => (404, "Not found"),
+            Self::ReadOnly => (403, "Read-only token"),
+            Self::CountChanged => (409, "More messages than confirmed"),
             Self::NoCallback => (404, "Callback not found"),
             Self::NoRoute => (404, "Route not found"),
             Self::MethodNotAllowed => (405, "Method not allowed"),
@@ -68,6 +72,19 @@ impl Code {
     }
 }
 
+impl From<ErrorKind> for Code {
+    fn from(kind: ErrorKind) -> Self {
+        match kind {
+            ErrorKind::Invalid => Self::Invalid,
+            ErrorKind::TooLarge => Self::TooLarge,
+            ErrorKind::DiskFull => Self::DiskFull,
+            ErrorKind::Conflict => Self::Busy,
+            ErrorKind::Timeout => Self::Timeout,
+            _ => Self::Unavailable,
+        }
+    }
+}
+
 impl fmt::Display for Code {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
@@ -80,8 +97,8 @@ pub(crate) struct Problem {
     r#type: String,
     title: &'static str,
     status: u16,
-    detail: String,
-    code: Code,
+    pub(crate) detail: String,
+    pub(crate) code: Code,
     /// Members with a similar name, if the name was unknown.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = schema::Names)]
@@ -139,14 +156,10 @@ impl From<Refusal> for Problem {
 impl From<Error> for Problem {
     /// Store errors are logged instead of returned, because they contain addresses.
     fn from(error: Error) -> Self {
-        let code = match error.kind() {
-            ErrorKind::Invalid => return Self::new(Code::Invalid, error.to_string()),
-            ErrorKind::TooLarge => return Self::new(Code::TooLarge, error.to_string()),
-            ErrorKind::DiskFull => Code::DiskFull,
-            ErrorKind::Conflict => Code::Busy,
-            ErrorKind::Timeout => Code::Timeout,
-            _ => Code::Unavailable,
-        };
+        let code = Code::from(error.kind());
+        if matches!(code, Code::Invalid | Code::TooLarge) {
+            return Self::new(code, error.to_string());
+        }
         tracing::error!(kind = error.kind().as_str(), %code, %error, "a request failed");
         let detail = match code {
             Code::Timeout => "the store timed out; the request may have been applied",

@@ -24,6 +24,7 @@ pub(crate) fn conforms(document: &Value, schema: &Value, value: &Value) -> bool 
     let (kind, contents_conform) = match value {
         Value::Null => ("null", true),
         Value::Bool(_) => ("boolean", true),
+        Value::Number(_) if types.contains(&"number".into()) => ("number", true),
         Value::Number(number) => ("integer", !number.is_f64()),
         Value::String(_) => ("string", true),
         Value::Array(items) => ("array", items.iter().all(|item| check(&schema["items"], item))),

@@ -107,7 +107,7 @@ async fn released_operation_ids_and_schema_names_remain() {
 #[tokio::test]
 async fn the_reference_lists_every_route_code_and_readiness_reason() {
     let service = Service::at_root(api().describe_all_routes()).await;
-    let page = reference("http.md");
+    let page = reference("http.md") + &reference("admin-api.md");
     // These two belong to no operation.
     let mut codes = BTreeSet::from(["no_route", "method_not_allowed"]);
     for (method, path, operation) in service.operations() {

@@ -2,7 +2,9 @@
 
 #![cfg(test)]
 
+mod admin;
 mod conforms;
+mod console;
 mod document;
 mod mounted;
 mod service;

@@ -100,7 +100,9 @@ impl Service {
     pub(crate) async fn post(&self, path: &str, body: Value, status: u16) -> Response {
         let operation = self.operation("post", path);
         let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
-        assert_eq!(conforms(&self.document, schema, &body), status != 400, "{body} and {schema}");
+        let is_valid =
+            conforms(&self.document, schema, &body) || (schema.is_null() && body.is_null());
+        assert_eq!(is_valid, status != 400, "{body} and {schema}");
         let body = body.to_string();
         let bearer = if operation["security"].is_null() { BEARER } else { "" };
         let headers = format!("{bearer}content-length: {}\r\n", body.len());

@@ -25,8 +25,9 @@ pub(crate) use file::take_settings;
 pub(crate) use list::Item;
 pub(crate) use routes::{RouteTable, TargetEntry};
 pub(crate) use sendoff::backend::parse_duration;
+pub(crate) use sendoff::server::operations::display::duration_text;
 use settings::LISTS;
-pub(crate) use value::{duration_text, secrets};
+pub(crate) use value::{named_tokens, secrets};
 
 /// The file that is read from the current folder where `--config` names no other.
 pub(crate) const FILE_DEFAULT: &str = "sendoff.toml";
@@ -64,7 +65,7 @@ pub(crate) struct Value {
 }
 
 /// The configuration of one run.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Configuration {
     /// What was set, later ones winning.
     values: Vec<Value>,

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use sendoff::backend::{Setting, SettingKind as Kind};
 use sendoff::{store_drivers, target_drivers};
 
-use super::value::check_secrets;
+use super::value::{check_named_tokens, check_secrets};
 
 /// Declares a constant per setting, and a list of them all.
 macro_rules! settings {
@@ -68,7 +68,7 @@ settings! { RELAY:
         .default("10s").flag("cancel-after", "DURATION")
         .help("When to cancel in-flight publishes after a stop signal; longer than the drain");
     RELAY_LISTEN = Setting::new("relay.listen", Kind::Text).flag("listen", "ADDRESS:PORT")
-        .help("Address for /health/live, /health/ready and /metrics, such as 127.0.0.1:9464");
+        .help("Address for health checks, /metrics and /console, such as 127.0.0.1:9464");
     RELAY_ALERT_EVERY = Setting::new("relay.alert_every", Kind::Duration).default("10s")
         .help("Interval between backlog counts for alerts");
     RELAY_ALERT_AGE = Setting::new("relay.alert_age", Kind::DurationOrNever).default("5m")
@@ -164,6 +164,15 @@ settings! { ACKS:
         .help("Maximum acknowledgements per transaction, up to 5000");
 }
 
+settings! { ADMIN:
+    ADMIN_OPERATOR_TOKENS = Setting::new("admin.operator_tokens", Kind::Secret(check_named_tokens))
+        .help("Comma-separated NAME:TOKEN pairs with full access to the admin API and console");
+    ADMIN_READ_TOKENS = Setting::new("admin.read_tokens", Kind::Secret(check_named_tokens))
+        .help("Comma-separated NAME:TOKEN pairs with read-only access");
+    ADMIN_BODIES = Setting::new("admin.bodies", Kind::Word(&["hidden", "operators"]))
+        .default("hidden").help("Who may see message bodies");
+}
+
 settings! { LOG:
     LOG_FORMAT = Setting::new("log.format", Kind::Word(&["text", "json"]))
         .default("text").flag("log-format", "FORMAT").help("Format of the logs on stderr");
@@ -174,7 +183,7 @@ settings! { LOG:
 /// Every setting, in the order of `config show` and of the reference.
 pub(crate) static ALL: LazyLock<Vec<Setting>> = LazyLock::new(|| {
     let (stores, targets) = (store_drivers().settings(), target_drivers().settings());
-    [GENERAL, &stores, &targets, RELAY, WAL, LAYOUT, COLUMNS, SERVE, ACKS, LOG].concat()
+    [GENERAL, &stores, &targets, RELAY, WAL, LAYOUT, COLUMNS, SERVE, ACKS, ADMIN, LOG].concat()
 });
 
 /// A list of tables in the file, `[[key]]`. It has no variable, no flag and no default.

@@ -1,12 +1,25 @@
-//! Lists of secrets, and durations for display.
-
-use std::time::Duration;
+//! Lists of secrets.
 
 type Parsed<T> = std::result::Result<T, String>;
 
 /// Validates a list of secrets of at least `LENGTH_MIN` characters each.
 pub(super) fn check_secrets<const LENGTH_MIN: usize>(text: &str) -> Parsed<()> {
     secrets(text, LENGTH_MIN).map(drop)
+}
+
+/// Reads comma-separated `NAME:TOKEN` pairs. Errors never quote them.
+pub(crate) fn named_tokens(text: &str) -> Parsed<Vec<(String, String)>> {
+    let pair = |entry: &String| match entry.split_once(':') {
+        Some((name, token)) if !name.is_empty() && token.len() >= 16 => {
+            Ok((name.to_owned(), token.to_owned()))
+        }
+        _ => Err("expected NAME:TOKEN, with a token of at least 16 characters".to_owned()),
+    };
+    secrets(text, 0)?.iter().map(pair).collect()
+}
+
+pub(super) fn check_named_tokens(text: &str) -> Parsed<()> {
+    named_tokens(text).map(drop)
 }
 
 /// Reads secrets, separated by commas. What is wrong with one is told without quoting it.
@@ -31,17 +44,6 @@ pub(crate) fn secrets(text: &str, length_min: usize) -> Parsed<Vec<String>> {
         }
     }
     Ok(secrets)
-}
-
-/// A duration as people read it, in at most two units.
-pub(crate) fn duration_text(duration: Duration) -> String {
-    let ms = duration.as_millis();
-    match ms {
-        0..1_000 => format!("{ms} ms"),
-        1_000..60_000 => format!("{}.{} s", ms / 1_000, ms % 1_000 / 100),
-        60_000..3_600_000 => format!("{} min {} s", ms / 60_000, ms % 60_000 / 1_000),
-        _ => format!("{} h {} min", ms / 3_600_000, ms % 3_600_000 / 60_000),
-    }
 }
 
 #[cfg(test)]

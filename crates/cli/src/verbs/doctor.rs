@@ -3,8 +3,9 @@
 //! The checks themselves are the store's and the target's; the ones here are about settings.
 
 use sendoff::inbox::{ConsumerName, judge_inbox_retention};
+use sendoff::server::operations::doctor::{examine, stalled};
 use sendoff::store::doctor::Limits;
-use sendoff::store::{Finding, Grade, Stall, StallCause};
+use sendoff::store::{Doctor, Finding, Grade, Stall, StallCause};
 use sendoff::{Error, target_drivers};
 use serde_json::json;
 
@@ -67,6 +68,22 @@ pub(crate) async fn run(
     })
 }
 
+/// The checks of a relay's settings and targets, for the admin API.
+#[derive(Debug)]
+pub(super) struct RelayChecks(pub(super) Configuration);
+
+#[async_trait::async_trait]
+impl Doctor for RelayChecks {
+    async fn examine(&self, _: &Limits) -> Vec<Finding> {
+        let mut findings = vec![settings(&self.0)];
+        match targets(&self.0).await {
+            Err(Failure::Error { error, .. }) => findings.push(not_there(&error)),
+            targets => findings.extend(targets.unwrap_or_default()),
+        }
+        findings
+    }
+}
+
 /// The checks of the store or external table.
 async fn store(
     configuration: &Configuration,
@@ -81,27 +98,7 @@ async fn store(
     if store.doctor().is_err() {
         store.check_schema().await?;
     }
-    let examine = async {
-        let mut findings = match store.doctor() {
-            Ok(doctor) => doctor.examine(limits).await,
-            Err(_) => {
-                vec![Finding::ok("table", "reachable and migrated; this store has no other checks")]
-            }
-        };
-        findings.extend(pauses(&store).await);
-        findings
-    };
-    Ok(stall::read(&mut stall::of_store(configuration, &store), examine).await?)
-}
-
-/// Only a warning unless the cause is certain, because a slow target looks the same in a short sample.
-fn stalled(stall: &Stall) -> Finding {
-    let found = format!("{}: {}", stall.cause.as_str(), stall.detail);
-    if stall.cause.is_permanent() || stall.cause == StallCause::Locked {
-        Finding::failure("stall", found, &stall.advice)
-    } else {
-        Finding::warning("stall", found, &stall.advice)
-    }
+    Ok(stall::read(&mut stall::of_store(configuration, &store), examine(&store, limits)).await?)
 }
 
 /// Whether the store found no cause, which leaves the target: its outages leave no trace there.
@@ -142,22 +139,6 @@ fn settings(configuration: &Configuration) -> Finding {
             Finding::failure("relay-settings", error.to_string(), next)
         }
     }
-}
-
-/// What operators have paused. A store that cannot say so has been examined before.
-async fn pauses(store: &Store) -> Option<Finding> {
-    let pauses = store.active_pauses().await.unwrap_or_default();
-    let first = pauses.first()?;
-    let found = format!(
-        "{} paused: {} {} since {}{}",
-        counted(pauses.iter().map(|pause| pause.parked + pause.held).sum(), "message"),
-        first.kind,
-        first.name,
-        first.paused_at,
-        if pauses.len() > 1 { format!(", and {} more", pauses.len() - 1) } else { String::new() },
-    );
-    let next = "`sendoff pauses` lists them all, `sendoff resume` ends one";
-    Some(Finding::warning("pauses", found, next))
 }
 
 /// The inbox's retention against the broker that consumers read, where one is named.

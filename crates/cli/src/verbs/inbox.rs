@@ -1,11 +1,11 @@
 //! `sendoff inbox`, and `sendoff quarantine --inbox`: what consumers know and what they have set aside.
 
 use sendoff::inbox::{ConsumerName, DeliveryLook, QuarantinedDelivery, WhichDelivery};
+use sendoff::server::operations::quarantine::Resolution;
 use sendoff::store::Which;
 use sendoff::{Error, ErrorKind};
 use serde_json::{Value, json};
 
-use super::quarantine::Mend;
 use super::retention::in_words;
 use super::set_aside::SetAside;
 use crate::arguments::{
@@ -111,13 +111,13 @@ pub(super) async fn mend(
     store: &Store,
     arguments: &MendArguments,
     which: Which,
-    mend: Mend,
+    mend: Resolution,
     form: Form,
 ) -> Ending {
     let which = WhichDelivery { consumer: consumer(&arguments.inbox)?, which };
     let (mended, done) = match mend {
-        Mend::Requeue => (store.inbox()?.requeue_deliveries(&which).await, "requeued"),
-        Mend::Discard => (store.inbox()?.discard_deliveries(&which).await, "discarded"),
+        Resolution::Requeue => (store.inbox()?.requeue_deliveries(&which).await, "requeued"),
+        Resolution::Discard => (store.inbox()?.discard_deliveries(&which).await, "discarded"),
     };
     let mended = mended.map_err(|error| store.explain(error))?;
     if let (0, Which::Id { id, .. }) = (mended, &which.which) {

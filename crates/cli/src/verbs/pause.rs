@@ -1,8 +1,9 @@
 //! `sendoff pause`, `resume` and `pauses`: what relays leave in the outbox until they are told.
 
+use sendoff::Error;
 use sendoff::relay::TARGET_DEFAULT;
+use sendoff::server::operations::pauses;
 use sendoff::store::{PauseScope, PauseStanding};
-use sendoff::{Error, ErrorKind};
 use serde_json::json;
 
 use crate::arguments::{PauseArguments, ResumeArguments};
@@ -50,14 +51,7 @@ pub(crate) async fn resume(
     let store = Store::open(configuration, false)?;
     store.check_schema().await?;
     let ended =
-        store.pauses()?.resume(scope.as_ref()).await.map_err(|error| store.explain(error))?;
-    if let (0, Some(scope)) = (ended, &scope) {
-        return Err(Error::new(ErrorKind::NotFound, "resuming messages")
-            .subject(&store.shown)
-            .detail(format!("{} is not paused", shown(&scope.to_string())))
-            .advice("`sendoff pauses` lists the active pauses")
-            .into());
-    }
+        pauses::resume(&store, scope.as_ref()).await.map_err(|error| store.explain(error))?;
     form.answer(
         &json!({ "done": "resumed", "pauses": ended }),
         &format!("ended {}; publishing resumes", counted(ended, "pause")),

@@ -1,9 +1,7 @@
 //! `sendoff quarantine`: look at and mend what cannot be published.
 
-use std::collections::BTreeSet;
-
-use sendoff::store::{Place, QuarantineReason, QuarantinedMessage, Which};
-use sendoff::{Error, ErrorKind};
+use sendoff::server::operations::quarantine::{Resolution, by_reason, not_quarantined, resolve};
+use sendoff::store::{Place, QuarantinedMessage, Which};
 use serde_json::json;
 
 use crate::arguments::{MendArguments, QuarantineVerb};
@@ -11,7 +9,7 @@ use crate::configuration::Configuration;
 use crate::exit::{Ending, Exit, Failure};
 use crate::layout::Table;
 use crate::output::{Form, counted, grouped, shown, table};
-use crate::store::{Store, quoted};
+use crate::store::Store;
 use crate::verbs::inbox;
 use crate::verbs::set_aside::SetAside;
 
@@ -32,18 +30,18 @@ pub(crate) async fn run(
         QuarantineVerb::List(list) if list.inbox.inbox => inbox::list(&store, list, form).await,
         QuarantineVerb::Show(show) if show.inbox.inbox => inbox::show(&store, show, form).await,
         QuarantineVerb::Requeue(mend) if mend.inbox.inbox => {
-            inbox::mend(&store, mend, which(mend)?, Mend::Requeue, form).await
+            inbox::mend(&store, mend, which(mend)?, Resolution::Requeue, form).await
         }
         QuarantineVerb::Discard(mend) if mend.inbox.inbox => {
-            inbox::mend(&store, mend, which(mend)?, Mend::Discard, form).await
+            inbox::mend(&store, mend, which(mend)?, Resolution::Discard, form).await
         }
         QuarantineVerb::List(list) => self::list(&store, list.after, list.limit, form).await,
         QuarantineVerb::Show(show) => {
             let show = &show.show;
             self::show(&store, &show.id, show.source.as_deref(), form).await
         }
-        QuarantineVerb::Requeue(mend) => self::mend(&store, mend, Mend::Requeue, form).await,
-        QuarantineVerb::Discard(mend) => self::mend(&store, mend, Mend::Discard, form).await,
+        QuarantineVerb::Requeue(mend) => self::mend(&store, mend, Resolution::Requeue, form).await,
+        QuarantineVerb::Discard(mend) => self::mend(&store, mend, Resolution::Discard, form).await,
     }
 }
 
@@ -95,18 +93,11 @@ async fn show(store: &Store, id: &str, source: Option<&str>, form: Form) -> Endi
         messages.extend(found.into_iter().filter(|message| message.seq == seq));
     }
     if messages.is_empty() {
-        return Err(not_there(store, id).into());
+        return Err(not_quarantined(id).subject(&store.shown).into());
     }
     let text: Vec<String> = messages.iter().map(text).collect();
     form.answer(&json!({ "messages": messages }), &text.join("\n"))?;
     Ok(Exit::Done)
-}
-
-fn not_there(store: &Store, id: &str) -> Error {
-    Error::new(ErrorKind::NotFound, "reading the quarantine")
-        .subject(&store.shown)
-        .detail(format!("message {} is not quarantined", shown(id)))
-        .advice(format!("`sendoff show {}` says where it is", quoted(id)))
 }
 
 fn text(message: &QuarantinedMessage) -> String {
@@ -127,25 +118,11 @@ fn text(message: &QuarantinedMessage) -> String {
     set_aside.text()
 }
 
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Mend {
-    Requeue,
-    Discard,
-}
-
-async fn mend(store: &Store, arguments: &MendArguments, mend: Mend, form: Form) -> Ending {
+async fn mend(store: &Store, arguments: &MendArguments, mend: Resolution, form: Form) -> Ending {
     let which = which(arguments)?;
-    if let Which::Id { id, source: None } = &which {
-        one_source(store, id).await?;
-    }
-    let (mended, done) = match mend {
-        Mend::Requeue => (store.admin().requeue(&which).await, "requeued"),
-        Mend::Discard => (store.admin().discard(&which).await, "discarded"),
-    };
-    let mended = mended.map_err(|error| store.explain(error))?;
-    if let (0, Which::Id { id, .. }) = (mended.messages, &which) {
-        return Err(not_there(store, id).into());
-    }
+    let mended =
+        resolve(&*store.admin(), &which, mend).await.map_err(|error| store.explain(error))?;
+    let done = mend.past_tense();
     form.answer(
         &json!({ "done": done, "messages": mended.messages, "released": mended.released }),
         &format!(
@@ -157,34 +134,12 @@ async fn mend(store: &Store, arguments: &MendArguments, mend: Mend, form: Form) 
     Ok(Exit::Done)
 }
 
-/// Ids are each source's own: what is done to one's message must not be done to another's.
-async fn one_source(store: &Store, id: &str) -> Result<(), Failure> {
-    let found = store.admin().find(id, None).await.map_err(|error| store.explain(error))?;
-    let aside = found.into_iter().filter(|standing| standing.place == Place::Quarantined);
-    let sources: BTreeSet<String> = aside.map(|standing| quoted(&standing.source)).collect();
-    if sources.len() < 2 {
-        return Ok(());
-    }
-    let sources: Vec<String> = sources.into_iter().collect();
-    let what = format!("{} sources have a message {}", sources.len(), shown(id));
-    Err(Error::invalid("updating the quarantine", what)
-        .advice(format!("choose one with --source: {}", sources.join(" or ")))
-        .into())
-}
-
 pub(super) fn which(arguments: &MendArguments) -> Result<Which, Failure> {
     if arguments.all {
         return Ok(Which::All);
     }
     if let Some(word) = &arguments.reason {
-        let reason = QuarantineReason::parse(word).ok_or_else(|| {
-            Error::invalid(
-                "reading --reason",
-                format!("`{}` is not a quarantine reason", shown(word)),
-            )
-            .advice("write undecodable, permanent, too_large, attempts or no_route")
-        })?;
-        return Ok(Which::Reason(reason));
+        return Ok(by_reason(word)?);
     }
     // The command line's group sees to it that one of the three is there.
     Ok(Which::Id { id: arguments.id.clone().unwrap_or_default(), source: arguments.source.clone() })

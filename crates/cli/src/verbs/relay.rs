@@ -54,7 +54,9 @@ pub(crate) async fn run(
     });
     let monitor = from.monitor();
     let server = match configuration.text(&settings::RELAY_LISTEN) {
-        Some(address) => Some(Server::begin(address, &monitor).await?),
+        Some(address) => {
+            Some(Server::begin(address, &monitor, from.admin(configuration, &target)?).await?)
+        }
         None => None,
     };
     let startup =

@@ -1,15 +1,14 @@
 //! `sendoff resend`: kept messages go back into the outbox.
 
-use sendoff::message::TopicPattern;
-use sendoff::store::{Resend, Resending, Wanted};
-use sendoff::time::{Clock, Timestamp};
-use sendoff::{Error, ErrorKind};
+use sendoff::Error;
+use sendoff::server::operations::resend::{Selection, not_retained, wanted};
+use sendoff::store::{Resend, Resending};
 use serde_json::json;
 
 use crate::arguments::ResendArguments;
-use crate::configuration::{Configuration, parse_duration};
+use crate::configuration::Configuration;
 use crate::exit::{Ending, Exit, Failure};
-use crate::output::{Form, counted, grouped, shown};
+use crate::output::{Form, counted, grouped};
 use crate::stop::Stop;
 use crate::store::Store;
 
@@ -19,7 +18,16 @@ pub(crate) async fn run(
     arguments: &ResendArguments,
     form: Form,
 ) -> Ending {
-    let wanted = wanted(arguments)?;
+    let wanted = wanted(&Selection {
+        id: arguments.id.clone(),
+        from: arguments.from.clone(),
+        to: arguments.to.clone(),
+        topic: arguments.topic.clone(),
+        key: arguments.key.clone(),
+        after: arguments.after.clone(),
+        limit: arguments.limit,
+        dry_run: arguments.dry_run,
+    })?;
     let store = Store::open(configuration, false)?;
     store.check_schema().await?;
     let stop = Stop::listen()?;
@@ -49,11 +57,7 @@ pub(crate) async fn run(
     };
     let progress = *resend.progress();
     if let (true, 0, Some(id)) = (is_whole, progress.wanted, &arguments.id) {
-        return Err(Error::new(ErrorKind::NotFound, "resending a message")
-            .subject(&store.shown)
-            .detail(format!("no message {} is retained", shown(id)))
-            .advice("`sendoff show ID` says where it is; `sendoff retention` shows the retention period")
-            .into());
+        return Err(not_retained(id).subject(&store.shown).into());
     }
     let at_limit = arguments.limit.is_some_and(|limit| progress.wanted >= limit);
     let value = json!({
@@ -103,63 +107,4 @@ fn text(progress: &Resending, dry_run: bool) -> String {
         text.push_str(&format!("; {} are no longer retained", grouped(progress.resent.gone)));
     }
     text
-}
-
-fn wanted(arguments: &ResendArguments) -> Result<Wanted, Error> {
-    let now = Clock::system().now();
-    let until = match &arguments.to {
-        Some(text) => Some(time("reading --to", text, now)?),
-        // What is published again meanwhile is no part of it.
-        None if arguments.id.is_none() => Some(now),
-        None => None,
-    };
-    let from = arguments.from.as_deref().map(|text| time("reading --from", text, now));
-    let from = from.transpose()?;
-    if let (Some(begin), Some(end)) = (from, until)
-        && begin >= end
-    {
-        return Err(Error::invalid("reading --from", format!("{begin} is not before {end}"))
-            .advice(
-                "a duration is how long ago: --from 2h --to 1h is the hour before the last one",
-            ));
-    }
-    Ok(Wanted {
-        from,
-        until,
-        topic: arguments.topic.as_deref().map(str::parse::<TopicPattern>).transpose()?,
-        key: arguments.key.clone(),
-        id: arguments.id.clone(),
-        limit: arguments.limit,
-        after: arguments.after.as_deref().map(str::parse).transpose()?,
-    })
-}
-
-/// A time, or how long ago.
-fn time(operation: &'static str, text: &str, now: Timestamp) -> Result<Timestamp, Error> {
-    let refuse = || {
-        Error::invalid(operation, format!("`{}` is not a time", shown(text)))
-            .advice("write a time as 2030-01-31T09:00:00Z, or how long ago as 2h")
-    };
-    match parse_duration(text) {
-        Ok(ago) => now.checked_sub(ago).map_err(|_| refuse()),
-        Err(_) => text.parse().map_err(|_| refuse()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_is_absolute_with_an_offset_or_so_long_ago() {
-        let now: Timestamp = "2030-01-31T10:00:00Z".parse().unwrap();
-        for text in ["2030-01-31T09:00:00Z", "2030-01-31T10:00:00+01:00", "1h", "60m"] {
-            let read = time("reading --from", text, now).unwrap();
-            assert_eq!(read.to_string(), "2030-01-31T09:00:00Z", "{text}");
-        }
-        for text in ["", "yesterday", "2030-01-31T09:00:00", "-1h", "99999999999d"] {
-            let error = time("reading --from", text, now).unwrap_err().to_string();
-            assert!(error.contains("2h"), "{text}: {error}");
-        }
-    }
 }

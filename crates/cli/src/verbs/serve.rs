@@ -1,9 +1,10 @@
-//! `sendoff serve`: barriers of one store over HTTP.
+//! `sendoff serve`: the barriers, admin API and console of one store.
 
 use sendoff::Error;
 use sendoff::server::{Api, Monitor, Signer, not_found};
 use serde_json::json;
 
+use crate::admin;
 use crate::configuration::{Configuration, FILE_DEFAULT, settings};
 use crate::exit::{Ending, Exit};
 use crate::http::{self, Bounds};
@@ -18,7 +19,9 @@ const DOING: &str = "starting the server";
 pub(crate) async fn run(configuration: &Configuration, form: Form) -> Ending {
     let bounds = Bounds::of(configuration)?;
     let tokens = configuration.secrets(&settings::SERVE_TOKENS)?;
-    if tokens.is_empty() {
+    let admin_tokens = [settings::ADMIN_OPERATOR_TOKENS, settings::ADMIN_READ_TOKENS];
+    let has_console = admin_tokens.iter().any(|setting| configuration.set(setting).is_some());
+    if tokens.is_empty() && !has_console {
         return Err(Error::invalid(DOING, "no bearer token is set")
             .advice(format!(
                 "set SENDOFF_SERVE_TOKENS, or `tokens` under [serve] in {FILE_DEFAULT}; generate one with \
@@ -36,11 +39,17 @@ pub(crate) async fn run(configuration: &Configuration, form: Form) -> Ending {
     http::warn_if_exposed(address);
     let callbacks = !secrets.is_empty();
     let monitor = Monitor::store(&store);
-    let mut api = Api::new().tokens(tokens).barriers(&store).monitor(monitor.clone());
+    let mut api =
+        Api::new().monitor(monitor.clone()).admin(admin::of_store(configuration, &store)?);
+    if callbacks || !tokens.is_empty() {
+        api = api.tokens(tokens).barriers(&store);
+    }
     if callbacks {
         api = api.signer(Signer::new(secrets)?);
     }
     let routes = api.request_timeout(bounds.request_timeout).describe_all_routes().router()?;
+    let console =
+        if has_console { format!("console    http://{address}/console\n") } else { String::new() };
     form.answer(
         &json!({
             "event": "started",
@@ -51,7 +60,8 @@ pub(crate) async fn run(configuration: &Configuration, form: Form) -> Ending {
             "pid": std::process::id(),
         }),
         &format!(
-            "barriers   http://{address}/v1/barriers\n\
+            "{console}\
+             barriers   http://{address}/v1/barriers\n\
              openapi    http://{address}/openapi.json\n\
              health     http://{address}/health/ready\n\
              store      {}\n\

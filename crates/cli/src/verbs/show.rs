@@ -1,6 +1,7 @@
 //! `sendoff show ID`: where one message is, and why.
 
-use sendoff::store::{KeptLook, KeptMessage, Place, Standing};
+use sendoff::server::operations::messages;
+use sendoff::store::{KeptMessage, Place, Standing};
 use sendoff::{Error, ErrorKind};
 use serde::Serialize;
 
@@ -10,9 +11,6 @@ use crate::exit::{Ending, Exit};
 use crate::layout::Table;
 use crate::output::{Form, shown};
 use crate::store::{Store, quoted};
-
-/// So many kept messages of one id are shown: an id can be used again after its horizon.
-const KEPT_MAX: u32 = 100;
 
 #[derive(Debug, Serialize)]
 struct Explained<'a> {
@@ -34,15 +32,9 @@ pub(crate) async fn run(
     let store = Store::open(configuration, false)?;
     store.check_schema().await?;
     let source = arguments.source.as_deref();
-    let standings =
-        store.admin().find(&arguments.id, source).await.map_err(|error| store.explain(error))?;
-    let query =
-        KeptLook { id: Some(arguments.id.clone()), rows_max: KEPT_MAX, ..KeptLook::default() };
-    let mut kept = match store.retention() {
-        Ok(retention) => retention.kept(&query).await.map_err(|error| store.explain(error))?,
-        Err(_unsupported) => Vec::new(),
-    };
-    kept.retain(|one| source.is_none_or(|source| source == one.source));
+    let (standings, kept) = messages::find(&store, &arguments.id, source)
+        .await
+        .map_err(|error| store.explain(error))?;
     if standings.is_empty() && kept.is_empty() {
         return Err(not_there(&store, &arguments.id, source).into());
     }

@@ -50,6 +50,7 @@ pages! {
     choosing_a_policy_works: "docs/how-to/choose-a-policy.md",
     sending_to_several_targets_works: "docs/how-to/send-to-several-targets.md",
     watching_the_relay_works: "docs/how-to/watch-the-relay.md",
+    using_the_console: "docs/how-to/use-the-console.md",
     following_a_trace_works: "docs/how-to/follow-a-trace.md",
     consuming_works: "docs/how-to/consume-once.md",
     using_webhooks_works: "docs/how-to/use-webhooks.md",

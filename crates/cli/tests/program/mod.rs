@@ -12,6 +12,7 @@ mod barrier_refusals;
 mod brokers;
 mod completions;
 mod configuration;
+mod console;
 mod doctor;
 mod failover;
 mod folder;

@@ -7,11 +7,12 @@ use crate::cases::check;
 pub const CASES: usize = 185;
 
 /// The sources of the cases, to count what is written.
-const WRITTEN: [&str; 22] = [
+const WRITTEN: [&str; 23] = [
     include_str!("send.rs"),
     include_str!("survive.rs"),
     include_str!("look.rs"),
     include_str!("bound.rs"),
+    include_str!("browse.rs"),
     include_str!("glance.rs"),
     include_str!("wait.rs"),
     include_str!("roots.rs"),
@@ -94,6 +95,9 @@ macro_rules! store_suite {
                 #[needs(Watermarks)]
                 horizons_tell_when_a_floor_may_move
                 a_row_that_does_not_decode_is_told_and_stops_nothing
+            }
+            browse {
+                browsing_is_paged_and_bounded
             }
             bound {
                 a_look_is_bounded_in_rows

@@ -12,6 +12,7 @@
 
 pub mod backlog;
 pub mod bound;
+pub mod browse;
 pub mod claim;
 pub mod claim_pause;
 pub mod desk;

@@ -9,8 +9,8 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::message::{Headers, Message};
 use crate::outbox::Transaction;
 use crate::store::{
-    Holder, Mended, OutboxAdmin, Place, QuarantinedMessage, Schema, SchemaState, Standing, Stats,
-    Which,
+    Activity, Holder, ListedMessage, LiveRelay, Mended, MessageFilter, MessagePage, OutboxAdmin,
+    Place, QuarantinedMessage, Schema, SchemaState, Standing, Stats, Which,
 };
 use crate::time::Timestamp;
 
@@ -83,6 +83,30 @@ impl OutboxAdmin for MemoryStore {
         Ok(page)
     }
 
+    async fn browse(&self, filter: &MessageFilter) -> Result<MessagePage> {
+        let now = self.shared.now();
+        let state = self.shared.lock();
+        state.need_schema("listing messages")?;
+        let rows = state.rows.range(filter.after.saturating_add(1)..).map(|(_, row)| row);
+        let rows = rows.filter(|row| !filter.quarantined || row.quarantine.is_some());
+        Ok(filter.page((1..).zip(rows.map(|row| {
+            let quarantined = state.quarantined_message(row.seq);
+            let (reason, held) = quarantined.map(|one| (one.reason, one.holds)).unzip();
+            ListedMessage::new(state.standing(row, now), reason, held.unwrap_or(0))
+        }))))
+    }
+
+    async fn activity(&self) -> Result<Activity> {
+        let now = self.shared.now();
+        let state = self.shared.lock();
+        let relays = state.relays.iter().filter(|(_, relay)| relay.until > now).map(|(id, _)| {
+            let leased = state.lanes.iter().filter(|lane| lane.until > now);
+            let lanes = leased.filter(|lane| lane.owner.as_ref() == Some(id)).count();
+            LiveRelay::new(id.clone(), count(lanes))
+        });
+        Ok(Activity::new(state.published, relays.collect()))
+    }
+
     async fn holders(&self, rows_max: u32) -> Result<Vec<Holder>> {
         let state = self.shared.lock();
         state.need_schema("reading blocking messages")?;
@@ -133,21 +157,8 @@ impl OutboxAdmin for MemoryStore {
 
 pub(super) fn gone(id: &str, source: &str, sent_at: Timestamp) -> Standing {
     Standing {
-        id: id.to_owned(),
-        source: source.to_owned(),
-        place: Place::Gone,
-        topic: String::new(),
-        key: None,
-        seq: None,
-        lane: None,
-        body_bytes: None,
         sent_at: Some(sent_at),
-        due_at: None,
-        retry_at: None,
-        attempts: 0,
-        last_error: None,
-        owner: None,
-        held_behind: None,
+        ..Standing::new(id.to_owned(), source.to_owned(), Place::Gone)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Reports, readiness and counters of a running relay.
 
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -194,6 +195,7 @@ macro_rules! progress {
             $($name: AtomicU64,)*
             duplicates: AtomicU64,
             stall: Mutex<Option<Stall>>,
+            outages: Mutex<BTreeMap<String, String>>,
         }
 
         /// A snapshot of the counters: totals since the start, or gauges where marked "now".
@@ -223,6 +225,20 @@ impl Progress {
     #[must_use]
     pub fn duplicates(&self) -> u64 {
         self.0.duplicates.load(Ordering::Relaxed)
+    }
+
+    /// The error of each target that is down, named as in [`Report::TargetDown`].
+    #[must_use]
+    pub fn outages(&self) -> BTreeMap<String, String> {
+        self.0.outages.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn set_outage(&self, target: &str, error: Option<&PublishError>) {
+        let mut outages = self.0.outages.lock().unwrap_or_else(PoisonError::into_inner);
+        match error {
+            Some(error) => outages.insert(target.to_owned(), error.detail().to_owned()),
+            None => outages.remove(target),
+        };
     }
 
     pub(crate) fn set_stall(&self, stall: Option<Stall>) {

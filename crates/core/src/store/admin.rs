@@ -1,9 +1,14 @@
 //! The operator's side of a store: look and mend.
 
+use std::collections::BTreeMap;
+
 use async_trait::async_trait;
 use serde::Serialize;
 
-use crate::error::Result;
+use super::browse::{
+    Activity, ListedMessage, MessageFilter, MessagePage, Place, QuarantineGroup, Standing,
+};
+use crate::error::{Error, Result};
 use crate::message::{Headers, Message};
 use crate::store::QuarantineReason;
 use crate::time::Timestamp;
@@ -74,6 +79,45 @@ pub trait OutboxAdmin: std::fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// Those of the database.
     async fn discard(&self, which: &Which) -> Result<Mended>;
+
+    /// Lists unpublished messages in seq order. The default can list only the quarantine.
+    ///
+    /// # Errors
+    /// Database errors, or [`crate::ErrorKind::Invalid`] if the store cannot list these messages.
+    async fn browse(&self, filter: &MessageFilter) -> Result<MessagePage> {
+        if !filter.quarantined {
+            return Err(Error::invalid("listing messages", "this store finds messages only by id"));
+        }
+        // Unlike a scan in the database, this one is held in memory.
+        let filter = MessageFilter { scan_max: filter.scan_max.min(2_000), ..filter.clone() };
+        let scanned = self.quarantined(filter.after, filter.scan_max).await?;
+        Ok(filter.page((1..).zip(scanned.into_iter().map(listed))))
+    }
+
+    /// Counts the first `count_max` quarantined messages by reason, in the order of the reasons.
+    /// The count of held messages may also stop at `count_max`.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn quarantine_groups(&self, count_max: u32) -> Result<Vec<QuarantineGroup>> {
+        let mut groups = BTreeMap::new();
+        for message in self.quarantined(0, count_max).await? {
+            let first = |reason: &String| QuarantineGroup::new(reason.clone(), 0, 0, message.seq);
+            let group = groups.entry(message.reason).or_insert_with_key(first);
+            group.messages += 1;
+            group.held += message.holds;
+        }
+        Ok(groups.into_values().collect())
+    }
+
+    /// Reads the published counter and the live relays without scanning messages. By default
+    /// both are unknown.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn activity(&self) -> Result<Activity> {
+        Ok(Activity::default())
+    }
 }
 
 /// Which quarantined messages.
@@ -176,64 +220,6 @@ pub struct Stats {
     pub relays: u64,
 }
 
-/// One message and where it is.
-#[derive(Debug, Clone, Serialize)]
-pub struct Standing {
-    /// Its id.
-    pub id: String,
-    /// Its source.
-    pub source: String,
-    /// Where it is.
-    pub place: Place,
-    /// Its topic; empty where only the pair of source and id is left.
-    pub topic: String,
-    /// Its key.
-    pub key: Option<String>,
-    /// Its position.
-    pub seq: Option<i64>,
-    /// Its lane.
-    pub lane: Option<u16>,
-    /// The body's size.
-    pub body_bytes: Option<u64>,
-    /// When it was sent, by the database's clock.
-    pub sent_at: Option<Timestamp>,
-    /// When it is due.
-    pub due_at: Option<Timestamp>,
-    /// When it is tried again.
-    pub retry_at: Option<Timestamp>,
-    /// How often its publish has failed.
-    pub attempts: u32,
-    /// What went wrong last.
-    pub last_error: Option<String>,
-    /// Who leases its lane now.
-    pub owner: Option<String>,
-    /// The id of the message that it is held behind.
-    pub held_behind: Option<String>,
-}
-
-/// Where a message is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Place {
-    /// Committed; the next look finds it.
-    Ready,
-    /// Its due time has not come.
-    DueLater,
-    /// It failed and is tried again.
-    Retrying,
-    /// It was set aside, and a relay brings it back once its target takes messages; or its pause has
-    /// just ended.
-    Postponed,
-    /// It is paused.
-    Paused,
-    /// Behind an earlier message of its key.
-    Held,
-    /// In quarantine.
-    Quarantined,
-    /// Confirmed by the broker (or discarded); only source and id are kept, for the horizon.
-    Gone,
-}
-
 /// A message that failed and that later ones wait for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Holder {
@@ -287,6 +273,19 @@ pub struct QuarantinedMessage {
     pub quarantined_at: Timestamp,
     /// How many messages are held behind it.
     pub holds: u64,
+}
+
+fn listed(message: QuarantinedMessage) -> ListedMessage {
+    let status = Standing {
+        topic: message.topic,
+        key: message.key,
+        seq: Some(message.seq),
+        body_bytes: Some(message.body_bytes),
+        attempts: message.attempts,
+        last_error: Some(message.error),
+        ..Standing::new(message.id, message.source, Place::Quarantined)
+    };
+    ListedMessage::new(status, Some(message.reason), message.holds)
 }
 
 fn headers_as_map<S: serde::Serializer>(headers: &Headers, to: S) -> Result<S::Ok, S::Error> {

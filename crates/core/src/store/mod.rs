@@ -10,6 +10,7 @@
 
 mod admin;
 mod backlog;
+mod browse;
 mod claim;
 pub mod doctor;
 mod envelope;
@@ -30,10 +31,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 pub use admin::{
-    Holder, Mended, OutboxAdmin, Place, QuarantinedMessage, Schema, SchemaState, Standing, Stats,
-    Which,
+    Holder, Mended, OutboxAdmin, QuarantinedMessage, Schema, SchemaState, Stats, Which,
 };
 pub use backlog::Backlog;
+pub use browse::{
+    Activity, ListedMessage, LiveRelay, MessageFilter, MessagePage, Place, QuarantineGroup,
+    Standing,
+};
 pub use claim::{
     ClaimRequest, ClaimStore, Claimed, ClaimedRow, Mark, MarkVerdict, Marked, Refused,
 };

@@ -25,7 +25,11 @@ const ROOMS: [(&str, &[&str], &[&str]); 17] = [
     ("crates/crash", &["sendoff", "core", "stores", "brokers", "conformance"], &[]),
     ("crates/compat", &[], &["sendoff", "conformance"]),
     ("crates/house", &[], &[]),
-    ("bench", &["sendoff", "core", "stores", "brokers", "formats", "script", "conformance"], &[]),
+    (
+        "bench",
+        &["sendoff", "server", "core", "stores", "brokers", "formats", "script", "conformance"],
+        &[],
+    ),
     ("examples", &["sendoff"], &["conformance", "core"]),
     ("fuzz", &["core", "stores", "brokers", "formats", "script"], &[]),
     ("fuzz/libfuzzer", &["fuzz"], &[]),

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use sendoff_core::step::Handled;
 use sendoff_core::{Headers, Message, PublishError, Wake};
@@ -16,6 +16,7 @@ use super::library::{Library, ROUTER};
 use super::outages::Outages;
 use super::outgoing::Outgoing;
 use super::seen::Seen;
+use super::stats::TenantStats;
 use crate::answer::Answer;
 use crate::event::{Event, ForeignEvent, ObjectEvent};
 use crate::failure::{Code, ScriptError};
@@ -35,6 +36,7 @@ pub(super) struct Desk {
     pub(super) watched: BTreeSet<String>,
     pub(super) library: Library,
     pub(super) runner: Runner,
+    pub(super) stats: Mutex<TenantStats>,
     pub(super) turns: Turns,
     /// Bounds the turns taken by events that have failed before.
     pub(super) retries: tokio::sync::Semaphore,
@@ -97,9 +99,22 @@ impl Desk {
 
     async fn route(&self, router: Arc<Program>, event: Event) -> Result<String, PublishError> {
         let call = self.call(router, Entry::Route, event, None);
-        let drafted = self.runner.draft(&call, Vec::new()).await.map_err(|f| self.failed(&f))?;
+        let drafted = self
+            .counted(self.runner.draft(&call, Vec::new()).await)
+            .map_err(|f| self.failed(&f))?;
         self.log(ROUTER, &drafted.logs);
         drafted.routed().map_err(PublishError::permanent)
+    }
+
+    fn counted<T>(&self, result: Result<T, Failed>) -> Result<T, Failed> {
+        let error = result.as_ref().err().map(|failed| &failed.error);
+        self.stats.lock().unwrap_or_else(PoisonError::into_inner).record(error);
+        result
+    }
+
+    pub(super) fn stats(&self) -> TenantStats {
+        let stats = self.stats.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        TenantStats { tenant: self.tenant.name().to_owned(), ..stats }
     }
 
     fn program(&self, name: &str) -> Result<Arc<Program>, PublishError> {
@@ -145,7 +160,7 @@ impl Desk {
     ) -> Result<Ran, PublishError> {
         let name = program.name().to_owned();
         let call = self.call(program, entry, event, message);
-        match self.runner.run(&call).await {
+        match self.counted(self.runner.run(&call).await) {
             // What was done before was logged then.
             Ok(ran) if ran.repeated => Ok(ran),
             Ok(ran) => {
@@ -174,7 +189,7 @@ impl Desk {
             // The host ends, and who has called is answered still.
             None => self.runner.run(&call).await,
         };
-        match ran {
+        match self.counted(ran) {
             Ok(ran) => {
                 self.log(name, &ran.logs);
                 let answer = ran.returned.as_deref().map(Answer::read).transpose();

@@ -12,6 +12,7 @@ mod outages;
 mod outgoing;
 mod schedule;
 mod seen;
+mod stats;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -34,6 +35,7 @@ pub use cron::Cron;
 pub use intake::Notified;
 pub use intake::{ForeignQueue, Intake, IntakeKind};
 pub use outgoing::Outgoing;
+pub use stats::{ScriptFailure, TenantStats};
 
 use crate::answer::Answer;
 use crate::bucket::Folder;
@@ -208,6 +210,7 @@ impl Host {
                 retries: tokio::sync::Semaphore::new(
                     (settings.tenant_scripts_max / 2).clamp(1, EVENTS_MAX),
                 ),
+                stats: std::sync::Mutex::default(),
                 outages: outages::Outages::default(),
                 seen: Arc::clone(&seen),
                 outgoing: Arc::clone(outgoing),
@@ -291,6 +294,12 @@ impl Host {
     #[must_use]
     pub fn wake(&self) -> Wake {
         self.wake.clone()
+    }
+
+    /// Returns a function that reads every tenant's counters, by name, while the host runs.
+    pub fn tenant_stats(&self) -> impl Fn() -> Vec<TenantStats> + Send + Sync + use<> {
+        let desks = self.desks.clone();
+        move || desks.values().map(|desk| desk.stats()).collect()
     }
 
     /// Calls callbacks while it runs.

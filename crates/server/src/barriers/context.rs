@@ -29,7 +29,7 @@ impl Context {
 
 #[derive(IntoParams)]
 #[into_params(parameter_in = Path)]
-pub(super) struct IdParameter {
+pub(crate) struct IdParameter {
     /// The barrier id, percent-encoded
     #[param(min_length = 1, max_length = 255)]
     #[allow(dead_code, reason = "only described; `barrier` parses the path")]
@@ -39,7 +39,7 @@ pub(super) struct IdParameter {
 /// The barrier in `/v1/barriers/{id}/...` or `/v1/callbacks/{id}/...`.
 ///
 /// axum's `Path` would also see the prefix's parameters, and rejects members that are not UTF-8.
-pub(super) fn barrier(path: &str) -> Result<BarrierId, Problem> {
+pub(crate) fn barrier(path: &str) -> Result<BarrierId, Problem> {
     let id = url::segments(path).into_iter().nth(2).unwrap_or_default();
     let id = String::from_utf8(id)
         .map_err(|_| Problem::new(Code::Invalid, "the barrier id in the path is not UTF-8"))?;

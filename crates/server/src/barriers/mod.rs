@@ -15,7 +15,7 @@ use crate::auth::{self, Keys};
 use crate::openapi::{public, with_problems};
 use crate::problem::Code;
 
-pub(crate) use context::Context;
+pub(crate) use context::{Context, IdParameter, barrier};
 
 pub(crate) fn routes(keys: &Keys) -> OpenApiRouter<Arc<Context>> {
     let private =

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use sendoff_core::backend::Store;
-use sendoff_core::relay::Report;
+use sendoff_core::relay::{Progress, Report};
 use sendoff_core::store::{ClaimStore, SlotStatus, Stall};
 
 use super::backlog::{Backlogs, Source};
@@ -82,6 +82,11 @@ impl Monitor {
             Some((relay, _)) => relay.progress.stall(),
             None => self.0.stall.lock().unwrap_or_else(PoisonError::into_inner).clone(),
         }
+    }
+
+    /// The counters of the watched relay.
+    pub(crate) fn progress(&self) -> Option<Progress> {
+        self.watched().map(|watched| watched.0.progress.clone())
     }
 
     fn watched(&self) -> Option<Arc<(RelayHandle, String)>> {

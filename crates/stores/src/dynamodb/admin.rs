@@ -7,13 +7,15 @@ use sendoff_core::lane::Lane;
 use sendoff_core::message::Headers;
 use sendoff_core::step::{Step, StepStore};
 use sendoff_core::store::{
-    Holder, Mended, OutboxAdmin, Place, QuarantinedMessage, Schema, Standing, Stats, Which,
+    Activity, Holder, ListedMessage, Mended, MessageFilter, MessagePage, OutboxAdmin, Place,
+    QuarantinedMessage, Schema, Standing, Stats, Which,
 };
 use sendoff_core::{Message, Result};
 
 use super::backlog::count;
 use super::error::is_outage;
 use super::index::{Entry, Waiting};
+use super::lease::Held;
 use super::notice::Notice;
 use super::rows::{Row, micros, number};
 use super::send::{LANES, pair_key, ready, source_in, waiting};
@@ -27,6 +29,9 @@ const CHANGING: &str = "changing quarantined messages";
 const SEND_AT_ONCE: usize = 500;
 /// The most rows of one partition that an admin call scans.
 pub(super) const SCAN_MAX: usize = 100_000;
+
+/// The most ready rows of one lane that a page of messages scans.
+const BROWSE_MAX: u32 = 2_000;
 
 /// A message without its body, and its state.
 pub(super) struct Seen {
@@ -63,8 +68,18 @@ impl DynamoDbStore {
 
     /// A lane's messages, reading at most `limit` rows of each partition.
     pub(super) async fn scan_lane(&self, lane: Lane, limit: usize) -> Result<Vec<Seen>> {
-        // Rows only move from ready to waiting, so reading in that order misses none.
         let rows = self.scan_rows(&ready(lane), 0, limit).await?;
+        self.with_waiting(lane, rows, limit).await
+    }
+
+    /// Adds up to `limit` waiting messages to a lane's ready `rows`.
+    async fn with_waiting(
+        &self,
+        lane: Lane,
+        rows: Vec<(i64, Entry, Row)>,
+        limit: usize,
+    ) -> Result<Vec<Seen>> {
+        // Rows only move from ready to waiting, so reading in that order misses none.
         let waits = self.scan_rows(&waiting(lane), 0, limit).await?;
         let holders = holders(waits.iter().map(|(seq, entry, _)| (*seq, entry)));
         let (mut seen, now) = (BTreeMap::new(), self.now());
@@ -85,6 +100,30 @@ impl DynamoDbStore {
         }
         seen.sort_by_key(|one| one.seq);
         Ok(seen)
+    }
+
+    /// `seen` must be in seq order.
+    fn status(&self, one: &Seen, seen: &[Seen], lanes: &[Held]) -> Standing {
+        let row = &one.row;
+        let holder =
+            one.held_behind.and_then(|seq| seen.binary_search_by_key(&seq, |one| one.seq).ok());
+        Standing {
+            id: words(row, "msg_id"),
+            source: words(row, "msg_source"),
+            place: one.place,
+            topic: words(row, "topic_name"),
+            key: row.maybe_text("order_key").map(str::to_owned),
+            seq: Some(one.seq),
+            lane: Some(one.lane.0),
+            body_bytes: Some(row.count("body_size")),
+            sent_at: row.maybe_time("sent_us"),
+            due_at: row.maybe_time("due_us"),
+            retry_at: row.maybe_time("retry_us"),
+            attempts: attempts(row),
+            last_error: row.maybe_text("last_error").map(str::to_owned),
+            owner: lanes.get(usize::from(one.lane.0)).and_then(|lane| lane.live_owner(self.now())),
+            held_behind: holder.map(|at| words(&seen[at].row, "msg_id")),
+        }
     }
 
     /// Applies `act` to the messages that are still quarantined, and returns their seqs. A message
@@ -154,8 +193,13 @@ fn words(row: &Row, name: &str) -> String {
     row.maybe_text(name).unwrap_or_default().to_owned()
 }
 
-fn behind(seen: &[Seen], holder: i64) -> u64 {
-    seen.iter().filter(|one| one.held_behind == Some(holder)).count() as u64
+/// Counts the messages held behind each seq.
+fn held_counts(seen: &[Seen]) -> impl Fn(i64) -> u64 {
+    let mut counts = BTreeMap::new();
+    for holder in seen.iter().filter_map(|one| one.held_behind) {
+        *counts.entry(holder).or_insert(0) += 1;
+    }
+    move |seq| counts.get(&seq).copied().unwrap_or(0)
 }
 
 #[async_trait]
@@ -188,62 +232,23 @@ impl OutboxAdmin for DynamoDbStore {
             one.row.maybe_text("msg_id") == Some(id)
                 && source.is_none_or(|source| one.row.maybe_text("msg_source") == Some(source))
         };
-        let id_at = |seq: i64| {
-            let holder = seen.iter().find(|one| one.seq == seq);
-            holder.map(|one| words(&one.row, "msg_id"))
-        };
-        let mut found = Vec::new();
-        for one in seen.iter().filter(is_it) {
-            let row = &one.row;
-            let lanes = self.lanes().await?;
-            found.push(Standing {
-                id: id.to_owned(),
-                source: words(row, "msg_source"),
-                place: one.place,
-                topic: words(row, "topic_name"),
-                key: row.maybe_text("order_key").map(str::to_owned),
-                seq: Some(one.seq),
-                lane: Some(one.lane.0),
-                body_bytes: Some(row.count("body_size")),
-                sent_at: row.maybe_time("sent_us"),
-                due_at: row.maybe_time("due_us"),
-                retry_at: row.maybe_time("retry_us"),
-                attempts: attempts(row),
-                last_error: row.maybe_text("last_error").map(str::to_owned),
-                owner: lanes
-                    .get(usize::from(one.lane.0))
-                    .and_then(|lane| lane.live_owner(self.now())),
-                held_behind: one.held_behind.and_then(id_at),
-            });
-        }
+        let lanes = self.lanes().await?;
+        let mut found: Vec<_> =
+            seen.iter().filter(is_it).map(|one| self.status(one, &seen, &lanes)).collect();
         for pair in self.pairs(id, source).await? {
             let Some(source) = source_in(&pair, id) else { continue };
             if !pair.is_live(self.now()) || found.iter().any(|one| one.source == source) {
                 continue;
             }
-            found.push(Standing {
-                id: id.to_owned(),
-                source: source.to_owned(),
-                place: Place::Gone,
-                topic: String::new(),
-                key: None,
-                seq: None,
-                lane: None,
-                body_bytes: None,
-                sent_at: pair.maybe_time("sent_us"),
-                due_at: None,
-                retry_at: None,
-                attempts: 0,
-                last_error: None,
-                owner: None,
-                held_behind: None,
-            });
+            let gone = Standing::new(id.to_owned(), source.to_owned(), Place::Gone);
+            found.push(Standing { sent_at: pair.maybe_time("sent_us"), ..gone });
         }
         Ok(found)
     }
 
     async fn quarantined(&self, after_seq: i64, rows_max: u32) -> Result<Vec<QuarantinedMessage>> {
         let seen = self.seen().await?;
+        let behind = held_counts(&seen);
         let mut found = Vec::new();
         for one in seen.iter().filter(|one| one.place == Place::Quarantined) {
             let (row, seq) = (&one.row, one.seq);
@@ -263,14 +268,42 @@ impl OutboxAdmin for DynamoDbStore {
                 error: words(row, "last_error"),
                 attempts: attempts(row),
                 quarantined_at: row.time("quarantined_us")?,
-                holds: behind(&seen, seq),
+                holds: behind(seq),
             });
         }
         Ok(found)
     }
 
+    async fn browse(&self, filter: &MessageFilter) -> Result<MessagePage> {
+        let mut filter = filter.clone();
+        filter.scan_max = filter.scan_max.min(BROWSE_MAX);
+        let mut seen = Vec::new();
+        for lane in (0..LANES).map(Lane) {
+            let rows = self.scan_rows(&ready(lane), filter.after, BROWSE_MAX as usize).await?;
+            // Any earlier waiting message may hold one on this page.
+            seen.extend(self.with_waiting(lane, rows, SCAN_MAX).await?);
+        }
+        seen.sort_by_key(|one| one.seq);
+        let lanes = self.lanes().await?;
+        let behind = held_counts(&seen);
+        let scanned = seen.iter().filter(|one| one.seq > filter.after).filter_map(|one| {
+            let (reason, held) = match one.place {
+                Place::Quarantined => (Some(words(&one.row, "quarantine_why")), behind(one.seq)),
+                _ if filter.quarantined => return None,
+                _ => (None, 0),
+            };
+            Some(ListedMessage::new(self.status(one, &seen, &lanes), reason, held))
+        });
+        Ok(filter.page((1..).zip(scanned)))
+    }
+
+    async fn activity(&self) -> Result<Activity> {
+        self.read_activity().await
+    }
+
     async fn holders(&self, rows_max: u32) -> Result<Vec<Holder>> {
         let seen = self.seen().await?;
+        let behind = held_counts(&seen);
         let mut holders = Vec::new();
         for one in seen.iter().filter(|one| one.row.flag("holds_key")) {
             let (row, seq) = (&one.row, one.seq);
@@ -284,7 +317,7 @@ impl OutboxAdmin for DynamoDbStore {
                 attempts: attempts(row),
                 retry_at: row.maybe_time("retry_us"),
                 error: row.maybe_text("last_error").map(str::to_owned),
-                holds: behind(&seen, seq),
+                holds: behind(seq),
             });
         }
         let first_retry = holders.iter().find(|one| one.place == Place::Retrying).cloned();

@@ -2,7 +2,7 @@
 
 use sendoff_core::Result;
 use sendoff_core::lane::Lane;
-use sendoff_core::store::{Ask, LaneLease, LeaseGrant, LeaseRequest};
+use sendoff_core::store::{Activity, Ask, LaneLease, LeaseGrant, LeaseRequest, LiveRelay};
 use sendoff_core::time::Timestamp;
 
 use super::rows::{Key, Row, micros, number, text};
@@ -205,6 +205,18 @@ impl DynamoDbStore {
     async fn live_relays(&self, now: Timestamp) -> Result<usize> {
         let rows = self.table.query(DOING, RELAYS_AT, Range::default(), RELAYS_MAX).await?;
         Ok(rows.iter().filter(|row| is_live(row, now)).count())
+    }
+
+    pub(super) async fn read_activity(&self) -> Result<Activity> {
+        let (lanes, now) = (self.lanes().await?, self.now());
+        let rows = self.table.query(DOING, RELAYS_AT, Range::default(), RELAYS_MAX).await?;
+        let mut relays = Vec::new();
+        for row in rows.iter().filter(|row| is_live(row, now)) {
+            let id = String::from_utf8_lossy(&row.key()?.sort).into_owned();
+            let leased = lanes.iter().filter(|lane| lane.live_owner(now).as_ref() == Some(&id));
+            relays.push(LiveRelay::new(id.clone(), leased.count() as u64));
+        }
+        Ok(Activity::new(lanes.iter().map(|lane| lane.published).sum(), relays))
     }
 
     /// How many lanes are leased, how many relays are live, and how much was published.

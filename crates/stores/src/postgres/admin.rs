@@ -3,7 +3,8 @@
 use async_trait::async_trait;
 use sendoff_core::message::Headers;
 use sendoff_core::store::{
-    Holder, Mended, OutboxAdmin, Place, QuarantinedMessage, Schema, Standing, Stats, Which,
+    Activity, Holder, ListedMessage, LiveRelay, Mended, MessageFilter, MessagePage, OutboxAdmin,
+    Place, QuarantineGroup, QuarantinedMessage, Schema, Standing, Stats, Which,
 };
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Message, Result};
@@ -65,6 +66,37 @@ impl OutboxAdmin for PostgresStore {
         let params: [&(dyn ToSql + Sync); 2] = [&after_seq, &i64::from(rows_max)];
         let rows = self.read("reading the quarantine", sql::QUARANTINED, &params).await?;
         Ok(rows.iter().map(quarantined).collect())
+    }
+
+    async fn browse(&self, filter: &MessageFilter) -> Result<MessagePage> {
+        let MessageFilter { after, reason, key, topic, .. } = filter;
+        let statement = if filter.quarantined { sql::BROWSE_QUARANTINE } else { sql::BROWSE };
+        let [rows, scan, held] =
+            [filter.rows_max, filter.scan_max, ListedMessage::HELD_MAX].map(i64::from);
+        let params: [&(dyn ToSql + Sync); 7] = [after, &rows, &scan, reason, key, topic, &held];
+        let rows = self.read("listing messages", statement, &params).await?;
+        Ok(filter.page(rows.iter().map(|row| {
+            (count(row, 18), ListedMessage::new(standing(row), row.get(16), count(row, 17)))
+        })))
+    }
+
+    async fn quarantine_groups(&self, count_max: u32) -> Result<Vec<QuarantineGroup>> {
+        let limit = i64::from(count_max);
+        let rows = self.read("counting the quarantine", sql::QUARANTINE_GROUPS, &[&limit]).await?;
+        let group =
+            |row: &Row| QuarantineGroup::new(row.get(0), count(row, 1), count(row, 2), row.get(3));
+        Ok(rows.iter().map(group).collect())
+    }
+
+    async fn activity(&self) -> Result<Activity> {
+        let rows = self.read("listing relays", sql::ACTIVITY, &[]).await?;
+        let relays = rows.iter().filter_map(|row| {
+            let mut relay = LiveRelay::new(row.get::<_, Option<String>>(1)?, count(row, 2));
+            relay.started_at = time(row, 3);
+            (relay.version, relay.target) = (row.get(4), row.get(5));
+            Some(relay)
+        });
+        Ok(Activity::new(rows.first().map_or(0, |row| count(row, 0)), relays.collect()))
     }
 
     async fn holders(&self, rows_max: u32) -> Result<Vec<Holder>> {

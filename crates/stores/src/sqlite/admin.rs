@@ -7,7 +7,8 @@ use rusqlite::types::ValueRef;
 use rusqlite::{Connection, OptionalExtension, Row};
 use sendoff_core::message::Headers;
 use sendoff_core::store::{
-    Holder, Mended, OutboxAdmin, Place, QuarantinedMessage, Schema, Standing, Stats, Which,
+    Activity, Holder, ListedMessage, LiveRelay, Mended, MessageFilter, MessagePage, OutboxAdmin,
+    Place, QuarantineGroup, QuarantinedMessage, Schema, Standing, Stats, Which,
 };
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, ErrorKind, Message, Result};
@@ -75,6 +76,23 @@ impl OutboxAdmin for SqliteStore {
             .await
     }
 
+    async fn browse(&self, filter: &MessageFilter) -> Result<MessagePage> {
+        let filter = filter.clone();
+        self.admin
+            .run("listing messages", move |session| session.read(|tx| browse(tx, &filter)))
+            .await
+    }
+
+    async fn quarantine_groups(&self, count_max: u32) -> Result<Vec<QuarantineGroup>> {
+        self.admin
+            .run("counting the quarantine", move |session| session.read(|tx| groups(tx, count_max)))
+            .await
+    }
+
+    async fn activity(&self) -> Result<Activity> {
+        self.admin.run("listing relays", |session| session.read(activity)).await
+    }
+
     async fn holders(&self, rows_max: u32) -> Result<Vec<Holder>> {
         self.admin
             .run("listing blocking messages", move |session| {
@@ -130,6 +148,42 @@ fn send_one(tx: &Connection, message: &Message, address: &str) -> Result<(), Fai
             .caused_by(error)
             .into()
     })
+}
+
+fn browse(tx: &Connection, filter: &MessageFilter) -> Result<MessagePage, Failure> {
+    let MessageFilter { quarantined, after, rows_max, scan_max, reason, key, topic, .. } = filter;
+    let now = Session::now(tx)?;
+    let mut scan =
+        tx.prepare_cached(if *quarantined { sql::BROWSE_QUARANTINE } else { sql::BROWSE })?;
+    let params = (after, rows_max, scan_max, reason, key, topic, ListedMessage::HELD_MAX, now);
+    let rows = scan.query_map(params, |row| {
+        Ok((row.get(19)?, ListedMessage::new(standing(row, now)?, text(row, 17)?, row.get(18)?)))
+    })?;
+    Ok(filter.page(rows.collect::<rusqlite::Result<Vec<_>>>()?))
+}
+
+fn groups(tx: &Connection, count_max: u32) -> Result<Vec<QuarantineGroup>, Failure> {
+    let mut groups = tx.prepare_cached(sql::QUARANTINE_GROUPS)?;
+    let groups = groups.query_map([count_max], |row| {
+        Ok(QuarantineGroup::new(
+            text(row, 0)?.unwrap_or_default(),
+            row.get(1)?,
+            row.get(2)?,
+            row.get(3)?,
+        ))
+    })?;
+    Ok(groups.collect::<rusqlite::Result<_>>()?)
+}
+
+fn activity(tx: &Connection) -> Result<Activity, Failure> {
+    let published = tx.prepare_cached(sql::STATS_PUBLISHED)?.query_row([], |row| row.get(0))?;
+    let mut relays = tx.prepare_cached(sql::LIVE_RELAYS)?;
+    let relays = relays.query_map([Session::now(tx)?], |row| {
+        let mut relay = LiveRelay::new(row.get(0)?, row.get(1)?);
+        relay.started_at = time(row.get(2)?);
+        Ok(relay)
+    })?;
+    Ok(Activity::new(published, relays.collect::<rusqlite::Result<_>>()?))
 }
 
 pub(super) fn stats(tx: &Connection) -> Result<Stats, Failure> {

@@ -90,6 +90,7 @@ macro_rules! look_columns {
 }
 
 mod admin;
+mod browse;
 pub(super) mod claim;
 mod inbox;
 mod keep;
@@ -98,6 +99,7 @@ mod stall;
 mod step;
 mod sweep;
 pub(super) use admin::*;
+pub(super) use browse::*;
 pub(super) use inbox::*;
 pub(super) use keep::*;
 pub(super) use pause::*;

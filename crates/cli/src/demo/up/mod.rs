@@ -4,6 +4,7 @@
 //! What does not belong here: the transaction itself ([`crate::demo::shop`]).
 
 mod barriers;
+mod controls;
 mod figures;
 mod http;
 mod listen;
@@ -17,8 +18,8 @@ use std::time::Duration;
 
 use sendoff::backend::Store;
 use sendoff::file::{FilePublisher, FolderKeys};
-use sendoff::relay::{Relay, Tally};
-use sendoff::server::{Monitor, with_timeout};
+use sendoff::relay::{Relay, TARGET_DEFAULT, Tally};
+use sendoff::server::{Admin, Monitor, with_timeout};
 use sendoff::sqlite::{SqliteOptions, SqliteStore};
 use sendoff::store::OutboxAdmin;
 use sendoff::{Error, ErrorKind, Publisher, Result, Wake};
@@ -37,12 +38,16 @@ use crate::stop::Stop;
 use crate::store::quoted;
 
 use barriers::Secrets;
+use controls::{Controls, FaultyTarget};
 use figures::{Figures, Reading};
 use partner::Partner;
-use scripts::Counts;
+use scripts::{Counts, Tenants};
 
 /// Between two looks at what is still pending, while it drains.
 const DRAIN_LOOK: Duration = Duration::from_millis(50);
+
+/// The name of the generated token in the log of changes.
+const TOKEN_NAME: &str = "api-token";
 
 /// Runs until a signal, then drains and prints the tally.
 pub(crate) async fn run(
@@ -54,7 +59,7 @@ pub(crate) async fn run(
     let patience = settings.cancel_after;
     let folder = DataFolder::make(&arguments.data)?;
     // First of all: its lock says whether another `up` runs on this folder.
-    let publisher = Arc::new(FilePublisher::open(folder.delivered())?);
+    let publisher = Arc::new(FaultyTarget::new(FilePublisher::open(folder.delivered())?));
     let options =
         SqliteOptions { create: true, ..SqliteOptions::from_options(&configuration.options())? };
     let store = SqliteStore::open(&folder.database(), options)?;
@@ -72,7 +77,11 @@ pub(crate) async fn run(
     let backend = Store::full(store.clone());
     let monitor = Monitor::relay(&backend);
     let bounds = crate::http::Bounds::of(configuration)?;
-    let api = secrets.api().barriers(&backend).wake(wake.clone());
+    let tenants = Tenants::default();
+    let admin = console(configuration, &backend, &publisher, &figures, tenants.clone())?;
+    let admin = admin.operator_token(TOKEN_NAME, &secrets.token);
+    let login = admin.login_path(TOKEN_NAME).unwrap_or_default();
+    let api = secrets.api().barriers(&backend).admin(admin).wake(wake.clone());
     let api = api.monitor(monitor.clone()).public_metrics().describe_all_routes();
     let api = api.request_timeout(bounds.request_timeout).router()?;
 
@@ -83,16 +92,17 @@ pub(crate) async fn run(
         .build()?;
     monitor.watch(&relay, publisher.address());
     let relay = Running::begin(relay);
-    let place = Place { port: listener.port, folder: &folder, rate: arguments.rate };
+    let place = Place { port: listener.port, folder: &folder, rate: arguments.rate, login };
     place.announce(arguments.port, figures.read().await?.committed, form)?;
     let routes = http::routes(figures.clone(), place.urls());
     let routes = with_timeout(routes, bounds.request_timeout).merge(api);
     let server = tokio::spawn(crate::http::serve(listener.socket, routes, bounds, stop.clone()));
     let partner = tokio::spawn(partner.run(stop.clone()));
     let load = tokio::spawn(load::run(arguments.rate, figures.clone(), stop.clone()));
-    let scripts = scripts::begin(folder.scene(), arguments.rate > 0, counts, stop.clone());
+    let scripts = scripts::begin(folder.scene(), arguments.rate > 0, counts, tenants, stop.clone());
     figures::show(&figures, form, stop.asked()).await?;
 
+    publisher.set_down(false);
     // Nothing new first, then what is there.
     let _ = tokio::time::timeout(patience, async {
         (load.await, partner.await, server.await, scripts.await)
@@ -107,6 +117,21 @@ pub(crate) async fn run(
         tokio::time::timeout(patience, tokio::task::spawn_blocking(move || writer.join())).await;
     place.tell_end(&last, &tally, form)?;
     Ok(if drained { Exit::Done } else { Exit::GaveUp })
+}
+
+fn console(
+    configuration: &Configuration,
+    store: &Store,
+    target: &Arc<FaultyTarget>,
+    figures: &Arc<Figures>,
+    tenants: Tenants,
+) -> Result<Admin> {
+    let controls =
+        Controls { target: target.clone(), outbox: store.admin(), figures: figures.clone() };
+    Ok(crate::admin::with_access(Admin::new(store), &configuration.options())?
+        .target(TARGET_DEFAULT, target.address())
+        .tenants(move || tenants.get().map_or_else(Vec::new, |stats| stats()))
+        .demo(Arc::new(controls)))
 }
 
 /// Waits until nothing due is pending; false where that takes longer than `patience`.
@@ -154,6 +179,8 @@ struct Place<'a> {
     port: u16,
     folder: &'a DataFolder,
     rate: u32,
+    /// A credential: printed, but never served.
+    login: String,
 }
 
 impl Place<'_> {
@@ -164,6 +191,7 @@ impl Place<'_> {
     fn urls(&self) -> serde_json::Value {
         let url = self.url();
         json!({
+            "console": format!("{url}/console"),
             "figures": format!("{url}/"),
             "status": format!("{url}/status"),
             "place_an_order": format!("{url}/orders"),
@@ -194,6 +222,7 @@ impl Place<'_> {
     ) -> std::result::Result<(), Failure> {
         let url = self.url();
         let data = self.folder.path().display().to_string();
+        let login = format!("{url}{}", self.login);
         let pid = std::process::id();
         let busy = wanted != 0 && wanted != self.port;
         let mut text = String::new();
@@ -208,7 +237,8 @@ impl Place<'_> {
             rate => format!("{rate} generated orders/s; one in ten is rolled back on purpose"),
         };
         text.push_str(&format!(
-            "orders   {url}/orders\n\
+            "console  {login}\n\
+             orders   {url}/orders\n\
              status   {url}/\n\
              barriers {url}/v1/barriers (the bearer token is in api-token)\n\
              data     {data} (shop.db, delivered.jsonl)\n\
@@ -224,6 +254,7 @@ impl Place<'_> {
             &json!({
                 "event": "started",
                 "url": url,
+                "login": login,
                 "urls": self.urls(),
                 "port": self.port,
                 "port_was_busy": busy,

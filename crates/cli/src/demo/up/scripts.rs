@@ -1,9 +1,10 @@
 //! The scene with scripts: a host beside the shop, who orders, and the partner.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use sendoff::script::host::TenantStats;
 use sendoff::{Result, Wake};
 use tokio::task::JoinHandle;
 
@@ -34,24 +35,35 @@ impl Counts {
     }
 }
 
+/// Reads the tenants' counters once the host has started.
+pub(super) type Tenants = Arc<OnceLock<Box<dyn Fn() -> Vec<TenantStats> + Send + Sync>>>;
+
 /// Begins the scene, and waits for nothing. It orders batches where `orders` says so, and ends some time
 /// after the stop. What goes wrong in it stops nothing else.
 pub(super) fn begin(
     folder: SceneFolder,
     orders: bool,
     counts: Arc<Counts>,
+    tenants: Tenants,
     stop: Stop,
 ) -> JoinHandle<()> {
     tokio::spawn(async move {
-        if let Err(error) = run(folder, orders, counts, stop).await {
+        if let Err(error) = run(folder, orders, counts, tenants, stop).await {
             tracing::error!(kind = error.kind().as_str(), %error, "the script demo stopped");
         }
     })
 }
 
-async fn run(folder: SceneFolder, orders: bool, counts: Arc<Counts>, stop: Stop) -> Result<()> {
+async fn run(
+    folder: SceneFolder,
+    orders: bool,
+    counts: Arc<Counts>,
+    tenants: Tenants,
+    stop: Stop,
+) -> Result<()> {
     folder.make()?;
     let host = host::from_file(&folder.host_file()).await?;
+    tenants.get_or_init(|| Box::new(host.tenant_stats()));
     let (wake, asked) = (host.wake(), stop.clone());
     let others = tokio::task::spawn_blocking(move || act(&folder, orders, &counts, wake, &asked));
     host.run(stop.asked()).await?;

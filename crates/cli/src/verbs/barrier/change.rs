@@ -1,7 +1,7 @@
 //! `sendoff barrier cancel`, `grow`, `seal`, `reopen`, `exclude` and `reconcile`.
 
 use sendoff::barrier::{BarrierId, Change, Changed, MemberAnswer, RefusalCode};
-use serde_json::json;
+use sendoff::server::operations::barriers::Reconciled;
 
 use super::{answered, member, members, open};
 use crate::arguments::{GrowArguments, MemberArguments, ReopenArguments};
@@ -87,14 +87,7 @@ pub(super) async fn reconcile(configuration: &Configuration, id: &BarrierId, for
         (false, false) => "",
     };
     form.answer(
-        &json!({
-            "id": id.id(),
-            "resolved": found.resolved(),
-            "duplicate": found.duplicates(),
-            "refused": found.refused(),
-            "complete": found.complete,
-            "remaining": found.remaining,
-        }),
+        &Reconciled::new(id, &found),
         &format!(
             "the probe found {} lost acknowledgements of barrier {}{next}",
             grouped(found.resolved()),

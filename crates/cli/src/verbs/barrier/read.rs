@@ -2,6 +2,7 @@
 
 use sendoff::barrier::BarrierId;
 use sendoff::server::json::StatusWithState;
+use sendoff::server::operations::barriers;
 use serde_json::json;
 
 use super::{open, text, there};
@@ -37,13 +38,8 @@ pub(super) async fn list(
     form: Form,
 ) -> Ending {
     let store = open(configuration).await?;
-    let barriers = store
-        .barriers()?
-        .barriers(tenant, arguments.after.as_deref(), arguments.limit)
-        .await
-        .map_err(|error| store.explain(error))?;
-    let full = barriers.len() >= usize::try_from(arguments.limit).unwrap_or(usize::MAX);
-    let next_after = barriers.last().filter(|_| full).map(|last| last.id.clone());
+    let page = barriers::list(&store, tenant, arguments.after.as_deref(), arguments.limit).await;
+    let (barriers, next_after) = page.map_err(|error| store.explain(error))?;
     let text = text::list(&barriers, next_after.as_deref());
     form.answer(&json!({ "barriers": barriers, "next_after": next_after }), &text)?;
     Ok(Exit::Done)

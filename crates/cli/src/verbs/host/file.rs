@@ -13,7 +13,7 @@ use toml::de::{DeTable, Deserializer};
 
 use super::listen::{Listen, Openers, TOKENS_VARIABLE, Tokens};
 use super::places::{BucketEntry, Places, Queue, lie_apart};
-use crate::configuration::{Configuration, Value, take_settings};
+use crate::configuration::{Configuration, Value, settings, take_settings};
 use crate::store::Store;
 
 const DOING: &str = "reading the host's file";
@@ -110,6 +110,7 @@ impl HostFile {
         };
         let mut root = DeTable::parse(&text).map_err(malformed)?;
         let mut known = store_drivers().settings();
+        known.extend(settings::ADMIN);
         known.extend(queue_settings(root.get_ref()).unwrap_or_default());
         let settings = take_settings(&known, path, &text, root.get_mut())?;
         let contents = Contents::deserialize(Deserializer::from(root)).map_err(malformed)?;
@@ -183,13 +184,13 @@ impl HostFile {
     ///
     /// # Errors
     /// One is too short, or there is none at all.
-    pub(super) fn tokens(&self, http: &Listen) -> Result<Openers> {
+    pub(super) fn tokens(&self, http: &Listen, has_console: bool) -> Result<Openers> {
         let every = http.every_token().map_err(|why| self.wrong(why))?;
         let tenants = self.contents.tenant.iter();
         let each: BTreeMap<String, Vec<String>> = tenants
             .map(|(name, tenant)| (name.clone(), tenant.callback_tokens.0.clone()))
             .collect();
-        if every.is_empty() && each.values().all(Vec::is_empty) {
+        if !has_console && every.is_empty() && each.values().all(Vec::is_empty) {
             return Err(self
                 .wrong("[http] has no token, so nobody could call a script".to_owned())
                 .advice(format!(
@@ -228,8 +229,8 @@ impl HostFile {
         queue.source(tenants).map_err(|what| self.wrong(what))
     }
 
-    /// The settings for the queue's subscription.
-    pub(super) fn queue_options(&self, configuration: &Configuration) -> Options {
+    /// The settings for the queue's subscription and the admin API.
+    pub(super) fn options(&self, configuration: &Configuration) -> Options {
         configuration.options_over(&self.settings)
     }
 
@@ -372,13 +373,13 @@ mod tests {
         let file = read(&WHOLE.replace("[queue]", http)).await.unwrap();
         let listen = file.listens().unwrap();
         assert_eq!(listen.listen, "127.0.0.1:8090");
-        let error = file.tokens(listen).map(drop).unwrap_err().to_string();
+        let error = file.tokens(listen, false).map(drop).unwrap_err().to_string();
         assert!(error.contains("no token"), "{error}");
         let text = WHOLE
             .replace("[queue]", http)
             .replace("queue = true", "queue = true\ncallback_tokens = [\"a-secret-of-16-bytes\"]");
         let file = read(&text).await.unwrap();
-        let openers = file.tokens(file.listens().unwrap()).unwrap();
+        let openers = file.tokens(file.listens().unwrap(), false).unwrap();
         assert!(openers.every.is_empty());
         assert_eq!(openers.each["acme"], ["a-secret-of-16-bytes"]);
         assert!(!format!("{file:?}").contains("a-secret"));

@@ -13,9 +13,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use sendoff::script::host::{Host, HostSettings, Outgoing};
+use sendoff::server::Admin;
 use sendoff::{ErrorKind, Result};
 use serde_json::json;
 
+use crate::admin;
 use crate::arguments::{HostArguments, HostVerb};
 use crate::configuration::Configuration;
 use crate::exit::{Ending, Exit};
@@ -80,7 +82,7 @@ async fn build(configuration: &Configuration, file: &HostFile) -> Result<(Host, 
     let settings = HostSettings::default();
     let mut host =
         Host::from_parts(store.outbox(), steps, residents, &settings, &outgoing, report)?;
-    for intake in places.intakes(file.queue()?, &file.queue_options(configuration)).await? {
+    for intake in places.intakes(file.queue()?, &file.options(configuration)).await? {
         host.take_in(store.inbox()?, intake)?;
     }
     Ok((host, store))
@@ -90,8 +92,10 @@ async fn build(configuration: &Configuration, file: &HostFile) -> Result<(Host, 
 async fn host(configuration: &Configuration, file: &HostFile, form: Form) -> Ending {
     let (host, store) = build(configuration, file).await?;
     let tenants = file.tenant_count();
+    let admin = admin::with_access(Admin::new(&store), &file.options(configuration))?;
+    let has_console = admin.is_enabled();
     let served = match file.listens() {
-        Some(wanted) => Some(Served::listen(file, wanted, &host, &store).await?),
+        Some(wanted) => Some(Served::listen(file, wanted, &host, &store, admin).await?),
         None => None,
     };
     let stop = Stop::listen()?;
@@ -104,6 +108,9 @@ async fn host(configuration: &Configuration, file: &HostFile, form: Form) -> End
         started["url"] = json!(format!("http://{address}"));
         started["port"] = json!(address.port());
         text.push_str(&format!("callbacks  http://{address}/v1/tenants/TENANT/callbacks/SCRIPT\n"));
+        if has_console {
+            text.push_str(&format!("console    http://{address}/console\n"));
+        }
     }
     text.push_str("stop       Ctrl-C\n");
     form.answer(&started, &text)?;

@@ -1,4 +1,4 @@
-//! What a host answers over HTTP: callbacks of its tenants' scripts, health, metrics.
+//! What a host answers over HTTP: callbacks of its tenants' scripts, health, metrics, the console.
 
 use std::net::SocketAddr;
 
@@ -6,7 +6,7 @@ use axum::Router;
 use sendoff::Result;
 use sendoff::backend::Store;
 use sendoff::script::host::Host;
-use sendoff::server::{Api, Monitor, Tenants, not_found};
+use sendoff::server::{Admin, Api, Monitor, Tenants, not_found};
 use tokio::net::TcpListener;
 
 use super::file::HostFile;
@@ -32,8 +32,9 @@ impl Served {
         wanted: &Listen,
         host: &Host,
         store: &Store,
+        admin: Admin,
     ) -> Result<Self> {
-        let openers = file.tokens(wanted)?;
+        let openers = file.tokens(wanted, admin.is_enabled())?;
         let (listener, address) = http::listen(&wanted.listen).await?;
         http::warn_if_exposed(address);
         let wall = file.wall_max();
@@ -45,6 +46,7 @@ impl Served {
         let monitor = Monitor::relay(store);
         monitor.watch(host, "scripts");
         let api = Api::new().tokens(openers.every).tenants(tenants).monitor(monitor);
+        let api = api.admin(admin.tenants(host.tenant_stats())).wake(host.wake());
         let routes = api.request_timeout(bounds.request_timeout).describe_all_routes().router()?;
         Ok(Self { listener, address, routes: routes.fallback(not_found), bounds })
     }

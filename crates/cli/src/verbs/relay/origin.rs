@@ -4,15 +4,18 @@ use std::sync::Arc;
 
 use sendoff::Error;
 use sendoff::relay::StallDetector;
-use sendoff::server::Monitor;
+use sendoff::server::{Admin, Monitor};
 use sendoff::store::ClaimStore;
 
+use crate::admin;
 use crate::configuration::Configuration;
 use crate::exit::Failure;
 use crate::layout::Table;
 use crate::log::QUARANTINE;
 use crate::stall;
 use crate::store::Store;
+use crate::target::Targets;
+use crate::verbs::doctor::RelayChecks;
 
 /// Where they come from.
 pub(super) enum Origin {
@@ -46,6 +49,22 @@ impl Origin {
             Self::Store(store) => Monitor::relay(store),
             Self::Table(table) => Monitor::external_table(table.backend.clone()),
         }
+    }
+
+    /// The admin API of a relay from here to `targets`.
+    pub(super) fn admin(
+        &self,
+        configuration: &Configuration,
+        targets: &Targets,
+    ) -> Result<Admin, Error> {
+        let mut admin = match self {
+            Self::Store(store) => admin::of_store(configuration, store)?,
+            Self::Table(table) => admin::of_table(configuration, table)?,
+        };
+        for (name, address) in targets.routes.targets() {
+            admin = admin.target(name, address);
+        }
+        Ok(admin.checks(Arc::new(RelayChecks(configuration.clone()))))
     }
 
     pub(super) fn detector(&self, configuration: &Configuration) -> StallDetector {

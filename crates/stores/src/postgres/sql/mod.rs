@@ -196,6 +196,7 @@ macro_rules! is_unlocked {
 mod admin;
 mod backlog;
 mod barrier;
+mod browse;
 mod doctor;
 mod inbox;
 mod insert;
@@ -222,6 +223,7 @@ pub(super) mod wal;
 pub(super) use admin::{COUNT_STUCK, DISCARD, FIND, HOLDERS, QUARANTINED, REQUEUE, STATS};
 pub(super) use backlog::BACKLOG;
 pub(super) use barrier::*;
+pub(super) use browse::{ACTIVITY, BROWSE, BROWSE_QUARANTINE, QUARANTINE_GROUPS};
 pub(super) use claim::{CLAIM, CLAIM_MARK, FENCE_LAPSED, claim_begun};
 pub(super) use doctor::{
     EXAMINE_BEGIN_WITH, EXAMINE_RELAYS, EXAMINE_RIGHTS, EXAMINE_SERVER, EXAMINE_TABLES,

@@ -123,6 +123,7 @@ impl Engine {
         if state.breaker.confirmed(started_at) {
             state.down_since = None;
             let target = self.shown(sink);
+            self.parts.progress.set_outage(&target, None);
             self.report(&Report::TargetUp { target });
         }
     }
@@ -137,6 +138,7 @@ impl Engine {
         if self.sinks[sink].breaker.failed(now, asked, fastrand::f64()) {
             self.sinks[sink].down_since = Some(now);
             let target = self.shown(sink);
+            self.parts.progress.set_outage(&target, Some(&error));
             self.report(&Report::TargetDown { target, error });
         }
     }

@@ -1,0 +1,91 @@
+// Draws the overview's charts from the samples in #history.
+
+/** @typedef {[atMs: number, throughput: number | null, backlog: number | null, lagMs: number | null]} Sample */
+
+/** Samples further apart than this are not joined. */
+const GAP_MS = 40_000;
+const compact = new Intl.NumberFormat("en", { notation: "compact", maximumFractionDigits: 1 }).format;
+/** @type {Map<HTMLElement, uPlot>} */
+const charts = new Map();
+
+/** @param {number} ms */
+function duration(ms) {
+  if (ms < 1000) return `${compact(ms)} ms`;
+  if (ms < 180_000) return `${compact(ms / 1000)} s`;
+  return ms < 7_200_000 ? `${Math.round(ms / 60_000)} min` : `${compact(ms / 3_600_000)} h`;
+}
+
+/** @param {number} seconds */
+function clock(seconds) {
+  return new Date(seconds * 1000).toLocaleTimeString("en-GB");
+}
+
+/**
+ * @param {HTMLElement} element
+ * @param {uPlot.AlignedData} data
+ */
+function create(element, data) {
+  const isLag = element.dataset.chart === "lag";
+  const format = isLag ? duration : compact;
+  /** @param {string} name */
+  const color = (name) => getComputedStyle(element).getPropertyValue(name).trim();
+  const axis = { stroke: () => color("--muted"), font: `11px ${color("font-family")}`, ticks: { show: false } };
+  /** @param {uPlot} chart */
+  const showValue = (chart) => {
+    const index = chart.cursor.idx ?? -1;
+    const value = chart.data[1][index];
+    element.dataset.value = typeof value === "number" ? `${format(value)} at ${clock(chart.data[0][index])}` : "";
+  };
+  /** @type {uPlot.Options} */
+  const options = {
+    width: element.clientWidth,
+    height: element.clientHeight,
+    padding: [8, 20, 0, 0],
+    legend: { show: false },
+    cursor: { y: false, drag: { x: false } },
+    hooks: { setCursor: [showValue] },
+    scales: {
+      x: { range: (_, min, max) => [Math.min(min, max - 30), max] },
+      y: { range: (_chart, _min, max) => [0, Math.max(max * 1.15, isLag ? 1000 : 10)] },
+    },
+    axes: [
+      { ...axis, size: 24, space: 70, grid: { show: false }, values: (_, ticks) => ticks.map(clock) },
+      {
+        ...axis,
+        size: isLag ? 50 : 38,
+        grid: { stroke: () => color("--line"), width: 1 },
+        values: (_, ticks) => ticks.map((tick) => format(tick)),
+      },
+    ],
+    series: [{}, { stroke: () => color("--tone"), fill: () => `${color("--tone")}22`, width: 2, points: { show: false } }],
+  };
+  return new uPlot(options, data, element);
+}
+
+function draw() {
+  for (const [element, chart] of charts) {
+    if (element.isConnected) continue;
+    chart.destroy();
+    charts.delete(element);
+  }
+  /** @type {Sample[]} */
+  const history = JSON.parse(document.getElementById("history")?.textContent ?? "[]");
+  if (history.length < 2) return;
+  const samples = history.flatMap((sample, index) =>
+    index > 0 && sample[0] - history[index - 1][0] > GAP_MS ? [[sample[0] - 1, null, null, null], sample] : [sample],
+  );
+  document.querySelectorAll("[data-chart]").forEach((element, index) => {
+    if (!(element instanceof HTMLElement)) return;
+    /** @type {uPlot.AlignedData} */
+    const data = [samples.map((sample) => Number(sample[0]) / 1000), samples.map((sample) => sample[index + 1])];
+    const chart = charts.get(element) ?? create(element, data);
+    charts.set(element, chart);
+    chart.setSize({ width: element.clientWidth, height: element.clientHeight });
+    chart.setData(data);
+  });
+}
+
+document.addEventListener("refreshed", draw);
+addEventListener("resize", draw);
+matchMedia("(prefers-color-scheme: dark)").addEventListener("change", draw);
+draw();

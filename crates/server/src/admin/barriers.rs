@@ -1,0 +1,61 @@
+//! Lists and explains barriers. Their state is a payload, so it is left out.
+
+use sendoff_core::barrier::{BarrierId, BarrierState, Outcomes, Page, Refusal, Status, Why};
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use super::failure::Result;
+use super::paging::page_size;
+use super::service::Service;
+use crate::operations;
+
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct BarrierQuery {
+    /// List this tenant's barriers instead of those without a tenant
+    pub(crate) tenant: Option<String>,
+    /// Only this state; 1,000 barriers are scanned per page
+    #[param(value_type = Option<String>)]
+    pub(crate) state: Option<BarrierState>,
+    /// The previous page's `next_after`
+    pub(crate) after: Option<String>,
+    /// The page size
+    #[param(minimum = 1, maximum = 1000, default = 50)]
+    pub(crate) limit: Option<u32>,
+}
+
+impl Service {
+    /// A page in id order, and the id after which the next one starts.
+    pub(crate) async fn barriers(
+        &self,
+        query: &BarrierQuery,
+    ) -> Result<(Vec<Status>, Option<String>)> {
+        let limit = page_size(query.limit)?;
+        let scan = if query.state.is_some() { 1_000 } else { limit };
+        let tenant = query.tenant.as_deref().unwrap_or_default();
+        let list = operations::barriers::list(self.store()?, tenant, query.after.as_deref(), scan);
+        let (mut barriers, mut next_after) = self.read(list).await?;
+        barriers.retain(|barrier| query.state.is_none_or(|state| state == barrier.state));
+        if barriers.len() > limit as usize {
+            barriers.truncate(limit as usize);
+            next_after = barriers.last().map(|last| last.id.clone());
+        }
+        for barrier in &mut barriers {
+            barrier.state_value = None;
+        }
+        Ok((barriers, next_after))
+    }
+
+    pub(crate) async fn why(&self, id: &BarrierId) -> Result<Why> {
+        let why = self.read(self.store()?.barriers()?.barrier_why(id)).await?;
+        let mut why = why.ok_or_else(|| Refusal::not_found(id))?;
+        why.status.state_value = None;
+        Ok(why)
+    }
+
+    pub(crate) async fn members(&self, page: &Page) -> Result<Outcomes> {
+        let members = self.read(self.store()?.barriers()?.barrier_outcomes(page)).await?;
+        Ok(members.ok_or_else(|| Refusal::not_found(&page.id))?)
+    }
+}

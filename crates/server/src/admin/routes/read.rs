@@ -1,0 +1,143 @@
+//! The routes that any admin token may call.
+
+use axum::Json;
+use sendoff_core::store::Grade;
+use serde_json::{Value, json};
+use utoipa_axum::routes;
+
+use super::{Call, Routes, TenantParameter, schema};
+use crate::admin::barriers::BarrierQuery;
+use crate::admin::messages::{MessageQuery, Messages};
+use crate::admin::paging::Paging;
+use crate::admin::status::OutboxStatus;
+use crate::admin::{Result, query};
+use crate::barriers::IdParameter;
+use crate::json::StatusWithState;
+
+pub(super) fn routes() -> Routes {
+    let routes = Routes::default();
+    #[cfg(feature = "script")]
+    let routes = routes.routes(routes!(tenants));
+    routes
+        .routes(routes!(status))
+        .routes(routes!(relays))
+        .routes(routes!(messages))
+        .routes(routes!(quarantine))
+        .routes(routes!(groups))
+        .routes(routes!(pauses))
+        .routes(routes!(barriers))
+        .routes(routes!(why))
+        .routes(routes!(doctor))
+}
+
+/// Get the outbox's health, counts and targets
+#[utoipa::path(
+    get, path = "/v1/status", operation_id = "getStatus", tag = "admin",
+    responses((status = 200, description = "Success", body = OutboxStatus)),
+)]
+async fn status(call: Call) -> Result<Json<OutboxStatus>> {
+    call.service.status().await.map(Json)
+}
+
+/// List the live relays that lease lanes
+#[utoipa::path(
+    get, path = "/v1/relays", operation_id = "listRelays", tag = "admin",
+    params(Paging),
+    responses((status = 200, description = "Success", body = schema::Relays)),
+)]
+async fn relays(call: Call) -> Result<Json<Value>> {
+    let all = call.service.counts().await?.relays.unwrap_or_default();
+    let (relays, next_after) = query::<Paging>(&call.uri)?.of(all)?;
+    Ok(Json(json!({ "relays": relays, "next_after": next_after })))
+}
+
+/// Find messages by id, or list unpublished ones by key or topic
+#[utoipa::path(
+    get, path = "/v1/messages", operation_id = "listMessages", tag = "admin",
+    params(MessageQuery),
+    responses((status = 200, description = "Success", body = Messages)),
+)]
+async fn messages(call: Call) -> Result<Json<Messages>> {
+    call.service.messages(&call.user, query(&call.uri)?, false).await.map(Json)
+}
+
+/// List quarantined messages
+#[utoipa::path(
+    get, path = "/v1/quarantine", operation_id = "listQuarantine", tag = "admin",
+    params(MessageQuery),
+    responses((status = 200, description = "Success", body = Messages)),
+)]
+async fn quarantine(call: Call) -> Result<Json<Messages>> {
+    call.service.messages(&call.user, query(&call.uri)?, true).await.map(Json)
+}
+
+/// Count the first 250,000 quarantined messages by reason
+#[utoipa::path(
+    get, path = "/v1/quarantine/groups", operation_id = "countQuarantine", tag = "admin",
+    responses((status = 200, description = "Success", body = schema::QuarantineGroups)),
+)]
+async fn groups(call: Call) -> Result<Json<Value>> {
+    let groups = call.service.groups().await?;
+    Ok(Json(json!({ "groups": groups })))
+}
+
+/// List the active pauses
+#[utoipa::path(
+    get, path = "/v1/pauses", operation_id = "listPauses", tag = "admin",
+    params(Paging),
+    responses((status = 200, description = "Success", body = schema::Pauses)),
+)]
+async fn pauses(call: Call) -> Result<Json<Value>> {
+    let (pauses, next_after) = query::<Paging>(&call.uri)?.of(call.service.pauses().await?)?;
+    Ok(Json(json!({ "pauses": pauses, "next_after": next_after })))
+}
+
+/// List barriers in id order
+#[utoipa::path(
+    get, path = "/v1/barriers", operation_id = "listBarriers", tag = "admin",
+    params(BarrierQuery),
+    responses((status = 200, description = "Success", body = schema::Barriers)),
+)]
+async fn barriers(call: Call) -> Result<Json<Value>> {
+    let (barriers, next_after) = call.service.barriers(&query(&call.uri)?).await?;
+    let barriers: Vec<_> = barriers.into_iter().map(StatusWithState::from).collect();
+    Ok(Json(json!({ "barriers": barriers, "next_after": next_after })))
+}
+
+/// Explain what a barrier is waiting for
+#[utoipa::path(
+    get, path = "/v1/barriers/{id}/why", operation_id = "explainBarrier", tag = "admin",
+    params(IdParameter, TenantParameter),
+    responses((status = 200, description = "Success", body = schema::Why)),
+)]
+async fn why(call: Call) -> Result<Json<Value>> {
+    let why = call.service.why(&call.barrier()?).await?;
+    Ok(Json(json!({
+        "status": StatusWithState::from(why.status), "waiting_for": why.waiting_for,
+        "acks_per_s": why.acks_per_s, "estimated_at": why.estimated_at, "evidence": why.evidence,
+    })))
+}
+
+/// Run the diagnostic checks
+#[utoipa::path(
+    get, path = "/v1/doctor", operation_id = "runDoctor", tag = "admin",
+    responses((status = 200, description = "Success", body = schema::Findings)),
+)]
+async fn doctor(call: Call) -> Result<Json<Value>> {
+    let (at, findings) = call.service.findings().await?;
+    let worst = findings.first().map_or(Grade::Ok, |finding| finding.grade);
+    Ok(Json(json!({ "checked_at": at, "worst": worst, "findings": findings })))
+}
+
+/// List this host's tenants with their calls and failures
+#[cfg(feature = "script")]
+#[utoipa::path(
+    get, path = "/v1/tenants", operation_id = "listTenants", tag = "admin",
+    params(Paging),
+    responses((status = 200, description = "Success", body = schema::Tenants)),
+)]
+async fn tenants(call: Call) -> Result<Json<Value>> {
+    let all = call.service.config.tenants.as_ref().map_or_else(Vec::new, |stats| stats());
+    let (tenants, next_after) = query::<Paging>(&call.uri)?.of(all)?;
+    Ok(Json(json!({ "tenants": tenants, "next_after": next_after })))
+}

@@ -1,0 +1,144 @@
+//! Schemas of the responses that are built from core's types, checked like [`crate::schema`].
+
+#![allow(dead_code, reason = "these types are only described, never constructed")]
+
+use std::collections::BTreeMap;
+
+use utoipa::ToSchema;
+
+use crate::schema::{Name, Status};
+
+#[derive(ToSchema)]
+pub(super) struct Relays {
+    relays: Vec<Relay>,
+    next_after: Option<u64>,
+}
+
+#[derive(ToSchema)]
+pub(super) struct Relay {
+    id: String,
+    lanes: u64,
+    #[schema(format = DateTime)]
+    started_at: Option<String>,
+    version: Option<String>,
+    target: Option<String>,
+}
+
+#[derive(ToSchema)]
+pub(super) struct QuarantineGroups {
+    groups: Vec<QuarantineGroup>,
+}
+
+#[derive(ToSchema)]
+pub(super) struct QuarantineGroup {
+    reason: String,
+    messages: u64,
+    held: u64,
+    first_seq: i64,
+}
+
+#[derive(ToSchema)]
+pub(super) struct QuarantineChanged {
+    messages: u64,
+    released: u64,
+}
+
+#[derive(ToSchema)]
+pub(super) struct Pauses {
+    pauses: Vec<Pause>,
+    next_after: Option<u64>,
+}
+
+#[derive(ToSchema)]
+pub(super) struct Pause {
+    kind: String,
+    name: String,
+    reason: String,
+    #[schema(format = DateTime)]
+    paused_at: String,
+    parked: u64,
+    held: u64,
+}
+
+#[derive(ToSchema)]
+pub(super) struct PausesChanged {
+    pauses: u64,
+}
+
+#[derive(ToSchema)]
+pub(super) struct Barriers {
+    barriers: Vec<Status>,
+    next_after: Option<String>,
+}
+
+#[derive(ToSchema)]
+pub(super) struct Why {
+    status: Status,
+    waiting_for: Vec<Name>,
+    acks_per_s: Option<f64>,
+    #[schema(format = DateTime)]
+    estimated_at: Option<String>,
+    evidence: Vec<RejectedAck>,
+}
+
+#[derive(ToSchema)]
+pub(super) struct RejectedAck {
+    #[schema(format = DateTime)]
+    at: String,
+    kind: String,
+    detail: Option<String>,
+    member: Name,
+    near: Vec<Name>,
+    ok: bool,
+    channel: String,
+}
+
+#[derive(ToSchema)]
+pub(super) struct BarrierChanged {
+    id: String,
+    members: u64,
+    complete: bool,
+    epoch: u32,
+}
+
+#[derive(ToSchema)]
+pub(super) struct Findings {
+    #[schema(format = DateTime)]
+    checked_at: String,
+    worst: String,
+    findings: Vec<Finding>,
+}
+
+#[derive(ToSchema)]
+pub(super) struct Finding {
+    check: String,
+    grade: String,
+    found: String,
+    next: Option<String>,
+}
+
+#[derive(ToSchema)]
+pub(super) struct Tenants {
+    tenants: Vec<Tenant>,
+    next_after: Option<u64>,
+}
+
+#[derive(ToSchema)]
+pub(super) struct Tenant {
+    tenant: String,
+    calls: u64,
+    failures: u64,
+    limits: BTreeMap<String, u64>,
+    recent_failures: Vec<ScriptFailure>,
+}
+
+#[derive(ToSchema)]
+pub(super) struct ScriptFailure {
+    script: String,
+    line: Option<u32>,
+    code: String,
+    message: String,
+    #[schema(format = DateTime)]
+    at: String,
+    count: u64,
+}

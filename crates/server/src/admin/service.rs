@@ -1,0 +1,139 @@
+//! The state that admin requests share, and its cached reads.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use sendoff_core::Wake;
+use sendoff_core::backend::Store;
+use sendoff_core::store::doctor::Limits;
+use sendoff_core::store::{Finding, PauseStanding, QuarantineGroup, Stall};
+use sendoff_core::time::{Clock, Timestamp};
+
+use super::builder::{Admin, Source};
+use super::cache::Cache;
+use super::failure::{Failure, Result};
+use super::status::{Counts, Sample};
+use crate::body::Bodies;
+use crate::monitor::Monitor;
+use crate::operations::{doctor, pauses};
+use crate::problem::Code;
+
+/// Shorter than every default request timeout, so that the console can explain it.
+const READ_TIMEOUT: Duration = Duration::from_secs(12);
+
+pub(crate) struct Service {
+    pub(crate) config: Admin,
+    pub(super) monitor: Option<Monitor>,
+    pub(super) wake: Wake,
+    pub(super) bodies: Bodies,
+    /// Reads cost money, so they are rare and happen only on request.
+    pub(crate) is_billed: bool,
+    pub(super) counts: Cache<Counts>,
+    pub(super) history: Mutex<VecDeque<Sample>>,
+    pub(super) groups: Cache<Vec<QuarantineGroup>>,
+    pauses: Cache<Vec<PauseStanding>>,
+    findings: Cache<(Timestamp, Vec<Finding>)>,
+}
+
+impl Service {
+    /// Where the count of the quarantine by reason stops.
+    pub(crate) const GROUPED_MAX: u32 = 250_000;
+
+    pub(crate) fn start(
+        config: Admin,
+        monitor: Option<Monitor>,
+        wake: Wake,
+        bodies: Bodies,
+    ) -> sendoff_core::Result<Arc<Self>> {
+        config.access.check()?;
+        let is_billed =
+            matches!(&config.source, Source::Store(store) if !store.outbox().allows_quick_polls());
+        let min_s = if is_billed { 10 } else { 1 };
+        let service = Arc::new(Self {
+            config,
+            monitor,
+            wake,
+            bodies,
+            is_billed,
+            counts: Cache::new(min_s..=10),
+            history: Mutex::default(),
+            groups: Cache::new(min_s..=30),
+            pauses: Cache::new(min_s..=60),
+            findings: Cache::new(5..=300),
+        });
+        if let (false, Ok(runtime)) = (is_billed, tokio::runtime::Handle::try_current()) {
+            runtime.spawn(Self::keep_sampling(Arc::downgrade(&service)));
+        }
+        Ok(service)
+    }
+
+    pub(crate) fn store(&self) -> Result<&Store> {
+        match &self.config.source {
+            Source::Store(store) => Ok(store),
+            Source::Table(_) => Err(Failure::invalid("an external table does not support this")),
+        }
+    }
+
+    pub(super) fn stall(&self) -> Option<Stall> {
+        self.monitor.as_ref()?.stall()
+    }
+
+    /// Runs a read with a time limit, unless a known lock would block it and its connection.
+    pub(super) fn read<T>(
+        &self,
+        read: impl Future<Output = sendoff_core::Result<T>>,
+    ) -> impl Future<Output = Result<T>> {
+        let read = Box::pin(read);
+        async {
+            if let Some(stall) = self.stall().filter(|stall| stall.blocks_reads) {
+                return Err(Failure::new(Code::Unavailable, stall.to_string()));
+            }
+            let late = |_| {
+                Failure::new(
+                    Code::Timeout,
+                    format!("no response from the store within {READ_TIMEOUT:?}"),
+                )
+            };
+            Ok(tokio::time::timeout(READ_TIMEOUT, read).await.map_err(late)??)
+        }
+    }
+
+    pub(crate) async fn groups(&self) -> Result<Vec<QuarantineGroup>> {
+        self.groups.get(self.read(self.config.outbox.quarantine_groups(Self::GROUPED_MAX))).await
+    }
+
+    pub(crate) async fn pauses(&self) -> Result<Vec<PauseStanding>> {
+        let Ok(store) = self.store() else { return Ok(Vec::new()) };
+        self.pauses.get(self.read(pauses::list(store))).await
+    }
+
+    /// When the checks ran, and their findings, worst first.
+    pub(crate) async fn findings(&self) -> Result<(Timestamp, Vec<Finding>)> {
+        let examine = async {
+            let limits = Limits { lanes: !self.config.row_locks, ..Limits::default() };
+            let mut findings = Vec::new();
+            if let Ok(store) = self.store() {
+                if store.doctor().is_err() {
+                    store.check_schema().await?;
+                }
+                findings = doctor::examine(store, &limits).await;
+            }
+            for checks in &self.config.checks {
+                findings.extend(checks.examine(&limits).await);
+            }
+            Ok((Clock::system().now(), findings))
+        };
+        let (at, mut findings) = self.findings.get(self.read(examine)).await?;
+        findings.extend(self.stall().as_ref().map(doctor::stalled));
+        findings.sort_by_key(|finding| std::cmp::Reverse(finding.grade));
+        Ok((at, findings))
+    }
+
+    pub(super) fn invalidate(&self) {
+        self.counts.invalidate();
+        self.groups.invalidate();
+        self.pauses.invalidate();
+        self.findings.invalidate();
+    }
+}

@@ -1,0 +1,178 @@
+//! The list of barriers, and one barrier with its members.
+
+use maud::{Markup, html};
+use sendoff_core::barrier::{
+    BarrierId, BarrierState, Evidence, EvidenceKind, MemberName, Outcome, Page, Status, Which,
+};
+use sendoff_core::time::Clock;
+
+use crate::admin::Result;
+use crate::console::visit::{Visit, with};
+use crate::console::widgets::{
+    action, badge, empty, facts, field, name, or_dash, pager, table, time,
+};
+use crate::operations::display::grouped;
+
+pub(super) async fn content(visit: &Visit) -> Result<Markup> {
+    let (tenant, id) = (visit.parameter("tenant"), visit.parameter("id"));
+    if !id.is_empty() {
+        return detail(visit, BarrierId::of_tenant(tenant, id)?).await;
+    }
+    let (barriers, next) = visit.service.barriers(&visit.filters()?).await?;
+    let rows = barriers.iter().map(|barrier| {
+        let url = visit.url("/barriers", &[("id", &barrier.id), ("tenant", &tenant)]);
+        [
+            html! { a href=(url) { (name(&barrier.id)) } },
+            state(barrier),
+            progress(barrier),
+            html! { (grouped(barrier.failed)) },
+            html! { (grouped(barrier.missing)) },
+            time(barrier.created_at),
+        ]
+    });
+    let none = empty("No barriers found", "To see a tenant's barriers, search for the tenant.");
+    Ok(html! {
+        form.filters role="search" {
+            (field(visit, "id", "Id")) (field(visit, "tenant", "Tenant"))
+            label {
+                "State"
+                select name="state" {
+                    option value="" { "any" }
+                    @for state in ["open", "closing", "complete", "deadline", "cancelled", "expired"] {
+                        option selected[visit.parameter("state") == state] { (state) }
+                    }
+                }
+            }
+            button.primary { "Search" }
+        }
+        section.card #barriers data-live {
+            (table(["Barrier", "State", "Progress", "Failed", "Missing", "Created"], rows, none))
+            (pager(visit, "after", next))
+        }
+    })
+}
+
+fn state(barrier: &Status) -> Markup {
+    match barrier.state {
+        BarrierState::Open if barrier.overdue => badge("bad", "Overdue"),
+        BarrierState::Open => badge("info", "Open"),
+        BarrierState::Closing => badge("info", "Closing"),
+        BarrierState::Complete => badge("good", "Complete"),
+        BarrierState::Deadline => badge("warn", "Closed at deadline"),
+        BarrierState::Cancelled => badge("", "Cancelled"),
+        BarrierState::Expired => badge("", "Expired"),
+    }
+}
+
+/// An SVG, because the content security policy forbids inline styles.
+fn progress(barrier: &Status) -> Markup {
+    let Status { total, resolved, failed, missing, .. } = *barrier;
+    let layers = [
+        ("warn", resolved + missing),
+        ("bad", resolved),
+        ("good", resolved.saturating_sub(failed)),
+    ];
+    html! {
+        svg.progress viewBox={ "0 0 " (total.max(1)) " 1" } preserveAspectRatio="none"
+            role="progressbar" aria-label="Resolved members" aria-valuenow=(resolved) aria-valuemax=(total) {
+            @for (tone, width) in layers { rect class=(tone) width=(width) height="1" {} }
+        }
+        small { (grouped(resolved)) " of " (grouped(total)) " resolved" }
+    }
+}
+
+async fn detail(visit: &Visit, id: BarrierId) -> Result<Markup> {
+    let why = visit.service.why(&id).await?;
+    let barrier = &why.status;
+    let members = members(visit, &id, barrier).await?;
+    let is_open = barrier.state == BarrierState::Open;
+    // An estimate in the past means that acknowledgements have stopped.
+    let estimate = why.estimated_at.filter(|at| *at > Clock::system().now());
+    let identity = [("id", id.id()), ("tenant", id.tenant())];
+    let facts = facts([
+        ("Tenant", (!id.tenant().is_empty()).then(|| name(id.tenant()))),
+        ("Created", Some(time(barrier.created_at))),
+        ("Last acknowledgement", barrier.last_ack_at.map(time)),
+        ("Estimated finish", is_open.then(|| or_dash(estimate.map(time)))),
+        ("Deadline", barrier.deadline_at.map(time)),
+        ("Ended", barrier.completed_at.map(time)),
+        ("Sealed", (!barrier.sealed).then(|| html! { "Not yet" })),
+        ("Continuation", barrier.continue_with.as_deref().map(name)),
+    ]);
+    Ok(html! {
+        section.card #barrier data-live {
+            header {
+                h2 { (name(id.id())) } (state(barrier))
+                div.actions {
+                    @if is_open {
+                        (action(visit, "reconcile", "Reconcile", &identity))
+                        (action(visit, "cancel", "Cancel", &identity))
+                    } @else if barrier.complete && barrier.failed + barrier.missing > 0 {
+                        (action(visit, "reopen", "Reopen", &identity))
+                    }
+                }
+            }
+            div.part { (progress(barrier)) }
+            (facts)
+        }
+        section.card #members data-live { (members) }
+        section.card #rejected data-live {
+            header { h2 { "Rejected acknowledgements" } }
+            (rejected(&why.evidence))
+        }
+    })
+}
+
+async fn members(visit: &Visit, id: &BarrierId, barrier: &Status) -> Result<Markup> {
+    let tabs = [
+        ("pending", Which::Pending, barrier.pending),
+        ("missing", Which::Missing, barrier.missing),
+        ("failed", Which::Failed, barrier.failed),
+        ("resolved", Which::Resolved, barrier.resolved),
+    ];
+    let chosen = tabs.iter().find(|tab| tab.0 == visit.parameter("show"));
+    let (shown, which, _) = *chosen.or(tabs.iter().find(|tab| tab.2 > 0)).unwrap_or(&tabs[0]);
+    let after = MemberName::new(visit.bytes("after")).ok();
+    let page = visit
+        .service
+        .members(&Page { id: id.clone(), which, after, limit: 20, only: None })
+        .await?;
+    let can_exclude =
+        visit.is_operator() && which == Which::Pending && barrier.state == BarrierState::Open;
+    let exclude = visit.url("/confirm/exclude", &[("id", id.id()), ("tenant", id.tenant())]);
+    let rows = page.members.iter().map(|one| {
+        let url = with(&exclude, "member", one.member.as_bytes());
+        [
+            name(&one.member.to_string()),
+            or_dash(one.outcome.as_ref().and_then(Outcome::error).map(name)),
+            or_dash(one.at.map(time)),
+            html! { @if can_exclude { a.button href=(url) { "Exclude" } } },
+        ]
+    });
+    let here = visit.here_without(&["show", "after"]);
+    Ok(html! {
+        nav.tabs aria-label="Members" {
+            @for (tab, _, count) in tabs {
+                a href=(with(&here, "show", tab)) aria-current=[(tab == shown).then_some("true")] {
+                    (tab) " " span.count { (grouped(count)) }
+                }
+            }
+        }
+        (table(["Member", "Error", "Resolved", "Actions"], rows, empty(&format!("No {shown} members"), "")))
+        (pager(visit, "after", page.next_after.as_ref().map(MemberName::as_bytes)))
+    })
+}
+
+fn rejected(evidence: &[Evidence]) -> Markup {
+    let rows = evidence.iter().map(|one| {
+        let problem = match (one.unusable(), one.kind) {
+            (Some(why), _) => html! { (badge("bad", "Unusable")) small { (why) } },
+            (None, EvidenceKind::Unknown) => badge("warn", "Unknown name"),
+            (None, EvidenceKind::Late) => badge("", "Late"),
+        };
+        let near = html! { @for member in &one.near { div { (name(&member.to_string())) } } };
+        [name(&one.member.to_string()), problem, near, time(one.at)]
+    });
+    let none = empty("None", "Late acknowledgements and misspelt member names appear here.");
+    table(["Name given", "Problem", "Similar members", "When"], rows, none)
+}

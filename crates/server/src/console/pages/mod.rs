@@ -1,0 +1,42 @@
+//! One module per section of the console.
+
+mod barriers;
+mod doctor;
+mod messages;
+mod overview;
+mod pauses;
+mod quarantine;
+#[cfg(feature = "script")]
+mod tenants;
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::routing::get;
+
+use super::layout;
+use super::visit::Visit;
+use crate::admin::Service;
+
+macro_rules! page {
+    ($title:literal, $module:ident) => {
+        get(|visit: Visit| async move {
+            // The count in the sidebar, cached. Only the overview fails without it.
+            let (content, _) = tokio::join!($module::content(&visit), visit.service.counts());
+            layout::page(&visit, $title, content)
+        })
+    };
+}
+
+pub(super) fn routes() -> Router<Arc<Service>> {
+    let overview = page!("Overview", overview);
+    let routes = Router::new().route("/console", overview.clone()).route("/console/", overview);
+    #[cfg(feature = "script")]
+    let routes = routes.route("/console/tenants", page!("Tenants", tenants));
+    routes
+        .route("/console/messages", page!("Messages", messages))
+        .route("/console/quarantine", page!("Quarantine", quarantine))
+        .route("/console/barriers", page!("Barriers", barriers))
+        .route("/console/pauses", page!("Pauses", pauses))
+        .route("/console/doctor", page!("Doctor", doctor))
+}

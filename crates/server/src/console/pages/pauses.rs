@@ -1,0 +1,39 @@
+//! The active pauses, and the form that adds one.
+
+use maud::{Markup, html};
+
+use crate::admin::Result;
+use crate::admin::paging::Paging;
+use crate::console::visit::Visit;
+use crate::console::widgets::{action, badge, empty, name, pager, table, time};
+use crate::operations::display::grouped;
+
+pub(super) async fn content(visit: &Visit) -> Result<Markup> {
+    let (pauses, next) = visit.filters::<Paging>()?.of(visit.service.pauses().await?)?;
+    let rows = pauses.iter().map(|pause| {
+        [
+            html! { (name(&pause.name)) small { (pause.reason) } },
+            badge("warn", pause.kind),
+            html! { (grouped(pause.parked)) },
+            html! { (grouped(pause.held)) },
+            time(pause.paused_at),
+            action(visit, "resume", "Resume", &[("kind", pause.kind), ("name", &pause.name)]),
+        ]
+    });
+    let none =
+        empty("Nothing is paused", "A pause keeps a topic, key or target waiting in the outbox.");
+    Ok(html! {
+        @if visit.is_operator() {
+            form.filters action=(visit.url("/confirm/pause", &[])) {
+                label { "Kind" select name="kind" { @for kind in ["topic", "key", "target"] { option { (kind) } } } }
+                label { "Name" input name="name" placeholder="orders.>" required autocapitalize="off"; }
+                label { "Reason" input name="reason" placeholder="Optional" maxlength="500"; }
+                button.primary { "Pause" }
+            }
+        }
+        section.card #pauses data-live {
+            (table(["Name", "Kind", "Parked", "Held behind", "Since", "Actions"], rows, none))
+            (pager(visit, "after", next.map(|next| next.to_string())))
+        }
+    })
+}

@@ -1,0 +1,153 @@
+//! Pieces of HTML that several pages use. A *tone* is `good`, `warn`, `bad`, `info` or empty.
+
+use maud::{Markup, html};
+use sendoff_core::store::Grade;
+use sendoff_core::text::escape;
+use sendoff_core::time::{Clock, Timestamp};
+
+use super::visit::Visit;
+use crate::operations::display::grouped;
+
+/// A name from the store, with control characters made visible.
+pub(super) fn name(text: &str) -> Markup {
+    html! { bdi.name { (escape(text)) } }
+}
+
+pub(super) fn or_dash(value: Option<Markup>) -> Markup {
+    value.unwrap_or_else(|| html! { span.muted { "–" } })
+}
+
+/// One of Sendoff's own messages, in which backticks mark commands.
+pub(super) fn prose(text: &str) -> Markup {
+    html! {
+        @for (index, part) in escape(text).split('`').enumerate() {
+            @if index % 2 == 1 { code { (part) } } @else { (part) }
+        }
+    }
+}
+
+pub(super) fn capped(count: u64, max: u32) -> String {
+    format!("{}{}", grouped(count), if count >= u64::from(max) { "+" } else { "" })
+}
+
+pub(super) fn time(at: Timestamp) -> Markup {
+    let ago_s = Clock::system().now().as_second() - at.as_second();
+    let span = match ago_s.unsigned_abs() {
+        seconds @ 0..60 => format!("{seconds} s"),
+        seconds @ 60..7_200 => format!("{} min", seconds / 60),
+        seconds @ 7_200..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    };
+    let exact = format!("{at:.0}");
+    html! {
+        time datetime=(exact) title=(exact) {
+            @if ago_s == 0 { "now" } @else if ago_s < 0 { "in " (span) } @else { (span) " ago" }
+        }
+    }
+}
+
+pub(super) fn tone(grade: Grade) -> &'static str {
+    match grade {
+        Grade::Ok => "good",
+        Grade::Warning => "warn",
+        Grade::Failure => "bad",
+    }
+}
+
+pub(super) fn badge(tone: &str, label: &str) -> Markup {
+    html! { span class={ "badge " (tone) } { (label) } }
+}
+
+pub(super) fn banner(tone: &str, title: &str, detail: &Markup, actions: &Markup) -> Markup {
+    html! {
+        div class={ "banner " (tone) } {
+            div { h2 { (title) } p { (detail) } }
+            div.actions { (actions) }
+        }
+    }
+}
+
+pub(super) fn empty(title: &str, hint: &str) -> Markup {
+    html! { div.empty { strong { (title) } p { (prose(hint)) } } }
+}
+
+/// A table whose cells repeat their heading, for the stacked layout on phones.
+pub(super) fn table<const N: usize>(
+    headings: [&str; N],
+    rows: impl Iterator<Item = [Markup; N]>,
+    if_empty: Markup,
+) -> Markup {
+    let mut rows = rows.peekable();
+    if rows.peek().is_none() {
+        return if_empty;
+    }
+    html! {
+        table {
+            thead { tr { @for heading in headings { th data-label=(heading) { span { (heading) } } } } }
+            tbody {
+                @for row in rows {
+                    tr { @for (heading, cell) in headings.iter().zip(row) { td data-label=(heading) { (cell) } } }
+                }
+            }
+        }
+    }
+}
+
+/// Labelled values; those that are `None` are left out.
+pub(super) fn facts<const N: usize>(facts: [(&str, Option<Markup>); N]) -> Markup {
+    html! {
+        dl.facts {
+            @for (label, value) in facts {
+                @if let Some(value) = value { div { dt { (label) } dd { (value) } } }
+            }
+        }
+    }
+}
+
+/// A search field that shows the URL's parameter.
+pub(super) fn field(visit: &Visit, parameter: &str, label: &str) -> Markup {
+    html! {
+        label {
+            (label)
+            input type="search" name=(parameter) value=(visit.parameter(parameter))
+                autocapitalize="off" spellcheck="false";
+        }
+    }
+}
+
+/// Links to the first page and, with the `cursor` parameter, to the next.
+pub(super) fn pager(visit: &Visit, cursor: &str, next: Option<impl AsRef<[u8]>>) -> Markup {
+    let first = visit.here_without(&[cursor]);
+    html! {
+        footer.pager {
+            @if !visit.bytes(cursor).is_empty() { a.button href=(first) { "First page" } }
+            @if let Some(next) = next {
+                a.button rel="next" href=(super::visit::with(&first, cursor, next)) { "Next page" }
+            }
+        }
+    }
+}
+
+/// A link to an action's confirmation, for operators only.
+pub(super) fn action(
+    visit: &Visit,
+    action: &str,
+    label: &str,
+    parameters: &[(&str, &str)],
+) -> Markup {
+    html! {
+        @if visit.is_operator() {
+            a.button.danger[matches!(action, "discard" | "cancel")]
+                href=(visit.url(&format!("/confirm/{action}"), parameters)) { (label) }
+        }
+    }
+}
+
+pub(super) fn post_button(visit: &Visit, url: &str, class: &str, label: &str) -> Markup {
+    html! {
+        form method="post" action=(url) {
+            input type="hidden" name="csrf" value=(visit.csrf_token());
+            button class=(class) { (label) }
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! Operations shared by the `sendoff` program, the admin API and the console. Not a stable Rust API.
+//!
+//! An operation that is a single call to a store's `...Admin` trait has no wrapper here.
+
+pub mod barriers;
+pub mod display;
+pub mod doctor;
+pub mod messages;
+pub mod pauses;
+pub mod quarantine;
+pub mod resend;

@@ -1,0 +1,115 @@
+//! The console's sessions and forms, mounted under a prefix. The CLI's tests use a real browser.
+
+use std::collections::BTreeSet;
+
+use axum::Router;
+use sendoff_core::backend::Store;
+use sendoff_server::Api;
+
+use crate::admin::{BARRIERS, READER, admin, troubled_store};
+use crate::service::{Response, Service, TOKEN};
+
+const BASE: &str = "/teams/a/console";
+
+async fn start(store: &Store) -> Service {
+    let api = Api::new().tokens([BARRIERS]).admin(admin(store)).router().unwrap();
+    Service::start(Router::new().nest("/teams/{team}", api), "/teams/a").await
+}
+
+async fn submit(service: &Service, path: &str, headers: &str, form: &str) -> Response {
+    let kind = "content-type: application/x-www-form-urlencoded";
+    let headers = format!("{headers}{kind}\r\ncontent-length: {}\r\n", form.len());
+    service.raw("POST", &format!("{BASE}{path}"), &headers, form).await
+}
+
+fn values<'a>(page: &'a str, before: &'a str) -> impl Iterator<Item = String> + 'a {
+    page.split(before).skip(1).map(|rest| rest.split('"').next().unwrap().replace("&amp;", "&"))
+}
+
+/// The cookie header, and a form with the CSRF token.
+async fn log_in(service: &Service, token: &str) -> (String, String) {
+    let response = submit(service, "/login", "", &format!("token={token}")).await;
+    let cookie =
+        format!("cookie: {}\r\n", response.header("set-cookie").split(';').next().unwrap());
+    let page = service.raw("GET", BASE, &cookie, "").await.text;
+    let csrf = values(&page, r#"name="csrf" value=""#).next().unwrap();
+    (cookie, format!("csrf={csrf}"))
+}
+
+#[tokio::test]
+async fn login_sets_a_protected_cookie_and_stays_in_the_console() {
+    let service = start(&troubled_store().await).await;
+    let form = format!("token={TOKEN}");
+    assert_eq!(submit(&service, "/login", "", &format!("token={BARRIERS}")).await.status, 401);
+    assert_eq!(
+        submit(&service, "/login", "sec-fetch-site: same-site\r\n", &form).await.status,
+        403
+    );
+    for (next, path) in [("/pauses", "/pauses"), ("https://example.invalid", ""), ("/%0A", "")] {
+        let response =
+            submit(&service, &format!("/login?next={next}"), "x-forwarded-proto: https\r\n", &form)
+                .await;
+        assert_eq!(response.header("location"), format!("{BASE}{path}"));
+        let (session, attributes) = response.header("set-cookie").split_once("; ").unwrap();
+        assert_eq!(
+            attributes,
+            format!("Path={BASE}; Max-Age=43200; HttpOnly; SameSite=Lax; Secure")
+        );
+        assert!(!session.contains(TOKEN));
+        let cookie = format!("cookie: {session}\r\n");
+        assert_eq!(service.raw("GET", "/teams/a/v1/status", &cookie, "").await.status, 401);
+    }
+}
+
+#[tokio::test]
+async fn every_link_works_under_the_prefix_needs_a_session_and_changes_nothing() {
+    let store = troubled_store().await;
+    let service = start(&store).await;
+    let (cookie, _) = log_in(&service, TOKEN).await;
+    let (mut queue, mut seen) = (vec![BASE.to_owned()], BTreeSet::new());
+    while let Some(url) = queue.pop() {
+        let page = service.raw("GET", &url, &cookie, "").await;
+        assert_eq!(page.status, 200, "{url}");
+        let policy = page.header("content-security-policy");
+        assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"));
+        if !url.contains("/assets/") {
+            assert!(!page.text.contains("secret"), "{url}");
+            let refused = service.raw("GET", &url, "", "").await;
+            assert!(refused.header("location").starts_with(&format!("{BASE}/login")));
+            let links = values(&page.text, "href=\"").chain(values(&page.text, "src=\""));
+            queue.extend(links.filter(|link| link != "#main" && seen.insert(link.clone())));
+        }
+    }
+    assert!(seen.contains(&format!("{BASE}/confirm/discard?reason=no_route")));
+    assert_eq!(store.admin().stats().await.unwrap().quarantined, 2);
+}
+
+#[tokio::test]
+async fn a_change_needs_an_operators_session_and_its_csrf_token() {
+    let store = troubled_store().await;
+    let service = start(&store).await;
+    let (operator, csrf) = log_in(&service, TOKEN).await;
+    let (reader, readers_csrf) = log_in(&service, READER).await;
+    let cross_site = format!("{operator}sec-fetch-site: cross-site\r\n");
+    for action in
+        "requeue discard pause resume resend reconcile exclude reopen cancel demo".split(' ')
+    {
+        let path = format!("/confirm/{action}?id=bad-1");
+        assert!(submit(&service, &path, "", &csrf).await.header("location").contains("/login"));
+        for (headers, form) in [
+            (&operator, ""),
+            (&operator, &*readers_csrf),
+            (&reader, &*readers_csrf),
+            (&cross_site, &*csrf),
+        ] {
+            assert_eq!(submit(&service, &path, headers, form).await.status, 403, "{action}");
+        }
+    }
+    let url = format!("{BASE}/confirm/discard?reason=no_route");
+    let question = service.raw("GET", &url, &operator, "").await.text;
+    assert!(question.contains("Discard 2 messages?"));
+    let action = values(&question, "action=\"").last().unwrap();
+    assert_eq!(action, format!("{url}&at_most=2"));
+    assert_eq!(submit(&service, &action[BASE.len()..], &operator, &csrf).await.status, 303);
+    assert_eq!(store.admin().stats().await.unwrap().quarantined, 0);
+}
