@@ -26,10 +26,15 @@ impl Slot {
             #[cfg(feature = "postgres")]
             true => {
                 let wal = Arc::new(crate::wal::open(configuration)?);
-                let store = crate::store::Store::of(
-                    configuration,
-                    sendoff::backend::Store::new(wal.clone()),
-                )?;
+                // The console also needs the capabilities of the outbox beside the slot.
+                let outbox = crate::store::Store::open(configuration, false)?;
+                let backend = sendoff::backend::Store::new(wal.clone())
+                    .with_barriers(outbox.barriers()?)
+                    .with_doctor(outbox.doctor()?)
+                    .with_pauses(outbox.pauses()?)
+                    .with_retention(outbox.retention()?)
+                    .with_tail(outbox.tail()?);
+                let store = crate::store::Store::of(configuration, backend)?;
                 Ok((Origin::Store(Box::new(store)), Self { store: Some(wal) }))
             }
         }

@@ -4,7 +4,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use async_trait::async_trait;
 use sendoff_core::store::{
-    Holder, Mended, OutboxAdmin, QuarantinedMessage, Schema, Standing, Stats, Which,
+    Activity, Holder, Mended, MessageFilter, MessagePage, OutboxAdmin, QuarantineGroup,
+    QuarantinedMessage, Schema, Standing, Stats, Which,
 };
 use sendoff_core::{Message, Result};
 
@@ -48,6 +49,18 @@ impl OutboxAdmin for WalStore {
 
     async fn quarantined(&self, after_seq: i64, rows_max: u32) -> Result<Vec<QuarantinedMessage>> {
         self.outbox().quarantined(after_seq, rows_max).await
+    }
+
+    async fn browse(&self, filter: &MessageFilter) -> Result<MessagePage> {
+        self.outbox().browse(filter).await
+    }
+
+    async fn quarantine_groups(&self, count_max: u32) -> Result<Vec<QuarantineGroup>> {
+        self.outbox().quarantine_groups(count_max).await
+    }
+
+    async fn activity(&self) -> Result<Activity> {
+        self.outbox().activity().await
     }
 
     async fn holders(&self, rows_max: u32) -> Result<Vec<Holder>> {
