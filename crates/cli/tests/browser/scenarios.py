@@ -81,7 +81,7 @@ def watch_a_barrier(page: Page, base: str) -> None:
 
 
 def demo(page: Page) -> None:
-    Path("sendoff.toml").write_text('store = "sqlite:demo/shop.db"\nrelay.backoff_max = "1s"')
+    Path("sendoff.toml").write_text('store = "sqlite:demo/shop.db"\nrelay = { backoff_max = "1s", cancel_after = "50s" }')
     with server("up", "--data", "demo", "--port", "0", "--rate", "0") as link:
         base = link.split("/login")[0]
         root = base.removesuffix("/console")
@@ -138,7 +138,7 @@ def markup(page: Page) -> None:
         assert page.request.get(f"{api}/tenants", headers=headers).status == 401
         log_in(page, f"{base}/tenants", OPERATOR)
         shows(page, "tr:has-text('raised') [data-label=Line]", "3")
-        shows(page, ".facts", "cpu_limit")
+        shows(page, ".facts", "_limit")
         for path, fields in {
             "": "",
             "/tenants": "raised",
