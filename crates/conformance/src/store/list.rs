@@ -4,7 +4,7 @@ use crate::cases::check;
 
 /// How many cases the suite has. Committed: a case that is written and not listed, or listed no
 /// more, turns every store's run red.
-pub const CASES: usize = 185;
+pub const CASES: usize = 186;
 
 /// The sources of the cases, to count what is written.
 const WRITTEN: [&str; 23] = [
