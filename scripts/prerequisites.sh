@@ -172,11 +172,24 @@ need_valkey() {
     install_with "Valkey $version" micromamba create -y -p "$folder" -c conda-forge "valkey-server=$version"
 }
 
+need_connect() {
+    local pom=crates/conformance/src/servers/connect/pom.xml folder=$SENDOFF_TEST_TOOLS/connect
+    need_packages java
+    if cmp -s "$pom" "$folder/installed"; then return; fi
+    rm -rf "$folder"
+    install_with "Kafka Connect" copy_jars "$pom" "$folder"
+    cp "$pom" "$folder/installed"
+}
+
+copy_jars() {
+    mvn --batch-mode --file "$1" -DoutputDirectory="$2" -DmarkersDirectory="$scratch/markers" \
+        org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies
+}
+
 install_kafka() {
     local source=$1 folder=$2
     rm -rf "$folder"
-    mvn --batch-mode --file "$source/pom.xml" -DoutputDirectory="$folder" -DmarkersDirectory="$scratch/markers" \
-        org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies &&
+    copy_jars "$source/pom.xml" "$folder" &&
         javac -proc:none -cp "$folder/*" -d "$scratch/classes" "$source/Broker.java" &&
         jar --create --file "$folder/broker.jar" -C "$scratch/classes" . &&
         echo "$3" >"$folder/installed"

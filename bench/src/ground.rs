@@ -22,7 +22,7 @@ const STREAM: &str = "BENCH";
 
 /// What is not PostgreSQL's default, for all contenders alike: room in the log, so that no
 /// checkpoint falls into a run by chance. Commits are durable (fsync is on).
-const SETTINGS: [(&str, &str); 4] = [
+pub(crate) const SETTINGS: [(&str, &str); 4] = [
     ("shared_buffers", "256MB"),
     ("max_wal_size", "8GB"),
     ("min_wal_size", "2GB"),

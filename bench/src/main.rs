@@ -84,6 +84,8 @@ enum Name {
     Memory,
     /// One hot key and external tables, with and without network delay.
     Ordered,
+    /// The WAL relay and Debezium, from PostgreSQL to Kafka.
+    Debezium,
     /// What calls of scripts cost, how long they wait, and the memory of a host.
     Host,
     /// What an envelope costs over bare JSON, decoded and encoded. Needs no server.
@@ -110,6 +112,7 @@ impl Name {
             (Self::Console, "console"),
             (Self::Memory, "memory"),
             (Self::Ordered, "ordered"),
+            (Self::Debezium, "debezium"),
             (Self::Host, "host"),
             (Self::Soak, "soak"),
             (Self::Envelope, "envelope"),
@@ -213,6 +216,7 @@ async fn measure_one(ground: &Ground, name: Name, effort: &Effort) -> Result<Ans
         Name::Console => measure::console::measure(ground, effort).await,
         Name::Memory => measure::memory::measure(ground, effort).await,
         Name::Ordered => measure::ordered::measure(ground, effort).await,
+        Name::Debezium => Box::pin(measure::debezium::measure(ground, effort)).await,
         Name::Host => measure::host::measure(ground, effort).await,
         Name::Soak => measure::soak::measure(ground, effort).await,
         Name::Envelope => measure::envelope::measure(effort.quick),

@@ -8,6 +8,7 @@
 //! What does not belong here: what a decoded message then does.
 
 mod barrier;
+mod debezium;
 mod delivery;
 mod formats;
 mod libpq;
@@ -37,6 +38,8 @@ pub const TARGETS: &[Target] = &[
     barrier::ERRAND,
     barrier::OUTCOME,
     barrier::NAMES,
+    debezium::CONNECTOR,
+    debezium::PAYLOAD,
     delivery::LINE,
     delivery::NATS,
     delivery::WEBHOOK,

@@ -7,6 +7,7 @@ pub(crate) mod barrier;
 pub(crate) mod brokers;
 pub(crate) mod claim;
 pub(crate) mod console;
+pub(crate) mod debezium;
 pub(crate) mod drain;
 pub(crate) mod envelope;
 pub(crate) mod host;

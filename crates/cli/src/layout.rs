@@ -17,6 +17,9 @@ pub(crate) fn rows(
     configuration: &Configuration,
     layout: &Layout,
 ) -> Result<Box<dyn ReadRow>, Error> {
+    if let Some(router) = configuration.event_router()? {
+        return Ok(Box::new(router));
+    }
     Ok(match layout.name() {
         "messaging" => Box::new(EventRows),
         "babelqueue" => Box::new(EnvelopeRows),

@@ -97,8 +97,11 @@ fn usage_error(error: &clap::Error) -> String {
 }
 
 fn run(arguments: &Arguments, flags: Vec<Value>, form: Form) -> Ending {
-    if let Verb::Completions { shell } = &arguments.verb {
-        return verbs::completions::run(*shell);
+    // These work without a valid configuration.
+    match &arguments.verb {
+        Verb::Completions { shell } => return verbs::completions::run(*shell),
+        Verb::Import { verb } => return verbs::import::run(verb, form),
+        _ => {}
     }
     // The file that is named for a host is another one.
     let named = match &arguments.verb {
@@ -161,5 +164,6 @@ async fn verb(configuration: &Configuration, arguments: &Arguments, form: Form) 
         Verb::Serve => verbs::serve::run(configuration, form).await,
         Verb::Config { verb: ConfigVerb::Show } => verbs::config::show(configuration, form),
         Verb::Completions { shell } => verbs::completions::run(*shell),
+        Verb::Import { verb } => verbs::import::run(verb, form),
     }
 }

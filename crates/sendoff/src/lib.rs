@@ -74,7 +74,7 @@ pub use sendoff_core::{
 #[cfg(feature = "amazon")]
 pub use sendoff_amazon as amazon;
 #[cfg(feature = "formats")]
-pub use sendoff_formats::{babelqueue, event, json};
+pub use sendoff_formats::{babelqueue, debezium, event, json};
 #[cfg(feature = "script")]
 pub use sendoff_script as script;
 #[cfg(feature = "server")]

@@ -4,7 +4,10 @@ use clap::Command;
 
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Try the demo", &["up", "verify"]),
-    ("Set up", &["migrate", "roles", "wal", "retention", "inbox", "config", "completions"]),
+    (
+        "Set up",
+        &["migrate", "roles", "wal", "import", "retention", "inbox", "config", "completions"],
+    ),
     ("Run", &["relay", "serve", "host"]),
     ("Send and coordinate", &["send", "barrier"]),
     ("Inspect", &["status", "show", "tail", "pauses", "doctor"]),

@@ -4,6 +4,7 @@ mod barrier;
 mod flags;
 mod help;
 mod host;
+mod import;
 mod keep;
 mod pause;
 mod quarantine;
@@ -25,6 +26,7 @@ pub(crate) use barrier::{
 pub(crate) use host::HostArguments;
 #[cfg(feature = "script")]
 pub(crate) use host::{HostTestArguments, HostVerb};
+pub(crate) use import::ImportVerb;
 pub(crate) use keep::{
     DoctorArguments, InboxVerb, ResendArguments, RetentionArguments, TailArguments,
 };
@@ -78,6 +80,11 @@ pub(crate) enum Verb {
     Wal {
         #[command(subcommand)]
         verb: WalVerb,
+    },
+    /// Convert a Debezium connector into a sendoff.toml
+    Import {
+        #[command(subcommand)]
+        verb: ImportVerb,
     },
     /// Write messages to the outbox
     Send(SendArguments),

@@ -1,6 +1,7 @@
 //! The layout: somebody else's table, as `[layout]` and `--layout` say it.
 
 use sendoff::backend::Setting;
+use sendoff::debezium::{self, EventRouter};
 use sendoff::{Layout, Mapping, Result, Sharing, StatusWords};
 
 use super::settings::COLUMNS;
@@ -52,6 +53,32 @@ impl Configuration {
             Some("many") => Sharing::Rows,
             _ => Sharing::Alone,
         })))
+    }
+
+    /// The router that `[debezium]` describes, if that is set.
+    pub(crate) fn event_router(&self) -> Result<Option<EventRouter>> {
+        let Some(first) = debezium::SETTINGS.iter().find_map(|setting| self.set(setting)) else {
+            return Ok(None);
+        };
+        if !self.is_wal() || self.text(&settings::LAYOUT_NAME) != Some("debezium") {
+            return Err(wrong(first, "[debezium] needs the mode `wal` and the layout `debezium`"));
+        }
+        // Everything that shapes a message, so that the router can refuse what it does not use.
+        let shaping = [
+            settings::SOURCE,
+            settings::LAYOUT_ID,
+            settings::LAYOUT_TOPIC,
+            settings::LAYOUT_KEY,
+            settings::LAYOUT_BODY,
+            settings::LAYOUT_SOURCE,
+            settings::LAYOUT_TOPIC_PREFIX,
+            settings::LAYOUT_HEADERS,
+            settings::LAYOUT_EVENT_TYPE,
+        ];
+        let given =
+            shaping.iter().chain(debezium::SETTINGS).filter_map(|setting| self.set(setting));
+        let given: Vec<_> = given.map(|value| (value.key, value.text.as_str())).collect();
+        EventRouter::new(&given).map(Some)
     }
 
     fn without_columns(&self) -> Result<()> {

@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use sendoff::backend::{Setting, SettingKind as Kind};
+use sendoff::debezium::SETTINGS as DEBEZIUM;
 use sendoff::{store_drivers, target_drivers};
 
 use super::value::{check_named_tokens, check_secrets};
@@ -183,7 +184,8 @@ settings! { LOG:
 /// Every setting, in the order of `config show` and of the reference.
 pub(crate) static ALL: LazyLock<Vec<Setting>> = LazyLock::new(|| {
     let (stores, targets) = (store_drivers().settings(), target_drivers().settings());
-    [GENERAL, &stores, &targets, RELAY, WAL, LAYOUT, COLUMNS, SERVE, ACKS, ADMIN, LOG].concat()
+    [GENERAL, &stores, &targets, RELAY, WAL, LAYOUT, COLUMNS, DEBEZIUM, SERVE, ACKS, ADMIN, LOG]
+        .concat()
 });
 
 /// A list of tables in the file, `[[key]]`. It has no variable, no flag and no default.

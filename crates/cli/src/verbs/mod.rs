@@ -9,6 +9,7 @@ pub(crate) mod config;
 pub(crate) mod doctor;
 #[cfg(feature = "script")]
 pub(crate) mod host;
+pub(crate) mod import;
 pub(crate) mod inbox;
 pub(crate) mod migrate;
 pub(crate) mod pause;

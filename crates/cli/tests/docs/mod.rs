@@ -58,6 +58,7 @@ pages! {
     using_redis_works: "docs/how-to/use-redis.md",
     using_kafka_works: "docs/how-to/use-kafka.md",
     using_nats_works: "docs/how-to/use-nats.md",
+    polling_a_debezium_table_works: "docs/how-to/poll-a-debezium-table.md",
     replacing_a_debezium_router_works: "docs/how-to/replace-a-debezium-router.md",
     relaying_babelqueue_outbox_works: "docs/how-to/relay-babelqueue-outbox.md",
     relaying_a_table_of_ones_own_works: "docs/how-to/relay-your-own-table.md",

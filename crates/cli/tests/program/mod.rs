@@ -13,6 +13,7 @@ mod brokers;
 mod completions;
 mod configuration;
 mod console;
+mod debezium;
 mod doctor;
 mod failover;
 mod folder;

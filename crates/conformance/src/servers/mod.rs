@@ -12,6 +12,7 @@
 
 mod authority;
 mod calls;
+mod connect;
 mod disk;
 mod folder;
 mod kafka;
@@ -32,6 +33,7 @@ mod standby;
 
 pub use authority::{Authority, Certified};
 pub use calls::{Calls, Cut, Exchange, Held, Reply};
+pub use connect::Connect;
 pub use disk::Disk;
 pub use kafka::{KAFKA_FOLDER, Kafka, KafkaAccess, KafkaCluster, KafkaRecord, kafka};
 pub use moto::{Moto, MotoConfig};

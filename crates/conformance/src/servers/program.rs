@@ -89,11 +89,12 @@ pub(super) fn current_nats_server() -> io::Result<PathBuf> {
     })
 }
 
-/// The folder with Kafka's jars.
-pub(super) fn kafka_folder() -> io::Result<PathBuf> {
-    let folder = tools().map(|tools| tools.join("kafka"));
+/// The folder with the jars of `kafka` or `connect`.
+pub(super) fn jar_folder(name: &str) -> io::Result<PathBuf> {
+    let folder = tools().map(|tools| tools.join(name));
     let folder = folder.filter(|folder| folder.join("installed").is_file());
-    std::path::absolute(folder.ok_or_else(|| missing("Kafka is missing; `./test` installs it"))?)
+    let advice = format!("the jars of {name} are missing; `./test full` installs them");
+    std::path::absolute(folder.ok_or_else(|| missing(&advice))?)
 }
 
 /// Where `./test` installs tools.

@@ -3,5 +3,6 @@
 #![allow(clippy::unwrap_used, reason = "a test panics where it fails")]
 
 mod babelqueue;
+mod debezium;
 mod event;
 mod json;

@@ -16,7 +16,7 @@ use super::authority::Authority;
 use super::folder::Folder;
 use super::port::free_port;
 use super::process::{Process, pause_pid};
-use super::program::{Account, kafka_folder};
+use super::program::{Account, jar_folder};
 use super::shared::shared;
 
 /// Points the tests at the [folder](KafkaAccess::folder) of a [`Kafka`] that is already running.
@@ -146,7 +146,7 @@ impl Kafka {
         if !self.optimized {
             java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]);
         }
-        java.arg("-cp").arg(kafka_folder()?.join("*")).current_dir(self.folder.path());
+        java.arg("-cp").arg(jar_folder("kafka")?.join("*")).current_dir(self.folder.path());
         java.args(["Broker", &control.to_string(), &self.hosts()]);
         let log = self.folder.path().join("kafka.log");
         let listens = |_| TcpStream::connect((Ipv4Addr::LOCALHOST, control)).is_ok();

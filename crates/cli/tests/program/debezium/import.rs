@@ -1,0 +1,54 @@
+//! `sendoff import debezium`, and a relay that runs on its output.
+
+use sendoff_conformance::servers::{Postgres, PostgresConfig};
+
+use crate::program::folder::Folder;
+
+const CONNECTOR: &str = include_str!("connector.properties");
+const IMPORT: [&str; 3] = ["import", "debezium", "-"];
+
+#[test]
+fn the_output_runs_a_wal_relay_and_is_refused_by_a_polling_one() {
+    let settings = vec![("wal_level".to_owned(), "logical".to_owned())];
+    let config = PostgresConfig { fsync: false, settings, ..PostgresConfig::default() };
+    let postgres = Postgres::start_with(config).unwrap();
+    let sql = |sql| postgres.execute("postgres", sql).unwrap();
+    let folder = Folder::new();
+    folder.write("sendoff.toml", "a broken file does not prevent the import");
+    let windows = format!("\u{feff}{}", CONNECTOR.replace('\n', "\r\n"));
+    let toml = folder.feed(&IMPORT, windows.as_bytes()).ok().out;
+    assert!(!toml.contains("hush"), "{toml}");
+    folder.write("sendoff.toml", toml.replace("\"true\"", "true"));
+    let variables = [("SENDOFF_STORE", &*postgres.url()), ("SENDOFF_TO", "file:out.jsonl")];
+    let run = |arguments: &[&str]| folder.run_with(arguments, &variables);
+
+    sql(
+        "CREATE TABLE outboxevent (id int, aggregatetype text, aggregateid text, type text, payload jsonb)",
+    );
+    let said = run(&["wal", "init"]);
+    assert!(said.code != 0 && format!("{said:?}").contains("no column created"), "{said:?}");
+    sql("ALTER TABLE outboxevent ADD created date DEFAULT '1970-01-03'");
+    sql(r#"INSERT INTO outboxevent VALUES (1, 'Order', 'ada', 'Placed', '{"n":2,"x":null}')"#);
+    let said = run(&["relay", "--once", "--mode", "row-locks"]);
+    assert!(said.code == 2 && said.err.contains("[debezium] needs"), "{said:?}");
+
+    run(&["wal", "init", "--snapshot"]).ok();
+    sql(r#"INSERT INTO outboxevent VALUES (2, 'Order', 'ada', 'Placed', '{"n":2}', NULL)"#);
+    run(&["relay", "--once"]).ok();
+    let deliveries = folder.deliveries("out.jsonl");
+    assert_eq!(deliveries.len(), 2);
+    for (delivery, id) in deliveries.iter().zip(["1", "2"]) {
+        assert_eq!(delivery["headers"]["id"], id);
+        assert_eq!(delivery["body"], r#"{"payload":{"n":2},"created":2}"#);
+    }
+}
+
+#[test]
+fn a_refusal_lists_every_option_and_prints_no_configuration() {
+    let connector = format!("{CONNECTOR}key.converter=AvroConverter\ndatabase.sslpassword=hush");
+    let said = Folder::new().feed(&IMPORT, connector.as_bytes());
+    assert_eq!((said.code, said.out.as_str()), (2, ""));
+    let named: Vec<_> = said.err.lines().filter_map(|line| line.split(':').next()).collect();
+    assert_eq!(named, ["database.sslpassword", "key.converter", "error"]);
+    assert!(!said.err.contains("hush"), "{said:?}");
+}

@@ -1,0 +1,4 @@
+//! Replacing Debezium: the import, and comparisons with Kafka Connect in the full run.
+
+mod connect;
+mod import;

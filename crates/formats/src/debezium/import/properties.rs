@@ -1,0 +1,111 @@
+//! Reads a Kafka Connect configuration, as JSON or as Java properties.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use sendoff_core::{Error, Result};
+use serde_json::Value;
+
+/// The options of a connector or a worker.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Properties(pub(super) BTreeMap<String, String>);
+
+impl Properties {
+    /// Parses Java properties, or the JSON of Connect's REST API with or without `config` around it.
+    ///
+    /// # Errors
+    /// The text is malformed. The error quotes no value.
+    pub fn parse(text: &str) -> Result<Self> {
+        let invalid = |why| Error::invalid("reading a Kafka Connect configuration", why);
+        if text.trim().is_empty() {
+            return Err(invalid("it is empty".to_owned()));
+        }
+        let is_json = text.trim_start().starts_with(['{', '[']);
+        let options = if is_json { json(text) } else { java(text) };
+        options.map(Self).map_err(invalid)
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    /// Removes the options with a prefix, and returns them without it.
+    pub(super) fn take_prefixed(&mut self, prefix: &str) -> BTreeMap<String, String> {
+        let taken = self.0.extract_if(.., |name, _| name.starts_with(prefix));
+        taken.map(|(name, value)| (name[prefix.len()..].to_owned(), value)).collect()
+    }
+}
+
+impl fmt::Debug for Properties {
+    /// Names only, because of passwords.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+fn json(text: &str) -> Result<BTreeMap<String, String>, String> {
+    let root: Value = serde_json::from_str(text).map_err(|why| format!("invalid JSON: {why}"))?;
+    let options = root.get("config").unwrap_or(&root).as_object();
+    let options = options.ok_or("expected a JSON object with one connector's options")?;
+    let option = |(name, value): (&String, &Value)| match value {
+        Value::Null => None,
+        Value::String(text) => Some(Ok((name.clone(), text.trim().to_owned()))),
+        Value::Bool(_) | Value::Number(_) => Some(Ok((name.clone(), value.to_string()))),
+        _ => Some(Err(format!("{name:?} is not a string, number or boolean"))),
+    };
+    options.iter().filter_map(option).collect()
+}
+
+fn java(text: &str) -> Result<BTreeMap<String, String>, String> {
+    let continues = |line: &str| (line.len() - line.trim_end_matches('\\').len()) % 2 == 1;
+    let mut options = BTreeMap::new();
+    let mut lines = text.lines().map(str::trim_start).zip(1..);
+    while let Some((mut part, number)) = lines.next() {
+        if part.is_empty() || part.starts_with(['#', '!']) {
+            continue;
+        }
+        let mut line = part.to_owned();
+        while continues(part) {
+            part = lines.next().map_or("", |(next, _)| next);
+            line.pop();
+            line.push_str(part);
+        }
+        // Java accepts a name alone, but that could be the rest of a wrapped password.
+        let end = line.find(['=', ':', ' ', '\t']);
+        let malformed =
+            || format!("line {number} is not name=value, and JSON must start with `{{`");
+        let (name, rest) = line.split_at(end.ok_or_else(malformed)?);
+        let rest = rest.trim_start();
+        let value = unescape(rest.strip_prefix(['=', ':']).unwrap_or(rest));
+        let value = value.ok_or_else(|| format!("line {number} has an invalid \\u escape"))?;
+        if value.starts_with(['"', '\'']) && !name.contains("password") {
+            return Err(format!("line {number} has quotes, which Java reads as part of the value"));
+        }
+        options.insert(name.to_owned(), value.trim().to_owned());
+    }
+    Ok(options)
+}
+
+fn unescape(text: &str) -> Option<String> {
+    let mut units = Vec::new();
+    let mut chars = text.chars();
+    while let Some(mut c) = chars.next() {
+        if c == '\\' {
+            c = match chars.next()? {
+                'u' => {
+                    let (digits, rest) = chars.as_str().split_at_checked(4)?;
+                    units.push(u16::from_str_radix(digits, 16).ok()?);
+                    chars = rest.chars();
+                    continue;
+                }
+                't' => '\t',
+                'n' => '\n',
+                'r' => '\r',
+                'f' => '\u{c}',
+                other => other,
+            };
+        }
+        units.extend_from_slice(c.encode_utf16(&mut [0; 2]));
+    }
+    String::from_utf16(&units).ok()
+}

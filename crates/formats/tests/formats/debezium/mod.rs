@@ -1,0 +1,4 @@
+//! Debezium's records and configuration. The CLI's full tests compare with Debezium itself.
+
+mod import;
+mod records;

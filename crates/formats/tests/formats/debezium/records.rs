@@ -1,0 +1,156 @@
+//! The mapping from rows to records.
+
+use sendoff_core::Message;
+use sendoff_core::store::{Cell, ForeignRow, ReadRow, TableColumn};
+use sendoff_formats::debezium::EventRouter;
+
+/// Name, type and value.
+type Column<'a> = (&'a str, &'a str, Option<&'a str>);
+
+/// Routes a row of Debezium's table, in which `columns` take precedence.
+fn route(settings: &str, columns: &[Column<'_>]) -> Result<Message, String> {
+    let settings = format!("key_converter=string value_converter=string {settings}");
+    let settings: Vec<_> = settings.split_whitespace().map(|it| format!("debezium.{it}")).collect();
+    let settings: Vec<_> = settings.iter().map(|it| it.split_once('=').unwrap()).collect();
+    let usual = [
+        ("id", "uuid", Some("7")),
+        ("aggregatetype", "varchar", Some("Order")),
+        ("aggregateid", "varchar", Some("ada")),
+        ("payload", "jsonb", Some("{}")),
+    ];
+    let (mut table, mut cells) = (Vec::new(), Vec::new());
+    for &(name, type_name, value) in columns.iter().chain(&usual) {
+        let mut column = TableColumn::default();
+        (column.name, column.type_name) = (name.to_owned(), type_name.to_owned());
+        (column.type_modifier, column.nullable) = (-1, true);
+        table.push(column);
+        cells.push(match value.map(str::to_owned) {
+            Some(text) if type_name == "bytea" => Cell::Bytes(text.into()),
+            other => other.map_or(Cell::Null, Cell::Text),
+        });
+    }
+    let row = ForeignRow::new(table.iter().map(|column| column.name.clone()).collect(), cells);
+    EventRouter::new(&settings).unwrap().for_table(&table)?.unwrap().read(&row)
+}
+
+fn value(settings: &str, payload: Option<&str>) -> Option<String> {
+    let message = route(settings, &[("payload", "jsonb", payload)]).unwrap();
+    let body = String::from_utf8(message.body().to_vec()).unwrap();
+    message.headers().get("kafka-tombstone").is_none().then_some(body)
+}
+
+#[test]
+fn converters_write_what_kafka_connect_writes() {
+    let schema = r#"{"type":"string","optional":true,"name":"io.debezium.data.Json","version":1}"#;
+    let with_schema = format!(r#"{{"schema":{schema},"payload":"1"}}"#);
+    for (settings, payload, expected) in [
+        ("", Some(" "), Some(" ")),
+        ("", None, None),
+        ("tombstones=true", Some(" "), None),
+        ("value_converter=json", None, Some("null")),
+        ("value_converter=json tombstones=true", None, None),
+        ("value_converter=bytes-or-json", Some("é🦀\u{1f}\""), Some(r#""é\uD83E\uDD80\u001F\"""#)),
+        ("value_converter=json-with-schema", Some("1"), Some(&with_schema)),
+        (
+            "value_converter=json additional_fields=id:envelope:n",
+            None,
+            Some(r#"{"payload":null,"n":"7"}"#),
+        ),
+        ("expand_json=true", Some(r#"{"a":[1,null],"b":"c"}"#), Some("Struct{a=[1, null],b=c}")),
+    ] {
+        assert_eq!(value(settings, payload).as_deref(), expected, "{settings}");
+    }
+}
+
+#[test]
+fn expansion_keeps_what_the_inferred_schema_describes() {
+    let expand = "value_converter=json expand_json=true";
+    let sparse = r#"{"z":1,"x":null,"e":[],"a":{}}"#;
+    for (payload, expected) in [
+        (sparse, r#"{"z":1,"a":{}}"#),
+        (r#"{"a":[19.90,1e7,0.00012,1.0]} trailing"#, r#"{"a":[19.9,1.0E7,1.2E-4,1.0]}"#),
+        (r#"{"a":[{"b":1},{"b":2,"c":3}]}"#, r#"{"a":[{"b":1,"c":null},{"b":2,"c":3}]}"#),
+    ] {
+        assert_eq!(value(expand, Some(payload)).unwrap(), expected);
+    }
+    let keep = format!("{expand} json_nulls=optional_bytes json_empty_arrays=optional_string");
+    assert_eq!(value(&keep, Some(sparse)).unwrap(), sparse);
+    for unfit in [
+        "[1]",
+        "{",
+        r#"{"a":[1,2.5]}"#,
+        r#"{"a":[null]}"#,
+        r#"{"a":[{},null,{"b":1}]}"#,
+        r#"{"a":9223372036854775808}"#,
+    ] {
+        assert_eq!(value(expand, Some(unfit)), value("value_converter=json", Some(unfit)));
+    }
+}
+
+#[test]
+fn expansion_is_bounded() {
+    let payload = format!(r#"{{"a":[{{"{}":1}}{}]}}"#, "k".repeat(40_000), ",{}".repeat(2_000));
+    let error = route("expand_json=true", &[("payload", "text", Some(&payload))]).unwrap_err();
+    assert!(error.contains("too large"), "{error}");
+}
+
+#[test]
+fn additional_fields_become_ordered_headers_a_partition_and_a_timestamp() {
+    let settings = "timestamp=at additional_fields=z:header,at:header,e:header:kafka-tombstone,n:header,p:partition";
+    let columns = [
+        ("z", "timestamptz", Some("2024-02-29 23:59:00.12+00")),
+        ("at", "timestamp", Some("1970-01-01 00:00:02.5")),
+        ("e", "bool", Some("t")),
+        ("n", "text", None),
+        ("p", "int4", Some("3")),
+    ];
+    let message = route(settings, &columns).unwrap();
+    let exact = r#"[["id","7"],["z","2024-02-29T23:59:00.120000Z"],["at","2500000"],["kafka-tombstone","true"],["n",null]]"#;
+    let control: Vec<_> = message.headers().iter().filter(|it| it.0.starts_with("kafka")).collect();
+    assert_eq!(
+        control,
+        [("kafka-headers", exact), ("kafka-partition", "3"), ("kafka-timestamp", "2500")]
+    );
+}
+
+#[test]
+fn every_record_with_a_key_is_ordered() {
+    for (converter, type_name, key, base64) in [
+        ("string", "text", Some("a"), None),
+        ("string", "text", Some(""), Some("")),
+        ("json", "text", Some("a"), Some("ImEi")),
+        ("json", "text", None, Some("bnVsbA==")),
+        ("bytes", "bytea", Some("\0"), Some("AA==")),
+    ] {
+        let message =
+            route(&format!("key_converter={converter}"), &[("aggregateid", type_name, key)])
+                .unwrap();
+        assert_eq!(message.headers().get("kafka-key-base64"), base64);
+        assert!(!message.key().unwrap().is_empty());
+    }
+}
+
+#[test]
+fn topics_follow_javas_replacement_rules() {
+    for (settings, topic) in [
+        ("", "outbox.event.Order"),
+        (r"topic_regex=(O)(?<rest>.*) topic_replacement=$10_\.${rest}", "O0_.rder"),
+        ("topic_regex=Ord topic_replacement=x", "Order"),
+        ("topic_regex=O.*? topic_replacement=x", "xrder"),
+    ] {
+        assert_eq!(route(settings, &[]).unwrap().topic(), topic);
+    }
+}
+
+#[test]
+fn a_column_that_cannot_be_mapped_is_named() {
+    for (settings, column) in [
+        ("", ("aggregateid", "numeric", Some("1"))),
+        ("", ("aggregatetype", "text", None)),
+        ("", ("payload", "bytea", None)),
+        ("value_converter=bytes", ("payload", "text", None)),
+        ("timestamp=created", ("created", "timestamptz", None)),
+    ] {
+        assert!(route(settings, &[column]).unwrap_err().contains(column.0), "{column:?}");
+    }
+}
