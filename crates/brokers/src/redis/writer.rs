@@ -1,7 +1,7 @@
 //! The task that sends queued publishes as pipelines on one connection.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -9,6 +9,7 @@ use redis::{Cmd, Pipeline, Value};
 use sendoff_core::publisher::PublishClass;
 use sendoff_core::{ErrorKind, Message, PublishError};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::address::Address;
 use super::connection::Connection;
@@ -16,6 +17,7 @@ use super::connector::Connector;
 use super::entry;
 use super::job::{Content, Job};
 use super::reply::{self, Failure};
+use crate::lock::lock;
 
 pub(super) const IN_FLIGHT_MAX: usize = 4_096;
 /// Enough to encode one pipeline while the server executes another.
@@ -33,11 +35,16 @@ pub(super) struct Writer {
     connector: Arc<Connector>,
     /// The server's limit, read on connecting. It closes the connection on a larger message.
     server_bytes_max: AtomicUsize,
+    warned_at: Mutex<Option<Instant>>,
 }
 
 impl Writer {
     pub(super) fn new(connector: Arc<Connector>) -> Self {
-        Self { connector, server_bytes_max: AtomicUsize::new(BYTES_MAX) }
+        Self {
+            connector,
+            server_bytes_max: AtomicUsize::new(BYTES_MAX),
+            warned_at: Mutex::default(),
+        }
     }
 
     pub(super) fn address(&self) -> &Address {
@@ -141,7 +148,17 @@ impl Writer {
                     failure.of_write(entry::key(address, message), address.key.is_some())
                 }),
             };
-            job.finish(result);
+            job.finish(result.inspect_err(|error| self.warn_if_postponed(error)));
+        }
+    }
+
+    /// The relay does not log postponed messages.
+    fn warn_if_postponed(&self, error: &PublishError) {
+        let PublishClass::Postponed { wait } = error.class() else { return };
+        let mut warned_at = lock(&self.warned_at);
+        if warned_at.is_none_or(|at| at.elapsed() >= wait) {
+            *warned_at = Some(Instant::now());
+            tracing::warn!(target_address = %self.address(), %error, "messages are postponed");
         }
     }
 

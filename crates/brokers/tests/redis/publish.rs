@@ -58,6 +58,9 @@ async fn an_unusable_key_holds_back_only_its_topic() {
     ] {
         let server = Redis::start().unwrap();
         run(&server, setup);
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let logger = tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish();
+        let _logging = tracing::subscriber::set_default(logger);
         let publisher = publisher(&server.url());
         let all: Vec<_> =
             (0..50).map(|n| message(if n == 7 { "bad" } else { "good" }, n)).collect();
@@ -65,6 +68,7 @@ async fn an_unusable_key_holds_back_only_its_topic() {
         let error = results.remove(7).unwrap_err();
         assert!(matches!(error.class(), PublishClass::Postponed { .. }), "{error}");
         assert!(error.detail().starts_with(&format!("key \"bad\": {code}")), "{error}");
+        assert!(std::fs::read_to_string(log.path()).unwrap().contains(error.detail()));
         assert_eq!(results, vec![Ok(()); 49], "{setup}");
         assert_eq!(query::<u8>(&server, "XLEN good"), 49, "{setup}");
     }
