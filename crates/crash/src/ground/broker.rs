@@ -62,9 +62,11 @@ impl Broker {
                 let server = breakable.then(RabbitMq::start).transpose()?;
                 let host =
                     server.as_ref().map_or_else(servers::rabbitmq, RabbitMq::virtual_host)?;
-                host.queue(STREAM, "#", &json!({ "x-queue-type": "quorum" }))?;
+                // On RabbitMQ 3.10, a new quorum queue may elect no leader after a kill.
+                let kind = if breakable { "classic" } else { "quorum" };
+                host.queue(STREAM, "#", &json!({ "x-queue-type": kind }))?;
                 if let Some(server) = &server {
-                    // RabbitMQ 3 writes metadata late, and a kill before that breaks the new queue.
+                    // RabbitMQ 3 writes metadata late, and a kill before that loses the binding.
                     server.control(&[
                         "eval",
                         "catch mnesia:sync_log(), [dets:sync(T) || T <- dets:all()].",

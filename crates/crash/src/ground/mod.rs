@@ -43,7 +43,7 @@ pub enum TargetKind {
     NatsBatched,
     /// A Kafka topic with three partitions.
     Kafka,
-    /// A RabbitMQ quorum queue.
+    /// A RabbitMQ queue: classic if the server is killed, otherwise quorum.
     Rabbitmq,
     /// A Redis stream, with `appendfsync always`.
     Redis,
