@@ -143,9 +143,6 @@ pub async fn under_all_everything_leaves_in_order_and_a_second_relay_stands_by<S
     let tally = first.stop().await?;
     assert_eq!((tally.settled, tally.quarantined), (19, 1));
     stage.send_mixed(21, 30).await?;
-    // It would ask again after a third of its lease, which is long here.
-    second.stop().await?;
-    let second = Running::begin(&stage, &target, settings(Hold::All)).await?;
     stage.drained().await?;
     let mut expected = numbers(1, 30);
     expected.retain(|id| id != "9");

@@ -19,6 +19,7 @@ use crate::relay::scene::{Scene, assert_key_order, message, quick, until};
 pub(crate) struct Faulty {
     inner: MemoryStore,
     fetch_latency: Option<Duration>,
+    lease_latency: Option<Duration>,
     down: AtomicBool,
     stalled: AtomicBool,
     settles_stalled: AtomicBool,
@@ -31,6 +32,7 @@ impl Faulty {
         Self {
             inner,
             fetch_latency: None,
+            lease_latency: None,
             down: AtomicBool::new(false),
             stalled: AtomicBool::new(false),
             settles_stalled: AtomicBool::new(false),
@@ -70,7 +72,11 @@ impl OutboxStore for Faulty {
 
     async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {
         self.pass().await?;
-        self.inner.lease(request).await
+        let grant = self.inner.lease(request).await;
+        if let Some(latency) = self.lease_latency {
+            tokio::time::sleep(latency).await;
+        }
+        grant
     }
 
     async fn look(&self, look: &Look) -> Result<Sight> {
@@ -289,4 +295,17 @@ async fn a_stop_waits_neither_for_the_poll_nor_for_a_retry_nor_for_a_target_that
     relay.stop().await;
     assert!(asked.elapsed() < Duration::from_secs(20), "{:?}", asked.elapsed());
     assert_eq!(scene.store.stats().await.expect("stats").pending, 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_relay_stopped_while_it_acquires_lanes_releases_them() {
+    let scene = Scene::new();
+    let lease_latency = Some(Duration::from_millis(100));
+    let store = std::sync::Arc::new(Faulty { lease_latency, ..Faulty::new(scene.store.another()) });
+    let target = std::sync::Arc::new(scene.target.clone());
+    let relay = scene.relay_between(store, target, RelaySettings::default());
+    let leased = async || scene.store.stats().await.expect("stats").lanes_leased;
+    until("the store has granted lanes", async || leased().await > 0).await;
+    relay.stop().await;
+    assert_eq!(leased().await, 0);
 }

@@ -245,8 +245,21 @@ impl Engine {
         }
     }
 
+    async fn await_lease(&mut self) {
+        while self.leases.running
+            && let Some(ended) = self.tasks.join_next().await
+        {
+            if let Ok(Event::Leased(asked_at, result)) = ended {
+                self.on_leased(asked_at, result, Instant::now());
+            }
+        }
+    }
+
     /// Completes a graceful stop by releasing every lane without an unknown outcome.
     pub(crate) async fn leave(&mut self) {
+        let deadline = Instant::now() + LEAVE_TIMEOUT;
+        // A running call may be acquiring lanes, which would otherwise stay leased to nobody.
+        tokio::time::timeout(LEAVE_TIMEOUT / 2, self.await_lease()).await.ok();
         let before = self.unknown_before(Instant::now());
         let leases = self.lanes.leases().into_iter();
         let (release, keep): (Vec<LaneLease>, Vec<LaneLease>) =
@@ -260,7 +273,7 @@ impl Engine {
             ask: Ask::Leave,
         };
         self.tasks.shutdown().await;
-        let left = tokio::time::timeout(LEAVE_TIMEOUT, self.parts.store.lease(&request)).await;
+        let left = tokio::time::timeout_at(deadline, self.parts.store.lease(&request)).await;
         if !matches!(left, Ok(Ok(_))) {
             tracing::warn!("failed to release the lanes; their leases will expire");
         }
