@@ -221,6 +221,7 @@ fn holder(holder: &Holder) -> String {
     let key = holder.key.as_deref().map_or(String::new(), |key| format!(" of key {}", shown(key)));
     let place = match (holder.place, holder.retry_at) {
         (Place::Quarantined, _) => "in quarantine".to_owned(),
+        (_, Some(_)) if holder.attempts == 0 => "being retried, no attempt counted".to_owned(),
         (_, Some(at)) => format!("failed {} times, again at {at}", holder.attempts),
         // Its time is never: see the pauses.
         (_, None) => "which cannot be published now".to_owned(),

@@ -151,7 +151,9 @@ impl StallCause {
             Self::ReadOnly => "connect to the primary",
             Self::Store => "check the database and its log",
             Self::Target => "check the target; publishing resumes when it recovers",
-            Self::Publish => "fix the cause, or set `attempts_max` to quarantine such messages",
+            Self::Publish => {
+                "fix the cause; `attempts_max` quarantines rejected messages, but not during an outage"
+            }
             Self::NoRelay => "start `sendoff relay`; if one is running, check its log",
             Self::Paused => "see `sendoff pauses`",
             Self::Unknown => "check the target and the log of each relay",

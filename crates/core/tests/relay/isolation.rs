@@ -190,3 +190,16 @@ async fn repeated_drains_get_past_batches_of_bad_messages() {
         assert_eq!(scene.target.ids().len(), 5, "{fault}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_accepted_message_is_enough_to_use_up_a_rejected_ones_attempts() {
+    let scene = Scene::new();
+    scene.send(&[message(0, "rejected", 0)]).await;
+    let relay = start(&scene, false, RelaySettings { attempts_max: Some(3), ..small() });
+    sleep(SECOND * 20).await;
+    assert_eq!(relay.progress.tally().failed, 0, "so far it looks like an outage");
+    scene.send(&[message(1, "good", 1)]).await;
+    sleep(SECOND * 60).await;
+    assert_eq!(scene.store.stats().await.expect("stats").quarantined, 1);
+    assert_eq!((relay.count("down"), relay.count("up")), (1, 1));
+}

@@ -53,8 +53,11 @@ impl Engine {
         // In strict order no other message can be tried for comparison.
         let compares = !self.is_strict();
         let is_retried = error.quarantine_reason().is_none();
+        let rejected_while_up = error.is_ambiguous() && !self.sinks[sink].breaker.is_open();
         let failures = &mut self.sinks[sink].failures;
-        let strikes = (compares && is_retried).then(|| failures.failed(seq, now)).flatten();
+        let strikes = (compares && is_retried)
+            .then(|| failures.failed(seq, now, rejected_while_up))
+            .flatten();
         let ambiguous = |error| Ambiguous { sink, seq, error, strikes, alone };
         match error.class() {
             PublishClass::Permanent | PublishClass::TooLarge => self.quarantine(seq, error),

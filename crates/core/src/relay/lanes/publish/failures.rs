@@ -22,13 +22,20 @@ pub(crate) struct Failures {
 
 impl Failures {
     /// Records a failure. It is a *strike* if the target has accepted another message since this
-    /// one last failed; the message's total is then returned.
-    pub(crate) fn failed(&mut self, seq: i64, now: Instant) -> Option<u32> {
+    /// one last failed; the message's total is then returned. With `rejected_while_up`, an earlier
+    /// strike is evidence enough, so that attempts also run out on a quiet outbox.
+    pub(crate) fn failed(
+        &mut self,
+        seq: i64,
+        now: Instant,
+        rejected_while_up: bool,
+    ) -> Option<u32> {
         if self.messages.len() >= REMEMBERED_MAX {
             self.messages.clear();
         }
         let (failed_at, strikes) = self.messages.entry(seq).or_insert((now, 0));
-        let is_strike = self.up_at.is_some_and(|up_at| up_at > *failed_at);
+        let is_strike = self.up_at.is_some_and(|up_at| up_at > *failed_at)
+            || (rejected_while_up && *strikes > 0);
         (*failed_at, *strikes) = (now, strikes.saturating_add(u32::from(is_strike)));
         is_strike.then_some(*strikes)
     }
