@@ -14,7 +14,10 @@ pub(crate) async fn examine(
     // A proxy contacts a plain HTTP receiver only when it has a request for it.
     let peer =
         if extras.proxy.is_some() && url.starts_with("http:") { "proxy for" } else { "host of" };
-    let secrets = secrets(options);
+    let has_credentials = extras.client_certificate.is_some()
+        || extras.headers.contains_key(hyper::header::AUTHORIZATION)
+        || address.authorization().is_some();
+    let secrets = secrets(options, has_credentials);
     let publisher = match WebhookPublisher::with_extras(url, options.clone(), extras) {
         Ok(publisher) => publisher,
         Err(error) => {
@@ -45,8 +48,11 @@ fn scheme(url: &str) -> Finding {
     )
 }
 
-fn secrets(options: &WebhookOptions) -> Finding {
+fn secrets(options: &WebhookOptions, has_credentials: bool) -> Finding {
     match options.secrets.len() {
+        0 if has_credentials => {
+            Finding::ok("webhook-secrets", "requests carry credentials, and are not signed")
+        }
         0 => Finding::warning(
             "webhook-secrets",
             "requests are not signed: the receiver cannot authenticate them",

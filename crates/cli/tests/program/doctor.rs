@@ -151,6 +151,8 @@ fn a_webhook_that_is_down_or_unsigned_and_a_file_that_cannot_be_written_are_name
     is(&said, "target", "ok");
     assert!(is(&said, "webhook-secrets", "warning").contains("not signed"));
     is(&said, "encryption", "warning");
+    let token = ("SENDOFF_WEBHOOK_BEARER_TOKEN", "token");
+    is(&folder.run_with(&["doctor", "--json", "--to", &target], &[token]), "webhook-secrets", "ok");
     let secret = ("SENDOFF_WEBHOOK_SECRETS", "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw");
     let said = folder.run_with(&["doctor", "--json", "--to", &target], &[secret]);
     is(&said, "webhook-secrets", "ok");
