@@ -30,7 +30,8 @@ impl ReadRow for EnvelopeRows {
     fn read(&self, row: &ForeignRow) -> Result<Message, Unreadable> {
         let body = row.payload("body");
         let queue = row.text("queue")?.unwrap_or_default();
-        let topic = if queue.trim().is_empty() { DEFAULT_QUEUE } else { &queue };
+        let topic =
+            if crate::babelqueue::whitespace::is_blank(&queue) { DEFAULT_QUEUE } else { &queue };
         let (id, properties) = nats::facts(&body).unwrap_or_default();
         let mut headers = Headers::new();
         for (name, value) in properties {
