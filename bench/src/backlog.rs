@@ -77,6 +77,7 @@ impl Backlog {
     /// `arguments` name at least the store and the target. Fails if a row is left.
     pub(crate) async fn drain(self, ground: &Ground, arguments: &[&str]) -> Result<Drained> {
         self.fill(ground).await?;
+        ground.sample_disk()?;
         let folder = tempfile::tempdir().doing("creating a folder")?;
         let (config, log) = (folder.path().join("sendoff.toml"), folder.path().join("log"));
         let layout = match self.source {
