@@ -3,6 +3,7 @@
 //! `RowLockRelay` and `BatchRelay` use it. A store with row locks keeps a transaction open during a
 //! claim; others hold a lease. An external table needs only three statements.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +40,19 @@ pub trait ClaimStore: fmt::Debug + Send + Sync + 'static {
     /// [`crate::ErrorKind::Locked`] while a relay that leases lanes is live on the store: it reads
     /// without locks, so both would publish the same rows. And those of the database.
     async fn claim<'a>(&'a self, request: &ClaimRequest) -> Result<Option<Box<dyn Claimed + 'a>>>;
+
+    /// Like [`ClaimStore::claim`], but passes over rows that wait for a retry. Implement it together
+    /// with [`Claimed::row_name`].
+    ///
+    /// # Errors
+    /// Those of [`ClaimStore::claim`].
+    async fn claim_except<'a>(
+        &'a self,
+        request: &ClaimRequest,
+        _excluded: &Excluded,
+    ) -> Result<Option<Box<dyn Claimed + 'a>>> {
+        self.claim(request).await
+    }
 
     /// Rows per claim for a `RowLockRelay` that is given no settings.
     fn default_batch(&self) -> usize {
@@ -154,11 +168,26 @@ pub struct ClaimRequest {
     pub lasts: Duration,
 }
 
+/// What [`ClaimStore::claim_except`] passes over.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Excluded {
+    /// Rows, by [`Claimed::row_name`].
+    pub rows: BTreeSet<String>,
+    /// Their keys. The store may pass over all rows of these too.
+    pub keys: BTreeSet<String>,
+}
+
 /// Rows that are claimed. Dropping it gives them back.
 #[async_trait]
 pub trait Claimed: Send {
     /// The rows, at least one, in seq order.
     fn rows(&self) -> &[ClaimedRow];
+
+    /// A name for the row that is the same in every claim. `None` if the store cannot exclude rows.
+    fn row_name(&self, _seq: i64) -> Option<String> {
+        None
+    }
 
     /// Marks rows and ends the claim, in one transaction: the marks are one statement, however many
     /// they are. Rows without a mark are as they were.

@@ -34,7 +34,7 @@ pub use admin::{
 };
 pub use backlog::Backlog;
 pub use claim::{
-    ClaimRequest, ClaimStore, Claimed, ClaimedRow, Mark, MarkVerdict, Marked, Refused,
+    ClaimRequest, ClaimStore, Claimed, ClaimedRow, Excluded, Mark, MarkVerdict, Marked, Refused,
 };
 pub use doctor::{Doctor, Finding, Grade};
 pub use envelope::{EnvelopeRecord, EnvelopeStore};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use sendoff::Mapping;
-use sendoff::memory::MemoryPublisher;
+use sendoff::memory::{Act, MemoryPublisher, On};
 use sendoff::publisher::RunLimits;
-use sendoff::relay::{RelayGate, RowLockRelay, RowLockSettings};
+use sendoff::relay::{Hold, RelayGate, RowLockRelay, RowLockSettings};
+use sendoff::{Mapping, PublishError};
 
 use crate::tables::place::{Place, Table, until};
 use crate::tables::running::{Running, run_with, settings};
@@ -14,6 +14,8 @@ on_both!(
     by_default_a_batch_is_one_run_and_one_commit,
     a_row_that_cannot_be_quarantined_blocks_the_rest_of_its_batch,
     rows_before_one_that_cannot_be_marked_are_settled,
+    per_key_order_passes_batches_of_waiting_rows,
+    a_stall_names_the_next_row,
 );
 
 /// Ids that need quoting in an array.
@@ -67,4 +69,49 @@ async fn rows_before_one_that_cannot_be_marked_are_settled(place: Place) {
     until("only it is in the way", || async { is_named() && table.counts().await.0 == 4 }).await;
     relay.stop().await;
     assert_eq!(place.read("SELECT min(no) FROM notes").await, "2");
+}
+
+async fn per_key_order_passes_batches_of_waiting_rows(place: Place) {
+    place.execute("CREATE TABLE notes (id int, who text, about text, body text)").await;
+    // One long key behind a failing row, failing keys, failing keyless rows, then healthy ones.
+    let row = |id| match id {
+        1 => format!("({id}, 'a\"', 'bad', '')"),
+        2..=12 | 40 => format!("({id}, 'a\"', 'good', '')"),
+        13..=20 => format!("({id}, 'k{id}', 'bad', '')"),
+        21..=30 => format!("({id}, NULL, 'bad', '')"),
+        31 => format!("({id}, NULL, 'good', '')"),
+        _ => format!("({id}, 'b', 'good', '')"),
+    };
+    let rows: Vec<_> = (1..=40).map(row).collect();
+    place.execute(&format!("INSERT INTO notes VALUES {}", rows.join(","))).await;
+    let table = place.mapped(Mapping {
+        table: "notes".to_owned(),
+        id: "id".to_owned(),
+        order: Some("id".to_owned()),
+        key: Some("who".to_owned()),
+        topic: Some("about".to_owned()),
+        body: "body".to_owned(),
+        ..Mapping::default()
+    });
+    let target = MemoryPublisher::new();
+    target.always(On::Topic("bad".to_owned()), Act::Refuse(PublishError::failed("no")));
+    let relay = RowLockRelay::builder(table.claims(), Arc::new(target.clone()))
+        .settings(RowLockSettings { batch: 5, ..settings() })
+        .hold(Hold::Key);
+    let ids = || target.ids().into_iter().map(|id| id.parse::<u32>().unwrap());
+    let checks = async {
+        until("the healthy rows arrive", || async { ids().count() >= 9 }).await;
+        assert!(ids().all(|id| (31..=39).contains(&id)), "{:?}", target.ids());
+        target.clear();
+        until("the rest arrive", || async { ids().count() == 40 }).await;
+    };
+    relay.build().unwrap().run(checks).await;
+    assert!(ids().filter(|id| *id <= 12 || *id == 40).is_sorted(), "{:?}", target.ids());
+}
+
+async fn a_stall_names_the_next_row(place: Place) {
+    let table = notes(&place).await;
+    place.execute("DELETE FROM notes WHERE no = 0").await;
+    let hint = table.claims().check_progress().await.unwrap().hint.unwrap();
+    assert!(hint.detail.contains("row a,b is next"), "{hint:?}");
 }

@@ -4,21 +4,46 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use sendoff_core::store::{
-    Cell, ClaimRequest, ClaimedRow, Content, ForeignRow, Mark, MarkVerdict, ReadRow, Refused,
-    clean_error,
+    Cell, ClaimRequest, ClaimedRow, Content, Excluded, ForeignRow, Mark, MarkVerdict, ReadRow,
+    Refused, clean_error,
 };
 use sendoff_core::{Error, ErrorKind, Result};
 
 use super::engine::Statements;
 use super::named_sql::{NamedSql, Params};
+use super::table::Table;
 
 pub(crate) const CLAIMING: &str = "claiming messages";
 pub(crate) const MARKING: &str = "marking messages";
 
-/// The parameters of a `claim_row` statement.
-pub(crate) fn limits(request: &ClaimRequest) -> Params {
-    let number = |n: usize| Cell::Integer(i64::try_from(n).unwrap_or(i64::MAX));
-    vec![("rows_max", number(request.rows_max)), ("bytes_max", number(request.bytes_max))]
+impl Table {
+    /// The statement and parameters of a claim.
+    pub(crate) fn claim_sql(
+        &self,
+        request: &ClaimRequest,
+        excluded: &Excluded,
+    ) -> Result<(NamedSql, Params)> {
+        let number = |n: usize| Cell::Integer(i64::try_from(n).unwrap_or(i64::MAX));
+        let mut params =
+            vec![("rows_max", number(request.rows_max)), ("bytes_max", number(request.bytes_max))];
+        let Some(layout) = self.layout.as_ref().filter(|_| !excluded.rows.is_empty()) else {
+            return Ok((self.statements.claim.clone(), params));
+        };
+        for (name, list) in [("rows", &excluded.rows), ("keys", &excluded.keys)] {
+            params.push((name, Cell::Text(serde_json::json!(list).to_string())));
+        }
+        let sql = NamedSql::parse(&self.syntax.claim_except(layout), self.syntax.dialect);
+        Ok((sql.map_err(|why| Error::invalid(CLAIMING, why))?, params))
+    }
+
+    /// A user's own claim statement cannot exclude rows, so only a layout names them.
+    pub(crate) fn row_name(&self, batch: &Batch, seq: i64) -> Option<String> {
+        match self.layout.as_ref().and(batch.names.get(&seq))? {
+            Cell::Integer(number) => Some(number.to_string()),
+            Cell::Text(text) => Some(text.clone()),
+            Cell::Null | Cell::Bytes(_) => None,
+        }
+    }
 }
 
 /// The result of `claim_row` does not have the columns that the reader needs.

@@ -20,6 +20,8 @@ pub(crate) struct Syntax {
     pub(crate) age: fn(bool) -> String,
     /// Matches any element of the array `:seq`, if the database has arrays.
     pub(crate) any_seq: Option<&'static str>,
+    /// A subquery for the strings in a parameter that holds a JSON array.
+    pub(crate) elements: fn(&str) -> String,
     /// Builds the `claim_row` statement.
     pub(crate) claim: fn(&Claim<'_>) -> String,
 }
@@ -58,18 +60,8 @@ impl Syntax {
         let mapping = mapping_of(layout);
         let terms = Terms::of(layout, self);
         let Terms { table, pending, quarantined, .. } = &terms;
-        let from = match (&layout.kind, self.dialect) {
-            // This selects the index on (status, id). With an equality, the planner may walk the
-            // primary key past every published row.
-            (Kind::BabelQueue, Dialect::Postgres) => format!(
-                "FROM {table} t WHERE t.status = ANY ('{{pending}}') ORDER BY t.status, t.id"
-            ),
-            _ => terms.pending_rows(),
-        };
+        let from = self.claimable(layout, "");
         let is_messaging = layout.kind == Kind::Messaging;
-        let (columns, weight) = self.selected(layout);
-        let claim =
-            Claim { columns: &columns, from: &from, weight: &weight, sharing: layout.sharing };
         let mut count = format!(
             "SELECT (SELECT count(*) FROM {table} t WHERE {pending}) AS pending, \
                     (SELECT count(*) FROM {table} t WHERE {quarantined}) AS quarantined"
@@ -86,7 +78,7 @@ impl Syntax {
         let texts = Texts {
             name: layout.name(),
             emit: is_messaging.then_some(emit.as_str()),
-            claim: &(self.claim)(&claim),
+            claim: &self.claim_from(layout, &from),
             published: &changes.published,
             published_many: changes.published_many.as_deref(),
             quarantine: changes.quarantine.as_deref(),
@@ -94,6 +86,45 @@ impl Syntax {
             count: Some(&count),
         };
         Statements::check(&texts, self.dialect)
+    }
+
+    /// A claim that passes over the JSON arrays `:rows` and, if there is a key column, `:keys`.
+    pub(crate) fn claim_except(&self, layout: &Layout) -> String {
+        let mapping = mapping_of(layout);
+        let filter: String = [(Some(mapping.id), ":rows"), (mapping.key, ":keys")]
+            .into_iter()
+            .filter_map(|(column, list)| Some((at(&column?), (self.elements)(list))))
+            .map(|(column, list)| {
+                format!(" AND ({column} IS NULL OR CAST({column} AS text) NOT IN ({list}))")
+            })
+            .collect();
+        self.claim_from(layout, &self.claimable(layout, &filter))
+    }
+
+    fn claim_from(&self, layout: &Layout, from: &str) -> String {
+        let (columns, weight) = self.selected(layout);
+        (self.claim)(&Claim { columns: &columns, from, weight: &weight, sharing: layout.sharing })
+    }
+
+    /// The FROM, WHERE and ORDER BY clauses of a claim, with `filter` appended to its condition.
+    fn claimable(&self, layout: &Layout, filter: &str) -> String {
+        let mut terms = Terms::of(layout, self);
+        if let (Kind::BabelQueue, Dialect::Postgres) = (&layout.kind, self.dialect) {
+            // This selects the index on (status, id). With an equality, the planner may walk the
+            // primary key past every published row.
+            terms.pending = "t.status = ANY ('{pending}')".to_owned();
+            terms.order = Some("t.status".to_owned());
+        }
+        terms.pending += filter;
+        terms.pending_rows()
+    }
+
+    /// The expression for a row's topic.
+    fn topic(&self, mapping: &Mapping) -> String {
+        let text = |value: &str| (self.typed)(value, "text");
+        let prefix = literal(&mapping.topic_prefix);
+        let column = mapping.topic.as_deref();
+        column.map_or(text(&prefix), |column| format!("{prefix} || {}", text(&at(column))))
     }
 
     /// Selects the first pending row, with `columns` added.
@@ -123,11 +154,8 @@ impl Syntax {
             }
             Kind::Mapped(mapping) => mapping,
         };
-        let (id, body, prefix) =
-            (at(&mapping.id), at(&mapping.body), literal(&mapping.topic_prefix));
+        let (id, body, topic) = (at(&mapping.id), at(&mapping.body), self.topic(mapping));
         let as_text = |column: &Option<String>| column.as_deref().map(|column| text(&at(column)));
-        let topic =
-            as_text(&mapping.topic).map_or(text(&prefix), |topic| format!("{prefix} || {topic}"));
         let mut columns =
             format!("{id} AS seq, {} AS id, {topic} AS topic, {body} AS body", text(&id));
         for (value, name) in [
@@ -305,7 +333,7 @@ fn mapped(mapping: &Mapping, syntax: &Syntax) -> Terms {
         name: at(&mapping.id),
         id: at(&mapping.id),
         source: of(&mapping.source),
-        topic: of(&mapping.topic),
+        topic: Some(syntax.topic(mapping)),
         attempts: of(&mapping.attempts),
         error: of(&mapping.last_error).or(of(&mapping.quarantine_reason)),
         failed_at: match (of(&mapping.quarantined_at), of(&mapping.failed_at)) {
@@ -339,7 +367,7 @@ impl Terms {
     fn of(layout: &Layout, syntax: &Syntax) -> Self {
         let terms = mapped(&mapping_of(layout), syntax);
         match layout.kind {
-            Kind::Messaging => Self { id: at("id"), ..terms },
+            Kind::Messaging => Self { id: at("id"), topic: None, ..terms },
             // The BabelQueue SDKs go by the status alone, even if `published_at` is set.
             Kind::BabelQueue => Self { pending: "t.status = 'pending'".to_owned(), ..terms },
             Kind::Mapped(_) => terms,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sendoff_core::store::{ForeignRow, ProgressCheck};
+use sendoff_core::store::{ForeignRow, ProgressCheck, Stall, StallCause, clean_error};
 use sendoff_core::{Error, Result};
 
 use super::named_sql::NamedSql;
@@ -26,5 +26,9 @@ pub(crate) fn record_progress(check: &mut ProgressCheck, row: Option<&ForeignRow
     check.has_due = Some(pending > 0);
     check.oldest_due = number("oldest_due_ms").map(Duration::from_millis);
     let first = row.and_then(|row| row.text("first_pending").ok()?);
+    check.hint = check.hint.take().or_else(|| {
+        let detail = format!("row {} is next and has not been published", first.as_ref()?);
+        Some(Stall::new(StallCause::Unknown, clean_error(&detail)))
+    });
     check.position = first.or_else(|| check.oldest_due.is_none().then(|| pending.to_string()));
 }

@@ -45,6 +45,8 @@ pub(super) struct Summary {
     pub(super) quarantined: u64,
     pub(super) retries: Vec<Retry>,
     pub(super) last_seq: Option<i64>,
+    /// The next claim will pass over the rows that this one left.
+    pub(super) bypassed: bool,
     /// Why the store rejected some of the marks.
     pub(super) rejected: Option<Error>,
 }
@@ -90,7 +92,8 @@ impl Cycle {
             bytes_max: self.bytes_max,
             lasts: self.delivery.timeout * 2,
         };
-        self.delivery.store.claim(&request).await
+        let excluded = lock(&self.pacing).bypass.excluded.clone();
+        self.delivery.store.claim_except(&request, &excluded).await
     }
 
     /// Publishes and marks a claim that was requested at `started`.
@@ -120,10 +123,24 @@ impl Cycle {
             }
             return Err(Aborted::Expired(self.expired()));
         }
+        let bypassed = self.bypass(&*claimed, &delivered);
         let marks: Vec<Mark> = delivered.iter().map(Delivered::mark).collect();
         let marked = tokio::time::timeout_at(expires, claimed.mark(&marks)).await;
         let marked = marked.unwrap_or_else(|_| Err(self.expired())).map_err(Aborted::MarkFailed)?;
-        Ok(self.record(delivered, marked))
+        Ok(Summary { bypassed, ..self.record(delivered, marked) })
+    }
+
+    fn bypass(&self, claimed: &dyn Claimed, delivered: &[Delivered]) -> bool {
+        let mut pacing = lock(&self.pacing);
+        let has_failures = pacing.bypass.is_active()
+            || !pacing.retry_at.is_empty()
+            || delivered.iter().any(|one| matches!(one.end, End::Failed { .. }));
+        let is_outage = (0..self.delivery.routes.list().len())
+            .all(|target| pacing.retry_at.contains_key(&Scope::Target(target)));
+        self.delivery.hold == Hold::Key
+            && has_failures
+            && !is_outage
+            && pacing.bypass.exclude(claimed, delivered)
     }
 
     /// Counts and reports a marked batch.

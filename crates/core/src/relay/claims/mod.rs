@@ -5,6 +5,7 @@
 
 mod attempts;
 pub(super) mod batch;
+mod bypass;
 mod cycle;
 mod pipeline;
 mod publish;

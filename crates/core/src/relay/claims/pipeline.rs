@@ -13,6 +13,7 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use super::attempts::{Name, name_of};
+use super::bypass::Bypass;
 use super::publish::{Delivered, Delivery, End, Mode};
 use super::stop::Stop;
 use crate::message::Message;
@@ -58,6 +59,7 @@ pub(super) struct Pacing {
     run_lengths: HashMap<usize, RunLength>,
     /// When each scope may be retried.
     pub(super) retry_at: HashMap<Scope, Instant>,
+    pub(super) bypass: Bypass,
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -229,6 +231,7 @@ impl<'a> Pipeline<'a> {
             || target
                 .is_some_and(|target| state.down.contains(&target) || waits(Scope::Target(target)))
             || (!pacing.retry_at.is_empty() && waits(Scope::of(&messages[0])))
+            || messages[0].key().is_some_and(|key| pacing.bypass.excluded.keys.contains(key))
         {
             return None;
         }

@@ -96,7 +96,10 @@ fn explain(check: ProgressCheck, relay: Option<RelayView>, waited: Duration) -> 
     };
     let hint = check.fault.or(check.hint);
     let Some(relay) = relay else { return hint.unwrap_or_else(unknown) };
-    match (relay.failure, hint.filter(|hint| hint.cause != StallCause::NoRelay)) {
+    match (
+        relay.failure,
+        hint.filter(|hint| !matches!(hint.cause, StallCause::NoRelay | StallCause::Unknown)),
+    ) {
         // The relay only sees its calls time out; the store knows who blocks them.
         (Some(Stall { cause: StallCause::Store | StallCause::Locked, .. }), Some(hint))
             if hint.blocker.is_some() =>

@@ -3,8 +3,8 @@
 use async_trait::async_trait;
 use futures_util::future::{try_join, try_join_all};
 use sendoff_core::store::{
-    ClaimRequest, ClaimStore, Claimed, ClaimedRow, ForeignRow, Mark, Marked, ProgressCheck,
-    Refused, Stats,
+    ClaimRequest, ClaimStore, Claimed, ClaimedRow, Excluded, ForeignRow, Mark, Marked,
+    ProgressCheck, Refused, Stats,
 };
 use sendoff_core::{Error, ErrorKind, Result};
 use tokio_postgres::error::SqlState;
@@ -15,9 +15,8 @@ use super::shape::Shape;
 use super::sql;
 use super::wire::{array, execute, query};
 use crate::external::admin::count;
-use crate::external::claim::{
-    Batch, CLAIMING, MARKING, Marking, limits, unmarkable, wrong_columns,
-};
+use crate::external::claim::{Batch, CLAIMING, MARKING, Marking, unmarkable, wrong_columns};
+use crate::external::named_sql::{NamedSql, Params};
 use crate::postgres::pool::Checkout;
 use crate::postgres::sql::{COMMIT, ROLLBACK};
 
@@ -42,7 +41,16 @@ impl ClaimStore for PostgresEngine {
     }
 
     async fn claim<'a>(&'a self, request: &ClaimRequest) -> Result<Option<Box<dyn Claimed + 'a>>> {
-        let claimed = self.claims.bounded(CLAIMING, claim(self, request)).await;
+        self.claim_except(request, &Excluded::default()).await
+    }
+
+    async fn claim_except<'a>(
+        &'a self,
+        request: &ClaimRequest,
+        excluded: &Excluded,
+    ) -> Result<Option<Box<dyn Claimed + 'a>>> {
+        let sql = self.table.claim_sql(request, excluded)?;
+        let claimed = self.claims.bounded(CLAIMING, claim(self, request, &sql)).await;
         let claimed = claimed.map_err(|error| self.table.explain(error))?;
         Ok(claimed.map(|claimed| Box::new(claimed) as Box<dyn Claimed + 'a>))
     }
@@ -67,6 +75,7 @@ impl ClaimStore for PostgresEngine {
 async fn claim<'a>(
     engine: &'a PostgresEngine,
     request: &ClaimRequest,
+    (statement, params): &(NamedSql, Params),
 ) -> Result<Option<EngineClaim<'a>>> {
     let checkout = engine.claims.checkout(CLAIMING).await?;
     let begun = sql::begun(request.lasts, engine.alone());
@@ -77,7 +86,7 @@ async fn claim<'a>(
         roll_back(checkout).await?;
         return Ok(None);
     }
-    let found = query(checkout.client(), &engine.table.statements.claim, &limits(request)).await;
+    let found = query(checkout.client(), statement, params).await;
     let found = match found {
         Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
             roll_back(checkout).await?;
@@ -134,6 +143,10 @@ async fn roll_back(checkout: Checkout<'_>) -> Result<()> {
 impl Claimed for EngineClaim<'_> {
     fn rows(&self) -> &[ClaimedRow] {
         &self.batch.rows
+    }
+
+    fn row_name(&self, seq: i64) -> Option<String> {
+        self.engine.table.row_name(&self.batch, seq)
     }
 
     async fn mark(self: Box<Self>, marks: &[Mark]) -> Result<Marked> {

@@ -13,19 +13,13 @@ fn claim(claim: &Claim<'_>) -> String {
     let Claim { columns, from, weight, sharing } = claim;
     // A single relay waits for a locked row, since skipping it would change the order.
     let skip = if *sharing == Sharing::Alone { "" } else { " SKIP LOCKED" };
-    // A row's place is its number in the order in which it was locked: of two equal times one is first.
+    // The running total follows the subquery's order, so rows stream out without another sort.
     format!(
-        "WITH picked AS MATERIALIZED ( \
-            SELECT {columns}, {weight} AS weight {from} \
-             LIMIT :rows_max::bigint FOR UPDATE OF t{skip} \
-         ), claimed AS ( \
-            SELECT p.*, row_number() OVER () AS place FROM picked p \
-         ) \
-         SELECT r.* FROM (SELECT c.*, sum(c.weight) OVER w <= :bytes_max::bigint \
-                                   OR sum(c.weight) OVER w = c.weight AS fits \
-                            FROM claimed c \
-                          WINDOW w AS (ORDER BY c.place ROWS UNBOUNDED PRECEDING)) AS r \
-          WHERE r.fits ORDER BY r.place"
+        "SELECT r.* FROM ( \
+            SELECT p.*, sum(p.weight) OVER (ROWS UNBOUNDED PRECEDING) AS total FROM ( \
+                SELECT {columns}, {weight} AS weight {from} \
+                 LIMIT :rows_max::bigint FOR UPDATE OF t{skip}) AS p) AS r \
+          WHERE r.total <= :bytes_max::bigint OR r.total = r.weight"
     )
 }
 
@@ -51,6 +45,7 @@ pub(super) static SYNTAX: Syntax = Syntax {
         format!("(extract(epoch FROM {now} - t.created_at) * 1000)::bigint")
     },
     any_seq: Some("ANY (:seq)"),
+    elements: |list| format!("SELECT json_array_elements_text({list}::json)"),
     claim,
 };
 

@@ -169,7 +169,9 @@ fn uuid(raw: &[u8]) -> String {
         if matches!(at, 4 | 6 | 8 | 10) {
             text.push('-');
         }
-        let _ = write!(text, "{byte:02x}");
+        text.extend(
+            [byte >> 4, byte & 15].into_iter().filter_map(|n| char::from_digit(n.into(), 16)),
+        );
     }
     text
 }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use rusqlite::{ErrorCode, Statement};
 use sendoff_core::store::{
-    ClaimRequest, ClaimStore, Claimed, ClaimedRow, Mark, MarkVerdict, Marked, ProgressCheck,
-    ReadRow, Refused, RelayId, Stats,
+    ClaimRequest, ClaimStore, Claimed, ClaimedRow, Excluded, Mark, MarkVerdict, Marked,
+    ProgressCheck, ReadRow, Refused, RelayId, Stats,
 };
 use sendoff_core::{Error, ErrorKind, Result};
 
@@ -18,7 +18,8 @@ use super::SqliteEngine;
 use super::driver::{bound, execute, read};
 use super::lease::LeaseFile;
 use crate::external::admin::count;
-use crate::external::claim::{Batch, CLAIMING, MARKING, limits, unmarkable, wrong_columns};
+use crate::external::claim::{Batch, CLAIMING, MARKING, unmarkable, wrong_columns};
+use crate::external::named_sql::{NamedSql, Params};
 use crate::external::stall::{CHECKING, record_progress};
 use crate::external::table::{Driver, Table};
 use crate::sqlite::error::Failure;
@@ -39,10 +40,19 @@ impl ClaimStore for SqliteEngine {
     }
 
     async fn claim<'a>(&'a self, request: &ClaimRequest) -> Result<Option<Box<dyn Claimed + 'a>>> {
+        self.claim_except(request, &Excluded::default()).await
+    }
+
+    async fn claim_except<'a>(
+        &'a self,
+        request: &ClaimRequest,
+        excluded: &Excluded,
+    ) -> Result<Option<Box<dyn Claimed + 'a>>> {
+        let sql = self.table.claim_sql(request, excluded)?;
         let (lease, table, asked) = (self.lease.clone(), Arc::clone(&self.table), request.clone());
         let claimed = self
             .writes
-            .run(CLAIMING, move |session| claim(session, &lease, &table, &asked))
+            .run(CLAIMING, move |session| claim(session, &lease, &table, &asked, &sql))
             .await?;
         Ok(claimed.map(|(token, batch)| {
             Box::new(EngineClaim { engine: self, token, batch }) as Box<dyn Claimed + 'a>
@@ -60,8 +70,11 @@ impl ClaimStore for SqliteEngine {
             record_progress(&mut check, rows.map_err(|error| self.table.explain(error))?.first());
         }
         let path = self.file.path.clone();
-        check.hint =
-            tokio::task::spawn_blocking(move || write_lock::stall(&path)).await.ok().flatten();
+        check.hint = tokio::task::spawn_blocking(move || write_lock::stall(&path))
+            .await
+            .ok()
+            .flatten()
+            .or(check.hint);
         Ok(check)
     }
 
@@ -94,17 +107,18 @@ fn claim(
     lease: &LeaseFile,
     table: &Table,
     request: &ClaimRequest,
+    (statement, params): &(NamedSql, Params),
 ) -> Result<Option<(String, Batch)>, Failure> {
     let taken = lease
         .lock()
         .and_then(|mut locked| locked.take(request.relay.as_str(), request.lasts))
         .map_err(|error| lease_failed(session, lease, error))?;
     let Some(token) = taken else { return Ok(None) };
-    let (address, statements, reader) = (&session.file.address, &table.statements, &*table.reader);
+    let (address, reader) = (&session.file.address, &*table.reader);
     let rows = session.snapshot(|snapshot| {
-        let mut prepared = snapshot.prepare_cached(&statements.claim.text)?;
+        let mut prepared = snapshot.prepare_cached(&statement.text)?;
         let columns = shape(&prepared, reader).map_err(|why| wrong_columns(address, why))?;
-        let mut found = prepared.query(bound(&statements.claim, &limits(request)))?;
+        let mut found = prepared.query(bound(statement, params))?;
         let (mut rows, mut bytes) = (Vec::new(), 0_usize);
         while let Some(row) = found.next()? {
             let row = read(row, &columns)?;
@@ -151,6 +165,10 @@ pub(super) fn shape(
 impl Claimed for EngineClaim<'_> {
     fn rows(&self) -> &[ClaimedRow] {
         &self.batch.rows
+    }
+
+    fn row_name(&self, seq: i64) -> Option<String> {
+        self.engine.table.row_name(&self.batch, seq)
     }
 
     async fn mark(self: Box<Self>, marks: &[Mark]) -> Result<Marked> {

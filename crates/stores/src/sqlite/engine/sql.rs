@@ -13,6 +13,7 @@ pub(super) static SYNTAX: Syntax = Syntax {
     typed: |value, _| value.to_owned(),
     age: |_| "CAST((julianday('now') - julianday(t.created_at)) * 86400000 AS INTEGER)".to_owned(),
     any_seq: None,
+    elements: |list| format!("SELECT value FROM json_each({list})"),
     claim: |Claim { columns, from, .. }| format!("SELECT {columns} {from} LIMIT :rows_max"),
 };
 

@@ -282,7 +282,8 @@ impl RowLockBuilder {
     /// Chooses total order ([`Hold::All`], the default) or per-key order ([`Hold::Key`]).
     ///
     /// In per-key order the keys of a batch are published concurrently. A failure holds back only
-    /// its key, until the waiting rows fill a batch. A quarantined row holds nothing back.
+    /// its key. Layouts pass over the waiting rows; in other stores they can fill the batch. A
+    /// quarantined row holds nothing back.
     pub fn hold(mut self, hold: Hold) -> Self {
         self.0.hold = hold;
         self

@@ -13,6 +13,7 @@ use super::housekeeping::Housekeeping;
 use crate::backoff::Backoff;
 use crate::error::{Error, ErrorKind};
 use crate::publisher::PublishClass;
+use crate::relay::claims::bypass::Bypass;
 use crate::relay::claims::cycle::{Aborted, Cycle, Retry, Summary};
 use crate::relay::claims::pipeline::{Scope, lock};
 use crate::relay::claims::stop::Stop;
@@ -113,6 +114,7 @@ pub(super) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
 
 impl Scheduler<'_> {
     async fn pass(&mut self, stop: &mut Stop<'_>) -> PassEnd {
+        lock(&self.cycle.pacing).bypass = Bypass::default();
         loop {
             let _hold = match &self.parts.gate {
                 None => None,
@@ -188,6 +190,9 @@ impl Scheduler<'_> {
 
     async fn on_empty(&mut self, is_full: bool, stop: &mut Stop<'_>) -> ControlFlow<PassEnd> {
         self.parts.readiness.set(true);
+        if lock(&self.cycle.pacing).bypass.is_active() {
+            return Break(PassEnd::Failed(None));
+        }
         if is_full && let Some(only_paused) = &self.parts.only_paused {
             let paused = stop.while_claiming(self.parts.store.has_pauses()).await;
             only_paused.store(matches!(paused, Some(Ok(true))), Ordering::Relaxed);
@@ -217,7 +222,11 @@ impl Scheduler<'_> {
         }
         match (batch.rejected, batch.retries.last()) {
             (Some(error), _) => Break(self.mark_failed(error, stop)),
-            (None, _) if by_key && batch.confirmed + batch.quarantined > 0 => Continue(()),
+            (None, _) if batch.bypassed => Continue(()),
+            (None, _) if by_key && batch.confirmed + batch.quarantined > 0 => {
+                lock(&self.cycle.pacing).bypass.end_if_due(self.parts.settings.poll);
+                Continue(())
+            }
             (None, _) if by_key => Break(PassEnd::Failed(None)),
             (None, Some(retry)) => Break(PassEnd::Failed(self.retry_delay(retry))),
             (None, None) => Continue(()),
