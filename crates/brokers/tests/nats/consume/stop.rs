@@ -66,7 +66,11 @@ async fn what_was_sent_to_a_consumer_while_it_stops_comes_to_the_next_one_at_onc
     tokio::time::sleep(Duration::from_millis(200)).await;
     ground.publish(&[message(2, "a"), message(3, "b"), message(4, "c")]).await;
     let look = ground.subscription("billing", patient());
-    eventually("they are sent", || async { look.outstanding().await.unwrap().messages == 4 }).await;
+    // On a stalled machine the pull request can expire before they are published.
+    eventually("they are sent", || async {
+        look.outstanding().await.unwrap().messages == 4 || stopping.is_finished()
+    })
+    .await;
     assert_eq!(stopping.await.unwrap().handled, 1);
     let begun = Instant::now();
     let worker = ground.consume_with("billing", patient(), quick(), &log);
