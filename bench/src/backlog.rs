@@ -82,6 +82,7 @@ impl Backlog {
     /// `--max-wait` that ran out.
     pub(crate) async fn drain(self, ground: &Ground, arguments: &[&str]) -> Result<Drained> {
         self.fill(ground).await?;
+        ground.sample_disk()?;
         let folder = tempfile::tempdir().doing("creating a folder")?;
         let (config, log) = (folder.path().join("sendoff.toml"), folder.path().join("log"));
         let layout = match self.source {

@@ -39,7 +39,7 @@ pub use browse::{
     Standing,
 };
 pub use claim::{
-    ClaimRequest, ClaimStore, Claimed, ClaimedRow, Mark, MarkVerdict, Marked, Refused,
+    ClaimRequest, ClaimStore, Claimed, ClaimedRow, Excluded, Mark, MarkVerdict, Marked, Refused,
 };
 pub use doctor::{Doctor, Finding, Grade};
 pub use envelope::{EnvelopeRecord, EnvelopeStore};
