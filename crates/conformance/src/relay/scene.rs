@@ -243,8 +243,8 @@ impl Running {
 
     /// Asks for the stop where nobody has, and waits for the end. Answers how long that took.
     pub(super) async fn ended(mut self) -> (Tally, Duration) {
-        self.ask();
         let begun = Instant::now();
+        self.ask();
         let tally = tokio::time::timeout(SOON * 4, self.task).await;
         (tally.expect("it stops").expect("it does not panic"), begun.elapsed())
     }
