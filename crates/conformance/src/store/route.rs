@@ -206,9 +206,9 @@ pub async fn a_target_that_throttles_holds_up_nobody_else<S: OutboxSubject>() ->
     let throttled = PublishError::new(PublishClass::Throttled { wait }, "not so fast");
     scene.mail.next(1, On::Any, Act::Refuse(throttled));
     scene.stage.store.admin().send_all(&[message("mail-0", "mail.sent", None)?]).await?;
+    let asked = Instant::now();
     let relay = scene.relay(small()).await?;
     scene.until("it was asked", async || Ok(scene.mail.tally().begun > 0)).await?;
-    let asked = Instant::now();
     let each = volume(10, 100);
     scene.send_in_turns(each, 10).await?;
     scene.arrived(&scene.events, each).await?;

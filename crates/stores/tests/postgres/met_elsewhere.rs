@@ -124,8 +124,8 @@ async fn lanes_of_a_relay_whose_own_row_is_gone_are_taken_over_when_its_lease_la
         ask: Ask::Share,
     };
     let (vanished, ttl) = (RelayId::new(), Duration::from_secs(1));
-    let held = store.lease(&lease(&vanished, ttl)).await.unwrap().lanes.len();
     let begun = Instant::now();
+    let held = store.lease(&lease(&vanished, ttl)).await.unwrap().lanes.len();
     connect(&url).await.batch_execute("DELETE FROM sendoff.relay").await.unwrap();
     let next = RelayId::new();
     let taken = eventually("a take-over", || async {
