@@ -222,9 +222,9 @@ impl WebhookPublisher {
         let error = self.refusals(|refusals| refusals.refused(id.to_owned(), detail));
         match (status, error.class()) {
             // An overloaded receiver rejects messages at random.
-            (503, _) => error,
-            // Repetition alone must not let wrong credentials or a removed endpoint use up attempts.
-            (400 | 401 | 407 | 410, _) | (_, PublishClass::Unreachable) => error.ambiguous(),
+            (503, PublishClass::Unreachable) => error,
+            // Repetition alone must not let wrong credentials or an outage use up attempts.
+            (400 | 401 | 407 | 410 | 503, _) | (_, PublishClass::Unreachable) => error.ambiguous(),
             _ => error,
         }
     }

@@ -177,3 +177,13 @@ async fn options_out_of_range_are_refused() {
     };
     assert!(refused(nine).contains("too many secrets"));
 }
+
+#[tokio::test]
+async fn repetition_alone_does_not_blame_a_message_for_an_outage() {
+    let server = Receiver::answering(|_| status_with(503, "x-error", "down"));
+    let publisher = publisher(&server.url("/"));
+    for _ in 0..10 {
+        let error = refusal(&publisher, "1").await;
+        assert!(error.class() == PublishClass::Unreachable || error.is_ambiguous(), "{error}");
+    }
+}
