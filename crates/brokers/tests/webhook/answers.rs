@@ -184,6 +184,9 @@ async fn repetition_alone_does_not_blame_a_message_for_an_outage() {
     let publisher = publisher(&server.url("/"));
     for _ in 0..10 {
         let error = refusal(&publisher, "1").await;
-        assert!(error.class() == PublishClass::Unreachable || error.is_ambiguous(), "{error}");
+        assert!(
+            error.class() == PublishClass::Unreachable || error == error.clone().ambiguous(),
+            "{error}"
+        );
     }
 }
