@@ -168,7 +168,7 @@ async fn main() -> std::result::Result<(), Box<dyn std::error::Error>> {
     let relay = RowLockRelay::builder(Arc::new(spool), Arc::new(target.clone())).build()?;
     let once = relay.run_until_drained(std::future::pending()).await?;
 
-    println!("settled: {}, set aside: {}", once.tally.settled, once.tally.quarantined);
+    println!("settled: {}, quarantined: {}", once.tally.settled, once.tally.quarantined);
     println!("arrived: {}", target.ids().join(", "));
     println!("why/letters.2: {}", fs::read_to_string(folder.path().join("why/letters.2"))?);
     Ok(())

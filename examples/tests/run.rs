@@ -98,7 +98,7 @@ fn a_publisher_of_ones_own_takes_a_repeated_message_once() {
 fn an_outbox_of_ones_own_is_relayed_and_sets_aside_what_can_never_leave() {
     assert_eq!(
         printed(env!("CARGO_BIN_EXE_own_outbox"), None),
-        "settled: 2, set aside: 1\n\
+        "settled: 2, quarantined: 1\n\
          arrived: orders.placed.1, orders.placed.3\n\
          why/letters.2: no letters here\n"
     );

@@ -89,8 +89,7 @@ fn log(report: &Report, target: &str, quarantine: &str) {
         Report::StandingBy { lanes } => tracing::warn!(
             event = "standing_by",
             lanes,
-            "standing by: another relay holds the store; this one publishes nothing until it has \
-             stopped or died"
+            "standing by: another relay holds the leases; this one takes over when it stops"
         ),
         Report::Waiting(error) => waiting(error),
         Report::StoreFailed(error) => tracing::error!(
@@ -173,7 +172,7 @@ fn quarantined(
         reason,
         error,
         holds = holds.as_str(),
-        "a message went to quarantine{}; see `{quarantine}`",
+        "a message was quarantined{}; see `{quarantine}`",
         match holds {
             Hold::None => ", and later messages continue",
             Hold::Key | Hold::All => " and holds the later messages of its key",

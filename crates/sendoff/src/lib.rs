@@ -1,14 +1,15 @@
-//! What rolled back never left. What committed will arrive.
+//! Transactional outbox, relay, inbox and barriers: messaging as durable as your database.
 //!
-//! A service that commits to its database and then talks to the world loses work at the seam: the
-//! commit happens and the publish does not, or the publish happens and the commit does not. Sendoff
-//! closes the seam. A message is a row of your own transaction; a relay publishes committed rows to
-//! a broker and forgets them once the broker has confirmed them.
+//! A service that commits to its database and then publishes to a broker can crash in between. With
+//! Sendoff, the message is a row in your own transaction. A [`Relay`] publishes committed rows and
+//! deletes them once the broker has confirmed them. On the receiving side, the [`Inbox`] and
+//! [`Consumer`] apply each message's effects once, and [`barrier`] waits for a set of
+//! acknowledgements.
 //!
 //! # Send
 //!
-//! You open the transaction and you end it; Sendoff adds one statement. Only transaction types can
-//! send, so that forgetting to open one does not compile.
+//! You open and commit the transaction; [`Outbox::send`] adds one statement. Sending without a
+//! transaction does not compile.
 //!
 #![cfg_attr(feature = "sqlite", doc = "```")]
 #![cfg_attr(not(feature = "sqlite"), doc = "```ignore")]
@@ -31,7 +32,7 @@
 //! transaction.execute("INSERT INTO orders VALUES ('a tent')", [])?;
 //! let placed = outbox.message("orders.placed").key("customer-7").body("a tent").build()?;
 //! outbox.send_blocking(&transaction, &placed)?;
-//! transaction.commit()?; // or drop it: then neither the order nor the message was there
+//! transaction.commit()?; // dropping it would discard both the order and the message
 //!
 //! // The relay runs in this process, in another one, or as `sendoff relay`.
 //! let publisher = Arc::new(sendoff::memory::MemoryPublisher::new());
@@ -42,23 +43,30 @@
 //! # Ok(()) }
 //! ```
 //!
-//! # What is promised
+//! # Guarantees
 //!
 //! A message exists if and only if its transaction committed. It is delivered at least once, always
-//! with the same id, and the messages of one key are first delivered in the order of their sends.
-//! `docs/explanation/guarantees.md` has every guarantee with what it does not cover.
+//! with the same id, and messages with the same key are first delivered in send order.
+//! `docs/explanation/guarantees.md` lists every guarantee and its limits.
 //!
 //! # Features
 //!
-//! None is on by default. `postgres` (tokio-postgres), `sqlite` (rusqlite), `sqlx-0_9-postgres` and
-//! `sqlx-0_9-sqlite` are stores, with sends from that driver's transactions;
-//! `deadpool-postgres-0_14`, `diesel-async-0_9` and `sea-orm-2` let these drivers' transactions send;
-//! `opentelemetry` carries the trace of the sender's span through the outbox to the publish.
-//! `kafka`, `nats`, `rabbitmq`, `webhook`, `sqs`, `redis` and `file` are targets; `formats` has the envelopes of BabelQueue and
-//! CloudEvents; `script` runs tenants' Luau scripts as steps, and `dynamodb` is a store for those. `s3` gives
-//! these buckets of S3's; `amazon` says who and where you are there.
-//! `server` has the HTTP API, health checks and metrics as an axum router.
-//! A target of your own is one small trait: [`Publisher`].
+//! None is on by default.
+//!
+//! | Feature | Adds |
+//! | --- | --- |
+//! | `postgres`, `sqlite` | That store, and sending with tokio-postgres or rusqlite |
+//! | `sqlx-0_9-postgres`, `sqlx-0_9-sqlite` | That store, and sending with sqlx |
+//! | `deadpool-postgres-0_14`, `diesel-async-0_9`, `sea-orm-2` | Sending with that driver |
+//! | `kafka`, `nats`, `rabbitmq`, `redis`, `sqs`, `webhook`, `file` | That target |
+//! | `formats` | BabelQueue, CloudEvents and Debezium formats |
+//! | `script` | The host for tenants' Luau scripts |
+//! | `dynamodb`, `s3` | A store and buckets for the script host |
+//! | `amazon` | AWS region, endpoint and credentials |
+//! | `server` | The HTTP API, console, health checks and metrics as an axum router |
+//! | `opentelemetry` | Trace propagation from the sender to the publish |
+//!
+//! To add your own target, implement [`Publisher`].
 
 #[doc(hidden)]
 pub use sendoff_core::text;

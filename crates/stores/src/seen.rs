@@ -25,9 +25,9 @@ pub(crate) fn table(name: &str) -> Result<&str> {
     if (1..=63).contains(&name.len()) && !digit && name.chars().all(word) {
         return Ok(name);
     }
-    Err(Error::invalid("naming a table of seen messages", "it is no plain name of a table")
+    Err(Error::invalid("naming a table of seen messages", "invalid table name")
         .subject(name.escape_debug().to_string())
-        .advice("write up to 63 letters, digits and underscores of ASCII, with no digit in front"))
+        .advice("use up to 63 ASCII letters, digits and underscores, not starting with a digit"))
 }
 
 /// A time in whole seconds, the least that such a table can tell; never shorter than it was.

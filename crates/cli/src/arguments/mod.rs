@@ -107,7 +107,7 @@ pub(crate) enum Verb {
     Resend(Box<ResendArguments>),
     /// Check the store, settings and target, and suggest fixes
     Doctor(DoctorArguments),
-    /// List, requeue or discard messages that failed for good
+    /// List, requeue or discard quarantined messages
     Quarantine {
         #[command(subcommand)]
         verb: QuarantineVerb,

@@ -63,7 +63,7 @@ pub(super) async fn list(store: &Store, list: &ListArguments, form: Form) -> End
                 shown(&message.topic),
                 message.key.as_deref().map_or("-".to_owned(), shown),
                 message.reason.clone(),
-                if message.requeued_at.is_some() { "requeued" } else { "set aside" }.to_owned(),
+                if message.requeued_at.is_some() { "requeued" } else { "quarantined" }.to_owned(),
                 shown(message.error.as_deref().unwrap_or_default()),
             ]
         })

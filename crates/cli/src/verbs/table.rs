@@ -74,7 +74,7 @@ async fn list(table: &Table, limit: u32, form: Form) -> Ending {
     let mut text = if rows.is_empty() {
         "nothing is in quarantine\n".to_owned()
     } else {
-        columns(&["row", "id", "topic", "attempts", "set aside", "error"], &lines)
+        columns(&["row", "id", "topic", "attempts", "quarantined", "error"], &lines)
     };
     if rows.len() == usize::try_from(limit).unwrap_or(usize::MAX) {
         text.push_str("there may be more: --limit\n");

@@ -147,7 +147,7 @@ fn why_names_what_is_missing_and_near_misses() {
         assert_eq!(evidence["channel"], "cli");
         let text = folder.run(&["barrier", "why", "b"]).ok().out;
         assert!(text.contains("waiting for  Invoice 1.xml"), "{text}");
-        assert!(text.contains("\"invoice%201.xml\" is not on the list"), "{text}");
+        assert!(text.contains("\"invoice%201.xml\" is not a member"), "{text}");
     });
 }
 

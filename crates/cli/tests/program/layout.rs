@@ -239,7 +239,7 @@ fn settings_that_do_not_go_together_are_refused_by_name() {
         (&["relay", "--layout", "other"], "messaging"),
         (&["relay", "--layout", "messaging"], "layout.table"),
         (&["relay", "--schema", "x"], "--schema"),
-        (&["migrate"], "made by its own programs"),
+        (&["migrate"], "the application creates this table"),
         (&["migrate", "--down"], "--layout"),
     ] {
         let said = folder.run(arguments);

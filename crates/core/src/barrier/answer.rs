@@ -166,7 +166,7 @@ impl Late {
         Refusal::new(
             RefusalCode::Conflict,
             format!(
-                "the barrier was closed{at}, before this acknowledgement; it is kept as evidence"
+                "the barrier was closed{at}, before this acknowledgement; it was recorded as late"
             ),
         )
     }

@@ -1,4 +1,4 @@
-//! The caller's side for drivers that block, as rusqlite does.
+//! The barrier API for blocking drivers such as rusqlite.
 
 use super::answer::{Ack, AckBatch, Acked, AckedBatch, Change, Changed, Created};
 use super::errand::Continuation;
@@ -14,10 +14,10 @@ use super::status::{Outcomes, Page, Status, Which};
 use crate::error::Result;
 
 impl Barriers {
-    /// [`Barriers::create`] for drivers that block.
+    /// [`Barriers::create`] for blocking drivers.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Barriers::create`].
     pub fn create_blocking<D, T: BlockingBarrierTransaction<D>>(
         &self,
         transaction: &T,
@@ -26,10 +26,10 @@ impl Barriers {
         answered(transaction.create_barrier(plan))
     }
 
-    /// [`Barriers::ack`] for drivers that block.
+    /// [`Barriers::ack`] for blocking drivers.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Barriers::ack`].
     pub fn ack_blocking<D, T: BlockingBarrierTransaction<D>>(
         &self,
         transaction: &T,
@@ -43,10 +43,10 @@ impl Barriers {
         self.ack_all_blocking(transaction, &batch)?.only().map_err(Failed::Refused)
     }
 
-    /// [`Barriers::ack_all`] for drivers that block.
+    /// [`Barriers::ack_all`] for blocking drivers.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Barriers::ack_all`].
     pub fn ack_all_blocking<D, T: BlockingBarrierTransaction<D>>(
         &self,
         transaction: &T,
@@ -55,10 +55,10 @@ impl Barriers {
         answered(transaction.ack_members(batch))
     }
 
-    /// [`Barriers::change`] for drivers that block.
+    /// [`Barriers::change`] for blocking drivers.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Barriers::change`].
     pub fn change_blocking<D, T: BlockingBarrierTransaction<D>>(
         &self,
         transaction: &T,
@@ -69,10 +69,10 @@ impl Barriers {
         answered(transaction.change_barrier(&id, change))
     }
 
-    /// [`Barriers::status`] for drivers that block.
+    /// [`Barriers::status`] for blocking drivers.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Barriers::status`].
     pub fn status_blocking<D, T: BlockingBarrierTransaction<D>>(
         &self,
         transaction: &T,
@@ -82,10 +82,10 @@ impl Barriers {
         transaction.barrier_status(&id).map_err(Failed::Driver)
     }
 
-    /// [`Barriers::hydrate`] for drivers that block.
+    /// [`Barriers::hydrate`] for blocking drivers.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Barriers::hydrate`].
     pub fn hydrate_blocking<D, T: BlockingBarrierTransaction<D>>(
         &self,
         transaction: &T,
@@ -96,10 +96,10 @@ impl Barriers {
         Ok(status.and_then(|status| BarrierResult::of(id, status, continuation.epoch)))
     }
 
-    /// [`Barriers::outcomes`] for drivers that block.
+    /// [`Barriers::outcomes`] for blocking drivers.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Barriers::outcomes`].
     pub fn outcomes_blocking<D, T: BlockingBarrierTransaction<D>>(
         &self,
         transaction: &T,

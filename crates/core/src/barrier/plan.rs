@@ -307,7 +307,7 @@ pub(super) fn members(given: Vec<(Vec<u8>, String)>) -> Answer<Vec<Member>> {
         if !seen.insert(name.clone()) {
             return Err(Refusal::new(
                 RefusalCode::DuplicateName,
-                format!("the name {name:?} stands twice in the list of members"),
+                format!("the name {name:?} appears twice in the list of members"),
             ));
         }
         members.push(Member { name, group });

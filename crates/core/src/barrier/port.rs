@@ -1,4 +1,4 @@
-//! The ports: what a database does for barriers.
+//! The interfaces that a database implements for barriers.
 
 use std::fmt;
 use std::future::Future;
@@ -18,13 +18,12 @@ use crate::publisher::PublishError;
 
 /// Barriers in a transaction that the caller opened.
 ///
-/// Everything is part of it: the acknowledgement, the caller's own rows, the completion and the
-/// continuation message commit together or not at all. A refusal changes nothing and leaves the
-/// transaction usable.
+/// The acknowledgement, the caller's own rows, the completion and the continuation commit together
+/// or not at all. A refusal changes nothing and leaves the transaction usable.
 pub trait BarrierTransaction<D>: Transaction<D> {
-    /// Creates a barrier, or finds that it is there.
+    /// Creates a barrier, or reports that it exists.
     ///
-    /// An id whose barrier has expired can be used again. An empty sealed list completes at once.
+    /// An expired barrier's id can be reused. An empty sealed list completes immediately.
     ///
     /// # Errors
     /// The driver's own error.
@@ -33,20 +32,20 @@ pub trait BarrierTransaction<D>: Transaction<D> {
         plan: &Plan,
     ) -> impl Future<Output = Result<Answer<Created>, Self::Error>> + Send;
 
-    /// Applies acknowledgements: the first of each member counts.
+    /// Applies acknowledgements. Only each member's first one counts.
     ///
-    /// Waits for nothing but the rows of its own members, and at a few moments of a barrier's life
-    /// for one acknowledgement that is being committed, bounded by a lock timeout.
+    /// It waits only for its own members' rows and, occasionally, for one other acknowledgement
+    /// that is committing. A lock timeout bounds the wait.
     ///
     /// # Errors
-    /// The driver's own error. A lock timeout, deadlock or serialization failure is one of them: run
-    /// the transaction again.
+    /// The driver's error. After a lock timeout, deadlock or serialization failure, retry the
+    /// transaction.
     fn ack_members(
         &mut self,
         batch: &AckBatch,
     ) -> impl Future<Output = Result<Answer<AckedBatch>, Self::Error>> + Send;
 
-    /// Grows, seals, cancels, reopens, or resolves what will never come.
+    /// Grows, seals, cancels or reopens a barrier, or excludes members.
     ///
     /// # Errors
     /// The driver's own error.
@@ -56,7 +55,7 @@ pub trait BarrierTransaction<D>: Transaction<D> {
         change: &Change,
     ) -> impl Future<Output = Result<Answer<Changed>, Self::Error>> + Send;
 
-    /// How a barrier stands; `None` where it is not there.
+    /// The barrier's status, or `None` if it does not exist.
     ///
     /// # Errors
     /// The driver's own error.
@@ -65,7 +64,7 @@ pub trait BarrierTransaction<D>: Transaction<D> {
         id: &BarrierId,
     ) -> impl Future<Output = Result<Option<Status>, Self::Error>> + Send;
 
-    /// A page of members with their outcomes; `None` where the barrier is not there.
+    /// A page of members with their outcomes, or `None` if the barrier does not exist.
     ///
     /// # Errors
     /// The driver's own error.
@@ -75,7 +74,7 @@ pub trait BarrierTransaction<D>: Transaction<D> {
     ) -> impl Future<Output = Result<Option<Outcomes>, Self::Error>> + Send;
 }
 
-/// [`BarrierTransaction`] for drivers that block.
+/// [`BarrierTransaction`] for blocking drivers.
 pub trait BlockingBarrierTransaction<D>: BlockingTransaction<D> {
     /// [`BarrierTransaction::create_barrier`].
     ///
@@ -112,73 +111,74 @@ pub trait BlockingBarrierTransaction<D>: BlockingTransaction<D> {
     fn barrier_outcomes(&self, page: &Page) -> Result<Option<Outcomes>, Self::Error>;
 }
 
-/// Barriers for programs that have no transaction of their own. Each call is one, on a connection of
-/// the store's, run again a bounded number of times where the database asks for it.
+/// Barriers for callers without a transaction. Each call runs its own on the store's connection,
+/// with a bounded number of retries after conflicts.
 #[async_trait]
 pub trait BarrierAdmin: fmt::Debug + Send + Sync + 'static {
     /// [`BarrierTransaction::create_barrier`], committed.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn create_barrier(&self, plan: &Plan) -> Result<Answer<Created>>;
 
-    /// [`BarrierTransaction::ack_members`], committed. What is refused as unknown or late is kept as
-    /// evidence, in a transaction of its own and bounded for each barrier; a barrier that this batch
-    /// asks to close is closed.
+    /// [`BarrierTransaction::ack_members`], committed. Unknown and late acknowledgements are
+    /// recorded in a separate transaction, up to a limit per barrier. If the batch ends the
+    /// barrier, this also closes it.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn ack_members(&self, batch: &AckBatch) -> Result<Answer<AckedBatch>>;
 
     /// [`BarrierTransaction::change_barrier`], committed.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn change_barrier(&self, id: &BarrierId, change: &Change) -> Result<Answer<Changed>>;
 
-    /// How a barrier stands; `None` where it is not there.
+    /// The barrier's status, or `None` if it does not exist.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn barrier_status(&self, id: &BarrierId) -> Result<Option<Status>>;
 
-    /// A page of members with their outcomes; `None` where the barrier is not there.
+    /// A page of members with their outcomes, or `None` if the barrier does not exist.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn barrier_outcomes(&self, page: &Page) -> Result<Option<Outcomes>>;
 
-    /// What a barrier waits for; `None` where it is not there.
+    /// What the barrier is waiting for, or `None` if it does not exist.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn barrier_why(&self, id: &BarrierId) -> Result<Option<Why>>;
 
     /// Barriers of a tenant in the order of their ids, after `after`; at most 1,000.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn barriers(&self, tenant: &str, after: Option<&str>, limit: u32) -> Result<Vec<Status>>;
 
-    /// Runs the barrier's probe for what is pending, and acknowledges what it finds by the channel
-    /// `probe`. Refused where the barrier has none, or one that this store cannot run.
+    /// Runs the barrier's probe and acknowledges the pending members that it finds, with the
+    /// channel `probe`. Refused if the barrier has no probe, or one that this store cannot run.
     ///
     /// # Errors
-    /// Those of the database, and of the probe's query or source of keys.
+    /// Database errors, and errors of the probe's query or key source.
     async fn reconcile_barrier(&self, id: &BarrierId) -> Result<Answer<AckedBatch>>;
 
-    /// Runs an errand. `false`: it has to come again, since there is more to do than fits a bounded
-    /// call, or what it waits for is still on its way.
+    /// Runs an internal task. Returns `false` if it must run again, because work remains or
+    /// something it needs is still in progress.
     ///
     /// # Errors
-    /// Those of the database. Running an errand again is harmless.
+    /// Database errors. Running a task again is harmless.
     async fn run_errand(&self, errand: &Errand) -> Result<bool>;
 }
 
-/// [`crate::store::OutboxStore::attend`] of a store with barriers: reads the errand and runs it.
+/// Implements [`crate::store::OutboxStore::attend`] for a store with barriers: decodes the internal
+/// task and runs it.
 ///
 /// # Errors
-/// `permanent` where the message is no errand, `failed` where it has to come again.
+/// `permanent` if the message is not a barrier task, `failed` if the task must run again.
 pub async fn attend(admin: &impl BarrierAdmin, message: &Message) -> Result<(), PublishError> {
     let malformed = |error: Error| PublishError::permanent(error.to_string());
     if message.topic() != Errand::TOPIC {

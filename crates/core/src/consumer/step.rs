@@ -11,15 +11,15 @@ use crate::inbox::ConsumerName;
 use crate::message::Message;
 use crate::publisher::{Permanent, is_permanent};
 
-/// Handles a message in one transaction: begins it, admits the message, runs the handler where it is the
-/// first time, and commits. Each driver makes one of its pool and a handler.
+/// Handles a message in one transaction: begins it, admits the message, runs the handler unless the
+/// message is a duplicate, and commits. Each driver builds one from its pool and a handler.
 #[async_trait]
 pub trait Step: fmt::Debug + Send + Sync + 'static {
-    /// Handles a message. Dropped, or failed, nothing of it was done, unless the commit was under way:
-    /// then the next admission knows.
+    /// Handles a message. If it fails or is dropped, nothing was applied, unless the commit was in
+    /// progress. The next admission then detects that.
     ///
     /// # Errors
-    /// [`StepError`] says whose failure it is.
+    /// [`StepError`] says whether the handler or the database failed.
     async fn handle(
         &self,
         consumer: &ConsumerName,
@@ -27,10 +27,10 @@ pub trait Step: fmt::Debug + Send + Sync + 'static {
     ) -> Result<Handled, StepError>;
 }
 
-/// A handler at work, as the drivers' steps take it: `Box::pin(async move { ... })`.
+/// A running handler, as the drivers' steps take it: `Box::pin(async move { ... })`.
 pub type Handling<'a> = BoxFuture<'a, Result<(), HandlerError>>;
 
-/// What a step did. Both are committed.
+/// The result of a committed step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Handled {
     /// The handler ran.
@@ -39,19 +39,18 @@ pub enum Handled {
     Repeat,
 }
 
-/// Why a step failed. Nothing of it was done.
+/// Why a step failed. Nothing was applied.
 #[derive(Debug)]
 pub enum StepError {
     /// The handler failed.
     Handler(HandlerError),
-    /// The database could not be used: the message is as good as before, and no attempt of its is used
-    /// up.
+    /// The database was unavailable. This does not count as an attempt.
     Store(Error),
 }
 
 impl StepError {
-    /// The failure of a step whose handler failed: an outage of the database that the handler met is not
-    /// the message's. `outage` says of an error of the driver's whether it is one.
+    /// Classifies a handler's error, so that a database outage is not charged to the message.
+    /// `outage` says whether a driver error is one.
     #[must_use]
     pub fn of_handler(
         error: HandlerError,
@@ -69,9 +68,9 @@ impl StepError {
     }
 }
 
-/// Why a handler failed: any error, by `?`, which is tried again, or one that no repetition mends.
+/// Why a handler failed. Any error converts with `?` and is retried, unless it is permanent.
 ///
-/// An error that has [`Permanent`] in its chain of causes is of the second kind.
+/// An error with [`Permanent`] in its source chain is permanent.
 ///
 /// ```
 /// use sendoff_core::consumer::HandlerError;
@@ -90,19 +89,19 @@ impl StepError {
 pub struct HandlerError(Box<dyn StdError + Send + Sync>);
 
 impl HandlerError {
-    /// An error that no repetition mends: the message is set aside.
+    /// An error that retrying cannot fix. The message is quarantined.
     #[must_use]
     pub fn permanent(cause: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         Self(Box::new(Permanent::of(cause)))
     }
 
-    /// An error in words: the message is tried again.
+    /// An error with this text. The message is retried.
     #[must_use]
     pub fn retry(cause: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         Self(cause.into())
     }
 
-    /// Whether no repetition mends it.
+    /// Whether retrying cannot fix it.
     #[must_use]
     pub fn is_permanent(&self) -> bool {
         is_permanent(self.cause())

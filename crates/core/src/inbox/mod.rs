@@ -18,7 +18,7 @@
 //! for first in [true, false] {
 //!     let mut transaction = store.begin();
 //!     assert_eq!(Inbox::admit(&mut transaction, &billing, &message).await?, first);
-//!     // ... what the order brings about, where it is the first time ...
+//!     // Apply the message here if it was admitted.
 //!     transaction.commit().await?;
 //! }
 //! # Ok(()) }

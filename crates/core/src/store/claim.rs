@@ -15,37 +15,35 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::message::Message;
 use crate::publisher::PublishError;
 
-/// A store whose rows are claimed, published while they are claimed, and marked.
+/// A store whose rows are claimed, published during the claim, and then marked.
 ///
-/// Every method may be called from several tasks at once and may be cancelled at every await: what was
-/// claimed is then free again, and nothing of it is marked.
+/// Every method must be safe to call concurrently and to cancel. Cancelling releases the claim and
+/// marks nothing.
 #[async_trait]
 pub trait ClaimStore: fmt::Debug + Send + Sync + 'static {
-    /// The store's address for people: no password.
+    /// The store's address for logs and errors, without credentials.
     fn address(&self) -> &str;
 
-    /// Claims the oldest rows, in seq order, that are neither published nor in quarantine, are due, and
-    /// that nobody else has claimed; `None` where there is none. Rows that another has claimed are
-    /// passed over, not waited for; a store without row locks gives none while another relay claims.
+    /// Claims the oldest due rows, in seq order, that are not published, quarantined or claimed.
+    /// Returns `None` if there are none. It skips other relays' rows instead of waiting; a store
+    /// without row locks returns nothing while another relay has a claim.
     ///
-    /// Whether an earlier row of the same key has failed does not matter here: what is left of a key
-    /// comes in seq order.
+    /// An earlier failure of the same key is ignored: a key's remaining rows come in seq order.
     ///
-    /// What a pause is for is not claimed: rows of its key, rows whose topic is one of its pattern's, and
-    /// all rows while it is for [`ClaimRequest::target_name`]. A key of which a due row waits for the end
-    /// of a topic's pause waits as a whole, so that its order is kept. The product's own messages
-    /// ([`Message::is_reserved`]) are claimed all the same.
+    /// Paused rows are not claimed: those with a paused key or topic, and all rows while
+    /// [`ClaimRequest::target_name`] is paused. If a due row's topic is paused, its whole key
+    /// waits, to preserve order. Internal tasks ([`Message::is_reserved`]) are never paused.
     ///
     /// # Errors
-    /// [`crate::ErrorKind::Locked`] while a relay that leases lanes is live on the store: it reads
-    /// without locks, so both would publish the same rows. And those of the database.
+    /// [`crate::ErrorKind::Locked`] while a lane relay is live on the store: it reads without
+    /// locks, so both would publish the same rows. Otherwise database errors.
     async fn claim<'a>(&'a self, request: &ClaimRequest) -> Result<Option<Box<dyn Claimed + 'a>>>;
 
-    /// Like [`ClaimStore::claim`], but passes over rows that wait for a retry. Implement it together
-    /// with [`Claimed::row_name`].
+    /// Like [`ClaimStore::claim`], but skips rows that wait for a retry. Implement it together with
+    /// [`Claimed::row_name`].
     ///
     /// # Errors
-    /// Those of [`ClaimStore::claim`].
+    /// See [`ClaimStore::claim`].
     async fn claim_except<'a>(
         &'a self,
         request: &ClaimRequest,
@@ -65,36 +63,36 @@ pub trait ClaimStore: fmt::Debug + Send + Sync + 'static {
         true
     }
 
-    /// Whether anything is paused, so that what is due may not be there to be claimed.
+    /// Whether any pause is active, so that some due rows may not be claimable.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn has_pauses(&self) -> Result<bool> {
         Ok(false)
     }
 
-    /// Waits until there may be something new, as [`super::OutboxStore::news`]. Without hints it waits
-    /// for ever, and the relay polls.
+    /// Waits for a notification of new rows, like [`super::OutboxStore::news`]. A store without
+    /// notifications waits forever, and the relay polls.
     ///
     /// # Errors
-    /// Those of the database; the relay then goes on by polling.
+    /// Database errors. The relay keeps polling.
     async fn news(&self) -> Result<()> {
         std::future::pending().await
     }
 
-    /// Housekeeping, as [`super::OutboxStore::sweep`]. Answers how many rows went.
+    /// Deletes expired rows, like [`super::OutboxStore::sweep`], and returns their number.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn sweep(&self, rows_max: u32) -> Result<u64> {
         let _ = rows_max;
         Ok(0)
     }
 
-    /// Runs a message whose topic is the product's own, as [`super::OutboxStore::attend`].
+    /// Runs an internal task, like [`super::OutboxStore::attend`].
     ///
     /// # Errors
-    /// A [`PublishError`] whose class says what the relay does about it.
+    /// A [`PublishError`] whose class tells the relay how to react.
     async fn attend(&self, message: &Message) -> Result<(), PublishError> {
         let topic = message.topic();
         Err(PublishError::permanent(format!(
@@ -102,23 +100,22 @@ pub trait ClaimStore: fmt::Debug + Send + Sync + 'static {
         )))
     }
 
-    /// Counts, as [`super::OutboxAdmin::stats`], for a relay that runs to the end of a store without its
-    /// admin. Of a table of somebody else's only `pending`, `due` (the same) and `quarantined` are known,
-    /// and `oldest_due_ms` where it says when its rows were written.
+    /// Counts messages, like [`super::OutboxAdmin::stats`], so that a relay can drain a store
+    /// without its admin API. An external table reports only `pending`, `due` (the same number),
+    /// `quarantined` and, if its rows have a creation time, `oldest_due_ms`.
     ///
     /// # Errors
-    /// [`crate::ErrorKind::Invalid`] where the store cannot count, and those of the database.
+    /// [`crate::ErrorKind::Invalid`] if the store cannot count, or database errors.
     async fn count(&self) -> Result<Stats> {
         Err(Error::invalid("counting pending messages", "this store has no count statement")
             .subject(self.address()))
     }
 
-    /// How much there is and how old it is, as [`super::OutboxStore::backlog`], for alerts and figures. A
-    /// store that cannot say how old it is leaves that out. Taken from [`ClaimStore::count`] unless the
-    /// store counts to a bound.
+    /// Measures the backlog for alerts and metrics, like [`super::OutboxStore::backlog`]. The age
+    /// is omitted if unknown. The default uses [`ClaimStore::count`], which is unbounded.
     ///
     /// # Errors
-    /// [`crate::ErrorKind::Invalid`] where the store cannot count, and those of the database.
+    /// [`crate::ErrorKind::Invalid`] if the store cannot count, or database errors.
     async fn backlog(&self, count_max: u32) -> Result<Backlog> {
         let _ = count_max;
         let Stats { due, held, quarantined, oldest_due_ms, .. } = self.count().await?;
@@ -138,10 +135,10 @@ pub trait ClaimStore: fmt::Debug + Send + Sync + 'static {
         }
     }
 
-    /// The relay claims no more: what a store keeps of it between two claims may go.
+    /// Deregisters a stopping relay, so that the store can drop any state it holds between claims.
     ///
     /// # Errors
-    /// Those of the database; then it lapses by itself.
+    /// Database errors. The state then expires by itself.
     async fn leave(&self, relay: &RelayId) -> Result<()> {
         let _ = relay;
         Ok(())
@@ -151,34 +148,34 @@ pub trait ClaimStore: fmt::Debug + Send + Sync + 'static {
 /// What to claim.
 #[derive(Debug, Clone)]
 pub struct ClaimRequest {
-    /// Who claims.
+    /// The claiming relay.
     pub relay: RelayId,
-    /// Where it publishes to, as people see it: kept with what is published, where that is kept.
+    /// The target's address, recorded with retained messages.
     pub target: Option<String>,
-    /// What pauses call the target.
+    /// The target's name in pauses.
     pub target_name: String,
     /// Rows with a seq above this one. Seqs are positive: 0 asks for all.
     pub after: i64,
-    /// At most so many rows.
+    /// Maximum rows.
     pub rows_max: usize,
-    /// At most so many bytes of bodies and headers; the first row is given whatever it weighs.
+    /// Maximum bytes of bodies and headers. The first row may exceed it.
     pub bytes_max: usize,
-    /// How long the claim may last. What is not marked by then is free again, whatever has become of
-    /// the relay.
+    /// How long the claim may last. Unmarked rows are then released, even if the relay is still
+    /// running.
     pub lasts: Duration,
 }
 
-/// What [`ClaimStore::claim_except`] passes over.
+/// The rows that [`ClaimStore::claim_except`] skips.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct Excluded {
     /// Rows, by [`Claimed::row_name`].
     pub rows: BTreeSet<String>,
-    /// Their keys. The store may pass over all rows of these too.
+    /// Their keys. The store may also skip all rows with these keys.
     pub keys: BTreeSet<String>,
 }
 
-/// Rows that are claimed. Dropping it gives them back.
+/// Claimed rows. Dropping it releases them.
 #[async_trait]
 pub trait Claimed: Send {
     /// The rows, at least one, in seq order.
@@ -189,79 +186,80 @@ pub trait Claimed: Send {
         None
     }
 
-    /// Marks rows and ends the claim, in one transaction: the marks are one statement, however many
-    /// they are. Rows without a mark are as they were.
+    /// Marks rows and ends the claim, in one transaction and with one statement for all marks. Rows
+    /// without a mark are unchanged.
     ///
     /// # Errors
-    /// Those of the database; then nothing was marked, or (where the answer was lost) it is unknown.
+    /// Database errors. Nothing was marked, unless the response was lost: the outcome is then
+    /// unknown.
     async fn mark(self: Box<Self>, marks: &[Mark]) -> Result<Marked>;
 
-    /// Gives the rows back as they were.
+    /// Releases the rows unchanged.
     ///
     /// # Errors
-    /// Those of the database; the rows are then free once the claim's time is over, at the latest.
+    /// Database errors. The rows are then released when the claim expires, at the latest.
     async fn give_back(self: Box<Self>) -> Result<()>;
 }
 
-/// A row that is claimed.
+/// A claimed row.
 #[derive(Debug, Clone)]
 pub struct ClaimedRow {
     /// Its position.
     pub seq: i64,
     /// Its key.
     pub key: Option<Arc<str>>,
-    /// How often its own publish has failed; `None` where the store does not count that. The relay then
-    /// counts for itself.
+    /// Failed attempts, or `None` if the store does not count them. The relay then counts in
+    /// memory.
     pub attempts: Option<u32>,
-    /// How old it was when it was claimed, by the database's clock, where the store tells.
+    /// Its age when claimed, by the database's clock, if known.
     pub age: Option<Age>,
-    /// What it says: [`Content::Message`] or [`Content::Undecodable`].
+    /// [`Content::Message`] or [`Content::Undecodable`].
     pub content: Content,
 }
 
-/// What became of one claimed row.
+/// A claimed row and its publish result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Mark {
     /// The row.
     pub seq: i64,
-    /// What became of it.
+    /// Its publish result.
     pub verdict: MarkVerdict,
 }
 
-/// What became of a claimed row.
+/// The publish result of a claimed row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MarkVerdict {
-    /// The target has confirmed it. It is kept where the store's retention says so.
+    /// The target confirmed it. It is retained if retention is enabled.
     Published,
-    /// The publish failed; the row stays to be published and can be claimed at once.
+    /// The publish failed. The row stays pending and can be claimed again immediately.
     Failed {
-        /// What went wrong, as [`super::clean_error`] gives it. Kept where the store has a place for it.
+        /// The error, cleaned by [`super::clean_error`]. Stored if the table has a column for it.
         error: String,
-        /// Whether this counts as an attempt of the message's own.
+        /// Whether this counts as an attempt.
         counts: bool,
     },
-    /// Set aside: it is not claimed again. Nothing is held behind it, also not by a relay with lanes.
+    /// Quarantined: it is not claimed again. It holds nothing back, even for a lane relay.
     Quarantined {
         /// Why.
         reason: QuarantineReason,
-        /// What went wrong, as [`super::clean_error`] gives it.
+        /// The error, cleaned by [`super::clean_error`].
         error: String,
     },
 }
 
-/// What marking did.
+/// The result of marking rows.
 #[derive(Debug, Default)]
 pub struct Marked {
     /// Rows that were recorded as published.
     pub published: u64,
-    /// Seqs of rows whose claim had ended before. What was published of them is recorded all the same;
-    /// the rest changed nothing.
+    /// Seqs of rows whose claim had already ended. Successful publishes are still recorded; other
+    /// results are ignored.
     pub fenced: Vec<i64>,
-    /// What the table refuses to take, where it does: the rest is marked all the same.
+    /// Marks that the table rejected, if any. The others were written.
     pub refused: Option<Refused>,
 }
 
-/// Rows that the table refuses to mark as failed or set aside. They are as they were.
+/// Rows that the table refused to mark as failed or quarantined. They are unchanged.
 #[derive(Debug)]
 pub struct Refused {
     /// Their seqs.
@@ -271,7 +269,7 @@ pub struct Refused {
 }
 
 impl Marked {
-    /// Whether what was to be said of a row was not written.
+    /// Whether a row's mark was not written.
     #[must_use]
     pub fn leaves(&self, seq: i64) -> bool {
         self.fenced.contains(&seq)

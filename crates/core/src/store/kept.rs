@@ -1,6 +1,4 @@
-//! What is kept of published messages, for how long, and how it is sent again.
-//!
-//! What does not belong here: which messages somebody wants again. See [`super::Resend`].
+//! Retention of published messages. [`super::Resend`] selects the ones to resend.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,32 +10,31 @@ use serde::Serialize;
 use crate::error::{Error, Result};
 use crate::time::Timestamp;
 
-/// What becomes of a message once it is published.
+/// What happens to a message after it is published.
 ///
-/// It stands in the database, so that every relay does the same, and so that whoever has only a SQL
-/// prompt can see it.
+/// The setting is stored in the database, so that all relays agree and SQL can read it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Retention {
-    /// It is deleted. What was kept before stays until its time is over.
+    /// It is deleted. Messages that are already retained stay until they expire.
     #[default]
     DeleteBehind,
-    /// It is kept for this long at least, and can be sent again until then.
+    /// It is retained for at least this long, and can be resent until then.
     KeepFor(Duration),
 }
 
 impl Retention {
-    /// The shortest time to keep.
+    /// The shortest retention.
     pub const MIN: Duration = Duration::from_secs(60);
-    /// The longest time to keep.
+    /// The longest retention.
     pub const MAX: Duration = Duration::from_secs(3_650 * 86_400);
 
-    /// Whether messages are kept.
+    /// Whether messages are retained.
     #[must_use]
     pub fn keeps(self) -> bool {
         matches!(self, Self::KeepFor(_))
     }
 
-    /// Checks the time.
+    /// Validates the period.
     ///
     /// # Errors
     /// [`crate::ErrorKind::Invalid`] where it is under a minute or over ten years.
@@ -53,7 +50,7 @@ impl Retention {
     }
 }
 
-/// A kept message's place in the order of the first publishes.
+/// A retained message's position in the order of first publishes.
 ///
 /// ```
 /// use sendoff_core::store::KeptMark;
@@ -81,7 +78,7 @@ impl FromStr for KeptMark {
     type Err = Error;
 
     /// # Errors
-    /// [`crate::ErrorKind::Invalid`] for what is no mark.
+    /// [`crate::ErrorKind::Invalid`] if the text is not a mark.
     fn from_str(text: &str) -> Result<Self> {
         let read = || {
             let mut parts = text.splitn(3, ':').map(|part| part.parse::<i64>().ok());
@@ -105,25 +102,25 @@ impl Serialize for KeptMark {
     }
 }
 
-/// Which kept messages to read: a page in the order of the first publishes.
+/// Selects a page of retained messages, in the order of first publishes.
 #[derive(Debug, Clone, Default)]
 pub struct KeptLook {
     /// Published at or after this time.
     pub from: Option<Timestamp>,
     /// Published before this time.
     pub until: Option<Timestamp>,
-    /// With this id, of whatever source.
+    /// With this id, from any source.
     pub id: Option<String>,
-    /// Behind this mark.
+    /// After this mark.
     pub after: Option<KeptMark>,
-    /// At most so many.
+    /// Maximum messages.
     pub rows_max: u32,
 }
 
-/// A kept message, without its body and headers.
+/// A retained message, without its body and headers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct KeptMessage {
-    /// Its place.
+    /// Its position.
     pub mark: KeptMark,
     /// When its first publish was recorded, by the database's clock.
     pub published_at: Timestamp,
@@ -139,49 +136,49 @@ pub struct KeptMessage {
     pub body_bytes: u64,
     /// When it was sent, by the database's clock.
     pub sent_at: Timestamp,
-    /// How often its publish had failed before.
+    /// Failed attempts before it was published.
     pub attempts: u32,
-    /// Where the relay that recorded it publishes to, without a password.
+    /// The target address of the relay that recorded it, without credentials.
     pub target: Option<String>,
 }
 
-/// What became of kept messages that were to be sent again.
+/// The result of resending retained messages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Resent {
-    /// They stand in the outbox again.
+    /// Put back in the outbox.
     pub sent: u64,
-    /// A message of the same source and id stands in the outbox already; nothing was done.
+    /// Skipped, because the same source and id are already in the outbox.
     pub waiting: u64,
-    /// They are not kept any more.
+    /// No longer retained.
     pub gone: u64,
 }
 
-/// What is kept: how long, which, and sending it again.
+/// The admin API behind `sendoff retention` and `resend`.
 #[async_trait]
 pub trait RetentionAdmin: fmt::Debug + Send + Sync + 'static {
-    /// What becomes of a message once it is published.
+    /// Reads the retention setting.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn retention(&self) -> Result<Retention>;
 
-    /// Sets it, for every relay of the store, from their next settlement on.
+    /// Changes the retention for every relay, from its next settlement.
     ///
     /// # Errors
-    /// [`crate::ErrorKind::Invalid`] where the time is out of range, and those of the database.
+    /// [`crate::ErrorKind::Invalid`] if the period is out of range, or database errors.
     async fn set_retention(&self, retention: Retention) -> Result<()>;
 
-    /// Reads a page of kept messages, in the order of their first publish.
+    /// Reads a page of retained messages, in the order of their first publish.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn kept(&self, look: &KeptLook) -> Result<Vec<KeptMessage>>;
 
-    /// Puts kept messages back into the outbox, in the order of their marks, in one transaction: the
-    /// same source and id, topic, key, headers and body, under new positions, due at once. They stay
-    /// kept, and are not kept a second time when they are published again.
+    /// Copies retained messages back into the outbox in one transaction, in the order of their
+    /// marks. They keep their source, id, topic, key, headers and body, get new seqs and are due
+    /// immediately. They stay retained, and are not retained a second time.
     ///
     /// # Errors
-    /// Those of the database; then none was sent.
+    /// Database errors. Nothing was resent.
     async fn resend(&self, marks: &[KeptMark]) -> Result<Resent>;
 }

@@ -1,4 +1,4 @@
-//! What was sent lately, and what becomes of it.
+//! Recently sent messages and their state.
 
 use std::fmt;
 
@@ -8,19 +8,19 @@ use bytes::Bytes;
 use super::Standing;
 use crate::error::Result;
 
-/// Reads the newest messages. Plain reads, bounded: nothing that a relay does waits for them.
+/// The admin API behind `sendoff tail`. Its reads are bounded and never block a relay.
 #[async_trait]
 pub trait TailAdmin: fmt::Debug + Send + Sync + 'static {
-    /// The messages that were sent last, at most `rows_max`, in seq order. Of one that is gone only
-    /// its pair is left, unless it is kept; its seq is told all the same.
+    /// The last `rows_max` messages sent, in seq order. A published message has only its source, id
+    /// and seq, unless it is retained.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn recent(&self, rows_max: u32) -> Result<Vec<Standing>>;
 
-    /// The beginnings of bodies, at most `bytes_max` of each, of messages that are in the outbox.
+    /// The first `bytes_max` bytes of the bodies of messages that are still in the outbox.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn bodies(&self, seqs: &[i64], bytes_max: u32) -> Result<Vec<(i64, Bytes)>>;
 }

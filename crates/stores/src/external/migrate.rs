@@ -19,7 +19,7 @@ impl Table {
         match self.layout.as_ref().map(|layout| (layout.table(), &layout.kind)) {
             Some((table, Kind::Messaging)) => Ok((table, messaging)),
             Some((table, Kind::BabelQueue)) => Ok((table, babelqueue)),
-            _ => Err(Error::invalid(doing, "its table is made by its own programs")
+            _ => Err(Error::invalid(doing, "the application creates this table")
                 .subject(self.statements.name.as_str())
                 .advice("Sendoff has migrations for the messaging and babelqueue layouts only")),
         }

@@ -122,17 +122,17 @@ fn waits(why: &Why) -> String {
                 "it has ended; its continuation is in the outbox: is `sendoff relay` running?"
                     .to_owned()
             }
-            _ => "it waits for nothing: it has ended".to_owned(),
+            _ => "it has ended".to_owned(),
         },
-        State::Cancelled => "it waits for nothing: it was cancelled".to_owned(),
-        State::Expired => "it waits for nothing: it has expired".to_owned(),
+        State::Cancelled => "it was cancelled".to_owned(),
+        State::Expired => "it has expired".to_owned(),
     }
 }
 
 fn refused(evidence: &Evidence) -> String {
     let kind = match evidence.kind {
-        EvidenceKind::Unknown => "is not on the list",
-        EvidenceKind::Late => "came after the end",
+        EvidenceKind::Unknown => "is not a member",
+        EvidenceKind::Late => "arrived after the barrier ended",
     };
     let mut text = format!("{:?} {kind} ({}", evidence.member, evidence.at);
     if !evidence.channel.is_empty() {

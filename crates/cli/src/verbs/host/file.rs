@@ -192,7 +192,7 @@ impl HostFile {
             .collect();
         if !has_console && every.is_empty() && each.values().all(Vec::is_empty) {
             return Err(self
-                .wrong("[http] has no token, so nobody could call a script".to_owned())
+                .wrong("[http] has no token, so no script can be called".to_owned())
                 .advice(format!(
                     "set {TOKENS_VARIABLE}, `tokens` under [http], or `callback_tokens` of a tenant; make one \
                      with `openssl rand -hex 32`"

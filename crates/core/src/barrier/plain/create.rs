@@ -55,8 +55,8 @@ pub async fn create<M: Members>(m: &mut M, plan: &Plan) -> Result<Answer<Created
         return Ok(Err(Refusal::new(
             RefusalCode::Invalid,
             format!(
-                "the deadline lies behind the last acknowledgement, at {}: a barrier goes no later \
-                 than the one of which it is a member",
+                "the deadline is after {}, when acknowledgements stop; a barrier expires no later \
+                 than its parent",
                 last_ack(&header)
             ),
         )));
@@ -76,7 +76,7 @@ fn existing(plan: &Plan, there: &Header, digest: &str) -> Answer<Created> {
     if differs && plan.is_strict() {
         return Err(Refusal::new(
             RefusalCode::Conflict,
-            format!("the barrier {} is there already, with other members", plan.id()),
+            format!("the barrier {} already exists with different members", plan.id()),
         ));
     }
     let complete = there.state.is_complete();

@@ -86,7 +86,7 @@ impl Ledger<'_> {
         let was_open = book.kept.as_ref().is_none_or(super::Header::is_open);
         if was_open && !book.is.is_open() {
             let detail = format!(
-                "the barrier {id} was ended by this call; on DynamoDB it is reopened by a later one"
+                "the barrier {id} was ended by this call; on DynamoDB, reopen it in a later call"
             );
             return Ok(Err(Refusal::new(RefusalCode::Conflict, detail)));
         }
@@ -104,8 +104,8 @@ fn can_be_kept(plan: &Plan) -> Answer<()> {
     if matches!(plan.probe(), Some(Probe::Sql(_))) {
         return Err(Refusal::new(
             RefusalCode::Invalid,
-            "the probe is a query, and DynamoDB runs no SQL: use a key prefix, or acknowledge what \
-             you find yourself",
+            "DynamoDB cannot run a SQL probe: use a key prefix, or acknowledge the members \
+             yourself",
         ));
     }
     let names = plan.policy().quotas().map(|(name, _)| 2 * name.len() + 128).sum::<usize>();

@@ -147,7 +147,7 @@ mod with_sea_orm {
         }
 
         fn no_text(error: Utf8Error) -> Option<DbErr> {
-            Some(DbErr::Custom(format!("saving an envelope: it is no text: {error}")))
+            Some(DbErr::Custom(format!("saving an envelope: it is not UTF-8: {error}")))
         }
 
         /// On PostgreSQL only: a transaction of another database is refused.
