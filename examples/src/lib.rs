@@ -32,9 +32,9 @@ pub mod consume_once {}
 #[cfg(doctest)]
 pub mod send_to_several_targets {}
 
-#[doc = include_str!("../../docs/how-to/run-the-relay.md")]
+#[doc = include_str!("../../docs/how-to/embed-the-relay.md")]
 #[cfg(doctest)]
-pub mod run_the_relay {}
+pub mod embed_the_relay {}
 
 #[doc = include_str!("../../docs/how-to/add-a-backend.md")]
 #[cfg(doctest)]
@@ -48,9 +48,9 @@ pub mod write_a_publisher {}
 #[cfg(doctest)]
 pub mod barriers {}
 
-#[doc = include_str!("../../docs/how-to/secure-the-database.md")]
+#[doc = include_str!("../../docs/how-to/use-postgres.md")]
 #[cfg(doctest)]
-pub mod secure_the_database {}
+pub mod use_postgres {}
 
 #[doc = include_str!("../../docs/how-to/babelqueue.md")]
 #[cfg(doctest)]

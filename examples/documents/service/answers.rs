@@ -86,7 +86,7 @@ pub(crate) async fn acknowledge(
 ) -> Result<Vec<MemberAnswer>, Error> {
     let answers = match Barriers::new().ack_all(transaction, batch).await {
         Ok(acked) => acked.answers,
-        // There is no such batch (any more). A refusal leaves the transaction usable.
+        // The batch is unknown or expired. A refusal leaves the transaction usable.
         Err(Failed::Refused(refusal)) => {
             vec![MemberAnswer::Refused(refusal); batch.acks.len()]
         }

@@ -62,6 +62,6 @@ pub(crate) async fn send(
         messages.push(outbox.message("documents.sent").body(body.to_string()).build()?);
     }
     outbox.send_all(&mut transaction, &messages).await?;
-    transaction.commit().await?; // Rows, barrier and messages are there, or none of them.
+    transaction.commit().await?; // Commits the rows, barrier and messages together.
     Ok(true)
 }

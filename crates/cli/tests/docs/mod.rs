@@ -45,6 +45,7 @@ pages! {
     sending_from_any_language_works: "docs/how-to/send-from-any-language.md",
     sending_from_php_node_go_and_java_works: "docs/how-to/send-from-php-node-go-and-java.md",
     securing_the_database_works: "docs/how-to/secure-the-database.md",
+    using_postgres_works: "docs/how-to/use-postgres.md",
     relaying_from_the_wal_works: "docs/how-to/relay-from-the-wal.md",
     running_the_relay_works: "docs/how-to/run-the-relay.md",
     choosing_a_policy_works: "docs/how-to/choose-a-policy.md",

@@ -1,10 +1,10 @@
-//! Every test named in the tables of the testing page exists.
+//! Every test named in the tables of failure modes exists.
 
 use std::collections::BTreeSet;
 
 use sendoff_house::{Faults, Tree, markdown_lines};
 
-const PAGE: &str = "docs/explanation/testing.md";
+const PAGE: &str = "crates/conformance/failure-modes.md";
 
 /// The headers of the tables whose second column names tests.
 const TABLES: [&str; 2] = ["| outbox failure |", "| barrier failure |"];
@@ -50,7 +50,7 @@ fn rows(page: &str) -> Vec<(usize, Vec<&str>)> {
 }
 
 #[test]
-fn every_test_named_on_the_testing_page_exists() {
+fn every_test_named_for_a_failure_mode_exists() {
     let tree = Tree::read().unwrap();
     let tests = tests(&tree);
     let mut faults = Faults::default();

@@ -1,7 +1,7 @@
 //! Outboxes on tables that are somebody else's: engines and layouts, on PostgreSQL and on SQLite.
 //!
 //! The numbers B1 to B29 are those of the behaviours that the tests of the layout `messaging`'s own
-//! programs check; `docs/explanation/external-tables.md` lists where each is tested here.
+//! programs check; `docs/explanation/testing.md` lists where each is tested here.
 
 #![cfg(all(feature = "postgres", feature = "sqlite", feature = "formats"))]
 #![expect(clippy::unwrap_used, reason = "an error that a test does not expect is its failure")]

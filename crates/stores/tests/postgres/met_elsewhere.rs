@@ -1,4 +1,4 @@
-//! What users of comparable systems met, tried on a real server. `docs/explanation/testing.md` has the list;
+//! What users of comparable systems met, tried on a real server. `crates/conformance/failure-modes.md` has the list;
 //! most of it is tested where its subject is.
 
 use std::time::{Duration, Instant};
