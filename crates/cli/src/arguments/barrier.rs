@@ -121,6 +121,8 @@ pub(crate) struct CreateArguments {
 /// `sendoff barrier ack`.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("what").required(true).args(["member", "lines"]))]
+// clap would print the group before the id, which is the wrong order.
+#[command(override_usage = "sendoff barrier ack [OPTIONS] <ID> <MEMBER|--lines>")]
 pub(crate) struct AckArguments {
     /// The barrier's id
     pub(crate) id: String,
