@@ -7,6 +7,7 @@
 //!
 //! What does not belong here: what a decoded message then does.
 
+mod amqp;
 mod barrier;
 mod debezium;
 mod delivery;
@@ -56,6 +57,7 @@ pub const TARGETS: &[Target] = &[
     url::STORE,
     libpq::LIBPQ,
     wal::WAL,
+    amqp::AMQP,
     url::SECRETS,
 ];
 

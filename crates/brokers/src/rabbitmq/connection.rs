@@ -14,6 +14,7 @@ use socket2::SockRef;
 
 use super::address::Address;
 use super::rejection::{NOT_FOUND, explain, reply};
+use super::transport::{self, Transport};
 use crate::endpoint::Endpoint;
 use crate::lock::lock;
 use crate::tls;
@@ -118,14 +119,15 @@ impl Connector {
             let config = tls_config(&self.address).map_err(io::Error::other)?;
             stream = stream.into_rustls(&config.into(), host).await?;
         }
-        let stream = Mutex::new(Some(stream));
+        let stream = Mutex::new(Some(AsyncTcpStream::Plain(Transport::new(stream))));
         let take = move |_, _| {
             let used = || lapin::Error::from(io::Error::from(io::ErrorKind::NotConnected));
             std::future::ready(lock(&stream).take().ok_or_else(used))
         };
         let properties = ConnectionProperties::default().with_connection_name("sendoff".into());
         let login = self.address.login.clone();
-        let amqp = lapin::Connection::connector(login, runtime, take, properties).await?;
+        let amqp =
+            lapin::Connection::connector(login, transport::runtime(), take, properties).await?;
         Ok(Connection { socket, amqp })
     }
 }

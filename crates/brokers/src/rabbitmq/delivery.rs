@@ -8,10 +8,12 @@ use lapin::BasicProperties;
 use lapin::message::Delivery;
 use lapin::types::{AMQPValue, ShortString};
 use sendoff_core::consumer::DeliveryContent;
+use sendoff_core::store::clean_error;
 use sendoff_core::{Message, PublishError, Result};
 use sha2::{Digest, Sha256};
 
 use super::address::short;
+use super::frames::UNDECODABLE;
 use crate::babelqueue::Envelope;
 use crate::wire::{self, Received};
 
@@ -139,7 +141,11 @@ pub fn read_delivery(queue: &str, delivery: Delivery) -> Result<DeliveryContent>
     };
     let source = non_empty(properties.app_id().as_ref()).unwrap_or(queue);
     let topic = non_empty(Some(&routing_key)).unwrap_or(queue);
-    Received { source, id: &id, topic, key: None, headers, body: data.into() }.decode()
+    let received = Received { source, id: &id, topic, key: None, headers, body: data.into() };
+    match received.headers.iter().find(|(name, _)| name == UNDECODABLE) {
+        Some((_, reason)) => received.undecodable(clean_error(&String::from_utf8_lossy(reason))),
+        None => received.decode(),
+    }
 }
 
 fn non_empty(text: Option<&ShortString>) -> Option<&str> {

@@ -11,10 +11,12 @@ mod consume;
 mod delivery;
 mod doctor;
 mod driver;
+mod frames;
 mod management;
 mod publisher;
 mod rejection;
 mod session;
+mod transport;
 
 pub use consume::subscribe;
 pub use delivery::read_delivery;

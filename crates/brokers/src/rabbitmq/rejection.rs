@@ -24,9 +24,7 @@ pub(super) fn explain(doing: &'static str, error: &lapin::Error) -> Error {
     if matches!(error.kind(), lapin::ErrorKind::ParsingError(_)) {
         return Error::new(ErrorKind::Unreachable, doing)
             .detail("the server sent an invalid AMQP frame")
-            .advice(
-                "check the port and scheme; message properties and header names must be UTF-8",
-            );
+            .advice("check the port and scheme");
     }
     let (code, text) =
         reply(error).map_or_else(|| (0, error.to_string()), |(code, text)| (code, text.to_owned()));

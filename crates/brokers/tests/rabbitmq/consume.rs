@@ -1,13 +1,14 @@
 //! The subscription suite on both queue types, takeovers, and other producers' messages.
 
+use std::process::Command;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use lapin::BasicProperties;
 use lapin::types::{AMQPValue, FieldTable};
-use sendoff_conformance::servers::{Proxy, VirtualHost};
+use sendoff_conformance::servers::{Proxy, VirtualHost, python};
 use sendoff_conformance::subscription::SubscriptionSubject;
-use sendoff_core::consumer::{Delivery, Subscription};
+use sendoff_core::consumer::{Delivery, DeliveryContent, Subscription};
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::{ErrorKind, Publisher, Result};
 use serde_json::json;
@@ -115,4 +116,24 @@ async fn identical_messages_without_an_id_stay_distinct() {
         ids.push(read.dedup_id());
     }
     assert_ne!(ids[0], ids[1]);
+}
+
+#[tokio::test]
+async fn a_message_with_binary_names_is_undecodable_and_does_not_stop_the_next() {
+    let host = host_with_queue("classic", "#");
+    let mut pika = Command::new(python("babelqueue").unwrap());
+    let output = pika.args(["-c", include_str!("binary.py"), &host.url()]).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let subscription = subscribe(&host.url(), "");
+    for (body, reason) in
+        [("property", "a property"), ("header", "header name"), ("route", "routing key")]
+    {
+        let DeliveryContent::Undecodable { stands_for, error } = next(&subscription).await.content
+        else {
+            panic!("{body} was decoded");
+        };
+        assert_eq!(stands_for.body(), body);
+        assert!(error.contains(reason), "{error}");
+    }
+    assert_eq!(decoded(next(&subscription).await.content).id(), "4");
 }
