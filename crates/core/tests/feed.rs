@@ -20,7 +20,6 @@ struct State {
     unacknowledged: BTreeSet<usize>,
     cursor: usize,
     connection: u32,
-    kept: usize,
     body: Bytes,
 }
 
@@ -86,11 +85,6 @@ impl Feed for Queue {
     fn is_current(&self, handle: &Self::Handle) -> bool {
         handle.0 == self.state().connection
     }
-
-    async fn keep(&self, handles: &[Self::Handle]) -> Result<()> {
-        self.state().kept = handles.len();
-        Ok(())
-    }
 }
 
 async fn receive(from: &impl Subscription, max: usize, seconds: u32) -> Vec<Delivery> {
@@ -116,11 +110,10 @@ async fn a_cancelled_call_loses_nothing() {
 
 #[tokio::test(start_paused = true)]
 async fn returned_and_unanswered_messages_come_again_when_due() {
-    let (queue, subscription) = Queue::with(3, 0);
+    let (_, subscription) = Queue::with(3, 0);
     let first = receive(&subscription, 9, 1).await;
     subscription.give_back(&first[0].receipt, SECOND * 10).await.unwrap();
     assert_eq!(counts(&receive(&subscription, 9, 9).await), []);
-    assert_eq!(queue.state().kept, 3);
     assert_eq!(counts(&receive(&subscription, 9, 2).await), [(1, 2)]);
     subscription.keep(&first[1].receipt).await.unwrap();
     assert_eq!(counts(&receive(&subscription, 9, 20).await), [(3, 2)]);

@@ -65,10 +65,6 @@ impl<H: Clone + PartialEq> Held<H> {
         self.entries.get(&position).map(|entry| entry.fetched.handle.clone())
     }
 
-    pub(super) fn handles(&self) -> Vec<H> {
-        self.entries.values().map(|entry| entry.fetched.handle.clone()).collect()
-    }
-
     /// A redelivery of a held message only renews its handle, so reconnects do not pile up copies.
     pub(super) fn insert(&mut self, fetched: Fetched<H>, is_current: impl Fn(&H) -> bool) {
         let message = message_of(&fetched.content);

@@ -62,20 +62,6 @@ pub trait Feed: fmt::Debug + Send + Sync + 'static {
         let _ = handle;
         true
     }
-
-    /// How long a message stays with this consumer without a call to [`Feed::keep`].
-    fn ack_wait(&self) -> Duration {
-        Duration::from_secs(30)
-    }
-
-    /// Extends the deadline of all held messages. Called about three times per [`Feed::ack_wait`].
-    ///
-    /// # Errors
-    /// The broker's.
-    async fn keep(&self, handles: &[Self::Handle]) -> Result<()> {
-        let _ = handles;
-        Ok(())
-    }
 }
 
 /// A message from a [`Feed`].

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 use super::Feed;
 use super::held::Held;
 use crate::consumer::port::{Delivery, Outstanding, Receipt, Subscription};
 use crate::error::{Error, ErrorKind, Result};
 
+/// A delivered message is offered again unless it is answered or kept within this time.
+const ACK_WAIT: Duration = Duration::from_secs(30);
 /// How often to check for room while memory is full.
 const FULL_POLL: Duration = Duration::from_millis(50);
 
@@ -29,15 +30,13 @@ pub struct FeedSubscription<F: Feed> {
 struct Shared<F: Feed> {
     feed: F,
     held: Mutex<Held<F::Handle>>,
-    kept_at: tokio::sync::Mutex<Instant>,
 }
 
 impl<F: Feed> FeedSubscription<F> {
     /// Wraps a feed. Nothing is fetched until the consumer asks.
     #[must_use]
     pub fn new(feed: F) -> Self {
-        let kept_at = tokio::sync::Mutex::new(Instant::now());
-        let shared = Arc::new(Shared { feed, held: Mutex::new(Held::new()), kept_at });
+        let shared = Arc::new(Shared { feed, held: Mutex::new(Held::new()) });
         Self { shared, fetch: tokio::sync::Mutex::new(JoinSet::new()) }
     }
 }
@@ -54,7 +53,6 @@ impl<F: Feed> Shared<F> {
     }
 
     async fn fetch(self: Arc<Self>, max: usize) -> Result<()> {
-        self.keep_all().await?;
         let room = self.held().room().min(max);
         if room == 0 {
             tokio::time::sleep(FULL_POLL).await;
@@ -66,18 +64,6 @@ impl<F: Feed> Shared<F> {
             held.insert(fetched, |handle| self.feed.is_current(handle));
         }
         Ok(())
-    }
-
-    async fn keep_all(&self) -> Result<()> {
-        let Ok(mut kept_at) = self.kept_at.try_lock() else { return Ok(()) };
-        if kept_at.elapsed() < self.feed.ack_wait() / 4 {
-            return Ok(());
-        }
-        let mut handles = self.held().handles();
-        handles.retain(|handle| self.feed.is_current(handle));
-        let kept = if handles.is_empty() { Ok(()) } else { self.feed.keep(&handles).await };
-        *kept_at = Instant::now();
-        kept
     }
 }
 
@@ -93,7 +79,7 @@ impl<F: Feed> Subscription for FeedSubscription<F> {
     }
 
     fn ack_wait(&self) -> Duration {
-        self.shared.feed.ack_wait()
+        ACK_WAIT
     }
 
     async fn next(&self, max: usize) -> Result<Vec<Delivery>> {
@@ -145,7 +131,7 @@ impl<F: Feed> Subscription for FeedSubscription<F> {
 
     async fn keep(&self, receipt: &Receipt) -> Result<()> {
         self.shared.held().postpone(position(receipt), self.ack_wait());
-        self.shared.keep_all().await
+        Ok(())
     }
 
     async fn outstanding(&self) -> Result<Outstanding> {
