@@ -1,6 +1,7 @@
 //! A message's headers: names with values, in the order of their names.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde_json::value::RawValue;
 
@@ -10,8 +11,15 @@ use crate::message::limits::Limits;
 /// Headers of a message. A name stands once; the values are text.
 ///
 /// In a store, headers are one JSON object of strings.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Headers(BTreeMap<String, String>);
+#[derive(Clone, Default, PartialEq, Eq)]
+// Sorted by name. A tree would take over 500 bytes for a single header.
+pub struct Headers(Vec<(String, String)>);
+
+impl fmt::Debug for Headers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Headers").field(&self.iter().collect::<BTreeMap<_, _>>()).finish()
+    }
+}
 
 impl Headers {
     /// No headers.
@@ -22,13 +30,21 @@ impl Headers {
 
     /// Sets a header; an earlier value of the same name is replaced.
     pub fn set(&mut self, name: impl Into<String>, value: impl Into<String>) {
-        self.0.insert(name.into(), value.into());
+        let (name, value) = (name.into(), value.into());
+        match self.find(&name) {
+            Ok(index) => self.0[index].1 = value,
+            Err(index) => self.0.insert(index, (name, value)),
+        }
+    }
+
+    fn find(&self, name: &str) -> std::result::Result<usize, usize> {
+        self.0.binary_search_by(|(other, _)| other.as_str().cmp(name))
     }
 
     /// The value of a header, by its exact name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
+        self.find(name).ok().map(|index| self.0[index].1.as_str())
     }
 
     /// Names and values, in the order of the names.
@@ -87,7 +103,7 @@ impl Headers {
                 }
                 _ => text.to_owned(),
             };
-            headers.0.insert(name, value);
+            headers.0.push((name, value));
         }
         headers.check(&Limits::UNBOUNDED).map_err(|error| corrupt(error.to_string()))?;
         Ok(headers)
@@ -137,6 +153,7 @@ impl Headers {
 
 impl<N: Into<String>, V: Into<String>> FromIterator<(N, V)> for Headers {
     fn from_iter<I: IntoIterator<Item = (N, V)>>(pairs: I) -> Self {
-        Self(pairs.into_iter().map(|(name, value)| (name.into(), value.into())).collect())
+        let pairs = pairs.into_iter().map(|(name, value)| (name.into(), value.into()));
+        Self(pairs.collect::<BTreeMap<_, _>>().into_iter().collect())
     }
 }
