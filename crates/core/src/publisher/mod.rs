@@ -57,7 +57,7 @@ pub trait Publisher: fmt::Debug + Send + Sync + 'static {
     }
 
     /// A longer publish timeout for a slow target, up to an hour. It applies unless the relay's
-    /// was changed from its default. It may exceed the lease: [`Publisher::publish`] then runs for
+    /// was changed from its default. It may exceed the lease: a publish then runs for
     /// as long as the lease is renewed.
     fn default_timeout(&self) -> Option<Duration> {
         None

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::memory::{Act, MemoryPublisher, On};
+use sendoff_core::publisher::HandOver;
 use sendoff_core::relay::{RelaySettings, RowLockRelay};
 use sendoff_core::{Message, PublishError, Publisher};
 use tokio::time::sleep;
@@ -29,6 +30,51 @@ impl Publisher for Slow {
 
     async fn publish(&self, message: &Message) -> Result<(), PublishError> {
         self.0.publish(message).await
+    }
+}
+
+/// Takes batches, and confirms them after 25 s.
+#[derive(Debug)]
+struct SlowBatches;
+
+#[async_trait]
+impl Publisher for SlowBatches {
+    fn address(&self) -> &str {
+        "slow:"
+    }
+
+    fn default_timeout(&self) -> Option<Duration> {
+        Some(SECOND * 30)
+    }
+
+    async fn publish(&self, _: &Message) -> Result<(), PublishError> {
+        Err(PublishError::failed("takes only batches"))
+    }
+
+    fn hand_over(&self, batch: HandOver) -> Result<(), HandOver> {
+        tokio::spawn(async move {
+            sleep(SECOND * 25).await;
+            for (ticket, _) in batch.messages.iter().filter(|_| batch.answers.may_leave()) {
+                batch.answers.answer(*ticket, Ok(()));
+            }
+        });
+        Ok(())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_spans_renewals_but_not_a_lapsed_lease() {
+    for (lapses, expected) in [(false, (2, 0)), (true, (0, 2))] {
+        let scene = Scene::new();
+        scene.send(&[message(1, Some("a")), message(2, Some("b"))]).await;
+        let store = Arc::new(Faulty::new(scene.store.another()));
+        let relay =
+            scene.relay_between(store.clone(), Arc::new(SlowBatches), RelaySettings::default());
+        sleep(SECOND * 3).await;
+        store.down(lapses);
+        sleep(SECOND * 23).await;
+        let tally = relay.progress.tally();
+        assert_eq!((tally.settled, tally.unknown), expected);
     }
 }
 

@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::term::Term;
 use super::trace::PublishSpan;
 use crate::publisher::{Answers, PublishError};
 use crate::time::Clock;
@@ -57,14 +57,12 @@ impl Replies {
 pub(crate) struct Batch {
     replies: Arc<Replies>,
     clock: Clock,
-    /// Lease expiry when the batch was submitted, on the boot clock. A later lease does not extend
-    /// it: another relay may have owned the lanes in between.
-    valid_until: Duration,
+    term: Term,
 }
 
 impl Answers for Batch {
     fn may_leave(&self) -> bool {
-        !self.replies.closed.load(Ordering::Acquire) && self.clock.since_boot() < self.valid_until
+        !self.replies.closed.load(Ordering::Acquire) && !self.term.left(&self.clock).is_zero()
     }
 
     fn answer(&self, ticket: u64, result: Result<(), PublishError>) {
@@ -82,7 +80,10 @@ pub(crate) struct Pending {
     pub(crate) seq: i64,
     pub(crate) started_at: Instant,
     pub(crate) span: PublishSpan,
+    /// The earlier of `timeout_at` and the term's end, as last seen.
     pub(crate) deadline: Instant,
+    pub(crate) timeout_at: Instant,
+    pub(crate) term: Term,
 }
 
 /// Pending publishes, in one queue per sink because timeouts differ. Tickets are never reused.
@@ -137,9 +138,9 @@ impl InFlight {
     }
 
     /// The handle for a batch submitted now.
-    pub(crate) fn batch(&self, clock: &Clock, valid_until: Duration) -> Arc<Batch> {
+    pub(crate) fn batch(&self, clock: &Clock, term: &Term) -> Arc<Batch> {
         let (replies, clock) = (Arc::clone(&self.replies), clock.clone());
-        Arc::new(Batch { replies, clock, valid_until })
+        Arc::new(Batch { replies, clock, term: term.clone() })
     }
 
     /// Assigns a ticket. Deadlines within a sink must not decrease.
@@ -178,11 +179,14 @@ impl InFlight {
         self.queues.iter().filter_map(Queue::deadline).min()
     }
 
-    /// Removes one publish that has timed out.
-    pub(crate) fn overdue(&mut self, now: Instant) -> Option<Pending> {
-        let is_overdue = |queue: &&mut Queue| queue.deadline().is_some_and(|at| at <= now);
-        let queue = self.queues.iter_mut().find(is_overdue)?;
-        queue.end(queue.first)
+    /// Removes one publish that has timed out or outlasted its term.
+    pub(crate) fn overdue(&mut self, now: Instant, clock: &Clock) -> Option<Pending> {
+        self.queues.iter_mut().find_map(|queue| {
+            let front =
+                queue.pending.front_mut()?.as_mut().filter(|front| front.deadline <= now)?;
+            front.deadline = front.timeout_at.min(now + front.term.left(clock));
+            if front.deadline <= now { queue.end(queue.first) } else { None }
+        })
     }
 
     /// Drops all pending publishes. Their results are ignored.
@@ -196,6 +200,8 @@ impl InFlight {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::message::Message;
 
@@ -204,7 +210,14 @@ mod tests {
     fn of(seq: i64, deadline: Instant) -> Pending {
         let message = Message::builder("test", "t").build().unwrap();
         let (_, span) = PublishSpan::begin(Arc::new(message), "test:");
-        Pending { seq, started_at: deadline, span, deadline }
+        let term = Term::default();
+        Pending { seq, started_at: deadline, span, deadline, timeout_at: deadline, term }
+    }
+
+    fn term(valid_until: Duration, clock: &Clock) -> Term {
+        let mut term = Term::default();
+        term.renewed(valid_until, true, clock);
+        term
     }
 
     #[test]
@@ -234,9 +247,9 @@ mod tests {
         pending.begin(0, of(3, now + 2 * SECOND));
         pending.end(first);
         assert_eq!(pending.deadline(), Some(now + SECOND));
-        assert!(pending.overdue(now).is_none());
-        assert_eq!(pending.overdue(now + SECOND).map(|one| one.seq), Some(2));
-        assert!(pending.overdue(now + SECOND).is_none());
+        assert!(pending.overdue(now, &Clock::manual()).is_none());
+        assert_eq!(pending.overdue(now + SECOND, &Clock::manual()).map(|one| one.seq), Some(2));
+        assert!(pending.overdue(now + SECOND, &Clock::manual()).is_none());
         assert_eq!(pending.deadline(), Some(now + 2 * SECOND));
     }
 
@@ -248,8 +261,8 @@ mod tests {
         let hasty = pending.begin(0, of(2, now + SECOND));
         assert_ne!(patient, hasty);
         assert_eq!(pending.deadline(), Some(now + SECOND));
-        assert_eq!(pending.overdue(now + SECOND).map(|one| one.seq), Some(2));
-        assert!(pending.overdue(now + SECOND).is_none(), "the other has time");
+        assert_eq!(pending.overdue(now + SECOND, &Clock::manual()).map(|one| one.seq), Some(2));
+        assert!(pending.overdue(now + SECOND, &Clock::manual()).is_none(), "the other has time");
         assert!(pending.end(hasty).is_none(), "it was overdue");
         assert_eq!(pending.end(patient).map(|one| one.seq), Some(1));
         assert!(pending.end(1 << COUNT_BITS).is_none(), "nothing went through the one between");
@@ -260,7 +273,8 @@ mod tests {
     fn nothing_leaves_after_the_lease_that_it_was_handed_over_under_or_without_the_relay() {
         let clock = Clock::manual();
         let pending = InFlight::default();
-        let (short, long) = (pending.batch(&clock, SECOND), pending.batch(&clock, 9 * SECOND));
+        let (short, long) = (term(SECOND, &clock), term(9 * SECOND, &clock));
+        let (short, long) = (pending.batch(&clock, &short), pending.batch(&clock, &long));
         assert!(short.may_leave() && long.may_leave());
         clock.advance(SECOND);
         assert!(!short.may_leave() && long.may_leave());
@@ -272,7 +286,7 @@ mod tests {
     async fn answers_are_told_and_taken() {
         let clock = Clock::manual();
         let mut pending = InFlight::default();
-        let batch = pending.batch(&clock, SECOND);
+        let batch = pending.batch(&clock, &term(SECOND, &clock));
         batch.answer(7, Ok(()));
         batch.not_sent(8);
         pending.replies().arrived().await;

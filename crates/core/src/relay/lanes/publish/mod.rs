@@ -148,7 +148,8 @@ impl Engine {
                 continue;
             }
             let (message, span) = PublishSpan::begin(message, self.address_of(sink));
-            let pending = Pending { seq, started_at: now, span, deadline };
+            let (timeout_at, term) = (now + timeout, self.publishing.term.clone());
+            let pending = Pending { seq, started_at: now, span, deadline, timeout_at, term };
             let ticket = self.publishing.in_flight.begin(sink, pending);
             self.parts.progress.begun(1);
             // Batched deadlines must not decrease, so a topic with its own timeout goes singly.
@@ -173,7 +174,7 @@ impl Engine {
             return;
         };
         let tickets: Vec<u64> = messages.iter().map(|(ticket, _)| *ticket).collect();
-        let answers = self.publishing.in_flight.batch(&self.parts.clock, self.leases.valid_until);
+        let answers = self.publishing.in_flight.batch(&self.parts.clock, &self.publishing.term);
         let batch = HandOver { messages, answers };
         let publisher = Arc::clone(&target.publisher);
         match std::panic::catch_unwind(AssertUnwindSafe(|| publisher.hand_over(batch))) {
@@ -197,14 +198,14 @@ impl Engine {
         let Some(pending) = self.publishing.in_flight.end(ticket) else {
             return;
         };
-        let Pending { seq, started_at, span, .. } = pending;
+        let Pending { seq, started_at, span, term, .. } = pending;
         let policy = self.parts.policies.policy_at(message.topic(), Some(sink));
         self.started.push(Single {
             to: self.to(sink),
             seq,
             timeout: policy.publish_timeout,
             message,
-            term: self.publishing.term.clone(),
+            term,
             clock: self.parts.clock.clone(),
             generation: self.publishing.generation,
             started_at,
@@ -247,7 +248,7 @@ impl Engine {
         }
         // A result that arrived in time counts even if the loop was slow to read it.
         self.on_batch_results();
-        while let Some(pending) = self.publishing.in_flight.overdue(now) {
+        while let Some(pending) = self.publishing.in_flight.overdue(now, &self.parts.clock) {
             let waited = pending.deadline.saturating_duration_since(pending.started_at);
             let result = Some(Err(timed_out(waited)));
             self.on_published(pending.ended(self.publishing.generation, result), now);
