@@ -359,6 +359,15 @@ pub(super) fn read(columns: &Columns, state: i16, waiting: bool, clock: Clock) -
     }
 }
 
+/// Holds the reason for a row that was stored undecodable. The name is illegal for a header, so no
+/// release can publish the row after a requeue.
+pub(super) const UNDECODABLE: &str = "undecodable because";
+
+fn stored_reason(headers: &[u8]) -> Option<String> {
+    let headers: serde_json::Value = serde_json::from_slice(headers).ok()?;
+    Some(headers.get(UNDECODABLE)?.as_str()?.to_owned())
+}
+
 /// The message, or the reason why it is none. The reason quotes no value.
 fn decode(columns: &Columns, key: Option<&str>) -> std::result::Result<Message, String> {
     let text = |column: usize, what: &str| {
@@ -374,7 +383,8 @@ fn decode(columns: &Columns, key: Option<&str>) -> std::result::Result<Message, 
         source: text(8, "source")?,
         topic: text(9, "topic")?,
         key,
-        headers: Headers::from_json(headers).map_err(|error| error.to_string())?,
+        headers: Headers::from_json(headers)
+            .map_err(|error| stored_reason(headers).unwrap_or_else(|| error.to_string()))?,
         body: Bytes::copy_from_slice(body),
         due_at: due_at.map(|Time(due_at)| due_at),
     };

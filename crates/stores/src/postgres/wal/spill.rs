@@ -10,6 +10,7 @@ use sendoff_core::{Limits, Message, Result};
 use serde_json::json;
 use tokio_postgres::types::ToSql;
 
+use crate::postgres::look::UNDECODABLE;
 use crate::postgres::pool::Checkout;
 use crate::postgres::sql::wal as sql;
 use crate::postgres::wire::{Json, Time};
@@ -56,6 +57,11 @@ impl Undecodable {
         let source = if fits(source, Limits::NAME_BYTES_MAX) { source } else { "wal" }.to_owned();
         Self { reason, id, source, key: key.filter(|key| fits(key, Limits::KEY_BYTES_MAX)), raw }
     }
+
+    /// Names the message, because the relay knows only its sequence number.
+    fn error(&self) -> String {
+        clean_error(&format!("message {:?}: {}", self.id, self.reason))
+    }
 }
 
 impl Payload {
@@ -97,7 +103,7 @@ impl Payload {
     pub(super) fn content(&self) -> Content {
         match self {
             Self::Message(message) => Content::Message(Arc::clone(message)),
-            Self::Undecodable(change) => Content::Undecodable(change.reason.clone()),
+            Self::Undecodable(change) => Content::Undecodable(change.error()),
         }
     }
 
@@ -135,9 +141,8 @@ impl<'a> Columns<'a> {
             Payload::Message(message) => {
                 (message.topic(), message.headers().to_json(), message.body())
             }
-            // An invalid header keeps the row undecodable, so a requeue cannot publish it.
             Payload::Undecodable(change) => {
-                ("undecodable", json!({ clean_error(&change.reason): [] }).to_string(), &change.raw)
+                ("undecodable", json!({ UNDECODABLE: change.error() }).to_string(), &change.raw)
             }
         };
         let (attempts, error, reason, parked, holds, wait) = match outcome {

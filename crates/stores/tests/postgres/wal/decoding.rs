@@ -98,11 +98,9 @@ async fn an_undecodable_change_is_quarantined_with_its_data_and_holds_only_its_k
         assert_eq!(shop.delivered(), "b1");
         let quarantined = store.quarantined(0, 10).await.unwrap();
         assert_eq!(quarantined.len(), 5);
-        assert!(
-            quarantined
-                .iter()
-                .any(|one| one.id == "a1" && one.error.contains("topic has no value"))
-        );
+        let error = &quarantined.iter().find(|one| one.id == "a1").unwrap().error;
+        assert!(error.starts_with(r#"message "a1": "#), "{error}");
+        assert!(error.ends_with("topic has no value"), "{error}");
     }
     assert_eq!(shop.value("count(*) FROM sendoff.outbox WHERE body LIKE '%kept%'").await, "5");
     store.discard(&Which::All).await.unwrap();
