@@ -156,6 +156,16 @@ pub trait PauseAdmin: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// Those of the database.
     async fn pauses(&self) -> Result<Vec<PauseStanding>>;
+
+    /// Like [`Self::pauses`], but each count may stop at `count_max`. If `parked` does, `held` is a
+    /// lower bound too. The default counts everything.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn pauses_up_to(&self, count_max: u32) -> Result<Vec<PauseStanding>> {
+        let _ = count_max;
+        self.pauses().await
+    }
 }
 
 /// What a row is parked for, as a mark in the store.
