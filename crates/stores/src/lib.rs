@@ -15,6 +15,8 @@
     )
 )]
 
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+mod doctor;
 mod driver;
 #[cfg(feature = "dynamodb")]
 pub mod dynamodb;

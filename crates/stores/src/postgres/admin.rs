@@ -13,7 +13,7 @@ use tokio_postgres::types::ToSql;
 
 use super::pool::Checkout;
 use super::send::insert_all;
-use super::statement::Whole;
+use super::statement::{Prepared, Whole};
 use super::store::PostgresStore;
 use super::wire::{Json, Time};
 use super::{schema, sql};
@@ -58,13 +58,13 @@ impl OutboxAdmin for PostgresStore {
     }
 
     async fn find(&self, id: &str, source: Option<&str>) -> Result<Vec<Standing>> {
-        let rows = self.read("finding a message", sql::FIND, &[&id, &source]).await?;
+        let rows = self.read_by_index("finding a message", sql::FIND, &[&id, &source]).await?;
         Ok(rows.iter().map(standing).collect())
     }
 
     async fn quarantined(&self, after_seq: i64, rows_max: u32) -> Result<Vec<QuarantinedMessage>> {
         let params: [&(dyn ToSql + Sync); 2] = [&after_seq, &i64::from(rows_max)];
-        let rows = self.read("reading the quarantine", sql::QUARANTINED, &params).await?;
+        let rows = self.read_by_index("reading the quarantine", sql::QUARANTINED, &params).await?;
         Ok(rows.iter().map(quarantined).collect())
     }
 
@@ -74,7 +74,7 @@ impl OutboxAdmin for PostgresStore {
         let [rows, scan, held] =
             [filter.rows_max, filter.scan_max, ListedMessage::HELD_MAX].map(i64::from);
         let params: [&(dyn ToSql + Sync); 7] = [after, &rows, &scan, reason, key, topic, &held];
-        let rows = self.read("listing messages", statement, &params).await?;
+        let rows = self.read_by_index("listing messages", statement, &params).await?;
         Ok(filter.page(rows.iter().map(|row| {
             (count(row, 18), ListedMessage::new(standing(row), row.get(16), count(row, 17)))
         })))
@@ -82,7 +82,9 @@ impl OutboxAdmin for PostgresStore {
 
     async fn quarantine_groups(&self, count_max: u32) -> Result<Vec<QuarantineGroup>> {
         let limit = i64::from(count_max);
-        let rows = self.read("counting the quarantine", sql::QUARANTINE_GROUPS, &[&limit]).await?;
+        let rows = self
+            .read_by_index("counting the quarantine", sql::QUARANTINE_GROUPS, &[&limit])
+            .await?;
         let group =
             |row: &Row| QuarantineGroup::new(row.get(0), count(row, 1), count(row, 2), row.get(3));
         Ok(rows.iter().map(group).collect())
@@ -108,8 +110,8 @@ impl OutboxAdmin for PostgresStore {
     async fn requeue(&self, which: &Which) -> Result<Mended> {
         const DOING: &str = "requeueing messages";
         let requeued = async {
-            let mut checkout = self.admin.checkout(DOING).await?;
-            let statement = checkout.statement(sql::REQUEUE).await?;
+            let checkout = self.admin.checkout(DOING).await?;
+            let statement = Prepared::Whole(Whole::new(checkout.schema().sql(sql::REQUEUE)));
             let (id, source, reason) = chosen(which);
             let params: [&(dyn ToSql + Sync); 3] = [&id, &source, &reason];
             let requeued = checkout.alone(statement.execute(checkout.client(), &params)).await;
@@ -143,6 +145,24 @@ impl PostgresStore {
         params: &[&(dyn ToSql + Sync)],
     ) -> Result<Vec<Row>> {
         self.admin.read(operation, statement, params).await
+    }
+
+    /// Reads with a plan that does not depend on the table's statistics.
+    pub(super) async fn read_by_index(
+        &self,
+        operation: &'static str,
+        statement: &'static str,
+        params: &[&(dyn ToSql + Sync)],
+    ) -> Result<Vec<Row>> {
+        let read = async {
+            let mut checkout = self.admin.checkout(operation).await?;
+            checkout.command(&format!("{}; {}", checkout.begin(), sql::BY_INDEX)).await?;
+            let rows = checkout.query_in_transaction(statement, params).await?;
+            checkout.command(sql::COMMIT).await?;
+            checkout.keep();
+            Ok(rows)
+        };
+        self.admin.bounded(operation, read).await
     }
 }
 
@@ -200,7 +220,7 @@ pub(super) fn time(row: &Row, column: usize) -> Option<Timestamp> {
     row.get::<_, Option<Time>>(column).map(|Time(time)| time)
 }
 
-fn stats(row: &Row) -> Stats {
+pub(super) fn stats(row: &Row) -> Stats {
     Stats {
         pending: count(row, 0),
         due: count(row, 1),

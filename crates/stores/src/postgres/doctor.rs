@@ -5,18 +5,21 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sendoff_core::store::doctor::{BeginWith, Limits, judge_schema, judge_stats, judge_versions};
+use sendoff_core::store::doctor::{BeginWith, Limits, judge_schema, judge_versions};
 use sendoff_core::store::{Doctor, Finding, OutboxAdmin};
 use sendoff_core::time::{Clock, Timestamp, whole_micros};
 use sendoff_core::{Error, ErrorKind, Result};
 use tokio_postgres::Row;
 
-use super::sql;
 use super::store::PostgresStore;
 use super::wal::slots;
+use super::{admin, sql};
+use crate::doctor::{COUNT_MAX, judge_capped};
 
 const DOING: &str = "checking the store";
 
+/// The most delayed or retrying rows that are read of each lane.
+const LANE_ROWS_MAX: i64 = 100;
 /// A clock that is off by more than this is worth a word.
 const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(5);
 /// A table of pairs larger than this, in bytes, is worth a word.
@@ -77,13 +80,16 @@ impl PostgresStore {
         for row in &self.read(DOING, sql::EXAMINE_TABLES, &[]).await? {
             findings.extend(tables(row));
         }
-        let begin = self.read(DOING, sql::EXAMINE_BEGIN_WITH, &[]).await?;
+        let begin = self.read_by_index(DOING, sql::EXAMINE_BEGIN_WITH, &[]).await?;
         let begin = begin.first().map_or_else(BeginWith::default, |row| BeginWith {
             quarantined: row.get(0),
             holding: row.get(1),
         });
-        findings.extend(judge_stats(&self.stats().await?, &begin, limits));
-        for row in &self.read(DOING, sql::EXAMINE_RELAYS, &[]).await? {
+        let limit = i64::from(COUNT_MAX);
+        for row in &self.read_by_index(DOING, sql::STATS_CAPPED, &[&limit, &LANE_ROWS_MAX]).await? {
+            findings.extend(judge_capped(&admin::stats(row), row.get(12), &begin, limits));
+        }
+        for row in &self.read(DOING, sql::EXAMINE_RELAYS, &[&limit]).await? {
             let versions: Vec<Option<String>> = row.get(0);
             findings.push(judge_versions(&versions, env!("CARGO_PKG_VERSION")));
             findings.push(kept_rest(row.get(1)));
@@ -241,9 +247,10 @@ fn kept_rest(rows: i64) -> Finding {
     if rows == 0 {
         return Finding::ok("kept", "all retained messages are in time partitions");
     }
+    let prefix = if rows >= COUNT_MAX.into() { "at least " } else { "" };
     Finding::warning(
         "kept",
-        format!("{rows} retained messages are in the default partition"),
+        format!("{prefix}{rows} retained messages are in the default partition"),
         "check that a relay is running cleanup; they are deleted once all have expired",
     )
 }

@@ -71,7 +71,15 @@ impl PauseAdmin for PostgresStore {
     }
 
     async fn pauses(&self) -> Result<Vec<PauseStanding>> {
-        let rows = self.read("reading the pauses", sql::PAUSE_STANDINGS, &[]).await?;
-        Ok(rows.iter().filter_map(standing).collect())
+        count_parked(self, None).await
     }
+
+    async fn pauses_up_to(&self, count_max: u32) -> Result<Vec<PauseStanding>> {
+        count_parked(self, Some(count_max.into())).await
+    }
+}
+
+async fn count_parked(store: &PostgresStore, limit: Option<i64>) -> Result<Vec<PauseStanding>> {
+    let rows = store.read_by_index("reading the pauses", sql::PAUSE_STANDINGS, &[&limit]).await?;
+    Ok(rows.iter().filter_map(standing).collect())
 }

@@ -19,6 +19,9 @@ use super::store::SqliteStore;
 use super::worker::Session;
 use super::{schema, send, sql};
 
+#[cfg(test)]
+mod costs;
+
 #[async_trait]
 impl OutboxAdmin for SqliteStore {
     async fn migrate(&self) -> Result<Schema> {
@@ -43,7 +46,8 @@ impl OutboxAdmin for SqliteStore {
     }
 
     async fn stats(&self) -> Result<Stats> {
-        self.admin.run("counting messages", |session| session.read(stats)).await
+        let count = |tx: &Connection| stats(tx, sql::NO_LIMIT);
+        self.admin.run("counting messages", move |session| session.read(count)).await
     }
 
     async fn find(&self, id: &str, source: Option<&str>) -> Result<Vec<Standing>> {
@@ -186,10 +190,11 @@ fn activity(tx: &Connection) -> Result<Activity, Failure> {
     Ok(Activity::new(published, relays.collect::<rusqlite::Result<_>>()?))
 }
 
-pub(super) fn stats(tx: &Connection) -> Result<Stats, Failure> {
+/// Counts up to `limit` rows of each kind.
+pub(super) fn stats(tx: &Connection, limit: i64) -> Result<Stats, Failure> {
     let now = Session::now(tx)?;
     let count = |sql: &str| -> rusqlite::Result<u64> {
-        tx.prepare_cached(sql)?.query_row([], |row| row.get(0))
+        tx.prepare_cached(sql)?.query_row([limit], |row| row.get(0))
     };
     let count_now = |sql: &str| -> rusqlite::Result<u64> {
         tx.prepare_cached(sql)?.query_row([now], |row| row.get(0))
@@ -199,10 +204,10 @@ pub(super) fn stats(tx: &Connection) -> Result<Stats, Failure> {
         tx.prepare_cached(sql::STATS_OLDEST_READY)?.query_row([], |row| row.get(0)).optional()?;
     let (waiting, waiting_due, retrying, oldest_waiting): (u64, u64, u64, Option<i64>) = tx
         .prepare_cached(sql::STATS_WAITING)?
-        .query_row([now], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?)))?;
+        .query_row([limit, now], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?, row.get(3)?)))?;
     let (paused, postponed, oldest_postponed): (u64, u64, Option<i64>) = tx
         .prepare_cached(sql::STATS_PARKED)?
-        .query_row([], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?;
+        .query_row([limit], |row| Ok((row.get(0)?, row.get(1)?, row.get(2)?)))?;
     let oldest = [oldest_ready, oldest_waiting, oldest_postponed].into_iter().flatten().min();
     Ok(Stats {
         pending: ready + waiting + postponed,
@@ -211,8 +216,8 @@ pub(super) fn stats(tx: &Connection) -> Result<Stats, Failure> {
         postponed,
         held: count(sql::STATS_HELD)?,
         paused,
-        quarantined: count(sql::STATS_QUARANTINED)?,
-        published: count(sql::STATS_PUBLISHED)?,
+        quarantined: count(sql::backlog::QUARANTINED)?,
+        published: tx.prepare_cached(sql::STATS_PUBLISHED)?.query_row([], |row| row.get(0))?,
         oldest_due_ms: oldest
             .map(|since| u64::try_from(now.saturating_sub(since) / 1_000).unwrap_or(0)),
         lanes: 1,

@@ -5,7 +5,7 @@
 use async_trait::async_trait;
 use rusqlite::Connection;
 use sendoff_core::Error;
-use sendoff_core::store::doctor::{BeginWith, Limits, judge_schema, judge_stats, judge_versions};
+use sendoff_core::store::doctor::{BeginWith, Limits, judge_schema, judge_versions};
 use sendoff_core::store::{Doctor, Finding};
 
 use super::admin::{stats, text};
@@ -14,6 +14,7 @@ use super::options::Synchronous;
 use super::store::SqliteStore;
 use super::worker::Session;
 use super::{schema, sql};
+use crate::doctor::{COUNT_MAX, judge_capped};
 
 /// A log that is larger than this, in bytes, is worth a word: some reader keeps it from being cut.
 const LOG_BYTES_MAX: u64 = 256 << 20;
@@ -47,7 +48,9 @@ fn examine(session: &Session<'_>, limits: &Limits) -> Result<Vec<Finding>, Failu
         findings.push(schema);
         if is_usable {
             let now = Session::now(tx)?;
-            findings.extend(judge_stats(&stats(tx)?, &begin_with(tx)?, limits));
+            let stats = stats(tx, COUNT_MAX.into())?;
+            let is_due_capped = stats.pending >= COUNT_MAX.into();
+            findings.extend(judge_capped(&stats, is_due_capped, &begin_with(tx)?, limits));
             findings.push(judge_versions(&versions(tx, now)?, env!("CARGO_PKG_VERSION")));
         }
         Ok(findings)

@@ -47,7 +47,8 @@ impl RetentionAdmin for SqliteStore {
             .run("reading retained messages", move |session| {
                 session.read(|tx| {
                     let after = look.after;
-                    let mut page = tx.prepare_cached(sql::KEPT)?;
+                    let statement = if look.id.is_some() { sql::KEPT_BY_ID } else { sql::KEPT };
+                    let mut page = tx.prepare_cached(statement)?;
                     let page = page
                         .query_map(
                             (

@@ -143,19 +143,22 @@ impl PauseAdmin for SqliteStore {
     }
 
     async fn pauses(&self) -> Result<Vec<PauseStanding>> {
-        self.admin
-            .run("reading the pauses", |session| {
-                session.read(|tx| {
-                    let mut standings = tx.prepare_cached(sql::PAUSE_STANDINGS)?;
-                    let standings = standings
-                        .query_map([], |row| {
-                            let (parked, held) = (row.get(4)?, row.get(5)?);
-                            Ok(pause(row)?.map(|pause| PauseStanding::new(pause, parked, held)))
-                        })?
-                        .collect::<rusqlite::Result<Vec<_>>>()?;
-                    Ok(standings.into_iter().flatten().collect())
-                })
-            })
-            .await
+        count_parked(self, sql::NO_LIMIT).await
     }
+
+    async fn pauses_up_to(&self, count_max: u32) -> Result<Vec<PauseStanding>> {
+        count_parked(self, count_max.into()).await
+    }
+}
+
+async fn count_parked(store: &SqliteStore, limit: i64) -> Result<Vec<PauseStanding>> {
+    let count = move |tx: &Connection| {
+        let mut standings = tx.prepare_cached(sql::PAUSE_STANDINGS)?;
+        let standings = standings.query_map([limit], |row| {
+            let (parked, held) = (row.get(4)?, row.get(5)?);
+            Ok(pause(row)?.map(|pause| PauseStanding::new(pause, parked, held)))
+        })?;
+        Ok(standings.filter_map(rusqlite::Result::transpose).collect::<rusqlite::Result<_>>()?)
+    };
+    store.admin.run("reading the pauses", move |session| session.read(count)).await
 }

@@ -1,29 +1,5 @@
 //! The operator's side.
 
-/// Counts.
-pub(in crate::postgres) const STATS: &str = "SELECT c.*, \
-        coalesce((SELECT t.published FROM sendoff.total t), 0) \
-          + coalesce((SELECT sum(published) FROM sendoff.tally), 0)::bigint, \
-        (SELECT count(*) FROM sendoff.lane), \
-        (SELECT count(*) FROM sendoff.lane WHERE owner IS NOT NULL AND lease_until > now()), \
-        (SELECT count(*) FROM sendoff.relay WHERE lease_until > now()) \
-     FROM ( \
-        SELECT count(*) FILTER (WHERE p.pending), \
-               count(*) FILTER (WHERE p.pending AND p.since <= now()), \
-               count(*) FILTER (WHERE p.pending AND p.retry_at IS NOT NULL AND p.parked IS NULL), \
-               count(*) FILTER (WHERE p.pending AND p.parked IS NOT NULL), \
-               count(*) FILTER (WHERE p.held AND p.quarantined_at IS NULL), \
-               count(*) FILTER (WHERE p.paused), \
-               count(*) FILTER (WHERE p.quarantined_at IS NOT NULL), \
-               (extract(epoch FROM now() - min(greatest(p.since, p.created_at)) \
-                        FILTER (WHERE p.pending AND p.since <= now())) * 1000)::bigint \
-          FROM (SELECT o.*, NOT o.held AND o.quarantined_at IS NULL AND NOT o.paused AS pending, \
-                       coalesce(o.due_at, least(o.created_at, now())) AS since \
-                  FROM (SELECT o.*, NOT o.held AND o.quarantined_at IS NULL \
-                               AND coalesce(o.parked IN (SELECT 'pause:' || p.kind || ':' || p.name \
-                                                         FROM sendoff.pause p), false) AS paused \
-                          FROM sendoff.outbox o) AS o) AS p) AS c";
-
 /// Where the messages with an id ($1) are, of every source or of one ($2).
 pub(in crate::postgres) const FIND: &str = concat!(
     "SELECT m.id, m.source, m.sent_at, o.seq, o.topic, o.key, o.lane, octet_length(o.body)::bigint, \
@@ -58,7 +34,8 @@ pub(in crate::postgres) const HOLDERS: &str = concat!(
          CROSS JOIN LATERAL ( \
             SELECT b.seq FROM sendoff.outbox b WHERE ",
     blocks!("b"),
-    " AND b.lane = m.lane AND b.key = m.key ORDER BY b.seq LIMIT 1) AS f \
+    " AND b.lane = m.lane AND b.key >= m.key AND b.key <= m.key \
+             ORDER BY b.key, b.seq LIMIT 1) AS f \
         UNION ALL SELECT s.seq, 0 FROM ( \
             SELECT o.seq FROM sendoff.outbox o WHERE ",
     is_stop!("o"),
@@ -70,12 +47,14 @@ pub(in crate::postgres) const HOLDERS: &str = concat!(
        JOIN sendoff.outbox o ON o.seq = f.seq ORDER BY f.n DESC, o.seq",
 );
 
-/// Which quarantined rows: $1 id, $2 source, $3 reason; null where it does not matter.
+/// Which quarantined rows: $1 id, $2 source, $3 reason; null where it does not matter. Run it
+/// unprepared, so that an id is looked up and not scanned for.
 macro_rules! chosen {
     () => {
-        "o.quarantined_at IS NOT NULL AND ($1::text IS NULL OR o.id = $1) \
-         AND ($2::text IS NULL OR o.source = $2) \
-         AND ($3::text IS NULL OR o.quarantine_reason = $3)"
+        "o.quarantined_at IS NOT NULL AND ($3::text IS NULL OR o.quarantine_reason = $3) \
+         AND ($1::text IS NULL OR o.seq = ANY (ARRAY( \
+            SELECT m.seq FROM sendoff.message_key m \
+             WHERE m.id = $1 AND ($2::text IS NULL OR m.source = $2))))"
     };
 }
 

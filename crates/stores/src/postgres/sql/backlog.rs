@@ -29,16 +29,13 @@ pub(in crate::postgres) const BACKLOG: &str = concat!(
     "                ORDER BY coalesce(o.retry_at, o.due_at), o.seq LIMIT $1::bigint) AS o \
                  LIMIT $1::bigint) AS c WHERE c.retry_at IS NULL) AS due, \
             (SELECT count(*) AS n, min(greatest(c.due_at, c.created_at)) AS at FROM ( \
-                SELECT o.due_at, o.retry_at, o.created_at, o.held, o.quarantined_at \
-                  FROM sendoff.outbox o WHERE ",
-    blocks!("o"),
-    "            LIMIT $1::bigint) AS c \
-              WHERE c.retry_at IS NOT NULL AND c.quarantined_at IS NULL \
-                AND c.held IS NOT TRUE) AS failed, \
+                SELECT o.due_at, o.created_at FROM sendoff.outbox o WHERE ",
+    is_stop!("o"),
+    "            ORDER BY o.seq LIMIT $1::bigint) AS c) AS failed, \
             (SELECT count(*) AS n FROM ( \
                 SELECT o.quarantined_at FROM sendoff.outbox o WHERE o.held \
                  LIMIT $1::bigint) AS c WHERE c.quarantined_at IS NULL) AS held, \
             (SELECT count(*) AS n FROM ( \
                 SELECT 1 FROM sendoff.outbox o WHERE o.quarantined_at IS NOT NULL \
-                 LIMIT $1::bigint) AS c) AS quarantined",
+                 ORDER BY o.seq LIMIT $1::bigint) AS c) AS quarantined",
 );

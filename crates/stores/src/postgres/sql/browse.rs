@@ -1,5 +1,10 @@
 //! Bounded reads for the admin API.
 
+/// A LIMIT bounds the work only of an ordered index scan, whatever the statistics say.
+pub(in crate::postgres) const BY_INDEX: &str = "SET LOCAL jit = off; SET LOCAL enable_seqscan = off; \
+     SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off; \
+     SET LOCAL max_parallel_workers_per_gather = 0; SET LOCAL plan_cache_mode = force_generic_plan";
+
 /// Scans at most $3 rows after seq $1 for $2 matches of reason $4, key $5 and topic $6. Returns the
 /// columns of [`super::FIND`], the reason, the held rows (up to $7) and the position in the scan.
 macro_rules! browse {
@@ -38,8 +43,10 @@ pub(in crate::postgres) const BROWSE_QUARANTINE: &str = browse!("AND quarantined
 /// A held row counts for the first blocker of its key.
 pub(in crate::postgres) const QUARANTINE_GROUPS: &str = concat!(
     "SELECT reason, sum(messages)::bigint, sum(held)::bigint, min(seq) FROM ( \
-        (SELECT coalesce(quarantine_reason, '') AS reason, 1 AS messages, 0::bigint AS held, seq \
-           FROM sendoff.outbox WHERE quarantined_at IS NOT NULL ORDER BY seq LIMIT $1::bigint) \
+        SELECT coalesce(quarantine_reason, '') AS reason, count(*) AS messages, 0::bigint AS held, \
+               min(seq) AS seq \
+          FROM (SELECT quarantine_reason, seq FROM sendoff.outbox WHERE quarantined_at IS NOT NULL \
+                 ORDER BY seq LIMIT $1::bigint) AS q GROUP BY quarantine_reason \
         UNION ALL \
         SELECT (SELECT b.quarantine_reason FROM sendoff.outbox b WHERE ",
     blocks!("b"),

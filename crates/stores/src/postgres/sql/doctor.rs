@@ -86,21 +86,25 @@ pub(in crate::postgres) const EXAMINE_TABLES: &str = "SELECT ARRAY( \
         (SELECT greatest(c.reltuples, 0)::bigint FROM pg_catalog.pg_class c \
           WHERE c.oid = to_regclass('sendoff.message_key'))";
 
-/// Ids to begin with, oldest first: those in quarantine, and those that others are held behind, as far as a
-/// thousand that could hold any tell.
+/// Ids to begin with, oldest first: those in quarantine, and those that others are held behind, of
+/// the oldest 500 quarantined and 500 retrying rows.
 pub(in crate::postgres) const EXAMINE_BEGIN_WITH: &str = concat!(
     "SELECT ARRAY( \
         SELECT q.id FROM sendoff.outbox q WHERE q.quarantined_at IS NOT NULL ORDER BY q.seq LIMIT 5), \
      ARRAY( \
         SELECT b.id FROM ( \
-            SELECT b.id, b.seq, b.lane, b.key FROM sendoff.outbox b WHERE ",
-    blocks!("b"),
-    "         ORDER BY b.seq LIMIT 1000) AS b \
-         WHERE EXISTS (SELECT 1 FROM sendoff.outbox h WHERE h.held AND h.lane = b.lane AND h.key = b.key) \
+            (SELECT b.id, b.seq, b.lane, b.key, b.holds FROM sendoff.outbox b \
+              WHERE b.quarantined_at IS NOT NULL ORDER BY b.seq LIMIT 500) \
+            UNION ALL \
+            (SELECT b.id, b.seq, b.lane, b.key, b.holds FROM sendoff.outbox b WHERE ",
+    is_stop!("b"),
+    "         ORDER BY b.seq LIMIT 500)) AS b \
+         WHERE b.holds AND (SELECT true FROM sendoff.outbox h \
+                             WHERE h.held AND h.lane = b.lane AND h.key = b.key LIMIT 1) \
          ORDER BY b.seq LIMIT 5)"
 );
 
-/// The versions of the live relays, and how many rows of what is kept have no partition of their own.
+/// The versions of the live relays, and how many retained rows have no partition of their own, up to $1.
 pub(in crate::postgres) const EXAMINE_RELAYS: &str = "SELECT ARRAY( \
             SELECT DISTINCT r.version FROM sendoff.relay r WHERE r.lease_until > now()), \
-        (SELECT count(*) FROM (SELECT 1 FROM sendoff.kept_rest LIMIT 100000) AS k)";
+        (SELECT count(*) FROM (SELECT 1 FROM sendoff.kept_rest LIMIT $1::bigint) AS k)";

@@ -165,10 +165,10 @@ macro_rules! place_and_holder {
                  WHEN o.due_at > now() THEN 'due_later' ELSE 'ready' END, \
             CASE WHEN o.held THEN ( \
                 SELECT b.id FROM sendoff.outbox b \
-                 WHERE b.lane = o.lane AND b.key = o.key AND b.seq <> o.seq AND ",
+                 WHERE b.lane = o.lane AND b.key >= o.key AND b.key <= o.key AND b.seq <> o.seq AND ",
             blocks!("b"),
             "              AND (b.seq < o.seq OR (o.due_at IS NOT NULL AND o.retry_at IS NULL)) \
-                 ORDER BY b.seq LIMIT 1) END"
+                 ORDER BY b.key, b.seq LIMIT 1) END"
         )
     };
 }
@@ -197,6 +197,7 @@ mod admin;
 mod backlog;
 mod barrier;
 mod browse;
+mod counts;
 mod doctor;
 mod inbox;
 mod insert;
@@ -220,11 +221,12 @@ mod claim;
 mod tail;
 pub(super) mod wal;
 
-pub(super) use admin::{COUNT_STUCK, DISCARD, FIND, HOLDERS, QUARANTINED, REQUEUE, STATS};
+pub(super) use admin::{COUNT_STUCK, DISCARD, FIND, HOLDERS, QUARANTINED, REQUEUE};
 pub(super) use backlog::BACKLOG;
 pub(super) use barrier::*;
-pub(super) use browse::{ACTIVITY, BROWSE, BROWSE_QUARANTINE, QUARANTINE_GROUPS};
+pub(super) use browse::{ACTIVITY, BROWSE, BROWSE_QUARANTINE, BY_INDEX, QUARANTINE_GROUPS};
 pub(super) use claim::{CLAIM, CLAIM_MARK, FENCE_LAPSED, claim_begun};
+pub(super) use counts::{STATS, STATS_CAPPED};
 pub(super) use doctor::{
     EXAMINE_BEGIN_WITH, EXAMINE_RELAYS, EXAMINE_RIGHTS, EXAMINE_SERVER, EXAMINE_TABLES,
     EXAMINE_TRANSACTIONS,

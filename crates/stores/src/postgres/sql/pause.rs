@@ -64,18 +64,18 @@ pub(in crate::postgres) const PAUSE: &str = "INSERT INTO sendoff.pause (kind, na
 pub(in crate::postgres) const RESUME: &str = "DELETE FROM sendoff.pause \
      WHERE $1::text IS NULL OR (kind = $1 AND name = $2::text)";
 
-/// The pauses with how many rows are parked for each, and how many are held behind these.
+/// The pauses with how many rows are parked for each, and how many are held behind these. Each count
+/// stops at $1 unless that is null.
 pub(in crate::postgres) const PAUSE_STANDINGS: &str = concat!(
-    "SELECT p.kind, p.name, p.reason, p.paused_at, \
-        (SELECT count(*) FROM sendoff.outbox o \
-          WHERE o.parked IS NOT NULL AND o.parked = ",
+    "SELECT p.kind, p.name, p.reason, p.paused_at, c.* FROM sendoff.pause p CROSS JOIN LATERAL ( \
+        WITH parked AS MATERIALIZED ( \
+            SELECT o.lane, o.key FROM sendoff.outbox o WHERE o.parked IS NOT NULL AND o.parked = ",
     mark_of!("p"),
-    "), \
-        (SELECT count(*) FROM ( \
-            SELECT DISTINCT o.lane, o.key FROM sendoff.outbox o \
-             WHERE o.parked IS NOT NULL AND o.key IS NOT NULL AND o.parked = ",
-    mark_of!("p"),
-    ") AS k \
-           JOIN sendoff.outbox h ON h.held AND h.lane = k.lane AND h.key = k.key) \
-       FROM sendoff.pause p ORDER BY p.paused_at, p.kind, p.name",
+    "        ORDER BY o.lane, o.seq LIMIT $1::bigint) \
+        SELECT (SELECT count(*) FROM parked) AS parked, (SELECT count(*) FROM ( \
+            SELECT 1 FROM (SELECT DISTINCT lane, key FROM parked) AS k CROSS JOIN LATERAL ( \
+                SELECT 1 FROM sendoff.outbox h \
+                 WHERE h.held AND h.lane = k.lane AND h.key = k.key LIMIT $1::bigint) AS h \
+             LIMIT $1::bigint) AS h) AS held) AS c \
+      ORDER BY p.paused_at, p.kind, p.name",
 );

@@ -10,6 +10,7 @@ use tokio_postgres::{Client, NoTls};
 
 use crate::postgres::{PostgresOptions, PostgresStore, sql};
 
+mod admin;
 mod costs;
 mod hot_lane;
 mod idle;

@@ -1,8 +1,12 @@
 //! Counts, finds, and what mends the quarantine.
 
+pub(in crate::sqlite) const NO_LIMIT: i64 = -1;
+
+/// This count and the following ones stop at `?1` rows.
 pub(in crate::sqlite) const STATS_READY: &str = concat!(
-    "SELECT count(*) FROM sendoff_outbox INDEXED BY sendoff_outbox_ready WHERE ",
-    is_ready!()
+    "SELECT count(*) FROM (SELECT 1 FROM sendoff_outbox INDEXED BY sendoff_outbox_ready WHERE ",
+    is_ready!(),
+    " LIMIT ?1)"
 );
 
 pub(in crate::sqlite) const STATS_OLDEST_READY: &str = concat!(
@@ -11,24 +15,22 @@ pub(in crate::sqlite) const STATS_OLDEST_READY: &str = concat!(
     " ORDER BY seq LIMIT 1"
 );
 
-/// Waiting rows that are not parked, those of them that are due (a row that is tried again was), those
-/// that are tried again, and since when the oldest due one is due.
+/// Waiting rows that are not parked, those of them that are due at `?2` (a row that is tried again
+/// was), those that are tried again, and since when the oldest due one is due.
 pub(in crate::sqlite) const STATS_WAITING: &str = concat!(
     "SELECT count(*),
-            coalesce(sum(coalesce(due_at, created_at) <= ?1), 0),
+            coalesce(sum(coalesce(due_at, created_at) <= ?2), 0),
             coalesce(sum(retry_at IS NOT NULL), 0),
-            min(CASE WHEN coalesce(due_at, created_at) <= ?1
+            min(CASE WHEN coalesce(due_at, created_at) <= ?2
                      THEN max(coalesce(due_at, created_at), created_at) END)
-       FROM sendoff_outbox INDEXED BY sendoff_outbox_waiting WHERE ",
+       FROM (SELECT due_at, created_at, retry_at
+               FROM sendoff_outbox INDEXED BY sendoff_outbox_waiting WHERE ",
     is_waiting!(),
-    " AND coalesce(retry_at, due_at) < 9223372036854775807"
+    " AND coalesce(retry_at, due_at) < 9223372036854775807 LIMIT ?1)"
 );
 
-pub(in crate::sqlite) const STATS_HELD: &str = "SELECT count(*)
-    FROM sendoff_outbox INDEXED BY sendoff_outbox_held WHERE held AND quarantined_at IS NULL";
-
-pub(in crate::sqlite) const STATS_QUARANTINED: &str = "SELECT count(*)
-    FROM sendoff_outbox INDEXED BY sendoff_outbox_quarantine WHERE quarantined_at IS NOT NULL";
+pub(in crate::sqlite) const STATS_HELD: &str = "SELECT count(*) FROM (SELECT 1
+    FROM sendoff_outbox INDEXED BY sendoff_outbox_held WHERE held AND quarantined_at IS NULL LIMIT ?1)";
 
 pub(in crate::sqlite) const STATS_PUBLISHED: &str =
     "SELECT published FROM sendoff_total WHERE one = 1";

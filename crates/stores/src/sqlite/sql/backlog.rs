@@ -20,13 +20,10 @@ pub(in crate::sqlite) const DUE: &str = concat!(
 );
 
 /// Rows that have failed and are tried again, and since when the oldest of them is due.
-pub(in crate::sqlite) const FAILED: &str = concat!(
+pub(in crate::sqlite) const FAILED: &str =
     "SELECT count(*), min(max(coalesce(due_at, created_at), created_at)) FROM (
-        SELECT due_at, created_at, retry_at, quarantined_at, held
-          FROM sendoff_outbox INDEXED BY sendoff_outbox_blockers WHERE ",
-    is_blocker!(),
-    " LIMIT ?1) WHERE retry_at IS NOT NULL AND quarantined_at IS NULL AND NOT held"
-);
+        SELECT due_at, created_at FROM sendoff_outbox INDEXED BY sendoff_outbox_stop
+         WHERE retry_at IS NOT NULL AND quarantined_at IS NULL AND NOT held AND holds LIMIT ?1)";
 
 pub(in crate::sqlite) const HELD: &str = "SELECT count(*) FROM (
     SELECT quarantined_at FROM sendoff_outbox INDEXED BY sendoff_outbox_held

@@ -36,14 +36,24 @@ pub(in crate::sqlite) const RESENT_SWEEP: &str = "DELETE FROM sendoff_resent WHE
 
 /// Kept messages in the order of their first publish: published from ?1 and before ?2, with the id ?3,
 /// behind the mark of ?4 to ?6, at most ?7.
-pub(in crate::sqlite) const KEPT: &str = "SELECT published_at, n, seq, id, source, topic, key,
-        octet_length(body), created_at, attempts, target
-      FROM sendoff_kept
-     WHERE published_at >= coalesce(?1, -9223372036854775808)
-       AND published_at < coalesce(?2, 9223372036854775807)
-       AND (?3 IS NULL OR id = ?3)
-       AND (?4 IS NULL OR (published_at >= ?4 AND (published_at, n, seq) > (?4, ?5, ?6)))
-     ORDER BY published_at, n, seq LIMIT ?7";
+macro_rules! kept {
+    ($scope:literal) => {
+        concat!(
+            "SELECT published_at, n, seq, id, source, topic, key, octet_length(body), created_at,
+                    attempts, target
+               FROM sendoff_kept ",
+            $scope,
+            "   AND published_at >= max(coalesce(?1, -9223372036854775808),
+                                        coalesce(?4, -9223372036854775808))
+                AND published_at < coalesce(?2, 9223372036854775807)
+                AND (?4 IS NULL OR (published_at, n, seq) > (?4, ?5, ?6))
+              ORDER BY published_at, n, seq LIMIT ?7"
+        )
+    };
+}
+
+pub(in crate::sqlite) const KEPT: &str = kept!("WHERE ?3 IS NULL");
+pub(in crate::sqlite) const KEPT_BY_ID: &str = kept!("INDEXED BY sendoff_kept_id WHERE id = ?3");
 
 /// Whether a message of the pair of the kept message (?1 published, ?2 seq) stands in the outbox: no row
 /// where nothing is kept, else n, 0 or 1.
@@ -91,18 +101,21 @@ pub(in crate::sqlite) const BODY: &str =
     "SELECT coalesce(substr(CAST(body AS BLOB), 1, ?2), x'') FROM sendoff_outbox WHERE seq = ?1";
 
 /// Ids in quarantine, oldest first.
-pub(in crate::sqlite) const EXAMINE_QUARANTINED: &str =
-    "SELECT id FROM sendoff_outbox WHERE quarantined_at IS NOT NULL ORDER BY seq LIMIT 5";
+pub(in crate::sqlite) const EXAMINE_QUARANTINED: &str = "SELECT id
+    FROM sendoff_outbox INDEXED BY sendoff_outbox_quarantine
+    WHERE quarantined_at IS NOT NULL ORDER BY seq LIMIT 5";
 
-/// Ids that others are held behind, oldest first, as far as a thousand that could hold any tell.
-pub(in crate::sqlite) const EXAMINE_HOLDING: &str = concat!(
-    "SELECT b.id FROM ( \
-        SELECT id, seq, key FROM sendoff_outbox INDEXED BY sendoff_outbox_holders WHERE ",
-    is_blocker!(),
-    " ORDER BY seq LIMIT 1000) AS b \
-      WHERE EXISTS (SELECT 1 FROM sendoff_outbox h WHERE h.held AND h.key = b.key) \
-      ORDER BY b.seq LIMIT 5"
-);
+/// Ids that others are held behind, oldest first, of the oldest 500 quarantined and 500 retrying rows.
+pub(in crate::sqlite) const EXAMINE_HOLDING: &str = "SELECT b.id FROM (
+        SELECT * FROM (SELECT id, seq, key, holds FROM sendoff_outbox INDEXED BY sendoff_outbox_quarantine
+                        WHERE quarantined_at IS NOT NULL ORDER BY seq LIMIT 500)
+        UNION ALL
+        SELECT * FROM (SELECT id, seq, key, holds FROM sendoff_outbox INDEXED BY sendoff_outbox_stop
+                        WHERE retry_at IS NOT NULL AND quarantined_at IS NULL AND NOT held AND holds
+                        ORDER BY seq LIMIT 500)) AS b
+      WHERE b.holds AND (SELECT 1 FROM sendoff_outbox h INDEXED BY sendoff_outbox_held
+                          WHERE h.held AND h.key = b.key)
+      ORDER BY b.seq LIMIT 5";
 
 /// The versions of the relays that are live at ?1.
 pub(in crate::sqlite) const EXAMINE_VERSIONS: &str =

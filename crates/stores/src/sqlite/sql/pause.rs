@@ -59,32 +59,41 @@ pub(in crate::sqlite) const PAUSE_REASON: &str =
 pub(in crate::sqlite) const RESUME: &str =
     "DELETE FROM sendoff_pause WHERE ?1 IS NULL OR (kind = ?1 AND name = ?2)";
 
-/// The pauses with how many rows are parked for each, and how many are held behind these.
+/// The pauses with how many rows are parked for each, and how many are held behind these. Each count
+/// stops at `?1`, unless that is negative.
 pub(in crate::sqlite) const PAUSE_STANDINGS: &str = concat!(
     "SELECT s.kind, s.name, s.reason, s.paused_at,
-        (SELECT count(*) ",
+        (SELECT count(*) FROM (SELECT 1 ",
     parked_rows!(),
     " WHERE p.mark = ",
     mark_of_pause!(),
-    "),
-        (SELECT count(*) FROM sendoff_outbox h INDEXED BY sendoff_outbox_held
+    " LIMIT ?1)),
+        (SELECT count(*) FROM (SELECT 1 FROM sendoff_outbox h INDEXED BY sendoff_outbox_held
           WHERE h.held AND h.key IN (SELECT o.key ",
     parked_rows!(),
     " WHERE p.mark = ",
     mark_of_pause!(),
-    "))
+    " LIMIT ?1) LIMIT ?1))
        FROM sendoff_pause s ORDER BY s.paused_at, s.kind, s.name"
 );
 
 /// How many rows are paused, how many are postponed (or their pause has ended), and since when the
-/// oldest of these is due.
+/// oldest of these is due. Each count stops at `?1`, unless that is negative.
 pub(in crate::sqlite) const STATS_PARKED: &str = concat!(
-    "WITH parked AS (
-        SELECT p.mark IN (SELECT ",
+    "WITH RECURSIVE marks (mark) AS (
+        SELECT min(mark) FROM sendoff_parked
+        UNION ALL
+        SELECT (SELECT min(p.mark) FROM sendoff_parked p WHERE p.mark > marks.mark)
+          FROM marks WHERE mark IS NOT NULL LIMIT ?1
+     ), paused (mark) AS (SELECT ",
     mark_of_pause!(),
-    " FROM sendoff_pause s) AS paused, max(coalesce(o.due_at, o.created_at), o.created_at) AS since ",
+    " FROM sendoff_pause s)
+     SELECT (SELECT count(*) FROM (SELECT 1 ",
     parked_rows!(),
-    " WHERE o.quarantined_at IS NULL AND NOT o.held)
-     SELECT coalesce(sum(paused), 0), coalesce(sum(NOT paused), 0),
-            min(CASE WHEN NOT paused THEN since END) FROM parked"
+    "         WHERE p.mark IN paused AND o.quarantined_at IS NULL AND NOT o.held LIMIT ?1)),
+            count(*), min(since)
+       FROM (SELECT max(coalesce(o.due_at, o.created_at), o.created_at) AS since ",
+    parked_rows!(),
+    "         WHERE p.mark IN (SELECT mark FROM marks EXCEPT SELECT mark FROM paused)
+                AND o.quarantined_at IS NULL AND NOT o.held LIMIT ?1)"
 );
