@@ -127,6 +127,16 @@ async fn the_quarantine_is_paged_counted_and_resolved() {
 }
 
 #[tokio::test]
+async fn nothing_is_counted_until_somebody_asks() {
+    let store = Store::new(Arc::new(MemoryStore::new()));
+    let service = Service::at_root(Api::new().admin(admin(&store))).await;
+    tokio::task::yield_now().await;
+    store.admin().send_all(&[Message::builder("shop", "orders").build().unwrap()]).await.unwrap();
+    // An earlier count would still be cached.
+    assert_eq!(service.get("/v1/status", 200).await.json["counts"]["due"], 1);
+}
+
+#[tokio::test]
 async fn only_operators_see_bodies_and_only_if_allowed() {
     let store = troubled_store().await;
     for (admin, token, body) in [

@@ -195,6 +195,29 @@ def servers(page: Page) -> None:
         shows(page, "main", "out.jsonl is writable")
 
 
+def large(page: Page) -> None:
+    Path("sendoff.toml").write_text(STORE + ADMIN)
+    sendoff("migrate")
+    sql("""WITH RECURSIVE s (n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM s WHERE n < 5501)
+           INSERT INTO sendoff_outbox (id, source, topic, quarantined_at, quarantine_reason)
+           SELECT n, 'shop', 'orders', 1, iif(n <= 5500, 'permanent', 'too_large') FROM s""")
+    with server("serve", "--listen", "127.0.0.1:0") as base:
+        log_in(page, f"{base}/doctor", OPERATOR)
+        shows(page, "main", "at least 5000 in quarantine")
+        click(page, "Overview")
+        shows(page, "#totals", "5,000+")
+        page.goto(f"{base}/quarantine")
+        shows(page, "#groups", "2,000+")
+        shows(page, "main", "Newer messages may have other reasons.")
+        click(page, "Count further")
+        shows(page, "#groups", "5,500")
+        shows(page, "#groups", "too_large")
+        page.goto(f"{base}/quarantine")
+        click(page, "Discard group", "Discard 5,500 messages")
+        shows(page, "main", "Discarded 5,500 messages.")
+        shows(page, "#groups", "too_large")
+
+
 if __name__ == "__main__":
     with browser() as opened:
-        {"demo": demo, "markup": markup, "servers": servers}[sys.argv[2]](opened)
+        {"demo": demo, "markup": markup, "servers": servers, "large": large}[sys.argv[2]](opened)

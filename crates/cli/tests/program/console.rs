@@ -29,3 +29,8 @@ fn markup_stays_text_on_every_page_of_a_host() {
 fn a_relay_of_an_external_table_and_a_server_have_a_console() {
     run("servers");
 }
+
+#[test]
+fn capped_counts_are_marked_and_a_confirmation_counts_in_full() {
+    run("large");
+}

@@ -169,20 +169,6 @@ impl Service {
         task.await.map_err(|_| Failure::new(Code::Unavailable, "the change was interrupted"))?
     }
 
-    /// Counts a group anew: its messages, those held behind them, and whether counting stopped early.
-    pub(crate) async fn recount(&self, which: &Which) -> Result<(u64, u64, bool)> {
-        self.groups.invalidate();
-        let (mut messages, mut held, mut total) = (0, 0, 0);
-        for group in self.groups().await? {
-            total += group.messages;
-            if !matches!(which, Which::Reason(reason) if reason.as_str() != group.reason) {
-                messages += group.messages;
-                held += group.held;
-            }
-        }
-        Ok((messages, held, total >= u64::from(Self::GROUPED_MAX)))
-    }
-
     async fn perform(&self, action: &Action) -> Result<Done> {
         Ok(match action {
             Action::Resolve(resolution, selection) => {

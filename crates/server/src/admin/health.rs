@@ -6,7 +6,8 @@ use sendoff_core::store::{Grade, Stall, StallCause};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::status::{COUNT_MAX, Counts, Target};
+use super::status::{Counts, Target};
+use crate::operations::COUNT_MAX;
 use crate::operations::display::{counted, duration_text};
 
 /// The age of a due message at which `doctor` also warns.

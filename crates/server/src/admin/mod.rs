@@ -7,6 +7,7 @@ pub(crate) mod barriers;
 mod builder;
 mod cache;
 mod failure;
+pub(crate) mod groups;
 pub(crate) mod health;
 pub(crate) mod messages;
 pub(crate) mod paging;

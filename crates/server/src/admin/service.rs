@@ -7,12 +7,13 @@ use std::time::Duration;
 use sendoff_core::Wake;
 use sendoff_core::backend::Store;
 use sendoff_core::store::doctor::Limits;
-use sendoff_core::store::{Finding, PauseStanding, QuarantineGroup, Stall};
+use sendoff_core::store::{Finding, PauseStanding, Stall};
 use sendoff_core::time::{Clock, Timestamp};
 
 use super::builder::{Admin, Source};
 use super::cache::Cache;
 use super::failure::{Failure, Result};
+use super::groups::Groups;
 use super::status::{Counts, Sample};
 use crate::body::Bodies;
 use crate::monitor::Monitor;
@@ -27,19 +28,16 @@ pub(crate) struct Service {
     pub(super) monitor: Option<Monitor>,
     pub(super) wake: Wake,
     pub(super) bodies: Bodies,
-    /// Reads cost money, so they are rare and happen only on request.
+    /// Reads cost money, so they are rare.
     pub(crate) is_billed: bool,
     pub(super) counts: Cache<Counts>,
     pub(super) history: Mutex<VecDeque<Sample>>,
-    pub(super) groups: Cache<Vec<QuarantineGroup>>,
+    pub(super) groups: Cache<Groups>,
     pauses: Cache<Vec<PauseStanding>>,
     findings: Cache<(Timestamp, Vec<Finding>)>,
 }
 
 impl Service {
-    /// Where the count of the quarantine by reason stops.
-    pub(crate) const GROUPED_MAX: u32 = 250_000;
-
     pub(crate) fn start(
         config: Admin,
         monitor: Option<Monitor>,
@@ -50,7 +48,7 @@ impl Service {
         let is_billed =
             matches!(&config.source, Source::Store(store) if !store.outbox().allows_quick_polls());
         let min_s = if is_billed { 10 } else { 1 };
-        let service = Arc::new(Self {
+        Ok(Arc::new(Self {
             config,
             monitor,
             wake,
@@ -61,11 +59,7 @@ impl Service {
             groups: Cache::new(min_s..=30),
             pauses: Cache::new(min_s..=60),
             findings: Cache::new(5..=300),
-        });
-        if let (false, Ok(runtime)) = (is_billed, tokio::runtime::Handle::try_current()) {
-            runtime.spawn(Self::keep_sampling(Arc::downgrade(&service)));
-        }
-        Ok(service)
+        }))
     }
 
     pub(crate) fn store(&self) -> Result<&Store> {
@@ -99,13 +93,9 @@ impl Service {
         }
     }
 
-    pub(crate) async fn groups(&self) -> Result<Vec<QuarantineGroup>> {
-        self.groups.get(self.read(self.config.outbox.quarantine_groups(Self::GROUPED_MAX))).await
-    }
-
     pub(crate) async fn pauses(&self) -> Result<Vec<PauseStanding>> {
         let Ok(store) = self.store() else { return Ok(Vec::new()) };
-        self.pauses.get(self.read(pauses::list(store))).await
+        self.pauses.get(self.read(pauses::list_capped(store))).await
     }
 
     /// When the checks ran, and their findings, worst first.

@@ -1,9 +1,10 @@
 //! The state of the outbox now, and its recent history.
 
-use std::sync::{PoisonError, Weak};
+use std::ops::Range;
+use std::sync::PoisonError;
 use std::time::Duration;
 
-use sendoff_core::store::LiveRelay;
+use sendoff_core::store::{Backlog, LiveRelay};
 use sendoff_core::time::Clock;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -13,13 +14,13 @@ use super::failure::Result;
 use super::health::{self, Health};
 use super::service::Service;
 use crate::monitor::Monitor;
+use crate::operations::COUNT_MAX;
 
-/// Where the counts of due, held and quarantined messages stop.
-pub(crate) const COUNT_MAX: u32 = 100_000;
-const SAMPLE_EVERY: Duration = Duration::from_secs(5);
+/// How much older a sample may be for the rate to be derived from it.
+const RATE_SPAN_MS: Range<i64> = 1_000..90_000;
 const HISTORY_MS: i64 = 10 * 60_000;
 
-/// The counts at one moment. Those of messages in the outbox stop at 100,000.
+/// The counts at one moment. Those of messages in the outbox stop at `count_max`.
 #[derive(Debug, Clone, Copy, Default, Serialize, ToSchema)]
 pub(crate) struct Sample {
     /// Unix time in milliseconds.
@@ -60,6 +61,8 @@ pub(crate) struct OutboxStatus {
     pub(crate) health: Health,
     #[schema(inline)]
     pub(crate) counts: Sample,
+    /// A count of due, held or quarantined messages that reaches this is a lower bound.
+    count_max: u32,
     #[schema(inline)]
     pub(crate) targets: Vec<Target>,
     /// The number of active pauses.
@@ -83,6 +86,7 @@ impl Service {
             store: self.config.address().to_owned(),
             health: health::assess(self.stall(), &counts, &targets, pauses.len()),
             counts: counts.sample,
+            count_max: COUNT_MAX,
             targets,
             pauses: pauses.len(),
         })
@@ -92,26 +96,20 @@ impl Service {
         self.counts.get(self.read(self.count())).await
     }
 
-    /// The samples of the last ten minutes, oldest first.
+    /// The samples of the last ten minutes, oldest first. They are taken only on request.
     pub(crate) fn history(&self) -> Vec<Sample> {
         self.history.lock().unwrap_or_else(PoisonError::into_inner).iter().copied().collect()
     }
 
-    /// Gives the charts a past when the first viewer arrives. Ends when the router is dropped.
-    pub(super) async fn keep_sampling(service: Weak<Self>) {
-        while let Some(service) = service.upgrade() {
-            // A viewer sees a failure, and the charts show a gap.
-            let _ = service.counts().await;
-            drop(service);
-            tokio::time::sleep(SAMPLE_EVERY).await;
+    pub(super) async fn backlog(&self, count_max: u32) -> sendoff_core::Result<Backlog> {
+        match &self.config.source {
+            Source::Store(store) => store.outbox().backlog(count_max).await,
+            Source::Table(table) => table.backlog(count_max).await,
         }
     }
 
     async fn count(&self) -> sendoff_core::Result<Counts> {
-        let backlog = match &self.config.source {
-            Source::Store(store) => store.outbox().backlog(COUNT_MAX).await?,
-            Source::Table(table) => table.backlog(COUNT_MAX).await?,
-        };
+        let backlog = self.backlog(COUNT_MAX).await?;
         let activity = self.config.outbox.activity().await?;
         let slots = match &self.monitor {
             Some(monitor) => monitor.slots().await,
@@ -139,7 +137,8 @@ impl Service {
         if history.back().is_some_and(|last| last.at_ms / 1_000 == sample.at_ms / 1_000) {
             history.pop_back();
         }
-        let earlier = history.iter().rfind(|old| sample.at_ms - old.at_ms >= 1_000);
+        let earlier =
+            history.iter().rfind(|old| RATE_SPAN_MS.contains(&(sample.at_ms - old.at_ms)));
         sample.published_per_s = earlier.and_then(|old| {
             let published = sample.published?.checked_sub(old.published?)?;
             Some((published as f64 * 10_000.0 / (sample.at_ms - old.at_ms) as f64).round() / 10.0)

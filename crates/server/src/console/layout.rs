@@ -7,8 +7,8 @@ use maud::{DOCTYPE, Markup, html};
 use super::assets;
 use super::visit::Visit;
 use super::widgets::{banner, capped, post_button, prose};
-use crate::admin::status::COUNT_MAX;
 use crate::admin::{Failure, Result};
+use crate::operations::COUNT_MAX;
 use crate::operations::display::counted;
 
 /// Path, label, and the icon as an SVG path.

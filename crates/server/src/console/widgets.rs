@@ -27,7 +27,11 @@ pub(super) fn prose(text: &str) -> Markup {
 }
 
 pub(super) fn capped(count: u64, max: u32) -> String {
-    format!("{}{}", grouped(count), if count >= u64::from(max) { "+" } else { "" })
+    at_least(count, count >= u64::from(max))
+}
+
+pub(super) fn at_least(count: u64, is_capped: bool) -> String {
+    format!("{}{}", grouped(count), if is_capped { "+" } else { "" })
 }
 
 pub(super) fn time(at: Timestamp) -> Markup {

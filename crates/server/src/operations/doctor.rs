@@ -5,6 +5,7 @@ use sendoff_core::store::doctor::Limits;
 use sendoff_core::store::{Finding, Stall, StallCause};
 
 use super::display::counted;
+use super::pauses::{is_capped, list_capped};
 
 /// Examines a reachable store. This waits for table locks, so check for a stall first.
 pub async fn examine(store: &Store, limits: &Limits) -> Vec<Finding> {
@@ -30,10 +31,11 @@ pub fn stalled(stall: &Stall) -> Finding {
 
 /// What operators have paused. A store that cannot say so has been examined before.
 async fn pauses(store: &Store) -> Option<Finding> {
-    let pauses = super::pauses::list(store).await.unwrap_or_default();
+    let pauses = list_capped(store).await.unwrap_or_default();
     let first = pauses.first()?;
     let found = format!(
-        "{} paused: {} {} since {}{}",
+        "{}{} paused: {} {} since {}{}",
+        if pauses.iter().any(is_capped) { "at least " } else { "" },
         counted(pauses.iter().map(|pause| pause.parked + pause.held).sum(), "message"),
         first.kind,
         first.name,

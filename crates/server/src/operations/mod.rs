@@ -9,3 +9,6 @@ pub mod messages;
 pub mod pauses;
 pub mod quarantine;
 pub mod resend;
+
+/// Where routine counts stop, so that they cost the same however large the outbox grows.
+pub(crate) const COUNT_MAX: u32 = 5_000;

@@ -7,12 +7,14 @@ use utoipa_axum::routes;
 
 use super::{Call, Routes, TenantParameter, schema};
 use crate::admin::barriers::BarrierQuery;
+use crate::admin::groups::Groups;
 use crate::admin::messages::{MessageQuery, Messages};
 use crate::admin::paging::Paging;
 use crate::admin::status::OutboxStatus;
 use crate::admin::{Result, query};
 use crate::barriers::IdParameter;
 use crate::json::StatusWithState;
+use crate::operations::pauses::is_capped;
 
 pub(super) fn routes() -> Routes {
     let routes = Routes::default();
@@ -71,14 +73,13 @@ async fn quarantine(call: Call) -> Result<Json<Messages>> {
     call.service.messages(&call.user, query(&call.uri)?, true).await.map(Json)
 }
 
-/// Count the first 250,000 quarantined messages by reason
+/// Count the oldest 2,000 quarantined messages by reason
 #[utoipa::path(
     get, path = "/v1/quarantine/groups", operation_id = "countQuarantine", tag = "admin",
     responses((status = 200, description = "Success", body = schema::QuarantineGroups)),
 )]
-async fn groups(call: Call) -> Result<Json<Value>> {
-    let groups = call.service.groups().await?;
-    Ok(Json(json!({ "groups": groups })))
+async fn groups(call: Call) -> Result<Json<Groups>> {
+    call.service.groups().await.map(Json)
 }
 
 /// List the active pauses
@@ -89,7 +90,12 @@ async fn groups(call: Call) -> Result<Json<Value>> {
 )]
 async fn pauses(call: Call) -> Result<Json<Value>> {
     let (pauses, next_after) = query::<Paging>(&call.uri)?.of(call.service.pauses().await?)?;
-    Ok(Json(json!({ "pauses": pauses, "next_after": next_after })))
+    let pauses = pauses.iter().map(|pause| {
+        let mut value = json!(pause);
+        value["capped"] = is_capped(pause).into();
+        value
+    });
+    Ok(Json(json!({ "pauses": pauses.collect::<Vec<_>>(), "next_after": next_after })))
 }
 
 /// List barriers in id order

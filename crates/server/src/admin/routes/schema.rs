@@ -27,6 +27,10 @@ pub(super) struct Relay {
 #[derive(ToSchema)]
 pub(super) struct QuarantineGroups {
     groups: Vec<QuarantineGroup>,
+    /// Whether only the oldest messages were counted. Newer ones may have other reasons.
+    capped: bool,
+    /// Whether each `held` is a lower bound.
+    held_capped: bool,
 }
 
 #[derive(ToSchema)]
@@ -58,6 +62,8 @@ pub(super) struct Pause {
     paused_at: String,
     parked: u64,
     held: u64,
+    /// Whether `parked` and `held` are lower bounds.
+    capped: bool,
 }
 
 #[derive(ToSchema)]

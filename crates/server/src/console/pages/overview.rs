@@ -9,12 +9,13 @@ use serde_json::json;
 use crate::admin::Result;
 use crate::admin::health::Health;
 use crate::admin::paging::Paging;
-use crate::admin::status::{COUNT_MAX, Sample, Target};
+use crate::admin::status::{Sample, Target};
 use crate::console::visit::Visit;
 use crate::console::widgets::{
     action, badge, banner, capped, empty, facts, name, or_dash, pager, post_button, prose, table,
     time, tone,
 };
+use crate::operations::COUNT_MAX;
 use crate::operations::display::{duration_text, grouped};
 
 pub(super) async fn content(visit: &Visit) -> Result<Markup> {

@@ -5,8 +5,8 @@ use maud::{Markup, html};
 use crate::admin::Result;
 use crate::admin::paging::Paging;
 use crate::console::visit::Visit;
-use crate::console::widgets::{action, badge, empty, name, pager, table, time};
-use crate::operations::display::grouped;
+use crate::console::widgets::{action, at_least, badge, empty, name, pager, table, time};
+use crate::operations::pauses::is_capped;
 
 pub(super) async fn content(visit: &Visit) -> Result<Markup> {
     let (pauses, next) = visit.filters::<Paging>()?.of(visit.service.pauses().await?)?;
@@ -14,8 +14,8 @@ pub(super) async fn content(visit: &Visit) -> Result<Markup> {
         [
             html! { (name(&pause.name)) small { (pause.reason) } },
             badge("warn", pause.kind),
-            html! { (grouped(pause.parked)) },
-            html! { (grouped(pause.held)) },
+            html! { (at_least(pause.parked, is_capped(pause))) },
+            html! { (at_least(pause.held, is_capped(pause))) },
             time(pause.paused_at),
             action(visit, "resume", "Resume", &[("kind", pause.kind), ("name", &pause.name)]),
         ]

@@ -4,15 +4,21 @@ use maud::{Markup, html};
 use sendoff_core::store::{ListedMessage, QuarantineGroup, QuarantineReason};
 
 use super::messages::{actions, link, more, search};
-use crate::admin::messages::MessageQuery;
-use crate::admin::{Result, Service};
-use crate::console::visit::Visit;
-use crate::console::widgets::{action, badge, capped, empty, facts, name, or_dash, table};
-use crate::operations::display::grouped;
+use crate::admin::Result;
+use crate::admin::groups::Groups;
+use crate::admin::messages::{MessageQuery, SCAN_MAX};
+use crate::console::visit::{Visit, with};
+use crate::console::widgets::{
+    action, at_least, badge, capped, empty, facts, name, or_dash, table,
+};
 
 pub(super) async fn content(visit: &Visit) -> Result<Markup> {
     let mut query: MessageQuery = visit.filters()?;
-    let groups = visit.service.groups().await?;
+    let counts = match query.scan {
+        Some(_) => visit.service.recount_groups().await?,
+        None => visit.service.groups().await?,
+    };
+    let groups = &counts.groups;
     let chosen = groups.iter().find(|group| Some(&group.reason) == query.reason.as_ref());
     query.after = query.after.or(chosen.map(|group| group.first_seq - 1));
     let mut page = visit.service.messages(&visit.user, query.clone(), true).await?;
@@ -20,9 +26,7 @@ pub(super) async fn content(visit: &Visit) -> Result<Markup> {
         let hint = "Messages that cannot be published wait here until you requeue or discard them.";
         return Ok(html! { section.card { (empty("Nothing is in quarantine", hint)) } });
     }
-    let is_capped =
-        groups.iter().map(|group| group.messages).sum::<u64>() >= u64::from(Service::GROUPED_MAX);
-    if !is_capped && chosen.is_some_and(|group| group.messages == page.messages.len() as u64) {
+    if !counts.capped && chosen.is_some_and(|group| group.messages == page.messages.len() as u64) {
         page.next_after = None;
     }
     let rows = page.messages.iter().map(|message| {
@@ -37,7 +41,18 @@ pub(super) async fn content(visit: &Visit) -> Result<Markup> {
     });
     let none = empty("No messages found", "Id, key and topic must match exactly.");
     Ok(html! {
-        div.groups #groups data-live { @for one in &groups { (group(visit, one, is_capped)) } }
+        div.groups #groups data-live { @for one in groups { (group(visit, one, &counts)) } }
+        @if counts.capped || counts.held_capped {
+            div.pager {
+                span.muted {
+                    "Counts marked + are lower bounds."
+                    @if counts.capped { " Newer messages may have other reasons." }
+                }
+                @if query.scan.is_none() {
+                    a.button href=(with(&visit.here_without(&[]), "scan", SCAN_MAX.to_string())) { "Count further" }
+                }
+            }
+        }
         (search(visit))
         section.card #messages data-live {
             (table(["Message", "Reason", "Topic", "Key", "Held behind", "Actions"], rows, none))
@@ -46,7 +61,7 @@ pub(super) async fn content(visit: &Visit) -> Result<Markup> {
     })
 }
 
-fn group(visit: &Visit, group: &QuarantineGroup, is_capped: bool) -> Markup {
+fn group(visit: &Visit, group: &QuarantineGroup, counts: &Groups) -> Markup {
     let reason = group.reason.as_str();
     let title = match reason {
         "permanent" => "Rejected by the target",
@@ -62,15 +77,18 @@ fn group(visit: &Visit, group: &QuarantineGroup, is_capped: bool) -> Markup {
         (None, Err(_)) => Some([("all", "true")]),
         (None, Ok(_)) => None,
     };
+    // A group that only a longer count found is not on the page without it.
+    let url =
+        with(&visit.here_without(&["id", "key", "topic", "reason", "after"]), "reason", reason);
     html! {
         section.card.selected[visit.parameter("reason") == reason] {
             header {
-                h2 { a href=(visit.url("/quarantine", &[("reason", reason)])) { (title) } }
+                h2 { a href=(url) { (title) } }
                 (badge("bad", reason))
             }
             (facts([
-                ("Messages", Some(html! { (grouped(group.messages)) @if is_capped { "+" } })),
-                ("Held behind", Some(html! { (capped(group.held, Service::GROUPED_MAX)) })),
+                ("Messages", Some(html! { (at_least(group.messages, counts.capped)) })),
+                ("Held behind", Some(html! { (at_least(group.held, counts.held_capped)) })),
             ]))
             @if let Some(selection) = selection {
                 div.actions {

@@ -1,0 +1,58 @@
+//! The quarantine, counted by reason.
+
+use sendoff_core::store::{QuarantineGroup, Which};
+use serde::Serialize;
+
+use super::failure::Result;
+use super::service::Service;
+use crate::operations::COUNT_MAX;
+
+/// Lower than [`COUNT_MAX`], because a reason has to be read from the row.
+const GROUPED_MAX: u32 = 2_000;
+/// Where counting stops when an operator asks for it, as before a change.
+const RECOUNT_MAX: u32 = 250_000;
+
+#[derive(Debug, Clone, Serialize)]
+pub(crate) struct Groups {
+    pub(crate) groups: Vec<QuarantineGroup>,
+    /// Whether only the oldest messages were counted.
+    pub(crate) capped: bool,
+    /// Whether more messages may be held behind the groups.
+    pub(crate) held_capped: bool,
+}
+
+impl Service {
+    pub(crate) async fn groups(&self) -> Result<Groups> {
+        self.groups.get(self.count_groups(GROUPED_MAX)).await
+    }
+
+    /// Counts anew, and much further than [`Self::groups`].
+    pub(crate) async fn recount_groups(&self) -> Result<Groups> {
+        self.count_groups(RECOUNT_MAX).await
+    }
+
+    /// Counts a selection anew: its messages, those held behind them, and whether counting stopped early.
+    pub(crate) async fn recount(&self, which: &Which) -> Result<(u64, u64, bool)> {
+        let Groups { groups, capped, .. } = self.recount_groups().await?;
+        let (mut messages, mut held) = (0, 0);
+        for group in groups {
+            if !matches!(which, Which::Reason(reason) if reason.as_str() != group.reason) {
+                messages += group.messages;
+                held += group.held;
+            }
+        }
+        Ok((messages, held, capped))
+    }
+
+    async fn count_groups(&self, count_max: u32) -> Result<Groups> {
+        let groups = self.read(self.config.outbox.quarantine_groups(count_max)).await?;
+        let capped = groups.iter().map(|group| group.messages).sum::<u64>() >= u64::from(count_max);
+        // Messages held behind retrying ones use up the bound too, but are in no group.
+        let mut held = self.counts().await?.sample.held;
+        if held >= u64::from(COUNT_MAX) && count_max > COUNT_MAX {
+            held = self.read(self.backlog(count_max)).await?.held;
+        }
+        let held_capped = held >= u64::from(count_max) || (capped && held > 0);
+        Ok(Groups { groups, capped, held_capped })
+    }
+}
