@@ -1,20 +1,16 @@
 //! A console on loopback, and clients that load its pages as a browser tab does.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use sendoff_core::backend::Store;
 use sendoff_server::{Admin, Api};
-use sendoff_stores::postgres::PostgresOptions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 use crate::failure::{Doing, Failure, Result};
-use crate::ground::Ground;
-use crate::product;
 
 const TOKEN: &str = "a-token-for-the-benchmark";
 /// As in the console's script.
@@ -28,9 +24,9 @@ pub(super) struct Console {
 }
 
 impl Console {
-    pub(super) async fn start(ground: &Ground) -> Result<Self> {
-        let store = Store::full(Arc::new(product::store(ground, PostgresOptions::default())?));
-        let api = Api::new().admin(Admin::new(&store).operator_token("bench", TOKEN));
+    /// Starts with empty caches, and logs in.
+    pub(super) async fn start(store: &Store) -> Result<Self> {
+        let api = Api::new().admin(Admin::new(store).operator_token("bench", TOKEN));
         let router: axum::Router = api.router().doing("building the console")?;
         let listener = TcpListener::bind("127.0.0.1:0").await.doing("listening")?;
         let address = listener.local_addr().doing("listening")?;

@@ -1,23 +1,25 @@
 //! `console`: page times over a small and a large backlog, and the cost of ten open tabs.
 //!
-//! Counts are cached, so the first load of a page is reported beside the median. The relay's rate
-//! is compared in alternating windows. That is noisy, so the console's CPU time is also measured
-//! on its own, including the database's and the clients'.
+//! An uncached load is the first of a new console whose store is already connected. The console's
+//! CPU time, including the database's and the clients', is measured on its own, without a relay.
 
 mod browser;
+mod tabs;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use sendoff_core::backend::Store;
+use sendoff_stores::postgres::PostgresOptions;
 use serde_json::{Map, json};
 
 use self::browser::Console;
-use crate::failure::{Doing, Failure, Result};
+use crate::failure::{Doing, Result};
 use crate::figures::{median, ratio, tenth, to_f64};
 use crate::ground::Ground;
 use crate::machine;
 use crate::measure::{Answer, Effort, tell};
-use crate::product::{self, RunningRelay, Setup};
+use crate::product;
 use crate::table::{Table, thousands};
 
 const PAGES: [(&str, &str); 10] = [
@@ -40,32 +42,41 @@ pub(crate) async fn measure(ground: &Ground, effort: &Effort) -> Result<Answer> 
     ground.sample_disk()?;
     product::migrate(ground).await?;
     let (pending, quarantined) = effort.pick((300_000, 10_000), (5_000_000, 100_000));
+    let store = Store::full(Arc::new(product::store(ground, PostgresOptions::default())?));
     fill(ground, 1_000, 1_000).await?;
-    let small = page_times(&Console::start(ground).await?, effort).await?;
+    let small = page_times(&store, effort).await?;
     fill(ground, pending, quarantined).await?;
-    let console = Console::start(ground).await?;
-    let large = page_times(&console, effort).await?;
+    let large = page_times(&store, effort).await?;
 
-    let mut table =
-        Table::new(&["page", "small ms", "large ms", "ratio", "first small ms", "first large ms"]);
+    let mut table = Table::new(&[
+        "page",
+        "uncached small ms",
+        "large ms",
+        "ratio",
+        "cached small ms",
+        "large ms",
+        "ratio",
+    ]);
     let mut json = Map::new();
-    for (((name, _), (first_small, small)), (first_large, large)) in
-        PAGES.into_iter().zip(small).zip(large)
-    {
-        let values = [
-            ratio(small, 1.0),
-            ratio(large, 1.0),
-            ratio(large, small),
-            tenth(first_small),
-            tenth(first_large),
-        ];
+    for (((name, _), small), large) in PAGES.into_iter().zip(small).zip(large) {
+        let compare = |small, large| [ratio(small, 1.0), ratio(large, 1.0), ratio(large, small)];
+        let values = [compare(small[0], large[0]), compare(small[1], large[1])].concat();
         table.row(
-            std::iter::once(name.to_owned()).chain(values.map(|value| value.to_string())).collect(),
+            std::iter::once(name.to_owned()).chain(values.iter().map(f64::to_string)).collect(),
         );
-        let keys = ["small_ms", "large_ms", "ratio", "first_small_ms", "first_large_ms"];
+        let keys = [
+            "uncached_small_ms",
+            "uncached_large_ms",
+            "uncached_ratio",
+            "small_ms",
+            "large_ms",
+            "ratio",
+        ];
         json.insert(name.to_owned(), keys.into_iter().zip(values).collect());
     }
+    let console = Console::start(&store).await?;
     let deep_ms = tenth(console.load("/messages?key=nobody&scan=1000000").await?);
+    let confirm_ms = tenth(console.load("/confirm/discard?reason=permanent").await?);
 
     tell("ten tabs, without a relay");
     let tabs = TABS.map(|page| PAGES[page].1);
@@ -76,7 +87,8 @@ pub(crate) async fn measure(ground: &Ground, effort: &Effort) -> Result<Answer> 
         ratio(run.cpu.total_us() / 1e4, run.took.as_secs_f64() * to_f64(machine::cores() as u64));
     let mut text = format!(
         "Console pages with 1,000 pending and 1,000 quarantined messages (small), and with {} and {} \
-         (large)\n\n{table}\n\"Search further\" takes {deep_ms} ms.\n\
+         (large)\n\n{table}\n\"Search further\" takes {deep_ms} ms, and the exact count for a \
+         confirmation {confirm_ms} ms.\n\
          Ten tabs use {cpu_percent} % of this machine's CPU.\n",
         thousands(to_f64(pending)),
         thousands(to_f64(quarantined)),
@@ -85,6 +97,7 @@ pub(crate) async fn measure(ground: &Ground, effort: &Effort) -> Result<Answer> 
         ("pending", json!(pending)),
         ("quarantined", json!(quarantined)),
         ("search_further_ms", json!(deep_ms)),
+        ("confirm_ms", json!(confirm_ms)),
         ("tabs_cpu_percent", json!(cpu_percent)),
     ];
     json.extend(totals.map(|(key, value)| (key.to_owned(), value)));
@@ -92,15 +105,9 @@ pub(crate) async fn measure(ground: &Ground, effort: &Effort) -> Result<Answer> 
     // A quick run's backlog is gone within a few windows.
     if !effort.quick {
         tell("a relay, with and without the tabs");
-        let [closed, open] = relay_rates(ground, &console, &tabs, pending).await?;
-        let cost = tenth(100.0 * (1.0 - open / closed));
-        text += &format!(
-            "A relay publishes {}/s without them and {}/s with them: a cost of {cost} %.\n",
-            thousands(closed),
-            thousands(open)
-        );
-        let relay = json!({ "closed_per_s": closed, "open_per_s": open, "cost_percent": cost });
-        json.insert("relay".to_owned(), relay);
+        let cost = tabs::cost(ground, &console, &tabs, pending).await?;
+        text += &cost.to_string();
+        json.insert("relay".to_owned(), json!(cost));
     }
     ground.admin().batch_execute(EMPTY).await.doing("emptying the outbox")?;
     Ok(Answer { text, json })
@@ -132,49 +139,17 @@ async fn fill(ground: &Ground, pending: u64, quarantined: u64) -> Result<()> {
     Ok(())
 }
 
-/// Each page's first and median time.
-async fn page_times(console: &Console, effort: &Effort) -> Result<Vec<(f64, f64)>> {
-    let mut times = PAGES.map(|_| Vec::new());
+/// Each page's median time, uncached and cached.
+async fn page_times(store: &Store, effort: &Effort) -> Result<Vec<[f64; 2]>> {
+    let mut times = PAGES.map(|_| [Vec::new(), Vec::new()]);
     for _ in 0..effort.pick(15, 51) {
         for (times, (_, path)) in times.iter_mut().zip(PAGES) {
-            times.push(console.load(path).await?);
+            let console = Console::start(store).await?;
+            for times in times {
+                times.push(console.load(path).await?);
+            }
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    Ok(times.into_iter().map(|times| (times[0], median(times))).collect())
-}
-
-/// Messages per second to NATS with the tabs closed and open.
-async fn relay_rates(
-    ground: &Ground,
-    console: &Console,
-    tabs: &[&str],
-    pending: u64,
-) -> Result<[f64; 2]> {
-    let stream = ground.bounded_stream(1 << 30).await?;
-    let mut setup = Setup::default();
-    let alerts = &mut setup.settings.alerts;
-    (alerts.age, alerts.backlog, alerts.held, alerts.quarantined) = (None, None, None, None);
-    let relay = RunningRelay::start(ground, Arc::new(product::publisher(&stream.address)?), setup)?;
-    tokio::time::sleep(browser::REFRESH).await;
-    let mut totals = [(0, Duration::ZERO); 2];
-    for _ in 0..8 {
-        let mut with_round = totals;
-        // This order cancels a steady drift.
-        for side in [0, 1, 1, 0] {
-            let (before, started) = (relay.tally().settled, Instant::now());
-            console.watch(if side == 1 { tabs } else { &[] }, 1).await?;
-            with_round[side].0 += relay.tally().settled - before;
-            with_round[side].1 += started.elapsed();
-        }
-        if relay.tally().settled >= pending {
-            break;
-        }
-        totals = with_round;
-    }
-    relay.stop().await?;
-    if totals[0].0 == 0 {
-        return Err(Failure::new("the backlog did not last for one round"));
-    }
-    Ok(totals.map(|(count, took)| (to_f64(count) / took.as_secs_f64()).round()))
+    Ok(times.into_iter().map(|times| times.map(median)).collect())
 }
