@@ -15,15 +15,15 @@ use crate::message::{Limits, RESERVED_PREFIX, TopicPattern};
 use crate::store::RelayId;
 use crate::time::Timestamp;
 
-/// The longest reason of a pause, in characters. What is longer is cut.
+/// Maximum characters in a pause's reason. Longer ones are truncated.
 pub const PAUSE_REASON_CHARS_MAX: usize = 500;
 
 /// What is paused.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum PauseScope {
-    /// Messages that a route gives to this target.
+    /// Messages routed to this target.
     Target(String),
-    /// Messages whose topic is one of the pattern's.
+    /// Messages whose topic matches the pattern.
     Topic(TopicPattern),
     /// Messages of this key, whatever their topic.
     Key(String),
@@ -54,7 +54,7 @@ impl PauseScope {
         Ok(Self::Key(key))
     }
 
-    /// The kind as stores keep it: `target`, `topic` or `key`.
+    /// The stored kind: `target`, `topic` or `key`.
     #[must_use]
     pub fn kind(&self) -> &'static str {
         match self {
@@ -64,7 +64,7 @@ impl PauseScope {
         }
     }
 
-    /// What of that kind: the name, the pattern or the key.
+    /// The target name, topic pattern or key.
     #[must_use]
     pub fn name(&self) -> &str {
         match self {
@@ -73,7 +73,7 @@ impl PauseScope {
         }
     }
 
-    /// Reads what a store kept; `None` where this program does not know it.
+    /// Parses a stored scope. Returns `None` if this version does not know it.
     #[must_use]
     pub fn parse(kind: &str, name: &str) -> Option<Self> {
         match kind {
@@ -111,7 +111,7 @@ pub struct Pause {
 pub struct PauseStanding {
     /// `target`, `topic` or `key`.
     pub kind: &'static str,
-    /// What of that kind.
+    /// The target name, topic pattern or key.
     pub name: String,
     /// Why; empty where no reason was given.
     pub reason: String,
@@ -136,25 +136,25 @@ impl PauseStanding {
 /// The admin API behind `sendoff pause`, `resume` and `pauses`.
 #[async_trait]
 pub trait PauseAdmin: fmt::Debug + Send + Sync + 'static {
-    /// Pauses. Every relay of the store parks what has not left yet, from its next
-    /// [`super::OutboxStore::tend`] on. Answers whether it was not paused before. Where it was, the
-    /// time stays, and the reason too unless there is a new one.
+    /// Adds a pause. Every relay parks the matching unpublished messages from its next
+    /// [`super::OutboxStore::tend`]. Returns `true` if the pause is new. An existing one keeps its
+    /// start time, and its reason unless a new one is given.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn pause(&self, scope: &PauseScope, reason: &str) -> Result<bool>;
 
-    /// Resumes one, or all. Relays bring the parked messages back, in order. Answers how many
-    /// pauses ended.
+    /// Ends one pause or all of them, and returns how many ended. Relays resume the parked messages
+    /// in order.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn resume(&self, scope: Option<&PauseScope>) -> Result<u64>;
 
-    /// The pauses, oldest first, with what waits for each. Counts every row that is parked.
+    /// Lists the pauses, oldest first, with their waiting messages. This counts every parked row.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn pauses(&self) -> Result<Vec<PauseStanding>>;
 
     /// Like [`Self::pauses`], but each count may stop at `count_max`. If `parked` does, `held` is a
@@ -168,17 +168,17 @@ pub trait PauseAdmin: fmt::Debug + Send + Sync + 'static {
     }
 }
 
-/// What a row is parked for, as a mark in the store.
+/// Why a row is parked, stored as a mark.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ParkedFor {
     /// The end of a pause.
     Pause(PauseScope),
-    /// A target that takes nothing now, or takes it so slowly that its share of the window is full.
+    /// A target that is unavailable, or so slow that its share of the window is full.
     Target(String),
 }
 
 impl ParkedFor {
-    /// The mark as stores keep it: `pause:topic:orders.>`, `target:mail`.
+    /// The stored mark: `pause:topic:orders.>`, `target:mail`.
     #[must_use]
     pub fn mark(&self) -> String {
         match self {
