@@ -4,6 +4,8 @@ const FOCUSABLE = "a, button, input, select";
 const TIMEOUT_MS = 20_000;
 /** A slow page waits this many times its load time before it is fetched again. */
 const BACKOFF = 20;
+/** A refresh that takes longer than this no longer counts as live. */
+const SLOW_MS = 2_000;
 
 /**
  * Replaces an element's contents, keeping the user's focus and selection.
@@ -63,6 +65,9 @@ async function stayLive(toggle, offline) {
     await new Promise((resolve) => setTimeout(resolve, Math.max(every, Math.min(took * BACKOFF, 15_000))));
     if (isPaused || document.hidden) continue;
     const started = performance.now();
+    const slow = setTimeout(() => Object.assign(toggle, { textContent: "Loading", className: "warn" }), SLOW_MS);
+    // After a failure, look for the recovery without delay.
+    took = 0;
     try {
       const response = await fetch(location.href, { signal: AbortSignal.timeout(TIMEOUT_MS) });
       // The session has ended.
@@ -72,10 +77,11 @@ async function stayLive(toggle, offline) {
       every = interval(fresh);
       merge(fresh);
       offline.hidden = true;
+      if (response.ok) took = performance.now() - started;
     } catch {
       offline.hidden = false;
     }
-    took = performance.now() - started;
+    clearTimeout(slow);
   }
 }
 
@@ -105,7 +111,5 @@ addEventListener("hashchange", followLoginLink);
 addEventListener("beforeunload", () => document.body.setAttribute("aria-busy", "true"));
 addEventListener("pageshow", () => document.body.removeAttribute("aria-busy"));
 followLoginLink();
-const current = document.querySelector("aside [aria-current]");
-if (current instanceof HTMLElement) current.parentElement?.scrollTo(current.offsetLeft - 120, 0);
 const [toggle, offline] = [document.getElementById("live"), document.getElementById("offline")];
 if (toggle && offline) void stayLive(toggle, offline);

@@ -3,6 +3,7 @@
 import json
 import re
 import sqlite3
+import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
@@ -158,6 +159,7 @@ def markup(page: Page) -> None:
             assert all(marked(field) in text for field in fields.split()), (path, text)
             assert page.locator("[data-injected]").count() == 0, path
             assert page.evaluate("document.documentElement.scrollWidth <= innerWidth"), f"{path} is too wide"
+        expect(page.get_by_role("link", name="Doctor")).to_be_in_viewport()
         click(page, "Log out")
         page.wait_for_url("**/login")
         log_in(page, f"{base}/quarantine", READER)
@@ -218,6 +220,21 @@ def large(page: Page) -> None:
         shows(page, "#groups", "too_large")
 
 
+def locked(page: Page) -> None:
+    url = Path("store.url").read_text()
+    Path("sendoff.toml").write_text(f"store = {json.dumps(url)}\n{ADMIN}")
+    sendoff("migrate")
+    with server("relay", "--listen", "127.0.0.1:0", "--to", "file:out.jsonl") as base:
+        log_in(page, base, READER)
+        with subprocess.Popen(["psql", "-XqAt", url], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as psql:
+            assert psql.stdin and psql.stdout
+            print("BEGIN; LOCK sendoff.outbox; SELECT pg_backend_pid();", file=psql.stdin, flush=True)
+            pid = psql.stdout.readline().strip()
+            page.goto(f"{base}/messages")
+            assert f"pg_terminate_backend({pid})" in page.inner_text("main")
+        shows(page, "main", "No messages found")
+
+
 if __name__ == "__main__":
     with browser() as opened:
-        {"demo": demo, "markup": markup, "servers": servers, "large": large}[sys.argv[2]](opened)
+        {one.__name__: one for one in [demo, markup, servers, large, locked]}[sys.argv[2]](opened)

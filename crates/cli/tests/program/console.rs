@@ -5,7 +5,10 @@ use std::process::Command;
 use crate::program::folder::Folder;
 
 fn run(scenario: &str) {
-    let folder = Folder::new();
+    run_in(&Folder::new(), scenario);
+}
+
+fn run_in(folder: &Folder, scenario: &str) {
     let output = Command::new(sendoff_conformance::servers::python("browser").unwrap())
         .args(["-B", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/browser/scenarios.py")])
         .args([env!("CARGO_BIN_EXE_sendoff"), scenario])
@@ -33,4 +36,12 @@ fn a_relay_of_an_external_table_and_a_server_have_a_console() {
 #[test]
 fn capped_counts_are_marked_and_a_confirmation_counts_in_full() {
     run("large");
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn the_first_page_after_a_table_lock_names_its_holder() {
+    let folder = Folder::new();
+    folder.write("store.url", sendoff_conformance::servers::fresh_database().unwrap());
+    run_in(&folder, "locked");
 }

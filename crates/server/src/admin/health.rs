@@ -59,7 +59,13 @@ pub(super) fn assess(
         let detail = format!("The oldest due message has waited {}.", duration_text(lag));
         (Grade::Warning, "lagging", "Delivery is behind".to_owned(), detail)
     } else if sample.quarantined > 0 {
-        let detail = format!("{} held to preserve key order.", messages(sample.held));
+        let notes = [
+            (sample.held > 0)
+                .then(|| format!("{} held to preserve key order.", messages(sample.held))),
+            (pauses > 0).then(|| format!("{}.", counted(pauses as u64, "active pause"))),
+            is_flowing.then(|| "Other messages are flowing.".to_owned()),
+        ];
+        let detail = notes.into_iter().flatten().collect::<Vec<_>>().join(" ");
         (
             Grade::Warning,
             "quarantined",

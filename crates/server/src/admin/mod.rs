@@ -11,6 +11,7 @@ pub(crate) mod groups;
 pub(crate) mod health;
 pub(crate) mod messages;
 pub(crate) mod paging;
+mod reads;
 mod routes;
 mod service;
 pub(crate) mod status;

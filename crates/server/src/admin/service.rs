@@ -1,8 +1,8 @@
 //! The state that admin requests share, and its cached reads.
 
 use std::collections::VecDeque;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use sendoff_core::Wake;
 use sendoff_core::backend::Store;
@@ -18,10 +18,6 @@ use super::status::{Counts, Sample};
 use crate::body::Bodies;
 use crate::monitor::Monitor;
 use crate::operations::{doctor, pauses};
-use crate::problem::Code;
-
-/// Shorter than every default request timeout, so that the console can explain it.
-const READ_TIMEOUT: Duration = Duration::from_secs(12);
 
 pub(crate) struct Service {
     pub(crate) config: Admin,
@@ -35,6 +31,8 @@ pub(crate) struct Service {
     pub(super) groups: Cache<Groups>,
     pauses: Cache<Vec<PauseStanding>>,
     findings: Cache<(Timestamp, Vec<Finding>)>,
+    pub(super) lock_check: Cache<()>,
+    pub(super) was_locked: AtomicBool,
 }
 
 impl Service {
@@ -59,6 +57,8 @@ impl Service {
             groups: Cache::new(min_s..=30),
             pauses: Cache::new(min_s..=60),
             findings: Cache::new(5..=300),
+            lock_check: Cache::new(1..=10),
+            was_locked: AtomicBool::new(false),
         }))
     }
 
@@ -71,26 +71,6 @@ impl Service {
 
     pub(super) fn stall(&self) -> Option<Stall> {
         self.monitor.as_ref()?.stall()
-    }
-
-    /// Runs a read with a time limit, unless a known lock would block it and its connection.
-    pub(super) fn read<T>(
-        &self,
-        read: impl Future<Output = sendoff_core::Result<T>>,
-    ) -> impl Future<Output = Result<T>> {
-        let read = Box::pin(read);
-        async {
-            if let Some(stall) = self.stall().filter(|stall| stall.blocks_reads) {
-                return Err(Failure::new(Code::Unavailable, stall.to_string()));
-            }
-            let late = |_| {
-                Failure::new(
-                    Code::Timeout,
-                    format!("no response from the store within {READ_TIMEOUT:?}"),
-                )
-            };
-            Ok(tokio::time::timeout(READ_TIMEOUT, read).await.map_err(late)??)
-        }
     }
 
     pub(crate) async fn pauses(&self) -> Result<Vec<PauseStanding>> {
