@@ -18,6 +18,8 @@
 //! ```
 
 mod address;
+mod batch;
+mod client;
 mod consume;
 mod diagnosis;
 mod doctor;

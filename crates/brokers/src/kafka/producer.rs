@@ -14,7 +14,7 @@ use rdkafka::producer::{
 };
 use sendoff_core::publisher::PublishClass;
 use sendoff_core::{PublishError, Result};
-use tokio::sync::{OnceCell, SetOnce, oneshot};
+use tokio::sync::{OnceCell, SetOnce, mpsc};
 use tokio::time::{Instant, timeout_at};
 
 use super::diagnosis::{Diagnosis, code, setup_failed};
@@ -45,22 +45,25 @@ pub(super) enum Mode {
     Gapless,
 }
 
-type Client = BaseProducer<Diagnosis>;
-type Report = Result<(), Code>;
+type Native = BaseProducer<Diagnosis>;
+pub(super) type Report = Result<(), Code>;
+/// Where a record's report goes, with the index that its sender gave it.
+type Reports = mpsc::UnboundedSender<(usize, Report)>;
 /// A topic's metadata and its expiry, fetched once for all who wait.
 type Lookup = OnceCell<(Result<Partitions, Code>, Instant)>;
 
 impl ProducerContext for Diagnosis {
-    type DeliveryOpaque = Box<oneshot::Sender<Report>>;
+    type DeliveryOpaque = Box<(usize, Reports)>;
 
-    fn delivery(&self, result: &DeliveryResult<'_>, sender: Self::DeliveryOpaque) {
-        let _ = sender.send(result.as_ref().map(drop).map_err(|(error, _)| code(error)));
+    fn delivery(&self, result: &DeliveryResult<'_>, opaque: Self::DeliveryOpaque) {
+        let (index, reports) = *opaque;
+        let _ = reports.send((index, result.as_ref().map(drop).map_err(|(error, _)| code(error))));
     }
 }
 
 pub(super) struct Producer {
     /// `None` once retired. Locked while a record is queued, so that none follows the purge.
-    client: Mutex<Option<Arc<Client>>>,
+    client: Mutex<Option<Arc<Native>>>,
     pub(super) diagnosis: Arc<Diagnosis>,
     /// Why unconfirmed records must fail, instead of moving to the next producer.
     failure: OnceLock<PublishError>,
@@ -87,7 +90,7 @@ impl Producer {
             config.set("enable.gapless.guarantee", "true").set("message.timeout.ms", "0");
         }
         let client = config.create_with_context(Diagnosis::default()).map_err(setup_failed)?;
-        let client: Arc<Client> = Arc::new(client);
+        let client: Arc<Native> = Arc::new(client);
         let producer = Arc::new(Self {
             client: Mutex::new(Some(Arc::clone(&client))),
             diagnosis: Arc::clone(client.context()),
@@ -104,7 +107,7 @@ impl Producer {
         Ok(producer)
     }
 
-    fn run(&self, client: Arc<Client>, topic: &str) {
+    fn run(&self, client: Arc<Native>, topic: &str) {
         while self.is_open() {
             client.poll(POLL);
             if client.client().fatal_error().is_some() {
@@ -240,14 +243,30 @@ impl Producer {
     pub(super) fn mark_sequenced(&self, partition: (String, i32)) {
         lock(&self.sequenced).insert(partition, Instant::now());
     }
+}
 
-    /// Queues a record.
-    pub(super) fn send(
-        &self,
+/// Records in a producer's queue. Dropping it before their reports retires the producer: the caller
+/// may have lost its lease, so they must not be sent later.
+pub(super) struct Queued<'a> {
+    producer: &'a Producer,
+    sender: Reports,
+    reports: mpsc::UnboundedReceiver<(usize, Report)>,
+    unreported: usize,
+}
+
+impl<'a> Queued<'a> {
+    pub(super) fn new(producer: &'a Producer) -> Self {
+        let (sender, reports) = mpsc::unbounded_channel();
+        Self { producer, sender, reports, unreported: 0 }
+    }
+
+    /// Queues a record. `index` identifies its report.
+    pub(super) fn push(
+        &mut self,
+        index: usize,
         record: &Record<'_>,
         partition: Option<i32>,
-    ) -> Result<Sent<'_>, Code> {
-        let (sender, report) = oneshot::channel();
+    ) -> Result<(), Code> {
         let record = BaseRecord {
             topic: record.topic,
             partition,
@@ -255,31 +274,32 @@ impl Producer {
             key: record.key.as_deref(),
             timestamp: record.timestamp_ms(),
             headers: Some(record.headers()),
-            delivery_opaque: Box::new(sender),
+            delivery_opaque: Box::new((index, self.sender.clone())),
         };
-        let client = lock(&self.client);
+        let client = lock(&self.producer.client);
         client.as_ref().ok_or(Code::PurgeQueue)?.send(record).map_err(|(error, _)| code(&error))?;
-        Ok(Sent { producer: self, report })
+        self.unreported += 1;
+        Ok(())
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.unreported
+    }
+
+    /// The next report, in any order. `None` at the deadline.
+    pub(super) async fn next(&mut self, deadline: Instant) -> Option<(usize, Report)> {
+        let report = match self.reports.try_recv() {
+            Ok(report) => report,
+            Err(_) => timeout_at(deadline, self.reports.recv()).await.ok()??,
+        };
+        self.unreported -= 1;
+        Some(report)
     }
 }
 
-/// A queued record. Dropping it before its report retires the producer: the caller may have lost its
-/// lease, so the record must not be sent later.
-pub(super) struct Sent<'a> {
-    producer: &'a Producer,
-    report: oneshot::Receiver<Report>,
-}
-
-impl Sent<'_> {
-    pub(super) async fn report(mut self, deadline: Instant) -> Report {
-        let report = timeout_at(deadline, &mut self.report).await;
-        report.map_err(|_| Code::MessageTimedOut)?.unwrap_or(Err(Code::PurgeInflight))
-    }
-}
-
-impl Drop for Sent<'_> {
+impl Drop for Queued<'_> {
     fn drop(&mut self) {
-        if self.report.try_recv() == Err(oneshot::error::TryRecvError::Empty) {
+        if self.reports.len() < self.unreported {
             self.producer.retire();
         }
     }

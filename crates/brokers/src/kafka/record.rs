@@ -10,6 +10,7 @@ use rdkafka::message::{Header, Headers, OwnedHeaders};
 use sendoff_core::consumer::DeliveryContent;
 use sendoff_core::message::cloudevents;
 use sendoff_core::{Message, PublishError, Result};
+use serde::Deserialize;
 
 use super::topic::{Partitions, check_name};
 use crate::babelqueue::Envelope;
@@ -37,8 +38,12 @@ pub(super) struct Record<'a> {
     pub(super) value: Option<&'a [u8]>,
     partition: Option<i32>,
     timestamp_ms: Option<i64>,
-    exact_headers: Option<Vec<(String, Option<String>)>>,
+    exact_headers: Option<Vec<(Text<'a>, Option<Text<'a>>)>>,
 }
+
+/// A JSON string, borrowed unless it has escapes.
+#[derive(Deserialize)]
+struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
 impl<'a> Record<'a> {
     pub(super) fn new(message: &'a Message, topic: &'a str) -> Result<Self, PublishError> {
@@ -77,7 +82,10 @@ impl<'a> Record<'a> {
     pub(super) fn headers(&self) -> OwnedHeaders {
         let mut headers = OwnedHeaders::new_with_capacity(5 + self.message.headers().len());
         if let Some(exact) = &self.exact_headers {
-            let each = exact.iter().map(|(key, value)| Header { key, value: value.as_ref() });
+            let each = exact.iter().map(|(Text(key), value)| Header {
+                key,
+                value: value.as_ref().map(|Text(value)| &**value),
+            });
             return each.fold(headers, OwnedHeaders::insert);
         }
         let is_event = cloudevents::is_event(self.message.headers());
@@ -93,11 +101,11 @@ impl<'a> Record<'a> {
     }
 }
 
-fn control<T>(
-    message: &Message,
+fn control<'a, T>(
+    message: &'a Message,
     name: &str,
     expected: &str,
-    parse: impl FnOnce(&str) -> Option<T>,
+    parse: impl FnOnce(&'a str) -> Option<T>,
 ) -> Result<Option<T>, PublishError> {
     let invalid = || PublishError::permanent(format!("header {name} must be {expected}"));
     message.headers().get(name).map(|text| parse(text).ok_or_else(invalid)).transpose()

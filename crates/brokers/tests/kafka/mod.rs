@@ -2,6 +2,7 @@
 #![cfg(feature = "kafka")]
 #![expect(clippy::unwrap_used, reason = "an error that a test does not expect is its failure")]
 
+mod batches;
 mod clients;
 mod cluster;
 mod consume;
