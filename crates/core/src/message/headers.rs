@@ -31,20 +31,17 @@ impl Headers {
     /// Sets a header; an earlier value of the same name is replaced.
     pub fn set(&mut self, name: impl Into<String>, value: impl Into<String>) {
         let (name, value) = (name.into(), value.into());
-        match self.find(&name) {
+        match self.0.binary_search_by(|(other, _)| other.cmp(&name)) {
             Ok(index) => self.0[index].1 = value,
             Err(index) => self.0.insert(index, (name, value)),
         }
     }
 
-    fn find(&self, name: &str) -> std::result::Result<usize, usize> {
-        self.0.binary_search_by(|(other, _)| other.as_str().cmp(name))
-    }
-
     /// The value of a header, by its exact name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.find(name).ok().map(|index| self.0[index].1.as_str())
+        // Unlike a binary search, this reads only the names that have the same length.
+        self.iter().find(|(other, _)| *other == name).map(|(_, value)| value)
     }
 
     /// Names and values, in the order of the names.
@@ -133,7 +130,7 @@ impl Headers {
                     ),
                 ));
             }
-            if value.contains(['\0', '\r', '\n']) {
+            if value.bytes().any(|byte| matches!(byte, b'\0' | b'\r' | b'\n')) {
                 return Err(Error::invalid(
                     DOING,
                     format!("the value of {name:?} has a NUL, a carriage return or a line feed"),

@@ -21,7 +21,7 @@ pub(super) const LANE: Lane = Lane(u16::MAX);
 pub(super) const FIRST_SEQ: i64 = 1 << 62;
 
 /// Reading pauses at either limit.
-const ROWS_MAX: usize = 16_384;
+const ROWS_MAX: usize = 8_192;
 const BYTES_MAX: usize = 16 << 20;
 /// With this many keys in the outbox, every key is assumed to be there.
 pub(super) const KEYS_MAX: usize = 10_000;
@@ -56,6 +56,7 @@ pub(super) struct Change {
 struct Entry {
     change: Change,
     key: Option<Arc<str>>,
+    size_bytes: usize,
     read_at: Instant,
     /// The relay may be publishing it.
     offered: bool,
@@ -139,10 +140,12 @@ impl Queue {
             let spills = self.spills_all
                 || change.position.lsn < self.overflow_lsn
                 || payload.due_at().is_some();
-            self.bytes += payload.size_bytes();
+            let size_bytes = payload.size_bytes();
+            self.bytes += size_bytes;
             self.pushed += 1;
             let key = payload.key().map(Arc::from);
-            let entry = Entry { change, key, read_at, offered: false, spills, recalls: 0 };
+            let entry =
+                Entry { change, key, size_bytes, read_at, offered: false, spills, recalls: 0 };
             diverted |= spills || is_stored(self.stored_keys.as_ref(), &entry);
             self.entries.insert(FIRST_SEQ + self.pushed, entry);
         }
@@ -176,8 +179,7 @@ impl Queue {
             {
                 continue;
             }
-            let payload = &entry.change.record.payload;
-            bytes += payload.size_bytes();
+            bytes += entry.size_bytes;
             more = rows.len() >= rows_max || (bytes > bytes_max && !rows.is_empty());
             if !more {
                 entry.offered = true;
@@ -193,7 +195,7 @@ impl Queue {
                         so_far: entry.change.age + (now - entry.read_at),
                         from: AgeFrom::Commit,
                     },
-                    content: payload.content(),
+                    content: entry.change.record.payload.content(),
                 });
             }
         }
@@ -213,7 +215,7 @@ impl Queue {
 
     fn remove(&mut self, seq: i64) -> bool {
         let Some(entry) = self.entries.remove(&seq) else { return false };
-        self.bytes -= entry.change.record.payload.size_bytes();
+        self.bytes -= entry.size_bytes;
         true
     }
 
@@ -294,7 +296,7 @@ impl Queue {
                 ..entry.change.position
             });
             seqs.push(*seq);
-            bytes += record.payload.size_bytes();
+            bytes += entry.size_bytes;
             if seqs.len() >= spill::ROWS_MAX || bytes >= spill::BYTES_MAX {
                 break;
             }
