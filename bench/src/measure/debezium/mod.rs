@@ -31,7 +31,7 @@ pub(crate) async fn measure(ground: &Ground, effort: &Effort) -> Result<Answer> 
         let begun = Instant::now();
         rounds.push(rates(&mut rig, messages, KEYS).await?);
         // The hot key and the latencies are still to come.
-        if !effort.has_time_for(begun.elapsed() * 2 + Duration::from_secs(70)) {
+        if !effort.has_time_for(begun.elapsed() * 2 + Duration::from_secs(90)) {
             break;
         }
     }
@@ -39,10 +39,14 @@ pub(crate) async fn measure(ground: &Ground, effort: &Effort) -> Result<Answer> 
     let one_key = rates(&mut rig, messages, 1).await?;
     tell("latency");
     let mut latencies = Vec::new();
-    for side in Side::BOTH {
-        rig.catch_up(side, Tuning::Latency).await?;
-        latencies.push(latency::measure(&mut rig, side, effort.pick(3, 15)).await?);
-        rig.stop(side).await?;
+    // The first pass is discarded: the JVMs compile the code for small requests during it.
+    for seconds in [effort.pick(2, 8), effort.pick(3, 15)] {
+        latencies.clear();
+        for side in Side::BOTH {
+            rig.catch_up(side, Tuning::Latency).await?;
+            latencies.push(latency::measure(&mut rig, side, seconds).await?);
+            rig.stop(side).await?;
+        }
     }
 
     let per_s = [0, 1].map(|side| median(rounds.iter().map(|round| round[side]).collect()).round());
