@@ -55,7 +55,7 @@ impl ClaimStore for MemoryStore {
         if let Some(owner) = state.lanes_owner(now) {
             return Err(Error::new(ErrorKind::Locked, DOING)
                 .subject(ADDRESS)
-                .detail(format!("the relay {owner} leases lanes of this store"))
+                .detail(format!("the relay {owner} holds lane leases"))
                 .advice("stop that relay, or run this one with lanes too"));
         }
         state.fence_lapsed_lanes();

@@ -1,4 +1,4 @@
-//! The operator's side of a store: look and mend.
+//! The admin API of a store: inspection and repair.
 
 use std::collections::BTreeMap;
 
@@ -13,71 +13,67 @@ use crate::message::{Headers, Message};
 use crate::store::QuarantineReason;
 use crate::time::Timestamp;
 
-/// Look and mend: what `sendoff migrate`, `status`, `show`, `send` and `quarantine` do.
+/// The admin API behind `sendoff migrate`, `status`, `show`, `send` and `quarantine`.
 #[async_trait]
 pub trait OutboxAdmin: std::fmt::Debug + Send + Sync + 'static {
-    /// Brings the schema up to the version of this program. Safe twice and from several processes
-    /// at once; a newer schema is not touched, and refused where this program may not use it; so is
-    /// one that another text of a migration made.
+    /// Upgrades the schema to this program's version. It is safe to repeat and to run concurrently.
+    /// A newer schema is left unchanged, and refused if it is incompatible. So is one whose
+    /// migrations differ from this program's.
     ///
     /// # Errors
-    /// [`crate::ErrorKind::SchemaTooNew`], [`crate::ErrorKind::SchemaChanged`], and those of the
-    /// database.
+    /// [`crate::ErrorKind::SchemaTooNew`], [`crate::ErrorKind::SchemaChanged`], or database errors.
     async fn migrate(&self) -> Result<Schema>;
 
     /// Says whether the schema is what this program needs.
     ///
     /// # Errors
-    /// Those of the database. A missing schema is not an error here.
+    /// Database errors. A missing schema is not an error here.
     async fn schema(&self) -> Result<Schema>;
 
-    /// Sends messages in one transaction of their own: all or none. After the commit a store that
-    /// has news for relays in other processes tells them.
+    /// Sends messages atomically in their own transaction, then notifies relays in other processes
+    /// if the store can.
     ///
     /// # Errors
-    /// [`crate::ErrorKind::Duplicate`] where a pair of source and id was sent before, and those of
-    /// the database.
+    /// [`crate::ErrorKind::Duplicate`] if a source and id were sent before, or database errors.
     async fn send_all(&self, messages: &[Message]) -> Result<()>;
 
     /// Counts.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn stats(&self) -> Result<Stats>;
 
-    /// Where the messages with this id are, of every source or of one.
+    /// The state of the messages with this id, from one source or all.
     ///
     /// # Errors
-    /// Those of the database. An id that was never sent gives an empty list.
+    /// Database errors. An id that was never sent gives an empty list.
     async fn find(&self, id: &str, source: Option<&str>) -> Result<Vec<Standing>>;
 
     /// The quarantine in seq order, above `after_seq`, at most `rows_max` messages. No bodies.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn quarantined(&self, after_seq: i64, rows_max: u32) -> Result<Vec<QuarantinedMessage>>;
 
-    /// The messages that hold the most later ones of their keys, at most `rows_max`, the most first;
-    /// then the first of all that failed, holds, and is to be tried again, where it is none of those:
-    /// under `hold = all` everything waits for it.
+    /// Up to `rows_max` messages that hold back the most others, largest first. Then the first
+    /// retrying blocker, if it is not among them: under `hold = all` everything waits for it.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn holders(&self, rows_max: u32) -> Result<Vec<Holder>>;
 
-    /// Sends quarantined messages back to be published, now; their keys stay in order. Attempts
-    /// start anew.
+    /// Requeues quarantined messages, in key order and with their attempts reset.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn requeue(&self, which: &Which) -> Result<Mended>;
 
-    /// Deletes quarantined messages and lets go what was held behind them: of each key that has no
-    /// other blocker, the lowest held row gets a retry time of now and lets the others go once it is
+    /// Deletes quarantined messages and releases those held behind them. For each key without
+    /// another blocker, the lowest held row is retried now, and the others follow once it is
     /// published.
     ///
     /// # Errors
-    /// Those of the database.
+    /// Database errors.
     async fn discard(&self, which: &Which) -> Result<Mended>;
 
     /// Lists unpublished messages in seq order. The default can list only the quarantine.
@@ -136,12 +132,12 @@ pub enum Which {
     All,
 }
 
-/// What mending did.
+/// The result of a requeue or discard.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Mended {
     /// Quarantined messages that were requeued or discarded.
     pub messages: u64,
-    /// Held rows that were let go, directly or behind the one that was.
+    /// Held rows that were released, directly or behind a released one.
     pub released: u64,
 }
 
@@ -178,14 +174,13 @@ impl Schema {
 pub enum SchemaState {
     /// As needed.
     Current,
-    /// Not there, or older, or damaged: `migrate` mends it.
+    /// Missing, outdated or damaged: run `migrate`.
     Missing,
-    /// Newer than the program knows, and it may use it: what came since only added.
+    /// Newer than this program, but compatible.
     Newer,
-    /// Newer than the program knows, and it may not use it.
+    /// Newer than this program, and incompatible.
     TooNew,
-    /// Migrated with another text of a migration than the program has: neither can tell what the
-    /// other made, so `migrate` changes nothing.
+    /// An applied migration differs from this program's, so `migrate` changes nothing.
     Changed,
 }
 
@@ -199,12 +194,11 @@ pub struct Stats {
     pub due: u64,
     /// Of the pending ones, those that failed and wait for their retry time.
     pub retrying: u64,
-    /// Of the pending ones, those that were set aside since their target takes nothing now, or whose
-    /// pause has ended and which a relay is about to bring back.
+    /// Pending messages that are parked for an unavailable target, or whose pause has just ended.
     pub postponed: u64,
     /// Held behind an earlier message of their key.
     pub held: u64,
-    /// Set aside by a relay since they are paused. What is held behind them counts as held.
+    /// Parked by a pause. Messages behind them count as held.
     pub paused: u64,
     /// In quarantine.
     pub quarantined: u64,
@@ -214,7 +208,7 @@ pub struct Stats {
     pub oldest_due_ms: Option<u64>,
     /// How many lanes there are.
     pub lanes: u64,
-    /// Of these, how many are leased and not lapsed.
+    /// Lanes with an unexpired lease.
     pub lanes_leased: u64,
     /// Relays that are live.
     pub relays: u64,
@@ -241,7 +235,7 @@ pub struct Holder {
     pub retry_at: Option<Timestamp>,
     /// What went wrong last.
     pub error: Option<String>,
-    /// How many messages are marked as held behind it. Others may not have been looked at yet.
+    /// Messages marked as held behind it. Others may not have been fetched yet.
     pub holds: u64,
 }
 
@@ -269,7 +263,7 @@ pub struct QuarantinedMessage {
     pub error: String,
     /// How often it was tried.
     pub attempts: u32,
-    /// When it was set aside, by the database's clock.
+    /// When it was quarantined, by the database's clock.
     pub quarantined_at: Timestamp,
     /// How many messages are held behind it.
     pub holds: u64,

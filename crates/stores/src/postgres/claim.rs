@@ -161,7 +161,7 @@ async fn claim<'a>(store: &'a PostgresStore, request: &ClaimRequest) -> Result<A
 fn lanes_are_leased(address: &str, owner: &str) -> Error {
     Error::new(ErrorKind::Locked, CLAIMING)
         .subject(address)
-        .detail(format!("the relay {owner} leases lanes of it"))
+        .detail(format!("the relay {owner} holds lane leases"))
         .advice("stop that relay, or run this one with lanes too")
 }
 

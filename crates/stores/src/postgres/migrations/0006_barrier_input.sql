@@ -117,7 +117,7 @@ BEGIN
             END IF;
             IF h.digest <> l_digest AND (p_plan -> 'strict')::boolean THEN
                 RETURN json_build_object('refused', 'conflict', 'detail',
-                    'the barrier is there already, with other members');
+                    'the barrier already exists with different members');
             END IF;
             RETURN json_build_object('existing', true, 'differs', h.digest <> l_digest,
                 'complete', h.state IN ('complete', 'deadline'));
@@ -151,8 +151,8 @@ BEGIN
         l_expires_at := least(l_now + interval '7 days', p.expires_at);
         IF l_deadline > l_expires_at - interval '1 hour' THEN
             RETURN json_build_object('refused', 'invalid', 'detail',
-                'the deadline lies behind the last acknowledgement: a barrier goes no later than the '
-                'one of which it is a member');
+                'the deadline is after acknowledgements stop; a barrier expires no later '
+                'than its parent');
         END IF;
         INSERT INTO sendoff.barrier (
             tenant, id, sealed, plain, first_failure, created_at, opened_at, deadline_at, expires_at,
