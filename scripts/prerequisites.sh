@@ -73,6 +73,8 @@ missing_server_packages() {
     local name
     has_postgres || echo postgresql
     has psql || echo postgresql-client
+    has mariadbd || echo mariadb-server-core
+    has mariadb || echo mariadb-client-core
     has redis-server || echo redis-server
     for name in pgbouncer nats-server sqlite3 curl jq openssl; do has "$name" || echo "$name"; done
     /usr/bin/python3 -c 'import psycopg' 2>/dev/null || echo python3-psycopg
@@ -89,11 +91,13 @@ missing_node_packages() { has npm || printf '%s\n' nodejs npm; }
 
 missing_language_packages() {
     php -r 'exit((int) !extension_loaded("pdo_pgsql"));' 2>/dev/null || printf '%s\n' php-cli php-pgsql
+    php -r 'exit((int) !extension_loaded("pdo_mysql"));' 2>/dev/null || echo php-mysql
     has npm || printf '%s\n' nodejs npm
     has go || echo golang-go
     [ -d /usr/share/gocode/src/github.com/lib/pq ] || echo golang-github-lib-pq-dev
     has javac || echo default-jdk-headless
     [ -e /usr/share/java/postgresql.jar ] || echo libpostgresql-jdbc-java
+    [ -e /usr/share/java/mariadb-java-client.jar ] || echo libmariadb-java
 }
 
 # Installs the programs only: no service is started and no database cluster is created.
@@ -170,6 +174,13 @@ need_valkey() {
     [[ $("$folder/bin/valkey-server" --version 2>/dev/null) != *"v=$version "* ]] || return 0
     has micromamba || die "install micromamba, or run ./test tests with SENDOFF_TEST_REDIS_SERVER set"
     install_with "Valkey $version" micromamba create -y -p "$folder" -c conda-forge "valkey-server=$version"
+}
+
+need_mysql() {
+    local folder=$SENDOFF_TEST_TOOLS/mysql-$1
+    [ ! -x "$folder/bin/mysqld" ] || return 0
+    has micromamba || die "install micromamba, or run ./test tests with SENDOFF_TEST_MYSQL_SERVER set"
+    install_with "MySQL $1" micromamba create -y -p "$folder" -c conda-forge "mysql-server=$1"
 }
 
 need_connect() {
