@@ -12,8 +12,8 @@ use std::process::{Command, ExitCode, ExitStatus};
 
 use rustix::process::{Pid, Signal, kill_process};
 use sendoff_conformance::servers::{
-    AWS_URL, KAFKA_FOLDER, Kafka, Moto, NATS_URL, Nats, POSTGRES_URL, Postgres, PostgresConfig,
-    RABBITMQ, RabbitMq,
+    AWS_URL, KAFKA_FOLDER, Kafka, MYSQL_URL, Moto, MySql, NATS_URL, Nats, POSTGRES_URL, Postgres,
+    PostgresConfig, RABBITMQ, RabbitMq,
 };
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot::error::RecvError;
@@ -38,6 +38,7 @@ fn run() -> io::Result<ExitCode> {
     let rabbitmq = std::thread::spawn(|| optional(RABBITMQ, RabbitMq::start));
     let moto = std::thread::spawn(Moto::start);
     let kafka = std::thread::spawn(|| optional(KAFKA_FOLDER, Kafka::start));
+    let mysql = std::thread::spawn(|| optional(MYSQL_URL, MySql::start));
     let postgres = Postgres::start_with(many_databases())?;
     let nats = Nats::start()?;
     let moto = moto.join().map_err(|_| io::Error::other("starting moto panicked"))??;
@@ -49,6 +50,8 @@ fn run() -> io::Result<ExitCode> {
     let rabbitmq =
         rabbitmq.join().map_err(|_| io::Error::other("starting RabbitMQ panicked"))??;
     variables.extend(rabbitmq.iter().map(|node| (RABBITMQ, node.to_variable())));
+    let mysql = mysql.join().map_err(|_| io::Error::other("starting MySQL panicked"))??;
+    variables.extend(mysql.iter().map(|server| (MYSQL_URL, server.url())));
     let mut arguments = std::env::args_os().skip(1);
     let mut command = None;
     let ended = if let Some(program) = arguments.next() {

@@ -89,7 +89,7 @@ fn create_database(name: &str) -> io::Result<String> {
     with_database(&server, name)
 }
 
-fn fresh_name() -> String {
+pub(super) fn fresh_name() -> String {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let count = COUNT.fetch_add(1, Ordering::Relaxed);
     // Two runs against one server may have the same process ids.
@@ -121,7 +121,7 @@ pub(super) fn shared<S>(
 }
 
 /// The URL with another database.
-fn with_database(url: &str, name: &str) -> io::Result<String> {
+pub(super) fn with_database(url: &str, name: &str) -> io::Result<String> {
     let (base, query) = match url.split_once('?') {
         Some((base, query)) => (base, Some(query)),
         None => (url, None),
@@ -129,7 +129,7 @@ fn with_database(url: &str, name: &str) -> io::Result<String> {
     let authority = base.find("://").map(|at| at + 3).ok_or_else(|| {
         io::Error::new(
             io::ErrorKind::InvalidInput,
-            format!("{POSTGRES_URL} has to be a URL: postgres://user@host:port/database"),
+            "a test server must be given as a URL: scheme://user@host:port/database",
         )
     })?;
     let end = base[authority..].find('/').map_or(base.len(), |at| authority + at);
