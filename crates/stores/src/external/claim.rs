@@ -38,12 +38,22 @@ impl Table {
 
     /// A user's own claim statement cannot exclude rows, so only a layout names them.
     pub(crate) fn row_name(&self, batch: &Batch, seq: i64) -> Option<String> {
-        match self.layout.as_ref().and(batch.names.get(&seq))? {
-            Cell::Integer(number) => Some(number.to_string()),
-            Cell::Text(text) => Some(text.clone()),
-            Cell::Null | Cell::Bytes(_) => None,
-        }
+        self.layout.as_ref().and(batch.names.get(&seq))?.1.clone()
     }
+}
+
+/// Names the required columns that the result of `claim_row` lacks.
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
+pub(crate) fn missing_columns(names: &[String], reader: &dyn ReadRow) -> Option<String> {
+    let required = reader.columns().iter().filter(|column| column.required);
+    let faults: Vec<String> = std::iter::once("seq")
+        .chain(required.map(|column| column.name))
+        .filter(|wanted| names.iter().all(|name| name != wanted))
+        .map(|wanted| format!("it has no column {wanted}"))
+        .collect();
+    let (names, list) = (names.join(", "), faults.join("; "));
+    (!faults.is_empty())
+        .then(|| format!("the result of claim_row has the columns [{names}]: {list}"))
 }
 
 /// The result of `claim_row` does not have the columns that the reader needs.
@@ -56,8 +66,8 @@ pub(crate) fn wrong_columns(address: &str, why: String) -> Error {
 /// The rows of one claim.
 pub(crate) struct Batch {
     pub(crate) rows: Vec<ClaimedRow>,
-    /// Each row's key in the table, by seq.
-    names: HashMap<i64, Cell>,
+    /// Each row's key in the table, by seq, and that key as text.
+    names: HashMap<i64, (Cell, Option<String>)>,
 }
 
 /// The statement that records one row's publish result.
@@ -65,7 +75,9 @@ pub(crate) struct Marking<'a> {
     pub(crate) seq: i64,
     pub(crate) statement: &'a NamedSql,
     pub(crate) params: Params,
+    #[cfg_attr(not(feature = "postgres"), allow(dead_code, reason = "only for arrays"))]
     pub(crate) row: &'a Cell,
+    shown: &'a str,
     state: &'static str,
 }
 
@@ -86,16 +98,10 @@ impl Batch {
                 break;
             }
             let name = match row.get("seq") {
-                Some(name @ (Cell::Integer(_) | Cell::Text(_))) => name.clone(),
+                Some(name @ (Cell::Integer(_) | Cell::Text(_) | Cell::Bytes(_))) => name.clone(),
                 // The rows before it can still be published.
                 _ if !claimed.is_empty() => break,
-                _ => {
-                    return Err(Error::invalid(
-                        CLAIMING,
-                        "a row's seq is neither a number nor text",
-                    )
-                    .subject(address));
-                }
+                _ => return Err(Error::invalid(CLAIMING, "a row's seq is NULL").subject(address)),
             };
             let seq = match name {
                 Cell::Integer(seq) => seq,
@@ -116,7 +122,9 @@ impl Batch {
                 _ => None,
             };
             claimed.push(ClaimedRow { seq, key, attempts, age: None, content });
-            names.entry(seq).or_insert(name);
+            // A layout selects the text form of a binary key as `id`.
+            let text = row.text(if matches!(name, Cell::Bytes(_)) { "id" } else { "seq" });
+            names.entry(seq).or_insert((name, text.ok().flatten()));
         }
         Ok(Self { rows: claimed, names })
     }
@@ -130,7 +138,9 @@ impl Batch {
     ) -> (Vec<Marking<'a>>, Option<Refused>) {
         let (mut markings, mut refused) = (Vec::new(), None);
         for mark in marks {
-            let row = self.names.get(&mark.seq).unwrap_or(&Cell::Null);
+            let name = self.names.get(&mark.seq);
+            let row = name.map_or(&Cell::Null, |(row, _)| row);
+            let shown = name.and_then(|(_, text)| text.as_deref()).unwrap_or_default();
             let mut params = vec![("seq", row.clone())];
             let (state, statement) = match &mark.verdict {
                 MarkVerdict::Published => ("published", Some(&statements.published)),
@@ -144,7 +154,7 @@ impl Batch {
                     let reason = format!("{}: {}", reason.as_str(), clean_error(error));
                     if statements.quarantine.is_none() {
                         Refused::add(&mut refused, mark.seq, || {
-                            no_quarantine(address, &shown(row), &reason)
+                            no_quarantine(address, &printable(shown), &reason)
                         });
                     }
                     params.push(("reason", Cell::Text(reason)));
@@ -152,7 +162,7 @@ impl Batch {
                 }
             };
             let Some(statement) = statement else { continue };
-            markings.push(Marking { seq: mark.seq, statement, params, row, state });
+            markings.push(Marking { seq: mark.seq, statement, params, row, shown, state });
         }
         (markings, refused)
     }
@@ -165,19 +175,15 @@ impl Marking<'_> {
 
     /// The error for a statement that did not change exactly one row.
     pub(crate) fn miscounted(&self, changed: u64) -> Error {
-        let (row, state) = (shown(self.row), self.state);
+        let (row, state) = (printable(self.shown), self.state);
         Error::new(ErrorKind::Unexpected, MARKING)
             .detail(format!("marking row {row} {state} changed {changed} rows, want 1"))
             .advice("check the statement, and the table's triggers and policies")
     }
 }
 
-fn shown(name: &Cell) -> String {
-    match name {
-        Cell::Integer(number) => number.to_string(),
-        Cell::Text(text) => text.chars().take(100).flat_map(char::escape_debug).collect(),
-        Cell::Null | Cell::Bytes(_) => String::new(),
-    }
+fn printable(name: &str) -> String {
+    name.chars().take(100).flat_map(char::escape_debug).collect()
 }
 
 /// The table rejected the statement that records a failure.

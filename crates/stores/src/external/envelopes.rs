@@ -114,7 +114,7 @@ impl Dialect {
         let listed = numbers.iter().map(i64::to_string).collect::<Vec<_>>().join(",");
         match self {
             Self::Postgres => format!("{{{listed}}}"),
-            Self::Sqlite => format!("[{listed}]"),
+            Self::Sqlite | Self::MySql => format!("[{listed}]"),
         }
     }
 }

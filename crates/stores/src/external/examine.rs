@@ -32,6 +32,9 @@ pub(crate) async fn examine(
     if driver.table().statements.count.is_some() {
         findings.extend(judge_counts(count(driver).await));
     }
+    findings.extend(driver.examine_server().await.unwrap_or_else(|error| {
+        vec![Finding::failure("reachable", error.to_string(), "check the server")]
+    }));
     findings
 }
 

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use sendoff_core::store::Cell;
 
+use super::layout::literal;
+
 /// Parameter values by name.
 pub(crate) type Params = Vec<(&'static str, Cell)>;
 
@@ -17,6 +19,18 @@ pub(crate) type Params = Vec<(&'static str, Cell)>;
 pub(crate) enum Dialect {
     Postgres,
     Sqlite,
+    /// Parameters are not numbered, and a backslash escapes within strings.
+    MySql,
+}
+
+impl Dialect {
+    /// Quotes a string.
+    pub(crate) fn literal(self, text: &str) -> String {
+        match self {
+            Self::Postgres | Self::Sqlite => literal(text),
+            Self::MySql => literal(&text.replace('\\', r"\\")),
+        }
+    }
 }
 
 /// A statement with numbered parameters, and their names in the order of their numbers.
@@ -45,7 +59,8 @@ impl NamedSql {
         not(any(
             feature = "sqlx-0_9-postgres",
             feature = "diesel-async-0_9",
-            feature = "sea-orm-2"
+            feature = "sea-orm-2",
+            feature = "mysql"
         )),
         allow(
             dead_code,
@@ -65,17 +80,21 @@ impl NamedSql {
         filled
     }
 
-    /// The values in placeholder order. A parameter without a value is NULL.
+    /// The values in placeholder order.
+    #[cfg(any(feature = "postgres", feature = "sqlite"))]
     pub(crate) fn bind<'a>(&'a self, params: &'a Params) -> impl Iterator<Item = &'a Cell> {
-        self.names.iter().map(|name| {
-            params.iter().find(|(given, _)| given == name).map_or(&Cell::Null, |(_, cell)| cell)
-        })
+        self.names.iter().map(|name| value_of(params, name))
     }
 
     /// Whether it takes a parameter of this name.
     pub(crate) fn takes(&self, name: &str) -> bool {
         self.names.iter().any(|taken| taken == name)
     }
+}
+
+/// A parameter without a value is NULL.
+pub(crate) fn value_of<'a>(params: &'a Params, name: &str) -> &'a Cell {
+    params.iter().find(|(given, _)| *given == name).map_or(&Cell::Null, |(_, cell)| cell)
 }
 
 struct Reader<'a> {
@@ -108,11 +127,16 @@ impl Reader<'_> {
     fn read(&mut self) -> Result<Vec<String>, String> {
         let mut names: Vec<String> = Vec::new();
         let (mut at, mut ended) = (0, false);
+        let is_mysql = self.dialect == Dialect::MySql;
         while at < self.sql.len() {
             let (byte, next) = (self.byte(at), self.byte(at + 1));
             let begins = at;
             at = match byte {
-                b'-' if next == b'-' => self.line_end(at),
+                // In MySQL, `1--1` is a subtraction.
+                b'-' if next == b'-' && !(is_mysql && self.byte(at + 2) > b' ') => {
+                    self.line_end(at)
+                }
+                b'#' if is_mysql => self.line_end(at),
                 b'/' if next == b'*' => self.comment_end(at)?,
                 b if b.is_ascii_whitespace() => at + 1,
                 b';' => {
@@ -123,9 +147,8 @@ impl Reader<'_> {
                     at + 1
                 }
                 _ if ended => return Err("it is more than one statement".to_owned()),
-                b'\'' => self.quote_end(at, b'\'', false)?,
-                b'"' => self.quote_end(at, b'"', false)?,
-                b'`' if self.dialect == Dialect::Sqlite => self.quote_end(at, b'`', false)?,
+                b'\'' | b'"' => self.quote_end(at, byte, is_mysql)?,
+                b'`' if self.dialect != Dialect::Postgres => self.quote_end(at, b'`', false)?,
                 b'[' if self.dialect == Dialect::Sqlite => self.bracket_end(at)?,
                 b':' if next == b':' => at + 2,
                 b':' if begins_name(next) => self.parameter(at, &mut names),
@@ -140,7 +163,11 @@ impl Reader<'_> {
     }
 
     fn is_placeholder(&self, byte: u8, next: u8) -> bool {
-        self.dialect == Dialect::Sqlite && (byte == b'?' || in_name(next))
+        match self.dialect {
+            Dialect::Postgres => false,
+            Dialect::Sqlite => byte == b'?' || in_name(next),
+            Dialect::MySql => byte == b'?',
+        }
     }
 
     fn parameter(&mut self, at: usize, names: &mut Vec<String>) -> usize {
@@ -156,7 +183,9 @@ impl Reader<'_> {
         });
         let begins = self.out.len();
         self.out.push(if self.dialect == Dialect::Postgres { '$' } else { '?' });
-        self.out.push_str(&(number + 1).to_string());
+        if self.dialect != Dialect::MySql {
+            self.out.push_str(&(number + 1).to_string());
+        }
         self.places.push((begins..self.out.len(), number));
         self.copied = end;
         end
@@ -325,6 +354,15 @@ mod tests {
         }
         assert_eq!(postgres("SELECT E'\\'' || :a").unwrap().names, ["a"]);
         assert_eq!(postgres("SELECT tile'\\' || :a").unwrap().names, ["a"], "no escapes there");
+    }
+
+    #[test]
+    fn mysql_has_its_own_quotes_and_comments_and_no_numbers() {
+        let read = NamedSql::parse("SELECT :a, :b, 1--:a", Dialect::MySql).unwrap();
+        assert_eq!(&*read.text, "SELECT ?, ?, 1--?");
+        assert_eq!(read.names, ["a", "b"]);
+        same(r#"SELECT '\':a', "\":b", `:c\`, @d := 1 # :e"#, Dialect::MySql);
+        assert!(NamedSql::parse("SELECT ?", Dialect::MySql).is_err());
     }
 
     #[test]

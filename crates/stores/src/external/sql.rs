@@ -3,7 +3,7 @@
 use sendoff_core::Result;
 
 use super::engine::{Statements, Texts};
-use super::layout::{Kind, Layout, Mapping, Sharing, StatusWords, literal, quoted};
+use super::layout::{Kind, Layout, Mapping, Sharing, StatusWords, quoted};
 use super::named_sql::Dialect;
 
 /// What differs in one database's SQL.
@@ -14,6 +14,10 @@ pub(crate) struct Syntax {
     pub(crate) no: &'static str,
     /// Gives an expression a type, by its PostgreSQL name, if the database needs that.
     pub(crate) typed: fn(&str, &str) -> String,
+    /// Converts an expression to `text`, `bigint` or `integer`.
+    pub(crate) cast: fn(&str, &str) -> String,
+    /// What precedes `FROM` when deleting from a table with the alias `t`.
+    pub(crate) delete: &'static str,
     /// Truncates an error text to fit a table's column.
     pub(crate) cut: fn(&str, (&str, &str)) -> String,
     /// Milliseconds since `t.created_at`, given whether that column has a time zone.
@@ -27,8 +31,13 @@ pub(crate) struct Syntax {
 }
 
 /// The parts of a claim on a table `t`.
-#[cfg_attr(not(feature = "postgres"), allow(dead_code, reason = "SQLite has no row locks"))]
+#[allow(dead_code, reason = "each database needs only some of them")]
 pub(crate) struct Claim<'a> {
+    pub(crate) table: &'a str,
+    pub(crate) id: &'a str,
+    /// The order column, or else the id.
+    pub(crate) position: &'a str,
+    pub(crate) pending: &'a str,
     pub(crate) columns: &'a str,
     /// The FROM, WHERE and ORDER BY clauses.
     pub(crate) from: &'a str,
@@ -48,6 +57,12 @@ struct Changes {
 /// Counts the messages that removing a layout's table would lose.
 pub(crate) fn unpublished(table: &str) -> String {
     format!("SELECT count(*) FROM {table} t WHERE t.published_at IS NULL")
+}
+
+/// The standard form of [`Syntax::cast`].
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+pub(crate) fn cast(value: &str, name: &str) -> String {
+    format!("CAST({value} AS {name})")
 }
 
 fn at(column: &str) -> String {
@@ -101,7 +116,8 @@ impl Syntax {
             .into_iter()
             .filter_map(|(column, list)| Some((at(&column?), (self.elements)(list))))
             .map(|(column, list)| {
-                format!(" AND ({column} IS NULL OR CAST({column} AS text) NOT IN ({list}))")
+                let text = (self.cast)(&column, "text");
+                format!(" AND ({column} IS NULL OR {text} NOT IN ({list}))")
             })
             .collect();
         self.claim_from(layout, &self.claimable(layout, &filter))
@@ -109,7 +125,17 @@ impl Syntax {
 
     fn claim_from(&self, layout: &Layout, from: &str) -> String {
         let (columns, weight) = self.selected(layout);
-        (self.claim)(&Claim { columns: &columns, from, weight: &weight, sharing: layout.sharing })
+        let Terms { table, name, order, pending, .. } = &Terms::of(layout, self);
+        (self.claim)(&Claim {
+            table,
+            id: name,
+            position: order.as_ref().unwrap_or(name),
+            pending,
+            columns: &columns,
+            from,
+            weight: &weight,
+            sharing: layout.sharing,
+        })
     }
 
     /// The FROM, WHERE and ORDER BY clauses of a claim, with `filter` appended to its condition.
@@ -128,7 +154,7 @@ impl Syntax {
     /// The expression for a row's topic.
     fn topic(&self, mapping: &Mapping) -> String {
         let text = |value: &str| (self.typed)(value, "text");
-        let prefix = literal(&mapping.topic_prefix);
+        let prefix = self.dialect.literal(&mapping.topic_prefix);
         let column = mapping.topic.as_deref();
         column.map_or(text(&prefix), |column| format!("{prefix} || {}", text(&at(column))))
     }
@@ -140,10 +166,8 @@ impl Syntax {
             Kind::Mapped(_) => String::new(),
             _ => format!(", {} AS oldest_due_ms", (self.age)(layout.kind == Kind::Messaging)),
         };
-        let (name, from) = (&terms.name, terms.pending_rows());
-        format!(
-            "SELECT 1 AS pending, CAST({name} AS text) AS first_pending{age}{columns} {from} LIMIT 1"
-        )
+        let (name, from) = ((self.cast)(&terms.name, "text"), terms.pending_rows());
+        format!("SELECT 1 AS pending, {name} AS first_pending{age}{columns} {from} LIMIT 1")
     }
 
     /// The columns that a claim selects, and their size.
@@ -181,7 +205,11 @@ impl Syntax {
     fn pending(&self, mapping: &Mapping) -> String {
         let mut parts = Vec::new();
         if let Some(status) = &mapping.status {
-            parts.push(format!("{} = {}", at(status), literal(&mapping.words.pending)));
+            parts.push(format!(
+                "{} = {}",
+                at(status),
+                self.dialect.literal(&mapping.words.pending)
+            ));
         }
         for column in [&mapping.published_at, &mapping.quarantined_at].into_iter().flatten() {
             parts.push(format!("{} IS NULL", at(column)));
@@ -197,7 +225,7 @@ impl Syntax {
         match (&mapping.quarantined_at, &mapping.quarantine_reason, &mapping.status) {
             (Some(column), ..) | (None, Some(column), _) => format!("{} IS NOT NULL", at(column)),
             (None, None, Some(status)) => {
-                format!("{} = {}", at(status), literal(&mapping.words.failed))
+                format!("{} = {}", at(status), self.dialect.literal(&mapping.words.failed))
             }
             (None, None, None) => self.no.to_owned(),
         }
@@ -218,10 +246,11 @@ impl Syntax {
         let update = |sets: Vec<String>, more: &str| {
             format!("UPDATE {table} SET {} WHERE {id} = :seq{more}", sets.join(", "))
         };
-        let published: Vec<String> = set(&mapping.status, &literal(&mapping.words.published))
-            .into_iter()
-            .chain(set(&mapping.published_at, self.now))
-            .collect();
+        let published: Vec<String> =
+            set(&mapping.status, &self.dialect.literal(&mapping.words.published))
+                .into_iter()
+                .chain(set(&mapping.published_at, self.now))
+                .collect();
         let published = |seq: &str| match published.is_empty() {
             true => format!("DELETE FROM {table} WHERE {id} = {seq}"),
             false => format!("UPDATE {table} SET {} WHERE {id} = {seq}", published.join(", ")),
@@ -235,7 +264,7 @@ impl Syntax {
                 .chain(set(&mapping.failed_at, self.now))
                 .collect()
         };
-        let aside: Vec<String> = set(&mapping.status, &literal(&mapping.words.failed))
+        let aside: Vec<String> = set(&mapping.status, &self.dialect.literal(&mapping.words.failed))
             .into_iter()
             .chain(set(&mapping.quarantined_at, self.now))
             .chain(cut(&mapping.quarantine_reason, ":reason"))
@@ -289,7 +318,7 @@ struct Terms {
 
 impl AdminSql {
     pub(crate) fn of(layout: &Layout, syntax: &Syntax) -> Self {
-        Terms::of(layout, syntax).sql()
+        Terms::of(layout, syntax).sql(syntax)
     }
 }
 
@@ -326,7 +355,7 @@ fn mapping_of(layout: &Layout) -> Mapping {
 fn mapped(mapping: &Mapping, syntax: &Syntax) -> Terms {
     let of = |column: &Option<String>| column.as_deref().map(at);
     let again = [
-        (&mapping.status, literal(&mapping.words.pending)),
+        (&mapping.status, syntax.dialect.literal(&mapping.words.pending)),
         (&mapping.quarantined_at, "NULL".to_owned()),
         (&mapping.quarantine_reason, "NULL".to_owned()),
         (&mapping.attempts, "0".to_owned()),
@@ -380,48 +409,48 @@ impl Terms {
         }
     }
 
-    fn sql(&self) -> AdminSql {
+    fn sql(&self, syntax: &Syntax) -> AdminSql {
         let Self { table, quarantined, pending, failed, .. } = self;
-        let one = self.one();
+        let one = self.one(syntax);
         AdminSql {
-            find: self.rows(&one),
-            quarantined: self.rows(quarantined),
-            failing: failed.as_ref().map(|failed| self.rows(&format!("{pending} AND {failed}"))),
+            find: self.rows(syntax, &one),
+            quarantined: self.rows(syntax, quarantined),
+            failing: failed
+                .as_ref()
+                .map(|failed| self.rows(syntax, &format!("{pending} AND {failed}"))),
             requeue: format!(
                 "UPDATE {table} AS t SET {} WHERE {quarantined} AND {one}",
                 self.again.join(", ")
             ),
-            discard: format!("DELETE FROM {table} AS t WHERE {quarantined} AND {one}"),
+            discard: format!("{} FROM {table} AS t WHERE {quarantined} AND {one}", syntax.delete),
         }
     }
 
     /// The row of an id, or every one.
-    fn one(&self) -> String {
+    fn one(&self, syntax: &Syntax) -> String {
         let is = |column: &str, parameter: &str| {
-            format!(
-                "(CAST(:{parameter} AS text) IS NULL \
-                   OR CAST({column} AS text) = CAST(:{parameter} AS text))"
-            )
+            let [column, value] = [column, parameter].map(|value| (syntax.cast)(value, "text"));
+            format!("({value} IS NULL OR {column} = {value})")
         };
-        let source = self.source.as_deref().map(|source| is(source, "source"));
-        let parts: Vec<String> = std::iter::once(is(&self.id, "id")).chain(source).collect();
+        let source = self.source.as_deref().map(|source| is(source, ":source"));
+        let parts: Vec<String> = std::iter::once(is(&self.id, ":id")).chain(source).collect();
         parts.join(" AND ")
     }
 
-    fn rows(&self, which: &str) -> String {
+    fn rows(&self, syntax: &Syntax, which: &str) -> String {
         let Self { name, id, pending, quarantined, table, .. } = self;
-        let text = |column: &Option<String>| {
-            format!("CAST({} AS text)", column.as_deref().unwrap_or("NULL"))
-        };
-        let attempts = self.attempts.as_deref().unwrap_or("NULL");
+        let cast = syntax.cast;
+        let text = |column: &Option<String>| cast(column.as_deref().unwrap_or("NULL"), "text");
+        let attempts = cast(self.attempts.as_deref().unwrap_or("NULL"), "bigint");
+        let (seq, id, limit) = (cast(name, "text"), cast(id, "text"), cast(":rows_max", "integer"));
         format!(
-            "SELECT CAST({name} AS text) AS seq, CAST({id} AS text) AS id, {} AS source, \
+            "SELECT {seq} AS seq, {id} AS id, {} AS source, \
                     {} AS topic, \
                     CASE WHEN {quarantined} THEN 'quarantined' WHEN {pending} THEN 'pending' \
                          ELSE 'published' END AS state, \
-                    CAST({attempts} AS bigint) AS attempts, {} AS error, {} AS failed_at, \
+                    {attempts} AS attempts, {} AS error, {} AS failed_at, \
                     {} AS published_at \
-               FROM {table} t WHERE {which} ORDER BY {} LIMIT CAST(:rows_max AS integer)",
+               FROM {table} t WHERE {which} ORDER BY {} LIMIT {limit}",
             text(&self.source),
             text(&self.topic),
             text(&self.error),

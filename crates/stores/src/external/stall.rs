@@ -19,6 +19,17 @@ impl Table {
     }
 }
 
+/// Reads the progress with a single query.
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
+pub(crate) async fn check_progress(driver: &impl super::table::Driver) -> Result<ProgressCheck> {
+    let (table, mut check) = (driver.table(), ProgressCheck::default());
+    if let Some(sql) = table.progress_sql("")? {
+        let rows = driver.query(CHECKING, sql, Vec::new()).await;
+        record_progress(&mut check, rows.map_err(|error| table.explain(error))?.first());
+    }
+    Ok(check)
+}
+
 /// Records the result of [`Table::progress_sql`].
 pub(crate) fn record_progress(check: &mut ProgressCheck, row: Option<&ForeignRow>) {
     let number = |name| u64::try_from(row?.integer(name).ok()??).ok();

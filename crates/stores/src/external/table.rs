@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sendoff_core::store::{ForeignRow, ReadRow};
+use sendoff_core::store::{Finding, ForeignRow, ReadRow};
 use sendoff_core::{Error, ErrorKind, Result};
 
 use super::engine::{Engine, Statements};
@@ -45,6 +45,11 @@ pub(crate) trait Driver {
     async fn execute(&self, doing: &'static str, sql: NamedSql, params: Params) -> Result<u64>;
 
     async fn describe(&self, table: &str) -> Result<Description>;
+
+    /// Checks the server's own settings.
+    async fn examine_server(&self) -> Result<Vec<Finding>> {
+        Ok(Vec::new())
+    }
 }
 
 impl Table {

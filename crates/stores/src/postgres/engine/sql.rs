@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use crate::external::layout::{Sharing, literal, quoted};
 use crate::external::named_sql::Dialect;
-use crate::external::sql::{Claim, Syntax};
+use crate::external::sql::{Claim, Syntax, cast};
 use crate::postgres::schema_name::SchemaName;
 
 /// The oldest rows, so many and so many bytes. What is locked beyond the bytes is not given, and is free
 /// again with the rest.
 fn claim(claim: &Claim<'_>) -> String {
-    let Claim { columns, from, weight, sharing } = claim;
+    let Claim { columns, from, weight, sharing, .. } = claim;
     // A single relay waits for a locked row, since skipping it would change the order.
     let skip = if *sharing == Sharing::Alone { "" } else { " SKIP LOCKED" };
     // The running total follows the subquery's order, so rows stream out without another sort.
@@ -39,6 +39,8 @@ pub(in crate::postgres) static SYNTAX: Syntax = Syntax {
         )
     },
     typed: |value, name| format!("{value}::{name}"),
+    cast,
+    delete: "DELETE",
     age: |has_zone| {
         // A column without a time zone is in the session's.
         let now = if has_zone { "statement_timestamp()" } else { "localtimestamp" };

@@ -18,10 +18,12 @@ use super::SqliteEngine;
 use super::driver::{bound, execute, read};
 use super::lease::LeaseFile;
 use crate::external::admin::count;
-use crate::external::claim::{Batch, CLAIMING, MARKING, unmarkable, wrong_columns};
+use crate::external::claim::{
+    Batch, CLAIMING, MARKING, missing_columns, unmarkable, wrong_columns,
+};
 use crate::external::named_sql::{NamedSql, Params};
-use crate::external::stall::{CHECKING, record_progress};
-use crate::external::table::{Driver, Table};
+use crate::external::stall::check_progress;
+use crate::external::table::Table;
 use crate::sqlite::error::Failure;
 use crate::sqlite::worker::Session;
 use crate::sqlite::write_lock;
@@ -64,11 +66,7 @@ impl ClaimStore for SqliteEngine {
     }
 
     async fn check_progress(&self) -> Result<ProgressCheck> {
-        let mut check = ProgressCheck::default();
-        if let Some(sql) = self.table.progress_sql("")? {
-            let rows = self.query(CHECKING, sql, Vec::new()).await;
-            record_progress(&mut check, rows.map_err(|error| self.table.explain(error))?.first());
-        }
+        let mut check = check_progress(self).await?;
         let path = self.file.path.clone();
         check.hint = tokio::task::spawn_blocking(move || write_lock::stall(&path))
             .await
@@ -142,23 +140,11 @@ pub(super) fn shape(
     reader: &dyn ReadRow,
 ) -> std::result::Result<Arc<[String]>, String> {
     let names: Vec<String> = statement.column_names().into_iter().map(str::to_owned).collect();
-    let required = reader.columns().iter().filter(|column| column.required);
-    let mut faults: Vec<String> = std::iter::once("seq")
-        .chain(required.map(|column| column.name))
-        .filter(|wanted| names.iter().all(|name| name != wanted))
-        .map(|wanted| format!("it has no column {wanted}"))
-        .collect();
+    let mut faults: Vec<String> = missing_columns(&names, reader).into_iter().collect();
     if !statement.readonly() {
         faults.push("the statement writes, and on SQLite a claim only reads".to_owned());
     }
-    if faults.is_empty() {
-        return Ok(names.into());
-    }
-    Err(format!(
-        "the result of claim_row has the columns [{}]: {}",
-        names.join(", "),
-        faults.join("; ")
-    ))
+    if faults.is_empty() { Ok(names.into()) } else { Err(faults.join("; ")) }
 }
 
 #[async_trait]

@@ -1,7 +1,7 @@
 //! This database's SQL for external tables.
 
 use crate::external::named_sql::Dialect;
-use crate::external::sql::{Claim, Syntax};
+use crate::external::sql::{Claim, Syntax, cast};
 
 pub(super) static SYNTAX: Syntax = Syntax {
     dialect: Dialect::Sqlite,
@@ -11,6 +11,8 @@ pub(super) static SYNTAX: Syntax = Syntax {
     // No column has a length here.
     cut: |text, _| format!("substr({text}, 1, 500)"),
     typed: |value, _| value.to_owned(),
+    cast,
+    delete: "DELETE",
     age: |_| "CAST((julianday('now') - julianday(t.created_at)) * 86400000 AS INTEGER)".to_owned(),
     any_seq: None,
     elements: |list| format!("SELECT value FROM json_each({list})"),
