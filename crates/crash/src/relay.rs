@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sendoff::mysql::{MySqlOptions, MySqlStore};
 use sendoff::postgres::{PostgresOptions, PostgresStore};
 use sendoff::relay::{Backoff, Hold, RelaySettings, RowLockRelay, RowLockSettings, Tally};
 use sendoff::sqlite::{SqliteOptions, SqliteStore};
@@ -43,7 +44,7 @@ const BATCH: usize = 4;
 /// What a relay process is told.
 #[derive(Debug, Clone, clap::Args)]
 pub struct RelayArguments {
-    /// `postgres://...` or `sqlite:PATH`.
+    /// `postgres://...`, `mysql://...` or `sqlite:PATH`.
     #[arg(long)]
     pub store: String,
     /// The target's URL.
@@ -152,6 +153,11 @@ fn open_store(url: &str) -> io::Result<Sides> {
     let doing = "opening the store";
     if let Some(path) = url.strip_prefix("sqlite:") {
         let store = SqliteStore::open(path.as_ref(), SqliteOptions::default());
+        let store = Arc::new(store.map_err(|error| failed(doing, error))?);
+        return Ok((store.clone(), store));
+    }
+    if url.starts_with("mysql:") {
+        let store = MySqlStore::open(url, &MySqlOptions::default());
         let store = Arc::new(store.map_err(|error| failed(doing, error))?);
         return Ok((store.clone(), store));
     }

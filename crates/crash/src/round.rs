@@ -32,7 +32,7 @@ impl Fault {
     pub fn is_possible(self, store: StoreKind, target: TargetKind) -> bool {
         match self {
             Self::KillRelay | Self::FreezeRelay => true,
-            Self::CrashStore => store == StoreKind::Postgres,
+            Self::CrashStore => store != StoreKind::Sqlite,
             Self::CrashBroker | Self::SilenceBroker => target != TargetKind::File,
         }
     }

@@ -48,6 +48,18 @@ fn nothing_is_lost_overtaken_or_made_up_between_postgres_and_jetstream() {
 }
 
 #[test]
+fn nothing_is_lost_overtaken_or_made_up_between_mysql_and_jetstream() {
+    let outcome =
+        survives(scaled(10, 90), "--store mysql --lease-ms 600 --relays 1,2,4 --rate 300");
+    assert_eq!(outcome.landed.len(), Fault::value_variants().len(), "{outcome}");
+}
+
+#[test]
+fn nothing_is_lost_or_made_up_by_relays_with_row_locks_on_mysql() {
+    survives(scaled(3, 12), "--mode row-locks --store mysql --lease-ms 2000 --relays 2 --rate 200");
+}
+
+#[test]
 fn nothing_is_lost_overtaken_or_made_up_between_sqlite_and_jetstream() {
     survives(scaled(5, 20), "--store sqlite --lease-ms 600 --relays 1,2");
 }

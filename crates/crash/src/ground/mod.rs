@@ -29,6 +29,8 @@ use store::Store;
 pub enum StoreKind {
     /// A private PostgreSQL.
     Postgres,
+    /// A private MariaDB, or the MySQL in `SENDOFF_TEST_MYSQL_SERVER`.
+    Mysql,
     /// An SQLite file.
     Sqlite,
 }
@@ -83,6 +85,7 @@ impl Ground {
         let (store, broker) = runtime.block_on(async {
             let store = match store {
                 StoreKind::Postgres => Store::postgres().await?,
+                StoreKind::Mysql => Store::mysql().await?,
                 StoreKind::Sqlite => Store::sqlite(folder.path()).await?,
             };
             let broker = Broker::start(target, breakable, dedup_window, folder.path()).await?;

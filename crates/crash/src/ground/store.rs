@@ -5,11 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mysql_async::prelude::{FromRow, Queryable};
 use rusqlite::Connection;
+use sendoff::mysql::{MySqlOptions, MySqlStore};
 use sendoff::postgres::{PostgresOptions, PostgresStore};
 use sendoff::sqlite::{SqliteOptions, SqliteStore};
 use sendoff::store::OutboxAdmin;
-use sendoff_conformance::servers::Postgres;
+use sendoff_conformance::servers::{MySql, Postgres};
 use tokio_postgres::NoTls;
 use tokio_postgres::types::ToSql;
 use uuid::Uuid;
@@ -18,7 +20,7 @@ use super::verdicts;
 use crate::failed;
 use crate::ledger::Committed;
 use crate::order::Order;
-use crate::writers::{Books, KEYS, key_name};
+use crate::writers::{Books, KEYS, key_name, mysql};
 
 /// The business's own tables. `version` is the key's, counted under a lock on its `key_version`.
 const POSTGRES_TABLES: &str = "
@@ -34,8 +36,14 @@ const SQLITE_TABLES: &str = "
         id TEXT NOT NULL UNIQUE, key TEXT, version INTEGER NOT NULL,
         seed INTEGER NOT NULL, length INTEGER NOT NULL);
     CREATE TABLE key_version (key TEXT PRIMARY KEY, n INTEGER NOT NULL DEFAULT 0);";
+const MYSQL_TABLES: &str = "
+    CREATE TABLE orders (
+        pos BIGINT AUTO_INCREMENT PRIMARY KEY,
+        id CHAR(36) NOT NULL, `key` VARCHAR(64), version BIGINT NOT NULL,
+        seed BIGINT NOT NULL, length INT NOT NULL);
+    CREATE TABLE key_version (`key` VARCHAR(64) PRIMARY KEY, n BIGINT NOT NULL DEFAULT 0);";
 const COMMITTED: &str =
-    "SELECT pos, id, key, version, seed, length FROM orders WHERE pos > $1 ORDER BY pos";
+    "SELECT pos, id, o.key, version, seed, length FROM orders o WHERE pos > $1 ORDER BY pos";
 
 /// The database of a run.
 pub(super) struct Store {
@@ -46,6 +54,7 @@ pub(super) struct Store {
 
 enum Kind {
     Postgres { server: Box<Postgres>, url: String },
+    MySql { server: Box<MySql>, url: String },
     Sqlite { path: PathBuf },
 }
 
@@ -65,6 +74,17 @@ impl Store {
             desk: Arc::new(desk),
             seen: 0,
         })
+    }
+
+    pub(super) async fn mysql() -> io::Result<Self> {
+        let server = Box::new(MySql::start()?);
+        let url = server.create_database("shop")?;
+        let desk = MySqlStore::open(&url, &MySqlOptions::default())
+            .map_err(|error| failed("opening the store", error))?;
+        migrate(&desk).await?;
+        server
+            .execute("shop", &format!("{MYSQL_TABLES} {} {}", insert_keys(), verdicts::IN_MYSQL))?;
+        Ok(Self { kind: Kind::MySql { server, url }, desk: Arc::new(desk), seen: 0 })
     }
 
     pub(super) async fn sqlite(folder: &Path) -> io::Result<Self> {
@@ -87,7 +107,7 @@ impl Store {
 
     pub(super) fn url(&self) -> String {
         match &self.kind {
-            Kind::Postgres { url, .. } => url.clone(),
+            Kind::Postgres { url, .. } | Kind::MySql { url, .. } => url.clone(),
             Kind::Sqlite { path } => format!("sqlite:{}", path.display()),
         }
     }
@@ -95,6 +115,7 @@ impl Store {
     pub(super) fn books(&self) -> Books {
         match &self.kind {
             Kind::Postgres { url, .. } => Books::Postgres(url.clone()),
+            Kind::MySql { url, .. } => Books::MySql(url.clone()),
             Kind::Sqlite { path } => Books::Sqlite(path.clone()),
         }
     }
@@ -106,6 +127,9 @@ impl Store {
     pub(super) async fn committed(&mut self) -> io::Result<Vec<Committed>> {
         let rows = match &self.kind {
             Kind::Postgres { url, .. } => committed_in_postgres(url, self.seen)
+                .await
+                .map_err(|error| failed("reading the orders", error))?,
+            Kind::MySql { url, .. } => committed_in_mysql(url, self.seen)
                 .await
                 .map_err(|error| failed("reading the orders", error))?,
             Kind::Sqlite { path } => committed_in_sqlite(path, self.seen)
@@ -131,6 +155,9 @@ impl Store {
                 let rows = rows.map_err(|error| failed(doing, error))?;
                 Ok(rows.iter().map(|row| row.get(0)).collect())
             }
+            Kind::MySql { url, .. } => {
+                query_mysql(url, verdicts::FOREIGN).await.map_err(|error| failed(doing, error))
+            }
             Kind::Sqlite { path } => {
                 let words = || {
                     let connection = Connection::open(path)?;
@@ -146,13 +173,15 @@ impl Store {
     pub(super) fn server(&mut self) -> io::Result<&mut Postgres> {
         match &mut self.kind {
             Kind::Postgres { server, .. } => Ok(server),
-            Kind::Sqlite { .. } => Err(io::Error::other("SQLite has no server")),
+            Kind::MySql { .. } | Kind::Sqlite { .. } => {
+                Err(io::Error::other("the store is not PostgreSQL"))
+            }
         }
     }
 
     pub(super) fn replace(&mut self, new: Postgres) -> io::Result<Postgres> {
         let Kind::Postgres { server, url } = &mut self.kind else {
-            return Err(io::Error::other("SQLite has no server"));
+            return Err(io::Error::other("the store is not PostgreSQL"));
         };
         *url = url.replace(&format!(":{}/", server.port()), &format!(":{}/", new.port()));
         let admin = PostgresStore::new(url, PostgresOptions::default());
@@ -161,6 +190,11 @@ impl Store {
     }
 
     pub(super) fn crash(&mut self, hard: bool, down: Duration) -> io::Result<()> {
+        if let Kind::MySql { server, .. } = &mut self.kind {
+            server.kill()?;
+            std::thread::sleep(down);
+            return server.restart();
+        }
         let server = self.server()?;
         if hard {
             server.kill_hard()?;
@@ -173,8 +207,8 @@ impl Store {
 }
 
 fn insert_keys() -> String {
-    let rows: Vec<String> = (0..KEYS).map(|key| format!("('{}')", key_name(key))).collect();
-    format!("INSERT INTO key_version (key) VALUES {};", rows.join(", "))
+    let rows: Vec<String> = (0..KEYS).map(|key| format!("('{}', 0)", key_name(key))).collect();
+    format!("INSERT INTO key_version VALUES {};", rows.join(", "))
 }
 
 async fn migrate(desk: &dyn OutboxAdmin) -> io::Result<()> {
@@ -215,6 +249,22 @@ async fn committed_in_postgres(url: &str, after: i64) -> Result<Vec<Row>, tokio_
             length: row.get(5),
         })
         .collect())
+}
+
+async fn query_mysql<T: FromRow + Send + 'static>(
+    url: &str,
+    sql: &str,
+) -> mysql_async::Result<Vec<T>> {
+    let mut connection = mysql::connect(url).await?;
+    let rows = connection.query(sql).await?;
+    connection.disconnect().await?;
+    Ok(rows)
+}
+
+async fn committed_in_mysql(url: &str, after: i64) -> mysql_async::Result<Vec<Row>> {
+    let rows = query_mysql(url, &COMMITTED.replace("$1", &after.to_string())).await?;
+    let row = |(pos, id, key, version, seed, length)| Row { pos, id, key, version, seed, length };
+    Ok(rows.into_iter().map(row).collect())
 }
 
 fn committed_in_sqlite(path: &Path, after: i64) -> rusqlite::Result<Vec<Row>> {

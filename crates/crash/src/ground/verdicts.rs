@@ -38,4 +38,19 @@ pub(super) const IN_SQLITE: &str = "
            AND l.owner IS NOT substr(new.last_error, instr(new.last_error, ' by relay ') + 10);
     END;";
 
+pub(super) const IN_MYSQL: &str = "
+    CREATE TABLE foreign_verdict (words BLOB NOT NULL);
+    DELIMITER //
+    CREATE TRIGGER watch_verdict AFTER UPDATE ON sendoff_outbox FOR EACH ROW
+    IF NEW.last_error LIKE '% by relay %'
+       AND (NEW.attempts > OLD.attempts
+            OR NEW.quarantined_at IS NOT NULL AND OLD.quarantined_at IS NULL) THEN
+        INSERT INTO foreign_verdict
+        SELECT CONCAT('row ', NEW.seq, ', whose lane ', IFNULL(l.owner, 'nobody'), ' owns: ',
+                      NEW.last_error)
+          FROM sendoff_lane l
+         WHERE l.lane = NEW.lane
+           AND NOT l.owner <=> SUBSTRING_INDEX(NEW.last_error, ' by relay ', -1);
+    END IF//";
+
 pub(super) const FOREIGN: &str = "SELECT words FROM foreign_verdict";

@@ -6,6 +6,7 @@
 //! a key holds its row in `key_version` locked, which gives the key's sends an order. What does not
 //! belong here: waking relays, which poll.
 
+pub(crate) mod mysql;
 mod plan;
 mod postgres;
 mod sqlite;
@@ -23,6 +24,8 @@ pub use plan::{KEYS, key_name};
 pub enum Books {
     /// A PostgreSQL database, by its URL.
     Postgres(String),
+    /// A MySQL or MariaDB database, by its URL.
+    MySql(String),
     /// An SQLite file.
     Sqlite(PathBuf),
 }
@@ -87,6 +90,7 @@ impl Writers {
                 std::thread::Builder::new().name(format!("writer-{writer}")).spawn(move || {
                     match &task.books {
                         Books::Postgres(url) => postgres::write(&task, url),
+                        Books::MySql(url) => mysql::write(&task, url),
                         Books::Sqlite(path) => sqlite::write(&task, path),
                     }
                 })
