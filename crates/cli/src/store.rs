@@ -217,7 +217,7 @@ mod tests {
             "sqlite::memory:",
             "sqlite:shop.db?mode=ro",
             "postgres:u:secret@h/d",
-            "mysql://u:secret@h/d",
+            "oracle://u:secret@h/d",
             "mysql host=h password=secret",
             "mysql host=h password=secret:1",
         ] {

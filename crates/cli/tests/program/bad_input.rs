@@ -28,7 +28,7 @@ fn a_malformed_store_url_is_refused_with_an_example_and_no_password() {
         "sqlite:",
         "sqlite://shop.db",
         "sqlite::memory:",
-        "mysql://u:secret@h/d",
+        "oracle://u:secret@h/d",
         "postgres:u:secret@h/d",
         "postgres://u:secret@h:notaport/d",
     ] {

@@ -4,7 +4,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::program::folder::{Folder, until};
-use crate::program::stores::on_each;
+use crate::program::stores::{on_each, on_each_with_retention};
 
 fn relay(folder: &Folder) {
     folder.run(&["relay", "--once", "--to", "file:out.jsonl"]).ok();
@@ -17,7 +17,7 @@ fn ids(folder: &Folder) -> Vec<String> {
 
 #[test]
 fn what_is_kept_is_shown_and_sent_again_with_the_id_that_it_had() {
-    on_each(|folder| {
+    on_each_with_retention(|folder| {
         let off = folder.run(&["retention", "--json"]).ok().json();
         assert_eq!((&off["keeps"], &off["keep_for_ms"]), (&Value::from(false), &Value::Null));
         let on = folder.run(&["retention", "--keep", "7d"]).ok();

@@ -31,6 +31,7 @@ mod keep;
 mod layout;
 mod layout_desk;
 mod libpq;
+mod mysql;
 mod pause;
 mod postgres;
 mod quarantine;

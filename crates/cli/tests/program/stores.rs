@@ -1,4 +1,4 @@
-//! A folder with a migrated store in it, on SQLite and on PostgreSQL.
+//! A folder with a migrated store in it, on each SQL database.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -7,9 +7,16 @@ use sendoff_conformance::servers::fresh_database;
 use serde_json::Value;
 
 use crate::program::folder::{Folder, Process, Said};
+use crate::program::mysql::Shop;
 
 /// Runs `test` on each kind of store, in a folder whose configuration names it.
 pub(crate) fn on_each(test: impl Fn(&Folder)) {
+    on_each_with_retention(&test);
+    test(&Shop::migrated().folder);
+}
+
+/// Like [`on_each`], without MySQL.
+pub(crate) fn on_each_with_retention(test: impl Fn(&Folder)) {
     for folder in [Folder::with_store(), postgres()] {
         test(&folder);
     }
