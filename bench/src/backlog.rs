@@ -1,7 +1,7 @@
 //! Fills a table and drains it with `sendoff relay --once`, as a user would.
 
 use std::path::PathBuf;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use tokio::process::Command;
@@ -83,42 +83,64 @@ impl Backlog {
     pub(crate) async fn drain(self, ground: &Ground, arguments: &[&str]) -> Result<Drained> {
         self.fill(ground).await?;
         ground.sample_disk()?;
-        let folder = tempfile::tempdir().doing("creating a folder")?;
-        let (config, log) = (folder.path().join("sendoff.toml"), folder.path().join("log"));
         let layout = match self.source {
             Source::Outbox(_) => "",
             Source::Debezium => "layout.name = 'debezium'",
             Source::OrderedDebezium => "layout.name = 'debezium'\nlayout.order = 'no'",
         };
-        std::fs::write(&config, layout).doing("writing the configuration")?;
-        let begun = Instant::now();
-        let mut relay = Command::new(program()?)
-            .args(["relay", "--once"])
-            .args(arguments)
-            .env("SENDOFF_CONFIG", config)
-            .current_dir(folder.path())
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(std::fs::File::create(&log).doing("creating the log")?)
-            .kill_on_drop(true)
-            .spawn()
-            .doing("starting the relay")?;
-        let mut peak_kib = 0;
-        let status = loop {
-            peak_kib = peak_kib.max(relay.id().and_then(machine::peak_resident_kib).unwrap_or(0));
-            if let Ok(status) = tokio::time::timeout(Duration::from_millis(5), relay.wait()).await {
-                break status.doing("waiting for the relay")?;
-            }
-        };
-        let took = begun.elapsed();
+        let run = relay_once(layout, arguments).await?;
         let count = format!("SELECT count(*) FROM {}", self.table());
         let left: i64 = ground.admin().query_one(&count, &[]).await.doing("counting rows")?.get(0);
         let published = self.messages - left.unsigned_abs();
-        let ran_out = status.code() == Some(GAVE_UP) && published > 0;
+        let ran_out = run.gave_up() && published > 0;
+        let RelayRun { status, log, peak_mib, took } = run;
         if !ran_out && (!status.success() || left > 0) {
-            let log = std::fs::read_to_string(log).unwrap_or_default();
             return Err(Failure::new(format!("the relay left {left} rows ({status}): {log}")));
         }
-        Ok(Drained { peak_mib: tenth(to_f64(peak_kib) / 1024.0), published, took })
+        Ok(Drained { peak_mib, published, took })
     }
+}
+
+/// A relay process that has exited.
+#[derive(Debug)]
+pub(crate) struct RelayRun {
+    pub(crate) status: ExitStatus,
+    pub(crate) log: String,
+    pub(crate) peak_mib: f64,
+    took: Duration,
+}
+
+impl RelayRun {
+    pub(crate) fn gave_up(&self) -> bool {
+        self.status.code() == Some(GAVE_UP)
+    }
+}
+
+/// Runs `sendoff relay --once` with a configuration file of these `settings`.
+pub(crate) async fn relay_once(settings: &str, arguments: &[&str]) -> Result<RelayRun> {
+    let folder = tempfile::tempdir().doing("creating a folder")?;
+    let (config, log) = (folder.path().join("sendoff.toml"), folder.path().join("log"));
+    std::fs::write(&config, settings).doing("writing the configuration")?;
+    let begun = Instant::now();
+    let mut relay = Command::new(program()?)
+        .args(["relay", "--once"])
+        .args(arguments)
+        .env("SENDOFF_CONFIG", config)
+        .current_dir(folder.path())
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(std::fs::File::create(&log).doing("creating the log")?)
+        .kill_on_drop(true)
+        .spawn()
+        .doing("starting the relay")?;
+    let mut peak_kib = 0;
+    let status = loop {
+        peak_kib = peak_kib.max(relay.id().and_then(machine::peak_resident_kib).unwrap_or(0));
+        if let Ok(status) = tokio::time::timeout(Duration::from_millis(5), relay.wait()).await {
+            break status.doing("waiting for the relay")?;
+        }
+    };
+    let took = begun.elapsed();
+    let log = std::fs::read_to_string(log).unwrap_or_default();
+    Ok(RelayRun { status, log, peak_mib: tenth(to_f64(peak_kib) / 1024.0), took })
 }

@@ -84,6 +84,8 @@ enum Name {
     Memory,
     /// One hot key and external tables, with and without network delay.
     Ordered,
+    /// The MySQL store on MariaDB, or on the server in SENDOFF_TEST_MYSQL_SERVER.
+    Mysql,
     /// The WAL relay and Debezium, from PostgreSQL to Kafka.
     Debezium,
     /// What calls of scripts cost, how long they wait, and the memory of a host.
@@ -112,6 +114,7 @@ impl Name {
             (Self::Console, "console"),
             (Self::Memory, "memory"),
             (Self::Ordered, "ordered"),
+            (Self::Mysql, "mysql"),
             (Self::Debezium, "debezium"),
             (Self::Host, "host"),
             (Self::Soak, "soak"),
@@ -216,6 +219,7 @@ async fn measure_one(ground: &Ground, name: Name, effort: &Effort) -> Result<Ans
         Name::Console => measure::console::measure(ground, effort).await,
         Name::Memory => measure::memory::measure(ground, effort).await,
         Name::Ordered => measure::ordered::measure(ground, effort).await,
+        Name::Mysql => Box::pin(measure::mysql::measure(ground, effort)).await,
         Name::Debezium => Box::pin(measure::debezium::measure(ground, effort)).await,
         Name::Host => measure::host::measure(ground, effort).await,
         Name::Soak => measure::soak::measure(ground, effort).await,

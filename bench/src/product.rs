@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use sendoff_brokers::nats::{NatsOptions, NatsPublisher};
 use sendoff_core::relay::{Progress, RelaySettings, Report, Tally};
-use sendoff_core::store::OutboxAdmin;
+use sendoff_core::store::{OutboxAdmin, OutboxStore};
 use sendoff_core::{Publisher, Relay, Wake};
 use sendoff_stores::postgres::{PostgresOptions, PostgresStore};
 use tokio::sync::oneshot;
@@ -67,12 +67,28 @@ impl RunningRelay {
         publisher: Arc<dyn Publisher>,
         setup: Setup,
     ) -> Result<Self> {
+        Self::on(Arc::new(store(ground, setup.options)?), publisher, setup.settings, setup.wake)
+    }
+
+    /// Starts a relay with the default settings on any store.
+    pub(crate) fn with_defaults(
+        store: Arc<dyn OutboxStore>,
+        publisher: Arc<dyn Publisher>,
+    ) -> Result<Self> {
+        Self::on(store, publisher, RelaySettings::default(), Wake::default())
+    }
+
+    fn on(
+        store: Arc<dyn OutboxStore>,
+        publisher: Arc<dyn Publisher>,
+        settings: RelaySettings,
+        wake: Wake,
+    ) -> Result<Self> {
         let complaints = Complaints::default();
         let hook = complaints.clone();
-        let store = Arc::new(store(ground, setup.options)?);
         let relay = Relay::builder(store, publisher)
-            .settings(setup.settings)
-            .wake(setup.wake)
+            .settings(settings)
+            .wake(wake)
             .report(move |report| hook.add(report))
             .build()
             .doing("building the relay")?;

@@ -2,13 +2,14 @@
 //! table. It has to stay flat: whatever waits, is held or was published before.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sendoff_core::lane::{LANES_DEFAULT, Lane};
 use sendoff_core::store::{
     Ask, LaneLease, LaneLook, LeaseRequest, Look, OutboxStore, Outcome, RelayId, Verdict,
 };
-use sendoff_stores::postgres::{PostgresOptions, PostgresStore};
+use sendoff_stores::postgres::PostgresOptions;
 use serde_json::{Map, json};
 use tokio_postgres::Client;
 
@@ -21,7 +22,7 @@ use crate::product;
 use crate::table::{Table, thousands};
 
 /// So many rows are claimed at a time: 16 of each of 64 lanes.
-const ROWS: usize = 1_024;
+pub(super) const ROWS: usize = 1_024;
 const LANE_ROWS: usize = 16;
 /// So many keys of each lane, so that a few rows are as even over the lanes as a backlog is.
 const LANE_KEYS: usize = 157;
@@ -37,8 +38,8 @@ struct Condition {
 
 /// Times of claims, in milliseconds.
 #[derive(Debug, Default)]
-struct Claims {
-    look: Vec<f64>,
+pub(super) struct Claims {
+    pub(super) look: Vec<f64>,
     settle: Vec<f64>,
 }
 
@@ -58,7 +59,8 @@ pub(crate) async fn measure(ground: &Ground, effort: &Effort) -> Result<Answer> 
     let small = u64::try_from(ROWS).unwrap_or(u64::MAX);
     let condition = |name, title, backlog, set_aside| Condition { name, title, backlog, set_aside };
     let cycles = effort.pick(40, 100);
-    let mut claimer = Claimer::start(ground).await?;
+    let mut claimer =
+        Claimer::on(Arc::new(product::store(ground, PostgresOptions::default())?)).await?;
     let mut found = Vec::new();
     found.push((
         condition("small", "nothing else", small, 0),
@@ -100,8 +102,8 @@ pub(crate) async fn measure(ground: &Ground, effort: &Effort) -> Result<Answer> 
 }
 
 /// A relay's side of the store, without a relay.
-struct Claimer {
-    store: PostgresStore,
+pub(super) struct Claimer {
+    store: Arc<dyn OutboxStore>,
     relay: RelayId,
     lanes: Vec<LaneLease>,
     /// What was claimed last of each lane.
@@ -109,8 +111,7 @@ struct Claimer {
 }
 
 impl Claimer {
-    async fn start(ground: &Ground) -> Result<Self> {
-        let store = product::store(ground, PostgresOptions::default())?;
+    pub(super) async fn on(store: Arc<dyn OutboxStore>) -> Result<Self> {
         let relay = RelayId::new();
         let request = LeaseRequest {
             relay: relay.clone(),
@@ -149,7 +150,7 @@ impl Claimer {
     }
 
     /// Claims as often from what is there.
-    async fn claim(&mut self, cycles: usize) -> Result<Claims> {
+    pub(super) async fn claim(&mut self, cycles: usize) -> Result<Claims> {
         let mut claims = Claims::default();
         for _ in 0..cycles {
             let settled = self.once(&mut claims).await?;
@@ -325,6 +326,6 @@ fn answer(found: &[(Condition, Claims)]) -> Answer {
     Answer { text, json }
 }
 
-fn hundredth(value: f64) -> f64 {
+pub(super) fn hundredth(value: f64) -> f64 {
     (value * 1e2).round() / 1e2
 }

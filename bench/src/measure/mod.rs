@@ -14,6 +14,7 @@ pub(crate) mod host;
 pub(crate) mod idle;
 pub(crate) mod latency;
 pub(crate) mod memory;
+pub(crate) mod mysql;
 pub(crate) mod ordered;
 pub(crate) mod relay_nats;
 pub(crate) mod send;

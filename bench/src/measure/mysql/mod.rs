@@ -1,0 +1,102 @@
+//! `mysql`: throughput, fetch time, memory and deadlocks of the MySQL store.
+
+mod database;
+mod senders;
+mod throughput;
+
+use std::sync::Arc;
+
+use serde_json::{Map, json};
+
+use crate::backlog::relay_once;
+use crate::failure::{Failure, Result};
+use crate::figures::{median, ratio, to_f64};
+use crate::ground::Ground;
+use crate::measure::claim::{Claimer, Claims, ROWS, hundredth};
+use crate::measure::{Answer, Effort, tell};
+use crate::table::{Table, thousands};
+use database::{Database, OUTBOX};
+
+const RATIO_MIN: f64 = 0.9;
+const FETCH_GROWTH_MAX: f64 = 1.2;
+const PEAK_MIB_MAX: f64 = 64.0;
+
+pub(crate) async fn measure(ground: &Ground, effort: &Effort) -> Result<Answer> {
+    let mut database = Database::start().await?;
+    let mut table = Table::new(&["measurement", "result", "target", "met"]);
+    let mut json = Map::from_iter([("server".to_owned(), json!(database.version))]);
+    let mut all_met = true;
+    let mut report = |title: &str, result: String, target: String, met: bool| {
+        table.row(vec![
+            title.to_owned(),
+            result,
+            target,
+            if met { "yes" } else { "no" }.to_owned(),
+        ]);
+        all_met &= met;
+    };
+    let mut record = |name: &str, value: f64| json.insert(name.to_owned(), json!(value));
+
+    if effort.wants("throughput") {
+        let [lanes, batch] = throughput::measure(ground, &mut database, effort).await?;
+        let to_batch = ratio(lanes, batch);
+        let result = format!("{}/s and {}/s: {to_batch}", thousands(lanes), thousands(batch));
+        let title = "to NATS: Sendoff with key order, and a batch-500 SKIP LOCKED loop";
+        report(title, result, format!("at least {RATIO_MIN}"), to_batch >= RATIO_MIN);
+        record("lanes_per_s", lanes);
+        record("batch_per_s", batch);
+        record("lanes_to_batch", to_batch);
+    }
+    if effort.wants("senders") {
+        let (commits, deadlocks) = senders::measure(ground, &mut database, effort).await?;
+        let result = format!("{deadlocks} in {} transactions", thousands(to_f64(commits)));
+        report("deadlocks of 32 senders and a relay", result, "0".to_owned(), deadlocks == 0);
+        record("sender_commits", to_f64(commits));
+        record("deadlocks", to_f64(deadlocks));
+    }
+    if effort.wants("backlog") {
+        let backlog = effort.pick(200_000, 1_000_000);
+        let shown = thousands(to_f64(backlog));
+        let [small, large] = fetch_ms(&mut database, backlog, effort.pick(40, 100)).await?;
+        let growth = ratio(large, small);
+        let result = format!("{small} ms and {large} ms: {growth}");
+        let title = format!("fetching {ROWS} rows, with {ROWS} and {shown} pending");
+        report(&title, result, format!("at most {FETCH_GROWTH_MAX}"), growth <= FETCH_GROWTH_MAX);
+        record("fetch_small_ms", small);
+        record("fetch_large_ms", large);
+        record("fetch_growth", growth);
+
+        let peak = peak_mib(ground, &mut database, effort.pick("3s", "60s")).await?;
+        let title = format!("peak memory, with {shown} pending");
+        report(&title, format!("{peak} MiB"), format!("{PEAK_MIB_MAX} MiB"), peak <= PEAK_MIB_MAX);
+        record("peak_mib", peak);
+    }
+    json.insert("targets_met".to_owned(), json!(all_met));
+    Ok(Answer { text: format!("MySQL store on {}\n\n{table}", database.version), json })
+}
+
+/// The median time of a fetch that empties the outbox, and of one from `backlog` rows.
+async fn fetch_ms(database: &mut Database, backlog: u64, cycles: usize) -> Result<[f64; 2]> {
+    database.empty().await?;
+    let mut claimer = Claimer::on(Arc::new(database.store()?)).await?;
+    let mut small = Claims::default();
+    for _ in 0..cycles {
+        database.fill(OUTBOX, ROWS as u64).await?;
+        small.look.extend(claimer.claim(1).await?.look);
+    }
+    tell(&format!("filling {} rows", thousands(to_f64(backlog))));
+    database.fill(OUTBOX, backlog + (cycles * ROWS) as u64).await?;
+    let large = claimer.claim(cycles).await?;
+    database.execute("UPDATE sendoff_lane SET lease_until = 0; DELETE FROM sendoff_relay").await?;
+    Ok([small, large].map(|claims| hundredth(median(claims.look))))
+}
+
+async fn peak_mib(ground: &Ground, database: &mut Database, max_wait: &str) -> Result<f64> {
+    let stream = ground.fresh_stream().await?;
+    let arguments = ["--store", &database.url, "--to", &stream.address, "--max-wait", max_wait];
+    let run = relay_once("", &arguments).await?;
+    if ground.stream_messages().await? == 0 || !(run.status.success() || run.gave_up()) {
+        return Err(Failure::new(format!("the relay failed ({}): {}", run.status, run.log)));
+    }
+    Ok(run.peak_mib)
+}
