@@ -89,6 +89,7 @@ mod stall;
 mod step;
 mod store;
 mod tail;
+mod value;
 mod worker;
 mod write_lock;
 

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use async_trait::async_trait;
 use sendoff_core::barrier::KeySource;
+use sendoff_core::inbox::InboxAdmin;
 use sendoff_core::store::{
     Backlog, LeaseGrant, LeaseRequest, Look, OutboxStore, ProgressCheck, Reading, RelayId, Settled,
     Sight, Tend, Tended, Verdict,
@@ -24,7 +25,7 @@ use super::options::SqliteOptions;
 use super::pause;
 use super::settle;
 use super::worker::{Session, Worker, Written};
-use super::{backlog, barrier, inbox, keep, stall};
+use super::{backlog, barrier, keep, stall};
 use crate::sweep::Sweep;
 
 /// A cleanup job, which returns the number of rows it deleted.
@@ -153,10 +154,9 @@ impl OutboxStore for SqliteStore {
     async fn sweep(&self, rows_max: u32) -> Result<u64> {
         let cursor = Arc::clone(&self.sweep_cursor);
         let open = Arc::clone(&self.open_cursor);
-        let jobs: [(&str, Job); 5] = [
+        let jobs: [(&str, Job); 4] = [
             ("message_keys", Box::new(move |session| settle::sweep(session, rows_max, &cursor))),
             ("retained", Box::new(move |session| session.write(|tx| keep::sweep(tx, rows_max)))),
-            ("inbox", Box::new(move |session| session.write(|tx| inbox::sweep(tx, rows_max)))),
             (
                 "stalled_barriers",
                 Box::new(move |session| barrier::sweep::resume_stalled(session, &open).map(|()| 0)),
@@ -171,6 +171,7 @@ impl OutboxStore for SqliteStore {
                 result => sweep.record(name, result)?,
             }
         }
+        sweep.record("inbox", self.sweep_inbox(rows_max).await)?;
         sweep.finish()
     }
 

@@ -1,18 +1,19 @@
 //! Barriers for programs that have no transaction of their own, on the store's threads.
 
 use async_trait::async_trait;
+use sendoff_core::Result;
 use sendoff_core::barrier::{
     AckBatch, AckedBatch, Answer, BarrierAdmin, BarrierId, Change, Changed, Created, EVIDENCE_MAX,
-    Errand, Evidence, MemberAnswer, Outcomes, Page, Plan, Refusal, RefusalCode, Status, Why, plain,
+    Errand, Evidence, MemberAnswer, Outcomes, Page, Plan, Status, Why, plain,
 };
 use sendoff_core::time::Timestamp;
-use sendoff_core::{ErrorKind, Result};
 
 use super::blocking::{Blocking, now};
-use super::header::encode;
 use super::ledger::Ledger;
 use super::read;
-use super::statements::{Statements, Value};
+use super::statements::Statements;
+use crate::sql::barrier::{or_busy, rows};
+use crate::sql::value::Value;
 use crate::sqlite::error::Failure;
 use crate::sqlite::sql::barrier as on;
 use crate::sqlite::store::SqliteStore;
@@ -101,16 +102,6 @@ impl BarrierAdmin for SqliteStore {
     }
 }
 
-/// Somebody else holds the write lock for longer than the busy timeout: nothing was changed.
-fn or_busy<T>(done: Result<Answer<T>>) -> Result<Answer<T>> {
-    match done {
-        Err(error) if error.kind() == ErrorKind::Conflict => {
-            Ok(Err(Refusal::new(RefusalCode::Busy, error.to_string())))
-        }
-        other => other,
-    }
-}
-
 impl SqliteStore {
     /// Runs a call in a transaction on the writing thread.
     pub(super) async fn write_barrier<T, J>(&self, operation: &'static str, job: J) -> Result<T>
@@ -164,16 +155,8 @@ impl SqliteStore {
                 let at = plain::Headers::now(admin).await?;
                 let (tenant, id) = (Value::text(id.tenant()), Value::text(id.id()));
                 for one in evidence {
-                    let values = vec![
-                        tenant.clone(),
-                        id.clone(),
-                        Value::time(at),
-                        Value::text(read::word(one.kind)),
-                        Value::Blob(one.member.as_bytes().to_vec()),
-                        Value::Text(encode("evidence", &one.near).map_err(Blocking::unexpected)?),
-                        Value::bool(one.ok),
-                        Value::Text(one.channel),
-                    ];
+                    let mut values = vec![tenant.clone(), id.clone()];
+                    values.extend(rows::evidence_values(&one, at).map_err(Blocking::unexpected)?);
                     admin.0.execute(on::EVIDENCE_ADD, values).await?;
                 }
                 let kept = Value::count(EVIDENCE_MAX as u64);

@@ -1,8 +1,7 @@
 //! Barriers in rusqlite's transactions and savepoints.
 
 use futures_util::FutureExt;
-use rusqlite::types::{ToSqlOutput, ValueRef};
-use rusqlite::{Connection, Savepoint, ToSql, Transaction, params_from_iter};
+use rusqlite::{Connection, Savepoint, Transaction};
 use sendoff_core::Error;
 use sendoff_core::barrier::{
     AckBatch, AckedBatch, Answer, BarrierId, BlockingBarrierTransaction, Change, Changed, Created,
@@ -11,23 +10,14 @@ use sendoff_core::barrier::{
 
 use super::ledger::Ledger;
 use super::read;
-use super::statements::{Fields, Statements, Value, odd};
+use super::statements::Statements;
+use crate::sql::value::{Fields, Value, corrupt};
 use crate::sqlite::send::Rusqlite;
 use crate::sqlite::sql::barrier as on;
+use crate::sqlite::value;
 
 /// A connection in a transaction.
 pub(super) struct Blocking<'a>(pub(super) &'a Connection);
-
-impl ToSql for Value {
-    fn to_sql(&self) -> rusqlite::Result<ToSqlOutput<'_>> {
-        Ok(ToSqlOutput::Borrowed(match self {
-            Self::Null => ValueRef::Null,
-            Self::Integer(number) => ValueRef::Integer(*number),
-            Self::Text(text) => ValueRef::Text(text.as_bytes()),
-            Self::Blob(bytes) => ValueRef::Blob(bytes),
-        }))
-    }
-}
 
 impl Statements for Blocking<'_> {
     type Error = rusqlite::Error;
@@ -37,20 +27,11 @@ impl Statements for Blocking<'_> {
         sql: &'static str,
         values: Vec<Value>,
     ) -> rusqlite::Result<Vec<Fields>> {
-        let mut statement = self.0.prepare_cached(sql)?;
-        let columns = statement.column_count();
-        let mut rows = statement.query(params_from_iter(values))?;
-        let mut all = Vec::new();
-        while let Some(row) = rows.next()? {
-            let values = (0..columns).map(|at| value(row.get_ref(at)?));
-            all.push(Fields::new(values.collect::<rusqlite::Result<_>>()?));
-        }
-        Ok(all)
+        value::query(self.0, sql, values)
     }
 
     async fn execute(&mut self, sql: &'static str, values: Vec<Value>) -> rusqlite::Result<u64> {
-        let changed = self.0.prepare_cached(sql)?.execute(params_from_iter(values))?;
-        Ok(u64::try_from(changed).unwrap_or(u64::MAX))
+        value::execute(self.0, sql, values)
     }
 
     fn unexpected(error: Error) -> rusqlite::Error {
@@ -58,24 +39,11 @@ impl Statements for Blocking<'_> {
     }
 }
 
-pub(super) fn value(value: ValueRef<'_>) -> rusqlite::Result<Value> {
-    Ok(match value {
-        ValueRef::Null => Value::Null,
-        ValueRef::Integer(number) => Value::Integer(number),
-        ValueRef::Text(text) => {
-            let text = String::from_utf8(text.to_vec());
-            Value::Text(text.map_err(|_| Blocking::unexpected(odd("a text value is not UTF-8")))?)
-        }
-        ValueRef::Blob(bytes) => Value::Blob(bytes.to_vec()),
-        ValueRef::Real(_) => return Err(Blocking::unexpected(odd("expected an integer"))),
-    })
-}
-
 /// What a future gives that never waits.
 pub(super) fn now<T>(future: impl Future<Output = rusqlite::Result<T>>) -> rusqlite::Result<T> {
     match future.now_or_never() {
         Some(done) => done,
-        None => Err(Blocking::unexpected(odd("a blocking statement did not complete"))),
+        None => Err(Blocking::unexpected(corrupt("a blocking statement did not complete"))),
     }
 }
 

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, HashMap};
 use sendoff_core::barrier::plain::{
     Found, GroupTally, Header, Headers, Members, Resolution, Tallies,
 };
-use sendoff_core::barrier::{BarrierId, Json, Member, MemberName, Outcome};
+use sendoff_core::barrier::{BarrierId, Json, Member, MemberName};
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, Message, Result};
 
-use super::header;
-use super::statements::{Fields, Statements, Value, odd};
+use super::statements::Statements;
+use crate::sql::barrier::{header, rows};
+use crate::sql::value::{Fields, Value, corrupt};
 use crate::sqlite::sql::{self, barrier as on};
 
 /// How many names, and about how many bytes, go into one statement.
@@ -84,7 +85,7 @@ impl<S: Statements> Ledger<S> {
         for chunk in names.chunks(CHUNK_NAMES) {
             let values = vec![Value::Integer(no), Value::Text(hex_list(chunk.iter()))];
             for mut row in self.query(on::FIND, values).await? {
-                let (name, group, found) = found(&mut row).map_err(S::unexpected)?;
+                let (name, group, found) = rows::found(&mut row).map_err(S::unexpected)?;
                 rows.insert(name, (group, found));
             }
         }
@@ -126,7 +127,7 @@ impl<S: Statements> Headers for Ledger<S> {
     async fn now(&mut self) -> Result<Timestamp, S::Error> {
         match self.one(sql::NOW, Vec::new()).await? {
             Some(mut row) => row.time().map_err(S::unexpected),
-            None => Err(S::unexpected(odd("the clock query returned no row"))),
+            None => Err(S::unexpected(corrupt("the clock query returned no row"))),
         }
     }
 
@@ -139,22 +140,21 @@ impl<S: Statements> Headers for Ledger<S> {
     async fn insert(&mut self, header: &Header, state: Option<&Json>) -> Result<i64, S::Error> {
         let values = vec![Value::text(header.id.tenant()), Value::text(header.id.id())];
         self.0.execute(on::STEP_ASIDE, values).await?;
-        let values = header::values(header, state).map_err(S::unexpected)?;
+        let mut values = header::values(header).map_err(S::unexpected)?;
+        values.push(Value::maybe(state.map(Json::as_str)));
         match self.one(on::INSERT, values).await? {
             Some(mut row) => row.integer().map_err(S::unexpected),
-            None => Err(S::unexpected(odd("the header was not written"))),
+            None => Err(S::unexpected(corrupt("the header was not written"))),
         }
     }
 
     async fn update(&mut self, header: &Header) -> Result<(), S::Error> {
-        self.0.execute(on::UPDATE, header::changes(header)).await.map(drop)
+        self.0.execute(header::UPDATE, header::changes(header)).await.map(drop)
     }
 
     async fn state_value(&mut self, no: i64) -> Result<Option<Json>, S::Error> {
-        let Some(mut row) = self.one(on::STATE_VALUE, vec![Value::Integer(no)]).await? else {
-            return Ok(None);
-        };
-        row.maybe_text().and_then(|text| text.map(Json::parse).transpose()).map_err(S::unexpected)
+        let row = self.one(on::STATE_VALUE, vec![Value::Integer(no)]).await?;
+        row.map_or(Ok(None), header::state_value).map_err(S::unexpected)
     }
 
     async fn send(&mut self, message: &Message) -> Result<(), S::Error> {
@@ -302,7 +302,7 @@ impl<S: Statements> Members for Ledger<S> {
         limit: u32,
     ) -> Result<Vec<MemberName>, S::Error> {
         let sql = if pending { on::NAMES_PENDING } else { on::NAMES };
-        let values = vec![Value::Integer(no), from(after), Value::Integer(i64::from(limit))];
+        let values = vec![Value::Integer(no), rows::after(after), Value::Integer(i64::from(limit))];
         let rows = self.query(sql, values).await?.into_iter();
         rows.map(|mut row| row.name()).collect::<Result<_>>().map_err(S::unexpected)
     }
@@ -312,19 +312,6 @@ impl<S: Statements> Members for Ledger<S> {
             self.one(on::RESOLVED_SINCE, vec![Value::Integer(no), Value::time(after)]).await?;
         row.map_or(Ok(0), |mut row| row.count()).map_err(S::unexpected)
     }
-}
-
-/// Where a page begins: no name is empty, so all of them come after the empty one.
-pub(super) fn from(after: Option<&MemberName>) -> Value {
-    Value::Blob(after.map(|name| name.as_bytes().to_vec()).unwrap_or_default())
-}
-
-fn found(row: &mut Fields) -> Result<(MemberName, String, Found)> {
-    let (name, group, at) = (row.name()?, row.text()?, row.maybe_time()?);
-    let (outcome, channel) = (row.maybe_text()?, row.maybe_text()?);
-    let resolved = at
-        .map(|at| (Outcome::decode(&outcome.unwrap_or_default()), at, channel.unwrap_or_default()));
-    Ok((name, group, Found { resolved, missing: row.bool()? }))
 }
 
 /// How many of these go into one statement; one at least.

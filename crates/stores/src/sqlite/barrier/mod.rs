@@ -9,7 +9,6 @@
 
 mod admin;
 mod blocking;
-mod header;
 mod ledger;
 mod probe;
 mod read;

@@ -1,49 +1,28 @@
 //! Pages of members, evidence, lists.
 
 use sendoff_core::Result;
-use sendoff_core::barrier::plain;
-use sendoff_core::barrier::{
-    BarrierId, Evidence, EvidenceKind, MemberOutcome, Outcome, Outcomes, Page, Status, Which,
-};
+use sendoff_core::barrier::{BarrierId, Evidence, Outcomes, Page, Status, Which, plain};
 
-use super::header::decode;
-use super::ledger::{Ledger, from};
-use super::statements::{Fields, Statements, Value, odd};
+use super::ledger::Ledger;
+use super::statements::Statements;
+use crate::sql::barrier::rows::{self, PAGE_MAX};
+use crate::sql::value::Value;
 use crate::sqlite::sql::barrier as on;
-
-/// The most members of a page, and barriers of a list.
-const PAGE_MAX: u32 = 1_000;
 
 pub(super) async fn outcomes<S: Statements>(
     ledger: &mut Ledger<S>,
     page: &Page,
 ) -> Result<Option<Outcomes>, S::Error> {
     let Some(header) = plain::readable(ledger, &page.id).await? else { return Ok(None) };
-    let (sql, name) = match (&page.only, page.which) {
-        (Some(name), _) => (on::PAGE_ONLY, Some(name)),
-        (None, Which::Resolved) => (on::PAGE_RESOLVED, page.after.as_ref()),
-        (None, Which::Failed) => (on::PAGE_FAILED, page.after.as_ref()),
-        (None, Which::Missing) => (on::PAGE_MISSING, page.after.as_ref()),
-        (None, Which::Pending) => (on::PAGE_PENDING, page.after.as_ref()),
+    let sql = match page.which {
+        _ if page.only.is_some() => on::PAGE_ONLY,
+        Which::Resolved => on::PAGE_RESOLVED,
+        Which::Failed => on::PAGE_FAILED,
+        Which::Missing => on::PAGE_MISSING,
+        Which::Pending => on::PAGE_PENDING,
     };
-    let limit = page.limit.clamp(1, PAGE_MAX);
-    let values = vec![Value::Integer(header.no), from(name), Value::Integer(i64::from(limit))];
-    let rows = ledger.0.query(sql, values).await?.into_iter();
-    let members: Vec<MemberOutcome> =
-        rows.map(|mut row| member(&mut row)).collect::<Result<_>>().map_err(S::unexpected)?;
-    let is_full =
-        page.only.is_none() && u32::try_from(members.len()).is_ok_and(|count| count >= limit);
-    let next_after = is_full.then(|| members.last().map(|last| last.member.clone())).flatten();
-    Ok(Some(Outcomes { members, next_after }))
-}
-
-fn member(row: &mut Fields) -> Result<MemberOutcome> {
-    Ok(MemberOutcome {
-        member: row.name()?,
-        at: row.maybe_time()?,
-        outcome: row.maybe_text()?.map(|outcome| Outcome::decode(&outcome)),
-        channel: row.maybe_text()?.unwrap_or_default(),
-    })
+    let found = ledger.0.query(sql, rows::page_values(header.no, page)).await?;
+    rows::outcomes(page, found).map(Some).map_err(S::unexpected)
 }
 
 pub(super) async fn evidence<S: Statements>(
@@ -51,33 +30,8 @@ pub(super) async fn evidence<S: Statements>(
     id: &BarrierId,
 ) -> Result<Vec<Evidence>, S::Error> {
     let values = vec![Value::text(id.tenant()), Value::text(id.id())];
-    let rows = ledger.0.query(on::EVIDENCE, values).await?.into_iter();
-    rows.map(|mut row| {
-        Ok(Evidence {
-            at: row.time()?,
-            kind: match row.text()?.as_str() {
-                UNKNOWN => EvidenceKind::Unknown,
-                LATE => EvidenceKind::Late,
-                _ => return Err(odd("invalid evidence kind")),
-            },
-            member: row.name()?,
-            near: decode("evidence", &row.text()?)?,
-            ok: row.bool()?,
-            channel: row.text()?,
-        })
-    })
-    .collect::<Result<_>>()
-    .map_err(S::unexpected)
-}
-
-const UNKNOWN: &str = "unknown";
-const LATE: &str = "late";
-
-pub(super) fn word(kind: EvidenceKind) -> &'static str {
-    match kind {
-        EvidenceKind::Unknown => UNKNOWN,
-        EvidenceKind::Late => LATE,
-    }
+    let found = ledger.0.query(on::EVIDENCE, values).await?.into_iter();
+    found.map(rows::evidence).collect::<Result<_>>().map_err(S::unexpected)
 }
 
 pub(super) async fn list<S: Statements>(

@@ -10,7 +10,8 @@ use sqlx::{Acquire, Decode, Row, Sqlite, SqliteConnection, TypeInfo, ValueRef};
 
 use super::ledger::Ledger;
 use super::read;
-use super::statements::{Fields, Statements, Value, odd};
+use super::statements::Statements;
+use crate::sql::value::{Fields, Value, corrupt};
 use crate::sqlite::send::Sqlx09;
 use crate::sqlite::sql::barrier as on;
 
@@ -62,7 +63,9 @@ fn fields(row: &SqliteRow) -> Result<Fields, sqlx::Error> {
             "TEXT" => Value::Text(Decode::<Sqlite>::decode(raw).map_err(sqlx::Error::Decode)?),
             "BLOB" => Value::Blob(Decode::<Sqlite>::decode(raw).map_err(sqlx::Error::Decode)?),
             other => {
-                return Err(Connected::unexpected(odd(format!("unexpected value type {other}"))));
+                return Err(Connected::unexpected(corrupt(format!(
+                    "unexpected value type {other}"
+                ))));
             }
         });
     }

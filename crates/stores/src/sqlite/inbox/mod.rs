@@ -5,8 +5,6 @@
 
 mod admin;
 mod admit;
-mod claim;
 mod seen;
 
-pub(super) use admin::sweep;
 pub use seen::SqliteClaims;

@@ -3,13 +3,7 @@
 //! Lists of names come as one JSON array of hexadecimal texts, so that a batch of any size is one
 //! statement with one text.
 
-macro_rules! header_columns {
-    () => {
-        "no, tenant, id, incarnation, epoch, state, reason, sealed, digest, continue_with, policy,
-         deadline_at, on_deadline, parent_id, parent_member, probe, created_at, completed_at,
-         expires_at, continuation_id"
-    };
-}
+use crate::sql::barrier::header::header_columns;
 
 /// Pending members: the condition of the index `sendoff_barrier_member_pending`.
 macro_rules! is_pending {
@@ -28,7 +22,7 @@ pub(in crate::sqlite) const UNDO_CALL: &str =
     "ROLLBACK TO sendoff_barrier; RELEASE sendoff_barrier";
 
 pub(in crate::sqlite) const HEADER: &str = concat!(
-    "SELECT ",
+    "SELECT no, ",
     header_columns!(),
     " FROM sendoff_barrier INDEXED BY sendoff_barrier_id
       WHERE tenant = ?1 AND id = ?2 AND NOT gone"
@@ -41,17 +35,13 @@ pub(in crate::sqlite) const LIST: &str = "SELECT id
 pub(in crate::sqlite) const STEP_ASIDE: &str = "UPDATE sendoff_barrier SET gone = 1
     WHERE tenant = ?1 AND id = ?2 AND NOT gone";
 
-pub(in crate::sqlite) const INSERT: &str = "INSERT INTO sendoff_barrier
-    (tenant, id, incarnation, epoch, state, reason, sealed, digest, continue_with, policy,
-     deadline_at, on_deadline, parent_id, parent_member, probe, created_at, completed_at,
-     expires_at, continuation_id, state_value)
+pub(in crate::sqlite) const INSERT: &str = concat!(
+    "INSERT INTO sendoff_barrier (",
+    header_columns!(),
+    ", state_value)
     VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?14, ?15, ?16, ?17, ?18, ?19, ?20)
-    RETURNING no";
-
-pub(in crate::sqlite) const UPDATE: &str = "UPDATE sendoff_barrier
-    SET epoch = ?2, state = ?3, reason = ?4, sealed = ?5, deadline_at = ?6, completed_at = ?7,
-        expires_at = ?8, continuation_id = ?9
-    WHERE no = ?1";
+    RETURNING no"
+);
 
 pub(in crate::sqlite) const STATE_VALUE: &str =
     "SELECT state_value FROM sendoff_barrier WHERE no = ?1";

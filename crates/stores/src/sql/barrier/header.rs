@@ -1,4 +1,4 @@
-//! A header as a row.
+//! Converts between a barrier's header and its row.
 
 use sendoff_core::Result;
 use sendoff_core::barrier::plain::Header;
@@ -8,15 +8,31 @@ use sendoff_core::barrier::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::statements::{Fields, Value, odd};
+use crate::sql::value::{Fields, Value, corrupt};
 
-pub(super) fn read(row: &mut Fields) -> Result<Header> {
+/// The columns that [`read`] expects after `no`, and that [`values`] fills.
+macro_rules! header_columns {
+    () => {
+        "tenant, id, incarnation, epoch, state, reason, sealed, digest, continue_with, policy,
+         deadline_at, on_deadline, parent_id, parent_member, probe, created_at, completed_at,
+         expires_at, continuation_id"
+    };
+}
+pub(crate) use header_columns;
+
+/// Takes [`changes`].
+pub(crate) const UPDATE: &str = "UPDATE sendoff_barrier
+    SET epoch = ?, state = ?, reason = ?, sealed = ?, deadline_at = ?, completed_at = ?,
+        expires_at = ?, continuation_id = ?
+    WHERE no = ?";
+
+pub(crate) fn read(row: &mut Fields) -> Result<Header> {
     Ok(Header {
         no: row.integer()?,
         id: BarrierId::of_tenant(row.text()?, row.text()?)?,
         incarnation: row.text()?,
-        epoch: u32::try_from(row.integer()?).map_err(|_| odd("invalid epoch"))?,
-        state: BarrierState::from_word(&row.text()?).ok_or_else(|| odd("invalid state"))?,
+        epoch: u32::try_from(row.integer()?).map_err(|_| corrupt("invalid epoch"))?,
+        state: BarrierState::from_word(&row.text()?).ok_or_else(|| corrupt("invalid state"))?,
         reason: row.maybe_text()?.as_deref().and_then(Reason::from_word),
         sealed: row.bool()?,
         digest: row.text()?,
@@ -44,8 +60,8 @@ fn parent(id: Option<String>, row: &mut Fields) -> Result<Option<Parent>> {
     Ok(id.zip(member).map(|(id, member)| Parent { id, member }))
 }
 
-/// The values of the statement that inserts it.
-pub(super) fn values(header: &Header, state: Option<&Json>) -> Result<Vec<Value>> {
+/// The parameters of the statement that inserts a header.
+pub(crate) fn values(header: &Header) -> Result<Vec<Value>> {
     let parent = header.parent.as_ref();
     Ok(vec![
         Value::text(header.id.tenant()),
@@ -61,7 +77,7 @@ pub(super) fn values(header: &Header, state: Option<&Json>) -> Result<Vec<Value>
         Value::maybe_time(header.deadline_at),
         Value::text(if header.on_deadline == OnDeadline::Continue { CONTINUE } else { MARK }),
         Value::maybe(parent.map(|parent| parent.id.as_str())),
-        parent.map_or(Value::Null, |parent| Value::Blob(parent.member.as_bytes().to_vec())),
+        parent.map_or(Value::Null, |parent| Value::name(&parent.member)),
         match &header.probe {
             Some(probe) => Value::Text(encode("probe", probe)?),
             None => Value::Null,
@@ -70,14 +86,12 @@ pub(super) fn values(header: &Header, state: Option<&Json>) -> Result<Vec<Value>
         Value::maybe_time(header.completed_at),
         Value::time(header.expires_at),
         Value::maybe(header.continuation_id.as_deref()),
-        Value::maybe(state.map(Json::as_str)),
     ])
 }
 
-/// The values of the statement that updates it.
-pub(super) fn changes(header: &Header) -> Vec<Value> {
+/// The parameters of [`UPDATE`].
+pub(crate) fn changes(header: &Header) -> Vec<Value> {
     vec![
-        Value::Integer(header.no),
         Value::Integer(i64::from(header.epoch)),
         Value::text(header.state.as_str()),
         Value::maybe(header.reason.map(Reason::as_str)),
@@ -86,13 +100,20 @@ pub(super) fn changes(header: &Header) -> Vec<Value> {
         Value::maybe_time(header.completed_at),
         Value::time(header.expires_at),
         Value::maybe(header.continuation_id.as_deref()),
+        Value::Integer(header.no),
     ]
 }
 
-pub(super) fn decode<T: DeserializeOwned>(what: &str, json: &str) -> Result<T> {
-    serde_json::from_str(json).map_err(|error| odd(format!("cannot decode the {what}: {error}")))
+pub(crate) fn state_value(mut row: Fields) -> Result<Option<Json>> {
+    row.maybe_text()?.map(Json::parse).transpose()
 }
 
-pub(super) fn encode(what: &str, value: &impl Serialize) -> Result<String> {
-    serde_json::to_string(value).map_err(|error| odd(format!("cannot encode the {what}: {error}")))
+pub(crate) fn decode<T: DeserializeOwned>(what: &str, json: &str) -> Result<T> {
+    serde_json::from_str(json)
+        .map_err(|error| corrupt(format!("cannot decode the {what}: {error}")))
+}
+
+pub(crate) fn encode(what: &str, value: &impl Serialize) -> Result<String> {
+    serde_json::to_string(value)
+        .map_err(|error| corrupt(format!("cannot encode the {what}: {error}")))
 }

@@ -1,0 +1,241 @@
+//! The inbox's retention and quarantine.
+
+use std::time::Duration;
+
+use sendoff_core::inbox::{
+    ConsumerName, DeliveryLook, QuarantinedDelivery, Requeued, SetAside, WhichDelivery,
+    check_inbox_retention,
+};
+use sendoff_core::message::{Headers, StoredMessage};
+use sendoff_core::store::{Which, clean_error};
+use sendoff_core::time::whole_micros;
+use sendoff_core::{Message, Result};
+
+use super::{Dialect, InboxTables, Statement};
+use crate::sql::value::{Fields, Value};
+
+/// Takes the values of [`selection`]. A null matches every row.
+const SELECTED: &str = "consumer = coalesce(?, consumer) AND id = coalesce(?, id)
+    AND source = coalesce(?, source) AND reason = coalesce(?, reason)";
+
+pub(super) fn micros(duration: Duration) -> Value {
+    Value::Integer(i64::try_from(whole_micros(duration)).unwrap_or(i64::MAX))
+}
+
+/// The retention and the current time. Without the retention's row, records are kept forever.
+async fn read_retention<T: InboxTables>(tables: &T) -> Result<Option<Fields>> {
+    let sql = format!("SELECT keep_for, {} FROM sendoff_inbox_retention", T::DIALECT.now);
+    Ok(tables.read_inbox("reading the inbox's retention", Statement::new(sql, [])).await?.pop())
+}
+
+pub(crate) async fn retention(tables: &impl InboxTables) -> Result<Duration> {
+    let row = read_retention(tables).await?;
+    row.map_or(Ok(Duration::MAX), |mut row| row.count().map(Duration::from_micros))
+}
+
+pub(crate) async fn set_retention(tables: &impl InboxTables, keep_for: Duration) -> Result<()> {
+    check_inbox_retention(keep_for)?;
+    let sql = "REPLACE INTO sendoff_inbox_retention (one, keep_for) VALUES (1, ?)";
+    let set = Statement::new(sql, [micros(keep_for)]);
+    tables.write_inbox("setting the inbox's retention", vec![set]).await.map(drop)
+}
+
+pub(crate) async fn sweep<T: InboxTables>(tables: &T, rows_max: u32) -> Result<u64> {
+    let Some(mut row) = read_retention(tables).await? else { return Ok(0) };
+    let (keep_for, now) = (row.integer()?, row.integer()?);
+    let cutoff = now.saturating_sub(keep_for);
+    let writes = vec![
+        Statement::new(T::DIALECT.sweep_records, [cutoff, rows_max.into()].map(Value::Integer)),
+        Statement::new(T::DIALECT.sweep_claims, [cutoff, now, rows_max.into()].map(Value::Integer)),
+    ];
+    tables.write_inbox("sweeping the inbox", writes).await
+}
+
+pub(crate) async fn quarantine<T: InboxTables>(tables: &T, what: &SetAside) -> Result<()> {
+    let Dialect { now, requarantine, .. } = T::DIALECT;
+    let sql = format!(
+        "INSERT INTO sendoff_inbox_quarantine
+            (consumer, source, id, topic, `key`, headers, body, reason, error, attempts, quarantined_at)
+         VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, {now}) {requarantine}"
+    );
+    let message = &what.message;
+    let values = [
+        Value::text(what.consumer.as_str()),
+        Value::text(message.source()),
+        Value::text(message.id()),
+        Value::text(message.topic()),
+        Value::maybe(message.key()),
+        Value::Text(message.headers().to_json()),
+        Value::Blob(message.body().to_vec()),
+        Value::text(what.reason.as_str()),
+        Value::Text(clean_error(&what.error)),
+        Value::Integer(what.attempts.into()),
+    ];
+    tables.write_inbox("quarantining a message", vec![Statement::new(sql, values)]).await.map(drop)
+}
+
+pub(crate) async fn quarantined(
+    tables: &impl InboxTables,
+    look: &DeliveryLook,
+) -> Result<Vec<QuarantinedDelivery>> {
+    let sql =
+        "SELECT n, consumer, id, source, topic, `key`, headers, octet_length(body), reason, error,
+                      attempts, quarantined_at, requeued_at
+                 FROM sendoff_inbox_quarantine
+                WHERE n > ? AND consumer = coalesce(?, consumer) AND id = coalesce(?, id)
+                ORDER BY n LIMIT ?";
+    let values = [
+        Value::Integer(look.after),
+        Value::maybe(look.consumer.as_ref().map(ConsumerName::as_str)),
+        Value::maybe(look.id.as_deref()),
+        Value::Integer(look.rows_max.into()),
+    ];
+    let rows = tables.read_inbox("reading the inbox's quarantine", Statement::new(sql, values));
+    rows.await?.into_iter().map(quarantined_row).collect()
+}
+
+pub(crate) async fn requeue<T: InboxTables>(tables: &T, which: &WhichDelivery) -> Result<u64> {
+    let sql = format!(
+        "UPDATE sendoff_inbox_quarantine SET requeued_at = {}
+          WHERE requeued_at IS NULL AND reason <> 'undecodable' AND {SELECTED}",
+        T::DIALECT.now
+    );
+    tables.write_inbox("requeueing deliveries", vec![Statement::new(sql, selection(which))]).await
+}
+
+pub(crate) async fn discard(tables: &impl InboxTables, which: &WhichDelivery) -> Result<u64> {
+    let sql = format!("DELETE FROM sendoff_inbox_quarantine WHERE {SELECTED}");
+    tables.write_inbox("discarding deliveries", vec![Statement::new(sql, selection(which))]).await
+}
+
+pub(crate) async fn requeued(
+    tables: &impl InboxTables,
+    consumer: &ConsumerName,
+    rows_max: u32,
+) -> Result<Vec<Requeued>> {
+    let sql = "SELECT n, source, id, topic, `key`, headers, body FROM sendoff_inbox_quarantine
+                WHERE consumer = ? AND requeued_at IS NOT NULL ORDER BY n LIMIT ?";
+    let values = [Value::text(consumer.as_str()), Value::Integer(rows_max.into())];
+    let rows = tables.read_inbox("reading requeued deliveries", Statement::new(sql, values));
+    rows.await?.into_iter().map(requeued_row).collect()
+}
+
+pub(crate) async fn settle(tables: &impl InboxTables, n: i64) -> Result<()> {
+    let sql = "DELETE FROM sendoff_inbox_quarantine WHERE n = ? AND requeued_at IS NOT NULL";
+    let settle = Statement::new(sql, [Value::Integer(n)]);
+    tables.write_inbox("settling a requeued delivery", vec![settle]).await.map(drop)
+}
+
+fn selection(which: &WhichDelivery) -> [Value; 4] {
+    let consumer = which.consumer.as_ref().map(ConsumerName::as_str);
+    let (id, source, reason) = match &which.which {
+        Which::Id { id, source } => (Some(id.as_str()), source.as_deref(), None),
+        Which::Reason(reason) => (None, None, Some(reason.as_str())),
+        Which::All => (None, None, None),
+    };
+    [consumer, id, source, reason].map(Value::maybe)
+}
+
+// A damaged value must not hide the other rows of a page.
+fn text(row: &mut Fields) -> String {
+    row.lossy_text().unwrap_or_default()
+}
+
+fn headers(row: &mut Fields) -> Headers {
+    Headers::from_json(text(row).as_bytes()).unwrap_or_default()
+}
+
+fn quarantined_row(mut row: Fields) -> Result<QuarantinedDelivery> {
+    Ok(QuarantinedDelivery {
+        n: row.integer()?,
+        consumer: text(&mut row),
+        id: text(&mut row),
+        source: text(&mut row),
+        topic: text(&mut row),
+        key: row.lossy_text(),
+        headers: headers(&mut row),
+        body_bytes: row.count()?,
+        reason: text(&mut row),
+        error: row.lossy_text(),
+        attempts: u32::try_from(row.count()?).unwrap_or(u32::MAX),
+        quarantined_at: row.time().unwrap_or_default(),
+        requeued_at: row.maybe_time().unwrap_or_default(),
+    })
+}
+
+fn requeued_row(mut row: Fields) -> Result<Requeued> {
+    let n = row.integer()?;
+    let message = Message::restore(StoredMessage {
+        source: &text(&mut row),
+        id: &text(&mut row),
+        topic: &text(&mut row),
+        key: row.lossy_text().as_deref(),
+        headers: headers(&mut row),
+        body: row.maybe_bytes().unwrap_or_default().into(),
+        due_at: None,
+    })?;
+    Ok(Requeued { n, message })
+}
+
+/// Implements `InboxAdmin` for a store that implements [`InboxTables`].
+macro_rules! impl_inbox_admin {
+    ($store:ty) => {
+        const _: () = {
+            use std::time::Duration;
+
+            use sendoff_core::Result;
+            use sendoff_core::inbox::{
+                ConsumerName, DeliveryLook, InboxAdmin, QuarantinedDelivery, Requeued, SetAside,
+                WhichDelivery,
+            };
+            use $crate::sql::inbox::admin;
+
+            #[async_trait::async_trait]
+            impl InboxAdmin for $store {
+                async fn inbox_retention(&self) -> Result<Duration> {
+                    admin::retention(self).await
+                }
+
+                async fn set_inbox_retention(&self, keep_for: Duration) -> Result<()> {
+                    admin::set_retention(self, keep_for).await
+                }
+
+                async fn sweep_inbox(&self, rows_max: u32) -> Result<u64> {
+                    admin::sweep(self, rows_max).await
+                }
+
+                async fn set_aside(&self, what: &SetAside) -> Result<()> {
+                    admin::quarantine(self, what).await
+                }
+
+                async fn quarantined_deliveries(
+                    &self,
+                    look: &DeliveryLook,
+                ) -> Result<Vec<QuarantinedDelivery>> {
+                    admin::quarantined(self, look).await
+                }
+
+                async fn requeue_deliveries(&self, which: &WhichDelivery) -> Result<u64> {
+                    admin::requeue(self, which).await
+                }
+
+                async fn discard_deliveries(&self, which: &WhichDelivery) -> Result<u64> {
+                    admin::discard(self, which).await
+                }
+
+                async fn requeued_deliveries(
+                    &self,
+                    consumer: &ConsumerName,
+                    rows_max: u32,
+                ) -> Result<Vec<Requeued>> {
+                    admin::requeued(self, consumer, rows_max).await
+                }
+
+                async fn settle_requeued(&self, n: i64) -> Result<()> {
+                    admin::settle(self, n).await
+                }
+            }
+        };
+    };
+}
+pub(crate) use impl_inbox_admin;
