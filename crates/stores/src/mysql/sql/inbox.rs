@@ -1,0 +1,28 @@
+//! The inbox statements that are specific to MySQL.
+
+use crate::sql::inbox::Dialect;
+
+/// `IGNORE` would also truncate a long value, so the caller checks lengths first. An upsert cannot
+/// be used: with `CLIENT_FOUND_ROWS`, it reports one row for both a new and a duplicate key.
+pub(in crate::mysql) const ADMIT: &str =
+    "INSERT IGNORE INTO sendoff_inbox (consumer, source, id) VALUES (?, ?, ?)";
+
+pub(in crate::mysql) const DIALECT: Dialect = Dialect {
+    now: super::NOW,
+    insert_ignore: "INSERT IGNORE",
+    requarantine: "ON DUPLICATE KEY UPDATE
+        topic = VALUES(topic), `key` = VALUES(`key`), headers = VALUES(headers),
+        body = VALUES(body), reason = VALUES(reason), error = VALUES(error),
+        attempts = VALUES(attempts), quarantined_at = VALUES(quarantined_at), requeued_at = NULL",
+    // A plain DELETE would wait for a consumer's open transaction that has the next row.
+    sweep_records: "DELETE record
+        FROM (SELECT consumer, source, id FROM sendoff_inbox FORCE INDEX (sweep)
+               WHERE handled_at < ? ORDER BY handled_at LIMIT ? FOR UPDATE SKIP LOCKED) AS expired
+        STRAIGHT_JOIN sendoff_inbox AS record FORCE INDEX (PRIMARY) USING (consumer, source, id)",
+    sweep_claims: "DELETE FROM sendoff_inbox_claim
+        WHERE at < ? AND (expires_at IS NULL OR expires_at <= ?) ORDER BY at LIMIT ?",
+};
+
+/// The savepoint disappears if the transaction ends while the handler runs.
+pub(in crate::mysql) const BEFORE_HANDLER: &str = "SAVEPOINT sendoff_handler";
+pub(in crate::mysql) const AFTER_HANDLER: &str = "RELEASE SAVEPOINT sendoff_handler";

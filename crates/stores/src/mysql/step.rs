@@ -1,0 +1,142 @@
+//! Implements [`Step`] on the application's connection pool.
+//!
+//! Each message gets a transaction that inserts the inbox row, runs the handler and commits.
+
+use std::error::Error as StdError;
+use std::fmt;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use mysql_async::TxOpts;
+use sendoff_core::consumer::{Handled, HandlerError, Handling, Step, StepError};
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::{Error, ErrorKind, Message};
+
+use super::error::kind_of;
+use super::executor::Executor;
+use super::inbox::admit;
+use super::sql::inbox as sql;
+
+const HANDLING: &str = "handling a message";
+/// The server's code for a savepoint that does not exist.
+const NO_SAVEPOINT: u16 = 1305;
+
+/// Runs a consumer's handler in transactions of mysql_async. The handler borrows the transaction
+/// and must return the error of any statement that fails with a deadlock.
+pub fn steps_by_mysql_async<H>(pool: mysql_async::Pool, handler: H) -> Arc<dyn Step>
+where
+    H: for<'t> Fn(&'t mut mysql_async::Transaction<'static>, &'t Message) -> Handling<'t>,
+    H: Send + Sync + 'static,
+{
+    Arc::new(Steps { pool, handler })
+}
+
+/// [`steps_by_mysql_async`] for sqlx. Run the handler's own statements on `&mut **transaction`.
+#[cfg(feature = "sqlx-0_9-mysql")]
+pub fn steps_by_sqlx<H>(pool: sqlx::MySqlPool, handler: H) -> Arc<dyn Step>
+where
+    H: for<'t> Fn(&'t mut sqlx::Transaction<'static, sqlx::MySql>, &'t Message) -> Handling<'t>,
+    H: Send + Sync + 'static,
+{
+    Arc::new(Steps { pool, handler })
+}
+
+type DriverError<P> = <<P as Pool>::Transaction as Executor>::Error;
+
+/// A driver's connection pool.
+trait Pool: Send + Sync + 'static {
+    type Transaction: Executor;
+
+    fn start(&self) -> impl Future<Output = Result<Self::Transaction, DriverError<Self>>> + Send;
+
+    fn end(
+        transaction: Self::Transaction,
+        commit: bool,
+    ) -> impl Future<Output = Result<(), DriverError<Self>>> + Send;
+
+    fn kind(error: &DriverError<Self>) -> ErrorKind;
+}
+
+impl Pool for mysql_async::Pool {
+    type Transaction = mysql_async::Transaction<'static>;
+
+    async fn start(&self) -> mysql_async::Result<Self::Transaction> {
+        self.start_transaction(TxOpts::default()).await
+    }
+
+    async fn end(transaction: Self::Transaction, commit: bool) -> mysql_async::Result<()> {
+        if commit { transaction.commit().await } else { transaction.rollback().await }
+    }
+
+    fn kind(error: &mysql_async::Error) -> ErrorKind {
+        kind_of(error)
+    }
+}
+
+#[cfg(feature = "sqlx-0_9-mysql")]
+impl Pool for sqlx::MySqlPool {
+    type Transaction = sqlx::Transaction<'static, sqlx::MySql>;
+
+    async fn start(&self) -> sqlx::Result<Self::Transaction> {
+        self.begin().await
+    }
+
+    async fn end(transaction: Self::Transaction, commit: bool) -> sqlx::Result<()> {
+        if commit { transaction.commit().await } else { transaction.rollback().await }
+    }
+
+    fn kind(error: &sqlx::Error) -> ErrorKind {
+        super::kind_of_sqlx(error)
+    }
+}
+
+struct Steps<P, H> {
+    pool: P,
+    handler: H,
+}
+
+impl<P, H> fmt::Debug for Steps<P, H> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Steps").finish_non_exhaustive()
+    }
+}
+
+#[async_trait]
+impl<P: Pool, H> Step for Steps<P, H>
+where
+    H: for<'t> Fn(&'t mut P::Transaction, &'t Message) -> Handling<'t> + Send + Sync + 'static,
+{
+    async fn handle(
+        &self,
+        consumer: &ConsumerName,
+        message: &Message,
+    ) -> Result<Handled, StepError> {
+        let failed =
+            |error| StepError::Store(Error::new(P::kind(&error), HANDLING).caused_by(error));
+        let mut transaction = self.pool.start().await.map_err(failed)?;
+        let (source, id) = (message.source(), message.id());
+        if !admit(&mut transaction, consumer, source, id).await.map_err(failed)? {
+            return P::end(transaction, false).await.map(|()| Handled::Repeat).map_err(failed);
+        }
+        transaction.command(sql::BEFORE_HANDLER).await.map_err(failed)?;
+        let handled = (self.handler)(&mut transaction, message).await;
+        handled.map_err(|error| StepError::of_handler(error, HANDLING, outage::<P>))?;
+        // COMMIT succeeds even if a deadlock has rolled the transaction back.
+        transaction.command(sql::AFTER_HANDLER).await.map_err(|error| {
+            if P::Transaction::code(&error) != Some(NO_SAVEPOINT) {
+                return failed(error);
+            }
+            StepError::Handler(HandlerError::retry(
+                "the transaction ended inside the handler, which ignored a deadlock or ran DDL",
+            ))
+        })?;
+        P::end(transaction, true).await.map(|()| Handled::First).map_err(failed)
+    }
+}
+
+/// The kind of a handler's error, if the database is at fault and not the message.
+fn outage<P: Pool>(error: &(dyn StdError + 'static)) -> Option<ErrorKind> {
+    use ErrorKind::{Conflict, DiskFull, Locked, ReadOnly, Unreachable};
+    let kind = P::kind(error.downcast_ref()?);
+    matches!(kind, Unreachable | Conflict | Locked | ReadOnly | DiskFull).then_some(kind)
+}
