@@ -32,6 +32,10 @@ pub mod consume_once {}
 #[cfg(doctest)]
 pub mod send_to_several_targets {}
 
+#[doc = include_str!("../../docs/how-to/use-mysql.md")]
+#[cfg(doctest)]
+pub mod use_mysql {}
+
 #[doc = include_str!("../../docs/how-to/run-the-relay.md")]
 #[cfg(doctest)]
 pub mod run_the_relay {}

@@ -50,8 +50,9 @@
 //!
 //! # Features
 //!
-//! None is on by default. `postgres` (tokio-postgres), `sqlite` (rusqlite), `sqlx-0_9-postgres` and
-//! `sqlx-0_9-sqlite` are stores, with sends from that driver's transactions;
+//! None is on by default. `postgres` (tokio-postgres), `mysql` (mysql_async), `sqlite` (rusqlite),
+//! `sqlx-0_9-postgres`, `sqlx-0_9-mysql` and `sqlx-0_9-sqlite` are stores, with sends from that
+//! driver's transactions;
 //! `deadpool-postgres-0_14`, `diesel-async-0_9` and `sea-orm-2` let these drivers' transactions send;
 //! `opentelemetry` carries the trace of the sender's span through the outbox to the publish.
 //! `kafka`, `nats`, `rabbitmq`, `webhook`, `sqs`, `redis` and `file` are targets; `formats` has the envelopes of BabelQueue and

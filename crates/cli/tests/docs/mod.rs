@@ -57,6 +57,7 @@ pages! {
     using_rabbitmq_works: "docs/how-to/use-rabbitmq.md",
     using_redis_works: "docs/how-to/use-redis.md",
     using_kafka_works: "docs/how-to/use-kafka.md",
+    using_mysql_works: "docs/how-to/use-mysql.md",
     using_nats_works: "docs/how-to/use-nats.md",
     polling_a_debezium_table_works: "docs/how-to/poll-a-debezium-table.md",
     replacing_a_debezium_router_works: "docs/how-to/replace-a-debezium-router.md",

@@ -4,6 +4,7 @@
 //!
 //! - `sh`, `python`: it is run.
 //! - `sql postgres`, `sql sqlite`: it is run by `psql` or by `sqlite3` on `shop.db`.
+//! - `sql mysql`: it is run by `mariadb` on the database at `MYSQL_URL`.
 //! - `LANGUAGE file=NAME`: it is written to that file.
 //! - `text output`: what the block before it has to print.
 //! - `LANGUAGE no-run: REASON`: it cannot be run here, and why.
@@ -46,6 +47,8 @@ pub(crate) enum Act {
     Python,
     /// Run by psql.
     Postgres,
+    /// Run by the MariaDB client.
+    MySql,
     /// Run by sqlite3.
     Sqlite,
     /// Written to a file.
@@ -130,6 +133,7 @@ impl Block {
             (["sh", ..], _) => Act::Shell,
             (["python", ..], _) => Act::Python,
             (["sql", "postgres", ..], _) => Act::Postgres,
+            (["sql", "mysql", ..], _) => Act::MySql,
             (["sql", "sqlite", ..], _) => Act::Sqlite,
             (["text", "output", ..], _) => Act::Output,
             _ => Act::Nothing,

@@ -18,6 +18,11 @@ const PAGE_SECONDS_MAX: &str = "150";
 /// Before the first block: a failure ends the page, and what it started ends with it.
 const PROLOGUE: &str = "set -euo pipefail\ntrap 'kill $(jobs -p) 2>/dev/null || true' EXIT\n";
 
+/// The client takes no URL, so this splits it.
+const MYSQL_CLIENT: &str = r#"[[ $MYSQL_URL =~ ://([^:@]*):?([^@]*)@(.*):([0-9]+)/([^?]*) ]]
+MYSQL_PWD=${BASH_REMATCH[2]} mariadb --no-defaults --protocol=tcp -u "${BASH_REMATCH[1]}" \
+    -h "${BASH_REMATCH[3]}" -P "${BASH_REMATCH[4]}" "${BASH_REMATCH[5]}""#;
+
 /// Runs the page; the failure is a text that shows the block and what it printed.
 pub(crate) fn run(page: &Page) -> Result<(), String> {
     let folder = tempfile::tempdir().map_err(|error| error.to_string())?;
@@ -54,6 +59,7 @@ struct Session {
     rabbitmq: Option<servers::VirtualHost>,
     redis: Option<servers::Redis>,
     database: String,
+    mysql: Option<String>,
     nats: String,
     /// A private server with logical replication.
     wal: Option<servers::Postgres>,
@@ -84,6 +90,7 @@ impl Session {
             rabbitmq: uses("AMQP_URL").then(servers::rabbitmq).transpose()?,
             redis: uses("REDIS_URL").then(servers::Redis::start).transpose()?,
             database: if postgres { servers::fresh_database()? } else { String::new() },
+            mysql: uses("MYSQL_URL").then(servers::fresh_mysql_database).transpose()?,
             kafka: if uses("KAFKA_URL") { kafka_url()? } else { String::new() },
             nats: if uses("NATS_URL") { servers::nats()? } else { String::new() },
         };
@@ -125,6 +132,7 @@ impl Session {
             Act::Postgres => {
                 writeln!(script, "psql \"$DATABASE_URL\" -X -q -v ON_ERROR_STOP=1 -f '{text}'")
             }
+            Act::MySql => writeln!(script, "{MYSQL_CLIENT} <'{text}'"),
             Act::Sqlite => writeln!(script, "sqlite3 -batch -bail shop.db <'{text}'"),
             Act::File(_) | Act::Output | Act::Nothing => Ok(()),
         };
@@ -142,6 +150,7 @@ impl Session {
             .env("PATH", format!("{}:{path}", self.programs.display()))
             .envs(self.rabbitmq.as_ref().map(|host| ("AMQP_URL", host.url())))
             .envs(self.redis.as_ref().map(|redis| ("REDIS_URL", redis.url())))
+            .envs(self.mysql.as_ref().map(|url| ("MYSQL_URL", url)))
             .env("KAFKA_URL", &self.kafka)
             .env("DATABASE_URL", &self.database)
             .envs(self.wal.as_ref().map(|server| ("WAL_DATABASE_URL", server.url())))
