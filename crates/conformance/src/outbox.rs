@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use sendoff_core::backend::Store;
+use sendoff_core::lane::Lane;
 use sendoff_core::memory::PlainRow;
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, Result};
@@ -25,6 +26,15 @@ pub trait OutboxSubject: Send + Sync + 'static {
     fn facts() -> Facts
     where
         Self: Sized;
+
+    /// The lane of a key, or of the id of a message without one.
+    #[must_use]
+    fn lane_of(key: &str) -> Lane
+    where
+        Self: Sized,
+    {
+        Lane::of(key, Self::facts().lanes)
+    }
 
     /// Creates a database without a schema.
     async fn empty() -> Result<Self>
@@ -139,6 +149,7 @@ pub struct AnySubject(Box<dyn OutboxSubject>);
 #[derive(Clone, Copy)]
 struct Factory {
     facts: Facts,
+    lane_of: fn(&str) -> Lane,
     empty: fn() -> BoxFuture<'static, Result<AnySubject>>,
     migrated: fn() -> BoxFuture<'static, Result<AnySubject>>,
 }
@@ -153,6 +164,7 @@ impl AnySubject {
     pub fn bind<S: OutboxSubject>(case: Case) -> Case {
         let factory = Factory {
             facts: S::facts(),
+            lane_of: S::lane_of,
             empty: || Box::pin(async { Ok(Self(Box::new(S::empty().await?))) }),
             migrated: || Box::pin(async { Ok(Self(Box::new(S::migrated().await?))) }),
         };
@@ -170,6 +182,10 @@ impl fmt::Debug for AnySubject {
 impl OutboxSubject for AnySubject {
     fn facts() -> Facts {
         FACTORY.get().facts
+    }
+
+    fn lane_of(key: &str) -> Lane {
+        (FACTORY.get().lane_of)(key)
     }
 
     async fn empty() -> Result<Self> {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sendoff_core::Result;
-use sendoff_core::lane::Lane;
 use sendoff_core::memory::{Act, On};
 use sendoff_core::publisher::PublishError;
 use sendoff_core::relay::{BatchRelay, BatchSettings, Relay, RowLockRelay};
@@ -66,9 +65,9 @@ pub async fn a_drain_ends_when_a_row_fails<S: OutboxSubject>() -> Result<()> {
     for kind in kinds() {
         let (scene, relay) = stopping_with_one_in_flight::<S>(kind, SOON * 2).await?;
         // Two keys of one lane, so that 2 is published before 3.
-        let lane = Lane::of("b", S::facts().lanes);
+        let lane = S::lane_of("b");
         let mut keys = (0..10_000).map(|n| n.to_string());
-        let other = keys.find(|key| Lane::of(key, S::facts().lanes) == lane);
+        let other = keys.find(|key| S::lane_of(key) == lane);
         let other = other.expect("there are more keys than lanes");
         let messages = [message("2").key("b").build()?, message("3").key(other).build()?];
         scene.send_all(&messages).await?;

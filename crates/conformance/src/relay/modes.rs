@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use sendoff_core::lane::Lane;
 use sendoff_core::memory::{Act, On};
 use sendoff_core::publisher::PublishError;
 use sendoff_core::relay::{OnceEnd, Relay, RelaySettings, RowLockRelay, TARGET_DEFAULT};
@@ -236,9 +235,8 @@ pub async fn what_falls_due_does_not_wait_for_the_backlog_of_other_lanes<S: Outb
 -> Result<()> {
     let backlog = volume(72, 6_000);
     let scene = Scene::<S>::new().await?;
-    let lanes_of = |id: &str| Lane::of(id, S::facts().lanes);
     let ids = (0_usize..).map(|n| n.to_string());
-    let elsewhere = ids.filter(|id| S::facts().lanes == 1 || lanes_of(id) != lanes_of("late"));
+    let elsewhere = ids.filter(|id| S::facts().lanes == 1 || S::lane_of(id) != S::lane_of("late"));
     let sent =
         elsewhere.take(backlog).map(|id| message(&id).build()).collect::<Result<Vec<_>>>()?;
     let late = message("due").key("late").due_at(Timestamp::UNIX_EPOCH).build()?;

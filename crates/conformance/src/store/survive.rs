@@ -1,7 +1,6 @@
 //! Bytes, headers, names and times survive as they were sent, whoever sent them (G2).
 
 use bytes::Bytes;
-use sendoff_core::lane::Lane;
 use sendoff_core::memory::PlainRow;
 use sendoff_core::store::Content;
 use sendoff_core::time::Timestamp;
@@ -164,7 +163,7 @@ pub async fn a_message_takes_the_lane_of_its_key<S: OutboxSubject>() -> Result<(
             panic!("it decodes");
         };
         let hashed = message.key().unwrap_or(message.id());
-        assert_eq!(row.lane, Lane::of(hashed, S::facts().lanes), "{hashed:?}");
+        assert_eq!(row.lane, S::lane_of(hashed), "{hashed:?}");
         assert_eq!(row.key.as_deref(), message.key());
     }
     Ok(())

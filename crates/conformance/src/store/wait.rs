@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use sendoff_core::lane::Lane;
 use sendoff_core::store::{Content, Outcome, Row, Which};
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, Message, Result};
@@ -216,7 +215,7 @@ pub async fn rows_that_are_held_do_not_fill_a_look<S: OutboxSubject>() -> Result
     owner.settle(&first[0], quarantined()).await?;
     // In the same lane, so that the fetch has to get past the held rows.
     let mut keys = (0..10_000).map(|n| n.to_string());
-    let other = keys.find(|key| Lane::of(key, S::facts().lanes) == first[0].lane);
+    let other = keys.find(|key| S::lane_of(key) == first[0].lane);
     stage.send_keyed(&other.unwrap_or_default(), &["ready"]).await?;
     (look.rows_max, look.lane_rows_max) = (2, 2);
     let sight = owner.store.outbox().look(&look).await?;
