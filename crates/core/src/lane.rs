@@ -2,8 +2,8 @@
 //!
 //! A lane is a number from 0 to `lanes - 1`. The hash is the first four bytes, big-endian, of the
 //! MD5 of the key's UTF-8 bytes (of the id, where a message has no key), modulo the number of
-//! lanes. It is a mixing function here, not a security measure; MD5 was chosen because every
-//! database has it, so that a generated column computes the lane and a plain INSERT need not know.
+//! lanes. It is a mixing function here, not a security measure; a generated column computes it,
+//! so a plain INSERT need not know. The MySQL store uses CRC-32, since MySQL 9.6 has no `MD5()`.
 
 use std::fmt;
 

@@ -66,16 +66,9 @@ impl State {
 
     pub(super) fn tend(&mut self, tend: &Tend, now: Timestamp) -> Tended {
         let pauses = self.pauses.clone();
-        let paused: Vec<String> =
-            pauses.iter().map(|pause| ParkedFor::Pause(pause.scope.clone()).mark()).collect();
         let mut recalled = Vec::new();
         for (mark, seqs) in &self.parked {
-            let room = tend.targets.iter().find(|room| room.mark == **mark);
-            let rows_max = match room {
-                _ if paused.iter().any(|paused| **paused == **mark) => 0,
-                Some(room) => room.rows_max,
-                None => tend.rows_max,
-            };
+            let rows_max = tend.rows_to_resume(mark, &pauses);
             let ours = seqs.iter().copied().filter(|seq| {
                 let lane =
                     self.rows.get(seq).and_then(|row| self.lanes.get(usize::from(row.lane.0)));

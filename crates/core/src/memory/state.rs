@@ -9,7 +9,7 @@ use super::row::{PlainRow, Spot, Stored};
 use super::tables::{InboxBooks, Shelf};
 use crate::error::{Error, ErrorKind, Result};
 use crate::lane::Lane;
-use crate::store::Pause;
+use crate::store::{LaneState, Pause};
 use crate::time::Timestamp;
 
 pub(super) const ADDRESS: &str = "memory:";
@@ -37,7 +37,7 @@ pub(super) struct State {
     pub(super) pauses: Vec<Pause>,
     /// By id and source, so that an id is found without its source.
     pub(super) pairs: BTreeMap<(String, String), Pair>,
-    pub(super) lanes: Vec<LaneRow>,
+    pub(super) lanes: Vec<LaneState>,
     pub(super) relays: BTreeMap<String, RelayRow>,
     /// Claims that are open, by number: until when.
     pub(super) claims: HashMap<u64, Timestamp>,
@@ -66,22 +66,6 @@ pub(super) enum Pair {
         /// The position that its row has or had.
         was: i64,
     },
-}
-
-/// A lane's row.
-#[derive(Clone, Default)]
-pub(super) struct LaneRow {
-    pub(super) owner: Option<String>,
-    pub(super) epoch: i64,
-    pub(super) until: Timestamp,
-    pub(super) floor: i64,
-}
-
-impl LaneRow {
-    /// Whether another relay holds it.
-    pub(super) fn is_others(&self, me: &str, now: Timestamp) -> bool {
-        self.until > now && self.owner.as_deref().is_some_and(|owner| owner != me)
-    }
 }
 
 /// A relay's row.
@@ -118,7 +102,7 @@ impl State {
             parked: BTreeMap::new(),
             pauses: Vec::new(),
             pairs: BTreeMap::new(),
-            lanes: vec![LaneRow::default(); count],
+            lanes: vec![LaneState::default(); count],
             relays: BTreeMap::new(),
             claims: HashMap::new(),
             claim_last: 0,

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::lane::Lane;
+use crate::time::Timestamp;
 
 /// Identifies one run of a relay. A restarted process gets a new id.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -89,4 +90,70 @@ pub struct LeaseGrant {
     pub lanes_total: u16,
     /// How many relays are live, the asking one included.
     pub relays: usize,
+}
+
+/// A lane as a store keeps it, for [`LeaseRequest::apply`]. Start from the default.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LaneState {
+    /// The id of the relay that leases it.
+    pub owner: Option<String>,
+    /// The fencing token.
+    pub epoch: i64,
+    /// When the lease expires.
+    pub until: Timestamp,
+    /// The low watermark.
+    pub floor: i64,
+}
+
+impl LeaseRequest {
+    /// Releases, renews and acquires lanes, for a store that can lock all of them at once.
+    ///
+    /// `lanes` is indexed by lane, and `others` counts the other live relays. This relay keeps its
+    /// heartbeat only if the grant's `relays` exceeds `others`.
+    pub fn apply(&self, lanes: &mut [LaneState], others: usize, now: Timestamp) -> LeaseGrant {
+        let me = self.relay.as_str();
+        let is_mine = |lane: &LaneState| lane.owner.as_deref() == Some(me);
+        let is_leased = |lane: &LaneState| lane.owner.is_some() && lane.until > now;
+        let until = now.checked_add(self.ttl).unwrap_or(Timestamp::MAX);
+        let until = Timestamp::from_microsecond(until.as_microsecond()).unwrap_or(until);
+        for (number, lane) in (0..).zip(lanes.iter_mut()).filter(|(_, lane)| is_mine(lane)) {
+            let find = |leases: &[LaneLease]| {
+                leases.iter().find(|one| (one.lane.0, one.epoch) == (number, lane.epoch)).copied()
+            };
+            match (find(&self.release), find(&self.keep)) {
+                (Some(released), _) => (lane.owner, lane.floor) = (None, released.floor),
+                (None, Some(kept)) => (lane.until, lane.floor) = (until, kept.floor),
+                // Acquired by a call whose response was lost. This grant lists it.
+                (None, None) if self.ask != Ask::Leave => lane.until = until,
+                (None, None) => {}
+            }
+        }
+        let is_barred =
+            self.ask == Ask::All && lanes.iter().any(|lane| is_leased(lane) && !is_mine(lane));
+        let relays = others + usize::from(self.ask != Ask::Leave && !is_barred);
+        let share = lanes.len().div_ceil(relays.max(1));
+        let wanted = match self.ask {
+            Ask::Share => share,
+            Ask::All if !is_barred => lanes.len(),
+            Ask::All | Ask::Nothing | Ask::Leave => 0,
+        };
+        let owned = lanes.iter().filter(|lane| is_mine(lane) && is_leased(lane)).count();
+        let free = lanes.iter_mut().filter(|lane| !is_leased(lane));
+        for lane in free.take(wanted.saturating_sub(owned)) {
+            (lane.owner, lane.epoch, lane.until) = (Some(me.to_owned()), lane.epoch + 1, until);
+        }
+        let granted = (0..).zip(lanes.iter()).filter(|(_, lane)| is_mine(lane) && is_leased(lane));
+        let lease = |(number, lane): (u16, &LaneState)| LaneLease {
+            lane: Lane(number),
+            epoch: lane.epoch,
+            floor: lane.floor,
+        };
+        LeaseGrant {
+            lanes: granted.map(lease).collect(),
+            share,
+            lanes_total: u16::try_from(lanes.len()).unwrap_or(u16::MAX),
+            relays,
+        }
+    }
 }

@@ -47,7 +47,7 @@ pub use foreign::{
     Cell, ColumnKind, ForeignColumn, ForeignRow, MessageRows, ReadRow, TableColumn, Unreadable,
 };
 pub use kept::{KeptLook, KeptMark, KeptMessage, Resent, Retention, RetentionAdmin};
-pub use lease::{Ask, LaneLease, LeaseGrant, LeaseRequest, RelayId};
+pub use lease::{Ask, LaneLease, LaneState, LeaseGrant, LeaseRequest, RelayId};
 pub use look::{Age, AgeFrom, Content, Horizon, LaneLook, Look, Reading, Row, Share, Sight};
 pub use pause::{
     KeptBack, PAUSE_REASON_CHARS_MAX, ParkedFor, Pause, PauseAdmin, PauseScope, PauseStanding,

@@ -191,6 +191,20 @@ pub struct Tend {
     pub rows_max: usize,
 }
 
+impl Tend {
+    /// How many of the rows parked with `mark` to resume while these pauses are active.
+    #[must_use]
+    pub fn rows_to_resume(&self, mark: &str, pauses: &[Pause]) -> usize {
+        if pauses.iter().any(|pause| ParkedFor::Pause(pause.scope.clone()).mark() == mark) {
+            return 0;
+        }
+        self.targets
+            .iter()
+            .find(|room| room.mark == mark)
+            .map_or(self.rows_max, |room| room.rows_max)
+    }
+}
+
 /// A target's free capacity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TargetRoom {

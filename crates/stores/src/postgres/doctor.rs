@@ -2,23 +2,20 @@
 //!
 //! What does not belong here: mending. A doctor's visit changes nothing.
 
-use std::time::Duration;
-
 use async_trait::async_trait;
+use sendoff_core::Result;
 use sendoff_core::store::doctor::{BeginWith, Limits, judge_schema, judge_stats, judge_versions};
 use sendoff_core::store::{Doctor, Finding, OutboxAdmin};
 use sendoff_core::time::{Clock, Timestamp, whole_micros};
-use sendoff_core::{Error, ErrorKind, Result};
 use tokio_postgres::Row;
 
 use super::sql;
 use super::store::PostgresStore;
 use super::wal::slots;
+use crate::doctor::{clock, unreadable};
 
 const DOING: &str = "checking the store";
 
-/// A clock that is off by more than this is worth a word.
-const CLOCK_DIFFERENCE_MAX: Duration = Duration::from_secs(5);
 /// A table of pairs larger than this, in bytes, is worth a word.
 const MESSAGE_KEY_BYTES_MAX: i64 = 8 << 30;
 
@@ -31,17 +28,6 @@ impl Doctor for PostgresStore {
         }
         findings
     }
-}
-
-/// What made further checks impossible.
-pub(super) fn unreadable(error: &Error) -> Finding {
-    let next = error.what_next().unwrap_or("fix this, then run `sendoff doctor` again");
-    let check = match error.kind() {
-        ErrorKind::Invalid => "server",
-        ErrorKind::Denied => "privileges",
-        _ => "reachable",
-    };
-    Finding::failure(check, error.to_string(), next)
 }
 
 impl PostgresStore {
@@ -140,26 +126,6 @@ fn autovacuum(value: &str) -> Finding {
     )
 }
 
-/// By how much the server's clock is off, the time of the question set aside.
-fn clock(micros: i64, before: Timestamp, after: Timestamp) -> Finding {
-    let off = if micros < before.as_microsecond() {
-        before.as_microsecond() - micros
-    } else {
-        (micros - after.as_microsecond()).max(0)
-    };
-    let off = Duration::from_micros(u64::try_from(off).unwrap_or(0));
-    let found = format!("the server's clock and this machine's are {} ms apart", off.as_millis());
-    if off <= CLOCK_DIFFERENCE_MAX {
-        return Finding::ok("clock", found);
-    }
-    Finding::warning(
-        "clock",
-        found,
-        "synchronise the clocks; due times and leases use the server's clock, logs use the \
-         local one",
-    )
-}
-
 fn rights(row: &Row) -> [Finding; 2] {
     let of = |check, column: usize, next: &str| {
         let missing: Vec<String> = row.get(column);
@@ -246,20 +212,4 @@ fn kept_rest(rows: i64) -> Finding {
         format!("{rows} retained messages are in the default partition"),
         "check that a relay is running cleanup; they are deleted once all have expired",
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use sendoff_core::store::Grade;
-
-    #[test]
-    fn a_clock_is_off_by_what_the_question_does_not_explain() {
-        let time = |micros| Timestamp::from_microsecond(micros).unwrap();
-        let grade = |micros| clock(micros, time(10_000_000), time(19_000_000)).grade;
-        assert_eq!(grade(10_000_000), Grade::Ok);
-        assert_eq!(grade(24_000_000), Grade::Ok);
-        assert_eq!(grade(24_000_001), Grade::Warning);
-        assert_eq!(grade(4_999_999), Grade::Warning);
-    }
 }

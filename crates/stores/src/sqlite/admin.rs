@@ -18,6 +18,7 @@ use super::mend::{self, Mend};
 use super::store::SqliteStore;
 use super::worker::Session;
 use super::{schema, send, sql};
+use crate::sql::outbox::Flags;
 
 #[async_trait]
 impl OutboxAdmin for SqliteStore {
@@ -229,21 +230,14 @@ pub(super) fn standing(row: &Row<'_>, now: i64) -> rusqlite::Result<Standing> {
     let quarantined_at: Option<i64> = row.get(13)?;
     // Null where it is not parked.
     let paused: Option<bool> = row.get(16)?;
-    let place = if seq.is_none() {
-        Place::Gone
-    } else if quarantined_at.is_some() {
-        Place::Quarantined
-    } else if held == Some(true) {
-        Place::Held
-    } else if let Some(paused) = paused {
-        if paused { Place::Paused } else { Place::Postponed }
-    } else if retry_at.is_some() {
-        Place::Retrying
-    } else if due_at.is_some_and(|due_at| due_at > now) {
-        Place::DueLater
-    } else {
-        Place::Ready
+    let flags = Flags {
+        is_quarantined: quarantined_at.is_some(),
+        is_held: held == Some(true),
+        is_paused: paused,
+        is_retrying: retry_at.is_some(),
+        is_due_later: due_at.is_some_and(|due_at| due_at > now),
     };
+    let place = seq.map_or(Place::Gone, |_| flags.place());
     let sent_at: Option<i64> = row.get(7)?;
     Ok(Standing {
         id: text(row, 0)?.unwrap_or_default(),

@@ -1,12 +1,11 @@
 //! How much there is and how old it is, at a cost that has a bound.
 
-use std::time::Duration;
-
 use sendoff_core::store::Backlog;
 
 use super::error::Failure;
 use super::sql::backlog as sql;
 use super::worker::Session;
+use crate::sql::outbox::age;
 
 pub(super) fn backlog(session: &Session<'_>, count_max: u32) -> Result<Backlog, Failure> {
     session.read(|tx| {
@@ -29,9 +28,4 @@ pub(super) fn backlog(session: &Session<'_>, count_max: u32) -> Result<Backlog, 
             quarantined: count(sql::QUARANTINED)?,
         })
     })
-}
-
-/// How long ago that was, in the store's microseconds.
-pub(super) fn age(now: i64, since: i64) -> Duration {
-    Duration::from_micros(u64::try_from(now.saturating_sub(since)).unwrap_or(0))
 }

@@ -7,7 +7,6 @@ use std::sync::Mutex;
 use rusqlite::{Connection, OptionalExtension};
 use sendoff_core::lane::Lane;
 use sendoff_core::store::{Ask, LaneLease, LeaseGrant, LeaseRequest};
-use sendoff_core::time::whole_micros;
 
 use super::error::Failure;
 use super::file::DatabaseFile;
@@ -15,6 +14,7 @@ use super::owner::{self, Process};
 use super::settle::HeldKey;
 use super::worker::Session;
 use super::{schema, sql};
+use crate::sql::outbox::micros;
 
 /// How many keys with held rows one lease looks after. Every key has its turn over the following
 /// leases; with fewer keys, each time.
@@ -75,7 +75,7 @@ pub(super) fn lease(
 
 /// A time `by` later; past the end of time, the end.
 pub(super) fn later(now: i64, by: std::time::Duration) -> i64 {
-    now.saturating_add(i64::try_from(whole_micros(by)).unwrap_or(i64::MAX))
+    now.saturating_add(micros(by))
 }
 
 fn heartbeat(

@@ -11,18 +11,15 @@ use std::time::Duration;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, OptionalExtension, Row as SqlRow, Rows};
 use sendoff_core::lane::Lane;
-use sendoff_core::message::{Headers, Message, StoredMessage};
 use sendoff_core::store::{
     Age, AgeFrom, ClaimRequest, ClaimedRow, Content, Horizon, KeptBack, Look, Reading, Row, Sight,
 };
-use sendoff_core::time::Timestamp;
-use sendoff_core::{Error, Result as CoreResult};
 
-use super::backlog::age;
 use super::error::Failure;
 use super::pause::pauses;
 use super::sql;
 use super::worker::Session;
+use crate::sql::outbox::{RawMessage, age};
 
 /// The columns of [`sql::READY`] and [`sql::WAITING`], in their order.
 mod column {
@@ -248,7 +245,7 @@ impl Basket<'_> {
             .prepare_cached(sql::line::NEXT_DUE)?
             .query_row([now], |row| row.get(0))
             .optional()?;
-        sight.next_due_in = next.map(|at| until(now, at));
+        sight.next_due_in = next.map(|at| age(at, now));
         Ok(())
     }
 
@@ -265,7 +262,7 @@ impl Basket<'_> {
             }
             let until: i64 = row.get(column::WAIT_UNTIL)?;
             if until > now {
-                return Ok(Some(self::until(now, until)));
+                return Ok(Some(age(until, now)));
             }
             if !self.take(tx, row, self.look.rows_max)? {
                 return Ok(Some(Duration::ZERO));
@@ -307,10 +304,6 @@ impl Basket<'_> {
     }
 }
 
-fn until(now: i64, at: i64) -> Duration {
-    Duration::from_micros(u64::try_from(at.saturating_sub(now)).unwrap_or(0))
-}
-
 /// Since when it is due. A due time that is none does not decode, and is told by that.
 fn due_since(row: &SqlRow<'_>) -> Result<i64, rusqlite::Error> {
     let created_at: i64 = row.get(column::CREATED_AT)?;
@@ -328,7 +321,7 @@ fn size(row: &SqlRow<'_>) -> Result<usize, rusqlite::Error> {
 fn decode(tx: &Connection, row: &SqlRow<'_>) -> Result<Content, Failure> {
     let headers = bytes_of(row.get_ref(column::HEADERS)?);
     let body = bytes_of(row.get_ref(column::BODY)?);
-    let read = match (headers, body) {
+    let content = match (headers, body) {
         (Some(headers), Some(body)) => message(row, headers, body),
         _ => {
             let seq: i64 = row.get(column::SEQ)?;
@@ -341,10 +334,7 @@ fn decode(tx: &Connection, row: &SqlRow<'_>) -> Result<Content, Failure> {
             message(row, headers, bytes_of(whole.get_ref(1)?).unwrap_or_default())
         }
     };
-    Ok(match read {
-        Ok(message) => Content::Message(Arc::new(message)),
-        Err(error) => Content::Undecodable(error.to_string()),
-    })
+    Ok(content?)
 }
 
 /// Another program may have stored text as a body: its bytes are the body all the same.
@@ -355,39 +345,16 @@ fn bytes_of(value: ValueRef<'_>) -> Option<&[u8]> {
     }
 }
 
-fn message(row: &SqlRow<'_>, headers: &[u8], body: &[u8]) -> CoreResult<Message> {
-    let key = match row.get_ref(column::KEY) {
-        Ok(ValueRef::Null) => None,
-        _ => Some(text(row, column::KEY, "the key")?),
-    };
-    let due_at = match row.get_ref(column::DUE_AT) {
-        Ok(ValueRef::Integer(due_at)) => Some(
-            Timestamp::from_microsecond(due_at)
-                .map_err(|_| undecodable("the due time is out of range".to_owned()))?,
-        ),
-        _ => None,
-    };
-    Message::restore(StoredMessage {
-        id: text(row, column::ID, "the id")?,
-        source: text(row, column::SOURCE, "the source")?,
-        topic: text(row, column::TOPIC, "the topic")?,
-        key,
-        headers: Headers::from_json(headers)?,
+fn message(row: &SqlRow<'_>, headers: &[u8], body: &[u8]) -> rusqlite::Result<Content> {
+    let name = |column| row.get_ref(column).map(bytes_of);
+    let message = RawMessage {
+        id: name(column::ID)?.unwrap_or_default(),
+        source: name(column::SOURCE)?.unwrap_or_default(),
+        topic: name(column::TOPIC)?.unwrap_or_default(),
+        key: name(column::KEY)?,
+        headers: Some(headers),
         body: bytes::Bytes::copy_from_slice(body),
-        due_at,
-    })
-}
-
-/// SQLite keeps whatever bytes it is given as text.
-fn text<'a>(row: &'a SqlRow<'_>, at: usize, what: &'static str) -> CoreResult<&'a str> {
-    match row.get_ref(at) {
-        Ok(ValueRef::Text(bytes)) => {
-            std::str::from_utf8(bytes).map_err(|_| undecodable(format!("{what} is not UTF-8")))
-        }
-        _ => Err(undecodable(format!("{what} is not text"))),
-    }
-}
-
-fn undecodable(detail: String) -> Error {
-    Error::new(sendoff_core::ErrorKind::Corrupt, "decoding a message").detail(detail)
+        due_at: row.get_ref(column::DUE_AT)?.as_i64().ok(),
+    };
+    Ok(message.decode())
 }

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use rusqlite::{Connection, OptionalExtension, Row};
 use sendoff_core::Result;
 use sendoff_core::store::{
-    PAUSE_REASON_CHARS_MAX, ParkedFor, Pause, PauseAdmin, PauseScope, PauseStanding, Tend, Tended,
+    PAUSE_REASON_CHARS_MAX, Pause, PauseAdmin, PauseScope, PauseStanding, Tend, Tended,
 };
 use sendoff_core::time::Timestamp;
 
@@ -55,11 +55,8 @@ fn recalls(
         let next: Option<String> =
             tx.prepare_cached(sql::MARK_AFTER)?.query_row([&last], |row| row.get(0))?;
         let Some(mark) = next else { break };
-        let is_paused =
-            pauses.iter().any(|pause| ParkedFor::Pause(pause.scope.clone()).mark() == mark);
-        let room = tend.targets.iter().find(|room| room.mark == mark);
-        let rows_max = room.map_or(tend.rows_max, |room| room.rows_max);
-        if !is_paused && rows_max > 0 {
+        let rows_max = tend.rows_to_resume(&mark, pauses);
+        if rows_max > 0 {
             recalls.push((mark.clone(), rows_max));
         }
         last = mark;

@@ -5,13 +5,14 @@
 use std::collections::HashMap;
 
 use rusqlite::{Connection, OptionalExtension};
-use sendoff_core::store::{Schema, SchemaState};
+use sendoff_core::store::Schema;
 use sendoff_core::{Error, ErrorKind};
 
 use super::error::Failure;
 use super::file::DatabaseFile;
 use super::sql;
 use super::worker::Session;
+use crate::schema::{checksum, compare, needs_migration, too_new};
 
 /// The version that this program needs.
 pub(super) const NEEDED: u32 = 4;
@@ -34,30 +35,18 @@ pub(super) fn schema(connection: &Connection) -> Result<Schema, Failure> {
         .filter(|needed| !there.iter().any(|name| name == *needed))
         .map(|needed| (*needed).to_owned())
         .collect();
-    let state = if version > NEEDED && !usable(connection, version)? {
-        SchemaState::TooNew
-    } else if !changed.is_empty() {
-        SchemaState::Changed
-    } else if version < NEEDED || !missing.is_empty() {
-        SchemaState::Missing
-    } else if version > NEEDED {
-        SchemaState::Newer
-    } else {
-        SchemaState::Current
-    };
-    Ok(Schema { version, needed: NEEDED, state, missing, changed })
+    let usable_from = if version > NEEDED { usable_from(connection)? } else { None };
+    Ok(compare((version, usable_from), NEEDED, missing, changed))
 }
 
 /// Brings the schema up. The check and the change are one transaction that holds the write lock, so
 /// several processes at once do it one after the other, and all but the first find it done.
 pub(super) fn migrate(session: &Session<'_>) -> Result<Schema, Failure> {
-    refuse(&session.snapshot(schema)?, session.file)?;
+    needs_migration(&session.snapshot(schema)?, &session.file.address)?;
     session.file.ensure_wal(session.connection)?;
     session.transaction(|tx| {
         let found = schema(tx)?;
-        refuse(&found, session.file)?;
-        // Of a newer one the text is not known here, so what is missing there cannot be made.
-        if found.state == SchemaState::Current || found.version > NEEDED {
+        if !needs_migration(&found, &session.file.address)? {
             return Ok(found);
         }
         tx.execute_batch(sql::VERSION_TABLE)?;
@@ -87,8 +76,8 @@ fn add_columns(tx: &Connection, version: u32) -> Result<(), Failure> {
 pub(super) fn need(connection: &Connection, file: &DatabaseFile) -> Result<(), Failure> {
     const OPERATION: &str = "checking the schema";
     let version = version(connection)?;
-    if version > NEEDED && !usable(connection, version)? {
-        return Err(too_new(version, file, OPERATION));
+    if version > NEEDED && usable_from(connection)?.unwrap_or(version) > NEEDED {
+        return Err(too_new(OPERATION, &file.address, version, NEEDED).into());
     }
     if version < NEEDED {
         return Err(Error::new(ErrorKind::SchemaMissing, OPERATION)
@@ -99,33 +88,9 @@ pub(super) fn need(connection: &Connection, file: &DatabaseFile) -> Result<(), F
     Ok(())
 }
 
-/// Refuses to migrate what this program did not make and would not understand.
-fn refuse(found: &Schema, file: &DatabaseFile) -> Result<(), Failure> {
-    const OPERATION: &str = "migrating the schema";
-    if found.state == SchemaState::TooNew {
-        return Err(too_new(found.version, file, OPERATION));
-    }
-    if found.state == SchemaState::Changed {
-        return Err(Error::new(ErrorKind::SchemaChanged, OPERATION)
-            .subject(file.address.clone())
-            .detail(format!("{}; nothing was changed", found.changed_words()))
-            .into());
-    }
-    Ok(())
-}
-
-fn too_new(version: u32, file: &DatabaseFile, operation: &'static str) -> Failure {
-    Error::new(ErrorKind::SchemaTooNew, operation)
-        .subject(file.address.clone())
-        .detail(format!("it has version {version}, this program supports {NEEDED}"))
-        .into()
-}
-
-/// Whether this program may use a version that is newer than it knows.
-fn usable(connection: &Connection, version: u32) -> Result<bool, Failure> {
-    let from: Option<u32> =
-        connection.prepare_cached(sql::USABLE_FROM)?.query_row([], |row| row.get(0)).optional()?;
-    Ok(from.unwrap_or(version) <= NEEDED)
+/// The oldest version whose programs may use the newest applied one.
+fn usable_from(connection: &Connection) -> Result<Option<u32>, Failure> {
+    Ok(connection.prepare_cached(sql::USABLE_FROM)?.query_row([], |row| row.get(0)).optional()?)
 }
 
 fn version(connection: &Connection) -> Result<u32, Failure> {
@@ -152,12 +117,4 @@ pub(super) fn damaged(operation: &'static str, file: &DatabaseFile) -> Error {
     Error::new(ErrorKind::SchemaMissing, operation)
         .subject(file.address.clone())
         .detail("a row created by `sendoff migrate` is missing")
-}
-
-/// FNV-1a with 64 bits: tells two texts apart, nothing more.
-fn checksum(text: &str) -> String {
-    let hash = text.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
-    });
-    format!("{hash:016x}")
 }

@@ -3,10 +3,10 @@
 use sendoff_core::store::{ProgressCheck, Stall, StallCause};
 
 use super::admin::text;
-use super::backlog::age;
 use super::error::Failure;
 use super::worker::Session;
 use super::{schema, sql, write_lock};
+use crate::sql::outbox::age;
 
 pub(super) fn check(session: &Session<'_>) -> Result<ProgressCheck, Failure> {
     session.read(|tx| {

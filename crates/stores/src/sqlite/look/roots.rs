@@ -4,7 +4,8 @@ use rusqlite::types::{ToSqlOutput, ValueRef};
 use rusqlite::{Connection, OptionalExtension, Rows, ToSql};
 use sendoff_core::store::{Share, Sight};
 
-use super::{Basket, horizon, until};
+use super::{Basket, horizon};
+use crate::sql::outbox::age;
 use crate::sqlite::error::Failure;
 use crate::sqlite::sql;
 use crate::sqlite::worker::Session;
@@ -111,7 +112,7 @@ impl Basket<'_> {
         if self.look.waiting {
             let mut next = tx.prepare_cached(sql::line::NEXT_DUE)?;
             let next: Option<i64> = next.query_row([self.now], |row| row.get(0)).optional()?;
-            sight.next_due_in = next.map(|at| until(self.now, at));
+            sight.next_due_in = next.map(|at| age(at, self.now));
         }
         Ok(())
     }
