@@ -15,12 +15,18 @@
     )
 )]
 
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod doctor;
 mod driver;
 #[cfg(feature = "dynamodb")]
 pub mod dynamodb;
 mod external;
+#[cfg(feature = "mysql")]
+pub mod mysql;
 #[cfg(feature = "postgres")]
 pub mod postgres;
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
+mod schema;
 mod seen;
 mod sql;
 #[cfg(feature = "sqlite")]
@@ -48,6 +54,7 @@ pub use external::admin::TableAdmin as TableDesk;
 pub fn store_drivers() -> Registry<dyn StoreDriver> {
     let mut all = Registry::<dyn StoreDriver>::new(driver::READING_URL);
     register_driver!(all, "postgres", ["postgres", "postgresql"], postgres::PostgresDriver);
+    register_driver!(all, "mysql", ["mysql", "mariadb"], mysql::MySqlDriver);
     register_driver!(all, "sqlite", ["sqlite"], sqlite::SqliteDriver);
     register_driver!(all, "dynamodb", ["dynamodb"], dynamodb::DynamoDbDriver);
     all

@@ -2,6 +2,7 @@
 
 mod babelqueue;
 mod dynamodb;
+mod mysql;
 #[cfg(feature = "sqlx-0_9-sqlite")]
 mod on_thread;
 #[cfg(feature = "postgres")]

@@ -1,0 +1,95 @@
+//! The admin API of the outbox.
+
+use async_trait::async_trait;
+use sendoff_core::store::{
+    Activity, Holder, LiveRelay, Mended, MessageFilter, MessagePage, OutboxAdmin, QuarantineGroup,
+    QuarantinedMessage, Schema, Standing, Stats, Which,
+};
+use sendoff_core::{ErrorKind, Message, Result};
+
+use super::connection::{last, retry_conflicts};
+use super::executor::Row;
+use super::quarantine::{self, Action};
+use super::store::MySqlStore;
+use super::{backlog, browse, schema, send, sql};
+
+#[async_trait]
+impl OutboxAdmin for MySqlStore {
+    async fn migrate(&self) -> Result<Schema> {
+        schema::migrate(self).await
+    }
+
+    async fn schema(&self) -> Result<Schema> {
+        schema::read(&mut self.admin.get("reading the schema").await?).await
+    }
+
+    async fn send_all(&self, messages: &[Message]) -> Result<()> {
+        let send = || async {
+            let mut connection = self.admin.get("sending messages").await?;
+            connection.begin().await?;
+            send::append(&mut connection, messages).await?;
+            connection.commit().await
+        };
+        retry_conflicts(send).await.map_err(|error| match error.kind() {
+            ErrorKind::Duplicate => error.detail("this id and source were sent before"),
+            _ => error,
+        })
+    }
+
+    async fn stats(&self) -> Result<Stats> {
+        backlog::stats(&mut self.admin.get("counting messages").await?).await
+    }
+
+    async fn find(&self, id: &str, source: Option<&str>) -> Result<Vec<Standing>> {
+        let mut connection = self.admin.get("finding a message").await?;
+        Ok(connection
+            .rows(sql::admin::find(id, source))
+            .await?
+            .iter()
+            .map(browse::status)
+            .collect())
+    }
+
+    async fn quarantined(&self, after_seq: i64, rows_max: u32) -> Result<Vec<QuarantinedMessage>> {
+        let mut connection = self.admin.get("reading the quarantine").await?;
+        browse::quarantined(&mut connection, after_seq, rows_max).await
+    }
+
+    async fn holders(&self, rows_max: u32) -> Result<Vec<Holder>> {
+        browse::holders(&mut self.admin.get("listing blocking messages").await?, rows_max).await
+    }
+
+    async fn requeue(&self, which: &Which) -> Result<Mended> {
+        quarantine::apply(self, which, Action::Requeue).await
+    }
+
+    async fn discard(&self, which: &Which) -> Result<Mended> {
+        quarantine::apply(self, which, Action::Discard).await
+    }
+
+    async fn browse(&self, filter: &MessageFilter) -> Result<MessagePage> {
+        browse::page(&mut self.admin.get("listing messages").await?, filter).await
+    }
+
+    async fn quarantine_groups(&self, count_max: u32) -> Result<Vec<QuarantineGroup>> {
+        let mut connection = self.admin.get("counting the quarantine").await?;
+        let rows = connection.rows(sql::admin::quarantine_groups(count_max)).await?;
+        let group = |row: &Row| {
+            QuarantineGroup::new(row.text(0), row.number(1), row.number(2), row.integer(3))
+        };
+        Ok(rows.iter().map(group).collect())
+    }
+
+    async fn activity(&self) -> Result<Activity> {
+        let mut connection = self.admin.get("listing relays").await?;
+        let queries = vec![sql::health::PUBLISHED.to_owned(), sql::admin::relays()];
+        let [published, relays] = last(connection.each(queries).await?);
+        let relay = |row: &Row| {
+            let mut relay = LiveRelay::new(row.text(0), row.number(1));
+            relay.started_at = row.maybe_time(2);
+            (relay.version, relay.target) = (row.maybe_text(3), row.maybe_text(4));
+            relay
+        };
+        Ok(Activity::new(published.row().number(0), relays.rows.iter().map(relay).collect()))
+    }
+}

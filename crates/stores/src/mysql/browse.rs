@@ -1,0 +1,144 @@
+//! Describes single messages and pages of them.
+
+use std::collections::{BTreeSet, HashMap};
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use sendoff_core::Result;
+use sendoff_core::message::Headers;
+use sendoff_core::store::{
+    Holder, ListedMessage, MessageFilter, MessagePage, Place, QuarantinedMessage, Standing,
+    TailAdmin, Which,
+};
+
+use super::connection::{Connection, ResultSet};
+use super::executor::Row;
+use super::sql::admin as sql;
+use super::store::MySqlStore;
+use crate::sql::outbox::Flags;
+
+/// Columns after the status.
+const QUARANTINED_AT: usize = 14;
+const REASON: usize = 18;
+const KEY_HASH: usize = 19;
+const HEADERS: usize = 20;
+
+/// Reads the status columns. A message that has left the outbox has no seq.
+pub(super) fn status(row: &Row) -> Standing {
+    let lane = row.maybe_integer(4).map(|_| row.number(4));
+    let flags = Flags {
+        is_quarantined: row.maybe_integer(QUARANTINED_AT).is_some(),
+        is_held: row.bool(13),
+        is_paused: row.maybe_integer(17).map(|paused| paused != 0),
+        is_retrying: row.maybe_integer(10).is_some(),
+        is_due_later: row.bool(9),
+    };
+    Standing {
+        topic: row.text(5),
+        key: row.maybe_text(6),
+        seq: lane.map(|_| row.integer(2)),
+        lane,
+        body_bytes: lane.map(|_| row.number(7)),
+        sent_at: row.maybe_time(3),
+        due_at: row.maybe_time(8),
+        retry_at: row.maybe_time(10),
+        attempts: row.number(11),
+        last_error: row.maybe_text(12),
+        held_behind: row.maybe_text(15),
+        owner: row.maybe_text(16),
+        ..Standing::new(row.text(0), row.text(1), lane.map_or(Place::Gone, |_| flags.place()))
+    }
+}
+
+/// Pairs each quarantined row of [`sql::describe`] with the number of rows that it holds.
+async fn with_held(from: &mut Connection, rows: Vec<Row>, limit: u32) -> Result<Vec<(Row, u64)>> {
+    let hash = |row: &Row| row.maybe_integer(QUARANTINED_AT).and(row.maybe_integer(KEY_HASH));
+    let hashes: BTreeSet<i64> = rows.iter().filter_map(hash).collect();
+    let counts = from.each(sql::count_held(hashes.into_iter(), limit)).await?;
+    let counts: HashMap<i64, u64> =
+        counts.into_iter().map(ResultSet::row).map(|row| (row.integer(0), row.number(1))).collect();
+    let pair = |row| {
+        let held = hash(&row).and_then(|hash| counts.get(&hash).copied());
+        (row, held.unwrap_or(0))
+    };
+    Ok(rows.into_iter().map(pair).collect())
+}
+
+pub(super) async fn page(from: &mut Connection, filter: &MessageFilter) -> Result<MessagePage> {
+    let scanned = from.rows(sql::scan(filter)).await?;
+    let positions: HashMap<i64, u64> =
+        scanned.iter().map(|row| (row.integer(0), row.number(1))).collect();
+    let rows = from.rows(sql::describe(positions.keys().copied(), false)).await?;
+    let rows = with_held(from, rows, ListedMessage::HELD_MAX).await?;
+    let mut page = filter.page(rows.iter().map(|(row, held)| {
+        let position = positions.get(&row.integer(2)).copied().unwrap_or(0);
+        (position, ListedMessage::new(status(row), row.maybe_text(REASON), *held))
+    }));
+    // Rows that were published between the two queries must not end the listing.
+    if rows.len() < scanned.len() {
+        page.next_after = scanned.last().map(|row| row.integer(0));
+    }
+    Ok(page)
+}
+
+pub(super) async fn quarantined(
+    from: &mut Connection,
+    after: i64,
+    rows_max: u32,
+) -> Result<Vec<QuarantinedMessage>> {
+    let seqs = from.rows(sql::quarantined(&Which::All, after, rows_max)).await?;
+    let rows = from.rows(sql::describe(seqs.iter().map(|row| row.integer(0)), true)).await?;
+    let message = |(row, holds): (Row, u64)| {
+        let Standing { id, source, topic, key, attempts, last_error, body_bytes, .. } =
+            status(&row);
+        let headers = row.maybe_bytes(HEADERS).and_then(|json| Headers::from_json(json).ok());
+        Some(QuarantinedMessage {
+            seq: row.integer(2),
+            id,
+            source,
+            topic,
+            key,
+            headers: headers.unwrap_or_default(),
+            body_bytes: body_bytes?,
+            reason: row.text(REASON),
+            error: last_error.unwrap_or_default(),
+            attempts,
+            quarantined_at: row.maybe_time(QUARANTINED_AT)?,
+            holds,
+        })
+    };
+    Ok(with_held(from, rows, u32::MAX).await?.into_iter().filter_map(message).collect())
+}
+
+pub(super) async fn holders(from: &mut Connection, rows_max: u32) -> Result<Vec<Holder>> {
+    let counts = from.rows(sql::holders(rows_max)).await?;
+    let seqs = counts.iter().filter_map(|row| row.maybe_integer(0));
+    let rows = from.rows(sql::describe(seqs, false)).await?;
+    let holder = |row: &Row| {
+        let Standing { id, source, topic, key, attempts, retry_at, last_error, place, .. } =
+            status(row);
+        let seq = row.integer(2);
+        let holds = counts.iter().find(|row| row.integer(0) == seq).map_or(0, |row| row.number(1));
+        let place = if place == Place::Quarantined { place } else { Place::Retrying };
+        Holder { seq, id, source, topic, key, place, attempts, retry_at, error: last_error, holds }
+    };
+    let mut holders: Vec<Holder> = rows.iter().map(holder).collect();
+    holders.sort_by_key(|holder| std::cmp::Reverse(holder.holds));
+    Ok(holders)
+}
+
+#[async_trait]
+impl TailAdmin for MySqlStore {
+    async fn recent(&self, rows_max: u32) -> Result<Vec<Standing>> {
+        let mut connection = self.admin.get("reading recent messages").await?;
+        let mut rows = connection.rows(sql::recent(rows_max)).await?;
+        rows.sort_by_key(|row| row.integer(2));
+        Ok(rows.iter().map(|row| Standing { seq: row.maybe_integer(2), ..status(row) }).collect())
+    }
+
+    async fn bodies(&self, seqs: &[i64], bytes_max: u32) -> Result<Vec<(i64, Bytes)>> {
+        let mut connection = self.admin.get("reading bodies").await?;
+        let rows = connection.rows(sql::bodies(seqs, bytes_max)).await?;
+        Ok(rows.into_iter().map(|mut row| (row.integer(0), row.take_bytes(1).into())).collect())
+    }
+}

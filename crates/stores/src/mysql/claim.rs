@@ -1,0 +1,185 @@
+//! Row-lock mode: each claim is a transaction that locks its rows.
+
+use async_trait::async_trait;
+use sendoff_core::lane::Lane;
+use sendoff_core::store::{
+    Backlog, ClaimRequest, ClaimStore, Claimed, ClaimedRow, KeptBack, Mark, MarkVerdict, Marked,
+    OutboxAdmin, OutboxStore, Outcome, ProgressCheck, Stats, Verdict, clean_error,
+};
+use sendoff_core::{ErrorKind, Message, PublishError, Result};
+
+use super::connection::{Connection, last};
+use super::executor::Row;
+use super::store::MySqlStore;
+use super::{fetch, pause, settle, sql, stall};
+
+const CLAIMING: &str = "claiming messages";
+
+/// Candidates read beyond those wanted, at first and when they were all paused or claimed.
+const SPARE_ROWS: usize = 64;
+const PAGE_ROWS: usize = 2_000;
+
+/// Dropping it closes the connection, which releases the rows.
+struct MySqlClaim {
+    connection: Connection,
+    rows: Vec<ClaimedRow>,
+}
+
+#[async_trait]
+impl ClaimStore for MySqlStore {
+    fn address(&self) -> &str {
+        OutboxStore::address(self)
+    }
+
+    async fn claim<'a>(&'a self, request: &ClaimRequest) -> Result<Option<Box<dyn Claimed + 'a>>> {
+        let mut connection = self.claims.get(CLAIMING).await?;
+        let Some((kept_back, now)) = begin(&mut connection, request).await? else {
+            return Ok(None);
+        };
+        let locked = lock(&mut connection, request, kept_back, now).await?;
+        let mut bytes = 0_usize;
+        let fitting = locked.iter().enumerate().take_while(|(index, row)| {
+            bytes = bytes.saturating_add(row.number(1));
+            *index == 0 || bytes <= request.bytes_max
+        });
+        let load = sql::fetch::load(fitting.map(|(_, row)| row.integer(0)), false);
+        if locked.is_empty() {
+            return connection.rollback().await.map(|()| None);
+        }
+        let claimed = |row| {
+            let row = fetch::decode(row, false, now);
+            let (attempts, age) = (Some(row.attempts), Some(row.age));
+            ClaimedRow { seq: row.seq, key: row.key, attempts, age, content: row.content }
+        };
+        let rows = connection.rows(load).await?.into_iter().map(claimed).collect();
+        Ok(Some(Box::new(MySqlClaim { connection, rows })))
+    }
+
+    async fn has_pauses(&self) -> Result<bool> {
+        let mut connection = self.fetches.get(CLAIMING).await?;
+        Ok(!connection.rows(sql::pause::PAUSES.to_owned()).await?.is_empty())
+    }
+
+    async fn sweep(&self, rows_max: u32) -> Result<u64> {
+        OutboxStore::sweep(self, rows_max).await
+    }
+
+    async fn attend(&self, message: &Message) -> Result<(), PublishError> {
+        OutboxStore::attend(self, message).await
+    }
+
+    async fn count(&self) -> Result<Stats> {
+        self.stats().await
+    }
+
+    async fn backlog(&self, count_max: u32) -> Result<Backlog> {
+        OutboxStore::backlog(self, count_max).await
+    }
+
+    async fn check_progress(&self) -> Result<ProgressCheck> {
+        stall::check(self, false).await
+    }
+}
+
+/// Starts the transaction once no lane has an owner. Returns what is paused, and the time.
+async fn begin(
+    connection: &mut Connection,
+    request: &ClaimRequest,
+) -> Result<Option<(KeptBack, i64)>> {
+    for _ in 0..2 {
+        let sets = connection.begin_with(request.lasts, None, &sql::claim::open()).await?;
+        let [lanes, pauses, now] = last(sets);
+        let owned: Vec<&Row> = lanes.rows.iter().filter(|l| l.maybe_bytes(0).is_some()).collect();
+        if owned.is_empty() {
+            let kept_back = KeptBack::by(&pause::read(&pauses.rows), &request.target_name);
+            return Ok(Some((kept_back, now.row().integer(0))));
+        }
+        connection.rollback().await?;
+        if let Some(lane) = owned.iter().find(|lane| lane.bool(1)) {
+            return Err(connection
+                .error(ErrorKind::Locked)
+                .detail(format!("the relay {} leases its lanes", lane.text(0)))
+                .advice("stop that relay, or run this one with lanes too"));
+        }
+        connection.batch(sql::claim::fence_expired()).await?;
+    }
+    Ok(None)
+}
+
+/// Locks the first rows that are neither paused nor claimed. Returns their seqs and sizes.
+async fn lock(
+    connection: &mut Connection,
+    request: &ClaimRequest,
+    mut kept_back: KeptBack,
+    now: i64,
+) -> Result<Vec<Row>> {
+    let end = |page: &[Row], limit: usize| page.get(limit - 1).map(|row| row.integer(0));
+    let mut next = kept_back.has_topics().then_some(0);
+    while let Some(after) = next {
+        let page = connection.rows(sql::claim::candidates(after, now, PAGE_ROWS)).await?;
+        for row in &page {
+            row.maybe_text(2).inspect(|key| kept_back.waits(&row.text(1), key));
+        }
+        next = end(&page, PAGE_ROWS);
+    }
+    let rows_max = request.rows_max.min(1 << 20);
+    let (mut next, mut limit) = (Some(request.after), rows_max + SPARE_ROWS);
+    while let Some(after) = next {
+        let page = connection.rows(sql::claim::candidates(after, now, limit)).await?;
+        if page.is_empty() {
+            break;
+        }
+        let free = page.iter().filter(|r| !kept_back.keeps(&r.text(1), r.maybe_text(2).as_deref()));
+        let lock = sql::claim::lock(free.map(|row| row.integer(0)), now, rows_max);
+        let locked = connection.rows(lock).await?;
+        if !locked.is_empty() {
+            return Ok(locked);
+        }
+        (next, limit) = (end(&page, limit), rows_max + PAGE_ROWS);
+    }
+    Ok(Vec::new())
+}
+
+#[async_trait]
+impl Claimed for MySqlClaim {
+    fn rows(&self) -> &[ClaimedRow] {
+        &self.rows
+    }
+
+    async fn mark(mut self: Box<Self>, marks: &[Mark]) -> Result<Marked> {
+        let (mut verdicts, mut statements) = (Vec::new(), Vec::new());
+        for Mark { seq, verdict } in marks {
+            let outcome = match verdict {
+                MarkVerdict::Published => Outcome::Published { releases: false },
+                MarkVerdict::Quarantined { reason, error } => Outcome::Quarantined {
+                    reason: *reason,
+                    error: clean_error(error),
+                    holds: false,
+                },
+                MarkVerdict::Failed { error, counts } => {
+                    let assignments = sql::settle::fail(*counts, &clean_error(error));
+                    statements.push(sql::settle::update(&assignments, &[*seq]));
+                    continue;
+                }
+            };
+            // The row locks fence these results, so lane and epoch are not used.
+            verdicts.push(Verdict {
+                seq: *seq,
+                lane: Lane(0),
+                epoch: 0,
+                key: None,
+                id: None,
+                outcome,
+            });
+        }
+        statements.push(settle::delete(&verdicts));
+        let [deleted, blockers] = last(self.connection.each(statements).await?);
+        settle::apply(&mut self.connection, &Vec::from_iter(&verdicts), &blockers.rows).await?;
+        self.connection.end(&sql::settle::count_and_commit(deleted.affected)).await?;
+        Ok(Marked { published: deleted.affected, ..Marked::default() })
+    }
+
+    async fn give_back(mut self: Box<Self>) -> Result<()> {
+        self.connection.rollback().await
+    }
+}

@@ -1,0 +1,242 @@
+//! One of the store's own connections: strict, in UTC, at READ COMMITTED, with timeouts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use mysql_async::Conn;
+use mysql_async::prelude::Queryable;
+use sendoff_core::{Error, ErrorKind, Result};
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::error::{code_of, from_driver};
+use super::executor::{Executor, Row, Value};
+use super::pool::Pool;
+use super::sql;
+
+/// A checked-out connection.
+///
+/// Dropping it returns it to the pool, unless a call was cancelled or a transaction is open. Then
+/// it is closed, which rolls the transaction back.
+#[derive(Debug)]
+pub(super) struct Connection {
+    pool: Arc<Pool>,
+    /// Absent during a call, so that a cancelled call closes it.
+    conn: Option<Conn>,
+    operation: &'static str,
+    in_transaction: bool,
+    /// Absent for a dedicated connection.
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+/// The result of one statement of a batch.
+#[derive(Debug, Default)]
+pub(super) struct ResultSet {
+    pub(super) rows: Vec<Row>,
+    /// Inserted, deleted or matched rows.
+    pub(super) affected: u64,
+}
+
+/// The results of a batch's last `N` statements.
+pub(super) fn last<const N: usize>(mut sets: Vec<ResultSet>) -> [ResultSet; N] {
+    let mut last = std::array::from_fn(|_| sets.pop().unwrap_or_default());
+    last.reverse();
+    last
+}
+
+impl ResultSet {
+    /// The first row, or a row of NULLs.
+    pub(super) fn row(self) -> Row {
+        self.rows.into_iter().next().unwrap_or_default()
+    }
+
+    /// The integers in the first column.
+    pub(super) fn integers(&self) -> Vec<i64> {
+        self.rows.iter().filter_map(|row| row.maybe_integer(0)).collect()
+    }
+}
+
+impl Connection {
+    pub(super) fn new(
+        pool: Arc<Pool>,
+        conn: Conn,
+        operation: &'static str,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> Self {
+        Self { pool, conn: Some(conn), operation, in_transaction: false, permit }
+    }
+
+    /// Makes one bounded call with the driver.
+    pub(super) async fn call<T>(
+        &mut self,
+        call: impl for<'c> FnOnce(&'c mut Conn) -> BoxFuture<'c, mysql_async::Result<T>>,
+    ) -> Result<T> {
+        let Some(mut conn) = self.conn.take() else {
+            return Err(self.error(ErrorKind::Unreachable).detail("the connection was closed"));
+        };
+        let result = tokio::time::timeout(self.pool.timeout, call(&mut conn)).await;
+        let mut is_fatal = true;
+        let result = match result {
+            Ok(result) => {
+                is_fatal = result.as_ref().is_err_and(mysql_async::Error::is_fatal);
+                result.map_err(|e| from_driver(self.operation, self.pool.address.as_str(), e))
+            }
+            Err(_) => Err(self.pool.timed_out(self.operation)),
+        };
+        let kind = result.as_ref().err().map(Error::kind);
+        // After a failover, the address may lead to another server.
+        if is_fatal || matches!(kind, Some(ErrorKind::ReadOnly | ErrorKind::Unreachable)) {
+            self.pool.clear();
+        } else {
+            self.conn = Some(conn);
+        }
+        result
+    }
+
+    /// Runs statements separated by semicolons in one round trip, up to the first that fails.
+    /// Values must be written with [`sql::Literal`].
+    pub(super) async fn batch(&mut self, sql: String) -> Result<Vec<ResultSet>> {
+        self.call(|conn| {
+            Box::pin(async move {
+                let mut result = conn.query_iter(sql).await?;
+                let mut sets = Vec::new();
+                while let Some(columns) = result.columns() {
+                    let affected = if columns.is_empty() { result.affected_rows() } else { 0 };
+                    let mut rows = Vec::new();
+                    while let Some(row) = result.next().await? {
+                        rows.push(Row::from_driver(row));
+                    }
+                    sets.push(ResultSet { rows, affected });
+                }
+                // A later statement's error is reported only here.
+                result.drop_result().await?;
+                Ok(sets)
+            })
+        })
+        .await
+    }
+
+    /// Runs statements in one round trip, unless there are none.
+    pub(super) async fn each(&mut self, statements: Vec<String>) -> Result<Vec<ResultSet>> {
+        if statements.is_empty() { Ok(Vec::new()) } else { self.batch(statements.join("; ")).await }
+    }
+
+    /// The rows of a batch's last statement.
+    pub(super) async fn rows(&mut self, sql: String) -> Result<Vec<Row>> {
+        Ok(self.batch(sql).await?.pop().unwrap_or_default().rows)
+    }
+
+    /// The first row of a batch's last statement, or a row of NULLs.
+    pub(super) async fn row(&mut self, sql: String) -> Result<Row> {
+        Ok(self.rows(sql).await?.into_iter().next().unwrap_or_default())
+    }
+
+    /// Starts a transaction that the server ends if this process freezes.
+    pub(super) async fn begin(&mut self) -> Result<()> {
+        self.begin_with(self.pool.options.query_timeout, None, "").await.map(drop)
+    }
+
+    /// Starts a transaction and runs `then` in the same round trip. The server ends the transaction
+    /// once it has been idle for `idle_max`.
+    pub(super) async fn begin_with(
+        &mut self,
+        idle_max: Duration,
+        lock_wait: Option<Duration>,
+        then: &str,
+    ) -> Result<Vec<ResultSet>> {
+        let begin = sql::begin(idle_max, lock_wait.unwrap_or_else(|| self.pool.lock_wait()));
+        let sets = self.start(format!("{begin}; {then}")).await?;
+        Ok(sets.into_iter().skip(2).collect())
+    }
+
+    /// Runs a batch that leaves a transaction open.
+    pub(super) async fn start(&mut self, sql: String) -> Result<Vec<ResultSet>> {
+        self.in_transaction = true;
+        let result = self.batch(sql).await;
+        if result.is_err() {
+            // Closing the connection would release its locks too late for an immediate retry.
+            let _ = self.rollback().await;
+        }
+        result
+    }
+
+    pub(super) async fn commit(&mut self) -> Result<()> {
+        self.end("COMMIT").await.map(drop)
+    }
+
+    pub(super) async fn rollback(&mut self) -> Result<()> {
+        self.end("ROLLBACK").await.map(drop)
+    }
+
+    /// Runs a batch that ends the transaction.
+    pub(super) async fn end(&mut self, sql: &str) -> Result<Vec<ResultSet>> {
+        let mut sets = self.batch(format!("{sql}; {}", sql::reset(self.pool.lock_wait()))).await?;
+        sets.pop();
+        self.in_transaction = false;
+        Ok(sets)
+    }
+
+    /// An error of this call.
+    pub(super) fn error(&self, kind: ErrorKind) -> Error {
+        Error::new(kind, self.operation).subject(self.pool.address.as_str())
+    }
+}
+
+impl Executor for Connection {
+    type Error = Error;
+
+    async fn query(&mut self, sql: &str, values: Vec<Value>) -> Result<Vec<Row>> {
+        let sql = sql.to_owned();
+        self.call(|conn| conn.exec_map(sql, values, Row::from_driver)).await
+    }
+
+    async fn execute(&mut self, sql: &str, values: Vec<Value>) -> Result<u64> {
+        let sql = sql.to_owned();
+        self.call(|conn| {
+            Box::pin(async move {
+                conn.exec_drop(sql, values).await?;
+                Ok(conn.affected_rows())
+            })
+        })
+        .await
+    }
+
+    async fn command(&mut self, sql: &str) -> Result<()> {
+        self.batch(sql.to_owned()).await.map(drop)
+    }
+
+    fn wrap(error: Error) -> Error {
+        error
+    }
+
+    fn code(error: &Error) -> Option<u16> {
+        code_of(error)
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        if let Some(conn) = self.conn.take()
+            && !self.in_transaction
+            && self.permit.is_some()
+        {
+            self.pool.put(conn);
+        }
+    }
+}
+
+/// Runs a transaction again if it was chosen as a deadlock's victim, a few times at most.
+pub(super) async fn retry_conflicts<T, F>(mut transaction: impl FnMut() -> F) -> Result<T>
+where
+    F: Future<Output = Result<T>>,
+{
+    for attempt in 0..7 {
+        match transaction().await {
+            Err(error) if error.kind() == ErrorKind::Conflict => {
+                tokio::time::sleep(Duration::from_millis(1 << attempt)).await;
+            }
+            result => return result,
+        }
+    }
+    transaction().await
+}

@@ -1,0 +1,161 @@
+//! Diagnostic checks, in particular of settings that lose commits.
+
+use std::collections::HashMap;
+
+use async_trait::async_trait;
+use sendoff_core::store::doctor::{BeginWith, Limits, judge_schema, judge_stats, judge_versions};
+use sendoff_core::store::{Doctor, Finding, OutboxAdmin};
+use sendoff_core::time::Clock;
+use sendoff_core::{ErrorKind, Result};
+
+use super::connection::{Connection, last};
+use super::sql::health as sql;
+use super::store::MySqlStore;
+use crate::doctor::{clock, unreadable};
+
+#[async_trait]
+impl Doctor for MySqlStore {
+    async fn examine(&self, limits: &Limits) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        if let Err(error) = examine(self, limits, &mut findings).await {
+            findings.push(unreadable(&error));
+        }
+        findings
+    }
+}
+
+async fn examine(store: &MySqlStore, limits: &Limits, findings: &mut Vec<Finding>) -> Result<()> {
+    let mut connection = store.admin.get("checking the store").await?;
+    findings.extend(server(&mut connection, store.admin.address.as_str()).await?);
+    let schema = judge_schema(&store.schema().await?);
+    let is_usable = schema.next.is_none();
+    findings.push(schema);
+    if !is_usable {
+        return Ok(());
+    }
+    findings
+        .extend([engines(&mut connection).await?, transactions(&mut connection, limits).await?]);
+    let begin = BeginWith {
+        quarantined: store.quarantined(0, 3).await?.into_iter().map(|one| one.id).collect(),
+        holding: store.holders(3).await?.into_iter().map(|one| one.id).collect(),
+    };
+    findings.extend(judge_stats(&store.stats().await?, &begin, limits));
+    let relays = store.activity().await?.relays.unwrap_or_default();
+    let versions: Vec<_> = relays.into_iter().map(|relay| relay.version).collect();
+    findings.push(judge_versions(&versions, env!("CARGO_PKG_VERSION")));
+    Ok(())
+}
+
+/// The checks of the server itself, which also apply to external tables.
+pub(super) async fn server(connection: &mut Connection, address: &str) -> Result<Vec<Finding>> {
+    let before = Clock::system().now();
+    let [now, settings, cipher] = last(connection.batch(sql::server()).await?);
+    let clock = clock(now.row().integer(0), before, Clock::system().now());
+    let settings = Settings(settings.rows.iter().map(|row| (row.text(0), row.text(1))).collect());
+    let tls = if cipher.row().text(1).is_empty() { "without" } else { "with" };
+    let reachable = format!("{address} is reachable {tls} TLS");
+    let reachable = match settings.get("read_only") {
+        "OFF" => Finding::ok("reachable", reachable),
+        _ => Finding::failure("reachable", reachable + ", but read-only", "connect to the primary"),
+    };
+    let mut findings = vec![reachable, version(settings.get("version")), settings.packet()];
+    findings.extend(settings.durability());
+    findings.push(clock);
+    Ok(findings)
+}
+
+fn version(version: &str) -> Finding {
+    let (name, oldest) =
+        if version.contains("MariaDB") { ("MariaDB", [10, 11]) } else { ("MySQL", [8, 4]) };
+    let number = version.split('-').next().unwrap_or_default();
+    let parts: Vec<u32> = number.split('.').map_while(|part| part.parse().ok()).collect();
+    let found = format!("{name} {number}");
+    if parts.as_slice() >= oldest.as_slice() {
+        return Finding::ok("server", found);
+    }
+    let next = format!("upgrade to {name} {}.{} or later", oldest[0], oldest[1]);
+    Finding::failure("server", format!("{found} is not supported"), next)
+}
+
+/// The server's global variables.
+struct Settings(HashMap<String, String>);
+
+impl Settings {
+    fn get(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    fn durability(&self) -> Vec<Finding> {
+        const LOSS: &str = "a crash can lose commits whose messages were already published";
+        let judge = |check, name: &str, is_bad: bool, harm: &str, good: &str| {
+            let found = format!("{name} is {}", self.get(name));
+            if !is_bad {
+                return Finding::ok(check, found);
+            }
+            Finding::warning(check, format!("{found}: {harm}"), format!("set {name} = {good}"))
+        };
+        let (flush, doublewrite) = ("innodb_flush_log_at_trx_commit", "innodb_doublewrite");
+        let is_torn = ["OFF", "DETECT_ONLY"].contains(&self.get(doublewrite));
+        let mut findings = vec![
+            judge("flush-log", flush, ["0", "2"].contains(&self.get(flush)), LOSS, "1"),
+            judge("doublewrite", doublewrite, is_torn, "a power failure can corrupt pages", "ON"),
+        ];
+        if self.get("log_bin") == "ON" {
+            let is_unsynced = self.get("sync_binlog") != "1";
+            let is_statement = self.get("binlog_format") == "STATEMENT";
+            let refused = "the server refuses the relay's writes at READ COMMITTED";
+            findings.push(judge("sync-binlog", "sync_binlog", is_unsynced, LOSS, "1"));
+            findings.push(judge("binlog-format", "binlog_format", is_statement, refused, "ROW"));
+        }
+        if self.get("wsrep_on") == "ON"
+            || self.get("group_replication_single_primary_mode") == "OFF"
+        {
+            findings.push(Finding::warning(
+                "single-writer",
+                "several nodes may accept writes, and they share neither locks nor sequence order",
+                "connect all senders and relays to the same node",
+            ));
+        }
+        findings
+    }
+
+    fn packet(&self) -> Finding {
+        let bytes: usize = self.get("max_allowed_packet").parse().unwrap_or(0);
+        let found = format!("max_allowed_packet limits a message to {} KiB", bytes >> 10);
+        if bytes >= 4 << 20 {
+            return Finding::ok("max-allowed-packet", found);
+        }
+        Finding::warning(
+            "max-allowed-packet",
+            found,
+            "set it to at least 4M for the relay's batches",
+        )
+    }
+}
+
+async fn engines(connection: &mut Connection) -> Result<Finding> {
+    let rows = connection.rows(sql::OTHER_ENGINES.to_owned()).await?;
+    let tables: Vec<String> = rows.iter().map(|row| row.text(0)).collect();
+    if tables.is_empty() {
+        return Ok(Finding::ok("engine", "all tables use InnoDB"));
+    }
+    let found = format!("{} may not support transactions", tables.join(", "));
+    Ok(Finding::failure("engine", found, "run ALTER TABLE ... ENGINE = InnoDB"))
+}
+
+async fn transactions(connection: &mut Connection, limits: &Limits) -> Result<Finding> {
+    const CHECK: &str = "old-transactions";
+    let rows = match connection.rows(sql::old_transactions(limits.old_transaction.as_secs())).await
+    {
+        Err(error) if error.kind() == ErrorKind::Denied => {
+            return Ok(Finding::ok(CHECK, "not checked: this needs the PROCESS privilege"));
+        }
+        rows => rows?,
+    };
+    if rows.is_empty() {
+        return Ok(Finding::ok(CHECK, "no old transaction is open"));
+    }
+    let ids: Vec<String> = rows.iter().map(|row| row.text(0)).collect();
+    let next = "end them with KILL: they keep deleted rows from being purged";
+    Ok(Finding::warning(CHECK, format!("open on the connections {}", ids.join(", ")), next))
+}

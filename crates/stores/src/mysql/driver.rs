@@ -1,0 +1,69 @@
+//! Opens `mysql:` and `mariadb:` URLs.
+
+use std::sync::Arc;
+
+use sendoff_core::Result;
+use sendoff_core::backend::{Driver, Options, Setting, Store};
+use sendoff_core::store::ReadRow;
+
+use super::address::Address;
+use super::{MySqlEngine, MySqlOptions, MySqlStore};
+use crate::Layout;
+use crate::driver::{ExternalTable, HORIZON, StoreContext, StoreDriver};
+
+#[derive(Debug)]
+pub(crate) struct MySqlDriver;
+
+impl Driver for MySqlDriver {
+    type Output = Store;
+
+    fn example(&self) -> &'static str {
+        "mysql://user:password@host:3306/database"
+    }
+
+    fn settings(&self) -> &'static [Setting] {
+        &[HORIZON]
+    }
+
+    fn open(&self, url: &str, options: &Options) -> Result<Store> {
+        let mut store = MySqlStore::open(url, &MySqlOptions::from_options(options)?)?;
+        if let Some(keys) = StoreContext::of(options).key_source {
+            store = store.with_key_source(keys);
+        }
+        let store = Arc::new(store);
+        Ok(Store::new(store.clone())
+            .with_barriers(store.clone())
+            .with_inbox(store.clone())
+            .with_pauses(store.clone())
+            .with_tail(store.clone())
+            .with_row_locks(store.clone())
+            .with_doctor(store))
+    }
+}
+
+impl StoreDriver for MySqlDriver {
+    fn check(&self, url: &str) -> Result<()> {
+        Address::parse(url).map(drop)
+    }
+
+    fn open_table(
+        &self,
+        url: &str,
+        options: &Options,
+        layout: &Layout,
+        rows: Box<dyn ReadRow>,
+    ) -> Result<Arc<dyn ExternalTable>> {
+        let options = MySqlOptions::from_options(options)?;
+        Ok(Arc::new(MySqlEngine::of_layout(url, &options, layout, rows)?))
+    }
+}
+
+impl MySqlOptions {
+    /// Reads the `horizon` setting.
+    ///
+    /// # Errors
+    /// The value cannot be parsed.
+    pub fn from_options(options: &Options) -> Result<Self> {
+        Ok(Self { horizon: options.duration(&HORIZON)?, ..Self::default() })
+    }
+}

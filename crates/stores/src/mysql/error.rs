@@ -1,0 +1,109 @@
+//! Classifies the server's and the driver's errors.
+
+use mysql_async::{DriverError, IoError};
+use sendoff_core::{Error, ErrorKind};
+
+/// The server's code for a duplicate key.
+pub(super) const DUPLICATE_KEY: u16 = 1062;
+/// The server's code for a lock that was not granted in time. The transaction stays open.
+pub(super) const LOCK_TIMEOUT: u16 = 1205;
+/// Creating a trigger needs more privileges while the binary log is on.
+const TRIGGER_DENIED: u16 = 1419;
+
+/// Classifies an error of mysql_async, for callers that decide whether to retry a transaction.
+///
+/// A deadlock is [`ErrorKind::Conflict`], a lock wait timeout [`ErrorKind::Locked`], and any
+/// duplicate key [`ErrorKind::Duplicate`]. Of these, only a deadlock rolls the transaction back.
+#[must_use]
+pub fn kind_of(error: &mysql_async::Error) -> ErrorKind {
+    match error {
+        mysql_async::Error::Server(error) => kind_of_code(error.code),
+        mysql_async::Error::Other(error) => kind_of_wrapped(error.as_ref()),
+        mysql_async::Error::Url(_) => ErrorKind::Invalid,
+        mysql_async::Error::Driver(DriverError::PacketTooLarge) => ErrorKind::TooLarge,
+        mysql_async::Error::Io(_)
+        | mysql_async::Error::Driver(
+            DriverError::ConnectionClosed
+            | DriverError::PacketOutOfOrder
+            | DriverError::NoClientSslFlagFromServer,
+        ) => ErrorKind::Unreachable,
+        mysql_async::Error::Driver(_) => ErrorKind::Unexpected,
+    }
+}
+
+/// The kind of one of our errors inside a driver's.
+pub(super) fn kind_of_wrapped(error: &(dyn std::error::Error + 'static)) -> ErrorKind {
+    error.downcast_ref().map_or(ErrorKind::Unexpected, Error::kind)
+}
+
+pub(super) fn kind_of_code(code: u16) -> ErrorKind {
+    match code {
+        DUPLICATE_KEY => ErrorKind::Duplicate,
+        // A deadlock, or a row that changed after MariaDB's snapshot.
+        1213 | 1020 => ErrorKind::Conflict,
+        // Also NOWAIT, and FLUSH TABLES WITH READ LOCK.
+        LOCK_TIMEOUT | 3572 | 1223 => ErrorKind::Locked,
+        // No such table or column, or no such index.
+        1146 | 1054 | 1176 => ErrorKind::SchemaMissing,
+        1049 => ErrorKind::NotFound,
+        1036 | 1290 | 1792 | 1836 | 1874 => ErrorKind::ReadOnly,
+        1021 | 1114 => ErrorKind::DiskFull,
+        1044 | 1045 | 1130 | 1142 | 1143 | 1227 | 1449 | 1698 | 1820 | 3159 | TRIGGER_DENIED => {
+            ErrorKind::Denied
+        }
+        1118 | 1153 | 1301 => ErrorKind::TooLarge,
+        // NULL, out of range, too long, a foreign key, a trigger's SIGNAL, or a check.
+        1048 | 1264 | 1265 | 1292 | 1364 | 1366 | 1406 | 1451 | 1452 | 1644 | 3819 | 4025 => {
+            ErrorKind::Invalid
+        }
+        1317 | 1969 | 3024 => ErrorKind::Timeout,
+        // Too many connections, shutting down, killed, or disconnected for inactivity.
+        1040 | 1047 | 1053 | 1152 | 1158..=1161 | 1203 | 1226 | 1927 | 4031 => {
+            ErrorKind::Unreachable
+        }
+        _ => ErrorKind::Unexpected,
+    }
+}
+
+/// Converts the driver's error, which stays available as the source.
+pub(super) fn from_driver(
+    operation: &'static str,
+    address: &str,
+    error: mysql_async::Error,
+) -> Error {
+    let ours = Error::new(kind_of(&error), operation).subject(address);
+    match error {
+        mysql_async::Error::Server(error) => match advice(error.code) {
+            Some(advice) => ours.advice(advice).caused_by(error),
+            None => ours.caused_by(error),
+        },
+        mysql_async::Error::Io(IoError::Io(error)) if error.to_string().contains("certificate") => {
+            ours.advice("check ssl-ca, and that the certificate names this host").caused_by(error)
+        }
+        mysql_async::Error::Io(IoError::Io(error)) => ours.caused_by(error),
+        mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer) => ours
+            .detail("the server does not offer TLS")
+            .advice("enable TLS on the server, or change ssl-mode"),
+        error => ours.caused_by(error),
+    }
+}
+
+fn advice(code: u16) -> Option<&'static str> {
+    Some(match code {
+        1049 => "create the database, or check the URL",
+        1153 => "raise the server's max_allowed_packet",
+        1449 => "the trigger's definer was dropped: drop the trigger and run `sendoff migrate`",
+        3159 => "the server requires TLS: change ssl-mode",
+        LOCK_TIMEOUT => "another transaction holds a lock; see information_schema.innodb_trx",
+        TRIGGER_DENIED => {
+            "migrate as a user with SUPER, or set log_bin_trust_function_creators = 1 meanwhile"
+        }
+        _ => return None,
+    })
+}
+
+/// The server's code in an error made by [`from_driver`].
+pub(super) fn code_of(error: &Error) -> Option<u16> {
+    let source = std::error::Error::source(error)?;
+    source.downcast_ref::<mysql_async::ServerError>().map(|error| error.code)
+}

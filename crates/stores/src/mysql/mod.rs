@@ -1,0 +1,61 @@
+//! The store for MySQL 8.4 and later and MariaDB 10.11 and later.
+//!
+//! Send in a [`mysql_async::Transaction`] or, with the feature `sqlx-0_9-mysql`, a
+//! `sqlx::Transaction`. Other languages use [`INSERT_SQL`]. [`MySqlStore`] serves the relay and the
+//! admin API.
+//!
+//! - **64 lanes**, chosen by the CRC-32 of the key, because MySQL 9.6 has no `MD5()`.
+//! - **Names are binary** and times are microseconds since 1970, so a connection's collation,
+//!   character set and time zone change nothing.
+//! - **The store's connections use READ COMMITTED** and lock rows only by primary key, so they take
+//!   no gap locks. Senders may use any isolation level.
+//! - **Relays poll**, since the server has no notifications. Use [`sendoff_core::outbox::Wake`] in
+//!   the sender's process.
+
+#![allow(dead_code, reason = "the store is incomplete")]
+
+mod address;
+mod barrier;
+mod admin;
+mod backlog;
+mod browse;
+mod claim;
+mod connection;
+mod doctor;
+mod driver;
+mod engine;
+mod error;
+mod executor;
+#[cfg(feature = "sqlx-0_9-mysql")]
+mod executor_sqlx;
+mod fetch;
+mod holds;
+mod lease;
+mod listing;
+mod fields;
+mod inbox;
+mod options;
+mod pause;
+mod pool;
+mod quarantine;
+mod schema;
+mod send;
+mod settle;
+mod sql;
+mod stall;
+mod step;
+mod store;
+mod sweep;
+
+pub(crate) use driver::MySqlDriver;
+pub use engine::MySqlEngine;
+pub use error::kind_of;
+pub use executor::MySqlAsync;
+#[cfg(feature = "sqlx-0_9-mysql")]
+pub use executor_sqlx::{Sqlx09, kind_of_sqlx};
+pub use options::MySqlOptions;
+pub use sql::INSERT_SQL;
+pub use step::steps_by_mysql_async;
+#[cfg(feature = "sqlx-0_9-mysql")]
+pub use step::steps_by_sqlx;
+pub use store::MySqlStore;

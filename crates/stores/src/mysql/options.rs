@@ -1,0 +1,29 @@
+//! Options for the store's connections.
+
+use std::time::Duration;
+
+/// Options for a [`super::MySqlStore`]. Start from the default. TLS is configured in the URL.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MySqlOptions {
+    /// Timeout for connecting, including TLS and authentication. Default 5 s.
+    pub connect_timeout: Duration,
+    /// Timeout for each of the relay's round trips. The server also ends a transaction of the store
+    /// that is idle for this long. Default 10 s.
+    pub query_timeout: Duration,
+    /// Timeout for each round trip of admin calls, such as counts and migrations. Default 5 minutes.
+    pub admin_timeout: Duration,
+    /// How long a source and id stay unique after they were sent. Default 24 h.
+    pub horizon: Duration,
+}
+
+impl Default for MySqlOptions {
+    fn default() -> Self {
+        Self {
+            connect_timeout: Duration::from_secs(5),
+            query_timeout: Duration::from_secs(10),
+            admin_timeout: Duration::from_secs(300),
+            horizon: Duration::from_secs(86_400),
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! Sends in the caller's transaction.
+//!
+//! A failed statement leaves a MySQL transaction open, and the caller may still commit it. So a
+//! send that fails writes none of its messages.
+
+use sendoff_core::outbox::Transaction;
+use sendoff_core::{Error, ErrorKind, Message};
+
+use super::executor::{Executor, MySqlAsync, Value};
+use super::sql;
+
+/// Limits for one statement, unless a single message is larger. No usable server has a smaller
+/// `max_allowed_packet`.
+const STATEMENT_BYTES_MAX: usize = 256 << 10;
+const STATEMENT_ROWS_MAX: usize = 128;
+
+/// Room for the protocol's own bytes, per message.
+const OVERHEAD_BYTES: usize = 128;
+
+impl Transaction<MySqlAsync> for mysql_async::Transaction<'_> {
+    type Error = mysql_async::Error;
+
+    async fn append(&mut self, messages: &[Message]) -> Result<(), Self::Error> {
+        append(self, messages).await
+    }
+
+    async fn commit(self) -> Result<(), Self::Error> {
+        mysql_async::Transaction::commit(self).await
+    }
+}
+
+#[cfg(feature = "sqlx-0_9-mysql")]
+impl Transaction<super::Sqlx09> for sqlx::Transaction<'_, sqlx::MySql> {
+    type Error = sqlx::Error;
+
+    async fn append(&mut self, messages: &[Message]) -> Result<(), Self::Error> {
+        append(self, messages).await
+    }
+
+    async fn commit(self) -> Result<(), Self::Error> {
+        sqlx::Transaction::commit(self).await
+    }
+}
+
+/// Writes all messages in order, or none of them.
+pub(super) async fn append<E: Executor>(
+    transaction: &mut E,
+    messages: &[Message],
+) -> Result<(), E::Error> {
+    let (parts, largest) = split(messages);
+    check_packet_size(transaction, largest).await?;
+    if parts.len() <= 1 {
+        return insert(transaction, &parts).await;
+    }
+    transaction.command("SAVEPOINT sendoff_send").await?;
+    let result = insert(transaction, &parts).await;
+    if result.is_err() {
+        // This fails only if the whole transaction is gone, as after a deadlock.
+        let _ = transaction.command("ROLLBACK TO SAVEPOINT sendoff_send").await;
+    }
+    result
+}
+
+/// Refuses a statement of this size if the server would close the connection on receiving it.
+pub(super) async fn check_packet_size<E: Executor>(
+    transaction: &mut E,
+    bytes: usize,
+) -> Result<(), E::Error> {
+    if bytes <= STATEMENT_BYTES_MAX {
+        return Ok(());
+    }
+    let rows = transaction.query(sql::PACKET_BYTES_MAX, Vec::new()).await?;
+    match rows.first().map(|row| row.number::<usize>(0)) {
+        Some(limit) if bytes > limit => Err(E::wrap(
+            Error::new(ErrorKind::TooLarge, "sending a message")
+                .detail(format!("it needs {bytes} bytes, and max_allowed_packet is {limit}"))
+                .advice("raise the server's max_allowed_packet, or send a smaller message"),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// The messages of each statement, and the size of the largest.
+fn split(messages: &[Message]) -> (Vec<&[Message]>, usize) {
+    let (mut parts, mut start, mut bytes, mut largest) = (Vec::new(), 0, 0, 0);
+    for (index, message) in messages.iter().enumerate() {
+        // JSON escapes at most double the size of headers, which have no control characters.
+        let headers = message.headers().iter().map(|(name, value)| name.len() + value.len() + 6);
+        let size = message.size_bytes() + headers.sum::<usize>() + OVERHEAD_BYTES;
+        if index - start == STATEMENT_ROWS_MAX || (bytes > 0 && bytes + size > STATEMENT_BYTES_MAX)
+        {
+            parts.push(&messages[start..index]);
+            (start, bytes) = (index, 0);
+        }
+        bytes += size;
+        largest = largest.max(bytes);
+    }
+    parts.extend(messages.get(start..).filter(|rest| !rest.is_empty()));
+    (parts, largest)
+}
+
+async fn insert<E: Executor>(transaction: &mut E, parts: &[&[Message]]) -> Result<(), E::Error> {
+    for part in parts {
+        let values = part.iter().flat_map(values).collect();
+        transaction.execute(&sql::insert(part.len()), values).await?;
+    }
+    Ok(())
+}
+
+fn values(message: &Message) -> [Value; 7] {
+    let headers = message.headers();
+    [
+        message.id().into(),
+        message.source().into(),
+        message.topic().into(),
+        message.key().into(),
+        (!headers.is_empty()).then(|| headers.to_json()).into(),
+        message.body().as_ref().into(),
+        message.due_at().map(|due_at| due_at.as_microsecond()).into(),
+    ]
+}

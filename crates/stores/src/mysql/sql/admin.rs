@@ -1,0 +1,168 @@
+//! What operators read and change.
+
+use sendoff_core::store::{MessageFilter, Which};
+
+use super::holds::{BLOCKERS, FIRST_RETRYING_BLOCKER, blocker_of_outer};
+use super::pause::IS_PAUSED;
+use super::{BY_SEQ, BY_STATE, Literal, NEVER, NOW, list};
+
+/// The quarantine in seq order. All its rows have the same `place`.
+const QUARANTINE: &str = "state = 'quarantined' AND place = 0";
+
+/// The columns of a message's status. `o` is its row, if any, and `names` has its id and source.
+fn status(names: &str, sent_at: &str) -> String {
+    format!(
+        "{names}.id, {names}.source, {names}.seq, {names}.{sent_at}, o.lane, o.topic, o.`key`,
+         o.size - COALESCE(LENGTH(o.headers), 0), o.due_at, o.due_at > {NOW}, o.retry_at,
+         o.attempts, o.last_error, o.held, o.quarantined_at, IF(o.held, ({}), NULL),
+         (SELECT l.owner FROM sendoff_lane l WHERE l.lane = o.lane AND l.lease_until > {NOW}),
+         (SELECT {IS_PAUSED} FROM sendoff_blocker b WHERE b.seq = o.seq AND o.retry_at = {NEVER}),
+         o.quarantine_reason",
+        blocker_of_outer("id")
+    )
+}
+
+fn status_by_key(rest: &str) -> String {
+    format!(
+        "SELECT {} FROM sendoff_message_key k
+           LEFT JOIN {BY_SEQ} ON o.seq = k.seq AND o.id = k.id {rest}",
+        status("k", "sent_at")
+    )
+}
+
+fn has_id(id: &str, source: Option<&str>) -> String {
+    let source = source.map(|source| format!("AND k.source = {}", Literal(source)));
+    format!("k.id = {} {}", Literal(id), source.unwrap_or_default())
+}
+
+pub(in crate::mysql) fn find(id: &str, source: Option<&str>) -> String {
+    status_by_key(&format!("WHERE {} ORDER BY k.source", has_id(id, source)))
+}
+
+pub(in crate::mysql) fn recent(limit: u32) -> String {
+    status_by_key(&format!("ORDER BY k.sent_at DESC, k.seq DESC LIMIT {limit}"))
+}
+
+pub(in crate::mysql) fn bodies(seqs: &[i64], bytes_max: u32) -> String {
+    format!("SELECT seq, LEFT(body, {bytes_max}) FROM {BY_SEQ} WHERE seq IN ({})", list(seqs))
+}
+
+/// The status of these rows in seq order, then the key hash if the row is a blocker, and with
+/// `has_headers` the headers.
+pub(in crate::mysql) fn describe(seqs: impl Iterator<Item = i64>, has_headers: bool) -> String {
+    format!(
+        "SELECT {}, (SELECT b.key_hash FROM sendoff_blocker b WHERE b.seq = o.seq), {}
+           FROM {BY_SEQ} WHERE o.seq IN ({}) ORDER BY o.seq",
+        status("o", "created_at"),
+        if has_headers { "o.headers" } else { "NULL" },
+        list(seqs)
+    )
+}
+
+/// For each key hash, a query for the hash and its held rows, counted up to `limit`.
+pub(in crate::mysql) fn count_held(hashes: impl Iterator<Item = i64>, limit: u32) -> Vec<String> {
+    let count = |hash| {
+        format!(
+            "SELECT {hash}, COUNT(*) FROM (
+                SELECT 1 FROM {BY_STATE} WHERE state = 'held' AND place = {hash} LIMIT {limit}) h"
+        )
+    };
+    hashes.map(count).collect()
+}
+
+/// The seqs and scan positions of a page's matches, and of the last row that may be scanned.
+pub(in crate::mysql) fn scan(filter: &MessageFilter) -> String {
+    let MessageFilter { after, rows_max, scan_max, .. } = filter;
+    let rows = if filter.quarantined {
+        format!("{BY_STATE} WHERE {QUARANTINE} AND")
+    } else {
+        format!("{BY_SEQ} WHERE")
+    };
+    let equals = |column: &str, value: &Option<String>| {
+        value.as_ref().map_or("TRUE".to_owned(), |value| format!("{column} = {}", Literal(value)))
+    };
+    format!(
+        "SELECT seq, n FROM (SELECT seq, is_match, ROW_NUMBER() OVER (ORDER BY seq) AS n FROM (
+            SELECT seq, {} AND {} AND {} AS is_match
+              FROM {rows} seq > {after} ORDER BY seq LIMIT {scan_max}) scanned) numbered
+          WHERE is_match OR n = {scan_max} ORDER BY seq LIMIT {rows_max}",
+        equals("quarantine_reason", &filter.reason),
+        equals("`key`", &filter.key),
+        equals("topic", &filter.topic),
+    )
+}
+
+/// The seqs and lanes of the next quarantined rows that match.
+pub(in crate::mysql) fn quarantined(which: &Which, after: i64, limit: u32) -> String {
+    let rows = match which {
+        Which::All => format!("{BY_STATE} WHERE"),
+        Which::Reason(reason) => {
+            format!("{BY_STATE} WHERE quarantine_reason = {} AND", Literal(reason.as_str()))
+        }
+        Which::Id { id, source } => format!(
+            "sendoff_message_key k STRAIGHT_JOIN {BY_SEQ} ON o.seq = k.seq AND o.id = k.id
+             WHERE {} AND",
+            has_id(id, source.as_deref())
+        ),
+    };
+    format!(
+        "SELECT o.seq, o.lane FROM {rows} {QUARANTINE} AND o.seq > {after}
+          ORDER BY o.seq LIMIT {limit}"
+    )
+}
+
+/// A requeued row stays its key's blocker, and its retry time makes fetches find it.
+pub(in crate::mysql) fn requeue(seqs: &[i64]) -> String {
+    format!(
+        "UPDATE {BY_SEQ}
+            SET quarantined_at = NULL, quarantine_reason = NULL, attempts = 0, retry_at = {NOW}
+          WHERE seq IN ({}) AND quarantined_at IS NOT NULL",
+        list(seqs)
+    )
+}
+
+pub(in crate::mysql) fn discard(seqs: &[i64]) -> String {
+    format!("DELETE o FROM {BY_SEQ} WHERE seq IN ({}) AND quarantined_at IS NOT NULL", list(seqs))
+}
+
+/// The key hashes of the first `scan_max` held rows, as `k.place` with their counts as `k.n`.
+fn held_keys(scan_max: u32) -> String {
+    format!(
+        "(SELECT place, COUNT(*) AS n FROM (
+            SELECT place FROM {BY_STATE} WHERE state = 'held' LIMIT {scan_max}) h GROUP BY place) k"
+    )
+}
+
+/// The reason, quarantined rows, held rows and lowest seq, counting `limit` rows of each kind.
+pub(in crate::mysql) fn quarantine_groups(limit: u32) -> String {
+    format!(
+        "SELECT reason, SUM(messages), SUM(behind), MIN(seq) FROM (
+            (SELECT quarantine_reason AS reason, 1 AS messages, 0 AS behind, seq
+               FROM {BY_STATE} WHERE {QUARANTINE} ORDER BY seq LIMIT {limit})
+            UNION ALL
+            SELECT (SELECT f.quarantine_reason FROM {BLOCKERS} WHERE b.key_hash = k.place LIMIT 1),
+                   0, k.n, NULL FROM {}
+         ) counted GROUP BY reason HAVING SUM(messages) > 0 ORDER BY reason",
+        held_keys(limit)
+    )
+}
+
+/// The seqs of the blockers with the most held rows, and of the first retrying one, with counts.
+pub(in crate::mysql) fn holders(limit: u32) -> String {
+    format!(
+        "(SELECT (SELECT b.seq FROM {BLOCKERS} WHERE b.key_hash = k.place LIMIT 1), k.n
+            FROM {} ORDER BY k.n DESC, k.place LIMIT {limit})
+         UNION ALL SELECT ({FIRST_RETRYING_BLOCKER}), 0",
+        held_keys(u32::MAX)
+    )
+}
+
+/// The id, leased lanes, start, version and target of each live relay.
+pub(in crate::mysql) fn relays() -> String {
+    format!(
+        "SELECT r.id,
+                (SELECT COUNT(*) FROM sendoff_lane l WHERE l.owner = r.id AND l.lease_until > {NOW}),
+                r.started_at, r.version, r.target
+           FROM sendoff_relay r WHERE r.lease_until > {NOW} ORDER BY r.id LIMIT 1000"
+    )
+}

@@ -1,0 +1,45 @@
+//! Claims, for row-lock mode.
+
+use super::pause::PAUSES;
+use super::{BY_SEQ, NOW, list};
+
+/// Returns the owned lanes' owners and whether each lease is current; the pauses; and the time.
+/// The shared lock keeps relays from leasing lanes during the claim.
+pub(in crate::mysql) fn open() -> String {
+    format!(
+        "SELECT owner, lease_until > {NOW} FROM sendoff_lane ORDER BY lane LOCK IN SHARE MODE;
+         {PAUSES}; SELECT {NOW}"
+    )
+}
+
+/// Takes expired lanes from their owners, whose results are then fenced.
+pub(in crate::mysql) fn fence_expired() -> String {
+    format!(
+        "UPDATE sendoff_lane SET owner = NULL, epoch = epoch + 1
+          WHERE owner IS NOT NULL AND lease_until <= {NOW}"
+    )
+}
+
+fn is_claimable(now: i64) -> String {
+    format!("quarantined_at IS NULL AND (due_at IS NULL OR due_at <= {now})")
+}
+
+/// The seq, topic and key of the next rows. Unlike a locking scan this reads one snapshot, so it
+/// cannot skip an uncommitted row and then find one that was sent after its commit.
+pub(in crate::mysql) fn candidates(after: i64, now: i64, limit: usize) -> String {
+    format!(
+        "SELECT seq, topic, `key` FROM {BY_SEQ} WHERE seq > {after} AND {}
+          ORDER BY seq LIMIT {limit}",
+        is_claimable(now)
+    )
+}
+
+/// Locks the first of these rows that are free, and returns their seqs and sizes.
+pub(in crate::mysql) fn lock(seqs: impl Iterator<Item = i64>, now: i64, limit: usize) -> String {
+    format!(
+        "SELECT seq, size FROM {BY_SEQ} WHERE seq IN ({}) AND {}
+          ORDER BY seq LIMIT {limit} FOR UPDATE SKIP LOCKED",
+        list(seqs),
+        is_claimable(now)
+    )
+}

@@ -1,0 +1,120 @@
+//! Counts, stall detection and diagnostics.
+
+use super::pause::{IS_PAUSED, parked};
+use super::{BY_SEQ, BY_STATE, DUE_SINCE, NOW, list};
+
+pub(in crate::mysql) const PUBLISHED: &str = "SELECT SUM(published) FROM sendoff_tally";
+
+/// The seq of each lane's first ready row, as `first`.
+const FIRST_READY: &str = "SELECT (SELECT r.seq FROM sendoff_outbox r FORCE INDEX (queue)
+    WHERE r.state = 'ready' AND r.place = l.lane LIMIT 1) AS first FROM sendoff_lane l LIMIT 64";
+
+fn count(state: &str, limit: u32) -> String {
+    format!(
+        "(SELECT COUNT(*) FROM (SELECT 1 FROM {BY_STATE} WHERE state = '{state}' LIMIT {limit}) c)"
+    )
+}
+
+/// The time; the ready, held and quarantined rows; and when the oldest ready one was sent.
+fn totals(limit: u32) -> String {
+    format!(
+        "SELECT @now, {}, {}, {},
+                (SELECT MIN(o.created_at) FROM ({FIRST_READY}) h JOIN {BY_SEQ} ON o.seq = h.first)",
+        count("ready", limit),
+        count("held", limit),
+        count("quarantined", limit)
+    )
+}
+
+/// Returns [`totals`]; then, of the other due rows, the count, the oldest time and an error.
+pub(in crate::mysql) fn backlog(limit: u32) -> String {
+    let columns = format!("{DUE_SINCE} AS since, o.id, o.last_error");
+    format!(
+        "SET @now = {NOW}; {};
+         SELECT COUNT(*), MIN(since), MIN(CONCAT('message ', id, ' keeps failing: ', last_error))
+           FROM ((SELECT {columns} FROM {BY_STATE} WHERE state = 'waiting' AND place <= @now
+                   ORDER BY place, seq LIMIT {limit})
+                 UNION ALL
+                 SELECT {columns} FROM (
+                    SELECT seq FROM sendoff_blocker FORCE INDEX (by_mark)
+                     WHERE mark IS NULL OR mark >= 'target:' LIMIT {limit}) b
+                   STRAIGHT_JOIN {BY_SEQ} ON o.seq = b.seq
+                  WHERE o.state IN ('waiting', 'parked') AND o.retry_at > @now) due",
+        totals(limit)
+    )
+}
+
+/// Returns, from one snapshot:
+///
+/// 1. [`totals`];
+/// 2. the waiting rows, those that are due, those that are retrying, and the oldest due time;
+/// 3. the paused and the postponed rows, and the oldest time of the latter;
+/// 4. [`cluster`].
+pub(in crate::mysql) fn stats() -> String {
+    let is_due = "(o.retry_at IS NOT NULL OR o.place <= @now)";
+    format!(
+        "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; START TRANSACTION READ ONLY;
+         SET @now = {NOW}; {};
+         SELECT COUNT(*), SUM({is_due}), COUNT(o.retry_at), MIN(IF({is_due}, {DUE_SINCE}, NULL))
+           FROM {BY_STATE} WHERE state = 'waiting';
+         SELECT SUM(paused), SUM(NOT paused), MIN(IF(paused, NULL, since)) FROM (
+            SELECT {IS_PAUSED} AS paused, {DUE_SINCE} AS since FROM {}
+             WHERE b.mark IS NOT NULL AND NOT o.held) p;
+         {}",
+        totals(u32::MAX),
+        parked(),
+        cluster()
+    )
+}
+
+/// The published messages, lanes, leased lanes, live relays, and whether a pause is active.
+pub(in crate::mysql) fn cluster() -> String {
+    format!(
+        "SELECT ({PUBLISHED}), COUNT(*), SUM(owner IS NOT NULL AND lease_until > {NOW}),
+                (SELECT COUNT(*) FROM sendoff_relay r WHERE r.lease_until > {NOW}),
+                EXISTS (SELECT 1 FROM sendoff_pause) FROM sendoff_lane"
+    )
+}
+
+/// Limits waits for table locks in this session.
+pub(in crate::mysql) const WAIT_BRIEFLY: &str = "SET SESSION lock_wait_timeout = 1";
+
+pub(in crate::mysql) const IS_READ_ONLY: &str = "SELECT @@read_only NOT IN ('0', 'OFF')";
+
+/// The ready rows at the lanes' heads that are older than a few seconds.
+pub(in crate::mysql) fn overdue() -> String {
+    format!(
+        "SELECT o.seq FROM ({FIRST_READY}) h JOIN {BY_SEQ} ON o.seq = h.first
+          WHERE o.created_at < {NOW} - 2000000"
+    )
+}
+
+/// Of these rows, returns those that are not locked, and then those that still exist.
+pub(in crate::mysql) fn unlocked(seqs: &[i64]) -> String {
+    let rows = format!("SELECT seq FROM {BY_SEQ} WHERE seq IN ({})", list(seqs));
+    format!("{rows} FOR UPDATE SKIP LOCKED; {rows}")
+}
+
+/// Returns the time; the settings by name; and the TLS cipher.
+pub(in crate::mysql) fn server() -> String {
+    format!(
+        "SELECT {NOW};
+         SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'read_only', 'log_bin',
+             'sync_binlog', 'binlog_format', 'innodb_flush_log_at_trx_commit', 'innodb_doublewrite',
+             'max_allowed_packet', 'wsrep_on', 'group_replication_single_primary_mode');
+         SHOW SESSION STATUS LIKE 'Ssl_cipher'"
+    )
+}
+
+pub(in crate::mysql) const OTHER_ENGINES: &str = "SELECT table_name FROM information_schema.tables
+    WHERE table_schema = DATABASE() AND table_name LIKE 'sendoff%' AND engine <> 'InnoDB'";
+
+/// The connection ids of transactions older than this. It needs the PROCESS privilege. Start times
+/// are in the system's time zone.
+pub(in crate::mysql) fn old_transactions(seconds: u64) -> String {
+    format!(
+        "SELECT trx_mysql_thread_id FROM information_schema.innodb_trx
+          WHERE TIMESTAMPDIFF(SECOND, trx_started, CONVERT_TZ(NOW(), '+00:00', 'SYSTEM')) >= {seconds}
+          ORDER BY trx_started LIMIT 5"
+    )
+}

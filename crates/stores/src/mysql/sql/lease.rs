@@ -1,0 +1,60 @@
+//! Leases and heartbeats.
+
+use sendoff_core::store::{LaneState, LeaseRequest, RelayId};
+
+use super::{Literal, NOW, list};
+
+/// Every lane's number, owner, epoch, expiry and floor.
+const LANES: &str = "SELECT lane, owner, epoch, lease_until, floor FROM sendoff_lane ORDER BY lane";
+
+/// Locks and returns the lanes, which serializes leases. Then returns the time and the number of
+/// other live relays.
+pub(in crate::mysql) fn lock(relay: &RelayId) -> String {
+    format!(
+        "{LANES} FOR UPDATE;
+         SELECT {NOW}, COUNT(*) FROM sendoff_relay WHERE lease_until > {NOW} AND id <> {}",
+        Literal(relay.as_str())
+    )
+}
+
+/// The lanes that a relay owns, with their epochs.
+pub(in crate::mysql) fn owned(relay: &RelayId, locked: Option<&[u16]>) -> String {
+    let lock = locked.map(|lanes| format!("AND lane IN ({}) FOR UPDATE", list(lanes)));
+    format!(
+        "SELECT lane, epoch FROM sendoff_lane FORCE INDEX (PRIMARY) WHERE owner = {} {}",
+        Literal(relay.as_str()),
+        lock.unwrap_or_default()
+    )
+}
+
+pub(in crate::mysql) fn lock_lanes(lanes: impl Iterator<Item = i64>) -> String {
+    format!(
+        "SELECT lane FROM sendoff_lane FORCE INDEX (PRIMARY) WHERE lane IN ({}) FOR UPDATE",
+        list(lanes)
+    )
+}
+
+pub(in crate::mysql) fn write_lane(lane: usize, state: &LaneState) -> String {
+    format!(
+        "UPDATE sendoff_lane SET owner = {}, epoch = {}, lease_until = {}, floor = {}
+          WHERE lane = {lane}",
+        list(state.owner.iter().map(Literal)),
+        state.epoch,
+        state.until.as_microsecond(),
+        state.floor
+    )
+}
+
+/// Writes the heartbeat, or deletes it if `until` is absent. Deletes expired ones.
+pub(in crate::mysql) fn heartbeat(request: &LeaseRequest, now: i64, until: Option<i64>) -> String {
+    let (id, target) = (Literal(request.relay.as_str()), list(request.target.iter().map(Literal)));
+    let expire = format!("DELETE FROM sendoff_relay WHERE lease_until <= {now}");
+    let Some(until) = until else { return format!("{expire} OR id = {id}") };
+    format!(
+        "{expire} AND id <> {id};
+         INSERT INTO sendoff_relay (id, lease_until, started_at, version, target)
+         VALUES ({id}, {until}, {now}, {}, {target})
+         ON DUPLICATE KEY UPDATE lease_until = {until}, target = {target}",
+        Literal(env!("CARGO_PKG_VERSION"))
+    )
+}

@@ -1,0 +1,141 @@
+//! The store, and what a lane relay calls.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use sendoff_core::barrier::KeySource;
+use sendoff_core::inbox::InboxAdmin;
+use sendoff_core::store::{
+    Backlog, LaneLook, LeaseGrant, LeaseRequest, Look, OutboxStore, ProgressCheck, RelayId,
+    Settled, Sight, Tend, Tended, Verdict,
+};
+use sendoff_core::{Message, PublishError, Result};
+
+use super::address::Address;
+use super::options::MySqlOptions;
+use super::pool::Pool;
+use super::sweep::{self, Cursor};
+use super::{backlog, fetch, lease, pause, settle, sql, stall};
+use crate::sql::outbox::micros;
+use crate::sweep::Sweep;
+
+/// An outbox in a MySQL or MariaDB database, for relays and operators.
+#[derive(Debug)]
+pub struct MySqlStore {
+    // Separate pools, so that no kind of call waits for another.
+    pub(super) fetches: Arc<Pool>,
+    pub(super) writes: Arc<Pool>,
+    pub(super) leases: Arc<Pool>,
+    pub(super) claims: Arc<Pool>,
+    pub(super) checks: Arc<Pool>,
+    pub(super) admin: Arc<Pool>,
+    pub(super) held_cursor: AtomicI64,
+    pub(super) key_cursor: Cursor,
+    pub(super) blocker_cursor: Cursor,
+    pub(super) keys: Option<Arc<dyn KeySource>>,
+    pub(super) barrier_cursor: AtomicI64,
+}
+
+impl MySqlStore {
+    /// Creates a store for `mysql://user:password@host:3306/database`. It connects on first use.
+    ///
+    /// | Parameter | Meaning |
+    /// | --- | --- |
+    /// | `ssl-mode` | `disabled`, `preferred` (the default), `required` or `verify_identity` |
+    /// | `ssl-ca` | A PEM file of trusted certificates. Implies `verify_identity` |
+    /// | `ssl-cert`, `ssl-key` | PEM files of the client's certificate and key |
+    /// | `socket` | A Unix socket to use instead of TCP |
+    ///
+    /// # Errors
+    /// [`sendoff_core::ErrorKind::Invalid`] if the URL is malformed.
+    pub fn open(url: &str, options: &MySqlOptions) -> Result<Self> {
+        let address = Address::parse(url)?;
+        let pool = |timeout, size| Pool::new(&address, options, timeout, size);
+        Ok(Self {
+            fetches: pool(options.query_timeout, 4),
+            writes: pool(options.query_timeout, 4),
+            leases: pool(options.query_timeout, 2),
+            claims: pool(options.query_timeout, 16),
+            checks: pool(options.query_timeout, 2),
+            admin: pool(options.admin_timeout, 8),
+            held_cursor: AtomicI64::new(-1),
+            key_cursor: Cursor::default(),
+            blocker_cursor: Cursor::default(),
+            keys: None,
+            barrier_cursor: AtomicI64::new(0),
+        })
+    }
+
+    /// Sets the source for barriers whose probe is a key prefix.
+    #[must_use]
+    pub fn with_key_source(mut self, source: Arc<dyn KeySource>) -> Self {
+        self.keys = Some(source);
+        self
+    }
+}
+
+#[async_trait]
+impl OutboxStore for MySqlStore {
+    fn address(&self) -> &str {
+        self.admin.address.as_str()
+    }
+
+    async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {
+        lease::lease(self, request).await
+    }
+
+    async fn look(&self, look: &Look) -> Result<Sight> {
+        fetch::fetch(self, look).await
+    }
+
+    async fn is_idle(&self, lanes: &[LaneLook], within: Duration) -> Result<bool> {
+        let query = sql::fetch::is_idle(lanes, micros(within));
+        Ok(self.fetches.get("reading the outbox").await?.row(query).await?.bool(0))
+    }
+
+    async fn settle(&self, relay: &RelayId, verdicts: &[Verdict]) -> Result<Settled> {
+        settle::settle(self, relay, verdicts, None).await
+    }
+
+    async fn try_settle(
+        &self,
+        relay: &RelayId,
+        verdicts: &[Verdict],
+        lock_wait: Duration,
+    ) -> Result<Settled> {
+        settle::settle(self, relay, verdicts, Some(lock_wait)).await
+    }
+
+    async fn check_progress(&self) -> Result<ProgressCheck> {
+        stall::check(self, true).await
+    }
+
+    async fn backlog(&self, count_max: u32) -> Result<Backlog> {
+        let mut connection = self.admin.get("counting the backlog").await?;
+        Ok(backlog::read(&mut connection, count_max).await?.0)
+    }
+
+    async fn news(&self) -> Result<()> {
+        std::future::pending().await
+    }
+
+    async fn sweep(&self, rows_max: u32) -> Result<u64> {
+        let mut sweep = Sweep::default();
+        sweep.record("message_keys", sweep::keys(self, rows_max as usize).await)?;
+        sweep.record("blockers", sweep::blockers(self, rows_max as usize).await)?;
+        sweep.record("inbox", self.sweep_inbox(rows_max).await)?;
+        sweep.record("stalled_barriers", self.resume_stalled().await)?;
+        sweep.record("barriers", self.sweep_barriers(rows_max).await)?;
+        sweep.finish()
+    }
+
+    async fn attend(&self, message: &Message) -> Result<(), PublishError> {
+        sendoff_core::barrier::attend(self, message).await
+    }
+
+    async fn tend(&self, request: &Tend) -> Result<Tended> {
+        pause::tend(self, request).await
+    }
+}

@@ -1,0 +1,19 @@
+//! Tests of the MySQL store, on MariaDB or MySQL.
+
+#![cfg(feature = "mysql")]
+
+#[cfg(feature = "sqlx-0_9-mysql")]
+mod barrier;
+#[cfg(feature = "sqlx-0_9-mysql")]
+mod barrier_races;
+#[cfg(feature = "sqlx-0_9-mysql")]
+mod caller;
+mod database;
+mod external;
+#[cfg(feature = "sqlx-0_9-mysql")]
+mod inbox;
+mod locks;
+mod migration;
+mod relay;
+mod sends;
+mod server;
