@@ -150,7 +150,7 @@ impl Claimer {
     }
 
     /// Claims as often from what is there.
-    pub(super) async fn claim(&mut self, cycles: usize) -> Result<Claims> {
+    async fn claim(&mut self, cycles: usize) -> Result<Claims> {
         let mut claims = Claims::default();
         for _ in 0..cycles {
             let settled = self.once(&mut claims).await?;
@@ -161,7 +161,7 @@ impl Claimer {
         Ok(claims)
     }
 
-    async fn once(&mut self, claims: &mut Claims) -> Result<usize> {
+    pub(super) async fn once(&mut self, claims: &mut Claims) -> Result<usize> {
         let after = |lane: &Lane| self.read.get(lane).copied().unwrap_or(0);
         let look = Look {
             lanes: self

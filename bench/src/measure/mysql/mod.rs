@@ -79,16 +79,30 @@ pub(crate) async fn measure(ground: &Ground, effort: &Effort) -> Result<Answer> 
 async fn fetch_ms(database: &mut Database, backlog: u64, cycles: usize) -> Result<[f64; 2]> {
     database.empty().await?;
     let mut claimer = Claimer::on(Arc::new(database.store()?)).await?;
-    let mut small = Claims::default();
+    let (mut small, mut large) = (Vec::new(), Vec::new());
     for _ in 0..cycles {
         database.fill(OUTBOX, ROWS as u64).await?;
-        small.look.extend(claimer.claim(1).await?.look);
+        small.push(fetch_batch_ms(&mut claimer).await?);
     }
     tell(&format!("filling {} rows", thousands(to_f64(backlog))));
     database.fill(OUTBOX, backlog + (cycles * ROWS) as u64).await?;
-    let large = claimer.claim(cycles).await?;
+    for _ in 0..cycles {
+        large.push(fetch_batch_ms(&mut claimer).await?);
+    }
     database.execute("UPDATE sendoff_lane SET lease_until = 0; DELETE FROM sendoff_relay").await?;
-    Ok([small, large].map(|claims| hundredth(median(claims.look))))
+    Ok([small, large].map(|times| hundredth(median(times))))
+}
+
+/// The fetch time per [`ROWS`] rows. One fetch may return fewer, for example at a gap in the seqs.
+async fn fetch_batch_ms(claimer: &mut Claimer) -> Result<f64> {
+    let (mut claims, mut rows) = (Claims::default(), 0);
+    while rows < ROWS {
+        rows += match claimer.once(&mut claims).await? {
+            0 => return Err(Failure::new("a fetch returned none of the pending rows")),
+            fetched => fetched,
+        };
+    }
+    Ok(claims.look.iter().sum::<f64>() * ROWS as f64 / rows as f64)
 }
 
 async fn peak_mib(ground: &Ground, database: &mut Database, max_wait: &str) -> Result<f64> {
