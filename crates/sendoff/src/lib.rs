@@ -55,8 +55,8 @@
 //!
 //! | Feature | Adds |
 //! | --- | --- |
-//! | `postgres`, `sqlite` | That store, and sending with tokio-postgres or rusqlite |
-//! | `sqlx-0_9-postgres`, `sqlx-0_9-sqlite` | That store, and sending with sqlx |
+//! | `postgres`, `mysql`, `sqlite` | That store, and sending with tokio-postgres, mysql_async or rusqlite |
+//! | `sqlx-0_9-postgres`, `sqlx-0_9-mysql`, `sqlx-0_9-sqlite` | That store, and sending with sqlx |
 //! | `deadpool-postgres-0_14`, `diesel-async-0_9`, `sea-orm-2` | Sending with that driver |
 //! | `kafka`, `nats`, `rabbitmq`, `redis`, `sqs`, `webhook`, `file` | That target |
 //! | `formats` | BabelQueue, CloudEvents and Debezium formats |

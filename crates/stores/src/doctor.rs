@@ -1,4 +1,7 @@
-//! Doctor's findings from counts that stop at a bound.
+//! Findings that the doctors of several stores share.
+
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+pub(crate) mod server;
 
 use sendoff_core::store::doctor::{BeginWith, Limits, judge_stats};
 use sendoff_core::store::{Finding, Stats};
