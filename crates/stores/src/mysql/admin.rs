@@ -37,7 +37,7 @@ impl OutboxAdmin for MySqlStore {
     }
 
     async fn stats(&self) -> Result<Stats> {
-        backlog::stats(&mut self.admin.get("counting messages").await?).await
+        backlog::stats(&mut self.admin.get("counting messages").await?, u32::MAX).await
     }
 
     async fn find(&self, id: &str, source: Option<&str>) -> Result<Vec<Standing>> {
@@ -52,11 +52,12 @@ impl OutboxAdmin for MySqlStore {
 
     async fn quarantined(&self, after_seq: i64, rows_max: u32) -> Result<Vec<QuarantinedMessage>> {
         let mut connection = self.admin.get("reading the quarantine").await?;
-        browse::quarantined(&mut connection, after_seq, rows_max).await
+        browse::quarantined(&mut connection, after_seq, rows_max, u32::MAX).await
     }
 
     async fn holders(&self, rows_max: u32) -> Result<Vec<Holder>> {
-        browse::holders(&mut self.admin.get("listing blocking messages").await?, rows_max).await
+        let mut connection = self.admin.get("listing blocking messages").await?;
+        browse::holders(&mut connection, rows_max, u32::MAX).await
     }
 
     async fn requeue(&self, which: &Which) -> Result<Mended> {

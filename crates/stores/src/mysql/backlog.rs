@@ -1,4 +1,4 @@
-//! Counts messages: exactly for operators, and up to a limit for relays.
+//! Counts messages: exactly for `status`, and otherwise up to a limit.
 
 use sendoff_core::Result;
 use sendoff_core::store::{Backlog, Stats};
@@ -23,9 +23,9 @@ pub(super) async fn read(
     Ok((backlog, due.maybe_text(2)))
 }
 
-pub(super) async fn stats(connection: &mut Connection) -> Result<Stats> {
+pub(super) async fn stats(connection: &mut Connection, count_max: u32) -> Result<Stats> {
     let [totals, waiting, parked, cluster] =
-        last(connection.start(sql::stats()).await?).map(ResultSet::row);
+        last(connection.start(sql::stats(count_max)).await?).map(ResultSet::row);
     connection.commit().await?;
     let oldest = [totals.maybe_integer(4), waiting.maybe_integer(3), parked.maybe_integer(2)];
     let oldest = oldest.into_iter().flatten().min().map(|since| age(totals.integer(0), since));

@@ -85,6 +85,7 @@ pub(super) async fn quarantined(
     from: &mut Connection,
     after: i64,
     rows_max: u32,
+    count_max: u32,
 ) -> Result<Vec<QuarantinedMessage>> {
     let seqs = from.rows(sql::quarantined(&Which::All, after, rows_max)).await?;
     let rows = from.rows(sql::describe(seqs.iter().map(|row| row.integer(0)), true)).await?;
@@ -107,11 +108,11 @@ pub(super) async fn quarantined(
             holds,
         })
     };
-    Ok(with_held(from, rows, u32::MAX).await?.into_iter().filter_map(message).collect())
+    Ok(with_held(from, rows, count_max).await?.into_iter().filter_map(message).collect())
 }
 
-pub(super) async fn holders(from: &mut Connection, rows_max: u32) -> Result<Vec<Holder>> {
-    let counts = from.rows(sql::holders(rows_max)).await?;
+pub(super) async fn holders(from: &mut Connection, rows_max: u32, count_max: u32) -> Result<Vec<Holder>> {
+    let counts = from.rows(sql::holders(rows_max, count_max)).await?;
     let seqs = counts.iter().filter_map(|row| row.maybe_integer(0));
     let rows = from.rows(sql::describe(seqs, false)).await?;
     let holder = |row: &Row| {

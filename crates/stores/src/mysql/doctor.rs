@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use async_trait::async_trait;
-use sendoff_core::store::doctor::{BeginWith, Limits, judge_schema, judge_stats, judge_versions};
+use sendoff_core::store::doctor::{BeginWith, Limits, judge_schema, judge_versions};
 use sendoff_core::store::{Doctor, Finding, OutboxAdmin};
 use sendoff_core::time::Clock;
 use sendoff_core::{ErrorKind, Result};
@@ -11,7 +11,9 @@ use sendoff_core::{ErrorKind, Result};
 use super::connection::{Connection, last};
 use super::sql::health as sql;
 use super::store::MySqlStore;
+use super::{backlog, browse};
 use crate::doctor::server::{clock, unreadable};
+use crate::doctor::{COUNT_MAX, judge_capped};
 
 #[async_trait]
 impl Doctor for MySqlStore {
@@ -35,11 +37,14 @@ async fn examine(store: &MySqlStore, limits: &Limits, findings: &mut Vec<Finding
     }
     findings
         .extend([engines(&mut connection).await?, transactions(&mut connection, limits).await?]);
+    let quarantined = browse::quarantined(&mut connection, 0, 3, COUNT_MAX).await?;
+    let holders = browse::holders(&mut connection, 3, COUNT_MAX).await?;
     let begin = BeginWith {
-        quarantined: store.quarantined(0, 3).await?.into_iter().map(|one| one.id).collect(),
-        holding: store.holders(3).await?.into_iter().map(|one| one.id).collect(),
+        quarantined: quarantined.into_iter().map(|one| one.id).collect(),
+        holding: holders.into_iter().map(|one| one.id).collect(),
     };
-    findings.extend(judge_stats(&store.stats().await?, &begin, limits));
+    let stats = backlog::stats(&mut connection, COUNT_MAX).await?;
+    findings.extend(judge_capped(&stats, stats.pending >= COUNT_MAX.into(), &begin, limits));
     let relays = store.activity().await?.relays.unwrap_or_default();
     let versions: Vec<_> = relays.into_iter().map(|relay| relay.version).collect();
     findings.push(judge_versions(&versions, env!("CARGO_PKG_VERSION")));

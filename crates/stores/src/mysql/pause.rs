@@ -65,11 +65,15 @@ impl PauseAdmin for MySqlStore {
     }
 
     async fn pauses(&self) -> Result<Vec<PauseStanding>> {
+        self.pauses_up_to(u32::MAX).await
+    }
+
+    async fn pauses_up_to(&self, count_max: u32) -> Result<Vec<PauseStanding>> {
         let mut connection = self.admin.get("reading the pauses").await?;
         let mut standings = Vec::new();
         for pause in read(&connection.rows(sql::PAUSES.to_owned()).await?) {
             let mark = ParkedFor::Pause(pause.scope.clone()).mark();
-            let counts = connection.row(sql::counts(&mark)).await?;
+            let counts = connection.row(sql::counts(&mark, count_max)).await?;
             standings.push(PauseStanding::new(pause, counts.number(0), counts.number(1)));
         }
         Ok(standings)

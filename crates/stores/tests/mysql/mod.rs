@@ -8,6 +8,7 @@ mod barrier;
 mod barrier_races;
 #[cfg(feature = "sqlx-0_9-mysql")]
 mod caller;
+mod counts;
 mod database;
 mod external;
 #[cfg(feature = "sqlx-0_9-mysql")]

@@ -148,12 +148,12 @@ pub(in crate::mysql) fn quarantine_groups(limit: u32) -> String {
 }
 
 /// The seqs of the blockers with the most held rows, and of the first retrying one, with counts.
-pub(in crate::mysql) fn holders(limit: u32) -> String {
+pub(in crate::mysql) fn holders(limit: u32, count_max: u32) -> String {
     format!(
         "(SELECT (SELECT b.seq FROM {BLOCKERS} WHERE b.key_hash = k.place LIMIT 1), k.n
             FROM {} ORDER BY k.n DESC, k.place LIMIT {limit})
          UNION ALL SELECT ({FIRST_RETRYING_BLOCKER}), 0",
-        held_keys(u32::MAX)
+        held_keys(count_max)
     )
 }
 

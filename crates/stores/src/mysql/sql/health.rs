@@ -1,7 +1,7 @@
 //! Counts, stall detection and diagnostics.
 
 use super::pause::{IS_PAUSED, parked};
-use super::{BY_SEQ, BY_STATE, DUE_SINCE, NOW, list};
+use super::{BY_SEQ, BY_STATE, DUE_SINCE, NOW, list, up_to};
 
 pub(in crate::mysql) const PUBLISHED: &str = "SELECT SUM(published) FROM sendoff_tally";
 
@@ -10,9 +10,8 @@ const FIRST_READY: &str = "SELECT (SELECT r.seq FROM sendoff_outbox r FORCE INDE
     WHERE r.state = 'ready' AND r.place = l.lane LIMIT 1) AS first FROM sendoff_lane l LIMIT 64";
 
 fn count(state: &str, limit: u32) -> String {
-    format!(
-        "(SELECT COUNT(*) FROM (SELECT 1 FROM {BY_STATE} WHERE state = '{state}' LIMIT {limit}) c)"
-    )
+    let limit = up_to(limit);
+    format!("(SELECT COUNT(*) FROM (SELECT 1 FROM {BY_STATE} WHERE state = '{state}' {limit}) c)")
 }
 
 /// The time; the ready, held and quarantined rows; and when the oldest ready one was sent.
@@ -44,24 +43,25 @@ pub(in crate::mysql) fn backlog(limit: u32) -> String {
     )
 }
 
-/// Returns, from one snapshot:
+/// Returns, from one snapshot and up to `limit` rows of each kind:
 ///
 /// 1. [`totals`];
 /// 2. the waiting rows, those that are due, those that are retrying, and the oldest due time;
 /// 3. the paused and the postponed rows, and the oldest time of the latter;
 /// 4. [`cluster`].
-pub(in crate::mysql) fn stats() -> String {
+pub(in crate::mysql) fn stats(limit: u32) -> String {
+    let (totals, limit) = (totals(limit), up_to(limit));
     let is_due = "(o.retry_at IS NOT NULL OR o.place <= @now)";
     format!(
         "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; START TRANSACTION READ ONLY;
-         SET @now = {NOW}; {};
-         SELECT COUNT(*), SUM({is_due}), COUNT(o.retry_at), MIN(IF({is_due}, {DUE_SINCE}, NULL))
-           FROM {BY_STATE} WHERE state = 'waiting';
+         SET @now = {NOW}; {totals};
+         SELECT COUNT(*), SUM(is_due), COUNT(retry_at), MIN(IF(is_due, since, NULL)) FROM (
+            SELECT {is_due} AS is_due, o.retry_at, {DUE_SINCE} AS since FROM {BY_STATE}
+             WHERE state = 'waiting' {limit}) w;
          SELECT SUM(paused), SUM(NOT paused), MIN(IF(paused, NULL, since)) FROM (
             SELECT {IS_PAUSED} AS paused, {DUE_SINCE} AS since FROM {}
-             WHERE b.mark IS NOT NULL AND NOT o.held) p;
+             WHERE b.mark IS NOT NULL AND NOT o.held {limit}) p;
          {}",
-        totals(u32::MAX),
         parked(),
         cluster()
     )

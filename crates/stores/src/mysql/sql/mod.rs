@@ -41,6 +41,11 @@ const DUE_SINCE: &str = "GREATEST(o.created_at, COALESCE(o.due_at, 0))";
 
 pub(super) const PACKET_BYTES_MAX: &str = "SELECT @@max_allowed_packet";
 
+/// A `LIMIT` clause, or none for `u32::MAX`: a limit makes the server copy a derived table.
+fn up_to(limit: u32) -> String {
+    if limit == u32::MAX { String::new() } else { format!("LIMIT {limit}") }
+}
+
 /// [`INSERT_SQL`] for one or more messages.
 pub(super) fn insert(messages: usize) -> String {
     INSERT_SQL.to_owned() + &", (?, ?, ?, ?, ?, ?, ?)".repeat(messages - 1)

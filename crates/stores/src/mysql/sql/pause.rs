@@ -2,7 +2,7 @@
 
 use sendoff_core::store::{PauseScope, RelayId};
 
-use super::{BY_SEQ, Literal, NEVER, NOW, list};
+use super::{BY_SEQ, Literal, NEVER, NOW, list, up_to};
 
 /// The kind, name, reason and time of each pause, oldest first.
 pub(in crate::mysql) const PAUSES: &str =
@@ -61,13 +61,14 @@ pub(in crate::mysql) fn resume(scope: Option<&PauseScope>) -> String {
     format!("DELETE FROM sendoff_pause {}", only.unwrap_or_default())
 }
 
-/// The rows parked with a mark, and the rows held behind them.
-pub(in crate::mysql) fn counts(mark: &str) -> String {
-    let rows = format!("{} WHERE b.mark = {}", parked(), Literal(mark));
+/// The rows parked with a mark, and the rows held behind them, up to `limit` of each.
+pub(in crate::mysql) fn counts(mark: &str, limit: u32) -> String {
+    let limit = up_to(limit);
+    let rows = format!("(SELECT b.key_hash FROM {} WHERE b.mark = {} {limit}) p", parked(), Literal(mark));
     format!(
         "SELECT (SELECT COUNT(*) FROM {rows}),
-                (SELECT COUNT(*) FROM (SELECT DISTINCT b.key_hash FROM {rows}) k
+                (SELECT COUNT(*) FROM (SELECT 1 FROM (SELECT DISTINCT key_hash FROM {rows}) k
                    STRAIGHT_JOIN sendoff_outbox h FORCE INDEX (queue)
-                     ON h.state = 'held' AND h.place = k.key_hash)"
+                     ON h.state = 'held' AND h.place = k.key_hash {limit}) c)"
     )
 }
