@@ -13,7 +13,7 @@ use super::authority::Authority;
 use super::folder::Folder;
 use super::mysql_client::mysql_execute;
 use super::port::free_port;
-use super::process::{Process, pause_pid, run};
+use super::process::{Process, run};
 use super::program::Account;
 
 /// Small buffers, since many of these servers run side by side.
@@ -181,26 +181,6 @@ impl MySql {
         let (pid_file, log) = (self.folder.pid_file("mysql"), folder.join("mysql.log"));
         self.process = Some(Process::start(command, pid_file, &log, |_| greet(self.port).is_ok())?);
         Ok(())
-    }
-
-    /// Freezes it with SIGSTOP: connections stay open and get no replies.
-    ///
-    /// # Errors
-    /// The server is down or the signal cannot be sent.
-    pub fn pause(&self) -> io::Result<()> {
-        pause_pid(self.running()?.pid())
-    }
-
-    /// Resumes a paused server.
-    ///
-    /// # Errors
-    /// The server is down or the signal cannot be sent.
-    pub fn resume(&self) -> io::Result<()> {
-        self.running()?.signal(Signal::CONT)
-    }
-
-    fn running(&self) -> io::Result<&Process> {
-        self.process.as_ref().ok_or_else(|| io::Error::other("the private MySQL server is down"))
     }
 }
 
