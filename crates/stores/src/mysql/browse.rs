@@ -111,7 +111,11 @@ pub(super) async fn quarantined(
     Ok(with_held(from, rows, count_max).await?.into_iter().filter_map(message).collect())
 }
 
-pub(super) async fn holders(from: &mut Connection, rows_max: u32, count_max: u32) -> Result<Vec<Holder>> {
+pub(super) async fn holders(
+    from: &mut Connection,
+    rows_max: u32,
+    count_max: u32,
+) -> Result<Vec<Holder>> {
     let counts = from.rows(sql::holders(rows_max, count_max)).await?;
     let seqs = counts.iter().filter_map(|row| row.maybe_integer(0));
     let rows = from.rows(sql::describe(seqs, false)).await?;

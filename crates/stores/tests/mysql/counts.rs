@@ -12,14 +12,17 @@ use super::database::{Database, open};
 async fn filled(sql: &str) -> Database {
     let database = Database::empty().await.unwrap();
     let rows: Vec<_> = (0..6_000).map(|n| format!("({n}, 'shop', 't')")).collect();
-    let insert = format!("INSERT INTO sendoff_outbox (id, source, topic) VALUES {}", rows.join(","));
+    let insert =
+        format!("INSERT INTO sendoff_outbox (id, source, topic) VALUES {}", rows.join(","));
     database.run(&format!("{insert}; {sql}")).await.unwrap();
     database
 }
 
 #[tokio::test]
 async fn doctor_stops_counting_and_says_so() {
-    let database = filled("UPDATE sendoff_outbox SET quarantined_at = 1, quarantine_reason = 'permanent'").await;
+    let database =
+        filled("UPDATE sendoff_outbox SET quarantined_at = 1, quarantine_reason = 'permanent'")
+            .await;
     let store = open(&database.url).unwrap();
     let findings = store.doctor().unwrap().examine(&Limits::default()).await;
     let found = &findings.iter().find(|one| one.check == "quarantined").unwrap().found;

@@ -64,7 +64,8 @@ pub(in crate::mysql) fn resume(scope: Option<&PauseScope>) -> String {
 /// The rows parked with a mark, and the rows held behind them, up to `limit` of each.
 pub(in crate::mysql) fn counts(mark: &str, limit: u32) -> String {
     let limit = up_to(limit);
-    let rows = format!("(SELECT b.key_hash FROM {} WHERE b.mark = {} {limit}) p", parked(), Literal(mark));
+    let rows =
+        format!("(SELECT b.key_hash FROM {} WHERE b.mark = {} {limit}) p", parked(), Literal(mark));
     format!(
         "SELECT (SELECT COUNT(*) FROM {rows}),
                 (SELECT COUNT(*) FROM (SELECT 1 FROM (SELECT DISTINCT key_hash FROM {rows}) k
