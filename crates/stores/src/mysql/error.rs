@@ -21,6 +21,9 @@ pub fn kind_of(error: &mysql_async::Error) -> ErrorKind {
         mysql_async::Error::Other(error) => kind_of_wrapped(error.as_ref()),
         mysql_async::Error::Url(_) => ErrorKind::Invalid,
         mysql_async::Error::Driver(DriverError::PacketTooLarge) => ErrorKind::TooLarge,
+        mysql_async::Error::Driver(
+            DriverError::UnknownAuthPlugin { .. } | DriverError::CleartextPluginDisabled,
+        ) => ErrorKind::Denied,
         mysql_async::Error::Io(_)
         | mysql_async::Error::Driver(
             DriverError::ConnectionClosed
@@ -51,6 +54,8 @@ pub(super) fn kind_of_code(code: u16) -> ErrorKind {
         1044 | 1045 | 1130 | 1142 | 1143 | 1227 | 1449 | 1698 | 1820 | 3159 | TRIGGER_DENIED => {
             ErrorKind::Denied
         }
+        // MySQL answers an unknown user with a random plugin, which may not be loaded.
+        1524 => ErrorKind::Denied,
         1118 | 1153 | 1301 => ErrorKind::TooLarge,
         // NULL, out of range, too long, a foreign key, a trigger's SIGNAL, or a check.
         1048 | 1264 | 1265 | 1292 | 1364 | 1366 | 1406 | 1451 | 1452 | 1644 | 3819 | 4025 => {

@@ -12,12 +12,10 @@
 //! - **Relays poll**, since the server has no notifications. Use [`sendoff_core::outbox::Wake`] in
 //!   the sender's process.
 
-#![allow(dead_code, reason = "the store is incomplete")]
-
 mod address;
-mod barrier;
 mod admin;
 mod backlog;
+mod barrier;
 mod browse;
 mod claim;
 mod connection;
@@ -29,11 +27,11 @@ mod executor;
 #[cfg(feature = "sqlx-0_9-mysql")]
 mod executor_sqlx;
 mod fetch;
+mod fields;
 mod holds;
+mod inbox;
 mod lease;
 mod listing;
-mod fields;
-mod inbox;
 mod options;
 mod pause;
 mod pool;

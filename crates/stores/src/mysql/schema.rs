@@ -8,7 +8,7 @@ use sendoff_core::{ErrorKind, Result};
 
 use super::connection::Connection;
 use super::executor::Executor;
-use super::sql::schema::{self as sql, MIGRATIONS};
+use super::sql::schema::{self as sql, MIGRATIONS, created};
 use super::sql::seconds;
 use super::store::MySqlStore;
 use crate::schema::{checksum, compare, needs_migration};
@@ -47,17 +47,9 @@ pub(super) async fn read(connection: &mut Connection) -> Result<Schema> {
     ))
 }
 
-/// The names of the objects of one kind that the migrations create.
-fn created(kind: &'static str) -> impl Iterator<Item = &'static str> {
-    MIGRATIONS.iter().flat_map(|text| text.lines()).filter_map(move |line| {
-        let rest = line.strip_prefix("CREATE ")?.strip_prefix(kind)?;
-        rest.strip_prefix(" IF NOT EXISTS ")?.split([' ', '(']).next()
-    })
-}
-
 /// A relay needs no TRIGGER privilege, and without it the server hides triggers.
 async fn sees_triggers(connection: &mut Connection) -> Result<bool> {
-    let database = connection.row("SELECT DATABASE()".to_owned()).await?.text(0);
+    let database = connection.row(sql::DATABASE.to_owned()).await?.text(0);
     let scopes = [" ON *.* ".to_owned(), format!(" ON `{database}`.* ")];
     let grants = connection.rows(sql::GRANTS.to_owned()).await?;
     Ok(grants.iter().map(|row| row.text(0).replace('\\', "")).any(|grant| {

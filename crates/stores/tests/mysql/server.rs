@@ -183,8 +183,11 @@ async fn errors_about_urls_and_logins_show_no_password() {
     }
     let database = Database::empty().await.unwrap();
     let (_, host) = database.url.split_once('@').unwrap();
-    let store = open(&format!("mariadb://nobody:s3cret@{host}")).unwrap();
-    let error = store.admin().schema().await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
-    assert!(!format!("{error} {error:?} {store:?}").contains("s3cret"));
+    // MySQL picks an authentication plugin at random for each unknown user.
+    for n in 0..10 {
+        let store = open(&format!("mariadb://nobody{n}:s3cret@{host}")).unwrap();
+        let error = store.admin().schema().await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Denied, "{error}");
+        assert!(!format!("{error} {error:?} {store:?}").contains("s3cret"));
+    }
 }

@@ -7,14 +7,14 @@
 //! sender's uncommitted row, and so would a subquery in a `DELETE` or `SET`.
 
 pub(super) mod admin;
+pub(super) mod barrier;
 pub(super) mod claim;
 pub(super) mod fetch;
 pub(super) mod health;
 pub(super) mod holds;
+pub(super) mod inbox;
 pub(super) mod lease;
 pub(super) mod pause;
-pub(super) mod barrier;
-pub(super) mod inbox;
 pub(super) mod schema;
 pub(super) mod settle;
 

@@ -28,10 +28,20 @@ pub(in crate::mysql) const OBJECTS: &str = "SELECT CAST(table_name AS BINARY)
 /// Whether the user or a role may see triggers, which the server hides without this privilege.
 pub(in crate::mysql) const GRANTS: &str = "SHOW GRANTS";
 
+pub(in crate::mysql) const DATABASE: &str = "SELECT DATABASE()";
+
 pub(in crate::mysql) const LANES: &str = "SELECT COUNT(*) FROM sendoff_lane";
 
 pub(in crate::mysql) const VERSIONS: &str =
     "SELECT version, checksum, usable_from FROM sendoff_schema_version ORDER BY version";
+
+/// The names of the objects of one kind that the migrations create.
+pub(in crate::mysql) fn created(kind: &'static str) -> impl Iterator<Item = &'static str> {
+    MIGRATIONS.iter().flat_map(|text| text.lines()).filter_map(move |line| {
+        let rest = line.strip_prefix("CREATE ")?.strip_prefix(kind)?;
+        rest.strip_prefix(" IF NOT EXISTS ")?.split([' ', '(']).next()
+    })
+}
 
 /// Named locks are server-wide, and last until the connection closes.
 pub(in crate::mysql) fn lock(seconds: u128) -> String {
