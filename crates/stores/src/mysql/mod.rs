@@ -12,8 +12,6 @@
 //! - **Relays poll**, since the server has no notifications. Use [`sendoff_core::outbox::Wake`] in
 //!   the sender's process.
 
-#![allow(dead_code, reason = "the store is incomplete")]
-
 mod address;
 mod admin;
 mod backlog;
