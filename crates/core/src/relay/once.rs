@@ -33,13 +33,14 @@ pub enum OnceEnd {
     GaveUp,
 }
 
-/// The interval between counts. Counting scans the table, so it waits for an empty window.
+/// The interval between counts. Counting scans the table, so it waits for a nearly empty window.
 const COUNT_EVERY: Duration = Duration::from_millis(50);
 
 /// A standby relay counts only once in this many intervals, while another drains the store.
 const COUNT_BESIDE_EVERY: u32 = 20;
 
-/// So does a relay that claimed this many rows of an external table during the last interval.
+/// So does a relay that claimed this many rows of an external table during the last interval, and
+/// one with fewer in its window: under steady writes, the window may never be empty.
 const BUSY_ROWS: u64 = 500;
 
 /// Detects that the store is drained.
@@ -109,8 +110,8 @@ async fn drained(ending: Ending) -> Result<Stats> {
         let now = progress.tally();
         let claimed = now.read - std::mem::replace(&mut read, now.read);
         let is_busy = matches!(counts, Counts::Claims(_)) && claimed >= BUSY_ROWS;
-        let seldom = now.looks == 0 || is_busy;
-        if now.window_rows > 0 || (seldom && !times.is_multiple_of(COUNT_BESIDE_EVERY)) {
+        let seldom = now.looks == 0 || is_busy || now.window_rows > 0;
+        if now.window_rows >= BUSY_ROWS || (seldom && !times.is_multiple_of(COUNT_BESIDE_EVERY)) {
             continue;
         }
         match counts.stats().await {

@@ -2,6 +2,7 @@
 
 mod decoding;
 mod failures;
+mod once;
 mod setup;
 mod spilling;
 
