@@ -10,8 +10,8 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::header::{
-    AUTHORIZATION, HOST, HeaderMap, HeaderValue, LOCATION, PROXY_AUTHORIZATION, RETRY_AFTER,
-    USER_AGENT,
+    AUTHORIZATION, CONTENT_LENGTH, HOST, HeaderMap, HeaderValue, LOCATION, PROXY_AUTHORIZATION,
+    RETRY_AFTER, USER_AGENT,
 };
 use hyper::{Method, Request, Response};
 use sendoff_core::publisher::{PublishClass, PublisherLimits};
@@ -162,11 +162,14 @@ impl WebhookPublisher {
                 shown(url)
             )));
         };
+        let length = HeaderValue::from(body.len());
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = Method::POST;
         *request.uri_mut() = path;
         *request.headers_mut() = headers.clone();
         request.headers_mut().insert(HOST, host);
+        // hyper omits it for an empty body, which many servers refuse.
+        request.headers_mut().insert(CONTENT_LENGTH, length);
         if self.is_targets_own(url) {
             request.headers_mut().extend(self.extras.headers.clone());
         }

@@ -36,6 +36,14 @@ async fn the_token_and_headers_go_to_the_target_but_not_where_it_redirects() {
     assert!(!format!("{target:?} {:?}", other.arrived()).contains("hush"));
 }
 
+#[tokio::test]
+async fn an_empty_body_has_a_content_length() {
+    let server = Receiver::start();
+    let empty = Message::builder("shop", "t").build().unwrap();
+    configured(&server.url("/"), &[]).unwrap().publish(&empty).await.unwrap();
+    assert_eq!(server.arrived()[0].header("content-length"), "0");
+}
+
 #[test]
 fn invalid_settings_are_named_but_not_quoted() {
     for (key, text) in [
