@@ -1,7 +1,4 @@
-//! Findings that the doctors of several stores share.
-
-#[cfg(any(feature = "mysql", feature = "postgres"))]
-pub(crate) mod server;
+//! Doctor's findings from counts that stop at a bound.
 
 use sendoff_core::store::doctor::{BeginWith, Limits, judge_stats};
 use sendoff_core::store::{Finding, Stats};

@@ -28,6 +28,8 @@ pub mod postgres;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 mod schema;
 mod seen;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod server_checks;
 mod sql;
 #[cfg(feature = "sqlite")]
 pub mod sqlite;

@@ -52,8 +52,11 @@ impl Address {
         }
         let base = Opts::from_url(&format!("mysql://{rest}")).map_err(|_| malformed())?;
         let database = base.db_name().ok_or_else(|| invalid("it names no database"))?;
-        let display = format!("mysql://{}:{}/{database}", base.ip_or_hostname(), base.tcp_port());
         let parameters = Parameters::parse(query)?;
+        let display = match &parameters.socket {
+            Some(socket) => format!("mysql://localhost/{database}?socket={socket}"),
+            None => format!("mysql://{}:{}/{database}", base.ip_or_hostname(), base.tcp_port()),
+        };
         let (tls, allows_plain) = parameters.tls()?;
         let options = OptsBuilder::from_opts(base)
             .ssl_opts(tls)
@@ -107,7 +110,11 @@ impl Parameters {
                 // The application's URL may set these; they do not affect what is stored.
                 "charset" | "collation" | "timezone" => {}
                 _ => {
-                    return Err(invalid("it has an unknown parameter")
+                    // Anything else could be part of a password.
+                    let is_name =
+                        pair.contains('=') && name.bytes().all(|b| b.is_ascii_alphabetic());
+                    let name = if is_name { format!(" `{name}`") } else { String::new() };
+                    return Err(invalid(&format!("it has an unknown parameter{name}"))
                         .advice("use ssl-mode, ssl-ca, ssl-cert, ssl-key or socket"));
                 }
             }
@@ -139,6 +146,12 @@ impl Parameters {
                 );
             }
         };
+        // The driver's error would not name the file.
+        let files = [&self.ca, &self.cert, &self.key];
+        if let Some(missing) = files.into_iter().flatten().find(|file| !file.is_file()) {
+            let detail = format!("the file {} does not exist", missing.display());
+            return Err(invalid(&detail).advice("check ssl-ca, ssl-cert and ssl-key"));
+        }
         if let Some(ca) = &self.ca {
             tls = tls.with_root_certs(vec![ca.clone().into()]).with_disable_built_in_roots(true);
         }

@@ -9,11 +9,12 @@ use sendoff_core::time::Clock;
 use sendoff_core::{ErrorKind, Result};
 
 use super::connection::{Connection, last};
+use super::error::RECREATE_TRIGGER;
 use super::sql::health as sql;
 use super::store::MySqlStore;
 use super::{backlog, browse};
-use crate::doctor::server::{clock, unreadable};
 use crate::doctor::{COUNT_MAX, judge_capped};
+use crate::server_checks::{clock, unreadable};
 
 #[async_trait]
 impl Doctor for MySqlStore {
@@ -35,8 +36,12 @@ async fn examine(store: &MySqlStore, limits: &Limits, findings: &mut Vec<Finding
     if !is_usable {
         return Ok(());
     }
-    findings
-        .extend([engines(&mut connection).await?, transactions(&mut connection, limits).await?]);
+    let engines = engines(&mut connection).await?;
+    // Another engine could not roll the test back.
+    if engines.next.is_none() {
+        findings.push(test_send(store).await?);
+    }
+    findings.extend([engines, transactions(&mut connection, limits).await?]);
     let quarantined = browse::quarantined(&mut connection, 0, 3, COUNT_MAX).await?;
     let holders = browse::holders(&mut connection, 3, COUNT_MAX).await?;
     let begin = BeginWith {
@@ -136,6 +141,37 @@ impl Settings {
             "set it to at least 4M for the relay's batches",
         )
     }
+}
+
+/// Only a send shows that the trigger works: the catalog hides it from most users, and it runs with
+/// its definer's privileges.
+async fn test_send(store: &MySqlStore) -> Result<Finding> {
+    const CHECK: &str = "send";
+    let mut connection = store.writes.get("testing a send").await?;
+    connection.begin().await?;
+    let recorded = connection.row(sql::TEST_SEND.to_owned()).await;
+    // Without a rollback the connection is closed, which has the same effect.
+    let _ = connection.rollback().await;
+    Ok(match recorded {
+        Ok(row) if row.bool(0) => Finding::ok(CHECK, "a test send succeeded and was rolled back"),
+        Ok(_) => Finding::failure(
+            CHECK,
+            "the trigger is missing, so ids are not unique",
+            RECREATE_TRIGGER,
+        ),
+        Err(error) if error.kind() != ErrorKind::Denied => {
+            Finding::failure(CHECK, error.to_string(), "fix the server's settings: sends fail")
+        }
+        Err(error) => {
+            let found = error.to_string();
+            if found.contains(sql::INSERT_DENIED) && found.contains("sendoff_outbox") {
+                let next = "to send or relay, grant the privileges to read and change rows";
+                Finding::warning(CHECK, "not checked: this user cannot insert", next)
+            } else {
+                Finding::failure(CHECK, found, RECREATE_TRIGGER)
+            }
+        }
+    })
 }
 
 async fn engines(connection: &mut Connection) -> Result<Finding> {

@@ -2,6 +2,7 @@
 
 use mysql_async::{DriverError, IoError};
 use sendoff_core::{Error, ErrorKind};
+use tokio_rustls::rustls;
 
 /// The server's code for a duplicate key.
 pub(super) const DUPLICATE_KEY: u16 = 1062;
@@ -9,6 +10,10 @@ pub(super) const DUPLICATE_KEY: u16 = 1062;
 pub(super) const LOCK_TIMEOUT: u16 = 1205;
 /// Creating a trigger needs more privileges while the binary log is on.
 const TRIGGER_DENIED: u16 = 1419;
+
+pub(super) const RECREATE_TRIGGER: &str = "run DROP TRIGGER IF EXISTS sendoff_outbox_record_key, then `sendoff migrate` as an administrator";
+const TLS_ADVICE: &str = "check ssl-ca, ssl-cert and ssl-key; certificates must be X.509 v3, and \
+    the server's must name this host";
 
 /// Classifies an error of mysql_async, for callers that decide whether to retry a transaction.
 ///
@@ -46,9 +51,8 @@ pub(super) fn kind_of_code(code: u16) -> ErrorKind {
         1213 | 1020 => ErrorKind::Conflict,
         // Also NOWAIT, and FLUSH TABLES WITH READ LOCK.
         LOCK_TIMEOUT | 3572 | 1223 => ErrorKind::Locked,
-        // No such table or column, or no such index.
-        1146 | 1054 | 1176 => ErrorKind::SchemaMissing,
-        1049 => ErrorKind::NotFound,
+        // No such database, table, column or index.
+        1049 | 1146 | 1054 | 1176 => ErrorKind::SchemaMissing,
         1036 | 1290 | 1792 | 1836 | 1874 => ErrorKind::ReadOnly,
         1021 | 1114 => ErrorKind::DiskFull,
         1044 | 1045 | 1130 | 1142 | 1143 | 1227 | 1449 | 1698 | 1820 | 3159 | TRIGGER_DENIED => {
@@ -82,10 +86,11 @@ pub(super) fn from_driver(
             Some(advice) => ours.advice(advice).caused_by(error),
             None => ours.caused_by(error),
         },
-        mysql_async::Error::Io(IoError::Io(error)) if error.to_string().contains("certificate") => {
-            ours.advice("check ssl-ca, and that the certificate names this host").caused_by(error)
+        mysql_async::Error::Io(IoError::Tls(error)) => ours.advice(TLS_ADVICE).caused_by(error),
+        mysql_async::Error::Io(IoError::Io(error)) => {
+            let is_tls = error.get_ref().is_some_and(|inner| inner.is::<rustls::Error>());
+            if is_tls { ours.advice(TLS_ADVICE) } else { ours }.caused_by(error)
         }
-        mysql_async::Error::Io(IoError::Io(error)) => ours.caused_by(error),
         mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer) => ours
             .detail("the server does not offer TLS")
             .advice("enable TLS on the server, or change ssl-mode"),
@@ -95,9 +100,9 @@ pub(super) fn from_driver(
 
 fn advice(code: u16) -> Option<&'static str> {
     Some(match code {
-        1049 => "create the database, or check the URL",
+        1049 => "create the database, then run `sendoff migrate`",
         1153 => "raise the server's max_allowed_packet",
-        1449 => "the trigger's definer was dropped: drop the trigger and run `sendoff migrate`",
+        1449 => RECREATE_TRIGGER,
         3159 => "the server requires TLS: change ssl-mode",
         LOCK_TIMEOUT => "another transaction holds a lock; see information_schema.innodb_trx",
         TRIGGER_DENIED => {

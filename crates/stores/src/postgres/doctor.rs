@@ -12,8 +12,8 @@ use tokio_postgres::Row;
 use super::store::PostgresStore;
 use super::wal::slots;
 use super::{admin, sql};
-use crate::doctor::server::{clock, unreadable};
 use crate::doctor::{COUNT_MAX, judge_capped};
+use crate::server_checks::{clock, unreadable};
 
 const DOING: &str = "checking the store";
 

@@ -11,6 +11,7 @@ use super::database::{Database, open};
 /// A database with 6,000 messages, on which `sql` has run.
 async fn filled(sql: &str) -> Database {
     let database = Database::empty().await.unwrap();
+    database.open().await.unwrap().admin().migrate().await.unwrap();
     let rows: Vec<_> = (0..6_000).map(|n| format!("({n}, 'shop', 't')")).collect();
     let insert =
         format!("INSERT INTO sendoff_outbox (id, source, topic) VALUES {}", rows.join(","));

@@ -112,6 +112,29 @@ async fn a_read_only_server_is_reported_and_its_connections_are_dropped() {
 }
 
 #[tokio::test]
+async fn the_doctor_finds_a_broken_trigger_without_the_privilege_to_see_it() {
+    let (_server, root) = start(&[]);
+    let users = "CREATE USER owner@'127.0.0.1', app@'127.0.0.1', reader@'127.0.0.1';
+        GRANT ALL ON *.* TO owner@'127.0.0.1'; GRANT SELECT ON shop.* TO reader@'127.0.0.1';
+        GRANT SELECT, INSERT, UPDATE, DELETE ON shop.* TO app@'127.0.0.1'";
+    root.run(users).await.unwrap();
+    let url = |user: &str| root.url.replace("root@", &format!("{user}@"));
+    open(&url("owner")).unwrap().admin().migrate().await.unwrap();
+    let grade = async |user| {
+        examine(&url(user)).await.into_iter().find(|one| one.check == "send").unwrap().grade
+    };
+    assert_eq!([grade("app").await, grade("reader").await], [Grade::Ok, Grade::Warning]);
+    for damage in [
+        "REVOKE ALL PRIVILEGES, GRANT OPTION FROM owner@'127.0.0.1'",
+        "DROP TRIGGER sendoff_outbox_record_key",
+    ] {
+        root.run(damage).await.unwrap();
+        assert_eq!(grade("app").await, Grade::Failure, "{damage}");
+    }
+    assert_eq!(root.query::<u64>("SELECT COUNT(*) FROM sendoff_outbox").await, [0]);
+}
+
+#[tokio::test]
 async fn the_doctor_warns_of_settings_that_lose_commits() {
     let (_server, database) = start(&[
         "--log-bin=binlog",
@@ -181,7 +204,13 @@ async fn errors_about_urls_and_logins_show_no_password() {
         assert_eq!(error.kind(), ErrorKind::Invalid, "{url}");
         assert!(!format!("{error} {error:?}").contains("s3cret"), "{error}");
     }
+    for (query, named) in [("useSSL=false", "`useSSL`"), ("ssl-ca=none.pem", "none.pem")] {
+        let error = open(&format!("mysql://127.0.0.1/shop?{query}")).unwrap_err();
+        assert!(error.to_string().contains(named), "{error}");
+    }
     let database = Database::empty().await.unwrap();
+    let missing = open(&format!("{}_missing", database.url)).unwrap().admin().schema().await;
+    assert_eq!(missing.unwrap_err().kind(), ErrorKind::SchemaMissing);
     let (_, host) = database.url.split_once('@').unwrap();
     // MySQL picks an authentication plugin at random for each unknown user.
     for n in 0..10 {

@@ -11,8 +11,8 @@ use super::project::Projection;
 use super::slots::{INIT, Registration};
 use super::source::Source;
 use super::store::WalStore;
-use crate::doctor::server::unreadable;
 use crate::postgres::sql::wal::{self as sql, Change};
+use crate::server_checks::unreadable;
 
 pub(super) fn needs(check: &'static str, found: impl Into<String>, change: &Change<'_>) -> Finding {
     let restart =
