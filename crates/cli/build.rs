@@ -4,10 +4,11 @@
 use std::path::PathBuf;
 use std::{env, fs};
 
-/// Return unused pages after one second instead of ten: the relay's memory bound depends on it.
+/// Share one arena, and return unused pages after one second instead of ten: the relay's memory
+/// bound depends on both.
 /// Written in C because exporting a symbol from Rust takes `unsafe`.
 const JEMALLOC_SETTINGS: &str =
-    r#"const char *_rjem_malloc_conf = "dirty_decay_ms:1000,muzzy_decay_ms:0";"#;
+    r#"const char *_rjem_malloc_conf = "dirty_decay_ms:1000,muzzy_decay_ms:0,narenas:1";"#;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let source = PathBuf::from(env::var("OUT_DIR")?).join("jemalloc_settings.c");
