@@ -60,9 +60,11 @@ pub fn rounds(usual: usize) -> usize {
 /// # Panics
 /// Where it does not end.
 pub async fn in_time(case: impl Future<Output = Result<()>>) -> Result<()> {
-    match tokio::time::timeout(CASE_TIMEOUT, case).await {
+    // A full run restarts Kafka ten times in one case, at 15 s each.
+    let limit = CASE_TIMEOUT * scaled(1, 4);
+    match tokio::time::timeout(limit, case).await {
         Ok(ended) => ended,
-        Err(_) => panic!("it did not end within {CASE_TIMEOUT:?}"),
+        Err(_) => panic!("it did not end within {limit:?}"),
     }
 }
 
