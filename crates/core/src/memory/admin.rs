@@ -149,7 +149,7 @@ impl OutboxAdmin for MemoryStore {
             repaired.messages += 1;
         }
         for key in keys {
-            repaired.released += count(state.stuck(&key).len());
+            repaired.released += count(state.stuck(&key).count());
             state.promote(&key, now);
         }
         state.notifications += u64::from(repaired.released > 0);

@@ -1,6 +1,6 @@
 //! Fetches rows, for [`crate::store::OutboxStore::look`].
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,9 @@ use std::time::Duration;
 use super::row::{RowIndex, Stored};
 use super::state::State;
 use crate::lane::Lane;
-use crate::store::{Age, AgeFrom, Content, FetchRequest, FetchResult, Horizon, Reading, Row};
+use crate::store::{
+    Age, AgeFrom, Content, FetchRequest, FetchResult, HeldRequest, Horizon, Reading, Row,
+};
 use crate::time::Timestamp;
 
 /// The rows collected so far, counted against a fetch's limits.
@@ -45,6 +47,25 @@ impl State {
             next_due_in: next_due
                 .map(|at| Duration::try_from(at.duration_since(now)).unwrap_or(Duration::ZERO)),
         }
+    }
+
+    pub(super) fn fetch_held(&self, held: &HeldRequest, now: Timestamp) -> FetchResult {
+        let request =
+            &FetchRequest { rows_max: usize::MAX, bytes_max: held.bytes_max, ..Default::default() };
+        let mut buffer =
+            FetchBuffer { request, rows: Vec::new(), bytes: 0, kind_rows: 0, waiting: true, now };
+        let is_whole = held.keys.iter().all(|cursor| {
+            let above = (Bound::Excluded(cursor.after), Bound::Unbounded);
+            let indexes = [&self.held, &self.blockers].map(|index| index.get(&*cursor.key));
+            let next = indexes.into_iter().flatten().map(|seqs| seqs.range(above));
+            let seqs: BTreeSet<&i64> = next.flat_map(|seqs| seqs.take(cursor.rows_max)).collect();
+            let mut rows = seqs.into_iter().take(cursor.rows_max).map(|seq| &self.rows[seq]);
+            rows.all(|row| {
+                buffer
+                    .take(row, row.quarantine.is_some() || row.retry_at.is_some_and(|at| at > now))
+            })
+        });
+        FetchResult { rows: buffer.rows, truncated: !is_whole, ..FetchResult::default() }
     }
 
     /// Fetches ready rows. Returns the lanes that were read completely.

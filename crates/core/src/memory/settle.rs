@@ -8,6 +8,9 @@ use super::state::State;
 use crate::store::{Outcome, PublishResult, RelayId, Settled};
 use crate::time::Timestamp;
 
+/// As in the databases, a key with more held rows promotes one instead of releasing them.
+const RELEASED_MAX: usize = 1_000;
+
 impl State {
     pub(super) fn settle(
         &mut self,
@@ -48,7 +51,7 @@ impl State {
         // Do this last, so that rows held by this same call are released too.
         for (result, releases) in freed {
             let Some(key) = result.key.as_deref() else { continue };
-            if releases {
+            if releases && self.stuck(key).nth(RELEASED_MAX).is_none() {
                 settled.released += self.release_key(result, key);
             } else {
                 // The lane's owner does not know that this key's rows are unblocked.
@@ -86,6 +89,7 @@ impl State {
                     // A row in quarantine stays there.
                     if row.quarantine.is_none() {
                         row.parked = Some(Arc::clone(mark));
+                        (row.held, row.holds) = (false, true);
                         row.retry_at = Some(Timestamp::MAX);
                     }
                 });
@@ -94,6 +98,7 @@ impl State {
             Outcome::Retry { after, error, attempts, holds } => {
                 let there = self.change(result.seq, |row| {
                     row.parked = None;
+                    row.held = false;
                     row.retry_at = Some(later(now, *after));
                     row.holds = *holds;
                     row.attempts = *attempts;

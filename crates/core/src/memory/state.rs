@@ -248,16 +248,17 @@ impl State {
     }
 
     /// Returns a key's held rows that have no blocker, in seq order.
-    pub(super) fn stuck(&self, key: &str) -> Vec<i64> {
-        let held = self.held.get(key).into_iter().flatten().copied();
-        held.filter(|seq| self.rows.get(seq).is_some_and(|row| self.blocker_of(row).is_none()))
-            .collect()
+    pub(super) fn stuck(&self, key: &str) -> impl Iterator<Item = i64> {
+        let first = self.blockers.get(key).and_then(BTreeSet::first).map_or(i64::MAX, |seq| *seq);
+        let held = self.held.get(key).into_iter().flat_map(move |held| held.range(..=first));
+        held.copied()
+            .filter(|seq| self.rows.get(seq).is_some_and(|row| self.blocker_of(row).is_none()))
     }
 
     /// Makes a key's held rows ready if they have no blocker. Returns the count.
     pub(super) fn release(&mut self, key: &str) -> u64 {
         let mut released = 0;
-        for seq in self.stuck(key) {
+        for seq in self.stuck(key).collect::<Vec<_>>() {
             self.change(seq, |row| row.held = false);
             released += 1;
         }
@@ -268,8 +269,9 @@ impl State {
     /// immediately and releases the rest once published. Releasing them all could let a new row
     /// overtake them, since the lane's owner has already read past them.
     pub(super) fn promote(&mut self, key: &str, now: Timestamp) {
-        if let Some(first) = self.stuck(key).first() {
-            self.change(*first, |row| {
+        let first = self.stuck(key).next();
+        if let Some(first) = first {
+            self.change(first, |row| {
                 row.held = false;
                 row.retry_at = Some(now);
                 row.holds = true;

@@ -18,8 +18,8 @@ use crate::lane::LANES_DEFAULT;
 use crate::message::Message;
 use crate::publisher::PublishError;
 use crate::store::{
-    Backlog, FetchRequest, FetchResult, LaneCursor, LeaseGrant, LeaseRequest, OpenSender,
-    OutboxStore, PublishResult, RelayId, ResumeRequest, ResumeResult, Settled,
+    Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant, LeaseRequest,
+    OpenSender, OutboxStore, PublishResult, RelayId, ResumeRequest, ResumeResult, Settled,
 };
 use crate::time::{Clock, Timestamp};
 
@@ -192,6 +192,17 @@ impl OutboxStore for MemoryStore {
     async fn still_open(&self, ids: &[u64]) -> Result<Vec<u64>> {
         let state = self.shared.lock();
         Ok(ids.iter().copied().filter(|id| state.running.xids.contains_key(id)).collect())
+    }
+
+    fn reads_held(&self) -> bool {
+        true
+    }
+
+    async fn fetch_held(&self, request: &HeldRequest) -> Result<FetchResult> {
+        let now = self.shared.now();
+        let state = self.shared.lock();
+        state.need_schema("reading held messages")?;
+        Ok(state.fetch_held(request, now))
     }
 
     fn reads_roots(&self) -> bool {

@@ -16,6 +16,7 @@ pub mod doctor;
 mod envelope;
 mod external;
 mod fetch;
+mod held;
 mod lease;
 mod pause;
 mod resend;
@@ -50,6 +51,7 @@ pub use fetch::{
     Age, AgeFrom, Content, FetchRequest, FetchResult, Horizon, LaneCursor, OpenSender, Reading,
     Row, Share,
 };
+pub use held::{HeldRequest, KeyCursor};
 pub use lease::{Ask, LaneLease, LaneState, LeaseGrant, LeaseRequest, RelayId};
 pub use pause::{
     PAUSE_REASON_CHARS_MAX, ParkedFor, Pause, PauseAdmin, PauseFilter, PauseScope, PauseStatus,
@@ -151,14 +153,34 @@ pub trait OutboxStore: fmt::Debug + Send + Sync + 'static {
         false
     }
 
+    /// Whether the store supports both [`Self::fetch_held`] and [`Self::tend`]. Without them, the
+    /// relay cannot move a busy or rejected backlog out of the way of other messages.
+    fn reads_held(&self) -> bool {
+        false
+    }
+
+    /// Fetches each key's held rows and blockers in seq order, from one snapshot and without
+    /// writing. The relay publishes them as they are, so that they need not be released.
+    ///
+    /// A row that is quarantined, parked or not yet due for its retry is [`Content::Blocked`].
+    /// [`FetchResult::truncated`] says that the byte limit was reached. Each key's rows are then
+    /// still a prefix.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn fetch_held(&self, request: &HeldRequest) -> Result<FetchResult> {
+        let _ = request;
+        Ok(FetchResult::default())
+    }
+
     /// Writes publish results in one transaction.
     ///
     /// - Lock the lanes' rows (shared, in lane order) and compare epochs in the same statement.
     /// - Record [`Outcome::Published`] at any epoch. Write other outcomes only if the relay still
     ///   owns the lane at that epoch, and otherwise list them in [`Settled::fenced`].
-    /// - Ignore rows that no longer exist.
+    /// - Ignore rows that no longer exist. A held row that fails or is parked is no longer held.
     /// - For a published blocker with `releases`, make its key's held rows ready and lower the
-    ///   lane's floor to its seq if the floor is higher.
+    ///   lane's floor to its seq if the floor is higher. If there are too many, promote one instead.
     /// - If held rows lose their blocker without being released, promote the lowest one as
     ///   [`OutboxStore::lease`] does. This happens when the published row has a stale epoch or was
     ///   not a blocker when fetched, or when a blocker fails under a policy that holds nothing.

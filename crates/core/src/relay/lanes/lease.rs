@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{Engine, Event, STORE_BACKOFF};
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::lane::Lane;
 use crate::relay::policy::Hold;
 use crate::relay::report::Report;
@@ -36,6 +36,12 @@ pub(crate) struct Leases {
     pub(crate) whole: bool,
     /// Consecutive grants without a lane.
     empty_grants: u32,
+    /// Live relays at the last grant, including this one.
+    relays: usize,
+    /// The first and the latest of the current failures to fetch or settle.
+    failing: Option<(Instant, Instant)>,
+    /// Renewals have stopped, so that another relay gets the lanes.
+    pub(crate) lapsing: bool,
 }
 
 impl Leases {
@@ -50,6 +56,16 @@ impl Leases {
             next_sweep: now + SWEEP_EVERY / 6,
             whole: false,
             empty_grants: 0,
+            relays: 1,
+            failing: None,
+            lapsing: false,
+        }
+    }
+
+    pub(crate) fn can_serve(&mut self) {
+        self.failing = None;
+        if std::mem::take(&mut self.lapsing) {
+            self.next = Instant::now();
         }
     }
 
@@ -66,6 +82,10 @@ impl Engine {
         }
         let drained: Vec<LaneLease> = self.drained_lanes(now);
         if drained.is_empty() && now < self.leases.next {
+            return;
+        }
+        if self.lets_lapse(now) {
+            self.leases.next = now + self.renew_after();
             return;
         }
         self.leases.releasing = drained.iter().map(|lease| lease.lane).collect();
@@ -96,6 +116,32 @@ impl Engine {
         let store = self.parts.store.clone();
         let asked_at = self.parts.clock.since_boot();
         self.tasks.spawn(async move { Event::Leased(asked_at, store.lease(&request).await) });
+    }
+
+    /// Records a failed fetch, settlement or pause refresh.
+    pub(crate) fn work_failed(&mut self, error: Error, now: Instant) {
+        // Locks and a slow database would stop the other relays too.
+        if !matches!(error.kind(), ErrorKind::Timeout | ErrorKind::Locked | ErrorKind::Conflict) {
+            self.leases.failing = Some((self.leases.failing.map_or(now, |(first, _)| first), now));
+        }
+        self.store_failed(error);
+    }
+
+    /// Whether to let the leases expire, because only renewals work and another relay is alive.
+    fn lets_lapse(&mut self, now: Instant) -> bool {
+        let lease = self.parts.settings.lease;
+        let is_failing = self.leases.failing.is_some_and(|(first, latest)| {
+            latest >= first + lease / 2 && now < latest + lease.max(2 * STORE_BACKOFF.max)
+        });
+        let lapses = is_failing && self.leases.relays > 1 && self.leases.failures == 0;
+        if lapses && !self.leases.lapsing {
+            tracing::warn!(
+                event = "lanes_given_up",
+                "cannot fetch or settle; leaving the lanes to the other relays until it can"
+            );
+        }
+        self.leases.lapsing = lapses;
+        lapses
     }
 
     /// Renews early enough that a full publish timeout always fits in the remaining lease.
@@ -142,6 +188,7 @@ impl Engine {
             }
         };
         self.leases.failures = 0;
+        self.leases.relays = grant.relays;
         self.leases.valid_until = asked_at + self.parts.settings.lease;
         self.store_succeeded();
         let (gained, lost) = self.lanes.granted(&grant.lanes);

@@ -7,7 +7,7 @@
 //! 5. `classify` turns each result into a success, retry or quarantine.
 //! 6. `settle` writes the results in batches.
 //!
-//! `control` handles concerns that span the stages: pauses, the gate, shutdown and alerts.
+//! `control` handles concerns that span the stages: pauses, busy keys, the gate, shutdown and alerts.
 //!
 //! The loop owns all state, so it needs no locks. Store calls run as separate tasks, at most one of
 //! each kind, which keeps row decoding off the loop.
@@ -20,7 +20,7 @@ pub(crate) mod order;
 pub(crate) mod publish;
 mod settle;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::pin::pin;
 use std::time::Duration;
@@ -31,7 +31,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::classify::decision;
-use self::control::{backlog, drain, gate, pause};
+use self::control::{backlog, busy, drain, gate, pause};
 use self::fetch::watermark::Lanes;
 use self::fetch::{delayed, roots};
 use self::order::Window;
@@ -55,6 +55,7 @@ const RESULTS_AT_ONCE: usize = 256;
 /// The result of a spawned task.
 enum Event {
     Fetched(fetch::Completed),
+    Refilled(fetch::held::Refilled),
     Settled(Vec<PublishResult>, Vec<decision::PendingReport>, Result<Settled>),
     Leased(Duration, Result<LeaseGrant>),
     Swept(Result<u64>),
@@ -75,12 +76,13 @@ pub(crate) struct Engine {
     started_runs: Vec<publish::run::Run>,
     tasks: JoinSet<Event>,
     fetches: fetch::Fetches,
-    joins: HashMap<i64, delayed::Join>,
+    joins: BTreeMap<i64, delayed::Join>,
     settles: settle::Settles,
     roots: roots::Roots,
     leases: lease::Leases,
     publishing: publish::Publishing,
     pauses: pause::Pauses,
+    busy: busy::BusyKeys,
     counts: backlog::Counts,
     gate: gate::GateState,
     /// The shutdown deadline, set by the stop signal.
@@ -156,7 +158,7 @@ pub(crate) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
 fn window_of(parts: &Parts, sinks: usize) -> Window {
     match parts.settings.hold {
         Hold::All => Window::strict(sinks),
-        Hold::Key | Hold::None => Window::new(sinks),
+        Hold::Key | Hold::None => Window::new(sinks).with_streams(parts.store.reads_held()),
     }
 }
 
@@ -199,8 +201,9 @@ impl Engine {
         let sinks = parts.routes.list().len() + 1;
         Self {
             pauses: pause::Pauses::new(now),
+            busy: busy::BusyKeys::new(now),
             fetches: fetch::Fetches::new(now),
-            joins: HashMap::new(),
+            joins: BTreeMap::new(),
             settles: settle::Settles::new(now),
             roots: roots::Roots::default(),
             leases: lease::Leases::new(now),
@@ -235,6 +238,7 @@ impl Engine {
         if self.gate == gate::GateState::Open {
             self.begin_pause_refresh(now);
             self.watch_shares(now);
+            self.watch_busy_keys(now);
             self.begin_publishes(now);
             self.watch_roots(now);
             self.begin_fetches(now);
@@ -272,6 +276,7 @@ impl Engine {
         let now = Instant::now();
         match ended {
             Ok(Event::Fetched(done)) => self.on_fetched(done, now),
+            Ok(Event::Refilled(done)) => self.on_refilled(done, now),
             Ok(Event::Settled(results, reports, result)) => {
                 self.on_settled(results, reports, result, now);
             }
@@ -297,7 +302,7 @@ impl Engine {
         self.lanes = Lanes::default();
         self.decisions = VecDeque::new();
         self.fetches = fetch::Fetches::new(now);
-        self.joins = HashMap::new();
+        self.joins = BTreeMap::new();
         self.settles = settle::Settles::new(now);
         self.leases = lease::Leases::new(now + STORE_BACKOFF.first);
         self.publishing.restart();
@@ -350,15 +355,12 @@ impl Engine {
     }
 
     /// Marks the relay ready unless another kind of store call is failing.
-    fn store_succeeded(&self) {
-        let failures = [
-            self.fetches.failures,
-            self.settles.failures,
-            self.leases.failures,
-            self.pauses.failures,
-        ];
-        if failures.iter().all(|failures| *failures == 0) {
-            self.parts.readiness.set(true);
+    fn store_succeeded(&mut self) {
+        if [self.fetches.failures, self.settles.failures, self.pauses.failures] == [0; 3] {
+            self.leases.can_serve();
+            if self.leases.failures == 0 {
+                self.parts.readiness.set(true);
+            }
         }
     }
 }

@@ -21,6 +21,7 @@ fn offer(seq: i64, key: Option<&str>, fetch: u64) -> Offer {
         sink: 0,
         due: None,
         blocker: false,
+        source: crate::relay::lanes::order::Source::Fetch,
         waiting: false,
         message: Some(Arc::new(message)),
     }

@@ -25,6 +25,7 @@ fn offer_of_fetch(seq: i64, key: Option<&str>, fetch: u64) -> Offer {
         sink: 0,
         attempts: 0,
         blocker: false,
+        source: crate::relay::lanes::order::Source::Fetch,
         waiting: false,
         due: None,
         message: Some(Arc::new(message)),

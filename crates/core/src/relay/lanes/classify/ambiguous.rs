@@ -20,6 +20,10 @@ const ISOLATION_SHARE: u32 = 20;
 /// How long a message is postponed to free space in a crowded window.
 const WAIT_CROWDED: Duration = Duration::from_secs(5);
 
+/// For this long after a confirmation, a rejection does not open the circuit breaker. Otherwise
+/// each new failing key would interrupt the others.
+const UP_FOR: Duration = Duration::from_secs(1);
+
 pub(super) struct Ambiguous {
     pub(super) sink: usize,
     pub(super) seq: i64,
@@ -46,6 +50,16 @@ impl Engine {
         }
         // A rate limiter also accepts some messages and not others, and must still be obeyed.
         let strikes = strikes.filter(|_| asked.is_none() && self.stop_by.is_none());
+        let state = &mut self.sinks[sink];
+        let is_rejected = error.is_ambiguous() && asked.is_none();
+        let is_up =
+            !state.breaker.is_open() && state.confirmed_at.is_some_and(|at| now < at + UP_FOR);
+        if is_rejected && is_up && strikes.is_none() && !self.is_strict() && !self.is_stopping() {
+            return self.back_off((sink, seq), self.first_backoff(sink), &error, now);
+        }
+        if let Some(message) = self.window.get(seq).and_then(|entry| entry.message.as_ref()) {
+            self.sinks[sink].rejections.failed(message.topic(), is_rejected);
+        }
         if strikes.is_none() || self.sinks[sink].breaker.is_open() {
             self.target_down(sink, asked, error.clone());
         }
@@ -62,6 +76,10 @@ impl Engine {
         } else if !self.is_strict() {
             self.window.demote(sink, seq);
         }
+    }
+
+    fn first_backoff(&self, sink: usize) -> Duration {
+        self.parts.policies.of_target(Some(sink)).backoff.wait_with_jitter(1)
     }
 
     fn on_strike(

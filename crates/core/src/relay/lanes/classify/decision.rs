@@ -8,7 +8,7 @@ use crate::lane::Lane;
 use crate::message::Message;
 use crate::publisher::PublishError;
 use crate::relay::lanes::Engine;
-use crate::relay::lanes::order::Confirmed;
+use crate::relay::lanes::order::{Confirmed, Entry};
 use crate::relay::policy::{Hold, Policy};
 use crate::relay::report::Report;
 use crate::store::{Outcome, PublishResult, QuarantineReason, clean_error};
@@ -142,7 +142,7 @@ impl Engine {
     }
 
     /// After a failure, blocks the row's key or lets its next message go.
-    fn block_or_advance_key(&mut self, seq: i64, holds: bool) {
+    pub(crate) fn block_or_advance_key(&mut self, seq: i64, holds: bool) {
         if holds {
             let evicted = self.window.failed(seq);
             self.rewind_lanes(&evicted);
@@ -232,7 +232,7 @@ impl Engine {
 
     /// Whether the store holds other rows behind this one until it is settled.
     fn held_others(&self, seq: i64) -> bool {
-        self.window.get(seq).is_some_and(|entry| entry.blocker)
+        self.window.get(seq).is_some_and(Entry::holds_others)
     }
 
     pub(crate) fn decide(&mut self, seq: i64, outcome: Outcome, report: Option<Report>) {

@@ -26,6 +26,9 @@ const ALONE_LOSSES_MAX: u32 = 3;
 /// How long a suspect message is postponed so that others can go first.
 const WAIT_BLAMED: Duration = Duration::from_secs(1);
 
+/// The minimum interval between warnings about a target's postponements.
+const LOG_EVERY: Duration = Duration::from_secs(30);
+
 impl Engine {
     pub(crate) fn on_published(&mut self, ended: Finished, now: Instant) {
         let Finished { seq, generation, started_at, span, result } = ended;
@@ -69,7 +72,7 @@ impl Engine {
             PublishClass::Failed | PublishClass::Unreachable | PublishClass::Throttled { .. } => {
                 self.on_ambiguous(ambiguous(error), now);
             }
-            PublishClass::Postponed { wait } => self.postpone(seq, wait, &error),
+            PublishClass::Postponed { wait } => self.back_off((sink, seq), wait, &error, now),
             PublishClass::Lost => {
                 self.parts.progress.unknown(1);
                 if is_poison {
@@ -86,6 +89,9 @@ impl Engine {
                 // started.
                 let since = started_at + now.saturating_duration_since(started_at) / 2;
                 let others_went = self.sinks[sink].confirmed_at.is_some_and(|at| at >= since);
+                if !others_went && !self.sinks[sink].breaker.is_open() {
+                    self.sinks[sink].congestion.timed_out(self.window.in_flight_of(sink), now);
+                }
                 if others_went {
                     self.fail_attempt(seq, error);
                 } else if is_poison {
@@ -95,6 +101,31 @@ impl Engine {
                 }
             }
         }
+    }
+
+    /// Postpones a message for at least `wait`, and longer each time.
+    fn back_off(
+        &mut self,
+        (sink, seq): (usize, i64),
+        wait: Duration,
+        error: &PublishError,
+        now: Instant,
+    ) {
+        let count = self.sinks[sink].failures.postponed(seq);
+        let backoff = self.parts.policies.of_target(Some(sink)).backoff;
+        let wait = if count == 1 { wait } else { wait.max(backoff.wait_with_jitter(count)) };
+        // A first postponement is routine, and the store keeps its reason.
+        if count > 1 && self.sinks[sink].logged_at.is_none_or(|at| now >= at + LOG_EVERY) {
+            self.sinks[sink].logged_at = Some(now);
+            tracing::warn!(
+                event = "publish_postponed",
+                target = self.shown(sink),
+                seq,
+                error = error.detail(),
+                "the target keeps postponing messages; retrying with backoff"
+            );
+        }
+        self.postpone(seq, wait, error);
     }
 
     /// Defers a message that repeatedly got no response while alone in flight. In strict order no
@@ -122,11 +153,13 @@ impl Engine {
         let timeout = self.timeout_of(sink);
         let state = &mut self.sinks[sink];
         state.run_length.after_confirmation(now - started_at, timeout);
+        state.congestion.confirmed((started_at, now), self.window.in_flight_of(sink), timeout);
         state.confirmed_at = Some(now);
         state.blamed = None;
         state.failures.confirmed(seq, started_at);
         if state.breaker.confirmed(started_at) {
             state.down_since = None;
+            state.rejections.outage_ended();
             let target = self.shown(sink);
             self.parts.progress.set_outage(&target, None);
             self.report(&Report::TargetUp { target });

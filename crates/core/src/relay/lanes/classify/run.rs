@@ -48,6 +48,8 @@ impl Engine {
             Some(error) => self.on_failed(next, error, started_at, now),
         }
         // A pause that began during the run skipped its rows.
-        self.park_paused();
+        for seq in rest {
+            self.park_if_paused(*seq);
+        }
     }
 }

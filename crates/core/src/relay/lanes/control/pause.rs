@@ -105,7 +105,7 @@ impl Engine {
             Err(error) => {
                 self.pauses.failures += 1;
                 self.pauses.next = now + STORE_BACKOFF.wait_with_jitter(self.pauses.failures);
-                self.store_failed(error);
+                self.work_failed(error, now);
             }
             Ok(ResumeResult { pauses, recalled }) => {
                 self.pauses.failures = 0;
@@ -138,7 +138,7 @@ impl Engine {
     }
 
     /// Parks newly paused rows, except those in flight or with an unknown outcome.
-    pub(crate) fn park_paused(&mut self) {
+    fn park_paused(&mut self) {
         let matcher = &self.pauses.matcher;
         if matcher.pauses.is_empty() {
             return;

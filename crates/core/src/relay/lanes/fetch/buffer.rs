@@ -13,7 +13,7 @@ use crate::message::Message;
 use crate::publisher::PublishError;
 use crate::relay::lanes::Engine;
 use crate::relay::lanes::classify::decision::{Refusal, Unpublishable};
-use crate::relay::lanes::order::{Offer, Offered};
+use crate::relay::lanes::order::{Offer, Offered, Source};
 use crate::store::{Content, FetchResult, LaneCursor, QuarantineReason, Reading, Row};
 
 impl Engine {
@@ -57,7 +57,7 @@ impl Engine {
                 let (lane, seq, is_ready) = (row.lane, row.seq, !row.waiting);
                 let is_behind =
                     by_lane && self.lanes.get(lane).is_some_and(|owned| seq < owned.position);
-                if self.buffer_row(row, number) && is_ready && is_behind {
+                if self.buffer_row(row, number, Source::Fetch) && is_ready && is_behind {
                     late.insert(lane);
                 }
             }
@@ -80,7 +80,7 @@ impl Engine {
     }
 
     /// Returns whether the row is new.
-    fn buffer_row(&mut self, row: Row, fetch: u64) -> bool {
+    pub(super) fn buffer_row(&mut self, row: Row, fetch: u64, source: Source) -> bool {
         let Some(owned) = self.lanes.get(row.lane) else {
             return false;
         };
@@ -110,6 +110,7 @@ impl Engine {
             sink,
             attempts,
             blocker: row.blocker,
+            source,
             waiting: row.waiting,
             due,
             message,

@@ -1,14 +1,16 @@
 //! Decides where a delayed message joins its key's order when it falls due.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::lane::Lane;
 use crate::relay::lanes::Engine;
 use crate::store::{Content, FetchResult, Reading, Row};
 
-/// The position of a row that fell due while its lane had a backlog.
+/// The position of a row that fell due while its lane or its key had a backlog.
 pub(crate) struct Join {
     pub(crate) lane: Lane,
+    key: Arc<str>,
     /// The last seq that must go first.
     behind: i64,
     /// The number of fetches started when it was deferred.
@@ -22,11 +24,12 @@ impl Engine {
     /// Whether the row may be buffered yet. A delayed row goes after everything sent to its lane
     /// before it was first seen to be due.
     pub(crate) fn may_join(&mut self, row: &Row, response: &FetchResult) -> bool {
-        if !falls_due(row) || row.key.is_none() || self.is_strict() {
+        let Some(key) = row.key.as_ref().filter(|_| falls_due(row) && !self.is_strict()) else {
             return true;
-        }
+        };
         let Some(owned) = self.lanes.get(row.lane) else { return false };
-        if !response.is_cut(row.lane) && !self.is_capped(row.lane) {
+        let streamed = self.window.streamed_to(key);
+        if streamed.is_none() && !response.is_cut(row.lane) && !self.is_capped(row.lane) {
             self.joins.remove(&row.seq);
             return true;
         }
@@ -36,10 +39,11 @@ impl Engine {
         }
         let behind = response.horizon.map_or(i64::MAX, |horizon| horizon.seq);
         if !self.joins.contains_key(&row.seq) && self.joins.len() < JOINS_MAX {
-            self.joins
-                .insert(row.seq, Join { lane: row.lane, behind, fetches: self.fetches.started });
+            let (lane, key, fetches) = (row.lane, Arc::clone(key), self.fetches.started);
+            self.joins.insert(row.seq, Join { lane, key, behind, fetches });
         }
-        let joins = self.joins.get(&row.seq).is_some_and(|join| owned.position >= join.behind);
+        let position = streamed.unwrap_or(owned.position);
+        let joins = self.joins.get(&row.seq).is_some_and(|join| position >= join.behind);
         if joins {
             self.joins.remove(&row.seq);
         }
@@ -50,7 +54,8 @@ impl Engine {
     pub(crate) fn deferred(&self) -> impl Iterator<Item = i64> {
         self.joins.iter().filter_map(|(seq, join)| {
             let owned = self.lanes.get(join.lane)?;
-            (owned.position < join.behind).then_some(*seq)
+            let position = self.window.streamed_to(&join.key).unwrap_or(owned.position);
+            (position < join.behind).then_some(*seq)
         })
     }
 
@@ -65,7 +70,8 @@ impl Engine {
         for join in self.joins.values_mut() {
             let is_read = lanes.contains_key(&join.lane)
                 && !response.is_cut(join.lane)
-                && !capped.contains(&join.lane);
+                && !capped.contains(&join.lane)
+                && self.window.streamed_to(&join.key).is_none();
             if is_read && number > join.fetches {
                 join.behind = 0;
             }

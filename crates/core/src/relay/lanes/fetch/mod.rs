@@ -10,9 +10,11 @@
 
 mod buffer;
 pub(crate) mod delayed;
+pub(crate) mod held;
 mod poll;
 pub(crate) mod roots;
 mod senders;
+mod size;
 pub(crate) mod watermark;
 
 use std::time::Duration;
@@ -20,6 +22,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use self::senders::{Check, Senders};
+use self::size::FetchSize;
 use self::watermark::OwnedLane;
 use super::{Engine, Event, STORE_BACKOFF};
 use crate::error::Result;
@@ -52,6 +55,8 @@ pub(crate) struct Fetches {
     pub(crate) started: u64,
     head: Option<u64>,
     rescan: Option<u64>,
+    refilling: bool,
+    size: FetchSize,
     wanted: bool,
     /// A wake-up arrived since the last head fetch started.
     woken: bool,
@@ -101,6 +106,8 @@ impl Fetches {
             started: 0,
             head: None,
             rescan: None,
+            refilling: false,
+            size: FetchSize::default(),
             wanted: true,
             woken: false,
             pace: Pace::default(),
@@ -175,13 +182,15 @@ impl Engine {
         self.stop_by.is_none()
             && self.pauses.loaded
             && self.lanes.len() > 0
-            && self.parts.clock.since_boot() < self.leases.valid_until
+            // A failing fetch is retried regardless, to learn when the lanes can be served again.
+            && (self.parts.clock.since_boot() < self.leases.valid_until || self.leases.lapsing)
     }
 
     pub(crate) fn begin_fetches(&mut self, now: Instant) {
         if now < self.fetches.not_before || !self.may_fetch() {
             return;
         }
+        self.begin_refill(now);
         self.begin_head_fetch(now);
         self.begin_rescan(now);
     }
@@ -300,15 +309,17 @@ impl Engine {
             Slot::Head => &mut self.fetches.head,
             Slot::Rescan => &mut self.fetches.rescan,
         } = Some(number);
+        let free = self.parts.settings.window_bytes.saturating_sub(self.bytes_taken());
+        // Split the free bytes so that neither fetch starves the other.
+        let quarter = (free / 4).max(1);
+        let bytes_max = if slot == Slot::Rescan { quarter } else { quarter * 3 };
+        (request.rows_max, request.bytes_max) =
+            self.fetches.size.limit((request.rows_max, bytes_max));
         // An even share would starve the ordered runs of a few hot lanes.
         let hot =
             self.lane_cap().checked_div(self.fetches.backlogged).filter(|_| slot == Slot::Head);
         let hot = hot.unwrap_or(0).min(request.rows_max);
         request.lane_rows_max = (request.rows_max / from.len()).max(hot).max(LANE_ROWS_MIN);
-        let free = self.parts.settings.window_bytes.saturating_sub(self.bytes_taken());
-        // Split the free bytes so that neither fetch starves the other.
-        let quarter = (free / 4).max(1);
-        request.bytes_max = if slot == Slot::Rescan { quarter } else { quarter * 3 };
         self.fetches.reserved += request.bytes_max;
         // Other modes, and stores without horizons, may return rows below `after`.
         let is_exact = self.reading() == Reading::Lanes && self.lanes.has_horizons();
@@ -354,6 +365,9 @@ impl Engine {
             Slot::Rescan => &mut self.fetches.rescan,
         } = None;
         let took = done.ended.saturating_duration_since(done.started);
+        if let Some(result) = done.result.as_ref().map(Option::as_ref).transpose() {
+            self.fetches.size.observe(result, done.bytes_max, took, now);
+        }
         if done.slot == Slot::Rescan {
             let pause = took * RESCAN_SHARE;
             self.fetches.next_rescan = now + pause.max(RESCAN_EVERY);
@@ -372,7 +386,7 @@ impl Engine {
                 self.fetches.wanted = true;
                 self.fetches.not_before =
                     now + STORE_BACKOFF.wait_with_jitter(self.fetches.failures);
-                self.store_failed(error);
+                self.work_failed(error, now);
             }
             Ok(None) => self.confirm_no_pauses(now),
             Ok(Some(response)) => {
@@ -404,7 +418,7 @@ impl Engine {
 
     /// Maximum queued rows per lane, so that a hot lane cannot fill the window. A single lane or
     /// strict order may use all of it.
-    fn lane_cap(&self) -> usize {
+    pub(crate) fn lane_cap(&self) -> usize {
         let window = self.parts.settings.window_rows;
         if self.lanes.len() <= 1 || self.is_strict() {
             window
@@ -423,6 +437,14 @@ impl Engine {
             // Rows settled during a slow fetch stay tracked until it finishes.
             && self.window.settled_rows() < rows_max.saturating_mul(16)
             && self.shares_have_capacity(quarters, now)
+    }
+
+    /// Whether buffered rows keep the head fetch from starting.
+    pub(crate) fn is_window_full(&self, now: Instant) -> bool {
+        let settings = &self.parts.settings;
+        self.window.rows() >= settings.window_rows / 4 * 3
+            || self.window.bytes() >= settings.window_bytes / 2
+            || !self.shares_have_capacity(3, now)
     }
 
     /// Whether the window, a lane or a topic root is too full for the head fetch.

@@ -204,6 +204,11 @@ impl Lanes {
         self.rewind_all(fetches_started);
     }
 
+    /// Whether the lane is owned at this epoch and not being released.
+    pub(crate) fn serves(&self, lane: Lane, epoch: i64) -> bool {
+        self.accepts(lane, epoch, u64::MAX)
+    }
+
     /// Whether fetch `number` is still valid for the lane.
     pub(crate) fn accepts(&self, lane: Lane, epoch: i64, number: u64) -> bool {
         self.owned.get(&lane).is_some_and(|owned| {

@@ -1,6 +1,6 @@
 //! Per-row and per-key state of the window.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use tokio::time::Instant;
@@ -18,6 +18,7 @@ pub(crate) struct Entry {
     pub(crate) sink: usize,
     pub(crate) attempts: u32,
     pub(crate) blocker: bool,
+    pub(crate) source: Source,
     /// Fetched by due or retry time, so it does not hold the floor back.
     pub(crate) waiting: bool,
     /// When it fell due, and the source of that time.
@@ -38,7 +39,22 @@ pub(crate) struct Entry {
     pub(super) declined: bool,
 }
 
+/// How a row was read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Source {
+    Fetch,
+    /// In place, by its key's stream.
+    Stream,
+    /// As the last row of that stream.
+    StreamEnd,
+}
+
 impl Entry {
+    /// Whether the store holds later rows of its key until it is settled.
+    pub(crate) fn holds_others(&self) -> bool {
+        self.blocker || self.source != Source::Fetch
+    }
+
     /// Excludes unknown outcomes, which may have been delivered.
     pub(crate) fn is_parkable(&self) -> bool {
         self.state == State::Queued && self.unknown == 0
@@ -51,6 +67,26 @@ impl Entry {
         self.unknown = 0;
         self.unknown_at = None;
         std::mem::take(&mut self.size)
+    }
+}
+
+/// The queued rows of each lane. Streamed rows have their own limit and are not counted.
+#[derive(Debug, Default)]
+pub(super) struct LaneCounts(BTreeMap<Lane, usize>);
+
+impl LaneCounts {
+    pub(super) fn get(&self, lane: Lane) -> usize {
+        self.0.get(&lane).copied().unwrap_or(0)
+    }
+
+    pub(super) fn add(&mut self, entry: &Entry) {
+        *self.0.entry(entry.lane).or_default() += usize::from(entry.source == Source::Fetch);
+    }
+
+    pub(super) fn remove(&mut self, entry: &Entry) {
+        if let Some(count) = self.0.get_mut(&entry.lane) {
+            *count = count.saturating_sub(usize::from(entry.source == Source::Fetch));
+        }
     }
 }
 
@@ -90,6 +126,7 @@ pub(crate) struct Offer {
     pub(crate) sink: usize,
     pub(crate) attempts: u32,
     pub(crate) blocker: bool,
+    pub(crate) source: Source,
     pub(crate) waiting: bool,
     pub(crate) due: Option<(Instant, AgeFrom)>,
     /// `None` for a row that will not be published.
@@ -117,6 +154,8 @@ pub(super) struct Key {
     pub(super) holding: u32,
     /// Fetches up to this number may return a later row without an earlier one.
     pub(super) refuses_up_to: u64,
+    /// Rows that have left the head.
+    pub(super) advanced: u64,
 }
 
 impl Key {

@@ -52,8 +52,9 @@ impl Window {
         let (lane, size) = (entry.lane, entry.size);
         self.bytes -= size;
         self.queues[entry.sink].removed(size);
-        if let Some(queued) = self.queued.get_mut(&lane) {
-            *queued = queued.saturating_sub(1);
+        self.queued.remove(entry);
+        if let Some(key) = entry.key.as_ref().filter(|_| entry.holds_others()) {
+            self.streams.close(key);
         }
         self.entries.remove(&seq);
         Some(lane)

@@ -12,8 +12,9 @@ mod query;
 mod queue;
 mod retries;
 mod run;
+mod stream;
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
@@ -22,9 +23,11 @@ use tokio::time::Instant;
 use crate::lane::Lane;
 use crate::message::Message;
 
-pub(crate) use entry::{Confirmed, Entry, Offer, Offered};
-use entry::{Key, State};
+pub(crate) use entry::{Confirmed, Entry, Offer, Offered, Source};
+use entry::{Key, LaneCounts, State};
 use queue::Queue;
+pub(crate) use stream::Refill;
+use stream::Streams;
 
 #[derive(Debug)]
 pub(crate) struct Window {
@@ -37,7 +40,8 @@ pub(crate) struct Window {
     /// Settled rows and refusing keys, each kept until the given fetch has finished.
     tombstones: VecDeque<(u64, i64)>,
     refusing: VecDeque<(u64, Arc<str>)>,
-    queued: BTreeMap<Lane, usize>,
+    queued: LaneCounts,
+    streams: Streams,
     versions: u64,
     in_flight: usize,
     settled: usize,
@@ -56,7 +60,8 @@ impl Window {
             queues: std::iter::repeat_with(Queue::default).take(sinks.max(1)).collect(),
             tombstones: VecDeque::new(),
             refusing: VecDeque::new(),
-            queued: BTreeMap::new(),
+            queued: LaneCounts::default(),
+            streams: Streams::default(),
             versions: 0,
             in_flight: 0,
             settled: 0,
@@ -78,7 +83,7 @@ impl Window {
     }
 
     pub(crate) fn queued_in(&self, lane: Lane) -> usize {
-        self.queued.get(&lane).copied().unwrap_or(0)
+        self.queued.get(lane)
     }
 
     pub(crate) fn get(&self, seq: i64) -> Option<&Entry> {
@@ -97,17 +102,18 @@ impl Window {
             None => {}
         }
         self.versions += 1;
-        let key = offer.key;
         let decided = offer.message.is_none();
-        let order = self.order(key.as_ref());
+        let order = self.order(offer.key.as_ref());
         if let Some(order) = &order {
             let state = self.keys.entry(Arc::clone(order)).or_default();
-            if state.holding > 0 {
+            // Whatever else blocks a key also closes its stream.
+            let is_fetched = offer.source == Source::Fetch;
+            if is_fetched && state.holding > 0 {
                 // Running fetches may have started above this row; later ones will not.
                 state.refuses_up_to = offer.fetches_started;
                 return Offered::Refused;
             }
-            if offer.fetch <= state.refuses_up_to {
+            if is_fetched && offer.fetch <= state.refuses_up_to {
                 return Offered::Refused;
             }
             if decided {
@@ -123,37 +129,41 @@ impl Window {
         } else if !decided {
             self.queues[offer.sink].ready.push_back((offer.seq, self.versions));
         }
+        self.insert(offer);
+        Offered::Taken
+    }
+
+    fn insert(&mut self, offer: Offer) {
         let size = offer.message.as_ref().map_or(0, |message| message.size_bytes());
+        let decided = offer.message.is_none();
+        let entry = Entry {
+            lane: offer.lane,
+            epoch: offer.epoch,
+            key: offer.key,
+            source: offer.source,
+            sink: offer.sink,
+            attempts: offer.attempts,
+            blocker: offer.blocker,
+            waiting: offer.waiting,
+            due: offer.due,
+            message: offer.message,
+            size,
+            state: if decided { State::Decided } else { State::Queued },
+            version: self.versions,
+            holds: false,
+            unknown: 0,
+            unknown_at: None,
+            alone_losses: 0,
+            declined: false,
+        };
         self.bytes += size;
         if !decided {
-            let queue = &mut self.queues[offer.sink];
+            let queue = &mut self.queues[entry.sink];
             queue.rows += 1;
             queue.bytes += size;
-            *self.queued.entry(offer.lane).or_default() += 1;
+            self.queued.add(&entry);
         }
-        self.entries.insert(
-            offer.seq,
-            Entry {
-                lane: offer.lane,
-                epoch: offer.epoch,
-                key,
-                sink: offer.sink,
-                attempts: offer.attempts,
-                blocker: offer.blocker,
-                waiting: offer.waiting,
-                due: offer.due,
-                message: offer.message,
-                size,
-                state: if decided { State::Decided } else { State::Queued },
-                version: self.versions,
-                holds: false,
-                unknown: 0,
-                unknown_at: None,
-                alone_losses: 0,
-                declined: false,
-            },
-        );
-        Offered::Taken
+        self.entries.insert(offer.seq, entry);
     }
 
     pub(crate) fn has_next(&self, sink: usize) -> bool {
@@ -195,19 +205,18 @@ impl Window {
             entry.state = State::InFlight;
             self.in_flight += 1;
             queue.in_flight += 1;
-            if let Some(queued) = self.queued.get_mut(&entry.lane) {
-                *queued = queued.saturating_sub(1);
-            }
+            self.queued.remove(entry);
             return Some((seq, Arc::clone(message)));
         }
         None
     }
 
-    /// Records a confirmation and advances the key. If the row was a blocker, the key refuses new
-    /// rows until settlement has released the held ones.
+    /// Records a confirmation and advances the key. If the row was its last blocker, the key
+    /// refuses fetched rows until settlement has released or promoted the held ones.
     pub(crate) fn confirmed(&mut self, seq: i64) -> Option<Confirmed> {
         let entry = self.entries.get(&seq)?;
-        let Entry { lane, epoch, blocker, .. } = *entry;
+        let (lane, epoch, holds_others) = (entry.lane, entry.epoch, entry.holds_others());
+        let mut releases = holds_others;
         let key = entry.key.clone();
         let id = entry.message.as_ref().map(|message| message.id().into());
         let mut evicted = Vec::new();
@@ -215,13 +224,18 @@ impl Window {
             && let Some(order) = self.finish(seq)
         {
             self.advance_key(&order);
-            if blocker {
+            if !holds_others {
+                self.streams.released(&order);
+            } else if self.continues_stream(&order) {
+                releases = false;
+            } else {
+                releases = !self.stream_after(&order, seq);
                 // In strict order the held rows may precede any queued row.
                 let above = if self.global_key.is_some() { seq } else { i64::MAX };
                 evicted = self.hold_key(seq, &order, above);
             }
         }
-        Some(Confirmed { lane, epoch, key, id, releases: blocker, evicted })
+        Some(Confirmed { lane, epoch, key, id, releases, evicted })
     }
 
     /// Records a failure that holds nothing back, and advances the key.
@@ -240,6 +254,7 @@ impl Window {
         if let Some(state) = self.keys.get_mut(&order) {
             state.active = None;
         }
+        self.streams.close(&order);
         self.hold_key(seq, &order, i64::MIN)
     }
 
@@ -250,6 +265,7 @@ impl Window {
         else {
             return Vec::new();
         };
+        self.streams.close(&order);
         self.hold_key(seq, &order, seq)
     }
 
@@ -276,7 +292,7 @@ impl Window {
         self.in_flight -= 1;
         let queue = &mut self.queues[entry.sink];
         queue.completed(seq);
-        *self.queued.entry(entry.lane).or_default() += 1;
+        self.queued.add(entry);
         if unknown {
             entry.unknown += 1;
             entry.unknown_at = Some(Instant::now());
@@ -366,6 +382,7 @@ impl Window {
             return;
         };
         state.active = None;
+        state.advanced += 1;
         while let Some(next) = state.queue.pop_front() {
             if let Some(entry) = self.entries.get(&next) {
                 state.active = Some(next);

@@ -33,13 +33,12 @@ impl Window {
         let size = entry.finish();
         self.bytes -= size;
         self.queues[entry.sink].removed(size);
-        if let Some(queued) = self.queued.get_mut(&entry.lane) {
-            *queued = queued.saturating_sub(1);
-        }
+        self.queued.remove(entry);
         let Some(order) = self.global_key.clone().or_else(|| entry.key.clone()) else {
             return Vec::new();
         };
         entry.holds = true;
+        self.streams.close(&order);
         let state = self.keys.entry(order).or_default();
         state.holding += 1;
         let behind: Vec<i64> = match state.queue.iter().position(|queued| *queued == seq) {

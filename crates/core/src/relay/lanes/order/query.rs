@@ -1,5 +1,7 @@
 //! Read-only queries over the window.
 
+use std::sync::Arc;
+
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
@@ -32,6 +34,19 @@ impl Window {
             }
         }
         lowest
+    }
+
+    /// The keys with at least `rows_min` fetched rows behind their head: key, head, and a counter
+    /// of the rows that have left it.
+    pub(crate) fn long_queues(
+        &self,
+        rows_min: usize,
+    ) -> impl Iterator<Item = (&Arc<str>, &Entry, u64)> {
+        let long = self.keys.iter().filter(move |(_, state)| state.queue.len() >= rows_min);
+        long.filter_map(|(key, state)| {
+            Some((key, self.entries.get(&state.active?)?, state.advanced))
+        })
+        .filter(|(_, head, _)| !head.holds_others())
     }
 
     /// Whether the row's result blocks its key until it is settled.

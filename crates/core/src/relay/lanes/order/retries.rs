@@ -1,7 +1,10 @@
 //! Queues rows that have failed before apart from untried ones, so that neither starves the other.
 
+use rustc_hash::FxHashSet;
+
 use super::entry::State;
 use super::{UNKNOWN_TO_SUSPECT, Window};
+use crate::message::Message;
 
 impl Window {
     /// Moves a row that was just offered or requeued to the back of its sink's retries.
@@ -29,6 +32,29 @@ impl Window {
                 return Some(place.0);
             }
         }
+    }
+
+    /// Moves the `count` untried rows with the lowest `rank` to the front.
+    pub(crate) fn prefer<R: Ord>(
+        &mut self,
+        sink: usize,
+        count: usize,
+        rank: impl Fn(i64, &Message) -> R,
+    ) {
+        let ready = &mut self.queues[sink].ready;
+        let ranked = ready.iter().filter_map(|&(seq, version)| {
+            let entry = self.entries.get(&seq).filter(|entry| entry.version == version)?;
+            Some((rank(seq, entry.message.as_ref()?), (seq, version)))
+        });
+        let mut best: Vec<_> = ranked.collect();
+        if best.len() > count {
+            best.select_nth_unstable(count);
+            best.truncate(count);
+        }
+        best.sort_unstable();
+        let moved: FxHashSet<(i64, u64)> = best.iter().map(|(_, place)| *place).collect();
+        ready.retain(|place| !moved.contains(place));
+        best.into_iter().rev().for_each(|(_, place)| ready.push_front(place));
     }
 
     /// Makes the next requeue of this row publish it in isolation.

@@ -23,7 +23,7 @@ impl Window {
         let seqs = std::iter::once(head).chain(queue.iter().copied());
         (queue.len() + 1 >= min).then_some(seqs.map_while(move |seq| {
             let entry = self.entries.get(&seq)?;
-            // A blocker's successors are held in the store, not queued here.
+            // A blocker has failed before, or has no successors here.
             let is_single = entry.blocker || entry.declined || entry.unknown > 0;
             entry.message.as_ref().filter(|_| !is_single && entry.sink == first.sink)
         }))
@@ -40,9 +40,7 @@ impl Window {
             entry.state = State::InFlight;
             self.in_flight += 1;
             self.queues[entry.sink].in_flight += 1;
-            if let Some(queued) = self.queued.get_mut(&entry.lane) {
-                *queued = queued.saturating_sub(1);
-            }
+            self.queued.remove(entry);
             Some((seq, message))
         };
         key.queue.drain(..count).filter_map(begin).collect()

@@ -57,6 +57,11 @@ impl Breaker {
         Some(if open.throttled { 1 } else { PROBES[(open.failures - 1) as usize % PROBES.len()] })
     }
 
+    /// Identifies the current round of probes, unless the target is throttling.
+    pub(crate) fn round(&self) -> Option<Instant> {
+        self.0.as_ref().filter(|open| !open.throttled).map(|open| open.until)
+    }
+
     pub(crate) fn is_open(&self) -> bool {
         self.0.is_some()
     }
@@ -75,7 +80,7 @@ impl Breaker {
             None => 1,
         };
         let since = self.0.as_ref().map_or(now, |open| open.since);
-        let wait = asked.unwrap_or_else(|| WAITS.wait(failures, jitter));
+        let wait = asked.unwrap_or_default().max(WAITS.wait(failures, jitter));
         let opened = self.0.is_none();
         self.0 = Some(Open { since, failures, until: now + wait, throttled: asked.is_some() });
         opened

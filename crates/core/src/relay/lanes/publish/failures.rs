@@ -14,6 +14,8 @@ const REMEMBERED_MAX: usize = 200_000;
 pub(crate) struct Failures {
     /// By seq: the time of the last failure, and the strikes so far.
     messages: FxHashMap<i64, (Instant, u32)>,
+    /// By seq: how often the target has postponed the message.
+    postponed: FxHashMap<i64, u32>,
     /// The latest start of a confirmed publish.
     up_at: Option<Instant>,
     retries_in_flight: FxHashSet<i64>,
@@ -43,6 +45,17 @@ impl Failures {
     pub(crate) fn confirmed(&mut self, seq: i64, started_at: Instant) {
         self.up_at = self.up_at.max(Some(started_at));
         self.messages.remove(&seq);
+        self.postponed.remove(&seq);
+    }
+
+    /// Counts a postponement and returns the message's total.
+    pub(crate) fn postponed(&mut self, seq: i64) -> u32 {
+        if self.postponed.len() >= REMEMBERED_MAX {
+            self.postponed.clear();
+        }
+        let count = self.postponed.entry(seq).or_default();
+        *count = count.saturating_add(1);
+        *count
     }
 
     /// A publish has ended, with any result.

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -179,12 +180,19 @@ impl InFlight {
         self.queues.iter().filter_map(Queue::deadline).min()
     }
 
-    /// Removes one publish that has timed out or outlasted its term.
-    pub(crate) fn overdue(&mut self, now: Instant, clock: &Clock) -> Option<Pending> {
-        self.queues.iter_mut().find_map(|queue| {
+    /// Removes one publish that has timed out or outlasted its term. `waited` extends the timeout,
+    /// given the sink and the start.
+    pub(crate) fn overdue(
+        &mut self,
+        now: Instant,
+        clock: &Clock,
+        waited: impl Fn(usize, Instant) -> Duration,
+    ) -> Option<Pending> {
+        self.queues.iter_mut().enumerate().find_map(|(sink, queue)| {
             let front =
                 queue.pending.front_mut()?.as_mut().filter(|front| front.deadline <= now)?;
-            front.deadline = front.timeout_at.min(now + front.term.left(clock));
+            let timeout_at = front.timeout_at + waited(sink, front.started_at);
+            front.deadline = timeout_at.min(now + front.term.left(clock));
             if front.deadline <= now { queue.end(queue.first) } else { None }
         })
     }
@@ -200,8 +208,6 @@ impl InFlight {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::message::Message;
 
@@ -212,6 +218,10 @@ mod tests {
         let (_, span) = PublishSpan::begin(Arc::new(message), "test:");
         let term = Term::default();
         Pending { seq, started_at: deadline, span, deadline, timeout_at: deadline, term }
+    }
+
+    fn overdue(pending: &mut InFlight, now: Instant) -> Option<i64> {
+        pending.overdue(now, &Clock::manual(), |_, _| Duration::ZERO).map(|one| one.seq)
     }
 
     fn term(valid_until: Duration, clock: &Clock) -> Term {
@@ -247,9 +257,9 @@ mod tests {
         pending.begin(0, of(3, now + 2 * SECOND));
         pending.end(first);
         assert_eq!(pending.deadline(), Some(now + SECOND));
-        assert!(pending.overdue(now, &Clock::manual()).is_none());
-        assert_eq!(pending.overdue(now + SECOND, &Clock::manual()).map(|one| one.seq), Some(2));
-        assert!(pending.overdue(now + SECOND, &Clock::manual()).is_none());
+        assert!(overdue(&mut pending, now).is_none());
+        assert_eq!(overdue(&mut pending, now + SECOND), Some(2));
+        assert!(overdue(&mut pending, now + SECOND).is_none());
         assert_eq!(pending.deadline(), Some(now + 2 * SECOND));
     }
 
@@ -261,8 +271,8 @@ mod tests {
         let hasty = pending.begin(0, of(2, now + SECOND));
         assert_ne!(patient, hasty);
         assert_eq!(pending.deadline(), Some(now + SECOND));
-        assert_eq!(pending.overdue(now + SECOND, &Clock::manual()).map(|one| one.seq), Some(2));
-        assert!(pending.overdue(now + SECOND, &Clock::manual()).is_none(), "the other has time");
+        assert_eq!(overdue(&mut pending, now + SECOND), Some(2));
+        assert!(overdue(&mut pending, now + SECOND).is_none(), "the other has time");
         assert!(pending.end(hasty).is_none(), "it was overdue");
         assert_eq!(pending.end(patient).map(|one| one.seq), Some(1));
         assert!(pending.end(1 << COUNT_BITS).is_none(), "nothing went through the one between");

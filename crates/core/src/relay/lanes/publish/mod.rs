@@ -2,8 +2,10 @@
 //! otherwise one by one.
 
 pub(crate) mod breaker;
+mod congestion;
 mod failures;
 mod in_flight;
+mod rejecting;
 pub(crate) mod run;
 pub(crate) mod sink;
 mod term;
@@ -16,6 +18,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::time::Instant;
 
+use self::congestion::Turns;
 use self::in_flight::{InFlight, Pending};
 use self::term::Term;
 use self::trace::PublishSpan;
@@ -56,6 +59,7 @@ pub(crate) struct Single {
     message: Arc<Message>,
     timeout: Duration,
     term: Term,
+    turns: Turns,
     clock: Clock,
     generation: u64,
     started_at: Instant,
@@ -64,7 +68,7 @@ pub(crate) struct Single {
 
 impl Single {
     pub(crate) async fn publish(self) -> Finished {
-        let Self { to, seq, message, timeout, term, clock, .. } = self;
+        let Self { to, seq, message, timeout, term, turns, clock, started_at, .. } = self;
         // Check the lease again: the process may have been suspended since.
         let result = if term.left(&clock).is_zero() {
             None
@@ -77,13 +81,15 @@ impl Single {
                 }
             })
             .catch_unwind();
-            Some(match term.run(&clock, timeout, publish).await {
+            let first_polled = Instant::now();
+            let timeout_at = || first_polled + timeout + turns.waited(started_at);
+            Some(match term.run(&clock, timeout_at, publish).await {
                 Ok(Ok(result)) => result,
                 Ok(Err(_)) => Err(PublishError::failed("the publisher panicked")),
                 Err(waited) => Err(timed_out(waited)),
             })
         };
-        let Self { generation, started_at, span, .. } = self;
+        let Self { generation, span, .. } = self;
         Finished { seq, generation, started_at, span, result }
     }
 }
@@ -135,6 +141,7 @@ impl Engine {
             self.check_expired();
             return;
         }
+        self.choose_probes(sink);
         let timeout = self.timeout_of(sink);
         let deadline = now + timeout.min(left);
         let mut messages = Vec::new();
@@ -144,7 +151,7 @@ impl Engine {
             let Some((seq, message)) = self.window.next(sink) else {
                 break;
             };
-            if self.begin_run(sink, (seq, &message), in_flight_max, now) {
+            if self.hold_if_busy(seq) || self.begin_run(sink, (seq, &message), in_flight_max, now) {
                 continue;
             }
             let (message, span) = PublishSpan::begin(message, self.address_of(sink));
@@ -206,6 +213,7 @@ impl Engine {
             timeout: policy.publish_timeout,
             message,
             term,
+            turns: self.sinks[sink].congestion.turns.clone(),
             clock: self.parts.clock.clone(),
             generation: self.publishing.generation,
             started_at,
@@ -248,7 +256,11 @@ impl Engine {
         }
         // A result that arrived in time counts even if the loop was slow to read it.
         self.on_batch_results();
-        while let Some(pending) = self.publishing.in_flight.overdue(now, &self.parts.clock) {
+        while let Some(pending) =
+            self.publishing.in_flight.overdue(now, &self.parts.clock, |sink, started_at| {
+                self.sinks[sink].congestion.turns.waited(started_at)
+            })
+        {
             let waited = pending.deadline.saturating_duration_since(pending.started_at);
             let result = Some(Err(timed_out(waited)));
             self.on_published(pending.ended(self.publishing.generation, result), now);

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::congestion::Turns;
+use super::term::Term;
 use super::trace::PublishSpan;
 use crate::message::Message;
 use crate::publisher::{Publisher, RunResult};
 use crate::relay::lanes::Engine;
-use crate::relay::run::{RUN_MIN, publish_run, run_len};
+use crate::relay::run::{RUN_MIN, publish_run, run_len, timed_out};
 use crate::time::Clock;
 
 /// An ordered run, polled by the loop.
@@ -22,20 +24,22 @@ pub(crate) struct Run {
     pub(crate) timeout: Duration,
     publisher: Arc<dyn Publisher>,
     messages: Vec<Arc<Message>>,
-    /// Lease expiry on the boot clock.
-    valid_until: Duration,
+    term: Term,
+    turns: Turns,
     clock: Clock,
 }
 
 impl Run {
     pub(crate) async fn publish(self) -> (Self, RunResult) {
         // Check the lease again: the process may have been suspended since.
-        let left = self.valid_until.saturating_sub(self.clock.since_boot());
-        if left.is_zero() {
+        if self.term.left(&self.clock).is_zero() {
             return (self, RunResult::declined());
         }
-        let result = publish_run(&*self.publisher, &self.messages, self.timeout.min(left)).await;
-        (self, result)
+        let first_polled = Instant::now();
+        let timeout_at = || first_polled + self.timeout + self.turns.waited(self.started_at);
+        let publish = publish_run(&*self.publisher, &self.messages, Duration::MAX);
+        let result = self.term.run(&self.clock, timeout_at, publish).await;
+        (self, result.unwrap_or_else(|waited| RunResult::failed(0, timed_out(waited))))
     }
 }
 
@@ -66,7 +70,8 @@ impl Engine {
             timeout: self.timeout_of(sink),
             publisher: Arc::clone(&self.parts.routes.list()[sink].publisher),
             messages,
-            valid_until: self.leases.valid_until,
+            term: self.publishing.term.clone(),
+            turns: self.sinks[sink].congestion.turns.clone(),
             clock: self.parts.clock.clone(),
         });
         true

@@ -9,7 +9,7 @@
 //! - a few probe rows once it has been down for a second. Rows that have failed are parked apart
 //!   from untried ones, so that they cannot take every probe.
 //!
-//! With a single target there is nothing to isolate, so no rows are parked for it.
+//! A single target has rows parked only while it rejects them (`rejecting`).
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -18,7 +18,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::breaker::{Allows, Breaker};
+use super::congestion::Congestion;
 use super::failures::Failures;
+use super::rejecting::Rejections;
 use crate::message::Message;
 use crate::publisher::{PublishError, PublisherLimits};
 use crate::relay::lanes::Engine;
@@ -52,6 +54,10 @@ pub(crate) struct Blamed {
 pub(crate) struct Sink {
     pub(crate) breaker: Breaker,
     pub(crate) failures: Failures,
+    pub(crate) rejections: Rejections,
+    pub(crate) congestion: Congestion,
+    /// When a postponement was last logged.
+    pub(crate) logged_at: Option<Instant>,
     /// The suspect chosen to be published alone, and when.
     pub(crate) isolated: Option<(i64, Instant)>,
     pub(crate) next_isolation: Option<Instant>,
@@ -96,7 +102,7 @@ impl Sink {
         self.down_since.is_some_and(|since| now >= since + LONG_OUTAGE)
     }
 
-    fn is_in_outage(&self, now: Instant) -> bool {
+    pub(super) fn is_in_outage(&self, now: Instant) -> bool {
         self.down_since.is_some_and(|since| now >= since + GRACE)
     }
 }
@@ -126,7 +132,10 @@ impl Engine {
             self.target_down(sink, None, error);
             return None;
         };
-        Some(self.parts.settings.in_flight_max.min(limits.in_flight_max).max(1))
+        let state = &self.sinks[sink];
+        let fits = state.congestion.in_flight_max(now);
+        let fits = if state.breaker.is_open() { usize::MAX } else { fits };
+        Some(self.parts.settings.in_flight_max.min(limits.in_flight_max).min(fits).max(1))
     }
 
     /// The retry policy for the message's topic and target.
@@ -164,7 +173,7 @@ impl Engine {
     }
 
     /// Whether at least `quarters`/4 of the target's share is used.
-    fn uses(&self, target: usize, quarters: usize) -> bool {
+    pub(super) fn uses(&self, target: usize, quarters: usize) -> bool {
         let (rows, bytes) = self.share();
         let part = |whole: usize| (whole / 4 * quarters + whole % 4 * quarters / 4).max(1);
         self.window.rows_of(target) >= part(rows) || self.window.bytes_of(target) >= part(bytes)
@@ -196,7 +205,8 @@ impl Engine {
                     || self.window.rows_of(sink) > self.probe_rows(sink, now)
                     || self.uses(sink, 3));
         }
-        state.is_in_long_outage(now) && (self.leaves_rows_unread() || self.waiting_rows_max() == 0)
+        (state.is_in_long_outage(now) || self.is_rejecting(sink, now))
+            && (self.leaves_rows_unread() || self.waiting_rows_max() == 0)
     }
 
     /// The mark under which this row is parked for its target.
@@ -206,7 +216,8 @@ impl Engine {
         Arc::clone(if has_failed { &route.retry_mark } else { &route.mark })
     }
 
-    /// Whether the target can buffer a row. Only waiting rows serve as probes.
+    /// Whether the target can buffer a row. Only waiting rows serve as probes, unless the target
+    /// is rejecting messages.
     pub(crate) fn can_buffer(&self, target: usize, seq: i64, waiting: bool, now: Instant) -> bool {
         if self.targets() == 1 {
             return true;
@@ -214,6 +225,9 @@ impl Engine {
         let sink = &self.sinks[target];
         if sink.failures.contains(seq) && self.retry_capacity(target, now) == 0 {
             return false;
+        }
+        if !waiting && self.is_rejecting(target, now) {
+            return true;
         }
         if sink.is_in_outage(now) {
             let rows = self.window.rows_of(target);
@@ -252,18 +266,20 @@ impl Engine {
 
     /// Tracks full shares, and parks the queued rows of targets that stay down.
     pub(crate) fn watch_shares(&mut self, now: Instant) {
+        self.park_rejected(now);
         if self.targets() == 1 {
             return;
         }
         for target in 0..self.targets() {
             let (full, low) = (self.uses(target, 3), !self.uses(target, 1));
+            let is_rejecting = self.is_rejecting(target, now);
             let sink = &mut self.sinks[target];
             if low || (!full && !sink.is_slow(now)) {
                 sink.full_since = None;
             } else if full {
                 sink.full_since.get_or_insert(now);
             }
-            let in_outage = sink.is_in_outage(now);
+            let in_outage = sink.is_in_outage(now) && !is_rejecting;
             let parks = in_outage && !sink.emptied && self.stop_by.is_none();
             sink.emptied = in_outage && (sink.emptied || parks);
             if parks {
@@ -296,10 +312,10 @@ impl Engine {
         (rows / 4 * 3).min(by_bytes)
     }
 
-    /// How many parked rows each target can take back. Empty for a single target, so that rows
-    /// parked by an earlier configuration are resumed.
+    /// How many parked rows each target can take back. Empty for a single target that has parked
+    /// none, so that rows parked by an earlier configuration are resumed.
     pub(crate) fn capacities(&self, now: Instant) -> Vec<TargetCapacity> {
-        if self.targets() == 1 {
+        if self.targets() == 1 && self.sinks[0].rejections.parked_at.is_none() {
             return Vec::new();
         }
         (0..self.targets())

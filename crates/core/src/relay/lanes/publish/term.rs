@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::time::Clock;
 
@@ -24,24 +25,30 @@ impl Term {
         self.0.borrow().saturating_sub(clock.since_boot())
     }
 
-    /// Runs `work` until `timeout` or the end of the term. Fails with the time waited.
+    /// Runs `work` until `timeout_at`, which may move, or the end of the term. Fails with the time
+    /// waited.
     pub(super) async fn run<T>(
         &self,
         clock: &Clock,
-        timeout: Duration,
+        timeout_at: impl Fn() -> Instant,
         work: impl Future<Output = T>,
     ) -> Result<T, Duration> {
         let mut work = std::pin::pin!(work);
-        let mut waited = Duration::ZERO;
+        let started = Instant::now();
+        let mut deadline = timeout_at().min(started + self.left(clock));
         loop {
-            let step = self.left(clock).min(timeout - waited);
-            if step.is_zero() {
-                return Err(waited);
+            if let Ok(output) = tokio::time::timeout_at(deadline, &mut work).await {
+                return Ok(output);
             }
-            match tokio::time::timeout(step, &mut work).await {
-                Ok(output) => return Ok(output),
-                Err(_) => waited += step,
+            let (ended, now) = (deadline, Instant::now());
+            deadline = timeout_at().min(now + self.left(clock));
+            if deadline <= now {
+                return Err(whole_millis(ended.saturating_duration_since(started)));
             }
         }
     }
+}
+
+fn whole_millis(duration: Duration) -> Duration {
+    Duration::from_millis(u64::try_from(duration.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX))
 }

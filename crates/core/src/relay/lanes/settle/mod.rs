@@ -26,6 +26,10 @@ const LOCK_WAIT: Duration = Duration::from_millis(500);
 /// The same while rows are known to be locked, when each wait delays the other results.
 const LOCK_WAIT_SHORT: Duration = Duration::from_millis(10);
 
+/// Batches shrink after a timeout, and grow back while they take less than [`QUICK`].
+const HALVINGS_MAX: u32 = 8;
+const QUICK: Duration = Duration::from_secs(1);
+
 pub(crate) struct Settles {
     pub(crate) running: bool,
     /// The running settlement releases held rows and lowers their lanes' floors.
@@ -36,6 +40,9 @@ pub(crate) struct Settles {
     pub(crate) rejected: Rejected,
     /// The latest batch came from `rejected`. Those alternate with new results.
     retrying: bool,
+    /// How often the batch size is halved, after timeouts.
+    halvings: u32,
+    started_at: Instant,
     not_before: Instant,
     first_decided: Option<Instant>,
 }
@@ -49,6 +56,8 @@ impl Settles {
             report_bytes: 0,
             rejected: Rejected::default(),
             retrying: false,
+            halvings: 0,
+            started_at: now,
             not_before: now,
             first_decided: None,
         }
@@ -74,7 +83,7 @@ impl Engine {
         if self.settles.running || now < self.settles.not_before {
             return;
         }
-        let rows_max = self.parts.settings.settle_rows_max;
+        let rows_max = (self.parts.settings.settle_rows_max >> self.settles.halvings).max(1);
         let gathered = self.settles.first_decided.is_none_or(|first| now >= first + LINGER);
         let has_new = !self.decisions.is_empty()
             && (self.decisions.len() >= rows_max || gathered || self.stop_by.is_some());
@@ -98,6 +107,7 @@ impl Engine {
             queue.drain(..count).map(|one| (one.decision, one.report)).unzip();
         self.settles.retrying = retrying;
         self.settles.running = true;
+        self.settles.started_at = now;
         self.settles.releasing = releasing;
         if !retrying {
             self.settles.first_decided = (!self.decisions.is_empty()).then_some(now);
@@ -130,12 +140,15 @@ impl Engine {
             Err(error) => {
                 self.settles.failures += 1;
                 self.lanes.assume_crash();
+                if error.kind() == ErrorKind::Timeout {
+                    self.settles.halvings = (self.settles.halvings + 2).min(HALVINGS_MAX);
+                }
                 let at_once =
                     error.retry() == Retry::Now && self.settles.failures <= CONFLICTS_AT_ONCE;
                 if !at_once {
                     self.settles.not_before =
                         now + STORE_BACKOFF.wait_with_jitter(self.settles.failures);
-                    self.store_failed(error);
+                    self.work_failed(error, now);
                 }
                 // The write may have succeeded. Lower the floors now, or the next renewal would
                 // store floors above the released rows.
@@ -153,6 +166,9 @@ impl Engine {
             Ok(settled) => {
                 self.settles.failures = 0;
                 self.store_succeeded();
+                if now < self.settles.started_at + QUICK {
+                    self.settles.halvings = self.settles.halvings.saturating_sub(1);
+                }
                 if self.settles.retrying {
                     self.settles.rejected.accepted(batch.len());
                 }

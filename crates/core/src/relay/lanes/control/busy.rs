@@ -1,0 +1,100 @@
+//! Moves a busy key's backlog out of the way of other keys.
+//!
+//! Rows are fetched in seq order, so a long queue of one key hides the rows behind it. Such a key's
+//! next row becomes a blocker: the store holds the rest, and they are streamed (`order::stream`).
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::relay::lanes::Engine;
+use crate::store::{Outcome, Reading};
+
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// Keys that together publish this many rows a second drain about as fast as they could be held.
+const FAST_ROWS_PER_SECOND: u128 = 5_000;
+/// A key is busy if it has this part of the buffered rows, and a few at least.
+const BUSY_PART: usize = 128;
+const BUSY_ROWS_MIN: usize = 4;
+
+/// Shown as the blocker's last error.
+const REASON: &str = "not a failure: the key's backlog is held so that other keys can go first";
+
+pub(crate) struct BusyKeys {
+    checked_at: Instant,
+    /// The busy keys of the last check, with the rows that each had published.
+    seen: HashMap<Arc<str>, u64>,
+    /// Keys whose next row becomes a blocker.
+    chosen: HashSet<Arc<str>>,
+}
+
+impl BusyKeys {
+    pub(crate) fn new(now: Instant) -> Self {
+        Self { checked_at: now, seen: HashMap::new(), chosen: HashSet::new() }
+    }
+}
+
+impl Engine {
+    /// Chooses the keys that have kept rows unread since the last check. It needs no deadline,
+    /// because it matters only when such a key publishes, which wakes the loop.
+    pub(crate) fn watch_busy_keys(&mut self, now: Instant) {
+        let elapsed = now - self.busy.checked_at;
+        if elapsed < CHECK_EVERY {
+            return;
+        }
+        self.busy.checked_at = now;
+        let before = std::mem::take(&mut self.busy.seen);
+        self.busy.chosen.clear();
+        if !self.window.has_streams_enabled() || self.reading() != Reading::Lanes {
+            return;
+        }
+        let (is_full, cap) = (self.is_window_full(now), self.lane_cap());
+        if !is_full && self.window.rows() < cap {
+            return;
+        }
+        let rows_min = (self.window.rows() / BUSY_PART).max(BUSY_ROWS_MIN);
+        let keys = self.window.long_queues(rows_min).filter(|(_, head, _)| {
+            (is_full || self.window.queued_in(head.lane) >= cap)
+                && !self.sinks[head.sink].breaker.is_open()
+        });
+        self.busy.seen = keys.map(|(key, _, published)| (Arc::clone(key), published)).collect();
+        let still = self.busy.seen.iter().filter_map(|(key, published)| {
+            Some((key, published.saturating_sub(*before.get(key)?)))
+        });
+        let published: u64 = still.clone().map(|(_, published)| published).sum();
+        if u128::from(published) * 1_000 < FAST_ROWS_PER_SECOND * elapsed.as_millis() {
+            self.busy.chosen = still.map(|(key, _)| Arc::clone(key)).collect();
+        }
+    }
+
+    /// Makes a row that was about to be published its key's blocker, if the key was chosen. All
+    /// earlier rows are confirmed by then, so none can be overtaken. Returns whether it did.
+    pub(crate) fn hold_if_busy(&mut self, seq: i64) -> bool {
+        if self.busy.chosen.is_empty() {
+            return false;
+        }
+        let entry = self.window.get(seq).filter(|entry| !entry.waiting && entry.unknown == 0);
+        let Some((attempts, sink, key)) = entry.and_then(|entry| {
+            Some((entry.attempts, entry.sink, self.busy.chosen.take(entry.key.as_ref()?)?))
+        }) else {
+            return false;
+        };
+        tracing::info!(
+            event = "busy_key",
+            seq,
+            "holding a key's backlog so that others can go first"
+        );
+        self.sinks[sink].failures.ended(seq);
+        self.window.expect_stream(&key);
+        let error = REASON.to_owned();
+        self.decide(
+            seq,
+            Outcome::Retry { after: Duration::ZERO, error, attempts, holds: true },
+            None,
+        );
+        self.block_or_advance_key(seq, true);
+        true
+    }
+}

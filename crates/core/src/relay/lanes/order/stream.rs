@@ -1,0 +1,212 @@
+//! Streams: keys whose held rows are published in place, without being released first.
+//!
+//! Releasing rewrites every row, and a long queue would then crowd out the lane's other keys. While
+//! a key streams, the store keeps its first remaining row as the blocker, so new rows are held too
+//! and another relay can continue.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::Window;
+use super::entry::Source;
+use crate::lane::Lane;
+use crate::store::KeyCursor;
+
+/// Further keys have their rows released instead.
+const STREAMS_MAX: usize = 512;
+/// Beyond this many keys the list starts over, which costs each one another release.
+const EXPECTED_MAX: usize = 16_384;
+/// How long a busy key's blocker may take to be published.
+const STARTS_WITHIN: Duration = Duration::from_secs(60);
+
+/// A refill is sized to last about this long, so that a slow key uses little of the window.
+const REFILL_EVERY: Duration = Duration::from_millis(500);
+const REFILL_ROWS_MIN: usize = 4;
+
+#[derive(Debug, Default)]
+pub(super) struct Streams {
+    /// Whether streams are used at all.
+    pub(super) enabled: bool,
+    open: BTreeMap<Arc<str>, Stream>,
+    /// Keys whose next blocker, if it has not failed, heads a long queue. A busy key counts as
+    /// streaming already, until the given time.
+    expected: HashMap<Arc<str>, Option<Instant>>,
+    opened: u64,
+}
+
+#[derive(Debug)]
+struct Stream {
+    /// Distinguishes it from earlier streams of the key, whose fetches may still be running.
+    id: u64,
+    lane: Lane,
+    epoch: i64,
+    /// The last seq buffered.
+    after: i64,
+    refill_rows: usize,
+    refilled_at: Option<Instant>,
+    /// The size of the last row buffered.
+    row_bytes: usize,
+}
+
+/// A stream's request for more rows.
+#[derive(Debug)]
+pub(crate) struct Refill {
+    id: u64,
+    pub(crate) epoch: i64,
+    pub(crate) cursor: KeyCursor,
+}
+
+impl Streams {
+    pub(super) fn close(&mut self, key: &str) {
+        self.open.remove(key);
+    }
+
+    fn expect(&mut self, key: &Arc<str>, streams_until: Option<Instant>) {
+        if self.expected.len() >= EXPECTED_MAX {
+            self.expected.clear();
+        }
+        if self.enabled {
+            self.expected.insert(Arc::clone(key), streams_until);
+        }
+    }
+
+    /// The key has published a ready row, so its queue was released.
+    pub(super) fn released(&mut self, key: &str) {
+        if !self.expected.is_empty() {
+            self.expected.remove(key);
+        }
+    }
+}
+
+impl Window {
+    pub(crate) fn with_streams(mut self, enabled: bool) -> Self {
+        self.streams.enabled = enabled && self.global_key.is_none();
+        self
+    }
+
+    pub(crate) fn has_streams_enabled(&self) -> bool {
+        self.streams.enabled
+    }
+
+    /// Makes a busy key's next blocker start a stream.
+    pub(crate) fn expect_stream(&mut self, key: &Arc<str>) {
+        self.streams.expect(key, Some(Instant::now() + STARTS_WITHIN));
+    }
+
+    /// The last seq that the key's stream has buffered.
+    pub(crate) fn streamed_to(&self, key: &str) -> Option<i64> {
+        self.streams.open.get(key).map(|stream| stream.after).or_else(|| {
+            self.streams.expected.get(key)?.filter(|until| Instant::now() < *until).map(|_| 0)
+        })
+    }
+
+    /// Whether the key's next row was read in place.
+    pub(super) fn continues_stream(&self, key: &str) -> bool {
+        let next = self.keys.get(key).and_then(|state| self.entries.get(&state.active?));
+        next.is_some_and(|entry| entry.source != Source::Fetch)
+    }
+
+    /// Continues or starts a stream after the confirmed row `seq`. Returns `false` if the key's
+    /// held rows must be released instead.
+    pub(super) fn stream_after(&mut self, key: &Arc<str>, seq: i64) -> bool {
+        let Some(entry) = self.entries.get(&seq) else { return false };
+        let streams = &mut self.streams;
+        if let Some(stream) = streams.open.get_mut(key) {
+            stream.after = stream.after.max(seq);
+            return true;
+        }
+        let is_long = match entry.source {
+            Source::Fetch => entry.attempts == 0 && streams.expected.contains_key(key),
+            Source::Stream => true,
+            Source::StreamEnd => false,
+        };
+        // A store promotes the next row if there are too many to release.
+        streams.expect(key, None);
+        let is_blocked = self.keys.get(key).is_some_and(|state| state.holding > 0);
+        if !is_long || is_blocked || streams.open.len() >= STREAMS_MAX {
+            return false;
+        }
+        streams.opened += 1;
+        let stream = Stream {
+            id: streams.opened,
+            lane: entry.lane,
+            epoch: entry.epoch,
+            after: seq,
+            refill_rows: REFILL_ROWS_MIN,
+            refilled_at: None,
+            row_bytes: 1,
+        };
+        streams.open.insert(Arc::clone(key), stream);
+        true
+    }
+
+    /// The requests of the streams that are running low. They share `rows_max` and `bytes_max`
+    /// equally. Streams in lanes that are not `owned` are closed.
+    pub(crate) fn refills(
+        &mut self,
+        (rows_max, bytes_max): (usize, usize),
+        owned: impl Fn(Lane, i64) -> bool,
+        now: Instant,
+    ) -> Vec<Refill> {
+        self.streams.open.retain(|_, stream| owned(stream.lane, stream.epoch));
+        let streams = self.streams.open.len();
+        let mut refills = Vec::new();
+        for (key, stream) in &mut self.streams.open {
+            let share = (rows_max.min(bytes_max / stream.row_bytes) / streams).max(1);
+            let queued = self.keys.get(key).map_or(0, |state| state.queue.len());
+            if queued >= stream.refill_rows.min(share) {
+                continue;
+            }
+            let rows = match stream.refilled_at.replace(now).map(|at| now - at) {
+                Some(lasted) if lasted < REFILL_EVERY / 4 => stream.refill_rows * 2,
+                Some(lasted) if lasted > REFILL_EVERY => stream.refill_rows / 2,
+                _ => stream.refill_rows,
+            };
+            stream.refill_rows = rows.max(REFILL_ROWS_MIN).min(share);
+            let cursor =
+                KeyCursor::new(stream.lane, Arc::clone(key), stream.after, stream.refill_rows);
+            refills.push(Refill { id: stream.id, epoch: stream.epoch, cursor });
+        }
+        refills
+    }
+
+    fn stream_of(&mut self, refill: &Refill) -> Option<&mut Stream> {
+        self.streams.open.get_mut(&refill.cursor.key).filter(|stream| stream.id == refill.id)
+    }
+
+    /// Advances the stream to a fetched row. Returns whether the row must be buffered.
+    pub(crate) fn stream_to(&mut self, refill: &Refill, seq: i64, bytes: usize) -> bool {
+        let known = self.entries.get(&seq).map(|entry| entry.message.is_some());
+        let Some(stream) = self.stream_of(refill).filter(|stream| seq > stream.after) else {
+            return false;
+        };
+        if known == Some(false) {
+            // It awaits settlement, and later rows must not overtake it.
+            self.close_stream(refill);
+            return false;
+        }
+        (stream.after, stream.row_bytes) = (seq, bytes.max(1));
+        known.is_none()
+    }
+
+    /// Stops reading. The key continues from the blocker that the store has kept.
+    pub(crate) fn close_stream(&mut self, refill: &Refill) {
+        if self.stream_of(refill).is_some() {
+            self.streams.close(&refill.cursor.key);
+        }
+    }
+
+    /// Closes a stream that has no more rows. Its last row releases those held in the meantime.
+    pub(crate) fn end_stream(&mut self, refill: &Refill) {
+        let Some(last) = self.stream_of(refill).map(|stream| stream.after) else { return };
+        self.streams.close(&refill.cursor.key);
+        if let Some(entry) = self.entries.get_mut(&last)
+            && entry.source == Source::Stream
+        {
+            entry.source = Source::StreamEnd;
+        }
+    }
+}
