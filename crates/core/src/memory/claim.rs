@@ -12,8 +12,8 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::message::Message;
 use crate::publisher::PublishError;
 use crate::store::{
-    Age, AgeFrom, Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow, Mark,
-    Marked, OutboxAdmin, OutboxStore, PauseFilter, Stats,
+    Age, AgeFrom, Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow, Excluded,
+    Mark, Marked, OutboxAdmin, OutboxStore, PauseFilter, Stats,
 };
 use crate::time::Timestamp;
 
@@ -48,6 +48,14 @@ impl ClaimStore for MemoryStore {
     }
 
     async fn claim<'a>(&'a self, request: &ClaimRequest) -> Result<Option<Box<dyn Claimed + 'a>>> {
+        self.claim_except(request, &Excluded::default()).await
+    }
+
+    async fn claim_except<'a>(
+        &'a self,
+        request: &ClaimRequest,
+        excluded: &Excluded,
+    ) -> Result<Option<Box<dyn Claimed + 'a>>> {
         let now = self.shared.now();
         let mut state = self.shared.lock();
         state.need_schema(OPERATION)?;
@@ -59,7 +67,7 @@ impl ClaimStore for MemoryStore {
                 .advice("stop that relay, or run this one with lanes too"));
         }
         state.fence_lapsed_lanes();
-        let rows = state.claimable(request, now);
+        let rows = state.claimable(request, excluded, now);
         if rows.is_empty() {
             return Ok(None);
         }
@@ -91,6 +99,10 @@ impl ClaimStore for MemoryStore {
 impl Claimed for MemoryClaim {
     fn rows(&self) -> &[ClaimedRow] {
         &self.rows
+    }
+
+    fn row_name(&self, seq: i64) -> Option<String> {
+        Some(seq.to_string())
     }
 
     async fn mark(self: Box<Self>, marks: &[Mark]) -> Result<Marked> {
@@ -133,7 +145,12 @@ impl State {
         }
     }
 
-    fn claimable(&self, request: &ClaimRequest, now: Timestamp) -> Vec<ClaimedRow> {
+    fn claimable(
+        &self,
+        request: &ClaimRequest,
+        excluded: &Excluded,
+        now: Timestamp,
+    ) -> Vec<ClaimedRow> {
         let is_due = |row: &Stored| {
             row.quarantine.is_none() && row.plain.due_at.is_none_or(|due| due <= now)
         };
@@ -150,7 +167,8 @@ impl State {
         for row in self.rows.range(request.after.saturating_add(1)..).map(|(_, row)| row) {
             let lock = self.locked.get(&row.seq);
             let is_locked = lock.is_some_and(|claim| self.claims.contains_key(claim));
-            if !is_due(row) || is_locked || kept_back.keeps(&row.plain.topic, row.key()) {
+            let is_skipped = is_locked || excluded.covers(row.seq, row.key());
+            if !is_due(row) || is_skipped || kept_back.keeps(&row.plain.topic, row.key()) {
                 continue;
             }
             bytes = bytes.saturating_add(row.size_bytes());

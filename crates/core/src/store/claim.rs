@@ -39,8 +39,8 @@ pub trait ClaimStore: fmt::Debug + Send + Sync + 'static {
     /// locks, so both would publish the same rows. Otherwise database errors.
     async fn claim<'a>(&'a self, request: &ClaimRequest) -> Result<Option<Box<dyn Claimed + 'a>>>;
 
-    /// Like [`ClaimStore::claim`], but skips rows that wait for a retry. Implement it together with
-    /// [`Claimed::row_name`].
+    /// Like [`ClaimStore::claim`], but skips rows that wait for a retry or for their turn.
+    /// Implement it together with [`Claimed::row_name`].
     ///
     /// # Errors
     /// See [`ClaimStore::claim`].
@@ -171,8 +171,17 @@ pub struct ClaimRequest {
 pub struct Excluded {
     /// Rows, by [`Claimed::row_name`].
     pub rows: BTreeSet<String>,
-    /// Their keys. The store may also skip all rows with these keys.
+    /// Keys whose rows the store should skip too. If it cannot, the relay names those rows.
     pub keys: BTreeSet<String>,
+}
+
+impl Excluded {
+    /// Whether to skip a row, in a store that names rows by their seqs in decimal.
+    #[must_use]
+    pub fn covers(&self, seq: i64, key: Option<&str>) -> bool {
+        key.is_some_and(|key| self.keys.contains(key))
+            || (!self.rows.is_empty() && self.rows.contains(&seq.to_string()))
+    }
 }
 
 /// Claimed rows. Dropping it releases them.

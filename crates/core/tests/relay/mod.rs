@@ -9,6 +9,7 @@
 
 mod alerts;
 mod barriers;
+mod claim_progress;
 mod failures;
 mod faults;
 mod fixture;

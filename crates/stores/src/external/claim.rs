@@ -26,7 +26,8 @@ impl Table {
         let number = |n: usize| Cell::Integer(i64::try_from(n).unwrap_or(i64::MAX));
         let mut params =
             vec![("rows_max", number(request.rows_max)), ("bytes_max", number(request.bytes_max))];
-        let Some(layout) = self.layout.as_ref().filter(|_| !excluded.rows.is_empty()) else {
+        let excludes = !excluded.rows.is_empty() || !excluded.keys.is_empty();
+        let Some(layout) = self.layout.as_ref().filter(|_| excludes) else {
             return Ok((self.statements.claim.clone(), params));
         };
         for (name, list) in [("rows", &excluded.rows), ("keys", &excluded.keys)] {

@@ -3,8 +3,9 @@
 use async_trait::async_trait;
 use sendoff_core::lane::Lane;
 use sendoff_core::store::{
-    Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow, Mark, Marked, OutboxAdmin,
-    OutboxStore, Outcome, PauseFilter, ProgressCheck, PublishResult, Stats, clean_error,
+    Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow, Excluded, Mark, Marked,
+    OutboxAdmin, OutboxStore, Outcome, PauseFilter, ProgressCheck, PublishResult, Stats,
+    clean_error,
 };
 use sendoff_core::{ErrorKind, Message, PublishError, Result};
 
@@ -32,11 +33,19 @@ impl ClaimStore for MySqlStore {
     }
 
     async fn claim<'a>(&'a self, request: &ClaimRequest) -> Result<Option<Box<dyn Claimed + 'a>>> {
+        self.claim_except(request, &Excluded::default()).await
+    }
+
+    async fn claim_except<'a>(
+        &'a self,
+        request: &ClaimRequest,
+        excluded: &Excluded,
+    ) -> Result<Option<Box<dyn Claimed + 'a>>> {
         let mut connection = self.claims.get(CLAIMING).await?;
         let Some((pause_filter, now)) = begin(&mut connection, request).await? else {
             return Ok(None);
         };
-        let locked = lock(&mut connection, request, pause_filter, now).await?;
+        let locked = lock(&mut connection, request, excluded, pause_filter, now).await?;
         let mut bytes = 0_usize;
         let fitting = locked.iter().enumerate().take_while(|(index, row)| {
             bytes = bytes.saturating_add(row.number(1));
@@ -106,10 +115,11 @@ async fn begin(
     Ok(None)
 }
 
-/// Locks the first rows that are neither paused nor claimed. Returns their seqs and sizes.
+/// Locks the first rows that are not paused, excluded or claimed. Returns their seqs and sizes.
 async fn lock(
     connection: &mut Connection,
     request: &ClaimRequest,
+    excluded: &Excluded,
     mut pause_filter: PauseFilter,
     now: i64,
 ) -> Result<Vec<Row>> {
@@ -129,8 +139,11 @@ async fn lock(
         if page.is_empty() {
             break;
         }
-        let free =
-            page.iter().filter(|r| !pause_filter.keeps(&r.text(1), r.maybe_text(2).as_deref()));
+        let free = page.iter().filter(|row| {
+            let key = row.maybe_text(2);
+            !pause_filter.keeps(&row.text(1), key.as_deref())
+                && !excluded.covers(row.integer(0), key.as_deref())
+        });
         let lock = sql::claim::lock(free.map(|row| row.integer(0)), now, rows_max);
         let locked = connection.rows(lock).await?;
         if !locked.is_empty() {
@@ -145,6 +158,10 @@ async fn lock(
 impl Claimed for MySqlClaim {
     fn rows(&self) -> &[ClaimedRow] {
         &self.rows
+    }
+
+    fn row_name(&self, seq: i64) -> Option<String> {
+        Some(seq.to_string())
     }
 
     async fn mark(mut self: Box<Self>, marks: &[Mark]) -> Result<Marked> {

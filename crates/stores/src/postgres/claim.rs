@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use futures_util::future::{OptionFuture, join3};
 use sendoff_core::publisher::PublishError;
 use sendoff_core::store::{
-    Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow, Mark, Marked, OutboxAdmin,
-    OutboxStore, ProgressCheck, RelayId, Row, Stats, clean_error,
+    Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow, Excluded, Mark, Marked,
+    OutboxAdmin, OutboxStore, ProgressCheck, RelayId, Row, Stats, clean_error,
 };
 use sendoff_core::{Error, ErrorKind, Message, Result};
 use tokio_postgres::types::ToSql;
@@ -55,7 +55,15 @@ impl ClaimStore for PostgresStore {
     }
 
     async fn claim<'a>(&'a self, request: &ClaimRequest) -> Result<Option<Box<dyn Claimed + 'a>>> {
-        let claim = || self.claims.bounded(CLAIMING, claim(self, request));
+        self.claim_except(request, &Excluded::default()).await
+    }
+
+    async fn claim_except<'a>(
+        &'a self,
+        request: &ClaimRequest,
+        excluded: &Excluded,
+    ) -> Result<Option<Box<dyn Claimed + 'a>>> {
+        let claim = || self.claims.bounded(CLAIMING, claim(self, request, excluded));
         let mut answer = claim().await?;
         if matches!(answer, Answer::Lapsed) {
             self.claims.bounded(CLAIMING, fence_lapsed(&self.claims)).await?;
@@ -102,12 +110,18 @@ impl ClaimStore for PostgresStore {
     }
 }
 
-async fn claim<'a>(store: &'a PostgresStore, request: &ClaimRequest) -> Result<Answer<'a>> {
+async fn claim<'a>(
+    store: &'a PostgresStore,
+    request: &ClaimRequest,
+    excluded: &Excluded,
+) -> Result<Answer<'a>> {
     let mut checkout = store.claims.checkout(CLAIMING).await?;
     let statement = checkout.statement(sql::CLAIM).await?;
     let (rows_max, bytes_max) = (number(request.rows_max), number(request.bytes_max));
-    let params: [&(dyn ToSql + Sync); 4] =
-        [&request.after, &rows_max, &bytes_max, &request.target_name];
+    let seqs: Vec<i64> = excluded.rows.iter().filter_map(|name| name.parse().ok()).collect();
+    let keys: Vec<&str> = excluded.keys.iter().map(String::as_str).collect();
+    let params: [&(dyn ToSql + Sync); 6] =
+        [&request.after, &rows_max, &bytes_max, &request.target_name, &seqs, &keys];
     let begin =
         format!("{}; {}", checkout.begin(), sql::claim_setup(checkout.schema(), request.lasts));
     let client = checkout.client();
@@ -210,6 +224,10 @@ impl Sorted<'_> {
 impl Claimed for PostgresClaim<'_> {
     fn rows(&self) -> &[ClaimedRow] {
         &self.rows
+    }
+
+    fn row_name(&self, seq: i64) -> Option<String> {
+        Some(seq.to_string())
     }
 
     async fn mark(self: Box<Self>, marks: &[Mark]) -> Result<Marked> {

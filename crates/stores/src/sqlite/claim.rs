@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use rusqlite::{Connection, OptionalExtension};
 use sendoff_core::publisher::PublishError;
 use sendoff_core::store::{
-    Ask, Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow, LaneLease,
+    Ask, Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow, Excluded, LaneLease,
     LeaseRequest, Mark, Marked, OutboxAdmin, OutboxStore, ProgressCheck, RelayId, Stats,
 };
 use sendoff_core::{Message, Result};
@@ -44,6 +44,14 @@ impl ClaimStore for SqliteStore {
     }
 
     async fn claim<'a>(&'a self, request: &ClaimRequest) -> Result<Option<Box<dyn Claimed + 'a>>> {
+        self.claim_except(request, &Excluded::default()).await
+    }
+
+    async fn claim_except<'a>(
+        &'a self,
+        request: &ClaimRequest,
+        excluded: &Excluded,
+    ) -> Result<Option<Box<dyn Claimed + 'a>>> {
         let lease = LeaseRequest {
             relay: request.relay.clone(),
             target: request.target.clone(),
@@ -57,9 +65,11 @@ impl ClaimStore for SqliteStore {
             // Another relay holds the lease.
             return Ok(None);
         };
-        let asked = request.clone();
-        let rows =
-            self.writes.run(CLAIMING, move |session| fetch::claimable(session, &asked)).await?;
+        let (asked, excluded) = (request.clone(), excluded.clone());
+        let rows = self
+            .writes
+            .run(CLAIMING, move |session| fetch::claimable(session, &asked, &excluded))
+            .await?;
         if rows.is_empty() {
             return Ok(None);
         }
@@ -115,6 +125,10 @@ impl ClaimStore for SqliteStore {
 impl Claimed for SqliteClaim<'_> {
     fn rows(&self) -> &[ClaimedRow] {
         &self.rows
+    }
+
+    fn row_name(&self, seq: i64) -> Option<String> {
+        Some(seq.to_string())
     }
 
     async fn mark(self: Box<Self>, marks: &[Mark]) -> Result<Marked> {

@@ -10,7 +10,7 @@ use rusqlite::types::ValueRef;
 use rusqlite::{Connection, OptionalExtension, Row as SqlRow, Rows};
 use sendoff_core::lane::Lane;
 use sendoff_core::store::{
-    Age, AgeFrom, ClaimRequest, ClaimedRow, Content, FetchRequest, FetchResult, Horizon,
+    Age, AgeFrom, ClaimRequest, ClaimedRow, Content, Excluded, FetchRequest, FetchResult, Horizon,
     PauseFilter, Reading, Row,
 };
 
@@ -103,6 +103,7 @@ pub(super) fn fetch(session: &Session<'_>, request: &FetchRequest) -> Result<Fet
 pub(super) fn claimable(
     session: &Session<'_>,
     request: &ClaimRequest,
+    excluded: &Excluded,
 ) -> Result<Vec<ClaimedRow>, Failure> {
     let fetch_request = FetchRequest { bytes_max: request.bytes_max, ..FetchRequest::default() };
     let mut collector = Collector {
@@ -121,7 +122,8 @@ pub(super) fn claimable(
         let mut rows = tx.prepare_cached(sql::claim::CLAIMABLE)?;
         let mut rows = rows.query((false, request.after, now))?;
         while let Some(row) = rows.next()? {
-            if is_excluded(&pause_filter, row)? {
+            let key = row.get_ref(column::KEY)?.as_str().ok();
+            if excluded.covers(row.get(column::SEQ)?, key) || is_paused(&pause_filter, row)? {
                 continue;
             }
             if !collector.take(tx, row, request.rows_max)? {
@@ -157,7 +159,7 @@ fn pause_filter(tx: &Connection, target_name: &str, now: i64) -> Result<PauseFil
 
 /// Returns whether a row is paused. A topic or key that is not text fails to decode, so the relay
 /// that claims the row quarantines it.
-fn is_excluded(pause_filter: &PauseFilter, row: &SqlRow<'_>) -> Result<bool, Failure> {
+fn is_paused(pause_filter: &PauseFilter, row: &SqlRow<'_>) -> Result<bool, Failure> {
     let key = row.get_ref(column::KEY)?.as_str_or_null().unwrap_or_default();
     Ok(row.get_ref(column::TOPIC)?.as_str().is_ok_and(|topic| pause_filter.keeps(topic, key)))
 }

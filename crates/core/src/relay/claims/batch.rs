@@ -244,7 +244,8 @@ impl BatchRelay {
         let Some(claimed) = self.claim(cursor, wraps).await? else {
             return Ok((Flushed::default(), None));
         };
-        let batch = self.cycle.process(claimed, started, &mut Stop::never()).await;
+        let batch =
+            self.cycle.process(claimed, (started, self.settings.batch), &mut Stop::never()).await;
         let batch = batch.map_err(Aborted::into_error)?;
         if let Some(error) = batch.rejected {
             self.cycle.report(&Report::StoreFailed(error));

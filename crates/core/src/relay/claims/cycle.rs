@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::pipeline::{Pacing, Pipeline, Scope, lock};
+use super::pipeline::{Pacing, Pipeline, lock};
 use super::publish::{Delivered, Delivery, End, Mode};
 use super::stop::Stop;
+use super::turns::{Round, Turns};
 use crate::error::{Error, ErrorKind, Result};
 use crate::publisher::{PublishClass, PublishError};
 use crate::relay::policy::Hold;
@@ -45,15 +46,14 @@ pub(super) struct Summary {
     pub(super) quarantined: u64,
     pub(super) retries: Vec<Retry>,
     pub(super) last_seq: Option<i64>,
-    /// The next claim will pass over the rows that this one left.
-    pub(super) bypassed: bool,
+    /// The next claim may publish rows that this one did not reach.
+    pub(super) reaches_further: bool,
     /// Why the store rejected some of the marks.
     pub(super) rejected: Option<Error>,
 }
 
 /// A row that failed and stays pending.
 pub(super) struct Retry {
-    pub(super) scope: Scope,
     pub(super) class: PublishClass,
     pub(super) failed_before: u32,
     /// Whether the failure used up an attempt.
@@ -83,6 +83,7 @@ impl Cycle {
         after: i64,
         rows_max: usize,
     ) -> Result<Option<Box<dyn Claimed + '_>>> {
+        let excluded = lock(&self.pacing).turns.as_mut().map(Turns::plan).unwrap_or_default();
         let request = ClaimRequest {
             relay: self.id.clone(),
             target: Some(self.delivery.routes.shown_all()),
@@ -92,15 +93,14 @@ impl Cycle {
             bytes_max: self.bytes_max,
             lasts: self.delivery.timeout * 2,
         };
-        let excluded = lock(&self.pacing).bypass.excluded.clone();
         self.delivery.store.claim_except(&request, &excluded).await
     }
 
-    /// Publishes and marks a claim that was requested at `started`.
+    /// Publishes and marks a claim that was requested at `started` with room for `rows_max` rows.
     pub(super) async fn process(
         &self,
         claimed: Box<dyn Claimed + '_>,
-        started: Instant,
+        (started, rows_max): (Instant, usize),
         stop: &mut Stop<'_>,
     ) -> Result<Summary, Aborted> {
         let (took, timeout) = (started.elapsed(), self.delivery.timeout);
@@ -123,24 +123,20 @@ impl Cycle {
             }
             return Err(Aborted::Expired(self.expired()));
         }
-        let bypassed = self.bypass(&*claimed, &delivered);
+        let reaches_further = lock(&self.pacing).turns.as_mut().is_some_and(|turns| {
+            let rows = claimed.rows();
+            turns.record(&Round {
+                delivery: &self.delivery,
+                claimed: &*claimed,
+                delivered: &delivered,
+                is_full: rows.len() >= rows_max || size_bytes(rows) > self.bytes_max / 2,
+                claim_took: took,
+            })
+        });
         let marks: Vec<Mark> = delivered.iter().map(Delivered::mark).collect();
         let marked = tokio::time::timeout_at(expires, claimed.mark(&marks)).await;
         let marked = marked.unwrap_or_else(|_| Err(self.expired())).map_err(Aborted::MarkFailed)?;
-        Ok(Summary { bypassed, ..self.record(delivered, marked) })
-    }
-
-    fn bypass(&self, claimed: &dyn Claimed, delivered: &[Delivered]) -> bool {
-        let mut pacing = lock(&self.pacing);
-        let has_failures = pacing.bypass.is_active()
-            || !pacing.retry_at.is_empty()
-            || delivered.iter().any(|one| matches!(one.end, End::Failed { .. }));
-        let is_outage = (0..self.delivery.routes.list().len())
-            .all(|target| pacing.retry_at.contains_key(&Scope::Target(target)));
-        self.delivery.hold == Hold::Key
-            && has_failures
-            && !is_outage
-            && pacing.bypass.exclude(claimed, delivered)
+        Ok(Summary { reaches_further, ..self.record(delivered, marked) })
     }
 
     /// Counts and reports a marked batch.
@@ -169,11 +165,10 @@ impl Cycle {
                     summary.quarantined += u64::from(is_marked);
                     self.progress.quarantined(u64::from(is_marked));
                 }
-                End::Failed { message, error, counts } => {
+                End::Failed { error, counts, .. } => {
                     let class = error.class();
                     self.count_failure(target, class);
                     summary.retries.push(Retry {
-                        scope: Scope::of_failure(&self.delivery.routes, message, error),
                         class,
                         failed_before: one.attempts,
                         counts: *counts,
@@ -245,6 +240,14 @@ impl Cycle {
             .detail("the claim expired after twice the publish timeout")
             .advice("the messages will be published again with the same ids")
     }
+}
+
+pub(super) fn size_bytes(rows: &[ClaimedRow]) -> usize {
+    let size = |row: &ClaimedRow| match &row.content {
+        Content::Message(message) => message.size_bytes(),
+        Content::Undecodable(_) | Content::Blocked => 0,
+    };
+    rows.iter().map(size).sum()
 }
 
 /// The report for a row whose publish outlasted its claim.

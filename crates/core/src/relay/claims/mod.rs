@@ -5,12 +5,14 @@
 
 mod attempts;
 pub(super) mod batch;
-mod bypass;
 mod cycle;
 mod pipeline;
 mod publish;
+mod retry;
 pub(super) mod row_locks;
 mod stop;
+mod turns;
+mod window;
 
 use std::time::Duration;
 

@@ -12,15 +12,15 @@ use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::attempts::{Name, name_of};
-use super::bypass::Bypass;
 use super::publish::{Delivered, Delivery, End, Mode};
+use super::retry::concerns_target;
 use super::stop::Stop;
+use super::turns::{Turns, is_heavy, turn_length};
+use super::window::Window;
 use crate::message::Message;
 use crate::publisher::{PublishClass, PublishError, RunResult};
 use crate::relay::policy::Hold;
 use crate::relay::report::Progress;
-use crate::relay::route::Routes;
 use crate::relay::run::{RUN_MIN, RunLength, is_unknown, publish_run, run_len};
 use crate::relay::timings::Timings;
 use crate::store::{Age, ClaimedRow};
@@ -29,38 +29,20 @@ use crate::store::{Age, ClaimedRow};
 /// which waits for the claim.
 const STARTS_FOR_MAX: Duration = Duration::from_millis(2_500);
 
-/// What waits after a failure, in per-key order.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) enum Scope {
-    Target(usize),
-    Key(String),
-    Keyless(Name),
-}
-
-impl Scope {
-    pub(super) fn of_failure(routes: &Routes, message: &Message, error: &PublishError) -> Self {
-        use PublishClass::{Lost, Throttled, TimedOut, Unreachable};
-        let is_outage = matches!(error.class(), Lost | Throttled { .. } | TimedOut | Unreachable)
-            && !error.is_ambiguous();
-        let target =
-            routes.place_of(message.topic()).filter(|_| is_outage && !message.is_reserved());
-        target.map_or_else(|| Self::of(message), Self::Target)
-    }
-
-    fn of(message: &Message) -> Self {
-        message
-            .key()
-            .map_or_else(|| Self::Keyless(name_of(message)), |key| Self::Key(key.to_owned()))
-    }
-}
-
 /// State that carries over from one claim to the next.
 #[derive(Default)]
 pub(super) struct Pacing {
     run_lengths: HashMap<usize, RunLength>,
-    /// When each scope may be retried.
-    pub(super) retry_at: HashMap<Scope, Instant>,
-    pub(super) bypass: Bypass,
+    /// By target. Only per-key order has windows and turns.
+    windows: Vec<Window>,
+    pub(super) turns: Option<Turns>,
+}
+
+impl Pacing {
+    pub(super) fn by_key(targets: usize, poll: Duration) -> Self {
+        let windows = (0..targets).map(|_| Window::default()).collect();
+        Self { windows, turns: Some(Turns::new(poll)), ..Self::default() }
+    }
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -96,13 +78,16 @@ impl<'a> Pipeline<'a> {
         (progress, timings): (&'a Progress, &'a Timings),
         started: Instant,
     ) -> Self {
-        let capacity = delivery.routes.list().iter().map(|target| {
+        let capacity = delivery.routes.list().iter().enumerate().map(|(place, target)| {
             let limit = catch_unwind(AssertUnwindSafe(|| target.publisher.limits().in_flight_max));
-            let limit = limit.unwrap_or(1).clamp(1, usize::from(u16::MAX));
+            let window = lock(pacing).windows.get_mut(place).map(|one| one.next(delivery.timeout));
+            let limit = limit
+                .unwrap_or(1)
+                .min(window.unwrap_or(usize::MAX))
+                .clamp(1, usize::from(u16::MAX));
             (limit, Semaphore::new(limit))
         });
         let (capacity, claimed_at) = (capacity.collect(), Instant::now());
-        lock(pacing).retry_at.retain(|_, at| *at > claimed_at);
         Self {
             delivery,
             pacing,
@@ -118,7 +103,11 @@ impl<'a> Pipeline<'a> {
     /// Publishes until time runs out, failures hold back the rest, or the stop cancels it.
     pub(super) async fn publish(self, rows: &[ClaimedRow], stop: &mut Stop<'_>) -> Vec<Delivered> {
         let sequences = sequences(rows, self.delivery.hold);
-        let all = join_all(sequences.iter().map(|rows| self.publish_sequence(rows)));
+        let turn_ends = self.claimed_at + turn_length(self.claimed_at - self.started);
+        let all = join_all(sequences.iter().map(|sequence| {
+            let is_busy = self.delivery.hold == Hold::Key && is_heavy(sequence.len(), rows.len());
+            self.publish_sequence(sequence, is_busy.then_some(turn_ends))
+        }));
         if stop.unless_cancelled(all).await.is_none() {
             self.progress.unknown(lock(&self.state).in_flight);
             self.progress.are_in_flight(0);
@@ -127,7 +116,7 @@ impl<'a> Pipeline<'a> {
         std::mem::take(&mut lock(&self.state).delivered)
     }
 
-    async fn publish_sequence(&self, mut rows: &[&ClaimedRow]) {
+    async fn publish_sequence(&self, mut rows: &[&ClaimedRow], turn_ends: Option<Instant>) {
         // Rows of a declined run that are still to be published singly.
         let mut singles: usize = 0;
         while let Some(row) = rows.first() {
@@ -154,6 +143,9 @@ impl<'a> Pipeline<'a> {
                     return;
                 }
                 rows = &rows[1..];
+            }
+            if turn_ends.is_some_and(|at| Instant::now() >= at) {
+                return;
             }
         }
     }
@@ -210,7 +202,11 @@ impl<'a> Pipeline<'a> {
                 _ => length.after_run(len, &result, took, timeout),
             }
         }
-        if result.error.as_ref().is_some_and(|error| error.class() == PublishClass::TimedOut) {
+        let timed_out = result.error.as_ref().is_some_and(|e| e.class() == PublishClass::TimedOut);
+        if let Some(window) = lock(self.pacing).windows.get_mut(target) {
+            window.ended(len, result.confirmed, timed_out, took);
+        }
+        if timed_out {
             self.delivery.reset(target).await;
         }
         Some(result)
@@ -224,17 +220,17 @@ impl<'a> Pipeline<'a> {
         now: Instant,
     ) -> Option<Duration> {
         let (used, timeout) = (now - self.started, self.delivery.timeout);
-        let (mut state, pacing) = (lock(&self.state), lock(self.pacing));
-        let waits = |scope| pacing.retry_at.contains_key(&scope);
+        let (mut state, mut pacing) = (lock(&self.state), lock(self.pacing));
         let is_long =
             self.delivery.mode == Mode::RowLocks && now - self.claimed_at > STARTS_FOR_MAX;
         if (state.has_begun && (used > timeout / 2 || is_long))
-            || target
-                .is_some_and(|target| state.down.contains(&target) || waits(Scope::Target(target)))
-            || (!pacing.retry_at.is_empty() && waits(Scope::of(&messages[0])))
-            || messages[0].key().is_some_and(|key| pacing.bypass.excluded.keys.contains(key))
+            || target.is_some_and(|target| state.down.contains(&target))
+            || pacing.turns.as_ref().is_some_and(|turns| turns.withholds(&messages[0], target))
         {
             return None;
+        }
+        if let Some(window) = target.and_then(|target| pacing.windows.get_mut(target)) {
+            window.begun(messages.len());
         }
         state.has_begun = true;
         state.in_flight += messages.len() as u64;
@@ -271,7 +267,8 @@ impl<'a> Pipeline<'a> {
         let Delivery { hold, routes, store, .. } = self.delivery;
         let mut state = lock(&self.state);
         if let (Hold::Key, End::Failed { message, error, .. }) = (hold, &end)
-            && let Scope::Target(target) = Scope::of_failure(routes, message, error)
+            && concerns_target(message, error)
+            && let Some(target) = routes.place_of(message.topic())
         {
             // Report an outage once per claim, not once per key.
             if state.down.contains(&target) {
@@ -287,7 +284,7 @@ impl<'a> Pipeline<'a> {
 }
 
 /// Groups the rows that must keep their order.
-fn sequences(rows: &[ClaimedRow], hold: Hold) -> Vec<Vec<&ClaimedRow>> {
+pub(super) fn sequences(rows: &[ClaimedRow], hold: Hold) -> Vec<Vec<&ClaimedRow>> {
     if hold != Hold::Key {
         return vec![rows.iter().collect()];
     }

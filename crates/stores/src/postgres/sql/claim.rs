@@ -17,9 +17,9 @@ pub(in crate::postgres) fn claim_setup(schema: &SchemaName, lasts: Duration) -> 
 }
 
 /// Claims the oldest rows that are not paused. $1 after this seq, $2 row limit, $3 byte limit, $4
-/// the target's name in pauses. Returns the columns of a fetch. The header row has a current lease
-/// owner in the key column and the number of expired, unreleased leases in the seq column. If there
-/// is either, nothing is claimed.
+/// the target's name in pauses, $5 and $6 the seqs and keys to skip. Returns the columns of a fetch.
+/// The header row has a current lease owner in the key column and the number of expired, unreleased
+/// leases in the seq column. If there is either, nothing is claimed.
 ///
 /// Rows beyond the byte limit are not returned, but stay locked until the claim ends.
 ///
@@ -58,6 +58,8 @@ pub(in crate::postgres) const CLAIM: &str = "WITH lanes AS MATERIALIZED ( \
                 coalesce((SELECT p.everything FROM pause p), false) \
                 OR coalesce(o.topic ~ (SELECT p.topics FROM pause p), false) \
                 OR coalesce(o.key IN (SELECT w.key FROM waiting w), false))) \
+           AND o.seq NOT IN (SELECT unnest($5::bigint[])) \
+           AND (o.key IS NULL OR o.key NOT IN (SELECT unnest($6::text[]))) \
          ORDER BY o.seq LIMIT $2::bigint FOR UPDATE OF o SKIP LOCKED \
      ) \
      SELECT (-1)::smallint, l.lapsed, NULL::bigint, NULL::smallint, NULL::integer, NULL::boolean, \

@@ -257,7 +257,7 @@ async fn plans_from_an_empty_outbox_suit_a_backlog() {
         "promote('{1}', '{k1}')".to_owned(),
         "release_orphaned_holds('r', -1::smallint, '', 1000)".to_owned(),
         "resume_parked('r', '{}', '{}', 1000)".to_owned(),
-        "claim(0, 1000, 1048576, 'default')".to_owned(),
+        "claim(0, 1000, 1048576, 'default', '{}', '{}')".to_owned(),
         format!("claim_mark({seqs}, 'r', 't', {nothing}, {nothing})"),
     ];
     for call in &calls {

@@ -17,6 +17,7 @@ pub use settings::RowLockSettings;
 
 use super::attempts::Attempts;
 use super::cycle::Cycle;
+use super::pipeline::Pacing;
 use super::publish::{Delivery, Mode};
 use super::refuse;
 use crate::error::Result;
@@ -247,11 +248,15 @@ impl Parts {
             attempts_max: self.settings.attempts_max,
             attempts: Attempts::default(),
         };
+        let pacing = match self.hold {
+            Hold::Key => Pacing::by_key(self.routes.list().len(), self.settings.poll),
+            Hold::All | Hold::None => Pacing::default(),
+        };
         Cycle {
             id: self.id.clone(),
             delivery,
             target_name: self.target_name.clone(),
-            pacing: Default::default(),
+            pacing: pacing.into(),
             down: Default::default(),
             bytes_max: self.settings.batch_bytes,
             report: Arc::clone(&self.report),
@@ -286,7 +291,8 @@ impl RowLockBuilder {
     /// Chooses total order ([`Hold::All`], the default) or per-key order ([`Hold::Key`]).
     ///
     /// In per-key order the keys of a batch are published concurrently. A failure holds back only
-    /// its key. Layouts pass over the waiting rows; in other stores they can fill the batch. A
+    /// its key, with a delay that doubles up to a minute, and busy keys take turns with the others.
+    /// In a store without [`ClaimStore::claim_except`], such keys can fill the batch. A
     /// quarantined row holds nothing back.
     pub fn hold(mut self, hold: Hold) -> Self {
         self.0.hold = hold;

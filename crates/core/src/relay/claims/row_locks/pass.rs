@@ -12,28 +12,22 @@ use super::Parts;
 use super::housekeeping::Housekeeping;
 use crate::backoff::Backoff;
 use crate::error::{Error, ErrorKind};
-use crate::publisher::PublishClass;
-use crate::relay::claims::bypass::Bypass;
-use crate::relay::claims::cycle::{Aborted, Cycle, Retry, Summary};
-use crate::relay::claims::pipeline::{Scope, lock};
+use crate::relay::claims::cycle::{Aborted, Cycle, Retry, Summary, size_bytes};
+use crate::relay::claims::pipeline::lock;
+use crate::relay::claims::retry;
 use crate::relay::claims::stop::Stop;
 use crate::relay::gate;
 use crate::relay::pace::Pace;
 use crate::relay::policy::Hold;
 use crate::relay::report::{RelayCounters, Report};
 use crate::relay::stall::Watchdog;
-use crate::store::{ClaimedRow, Content};
+use crate::store::ClaimedRow;
 
 /// Claims start this many seqs before the last claim, to find late commits without a full scan.
 const OVERLAP: i64 = 8_192;
 /// Full scans run at most this often, and use at most 1/20 of the time.
 const FULL_EVERY: Duration = Duration::from_secs(1);
 const FULL_SHARE: u32 = 20;
-/// The limit on a delay requested by the target.
-const REQUESTED_DELAY_MAX: Duration = Duration::from_secs(3_600);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
-/// In per-key order, the delay after a rejection that may concern every key.
-const AMBIGUOUS_DELAY: Duration = Duration::from_secs(5);
 /// The delay between passes while sweeps have more to delete.
 const SWEEP_AGAIN: Duration = Duration::from_millis(20);
 const MARK_BACKOFF: Backoff =
@@ -51,7 +45,7 @@ struct Scheduler<'a> {
     parts: &'a Parts,
     cycle: &'a Cycle,
     housekeeping: Housekeeping,
-    /// The first row of the last claim. Any row from there on may still be pending.
+    /// The first row of the last claim that skipped no key. Any row from there on may still be pending.
     position: i64,
     /// Rows for the next claim. It restarts at one after a failure and then doubles, so that a row
     /// that cannot be locked or marked neither blocks nor duplicates the rows before it for long.
@@ -59,6 +53,8 @@ struct Scheduler<'a> {
     next_full: Instant,
     /// Consecutive failures to write marks.
     marks_failed: u32,
+    /// Consecutive batches that failed without a confirmation.
+    batches_failed: u32,
     reported_waiting: bool,
     pace: Pace,
     /// A wake-up started this pass.
@@ -87,6 +83,7 @@ pub(super) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
         rows_max: parts.settings.batch,
         next_full: now,
         marks_failed: 0,
+        batches_failed: 0,
         reported_waiting: false,
         pace: Pace::default(),
         woken: false,
@@ -114,7 +111,6 @@ pub(super) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
 
 impl Scheduler<'_> {
     async fn pass(&mut self, stop: &mut Stop<'_>) -> PassEnd {
-        lock(&self.cycle.pacing).bypass = Bypass::default();
         loop {
             let _hold = match &self.parts.gate {
                 None => None,
@@ -139,6 +135,10 @@ impl Scheduler<'_> {
         let is_full = started >= self.next_full;
         let after = if is_full { 0 } else { (self.position - OVERLAP).max(0) };
         let rows_max = std::mem::replace(&mut self.rows_max, 1);
+        let (rows_max, may_skip) = match &lock(&self.cycle.pacing).turns {
+            Some(turns) => (turns.limit(rows_max), !turns.is_empty()),
+            None => (rows_max, false),
+        };
         let claimed = match stop.while_claiming(self.cycle.claim(after, rows_max)).await {
             None => {
                 self.rows_max = rows_max;
@@ -147,7 +147,7 @@ impl Scheduler<'_> {
             Some(Err(error)) if error.kind() == ErrorKind::Locked => {
                 return Break(self.locked_out(error));
             }
-            Some(Err(error)) => return Break(self.store_failed(error, stop)),
+            Some(Err(error)) => return Break(self.claim_failed(error, started, stop)),
             Some(Ok(claimed)) => claimed,
         };
         self.reported_waiting = false;
@@ -160,9 +160,10 @@ impl Scheduler<'_> {
             self.rows_max = self.parts.settings.batch;
             return self.on_empty(is_full, stop).await;
         };
-        self.position = claimed.rows().first().map_or(self.position, |row| row.seq);
+        let first = claimed.rows().first().map_or(self.position, |row| row.seq);
+        self.position = if may_skip { first.min(self.position) } else { first };
         let grown = self.grown(rows_max, claimed.rows());
-        match self.cycle.process(claimed, started, stop).await {
+        match self.cycle.process(claimed, (started, rows_max), stop).await {
             Ok(batch) => {
                 // In total order, one row is enough to retry a failure.
                 let is_stuck = batch.confirmed == 0 && !batch.retries.is_empty();
@@ -171,27 +172,38 @@ impl Scheduler<'_> {
                 }
                 self.on_marked(batch, stop)
             }
-            Err(Aborted::SlowClaim(error)) => Break(self.store_failed(error, stop)),
+            Err(Aborted::SlowClaim(error)) => Break(self.claim_failed(error, started, stop)),
             Err(Aborted::Expired(_)) => Break(PassEnd::Failed(None)),
             Err(Aborted::MarkFailed(error)) => Break(self.mark_failed(error, stop)),
         }
     }
 
-    /// The next claim's size. Rows beyond the byte limit would be read and locked for nothing.
+    /// The next claim's size. Rows beyond the byte limit would be read and locked for nothing, and
+    /// so would a claim that arrives too late to start its publishes.
     fn grown(&self, rows_max: usize, rows: &[ClaimedRow]) -> usize {
-        let sizes = rows.iter().map(|row| match &row.content {
-            Content::Message(message) => message.size_bytes(),
-            Content::Undecodable(_) | Content::Blocked => 0,
-        });
-        let average = sizes.sum::<usize>() / rows.len().max(1);
-        let fitting = self.parts.settings.batch_bytes / average.max(1);
-        (rows_max.min(fitting).max(1) * 2).min(self.parts.settings.batch)
+        let settings = &self.parts.settings;
+        let average = size_bytes(rows) / rows.len().max(1);
+        let fitting = settings.batch_bytes / average.max(1);
+        let grown = (rows_max.min(fitting).max(1) * 2).min(settings.batch);
+        let (took, timeout) = (self.claim_took, settings.publish_timeout);
+        if took <= timeout / 6 {
+            return grown;
+        }
+        let in_time = rows.len() as u128 * (timeout / 3).as_nanos() / took.as_nanos();
+        // The delay may not depend on the size, so a claim that was early enough still grows.
+        let least = if took <= timeout * 2 / 5 { rows.len() + 1 } else { 1 };
+        usize::try_from(in_time).unwrap_or(grown).max(least).min(grown)
     }
 
     async fn on_empty(&mut self, is_full: bool, stop: &mut Stop<'_>) -> ControlFlow<PassEnd> {
         self.parts.readiness.set(true);
-        if lock(&self.cycle.pacing).bypass.is_active() {
-            return Break(PassEnd::Failed(None));
+        if let Some(turns) = &mut lock(&self.cycle.pacing).turns {
+            if turns.found_nothing(self.claim_took) {
+                return Continue(());
+            }
+            if !turns.is_empty() {
+                return Break(PassEnd::Failed(None));
+            }
         }
         if is_full && let Some(only_paused) = &self.parts.only_paused {
             let paused = stop.while_claiming(self.parts.store.has_pauses()).await;
@@ -207,13 +219,8 @@ impl Scheduler<'_> {
 
     fn on_marked(&mut self, batch: Summary, stop: &Stop<'_>) -> ControlFlow<PassEnd> {
         let by_key = self.parts.hold == Hold::Key;
-        for retry in batch.retries.iter().filter(|_| by_key) {
-            let is_ambiguous = retry.class == PublishClass::Unreachable
-                && !matches!(retry.scope, Scope::Target(_));
-            let delay = self.retry_delay(retry).or(is_ambiguous.then_some(AMBIGUOUS_DELAY));
-            let delay = delay.unwrap_or_default().max(self.parts.settings.poll);
-            lock(&self.cycle.pacing).retry_at.insert(retry.scope.clone(), Instant::now() + delay);
-        }
+        let before = if batch.confirmed > 0 { 0 } else { self.batches_failed };
+        self.batches_failed = before.saturating_add(u32::from(!batch.retries.is_empty()));
         if batch.settled > 0 && !self.woken {
             self.pace.found(Instant::now());
         }
@@ -222,27 +229,24 @@ impl Scheduler<'_> {
         }
         match (batch.rejected, batch.retries.last()) {
             (Some(error), _) => Break(self.mark_failed(error, stop)),
-            (None, _) if batch.bypassed => Continue(()),
-            (None, _) if by_key && batch.confirmed + batch.quarantined > 0 => {
-                lock(&self.cycle.pacing).bypass.end_if_due(self.parts.settings.poll);
-                Continue(())
-            }
+            (None, _) if batch.reaches_further => Continue(()),
+            (None, _) if by_key && batch.confirmed + batch.quarantined > 0 => Continue(()),
             (None, _) if by_key => Break(PassEnd::Failed(None)),
             (None, Some(retry)) => Break(PassEnd::Failed(self.retry_delay(retry))),
             (None, None) => Continue(()),
         }
     }
 
-    /// With an attempt limit the delay doubles, so that a target that briefly rejects everything
-    /// does not get one message after another quarantined.
+    /// The delay in total order. It doubles while the target asks to wait. With an attempt limit it
+    /// doubles too, so that a target that briefly rejects everything does not get one message after
+    /// another quarantined.
     fn retry_delay(&self, retry: &Retry) -> Option<Duration> {
-        if let PublishClass::Throttled { wait } | PublishClass::Postponed { wait } = retry.class {
-            return Some(wait.min(REQUESTED_DELAY_MAX));
-        }
         let settings = &self.parts.settings;
-        let backoff = Backoff { first: settings.poll, max: RETRY_DELAY_MAX.max(settings.poll) };
+        if let Some(wait) = retry::requested(retry.class) {
+            return Some(wait.max(retry::doubled(settings.poll, self.batches_failed)));
+        }
         (retry.counts && settings.attempts_max.is_some())
-            .then(|| backoff.wait(retry.failed_before.saturating_add(1), 1.0))
+            .then(|| retry::doubled(settings.poll, retry.failed_before.saturating_add(1)))
     }
 
     /// Another relay or transaction holds the next rows. The store itself is healthy.
@@ -252,6 +256,13 @@ impl Scheduler<'_> {
             self.cycle.report(&Report::Waiting(error));
         }
         PassEnd::Failed(None)
+    }
+
+    fn claim_failed(&self, error: Error, started: Instant, stop: &Stop<'_>) -> PassEnd {
+        if let Some(turns) = &mut lock(&self.cycle.pacing).turns {
+            turns.failed(started.elapsed());
+        }
+        self.store_failed(error, stop)
     }
 
     /// Backs off, because every pass publishes the unmarked rows again.
@@ -283,6 +294,7 @@ impl Scheduler<'_> {
         };
         let woken = async {
             tokio::select! {
+                biased;
                 () = self.parts.wake.woken() => {}
                 notified = self.parts.store.news() => if notified.is_err() {
                     // Polling covers lost notifications.

@@ -1,0 +1,54 @@
+//! What waits after a failure in a row-lock relay, and for how long.
+
+use std::time::Duration;
+
+use crate::backoff::Backoff;
+use crate::message::Message;
+use crate::publisher::{PublishClass, PublishError};
+
+/// The limit on a delay requested by the target.
+const REQUESTED_DELAY_MAX: Duration = Duration::from_secs(3_600);
+const DELAY_MAX: Duration = Duration::from_secs(60);
+/// The longest delay during an outage, and the first after a rejection that may be one.
+const OUTAGE_DELAY: Duration = Duration::from_secs(5);
+
+/// Whether the failure holds back every message for its target.
+pub(super) fn concerns_target(message: &Message, error: &PublishError) -> bool {
+    use PublishClass::{Lost, Throttled, TimedOut, Unreachable};
+    matches!(error.class(), Lost | Throttled { .. } | TimedOut | Unreachable)
+        && !error.is_ambiguous()
+        && !message.is_reserved()
+}
+
+/// In per-key order, the delay after `failures` consecutive failures of a key or target.
+pub(super) fn delay(
+    message: &Message,
+    error: &PublishError,
+    failures: u32,
+    poll: Duration,
+) -> Duration {
+    let backoff = doubled(poll, failures);
+    match requested(error.class()) {
+        Some(wait) => wait.max(backoff),
+        None if concerns_target(message, error) => backoff.min(OUTAGE_DELAY.max(poll)),
+        None if error.class() == PublishClass::Unreachable => {
+            doubled(OUTAGE_DELAY.max(poll), failures)
+        }
+        None => backoff,
+    }
+}
+
+/// The delay that the target asked for.
+pub(super) fn requested(class: PublishClass) -> Option<Duration> {
+    match class {
+        PublishClass::Throttled { wait } | PublishClass::Postponed { wait } => {
+            Some(wait.min(REQUESTED_DELAY_MAX))
+        }
+        _ => None,
+    }
+}
+
+/// Doubles `first` for each further failure, up to a minute.
+pub(super) fn doubled(first: Duration, failures: u32) -> Duration {
+    Backoff { first, max: DELAY_MAX.max(first) }.wait(failures, 1.0)
+}
