@@ -22,7 +22,6 @@ pub(crate) mod send;
 pub(crate) mod serve;
 pub(crate) mod show;
 pub(crate) mod status;
-mod table;
 pub(crate) mod tail;
 #[cfg(feature = "postgres")]
 pub(crate) mod wal;

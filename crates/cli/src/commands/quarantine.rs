@@ -1,55 +1,88 @@
 //! `sendoff quarantine`: inspects, requeues and discards messages that could not be published.
 
 use sendoff::server::operations::quarantine::{Resolution, by_reason, not_quarantined, resolve};
-use sendoff::store::{Place, QuarantinedMessage, Which};
-use serde_json::json;
+use sendoff::store::{Place, QuarantinedMessage, RepairResult, Which};
+use sendoff::{Error, TableId, TableQuery};
+use serde_json::{Value, json};
 
-use crate::arguments::{QuarantineCommand, ResolveArguments};
+use crate::arguments::{ListArguments, QuarantineCommand, ResolveArguments, ShowArguments};
 use crate::commands::inbox;
 use crate::commands::quarantine_view::QuarantineView;
+use crate::commands::show::{find_rows, print_rows};
 use crate::configuration::Configuration;
 use crate::exit::{CommandResult, Exit, Failure};
 use crate::layout::Table;
 use crate::output::{Format, counted, grouped, shown, table};
 use crate::redact::masked_headers;
-use crate::store::Store;
+use crate::store::{Store, quoted};
 
 pub(crate) async fn run(
     configuration: &Configuration,
     command: &QuarantineCommand,
     format: Format,
 ) -> CommandResult {
-    let layout = configuration.layout()?.filter(|_| !command.is_of_inbox());
-    if let Some(layout) = layout {
-        let table = Table::open(configuration, layout, false)?;
-        return super::table::quarantine(&table, command, format).await;
-    }
-    let store = Store::open(configuration, false)?;
-    store.check_schema().await?;
+    let is_of_inbox = command.is_of_inbox();
+    let (table, store);
+    let quarantine = match configuration.layout()?.filter(|_| !is_of_inbox) {
+        Some(layout) => {
+            table = Table::open(configuration, layout, false)?;
+            table.backend.check_table().await?;
+            Quarantine::Table(&table)
+        }
+        None => {
+            store = Store::open(configuration, false)?;
+            store.check_schema().await?;
+            if is_of_inbox { Quarantine::Inbox(&store) } else { Quarantine::Outbox(&store) }
+        }
+    };
     match command {
-        QuarantineCommand::List(list) if list.inbox.inbox => {
-            inbox::list(&store, list, format).await
-        }
-        QuarantineCommand::Show(show) if show.inbox.inbox => {
-            inbox::show(&store, show, format).await
-        }
-        QuarantineCommand::Requeue(args) if args.inbox.inbox => {
-            inbox::repair(&store, args, which(args)?, Resolution::Requeue, format).await
-        }
-        QuarantineCommand::Discard(args) if args.inbox.inbox => {
-            inbox::repair(&store, args, which(args)?, Resolution::Discard, format).await
-        }
-        QuarantineCommand::List(list) => self::list(&store, list.after, list.limit, format).await,
-        QuarantineCommand::Show(show) => {
-            let show = &show.show;
-            self::show(&store, &show.id, show.source.as_deref(), format).await
-        }
+        QuarantineCommand::List(args) => match quarantine {
+            Quarantine::Outbox(store) => list_messages(store, args).await?.print(args, format),
+            Quarantine::Table(table) => list_rows(table, args).await?.print(args, format),
+            Quarantine::Inbox(store) => inbox::list(store, args, format).await,
+        },
+        QuarantineCommand::Show(args) => match quarantine {
+            Quarantine::Outbox(store) => show(store, &args.show, format).await,
+            Quarantine::Table(table) => show_rows(table, &args.show, format).await,
+            Quarantine::Inbox(store) => inbox::show(store, args, format).await,
+        },
         QuarantineCommand::Requeue(args) => {
-            self::repair(&store, args, Resolution::Requeue, format).await
+            repair(quarantine, args, Resolution::Requeue, format).await
         }
         QuarantineCommand::Discard(args) => {
-            self::repair(&store, args, Resolution::Discard, format).await
+            repair(quarantine, args, Resolution::Discard, format).await
         }
+    }
+}
+
+enum Quarantine<'a> {
+    Outbox(&'a Store),
+    /// Not read through `OutboxAdmin`, whose messages lack the JSON fields of a `TableRow`.
+    Table(&'a Table),
+    Inbox(&'a Store),
+}
+
+/// One page of `quarantine list`.
+struct Listing {
+    json: Value,
+    headings: &'static [&'static str],
+    rows: Vec<Vec<String>>,
+    /// The flag that shows more, if the page is full.
+    more: String,
+}
+
+impl Listing {
+    fn print(self, arguments: &ListArguments, format: Format) -> CommandResult {
+        let mut text = if self.rows.is_empty() {
+            "nothing is in quarantine\n".to_owned()
+        } else {
+            table(self.headings, &self.rows)
+        };
+        if self.rows.len() == arguments.limit as usize {
+            text.push_str(&format!("there may be more: {}\n", self.more));
+        }
+        format.answer(&self.json, &text)?;
+        Ok(Exit::Done)
     }
 }
 
@@ -63,40 +96,68 @@ async fn page(store: &Store, after: i64, limit: u32) -> Result<Vec<QuarantinedMe
     Ok(messages)
 }
 
-async fn list(store: &Store, after: i64, limit: u32, format: Format) -> CommandResult {
-    let messages = page(store, after, limit).await?;
-    let next_after = messages
-        .last()
-        .filter(|_| messages.len() == usize::try_from(limit).unwrap_or(usize::MAX))
-        .map(|last| last.seq);
-    let rows: Vec<Vec<String>> = messages
-        .iter()
-        .map(|message| {
-            vec![
-                message.seq.to_string(),
-                shown(&message.id),
-                shown(&message.source),
-                shown(&message.topic),
-                message.key.as_deref().map_or("-".to_owned(), shown),
-                message.reason.clone(),
-                grouped(message.holds),
-                shown(&message.error),
-            ]
-        })
-        .collect();
-    let mut text = if rows.is_empty() {
-        "nothing is in quarantine\n".to_owned()
-    } else {
-        table(&["seq", "id", "source", "topic", "key", "reason", "holds", "error"], &rows)
-    };
-    if let Some(seq) = next_after {
-        text.push_str(&format!("there may be more: --after {seq}\n"));
-    }
-    format.answer(&json!({ "messages": messages, "next_after": next_after }), &text)?;
-    Ok(Exit::Done)
+async fn list_messages(store: &Store, arguments: &ListArguments) -> Result<Listing, Failure> {
+    let messages = page(store, arguments.after, arguments.limit).await?;
+    let next_after = messages.get(arguments.limit as usize - 1).map(|last| last.seq);
+    let rows = messages.iter().map(|message| {
+        vec![
+            message.seq.to_string(),
+            shown(&message.id),
+            shown(&message.source),
+            shown(&message.topic),
+            cell(message.key.as_deref()),
+            message.reason.clone(),
+            grouped(message.holds),
+            shown(&message.error),
+        ]
+    });
+    Ok(Listing {
+        json: json!({ "messages": messages, "next_after": next_after }),
+        headings: &["seq", "id", "source", "topic", "key", "reason", "holds", "error"],
+        rows: rows.collect(),
+        more: format!("--after {}", next_after.unwrap_or_default()),
+    })
 }
 
-async fn show(store: &Store, id: &str, source: Option<&str>, format: Format) -> CommandResult {
+async fn list_rows(table: &Table, arguments: &ListArguments) -> Result<Listing, Error> {
+    if arguments.after != 0 {
+        let advice = "it is a position in Sendoff's own outbox; use --limit to see more of a table";
+        return Err(not_for_tables("--after").advice(advice));
+    }
+    let found = table.backend.table_rows(&TableQuery::Quarantined(arguments.limit)).await?;
+    let rows = found.iter().map(|row| {
+        vec![
+            shown(&row.seq),
+            shown(&row.id),
+            cell(row.topic.as_deref()),
+            cell(row.attempts.map(|attempts| attempts.to_string()).as_deref()),
+            cell(row.failed_at.as_deref()),
+            cell(row.error.as_deref()),
+        ]
+    });
+    Ok(Listing {
+        json: json!({ "layout": table.layout.name(), "messages": found }),
+        headings: &["row", "id", "topic", "attempts", "quarantined", "error"],
+        rows: rows.collect(),
+        more: "--limit".to_owned(),
+    })
+}
+
+fn cell(text: Option<&str>) -> String {
+    text.map_or("-".to_owned(), shown)
+}
+
+async fn show_rows(table: &Table, arguments: &ShowArguments, format: Format) -> CommandResult {
+    let mut rows = find_rows(table, arguments).await?;
+    rows.retain(|row| row.state == "quarantined");
+    if rows.is_empty() {
+        return Err(row_not_quarantined(table, &arguments.id).into());
+    }
+    print_rows(table, &rows, format)
+}
+
+async fn show(store: &Store, arguments: &ShowArguments, format: Format) -> CommandResult {
+    let (id, source) = (&arguments.id, arguments.source.as_deref());
     let statuses = store.admin().find(id, source).await.map_err(|error| store.explain(error))?;
     let seqs = statuses
         .iter()
@@ -135,27 +196,68 @@ fn text(message: &QuarantinedMessage) -> String {
 }
 
 async fn repair(
-    store: &Store,
+    quarantine: Quarantine<'_>,
     arguments: &ResolveArguments,
     resolution: Resolution,
     format: Format,
 ) -> CommandResult {
     let which = which(arguments)?;
-    let resolved =
-        resolve(&*store.admin(), &which, resolution).await.map_err(|error| store.explain(error))?;
+    let RepairResult { messages, released } = match quarantine {
+        Quarantine::Outbox(store) => resolve(&*store.admin(), &which, resolution)
+            .await
+            .map_err(|error| store.explain(error))?,
+        Quarantine::Table(table) => resolve_rows(table, which, resolution).await?,
+        Quarantine::Inbox(store) => {
+            return inbox::repair(store, arguments, which, resolution, format).await;
+        }
+    };
     let done = resolution.past_tense();
-    format.answer(
-        &json!({ "done": done, "messages": resolved.messages, "released": resolved.released }),
-        &format!(
-            "{done} {}, released {}",
-            counted(resolved.messages, "message"),
-            counted(resolved.released, "held one")
-        ),
-    )?;
+    let mut text = format!("{done} {}", counted(messages, "message"));
+    if let Quarantine::Outbox(_) = quarantine {
+        text.push_str(&format!(", released {}", counted(released, "held one")));
+    }
+    format.answer(&json!({ "done": done, "messages": messages, "released": released }), &text)?;
     Ok(Exit::Done)
 }
 
-pub(super) fn which(arguments: &ResolveArguments) -> Result<Which, Failure> {
+/// Unlike in `resolve`, an id without a source selects the rows of every source.
+async fn resolve_rows(
+    table: &Table,
+    which: Which,
+    resolution: Resolution,
+) -> Result<RepairResult, Error> {
+    let id = match which {
+        Which::All => None,
+        Which::Id { id, source } => Some(TableId { id, source }),
+        Which::Reason(_) => {
+            let advice = "the table stores reasons as free text; pass an id or --all";
+            return Err(not_for_tables("--reason").advice(advice));
+        }
+    };
+    let messages = match resolution {
+        Resolution::Requeue => table.backend.table_requeue(id.as_ref()).await?,
+        Resolution::Discard => table.backend.table_discard(id.as_ref()).await?,
+    };
+    match id {
+        Some(TableId { id, .. }) if messages == 0 => Err(row_not_quarantined(table, &id)),
+        _ => Ok(RepairResult { messages, released: 0 }),
+    }
+}
+
+fn not_for_tables(flag: &str) -> Error {
+    let detail = format!("{flag} does not apply to an external table");
+    Error::invalid("reading the command line", detail)
+}
+
+fn row_not_quarantined(table: &Table, id: &str) -> Error {
+    not_quarantined(id).subject(&table.shown).advice(format!(
+        "`sendoff show {} --layout {}` says where it is, unless published rows are deleted",
+        quoted(&shown(id)),
+        table.layout.name()
+    ))
+}
+
+fn which(arguments: &ResolveArguments) -> Result<Which, Failure> {
     if arguments.all {
         return Ok(Which::All);
     }

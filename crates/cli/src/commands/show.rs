@@ -2,20 +2,20 @@
 
 use sendoff::server::operations::messages;
 use sendoff::store::{MessageStatus, Place, RetainedMessage};
-use sendoff::{Error, ErrorKind};
+use sendoff::{Error, ErrorKind, TableId, TableQuery, TableRow};
 use serde::Serialize;
 
 use crate::arguments::ShowArguments;
 use crate::configuration::Configuration;
 use crate::exit::{CommandResult, Exit};
 use crate::layout::Table;
-use crate::output::{Format, shown};
+use crate::output::{Format, counted, shown};
 use crate::store::{Store, quoted};
 
 #[derive(Debug, Serialize)]
 struct Explained<'a> {
     #[serde(flatten)]
-    standing: &'a MessageStatus,
+    status: &'a MessageStatus,
     why: String,
 }
 
@@ -26,8 +26,14 @@ pub(crate) async fn run(
     format: Format,
 ) -> CommandResult {
     if let Some(layout) = configuration.layout()? {
-        return super::table::show(&Table::open(configuration, layout, false)?, arguments, format)
-            .await;
+        let table = Table::open(configuration, layout, false)?;
+        table.backend.check_table().await?;
+        let rows = find_rows(&table, arguments).await?;
+        if rows.is_empty() {
+            let advice = "check the id; published rows may have been deleted";
+            return Err(not_found(&table.shown, arguments).advice(advice).into());
+        }
+        return print_rows(&table, &rows, format);
     }
     let store = Store::open(configuration, false)?;
     store.check_schema().await?;
@@ -36,10 +42,12 @@ pub(crate) async fn run(
         .await
         .map_err(|error| store.explain(error))?;
     if statuses.is_empty() && retained.is_empty() {
-        return Err(not_found(&store, &arguments.id, source).into());
+        let advice =
+            "it was never committed here, or its id has expired (`horizon`, 24 h by default)";
+        return Err(not_found(&store.shown, arguments).advice(advice).into());
     }
     let explained: Vec<Explained<'_>> =
-        statuses.iter().map(|status| Explained { standing: status, why: why(status) }).collect();
+        statuses.iter().map(|status| Explained { status, why: why(status) }).collect();
     let text: Vec<String> =
         explained.iter().map(text).chain(retained.iter().map(retained_text)).collect();
     let value = serde_json::json!({ "messages": explained, "kept": retained });
@@ -47,12 +55,51 @@ pub(crate) async fn run(
     Ok(Exit::Done)
 }
 
-fn not_found(store: &Store, id: &str, source: Option<&str>) -> Error {
-    let of = source.map_or(String::new(), |source| format!(" of source {}", shown(source)));
+fn not_found(store: &str, ShowArguments { id, source, .. }: &ShowArguments) -> Error {
+    let of =
+        source.as_deref().map_or(String::new(), |source| format!(" of source {}", shown(source)));
     Error::new(ErrorKind::NotFound, "looking for a message")
-        .subject(&store.shown)
+        .subject(store)
         .detail(format!("there is no message {}{of}", shown(id)))
-        .advice("it was never committed here, or its id has expired (`horizon`, 24 h by default)")
+}
+
+/// The rows of an external table that have the id, in any state.
+pub(super) async fn find_rows(table: &Table, show: &ShowArguments) -> Result<Vec<TableRow>, Error> {
+    let id = TableId { id: show.id.clone(), source: show.source.clone() };
+    table.backend.table_rows(&TableQuery::Id(id)).await
+}
+
+pub(super) fn print_rows(table: &Table, rows: &[TableRow], format: Format) -> CommandResult {
+    let text: Vec<String> = rows.iter().map(|row| row_text(row, table)).collect();
+    let value = serde_json::json!({ "layout": table.layout.name(), "messages": rows });
+    format.answer(&value, &text.join("\n"))?;
+    Ok(Exit::Done)
+}
+
+fn row_text(row: &TableRow, table: &Table) -> String {
+    let mut text = String::new();
+    let mut field = |name: &str, value: Option<&str>| {
+        if let Some(value) = value {
+            text.push_str(&format!("{name:<13}{}\n", shown(value)));
+        }
+    };
+    let attempts = row.attempts.map(|attempts| attempts.to_string());
+    field("message", Some(&row.id));
+    field("row", Some(&row.seq));
+    field("source", row.source.as_deref());
+    field("topic", row.topic.as_deref());
+    field("state", Some(&row.state));
+    field("attempts", attempts.as_deref());
+    field("error", row.error.as_deref());
+    field("failed", row.failed_at.as_deref());
+    field("published", row.published_at.as_deref());
+    if row.state == "quarantined" {
+        let (id, layout) = (quoted(&shown(&row.id)), table.layout.name());
+        let next = |command: &str| format!("`sendoff quarantine {command} {id} --layout {layout}`");
+        let next = format!("{} or {}", next("requeue"), next("discard"));
+        field("next", Some(&next));
+    }
+    text
 }
 
 /// Explains a message's state and what would change it.
@@ -95,7 +142,7 @@ fn why(status: &MessageStatus) -> String {
 }
 
 fn text(explained: &Explained<'_>) -> String {
-    let status = explained.standing;
+    let status = explained.status;
     let mut text = format!("message  {}\nsource   {}\n", shown(&status.id), shown(&status.source));
     let mut field = |name: &str, value: Option<String>| {
         if let Some(value) = value.filter(|value| !value.is_empty()) {
@@ -105,7 +152,7 @@ fn text(explained: &Explained<'_>) -> String {
     field("topic", Some(status.topic.clone()));
     field("key", status.key.clone());
     field("sent", status.sent_at.map(|time| time.to_string()));
-    field("body", status.body_bytes.map(|bytes| format!("{bytes} bytes")));
+    field("body", status.body_bytes.map(|bytes| counted(bytes, "byte")));
     field("seq", status.seq.map(|seq| seq.to_string()));
     field("place", Some(place(status.place).to_owned()));
     field("why", Some(explained.why.clone()));
@@ -116,16 +163,16 @@ fn text(explained: &Explained<'_>) -> String {
 fn retained_text(retained: &RetainedMessage) -> String {
     let target = retained.target.as_deref().map_or("an unknown target".to_owned(), shown);
     format!(
-        "kept     {}\nsource   {}\ntopic    {}\nkey      {}\nbody     {} bytes\n\
-         place    published at {} to {target}, after {} failed attempts\n\
+        "kept     {}\nsource   {}\ntopic    {}\nkey      {}\nbody     {}\n\
+         place    published at {} to {target}, after {}\n\
          next     `sendoff resend --id {} --yes` sends it again\n",
         shown(&retained.id),
         shown(&retained.source),
         shown(&retained.topic),
         retained.key.as_deref().map_or("-".to_owned(), shown),
-        retained.body_bytes,
+        counted(retained.body_bytes, "byte"),
         retained.published_at,
-        retained.attempts,
+        counted(retained.attempts.into(), "failed attempt"),
         quoted(&shown(&retained.id)),
     )
 }

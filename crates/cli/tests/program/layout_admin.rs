@@ -72,9 +72,9 @@ fn messaging_quarantine_is_listed_shown_requeued_and_discarded() {
             assert_eq!(show["messages"][0]["attempts"], Value::Null, "no column has them");
         }
         let (code, why) = fixture.refused(&layout(&["quarantine", "requeue", "2"]));
-        assert_eq!((code, why.contains("2 is not in quarantine")), (6, true), "{why}");
+        assert_eq!((code, why.contains("2 is not quarantined")), (6, true), "{why}");
         let done = fixture.ok(&layout(&["quarantine", "requeue", "1", "--source", "/a"]));
-        assert_eq!(done, json!({ "done": "requeued", "messages": 1 }));
+        assert_eq!(done, json!({ "done": "requeued", "messages": 1, "released": 0 }));
         let done = fixture.ok(&layout(&["quarantine", "discard", "--all"]));
         assert_eq!(done["messages"], 1, "rows outside quarantine stay");
         let status = fixture.ok(&layout(&["status"]));
