@@ -12,8 +12,8 @@ use sendoff_conformance::servers::{Nats, Postgres, PostgresConfig};
 use tokio_postgres::{Client, NoTls};
 
 use crate::failure::{During, Failure, Result};
-use crate::machine::{self, Cpu, DiskProbe, DiskRate};
-use crate::statistics::Run;
+use crate::machine::{self, DiskProbe, DiskRate};
+use crate::statistics::{Cpu, Run};
 use crate::target::StreamTarget;
 
 /// The stream that all contenders publish to.

@@ -6,10 +6,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
-use serde::Serialize;
 
 use crate::failure::{During, Result};
-use crate::statistics::{median, to_f64};
+use crate::statistics::{Cpu, median, to_f64};
 
 /// Measures sequential durable page writes per second, which bounds the commit rate without group
 /// commit.
@@ -82,17 +81,6 @@ pub(crate) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
-/// User plus system CPU time, in microseconds.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
-pub(crate) struct Cpu {
-    /// This process.
-    pub(crate) client_us: f64,
-    /// All PostgreSQL processes, including those that have exited.
-    pub(crate) postgres_us: f64,
-    /// The NATS server.
-    pub(crate) nats_us: f64,
-}
-
 impl Cpu {
     /// The CPU time used so far. For the servers its resolution is 10 ms.
     pub(crate) fn now(postmaster: u32, nats: u32) -> Self {
@@ -107,19 +95,6 @@ impl Cpu {
             postgres_us: family_us(postmaster),
             nats_us: family_us(nats),
         }
-    }
-
-    /// The CPU time used since `earlier`.
-    pub(crate) fn since(self, earlier: Self) -> Self {
-        Self {
-            client_us: self.client_us - earlier.client_us,
-            postgres_us: self.postgres_us - earlier.postgres_us,
-            nats_us: self.nats_us - earlier.nats_us,
-        }
-    }
-
-    pub(crate) fn total_us(self) -> f64 {
-        self.client_us + self.postgres_us + self.nats_us
     }
 }
 

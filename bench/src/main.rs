@@ -19,6 +19,7 @@ mod failure;
 mod machine;
 mod measure;
 mod observer;
+mod peers;
 mod product;
 mod schedule;
 mod statistics;

@@ -130,7 +130,7 @@ impl FirstProblem {
             Report::PublishFailed { seq, error, .. } => write!(text, "row {seq} failed: {error}"),
             Report::TargetDown { error, .. } => write!(text, "the target is down: {error}"),
             Report::StoreFailed(error) => write!(text, "the store failed: {error}"),
-            Report::Fenced { seqs } => write!(text, "{} verdicts fenced", seqs.len()),
+            Report::Fenced { seqs } => write!(text, "{} publish results fenced", seqs.len()),
             _ => write!(text, "something that this program does not know"),
         };
     }

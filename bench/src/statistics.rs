@@ -4,7 +4,31 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::machine::Cpu;
+/// User plus system CPU time, in microseconds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
+pub(crate) struct Cpu {
+    /// This process.
+    pub(crate) client_us: f64,
+    /// All PostgreSQL processes, including those that have exited.
+    pub(crate) postgres_us: f64,
+    /// The NATS server.
+    pub(crate) nats_us: f64,
+}
+
+impl Cpu {
+    /// The CPU time used since `earlier`.
+    pub(crate) fn since(self, earlier: Self) -> Self {
+        Self {
+            client_us: self.client_us - earlier.client_us,
+            postgres_us: self.postgres_us - earlier.postgres_us,
+            nats_us: self.nats_us - earlier.nats_us,
+        }
+    }
+
+    pub(crate) fn total_us(self) -> f64 {
+        self.client_us + self.postgres_us + self.nats_us
+    }
+}
 
 /// The result of one run.
 #[derive(Debug, Clone, Copy)]

@@ -10,8 +10,8 @@ use async_nats::jetstream::context::ContextBuilder;
 use async_nats::jetstream::message::PublishMessage;
 
 use crate::brokers::Destination;
-use crate::contenders::PeerRow;
 use crate::failure::{During, Result};
+use crate::peers::PeerRow;
 
 /// Where messages go.
 #[derive(Debug, Clone)]

@@ -9,8 +9,8 @@ use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
 use sendoff_conformance::servers::Kafka;
 
 use super::{Broker, Client};
-use crate::contenders::PeerRow;
 use crate::failure::{During, Result};
+use crate::peers::PeerRow;
 
 const OPERATION: &str = "using Kafka";
 const PARTITIONS: u8 = 6;

@@ -12,8 +12,8 @@ use async_trait::async_trait;
 use sendoff_conformance::servers::{Kafka, RabbitMq, Redis};
 use sendoff_core::{Message, Publisher};
 
-use crate::contenders::PeerRow;
 use crate::failure::{During, Result};
+use crate::peers::PeerRow;
 use crate::workload::{SOURCE, TOPIC};
 
 pub(crate) struct Case {

@@ -8,8 +8,8 @@ use sendoff_conformance::servers::{RabbitMq, VirtualHost};
 use serde_json::json;
 
 use super::{Broker, Client};
-use crate::contenders::PeerRow;
 use crate::failure::{During, Failure, Result};
+use crate::peers::PeerRow;
 
 const OPERATION: &str = "using RabbitMQ";
 const EXCHANGE: &str = "amq.topic";

@@ -6,8 +6,8 @@ use redis::aio::MultiplexedConnection;
 use sendoff_conformance::servers::Redis;
 
 use super::{Broker, Client};
-use crate::contenders::PeerRow;
 use crate::failure::{During, Result};
+use crate::peers::PeerRow;
 use crate::workload::TOPIC;
 
 const OPERATION: &str = "using Redis";

@@ -14,9 +14,9 @@ use futures_util::future::{try_join, try_join3};
 use tokio::task::JoinSet;
 use tokio_postgres::{Client, Row, Statement};
 
-use crate::contenders::peers::{COLUMNS, PeerRow};
 use crate::environment::Environment;
 use crate::failure::{During, Result};
+use crate::peers::{COLUMNS, PeerRow};
 use crate::target::Target;
 
 /// How a worker sends its statements.

@@ -10,11 +10,19 @@ use async_trait::async_trait;
 use sendoff_core::publisher::PublishBatch;
 use sendoff_core::{Message, PublishError, Publisher};
 
-use crate::contenders::Drained;
 use crate::environment::Environment;
 use crate::failure::Result;
 use crate::product::{self, RunningRelay, Setup};
 use crate::target::Target;
+
+/// The result of a drain.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Drained {
+    /// Messages published and settled within the time limit.
+    pub(crate) settled: u64,
+    /// When the last of them was settled.
+    pub(crate) end: Instant,
+}
 
 pub(crate) const TABLE: &str = "sendoff.outbox";
 /// The tables to empty before a fill.

@@ -4,7 +4,6 @@
 
 mod batch;
 mod lanes;
-mod peers;
 mod row_lock;
 
 use std::sync::Arc;
@@ -13,8 +12,8 @@ use std::time::Instant;
 use tokio_postgres::Client;
 
 pub(crate) use batch::Mode;
-pub(crate) use peers::PeerRow;
 
+use self::lanes::Drained;
 use crate::environment::Environment;
 use crate::failure::{During, Result};
 use crate::product;
@@ -36,15 +35,6 @@ pub(crate) enum Contender {
     },
     /// One row per transaction: claim with SKIP LOCKED, publish, mark, commit.
     RowLock,
-}
-
-/// The result of a drain.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Drained {
-    /// Messages published and settled within the time limit.
-    pub(crate) settled: u64,
-    /// When the last of them was settled.
-    pub(crate) end: Instant,
 }
 
 impl Contender {

@@ -8,9 +8,9 @@ use std::time::Instant;
 
 use tokio_postgres::Client;
 
-use crate::contenders::peers::{COLUMNS, PeerRow};
 use crate::environment::Environment;
 use crate::failure::{During, Result};
+use crate::peers::{COLUMNS, PeerRow};
 use crate::target::Target;
 
 pub(crate) const TABLE: &str = "row_lock_outbox";

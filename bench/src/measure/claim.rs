@@ -74,7 +74,7 @@ pub(crate) async fn measure(env: &Environment, budget: &Budget) -> Result<Answer
         condition("small_one_aside", "one held, one due later", small, 1),
         claimer.refilled(admin, cycles).await?,
     ));
-    log_progress(&format!("setting {} rows aside, twice", thousands(to_f64(blocked))));
+    log_progress(&format!("blocking {} rows, twice", thousands(to_f64(blocked))));
     fill_blocked(admin, blocked).await?;
     quiesce(admin).await?;
     found.push((
@@ -147,7 +147,7 @@ impl Claimer {
     async fn is_empty(&self, admin: &Client) -> Result<bool> {
         let sql = "SELECT NOT EXISTS (SELECT FROM sendoff.outbox WHERE due_at IS NULL \
                    AND retry_at IS NULL AND quarantined_at IS NULL AND NOT held)";
-        Ok(admin.query_one(sql, &[]).await.during("looking whether rows are left")?.get(0))
+        Ok(admin.query_one(sql, &[]).await.during("checking for remaining rows")?.get(0))
     }
 
     /// Claims from the existing backlog `cycles` times.
@@ -156,7 +156,7 @@ impl Claimer {
         for _ in 0..cycles {
             let settled = self.once(&mut claims).await?;
             if settled < ROWS {
-                return Err(Failure::new(format!("a look gave {settled} rows, not {ROWS}")));
+                return Err(Failure::new(format!("a fetch returned {settled} rows, not {ROWS}")));
             }
         }
         Ok(claims)
@@ -178,7 +178,7 @@ impl Claimer {
             ..FetchRequest::default()
         };
         let begun = Instant::now();
-        let fetched = self.store.look(&request).await.during("looking")?;
+        let fetched = self.store.look(&request).await.during("fetching")?;
         claims.fetch.push(begun.elapsed().as_secs_f64() * 1e3);
         let epochs: HashMap<Lane, i64> =
             self.lanes.iter().map(|lease| (lease.lane, lease.epoch)).collect();
@@ -280,7 +280,7 @@ fn answer(found: &[(Condition, Claims)]) -> Answer {
         "beside them",
         "ready rows",
         "held and due later, each",
-        "look p50 ms",
+        "fetch p50 ms",
         "p99",
         "settle p50 ms",
         "p99",
@@ -320,9 +320,8 @@ fn answer(found: &[(Condition, Claims)]) -> Answer {
             }),
         );
     }
-    let text = format!(
-        "Claiming {ROWS} rows: one look over every lane, one settlement (medians)\n\n{table}"
-    );
+    let text =
+        format!("Claiming {ROWS} rows: one fetch over every lane, one settle (medians)\n\n{table}");
     Answer { text, json }
 }
 

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use mysql_async::prelude::Queryable;
 
 use super::database::{Database, OUTBOX, PLAIN, connect};
-use crate::contenders::PeerRow;
 use crate::environment::Environment;
 use crate::failure::{During, Failure, Result};
 use crate::measure::{Budget, log_progress};
+use crate::peers::PeerRow;
 use crate::product::{self, RunningRelay};
 use crate::statistics::{median, to_f64};
 use crate::table::thousands;

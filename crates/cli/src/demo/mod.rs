@@ -5,5 +5,6 @@
 
 mod scenario;
 mod shop;
+mod sqlite;
 pub(crate) mod up;
 pub(crate) mod verify;

@@ -9,39 +9,12 @@ use async_nats::jetstream::consumer::{AckPolicy, PullConsumer, pull};
 use async_nats::jetstream::stream::{ClusterInfo, Stream};
 use async_nats::{ConnectOptions, Event, jetstream};
 use sendoff_core::{Error, ErrorKind, Result};
-use tokio::sync::Notify;
 
 use super::NatsSubscription;
-use super::puller::Puller;
+use super::puller::{PING_INTERVAL, Puller};
 use super::socket::Socket;
 use crate::nats::servers::Link;
 use crate::nats::stream::add_command;
-
-/// Connection events, reported from background tasks.
-#[derive(Debug, Default)]
-pub(super) struct Signals {
-    interrupted: AtomicBool,
-    notify: Notify,
-}
-
-impl Signals {
-    /// Records that a delivery may have been lost.
-    pub(super) fn interrupted(&self) {
-        self.interrupted.store(true, Ordering::SeqCst);
-        self.notify.notify_one();
-    }
-
-    /// Returns and clears the flag.
-    pub(super) fn take_interrupted(&self) -> bool {
-        self.interrupted.swap(false, Ordering::SeqCst)
-    }
-
-    pub(super) async fn wait(&self) {
-        while !self.interrupted.load(Ordering::SeqCst) {
-            self.notify.notified().await;
-        }
-    }
-}
 
 pub(super) struct Connection {
     /// Carries acknowledgements and API requests.
@@ -54,9 +27,6 @@ pub(super) struct Connection {
     /// How long after publishing a message can be redelivered.
     pub(super) redelivers_for: Option<Duration>,
 }
-
-/// The ping interval, the same as the publisher's.
-pub(super) const PING_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Connection {
     pub(super) fn is_up(&self) -> bool {

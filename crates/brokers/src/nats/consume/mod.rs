@@ -8,6 +8,7 @@ mod external;
 mod protocol;
 mod puller;
 mod request;
+mod signals;
 mod socket;
 
 use std::fmt;
@@ -33,11 +34,12 @@ use crate::nats::servers::Servers;
 use crate::nats::subject::subject_of;
 use crate::percent;
 
-use connection::{Connection, Signals, has_quorum};
+use connection::{Connection, has_quorum};
 use external::Metadata;
 pub use external::read_external;
 use protocol::Frame;
 use request::Request;
+use signals::Signals;
 
 /// Options of a [`NatsSubscription`].
 #[derive(Debug, Clone)]

@@ -11,10 +11,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::connection::{PING_INTERVAL, Signals};
 use super::protocol::{Frame, Operation};
+use super::signals::Signals;
 use super::socket::Socket;
 
+/// The ping interval, the same as the publisher's.
+pub(super) const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// The connection is closed when this many pings are unanswered.
 const PINGS_MAX: usize = 2;
 

@@ -8,8 +8,9 @@ use std::time::Duration;
 use rusqlite::{Connection, OpenFlags, OptionalExtension, Transaction};
 use sendoff::Result;
 
-use super::sender::{add_time, failed, name};
+use super::sender::{add_time, name};
 use super::{SOURCE, ScenarioFolder, TENANT, document, sql};
+use crate::demo::sqlite::failed;
 
 const OPERATION: &str = "reading script batches";
 

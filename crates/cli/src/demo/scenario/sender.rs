@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rusqlite::{Connection, OptionalExtension, TransactionBehavior};
-use sendoff::{Error, Outbox, Result, Wake};
+use sendoff::{Outbox, Result, Wake};
 use serde_json::json;
 
 use super::{DOCUMENTS, ORDERS, SOURCE, ScenarioFolder, document, sql};
+use crate::demo::sqlite::failed;
 
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -91,10 +92,6 @@ pub(super) fn add_time(connection: &Connection) -> rusqlite::Result<()> {
 
 pub(super) fn name(number: i64) -> String {
     format!("batch-{number:06}")
-}
-
-pub(super) fn failed(operation: &'static str, error: rusqlite::Error) -> Error {
-    Error::new(sendoff::sqlite::kind_of(&error), operation).caused_by(error)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::sql;
-use super::writer::failed;
+use crate::demo::sqlite::failed;
 use crate::secret;
 
 /// The source of document messages.

@@ -8,8 +8,9 @@ use rusqlite::{Connection, OpenFlags};
 use sendoff::Result;
 
 use super::order::Order;
-use super::writer::{failed, read_order};
+use super::writer::read_order;
 use super::{SOURCE, sql};
+use crate::demo::sqlite::failed;
 
 const OPERATION: &str = "reading the committed orders";
 

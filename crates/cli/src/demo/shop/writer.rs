@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::batch::{Batch, Document, NewBatch};
 use super::order::{NewOrder, Order};
 use super::{SOURCE, batch, sql};
+use crate::demo::sqlite::failed;
 
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many orders may wait for the writer.
@@ -212,10 +213,4 @@ fn connect(path: &Path) -> Result<Connection> {
         Ok(connection)
     };
     open().map_err(|error| failed("opening the shop's database", error))
-}
-
-/// Wraps a driver error, classifying its kind.
-pub(super) fn failed(operation: &'static str, error: rusqlite::Error) -> Error {
-    let kind = sendoff::sqlite::kind_of(&error);
-    Error::new(kind, operation).caused_by(error)
 }
