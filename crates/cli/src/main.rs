@@ -110,19 +110,19 @@ fn usage_error(error: &clap::Error) -> String {
 
 fn run(arguments: &Arguments, flags: Vec<Value>, format: Format) -> CommandResult {
     // These work without a valid configuration.
-    match &arguments.verb {
+    match &arguments.command {
         Command::Completions { shell } => return commands::completions::run(*shell),
-        Command::Import { verb } => return commands::import::run(verb, format),
+        Command::Import { command } => return commands::import::run(command, format),
         _ => {}
     }
     // For `host`, `--config` names `host.toml`, not `sendoff.toml`.
-    let named = match &arguments.verb {
+    let named = match &arguments.command {
         Command::Host(_) => None,
         _ => arguments.global.config.as_deref(),
     };
     let configuration = Configuration::read(named, flags)?;
     // Script logs would clutter the demo's live counters.
-    let quiet_scripts = matches!(arguments.verb, Command::Up(_));
+    let quiet_scripts = matches!(arguments.command, Command::Up(_));
     log::begin(&configuration, quiet_scripts);
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(|error| {
@@ -139,7 +139,7 @@ async fn dispatch(
     arguments: &Arguments,
     format: Format,
 ) -> CommandResult {
-    match &arguments.verb {
+    match &arguments.command {
         #[cfg(not(feature = "script"))]
         Command::Host(_) => Err(exit::not_built("running the command", "script").into()),
         #[cfg(feature = "script")]
@@ -163,7 +163,9 @@ async fn dispatch(
         #[cfg(feature = "postgres")]
         Command::Roles(roles) => commands::roles::run(configuration, roles, format).await,
         #[cfg(feature = "postgres")]
-        Command::Wal { verb } => Box::pin(commands::wal::run(configuration, verb, format)).await,
+        Command::Wal { command } => {
+            Box::pin(commands::wal::run(configuration, command, format)).await
+        }
         Command::Send(send) => commands::send::run(configuration, send, format).await,
         Command::Relay(relay) => commands::relay::run(configuration, relay, format).await,
         Command::Status(status) => commands::status::run(configuration, status, format).await,
@@ -172,23 +174,23 @@ async fn dispatch(
         Command::Retention(retention) => {
             commands::retention::run(configuration, retention, format).await
         }
-        Command::Inbox { verb } => commands::inbox::run(configuration, verb, format).await,
+        Command::Inbox { command } => commands::inbox::run(configuration, command, format).await,
         Command::Resend(resend) => commands::resend::run(configuration, resend, format).await,
         Command::Doctor(doctor) => commands::doctor::run(configuration, doctor, format).await,
-        Command::Quarantine { verb } => {
-            commands::quarantine::run(configuration, verb, format).await
+        Command::Quarantine { command } => {
+            commands::quarantine::run(configuration, command, format).await
         }
         Command::Pause(pause) => commands::pause::pause(configuration, pause, format).await,
         Command::Resume(resume) => commands::pause::resume(configuration, resume, format).await,
         Command::Pauses => commands::pause::list(configuration, format).await,
-        Command::Barrier { tenant, verb } => {
-            commands::barrier::run(configuration, tenant, verb, format).await
+        Command::Barrier { tenant, command } => {
+            commands::barrier::run(configuration, tenant, command, format).await
         }
         Command::Serve => commands::serve::run(configuration, format).await,
-        Command::Config { verb: ConfigCommand::Show } => {
+        Command::Config { command: ConfigCommand::Show } => {
             commands::config::show(configuration, format)
         }
         Command::Completions { shell } => commands::completions::run(*shell),
-        Command::Import { verb } => commands::import::run(verb, format),
+        Command::Import { command } => commands::import::run(command, format),
     }
 }

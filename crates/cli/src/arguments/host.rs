@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct HostArguments {
     #[command(subcommand)]
-    pub(crate) verb: Option<HostCommand>,
+    pub(crate) command: Option<HostCommand>,
 }
 
 /// The subcommands of `sendoff host`.

@@ -51,7 +51,7 @@ pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) global: Global,
     #[command(subcommand)]
-    pub(crate) verb: Command,
+    pub(crate) command: Command,
 }
 
 /// Flags that every subcommand accepts.
@@ -79,12 +79,12 @@ pub(crate) enum Command {
     /// Manage the replication slot of `relay --mode wal`
     Wal {
         #[command(subcommand)]
-        verb: WalCommand,
+        command: WalCommand,
     },
     /// Convert a Debezium connector into a sendoff.toml
     Import {
         #[command(subcommand)]
-        verb: ImportCommand,
+        command: ImportCommand,
     },
     /// Write messages to the outbox
     Send(SendArguments),
@@ -101,7 +101,7 @@ pub(crate) enum Command {
     /// Configure the consumers' inbox
     Inbox {
         #[command(subcommand)]
-        verb: InboxCommand,
+        command: InboxCommand,
     },
     /// Publish retained messages again with their original ids
     Resend(Box<ResendArguments>),
@@ -110,7 +110,7 @@ pub(crate) enum Command {
     /// List, requeue or discard quarantined messages
     Quarantine {
         #[command(subcommand)]
-        verb: QuarantineCommand,
+        command: QuarantineCommand,
     },
     /// Stop publishing a topic, key or target
     Pause(PauseArguments),
@@ -130,7 +130,7 @@ pub(crate) enum Command {
         )]
         tenant: String,
         #[command(subcommand)]
-        verb: BarrierCommand,
+        command: BarrierCommand,
     },
     /// Serve the barrier API over HTTP
     Serve,
@@ -139,7 +139,7 @@ pub(crate) enum Command {
     /// Show the effective configuration
     Config {
         #[command(subcommand)]
-        verb: ConfigCommand,
+        command: ConfigCommand,
     },
     /// Print shell completions
     Completions {

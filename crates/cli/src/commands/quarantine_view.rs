@@ -3,7 +3,7 @@
 use sendoff::message::Headers;
 use sendoff::time::Timestamp;
 
-use crate::output::{grouped, shown};
+use crate::output::{counted, shown};
 use crate::store::quoted;
 
 /// The fields to show.
@@ -39,7 +39,7 @@ impl QuarantineView<'_> {
         for (name, value) in self.headers.iter() {
             field("header", &format!("{}={}", shown(name), shown(value)));
         }
-        field("body", &format!("{} bytes", grouped(self.body_bytes)));
+        field("body", &counted(self.body_bytes, "byte"));
         field("reason", &shown(self.reason));
         field("error", &shown(self.error));
         field("attempts", &self.attempts.to_string());

@@ -101,10 +101,10 @@ fn text(progress: &Resending, dry_run: bool) -> String {
     };
     if progress.resent.waiting > 0 {
         let waiting = grouped(progress.resent.waiting);
-        text.push_str(&format!("; {waiting} were skipped because they are already in the outbox"));
+        text.push_str(&format!("; skipped {waiting} already in the outbox"));
     }
     if progress.resent.gone > 0 {
-        text.push_str(&format!("; {} are no longer retained", grouped(progress.resent.gone)));
+        text.push_str(&format!("; {} no longer retained", grouped(progress.resent.gone)));
     }
     text
 }

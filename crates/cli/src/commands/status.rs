@@ -14,7 +14,7 @@ use crate::arguments::StatusArguments;
 use crate::configuration::{Configuration, duration_text, parse_duration};
 use crate::exit::{CommandResult, Exit};
 use crate::layout::Table;
-use crate::output::{Format, grouped, shown};
+use crate::output::{Format, counted, grouped, shown};
 use crate::stall::{self, Read};
 use crate::stop::Stop;
 use crate::store::Store;
@@ -171,7 +171,9 @@ async fn table_counts(table: &Table) -> Result<(Counts, String)> {
         grouped(quarantined)
     );
     if let Some(first) = failing {
-        let times = first.attempts.map_or(String::new(), |times| format!(" {times} times"));
+        let times = first
+            .attempts
+            .map_or(String::new(), |times| format!(" {}", counted(times.unsigned_abs(), "time")));
         let error = first.error.as_deref().map_or(String::new(), |why| format!(": {}", shown(why)));
         text.push_str(&format!("failing      {} failed{times}{error}\n", shown(&first.id)));
     }
@@ -238,7 +240,9 @@ fn holder(holder: &Holder) -> String {
     let place = match (holder.place, holder.retry_at) {
         (Place::Quarantined, _) => "in quarantine".to_owned(),
         (_, Some(_)) if holder.attempts == 0 => "being retried, no attempt counted".to_owned(),
-        (_, Some(at)) => format!("failed {} times, again at {at}", holder.attempts),
+        (_, Some(at)) => {
+            format!("failed {}, again at {at}", counted(holder.attempts.into(), "time"))
+        }
         // It is parked, so it has no retry time.
         (_, None) => "which cannot be published now".to_owned(),
     };

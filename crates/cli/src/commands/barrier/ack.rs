@@ -61,6 +61,7 @@ fn text(name: &str, acked: &Acked) -> String {
     };
     match (acked.complete, acked.remaining) {
         (true, _) => text.push_str("; the barrier is complete"),
+        (false, Some(1)) => text.push_str("; 1 remains"),
         (false, Some(remaining)) => text.push_str(&format!("; {} remain", grouped(remaining))),
         (false, None) => {}
     }

@@ -7,7 +7,7 @@ use super::{member, members, open, or_failure};
 use crate::arguments::{GrowArguments, MemberArguments, ReopenArguments};
 use crate::configuration::Configuration;
 use crate::exit::{CommandResult, Exit, Failure};
-use crate::output::{Format, grouped, shown};
+use crate::output::{Format, counted, grouped, shown};
 
 pub(super) async fn cancel(
     configuration: &Configuration,
@@ -57,8 +57,8 @@ pub(super) async fn reopen(
     let reopening = Change::Reopen(names);
     let changed = change(configuration, id, "reopening the barrier", &reopening).await?;
     let text = format!(
-        "reopened {} members of barrier {}; it is at epoch {}",
-        grouped(changed.members),
+        "reopened {} of barrier {}; it is at epoch {}",
+        counted(changed.members, "member"),
         shown(&changed.id),
         changed.epoch
     );

@@ -12,7 +12,7 @@ use super::{duration, json, member, members, open, or_failure};
 use crate::arguments::CreateArguments;
 use crate::configuration::Configuration;
 use crate::exit::{CommandResult, Exit, Failure};
-use crate::output::{Format, grouped, shown};
+use crate::output::{Format, counted, shown};
 
 const OPERATION: &str = "creating the barrier";
 
@@ -93,12 +93,12 @@ fn text(plan: &Plan, created: &Created) -> String {
         let differs = if created.differs { ", with different members" } else { "" };
         return format!("barrier {id} already exists{differs}; nothing was changed");
     }
-    let count = grouped(u64::try_from(plan.members().len()).unwrap_or(u64::MAX));
+    let members = counted(u64::try_from(plan.members().len()).unwrap_or(u64::MAX), "member");
     let next = match (created.complete, plan.continue_with()) {
         (true, Some(topic)) => format!("complete, the continuation goes to {}", shown(topic)),
         (true, None) => "complete".to_owned(),
         (false, Some(topic)) => format!("then it continues with {}", shown(topic)),
         (false, None) => "without a continuation".to_owned(),
     };
-    format!("created barrier {id} of {count} members; {next}")
+    format!("created barrier {id} of {members}; {next}")
 }

@@ -22,7 +22,7 @@ use super::open;
 use crate::arguments::AckArguments;
 use crate::configuration::Configuration;
 use crate::exit::{self, CommandResult, Exit, Failure};
-use crate::output::{Format, grouped};
+use crate::output::{Format, counted, grouped};
 use crate::terminal;
 
 /// The size limit of a line: an outcome and a name with every byte escaped.
@@ -213,8 +213,8 @@ impl Summary {
     /// Adds to an error how much was committed before it.
     fn after(&self, error: Error) -> Failure {
         let next = format!(
-            "{} acknowledgements from earlier lines are committed; rerun with all lines, and those will count as duplicates",
-            grouped(self.resolved)
+            "earlier lines committed {}; rerun with all lines, and those will count as duplicates",
+            counted(self.resolved, "acknowledgement")
         );
         let next = match error.what_next() {
             Some(what) => format!("{what}; {next}"),
@@ -226,9 +226,9 @@ impl Summary {
     /// Builds the failure for a barrier that refused a whole batch.
     fn stopped(&self, refusal: Refusal, first_line: u64) -> Failure {
         let next = format!(
-            "{}; stopped at line {first_line}, {} acknowledgements from earlier lines are committed",
+            "{}; stopped at line {first_line}, earlier lines committed {}",
             exit::advice(refusal.code()),
-            grouped(self.resolved)
+            counted(self.resolved, "acknowledgement")
         );
         Failure::Refused { operation: OPERATION, refusal, next }
     }
@@ -244,14 +244,14 @@ impl Summary {
         }
         let named = u64::try_from(self.refusals.len()).unwrap_or(u64::MAX);
         if self.refused > named {
-            text.push_str(&format!("and {} more refused lines\n", grouped(self.refused - named)));
+            text.push_str(&format!("and {}\n", counted(self.refused - named, "more refused line")));
         }
         text.push_str(&format!(
-            "{} lines: {} resolved (of these {} failed), {} duplicates, {} refused{}",
-            grouped(self.lines),
+            "{}: {} resolved (of these {} failed), {}, {} refused{}",
+            counted(self.lines, "line"),
             grouped(self.resolved),
             grouped(self.failed),
-            grouped(self.duplicate),
+            counted(self.duplicate, "duplicate"),
             grouped(self.refused),
             if self.complete { "; the barrier is complete" } else { "" },
         ));

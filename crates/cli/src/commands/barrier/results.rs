@@ -8,7 +8,7 @@ use super::{member, open, require_found, text};
 use crate::arguments::ResultsArguments;
 use crate::configuration::Configuration;
 use crate::exit::{CommandResult, Exit, Failure};
-use crate::output::{Format, as_json, grouped};
+use crate::output::{Format, as_json, counted};
 use crate::store::Store;
 
 const OPERATION: &str = "reading the barrier's results";
@@ -99,11 +99,11 @@ impl Writer {
             (Format::Text, Some(after)) => {
                 writeln!(
                     self.to,
-                    "{} members; there may be more after {after:?}",
-                    grouped(self.written)
+                    "{}; there may be more after {after:?}",
+                    counted(self.written, "member")
                 )?;
             }
-            (Format::Text, None) => writeln!(self.to, "{} members", grouped(self.written))?,
+            (Format::Text, None) => writeln!(self.to, "{}", counted(self.written, "member"))?,
         }
         self.to.flush()?;
         Ok(())

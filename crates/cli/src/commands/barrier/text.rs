@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sendoff::barrier::{Evidence, EvidenceKind, MemberOutcome, Status, Why, invisible_difference};
 use sendoff::time::Timestamp;
 
-use crate::output::{grouped, shown, table};
+use crate::output::{counted, grouped, shown, table};
 use crate::store::quoted;
 
 /// How many rejected acknowledgements are shown. `--json` has all that are recorded.
@@ -105,11 +105,10 @@ fn waits(why: &Why) -> String {
     use sendoff::barrier::BarrierState as State;
     let status = &why.status;
     match status.state {
-        State::Open if status.pending > 0 && status.last_ack_at.is_none() => {
-            format!("{} members are pending; none was acknowledged yet", grouped(status.pending))
-        }
         State::Open if status.pending > 0 => {
-            format!("{} members are pending", grouped(status.pending))
+            let are = if status.pending == 1 { "is" } else { "are" };
+            let none = status.last_ack_at.map_or("; none was acknowledged yet", |_| "");
+            format!("{} {are} pending{none}", counted(status.pending, "member"))
         }
         State::Open if !status.sealed => {
             "nothing is pending; it completes when it is sealed".to_owned()

@@ -22,7 +22,7 @@ use crate::arguments::{HostArguments, HostCommand};
 use crate::configuration::Configuration;
 use crate::exit::{CommandResult, Exit};
 use crate::log;
-use crate::output::Format;
+use crate::output::{Format, counted};
 use crate::stall;
 use crate::stop::Stop;
 use crate::store::Store;
@@ -42,7 +42,7 @@ pub(crate) async fn run(
 ) -> CommandResult {
     let path = config.map_or_else(|| PathBuf::from(FILE_DEFAULT), Path::to_path_buf);
     let file = HostFile::read(&path)?;
-    match &arguments.verb {
+    match &arguments.command {
         Some(HostCommand::Test(test)) => test::run(&file, test, format).await,
         None => host(configuration, &file, format).await,
     }
@@ -99,7 +99,8 @@ async fn host(configuration: &Configuration, file: &HostFile, format: Format) ->
     let mut started = json!({
         "event": "started", "store": shown, "tenants": tenants, "pid": std::process::id(),
     });
-    let mut text = format!("host       {tenants} tenants\nstore      {shown}\n");
+    let mut text =
+        format!("host       {}\nstore      {shown}\n", counted(tenants as u64, "tenant"));
     if let Some(address) = served.as_ref().map(|served| served.address) {
         started["url"] = json!(format!("http://{address}"));
         started["port"] = json!(address.port());
@@ -119,8 +120,10 @@ async fn host(configuration: &Configuration, file: &HostFile, format: Format) ->
     format.answer(
         &json!({ "event": "stopped", "tally": counters }),
         &format!(
-            "stopped: {} events handled, {} failed and retried, {} quarantined\n",
-            counters.settled, counters.failed, counters.quarantined
+            "stopped: {} handled, {} failed and retried, {} quarantined\n",
+            counted(counters.settled, "event"),
+            counters.failed,
+            counters.quarantined
         ),
     )?;
     Ok(Exit::Done)

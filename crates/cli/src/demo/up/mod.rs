@@ -33,7 +33,7 @@ use crate::configuration::Configuration;
 use crate::demo::shop::{DataFolder, Shop};
 use crate::exit::{CommandResult, Exit, Failure};
 use crate::log;
-use crate::output::{Format, grouped};
+use crate::output::{Format, counted, grouped};
 use crate::stop::Stop;
 use crate::store::quoted;
 
@@ -231,7 +231,7 @@ impl Endpoint<'_> {
             text.push_str(&format!("port {wanted} is busy; using {}\n", self.port));
         }
         if committed > 0 {
-            text.push_str(&format!("resuming with {} orders\n", grouped(committed)));
+            text.push_str(&format!("resuming with {}\n", counted(committed, "order")));
         }
         let load = match self.rate {
             0 => "none; send your own orders".to_owned(),
@@ -280,10 +280,10 @@ impl Endpoint<'_> {
             count => format!(", {} paused (`sendoff pauses`)", grouped(count)),
         };
         let text = format!(
-            "stopped: {} orders committed ({} in this run), {} rolled back on purpose, \
+            "stopped: {} committed ({} in this run), {} rolled back on purpose, \
              {} delivered ({} in this run), {} pending{paused}\n\
              check with: sendoff verify{}\n",
-            grouped(last.committed),
+            counted(last.committed, "order"),
             grouped(last.committed_now),
             grouped(last.rolled_back_now),
             grouped(last.delivered),
