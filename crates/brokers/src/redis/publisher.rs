@@ -12,6 +12,7 @@ use super::connector::Connector;
 use super::job::{Caller, Content, Job, interrupted};
 use super::writer::{IN_FLIGHT_MAX, Writer};
 use crate::lock::lock;
+use crate::request::reply_to;
 
 /// A run blocks the server, and must fit the smallest query buffer (1 MiB).
 const RUN_LIMITS: RunLimits = RunLimits::new(1_000).with_bytes_max(512 << 10);
@@ -60,9 +61,7 @@ impl RedisPublisher {
         };
         let (caller, result) = oneshot::channel();
         drop(queue.send(vec![Job::new(content, Caller::Future(caller))]).await);
-        // A job queued during a reset is dropped only with the last sender.
-        drop(queue);
-        result.await.unwrap_or_else(|_| RunResult::failed(0, interrupted()))
+        reply_to(&queue, result).await.unwrap_or_else(|| RunResult::failed(0, interrupted()))
     }
 }
 

@@ -106,6 +106,7 @@ impl Publisher for SqsPublisher {
             PublishError::new(PublishClass::Lost, what)
         };
         jobs.send(Job { encoded, answer }).await.map_err(|_| lost())?;
+        // Not `reply_to`, which keeps the sender: `close` waits until every sender is dropped.
         drop(jobs);
         answered.await.unwrap_or_else(|_| Err(lost()))
     }
