@@ -5,8 +5,8 @@ use maud::{Markup, html};
 use sendoff_core::barrier::{BarrierId, Change, MemberName};
 use sendoff_core::store::Which;
 
+use super::context::{Context, Submission, with};
 use super::layout;
-use super::visit::{Submission, Visit, with};
 use super::widgets::{name, post_button};
 use crate::admin::actions::{Action, Done};
 use crate::admin::messages::MessageQuery;
@@ -15,60 +15,60 @@ use crate::operations::display::counted;
 use crate::operations::quarantine::{Resolution, not_quarantined};
 use crate::problem::Code;
 
-pub(super) async fn ask(visit: Visit) -> Response {
-    layout::page(&visit, "Confirm", question(&visit).await)
+pub(super) async fn ask(context: Context) -> Response {
+    layout::page(&context, "Confirm", question(&context).await)
 }
 
-pub(super) async fn apply(Submission(visit): Submission) -> Response {
+pub(super) async fn apply(Submission(context): Submission) -> Response {
     let applied = async {
-        let action = parse(&visit)?;
-        let back = origin(&visit, &action);
-        Ok(match visit.service.apply(&visit.user, action).await? {
-            Done::Demo { barrier: Some(id) } => visit.url("/barriers", &[("id", &id)]),
-            done => with(&back, "done", format!("{}.{}", action_name(&visit), done.count())),
+        let action = parse(&context)?;
+        let back = origin(&context, &action);
+        Ok(match context.service.apply(&context.user, action).await? {
+            Done::Demo { barrier: Some(id) } => context.url("/barriers", &[("id", &id)]),
+            done => with(&back, "done", format!("{}.{}", action_name(&context), done.count())),
         })
     };
     match applied.await {
         Ok(url) => Redirect::to(&url).into_response(),
-        Err(failure) => layout::page(&visit, "Change failed", Err(failure)),
+        Err(failure) => layout::page(&context, "Change failed", Err(failure)),
     }
 }
 
-fn action_name(visit: &Visit) -> &str {
-    visit.path().trim_start_matches("/confirm/")
+fn action_name(context: &Context) -> &str {
+    context.path().trim_start_matches("/confirm/")
 }
 
-fn parse(visit: &Visit) -> Result<Action> {
-    visit.user.require_operator()?;
-    let barrier = || BarrierId::of_tenant(visit.parameter("tenant"), visit.parameter("id"));
-    let uri = &visit.uri;
-    Ok(match action_name(visit) {
+fn parse(context: &Context) -> Result<Action> {
+    context.user.require_operator()?;
+    let barrier = || BarrierId::of_tenant(context.parameter("tenant"), context.parameter("id"));
+    let uri = &context.uri;
+    Ok(match action_name(context) {
         "requeue" => Action::Resolve(Resolution::Requeue, query(uri)?),
         "discard" => Action::Resolve(Resolution::Discard, query(uri)?),
         "pause" => Action::Pause(query(uri)?),
         "resume" => Action::Resume(query(uri)?),
-        "resend" if !visit.parameter("id").is_empty() => Action::Resend(query(uri)?),
+        "resend" if !context.parameter("id").is_empty() => Action::Resend(query(uri)?),
         "reconcile" => Action::Reconcile(barrier()?),
         "exclude" => {
-            Action::Barrier(barrier()?, Change::Exclude(MemberName::new(visit.bytes("member"))?))
+            Action::Barrier(barrier()?, Change::Exclude(MemberName::new(context.bytes("member"))?))
         }
         "reopen" => Action::Barrier(barrier()?, Change::Reopen(Vec::new())),
         "cancel" => Action::Barrier(barrier()?, Change::Cancel),
-        "demo" => Action::Demo(visit.parameter("button")),
+        "demo" => Action::Demo(context.parameter("button")),
         _ => return Err(Failure::new(Code::NoRoute, "there is no such action")),
     })
 }
 
 /// The page that shows the action's effect.
-fn origin(visit: &Visit, action: &Action) -> String {
+fn origin(context: &Context, action: &Action) -> String {
     match action {
-        Action::Resolve(..) => visit.url("/quarantine", &[]),
-        Action::Pause(_) | Action::Resume(_) => visit.url("/pauses", &[]),
-        Action::Resend(_) => visit.url("/messages", &[("id", &visit.parameter("id"))]),
+        Action::Resolve(..) => context.url("/quarantine", &[]),
+        Action::Pause(_) | Action::Resume(_) => context.url("/pauses", &[]),
+        Action::Resend(_) => context.url("/messages", &[("id", &context.parameter("id"))]),
         Action::Barrier(id, _) | Action::Reconcile(id) => {
-            visit.url("/barriers", &[("id", id.id()), ("tenant", id.tenant())])
+            context.url("/barriers", &[("id", id.id()), ("tenant", id.tenant())])
         }
-        Action::Demo(_) => visit.url("", &[]),
+        Action::Demo(_) => context.url("", &[]),
     }
 }
 
@@ -80,15 +80,15 @@ struct Question {
     at_most: Option<u64>,
 }
 
-async fn question(visit: &Visit) -> Result<Markup> {
-    let action = parse(visit)?;
-    let Question { label, subject, effect, at_most } = describe(visit, &action).await?;
+async fn question(context: &Context) -> Result<Markup> {
+    let action = parse(context)?;
+    let Question { label, subject, effect, at_most } = describe(context, &action).await?;
     let mut url =
-        format!("{}?{}", visit.url(visit.path(), &[]), visit.uri.query().unwrap_or_default());
+        format!("{}?{}", context.url(context.path(), &[]), context.uri.query().unwrap_or_default());
     if let Some(count) = at_most {
-        url = with(&visit.here_without(&["at_most"]), "at_most", count.to_string());
+        url = with(&context.here_without(&["at_most"]), "at_most", count.to_string());
     }
-    let class = if matches!(action_name(visit), "discard" | "cancel") {
+    let class = if matches!(action_name(context), "discard" | "cancel") {
         "primary danger"
     } else {
         "primary"
@@ -99,17 +99,17 @@ async fn question(visit: &Visit) -> Result<Markup> {
             p.subject { (name(&subject)) }
             p { (effect) }
             div.actions {
-                a.button #back href=(origin(visit, &action)) autofocus { "Go back" }
-                (post_button(visit, &url, class, &label))
+                a.button #back href=(origin(context, &action)) autofocus { "Go back" }
+                (post_button(context, &url, class, &label))
             }
         }
     })
 }
 
-async fn describe(visit: &Visit, action: &Action) -> Result<Question> {
+async fn describe(context: &Context, action: &Action) -> Result<Question> {
     let (label, subject, effect) = match action {
         Action::Resolve(resolution, selection) => {
-            return resolve(visit, *resolution, &selection.which()?).await;
+            return resolve(context, *resolution, &selection.which()?).await;
         }
         Action::Pause(which) => (
             "Pause publishing",
@@ -123,7 +123,7 @@ async fn describe(visit: &Visit, action: &Action) -> Result<Question> {
         ),
         Action::Resend(_) => (
             "Resend",
-            visit.parameter("id"),
+            context.parameter("id"),
             "Retained messages with this id are published again. A target may drop duplicates.",
         ),
         Action::Reconcile(id) => (
@@ -151,8 +151,8 @@ async fn describe(visit: &Visit, action: &Action) -> Result<Question> {
     Ok(Question { label: label.to_owned(), subject, effect: effect.to_owned(), at_most: None })
 }
 
-async fn resolve(visit: &Visit, resolution: Resolution, which: &Which) -> Result<Question> {
-    let service = &visit.service;
+async fn resolve(context: &Context, resolution: Resolution, which: &Which) -> Result<Question> {
+    let service = &context.service;
     let (subject, (count, held, is_capped)) = match which {
         Which::Id { id, source } => {
             let query = MessageQuery {
@@ -160,7 +160,7 @@ async fn resolve(visit: &Visit, resolution: Resolution, which: &Which) -> Result
                 source: source.clone(),
                 ..MessageQuery::default()
             };
-            let found = service.messages(&visit.user, query, true).await?.messages;
+            let found = service.messages(&context.user, query, true).await?.messages;
             let first = found.first().ok_or_else(|| not_quarantined(id))?;
             (id.clone(), (found.len() as u64, first.held, false))
         }

@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 use maud::{DOCTYPE, Markup, html};
 
 use super::assets;
-use super::visit::Visit;
+use super::context::Context;
 use super::widgets::{banner, capped, post_button, prose};
 use crate::admin::{Failure, Result};
 use crate::operations::COUNT_MAX;
@@ -45,41 +45,41 @@ pub(super) fn document(base: &str, title: &str, body: &Markup) -> Markup {
 }
 
 /// Renders a page. The script refreshes the elements marked `data-live`, matching them by id.
-pub(super) fn page(visit: &Visit, title: &str, content: Result<Markup>) -> Response {
+pub(super) fn page(context: &Context, title: &str, content: Result<Markup>) -> Response {
     let status = content.as_ref().map_or_else(|failure| failure.code.status_and_title().0, |_| 200);
-    let refresh_ms = match visit.path() {
+    let refresh_ms = match context.path() {
         // A count must not change while someone is confirming it.
         path if path.starts_with("/confirm") => None,
         _ if status >= 500 => Some(2_000),
-        _ if status >= 400 || !visit.parameter("scan").is_empty() => None,
+        _ if status >= 400 || !context.parameter("scan").is_empty() => None,
         "/doctor" => None,
-        "" if visit.service.is_billed => Some(10_000),
-        _ => (!visit.service.is_billed).then_some(2_000),
+        "" if context.service.is_billed => Some(10_000),
+        _ => (!context.service.is_billed).then_some(2_000),
     };
     let body = html! {
         a.skip href="#main" { "Skip to content" }
-        (sidebar(visit))
+        (sidebar(context))
         main #main tabindex="-1" data-refresh-ms=[refresh_ms] {
             header.top {
                 h1 { (title) }
-                span.store title="Store" { (visit.service.config.address()) }
+                span.store title="Store" { (context.service.config.address()) }
                 button #live type="button" title="Pause or resume live updates" hidden { "Live" }
             }
             p.notice.bad #offline role="alert" hidden {
                 "Sendoff is not responding, so this page may be out of date. Retrying…"
             }
-            @if let Some(notice) = notice(&visit.parameter("done")) {
+            @if let Some(notice) = notice(&context.parameter("done")) {
                 p.notice.good role="status" { (notice) }
             }
-            div #content { (content.unwrap_or_else(|failure| failed(visit, &failure))) }
+            div #content { (content.unwrap_or_else(|failure| failed(context, &failure))) }
         }
     };
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    (status, document(&visit.base, title, &body)).into_response()
+    (status, document(&context.base, title, &body)).into_response()
 }
 
-fn sidebar(visit: &Visit) -> Markup {
-    let service = &visit.service;
+fn sidebar(context: &Context) -> Markup {
+    let service = &context.service;
     let quarantined = service.history().last().map_or(0, |sample| sample.quarantined);
     let applies = |path| match path {
         "/barriers" => service.store().is_ok_and(|store| store.barriers().is_ok()),
@@ -90,13 +90,13 @@ fn sidebar(visit: &Visit) -> Markup {
     };
     html! {
         aside {
-            a.brand href=(visit.base) {
-                img src=(assets::url(&visit.base, "logo.svg")) alt="" width="26" height="26";
+            a.brand href=(context.base) {
+                img src=(assets::url(&context.base, "logo.svg")) alt="" width="26" height="26";
                 "Sendoff"
             }
             nav aria-label="Sections" {
                 @for (path, label, icon) in SECTIONS.into_iter().filter(|section| applies(section.0)) {
-                    a href=(visit.url(path, &[])) aria-current=[(path == visit.path()).then_some("page")] {
+                    a href=(context.url(path, &[])) aria-current=[(path == context.path()).then_some("page")] {
                         svg viewBox="0 0 24 24" aria-hidden="true" { path d=(icon) {} }
                         (label)
                         @if path == "/quarantine" {
@@ -109,10 +109,10 @@ fn sidebar(visit: &Visit) -> Markup {
             }
             div.user {
                 span {
-                    strong { (visit.user.name) }
-                    small { @if visit.is_operator() { "Operator" } @else { "Read-only" } }
+                    strong { (context.user.name) }
+                    small { @if context.is_operator() { "Operator" } @else { "Read-only" } }
                 }
-                (post_button(visit, &visit.url("/logout", &[]), "", "Log out"))
+                (post_button(context, &context.url("/logout", &[]), "", "Log out"))
             }
         }
     }
@@ -136,9 +136,9 @@ fn notice(done: &str) -> Option<String> {
     Some(format!("{verb} {}.", counted(count.parse().ok()?, noun)))
 }
 
-fn failed(visit: &Visit, failure: &Failure) -> Markup {
+fn failed(context: &Context, failure: &Failure) -> Markup {
     let (status, title) = failure.code.status_and_title();
-    let back = html! { @if status < 500 { a.button href=(visit.base) { "Back to overview" } } };
+    let back = html! { @if status < 500 { a.button href=(context.base) { "Back to overview" } } };
     html! {
         div #failure data-live role="alert" { (banner("bad", title, &prose(&failure.detail), &back)) }
     }

@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::visit::{Submission, base, cookie_name};
+use super::context::{Submission, base, cookie_name};
 use super::{assets, layout};
 use crate::admin::access::{Purpose, SESSION_S};
 use crate::admin::{Service, query};

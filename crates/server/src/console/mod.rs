@@ -4,10 +4,10 @@
 
 mod assets;
 mod confirm;
+mod context;
 mod layout;
 mod login;
 mod pages;
-mod visit;
 mod widgets;
 
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use sendoff_core::store::Grade;
 use sendoff_core::text::escape;
 use sendoff_core::time::{Clock, Timestamp};
 
-use super::visit::Visit;
+use super::context::Context;
 use crate::operations::display::grouped;
 
 /// A name from the store, with control characters made visible.
@@ -109,24 +109,24 @@ pub(super) fn facts<const N: usize>(facts: [(&str, Option<Markup>); N]) -> Marku
 }
 
 /// A search field that shows the URL's parameter.
-pub(super) fn field(visit: &Visit, parameter: &str, label: &str) -> Markup {
+pub(super) fn field(context: &Context, parameter: &str, label: &str) -> Markup {
     html! {
         label {
             (label)
-            input type="search" name=(parameter) value=(visit.parameter(parameter))
+            input type="search" name=(parameter) value=(context.parameter(parameter))
                 autocapitalize="off" spellcheck="false";
         }
     }
 }
 
 /// Links to the first page and, with the `cursor` parameter, to the next.
-pub(super) fn pager(visit: &Visit, cursor: &str, next: Option<impl AsRef<[u8]>>) -> Markup {
-    let first = visit.here_without(&[cursor]);
+pub(super) fn pager(context: &Context, cursor: &str, next: Option<impl AsRef<[u8]>>) -> Markup {
+    let first = context.here_without(&[cursor]);
     html! {
         footer.pager {
-            @if !visit.bytes(cursor).is_empty() { a.button href=(first) { "First page" } }
+            @if !context.bytes(cursor).is_empty() { a.button href=(first) { "First page" } }
             @if let Some(next) = next {
-                a.button rel="next" href=(super::visit::with(&first, cursor, next)) { "Next page" }
+                a.button rel="next" href=(super::context::with(&first, cursor, next)) { "Next page" }
             }
         }
     }
@@ -134,23 +134,23 @@ pub(super) fn pager(visit: &Visit, cursor: &str, next: Option<impl AsRef<[u8]>>)
 
 /// A link to an action's confirmation, for operators only.
 pub(super) fn action(
-    visit: &Visit,
+    context: &Context,
     action: &str,
     label: &str,
     parameters: &[(&str, &str)],
 ) -> Markup {
     html! {
-        @if visit.is_operator() {
+        @if context.is_operator() {
             a.button.danger[matches!(action, "discard" | "cancel")]
-                href=(visit.url(&format!("/confirm/{action}"), parameters)) { (label) }
+                href=(context.url(&format!("/confirm/{action}"), parameters)) { (label) }
         }
     }
 }
 
-pub(super) fn post_button(visit: &Visit, url: &str, class: &str, label: &str) -> Markup {
+pub(super) fn post_button(context: &Context, url: &str, class: &str, label: &str) -> Markup {
     html! {
         form method="post" action=(url) {
-            input type="hidden" name="csrf" value=(visit.csrf_token());
+            input type="hidden" name="csrf" value=(context.csrf_token());
             button class=(class) { (label) }
         }
     }

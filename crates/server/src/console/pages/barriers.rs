@@ -7,20 +7,20 @@ use sendoff_core::barrier::{
 use sendoff_core::time::Clock;
 
 use crate::admin::Result;
-use crate::console::visit::{Visit, with};
+use crate::console::context::{Context, with};
 use crate::console::widgets::{
     action, badge, empty, facts, field, name, or_dash, pager, table, time,
 };
 use crate::operations::display::grouped;
 
-pub(super) async fn content(visit: &Visit) -> Result<Markup> {
-    let (tenant, id) = (visit.parameter("tenant"), visit.parameter("id"));
+pub(super) async fn content(context: &Context) -> Result<Markup> {
+    let (tenant, id) = (context.parameter("tenant"), context.parameter("id"));
     if !id.is_empty() {
-        return detail(visit, BarrierId::of_tenant(tenant, id)?).await;
+        return detail(context, BarrierId::of_tenant(tenant, id)?).await;
     }
-    let (barriers, next) = visit.service.barriers(&visit.filters()?).await?;
+    let (barriers, next) = context.service.barriers(&context.filters()?).await?;
     let rows = barriers.iter().map(|barrier| {
-        let url = visit.url("/barriers", &[("id", &barrier.id), ("tenant", &tenant)]);
+        let url = context.url("/barriers", &[("id", &barrier.id), ("tenant", &tenant)]);
         [
             html! { a href=(url) { (name(&barrier.id)) } },
             state(barrier),
@@ -33,13 +33,13 @@ pub(super) async fn content(visit: &Visit) -> Result<Markup> {
     let none = empty("No barriers found", "To see a tenant's barriers, search for the tenant.");
     Ok(html! {
         form.filters role="search" {
-            (field(visit, "id", "Id")) (field(visit, "tenant", "Tenant"))
+            (field(context, "id", "Id")) (field(context, "tenant", "Tenant"))
             label {
                 "State"
                 select name="state" {
                     option value="" { "any" }
                     @for state in ["open", "closing", "complete", "deadline", "cancelled", "expired"] {
-                        option selected[visit.parameter("state") == state] { (state) }
+                        option selected[context.parameter("state") == state] { (state) }
                     }
                 }
             }
@@ -47,7 +47,7 @@ pub(super) async fn content(visit: &Visit) -> Result<Markup> {
         }
         section.card #barriers data-live {
             (table(["Barrier", "State", "Progress", "Failed", "Missing", "Created"], rows, none))
-            (pager(visit, "after", next))
+            (pager(context, "after", next))
         }
     })
 }
@@ -81,10 +81,10 @@ fn progress(barrier: &Status) -> Markup {
     }
 }
 
-async fn detail(visit: &Visit, id: BarrierId) -> Result<Markup> {
-    let why = visit.service.why(&id).await?;
+async fn detail(context: &Context, id: BarrierId) -> Result<Markup> {
+    let why = context.service.why(&id).await?;
     let barrier = &why.status;
-    let members = members(visit, &id, barrier).await?;
+    let members = members(context, &id, barrier).await?;
     let is_open = barrier.state == BarrierState::Open;
     // An estimate in the past means that acknowledgements have stopped.
     let estimate = why.estimated_at.filter(|at| *at > Clock::system().now());
@@ -105,10 +105,10 @@ async fn detail(visit: &Visit, id: BarrierId) -> Result<Markup> {
                 h2 { (name(id.id())) } (state(barrier))
                 div.actions {
                     @if is_open {
-                        (action(visit, "reconcile", "Reconcile", &identity))
-                        (action(visit, "cancel", "Cancel", &identity))
+                        (action(context, "reconcile", "Reconcile", &identity))
+                        (action(context, "cancel", "Cancel", &identity))
                     } @else if barrier.complete && barrier.failed + barrier.missing > 0 {
-                        (action(visit, "reopen", "Reopen", &identity))
+                        (action(context, "reopen", "Reopen", &identity))
                     }
                 }
             }
@@ -123,23 +123,23 @@ async fn detail(visit: &Visit, id: BarrierId) -> Result<Markup> {
     })
 }
 
-async fn members(visit: &Visit, id: &BarrierId, barrier: &Status) -> Result<Markup> {
+async fn members(context: &Context, id: &BarrierId, barrier: &Status) -> Result<Markup> {
     let tabs = [
         ("pending", Which::Pending, barrier.pending),
         ("missing", Which::Missing, barrier.missing),
         ("failed", Which::Failed, barrier.failed),
         ("resolved", Which::Resolved, barrier.resolved),
     ];
-    let chosen = tabs.iter().find(|tab| tab.0 == visit.parameter("show"));
+    let chosen = tabs.iter().find(|tab| tab.0 == context.parameter("show"));
     let (shown, which, _) = *chosen.or(tabs.iter().find(|tab| tab.2 > 0)).unwrap_or(&tabs[0]);
-    let after = MemberName::new(visit.bytes("after")).ok();
-    let page = visit
+    let after = MemberName::new(context.bytes("after")).ok();
+    let page = context
         .service
         .members(&Page { id: id.clone(), which, after, limit: 20, only: None })
         .await?;
     let can_exclude =
-        visit.is_operator() && which == Which::Pending && barrier.state == BarrierState::Open;
-    let exclude = visit.url("/confirm/exclude", &[("id", id.id()), ("tenant", id.tenant())]);
+        context.is_operator() && which == Which::Pending && barrier.state == BarrierState::Open;
+    let exclude = context.url("/confirm/exclude", &[("id", id.id()), ("tenant", id.tenant())]);
     let rows = page.members.iter().map(|one| {
         let url = with(&exclude, "member", one.member.as_bytes());
         [
@@ -149,7 +149,7 @@ async fn members(visit: &Visit, id: &BarrierId, barrier: &Status) -> Result<Mark
             html! { @if can_exclude { a.button href=(url) { "Exclude" } } },
         ]
     });
-    let here = visit.here_without(&["show", "after"]);
+    let here = context.here_without(&["show", "after"]);
     Ok(html! {
         nav.tabs aria-label="Members" {
             @for (tab, _, count) in tabs {
@@ -159,7 +159,7 @@ async fn members(visit: &Visit, id: &BarrierId, barrier: &Status) -> Result<Mark
             }
         }
         (table(["Member", "Error", "Resolved", "Actions"], rows, empty(&format!("No {shown} members"), "")))
-        (pager(visit, "after", page.next_after.as_ref().map(MemberName::as_bytes)))
+        (pager(context, "after", page.next_after.as_ref().map(MemberName::as_bytes)))
     })
 }
 

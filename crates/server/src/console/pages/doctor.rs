@@ -4,12 +4,12 @@ use maud::{Markup, html};
 use sendoff_core::store::Grade;
 
 use crate::admin::Result;
-use crate::console::visit::Visit;
+use crate::console::context::Context;
 use crate::console::widgets::{badge, banner, empty, name, prose, table, time, tone};
 use crate::operations::display::counted;
 
-pub(super) async fn content(visit: &Visit) -> Result<Markup> {
-    let (at, findings) = visit.service.findings().await?;
+pub(super) async fn content(context: &Context) -> Result<Markup> {
+    let (at, findings) = context.service.findings().await?;
     let count = |grade, noun| {
         counted(findings.iter().filter(|one| one.grade == grade).count() as u64, noun)
     };
@@ -30,7 +30,7 @@ pub(super) async fn content(visit: &Visit) -> Result<Markup> {
         };
         [name(finding.check), badge(tone(finding.grade), result), found]
     });
-    let again = html! { a.button href=(visit.url("/doctor", &[])) { "Refresh" } };
+    let again = html! { a.button href=(context.url("/doctor", &[])) { "Refresh" } };
     Ok(html! {
         (banner(tone(worst), &summary, &html! { "Checked " (time(at)) "." }, &again))
         section.card { (table(["Check", "Result", "Finding"], rows, empty("This store has no checks", ""))) }

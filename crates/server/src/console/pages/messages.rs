@@ -6,45 +6,45 @@ use sendoff_core::text::escape;
 
 use crate::admin::Result;
 use crate::admin::messages::{BODY_BYTES_MAX, Message, MessageQuery, Messages, SCAN_MAX};
-use crate::console::visit::{Visit, with};
+use crate::console::context::{Context, with};
 use crate::console::widgets::{
     action, badge, capped, empty, facts, field, name, or_dash, pager, prose, table, time,
 };
 use crate::operations::display::counted;
 use crate::problem::Code;
 
-pub(super) async fn content(visit: &Visit) -> Result<Markup> {
-    let query: MessageQuery = visit.filters()?;
-    let results = match visit.service.messages(&visit.user, query.clone(), false).await {
+pub(super) async fn content(context: &Context) -> Result<Markup> {
+    let query: MessageQuery = context.filters()?;
+    let results = match context.service.messages(&context.user, query.clone(), false).await {
         // Keep the form: some stores find messages only by id.
         Err(failure) if failure.code == Code::Invalid => {
             html! { section.card { (empty("Search by id", &failure.detail)) } }
         }
         Err(failure) => return Err(failure),
         Ok(page) if query.id.is_some() && !page.messages.is_empty() => {
-            html! { @for message in &page.messages { (detail(visit, message)) } }
+            html! { @for message in &page.messages { (detail(context, message)) } }
         }
-        Ok(page) => list(visit, &query, &page),
+        Ok(page) => list(context, &query, &page),
     };
-    Ok(html! { (search(visit)) div.stack #messages data-live { (results) } })
+    Ok(html! { (search(context)) div.stack #messages data-live { (results) } })
 }
 
-pub(super) fn search(visit: &Visit) -> Markup {
-    let (reason, unfiltered) = (visit.parameter("reason"), visit.url(visit.path(), &[]));
+pub(super) fn search(context: &Context) -> Markup {
+    let (reason, unfiltered) = (context.parameter("reason"), context.url(context.path(), &[]));
     html! {
         form.filters role="search" {
-            (field(visit, "id", "Id")) (field(visit, "key", "Key")) (field(visit, "topic", "Topic"))
+            (field(context, "id", "Id")) (field(context, "key", "Key")) (field(context, "topic", "Topic"))
             @if !reason.is_empty() { input type="hidden" name="reason" value=(reason); }
             button.primary { "Search" }
-            @if visit.here_without(&[]) != unfiltered { a.button href=(unfiltered) { "Clear" } }
+            @if context.here_without(&[]) != unfiltered { a.button href=(unfiltered) { "Clear" } }
         }
     }
 }
 
-fn list(visit: &Visit, query: &MessageQuery, page: &Messages) -> Markup {
+fn list(context: &Context, query: &MessageQuery, page: &Messages) -> Markup {
     let rows = page.messages.iter().map(|message| {
         [
-            link(visit, message),
+            link(context, message),
             state(message),
             name(&message.topic),
             or_dash(message.key.as_deref().map(name)),
@@ -64,16 +64,16 @@ fn list(visit: &Visit, query: &MessageQuery, page: &Messages) -> Markup {
         section.card {
             header { h2 { "In the outbox" } span.muted { "Oldest first" } }
             (table(["Message", "State", "Topic", "Key", "Attempts", "Sent"], rows, none))
-            (more(visit, query, page))
+            (more(context, query, page))
         }
     }
 }
 
 /// The pager, or an offer to scan further if the scan ended before the page was full.
-pub(super) fn more(visit: &Visit, query: &MessageQuery, page: &Messages) -> Markup {
+pub(super) fn more(context: &Context, query: &MessageQuery, page: &Messages) -> Markup {
     match page.next_after.map(|seq| seq.to_string()) {
         Some(after) if page.messages.len() < query.limit.unwrap_or(50) as usize => {
-            let url = with(&visit.here_without(&["after", "scan"]), "after", after);
+            let url = with(&context.here_without(&["after", "scan"]), "after", after);
             html! {
                 footer.pager {
                     span.muted { "Newer messages have not been searched yet." }
@@ -81,7 +81,7 @@ pub(super) fn more(visit: &Visit, query: &MessageQuery, page: &Messages) -> Mark
                 }
             }
         }
-        next => pager(visit, "after", next),
+        next => pager(context, "after", next),
     }
 }
 
@@ -91,21 +91,21 @@ fn identity(message: &Message) -> Vec<(&str, &str)> {
     both.into_iter().filter(|(_, value)| !value.is_empty()).collect()
 }
 
-pub(super) fn link(visit: &Visit, message: &Message) -> Markup {
+pub(super) fn link(context: &Context, message: &Message) -> Markup {
     html! {
-        a href=(visit.url("/messages", &identity(message))) { (name(&message.id)) }
+        a href=(context.url("/messages", &identity(message))) { (name(&message.id)) }
         @if let Some(error) = &message.last_error { small.clamp { (escape(error)) } }
     }
 }
 
-pub(super) fn actions(visit: &Visit, message: &Message) -> Markup {
+pub(super) fn actions(context: &Context, message: &Message) -> Markup {
     html! {
         div.actions {
             @if message.state == Place::Quarantined {
-                (action(visit, "requeue", "Requeue", &identity(message)))
-                (action(visit, "discard", "Discard", &identity(message)))
+                (action(context, "requeue", "Requeue", &identity(message)))
+                (action(context, "discard", "Discard", &identity(message)))
             } @else if message.published_at.is_some() {
-                (action(visit, "resend", "Resend", &[("id", &message.id)]))
+                (action(context, "resend", "Resend", &[("id", &message.id)]))
             }
         }
     }
@@ -125,7 +125,7 @@ fn state(message: &Message) -> Markup {
     }
 }
 
-fn waits_for(visit: &Visit, message: &Message) -> Markup {
+fn waits_for(context: &Context, message: &Message) -> Markup {
     match (message.state, &message.relay, &message.held_behind) {
         (Place::Ready, Some(relay), _) => {
             html! { "Relay " (name(relay)) ", which leases its lane." }
@@ -135,11 +135,11 @@ fn waits_for(visit: &Visit, message: &Message) -> Markup {
         (Place::Retrying, ..) => html! { "Its next attempt." },
         (Place::Postponed, ..) => html! { "Its target to accept more messages." },
         (Place::Paused, ..) => {
-            html! { "The end of a " a href=(visit.url("/pauses", &[])) { "pause" } "." }
+            html! { "The end of a " a href=(context.url("/pauses", &[])) { "pause" } "." }
         }
         (Place::Held, _, Some(id)) => html! {
             "An earlier message with the same key: "
-            a href=(visit.url("/messages", &[("id", id)])) { (name(id)) }
+            a href=(context.url("/messages", &[("id", id)])) { (name(id)) }
         },
         (Place::Held, _, None) => html! { "An earlier message with the same key." },
         (Place::Quarantined, ..) => html! { "An operator to requeue or discard it." },
@@ -147,8 +147,8 @@ fn waits_for(visit: &Visit, message: &Message) -> Markup {
     }
 }
 
-fn detail(visit: &Visit, message: &Message) -> Markup {
-    let filter = |parameter, value: &str| html! { a href=(visit.url("/messages", &[(parameter, value)])) { (name(value)) } };
+fn detail(context: &Context, message: &Message) -> Markup {
+    let filter = |parameter, value: &str| html! { a href=(context.url("/messages", &[(parameter, value)])) { (name(value)) } };
     let is_known = message.state != Place::Gone || message.published_at.is_some();
     let held = capped(message.held, ListedMessage::HELD_MAX);
     let facts = facts([
@@ -165,23 +165,23 @@ fn detail(visit: &Visit, message: &Message) -> Markup {
     ]);
     html! {
         article.card {
-            header { h2 { (name(&message.id)) } (state(message)) (actions(visit, message)) }
-            div.part { h3 { "Waiting for" } p { (waits_for(visit, message)) } }
+            header { h2 { (name(&message.id)) } (state(message)) (actions(context, message)) }
+            div.part { h3 { "Waiting for" } p { (waits_for(context, message)) } }
             @if let Some(error) = &message.last_error {
                 div.part { h3 { "Last error" } pre.bad { (escape(error)) } }
             }
             (facts)
-            @if message.seq.is_some() { div.part { h3 { "Body" } (body(visit, message)) } }
+            @if message.seq.is_some() { div.part { h3 { "Body" } (body(context, message)) } }
         }
     }
 }
 
-fn body(visit: &Visit, message: &Message) -> Markup {
+fn body(context: &Context, message: &Message) -> Markup {
     html! {
         @if let Some(body) = &message.body {
             pre { @for line in String::from_utf8_lossy(body).lines() { (escape(line)) "\n" } }
             @if message.body_bytes > Some(BODY_BYTES_MAX.into()) { p.muted { "Only the first 16 KiB are shown." } }
-        } @else if visit.service.shows_bodies_to(&visit.user) {
+        } @else if context.service.shows_bodies_to(&context.user) {
             p.muted { "This store cannot show bodies." }
         } @else {
             p.muted { (prose("Hidden. Operators see bodies if `admin.bodies` is `operators`.")) }

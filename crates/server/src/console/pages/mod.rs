@@ -14,16 +14,16 @@ use std::sync::Arc;
 use axum::Router;
 use axum::routing::get;
 
+use super::context::Context;
 use super::layout;
-use super::visit::Visit;
 use crate::admin::Service;
 
 macro_rules! page {
     ($title:literal, $module:ident) => {
-        get(|visit: Visit| async move {
+        get(|context: Context| async move {
             // The count in the sidebar, cached. Only the overview fails without it.
-            let (content, _) = tokio::join!($module::content(&visit), visit.service.counts());
-            layout::page(&visit, $title, content)
+            let (content, _) = tokio::join!($module::content(&context), context.service.counts());
+            layout::page(&context, $title, content)
         })
     };
 }

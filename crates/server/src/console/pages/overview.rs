@@ -10,7 +10,7 @@ use crate::admin::Result;
 use crate::admin::health::Health;
 use crate::admin::paging::Paging;
 use crate::admin::status::{Sample, Target};
-use crate::console::visit::Visit;
+use crate::console::context::Context;
 use crate::console::widgets::{
     action, badge, banner, capped, empty, facts, name, or_dash, pager, post_button, prose, table,
     time, tone,
@@ -18,16 +18,17 @@ use crate::console::widgets::{
 use crate::operations::COUNT_MAX;
 use crate::operations::display::{duration_text, grouped};
 
-pub(super) async fn content(visit: &Visit) -> Result<Markup> {
-    let status = visit.service.status().await?;
-    let live = visit.service.counts().await?.relays;
+pub(super) async fn content(context: &Context) -> Result<Markup> {
+    let status = context.service.status().await?;
+    let live = context.service.counts().await?.relays;
     let now = status.counts;
-    let link =
-        |path, count| Some(html! { a href=(visit.url(path, &[])) { (capped(count, COUNT_MAX)) } });
+    let link = |path, count| {
+        Some(html! { a href=(context.url(path, &[])) { (capped(count, COUNT_MAX)) } })
+    };
     Ok(html! {
-        div #health data-live role="status" { (health(visit, &status.health)) }
-        (demo(visit))
-        (charts(&now, &visit.service.history()))
+        div #health data-live role="status" { (health(context, &status.health)) }
+        (demo(context))
+        (charts(&now, &context.service.history()))
         section.card.totals #totals data-live {
             (facts([
                 ("Published", now.published.map(|count| html! { (grouped(count)) })),
@@ -38,33 +39,33 @@ pub(super) async fn content(visit: &Visit) -> Result<Markup> {
             ]))
         }
         @if !status.targets.is_empty() {
-            section.card #targets data-live { header { h2 { "Targets" } } (targets(visit, &status.targets)) }
+            section.card #targets data-live { header { h2 { "Targets" } } (targets(context, &status.targets)) }
         }
         @if let Some(live) = live {
-            section.card #relays data-live { header { h2 { "Relays" } } (relays(visit, live)?) }
+            section.card #relays data-live { header { h2 { "Relays" } } (relays(context, live)?) }
         }
     })
 }
 
-fn health(visit: &Visit, health: &Health) -> Markup {
+fn health(context: &Context, health: &Health) -> Markup {
     let next = health.cause.map(|cause| match cause {
         "quarantined" => ("/quarantine", "Open quarantine"),
         "paused" => ("/pauses", "Open pauses"),
         "publish" | "lagging" => ("/messages", "See the oldest messages"),
         _ => ("/doctor", "Run doctor"),
     });
-    let link = html! { @if let Some((path, label)) = next { a.button href=(visit.url(path, &[])) { (label) } } };
+    let link = html! { @if let Some((path, label)) = next { a.button href=(context.url(path, &[])) { (label) } } };
     banner(tone(health.grade), &health.summary, &prose(&health.detail), &link)
 }
 
-fn demo(visit: &Visit) -> Markup {
+fn demo(context: &Context) -> Markup {
     html! {
-        @if let (Some(demo), true) = (&visit.service.config.demo, visit.is_operator()) {
+        @if let (Some(demo), true) = (&context.service.config.demo, context.is_operator()) {
             section.demo #demo data-live {
                 p { (badge("info", "Demo")) " Break something and watch it recover." }
                 div.actions {
                     @for (button, label) in demo.buttons() {
-                        (post_button(visit, &visit.url("/confirm/demo", &[("button", button)]), "", label))
+                        (post_button(context, &context.url("/confirm/demo", &[("button", button)]), "", label))
                     }
                 }
             }
@@ -97,11 +98,11 @@ fn charts(now: &Sample, history: &[Sample]) -> Markup {
     }
 }
 
-fn targets(visit: &Visit, targets: &[Target]) -> Markup {
-    let can_pause = visit.service.store().is_ok_and(|store| store.pauses().is_ok());
+fn targets(context: &Context, targets: &[Target]) -> Markup {
+    let can_pause = context.service.store().is_ok_and(|store| store.pauses().is_ok());
     let rows = targets.iter().map(|target| {
-        let (verb, label) = if target.paused { ("resume", "Resume") } else { ("pause", "Pause") };
-        let toggle = action(visit, verb, label, &[("kind", "target"), ("name", &target.name)]);
+        let (change, label) = if target.paused { ("resume", "Resume") } else { ("pause", "Pause") };
+        let toggle = action(context, change, label, &[("kind", "target"), ("name", &target.name)]);
         let state = match (&target.error, target.paused) {
             (Some(error), _) => html! { (badge("bad", "Down")) small { (error) } },
             (None, true) => badge("warn", "Paused"),
@@ -114,8 +115,8 @@ fn targets(visit: &Visit, targets: &[Target]) -> Markup {
     table(["Name", "State", "Address", "Actions"], rows, html! {})
 }
 
-fn relays(visit: &Visit, all: Vec<LiveRelay>) -> Result<Markup> {
-    let (relays, next) = visit.filters::<Paging>()?.of(all)?;
+fn relays(context: &Context, all: Vec<LiveRelay>) -> Result<Markup> {
+    let (relays, next) = context.filters::<Paging>()?.of(all)?;
     let rows = relays.iter().map(|relay| {
         [
             html! {
@@ -134,6 +135,6 @@ fn relays(visit: &Visit, all: Vec<LiveRelay>) -> Result<Markup> {
         empty("No live relays", "Start `sendoff relay`. Relays that use row locks are not listed.");
     Ok(html! {
         (table(["Relay", "State", "Lanes", "Started"], rows, none))
-        (pager(visit, "after", next.map(|next| next.to_string())))
+        (pager(context, "after", next.map(|next| next.to_string())))
     })
 }

@@ -4,12 +4,12 @@ use maud::{Markup, html};
 
 use crate::admin::Result;
 use crate::admin::paging::Paging;
-use crate::console::visit::Visit;
+use crate::console::context::Context;
 use crate::console::widgets::{action, at_least, badge, empty, name, pager, table, time};
 use crate::operations::pauses::is_capped;
 
-pub(super) async fn content(visit: &Visit) -> Result<Markup> {
-    let (pauses, next) = visit.filters::<Paging>()?.of(visit.service.pauses().await?)?;
+pub(super) async fn content(context: &Context) -> Result<Markup> {
+    let (pauses, next) = context.filters::<Paging>()?.of(context.service.pauses().await?)?;
     let rows = pauses.iter().map(|pause| {
         [
             html! { (name(&pause.name)) small { (pause.reason) } },
@@ -17,14 +17,14 @@ pub(super) async fn content(visit: &Visit) -> Result<Markup> {
             html! { (at_least(pause.parked, is_capped(pause))) },
             html! { (at_least(pause.held, is_capped(pause))) },
             time(pause.paused_at),
-            action(visit, "resume", "Resume", &[("kind", pause.kind), ("name", &pause.name)]),
+            action(context, "resume", "Resume", &[("kind", pause.kind), ("name", &pause.name)]),
         ]
     });
     let none =
         empty("Nothing is paused", "A pause keeps a topic, key or target waiting in the outbox.");
     Ok(html! {
-        @if visit.is_operator() {
-            form.filters action=(visit.url("/confirm/pause", &[])) {
+        @if context.is_operator() {
+            form.filters action=(context.url("/confirm/pause", &[])) {
                 label { "Kind" select name="kind" { @for kind in ["topic", "key", "target"] { option { (kind) } } } }
                 label { "Name" input name="name" placeholder="orders.>" required autocapitalize="off"; }
                 label { "Reason" input name="reason" placeholder="Optional" maxlength="500"; }
@@ -33,7 +33,7 @@ pub(super) async fn content(visit: &Visit) -> Result<Markup> {
         }
         section.card #pauses data-live {
             (table(["Name", "Kind", "Parked", "Held behind", "Since", "Actions"], rows, none))
-            (pager(visit, "after", next.map(|next| next.to_string())))
+            (pager(context, "after", next.map(|next| next.to_string())))
         }
     })
 }

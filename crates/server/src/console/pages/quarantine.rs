@@ -7,21 +7,21 @@ use super::messages::{actions, link, more, search};
 use crate::admin::Result;
 use crate::admin::groups::Groups;
 use crate::admin::messages::{MessageQuery, SCAN_MAX};
-use crate::console::visit::{Visit, with};
+use crate::console::context::{Context, with};
 use crate::console::widgets::{
     action, at_least, badge, capped, empty, facts, name, or_dash, table,
 };
 
-pub(super) async fn content(visit: &Visit) -> Result<Markup> {
-    let mut query: MessageQuery = visit.filters()?;
+pub(super) async fn content(context: &Context) -> Result<Markup> {
+    let mut query: MessageQuery = context.filters()?;
     let counts = match query.scan {
-        Some(_) => visit.service.recount_groups().await?,
-        None => visit.service.groups().await?,
+        Some(_) => context.service.recount_groups().await?,
+        None => context.service.groups().await?,
     };
     let groups = &counts.groups;
     let chosen = groups.iter().find(|group| Some(&group.reason) == query.reason.as_ref());
     query.after = query.after.or(chosen.map(|group| group.first_seq - 1));
-    let mut page = visit.service.messages(&visit.user, query.clone(), true).await?;
+    let mut page = context.service.messages(&context.user, query.clone(), true).await?;
     if groups.is_empty() && page.messages.is_empty() {
         let hint = "Messages that cannot be published wait here until you requeue or discard them.";
         return Ok(html! { section.card { (empty("Nothing is in quarantine", hint)) } });
@@ -31,17 +31,17 @@ pub(super) async fn content(visit: &Visit) -> Result<Markup> {
     }
     let rows = page.messages.iter().map(|message| {
         [
-            link(visit, message),
+            link(context, message),
             or_dash(message.reason.as_deref().map(|reason| badge("bad", reason))),
             name(&message.topic),
             or_dash(message.key.as_deref().map(name)),
             html! { (capped(message.held, ListedMessage::HELD_MAX)) },
-            actions(visit, message),
+            actions(context, message),
         ]
     });
     let none = empty("No messages found", "Id, key and topic must match exactly.");
     Ok(html! {
-        div.groups #groups data-live { @for one in groups { (group(visit, one, &counts)) } }
+        div.groups #groups data-live { @for one in groups { (group(context, one, &counts)) } }
         @if counts.capped || counts.held_capped {
             div.pager {
                 span.muted {
@@ -49,19 +49,19 @@ pub(super) async fn content(visit: &Visit) -> Result<Markup> {
                     @if counts.capped { " Newer messages may have other reasons." }
                 }
                 @if query.scan.is_none() {
-                    a.button href=(with(&visit.here_without(&[]), "scan", SCAN_MAX.to_string())) { "Count further" }
+                    a.button href=(with(&context.here_without(&[]), "scan", SCAN_MAX.to_string())) { "Count further" }
                 }
             }
         }
-        (search(visit))
+        (search(context))
         section.card #messages data-live {
             (table(["Message", "Reason", "Topic", "Key", "Held behind", "Actions"], rows, none))
-            (more(visit, &query, &page))
+            (more(context, &query, &page))
         }
     })
 }
 
-fn group(visit: &Visit, group: &QuarantineGroup, counts: &Groups) -> Markup {
+fn group(context: &Context, group: &QuarantineGroup, counts: &Groups) -> Markup {
     let reason = group.reason.as_str();
     let title = match reason {
         "permanent" => "Rejected by the target",
@@ -71,7 +71,7 @@ fn group(visit: &Visit, group: &QuarantineGroup, counts: &Groups) -> Markup {
         "no_route" => "No route for the topic",
         _ => "Quarantined",
     };
-    let selection = match (QuarantineReason::parse(reason), visit.service.store()) {
+    let selection = match (QuarantineReason::parse(reason), context.service.store()) {
         (Some(_), _) => Some([("reason", reason)]),
         // An external table's reasons are free text, so its quarantine is one group.
         (None, Err(_)) => Some([("all", "true")]),
@@ -79,9 +79,9 @@ fn group(visit: &Visit, group: &QuarantineGroup, counts: &Groups) -> Markup {
     };
     // A group that only a longer count found is not on the page without it.
     let url =
-        with(&visit.here_without(&["id", "key", "topic", "reason", "after"]), "reason", reason);
+        with(&context.here_without(&["id", "key", "topic", "reason", "after"]), "reason", reason);
     html! {
-        section.card.selected[visit.parameter("reason") == reason] {
+        section.card.selected[context.parameter("reason") == reason] {
             header {
                 h2 { a href=(url) { (title) } }
                 (badge("bad", reason))
@@ -92,8 +92,8 @@ fn group(visit: &Visit, group: &QuarantineGroup, counts: &Groups) -> Markup {
             ]))
             @if let Some(selection) = selection {
                 div.actions {
-                    (action(visit, "requeue", "Requeue group", &selection))
-                    (action(visit, "discard", "Discard group", &selection))
+                    (action(context, "requeue", "Requeue group", &selection))
+                    (action(context, "discard", "Discard group", &selection))
                 }
             }
         }

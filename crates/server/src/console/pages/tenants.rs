@@ -7,27 +7,27 @@ use sendoff_script::host::TenantStats;
 
 use crate::admin::Result;
 use crate::admin::paging::Paging;
-use crate::console::visit::Visit;
+use crate::console::context::Context;
 use crate::console::widgets::{badge, empty, facts, name, pager, table, time};
 use crate::operations::display::grouped;
 
-pub(super) async fn content(visit: &Visit) -> Result<Markup> {
-    let mut all = visit.service.config.tenants.as_ref().map_or_else(Vec::new, |stats| stats());
+pub(super) async fn content(context: &Context) -> Result<Markup> {
+    let mut all = context.service.config.tenants.as_ref().map_or_else(Vec::new, |stats| stats());
     all.sort_by_key(|tenant| Reverse(tenant.failures));
-    let (tenants, next) = visit.filters::<Paging>()?.of(all)?;
+    let (tenants, next) = context.filters::<Paging>()?.of(all)?;
     Ok(html! {
         p.muted { "Script calls since this host started. Tenants with the most failures come first." }
         div.stack #tenants data-live {
-            @for one in &tenants { (tenant(visit, one)) }
+            @for one in &tenants { (tenant(context, one)) }
             @if tenants.is_empty() {
                 section.card { (empty("No tenants", "They appear in the console of `sendoff host`.")) }
             }
-            (pager(visit, "after", next.map(|next| next.to_string())))
+            (pager(context, "after", next.map(|next| next.to_string())))
         }
     })
 }
 
-fn tenant(visit: &Visit, tenant: &TenantStats) -> Markup {
+fn tenant(context: &Context, tenant: &TenantStats) -> Markup {
     let rows = tenant.recent_failures.iter().map(|failure| {
         [
             html! { (name(&failure.script)) small { (failure.message) } },
@@ -46,8 +46,8 @@ fn tenant(visit: &Visit, tenant: &TenantStats) -> Markup {
             header {
                 h2 { (name(&tenant.tenant)) }
                 // The demo's host has a store of its own.
-                @if visit.service.config.demo.is_none() {
-                    div.actions { a.button href=(visit.url("/barriers", &[("tenant", &tenant.tenant)])) { "Barriers" } }
+                @if context.service.config.demo.is_none() {
+                    div.actions { a.button href=(context.url("/barriers", &[("tenant", &tenant.tenant)])) { "Barriers" } }
                 }
             }
             (facts([

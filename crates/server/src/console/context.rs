@@ -1,4 +1,4 @@
-//! A request with a valid session. Pages reach the service only through it.
+//! The context of a request with a valid session. Pages reach the service only through it.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::admin::access::{Purpose, Role, User};
 use crate::admin::{self, Failure, Service};
 use crate::url;
 
-pub(super) struct Visit {
+pub(super) struct Context {
     pub(super) service: Arc<Service>,
     pub(super) user: User,
     /// The console's path as the browser sees it.
@@ -35,7 +35,7 @@ pub(super) fn cookie_name(request: &Parts) -> String {
     format!("sendoff_session_{}", port.unwrap_or(0))
 }
 
-impl FromRequestParts<Arc<Service>> for Visit {
+impl FromRequestParts<Arc<Service>> for Context {
     type Rejection = Redirect;
 
     async fn from_request_parts(
@@ -63,7 +63,7 @@ impl FromRequestParts<Arc<Service>> for Visit {
     }
 }
 
-impl Visit {
+impl Context {
     pub(super) fn is_operator(&self) -> bool {
         self.user.role == Role::Operator
     }
@@ -122,8 +122,8 @@ pub(super) fn with(url: &str, name: &str, value: impl AsRef<[u8]>) -> String {
     format!("{url}{separator}{name}={}", url::encoded(value.as_ref()))
 }
 
-/// A visit that posted its session's CSRF token.
-pub(super) struct Submission(pub(super) Visit);
+/// A request that posted its session's CSRF token.
+pub(super) struct Submission(pub(super) Context);
 
 impl FromRequest<Arc<Service>> for Submission {
     type Rejection = Response;
@@ -134,14 +134,14 @@ impl FromRequest<Arc<Service>> for Submission {
             csrf: String,
         }
         let (mut head, body) = request.into_parts();
-        let visit = Visit::from_request_parts(&mut head, service)
+        let context = Context::from_request_parts(&mut head, service)
             .await
             .map_err(IntoResponse::into_response)?;
         let form = Form::<Fields>::from_request(Request::from_parts(head, body), &()).await;
         if form.is_ok_and(|form| {
-            visit.user.has_signed(Purpose::Csrf, visit.session.as_bytes(), &form.csrf)
+            context.user.has_signed(Purpose::Csrf, context.session.as_bytes(), &form.csrf)
         }) {
-            return Ok(Self(visit));
+            return Ok(Self(context));
         }
         Err((StatusCode::FORBIDDEN, "This form has expired. Go back and reload the page.")
             .into_response())
