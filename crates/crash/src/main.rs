@@ -13,14 +13,14 @@ use sendoff_crash::run::{Settings, run};
 /// Kills relays, databases and brokers at random points while orders are placed, and compares what
 /// committed with what arrived.
 ///
-/// Starts a PostgreSQL and a broker of its own. Ends with 0 when the promise was kept, with 1
-/// when it was not, and with 2 when the run could not go on.
+/// Starts its own database and broker. Exits with 0 if every guarantee held, 1 if one was
+/// violated, and 2 if the run could not finish.
 #[derive(Debug, Parser)]
 #[command(name = "sendoff-crash", args_conflicts_with_subcommands = true)]
 struct CommandLine {
     #[command(flatten)]
     settings: Settings,
-    /// One JSON object on standard output, and nothing else.
+    /// Prints the report as one JSON object.
     #[arg(long)]
     json: bool,
     #[command(subcommand)]
@@ -32,7 +32,7 @@ enum Role {
     /// A relay process, as the harness starts it.
     #[command(hide = true)]
     Relay(RelayArguments),
-    /// The whole chain: outbox, broker, inbox, outbox, file, and money that has to be conserved
+    /// Tests outbox, broker, inbox and a second outbox together, checking that money is conserved
     Chain(ChainSettings),
     /// A relay of the chain, as the harness starts it.
     #[command(hide = true)]

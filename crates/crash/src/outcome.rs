@@ -40,7 +40,8 @@ pub struct Outcome {
     pub published_late: u64,
     /// Retries and quarantines that the database accepted from a relay that did not own the row's
     /// lane. Must be 0.
-    pub foreign_verdicts: u64,
+    #[serde(rename = "foreign_verdicts")]
+    pub unowned_settles: u64,
     /// How many times the outbox was drained and compared.
     pub comparisons: u64,
     /// How long it took, in seconds.
@@ -55,7 +56,7 @@ impl Outcome {
     #[must_use]
     pub fn passed(&self) -> bool {
         self.findings.passed()
-            && self.fenced_early + self.published_late + self.foreign_verdicts == 0
+            && self.fenced_early + self.published_late + self.unowned_settles == 0
     }
 }
 
@@ -83,10 +84,10 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{:?} to {:?}, seed {}: {} rounds in {:.0} s ({} strikes landed in nothing and were done again)",
+            "{:?} to {:?}, seed {}: {} rounds in {:.0} s ({} faults hit no message and were repeated)",
             self.store, self.target, self.seed, self.rounds, self.seconds, self.struck_nothing
         )?;
-        writeln!(f, "\nrounds that landed in a phase (messages that were in it):")?;
+        writeln!(f, "\nrounds that hit each phase (messages hit):")?;
         write!(f, "  {:<36}{:>7}", "", "rounds")?;
         for phase in Phase::COUNTED {
             write!(f, "{:>16}", phase.as_str())?;
@@ -103,12 +104,12 @@ impl fmt::Display for Outcome {
         let found = &self.findings;
         writeln!(
             f,
-            "\n{} orders committed, {} transactions rolled back, {} broken by a crash, compared {} times",
+            "\n{} orders committed, {} transactions rolled back, {} interrupted by a crash, compared {} times",
             found.committed, self.rolled_back, self.broken, self.comparisons
         )?;
         writeln!(
             f,
-            "{} deliveries, {} explained duplicates ({} of them by a publish timeout and {} by a lapsed lease on a slow machine), {} verdicts fenced",
+            "{} deliveries, {} explained duplicates ({} of them by a publish timeout and {} by an expired lease on a slow machine), {} publish results fenced",
             found.arrived,
             found.duplicates_explained,
             found.duplicates_after_timeout,
@@ -120,11 +121,11 @@ impl fmt::Display for Outcome {
             ("arrived without a commit", found.never_committed),
             ("out of order within a key", found.out_of_order),
             ("duplicates that no fault explains", found.duplicates_unexplained),
-            ("under a wrong id", found.wrong_id),
+            ("delivered with a wrong id", found.wrong_id),
             ("altered", found.altered),
-            ("fenced while their lease lasted", self.fenced_early),
+            ("fenced during a valid lease", self.fenced_early),
             ("published after their lease", self.published_late),
-            ("verdicts on what another owns", self.foreign_verdicts),
+            ("settled without owning the lane", self.unowned_settles),
         ] {
             writeln!(f, "{count:>8} {what}")?;
         }

@@ -23,7 +23,7 @@ pub enum Mode {
     /// Lanes and leases.
     #[default]
     Lanes,
-    /// Row locks. Nothing holds back what comes behind a message in quarantine, so there is no poison.
+    /// Row locks. A quarantined message does not hold its key, so no poison messages are sent.
     RowLocks,
 }
 
@@ -41,7 +41,7 @@ impl Mode {
 /// The number of messages per claim.
 const BATCH: usize = 4;
 
-/// What a relay process is told.
+/// Arguments of a relay process.
 #[derive(Debug, Clone, clap::Args)]
 pub struct RelayArguments {
     /// `postgres://...`, `mysql://...` or `sqlite:PATH`.
@@ -50,10 +50,10 @@ pub struct RelayArguments {
     /// The target's URL.
     #[arg(long)]
     pub to: String,
-    /// Where to write marks: a file that is not there.
+    /// The file for marks. It must not exist.
     #[arg(long)]
     pub marks: PathBuf,
-    /// Poisonous messages fail until this file is there.
+    /// Poison messages fail until this file exists.
     #[arg(long)]
     pub healed: PathBuf,
     /// The lease, in milliseconds.
@@ -65,10 +65,10 @@ pub struct RelayArguments {
     /// The kind of relay.
     #[arg(long, value_enum, default_value_t)]
     pub mode: Mode,
-    /// Of so many messages one fails the first time.
+    /// One in this many messages fails its first publish.
     #[arg(long, default_value_t = 40)]
     pub fails_one_in: u128,
-    /// Of so many messages one fails for a second or two in each process.
+    /// One in this many messages fails for a second or two in each process.
     #[arg(long, default_value_t = 400)]
     pub stubborn_one_in: u128,
     /// Delays the result of each ordered run, so that faults can hit it.

@@ -136,7 +136,7 @@ impl Relays {
         for relay in &mut self.live {
             if let Some(status) = relay.child.try_wait()? {
                 return Err(io::Error::other(format!(
-                    "relay {} ended by itself with {status}; it said: {}",
+                    "relay {} exited unexpectedly with {status}; output: {}",
                     relay.number,
                     relay.last_output()
                 )));
@@ -184,14 +184,14 @@ impl RelayProcess {
                 Some(status) if status.success() => return Ok(()),
                 Some(status) => {
                     return Err(io::Error::other(format!(
-                        "relay {} ended a graceful stop with {status}; it said: {}",
+                        "relay {} ended a graceful stop with {status}; output: {}",
                         self.number,
                         self.last_output()
                     )));
                 }
                 None if begun.elapsed() > Duration::from_secs(20) => {
                     return Err(io::Error::other(format!(
-                        "relay {} did not end within 20 s of SIGTERM; it said: {}",
+                        "relay {} did not end within 20 s of SIGTERM; output: {}",
                         self.number,
                         self.last_output()
                     )));

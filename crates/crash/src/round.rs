@@ -10,7 +10,7 @@ use crate::environment::{Environment, StoreKind, TargetKind};
 use crate::marks::{Counts, Phase, now};
 use crate::relays::Relays;
 
-/// What a round does.
+/// The fault that a round injects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum Fault {
@@ -20,9 +20,9 @@ pub enum Fault {
     CrashStore,
     /// `kill -9` of the broker, and a restart.
     CrashBroker,
-    /// One relay is stopped (SIGSTOP) until its lease is over, and goes on.
+    /// One relay is stopped (SIGSTOP) until its lease expires, then resumed.
     FreezeRelay,
-    /// The broker is stopped (SIGSTOP) for longer than a publish may take, and goes on.
+    /// The broker is stopped (SIGSTOP) for longer than the publish timeout, then resumed.
     SilenceBroker,
 }
 
@@ -164,7 +164,7 @@ fn wait_for(
             relays.check_alive()?;
             let text: Vec<String> = relays.live.iter().map(|r| r.last_output()).collect();
             return Err(io::Error::other(format!(
-                "no relay had anything under way for {IDLE_MAX:?}; they said: {}",
+                "no relay had a message in flight for {IDLE_MAX:?}; output: {}",
                 text.join(" || ")
             )));
         }

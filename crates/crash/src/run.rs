@@ -20,56 +20,54 @@ use crate::relays::Relays;
 use crate::round::{Fault, Injection, inject};
 use crate::writers::{KEYS, Writers};
 
-/// What a run is to be.
+/// Settings of a run.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Settings {
-    /// How many rounds have to count.
+    /// The number of rounds. A fault that hits no message does not count.
     #[arg(long, default_value_t = 150)]
     pub rounds: u64,
-    /// What everything random follows from; a new one each time unless it is given. The machine's
-    /// timing is not repeated by it.
+    /// The random seed; by default a new one. It does not reproduce the machine's timing.
     #[arg(long)]
     pub seed: Option<u64>,
     /// The database.
     #[arg(long, value_enum, default_value_t = StoreKind::Postgres)]
     pub store: StoreKind,
-    /// The broker. A file has one writer, so it goes with one relay.
+    /// The target. A file has one writer, so it requires one relay.
     #[arg(long, value_enum, default_value_t = TargetKind::Nats)]
     pub to: TargetKind,
-    /// The kind of relay. With row locks nobody promises an order, so it is not compared.
+    /// The kind of relay. Row locks do not guarantee order, so it is not checked.
     #[arg(long, value_enum, default_value_t)]
     pub mode: Mode,
-    /// What strikes. Default: all that this database and this broker can have.
+    /// The faults to inject. Default: all that apply to the database and target.
     #[arg(long, value_enum, value_delimiter = ',')]
     pub faults: Vec<Fault>,
-    /// How many relays: one stretch of rounds with each.
+    /// Relay counts; the rounds are split between them.
     #[arg(long, value_delimiter = ',', default_value = "1,2,4")]
     pub relays: Vec<usize>,
-    /// Everything drains and is compared after so many rounds at most.
+    /// Drains the outbox and compares after at most this many rounds.
     #[arg(long, default_value_t = 30)]
     pub compare_every: u64,
     /// Writes to three hot keys, and aims faults at their ordered runs.
     #[arg(long)]
     pub runs: bool,
-    /// Orders a second.
+    /// Orders per second.
     #[arg(long, default_value_t = 600.0)]
     pub rate: f64,
     /// The relays' lease, in milliseconds.
     #[arg(long, default_value_t = 1_000)]
     pub lease_ms: u64,
-    /// For how long the stream knows the ids it has seen, in milliseconds. The least that NATS
-    /// takes, so that the stream does not keep duplicates out that a broker without such a window
-    /// would let in.
+    /// The stream's duplicate window, in milliseconds. The default is NATS's minimum, so that
+    /// deduplication does not hide duplicates.
     #[arg(long, default_value_t = 100)]
     pub dedup_ms: u64,
-    /// What a failed message holds back. Under `none` no order is compared; under `all` nothing is
-    /// refused for good, so that the order is that of the sends.
+    /// What a failed message holds back. With `none`, order is not checked; with `all`, no
+    /// message fails permanently, so that delivery order is send order.
     #[arg(long, default_value_t = Hold::Key)]
     pub hold: Hold,
-    /// How long draining may take, in seconds.
+    /// The drain timeout, in seconds.
     #[arg(long, default_value_t = 60)]
     pub patience: u64,
-    /// Tells each round.
+    /// Prints each round.
     #[arg(long, short)]
     pub verbose: bool,
 }
@@ -129,7 +127,7 @@ fn faults(settings: &Settings) -> io::Result<Vec<Fault>> {
     let possible = |fault: &&Fault| fault.is_possible(settings.store, settings.to);
     let faults: Vec<Fault> = wanted.iter().filter(possible).copied().collect();
     if faults.is_empty() {
-        return Err(io::Error::other("no fault of --faults can strike this database and broker"));
+        return Err(io::Error::other("none of --faults applies to this database and target"));
     }
     Ok(faults)
 }
@@ -194,7 +192,7 @@ impl<'a> Run<'a> {
                 fenced: 0,
                 fenced_early: 0,
                 published_late: 0,
-                foreign_verdicts: 0,
+                unowned_settles: 0,
                 comparisons: 0,
                 seconds: 0.0,
                 findings: Default::default(),
@@ -277,7 +275,7 @@ impl<'a> Run<'a> {
                         self.relays.live.iter().map(|r| r.last_output()).collect();
                     return Err(failed(
                         "draining",
-                        format!("this is left: {left:?}; the relays said: {}", text.join(" || ")),
+                        format!("this is left: {left:?}; relay output: {}", text.join(" || ")),
                     ));
                 }
                 _ => std::thread::sleep(Duration::from_millis(20)),
@@ -307,11 +305,11 @@ impl<'a> Run<'a> {
         }
         let violations = self.env.fence_violations()?;
         for text in
-            violations.iter().skip(usize::try_from(self.outcome.foreign_verdicts).unwrap_or(0))
+            violations.iter().skip(usize::try_from(self.outcome.unowned_settles).unwrap_or(0))
         {
-            report_line(&format!("a verdict on what another owns: {text}"));
+            report_line(&format!("settled without owning the lane: {text}"));
         }
-        self.outcome.foreign_verdicts = violations.len() as u64;
+        self.outcome.unowned_settles = violations.len() as u64;
         self.outcome.comparisons += 1;
         self.relays.forget();
         self.injections.clear();
@@ -327,7 +325,7 @@ impl<'a> Run<'a> {
         let mut lines: Vec<(u64, String)> =
             self.injections.iter().flat_map(timeline_entries).collect();
         for relay in self.relays.live.iter().chain(&self.relays.dead) {
-            report_line(&format!("relay {} said: {}", relay.number, relay.last_output()));
+            report_line(&format!("relay {} output: {}", relay.number, relay.last_output()));
         }
         let names: HashMap<u128, String> = suspects.into_iter().collect();
         for (relay, mark) in self.relays.history(|id| names.contains_key(&id))? {
@@ -372,7 +370,7 @@ fn timeline_entries(injection: &Injection) -> Vec<(u64, String)> {
     let of = injection.relay.map(|relay| format!(" {relay}")).unwrap_or_default();
     let mut lines = vec![(injection.from, format!("{name}{of}"))];
     if injection.to != u64::MAX {
-        lines.push((injection.to, format!("{name}{of} is over")));
+        lines.push((injection.to, format!("{name}{of} ended")));
     }
     lines
 }

@@ -13,15 +13,15 @@ pub mod processes;
 pub mod result;
 pub mod run;
 
-/// How a consumer may be broken on purpose, to see that a run tells.
+/// A deliberate consumer bug, to show that a run detects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
 pub enum Broken {
-    /// Not at all.
+    /// No bug.
     #[default]
     No,
-    /// It does without the inbox.
+    /// Skips the inbox.
     NoInbox,
-    /// It acknowledges a delivery before its commit.
+    /// Acknowledges a delivery before committing.
     AckFirst,
 }
 

@@ -24,7 +24,7 @@ use crate::failed;
 const ACK_WAIT: Duration = Duration::from_millis(1_200);
 const LEASE: Duration = Duration::from_millis(900);
 
-/// What a relay of the chain is told.
+/// Arguments of a relay in the chain.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ChainRelay {
     /// `postgres://...`
@@ -35,7 +35,7 @@ pub struct ChainRelay {
     pub to: String,
 }
 
-/// What the consumer is told.
+/// Arguments of the consumer.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ChainConsumer {
     /// `postgres://...`
@@ -44,7 +44,7 @@ pub struct ChainConsumer {
     /// The broker's URL.
     #[arg(long)]
     pub from: String,
-    /// How it is broken.
+    /// The bug to inject.
     #[arg(long, value_enum, default_value_t)]
     pub broken: Broken,
 }
@@ -71,7 +71,7 @@ pub async fn relay(arguments: ChainRelay) -> io::Result<()> {
         ..RelaySettings::default()
     };
     let relay = Relay::builder(Arc::new(store), publisher).settings(settings).build();
-    relay.map_err(|error| failed("making the relay", error))?.run(stopped()?).await;
+    relay.map_err(|error| failed("building the relay", error))?.run(stopped()?).await;
     Ok(())
 }
 
@@ -107,7 +107,7 @@ pub async fn consumer(arguments: ChainConsumer) -> io::Result<ConsumerCounters> 
         ..ConsumerSettings::default()
     };
     let consumer = Consumer::new(&bank, subscription, Arc::new(store), step, settings);
-    let consumer = consumer.map_err(|error| failed("making the consumer", error))?;
+    let consumer = consumer.map_err(|error| failed("building the consumer", error))?;
     let tally = consumer.run(stopped()?).await;
     tally.map_err(|error| failed("consuming", error))
 }

@@ -101,8 +101,8 @@ impl fmt::Display for ChainResult {
         write!(
             f,
             "{ordered} transfers, {kills} kills: {lost} lost, {twice} applied twice, {out_of_order} out of \
-             order, {wrong_accounts} accounts wrong, {made_up} made up, {without_receipt} without a \
-             receipt, {receipts_made_up} receipts of nothing"
+             order, {wrong_accounts} accounts wrong, total balance off by {made_up}, {without_receipt} without a \
+             receipt, {receipts_made_up} receipts without a transfer"
         )
     }
 }

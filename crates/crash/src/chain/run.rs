@@ -25,22 +25,22 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// A chain that makes no progress for this long is considered finished, correct or not.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// What a run of the chain does.
+/// Settings of a chain run.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ChainSettings {
-    /// For how long transfers are ordered and processes killed, in seconds.
+    /// How long to send transfers and kill processes, in seconds.
     #[arg(long, default_value_t = 40)]
     pub seconds: u64,
-    /// The time between two kills, in milliseconds; half of it is chance.
+    /// The time between kills, in milliseconds; half of it is random.
     #[arg(long, default_value_t = 700)]
     pub between_ms: u64,
     /// The broker.
     #[arg(long, value_enum, default_value_t = TargetKind::Nats)]
     pub to: TargetKind,
-    /// How the consumer is broken.
+    /// The bug to inject into the consumer.
     #[arg(long, value_enum, default_value_t)]
     pub broken: Broken,
-    /// The seed of what is killed when.
+    /// The random seed for the kills.
     #[arg(long)]
     pub seed: Option<u64>,
 }

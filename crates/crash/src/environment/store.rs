@@ -100,7 +100,7 @@ impl Store {
         let admin = SqliteStore::open(&path, options)
             .map_err(|error| failed("opening the store", error))?;
         migrate(&admin).await?;
-        let operation = "making the orders";
+        let operation = "creating the order tables";
         let connection = Connection::open(&path).map_err(|error| failed(operation, error))?;
         connection
             .execute_batch(&format!(
@@ -155,7 +155,7 @@ impl Store {
     }
 
     pub(super) async fn fence_violations(&self) -> io::Result<Vec<String>> {
-        let operation = "reading whose verdicts were taken";
+        let operation = "reading the fence audit";
         match &self.kind {
             Kind::Postgres { url, .. } => {
                 let rows = query(url, fence_audit::VIOLATIONS, &[]).await;
