@@ -96,8 +96,6 @@ macro_rules! subject {
                 self.0.lost(acks).map(Some)
             }
         }
-
-        sendoff_conformance::barrier_suite!($name);
     };
 }
 
@@ -169,6 +167,9 @@ mod in_rusqlite {
     }
 
     subject!(Rusqlite, begin);
+    sendoff_conformance::barrier_suite!(Rusqlite);
+
+    pub(super) const CASES: &[&str] = LISTED;
 }
 
 mod in_sqlx {
@@ -249,4 +250,35 @@ mod in_sqlx {
     }
 
     subject!(Sqlx, begin);
+
+    /// The cases that open a transaction. The others never reach the caller's driver.
+    mod cases {
+        use sendoff_conformance::barrier::{change, policy, read, transaction};
+
+        use super::Sqlx;
+
+        sendoff_conformance::held! { Sqlx
+            transaction {
+                one_commit_has_it_all
+                what_rolled_back_was_not_acknowledged
+                a_creation_that_rolled_back_never_was
+                a_savepoint_takes_its_acknowledgements_back
+                a_barrier_can_begin_and_end_in_one_transaction
+                one_transaction_can_complete_several_barriers
+                a_refusal_leaves_the_transaction_usable
+                a_transaction_reads_what_it_wrote
+            }
+            policy { the_first_failure_of_a_transaction_ends_it }
+            change { growth_is_part_of_its_transaction }
+            read {
+                a_continuation_is_hydrated_only_when_it_is_true
+                a_member_is_read_by_its_name
+            }
+        }
+
+        #[test]
+        fn the_cases_belong_to_the_suite() {
+            assert!(HELD.iter().all(|case| super::super::in_rusqlite::CASES.contains(case)));
+        }
+    }
 }

@@ -66,8 +66,6 @@ macro_rules! subject {
                 self.0.age(by)
             }
         }
-
-        sendoff_conformance::inbox_suite!($name);
     };
 }
 
@@ -110,6 +108,9 @@ mod in_rusqlite {
     }
 
     subject!(Rusqlite, begin);
+    sendoff_conformance::inbox_suite!(Rusqlite);
+
+    pub(super) const CASES: &[&str] = LISTED;
 }
 
 mod in_sqlx {
@@ -167,4 +168,31 @@ mod in_sqlx {
     }
 
     subject!(Sqlx, begin);
+
+    /// The cases that depend on the caller's driver.
+    mod cases {
+        use sendoff_conformance::inbox::{admit, concurrency};
+
+        use super::Sqlx;
+
+        sendoff_conformance::held! { Sqlx
+            admit {
+                the_first_admission_is_true_and_the_next_are_false
+                an_admission_that_rolled_back_is_released
+                a_second_admission_in_one_transaction_is_false
+                a_savepoint_takes_its_admissions_back
+                an_admission_and_a_send_are_one_commit
+            }
+            concurrency {
+                a_second_admission_waits_and_is_false_after_a_commit
+                a_second_admission_waits_and_is_true_after_a_rollback
+                of_many_admissions_at_once_one_is_the_first
+            }
+        }
+
+        #[test]
+        fn the_cases_belong_to_the_suite() {
+            assert!(HELD.iter().all(|case| super::super::in_rusqlite::CASES.contains(case)));
+        }
+    }
 }
