@@ -12,8 +12,6 @@
     )
 )]
 
-#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
-mod doctor;
 mod driver;
 #[cfg(feature = "dynamodb")]
 pub mod dynamodb;
@@ -24,7 +22,10 @@ pub mod mysql;
 pub mod postgres;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod race;
-#[cfg(any(feature = "mysql", feature = "sqlite"))]
+#[cfg_attr(
+    not(any(feature = "mysql", feature = "sqlite")),
+    allow(dead_code, reason = "PostgreSQL only compares")
+)]
 mod schema;
 mod seen;
 #[cfg(any(feature = "mysql", feature = "postgres"))]

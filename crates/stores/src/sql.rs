@@ -1,5 +1,7 @@
 //! SQL and row conversions that several databases share.
 
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+pub(crate) mod admin;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 pub(crate) mod barrier;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
@@ -7,5 +9,8 @@ pub(crate) mod inbox;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 pub(crate) mod outbox;
 pub(crate) mod seen;
-#[cfg(any(feature = "mysql", feature = "sqlite"))]
+#[cfg_attr(
+    not(any(feature = "mysql", feature = "sqlite")),
+    allow(dead_code, reason = "PostgreSQL only reads rows")
+)]
 pub(crate) mod value;

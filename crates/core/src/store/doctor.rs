@@ -8,6 +8,9 @@ use serde::Serialize;
 
 use super::{Schema, SchemaState, Stats};
 
+/// Where routine counts stop, so that they cost the same however large the outbox grows.
+pub const COUNT_MAX: u32 = 5_000;
+
 /// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -130,6 +133,31 @@ pub struct BeginWith {
 /// Checks a store's counts: quarantined, held and due messages, and leased lanes.
 #[must_use]
 pub fn judge_stats(stats: &Stats, begin: &BeginWith, limits: &Limits) -> Vec<Finding> {
+    judge_counts(stats, u64::MAX, false, begin, limits)
+}
+
+/// Like [`judge_stats`], for counts that stop at [`COUNT_MAX`]. Those that reached it are reported
+/// as lower bounds. The due count is a sum, so the store says whether any part of it did.
+#[must_use]
+pub fn judge_capped_stats(
+    stats: &Stats,
+    is_due_capped: bool,
+    begin: &BeginWith,
+    limits: &Limits,
+) -> Vec<Finding> {
+    judge_counts(stats, COUNT_MAX.into(), is_due_capped, begin, limits)
+}
+
+fn judge_counts(
+    stats: &Stats,
+    count_max: u64,
+    is_due_capped: bool,
+    begin: &BeginWith,
+    limits: &Limits,
+) -> Vec<Finding> {
+    let describe = |count: u64, is_capped: bool| {
+        if is_capped { format!("at least {count}") } else { count.to_string() }
+    };
     let begin_with = |ids: &[String]| match ids {
         [] => String::new(),
         ids => format!("; begin with {}", ids.join(", ")),
@@ -138,7 +166,11 @@ pub fn judge_stats(stats: &Stats, begin: &BeginWith, limits: &Limits) -> Vec<Fin
         0 => Finding::ok("quarantined", "nothing is in quarantine"),
         count => Finding::warning(
             "quarantined",
-            format!("{count} in quarantine{}", begin_with(&begin.quarantined)),
+            format!(
+                "{} in quarantine{}",
+                describe(count, count >= count_max),
+                begin_with(&begin.quarantined)
+            ),
             "run `sendoff quarantine list`, fix the cause, then run `sendoff quarantine requeue`",
         ),
     };
@@ -147,20 +179,22 @@ pub fn judge_stats(stats: &Stats, begin: &BeginWith, limits: &Limits) -> Vec<Fin
         count => Finding::warning(
             "held",
             format!(
-                "{count} held behind an earlier message of their key{}",
+                "{} held behind an earlier message of their key{}",
+                describe(count, count >= count_max),
                 begin_with(&begin.holding)
             ),
             "run `sendoff show ID` to see what a message is waiting for",
         ),
     };
-    vec![quarantined, held, judge_due(stats, limits), judge_lanes(stats, limits)]
+    let due = describe(stats.due, is_due_capped);
+    vec![quarantined, held, judge_due(stats, &due, limits), judge_lanes(stats, &due, limits)]
 }
 
-fn judge_due(stats: &Stats, limits: &Limits) -> Finding {
+fn judge_due(stats: &Stats, due: &str, limits: &Limits) -> Finding {
     let age = Duration::from_millis(stats.oldest_due_ms.unwrap_or(0));
     let found = match stats.oldest_due_ms {
         None => "nothing is due".to_owned(),
-        Some(_) => format!("{} due, the oldest for {} s", stats.due, age.as_secs()),
+        Some(_) => format!("{due} due, the oldest for {} s", age.as_secs()),
     };
     if age < limits.oldest_due {
         return Finding::ok("oldest-due", found);
@@ -169,7 +203,7 @@ fn judge_due(stats: &Stats, limits: &Limits) -> Finding {
     Finding::warning("oldest-due", found, next)
 }
 
-fn judge_lanes(stats: &Stats, limits: &Limits) -> Finding {
+fn judge_lanes(stats: &Stats, due: &str, limits: &Limits) -> Finding {
     if !limits.lanes {
         return Finding::ok("lanes", "not needed: relays with row locks do not lease lanes");
     }
@@ -180,7 +214,7 @@ fn judge_lanes(stats: &Stats, limits: &Limits) -> Finding {
     match (stats.lanes_leased < stats.lanes, stats.due) {
         (false, _) => Finding::ok("lanes", found),
         (true, 0) => Finding::warning("lanes", found, "start `sendoff relay`"),
-        (true, due) => Finding::failure(
+        (true, _) => Finding::failure(
             "lanes",
             format!("{found}, and {due} messages are due"),
             "start `sendoff relay`; a dead relay's lanes become free when its lease expires",
@@ -215,11 +249,32 @@ mod tests {
     fn lanes_without_an_owner_are_a_failure_once_something_is_due() {
         let grade = |lanes_leased, due| {
             let stats = Stats { lanes: 64, lanes_leased, due, ..Stats::default() };
-            judge_lanes(&stats, &Limits::default()).grade
+            judge_lanes(&stats, "some", &Limits::default()).grade
         };
         assert_eq!(grade(64, 5), Grade::Ok);
         assert_eq!(grade(0, 0), Grade::Warning);
         assert_eq!(grade(63, 1), Grade::Failure);
+    }
+
+    #[test]
+    fn only_capped_counts_are_lower_bounds() {
+        let stats = Stats {
+            quarantined: 5_000,
+            held: 7,
+            due: 5_001,
+            oldest_due_ms: Some(0),
+            lanes: 1,
+            ..Stats::default()
+        };
+        let (begin, limits) = (BeginWith::default(), Limits::default());
+        let bounds = |findings: Vec<Finding>| -> Vec<bool> {
+            findings.iter().map(|finding| finding.found.contains("at least 500")).collect()
+        };
+        assert_eq!(bounds(judge_stats(&stats, &begin, &limits)), [false; 4]);
+        assert_eq!(
+            bounds(judge_capped_stats(&stats, true, &begin, &limits)),
+            [true, false, true, true]
+        );
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Sibling modules of core never import each other, directly or through other siblings.
+//! Sibling modules of core and the stores never import each other, even through other siblings.
 //!
 //! The scan is textual. It follows `crate::` and `super::` paths, but not a parent's re-exports.
 
@@ -10,22 +10,37 @@ type Module<'a> = Vec<&'a str>;
 
 /// The absolute form of every `crate::` and `super::` path outside comments and inline tests.
 fn paths<'a>(module: &[&'a str], text: &'a str) -> Vec<Module<'a>> {
+    let is_in_path = |c: char| c.is_alphanumeric() || "_:".contains(c);
     let product = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let code = product.lines().filter_map(|line| line.split("//").next());
-    code.flat_map(|line| line.split(|c: char| !(c.is_alphanumeric() || "_:".contains(c))))
-        .filter(|word| word.starts_with("crate::") || word.starts_with("super::"))
-        .map(|word| {
-            let mut path = module.to_vec();
+    // The prefixes of the open `use` groups, as in `super::{a, b::{C, D}}`.
+    let mut groups: Vec<Module<'a>> = Vec::new();
+    let mut paths = Vec::new();
+    for token in code.flat_map(|line| line.split_inclusive(|c| !is_in_path(c))) {
+        let word = token.trim_end_matches(|c| !is_in_path(c));
+        let is_relative = word.starts_with("crate::") || word.starts_with("super::");
+        if let Some(mut path) =
+            groups.last().cloned().or_else(|| is_relative.then(|| module.to_vec()))
+        {
             for segment in word.split("::") {
                 match segment {
+                    "" | "self" => {}
                     "crate" => path.clear(),
                     "super" => path.truncate(path.len().saturating_sub(1)),
                     name => path.push(name),
                 }
             }
-            path
-        })
-        .collect()
+            if token.ends_with("::{") {
+                groups.push(path);
+            } else {
+                paths.push(path);
+            }
+        }
+        if token.ends_with('}') {
+            groups.pop();
+        }
+    }
+    paths
 }
 
 /// The imports that lie on a cycle, given each source file's relative path and text.
@@ -57,16 +72,17 @@ fn cyclic_imports<'a>(files: impl IntoIterator<Item = (&'a str, &'a str)>) -> Ve
 }
 
 #[test]
-fn core_has_no_import_cycles() {
-    const CORE: &str = "crates/core/src/";
+fn core_and_the_stores_have_no_import_cycles() {
     let tree = Tree::read().unwrap();
-    let files = tree
-        .ending(".rs")
-        .filter(|file| !file.path.contains("/tests"))
-        .filter_map(|file| Some((file.path.strip_prefix(CORE)?, file.text.as_str())));
     let mut violations = Violations::default();
-    for import in cyclic_imports(files) {
-        violations.add(CORE, 0, import);
+    for root in ["crates/core/src/", "crates/stores/src/"] {
+        let files = tree
+            .ending(".rs")
+            .filter(|file| !file.path.contains("/tests"))
+            .filter_map(|file| Some((file.path.strip_prefix(root)?, file.text.as_str())));
+        for import in cyclic_imports(files) {
+            violations.add(root, 0, import);
+        }
     }
     violations
         .check("these imports form a cycle; move what the modules share into a module of its own");
@@ -82,4 +98,14 @@ fn cycles_are_found_at_every_depth() {
         ("d.rs", "use crate::a::A;"),
     ]);
     assert_eq!(found, ["a -> b", "b -> c", "c -> a", "c::x -> c::y", "c::y -> c::x"]);
+}
+
+#[test]
+fn cycles_are_found_in_grouped_imports() {
+    let found = cyclic_imports([
+        ("a.rs", "use super::{\n    c::{self, C},\n    b,\n};"),
+        ("b.rs", "use super::{a, c};"),
+        ("c.rs", "use super::{d, e};\nfn f(a: u8, b: u8) {}"),
+    ]);
+    assert_eq!(found, ["a -> b", "b -> a"]);
 }

@@ -11,5 +11,4 @@ pub mod pauses;
 pub mod quarantine;
 pub mod resend;
 
-/// Where routine counts stop, so that they cost the same however large the outbox grows.
-pub(crate) const COUNT_MAX: u32 = 5_000;
+pub(crate) use sendoff_core::store::doctor::COUNT_MAX;

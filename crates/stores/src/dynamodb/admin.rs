@@ -12,23 +12,21 @@ use sendoff_core::store::{
 };
 use sendoff_core::{Message, Result};
 
-use super::backlog::count;
+use super::backlog::{SCAN_MAX, count};
 use super::error::is_outage;
 use super::index::{Entry, Waiting};
 use super::lease::Held;
 use super::notice::Notice;
 use super::rows::{Row, micros, number};
-use super::send::{LANES, pair_key, ready, source_in, waiting};
+use super::send::{pair_key, ready, source_in, waiting};
 use super::sql;
-use super::store::DynamoDbStore;
+use super::store::{DynamoDbStore, LANES};
 use super::table::{Action, Expression, Range, TransactItem};
 
 const READING: &str = "reading the queue";
 const CHANGING: &str = "changing quarantined messages";
 /// Messages per commit in a bulk send.
 const SEND_AT_ONCE: usize = 500;
-/// The most rows of one partition that an admin call scans.
-pub(super) const SCAN_MAX: usize = 100_000;
 
 /// The most ready rows of one lane that a page of messages scans.
 const BROWSE_MAX: u32 = 2_000;

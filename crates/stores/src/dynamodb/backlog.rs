@@ -11,13 +11,15 @@ use sendoff_core::Result;
 use sendoff_core::store::{Backlog, Place, Stats};
 use sendoff_core::time::Timestamp;
 
-use super::admin::SCAN_MAX;
 use super::index::{ENTRIES_MAX, Entry};
 use super::lease::Held;
 use super::rows::{Row, micros, number};
 use super::send::ready;
 use super::sql::ENDS;
 use super::store::{DynamoDbStore, later};
+
+/// The most rows of one partition that an admin call scans.
+pub(super) const SCAN_MAX: usize = 100_000;
 
 const SUMMARY_VALID_FOR: Duration = Duration::from_secs(300);
 /// Stall detection needs the count even while a stuck fetch has the index locked.

@@ -17,11 +17,11 @@ use sendoff_core::store::{
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, ErrorKind, Message, Result};
 
-use super::cache::{AT_ONCE, IDLE_POLL, LaneState, PAGE_ROWS};
+use super::cache::{AT_ONCE, IDLE_POLL, PAGE_ROWS};
 use super::index::{ENTRIES_MAX, Entry, Index, Ready};
+use super::lane_state::LaneState;
 use super::rows::Row;
-use super::send::LANES;
-use super::store::{DynamoDbStore, later};
+use super::store::{DynamoDbStore, LANES, later};
 
 /// The pause after a poll that found messages.
 const BUSY_POLL: Duration = Duration::from_millis(100);

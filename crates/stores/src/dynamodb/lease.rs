@@ -6,9 +6,8 @@ use sendoff_core::store::{Activity, Ask, LaneLease, LeaseGrant, LeaseRequest, Li
 use sendoff_core::time::Timestamp;
 
 use super::rows::{Key, Row, micros, number, text};
-use super::send::LANES;
 use super::sql;
-use super::store::{DynamoDbStore, later};
+use super::store::{DynamoDbStore, LANES, later};
 use super::table::{Action, Expression, Range, TransactItem};
 
 const OPERATION: &str = "leasing lanes of the queue";

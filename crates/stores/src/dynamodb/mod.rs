@@ -12,6 +12,7 @@ mod error;
 mod fetch;
 mod inbox;
 mod index;
+mod lane_state;
 mod lease;
 mod notice;
 mod options;

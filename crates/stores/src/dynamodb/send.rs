@@ -5,20 +5,18 @@
 //! (source and id). A large body is split into further rows.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use sendoff_core::barrier::LIVES;
 use sendoff_core::lane::Lane;
 use sendoff_core::{Error, ErrorKind, Message, Result};
 
-use super::barrier::LEASE;
 use super::rows::{Key, Row, bytes, flag, micros, number, text};
 use super::sql::{self, ENDS, PARTITION, SORT, TTL};
-use super::store::{DynamoDbStore, later};
-use super::table::{Action, Ended, Expression, Range, TransactItem, partition_of};
+use super::store::{DynamoDbStore, LANES, later};
+use super::table::{Action, Ended, Expression, Range, TransactItem, partition_of, pause};
 
-/// The number of lanes. Each is a partition that one host at a time fetches from.
-pub(super) const LANES: u16 = 4;
 /// The number of partitions for deduplication keys.
 const PAIR_PARTITIONS: u16 = 64;
 /// The largest body that is stored in the message's own row.
@@ -34,6 +32,9 @@ const AT_ONCE: usize = 8;
 const MOVE_MAX: usize = 25;
 /// Their inline bodies and headers, well below DynamoDB's 4 MB per transaction.
 const MOVE_BYTES_MAX: usize = 1 << 20;
+
+/// How long a journal or a barrier's dispatch is left to the process that began it.
+pub(super) const LEASE: Duration = Duration::from_secs(60);
 
 const OPERATION: &str = "sending messages";
 const RELEASING: &str = "applying staged writes";
@@ -343,11 +344,6 @@ impl DynamoDbStore {
         };
         self.sweep_partition(RELEASING, JOURNALS, None, finish).await
     }
-}
-
-/// Returns the backoff before retrying a conflicting transaction.
-pub(super) fn pause(tries: u32) -> std::time::Duration {
-    std::time::Duration::from_millis((5 << tries.min(6)) + fastrand::u64(0..10))
 }
 
 /// A row of a journal.

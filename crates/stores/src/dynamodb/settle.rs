@@ -18,10 +18,10 @@ use super::index::Entry;
 use super::lease::{fence, lane_key};
 use super::notice::Notice;
 use super::rows::{Key, Row, micros, number, text};
-use super::send::{pause, ready, sort_key, waiting};
+use super::send::{ready, sort_key, waiting};
 use super::sql::{self, PARTITION};
 use super::store::{DynamoDbStore, later};
-use super::table::{Action, Ended, Expression, TransactItem};
+use super::table::{Action, Ended, Expression, TransactItem, pause};
 
 const OPERATION: &str = "settling messages";
 /// Attempts of a transaction whose rows another call is changing.

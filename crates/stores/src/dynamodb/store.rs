@@ -15,11 +15,12 @@ use sendoff_core::store::{
 use sendoff_core::time::{Clock, Timestamp};
 use sendoff_core::{Message, Result};
 
-use super::cache::LaneCache;
-use super::inbox::CachedRetention;
+use super::lane_state::LaneCache;
 use super::options::DynamoDbOptions;
-use super::send::LANES;
 use super::table::Table;
+
+/// The number of lanes. Each is a partition that one host at a time fetches from.
+pub(super) const LANES: u16 = 4;
 
 /// A DynamoDB table that holds a host's items, barriers and queue.
 ///
@@ -141,4 +142,11 @@ impl OutboxStore for DynamoDbStore {
     async fn attend(&self, message: &Message) -> std::result::Result<(), PublishError> {
         run_task(self, message).await
     }
+}
+
+/// The cached retention period of admissions, and when to read it again.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CachedRetention {
+    pub(super) keep_for: Duration,
+    pub(super) good_until: Duration,
 }

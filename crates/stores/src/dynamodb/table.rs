@@ -17,7 +17,6 @@ use tokio::sync::OnceCell;
 use super::error::{CONDITION_FAILED, code, failed};
 use super::options::DynamoDbOptions;
 use super::rows::{Attributes, Key, Row, bytes, text};
-use super::send::pause;
 use super::sql::{PARTITION, SORT, TTL};
 
 /// The most actions in a transaction.
@@ -468,4 +467,9 @@ fn build_error(operation: &'static str, error: aws_sdk_dynamodb::error::BuildErr
 /// Returns a row's partition key, if it has one.
 pub(super) fn partition_of(row: &Row) -> Option<&str> {
     row.maybe_text(PARTITION)
+}
+
+/// Returns the backoff before retrying a conflicting transaction.
+pub(super) fn pause(tries: u32) -> Duration {
+    Duration::from_millis((5 << tries.min(6)) + fastrand::u64(0..10))
 }

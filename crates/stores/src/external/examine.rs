@@ -3,7 +3,7 @@
 use sendoff_core::Result;
 use sendoff_core::store::{Finding, Stats};
 
-use super::admin::count;
+use super::count::count;
 use super::layout::{Layout, Sharing};
 use super::table::{Description, Driver};
 

@@ -5,6 +5,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod claim;
+pub(crate) mod count;
 pub(crate) mod emit;
 pub(crate) mod engine;
 pub(crate) mod envelopes;

@@ -77,8 +77,21 @@ impl ResultSet {
     }
 }
 
+impl Pool {
+    /// Checks out a connection. Its errors name `operation`.
+    pub(super) async fn get(self: &Arc<Self>, operation: &'static str) -> Result<Connection> {
+        let (session, permit) = self.checkout(operation).await?;
+        Ok(Connection::new(Arc::clone(self), session, operation, Some(permit)))
+    }
+
+    /// Opens a connection that is closed after use, for callers that change its session.
+    pub(super) async fn dedicated(self: &Arc<Self>, operation: &'static str) -> Result<Connection> {
+        Ok(Connection::new(Arc::clone(self), self.connect(operation).await?, operation, None))
+    }
+}
+
 impl Connection {
-    pub(super) fn new(
+    fn new(
         pool: Arc<Pool>,
         session: Session,
         operation: &'static str,

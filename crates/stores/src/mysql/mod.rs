@@ -40,6 +40,7 @@ mod parameters;
 mod pause;
 mod pool;
 mod quarantine;
+mod relay;
 mod schema;
 mod send;
 mod server;

@@ -7,11 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use sendoff_core::{Error, ErrorKind, Result};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
 use super::address::Address;
-use super::connection::Connection;
 use super::connector::{Connector, Role, Session};
 use super::options::MySqlOptions;
 use super::sql;
@@ -50,20 +49,18 @@ impl Pool {
         })
     }
 
-    /// Checks out a connection. Its errors name `operation`.
-    pub(super) async fn get(self: &Arc<Self>, operation: &'static str) -> Result<Connection> {
+    /// Waits until a connection may be used, then reuses or opens one.
+    pub(super) async fn checkout(
+        &self,
+        operation: &'static str,
+    ) -> Result<(Session, OwnedSemaphorePermit)> {
         let permit = timeout(self.timeout, Arc::clone(&self.permits).acquire_owned()).await;
         let permit = permit.ok().and_then(Result::ok).ok_or_else(|| self.timed_out(operation))?;
         let session = match self.reuse().await {
             Some(session) => session,
             None => self.connect(operation).await?,
         };
-        Ok(Connection::new(Arc::clone(self), session, operation, Some(permit)))
-    }
-
-    /// Opens a connection that is closed after use, for callers that change its session.
-    pub(super) async fn dedicated(self: &Arc<Self>, operation: &'static str) -> Result<Connection> {
-        Ok(Connection::new(Arc::clone(self), self.connect(operation).await?, operation, None))
+        Ok((session, permit))
     }
 
     async fn reuse(&self) -> Option<Session> {
@@ -81,7 +78,7 @@ impl Pool {
         None
     }
 
-    async fn connect(&self, operation: &'static str) -> Result<Session> {
+    pub(super) async fn connect(&self, operation: &'static str) -> Result<Session> {
         let setup = sql::session(self.lock_wait());
         Box::pin(self.connector.connect(operation, self.role, &setup)).await
     }

@@ -1,25 +1,14 @@
-//! The store, and what a lane relay calls.
+//! The store's handle: its connections, and the state that it keeps between calls.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
-use std::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use async_trait::async_trait;
+use sendoff_core::Result;
 use sendoff_core::barrier::KeySource;
-use sendoff_core::inbox::InboxAdmin;
-use sendoff_core::store::{
-    Backlog, FetchRequest, FetchResult, LaneCursor, LeaseGrant, LeaseRequest, OpenSender,
-    OutboxStore, ProgressCheck, PublishResult, RelayId, ResumeRequest, ResumeResult, Settled,
-};
-use sendoff_core::{Message, PublishError, Result};
 
 use super::connector::{Connector, Role};
 use super::options::MySqlOptions;
 use super::pool::Pool;
-use super::sweep::{self, Cursor};
-use super::{backlog, fetch, lease, pause, settle, sql, stall, uncommitted};
-use crate::sql::outbox::micros;
-use crate::sweep::Sweep;
 
 /// An outbox in a MySQL or MariaDB database, for relays and operators.
 #[derive(Debug)]
@@ -82,74 +71,12 @@ impl MySqlStore {
     }
 }
 
-#[async_trait]
-impl OutboxStore for MySqlStore {
-    fn address(&self) -> &str {
-        self.admin.address.as_str()
-    }
+/// Where a scan goes on, so that rows which have to stay do not hide later ones.
+#[derive(Debug, Default)]
+pub(super) struct Cursor(Mutex<(i64, i64)>);
 
-    async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {
-        lease::lease(self, request).await
-    }
-
-    async fn look(&self, request: &FetchRequest) -> Result<FetchResult> {
-        fetch::fetch(self, request).await
-    }
-
-    async fn open_senders(&self, ranges: &[(LaneCursor, i64)]) -> Result<Option<Vec<OpenSender>>> {
-        uncommitted::open(self, ranges).await
-    }
-
-    async fn still_open(&self, ids: &[u64]) -> Result<Vec<u64>> {
-        uncommitted::still_open(self, ids).await
-    }
-
-    async fn is_idle(&self, lanes: &[LaneCursor], within: Duration) -> Result<bool> {
-        let query = sql::fetch::is_idle(lanes, micros(within));
-        Ok(self.fetches.get("reading the outbox").await?.row(query).await?.bool(0))
-    }
-
-    async fn settle(&self, relay: &RelayId, results: &[PublishResult]) -> Result<Settled> {
-        settle::settle(self, relay, results, None).await
-    }
-
-    async fn try_settle(
-        &self,
-        relay: &RelayId,
-        results: &[PublishResult],
-        lock_wait: Duration,
-    ) -> Result<Settled> {
-        settle::settle(self, relay, results, Some(lock_wait)).await
-    }
-
-    async fn check_progress(&self) -> Result<ProgressCheck> {
-        stall::check(self, true).await
-    }
-
-    async fn backlog(&self, count_max: u32) -> Result<Backlog> {
-        let mut connection = self.admin.get("counting the backlog").await?;
-        Ok(backlog::read(&mut connection, count_max).await?.0)
-    }
-
-    async fn news(&self) -> Result<()> {
-        std::future::pending().await
-    }
-
-    async fn sweep(&self, rows_max: u32) -> Result<u64> {
-        let mut sweep = Sweep::default();
-        sweep.record("message_keys", sweep::keys(self, rows_max as usize).await)?;
-        sweep.record("blockers", sweep::blockers(self, rows_max as usize).await)?;
-        sweep.record("inbox", self.sweep_inbox(rows_max).await)?;
-        sweep.record("stalled_barriers", self.resume_stalled().await)?;
-        sweep.record("barriers", self.sweep_barriers(rows_max).await)?;
-        sweep.finish()
-    }
-
-    async fn attend(&self, message: &Message) -> Result<(), PublishError> {
-        sendoff_core::barrier::run_task(self, message).await
-    }
-
-    async fn tend(&self, request: &ResumeRequest) -> Result<ResumeResult> {
-        pause::resume(self, request).await
+impl Cursor {
+    pub(super) fn replace(&self, next: (i64, i64)) -> (i64, i64) {
+        std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), next)
     }
 }

@@ -1,7 +1,5 @@
 //! Deletes expired deduplication keys, and blockers whose messages were deleted by hand.
 
-use std::sync::{Mutex, PoisonError};
-
 use sendoff_core::Result;
 
 use super::connection::last;
@@ -13,16 +11,6 @@ use super::store::MySqlStore;
 const SCAN_FACTOR: usize = 4;
 /// Keys per statement.
 const CHUNK: usize = 500;
-
-/// Where a scan goes on, so that rows which have to stay do not hide later ones.
-#[derive(Debug, Default)]
-pub(super) struct Cursor(Mutex<(i64, i64)>);
-
-impl Cursor {
-    fn replace(&self, next: (i64, i64)) -> (i64, i64) {
-        std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), next)
-    }
-}
 
 pub(super) async fn keys(store: &MySqlStore, rows_max: usize) -> Result<u64> {
     let mut connection = store.admin.get("deleting expired message keys").await?;

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::connection::Connection;
 use super::executor::Executor;
-use super::sql::health::{INSERT_DENIED, TEST_SEND};
+use super::sql::health::TEST_SEND;
 use super::sql::trigger::{self as sql, Keys, STAND_IN, TRIGGER};
 
 /// The time that senders get between attempts to lock the outbox.
@@ -148,7 +148,9 @@ pub(super) async fn test_send(connection: &mut Connection) -> Result<Result<bool
 
 /// Whether a send failed because the account that the trigger runs as is gone or lacks privileges.
 pub(super) fn blames_definer(error: &Error) -> bool {
-    let text = error.to_string();
-    let blames_sender = text.contains(INSERT_DENIED) && text.contains("sendoff_outbox");
+    // The error code is the same for both accounts. The server translates its message, but not the
+    // privilege and table that it names.
+    let text = std::error::Error::source(error).map(ToString::to_string).unwrap_or_default();
+    let blames_sender = text.contains("INSERT") && text.contains("sendoff_outbox");
     error.kind() == ErrorKind::Denied && !blames_sender
 }

@@ -1,7 +1,6 @@
 //! The outbox admin API: inspects, requeues and discards messages.
 
 use async_trait::async_trait;
-use sendoff_core::message::Headers;
 use sendoff_core::store::{
     Activity, Holder, ListedMessage, LiveRelay, MessageFilter, MessagePage, MessageStatus,
     OutboxAdmin, Place, QuarantineGroup, QuarantinedMessage, RepairResult, Schema, Stats, Which,
@@ -11,12 +10,13 @@ use sendoff_core::{Message, Result};
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
+use super::insert::insert_all;
 use super::pool::Checkout;
-use super::send::insert_all;
 use super::statement::{Prepared, Whole};
 use super::store::PostgresStore;
-use super::wire::{Json, Time};
+use super::wire::{Time, fields};
 use super::{schema, sql};
+use crate::sql::admin as decode;
 
 #[async_trait]
 impl OutboxAdmin for PostgresStore {
@@ -65,7 +65,7 @@ impl OutboxAdmin for PostgresStore {
     async fn quarantined(&self, after_seq: i64, rows_max: u32) -> Result<Vec<QuarantinedMessage>> {
         let params: [&(dyn ToSql + Sync); 2] = [&after_seq, &i64::from(rows_max)];
         let rows = self.read_by_index("reading the quarantine", sql::QUARANTINED, &params).await?;
-        Ok(rows.iter().map(quarantined).collect())
+        rows.iter().map(fields).map(decode::quarantined).collect()
     }
 
     async fn browse(&self, filter: &MessageFilter) -> Result<MessagePage> {
@@ -85,9 +85,7 @@ impl OutboxAdmin for PostgresStore {
         let rows = self
             .read_by_index("counting the quarantine", sql::QUARANTINE_GROUPS, &[&limit])
             .await?;
-        let group =
-            |row: &Row| QuarantineGroup::new(row.get(0), count(row, 1), count(row, 2), row.get(3));
-        Ok(rows.iter().map(group).collect())
+        rows.iter().map(fields).map(decode::quarantine_group).collect()
     }
 
     async fn activity(&self) -> Result<Activity> {
@@ -104,7 +102,9 @@ impl OutboxAdmin for PostgresStore {
     async fn holders(&self, rows_max: u32) -> Result<Vec<Holder>> {
         let rows =
             self.read("listing blocking messages", sql::HOLDERS, &[&i64::from(rows_max)]).await?;
-        Ok(rows.iter().map(holder).collect())
+        // A parked row's retry time is infinite, which `Fields` cannot represent exactly.
+        let holder = |row| Ok(Holder { retry_at: time(row, 7), ..decode::holder(fields(row))? });
+        rows.iter().map(holder).collect()
     }
 
     async fn requeue(&self, which: &Which) -> Result<RepairResult> {
@@ -267,42 +267,5 @@ pub(super) fn message_status(row: &Row) -> MessageStatus {
         last_error: row.get(12),
         owner: row.get(13),
         held_behind: row.get(15),
-    }
-}
-
-fn holder(row: &Row) -> Holder {
-    Holder {
-        seq: row.get(0),
-        id: row.get(1),
-        source: row.get(2),
-        topic: row.get(3),
-        key: row.get(4),
-        place: if row.get(5) { Place::Quarantined } else { Place::Retrying },
-        attempts: u32::try_from(row.get::<_, i32>(6)).unwrap_or(0),
-        retry_at: time(row, 7),
-        error: row.get(8),
-        holds: count(row, 9),
-    }
-}
-
-fn quarantined(row: &Row) -> QuarantinedMessage {
-    let headers = row
-        .try_get::<_, Json<&[u8]>>(5)
-        .ok()
-        .and_then(|Json(text)| Headers::from_json(text).ok())
-        .unwrap_or_default();
-    QuarantinedMessage {
-        seq: row.get(0),
-        id: row.get(1),
-        source: row.get(2),
-        topic: row.get(3),
-        key: row.get(4),
-        headers,
-        body_bytes: count(row, 6),
-        reason: row.get(7),
-        error: row.get(8),
-        attempts: u32::try_from(row.get::<_, i32>(9)).unwrap_or(0),
-        quarantined_at: time(row, 10).unwrap_or(Timestamp::UNIX_EPOCH),
-        holds: count(row, 11),
     }
 }

@@ -2,7 +2,9 @@
 
 use async_trait::async_trait;
 use sendoff_core::Result;
-use sendoff_core::store::doctor::{BeginWith, Limits, judge_schema, judge_versions};
+use sendoff_core::store::doctor::{
+    BeginWith, COUNT_MAX, Limits, judge_capped_stats, judge_schema, judge_versions,
+};
 use sendoff_core::store::{Doctor, Finding, OutboxAdmin};
 use sendoff_core::time::{Clock, Timestamp, whole_micros};
 use tokio_postgres::Row;
@@ -10,7 +12,6 @@ use tokio_postgres::Row;
 use super::store::PostgresStore;
 use super::wal::slots;
 use super::{admin, sql};
-use crate::doctor::{COUNT_MAX, check_capped};
 use crate::server_checks::{clock, unreadable};
 
 const OPERATION: &str = "checking the store";
@@ -81,7 +82,7 @@ impl PostgresStore {
         for row in
             &self.read_by_index(OPERATION, sql::STATS_CAPPED, &[&limit, &LANE_ROWS_MAX]).await?
         {
-            findings.extend(check_capped(&admin::stats(row), row.get(12), &begin, limits));
+            findings.extend(judge_capped_stats(&admin::stats(row), row.get(12), &begin, limits));
         }
         for row in &self.read(OPERATION, sql::EXAMINE_RELAYS, &[&limit]).await? {
             let versions: Vec<Option<String>> = row.get(0);

@@ -5,14 +5,13 @@ use sendoff_core::Result;
 use sendoff_core::store::{
     Pause, PauseAdmin, PauseScope, PauseStatus, ResumeRequest, ResumeResult,
 };
-use sendoff_core::time::Timestamp;
-use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
 use super::pool::Pool;
 use super::sql;
 use super::store::PostgresStore;
-use super::wire::Time;
+use super::wire::fields;
+use crate::sql::admin as decode;
 
 pub(super) const RESUMING_PARKED: &str = "resuming parked messages";
 
@@ -27,21 +26,9 @@ pub(super) async fn resume_parked(pool: &Pool, request: &ResumeRequest) -> Resul
     let recalled: i64 = pauses.first().map_or(0, |row| row.get(4));
     checkout.keep();
     Ok(ResumeResult {
-        pauses: pauses.iter().filter_map(pause).collect(),
+        pauses: pauses.iter().filter_map(|row| decode::pause(&mut fields(row))).collect(),
         recalled: u64::try_from(recalled).unwrap_or(0),
     })
-}
-
-/// Decodes a pause. Ignores unknown scopes, which a newer version may have written.
-fn pause(row: &Row) -> Option<Pause> {
-    let scope = PauseScope::parse(row.get::<_, Option<&str>>(0)?, row.get(1))?;
-    let paused_at = row.get::<_, Option<Time>>(3).map_or(Timestamp::UNIX_EPOCH, |Time(time)| time);
-    Some(Pause { scope, reason: row.get(2), paused_at })
-}
-
-fn status(row: &Row) -> Option<PauseStatus> {
-    let count = |column: usize| u64::try_from(row.get::<_, i64>(column)).unwrap_or(0);
-    Some(PauseStatus::new(pause(row)?, count(4), count(5)))
 }
 
 #[async_trait]
@@ -79,5 +66,5 @@ impl PauseAdmin for PostgresStore {
 
 async fn count_parked(store: &PostgresStore, limit: Option<i64>) -> Result<Vec<PauseStatus>> {
     let rows = store.read_by_index("reading the pauses", sql::PAUSE_STATUSES, &[&limit]).await?;
-    Ok(rows.iter().filter_map(status).collect())
+    decode::pause_statuses(rows.iter().map(fields))
 }

@@ -1,19 +1,20 @@
 //! Retained messages: the retention setting, listing and resending.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 use sendoff_core::Result;
 use sendoff_core::store::{
     Resent, RetainedCursor, RetainedMessage, RetainedQuery, Retention, RetentionAdmin,
 };
-use sendoff_core::time::{Timestamp, whole_micros};
-use std::time::Duration;
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
-use super::admin::{count, time};
+use super::admin::count;
 use super::sql;
 use super::store::PostgresStore;
-use super::wire::Time;
+use super::wire::{Time, fields};
+use crate::sql::admin as decode;
 
 #[async_trait]
 impl RetentionAdmin for PostgresStore {
@@ -24,11 +25,7 @@ impl RetentionAdmin for PostgresStore {
 
     async fn set_retention(&self, retention: Retention) -> Result<()> {
         const OPERATION: &str = "setting the retention";
-        retention.check()?;
-        let keep_for = match retention {
-            Retention::DeleteBehind => None,
-            Retention::KeepFor(time) => i64::try_from(whole_micros(time)).ok(),
-        };
+        let keep_for = decode::retention_micros(retention)?;
         let set = async {
             let mut checkout = self.admin.checkout(OPERATION).await?;
             checkout.query(sql::RETENTION_WRITE, &[&retention.keeps(), &keep_for]).await?;
@@ -47,7 +44,7 @@ impl RetentionAdmin for PostgresStore {
         let rows_max = i64::from(query.rows_max);
         let params: [&(dyn ToSql + Sync); 7] = [&from, &until, &query.id, &at, &n, &seq, &rows_max];
         let rows = self.read("reading retained messages", sql::RETAINED, &params).await?;
-        Ok(rows.iter().map(retained).collect())
+        rows.iter().map(fields).map(decode::retained).collect()
     }
 
     async fn resend(&self, marks: &[RetainedCursor]) -> Result<Resent> {
@@ -84,21 +81,5 @@ fn retention(row: &Row) -> Retention {
         Retention::KeepFor(Duration::from_micros(count(row, 1)))
     } else {
         Retention::DeleteBehind
-    }
-}
-
-fn retained(row: &Row) -> RetainedMessage {
-    let published_at = time(row, 0).unwrap_or(Timestamp::UNIX_EPOCH);
-    RetainedMessage {
-        mark: RetainedCursor { published_at, n: row.get(1), seq: row.get(2) },
-        published_at,
-        id: row.get(3),
-        source: row.get(4),
-        topic: row.get(5),
-        key: row.get(6),
-        body_bytes: count(row, 7),
-        sent_at: time(row, 8).unwrap_or(Timestamp::UNIX_EPOCH),
-        attempts: u32::try_from(row.get::<_, i32>(9)).unwrap_or(0),
-        target: row.get(10),
     }
 }

@@ -4,183 +4,17 @@ use std::time::Duration;
 
 use sendoff_core::store::{Schema, SchemaState};
 use sendoff_core::{Error, ErrorKind, Result};
-use tokio_postgres::Client;
-use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
+use tokio_postgres::{Client, Row};
 
 use super::error::error_kind;
+use super::migrations::{FUNCTIONS, MIGRATIONS, RELATIONS, TRIGGERS, USABLE_FROM, VERSION, usable};
 use super::pool::{Checkout, Pool};
 use super::schema_name::SchemaName;
 use super::sql;
 use super::statement::Whole;
-
-/// The version that this program needs.
-pub(super) const VERSION: u32 = 6;
-
-/// The oldest schema version whose programs can use [`VERSION`]. Later migrations are additive.
-const USABLE_FROM: u32 = 2;
-
-/// Every migration is idempotent.
-const MIGRATIONS: [(u32, &str); 6] = [
-    (1, include_str!("migrations/0001_outbox.sql")),
-    (
-        2,
-        concat!(
-            include_str!("migrations/0002_barrier.sql"),
-            include_str!("migrations/0002_barrier_baton.sql"),
-            include_str!("migrations/0002_barrier_ack.sql"),
-            include_str!("migrations/0002_barrier_create.sql"),
-            include_str!("migrations/0002_barrier_change.sql"),
-            include_str!("migrations/0002_barrier_close.sql"),
-            include_str!("migrations/0002_barrier_read.sql"),
-            include_str!("migrations/0002_barrier_api.sql"),
-        ),
-    ),
-    (
-        3,
-        concat!(
-            include_str!("migrations/0003_keep.sql"),
-            include_str!("migrations/0003_pause.sql"),
-            include_str!("migrations/0003_policy.sql"),
-            include_str!("migrations/0003_roles.sql"),
-        ),
-    ),
-    (
-        4,
-        concat!(
-            include_str!("migrations/0004_inbox.sql"),
-            include_str!("migrations/0004_host.sql"),
-        ),
-    ),
-    (5, include_str!("migrations/0005_keep.sql")),
-    (
-        6,
-        concat!(
-            include_str!("migrations/0006_send.sql"),
-            include_str!("migrations/0006_publication.sql"),
-            include_str!("migrations/0006_barrier_input.sql"),
-            include_str!("migrations/0006_wal.sql"),
-        ),
-    ),
-];
-
-/// Tables, indexes and sequences in the schema `sendoff`.
-const RELATIONS: &[&str] = &[
-    "schema_version",
-    "outbox",
-    "outbox_seq_seq",
-    "outbox_pkey",
-    "outbox_ready",
-    "outbox_waiting",
-    "outbox_blockers",
-    "outbox_holders",
-    "outbox_stop",
-    "outbox_held",
-    "outbox_quarantine",
-    "outbox_parked",
-    "message_key",
-    "message_key_sweep",
-    "lane",
-    "relay",
-    "tally",
-    "total",
-    "pause",
-    "pause_pkey",
-    "barrier",
-    "barrier_no_seq",
-    "barrier_pkey",
-    "barrier_id",
-    "barrier_expiry",
-    "barrier_gone",
-    "barrier_open",
-    "barrier_member",
-    "barrier_member_pkey",
-    "barrier_member_pending",
-    "barrier_member_failed",
-    "barrier_evidence",
-    "barrier_evidence_n_seq",
-    "barrier_evidence_pkey",
-    "retention",
-    "kept",
-    "kept_rest",
-    "kept_time",
-    "kept_id",
-    "kept_partition",
-    "resent",
-    "inbox",
-    "inbox_pkey",
-    "inbox_handled",
-    "inbox_retention",
-    "inbox_claim",
-    "inbox_claim_pkey",
-    "inbox_claim_at",
-    "inbox_quarantine",
-    "inbox_quarantine_pkey",
-    "inbox_quarantine_message",
-    "inbox_quarantine_requeued",
-    "item",
-    "item_pkey",
-    "item_expiry",
-    "wal_slot",
-];
-const FUNCTIONS: &[&str] = &[
-    "send",
-    "send_json",
-    "send_text",
-    "record_keys",
-    "barrier_message_id",
-    "barrier_lacking",
-    "barrier_watches",
-    "barrier_errand",
-    "barrier_finish",
-    "barrier_hand_on",
-    "barrier_evaluate",
-    "barrier_hand_on_patiently",
-    "barrier_settle",
-    "barrier_resolve",
-    "barrier_resolve_one",
-    "barrier_has_left",
-    "barrier_is_over",
-    "barrier_fill",
-    "barrier_insert",
-    "barrier_lock",
-    "barrier_refusal",
-    "barrier_takes_none",
-    "barrier_changed",
-    "barrier_grow",
-    "barrier_seal",
-    "barrier_cancel",
-    "barrier_reopen",
-    "barrier_due",
-    "barrier_close",
-    "barrier_give_up",
-    "barrier_closed",
-    "barrier_findings",
-    "barrier_mend",
-    "barrier_sweep",
-    "barrier_micros",
-    "barrier_standing",
-    "barrier_state",
-    "barrier_list",
-    "barrier_page",
-    "barrier_reasons",
-    "barrier_names",
-    "barrier_witness",
-    "barrier_time",
-    "barrier_create",
-    "barrier_ack",
-    "barrier_status",
-    "barrier_ack_run",
-    "barrier_json_problem",
-    "barrier_jsonb",
-    "barrier_lookalike",
-    "barrier_run",
-    "barrier_unusable",
-    "keep_turn",
-    "resend",
-];
-const TRIGGERS: &[&str] = &["outbox_record_keys"];
+use crate::schema::compare;
 
 const READING: &str = "reading the schema version";
 const MIGRATING: &str = "migrating the schema";
@@ -314,28 +148,11 @@ async fn read(
         let rows = ask(client, name, sql::SCHEMA_CHANGED, &[&versions, &texts]).await?;
         changed.extend(rows.iter().filter_map(|row| u32::try_from(row.get::<_, i32>(0)).ok()));
     }
-    let is_usable = usable(version, usable_from);
     let mut missing: Vec<String> = Vec::new();
-    if version <= VERSION || is_usable {
+    if version <= VERSION || usable(version, usable_from) {
         let params: [&(dyn ToSql + Sync); 4] = [&RELATIONS, &FUNCTIONS, &TRIGGERS, &name.quoted()];
         let rows = ask(client, name, sql::SCHEMA_MISSING, &params).await?;
         missing.extend(rows.iter().map(|row| row.get::<_, String>(0)));
     }
-    let state = if version > VERSION && !is_usable {
-        SchemaState::TooNew
-    } else if !changed.is_empty() {
-        SchemaState::Changed
-    } else if version < VERSION || !missing.is_empty() {
-        SchemaState::Missing
-    } else if version > VERSION {
-        SchemaState::Newer
-    } else {
-        SchemaState::Current
-    };
-    Ok(Schema { version, needed: VERSION, state, missing, changed })
-}
-
-/// Returns whether this program can use a schema with this `version` and `usable_from`.
-pub(super) fn usable(version: u32, usable_from: u32) -> bool {
-    version >= VERSION && usable_from <= VERSION
+    Ok(compare((version, Some(usable_from)), VERSION, missing, changed))
 }

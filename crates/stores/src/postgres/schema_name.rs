@@ -10,8 +10,6 @@ use std::sync::Arc;
 
 use sendoff_core::{Error, Result};
 
-use super::within::Within;
-
 /// The default schema, and the placeholder for the schema in all SQL.
 const DEFAULT: &str = "sendoff";
 /// PostgreSQL truncates names to 63 bytes, and the wake-up channel adds a 7-byte suffix.
@@ -73,27 +71,6 @@ impl SchemaName {
     #[must_use]
     pub fn quoted(&self) -> &str {
         self.0.as_ref().map_or(DEFAULT, |name| &name.quoted)
-    }
-
-    /// Wraps a transaction so that its sends and barrier calls use this schema.
-    ///
-    /// The driver's own methods remain available on the wrapper.
-    ///
-    /// ```no_run
-    /// use sendoff_core::Outbox;
-    /// use sendoff_stores::postgres::SchemaName;
-    /// # async fn place(client: &mut tokio_postgres::Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// let (outbox, schema) = (Outbox::new("shop"), SchemaName::new("shop_outbox")?);
-    /// let message = outbox.message("orders.placed").body("a tent").build()?;
-    ///
-    /// let mut transaction = schema.on(client.transaction().await?);
-    /// transaction.execute("INSERT INTO orders VALUES ('a tent')", &[]).await?;
-    /// outbox.send(&mut transaction, &message).await?;
-    /// transaction.into_inner().commit().await?;
-    /// # Ok(()) }
-    /// ```
-    pub fn on<T>(&self, transaction: T) -> Within<T> {
-        Within::new(transaction, self.clone())
     }
 
     /// Rewrites a statement written for `sendoff` to use this schema.

@@ -3,8 +3,8 @@
 use sendoff_core::Message;
 use sendoff_core::outbox::Transaction;
 
+use super::insert::{insert_all, insert_one};
 use super::schema_name::DEFAULT_SCHEMA;
-use super::send::{insert_all, insert_one};
 use super::sql;
 use super::within::Within;
 

@@ -10,8 +10,8 @@ use diesel_async::{AnsiTransactionManager, AsyncPgConnection, RunQueryDsl, Trans
 use sendoff_core::Message;
 use sendoff_core::outbox::Transaction;
 
+use super::insert::parts;
 use super::schema_name::{DEFAULT_SCHEMA, SchemaName};
-use super::send::parts;
 use super::sql;
 use super::within::Within;
 

@@ -4,8 +4,8 @@ use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, Statement,
 use sendoff_core::Message;
 use sendoff_core::outbox::Transaction;
 
+use super::insert::parts;
 use super::schema_name::{DEFAULT_SCHEMA, SchemaName};
-use super::send::parts;
 use super::sql;
 use super::within::Within;
 

@@ -14,8 +14,8 @@ use sqlx::postgres::types::Oid;
 use sqlx::postgres::{PgArgumentBuffer, PgHasArrayType, PgTypeInfo};
 use sqlx::{AssertSqlSafe, Encode, PgConnection, Postgres, SqlSafeStr, SqlStr, Type};
 
+use super::insert::parts;
 use super::schema_name::{DEFAULT_SCHEMA, SchemaName};
-use super::send::parts;
 use super::sql;
 use super::wire::Time;
 use super::within::Within;

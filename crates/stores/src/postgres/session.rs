@@ -22,8 +22,8 @@ use super::connect::{
     Connection, Endpoint, Failure, Fit, Settings, announced_pid, find, handshake,
 };
 use super::failover::{Activity, Primary, Route};
+use super::migrations::{VERSION, usable};
 use super::options::{Pooler, PostgresOptions};
-use super::schema::{VERSION, usable};
 use super::schema_name::SchemaName;
 use super::sql;
 use super::statement::{Prepared, Whole};

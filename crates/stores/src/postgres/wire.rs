@@ -5,7 +5,10 @@ use std::error::Error;
 
 use bytes::{BufMut, BytesMut};
 use sendoff_core::time::Timestamp;
+use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, IsNull, ToSql, Type, to_sql_checked};
+
+use crate::sql::value::{Fields, Value};
 
 /// PostgreSQL's epoch, 2000-01-01, in Unix microseconds.
 const EPOCH_MICROS: i64 = 946_684_800_000_000;
@@ -84,6 +87,33 @@ impl<'a> FromSql<'a> for Time {
     fn accepts(ty: &Type) -> bool {
         *ty == Type::TIMESTAMPTZ
     }
+}
+
+impl<'a> FromSql<'a> for Value {
+    fn from_sql(ty: &Type, raw: &'a [u8]) -> Result<Self, Box<dyn Error + Sync + Send>> {
+        Ok(match *ty {
+            Type::BOOL => Self::bool(bool::from_sql(ty, raw)?),
+            Type::INT2 => Self::Integer(i16::from_sql(ty, raw)?.into()),
+            Type::INT4 => Self::Integer(i32::from_sql(ty, raw)?.into()),
+            Type::INT8 => Self::Integer(i64::from_sql(ty, raw)?),
+            Type::TIMESTAMPTZ => Self::time(Time::from_sql(ty, raw)?.0),
+            Type::JSONB => Self::Blob(Json::<&[u8]>::from_sql(ty, raw)?.0.to_vec()),
+            _ => Self::Blob(raw.to_vec()),
+        })
+    }
+
+    fn from_sql_null(_: &Type) -> Result<Self, Box<dyn Error + Sync + Send>> {
+        Ok(Self::Null)
+    }
+
+    fn accepts(_: &Type) -> bool {
+        true
+    }
+}
+
+/// Converts a row for the decoders that the stores share.
+pub(super) fn fields(row: &Row) -> Fields {
+    Fields::new((0..row.len()).map(|column| row.get(column)).collect())
 }
 
 #[cfg(test)]

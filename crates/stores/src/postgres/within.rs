@@ -16,17 +16,36 @@ pub struct Within<T> {
     pub(super) prepared: bool,
 }
 
-impl<T> Within<T> {
-    pub(super) fn new(transaction: T, schema: SchemaName) -> Self {
-        Self {
+impl SchemaName {
+    /// Wraps a transaction so that its sends and barrier calls use this schema.
+    ///
+    /// The driver's own methods remain available on the wrapper.
+    ///
+    /// ```no_run
+    /// use sendoff_core::Outbox;
+    /// use sendoff_stores::postgres::SchemaName;
+    /// # async fn place(client: &mut tokio_postgres::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let (outbox, schema) = (Outbox::new("shop"), SchemaName::new("shop_outbox")?);
+    /// let message = outbox.message("orders.placed").body("a tent").build()?;
+    ///
+    /// let mut transaction = schema.on(client.transaction().await?);
+    /// transaction.execute("INSERT INTO orders VALUES ('a tent')", &[]).await?;
+    /// outbox.send(&mut transaction, &message).await?;
+    /// transaction.into_inner().commit().await?;
+    /// # Ok(()) }
+    /// ```
+    pub fn on<T>(&self, transaction: T) -> Within<T> {
+        Within {
             transaction,
-            schema,
+            schema: self.clone(),
             named: true,
             #[cfg(feature = "deadpool-postgres-0_14")]
             prepared: false,
         }
     }
+}
 
+impl<T> Within<T> {
     /// Uses unnamed statements, for sqlx behind a pooler in transaction mode. This costs sqlx a
     /// round trip per statement. tokio-postgres and deadpool-postgres use unnamed statements by
     /// default. SeaORM always names them, and diesel-async only within the transaction.

@@ -80,3 +80,9 @@ pub(crate) fn age(now: i64, since: i64) -> Duration {
 pub(crate) fn micros(time: Duration) -> i64 {
     i64::try_from(whole_micros(time)).unwrap_or(i64::MAX)
 }
+
+/// Adds a duration to a time in microseconds, saturating.
+#[cfg(feature = "sqlite")]
+pub(crate) fn later(now: i64, by: Duration) -> i64 {
+    now.saturating_add(micros(by))
+}

@@ -3,7 +3,6 @@
 use async_trait::async_trait;
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, OptionalExtension, Row};
-use sendoff_core::message::Headers;
 use sendoff_core::store::{
     Activity, Holder, ListedMessage, LiveRelay, MessageFilter, MessagePage, MessageStatus,
     OutboxAdmin, Place, QuarantineGroup, QuarantinedMessage, RepairResult, Schema, Stats, Which,
@@ -15,8 +14,10 @@ use super::error::{Failure, kind_of};
 use super::quarantine::{self, Action};
 use super::store::SqliteStore;
 use super::worker::Session;
-use super::{schema, send, sql};
+use super::{migrate, schema, send, sql};
+use crate::sql::admin as decode;
 use crate::sql::outbox::Flags;
+use crate::sql::value::Value;
 
 #[cfg(test)]
 mod costs;
@@ -24,7 +25,7 @@ mod costs;
 #[async_trait]
 impl OutboxAdmin for SqliteStore {
     async fn migrate(&self) -> Result<Schema> {
-        self.writes.run("migrating the schema", schema::migrate).await
+        self.writes.run("migrating the schema", migrate::migrate).await
     }
 
     async fn schema(&self) -> Result<Schema> {
@@ -66,17 +67,9 @@ impl OutboxAdmin for SqliteStore {
     }
 
     async fn quarantined(&self, after_seq: i64, rows_max: u32) -> Result<Vec<QuarantinedMessage>> {
-        self.admin
-            .run("reading the quarantine", move |session| {
-                session.read(|tx| {
-                    let mut page = tx.prepare_cached(sql::QUARANTINED)?;
-                    let page = page
-                        .query_map((after_seq, rows_max), quarantined)?
-                        .collect::<rusqlite::Result<_>>()?;
-                    Ok(page)
-                })
-            })
-            .await
+        let values = vec![Value::Integer(after_seq), Value::Integer(rows_max.into())];
+        let rows = self.query("reading the quarantine", sql::QUARANTINED, values).await?;
+        rows.into_iter().map(decode::quarantined).collect()
     }
 
     async fn browse(&self, filter: &MessageFilter) -> Result<MessagePage> {
@@ -87,9 +80,9 @@ impl OutboxAdmin for SqliteStore {
     }
 
     async fn quarantine_groups(&self, count_max: u32) -> Result<Vec<QuarantineGroup>> {
-        self.admin
-            .run("counting the quarantine", move |session| session.read(|tx| groups(tx, count_max)))
-            .await
+        let limit = vec![Value::Integer(count_max.into())];
+        let rows = self.query("counting the quarantine", sql::QUARANTINE_GROUPS, limit).await?;
+        rows.into_iter().map(decode::quarantine_group).collect()
     }
 
     async fn activity(&self) -> Result<Activity> {
@@ -97,16 +90,10 @@ impl OutboxAdmin for SqliteStore {
     }
 
     async fn holders(&self, rows_max: u32) -> Result<Vec<Holder>> {
-        self.admin
-            .run("listing blocking messages", move |session| {
-                session.read(|tx| {
-                    let mut holders = tx.prepare_cached(sql::global_order::HOLDERS)?;
-                    let holders =
-                        holders.query_map([rows_max], holder)?.collect::<rusqlite::Result<_>>()?;
-                    Ok(holders)
-                })
-            })
-            .await
+        let limit = vec![Value::Integer(rows_max.into())];
+        let rows =
+            self.query("listing blocking messages", sql::global_order::HOLDERS, limit).await?;
+        rows.into_iter().map(decode::holder).collect()
     }
 
     async fn requeue(&self, which: &Which) -> Result<RepairResult> {
@@ -171,19 +158,6 @@ fn browse(tx: &Connection, filter: &MessageFilter) -> Result<MessagePage, Failur
         ))
     })?;
     Ok(filter.page(rows.collect::<rusqlite::Result<Vec<_>>>()?))
-}
-
-fn groups(tx: &Connection, count_max: u32) -> Result<Vec<QuarantineGroup>, Failure> {
-    let mut groups = tx.prepare_cached(sql::QUARANTINE_GROUPS)?;
-    let groups = groups.query_map([count_max], |row| {
-        Ok(QuarantineGroup::new(
-            text(row, 0)?.unwrap_or_default(),
-            row.get(1)?,
-            row.get(2)?,
-            row.get(3)?,
-        ))
-    })?;
-    Ok(groups.collect::<rusqlite::Result<_>>()?)
 }
 
 fn activity(tx: &Connection) -> Result<Activity, Failure> {
@@ -270,43 +244,6 @@ pub(super) fn message_status(row: &Row<'_>, now: i64) -> rusqlite::Result<Messag
     })
 }
 
-fn holder(row: &Row<'_>) -> rusqlite::Result<Holder> {
-    let retry_at: Option<i64> = row.get(7)?;
-    Ok(Holder {
-        seq: row.get(0)?,
-        id: text(row, 1)?.unwrap_or_default(),
-        source: text(row, 2)?.unwrap_or_default(),
-        topic: text(row, 3)?.unwrap_or_default(),
-        key: text(row, 4)?,
-        place: if row.get(5)? { Place::Quarantined } else { Place::Retrying },
-        attempts: row.get(6)?,
-        retry_at: retry_at.and_then(time),
-        error: text(row, 8)?,
-        holds: row.get(9)?,
-    })
-}
-
-fn quarantined(row: &Row<'_>) -> rusqlite::Result<QuarantinedMessage> {
-    let headers = match row.get_ref(5)? {
-        ValueRef::Text(json) | ValueRef::Blob(json) => Headers::from_json(json).unwrap_or_default(),
-        _ => Headers::new(),
-    };
-    Ok(QuarantinedMessage {
-        seq: row.get(0)?,
-        id: text(row, 1)?.unwrap_or_default(),
-        source: text(row, 2)?.unwrap_or_default(),
-        topic: text(row, 3)?.unwrap_or_default(),
-        key: text(row, 4)?,
-        headers,
-        body_bytes: row.get(6)?,
-        reason: text(row, 7)?.unwrap_or_default(),
-        error: text(row, 8)?.unwrap_or_default(),
-        attempts: row.get(9)?,
-        quarantined_at: time(row.get(10)?).unwrap_or(Timestamp::UNIX_EPOCH),
-        holds: row.get(11)?,
-    })
-}
-
 /// Reads a column for display. Invalid UTF-8 becomes replacement characters.
 pub(super) fn text(row: &Row<'_>, at: usize) -> rusqlite::Result<Option<String>> {
     Ok(match row.get_ref(at)? {
@@ -317,6 +254,6 @@ pub(super) fn text(row: &Row<'_>, at: usize) -> rusqlite::Result<Option<String>>
     })
 }
 
-pub(super) fn time(micros: i64) -> Option<Timestamp> {
+fn time(micros: i64) -> Option<Timestamp> {
     Timestamp::from_microsecond(micros).ok()
 }

@@ -162,10 +162,11 @@ fn mark_all(
             match &mark.verdict {
                 // A publish is recorded even if the claim is fenced.
                 ClaimResult::Published => {
+                    let message = (mark.seq, None);
                     if retains {
-                        retention::retain(tx, mark.seq, relay, now)?;
+                        retention::retain(tx, message, relay, now)?;
                     }
-                    if tx.prepare_cached(sql::PUBLISHED)?.execute([mark.seq])? == 1 {
+                    if tx.prepare_cached(sql::PUBLISHED)?.execute(message)? == 1 {
                         marked.published += 1;
                         unblock_key(tx, key.as_deref(), now)?;
                     }

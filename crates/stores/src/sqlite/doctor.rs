@@ -3,7 +3,9 @@
 use async_trait::async_trait;
 use rusqlite::Connection;
 use sendoff_core::Error;
-use sendoff_core::store::doctor::{BeginWith, Limits, judge_schema, judge_versions};
+use sendoff_core::store::doctor::{
+    BeginWith, COUNT_MAX, Limits, judge_capped_stats, judge_schema, judge_versions,
+};
 use sendoff_core::store::{Doctor, Finding};
 
 use super::admin::{stats, text};
@@ -12,7 +14,6 @@ use super::options::Synchronous;
 use super::store::SqliteStore;
 use super::worker::Session;
 use super::{schema, sql};
-use crate::doctor::{COUNT_MAX, check_capped};
 
 /// A larger WAL, in bytes, is reported: a reader is probably preventing its truncation.
 const LOG_BYTES_MAX: u64 = 256 << 20;
@@ -48,7 +49,7 @@ fn examine(session: &Session<'_>, limits: &Limits) -> Result<Vec<Finding>, Failu
             let now = Session::now(tx)?;
             let stats = stats(tx, COUNT_MAX.into())?;
             let is_due_capped = stats.pending >= COUNT_MAX.into();
-            findings.extend(check_capped(&stats, is_due_capped, &begin_with(tx)?, limits));
+            findings.extend(judge_capped_stats(&stats, is_due_capped, &begin_with(tx)?, limits));
             findings.push(judge_versions(&versions(tx, now)?, env!("CARGO_PKG_VERSION")));
         }
         Ok(findings)

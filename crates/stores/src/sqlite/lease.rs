@@ -1,7 +1,5 @@
 //! The lease of the single lane, which has one owner at a time and is fenced by an epoch.
 
-use std::sync::Mutex;
-
 use rusqlite::{Connection, OptionalExtension};
 use sendoff_core::lane::Lane;
 use sendoff_core::store::{Ask, LaneLease, LeaseGrant, LeaseRequest};
@@ -10,15 +8,13 @@ use super::error::Failure;
 use super::file::DatabaseFile;
 use super::owner::{self, Process};
 use super::settle::HeldKey;
+use super::store::HeldCursor;
 use super::worker::Session;
 use super::{schema, sql};
-use crate::sql::outbox::micros;
+use crate::sql::outbox::later;
 
 /// Keys with held rows that one lease call checks for orphans. Later calls continue with the rest.
 const KEYS_PER_LEASE: usize = 10_000;
-
-/// The key after which the next lease call resumes checking held rows.
-pub(super) type HeldCursor = Mutex<Option<Vec<u8>>>;
 
 /// The lane's row.
 struct LaneRow {
@@ -68,11 +64,6 @@ pub(super) fn lease(
             relays: usize::try_from(relays).unwrap_or(0),
         })
     })
-}
-
-/// Adds a duration to a time in microseconds, saturating.
-pub(super) fn later(now: i64, by: std::time::Duration) -> i64 {
-    now.saturating_add(micros(by))
 }
 
 fn heartbeat(
@@ -157,7 +148,7 @@ fn read_lane(tx: &Connection, file: &DatabaseFile) -> Result<LaneRow, Failure> {
             })
         })
         .optional()?;
-    lane.ok_or_else(|| schema::damaged("leasing the lane", file).into())
+    lane.ok_or_else(|| schema::damaged("leasing the lane", &file.address).into())
 }
 
 /// Repairs keys whose held rows have no blocker, by promoting the first row. Returns the key after

@@ -85,7 +85,7 @@ impl Notifier {
         }
         let (file, shared) = (Arc::clone(&self.file), Arc::clone(&self.shared));
         thread::Builder::new()
-            .name("sqlite-news".to_owned())
+            .name("sqlite-notify".to_owned())
             .spawn(move || shared.watch(&file))
             .map_err(|error| {
                 Error::new(ErrorKind::Unexpected, "starting a thread")

@@ -3,17 +3,18 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use rusqlite::{Connection, OptionalExtension, Row};
+use rusqlite::{Connection, OptionalExtension};
 use sendoff_core::Result;
 use sendoff_core::store::{
     Pause, PauseAdmin, PauseScope, PauseStatus, ResumeRequest, ResumeResult,
 };
-use sendoff_core::time::Timestamp;
 
 use super::error::Failure;
-use super::sql;
 use super::store::SqliteStore;
 use super::worker::Session;
+use super::{sql, value};
+use crate::sql::admin as decode;
+use crate::sql::value::Value;
 
 /// The most park marks examined per call. There is one for each pause and each target.
 const MARKS_MAX: usize = 10_000;
@@ -93,17 +94,7 @@ fn unpark(
 }
 
 pub(super) fn pauses(tx: &Connection) -> std::result::Result<Vec<Pause>, Failure> {
-    let mut pauses = tx.prepare_cached(sql::PAUSES)?;
-    let pauses = pauses.query_map([], pause)?.collect::<rusqlite::Result<Vec<_>>>()?;
-    // Skip pauses of an unknown kind, which a newer version wrote.
-    Ok(pauses.into_iter().flatten().collect())
-}
-
-fn pause(row: &Row<'_>) -> rusqlite::Result<Option<Pause>> {
-    let (kind, name): (String, String) = (row.get(0)?, row.get(1)?);
-    let paused_at = Timestamp::from_microsecond(row.get(3)?).unwrap_or(Timestamp::UNIX_EPOCH);
-    let reason = row.get(2)?;
-    Ok(PauseScope::parse(&kind, &name).map(|scope| Pause { scope, reason, paused_at }))
+    Ok(value::query(tx, sql::PAUSES, Vec::new())?.iter_mut().filter_map(decode::pause).collect())
 }
 
 #[async_trait]
@@ -149,13 +140,6 @@ impl PauseAdmin for SqliteStore {
 }
 
 async fn count_parked(store: &SqliteStore, limit: i64) -> Result<Vec<PauseStatus>> {
-    let count = move |tx: &Connection| {
-        let mut statuses = tx.prepare_cached(sql::PAUSE_COUNTS)?;
-        let statuses = statuses.query_map([limit], |row| {
-            let (parked, held) = (row.get(4)?, row.get(5)?);
-            Ok(pause(row)?.map(|pause| PauseStatus::new(pause, parked, held)))
-        })?;
-        Ok(statuses.filter_map(rusqlite::Result::transpose).collect::<rusqlite::Result<_>>()?)
-    };
-    store.admin.run("reading the pauses", move |session| session.read(count)).await
+    let limit = vec![Value::Integer(limit)];
+    decode::pause_statuses(store.query("reading the pauses", sql::PAUSE_COUNTS, limit).await?)
 }

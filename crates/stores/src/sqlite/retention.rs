@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use rusqlite::{Connection, OptionalExtension, Row};
+use rusqlite::{Connection, OptionalExtension};
 use sendoff_core::Result;
 use sendoff_core::store::{
     Resent, RetainedCursor, RetainedMessage, RetainedQuery, Retention, RetentionAdmin,
 };
-use sendoff_core::time::{Timestamp, whole_micros};
 
-use super::admin::{text, time};
 use super::error::Failure;
 use super::sql;
 use super::store::SqliteStore;
 use super::worker::Session;
+use crate::sql::admin as decode;
+use crate::sql::value::Value;
 
 /// Messages resent per transaction, to keep it short.
 const RESEND_ROWS: usize = 500;
@@ -26,11 +26,7 @@ impl RetentionAdmin for SqliteStore {
     }
 
     async fn set_retention(&self, retention: Retention) -> Result<()> {
-        retention.check()?;
-        let keep_for = match retention {
-            Retention::DeleteBehind => None,
-            Retention::KeepFor(time) => i64::try_from(whole_micros(time)).ok(),
-        };
+        let keep_for = decode::retention_micros(retention)?;
         self.writes
             .run("setting the retention", move |session| {
                 session.write(|tx| {
@@ -42,32 +38,18 @@ impl RetentionAdmin for SqliteStore {
     }
 
     async fn kept(&self, query: &RetainedQuery) -> Result<Vec<RetainedMessage>> {
-        let query = query.clone();
-        self.admin
-            .run("reading retained messages", move |session| {
-                session.read(|tx| {
-                    let after = query.after;
-                    let statement =
-                        if query.id.is_some() { sql::RETAINED_BY_ID } else { sql::RETAINED };
-                    let mut page = tx.prepare_cached(statement)?;
-                    let page = page
-                        .query_map(
-                            (
-                                query.from.map(Timestamp::as_microsecond),
-                                query.until.map(Timestamp::as_microsecond),
-                                &query.id,
-                                after.map(|mark| mark.published_at.as_microsecond()),
-                                after.map(|mark| mark.n),
-                                after.map(|mark| mark.seq),
-                                query.rows_max,
-                            ),
-                            retained,
-                        )?
-                        .collect::<rusqlite::Result<_>>()?;
-                    Ok(page)
-                })
-            })
-            .await
+        let statement = if query.id.is_some() { sql::RETAINED_BY_ID } else { sql::RETAINED };
+        let values = vec![
+            Value::maybe_time(query.from),
+            Value::maybe_time(query.until),
+            Value::maybe(query.id.as_deref()),
+            Value::maybe_time(query.after.map(|mark| mark.published_at)),
+            query.after.map_or(Value::Null, |mark| Value::Integer(mark.n)),
+            query.after.map_or(Value::Null, |mark| Value::Integer(mark.seq)),
+            Value::Integer(query.rows_max.into()),
+        ];
+        let rows = self.query("reading retained messages", statement, values).await?;
+        rows.into_iter().map(decode::retained).collect()
     }
 
     async fn resend(&self, marks: &[RetainedCursor]) -> Result<Resent> {
@@ -96,10 +78,15 @@ pub(super) fn retains(tx: &Connection) -> Result<bool, Failure> {
     Ok(retention(tx)?.keeps())
 }
 
-/// Retains a row that was just published. Must run before the row is deleted.
-pub(super) fn retain(tx: &Connection, seq: i64, relay: &str, now: i64) -> Result<(), Failure> {
-    if tx.prepare_cached(sql::RETAIN)?.execute((seq, now, relay))? == 0 {
-        tx.prepare_cached(sql::RESENT_DELETE)?.execute([seq])?;
+/// Retains a row that was just published, unless it has another id. Must run before it is deleted.
+pub(super) fn retain(
+    tx: &Connection,
+    (seq, id): (i64, Option<&str>),
+    relay: &str,
+    now: i64,
+) -> Result<(), Failure> {
+    if tx.prepare_cached(sql::RETAIN)?.execute((seq, now, relay, id))? == 0 {
+        tx.prepare_cached(sql::RESENT_DELETE)?.execute((seq, id))?;
     }
     Ok(())
 }
@@ -154,20 +141,4 @@ fn resend(tx: &Connection, marks: &[RetainedCursor]) -> Result<Resent, Failure> 
         }
     }
     Ok(resent)
-}
-
-fn retained(row: &Row<'_>) -> rusqlite::Result<RetainedMessage> {
-    let published_at = time(row.get(0)?).unwrap_or(Timestamp::UNIX_EPOCH);
-    Ok(RetainedMessage {
-        mark: RetainedCursor { published_at, n: row.get(1)?, seq: row.get(2)? },
-        published_at,
-        id: text(row, 3)?.unwrap_or_default(),
-        source: text(row, 4)?.unwrap_or_default(),
-        topic: text(row, 5)?.unwrap_or_default(),
-        key: text(row, 6)?,
-        body_bytes: row.get(7)?,
-        sent_at: time(row.get(8)?).unwrap_or(Timestamp::UNIX_EPOCH),
-        attempts: row.get(9)?,
-        target: text(row, 10)?,
-    })
 }

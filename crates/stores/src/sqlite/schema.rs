@@ -1,4 +1,4 @@
-//! Checks and migrates the schema. The SQL is in `migrations/`.
+//! Checks the schema.
 
 use std::collections::HashMap;
 
@@ -7,15 +7,11 @@ use sendoff_core::store::Schema;
 use sendoff_core::{Error, ErrorKind};
 
 use super::error::Failure;
-use super::file::DatabaseFile;
 use super::sql;
-use super::worker::Session;
-use crate::schema::{checksum, compare, needs_migration, too_new};
+use crate::schema::{checksum, compare, too_new};
 
 /// The version that this program needs.
 pub(super) const NEEDED: u32 = 4;
-/// The oldest schema version whose programs can use [`NEEDED`]. Later changes were only additions.
-const USABLE_FROM: u32 = 2;
 const _: () = assert!(sql::MIGRATIONS.len() == NEEDED as usize, "one migration each version");
 
 /// Compares the file's schema with the one that this program needs.
@@ -37,49 +33,17 @@ pub(super) fn schema(connection: &Connection) -> Result<Schema, Failure> {
     Ok(compare((version, usable_from), NEEDED, missing, changed))
 }
 
-/// Upgrades the schema. The check and the change share one write transaction, so concurrent
-/// migrations are serialized and all but the first find nothing to do.
-pub(super) fn migrate(session: &Session<'_>) -> Result<Schema, Failure> {
-    needs_migration(&session.snapshot(schema)?, &session.file.address)?;
-    session.file.ensure_wal(session.connection)?;
-    session.transaction(|tx| {
-        let found = schema(tx)?;
-        if !needs_migration(&found, &session.file.address)? {
-            return Ok(found);
-        }
-        tx.execute_batch(sql::VERSION_TABLE)?;
-        // Rerun earlier migrations too, since some of their objects may have been dropped.
-        for (version, migration) in (1_u32..).zip(sql::MIGRATIONS) {
-            add_columns(tx, version)?;
-            tx.execute_batch(migration)?;
-            tx.execute(sql::VERSION_WRITE, (version, checksum(migration)))?;
-        }
-        tx.execute(sql::USABLE_FROM_WRITE, (NEEDED, USABLE_FROM))?;
-        schema(tx)
-    })
-}
-
-/// Adds the columns introduced by `version`.
-fn add_columns(tx: &Connection, version: u32) -> Result<(), Failure> {
-    for (_, is_there, add) in sql::columns::ADDED.iter().filter(|(of, ..)| *of == version) {
-        if !tx.query_row(is_there, [], |row| row.get(0))? {
-            tx.execute_batch(add)?;
-        }
-    }
-    Ok(())
-}
-
 /// Rejects a schema version that this program cannot use. A missing version table surfaces as
 /// SQLite's own error.
-pub(super) fn need(connection: &Connection, file: &DatabaseFile) -> Result<(), Failure> {
+pub(super) fn need(connection: &Connection, address: &str) -> Result<(), Failure> {
     const OPERATION: &str = "checking the schema";
     let version = version(connection)?;
     if version > NEEDED && usable_from(connection)?.unwrap_or(version) > NEEDED {
-        return Err(too_new(OPERATION, &file.address, version, NEEDED).into());
+        return Err(too_new(OPERATION, address, version, NEEDED).into());
     }
     if version < NEEDED {
         return Err(Error::new(ErrorKind::SchemaMissing, OPERATION)
-            .subject(file.address.clone())
+            .subject(address)
             .detail(format!("it has version {version}, {NEEDED} is needed"))
             .into());
     }
@@ -111,8 +75,8 @@ fn changed(connection: &Connection) -> Result<Vec<u32>, Failure> {
 }
 
 /// Returns the error for a missing row that a migration created.
-pub(super) fn damaged(operation: &'static str, file: &DatabaseFile) -> Error {
+pub(super) fn damaged(operation: &'static str, address: &str) -> Error {
     Error::new(ErrorKind::SchemaMissing, operation)
-        .subject(file.address.clone())
+        .subject(address)
         .detail("a row created by `sendoff migrate` is missing")
 }

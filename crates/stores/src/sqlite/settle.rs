@@ -8,10 +8,9 @@ use sendoff_core::lane::Lane;
 use sendoff_core::store::{Outcome, PublishResult, Settled};
 
 use super::error::Failure;
-use super::lease::later;
-use super::retention;
-use super::sql;
 use super::worker::Session;
+use super::{retention, sql};
+use crate::sql::outbox::later;
 
 /// A sweep scans at most this multiple of the keys that it may delete, so that long-quarantined
 /// messages are not rescanned by every sweep.
@@ -47,13 +46,10 @@ pub(super) fn settle(
             // A publish is recorded even if the result is fenced.
             Outcome::Published { releases } => {
                 let message = (result.seq, result.id.as_deref());
-                if tx.prepare_cached(sql::IS_REUSED)?.query_row(message, |row| row.get(0))? {
-                    continue;
-                }
                 if retains {
-                    retention::retain(tx, result.seq, relay, now)?;
+                    retention::retain(tx, message, relay, now)?;
                 }
-                if tx.prepare_cached(sql::PUBLISHED)?.execute([result.seq])? == 1 {
+                if tx.prepare_cached(sql::PUBLISHED)?.execute(message)? == 1 {
                     settled.published += 1;
                     leaving.push((result, *releases && !is_fenced));
                 }

@@ -280,11 +280,9 @@ pub(super) const LANE_TAKE: &str = "UPDATE sendoff_lane
 pub(super) const LANE_HELD_BY: &str =
     "SELECT epoch FROM sendoff_lane WHERE lane = 0 AND owner = ?1";
 
-/// Whether seq ?1 belongs to a message other than ?2, as it may after a restore.
-pub(super) const IS_REUSED: &str =
-    "SELECT EXISTS (SELECT 1 FROM sendoff_outbox WHERE seq = ?1 AND CAST(id AS TEXT) <> ?2)";
-
-pub(super) const PUBLISHED: &str = "DELETE FROM sendoff_outbox WHERE seq = ?1";
+/// Deletes row ?1, unless its id differs from ?2. A restore may give a seq to another message.
+pub(super) const PUBLISHED: &str =
+    "DELETE FROM sendoff_outbox WHERE seq = ?1 AND (?2 IS NULL OR CAST(id AS TEXT) = ?2)";
 
 pub(super) const PUBLISHED_COUNT: &str =
     "UPDATE sendoff_total SET published = published + ?1 WHERE one = 1";

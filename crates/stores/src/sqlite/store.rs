@@ -1,33 +1,19 @@
-//! The store's handle and its `OutboxStore` implementation.
+//! The store's handle: its connections, and the state that it keeps between calls.
 
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64};
+use std::sync::{Arc, Mutex};
 
-use async_trait::async_trait;
+use sendoff_core::Result;
 use sendoff_core::barrier::KeySource;
-use sendoff_core::inbox::InboxAdmin;
-use sendoff_core::store::{
-    Backlog, FetchRequest, FetchResult, LeaseGrant, LeaseRequest, OutboxStore, ProgressCheck,
-    PublishResult, Reading, RelayId, ResumeRequest, ResumeResult, Settled,
-};
-use sendoff_core::{ErrorKind, Message, PublishError, Result};
+use tokio::sync::Semaphore;
 
-use super::error::Failure;
-use super::fetch;
 use super::file::{DatabaseFile, Role};
-use super::lease::{self, HeldCursor};
 use super::notifications::Notifier;
 use super::options::SqliteOptions;
-use super::pause;
-use super::settle;
-use super::step_store::Readers;
-use super::worker::{Session, Worker, Written};
-use super::{backlog, barrier, retention, stall};
-use crate::sweep::Sweep;
-
-/// A cleanup job, which returns the number of rows it deleted.
-type Job = Box<dyn FnOnce(&Session<'_>) -> Result<u64, Failure> + Send>;
+use super::value;
+use super::worker::Worker;
+use crate::sql::value::{Fields, Value};
 
 /// An outbox in a SQLite file, serving the relay and the admin API.
 ///
@@ -45,12 +31,12 @@ pub struct SqliteStore {
     pub(super) writes: Worker,
     pub(super) admin: Worker,
     pub(super) readers: Readers,
-    notifier: Notifier,
-    held_cursor: Arc<HeldCursor>,
-    sweep_cursor: Arc<AtomicI64>,
-    open_cursor: Arc<AtomicI64>,
+    pub(super) notifier: Notifier,
+    pub(super) held_cursor: Arc<HeldCursor>,
+    pub(super) sweep_cursor: Arc<AtomicI64>,
+    pub(super) open_cursor: Arc<AtomicI64>,
     /// Whether the index for fetching by root exists.
-    has_roots: AtomicBool,
+    pub(super) has_roots: AtomicBool,
     pub(super) keys: Option<Arc<dyn KeySource>>,
 }
 
@@ -67,7 +53,7 @@ impl SqliteStore {
     pub fn open(path: &Path, options: SqliteOptions) -> Result<Self> {
         let file = Arc::new(DatabaseFile::open(path, options)?);
         Ok(Self {
-            fetches: Worker::start("looks", &file, Role::Reads)?,
+            fetches: Worker::start("fetches", &file, Role::Reads)?,
             writes: Worker::start("writes", &file, Role::Writes)?,
             admin: Worker::start("admin", &file, Role::Reads)?,
             readers: Readers::default(),
@@ -88,98 +74,35 @@ impl SqliteStore {
         self.keys = Some(source);
         self
     }
+
+    /// Runs one query on the admin connection.
+    pub(super) async fn query(
+        &self,
+        operation: &'static str,
+        sql: &'static str,
+        values: Vec<Value>,
+    ) -> Result<Vec<Fields>> {
+        self.admin
+            .run(operation, move |session| session.read(|tx| Ok(value::query(tx, sql, values)?)))
+            .await
+    }
 }
 
-#[async_trait]
-impl OutboxStore for SqliteStore {
-    fn address(&self) -> &str {
-        &self.file.address
-    }
+/// The key after which the next lease call resumes checking held rows.
+pub(super) type HeldCursor = Mutex<Option<Vec<u8>>>;
 
-    async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {
-        let request = request.clone();
-        let cursor = Arc::clone(&self.held_cursor);
-        self.writes
-            .run("leasing the lane", move |session| lease::lease(session, &request, &cursor))
-            .await
-    }
+/// The most snapshots that a store has open at once. Further ones wait.
+const SNAPSHOTS_MAX: usize = 16;
 
-    async fn look(&self, request: &FetchRequest) -> Result<FetchResult> {
-        let request = request.clone();
-        let by_roots = matches!(request.reading, Reading::Roots(_));
-        if by_roots && !self.has_roots.load(Ordering::Relaxed) {
-            self.writes.run("indexing the outbox", fetch::roots::index).await?;
-            self.has_roots.store(true, Ordering::Relaxed);
-        }
-        let worker = if request.background { &self.admin } else { &self.fetches };
-        let seen =
-            worker.run("reading the outbox", move |session| fetch::fetch(session, &request)).await;
-        if by_roots && seen.is_err() {
-            // The file may have been replaced by one without the index.
-            self.has_roots.store(false, Ordering::Relaxed);
-        }
-        seen
-    }
+/// A pool of snapshot connections, opened on demand.
+#[derive(Debug)]
+pub(super) struct Readers {
+    pub(super) idle: Mutex<Vec<Worker>>,
+    pub(super) permits: Semaphore,
+}
 
-    fn reads_roots(&self) -> bool {
-        true
-    }
-
-    async fn settle(&self, relay: &RelayId, results: &[PublishResult]) -> Result<Settled> {
-        let relay = relay.clone();
-        let results = results.to_vec();
-        self.writes
-            .write("settling messages", move |tx| {
-                Ok(Written::Applied(settle::settle(tx, relay.as_str(), &results)?))
-            })
-            .await
-    }
-
-    async fn backlog(&self, count_max: u32) -> Result<Backlog> {
-        let count = move |session: &Session<'_>| backlog::backlog(session, count_max);
-        self.admin.run("counting the backlog", count).await
-    }
-
-    async fn check_progress(&self) -> Result<ProgressCheck> {
-        self.admin.run("checking the outbox", stall::check).await
-    }
-
-    async fn news(&self) -> Result<()> {
-        self.notifier.wait().await
-    }
-
-    async fn sweep(&self, rows_max: u32) -> Result<u64> {
-        let cursor = Arc::clone(&self.sweep_cursor);
-        let open = Arc::clone(&self.open_cursor);
-        let jobs: [(&str, Job); 4] = [
-            ("message_keys", Box::new(move |session| settle::sweep(session, rows_max, &cursor))),
-            (
-                "retained",
-                Box::new(move |session| session.write(|tx| retention::sweep(tx, rows_max))),
-            ),
-            (
-                "stalled_barriers",
-                Box::new(move |session| barrier::sweep::resume_stalled(session, &open).map(|()| 0)),
-            ),
-            ("barriers", Box::new(move |session| barrier::sweep::sweep(session, rows_max))),
-        ];
-        let mut sweep = Sweep::default();
-        for (name, job) in jobs {
-            match self.writes.run("sweeping the outbox", job).await {
-                // Every job needs the same write lock.
-                Err(error) if error.kind() == ErrorKind::Conflict => return Err(error),
-                result => sweep.record(name, result)?,
-            }
-        }
-        sweep.record("inbox", self.sweep_inbox(rows_max).await)?;
-        sweep.finish()
-    }
-
-    async fn tend(&self, request: &ResumeRequest) -> Result<ResumeResult> {
-        pause::resume(self, request).await
-    }
-
-    async fn attend(&self, message: &Message) -> Result<(), PublishError> {
-        sendoff_core::barrier::run_task(self, message).await
+impl Default for Readers {
+    fn default() -> Self {
+        Self { idle: Mutex::default(), permits: Semaphore::new(SNAPSHOTS_MAX) }
     }
 }

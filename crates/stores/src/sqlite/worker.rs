@@ -194,7 +194,7 @@ impl Session<'_> {
         work: impl FnOnce(&Connection) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         self.snapshot(|snapshot| {
-            schema::need(snapshot, self.file)?;
+            schema::need(snapshot, &self.file.address)?;
             work(snapshot)
         })
     }
@@ -205,7 +205,7 @@ impl Session<'_> {
         work: impl FnOnce(&Connection) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         self.transaction(|transaction| {
-            schema::need(transaction, self.file)?;
+            schema::need(transaction, &self.file.address)?;
             work(transaction)
         })
     }

@@ -11,9 +11,8 @@ use sendoff_core::barrier::{
 use sendoff_core::{Error, ErrorKind, Result};
 
 use super::ledger::{CountsNeeded, Ledger};
-use crate::dynamodb::send::pause;
 use crate::dynamodb::store::{DynamoDbStore, later};
-use crate::dynamodb::table::Ended;
+use crate::dynamodb::table::{Ended, pause};
 
 const OPERATION: &str = "changing a barrier";
 /// The most barriers per page.

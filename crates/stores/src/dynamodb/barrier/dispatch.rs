@@ -5,23 +5,18 @@
 //! sweep then resumes. A message is not sent again while its deduplication key exists, but a queue
 //! outside the table may receive it twice.
 
-use std::time::Duration;
-
 use sendoff_core::barrier::plain::Header as Plain;
 use sendoff_core::barrier::{BarrierId, Continuation, InternalTask, TaskKind};
 use sendoff_core::{Message, Result};
 
 use super::header::{Header, header_key};
-use super::write::Written;
 use crate::dynamodb::rows::{Key, Row, micros, text};
+use crate::dynamodb::send::LEASE;
 use crate::dynamodb::sql;
 use crate::dynamodb::store::{DynamoDbStore, later};
 use crate::dynamodb::table::Expression;
 
-/// How long a dispatch claim lasts.
-pub(in crate::dynamodb) const LEASE: Duration = Duration::from_secs(60);
-
-const OPERATION: &str = "sending the continuation of a barrier";
+pub(super) const OPERATION: &str = "sending the continuation of a barrier";
 /// The partition of ended barriers whose dispatch is unfinished.
 const TO_SEND: &str = "s";
 
@@ -80,14 +75,6 @@ impl DynamoDbStore {
             self.table.delete(OPERATION, &to_send_key(&header)).await?;
         }
         Ok(Dispatched::Sent)
-    }
-
-    /// Makes the writes that precede the transaction. They have no effect until it commits.
-    pub(in crate::dynamodb) async fn write_staged(&self, written: &Written) -> Result<()> {
-        for header in &written.to_extend {
-            self.extend_ttl(header).await?;
-        }
-        self.table.put_all(OPERATION, written.staged_rows.clone()).await
     }
 
     /// Finishes barriers after the transaction has committed.

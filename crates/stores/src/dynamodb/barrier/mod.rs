@@ -20,7 +20,6 @@ mod staging;
 mod storage;
 mod write;
 
-pub(super) use dispatch::LEASE;
 pub(super) use header::{Header, header_key};
 pub(super) use ledger::Ledger;
 pub(super) use write::Written;

@@ -10,12 +10,10 @@ use sendoff_core::{Error, ErrorKind, Result};
 use super::READING;
 use super::header::{Header, header_key};
 use super::member::{Kind, MemberRecord, MemberState, is_pending, name_of};
-use super::write::delete_other_rows;
 use crate::dynamodb::rows::{Key, Row, flag, number, text};
-use crate::dynamodb::send::pause;
 use crate::dynamodb::sql;
 use crate::dynamodb::store::DynamoDbStore;
-use crate::dynamodb::table::{Action, Ended, Expression, Range, TransactItem};
+use crate::dynamodb::table::{Action, Ended, Expression, Range, TransactItem, pause};
 
 const OPERATION: &str = "updating a barrier's members";
 /// Members per transaction, at up to five actions each.
@@ -187,4 +185,19 @@ const PAGE: usize = 1_000;
 fn taken(row: &Row) -> Result<TransactItem> {
     let there = Some(Expression::plain(sql::IS_THERE));
     Ok(TransactItem { key: row.key()?, action: Action::Delete, condition: there })
+}
+
+/// Returns actions that delete all of a member's rows except the pending one.
+pub(super) fn delete_other_rows(
+    header: &Header,
+    name: &MemberName,
+) -> impl Iterator<Item = TransactItem> {
+    let kinds = [Kind::Resolved, Kind::Failed, Kind::Missing];
+    kinds
+        .map(|kind| TransactItem {
+            key: kind.key(header, name),
+            action: Action::Delete,
+            condition: None,
+        })
+        .into_iter()
 }

@@ -10,13 +10,14 @@
 use sendoff_core::Result;
 use sendoff_core::barrier::{BarrierId, MemberName};
 
-use super::dispatch::to_send_row;
+use super::dispatch::{OPERATION, to_send_row};
 use super::header::{Header, header_key};
 use super::ledger::{Draft, Ledger};
 use super::member::{Kind, MemberRecord, MemberState, is_pending};
-use super::staging::staged_row;
+use super::staging::{delete_other_rows, staged_row};
 use crate::dynamodb::rows::{Key, Row, number};
 use crate::dynamodb::sql;
+use crate::dynamodb::store::DynamoDbStore;
 use crate::dynamodb::table::{Action, Expression, TransactItem};
 
 /// The most actions that the transaction itself spends on making members pending.
@@ -42,6 +43,16 @@ impl Written {
     fn put(&mut self, row: Row, condition: Option<Expression>) -> Result<()> {
         self.add(row.key()?, Action::Put(row), condition);
         Ok(())
+    }
+}
+
+impl DynamoDbStore {
+    /// Makes the writes that precede the transaction. They have no effect until it commits.
+    pub(in crate::dynamodb) async fn write_staged(&self, written: &Written) -> Result<()> {
+        for header in &written.to_extend {
+            self.extend_ttl(header).await?;
+        }
+        self.table.put_all(OPERATION, written.staged_rows.clone()).await
     }
 }
 
@@ -164,19 +175,4 @@ fn moves<'a>(
         }
     }
     Ok(pending)
-}
-
-/// Returns actions that delete all of a member's rows except the pending one.
-pub(super) fn delete_other_rows(
-    header: &Header,
-    name: &MemberName,
-) -> impl Iterator<Item = TransactItem> {
-    let kinds = [Kind::Resolved, Kind::Failed, Kind::Missing];
-    kinds
-        .map(|kind| TransactItem {
-            key: kind.key(header, name),
-            action: Action::Delete,
-            condition: None,
-        })
-        .into_iter()
 }

@@ -7,18 +7,11 @@ use sendoff_core::Result;
 use sendoff_core::step::Handled;
 
 use crate::dynamodb::rows::{Key, Row};
-use crate::dynamodb::store::{DynamoDbStore, later};
+use crate::dynamodb::store::{CachedRetention, DynamoDbStore, later};
 
 const OPERATION: &str = "admitting a message";
 /// How long a host caches the retention period.
 const READ_EVERY: Duration = Duration::from_secs(60);
-
-/// The cached retention period of admissions, and when to read it again.
-#[derive(Debug, Clone, Copy)]
-pub(in crate::dynamodb) struct CachedRetention {
-    pub(super) keep_for: Duration,
-    pub(super) good_until: Duration,
-}
 
 fn admission_key(handled: &Handled) -> Key {
     let Handled { consumer, source, id } = handled;

@@ -5,5 +5,3 @@
 mod admin;
 mod admit;
 mod claim;
-
-pub(super) use admit::CachedRetention;

@@ -11,6 +11,7 @@ mod assemble;
 mod snapshot;
 mod validate;
 
+use assemble::{Assembled, Purpose};
 use async_trait::async_trait;
 use sendoff_core::barrier::{AckBatch, BarrierId, MemberAnswer};
 use sendoff_core::step::{
@@ -18,15 +19,13 @@ use sendoff_core::step::{
     StepStore,
 };
 use sendoff_core::{Error, ErrorKind, Result};
+use validate::Validation;
 
 use super::error::is_oversized;
 use super::rows::{Key, Row};
-use super::send::pause;
 use super::sql::{ENDS, ITEM_VALUE, ITEM_VERSION, SORT};
 use super::store::DynamoDbStore;
-use super::table::{Ended, Range};
-use assemble::{Assembled, Purpose};
-use validate::Validation;
+use super::table::{Ended, Range, pause};
 
 const OPERATION: &str = "committing a step";
 const READING: &str = "reading for a step";

@@ -11,10 +11,10 @@ use sendoff_core::{Error, ErrorKind, Result};
 
 use super::values::{inline, query};
 use super::{MySqlEngine, is_rejection, sql};
-use crate::external::admin::count;
 use crate::external::claim::{
     Batch, CLAIMING, Marking, missing_columns, unmarkable, wrong_columns,
 };
+use crate::external::count::count;
 use crate::external::layout::Sharing;
 use crate::external::stall::check_progress;
 use crate::mysql::connection::Connection;

@@ -112,9 +112,6 @@ pub(in crate::mysql) const TEST_SEND: &str = "SET @id = UUID();
     VALUES (@id, 'doctor', 'test', 253402207200000000);
     SELECT COUNT(*) FROM sendoff_message_key WHERE id = CAST(@id AS BINARY) AND source = 'doctor'";
 
-/// How the server's error starts if a privilege for [`TEST_SEND`] is missing.
-pub(in crate::mysql) const INSERT_DENIED: &str = "INSERT command denied";
-
 pub(in crate::mysql) const OTHER_ENGINES: &str = "SELECT table_name FROM information_schema.tables
     WHERE table_schema = DATABASE() AND table_name LIKE 'sendoff%' AND engine <> 'InnoDB'";
 

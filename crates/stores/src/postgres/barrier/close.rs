@@ -9,10 +9,9 @@ use sendoff_core::barrier::{
 };
 use serde::Deserialize;
 
-use super::admin::AdminExecutor;
+use super::admin_executor::AdminExecutor;
 use super::{Call, Executor, Param, call, probe, unhex};
-use crate::postgres::PostgresStore;
-use crate::postgres::sql;
+use crate::postgres::{PostgresStore, sql};
 
 const OPERATION: &str = "running a barrier task";
 

@@ -6,6 +6,7 @@
 
 mod ack;
 mod admin;
+mod admin_executor;
 mod change;
 mod close;
 mod create;
@@ -16,8 +17,6 @@ mod probe;
 mod read;
 pub(super) mod step;
 mod watchdog;
-
-pub(super) use watchdog::Watchdog;
 
 use std::future::Future;
 

@@ -4,7 +4,6 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
-
 use sendoff_core::barrier::{
     Ack, AckBatch, AckedBatch, Answer, BarrierId, EVIDENCE_MAX, Json, KeyProbe, MEMBERS_MAX,
     MemberName, Outcome, Probe, Refusal, RefusalCode, plain,
@@ -14,10 +13,9 @@ use sendoff_core::{Error, Result};
 use tokio_postgres::types::{FromSql, Type};
 use tokio_postgres::{Row, Transaction};
 
-use super::admin::AdminExecutor;
+use super::admin_executor::AdminExecutor;
 use super::{Executor, Param, ack, call};
-use crate::postgres::PostgresStore;
-use crate::postgres::sql;
+use crate::postgres::{PostgresStore, sql};
 
 const OPERATION: &str = "running a barrier's probe";
 

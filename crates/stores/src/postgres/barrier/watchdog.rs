@@ -1,16 +1,15 @@
 //! Finds and resumes open barriers that nothing would ever complete.
 
-use std::collections::HashSet;
-use std::sync::{Mutex, PoisonError};
+use std::sync::PoisonError;
 
 use sendoff_core::barrier::{BarrierId, InternalTask, TaskKind};
 use sendoff_core::{Error, ErrorKind, Result};
 use serde::Deserialize;
 
-use super::admin::AdminExecutor;
+use super::admin_executor::AdminExecutor;
 use super::{Call, Executor, Param, close};
-use crate::postgres::PostgresStore;
-use crate::postgres::sql;
+use crate::postgres::store::Watchdog;
+use crate::postgres::{PostgresStore, sql};
 
 const OPERATION: &str = "sweeping barriers";
 
@@ -18,16 +17,6 @@ const OPERATION: &str = "sweeping barriers";
 const CHECKED_MAX: i32 = 50;
 /// The most findings remembered to avoid logging them twice.
 const REMEMBERED: usize = 1_000;
-
-/// The sweep cursor and the findings already logged.
-#[derive(Debug, Default)]
-pub(in crate::postgres) struct Watchdog(Mutex<WatchdogState>);
-
-#[derive(Debug, Default)]
-struct WatchdogState {
-    after: i64,
-    alarmed: HashSet<(i64, u32, String)>,
-}
 
 #[derive(Debug, Deserialize)]
 struct Found {

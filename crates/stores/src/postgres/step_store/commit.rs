@@ -19,7 +19,7 @@ use crate::postgres::barrier::step as barrier;
 use crate::postgres::pool::Pool;
 use crate::postgres::schema_name::SchemaName;
 use crate::postgres::statement::Prepared;
-use crate::postgres::{send, sql};
+use crate::postgres::{insert, sql};
 
 pub(super) const OPERATION: &str = "committing a step";
 
@@ -108,7 +108,7 @@ impl Commit<'_> {
                 return Ok(conflict(format!("the barrier {}", operation.id()), answers));
             }
         }
-        let sent = send::insert_all(client, schema, &step.messages);
+        let sent = insert::insert_all(client, schema, &step.messages);
         let (written, sent) = join(self.write(), sent).await;
         written?;
         sent?;

@@ -8,18 +8,13 @@ use tokio_postgres::Row;
 
 use super::connection::OPERATION;
 use super::project::Projection;
-use super::settings::{role, server};
+use super::settings::{needs, role, server};
 use super::slots::{INIT, Registration};
 use super::source::Source;
 use super::store::WalStore;
-use crate::postgres::sql::wal::{self as sql, Change};
+use crate::postgres::sql::wal as sql;
+use crate::postgres::sql::wal::Change;
 use crate::server_checks::unreadable;
-
-pub(super) fn needs(check: &'static str, found: impl Into<String>, change: &Change<'_>) -> Finding {
-    let restart =
-        if matches!(change, Change::Setting(..)) { ", then restart PostgreSQL" } else { "" };
-    Finding::failure(check, found, format!("run as an administrator{restart}: {}", change.sql()))
-}
 
 pub(super) fn failure(findings: &[Finding]) -> Option<&Finding> {
     findings.iter().find(|finding| finding.grade == Grade::Failure)

@@ -4,8 +4,8 @@ use sendoff_core::Result;
 use sendoff_core::store::Finding;
 use tokio_postgres::{Client, Row, SimpleQueryMessage};
 
-use super::checks::needs;
 use super::connection::OPERATION;
+use super::settings::needs;
 use super::source::Source;
 use crate::postgres::engine::SYNTAX;
 use crate::postgres::error::from_driver;

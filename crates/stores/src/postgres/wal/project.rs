@@ -13,7 +13,7 @@ use crate::external::layout::{Kind, Layout};
 /// Fields whose column may have been added after a row was written.
 pub(super) const OPTIONAL: [&str; 3] = ["source", "headers", "event_type"];
 
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub(super) struct Column {
     pub(super) definition: TableColumn,
     pub(super) type_id: u32,
@@ -22,7 +22,7 @@ pub(super) struct Column {
     pub(super) number: i16,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
     Text,
     Padded,

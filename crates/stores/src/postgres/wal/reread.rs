@@ -24,12 +24,15 @@ impl Source {
         if rows.is_empty() {
             return Ok(());
         }
-        // A missing table is reported as a gap, and must not stop the outbox's other rows.
-        let Ok(table_id) = self.facts().await?.try_get("table_id") else { return Ok(()) };
-        let columns = self.columns(table_id).await?;
         let seqs: Vec<i64> = rows.keys().copied().collect();
         let (name, header) = (self.layout.name(), UNDECODABLE);
-        for stored in self.writes.read(OPERATION, sql::UNDECODED, &[&seqs, &name, &header]).await? {
+        let stored = self.writes.read(OPERATION, sql::UNDECODED, &[&seqs, &name, &header]).await?;
+        if stored.is_empty() {
+            return Ok(());
+        }
+        // A missing table is reported as a gap, and must not stop the outbox's other rows.
+        let Some(columns) = self.recent_columns().await? else { return Ok(()) };
+        for stored in stored {
             if let Some(row) = rows.remove(&stored.get::<_, i64>(0))
                 && let Some(content) = self.decode(&columns, stored.get(1), stored.get(2))
             {

@@ -3,7 +3,6 @@
 use sendoff_core::store::Finding;
 use tokio_postgres::Row;
 
-use super::checks::needs;
 use crate::postgres::sql::wal::Change;
 
 const CHECK: &str = "wal-settings";
@@ -95,4 +94,10 @@ pub(super) fn role(facts: &Row) -> Finding {
         _ => Change::Replication { role },
     };
     needs("wal-role", format!("{role} may not replicate"), &change)
+}
+
+pub(super) fn needs(check: &'static str, found: impl Into<String>, change: &Change<'_>) -> Finding {
+    let restart =
+        if matches!(change, Change::Setting(..)) { ", then restart PostgreSQL" } else { "" };
+    Finding::failure(check, found, format!("run as an administrator{restart}: {}", change.sql()))
 }

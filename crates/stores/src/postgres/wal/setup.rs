@@ -6,16 +6,17 @@ use sendoff_core::{Error, ErrorKind, Result};
 use tokio_postgres::Row;
 
 use super::backlog::{Backlog, Recovery};
-use super::checks::{failure, needs};
+use super::checks::failure;
 use super::connection::Connection;
 use super::options::{WalDrop, WalInit, WalOptions};
+use super::settings::needs;
 use super::slots::Registration;
 use super::snapshot;
 use super::source::Source;
 use super::store::WalStore;
 use crate::postgres::error::from_driver;
-use crate::postgres::sql::COMMIT;
-use crate::postgres::sql::wal::{self as sql, Change};
+use crate::postgres::sql::wal::Change;
+use crate::postgres::sql::{COMMIT, wal as sql};
 
 const OPERATION: &str = "setting up the replication slot";
 const DROPPING: &str = "dropping the replication slot";

@@ -1,7 +1,10 @@
 //! The table and slot that a WAL store reads, and the catalog queries about them.
 
+use std::time::{Duration, Instant};
+
 use sendoff_core::store::{ReadRow, SlotStatus, TableColumn};
 use sendoff_core::{Error, ErrorKind, Result};
+use tokio::sync::Mutex;
 use tokio_postgres::Row;
 
 use super::connection::OPERATION;
@@ -15,6 +18,9 @@ use crate::postgres::session::Use;
 use crate::postgres::sql::publication::RECORD_GAP;
 use crate::postgres::sql::wal as sql;
 
+/// How long [`Source::recent_columns`] reuses what it read.
+const COLUMNS_VALID_FOR: Duration = Duration::from_secs(1);
+
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) outbox: PostgresStore,
@@ -25,6 +31,7 @@ pub(super) struct Source {
     pub(super) writes: Pool,
     /// Has the user's search path, to find the table.
     pub(super) catalog: Pool,
+    recent_columns: Mutex<Option<(Instant, Vec<Column>)>>,
 }
 
 impl Source {
@@ -36,7 +43,7 @@ impl Source {
     ) -> Self {
         let writes = Pool::new(&outbox.connector, Use::Relay, 1);
         let catalog = Pool::new(&outbox.connector, Use::External, 1);
-        Self { outbox, layout, reader, options, writes, catalog }
+        Self { outbox, layout, reader, options, writes, catalog, recent_columns: Mutex::default() }
     }
 
     pub(super) fn error(&self, kind: ErrorKind, detail: impl Into<String>) -> Error {
@@ -75,6 +82,16 @@ impl Source {
             .iter()
             .map(column)
             .collect())
+    }
+
+    /// The table's columns, or `None` if it is missing. Cheap enough to call on every fetch.
+    pub(super) async fn recent_columns(&self) -> Result<Option<Vec<Column>>> {
+        let mut recent = self.recent_columns.lock().await;
+        if recent.as_ref().is_none_or(|(read_at, _)| read_at.elapsed() >= COLUMNS_VALID_FOR) {
+            let Ok(table_id) = self.facts().await?.try_get("table_id") else { return Ok(None) };
+            *recent = Some((Instant::now(), self.columns(table_id).await?));
+        }
+        Ok(recent.as_ref().map(|(_, columns)| columns.clone()))
     }
 
     pub(super) async fn registration(&self) -> Result<Option<Registration>> {

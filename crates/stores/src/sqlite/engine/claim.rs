@@ -17,10 +17,10 @@ use sendoff_core::{Error, ErrorKind, Result};
 use super::SqliteEngine;
 use super::driver::{bound, execute, read};
 use super::lease::LeaseFile;
-use crate::external::admin::count;
 use crate::external::claim::{
     Batch, CLAIMING, MARKING, missing_columns, unmarkable, wrong_columns,
 };
+use crate::external::count::count;
 use crate::external::named_sql::{NamedSql, Params};
 use crate::external::stall::check_progress;
 use crate::external::table::Table;

@@ -13,16 +13,19 @@ pub(in crate::sqlite) const RETENTION_WRITE: &str =
     "INSERT INTO sendoff_retention (one, keeps, keep_for) VALUES (1, ?1, coalesce(?2, 604800000000))
      ON CONFLICT (one) DO UPDATE SET keeps = excluded.keeps, keep_for = coalesce(?2, keep_for)";
 
-/// Retains row ?1, published at ?2 by relay ?3. Skips internal tasks and resent messages.
+/// Retains row ?1, published at ?2 by relay ?3, unless its id differs from ?4. Skips internal tasks
+/// and resent messages.
 pub(in crate::sqlite) const RETAIN: &str = "INSERT INTO sendoff_kept
         (published_at, seq, created_at, due_at, attempts, id, source, topic, key, headers, body, relay, target)
     SELECT ?2, seq, created_at, due_at, attempts, id, source, topic, key, headers, body, ?3,
            (SELECT r.target FROM sendoff_relay r WHERE r.id = ?3)
       FROM sendoff_outbox
-     WHERE seq = ?1 AND substr(topic, 1, 9) <> '$sendoff.'
+     WHERE seq = ?1 AND (?4 IS NULL OR CAST(id AS TEXT) = ?4) AND substr(topic, 1, 9) <> '$sendoff.'
        AND NOT EXISTS (SELECT 1 FROM sendoff_resent m WHERE m.seq = ?1)";
 
-pub(in crate::sqlite) const RESENT_DELETE: &str = "DELETE FROM sendoff_resent WHERE seq = ?1";
+/// Deletes the resend marker of row ?1, unless the row's id differs from ?2.
+pub(in crate::sqlite) const RESENT_DELETE: &str = "DELETE FROM sendoff_resent WHERE seq = ?1
+    AND NOT EXISTS (SELECT 1 FROM sendoff_outbox WHERE seq = ?1 AND CAST(id AS TEXT) <> ?2)";
 
 /// Deletes up to ?2 retained messages published before ?1.
 pub(in crate::sqlite) const RETAINED_SWEEP: &str = "DELETE FROM sendoff_kept WHERE n IN (

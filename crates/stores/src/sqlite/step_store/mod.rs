@@ -6,8 +6,6 @@
 mod commit;
 mod snapshot;
 
-pub(super) use snapshot::Readers;
-
 use async_trait::async_trait;
 use sendoff_core::Result;
 use sendoff_core::barrier::{AckBatch, MemberAnswer};

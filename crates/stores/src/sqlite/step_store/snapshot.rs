@@ -1,37 +1,22 @@
 //! Snapshots: read transactions that stay open between jobs, each on its own thread.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 
 use async_trait::async_trait;
 use rusqlite::Connection;
 use sendoff_core::barrier::{BarrierId, Outcomes, Page, Status};
 use sendoff_core::step::{Item, ItemQuery, StepSnapshot};
 use sendoff_core::{Error, ErrorKind, Result};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::SemaphorePermit;
 
 use crate::sqlite::barrier::step as barrier;
 use crate::sqlite::error::Failure;
 use crate::sqlite::file::{DatabaseFile, Role};
+use crate::sqlite::store::Readers;
 use crate::sqlite::worker::{Session, Worker};
 use crate::sqlite::{schema, sql};
 
-/// The most snapshots that a store has open at once. Further ones wait.
-const OPEN_MAX: usize = 16;
-
 const READING: &str = "reading a step's snapshot";
-
-/// A pool of snapshot connections, opened on demand.
-#[derive(Debug)]
-pub(in crate::sqlite) struct Readers {
-    idle: Mutex<Vec<Worker>>,
-    permits: Semaphore,
-}
-
-impl Default for Readers {
-    fn default() -> Self {
-        Self { idle: Mutex::default(), permits: Semaphore::new(OPEN_MAX) }
-    }
-}
 
 impl Readers {
     pub(super) async fn begin<'a>(&'a self, file: &Arc<DatabaseFile>) -> Result<Snapshot<'a>> {
@@ -48,7 +33,7 @@ impl Readers {
             .run(|session| {
                 end(session.connection)?;
                 session.connection.execute_batch(sql::SNAPSHOT_BEGIN)?;
-                schema::need(session.connection, session.file)
+                schema::need(session.connection, &session.file.address)
             })
             .await?;
         Ok(snapshot)

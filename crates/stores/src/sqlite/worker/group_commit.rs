@@ -74,7 +74,7 @@ where
         if !reply.is_closed() {
             let _ = reply.send(state.run(operation, |session| {
                 let tx = session.begin()?;
-                schema::need(&tx, session.file)?;
+                schema::need(&tx, &session.file.address)?;
                 match job(&tx)? {
                     Written::Applied(done) => {
                         tx.commit()?;
@@ -136,7 +136,7 @@ fn run_group(
     writes: &mut [Box<dyn Write>],
 ) -> std::result::Result<(), Failure> {
     let tx = session.begin()?;
-    schema::need(&tx, session.file)?;
+    schema::need(&tx, &session.file.address)?;
     for write in writes {
         tx.prepare_cached(sql::SAVEPOINT)?.execute([])?;
         if !write.write(&tx) {

@@ -1,0 +1,88 @@
+//! What a lane relay calls: the `OutboxStore` implementation.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use sendoff_core::inbox::InboxAdmin;
+use sendoff_core::store::{
+    Backlog, FetchRequest, FetchResult, LaneCursor, LeaseGrant, LeaseRequest, OpenSender,
+    OutboxStore, ProgressCheck, PublishResult, RelayId, ResumeRequest, ResumeResult, Settled,
+};
+use sendoff_core::{Message, PublishError, Result};
+
+use super::store::MySqlStore;
+use super::{backlog, fetch, lease, pause, settle, sql, stall, sweep, uncommitted};
+use crate::sql::outbox::micros;
+use crate::sweep::Sweep;
+
+#[async_trait]
+impl OutboxStore for MySqlStore {
+    fn address(&self) -> &str {
+        self.admin.address.as_str()
+    }
+
+    async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {
+        lease::lease(self, request).await
+    }
+
+    async fn look(&self, request: &FetchRequest) -> Result<FetchResult> {
+        fetch::fetch(self, request).await
+    }
+
+    async fn open_senders(&self, ranges: &[(LaneCursor, i64)]) -> Result<Option<Vec<OpenSender>>> {
+        uncommitted::open(self, ranges).await
+    }
+
+    async fn still_open(&self, ids: &[u64]) -> Result<Vec<u64>> {
+        uncommitted::still_open(self, ids).await
+    }
+
+    async fn is_idle(&self, lanes: &[LaneCursor], within: Duration) -> Result<bool> {
+        let query = sql::fetch::is_idle(lanes, micros(within));
+        Ok(self.fetches.get("reading the outbox").await?.row(query).await?.bool(0))
+    }
+
+    async fn settle(&self, relay: &RelayId, results: &[PublishResult]) -> Result<Settled> {
+        settle::settle(self, relay, results, None).await
+    }
+
+    async fn try_settle(
+        &self,
+        relay: &RelayId,
+        results: &[PublishResult],
+        lock_wait: Duration,
+    ) -> Result<Settled> {
+        settle::settle(self, relay, results, Some(lock_wait)).await
+    }
+
+    async fn check_progress(&self) -> Result<ProgressCheck> {
+        stall::check(self, true).await
+    }
+
+    async fn backlog(&self, count_max: u32) -> Result<Backlog> {
+        let mut connection = self.admin.get("counting the backlog").await?;
+        Ok(backlog::read(&mut connection, count_max).await?.0)
+    }
+
+    async fn news(&self) -> Result<()> {
+        std::future::pending().await
+    }
+
+    async fn sweep(&self, rows_max: u32) -> Result<u64> {
+        let mut sweep = Sweep::default();
+        sweep.record("message_keys", sweep::keys(self, rows_max as usize).await)?;
+        sweep.record("blockers", sweep::blockers(self, rows_max as usize).await)?;
+        sweep.record("inbox", self.sweep_inbox(rows_max).await)?;
+        sweep.record("stalled_barriers", self.resume_stalled().await)?;
+        sweep.record("barriers", self.sweep_barriers(rows_max).await)?;
+        sweep.finish()
+    }
+
+    async fn attend(&self, message: &Message) -> Result<(), PublishError> {
+        sendoff_core::barrier::run_task(self, message).await
+    }
+
+    async fn tend(&self, request: &ResumeRequest) -> Result<ResumeResult> {
+        pause::resume(self, request).await
+    }
+}

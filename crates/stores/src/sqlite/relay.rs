@@ -1,0 +1,115 @@
+//! What a lane relay calls: the `OutboxStore` implementation.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use async_trait::async_trait;
+use sendoff_core::inbox::InboxAdmin;
+use sendoff_core::store::{
+    Backlog, FetchRequest, FetchResult, LeaseGrant, LeaseRequest, OutboxStore, ProgressCheck,
+    PublishResult, Reading, RelayId, ResumeRequest, ResumeResult, Settled,
+};
+use sendoff_core::{ErrorKind, Message, PublishError, Result};
+
+use super::error::Failure;
+use super::store::SqliteStore;
+use super::worker::{Session, Written};
+use super::{backlog, barrier, fetch, lease, pause, retention, settle, stall};
+use crate::sweep::Sweep;
+
+/// A cleanup job, which returns the number of rows it deleted.
+type Job = Box<dyn FnOnce(&Session<'_>) -> Result<u64, Failure> + Send>;
+
+#[async_trait]
+impl OutboxStore for SqliteStore {
+    fn address(&self) -> &str {
+        &self.file.address
+    }
+
+    async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {
+        let request = request.clone();
+        let cursor = Arc::clone(&self.held_cursor);
+        self.writes
+            .run("leasing the lane", move |session| lease::lease(session, &request, &cursor))
+            .await
+    }
+
+    async fn look(&self, request: &FetchRequest) -> Result<FetchResult> {
+        let request = request.clone();
+        let by_roots = matches!(request.reading, Reading::Roots(_));
+        if by_roots && !self.has_roots.load(Ordering::Relaxed) {
+            self.writes.run("indexing the outbox", fetch::roots::index).await?;
+            self.has_roots.store(true, Ordering::Relaxed);
+        }
+        let worker = if request.background { &self.admin } else { &self.fetches };
+        let seen =
+            worker.run("reading the outbox", move |session| fetch::fetch(session, &request)).await;
+        if by_roots && seen.is_err() {
+            // The file may have been replaced by one without the index.
+            self.has_roots.store(false, Ordering::Relaxed);
+        }
+        seen
+    }
+
+    fn reads_roots(&self) -> bool {
+        true
+    }
+
+    async fn settle(&self, relay: &RelayId, results: &[PublishResult]) -> Result<Settled> {
+        let relay = relay.clone();
+        let results = results.to_vec();
+        self.writes
+            .write("settling messages", move |tx| {
+                Ok(Written::Applied(settle::settle(tx, relay.as_str(), &results)?))
+            })
+            .await
+    }
+
+    async fn backlog(&self, count_max: u32) -> Result<Backlog> {
+        let count = move |session: &Session<'_>| backlog::backlog(session, count_max);
+        self.admin.run("counting the backlog", count).await
+    }
+
+    async fn check_progress(&self) -> Result<ProgressCheck> {
+        self.admin.run("checking the outbox", stall::check).await
+    }
+
+    async fn news(&self) -> Result<()> {
+        self.notifier.wait().await
+    }
+
+    async fn sweep(&self, rows_max: u32) -> Result<u64> {
+        let cursor = Arc::clone(&self.sweep_cursor);
+        let open = Arc::clone(&self.open_cursor);
+        let jobs: [(&str, Job); 4] = [
+            ("message_keys", Box::new(move |session| settle::sweep(session, rows_max, &cursor))),
+            (
+                "retained",
+                Box::new(move |session| session.write(|tx| retention::sweep(tx, rows_max))),
+            ),
+            (
+                "stalled_barriers",
+                Box::new(move |session| barrier::sweep::resume_stalled(session, &open).map(|()| 0)),
+            ),
+            ("barriers", Box::new(move |session| barrier::sweep::sweep(session, rows_max))),
+        ];
+        let mut sweep = Sweep::default();
+        for (name, job) in jobs {
+            match self.writes.run("sweeping the outbox", job).await {
+                // Every job needs the same write lock.
+                Err(error) if error.kind() == ErrorKind::Conflict => return Err(error),
+                result => sweep.record(name, result)?,
+            }
+        }
+        sweep.record("inbox", self.sweep_inbox(rows_max).await)?;
+        sweep.finish()
+    }
+
+    async fn tend(&self, request: &ResumeRequest) -> Result<ResumeResult> {
+        pause::resume(self, request).await
+    }
+
+    async fn attend(&self, message: &Message) -> Result<(), PublishError> {
+        sendoff_core::barrier::run_task(self, message).await
+    }
+}
