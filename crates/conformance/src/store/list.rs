@@ -4,10 +4,10 @@ use crate::cases::check;
 
 /// The number of cases in the suite. A case that is written but not listed fails every store's
 /// run.
-pub const CASES: usize = 188;
+pub const CASES: usize = 192;
 
 /// The source files, used to count the cases written.
-const SOURCES: [&str; 23] = [
+const SOURCES: [&str; 24] = [
     include_str!("send.rs"),
     include_str!("survive.rs"),
     include_str!("fetch.rs"),
@@ -19,6 +19,7 @@ const SOURCES: [&str; 23] = [
     include_str!("lease.rs"),
     include_str!("settle.rs"),
     include_str!("hold.rs"),
+    include_str!("stream.rs"),
     include_str!("policy.rs"),
     include_str!("relay.rs"),
     include_str!("fence.rs"),
@@ -169,6 +170,16 @@ macro_rules! store_suite {
                 the_last_error_is_kept_with_the_message
                 a_message_is_quarantined_with_its_reason
                 a_retrying_message_can_go_to_quarantine
+            }
+            stream {
+                #[needs(StoredHolds)]
+                held_rows_are_read_in_place_within_their_limits
+                #[needs(StoredHolds)]
+                publishing_held_rows_keeps_a_blocker_until_the_last_releases
+                #[needs(StoredHolds)]
+                a_held_row_that_fails_keeps_its_retry_time
+                #[needs(StoredHolds)]
+                a_busy_key_does_not_starve_the_keys_of_its_lane
             }
             hold {
                 a_failing_message_holds_its_followers_until_it_is_published

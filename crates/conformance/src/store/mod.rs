@@ -33,6 +33,7 @@ pub mod route;
 pub mod schema;
 pub mod send;
 pub mod settle;
+pub mod stream;
 pub(crate) mod subject;
 pub mod survive;
 pub mod wait;

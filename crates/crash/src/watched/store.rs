@@ -7,8 +7,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sendoff::lane::Lane;
 use sendoff::store::{
-    Backlog, Content, FetchRequest, FetchResult, LaneCursor, LeaseGrant, LeaseRequest, OpenSender,
-    OutboxStore, Outcome, PublishResult, RelayId, ResumeRequest, ResumeResult, Settled,
+    Backlog, Content, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant, LeaseRequest,
+    OpenSender, OutboxStore, Outcome, PublishResult, RelayId, ResumeRequest, ResumeResult, Settled,
 };
 use sendoff::{Message, PublishError, Result};
 use uuid::Uuid;
@@ -34,6 +34,22 @@ impl WatchedStore {
 
     fn leased(&self) -> MutexGuard<'_, HashMap<(Lane, i64), u64>> {
         self.leased.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn mark_read(&self, fetched: FetchResult) -> FetchResult {
+        let rows: Vec<(i64, u128, Lane)> = fetched
+            .rows
+            .iter()
+            .filter_map(|row| match &row.content {
+                Content::Message(message) => {
+                    let id = Uuid::try_parse(message.id()).ok()?;
+                    Some((row.seq, id.as_u128(), row.lane))
+                }
+                Content::Undecodable(_) | Content::Blocked => None,
+            })
+            .collect();
+        exit_on_error(self.marks.read(&rows));
+        fetched
     }
 
     /// Marks fenced publish results. Being fenced while the lease is still valid is a violation.
@@ -64,20 +80,7 @@ impl OutboxStore for WatchedStore {
     }
 
     async fn look(&self, request: &FetchRequest) -> Result<FetchResult> {
-        let fetched = self.inner.look(request).await?;
-        let rows: Vec<(i64, u128, Lane)> = fetched
-            .rows
-            .iter()
-            .filter_map(|row| match &row.content {
-                Content::Message(message) => {
-                    let id = Uuid::try_parse(message.id()).ok()?;
-                    Some((row.seq, id.as_u128(), row.lane))
-                }
-                Content::Undecodable(_) | Content::Blocked => None,
-            })
-            .collect();
-        exit_on_error(self.marks.read(&rows));
-        Ok(fetched)
+        Ok(self.mark_read(self.inner.look(request).await?))
     }
 
     async fn open_senders(&self, ranges: &[(LaneCursor, i64)]) -> Result<Option<Vec<OpenSender>>> {
@@ -90,6 +93,14 @@ impl OutboxStore for WatchedStore {
 
     async fn is_idle(&self, lanes: &[LaneCursor], within: Duration) -> Result<bool> {
         self.inner.is_idle(lanes, within).await
+    }
+
+    fn reads_held(&self) -> bool {
+        self.inner.reads_held()
+    }
+
+    async fn fetch_held(&self, request: &HeldRequest) -> Result<FetchResult> {
+        Ok(self.mark_read(self.inner.fetch_held(request).await?))
     }
 
     async fn settle(&self, relay: &RelayId, results: &[PublishResult]) -> Result<Settled> {

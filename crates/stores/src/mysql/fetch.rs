@@ -7,13 +7,14 @@ use std::time::Duration;
 use sendoff_core::Result;
 use sendoff_core::lane::Lane;
 use sendoff_core::store::{
-    Age, AgeFrom, Content, FetchRequest, FetchResult, Horizon, Reading, Row,
+    Age, AgeFrom, Content, FetchRequest, FetchResult, HeldRequest, Horizon, Reading, Row,
 };
 
 use super::connection::last;
 use super::executor;
 use super::listing::{Entry, Listing};
 use super::sql::fetch as sql;
+use super::sql::holds::next_of_key;
 use super::store::MySqlStore;
 use crate::sql::outbox::{RawMessage, age};
 
@@ -148,6 +149,34 @@ pub(super) async fn fetch(store: &MySqlStore, request: &FetchRequest) -> Result<
         result.horizon = Some(Horizon { seq: allocated, oldest, next });
     }
     result.rows = chosen.decode(sets.into_iter().next().unwrap_or_default().rows, now);
+    Ok(result)
+}
+
+/// Reads keys' held rows in place.
+pub(super) async fn fetch_held(store: &MySqlStore, request: &HeldRequest) -> Result<FetchResult> {
+    let mut connection = store.fetches.get("reading the outbox").await?;
+    let open = sql::open(false, store.fetches.timeout, store.fetches.lock_wait());
+    let [header] = last(connection.start(open).await?);
+    let lists = connection.each(request.keys.iter().map(next_of_key).collect()).await?;
+
+    let mut result = FetchResult::default();
+    let mut chosen = Selection { entries: Vec::new(), bytes_left: request.bytes_max };
+    let mut blocked = HashSet::new();
+    for (cursor, list) in request.keys.iter().zip(&lists) {
+        blocked.extend(list.rows.iter().filter(|row| row.bool(3)).map(|row| row.integer(0)));
+        let mut entries: Vec<Entry> = list.rows.iter().map(|row| Entry::read(row, true)).collect();
+        entries.dedup_by_key(|entry| entry.seq);
+        result.truncated |=
+            chosen.take(&entries, cursor.rows_max) < entries.len().min(cursor.rows_max);
+    }
+
+    let load = sql::load(chosen.entries.iter().map(|entry| entry.seq), false);
+    let close = if chosen.entries.is_empty() { "DO 0".to_owned() } else { load } + "; COMMIT";
+    let loaded = connection.end(&close).await?.into_iter().next().unwrap_or_default();
+    result.rows = chosen.decode(loaded.rows, header.row().integer(0));
+    for row in result.rows.iter_mut().filter(|row| blocked.contains(&row.seq)) {
+        row.content = Content::Blocked;
+    }
     Ok(result)
 }
 

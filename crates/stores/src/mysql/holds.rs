@@ -64,7 +64,8 @@ async fn for_each_key(
 
 /// Makes the unblocked held rows of these keys ready, and returns how many.
 ///
-/// If a key has too many, the last one released becomes its blocker and releases the next batch.
+/// If a key has too many, the last one released becomes its blocker, and the relay reads the rest
+/// in place.
 pub(super) async fn release(connection: &mut Connection, hashes: &[i64]) -> Result<u64> {
     let limit = (RELEASED_MAX / hashes.len().max(1)).max(16);
     let list = |hash, first| sql::list_unblocked(hash, first, limit);

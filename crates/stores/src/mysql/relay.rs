@@ -5,8 +5,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sendoff_core::inbox::InboxAdmin;
 use sendoff_core::store::{
-    Backlog, FetchRequest, FetchResult, LaneCursor, LeaseGrant, LeaseRequest, OpenSender,
-    OutboxStore, ProgressCheck, PublishResult, RelayId, ResumeRequest, ResumeResult, Settled,
+    Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant, LeaseRequest,
+    OpenSender, OutboxStore, ProgressCheck, PublishResult, RelayId, ResumeRequest, ResumeResult,
+    Settled,
 };
 use sendoff_core::{Message, PublishError, Result};
 
@@ -40,6 +41,14 @@ impl OutboxStore for MySqlStore {
     async fn is_idle(&self, lanes: &[LaneCursor], within: Duration) -> Result<bool> {
         let query = sql::fetch::is_idle(lanes, micros(within));
         Ok(self.fetches.get("reading the outbox").await?.row(query).await?.bool(0))
+    }
+
+    fn reads_held(&self) -> bool {
+        true
+    }
+
+    async fn fetch_held(&self, request: &HeldRequest) -> Result<FetchResult> {
+        fetch::fetch_held(self, request).await
     }
 
     async fn settle(&self, relay: &RelayId, results: &[PublishResult]) -> Result<Settled> {

@@ -60,7 +60,7 @@ pub(super) fn delete(results: &[PublishResult]) -> String {
     )
 }
 
-/// Does everything that follows [`delete`], for the verdicts that are not fenced. Returns the
+/// Does everything that follows [`delete`], for the results that are not fenced. Returns the
 /// number of rows released.
 pub(super) async fn apply(
     connection: &mut Connection,
@@ -82,8 +82,11 @@ pub(super) async fn apply(
     holds::hold(connection, changes.held, &changes.holding).await?;
 
     // Last, so that rows which this settlement holds are released too.
+    // The row that releases a key may be a held row that was published after the key's blocker.
+    let of_key = results.iter().filter(|result| changes.releasing.contains(&result.key.as_deref()));
+    let releasing: BTreeSet<i64> = of_key.map(|result| result.seq).collect();
     let hashes = |releases: bool| -> Vec<i64> {
-        let of_kind = ended.iter().filter(|(seq, _)| changes.releasing.contains(seq) == releases);
+        let of_kind = ended.iter().filter(|(seq, _)| releasing.contains(seq) == releases);
         of_kind.filter_map(|(_, hash)| *hash).collect::<BTreeSet<_>>().into_iter().collect()
     };
     let released = holds::release(connection, &hashes(true)).await?;
@@ -91,7 +94,7 @@ pub(super) async fn apply(
     Ok(released)
 }
 
-/// Verdicts, grouped by what they write.
+/// Publish results, grouped by what they write.
 #[derive(Default)]
 struct Changes<'a> {
     /// By their assignments.
@@ -103,7 +106,7 @@ struct Changes<'a> {
     /// Failures that do not.
     passed: BTreeSet<i64>,
     held: Vec<i64>,
-    releasing: BTreeSet<i64>,
+    releasing: BTreeSet<Option<&'a str>>,
     floors: BTreeMap<u16, i64>,
 }
 
@@ -113,7 +116,7 @@ impl<'a> Changes<'a> {
         let (assignments, holds, mark) = match &result.outcome {
             Outcome::Published { releases: false } => return,
             Outcome::Published { releases: true } => {
-                self.releasing.insert(seq);
+                self.releasing.insert(result.key.as_deref());
                 let floor = self.floors.entry(result.lane.0).or_insert(seq);
                 *floor = seq.min(*floor);
                 return;

@@ -1,5 +1,6 @@
 //! Fetches outbox rows: chooses the statements and decodes their results.
 
+mod held;
 mod idle;
 mod index;
 mod mixed;
@@ -25,6 +26,7 @@ use super::pool::{Checkout, Pool};
 use super::sql;
 use super::wire::{Json, Time};
 
+pub(super) use held::fetch_held;
 pub(super) use idle::is_idle;
 pub(super) use index::RootsIndex;
 pub(super) use senders::still_open;

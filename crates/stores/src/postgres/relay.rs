@@ -6,9 +6,9 @@ use async_trait::async_trait;
 use sendoff_core::barrier::run_task;
 use sendoff_core::publisher::PublishError;
 use sendoff_core::store::{
-    Backlog, FetchRequest, FetchResult, LaneCursor, LeaseGrant, LeaseRequest, OpenSender,
-    OutboxStore, ProgressCheck, PublishResult, Reading, RelayId, ResumeRequest, ResumeResult,
-    Settled, SlotStatus,
+    Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant, LeaseRequest,
+    OpenSender, OutboxStore, ProgressCheck, PublishResult, Reading, RelayId, ResumeRequest,
+    ResumeResult, Settled, SlotStatus,
 };
 use sendoff_core::{Message, Result};
 
@@ -70,6 +70,14 @@ impl OutboxStore for PostgresStore {
 
     fn reads_roots(&self) -> bool {
         true
+    }
+
+    fn reads_held(&self) -> bool {
+        true
+    }
+
+    async fn fetch_held(&self, request: &HeldRequest) -> Result<FetchResult> {
+        self.fetches.bounded(fetch::OPERATION, fetch::fetch_held(&self.fetches, request)).await
     }
 
     async fn settle(&self, relay: &RelayId, results: &[PublishResult]) -> Result<Settled> {

@@ -22,7 +22,7 @@ use super::statement::Prepared;
 pub(super) const OPERATION: &str = "settling messages";
 
 /// The most held rows that one settlement releases, about what PostgreSQL updates in a second. A
-/// key with more than its share releases only its lowest row, until fewer remain.
+/// key with more than its share promotes its lowest row instead.
 const RELEASE_ROWS: i64 = 20_000;
 
 /// How many ready rows one settlement searches for followers of failed rows: the total over all

@@ -10,8 +10,8 @@ use rusqlite::types::ValueRef;
 use rusqlite::{Connection, OptionalExtension, Row as SqlRow, Rows};
 use sendoff_core::lane::Lane;
 use sendoff_core::store::{
-    Age, AgeFrom, ClaimRequest, ClaimedRow, Content, Excluded, FetchRequest, FetchResult, Horizon,
-    PauseFilter, Reading, Row,
+    Age, AgeFrom, ClaimRequest, ClaimedRow, Content, Excluded, FetchRequest, FetchResult,
+    HeldRequest, Horizon, PauseFilter, Reading, Row,
 };
 
 use super::error::Failure;
@@ -38,6 +38,8 @@ mod column {
     pub(super) const HOLDS: usize = 13;
     pub(super) const CREATED_AT: usize = 14;
     pub(super) const WAIT_UNTIL: usize = 15;
+    /// In [`super::sql::HELD`].
+    pub(super) const IS_BLOCKER: usize = 15;
 }
 
 /// The rows collected so far, within the limits of the fetch.
@@ -59,15 +61,7 @@ pub(super) fn fetch(session: &Session<'_>, request: &FetchRequest) -> Result<Fet
     let Some(lane) = request.lanes.iter().find(|lane| lane.lane == Lane(0)) else {
         return Ok(FetchResult::default());
     };
-    let mut collector = Collector {
-        request,
-        known: request.known.iter().copied().collect(),
-        rows: Vec::new(),
-        bytes: 0,
-        kind_rows: 0,
-        waiting: false,
-        now: 0,
-    };
+    let mut collector = Collector::new(request);
     session.read(|tx| {
         let mut result = FetchResult::default();
         let now = Session::now(tx)?;
@@ -99,6 +93,31 @@ pub(super) fn fetch(session: &Session<'_>, request: &FetchRequest) -> Result<Fet
     })
 }
 
+/// Reads keys' held rows in place.
+pub(super) fn fetch_held(
+    session: &Session<'_>,
+    request: &HeldRequest,
+) -> Result<FetchResult, Failure> {
+    let limits = FetchRequest { bytes_max: request.bytes_max, ..FetchRequest::default() };
+    let mut collector = Collector::new(&limits);
+    collector.waiting = true;
+    let truncated = session.read(|tx| {
+        collector.now = Session::now(tx)?;
+        let mut held = tx.prepare_cached(sql::HELD)?;
+        for cursor in &request.keys {
+            let mut rows = held.query((false, &*cursor.key, cursor.after))?;
+            for _ in 0..cursor.rows_max {
+                let Some(row) = rows.next()? else { break };
+                if !collector.add(tx, row, usize::MAX, row.get(column::IS_BLOCKER)?)? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    })?;
+    Ok(FetchResult { rows: collector.rows, truncated, ..FetchResult::default() })
+}
+
 /// Returns the rows that may be claimed.
 pub(super) fn claimable(
     session: &Session<'_>,
@@ -106,15 +125,7 @@ pub(super) fn claimable(
     excluded: &Excluded,
 ) -> Result<Vec<ClaimedRow>, Failure> {
     let fetch_request = FetchRequest { bytes_max: request.bytes_max, ..FetchRequest::default() };
-    let mut collector = Collector {
-        request: &fetch_request,
-        known: HashSet::new(),
-        rows: Vec::new(),
-        bytes: 0,
-        kind_rows: 0,
-        waiting: false,
-        now: 0,
-    };
+    let mut collector = Collector::new(&fetch_request);
     session.read(|tx| {
         let now = Session::now(tx)?;
         collector.now = now;
@@ -172,7 +183,12 @@ fn horizon(tx: &Connection) -> Result<Horizon, Failure> {
     Ok(Horizon { seq, oldest: 0, next: 0 })
 }
 
-impl Collector<'_> {
+impl<'a> Collector<'a> {
+    fn new(request: &'a FetchRequest) -> Self {
+        let known = request.known.iter().copied().collect();
+        Self { request, known, rows: Vec::new(), bytes: 0, kind_rows: 0, waiting: false, now: 0 }
+    }
+
     /// Collects ready rows. Returns whether a limit truncated the result.
     fn fetch_ready(
         &mut self,
@@ -282,7 +298,16 @@ impl Collector<'_> {
         row: &SqlRow<'_>,
         rows_max: usize,
     ) -> Result<bool, Failure> {
-        let blocked: bool = row.get(column::BLOCKED)?;
+        self.add(tx, row, rows_max, row.get(column::BLOCKED)?)
+    }
+
+    fn add(
+        &mut self,
+        tx: &Connection,
+        row: &SqlRow<'_>,
+        rows_max: usize,
+        blocked: bool,
+    ) -> Result<bool, Failure> {
         let bytes = if blocked { 0 } else { size(row)? };
         let too_heavy = self.bytes.saturating_add(bytes) > self.request.bytes_max;
         if self.kind_rows >= rows_max || (too_heavy && !self.rows.is_empty()) {

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use async_trait::async_trait;
 use sendoff_core::inbox::InboxAdmin;
 use sendoff_core::store::{
-    Backlog, FetchRequest, FetchResult, LeaseGrant, LeaseRequest, OutboxStore, ProgressCheck,
-    PublishResult, Reading, RelayId, ResumeRequest, ResumeResult, Settled,
+    Backlog, FetchRequest, FetchResult, HeldRequest, LeaseGrant, LeaseRequest, OutboxStore,
+    ProgressCheck, PublishResult, Reading, RelayId, ResumeRequest, ResumeResult, Settled,
 };
 use sendoff_core::{ErrorKind, Message, PublishError, Result};
 
@@ -53,6 +53,17 @@ impl OutboxStore for SqliteStore {
 
     fn reads_roots(&self) -> bool {
         true
+    }
+
+    fn reads_held(&self) -> bool {
+        true
+    }
+
+    async fn fetch_held(&self, request: &HeldRequest) -> Result<FetchResult> {
+        let request = request.clone();
+        self.fetches
+            .run("reading the outbox", move |session| fetch::fetch_held(session, &request))
+            .await
     }
 
     async fn settle(&self, relay: &RelayId, results: &[PublishResult]) -> Result<Settled> {

@@ -1,6 +1,6 @@
 //! Writes publish results, and sweeps expired message keys.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use rusqlite::{Connection, OptionalExtension};
@@ -21,7 +21,7 @@ const SWEEP_WINDOW: u32 = 4;
 const FOLLOWERS_SEARCHED: u32 = 32_768;
 
 /// The most held rows that one settlement releases under the write lock (measured: 0.2 s). If a
-/// key's rows exceed the remaining budget, they are promoted to blocker one at a time instead.
+/// key's rows exceed the remaining budget, its lowest row is promoted instead.
 const RELEASED_MAX: u64 = 50_000;
 
 /// Writes publish results. The write lock prevents a takeover of the lane meanwhile.
@@ -147,14 +147,23 @@ fn release_followers(
     if leaving.is_empty() || !tx.prepare_cached(sql::HAS_HELD)?.query_row([], |row| row.get(0))? {
         return Ok(0);
     }
-    let mut released = 0;
+    // Each key once, with the seq of the row that releases it.
+    let mut keys: BTreeMap<&str, Option<i64>> = BTreeMap::new();
     for (result, releases) in leaving {
-        let Some(key) = &result.key else { continue };
+        if let Some(key) = &result.key {
+            let releaser = keys.entry(key).or_default();
+            *releaser = releaser.or(releases.then_some(result.seq));
+        }
+    }
+    let mut released = 0;
+    for (key, releaser) in keys {
         let held = HeldKey::of(tx, key.as_bytes())?;
-        if *releases && released + held.stuck(tx)? <= RELEASED_MAX {
+        if let Some(seq) = releaser
+            && released + held.stuck(tx)? <= RELEASED_MAX
+        {
             released += held.release(tx)?;
             // They are below the owner's read position and low watermark.
-            tx.prepare_cached(sql::FLOOR_DOWN)?.execute([result.seq])?;
+            tx.prepare_cached(sql::FLOOR_DOWN)?.execute([seq])?;
         } else {
             // The lane's owner does not know that they are unblocked.
             held.promote(tx, now)?;

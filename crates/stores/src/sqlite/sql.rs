@@ -227,6 +227,22 @@ pub(super) const READY_SEQS: &str = concat!(
 pub(super) const READY_ONE: &str =
     concat!("SELECT ", fetch_columns!(), " FROM sendoff_outbox WHERE seq = ?2");
 
+/// The held rows of the key `?2` above the seq `?3`, and its blockers, in seq order. `?1` must be
+/// false. The last column says whether the row is a blocker.
+pub(super) const HELD: &str = concat!(
+    "SELECT ",
+    fetch_columns!(),
+    ", ",
+    is_blocker!(),
+    " FROM sendoff_outbox INDEXED BY sendoff_outbox_held WHERE key = ?2 AND seq > ?3 AND held
+     UNION ALL SELECT ",
+    fetch_columns!(),
+    ", 1 FROM sendoff_outbox INDEXED BY sendoff_outbox_holders
+     WHERE key = ?2 AND seq > ?3 AND NOT held AND ",
+    is_blocker!(),
+    " ORDER BY 1"
+);
+
 /// Waiting rows in due order. Includes rows not yet due, the first of which times the next fetch.
 pub(super) const WAITING: &str = concat!(
     "SELECT ",
@@ -288,7 +304,7 @@ pub(super) const PUBLISHED_COUNT: &str =
     "UPDATE sendoff_total SET published = published + ?1 WHERE one = 1";
 
 pub(super) const RETRY: &str = "UPDATE sendoff_outbox
-    SET retry_at = ?2, attempts = ?3, last_error = ?4, holds = ?5
+    SET retry_at = ?2, attempts = ?3, last_error = ?4, held = 0, holds = ?5
     WHERE seq = ?1";
 
 pub(super) const QUARANTINE: &str = "UPDATE sendoff_outbox

@@ -1,5 +1,7 @@
 //! Blockers, and the rows that are held behind them. Keys are compared by a 60-bit hash.
 
+use sendoff_core::store::KeyCursor;
+
 use super::{BY_SEQ, BY_STATE, Literal, NOW, list};
 
 /// The hash of the key of `o`, as the outbox's `place` column computes it for held rows.
@@ -86,6 +88,21 @@ pub(in crate::mysql) fn promote(seqs: &[i64]) -> String {
 pub(in crate::mysql) fn first_blockers(hashes: &[i64]) -> String {
     let first = |hash| format!("(SELECT b.seq FROM {BLOCKERS} WHERE b.key_hash = {hash} LIMIT 1)");
     format!("SELECT {}", list(hashes.iter().map(first)))
+}
+
+/// A key's next held rows and blockers: seq, lane, size, and whether the row is a blocker. One
+/// that is also held is listed twice, as a blocker first.
+pub(in crate::mysql) fn next_of_key(cursor: &KeyCursor) -> String {
+    let KeyCursor { after, rows_max, .. } = cursor;
+    let hash = KEY_HASH.replace("o.`key`", &Literal(&*cursor.key).to_string());
+    format!(
+        "(SELECT o.seq, o.lane, o.size, 0 AS blocks FROM {BY_STATE}
+           WHERE state = 'held' AND place = {hash} AND seq > {after} ORDER BY seq LIMIT {rows_max})
+         UNION ALL
+         (SELECT f.seq, f.lane, f.size, 1 FROM {BLOCKERS} WHERE b.key_hash = {hash} AND b.seq > {after}
+           ORDER BY b.seq LIMIT {rows_max})
+         ORDER BY seq, blocks DESC"
+    )
 }
 
 /// The held rows of a key that nothing blocks: those up to its first blocker, which may be held

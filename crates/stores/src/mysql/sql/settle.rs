@@ -43,7 +43,7 @@ pub(in crate::mysql) fn update(assignments: &str, seqs: &[i64]) -> String {
 
 pub(in crate::mysql) fn retry(after: Duration, attempts: u32, error: &str) -> String {
     let (after, error) = (micros(after).min(NEVER / 2), Literal(error));
-    format!("retry_at = {NOW} + {after}, attempts = {attempts}, last_error = {error}")
+    format!("retry_at = {NOW} + {after}, attempts = {attempts}, last_error = {error}, held = FALSE")
 }
 
 pub(in crate::mysql) fn quarantine(reason: QuarantineReason, error: &str) -> String {
@@ -56,7 +56,7 @@ pub(in crate::mysql) fn quarantine(reason: QuarantineReason, error: &str) -> Str
 }
 
 pub(in crate::mysql) fn park() -> String {
-    format!("retry_at = {NEVER}")
+    format!("retry_at = {NEVER}, held = FALSE")
 }
 
 /// A failure in row-lock mode, after which the row can be claimed again at once.

@@ -19,7 +19,7 @@ pub(in crate::postgres) const OPEN_SENDERS: &str = "SELECT l.virtualtransaction,
 pub(in crate::postgres) const STILL_OPEN: &str = "SELECT x FROM unnest($1::bigint[]) AS x \
       WHERE NOT pg_visible_in_snapshot(x::text::xid8, pg_current_snapshot())";
 
-/// The columns of a fetch result, as `look.rs` reads them. `mark` is null except in headers and, in
+/// The columns of a fetch result, as `fetch.rs` reads them. `mark` is null except in headers and, in
 /// results that mix ready and waiting rows, in the waiting ones.
 ///
 /// States: -1 header, 0 message, 1 blocked, 2 over the byte limit (no body).
@@ -294,5 +294,50 @@ pub(in crate::postgres) const FETCH_WAITING: &str = concat!(
     " AS blocked \
                   FROM sendoff.outbox o WHERE o.seq = h.seq OFFSET 0) AS p) AS c \
         WINDOW w AS (ORDER BY c.at, c.seq ROWS UNBOUNDED PRECEDING)) AS r \
+     WHERE r.near",
+);
+
+/// The next rows of key `k` that match an index's predicate. Only an index on lane, key and seq can
+/// supply this order; see `is_ready`.
+macro_rules! next_of_key {
+    ($predicate:expr) => {
+        concat!(
+            "(SELECT o.seq, o.lane, o.attempts, false AS blocker, o.key, \
+                     greatest(o.due_at, o.created_at) AS since, o.id, o.source, o.topic, o.headers, \
+                     o.body, o.due_at, ",
+            blocks!("o"),
+            " AS blocked, \
+                     generate_series(k.lane::int, k.lane::int) \
+                FROM sendoff.outbox o \
+               WHERE o.lane = k.lane AND (o.key, o.seq) > (k.key, k.after) AND o.key <= k.key AND ",
+            $predicate,
+            " ORDER BY o.key, o.seq LIMIT k.rows)"
+        )
+    };
+}
+
+/// Fetches held rows and blockers. $1 lanes, $2 keys, $3 their positions, $4 their row limits, $5
+/// byte limit, applied as in [`FETCH_READY`].
+pub(in crate::postgres) const FETCH_HELD: &str = concat!(
+    "SELECT (-1)::smallint, NULL::bigint, NULL::bigint, ",
+    header_nulls!("false"),
+    " UNION ALL SELECT ",
+    row_columns!(),
+    " FROM ( \
+        SELECT c.*, \
+               sum(c.weight) OVER w <= $5::bigint OR sum(c.weight) OVER w = c.weight AS fits, \
+               sum(c.weight) OVER w - c.weight <= $5 \
+               OR count(*) FILTER (WHERE c.weight > 0) OVER w <= 2 AS near \
+          FROM ( \
+            SELECT p.*, CASE WHEN p.blocked THEN 0 \
+                        ELSE octet_length(p.body) + pg_column_size(p.headers) END AS weight \
+              FROM unnest($1::smallint[], $2::text[], $3::bigint[], $4::bigint[]) \
+                   AS k (lane, key, after, rows) \
+             CROSS JOIN LATERAL (",
+    next_of_key!("o.held"),
+    " UNION ALL ",
+    next_of_key!(concat!(blocks!("o"), " AND o.held IS NOT TRUE")),
+    " ORDER BY seq LIMIT k.rows) AS p) AS c \
+        WINDOW w AS (ROWS UNBOUNDED PRECEDING)) AS r \
      WHERE r.near",
 );

@@ -117,7 +117,8 @@ macro_rules! is_blocked {
 }
 
 /// The first `$limit` held rows of each key in `k` (lane, key) that are no longer blocked, in seq
-/// order. `$but` excludes blockers that are being deleted. A row that is itself a blocker waits
+/// order. `$but` and `$but_held` exclude blockers and held rows that are being deleted.
+/// A row that is itself a blocker waits
 /// only for earlier ones. A row that is due for the first time waits for any.
 ///
 /// The key is matched by a range, because with an equality the primary key would also satisfy the
@@ -125,6 +126,9 @@ macro_rules! is_blocked {
 /// cannot end the scan, so the lowest held row is checked first.
 macro_rules! stuck_rows {
     ($but:literal, $limit:literal) => {
+        stuck_rows!($but, "", $limit)
+    };
+    ($but:literal, $but_held:literal, $limit:literal) => {
         concat!(
             "SELECT k.lane, k.key, f.seq, f.n FROM k \
                LEFT JOIN LATERAL ( \
@@ -142,8 +146,9 @@ macro_rules! stuck_rows {
                             SELECT x.seq FROM sendoff.outbox x \
                              WHERE x.held AND x.lane = k.lane AND x.key >= k.key AND x.key <= k.key \
                              ORDER BY x.key, x.seq LIMIT 1)) \
-                       AND o.quarantined_at IS NULL \
-                       AND (m.first IS NULL OR o.due_at IS NULL OR o.retry_at IS NOT NULL) \
+                       AND o.quarantined_at IS NULL",
+            $but_held,
+            " AND (m.first IS NULL OR o.due_at IS NULL OR o.retry_at IS NOT NULL) \
                      ORDER BY o.key, o.seq LIMIT ",
             $limit,
             ") AS h) AS f"
@@ -233,8 +238,8 @@ pub(super) use doctor::{
     EXAMINE_TABLES, EXAMINE_TRANSACTIONS,
 };
 pub(super) use fetch::{
-    ANY_WORK, FETCH_QUICK, FETCH_READY, FETCH_READY_SMALL, FETCH_WAITING, LAST_SEQ, OPEN_SENDERS,
-    STILL_OPEN,
+    ANY_WORK, FETCH_HELD, FETCH_QUICK, FETCH_READY, FETCH_READY_SMALL, FETCH_WAITING, LAST_SEQ,
+    OPEN_SENDERS, STILL_OPEN,
 };
 pub(super) use fetch_global::FETCH_GLOBAL;
 pub(super) use fetch_roots::{

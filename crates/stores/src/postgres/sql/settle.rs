@@ -70,7 +70,7 @@ macro_rules! delete_published {
             "gone AS ( \
             DELETE FROM sendoff.outbox WHERE seq = ANY ($1::bigint[]) AND ",
             is_same_message!($ids),
-            " AND (SELECT r.keeps FROM sendoff.retention r) IS NOT TRUE RETURNING lane, key \
+            " AND (SELECT r.keeps FROM sendoff.retention r) IS NOT TRUE RETURNING lane, key, held, retry_at \
          )"
         )
     };
@@ -105,11 +105,15 @@ macro_rules! settle_published {
                 INSERT INTO sendoff.tally (published) SELECT count(*) FROM gone HAVING count(*) > 0 \
              ), k AS MATERIALIZED ( \
                 SELECT DISTINCT lane, key FROM gone \
-                 WHERE ",
+                 WHERE CASE WHEN held OR retry_at IS NOT NULL THEN key IS NOT NULL ELSE ",
             has_held!("gone"),
-            " \
+            " END \
              ), lowest AS MATERIALIZED (",
-            stuck_rows!(" AND b.seq <> ALL ($1)", "1"),
+            stuck_rows!(
+                " AND b.seq <> ALL ($1)",
+                " AND o.seq NOT IN (SELECT g FROM unnest($1) AS g)",
+                "1"
+            ),
             "), promoted AS ( \
                 UPDATE sendoff.outbox o SET held = false, retry_at = now(), holds = true \
                  WHERE o.seq = ANY (ARRAY(SELECT seq FROM lowest)) AND o.held IS NOT FALSE \
@@ -162,7 +166,7 @@ macro_rules! settle {
                parked = CASE WHEN NOT v.set_aside THEN v.reason END, \
                quarantined_at = CASE WHEN v.set_aside THEN now() END, \
                quarantine_reason = CASE WHEN v.set_aside THEN v.reason END, \
-               held = o.held AND NOT v.set_aside, \
+               held = false, \
                holds = v.holds, \
                attempts = coalesce(v.attempts, o.attempts), \
                last_error = CASE WHEN v.set_aside OR v.reason IS NULL THEN v.error \
@@ -242,7 +246,7 @@ pub(in crate::postgres) const HOLD_FOLLOWERS: &str = concat!(
 /// Returns the number of released rows.
 ///
 /// If a key has more held rows than the limit, its lowest row becomes the new blocker: it is due
-/// now, and the others stay held behind it.
+/// now, and the relay reads the others in place.
 pub(in crate::postgres) const RELEASE: &str = concat!(
     "WITH freed AS MATERIALIZED ( \
         SELECT v.lane, v.key, min(v.seq) AS seq \
@@ -279,7 +283,8 @@ pub(in crate::postgres) const RELEASE: &str = concat!(
 /// the transaction that deleted the blockers or stopped them from blocking.
 pub(in crate::postgres) const PROMOTE: &str = concat!(
     "WITH k AS MATERIALIZED ( \
-        SELECT DISTINCT lane, key FROM unnest($1::smallint[], $2::text[]) AS u (lane, key) \
+        SELECT lane, key FROM ( \
+            SELECT DISTINCT * FROM unnest($1::smallint[], $2::text[]) OFFSET 0) AS u (lane, key) \
          WHERE ",
     has_held!("u"),
     " \

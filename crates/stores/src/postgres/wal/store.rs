@@ -8,9 +8,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use sendoff_core::store::{
-    Backlog, FetchRequest, FetchResult, LaneCursor, LeaseGrant, LeaseRequest, OpenSender,
-    OutboxStore, ProgressCheck, PublishResult, ReadRow, Reading, RelayId, ResumeRequest,
-    ResumeResult, Settled, SlotStatus, Stall,
+    Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant, LeaseRequest,
+    OpenSender, OutboxStore, ProgressCheck, PublishResult, ReadRow, Reading, RelayId,
+    ResumeRequest, ResumeResult, Settled, SlotStatus, Stall,
 };
 use sendoff_core::{Error, ErrorKind, Message, PublishError, Result};
 use tokio::sync::Mutex;
@@ -208,6 +208,16 @@ impl OutboxStore for WalStore {
     async fn is_idle(&self, lanes: &[LaneCursor], within: Duration) -> Result<bool> {
         let lanes: Vec<_> = lanes.iter().filter(|lane| lane.lane != LANE).copied().collect();
         Ok(self.outbox().is_idle(&lanes, within).await? && self.shared.queue().is_empty())
+    }
+
+    fn reads_held(&self) -> bool {
+        true
+    }
+
+    async fn fetch_held(&self, request: &HeldRequest) -> Result<FetchResult> {
+        let mut result = self.outbox().fetch_held(request).await?;
+        Box::pin(self.shared.source.reread(&mut result.rows)).await?;
+        Ok(result)
     }
 
     async fn settle(&self, relay: &RelayId, results: &[PublishResult]) -> Result<Settled> {

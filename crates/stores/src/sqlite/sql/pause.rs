@@ -24,7 +24,7 @@ macro_rules! mark_of_pause {
 }
 
 pub(in crate::sqlite) const PARK: &str = concat!(
-    "UPDATE sendoff_outbox SET holds = 1, retry_at = ",
+    "UPDATE sendoff_outbox SET held = 0, holds = 1, retry_at = ",
     never!(),
     " WHERE seq = ?1 AND quarantined_at IS NULL"
 );
