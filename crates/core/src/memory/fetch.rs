@@ -60,10 +60,7 @@ impl State {
             let next = indexes.into_iter().flatten().map(|seqs| seqs.range(above));
             let seqs: BTreeSet<&i64> = next.flat_map(|seqs| seqs.take(cursor.rows_max)).collect();
             let mut rows = seqs.into_iter().take(cursor.rows_max).map(|seq| &self.rows[seq]);
-            rows.all(|row| {
-                buffer
-                    .take(row, row.quarantine.is_some() || row.retry_at.is_some_and(|at| at > now))
-            })
+            rows.all(|row| buffer.take(row, row.blocks()))
         });
         FetchResult { rows: buffer.rows, truncated: !is_whole, ..FetchResult::default() }
     }

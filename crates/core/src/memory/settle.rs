@@ -49,6 +49,8 @@ impl State {
             }
         }
         // Do this last, so that rows held by this same call are released too.
+        // Releases go first, because a promoted row would block the rest.
+        freed.sort_by_key(|(_, releases)| !releases);
         for (result, releases) in freed {
             let Some(key) = result.key.as_deref() else { continue };
             if releases && self.stuck(key).nth(RELEASED_MAX).is_none() {

@@ -162,7 +162,7 @@ pub trait OutboxStore: fmt::Debug + Send + Sync + 'static {
     /// Fetches each key's held rows and blockers in seq order, from one snapshot and without
     /// writing. The relay publishes them as they are, so that they need not be released.
     ///
-    /// A row that is quarantined, parked or not yet due for its retry is [`Content::Blocked`].
+    /// A blocker is returned as [`Content::Blocked`], because ready rows may precede it.
     /// [`FetchResult::truncated`] says that the byte limit was reached. Each key's rows are then
     /// still a prefix.
     ///

@@ -51,9 +51,12 @@ impl Engine {
         self.joins.retain(|_, join| self.lanes.get(join.lane).is_some());
         // Only this mode reads each lane in seq order.
         let by_lane = self.reading() == Reading::Lanes;
+        // Each lane's rows are adjacent and ascending.
+        let ends = places.chunk_by(|one, next| one.0 == next.0).filter_map(<[_]>::last);
+        let reached: BTreeMap<Lane, i64> = ends.filter(|_| by_lane).copied().collect();
         let mut late = BTreeSet::new();
         for row in rows {
-            if self.may_join(&row, &response) {
+            if self.may_join(&row, &response, &reached) {
                 let (lane, seq, is_ready) = (row.lane, row.seq, !row.waiting);
                 let is_behind =
                     by_lane && self.lanes.get(lane).is_some_and(|owned| seq < owned.position);
@@ -62,7 +65,7 @@ impl Engine {
                 }
             }
         }
-        self.release_deferred(&response, &lanes, number);
+        self.release_deferred(&response, (&lanes, &reached), number);
         let mut lowest = self.window.lowest();
         for (lane, seq) in self.settles.rejected.skipped() {
             lowest.entry(lane).and_modify(|low| *low = seq.min(*low)).or_insert(seq);

@@ -1,4 +1,4 @@
-//! Decides where a delayed message joins its key's order when it falls due.
+//! Decides when a waiting row joins its key's order, so that it overtakes no unread row.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,8 @@ use crate::store::{Content, FetchResult, Reading, Row};
 /// The position of a row that fell due while its lane or its key had a backlog.
 pub(crate) struct Join {
     pub(crate) lane: Lane,
-    key: Arc<str>,
+    /// For a delayed row, the key whose stream must pass that position.
+    key: Option<Arc<str>>,
     /// The last seq that must go first.
     behind: i64,
     /// The number of fetches started when it was deferred.
@@ -22,13 +23,21 @@ const JOINS_MAX: usize = 10_000;
 
 impl Engine {
     /// Whether the row may be buffered yet. A delayed row goes after everything sent to its lane
-    /// before it was first seen to be due.
-    pub(crate) fn may_join(&mut self, row: &Row, response: &FetchResult) -> bool {
-        let Some(key) = row.key.as_ref().filter(|_| falls_due(row) && !self.is_strict()) else {
+    /// before it was first seen to be due. A blocker goes after the lane's earlier rows, since it
+    /// may have been parked before them. `reached` has the last ready row fetched from each lane.
+    pub(crate) fn may_join(
+        &mut self,
+        row: &Row,
+        response: &FetchResult,
+        reached: &BTreeMap<Lane, i64>,
+    ) -> bool {
+        let is_blocker = row.waiting && row.blocker && self.reading() == Reading::Lanes;
+        if !(is_blocker || falls_due(row)) || row.key.is_none() || self.is_strict() {
             return true;
-        };
+        }
         let Some(owned) = self.lanes.get(row.lane) else { return false };
-        let streamed = self.window.streamed_to(key);
+        let key = row.key.clone().filter(|_| !is_blocker);
+        let streamed = self.streamed_to(key.as_deref());
         if streamed.is_none() && !response.is_cut(row.lane) && !self.is_capped(row.lane) {
             self.joins.remove(&row.seq);
             return true;
@@ -37,42 +46,50 @@ impl Engine {
             // In this mode the store returns only rows that may join.
             return true;
         }
-        let behind = response.horizon.map_or(i64::MAX, |horizon| horizon.seq);
-        if !self.joins.contains_key(&row.seq) && self.joins.len() < JOINS_MAX {
-            let (lane, key, fetches) = (row.lane, Arc::clone(key), self.fetches.started);
-            self.joins.insert(row.seq, Join { lane, key, behind, fetches });
-        }
-        let position = streamed.unwrap_or(owned.position);
-        let joins = self.joins.get(&row.seq).is_some_and(|join| position >= join.behind);
-        if joins {
+        let horizon = response.horizon.map_or(i64::MAX, |horizon| horizon.seq);
+        let behind = if is_blocker { row.seq - 1 } else { horizon };
+        let behind = self.joins.get(&row.seq).map_or(behind, |join| join.behind);
+        let read = reached.get(&row.lane).map_or(owned.position, |seq| owned.position.max(*seq));
+        if streamed.unwrap_or(read) >= behind {
             self.joins.remove(&row.seq);
+            return true;
         }
-        joins
+        if self.joins.len() < JOINS_MAX {
+            let join = Join { lane: row.lane, key, behind, fetches: self.fetches.started };
+            self.joins.entry(row.seq).or_insert(join);
+        }
+        false
+    }
+
+    fn streamed_to(&self, key: Option<&str>) -> Option<i64> {
+        self.window.streamed_to(key?)
     }
 
     /// Deferred rows. Fetches exclude them so that they do not hide rows that fell due later.
     pub(crate) fn deferred(&self) -> impl Iterator<Item = i64> {
         self.joins.iter().filter_map(|(seq, join)| {
             let owned = self.lanes.get(join.lane)?;
-            let position = self.window.streamed_to(&join.key).unwrap_or(owned.position);
+            let position = self.streamed_to(join.key.as_deref()).unwrap_or(owned.position);
             (position < join.behind).then_some(*seq)
         })
     }
 
-    /// Releases rows deferred before fetch `number` in the lanes it read to the end.
+    /// Releases rows deferred before fetch `number` in the lanes that it read far enough.
     pub(crate) fn release_deferred(
         &mut self,
         response: &FetchResult,
-        lanes: &BTreeMap<Lane, i64>,
+        (lanes, reached): (&BTreeMap<Lane, i64>, &BTreeMap<Lane, i64>),
         number: u64,
     ) {
         let capped = &self.fetches.capped;
         for join in self.joins.values_mut() {
-            let is_read = lanes.contains_key(&join.lane)
+            let is_whole = lanes.contains_key(&join.lane)
                 && !response.is_cut(join.lane)
-                && !capped.contains(&join.lane)
-                && self.window.streamed_to(&join.key).is_none();
-            if is_read && number > join.fetches {
+                && !capped.contains(&join.lane);
+            let is_read =
+                is_whole || reached.get(&join.lane).is_some_and(|seq| *seq >= join.behind);
+            let streams = |key: &Arc<str>| self.window.streamed_to(key).is_some();
+            if is_read && number > join.fetches && !join.key.as_ref().is_some_and(streams) {
                 join.behind = 0;
             }
         }

@@ -73,19 +73,22 @@ impl Engine {
         for refill in &done.refills {
             let rows = by_key.remove(&Some(Arc::clone(&refill.cursor.key))).unwrap_or_default();
             let is_last = !response.truncated && rows.len() < refill.cursor.rows_max;
-            self.buffer_refill(refill, rows);
+            self.buffer_refill(refill, rows, now);
             if is_last {
                 self.window.end_stream(refill);
             }
         }
     }
 
-    fn buffer_refill(&mut self, refill: &Refill, rows: Vec<Row>) {
+    fn buffer_refill(&mut self, refill: &Refill, rows: Vec<Row>, now: Instant) {
         if !self.lanes.serves(refill.cursor.lane, refill.epoch) {
             return self.window.close_stream(refill);
         }
         for row in rows {
-            if matches!(row.content, Content::Blocked) {
+            if matches!(row.content, Content::Blocked) && !self.window.has_fetched(refill, row.seq)
+            {
+                // A blocker is fetched as a waiting row.
+                self.fetches.waiting_in(now, Duration::ZERO);
                 return self.window.end_stream(refill);
             }
             if self.window.stream_to(refill, row.seq, row.content.size_bytes()) {

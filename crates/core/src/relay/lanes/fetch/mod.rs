@@ -392,7 +392,7 @@ impl Engine {
             Ok(Some(response)) => {
                 self.fetches.failures = 0;
                 self.store_succeeded();
-                self.fetches.wanted |= response.truncated && !self.waits_for_roots();
+                let has_more = response.truncated && !self.waits_for_roots();
                 if let Some(after) = response.next_due_in {
                     self.fetches.waiting_in(now, after);
                 }
@@ -405,8 +405,12 @@ impl Engine {
                 self.drain_fetched(done.number, done.slot == Slot::Head, done.full, found);
                 self.fetches.found_at = found.then_some(now).or(self.fetches.found_at);
                 // Rows that are read again, as during an outage, must not keep the polls quick.
-                let newest = self.lanes.newest();
+                let (newest, rows) = (self.lanes.newest(), self.window.rows());
                 self.buffer_rows(response, done.number, &done.from, &done.check.ranges, done.at);
+                // The same rows would be refused again until their key is settled.
+                let was_refused = self.fetches.refused && self.window.rows() <= rows;
+                self.fetches.wanted |=
+                    has_more && !(was_refused && self.settles.rejected.is_empty());
                 if self.lanes.newest() > newest && !done.woken {
                     self.fetches.pace.found(now);
                 }

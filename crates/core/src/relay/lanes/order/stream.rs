@@ -119,6 +119,8 @@ impl Window {
             return true;
         }
         let is_long = match entry.source {
+            // A store that releases in batches ends each with a ready blocker.
+            Source::Fetch if !entry.waiting => streams.enabled,
             Source::Fetch => entry.attempts == 0 && streams.expected.contains_key(key),
             Source::Stream => true,
             Source::StreamEnd => false,
@@ -177,6 +179,12 @@ impl Window {
         self.streams.open.get_mut(&refill.cursor.key).filter(|stream| stream.id == refill.id)
     }
 
+    /// Whether a row is buffered, or was published while the refill ran.
+    pub(crate) fn has_fetched(&mut self, refill: &Refill, seq: i64) -> bool {
+        self.entries.contains_key(&seq)
+            || self.stream_of(refill).is_some_and(|one| seq <= one.after)
+    }
+
     /// Advances the stream to a fetched row. Returns whether the row must be buffered.
     pub(crate) fn stream_to(&mut self, refill: &Refill, seq: i64, bytes: usize) -> bool {
         let known = self.entries.get(&seq).map(|entry| entry.message.is_some());
@@ -188,7 +196,10 @@ impl Window {
             self.close_stream(refill);
             return false;
         }
-        (stream.after, stream.row_bytes) = (seq, bytes.max(1));
+        stream.after = seq;
+        if known.is_none() {
+            stream.row_bytes = bytes.max(1);
+        }
         known.is_none()
     }
 
