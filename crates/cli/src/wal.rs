@@ -1,7 +1,7 @@
 //! Opens and checks the WAL store that the configuration describes.
 
 use sendoff::Error;
-use sendoff::postgres::{PostgresOptions, PostgresStore, WalOptions, WalStore};
+use sendoff::postgres::{PostgresStore, WalOptions, WalStore};
 use sendoff::store::doctor::{Doctor, Finding, Limits};
 
 use crate::configuration::{Configuration, settings};
@@ -25,7 +25,7 @@ pub(crate) fn open(configuration: &Configuration) -> Result<WalStore, Error> {
     options.publication = text(&settings::WAL_PUBLICATION);
     options.spill_bytes = given.bytes(&settings::WAL_SPILL_BYTES)? as u64;
     options.prefix = Some(text(&settings::WAL_PREFIX)).filter(|prefix| prefix != "none");
-    let mut outbox = PostgresStore::new(url, PostgresOptions::from_options(&given)?)?;
+    let mut outbox = PostgresStore::from_options(url, &given)?;
     if let Some(keys) = store::context(false).key_source {
         outbox = outbox.with_key_source(keys);
     }

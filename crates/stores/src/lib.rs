@@ -12,6 +12,8 @@
     )
 )]
 
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod connections;
 mod driver;
 #[cfg(feature = "dynamodb")]
 pub mod dynamodb;

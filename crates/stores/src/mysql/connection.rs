@@ -9,13 +9,13 @@ use futures_util::future::BoxFuture;
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable;
 use sendoff_core::{Error, ErrorKind, Result};
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::connector::{Connector, Interrupt, Origin, Session};
 use super::error::{DriverPanic, code_of, from_driver};
 use super::executor::{Executor, Row, Value};
 use super::pool::Pool;
 use super::sql;
+use crate::connections::Slot;
 
 /// How long a call that timed out waits for its statement to be ended, since the program may exit next.
 const KILL_WAIT: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ pub(super) struct Connection {
     operation: &'static str,
     in_transaction: bool,
     /// Absent for a dedicated connection.
-    permit: Option<OwnedSemaphorePermit>,
+    slot: Option<Slot<Session>>,
 }
 
 /// Ends a call's connection on the server if the call is cancelled.
@@ -80,8 +80,16 @@ impl ResultSet {
 impl Pool {
     /// Checks out a connection. Its errors name `operation`.
     pub(super) async fn get(self: &Arc<Self>, operation: &'static str) -> Result<Connection> {
-        let (session, permit) = self.checkout(operation).await?;
-        Ok(Connection::new(Arc::clone(self), session, operation, Some(permit)))
+        let (mut session, slot) = self.checkout(operation).await?;
+        let lock_wait = std::mem::replace(&mut session.lock_wait, self.lock_wait());
+        let mut connection = Connection::new(Arc::clone(self), session, operation, Some(slot));
+        if lock_wait != self.lock_wait()
+            && let Err(error) = Box::pin(connection.batch(sql::lock_waits(self.lock_wait()))).await
+        {
+            connection.session = None;
+            return Err(error);
+        }
+        Ok(connection)
     }
 
     /// Opens a connection that is closed after use, for callers that change its session.
@@ -95,9 +103,9 @@ impl Connection {
         pool: Arc<Pool>,
         session: Session,
         operation: &'static str,
-        permit: Option<OwnedSemaphorePermit>,
+        slot: Option<Slot<Session>>,
     ) -> Self {
-        Self { pool, session: Some(session), operation, in_transaction: false, permit }
+        Self { pool, session: Some(session), operation, in_transaction: false, slot }
     }
 
     /// Makes one bounded call with the driver.
@@ -138,6 +146,7 @@ impl Connection {
         let Session { conn, origin, .. } = session;
         drop(conn);
         self.pool.clear();
+        self.slot = None;
         if error.kind() == ErrorKind::Timeout
             && let Some(kill) = connector.kill(origin)
         {
@@ -269,11 +278,13 @@ impl Executor for Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
+        // A read-only server is not kept: next time the address may lead elsewhere.
         if let Some(session) = self.session.take()
             && !self.in_transaction
-            && self.permit.is_some()
+            && session.origin.server.is_writable()
+            && let Some(slot) = self.slot.take()
         {
-            self.pool.put(session);
+            slot.put(session);
         }
     }
 }

@@ -27,6 +27,7 @@ use super::login::{Host, Login};
 use super::options::MySqlOptions;
 use super::server::Server;
 use super::sql::server as sql;
+use crate::connections::{CONNECTIONS_MIN, Connections, Pooled};
 use crate::race::race;
 
 /// How long a call waits before each probe.
@@ -39,6 +40,7 @@ const KILLS_MAX: usize = 2;
 pub(super) struct Connector {
     pub(super) address: Address,
     pub(super) options: MySqlOptions,
+    pub(super) connections: Arc<Connections<Session>>,
     routes: Mutex<Routes>,
     /// Whether to try the URL's own login before the completed one.
     prefers_url: AtomicBool,
@@ -61,6 +63,14 @@ pub(super) struct Session {
     pub(super) origin: Arc<Origin>,
     /// When its server was last seen to be the primary.
     pub(super) checked: Instant,
+    /// How long its statements wait for a lock.
+    pub(super) lock_wait: Duration,
+}
+
+impl Pooled for Session {
+    fn is_reusable(&self) -> bool {
+        !self.origin.replaced.is_cancelled()
+    }
 }
 
 /// Where a connection leads.
@@ -117,6 +127,7 @@ impl Connector {
             prefers_url: AtomicBool::new(!address.has_user()),
             address,
             options: options.clone(),
+            connections: Connections::new(options.connections_max.max(CONNECTIONS_MIN)),
             routes: Mutex::default(),
             probes: Arc::new(Semaphore::new(1)),
             kills: Semaphore::new(KILLS_MAX),
@@ -329,7 +340,7 @@ impl Connector {
         if origin.server.is_writable() {
             routes.current = Some(Arc::clone(&origin));
         }
-        Session { conn, origin, checked: now }
+        Session { conn, origin, checked: now, lock_wait: Duration::ZERO }
     }
 
     /// A failure that needs fixing, such as a wrong password, matters more than a host that is down

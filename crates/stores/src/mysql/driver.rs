@@ -9,10 +9,14 @@ use sendoff_core::store::ReadRow;
 use super::address::Address;
 use super::{MySqlEngine, MySqlOptions, MySqlStore};
 use crate::Layout;
+use crate::connections::connections_max;
 use crate::driver::{ExternalTable, HORIZON, StoreContext, StoreDriver};
 
 const TRIGGER: Setting = Setting::new("mysql.trigger", SettingKind::Word(&["on", "off"]))
     .help("Whether `migrate` installs the trigger that rejects duplicates of published messages");
+const CONNECTIONS: Setting = Setting::new("mysql.connections", SettingKind::Count)
+    .default("16")
+    .help("Maximum connections under load, at least 2");
 
 #[derive(Debug)]
 pub(crate) struct MySqlDriver;
@@ -25,7 +29,7 @@ impl Driver for MySqlDriver {
     }
 
     fn settings(&self) -> &'static [Setting] {
-        &[HORIZON, TRIGGER]
+        &[HORIZON, TRIGGER, CONNECTIONS]
     }
 
     fn open(&self, url: &str, options: &Options) -> Result<Store> {
@@ -62,7 +66,7 @@ impl StoreDriver for MySqlDriver {
 }
 
 impl MySqlOptions {
-    /// Reads the settings `horizon` and `mysql.trigger`.
+    /// Reads the `mysql.*` settings and `horizon`.
     ///
     /// # Errors
     /// A value cannot be parsed.
@@ -73,6 +77,12 @@ impl MySqlOptions {
             ),
             None => None,
         };
-        Ok(Self { horizon: options.duration(&HORIZON)?, trigger, ..Self::default() })
+        let connections_max = connections_max(options, &CONNECTIONS)?;
+        Ok(Self {
+            horizon: options.duration(&HORIZON)?,
+            trigger,
+            connections_max,
+            ..Self::default()
+        })
     }
 }

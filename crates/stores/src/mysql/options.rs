@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::connections::CONNECTIONS_DEFAULT;
+
 /// Options for a [`super::MySqlStore`]. Start from the default. TLS is configured in the URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -19,6 +21,9 @@ pub struct MySqlOptions {
     /// source and id are unique only while their message is in the outbox. By default a database
     /// stays as it is, and a new one gets the trigger.
     pub trigger: Option<bool>,
+    /// The most connections. The store works with two, opens more while calls have to wait, and
+    /// closes them when idle. Default 16; less than 2 counts as 2.
+    pub connections_max: usize,
 }
 
 impl Default for MySqlOptions {
@@ -29,6 +34,7 @@ impl Default for MySqlOptions {
             admin_timeout: Duration::from_secs(300),
             horizon: Duration::from_secs(86_400),
             trigger: None,
+            connections_max: CONNECTIONS_DEFAULT,
         }
     }
 }

@@ -14,7 +14,6 @@ const ROWS_MAX: u32 = 256;
 /// `has_leases` is false for row-lock relays, which leave no trace in the store.
 pub(super) async fn check(store: &MySqlStore, has_leases: bool) -> Result<ProgressCheck> {
     let mut connection = store.checks.get("checking the outbox").await?;
-    connection.batch(sql::WAIT_BRIEFLY.to_owned()).await?;
     let mut check = ProgressCheck::default();
     match read(&mut connection, &mut check, has_leases).await {
         Err(error) if error.kind() == ErrorKind::Locked => {

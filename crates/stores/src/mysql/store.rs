@@ -2,6 +2,7 @@
 
 use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use sendoff_core::Result;
 use sendoff_core::barrier::KeySource;
@@ -9,11 +10,14 @@ use sendoff_core::barrier::KeySource;
 use super::connector::{Connector, Role};
 use super::options::MySqlOptions;
 use super::pool::Pool;
+use crate::connections::Priority;
+
+/// How long a stall check waits for a lock before it reports it.
+const CHECK_LOCK_WAIT: Duration = Duration::from_secs(1);
 
 /// An outbox in a MySQL or MariaDB database, for relays and operators.
 #[derive(Debug)]
 pub struct MySqlStore {
-    // Separate pools, so that no kind of call waits for another.
     pub(super) fetches: Arc<Pool>,
     pub(super) writes: Arc<Pool>,
     pub(super) leases: Arc<Pool>,
@@ -47,14 +51,16 @@ impl MySqlStore {
     /// [`sendoff_core::ErrorKind::Invalid`] if the URL is malformed.
     pub fn open(url: &str, options: &MySqlOptions) -> Result<Self> {
         let connector = Connector::new(url, options)?;
-        let pool = |size| Pool::new(&connector, Role::Primary, options.query_timeout, size);
+        let pool = |role, timeout, priority| Pool::new(&connector, role, timeout, priority);
+        let relay = |priority| Arc::new(pool(Role::Primary, options.query_timeout, priority));
+        let checks = pool(Role::Any, options.query_timeout, Priority::Urgent);
         Ok(Self {
-            fetches: pool(4),
-            writes: pool(4),
-            leases: pool(2),
-            claims: pool(16),
-            checks: Pool::new(&connector, Role::Any, options.query_timeout, 2),
-            admin: Pool::new(&connector, Role::Any, options.admin_timeout, 8),
+            fetches: relay(Priority::Work),
+            writes: relay(Priority::Work),
+            leases: relay(Priority::Urgent),
+            claims: relay(Priority::Claim),
+            checks: Arc::new(checks.with_lock_wait(CHECK_LOCK_WAIT)),
+            admin: Arc::new(pool(Role::Any, options.admin_timeout, Priority::Admin)),
             held_cursor: AtomicI64::new(-1),
             key_cursor: Cursor::default(),
             blocker_cursor: Cursor::default(),

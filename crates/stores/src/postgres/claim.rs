@@ -66,7 +66,7 @@ impl ClaimStore for PostgresStore {
         let claim = || self.claims.bounded(CLAIMING, claim(self, request, excluded));
         let mut answer = claim().await?;
         if matches!(answer, Answer::Lapsed) {
-            self.claims.bounded(CLAIMING, fence_lapsed(&self.claims)).await?;
+            self.claims.bounded(CLAIMING, fence_lapsed(&self.claims, request)).await?;
             answer = claim().await?;
         }
         Ok(match answer {
@@ -122,8 +122,7 @@ async fn claim<'a>(
     let keys: Vec<&str> = excluded.keys.iter().map(String::as_str).collect();
     let params: [&(dyn ToSql + Sync); 6] =
         [&request.after, &rows_max, &bytes_max, &request.target_name, &seqs, &keys];
-    let begin =
-        format!("{}; {}", checkout.begin(), sql::claim_setup(checkout.schema(), request.lasts));
+    let begin = begin(&checkout, request);
     let client = checkout.client();
     // Pipelined in polling order: one round trip.
     let (begun, claimed) =
@@ -172,6 +171,10 @@ async fn claim<'a>(
     })))
 }
 
+fn begin(checkout: &Checkout<'_>, request: &ClaimRequest) -> String {
+    format!("{}; {}", checkout.begin(), sql::claim_setup(checkout.schema(), request.lasts))
+}
+
 fn lanes_are_leased(address: &str, owner: &str) -> Error {
     Error::new(ErrorKind::Locked, CLAIMING)
         .subject(address)
@@ -179,9 +182,11 @@ fn lanes_are_leased(address: &str, owner: &str) -> Error {
         .advice("stop that relay, or run this one with lanes too")
 }
 
-async fn fence_lapsed(pool: &Pool) -> Result<()> {
+async fn fence_lapsed(pool: &Pool, request: &ClaimRequest) -> Result<()> {
     let mut checkout = pool.checkout(CLAIMING).await?;
-    checkout.query(sql::FENCE_LAPSED, &[]).await?;
+    checkout.command(&begin(&checkout, request)).await?;
+    checkout.query_in_transaction(sql::FENCE_LAPSED, &[]).await?;
+    checkout.command(sql::COMMIT).await?;
     checkout.keep();
     Ok(())
 }

@@ -10,6 +10,7 @@ use sendoff_core::{Error, Result};
 use super::connect::is_key_value;
 use super::{Pooler, PostgresEngine, PostgresOptions, PostgresStore, SchemaName};
 use crate::Layout;
+use crate::connections::connections_max;
 use crate::driver::{ExternalTable, HORIZON, READING_URL, StoreContext, StoreDriver};
 
 const LISTEN: Setting = Setting::new("postgres.listen", Kind::Word(&["on", "off"]))
@@ -25,6 +26,9 @@ const POOLER: Setting =
         .help(
             "Mode of the connection pooler; with `none`, a detected pooler counts as `transaction`",
         );
+const CONNECTIONS: Setting = Setting::new("postgres.connections", Kind::Count)
+    .default("16")
+    .help("Maximum connections under load, at least 2");
 
 #[derive(Debug)]
 pub(crate) struct PostgresDriver;
@@ -37,7 +41,7 @@ impl Driver for PostgresDriver {
     }
 
     fn settings(&self) -> &'static [Setting] {
-        &[HORIZON, LISTEN, SCHEMA, POOLER]
+        &[HORIZON, LISTEN, SCHEMA, POOLER, CONNECTIONS]
     }
 
     fn recognizes(&self, text: &str) -> bool {
@@ -46,7 +50,7 @@ impl Driver for PostgresDriver {
 
     fn open(&self, url: &str, options: &Options) -> Result<Store> {
         self.check(url)?;
-        let mut store = PostgresStore::new(url, PostgresOptions::from_options(options)?)?;
+        let mut store = PostgresStore::from_options(url, options)?;
         if let Some(keys) = StoreContext::of(options).key_source {
             store = store.with_key_source(keys);
         }
@@ -72,8 +76,9 @@ impl StoreDriver for PostgresDriver {
         rows: Box<dyn ReadRow>,
     ) -> Result<Arc<dyn ExternalTable>> {
         self.check(url)?;
-        let options = PostgresOptions::from_options(options)?;
-        Ok(Arc::new(PostgresEngine::of_layout(url, options, layout, rows)?))
+        let engine =
+            PostgresEngine::of_layout(url, PostgresOptions::from_options(options)?, layout, rows)?;
+        Ok(Arc::new(engine.with_connections_max(connections_max(options, &CONNECTIONS)?)))
     }
 }
 
@@ -92,8 +97,19 @@ impl ExternalTable for PostgresEngine {
     }
 }
 
+impl PostgresStore {
+    /// Like [`PostgresStore::new`], with the `postgres.*` settings and `horizon`.
+    ///
+    /// # Errors
+    /// If the URL or a value is invalid.
+    pub fn from_options(url: &str, options: &Options) -> Result<Self> {
+        let store = Self::new(url, PostgresOptions::from_options(options)?)?;
+        Ok(store.with_connections_max(connections_max(options, &CONNECTIONS)?))
+    }
+}
+
 impl PostgresOptions {
-    /// Reads the `postgres.*` settings and `horizon`.
+    /// Reads `horizon` and the `postgres.*` settings other than `postgres.connections`.
     ///
     /// # Errors
     /// If a value cannot be parsed.
@@ -122,5 +138,7 @@ mod tests {
             PostgresOptions::from_options(&Options::default()).unwrap(),
             PostgresOptions::default()
         );
+        let connections = connections_max(&Options::default(), &CONNECTIONS).unwrap();
+        assert_eq!(connections, crate::connections::CONNECTIONS_DEFAULT);
     }
 }

@@ -1,6 +1,7 @@
 //! Leases lanes in one transaction, and releases held rows that have lost their blocker.
 
 use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use futures_util::future::{join, join3};
 use sendoff_core::lane::Lane;
@@ -8,16 +9,41 @@ use sendoff_core::store::{Ask, LaneLease, LeaseGrant, LeaseRequest, RelayId};
 use sendoff_core::time::whole_micros;
 use sendoff_core::{Error, ErrorKind, Result};
 use tokio_postgres::Row;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
 
 use super::fetch::lane_number;
 use super::pool::Pool;
 use super::sql;
+use super::store::PostgresStore;
 
 pub(super) const OPERATION: &str = "leasing lanes";
 
 /// The most keys with held rows that one lease call checks.
 const KEYS_MAX: i64 = 2_000;
+/// How long that check waits for a lock. It occupies the connection that stall checks need.
+const LOCK_WAIT: Duration = Duration::from_millis(200);
+
+/// Since when a snapshot has kept the server from removing dead row versions.
+///
+/// Each renewal would add one to every lane, and make all reads of the lanes slower. So the lanes'
+/// expiry is written ahead, further as the snapshot ages, and renewals write only the heartbeat.
+#[derive(Debug, Default)]
+pub(super) struct OldSnapshot(Mutex<Option<Instant>>);
+
+impl OldSnapshot {
+    const AGE_MIN: Duration = Duration::from_secs(5);
+    /// Well below the hour for which expired heartbeats are kept.
+    const AHEAD_MAX: Duration = Duration::from_secs(30 * 60);
+
+    /// Records whether there is one now, and returns how far to write ahead.
+    fn ahead(&self, exists: bool) -> Duration {
+        let mut since = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        *since = exists.then(|| since.unwrap_or_else(Instant::now));
+        let age = since.map(|since| since.elapsed()).filter(|age| *age >= Self::AGE_MIN);
+        (age.unwrap_or_default() * 4).min(Self::AHEAD_MAX)
+    }
+}
 
 /// Lane leases as column arrays.
 #[derive(Default)]
@@ -39,17 +65,24 @@ impl Lanes {
     }
 }
 
-pub(super) async fn lease(pool: &Pool, request: &LeaseRequest) -> Result<LeaseGrant> {
-    let mut checkout = pool.checkout(OPERATION).await?;
+pub(super) async fn lease(store: &PostgresStore, request: &LeaseRequest) -> Result<LeaseGrant> {
+    let mut checkout = store.leases.checkout(OPERATION).await?;
+    let relay = request.relay.as_str();
+    // A role that may not see other sessions still gets its lease.
+    let has_old_snapshot = !request.keep.is_empty()
+        && checkout
+            .query(sql::HAS_OLD_SNAPSHOT, &[&relay])
+            .await
+            .is_ok_and(|rows| !rows.is_empty());
+    let micros = |time| i64::try_from(whole_micros(time)).unwrap_or(i64::MAX);
+    let (ttl, ahead) = (micros(request.ttl), micros(store.old_snapshot.ahead(has_old_snapshot)));
     let keep = Lanes::of(&request.keep);
     let back = Lanes::of(&request.release);
-    let ttl = i64::try_from(whole_micros(request.ttl)).unwrap_or(i64::MAX);
     let machine = Machine::this();
     let statement = checkout.statement(sql::LEASE).await?;
-    let relay = request.relay.as_str();
     let (all, leave) = (request.ask == Ask::All, request.ask == Ask::Leave);
     let share = all || request.ask == Ask::Share;
-    let params: [&(dyn ToSql + Sync); 16] = [
+    let params: [&(dyn ToSql + Sync); 17] = [
         &relay,
         &ttl,
         &keep.lanes,
@@ -66,6 +99,7 @@ pub(super) async fn lease(pool: &Pool, request: &LeaseRequest) -> Result<LeaseGr
         &env!("CARGO_PKG_VERSION"),
         &request.target,
         &all,
+        &ahead,
     ];
     let client = checkout.client();
     let (begin, lock) = (checkout.begin(), sql::lease_lock(checkout.schema()));
@@ -135,10 +169,13 @@ pub(super) async fn release_orphaned_holds(
     cursor: &Mutex<KeyCursor>,
 ) -> Result<()> {
     let from = std::mem::take(&mut *cursor.lock().unwrap_or_else(PoisonError::into_inner));
-    let mut checkout = pool.checkout(OPERATION).await?;
-    let rows = checkout
-        .query(sql::RELEASE_ORPHANED_HOLDS, &[&relay.as_str(), &from.lane, &from.key, &KEYS_MAX])
-        .await?;
+    let checkout = pool.checkout(OPERATION).await?;
+    let params: [&(dyn ToSql + Sync); 4] = [&relay.as_str(), &from.lane, &from.key, &KEYS_MAX];
+    let query = checkout.query_unprepared(sql::RELEASE_ORPHANED_HOLDS, &params);
+    let rows = match checkout.query_within(LOCK_WAIT, query).await {
+        Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => Vec::new(),
+        rows => rows.map_err(|error| checkout.failed(error))?,
+    };
     checkout.keep();
     let Some(row) = rows.first() else {
         return Ok(());

@@ -1,33 +1,33 @@
-//! Receives wake-up notifications on a `LISTEN` connection owned by a background task.
+//! Receives wake-up notifications on one of the shared connections, which other calls keep using.
 //!
-//! The relay drops its wait at every poll, so that future cannot own the connection. The task
-//! connects, listens and sends heartbeats. After reconnecting it wakes the relay once, because
+//! The relay drops its wait at every poll, so a background task runs `LISTEN` and sends heartbeats.
+//! When the connection closes, the task listens on another and wakes the relay once, because
 //! notifications sent in the meantime were lost.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use sendoff_core::Result;
-use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use super::error::{from_driver, timed_out};
+use super::pool::Pool;
 use super::session::{Connector, Session, Use};
 use super::sql;
+use crate::connections::Priority;
 
-/// The delay after a failure that reconnecting does not fix, such as `LISTEN` on a standby.
+/// The delay after a failure, such as `LISTEN` on a standby.
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct Listener {
     connector: Arc<Connector>,
-    wake: Arc<Notify>,
     task: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Listener {
     pub(super) fn new(connector: &Arc<Connector>) -> Self {
-        Self { connector: Arc::clone(connector), wake: Arc::default(), task: Mutex::default() }
+        Self { connector: Arc::clone(connector), task: Mutex::default() }
     }
 
     /// Returns after a notification or a new connection, including one since the last return.
@@ -36,7 +36,7 @@ impl Listener {
             return std::future::pending().await;
         }
         self.ensure_task();
-        self.wake.notified().await;
+        self.connector.wake.notified().await;
         Ok(())
     }
 
@@ -45,8 +45,7 @@ impl Listener {
         // The task ends with the runtime that started it, and the caller may be on another.
         if task.as_ref().is_none_or(JoinHandle::is_finished) {
             let connector = Arc::clone(&self.connector);
-            let wake = Arc::clone(&self.wake);
-            *task = Some(tokio::spawn(keep_listening(connector, wake)));
+            *task = Some(tokio::spawn(keep_listening(connector)));
         }
     }
 }
@@ -60,43 +59,45 @@ impl Drop for Listener {
     }
 }
 
-async fn keep_listening(connector: Arc<Connector>, wake: Arc<Notify>) {
+async fn keep_listening(connector: Arc<Connector>) {
+    let pool = Pool::new(&connector, Use::Notifications, Priority::Work);
     loop {
-        // The connector applies its own backoff.
-        if let Err(error) = listen_once(&connector, &wake).await {
+        let mut pause = PAUSE / 20;
+        if let Err(error) = listen_once(&connector, &pool).await {
             tracing::debug!(%error, "not listening for wake-ups; relying on polling");
+            pause = PAUSE;
         }
-        tokio::time::sleep(PAUSE / 20).await;
+        tokio::time::sleep(pause).await;
     }
 }
 
-/// Listens until the connection fails.
-async fn listen_once(connector: &Arc<Connector>, wake: &Arc<Notify>) -> Result<()> {
+/// Listens until the connection closes.
+async fn listen_once(connector: &Connector, pool: &Pool) -> Result<()> {
     const OPERATION: &str = "listening for wake-ups";
-    let mut session = connector.connect(Use::Notifications, Some(wake)).await?;
-    if session.locals().is_some() {
+    let listen = async {
+        let mut checkout = pool.checkout(OPERATION).await?;
+        let ended = if checkout.locals().is_none() { Some(checkout.listen().await?) } else { None };
+        checkout.keep();
+        Ok(ended)
+    };
+    let Some(ended) = pool.bounded(OPERATION, listen).await? else {
         tracing::warn!(
             store = connector.address(),
             "wake-ups do not work through a pooler in transaction mode; relying on polling. Set \
              postgres.pooler = \"session\" if that is its mode, or postgres.listen = \"off\" to \
              silence this warning"
         );
-        session.close().await;
         return std::future::pending().await;
-    }
-    let listen = sql::listen(connector.schema());
-    if let Err(error) = ask(connector, &session, OPERATION, &listen).await {
-        tokio::time::sleep(PAUSE).await;
-        return Err(error);
-    }
-    wake.notify_one();
-    loop {
-        tokio::select! {
-            () = session.ended() => return Ok(()),
-            () = tokio::time::sleep(connector.options().heartbeat) => {}
+    };
+    connector.wake.notify_one();
+    while tokio::time::timeout(connector.options().heartbeat, ended.cancelled()).await.is_err() {
+        // If the connection is in use, that call notices a failure.
+        if let Some(checkout) = pool.listening(OPERATION) {
+            pool.bounded(OPERATION, checkout.command(sql::HEARTBEAT)).await?;
+            checkout.keep();
         }
-        ask(connector, &session, OPERATION, sql::HEARTBEAT).await?;
     }
+    Ok(())
 }
 
 /// Runs a statement without parameters, within `answer_timeout`.

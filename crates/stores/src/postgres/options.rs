@@ -17,7 +17,7 @@ pub struct PostgresOptions {
     pub answer_timeout: Duration,
     /// Timeout for admin calls, such as counts and migrations. Default 5 minutes.
     pub desk_timeout: Duration,
-    /// Interval between heartbeats on the LISTEN connection. Default 5 s.
+    /// Interval between heartbeats on the connection that listens. Default 5 s.
     pub heartbeat: Duration,
     /// How long a pair of source and id stays unique after it was sent. Default 24 h.
     pub horizon: Duration,

@@ -1,15 +1,14 @@
-//! A small connection pool. Fetches, settlements, leases and the admin API have one each, so that
-//! none of them waits for another.
+//! One kind of call's access to the store's connections, with its settings, timeout and priority.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join3;
-use sendoff_core::Result;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use sendoff_core::{Error, Result};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, IsolationLevel, Row, Transaction};
+use tokio_util::sync::CancellationToken;
 
 use super::error::{from_driver, timed_out};
 use super::failover::Counted;
@@ -17,35 +16,34 @@ use super::schema_name::SchemaName;
 use super::session::{Connector, Session, Use, cell};
 use super::sql;
 use super::statement::Prepared;
-use sendoff_core::{Error, ErrorKind};
+use crate::connections::{Connections, Priority, Slot};
 
-/// Connections for one purpose, opened on demand.
 #[derive(Debug)]
 pub(super) struct Pool {
     connector: Arc<Connector>,
+    connections: Arc<Connections<Session>>,
     usage: Use,
+    priority: Priority,
     timeout: Duration,
-    idle: Mutex<Vec<Session>>,
-    permits: Semaphore,
-    /// The number of connections checked out.
-    in_use: AtomicUsize,
 }
 
 impl Pool {
-    pub(super) fn new(connector: &Arc<Connector>, usage: Use, connections: usize) -> Self {
-        let options = connector.options();
-        let timeout = match usage {
-            Use::Admin | Use::Scan => options.desk_timeout,
-            Use::Relay | Use::Notifications | Use::External => options.answer_timeout,
-        };
+    /// Uses the connections that the whole store shares.
+    pub(super) fn new(connector: &Arc<Connector>, usage: Use, priority: Priority) -> Self {
         Self {
             connector: Arc::clone(connector),
+            connections: Arc::clone(&connector.connections),
             usage,
-            timeout,
-            idle: Mutex::default(),
-            permits: Semaphore::new(connections),
-            in_use: AtomicUsize::new(0),
+            priority,
+            timeout: connector.timeout_for(usage),
         }
+    }
+
+    /// Uses connections of its own. For transactions that last as long as a handler or script,
+    /// which may call the store meanwhile.
+    pub(super) fn separate(connector: &Arc<Connector>, usage: Use, connections: usize) -> Self {
+        let connections = Connections::new(connections);
+        Self { connections, ..Self::new(connector, usage, Priority::Urgent) }
     }
 
     /// Applies the timeout to a whole call, including checkout, connecting and all statements.
@@ -77,49 +75,28 @@ impl Pool {
         self.bounded(operation, read).await
     }
 
-    /// Opens a connection in advance if the pool has none.
-    pub(super) async fn reserve(&self, operation: &'static str) -> Result<()> {
-        let has_connection = self.in_use.load(Ordering::Relaxed) > 0 || {
-            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-            idle.retain(|session| session.is_reusable());
-            !idle.is_empty()
-        };
-        if !has_connection {
-            self.checkout(operation).await?.keep();
-        }
-        Ok(())
-    }
-
-    /// Whether a checkout would have to wait for another call.
-    pub(super) fn is_exhausted(&self) -> bool {
-        self.permits.available_permits() == 0
-    }
-
     /// Checks out a connection. It is closed unless the call ends with [`Checkout::keep`].
     pub(super) async fn checkout(&self, operation: &'static str) -> Result<Checkout<'_>> {
-        let permit = self.permits.acquire().await.map_err(|_| {
-            Error::new(ErrorKind::Unexpected, operation).detail("the store was closed")
-        })?;
         let call = self.connector.activity.start();
-        let idle = {
-            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-            idle.retain(|session| session.is_reusable());
-            idle.pop()
+        let rank = |session: &Session| {
+            // Notifications do not arrive while a connection is in a transaction.
+            2 * u8::from(session.usage() == self.usage) + u8::from(!session.is_listening)
         };
-        let session = match idle {
-            Some(session) => session,
-            None => self.connector.connect(self.usage, None).await?,
-        };
-        let in_use = Counted::new(&self.in_use);
-        Ok(Checkout {
-            pool: self,
-            session,
-            operation,
-            is_retired: false,
-            _in_use: in_use,
-            _call: call,
-            _permit: permit,
-        })
+        let open = || self.connector.connect(self.usage);
+        let (mut session, slot) =
+            self.connections.acquire(self.priority, rank, open, pending()).await?;
+        // Any settings will do for LISTEN.
+        if ![session.usage(), Use::Notifications].contains(&self.usage) {
+            Box::pin(self.connector.repurpose(&mut session, self.usage, operation)).await?;
+        }
+        Ok(Checkout { pool: self, session, operation, is_retired: false, _call: call, slot })
+    }
+
+    /// Checks out the connection that listens, if it is idle.
+    pub(super) fn listening(&self, operation: &'static str) -> Option<Checkout<'_>> {
+        let (session, slot) = self.connections.take_if(|session| session.is_listening)?;
+        let call = self.connector.activity.start();
+        Some(Checkout { pool: self, session, operation, is_retired: false, _call: call, slot })
     }
 }
 
@@ -131,9 +108,8 @@ pub(super) struct Checkout<'a> {
     operation: &'static str,
     /// The connection must not serve another call.
     is_retired: bool,
-    _in_use: Counted<'a>,
     _call: Counted<'a>,
-    _permit: SemaphorePermit<'a>,
+    slot: Slot<Session>,
 }
 
 impl Checkout<'_> {
@@ -144,6 +120,13 @@ impl Checkout<'_> {
 
     pub(super) fn client(&self) -> &Client {
         self.session.client()
+    }
+
+    /// Runs `LISTEN`. The token is cancelled when the connection closes.
+    pub(super) async fn listen(&mut self) -> Result<CancellationToken> {
+        self.command(&sql::listen(self.schema())).await?;
+        self.session.is_listening = true;
+        Ok(self.session.ended.clone())
     }
 
     pub(super) fn schema(&self) -> &SchemaName {
@@ -268,10 +251,10 @@ impl Checkout<'_> {
 
     /// Returns the connection to the pool after a successful call. No transaction may be open.
     pub(super) fn keep(self) {
-        let Self { pool, session, is_retired, .. } = self;
+        let Self { pool, session, is_retired, slot, .. } = self;
         pool.connector.activity.succeed();
         if !is_retired {
-            pool.idle.lock().unwrap_or_else(PoisonError::into_inner).push(session);
+            slot.put(session);
         }
     }
 }

@@ -24,7 +24,7 @@ impl OutboxStore for PostgresStore {
 
     async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {
         let grant =
-            self.leases.bounded(lease::OPERATION, lease::lease(&self.leases, request)).await?;
+            self.leases.bounded(lease::OPERATION, lease::lease(self, request)).await?;
         // The lease has succeeded, so a failure here is left for the next call to repair.
         let repaired = lease::release_orphaned_holds(&self.leases, &request.relay, &self.cursor);
         if let Err(error) = self.leases.bounded(lease::OPERATION, repaired).await {
@@ -40,10 +40,6 @@ impl OutboxStore for PostgresStore {
             by_lanes = FetchRequest { reading: Reading::Lanes, ..request.clone() };
             request = &by_lanes;
         }
-        // Reserve a connection first, so that nothing is fetched that could not be settled.
-        let reserved =
-            self.settles.bounded(fetch::OPERATION, self.settles.reserve(fetch::OPERATION)).await;
-        reserved.inspect_err(|_| self.fetch_state.senders.forget())?;
         let pool = if request.background { &self.scans } else { &self.fetches };
         let fetched = Box::pin(
             pool.bounded(fetch::OPERATION, fetch::fetch(pool, &self.fetch_state, request)),
@@ -109,8 +105,7 @@ impl OutboxStore for PostgresStore {
             .fault
             .as_ref()
             .is_some_and(|fault| fault.blocks_reads || fault.cause.is_permanent())
-            && !self.admin.is_exhausted()
-            && let Some(wait) = waits::find(&self.admin).await?.into_iter().next()
+            && let Some(wait) = waits::find(&self.checks).await?.into_iter().next()
         {
             check.fault = Some(wait.stall);
         }
@@ -118,7 +113,7 @@ impl OutboxStore for PostgresStore {
     }
 
     async fn replication_slots(&self) -> Result<Vec<SlotStatus>> {
-        Ok(slots::registered(&self.admin).await?.into_iter().map(|slot| slot.status).collect())
+        Ok(slots::registered(&self.checks).await?.into_iter().map(|slot| slot.status).collect())
     }
 
     async fn news(&self) -> Result<()> {
@@ -130,8 +125,8 @@ impl OutboxStore for PostgresStore {
     }
 
     async fn tend(&self, request: &ResumeRequest) -> Result<ResumeResult> {
-        self.leases
-            .bounded(pause::RESUMING_PARKED, pause::resume_parked(&self.leases, request))
+        self.settles
+            .bounded(pause::RESUMING_PARKED, pause::resume_parked(&self.settles, request))
             .await
     }
 

@@ -21,15 +21,17 @@ use tokio_util::sync::CancellationToken;
 use super::connect::{
     Connection, Endpoint, Failure, Fit, Settings, announced_pid, find, handshake,
 };
+use super::error::from_driver;
 use super::failover::{Activity, Primary, Route};
 use super::migrations::{VERSION, usable};
 use super::options::{Pooler, PostgresOptions};
 use super::schema_name::SchemaName;
 use super::sql;
 use super::statement::{Prepared, Whole};
+use crate::connections::{CONNECTIONS_DEFAULT, Connections, Pooled};
 
 /// The purpose of a connection, which selects its settings.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Use {
     /// The relay's statements: plans that do not depend on statistics, short timeouts.
     Relay,
@@ -43,6 +45,13 @@ pub(super) enum Use {
     External,
 }
 
+impl Use {
+    /// Whether it needs the primary and a compatible schema.
+    fn is_relaying(self) -> bool {
+        matches!(self, Self::Relay | Self::Scan)
+    }
+}
+
 /// How long a read-only connection is reused. Reads on a former primary never fail, so only a new
 /// connection can discover that the address now leads elsewhere.
 const READ_ONLY_REUSE: Duration = Duration::from_secs(2);
@@ -50,6 +59,9 @@ const READ_ONLY_REUSE: Duration = Duration::from_secs(2);
 /// Opens connections to one database, following its primary.
 pub(super) struct Connector {
     pub(super) settings: Settings,
+    pub(super) connections: Arc<Connections<Session>>,
+    /// Notified when a connection receives a wake-up.
+    pub(super) wake: Arc<Notify>,
     primary: Mutex<Primary>,
     pub(super) activity: Arc<Activity>,
     watchdog: Mutex<Option<Task>>,
@@ -96,6 +108,8 @@ impl Connector {
         Ok(Self {
             address: settings.address.clone(),
             settings,
+            connections: Connections::new(CONNECTIONS_DEFAULT),
+            wake: Arc::default(),
             primary: Mutex::default(),
             activity: Arc::default(),
             watchdog: Mutex::default(),
@@ -121,11 +135,7 @@ impl Connector {
 
     /// Opens and configures a connection. After failures it first backs off for up to 1 s, so that
     /// immediate retries do not hammer a server that is starting.
-    pub(super) async fn connect(
-        self: &Arc<Self>,
-        usage: Use,
-        wake: Option<&Arc<Notify>>,
-    ) -> Result<Session> {
+    pub(super) async fn connect(self: &Arc<Self>, usage: Use) -> Result<Session> {
         let wait = self.wait_before_connecting();
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;
@@ -134,8 +144,8 @@ impl Connector {
         let connected = tokio::select! {
             biased;
             // Another call found the new primary, so stop waiting for the old one.
-            () = replaced.cancelled() => self.connect_now(usage, wake).await,
-            connected = self.connect_now(usage, wake) => connected,
+            () = replaced.cancelled() => self.connect_now(usage).await,
+            connected = self.connect_now(usage) => connected,
         };
         self.start_watchdog();
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
@@ -181,13 +191,9 @@ impl Connector {
         self.primary().route.clone().map(|route| route.endpoint)
     }
 
-    async fn connect_now(
-        self: &Arc<Self>,
-        usage: Use,
-        wake: Option<&Arc<Notify>>,
-    ) -> Result<Session> {
+    async fn connect_now(self: &Arc<Self>, usage: Use) -> Result<Session> {
         let last = self.endpoint();
-        let attempt = |endpoint| self.attempt(endpoint, usage, wake.cloned()).boxed();
+        let attempt = |endpoint| self.attempt(endpoint, usage).boxed();
         let found = find(&self.settings, last.as_ref(), &attempt).boxed().await?;
         self.check(usage, &found.answer)?;
         self.pooled.store(found.session.locals.is_some(), Ordering::Relaxed);
@@ -208,32 +214,36 @@ impl Connector {
         Ok(found.session)
     }
 
-    async fn attempt(
-        &self,
-        endpoint: Endpoint,
-        usage: Use,
-        wake: Option<Arc<Notify>>,
-    ) -> Result<(Fit, Candidate), Failure> {
+    async fn attempt(&self, endpoint: Endpoint, usage: Use) -> Result<(Fit, Candidate), Failure> {
         let (client, connection) = handshake(&self.settings, &endpoint).await?;
         let (close_on, close) = oneshot::channel();
         let read_only = Arc::new(AtomicBool::new(false));
+        let ended = CancellationToken::new();
+        let io = drive(connection, Arc::clone(&self.wake), Arc::clone(&read_only), close);
+        let end = ended.clone().drop_guard();
         let mut session = Session {
+            usage,
+            version: 0,
+            can_relay: usage.is_relaying(),
+            is_listening: false,
+            ended,
             client,
             schema: self.options.schema.clone(),
             statements: HashMap::new(),
             locals: None,
-            driver: Task(tokio::spawn(drive(connection, wake, Arc::clone(&read_only), close))),
+            driver: Task(tokio::spawn(io.map(|()| drop(end)))),
             read_only,
             opened: Instant::now(),
         };
         let mut settings = self.settings_for(usage);
-        let first = sql::first_query(&settings, matches!(usage, Use::Relay | Use::Scan));
+        let first = sql::first_query(&settings, usage.is_relaying());
         let answer = session.client.simple_query(&self.options.schema.sql_of(first)).await;
         let answer = answer.map_err(Failure::Driver)?;
         let (standby, read_only) = (cell(&answer, 0, 3) == "t", cell(&answer, 0, 4) == "on");
         session.read_only.fetch_or(read_only, Ordering::Relaxed);
         let fit = self.settings.fit(standby, read_only).map_err(Failure::Unwanted)?;
-        settings.extend(sql::newer_timeouts(cell(&answer, 0, 0).parse().unwrap_or(0)));
+        session.version = cell(&answer, 0, 0).parse().unwrap_or(0);
+        settings.extend(sql::newer_timeouts(session.version));
         if self.is_shared(&session.client, cell(&answer, 0, 6)).await {
             session.locals = Some(sql::set("SET LOCAL", &settings));
         } else {
@@ -247,9 +257,35 @@ impl Connector {
         Ok((fit, Candidate { session, endpoint, answer, primary, close_on }))
     }
 
+    /// Gives a connection the settings and checks that a new one for `usage` would have had.
+    pub(super) async fn repurpose(
+        &self,
+        session: &mut Session,
+        usage: Use,
+        operation: &'static str,
+    ) -> Result<()> {
+        let failed = |error| from_driver(operation, &self.address, error);
+        let mut settings = self.settings_for(usage);
+        if usage.is_relaying() && !session.can_relay {
+            let first = self.options.schema.sql_of(sql::first_query(&settings, true));
+            self.check(usage, &session.client.simple_query(&first).await.map_err(failed)?)?;
+            session.can_relay = true;
+        }
+        settings.extend(sql::newer_timeouts(session.version));
+        match &mut session.locals {
+            Some(locals) => *locals = sql::set("SET LOCAL", &settings),
+            None => {
+                let replace = format!("{}; {}", sql::RESET_ALL, sql::session(&settings));
+                session.client.batch_execute(&replace).await.map_err(failed)?;
+            }
+        }
+        session.usage = usage;
+        Ok(())
+    }
+
     /// A route that lost a race may only be slow, and its connections may be doing useful work.
     async fn close_if_silent(self: Arc<Self>, route: Route) {
-        let attempt = self.attempt(route.endpoint, Use::Notifications, None).boxed();
+        let attempt = self.attempt(route.endpoint, Use::Notifications).boxed();
         match timeout(self.settings.timeout, attempt).await {
             Ok(Ok((_, candidate))) => candidate.session.close().await,
             Ok(Err(_)) => {}
@@ -266,12 +302,16 @@ impl Connector {
         }
     }
 
-    /// Returns the session settings for a purpose.
-    fn settings_for(&self, usage: Use) -> Vec<(&'static str, String)> {
-        let timeout = match usage {
+    pub(super) fn timeout_for(&self, usage: Use) -> Duration {
+        match usage {
             Use::Relay | Use::Notifications | Use::External => self.options.answer_timeout,
             Use::Scan | Use::Admin => self.options.desk_timeout,
-        };
+        }
+    }
+
+    /// Returns the session settings for a purpose.
+    fn settings_for(&self, usage: Use) -> Vec<(&'static str, String)> {
+        let timeout = self.timeout_for(usage);
         match usage {
             Use::Relay | Use::Scan => sql::relay_settings(timeout),
             Use::Admin | Use::Notifications => sql::admin_settings(timeout),
@@ -311,7 +351,7 @@ impl Connector {
                 .advice(needed));
         }
         self.weak_commits.store(text(2) == "off", Ordering::Relaxed);
-        if !matches!(usage, Use::Relay | Use::Scan) {
+        if !usage.is_relaying() {
             return Ok(());
         }
         if text(3) == "t" {
@@ -343,8 +383,7 @@ async fn probe_when_stalled(connector: Weak<Connector>, activity: Arc<Activity>)
         {
             // Not the connection string's timeout: a long one would delay the next probe.
             let limit = connector.options.connect_timeout;
-            if let Ok(Ok(session)) =
-                timeout(limit, connector.connect_now(Use::Notifications, None)).await
+            if let Ok(Ok(session)) = timeout(limit, connector.connect_now(Use::Notifications)).await
             {
                 session.close().await;
             }
@@ -401,7 +440,7 @@ impl Drop for Task {
 /// Runs a connection's I/O. When this returns, pending and later calls fail as closed.
 async fn drive(
     mut connection: Connection,
-    wake: Option<Arc<Notify>>,
+    wake: Arc<Notify>,
     read_only: Arc<AtomicBool>,
     close: oneshot::Receiver<CancellationToken>,
 ) {
@@ -415,7 +454,7 @@ async fn drive(
             message
         };
         while let Some(Ok(message)) = poll_fn(&mut poll).await {
-            if let (AsyncMessage::Notification(_), Some(wake)) = (message, &wake) {
+            if let AsyncMessage::Notification(_) = message {
                 wake.notify_one();
             }
         }
@@ -434,12 +473,28 @@ async fn drive(
 pub(super) struct Session {
     client: Client,
     schema: SchemaName,
-    statements: HashMap<&'static str, Prepared>,
+    usage: Use,
+    /// The server's `server_version_num`.
+    version: u32,
+    /// It has passed the checks for relaying.
+    can_relay: bool,
+    pub(super) is_listening: bool,
+    /// Cancelled when the connection closes.
+    pub(super) ended: CancellationToken,
+    /// By purpose, because a cached plan reflects the settings that it was made with.
+    statements: HashMap<(Use, &'static str), Prepared>,
     /// The `SET LOCAL` commands that every transaction needs behind a pooler.
     locals: Option<String>,
     driver: Task,
     read_only: Arc<AtomicBool>,
     opened: Instant,
+}
+
+impl Pooled for Session {
+    fn is_reusable(&self) -> bool {
+        !self.client.is_closed()
+            && (!self.read_only.load(Ordering::Relaxed) || self.opened.elapsed() < READ_ONLY_REUSE)
+    }
 }
 
 impl Session {
@@ -451,20 +506,14 @@ impl Session {
         &mut self.client
     }
 
-    pub(super) fn is_reusable(&self) -> bool {
-        !self.client.is_closed()
-            && (!self.read_only.load(Ordering::Relaxed) || self.opened.elapsed() < READ_ONLY_REUSE)
+    pub(super) fn usage(&self) -> Use {
+        self.usage
     }
 
     /// Disconnects cleanly, so that the server does not log a lost client.
     pub(super) async fn close(mut self) {
         drop(self.client);
         let _ = timeout(Duration::from_secs(1), &mut self.driver.0).await;
-    }
-
-    /// Waits until the connection closes.
-    pub(super) async fn ended(&mut self) {
-        let _ = (&mut self.driver.0).await;
     }
 
     pub(super) fn locals(&self) -> Option<&str> {
@@ -477,7 +526,7 @@ impl Session {
         &mut self,
         template: &'static str,
     ) -> std::result::Result<Prepared, tokio_postgres::Error> {
-        if let Some(statement) = self.statements.get(template) {
+        if let Some(statement) = self.statements.get(&(self.usage, template)) {
             return Ok(statement.clone());
         }
         let whole = Whole::new(self.schema.sql(template));
@@ -485,7 +534,7 @@ impl Session {
             Some(_) => Prepared::Whole(whole),
             None => Prepared::Named(self.client.prepare_typed(&whole.text, &whole.types).await?),
         };
-        self.statements.insert(template, prepared.clone());
+        self.statements.insert((self.usage, template), prepared.clone());
         Ok(prepared)
     }
 }

@@ -138,16 +138,14 @@ fn lock(row: &Row) -> Stall {
 impl PostgresStore {
     /// `has_leases` is false for row-lock relays, which leave no trace in the store.
     pub(super) async fn inspect(&self, has_leases: bool) -> Result<ProgressCheck> {
-        // Under a lock, every admin connection may be waiting for it.
-        let pool = if self.admin.is_exhausted() { &self.spare } else { &self.admin };
         let inspect = async {
-            let mut inspection = Inspection::begin(pool).await?;
+            let mut inspection = Inspection::begin(&self.checks).await?;
             let schema = self.connector.schema().quoted();
             inspection.tables = TABLES.iter().map(|table| format!("{schema}.{table}")).collect();
             let read = read(&mut inspection, has_leases).await;
             inspection.finish(read).await
         };
-        pool.bounded(OPERATION, inspect).await
+        self.checks.bounded(OPERATION, inspect).await
     }
 }
 

@@ -7,15 +7,13 @@ use std::sync::{Arc, Mutex};
 use sendoff_core::Result;
 use sendoff_core::barrier::KeySource;
 
-use super::lease::KeyCursor;
+use super::lease::{KeyCursor, OldSnapshot};
 use super::listen::Listener;
 use super::options::PostgresOptions;
 use super::pool::Pool;
 use super::session::{Connector, Use};
 use super::{fetch, settle};
-
-/// The most concurrent claims per store.
-const CLAIMS_MAX: usize = 8;
+use crate::connections::Priority;
 
 /// The most concurrent step snapshots. Each is a transaction that lasts as long as its script.
 const SNAPSHOTS_MAX: usize = 16;
@@ -24,8 +22,8 @@ const COMMITS_MAX: usize = 8;
 
 /// An outbox in PostgreSQL 15 or later.
 ///
-/// It connects on first use and reconnects as needed. Fetches, settlements, leases, notifications
-/// and admin calls use separate connections. A call that exceeds
+/// It connects on first use and reconnects as needed. Its calls share
+/// [a few connections](Self::with_connections_max). A call that exceeds
 /// [`PostgresOptions::answer_timeout`] (`desk_timeout` for admin calls) fails with
 /// [`sendoff_core::ErrorKind::Timeout`]. A timed-out or cancelled call closes its connection, so it
 /// leaves no transaction open.
@@ -46,12 +44,13 @@ pub struct PostgresStore {
     pub(super) claims: Pool,
     pub(super) leases: Pool,
     pub(super) admin: Pool,
-    /// For stall checks while `admin` is exhausted.
-    pub(super) spare: Pool,
+    /// For stall checks, which must run while other calls wait for a lock.
+    pub(super) checks: Pool,
     pub(super) snapshots: Pool,
     pub(super) steps: Pool,
     pub(super) listener: Listener,
     pub(super) cursor: Mutex<KeyCursor>,
+    pub(super) old_snapshot: OldSnapshot,
     pub(super) barriers: Watchdog,
     pub(super) fetch_state: fetch::FetchState,
     pub(super) retention: settle::RetentionCache,
@@ -77,19 +76,18 @@ impl PostgresStore {
     pub fn new(url: &str, options: PostgresOptions) -> Result<Self> {
         let connector = Arc::new(Connector::new(url, options)?);
         Ok(Self {
-            // Two each, so that a cancelled or slow call does not delay the next one.
-            fetches: Pool::new(&connector, Use::Relay, 2),
-            scans: Pool::new(&connector, Use::Scan, 2),
-            settles: Pool::new(&connector, Use::Relay, 2),
-            // Each claim occupies a connection until it ends.
-            claims: Pool::new(&connector, Use::Relay, CLAIMS_MAX),
-            leases: Pool::new(&connector, Use::Relay, 2),
-            admin: Pool::new(&connector, Use::Admin, 4),
-            spare: Pool::new(&connector, Use::Admin, 1),
-            snapshots: Pool::new(&connector, Use::Admin, SNAPSHOTS_MAX),
-            steps: Pool::new(&connector, Use::Relay, COMMITS_MAX),
+            fetches: Pool::new(&connector, Use::Relay, Priority::Work),
+            scans: Pool::new(&connector, Use::Scan, Priority::Work),
+            settles: Pool::new(&connector, Use::Relay, Priority::Work),
+            claims: Pool::new(&connector, Use::Relay, Priority::Claim),
+            leases: Pool::new(&connector, Use::Relay, Priority::Urgent),
+            admin: Pool::new(&connector, Use::Admin, Priority::Admin),
+            checks: Pool::new(&connector, Use::Admin, Priority::Urgent),
+            snapshots: Pool::separate(&connector, Use::Admin, SNAPSHOTS_MAX),
+            steps: Pool::separate(&connector, Use::Relay, COMMITS_MAX),
             listener: Listener::new(&connector),
             cursor: Mutex::default(),
+            old_snapshot: OldSnapshot::default(),
             barriers: Watchdog::default(),
             fetch_state: fetch::FetchState::default(),
             retention: settle::RetentionCache::default(),
@@ -97,6 +95,16 @@ impl PostgresStore {
             keys: None,
             connector,
         })
+    }
+
+    /// Limits the connections for relaying and admin calls. The store works with two, opens more
+    /// while calls have to wait, and closes them when idle. Default 16; less than 2 counts as 2.
+    ///
+    /// Steps and scripts have connections of their own.
+    #[must_use]
+    pub fn with_connections_max(self, connections: usize) -> Self {
+        self.connector.connections.set_max(connections);
+        self
     }
 
     /// Sets the source for barrier probes that list keys by prefix. Without one, such a probe is

@@ -46,14 +46,14 @@ impl PostgresStore {
         params: &[&(dyn ToSql + Sync)],
     ) -> Result<Vec<Row>> {
         let job = async {
-            let checkout = self.leases.checkout(OPERATION).await?;
+            let checkout = self.settles.checkout(OPERATION).await?;
             let query = checkout.query_unprepared(statement, params);
             let rows = checkout.query_within(LOCK_WAIT, query).await;
             let rows = rows.map_err(|error| checkout.failed(error))?;
             checkout.keep();
             Ok(rows)
         };
-        self.leases.bounded(OPERATION, job).await
+        self.settles.bounded(OPERATION, job).await
     }
 
     async fn sweep_keys(&self, rows_max: i64) -> Result<u64> {

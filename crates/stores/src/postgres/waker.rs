@@ -12,6 +12,7 @@ use super::listen::ask;
 use super::options::PostgresOptions;
 use super::session::{Connector, Session, Use};
 use super::sql;
+use crate::connections::Pooled;
 
 /// The minimum average interval between notifications.
 const SPACING: Duration = Duration::from_millis(1);
@@ -128,7 +129,7 @@ async fn keep_notifying(connector: Arc<Connector>, asked: Arc<Notify>) {
 async fn notify(connector: &Arc<Connector>, session: Option<Session>) -> Result<Session> {
     let session = match session {
         Some(session) => session,
-        None => connector.connect(Use::Notifications, None).await?,
+        None => connector.connect(Use::Notifications).await?,
     };
     let notify = sql::notify(connector.schema());
     ask(connector, &session, "waking relays", &notify).await?;

@@ -11,6 +11,7 @@ mod caller;
 mod counts;
 mod database;
 mod external;
+mod few_connections;
 #[cfg(feature = "sqlx-0_9-mysql")]
 mod inbox;
 mod locks;

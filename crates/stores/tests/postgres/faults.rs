@@ -256,27 +256,3 @@ async fn a_relay_reads_nothing_from_a_standby() {
     let error = store.look(&request).await.unwrap_err();
     assert_eq!((error.kind(), error.retry()), (ErrorKind::ReadOnly, Retry::Later), "{error}");
 }
-
-#[tokio::test]
-async fn fetches_nothing_without_a_connection_to_settle_it() {
-    let (_, url) = migrated().await;
-    let client = connect(&url).await;
-    let (server, name) = url.rsplit_once('/').unwrap();
-    let (host, role) = (server.rsplit_once('@').unwrap().1, format!("narrow_{name}"));
-    client
-        .batch_execute(&format!(
-            "CREATE ROLE {role} LOGIN CONNECTION LIMIT 1; GRANT USAGE ON SCHEMA sendoff TO {role}; \
-             GRANT SELECT ON ALL TABLES IN SCHEMA sendoff TO {role}; \
-             GRANT SELECT ON ALL SEQUENCES IN SCHEMA sendoff TO {role}"
-        ))
-        .await
-        .unwrap();
-    let request = sendoff_core::store::FetchRequest { ready: true, ..Default::default() };
-    let narrow = open(&format!("postgres://{role}@{host}/{name}"));
-    let error = narrow.look(&request).await.unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
-    client.batch_execute(&format!("ALTER ROLE {role} CONNECTION LIMIT 2")).await.unwrap();
-    narrow.look(&request).await.unwrap();
-    drop(narrow);
-    client.batch_execute(&format!("DROP OWNED BY {role}; DROP ROLE {role}")).await.unwrap();
-}

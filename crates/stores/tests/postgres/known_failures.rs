@@ -164,7 +164,6 @@ async fn a_relay_uses_few_connections_under_load() {
     eventually("all arrive", || async { (target.deliveries().len() == 20_000).then_some(()) })
         .await;
     relays.stop().await;
-    // At most two each for fetches, long scans, settlements and leases, and one for LISTEN.
     assert!((1..=9).contains(&peak), "{peak} connections");
 }
 

@@ -29,6 +29,7 @@ mod drivers;
 mod emit;
 mod failover;
 mod faults;
+mod few_connections;
 mod fixture;
 mod full_disk;
 mod held;
@@ -43,6 +44,7 @@ mod inbox;
 mod known_failures;
 mod notifications;
 mod old_relay;
+mod old_snapshot;
 mod open_senders;
 #[cfg(all(
     feature = "deadpool-postgres-0_14",

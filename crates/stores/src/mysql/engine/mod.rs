@@ -19,6 +19,7 @@ use super::connector::{Connector, Role};
 use super::error::code_of;
 use super::options::MySqlOptions;
 use super::pool::Pool;
+use crate::connections::Priority;
 use crate::external::claim::missing_columns;
 use crate::external::emit::Emitting;
 use crate::external::engine::Engine;
@@ -78,10 +79,11 @@ impl MySqlEngine {
 
     fn of(url: &str, options: &MySqlOptions, table: Table) -> Result<Self> {
         let connector = Connector::new(url, options)?;
-        let claims = Pool::new(&connector, Role::Primary, options.query_timeout, 8);
+        let pool =
+            |role, timeout, priority| Arc::new(Pool::new(&connector, role, timeout, priority));
         Ok(Self {
-            claims,
-            admin: Pool::new(&connector, Role::Any, options.admin_timeout, 2),
+            claims: pool(Role::Primary, options.query_timeout, Priority::Claim),
+            admin: pool(Role::Any, options.admin_timeout, Priority::Admin),
             table,
         })
     }

@@ -76,9 +76,6 @@ pub(in crate::mysql) fn cluster() -> String {
     )
 }
 
-/// Limits waits for table locks in this session.
-pub(in crate::mysql) const WAIT_BRIEFLY: &str = "SET SESSION lock_wait_timeout = 1";
-
 pub(in crate::mysql) const IS_READ_ONLY: &str = "SELECT @@read_only NOT IN ('0', 'OFF')";
 
 /// The ready rows at the lanes' heads that are older than a few seconds.

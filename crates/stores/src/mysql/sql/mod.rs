@@ -63,13 +63,17 @@ pub(super) fn session(lock_wait: Duration) -> String {
          SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;
          SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', time_zone = '+00:00',
              autocommit = 1, completion_type = 0, sql_safe_updates = 0, sql_big_selects = 1,
-             sql_select_limit = 18446744073709551615, lock_wait_timeout = {}
+             sql_select_limit = 18446744073709551615
              /*M! , in_predicate_conversion_threshold = 0 */
              /*!80000 , range_optimizer_max_mem_size = 0, information_schema_stats_expiry = 0 */;
          {}",
-        seconds(lock_wait),
-        reset(lock_wait)
+        lock_waits(lock_wait)
     )
+}
+
+/// Limits the waits for table and row locks.
+pub(super) fn lock_waits(lock_wait: Duration) -> String {
+    format!("{}, lock_wait_timeout = {}", reset(lock_wait), seconds(lock_wait))
 }
 
 /// Two statements. `wait_timeout` is the only limit on idle transactions that both servers have.

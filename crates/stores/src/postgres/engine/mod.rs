@@ -31,15 +31,13 @@ use super::options::PostgresOptions;
 use super::pool::Pool;
 use super::session::{Connector, Use};
 use super::sql::ROLLBACK;
+use crate::connections::Priority;
 use crate::external::emit::Emitting;
 use crate::external::engine::Engine;
 use crate::external::layout::{Layout, Sharing};
 use crate::external::table::{Table, VERIFYING};
 
 use shape::Shape;
-
-/// The most concurrent claims per instance.
-const CLAIMS_MAX: usize = 8;
 
 /// An outbox in an external PostgreSQL table.
 ///
@@ -65,8 +63,10 @@ const CLAIMS_MAX: usize = 8;
 /// ```
 pub struct PostgresEngine {
     address: String,
+    connector: Arc<Connector>,
     claims: Pool,
     admin: Pool,
+    checks: Pool,
     table: Table,
 }
 
@@ -112,10 +112,19 @@ impl PostgresEngine {
         let connector = Arc::new(Connector::new(url, options)?);
         Ok(Self {
             address: connector.address().to_owned(),
-            claims: Pool::new(&connector, Use::External, CLAIMS_MAX),
-            admin: Pool::new(&connector, Use::External, 2),
+            claims: Pool::new(&connector, Use::External, Priority::Claim),
+            admin: Pool::new(&connector, Use::External, Priority::Admin),
+            checks: Pool::new(&connector, Use::External, Priority::Urgent),
+            connector,
             table,
         })
+    }
+
+    /// Like [`super::PostgresStore::with_connections_max`].
+    #[must_use]
+    pub fn with_connections_max(self, connections: usize) -> Self {
+        self.connector.connections.set_max(connections);
+        self
     }
 
     /// Returns the table's name if only one relay may claim from it at a time.

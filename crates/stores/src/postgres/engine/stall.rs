@@ -14,11 +14,11 @@ impl PostgresEngine {
     pub(super) async fn inspect(&self) -> Result<ProgressCheck> {
         let statements = [self.table.progress_sql("")?, self.table.progress_sql(sql::LOCKER)?];
         let inspect = async {
-            let mut inspection = Inspection::begin(&self.admin).await?;
+            let mut inspection = Inspection::begin(&self.checks).await?;
             let read = self.read_progress(&mut inspection, statements).await;
             inspection.finish(read).await
         };
-        self.admin.bounded(CHECKING, inspect).await.map_err(|error| self.table.explain(error))
+        self.checks.bounded(CHECKING, inspect).await.map_err(|error| self.table.explain(error))
     }
 
     async fn read_progress(

@@ -9,7 +9,9 @@ pub(in crate::postgres) const FIND: &str = concat!(
     " \
        FROM sendoff.message_key m \
        LEFT JOIN sendoff.outbox o ON o.seq = m.seq \
-       LEFT JOIN sendoff.lane l ON l.lane = o.lane AND l.lease_until > now() \
+       LEFT JOIN sendoff.lane l ON l.lane = o.lane AND ",
+    is_leased!(),
+    " \
       WHERE m.id = $1::text AND ($2::text IS NULL OR m.source = $2) ORDER BY m.source",
 );
 

@@ -14,7 +14,9 @@ macro_rules! browse {
                     octet_length(o.body)::bigint, o.created_at, o.due_at, \
                     CASE WHEN o.parked IS NULL THEN o.retry_at END, o.attempts, o.last_error, \
                     (SELECT l.owner FROM sendoff.lane l \
-                      WHERE l.lane = o.lane AND l.lease_until > now()), ",
+                      WHERE l.lane = o.lane AND ",
+            is_leased!(),
+            "), ",
             place_and_holder!(),
             ", o.quarantine_reason, \
                     CASE WHEN o.holds AND o.quarantined_at IS NOT NULL THEN (SELECT count(*) FROM ( \

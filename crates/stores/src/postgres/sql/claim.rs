@@ -26,9 +26,14 @@ pub(in crate::postgres) fn claim_setup(schema: &SchemaName, lasts: Duration) -> 
 /// Topic patterns are converted to regular expressions token by token, since a topic may contain
 /// any character. While a topic is paused, every claim scans all due rows to find the affected
 /// keys. Otherwise that part is skipped, and without any pause nothing is compared.
-pub(in crate::postgres) const CLAIM: &str = "WITH lanes AS MATERIALIZED ( \
-        SELECT min(l.owner) FILTER (WHERE l.lease_until > now()) AS owner, \
-               count(*) FILTER (WHERE l.lease_until <= now()) AS lapsed \
+pub(in crate::postgres) const CLAIM: &str = concat!(
+    "WITH lanes AS MATERIALIZED ( \
+        SELECT min(l.owner) FILTER (WHERE ",
+    is_leased!(),
+    ") AS owner, \
+               count(*) FILTER (WHERE NOT ",
+    is_leased!(),
+    ") AS lapsed \
           FROM sendoff.lane l WHERE l.owner IS NOT NULL \
      ), pause AS MATERIALIZED ( \
         SELECT count(*) = 0 AS none, bool_or(p.kind = 'target') AS everything, \
@@ -72,15 +77,21 @@ pub(in crate::postgres) const CLAIM: &str = "WITH lanes AS MATERIALIZED ( \
             greatest(r.due_at, r.created_at) \
        FROM (SELECT c.*, sum(c.weight) OVER w <= $3::bigint OR sum(c.weight) OVER w = c.weight AS fits \
                FROM claimed c WINDOW w AS (ORDER BY c.seq ROWS UNBOUNDED PRECEDING)) AS r \
-      WHERE r.fits";
+      WHERE r.fits"
+);
 
-/// Revokes expired leases and bumps their epochs, which fences the former owners.
-pub(in crate::postgres) const FENCE_LAPSED: &str = "UPDATE sendoff.lane \
+/// Revokes expired leases and bumps their epochs, which fences the former owners. It needs the lease
+/// lock, because a renewal may write only the heartbeat.
+pub(in crate::postgres) const FENCE_LAPSED: &str = concat!(
+    "UPDATE sendoff.lane \
      SET owner = NULL, lease_until = NULL, epoch = epoch + 1 \
      WHERE lane = ANY (ARRAY( \
-        SELECT l.lane FROM sendoff.lane l WHERE l.owner IS NOT NULL AND l.lease_until <= now() \
+        SELECT l.lane FROM sendoff.lane l WHERE l.owner IS NOT NULL AND NOT ",
+    is_leased!(),
+    " \
          ORDER BY l.lane FOR NO KEY UPDATE)) \
-       AND owner IS NOT NULL AND lease_until <= now()";
+       AND owner IS NOT NULL"
+);
 
 /// Marks claimed rows. $1 published seqs, $2 relay, $3 its target; $4 failed seqs, $5 whether each
 /// uses an attempt, $6 errors; $7 seqs to quarantine, $8 reasons, $9 errors. Returns the numbers of

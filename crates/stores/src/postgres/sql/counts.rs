@@ -15,7 +15,9 @@ macro_rules! stats {
                     coalesce((SELECT t.published FROM sendoff.total t), 0) \
                       + coalesce((SELECT sum(published) FROM sendoff.tally), 0)::bigint, \
                     (SELECT count(*) FROM sendoff.lane), \
-                    (SELECT count(*) FROM sendoff.lane WHERE owner IS NOT NULL AND lease_until > now()), \
+                    (SELECT count(*) FROM sendoff.lane l WHERE l.owner IS NOT NULL AND ",
+            is_leased!(),
+            "), \
                     (SELECT count(*) FROM sendoff.relay WHERE lease_until > now())",
             $extra,
             " FROM (SELECT count(*) AS n FROM (",

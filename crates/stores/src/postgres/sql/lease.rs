@@ -13,14 +13,22 @@ pub(in crate::postgres) fn lease_lock(schema: &SchemaName) -> String {
 /// Records a heartbeat, then renews, releases and acquires lanes. $1 relay, $2 lease duration in
 /// microseconds, $3 to $5 lanes, epochs and low watermarks to renew, $6 to $8 those to release, $9
 /// whether to acquire, $10 whether to leave, $11 host, $12 boot id, $13 pid, $14 version, $15
-/// target, $16 whether to acquire all lanes or none. The first row has the numbers of lanes and
-/// live relays. The others are the lanes that the relay now holds.
+/// target, $16 whether to acquire all lanes or none, $17 how far ahead to write, in microseconds.
+/// The first row has the numbers of lanes and live relays. The others are the lanes that the relay
+/// now holds.
+///
+/// A lane that was written ahead is left alone until that time runs out or its low watermark has
+/// moved far. Relays of other versions may not look at heartbeats, and would wait that long for the
+/// lanes of a dead relay, so nothing is written ahead beside them.
 ///
 /// Lanes acquired by a call whose response was lost are also renewed and returned. Lanes are locked
 /// in lane order, as in settlements, so a takeover waits for a settlement in progress.
-pub(in crate::postgres) const LEASE: &str = "WITH barred AS MATERIALIZED ( \
+pub(in crate::postgres) const LEASE: &str = concat!(
+    "WITH barred AS MATERIALIZED ( \
         SELECT $16::boolean AND EXISTS ( \
-            SELECT 1 FROM sendoff.lane WHERE owner <> $1::text AND lease_until > now()) AS yes \
+            SELECT 1 FROM sendoff.lane l WHERE l.owner <> $1::text AND ",
+    is_leased!(),
+    ") AS yes \
      ), beat AS ( \
         INSERT INTO sendoff.relay (id, lease_until, host, boot_id, pid, version, target) \
         SELECT $1::text, now() + $2::bigint * interval '1 microsecond', $11::text, $12::text, \
@@ -31,10 +39,16 @@ pub(in crate::postgres) const LEASE: &str = "WITH barred AS MATERIALIZED ( \
      ), leave AS ( \
         DELETE FROM sendoff.relay WHERE id = $1 AND ($10 OR (SELECT yes FROM barred)) \
      ), live AS MATERIALIZED ( \
-        SELECT count(*) + CASE WHEN $10 OR (SELECT yes FROM barred) THEN 0 ELSE 1 END AS relays \
+        SELECT count(*) + CASE WHEN $10 OR (SELECT yes FROM barred) THEN 0 ELSE 1 END AS relays, \
+               bool_or(version IS DISTINCT FROM $14) AS mixed \
           FROM sendoff.relay WHERE lease_until > now() AND id <> $1 \
+     ), term AS MATERIALIZED ( \
+        SELECT now() + $2 * interval '1 microsecond' AS until, \
+               CASE WHEN $10 OR mixed OR (SELECT yes FROM barred) THEN 0 ELSE $17::bigint END \
+                 * interval '1 microsecond' AS ahead \
+          FROM live \
      ), mine AS MATERIALIZED ( \
-        SELECT l.lane, l.epoch FROM sendoff.lane l WHERE l.owner = $1 \
+        SELECT l.lane, l.epoch, l.floor, l.lease_until FROM sendoff.lane l WHERE l.owner = $1 \
          ORDER BY l.lane FOR NO KEY UPDATE \
      ), back AS MATERIALIZED ( \
         SELECT m.lane, r.floor FROM mine m \
@@ -44,17 +58,26 @@ pub(in crate::postgres) const LEASE: &str = "WITH barred AS MATERIALIZED ( \
         UPDATE sendoff.lane l SET owner = NULL, lease_until = NULL, floor = b.floor \
           FROM back b WHERE l.lane = b.lane \
      ), stay AS MATERIALIZED ( \
-        SELECT m.lane, k.floor FROM mine m \
+        SELECT m.lane, m.epoch, coalesce(k.floor, m.floor) AS floor, \
+               k.floor IS NOT NULL OR NOT $10 AS renews, \
+               t.ahead > interval '0' AND m.lease_until BETWEEN t.until AND t.until + t.ahead \
+                 AND coalesce(k.floor, m.floor) - m.floor BETWEEN 0 AND 10000 AS suffices \
+          FROM term t, mine m \
           LEFT JOIN unnest($3::smallint[], $4::bigint[], $5::bigint[]) AS k (lane, epoch, floor) \
          USING (lane, epoch) \
-         WHERE m.lane NOT IN (SELECT lane FROM back) AND (k.floor IS NOT NULL OR NOT $10) \
+         WHERE m.lane NOT IN (SELECT lane FROM back) \
+     ), written AS ( \
+        UPDATE sendoff.lane l SET floor = s.floor, \
+               lease_until = CASE WHEN s.renews THEN (SELECT until + ahead FROM term) \
+                                  ELSE least(l.lease_until, (SELECT until FROM term)) END \
+          FROM stay s WHERE l.lane = s.lane AND s.suffices IS NOT TRUE \
      ), kept AS ( \
-        UPDATE sendoff.lane l SET lease_until = now() + $2 * interval '1 microsecond', \
-                                  floor = coalesce(s.floor, l.floor) \
-          FROM stay s WHERE l.lane = s.lane RETURNING l.lane, l.epoch, l.floor \
+        SELECT lane, epoch, floor FROM stay WHERE renews \
      ), wanted AS MATERIALIZED ( \
         SELECT l.lane FROM sendoff.lane l \
-         WHERE (l.owner IS NULL OR l.lease_until <= now()) AND l.owner IS DISTINCT FROM $1 \
+         WHERE (l.owner IS NULL OR NOT ",
+    is_leased!(),
+    ") AND l.owner IS DISTINCT FROM $1 \
            AND $9::boolean AND NOT (SELECT yes FROM barred) \
          ORDER BY random() \
          LIMIT greatest(0, (SELECT ceil((SELECT count(*) FROM sendoff.lane)::numeric \
@@ -64,7 +87,9 @@ pub(in crate::postgres) const LEASE: &str = "WITH barred AS MATERIALIZED ( \
      ), free AS MATERIALIZED ( \
         SELECT l.lane FROM sendoff.lane l \
          WHERE l.lane IN (SELECT lane FROM wanted) \
-           AND (l.owner IS NULL OR l.lease_until <= now()) \
+           AND (l.owner IS NULL OR NOT ",
+    is_leased!(),
+    ") \
          ORDER BY l.lane FOR NO KEY UPDATE \
      ), taken AS ( \
         UPDATE sendoff.lane l SET owner = $1, epoch = l.epoch + 1, \
@@ -73,7 +98,16 @@ pub(in crate::postgres) const LEASE: &str = "WITH barred AS MATERIALIZED ( \
      ) \
      SELECT NULL::smallint, (SELECT count(*) FROM sendoff.lane), (SELECT relays FROM live) \
      UNION ALL SELECT lane, epoch, floor FROM kept \
-     UNION ALL SELECT lane, epoch, floor FROM taken";
+     UNION ALL SELECT lane, epoch, floor FROM taken"
+);
+
+/// Whether a snapshot or transaction, here or on a standby, has been open since before the last
+/// heartbeat of relay $1. The server then keeps every row version that renewals leave behind.
+pub(in crate::postgres) const HAS_OLD_SNAPSHOT: &str = "SELECT 1 FROM sendoff.relay r \
+     WHERE r.id = $1::text AND age(r.xmin) <= greatest( \
+        (SELECT max(age(a.backend_xmin)) FROM pg_catalog.pg_stat_activity a \
+          WHERE a.usesysid IS NOT NULL AND (a.datname IS NULL OR a.datname = current_database())), \
+        (SELECT max(age(s.xmin)) FROM pg_catalog.pg_replication_slots s))";
 
 /// For each key in relay $1's lanes that has held rows but no blocker, makes the lowest held row
 /// due now. Checks up to $4 keys after lane $2 and key $3. Returns the number of keys checked and

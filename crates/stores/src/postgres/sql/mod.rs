@@ -196,6 +196,15 @@ macro_rules! is_unlocked {
     };
 }
 
+/// Whether lane `l` is leased. Its `lease_until` may have been written ahead, so the lease also
+/// ends with the owner's heartbeat. A relay that is leaving has no heartbeat.
+macro_rules! is_leased {
+    () => {
+        "(l.lease_until > now() AND l.owner <> ALL (ARRAY( \
+            SELECT h.id FROM sendoff.relay h WHERE h.lease_until <= now())))"
+    };
+}
+
 mod admin;
 mod backlog;
 mod barrier;
@@ -258,7 +267,8 @@ pub(super) use insert::{INSERT_MANY_PLAIN, INSERT_PLAIN};
 #[cfg(feature = "sea-orm-2")]
 pub(super) use insert::{INSERT_ROWS_MAX, insert_rows};
 pub(super) use lease::{
-    LEASE, RELEASE_ORPHANED_HOLDS, SWEEP_COUNTERS, SWEEP_KEYS, SWEEP_RELAYS, lease_lock,
+    HAS_OLD_SNAPSHOT, LEASE, RELEASE_ORPHANED_HOLDS, SWEEP_COUNTERS, SWEEP_KEYS, SWEEP_RELAYS,
+    lease_lock,
 };
 pub(super) use pause::{HAS_PAUSES, PAUSE, PAUSE_STATUSES, RESUME, RESUME_PARKED};
 pub(super) use retention::{
@@ -293,6 +303,8 @@ pub(super) fn notify(schema: &SchemaName) -> String {
 }
 
 pub(super) const HEARTBEAT: &str = "SELECT 1";
+
+pub(super) const RESET_ALL: &str = "RESET ALL";
 
 pub(super) const BEGIN: &str = "BEGIN";
 pub(super) const COMMIT: &str = "COMMIT";

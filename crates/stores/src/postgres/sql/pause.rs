@@ -34,7 +34,9 @@ pub(in crate::postgres) const RESUME_PARKED: &str = concat!(
     mark_of!("p"),
     " FROM sendoff.pause p) \
      ), mine AS MATERIALIZED ( \
-        SELECT l.lane FROM sendoff.lane l WHERE l.owner = $1::text AND l.lease_until > now() \
+        SELECT l.lane FROM sendoff.lane l WHERE l.owner = $1::text AND ",
+    is_leased!(),
+    " \
      ), chosen AS MATERIALIZED ( \
         SELECT c.seq FROM room r CROSS JOIN LATERAL ( \
             SELECT x.seq FROM mine m CROSS JOIN LATERAL ( \

@@ -38,7 +38,9 @@ pub(in crate::postgres) const STALL_PROGRESS: &str = concat!(
             min('message ' || id || ' keeps failing: ' || nullif(last_error, '')), \
             (coalesce((SELECT published FROM sendoff.total), 0) \
               + coalesce((SELECT sum(published) FROM sendoff.tally), 0))::bigint, \
-            EXISTS (SELECT 1 FROM sendoff.lane WHERE owner IS NOT NULL AND lease_until > now()), \
+            EXISTS (SELECT 1 FROM sendoff.lane l WHERE l.owner IS NOT NULL AND ",
+    is_leased!(),
+    "), \
             EXISTS (SELECT 1 FROM sendoff.pause) \
        FROM head",
 );

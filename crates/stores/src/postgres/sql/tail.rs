@@ -18,7 +18,9 @@ pub(in crate::postgres) const RECENT: &str = concat!(
               FROM sendoff.kept k \
              WHERE o.seq IS NULL AND k.id = m.id AND k.source = m.source \
              ORDER BY k.published_at DESC LIMIT 1) AS k ON true \
-       LEFT JOIN sendoff.lane l ON l.lane = o.lane AND l.lease_until > now() \
+       LEFT JOIN sendoff.lane l ON l.lane = o.lane AND ",
+    is_leased!(),
+    " \
       ORDER BY m.seq",
 );
 

@@ -70,7 +70,7 @@ impl PostgresStore {
             + 'static,
     {
         Arc::new(Steps {
-            pool: Pool::new(&self.connector, Use::Admin, connections.max(1)),
+            pool: Pool::separate(&self.connector, Use::Admin, connections.max(1)),
             schema: self.connector.schema().clone(),
             address: self.connector.address().to_owned(),
             handler,

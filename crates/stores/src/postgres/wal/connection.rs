@@ -16,6 +16,7 @@ use tokio_postgres::Client;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::options::WalOptions;
+use crate::connections::Priority;
 use crate::postgres::connect::{Endpoint, Failure, Fit, Transport, find, replication_handshake};
 use crate::postgres::error::{kind_of, timed_out};
 use crate::postgres::pool::Pool;
@@ -84,7 +85,12 @@ impl Connection {
             timeout,
             sender_is_busy: Arc::clone(&is_busy),
         };
-        let sender = Sender { pid, server, probes: Pool::new(&connector, Use::Relay, 1), is_busy };
+        let sender = Sender {
+            pid,
+            server,
+            probes: Pool::new(&connector, Use::Relay, Priority::Urgent),
+            is_busy,
+        };
         let mut changes = Changes { from, buffer: BytesMut::new(), sender, address, timeout };
         let command = sql::start(&options.slot, &options.publication, &lsn_text(lsn)) + "\0";
         feedback.send(b'Q', command.as_bytes()).await?;
@@ -107,7 +113,6 @@ fn closed(address: &str) -> Error {
 struct Sender {
     pid: i32,
     server: String,
-    /// Connects only after a silence.
     probes: Pool,
     is_busy: Arc<AtomicBool>,
 }

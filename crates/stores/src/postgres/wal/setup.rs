@@ -14,7 +14,10 @@ use super::slots::Registration;
 use super::snapshot;
 use super::source::Source;
 use super::store::WalStore;
+use crate::connections::Priority;
 use crate::postgres::error::from_driver;
+use crate::postgres::pool::Pool;
+use crate::postgres::session::Use;
 use crate::postgres::sql::wal::Change;
 use crate::postgres::sql::{COMMIT, wal as sql};
 
@@ -195,7 +198,9 @@ impl Source {
         if !copies && (is_new || earlier.is_some_and(|earlier| !earlier.is_complete)) {
             notes.push(self.skipped_rows(&connection.client).await);
         }
-        let mut checkout = self.outbox.admin.checkout(OPERATION).await?;
+        // The catalog is read during this transaction, which must leave it the working connection.
+        let pool = Pool::new(&self.outbox.connector, Use::Admin, Priority::Urgent);
+        let mut checkout = pool.checkout(OPERATION).await?;
         checkout.command(&checkout.begin()).await?;
         if let Some(backlog) = &backlog {
             Box::pin(backlog.store(&recovery, &mut checkout)).await?;

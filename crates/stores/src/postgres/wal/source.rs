@@ -11,6 +11,7 @@ use super::connection::OPERATION;
 use super::options::WalOptions;
 use super::project::{Column, Format};
 use super::slots::{self, Registration};
+use crate::connections::Priority;
 use crate::external::layout::{Layout, quoted};
 use crate::postgres::PostgresStore;
 use crate::postgres::pool::Pool;
@@ -41,8 +42,8 @@ impl Source {
         reader: Box<dyn ReadRow>,
         options: WalOptions,
     ) -> Self {
-        let writes = Pool::new(&outbox.connector, Use::Relay, 1);
-        let catalog = Pool::new(&outbox.connector, Use::External, 1);
+        let writes = Pool::new(&outbox.connector, Use::Relay, Priority::Work);
+        let catalog = Pool::new(&outbox.connector, Use::External, Priority::Work);
         Self { outbox, layout, reader, options, writes, catalog, recent_columns: Mutex::default() }
     }
 

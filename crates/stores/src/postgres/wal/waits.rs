@@ -116,7 +116,7 @@ pub(super) fn invisible(slot: &str, xid: u32) -> Stall {
 impl Source {
     /// What this slot is waiting for.
     pub(super) async fn wait(&self) -> Result<Option<Wait>> {
-        Ok(find(&self.outbox.admin).await?.into_iter().find(|wait| wait.slot == self.options.slot))
+        Ok(find(&self.outbox.checks).await?.into_iter().find(|wait| wait.slot == self.options.slot))
     }
 
     /// Runs `read`, unless it has to wait for something that only an administrator can end.

@@ -1,0 +1,117 @@
+//! Leases while a snapshot keeps the server from removing dead row versions.
+
+use std::time::Duration;
+
+use sendoff_core::store::{
+    Ask, ClaimRequest, ClaimStore, LeaseRequest, OutboxAdmin, OutboxStore, RelayId,
+};
+use sendoff_stores::postgres::PostgresStore;
+use tokio_postgres::Client;
+
+use crate::postgres::fixture::{Owner, connect, eventually, message, migrated, open, retry};
+
+const DIE: &str = "UPDATE sendoff.relay SET lease_until = now() - interval '1 s'";
+
+/// The owner of every lane, whose leases are written ahead.
+struct Scene {
+    store: PostgresStore,
+    url: String,
+    owner: Owner,
+    client: Client,
+    _backup: Client,
+}
+
+impl Scene {
+    async fn new() -> Self {
+        let (store, url) = migrated().await;
+        store.send_all(&[message("1", "k")]).await.unwrap();
+        let (client, backup) = (connect(&url).await, connect(&url).await);
+        backup.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await.unwrap();
+        let scene = Self { owner: Owner::of(&store).await, store, url, client, _backup: backup };
+        eventually("the lanes are written ahead", || async {
+            tokio::time::sleep(Duration::from_millis(250)).await;
+            scene.renew().await;
+            scene.is_ahead().await.then_some(())
+        })
+        .await;
+        scene
+    }
+
+    fn request(&self) -> LeaseRequest {
+        LeaseRequest {
+            relay: self.owner.id.clone(),
+            target: None,
+            ttl: Duration::from_secs(600),
+            keep: self.owner.lanes.clone(),
+            release: Vec::new(),
+            ask: Ask::Share,
+        }
+    }
+
+    async fn renew(&self) {
+        assert_eq!(self.store.lease(&self.request()).await.unwrap().lanes, self.owner.lanes);
+    }
+
+    async fn is_ahead(&self) -> bool {
+        let query = "SELECT max(lease_until) > now() + interval '600 s' FROM sendoff.lane";
+        self.client.query_one(query, &[]).await.unwrap().get(0)
+    }
+
+    async fn versions(&self) -> String {
+        let query = "SELECT string_agg(xmin::text, ' ' ORDER BY lane) FROM sendoff.lane";
+        self.client.query_one(query, &[]).await.unwrap().get(0)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn renewals_write_no_lane_and_the_lease_ends_with_the_heartbeat() {
+    let scene = Scene::new().await;
+    let before = scene.versions().await;
+    for _ in 0..50 {
+        scene.renew().await;
+    }
+    assert_eq!(scene.versions().await, before);
+
+    let other = open(&scene.url);
+    let rows = scene.owner.rows(&scene.store).await;
+    assert_eq!(Owner::of(&other).await.lanes, []);
+    scene.client.batch_execute(DIE).await.unwrap();
+    assert_eq!(Owner::of(&other).await.lanes.len(), 64);
+    let late = [scene.owner.result(&rows[0], retry("too late"))];
+    assert_eq!(scene.store.settle(&scene.owner.id, &late).await.unwrap().fenced, [rows[0].seq]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_row_lock_relay_takes_over_when_the_heartbeat_ends() {
+    let scene = Scene::new().await;
+    let request = ClaimRequest {
+        relay: RelayId::new(),
+        target: None,
+        target_name: "default".to_owned(),
+        after: 0,
+        rows_max: 1,
+        bytes_max: 1_000,
+        lasts: Duration::from_secs(60),
+    };
+    assert!(scene.store.claim(&request).await.is_err());
+    scene.client.batch_execute(DIE).await.unwrap();
+    assert!(scene.store.claim(&request).await.unwrap().is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_is_written_ahead_beside_another_version_or_after_leaving() {
+    let scene = Scene::new().await;
+    let join = "INSERT INTO sendoff.relay (id, lease_until, version) \
+                VALUES ('old', now() + interval '1 hour', '0.1.1')";
+    scene.client.batch_execute(join).await.unwrap();
+    scene.renew().await;
+    assert!(!scene.is_ahead().await);
+
+    scene.client.batch_execute("DELETE FROM sendoff.relay WHERE id = 'old'").await.unwrap();
+    scene.renew().await;
+    assert!(scene.is_ahead().await);
+    let mut leave = LeaseRequest { ask: Ask::Leave, ..scene.request() };
+    leave.keep.truncate(1);
+    assert_eq!(scene.store.lease(&leave).await.unwrap().lanes, leave.keep);
+    assert!(!scene.is_ahead().await);
+}
