@@ -33,7 +33,7 @@ fn the_exit_code_is_that_of_the_worst_finding() {
         folder.run(&["send", "--topic", "t", "x"]).ok();
         let output = folder.run(&["doctor", "--json"]);
         assert_eq!(output.code, 11, "{output:?}");
-        assert!(is(&output, "lanes", "failure").contains("1 messages are due"));
+        assert!(is(&output, "lanes", "failure").contains("1 message is due"));
         let text = folder.run(&["doctor"]);
         assert_eq!(text.code, 11, "{text:?}");
         assert!(text.out.contains("FAILURE  lanes") && text.out.contains("-> start"), "{text:?}");

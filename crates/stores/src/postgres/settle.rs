@@ -26,8 +26,9 @@ pub(super) const OPERATION: &str = "settling messages";
 const RELEASE_ROWS: i64 = 20_000;
 
 /// How many ready rows one settlement searches for followers of failed rows: the total over all
-/// lanes, and the minimum per lane.
-const FOLLOWERS_SEARCHED: usize = 50_000;
+/// lanes, and the minimum per lane. Global order cannot read held rows in place, so no more are held
+/// than can be released at once.
+const FOLLOWERS_SEARCHED: usize = 20_000;
 const FOLLOWERS_SEARCHED_IN_LANE_MIN: usize = 1_000;
 
 /// The longest retry delay: a century, in microseconds.

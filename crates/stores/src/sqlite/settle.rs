@@ -55,7 +55,8 @@ pub(super) fn settle(
                 }
             }
             _ if is_fenced => {}
-            outcome => match quarantine_row(tx, result.seq, outcome, now)? {
+            outcome => match defer_row(tx, result.seq, outcome, now)? {
+                Some(true) if has_held(tx, result)? => {}
                 Some(true) => holding.insert(result),
                 Some(false) => leaving.push((result, false)),
                 None => {}
@@ -73,7 +74,7 @@ pub(super) fn settle(
 }
 
 /// Writes any outcome but a publish. For a failed row, returns whether it now blocks its key.
-fn quarantine_row(
+fn defer_row(
     tx: &Connection,
     seq: i64,
     outcome: &Outcome,
@@ -103,6 +104,13 @@ fn quarantine_row(
         }
     };
     Ok((changed == 1).then_some(holds))
+}
+
+/// Such a key is not searched again. Global order cannot read held rows in place, so its retries
+/// must not hold more than can be released at once.
+fn has_held(tx: &Connection, result: &PublishResult) -> Result<bool, Failure> {
+    let key = result.key.as_deref();
+    Ok(tx.prepare_cached(sql::KEY_HAS_HELD)?.query_row([key], |row| row.get(0))?)
 }
 
 /// Keys whose rows failed in this settlement, with the lowest such seq.

@@ -371,6 +371,9 @@ pub(super) const FLOOR_DOWN: &str = "UPDATE sendoff_lane SET floor = min(floor, 
 pub(super) const HAS_HELD: &str = "SELECT EXISTS (
     SELECT 1 FROM sendoff_outbox INDEXED BY sendoff_outbox_held WHERE held)";
 
+pub(super) const KEY_HAS_HELD: &str = "SELECT EXISTS (
+    SELECT 1 FROM sendoff_outbox INDEXED BY sendoff_outbox_held WHERE key = ?1 AND held)";
+
 /// The next key in order that has held rows, as a blob.
 pub(super) const HELD_KEY_AFTER: &str =
     "SELECT CAST(key AS BLOB) FROM sendoff_outbox INDEXED BY sendoff_outbox_held

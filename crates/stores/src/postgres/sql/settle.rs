@@ -218,7 +218,7 @@ pub(in crate::postgres) const HOLD: &str = concat!(
 
 /// Holds the ready rows that follow a failed row of their key. Takes the parameters of [`HOLD`],
 /// and in $5 how many ready rows to search per lane, since they are not indexed by key. Later
-/// fetches detect any blocked rows beyond that.
+/// fetches detect any blocked rows beyond that, so a key that has held rows is not searched again.
 pub(in crate::postgres) const HOLD_FOLLOWERS: &str = concat!(
     "WITH failed AS MATERIALIZED ( \
         SELECT b.lane, b.key, b.seq FROM ",
@@ -226,7 +226,9 @@ pub(in crate::postgres) const HOLD_FOLLOWERS: &str = concat!(
     " CROSS JOIN LATERAL (SELECT * FROM sendoff.outbox o WHERE o.seq = v.seq OFFSET 0) AS b \
          WHERE b.key IS NOT NULL AND ",
     blocks!("b"),
-    "), follower AS MATERIALIZED ( \
+    " AND (",
+    has_held!("b"),
+    ") IS NOT TRUE), follower AS MATERIALIZED ( \
         SELECT o.seq \
           FROM (SELECT lane, min(seq) AS first FROM failed GROUP BY lane) AS l \
          CROSS JOIN LATERAL ( \
