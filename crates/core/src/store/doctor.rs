@@ -207,16 +207,18 @@ fn judge_lanes(stats: &Stats, due: &str, limits: &Limits) -> Finding {
     if !limits.lanes {
         return Finding::ok("lanes", "not needed: relays with row locks do not lease lanes");
     }
+    let relays = if stats.relays == 1 { "relay" } else { "relays" };
     let found = format!(
-        "{} of {} lanes are leased by {} relays",
+        "{} of {} lanes are leased by {} {relays}",
         stats.lanes_leased, stats.lanes, stats.relays
     );
+    let are_due = if stats.due == 1 { "message is due" } else { "messages are due" };
     match (stats.lanes_leased < stats.lanes, stats.due) {
         (false, _) => Finding::ok("lanes", found),
         (true, 0) => Finding::warning("lanes", found, "start `sendoff relay`"),
         (true, _) => Finding::failure(
             "lanes",
-            format!("{found}, and {due} messages are due"),
+            format!("{found}, and {due} {are_due}"),
             "start `sendoff relay`; a dead relay's lanes become free when its lease expires",
         ),
     }

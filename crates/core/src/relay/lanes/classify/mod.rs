@@ -119,7 +119,7 @@ impl Engine {
             self.sinks[sink].logged_at = Some(now);
             tracing::warn!(
                 event = "publish_postponed",
-                target = self.shown(sink),
+                target_address = self.shown(sink),
                 seq,
                 error = error.detail(),
                 "the target keeps postponing messages; retrying with backoff"
