@@ -68,6 +68,7 @@ impl<'a> Stop<'a> {
             tokio::time::sleep_until(at + cancel_after).await;
         };
         tokio::select! {
+            biased;
             done = work => Some(done),
             () = cancelled => None,
         }

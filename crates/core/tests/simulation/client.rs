@@ -1,0 +1,108 @@
+//! A relay's publisher for one model broker.
+
+use std::sync::{Arc, Mutex};
+
+use async_trait::async_trait;
+use sendoff_core::publisher::{
+    Answers, PublishBatch, PublishClass, PublisherLimits, RunLimits, RunResult,
+};
+use sendoff_core::{Message, PublishError, Publisher};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::broker::{BrokerModel, request};
+use crate::process::Process;
+use crate::world::millis;
+
+#[derive(Debug)]
+pub(crate) struct Client {
+    process: Arc<Process>,
+    target: usize,
+    model: BrokerModel,
+    /// Batched publishes. They end with the connection.
+    batched: Mutex<JoinSet<()>>,
+}
+
+impl Client {
+    pub(crate) fn new(process: &Arc<Process>, target: usize) -> Arc<Self> {
+        let model = process.world.brokers[target].model;
+        Arc::new(Self { process: Arc::clone(process), target, model, batched: Mutex::default() })
+    }
+}
+
+fn id_of(message: &Message) -> usize {
+    message.id().parse().unwrap()
+}
+
+async fn write(process: &Process, target: usize, ids: Vec<usize>) -> RunResult {
+    let Process { world, number, .. } = process;
+    world.trace.note(format_args!("r{number} publishes {ids:?}"));
+    ids.iter().for_each(|id| world.ledger().publishing(*number, *id));
+    request(world, target, ids).await
+}
+
+/// A batched message that has no result yet. Dropping it reports a closed connection.
+struct Ticket(u64, Option<Arc<dyn Answers>>);
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        if let Some(answers) = &self.1 {
+            answers.answer(self.0, Err(PublishError::new(PublishClass::Lost, "connection reset")));
+        }
+    }
+}
+
+#[async_trait]
+impl Publisher for Client {
+    fn address(&self) -> &str {
+        ["a:", "b:"][self.target]
+    }
+
+    fn limits(&self) -> PublisherLimits {
+        PublisherLimits { in_flight_max: self.model.slots, ..PublisherLimits::default() }
+    }
+
+    async fn publish(&self, message: &Message) -> Result<(), PublishError> {
+        write(&self.process, self.target, vec![id_of(message)]).await.error.map_or(Ok(()), Err)
+    }
+
+    fn hand_over(&self, batch: PublishBatch) -> Result<(), PublishBatch> {
+        if !self.model.batches {
+            return Err(batch);
+        }
+        let mut batched = self.batched.lock().unwrap();
+        while batched.try_join_next().is_some() {}
+        for (number, message) in batch.messages {
+            let (process, target) = (Arc::clone(&self.process), self.target);
+            let answers = Arc::clone(&batch.answers);
+            let ticket = Ticket(number, Some(Arc::clone(&answers)));
+            batched.spawn(async move {
+                let mut ticket = ticket;
+                // The process can freeze while a message waits in the client's buffer.
+                sleep(millis(1)).await;
+                process.awake().await;
+                if answers.may_leave() {
+                    let result = write(&process, target, vec![id_of(&message)]).await;
+                    process.awake().await;
+                    answers.answer(number, result.error.map_or(Ok(()), Err));
+                } else {
+                    answers.not_sent(number);
+                }
+                ticket.1.take();
+            });
+        }
+        Ok(())
+    }
+
+    fn run_limits(&self, _: &Message) -> Option<RunLimits> {
+        self.model.runs.then(|| RunLimits::new(self.model.slots))
+    }
+
+    async fn publish_run(&self, messages: &[Arc<Message>]) -> RunResult {
+        write(&self.process, self.target, messages.iter().map(|one| id_of(one)).collect()).await
+    }
+
+    async fn reset(&self) {
+        self.batched.lock().unwrap().abort_all();
+    }
+}

@@ -1,0 +1,101 @@
+//! The faults of a random scenario, and how each begins and ends.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use sendoff_core::store::{OutboxAdmin, PauseAdmin, PauseScope, Which};
+use tokio::time::sleep;
+
+use crate::broker::BrokerFault;
+use crate::link::LinkFault;
+use crate::process::Process;
+use crate::world::World;
+
+/// A number is the index of a relay or broker.
+#[derive(Debug, Clone)]
+pub(crate) enum Fault {
+    /// A new relay takes its place afterwards.
+    Kill(usize),
+    /// Like `Kill`, but graceful.
+    Stop(usize),
+    Freeze(usize),
+    Link(usize, LinkFault),
+    /// Afterwards an operator requeues whatever is in quarantine.
+    Broker(usize, BrokerFault),
+    Pause(PauseScope),
+}
+
+impl Fault {
+    pub(crate) fn excuses_duplicates(&self) -> bool {
+        match self {
+            Self::Kill(_) | Self::Freeze(_) | Self::Link(..) => true,
+            Self::Broker(_, fault) => {
+                matches!(fault, BrokerFault::Silent | BrokerFault::LosesConfirmations)
+            }
+            Self::Stop(_) | Self::Pause(_) => false,
+        }
+    }
+}
+
+/// The relays of a run.
+pub(crate) struct Fleet {
+    world: Arc<World>,
+    /// `None` while a relay is being replaced.
+    places: Mutex<Vec<Option<Arc<Process>>>>,
+    started: AtomicUsize,
+}
+
+impl Fleet {
+    pub(crate) fn start(world: &Arc<World>, relays: usize) -> Self {
+        let places = (0..relays).map(|number| Some(Process::start(world, number))).collect();
+        Self { world: Arc::clone(world), places: Mutex::new(places), started: relays.into() }
+    }
+
+    /// Applies a fault, waits for `lasts` and ends it.
+    pub(crate) async fn suffer(&self, fault: &Fault, lasts: Duration) {
+        let world = &self.world;
+        let relay = |place: &usize| self.places.lock().unwrap()[*place].clone();
+        world.trace.note(format_args!("begin {fault:?}"));
+        match fault {
+            Fault::Kill(place) | Fault::Stop(place) => {
+                let Some(process) = self.places.lock().unwrap()[*place].take() else { return };
+                match fault {
+                    Fault::Kill(_) => process.kill().await,
+                    _ => process.stop().await,
+                }
+                sleep(lasts).await;
+                let number = self.started.fetch_add(1, Ordering::Relaxed);
+                self.places.lock().unwrap()[*place] = Some(Process::start(world, number));
+            }
+            Fault::Freeze(place) => {
+                let Some(process) = relay(place) else { return };
+                process.freeze();
+                sleep(lasts).await;
+                process.thaw();
+            }
+            Fault::Link(place, fault) => {
+                let Some(process) = relay(place) else { return };
+                list_for(&process.faults, *fault, lasts).await;
+            }
+            Fault::Broker(target, fault) => {
+                list_for(&world.brokers[*target].faults, *fault, lasts).await;
+                world.store.requeue(&Which::All).await.unwrap();
+            }
+            Fault::Pause(scope) => {
+                world.store.pause(scope, "").await.unwrap();
+                sleep(lasts).await;
+                world.store.resume(Some(scope)).await.unwrap();
+            }
+        }
+        world.trace.note(format_args!("end {fault:?}"));
+    }
+}
+
+async fn list_for<F: Copy + PartialEq>(faults: &Mutex<Vec<F>>, fault: F, lasts: Duration) {
+    faults.lock().unwrap().push(fault);
+    sleep(lasts).await;
+    let mut faults = faults.lock().unwrap();
+    let index = faults.iter().position(|listed| *listed == fault).unwrap();
+    faults.remove(index);
+}

@@ -1,0 +1,178 @@
+//! What really happened to each message and lease, checked against the guarantees as it happens.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use sendoff_core::lane::{LANES_DEFAULT, Lane};
+use sendoff_core::store::{LeaseGrant, Outcome, PublishResult, Settled};
+use tokio::time::Instant;
+
+/// Which first deliveries must be in send order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Order {
+    None,
+    Key,
+    Total,
+}
+
+/// A message to send.
+#[derive(Debug, Clone)]
+pub(crate) struct Draft {
+    pub(crate) topic: &'static str,
+    pub(crate) key: Option<String>,
+    pub(crate) bytes: usize,
+    pub(crate) delay: Option<Duration>,
+}
+
+/// A message. Its id is its index in the ledger.
+#[derive(Debug)]
+pub(crate) struct Sent {
+    pub(crate) draft: Draft,
+    pub(crate) due_at: Instant,
+    pub(crate) delivered_at: Option<Instant>,
+    lane: Lane,
+    /// The number of commits before it was inserted.
+    inserted: usize,
+    /// The number of commits before its own.
+    committed: Option<usize>,
+    /// The relay that claimed it last, and until when.
+    claim: Option<(usize, Instant)>,
+}
+
+#[derive(Debug)]
+struct Owner {
+    relay: usize,
+    epoch: i64,
+    until: Instant,
+}
+
+#[derive(Debug)]
+pub(crate) struct Ledger {
+    order: Order,
+    pub(crate) messages: Vec<Sent>,
+    /// Committed messages that are still in the outbox.
+    pub(crate) pending: BTreeSet<usize>,
+    pub(crate) duplicates: Vec<usize>,
+    pub(crate) violations: Vec<String>,
+    ids: BTreeMap<i64, usize>,
+    commits: usize,
+    /// For each order, the messages that later ones must not overtake, by commit.
+    undelivered: BTreeMap<String, BTreeMap<usize, usize>>,
+    owners: BTreeMap<Lane, Owner>,
+}
+
+impl Ledger {
+    pub(crate) fn new(order: Order) -> Self {
+        Self {
+            order,
+            messages: Vec::new(),
+            pending: BTreeSet::new(),
+            duplicates: Vec::new(),
+            violations: Vec::new(),
+            ids: BTreeMap::new(),
+            commits: 0,
+            undelivered: BTreeMap::new(),
+            owners: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn inserted(&mut self, seq: i64, draft: Draft) {
+        let id = self.messages.len();
+        self.ids.insert(seq, id);
+        self.messages.push(Sent {
+            lane: Lane::of(draft.key.as_deref().unwrap_or(&id.to_string()), LANES_DEFAULT),
+            due_at: Instant::now() + draft.delay.unwrap_or_default(),
+            delivered_at: None,
+            inserted: self.commits,
+            committed: None,
+            claim: None,
+            draft,
+        });
+    }
+
+    pub(crate) fn committed(&mut self, id: usize) {
+        self.messages[id].committed = Some(self.commits);
+        self.pending.insert(id);
+        // A delayed message holds nothing back until a relay has seen that it is due.
+        if let Some(order) = self.order_of(id).filter(|_| self.messages[id].draft.delay.is_none()) {
+            self.undelivered.entry(order).or_default().insert(self.commits, id);
+        }
+        self.commits += 1;
+    }
+
+    fn order_of(&self, id: usize) -> Option<String> {
+        match self.order {
+            Order::None => None,
+            Order::Key => self.messages[id].draft.key.clone(),
+            Order::Total => Some(String::new()),
+        }
+    }
+
+    /// Lets later messages go ahead. Returns one that should have gone before this one.
+    fn leave_order(&mut self, id: usize) -> Option<usize> {
+        let waiting = self.undelivered.get_mut(&self.order_of(id)?)?;
+        waiting.remove(&self.messages[id].committed?);
+        waiting.range(..self.messages[id].inserted).next().map(|(_, earlier)| *earlier)
+    }
+
+    pub(crate) fn delivered(&mut self, id: usize) {
+        let (sent, now) = (&mut self.messages[id], Instant::now());
+        if sent.delivered_at.is_some() {
+            return self.duplicates.push(id);
+        }
+        sent.delivered_at = Some(now);
+        if sent.committed.is_none() || now < sent.due_at {
+            self.violations.push(format!("early: m{id} is not committed or not due"));
+        }
+        if let Some(earlier) = self.leave_order(id) {
+            self.violations.push(format!("order: m{id} overtook m{earlier}"));
+        }
+    }
+
+    pub(crate) fn leased(&mut self, relay: usize, grant: &LeaseGrant, ttl: Duration) {
+        self.owners.retain(|_, owner| owner.relay != relay);
+        for lease in &grant.lanes {
+            let owner = Owner { relay, epoch: lease.epoch, until: Instant::now() + ttl };
+            self.owners.insert(lease.lane, owner);
+        }
+    }
+
+    pub(crate) fn claimed(&mut self, relay: usize, seq: i64, lasts: Duration) {
+        self.messages[self.ids[&seq]].claim = Some((relay, Instant::now() + lasts));
+    }
+
+    /// A relay writes a message to the network.
+    pub(crate) fn publishing(&mut self, relay: usize, id: usize) {
+        let sent = &self.messages[id];
+        let lease = self.owners.get(&sent.lane).map(|owner| (owner.relay, owner.until));
+        if !lease.or(sent.claim).is_some_and(|(by, until)| by == relay && Instant::now() < until) {
+            self.violations.push(format!("lease: r{relay} published m{id} without one"));
+        }
+    }
+
+    pub(crate) fn settled(&mut self, relay: usize, results: &[PublishResult], settled: &Settled) {
+        for result in results {
+            let is_stale = self
+                .owners
+                .get(&result.lane)
+                .is_some_and(|owner| (owner.relay, owner.epoch) != (relay, result.epoch));
+            if matches!(result.outcome, Outcome::Published { .. }) {
+                self.deleted(result.seq);
+            } else if is_stale && !settled.fenced.contains(&result.seq) {
+                self.violations.push(format!("fencing: r{relay} wrote {result:?}"));
+            }
+        }
+    }
+
+    pub(crate) fn deleted(&mut self, seq: i64) {
+        let id = self.ids[&seq];
+        if self.pending.remove(&id) && self.messages[id].delivered_at.is_none() {
+            self.violations.push(format!("loss: m{id} was deleted before it was delivered"));
+        }
+    }
+
+    /// A claim relay quarantined the row, which then holds nothing back.
+    pub(crate) fn set_aside(&mut self, seq: i64) {
+        self.leave_order(self.ids[&seq]);
+    }
+}

@@ -1,0 +1,22 @@
+//! Deterministic simulation: real relays run in virtual time against a model database and broker.
+//!
+//! `seeds` runs random scenarios, and `progress` runs named ones. Both read these variables:
+//!
+//! - `SENDOFF_SIMULATION_SEEDS`: how many seeds to run.
+//! - `SENDOFF_SIMULATION_SEED`: the only seed to run.
+//! - `SENDOFF_SIMULATION_TRACE`: if set, print every event.
+#![cfg(test)]
+
+mod broker;
+mod client;
+mod faults;
+mod ledger;
+mod link;
+mod pipe;
+mod process;
+mod progress;
+mod scenario;
+mod seeds;
+mod store;
+mod trace;
+mod world;

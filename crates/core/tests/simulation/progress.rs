@@ -1,0 +1,286 @@
+//! Skewed traffic and tight limits, under which delivery must keep its pace.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sendoff_core::lane::{LANES_DEFAULT, Lane};
+use sendoff_core::relay::{Hold, RelaySettings, RowLockSettings};
+use sendoff_core::store::{OutboxAdmin, PauseAdmin, PauseScope, Which};
+use tokio::time::sleep;
+
+use crate::broker::{Bandwidth, BrokerFault, BrokerModel, QUEUE_FULL};
+use crate::ledger::{Draft, Ledger, Order};
+use crate::link::{Call, LinkFault, LinkModel};
+use crate::process::Process;
+use crate::world::{Mode, Setup, World, millis, seconds, simulate};
+
+/// How long a measurement waits.
+const PATIENCE: Duration = seconds(120);
+
+const LINK: LinkModel = LinkModel {
+    latency: millis(2),
+    row_cost: Duration::from_micros(10),
+    bandwidth: None,
+    connections: None,
+    notifies: true,
+};
+
+const WEBHOOK: BrokerModel = BrokerModel {
+    latency: millis(100),
+    slots: 64,
+    bandwidth: Bandwidth::Unlimited,
+    batches: false,
+    runs: false,
+};
+
+const STREAM: BrokerModel =
+    BrokerModel { latency: millis(4), slots: 2_000, batches: true, runs: true, ..WEBHOOK };
+
+fn lanes() -> Mode {
+    Mode::Lanes(RelaySettings::default())
+}
+
+fn window(window_rows: usize) -> Mode {
+    let in_flight_max = window_rows / 3;
+    Mode::Lanes(RelaySettings { window_rows, in_flight_max, ..RelaySettings::default() })
+}
+
+fn row_locks() -> Mode {
+    Mode::RowLocks(RowLockSettings { batch: 1_000, ..RowLockSettings::default() }, Hold::Key)
+}
+
+fn setup(mode: Mode, broker: BrokerModel) -> Setup {
+    Setup { mode, order: Order::Key, link: LINK, brokers: vec![broker] }
+}
+
+fn draft(key: impl Into<String>) -> Draft {
+    Draft { topic: "a", key: Some(key.into()), bytes: 100, delay: None }
+}
+
+/// One message for each of `count` keys.
+fn spread(prefix: &str, count: usize) -> impl Iterator<Item = Draft> {
+    (0..count).map(move |number| draft(format!("{prefix}{number}")))
+}
+
+/// Runs `script` beside one relay, and checks that the guarantees held.
+fn with_relay<T>(setup: Setup, script: impl AsyncFnOnce(&Arc<World>) -> T) -> T {
+    simulate(1, setup, false, async |world| {
+        Process::start(world, 0);
+        let result = script(world).await;
+        assert_eq!(world.ledger().violations.first(), None);
+        result
+    })
+}
+
+fn break_broker(world: &World, fault: BrokerFault) {
+    world.brokers[0].faults.lock().unwrap().push(fault);
+}
+
+/// The time until all of these messages have arrived, or [`PATIENCE`].
+async fn arrival(world: &World, ids: Range<usize>) -> Duration {
+    let have_arrived =
+        |ledger: &Ledger| ledger.messages[ids.clone()].iter().all(|one| one.delivered_at.is_some());
+    world.until(PATIENCE, have_arrived).await.unwrap_or(PATIENCE)
+}
+
+async fn assert_drains(world: &World, limit: Duration) {
+    let took = world.drained(limit).await;
+    let ledger = world.ledger();
+    let (left, duplicates) = (ledger.pending.len(), ledger.duplicates.len());
+    assert!(took.is_some(), "after {limit:?}, {left} are left, with {duplicates} duplicates");
+}
+
+#[test]
+fn a_busy_key_does_not_delay_others() {
+    let lane = |key: &str| Lane::of(key, LANES_DEFAULT);
+    let [alone, short, long] = [0, 1_000, 5_000].map(|backlog| {
+        with_relay(setup(window(200), WEBHOOK), async |world| {
+            world.send(std::iter::repeat_n(draft("busy"), backlog)).await;
+            sleep(seconds(10)).await;
+            let keys = (0..).map(|number| format!("k{number}"));
+            let neighbours = keys.filter(|key| lane(key) == lane("busy")).take(8).map(draft);
+            arrival(world, world.send(neighbours.chain(spread("other", 24))).await).await
+        })
+    });
+    assert!(
+        short.max(long) <= alone * 3,
+        "{alone:?} alone, {short:?} behind 1,000 messages and {long:?} behind 5,000"
+    );
+}
+
+fn assert_passes_failing_keys(failing: usize, window_rows: usize, topic: &'static str) {
+    let webhook = BrokerModel { latency: millis(10), ..WEBHOOK };
+    with_relay(setup(window(window_rows), webhook), async |world| {
+        break_broker(world, BrokerFault::NotFound("gone"));
+        arrival(world, world.send(spread("first", 1)).await).await;
+        world.send(spread("gone", failing)).await;
+        sleep(seconds(3)).await;
+        let healthy = world.send(spread("healthy", 1).map(|one| Draft { topic, ..one })).await;
+        let took = arrival(world, healthy).await;
+        assert!(took <= seconds(10), "{took:?}, after {} requests", world.brokers[0].requests());
+    });
+}
+
+#[test]
+fn failing_keys_within_the_window_do_not_delay_their_topic() {
+    assert_passes_failing_keys(1_500, 2_000, "a");
+}
+
+#[test]
+fn failing_keys_within_the_window_do_not_delay_another_topic() {
+    assert_passes_failing_keys(1_500, 2_000, "b");
+}
+
+#[test]
+fn failing_keys_beyond_the_window_do_not_delay_their_topic() {
+    assert_passes_failing_keys(1_500, 300, "a");
+}
+
+#[test]
+fn failing_keys_beyond_the_window_do_not_delay_another_topic() {
+    assert_passes_failing_keys(1_500, 300, "b");
+}
+
+#[test]
+fn a_target_that_is_down_gets_few_requests() {
+    let faults = [BrokerFault::Down, BrokerFault::NotFound("")];
+    for (fault, window_rows) in faults.into_iter().flat_map(|one| [(one, 300), (one, 2_000)]) {
+        with_relay(setup(window(window_rows), WEBHOOK), async |world| {
+            break_broker(world, fault);
+            world.send(spread("k", 1_500)).await;
+            sleep(seconds(60)).await;
+            let requests = world.brokers[0].requests();
+            assert!(requests <= 40 * 60, "{fault:?}, window {window_rows}: {requests} in a minute");
+        });
+    }
+}
+
+/// Compares a backlog that waited between `hold` and `release` with one that did not.
+fn assert_recovers(hold: impl AsyncFn(&World), release: impl AsyncFn(&World)) {
+    let backlog = || std::iter::repeat_n(draft("held"), 5_000);
+    let usual = with_relay(setup(window(600), STREAM), async |world| {
+        arrival(world, world.send(backlog()).await).await
+    });
+    with_relay(setup(window(600), STREAM), async |world| {
+        hold(world).await;
+        world.send(backlog()).await;
+        sleep(seconds(10)).await;
+        assert_eq!(world.store.stats().await.unwrap().published, 0);
+        release(world).await;
+        // The relay learns of the release at its next poll.
+        assert_drains(world, usual * 2 + RelaySettings::default().poll).await;
+    });
+}
+
+#[test]
+fn a_paused_key_drains_at_full_speed() {
+    let scope = PauseScope::key("held").unwrap();
+    assert_recovers(
+        async |world| assert!(world.store.pause(&scope, "").await.unwrap()),
+        async |world| assert_eq!(world.store.resume(None).await.unwrap(), 1),
+    );
+}
+
+#[test]
+fn a_quarantined_key_drains_at_full_speed() {
+    assert_recovers(
+        async |world| break_broker(world, BrokerFault::RejectsForGood("held")),
+        async |world| {
+            world.brokers[0].faults.lock().unwrap().clear();
+            world.store.requeue(&Which::All).await.unwrap();
+        },
+    );
+}
+
+/// 40 MB at this rate take 20 seconds.
+const SLOW: usize = 2_000_000;
+
+fn assert_large_messages_drain(setup: Setup) {
+    with_relay(setup, async |world| {
+        world.send(spread("k", 400).map(|one| Draft { bytes: 100_000, ..one })).await;
+        assert_drains(world, seconds(45)).await;
+    });
+}
+
+#[test]
+fn fetches_shrink_to_fit_a_slow_link() {
+    let link = LinkModel { bandwidth: Some(SLOW), ..LINK };
+    assert_large_messages_drain(Setup { link, ..setup(lanes(), STREAM) });
+}
+
+#[test]
+fn claims_shrink_to_fit_a_slow_link() {
+    let link = LinkModel { bandwidth: Some(SLOW), ..LINK };
+    assert_large_messages_drain(Setup { link, ..setup(row_locks(), STREAM) });
+}
+
+#[test]
+fn publishes_shrink_to_fit_a_slow_link() {
+    let broker = BrokerModel { bandwidth: Bandwidth::Shared(SLOW), ..STREAM };
+    assert_large_messages_drain(setup(lanes(), broker));
+}
+
+fn assert_keeps_to_a_quota(mode: Mode) {
+    let broker = BrokerModel { bandwidth: Bandwidth::Quota(100_000), ..STREAM };
+    with_relay(setup(mode, broker), async |world| {
+        let keys = (0..3).flat_map(|_| spread("k", 500));
+        world.send(keys.map(|one| Draft { bytes: 2_000, ..one })).await;
+        assert_drains(world, seconds(45)).await;
+        assert_eq!(world.ledger().duplicates.len(), 0, "duplicates");
+    });
+}
+
+#[test]
+fn a_quota_causes_no_duplicates() {
+    assert_keeps_to_a_quota(lanes());
+}
+
+#[test]
+fn a_quota_causes_no_duplicates_with_row_locks() {
+    assert_keeps_to_a_quota(row_locks());
+}
+
+fn assert_backs_off_from_a_full_queue(mode: Mode) {
+    simulate(1, setup(mode, STREAM), true, async |world| {
+        Process::start(world, 0);
+        break_broker(world, BrokerFault::QueueFull);
+        world.send(spread("k", 100)).await;
+        sleep(seconds(20)).await;
+        let copies = world.brokers[0].requests();
+        let says_why = |line: &String| line.contains("reports") && line.contains(QUEUE_FULL);
+        let is_reported = world.trace.lines().iter().any(says_why);
+        assert!(copies <= 1_000 && is_reported, "{copies} copies of 100; reported: {is_reported}");
+        world.brokers[0].faults.lock().unwrap().clear();
+        assert_drains(world, seconds(60)).await;
+    });
+}
+
+#[test]
+fn retries_back_off_from_a_full_queue() {
+    assert_backs_off_from_a_full_queue(lanes());
+}
+
+#[test]
+fn retries_back_off_from_a_full_queue_with_row_locks() {
+    assert_backs_off_from_a_full_queue(row_locks());
+}
+
+fn assert_gives_up_its_lanes(call: Call) {
+    with_relay(setup(lanes(), STREAM), async |world| {
+        Process::start(world, 1).faults.lock().unwrap().push(LinkFault::NoConnectionFor(call));
+        sleep(seconds(12)).await;
+        world.send(spread("k", 300)).await;
+        assert_drains(world, seconds(30)).await;
+    });
+}
+
+#[test]
+fn a_relay_that_cannot_fetch_gives_up_its_lanes() {
+    assert_gives_up_its_lanes(Call::Fetch);
+}
+
+#[test]
+fn a_relay_that_cannot_settle_gives_up_its_lanes() {
+    assert_gives_up_its_lanes(Call::Settle);
+}

@@ -1,0 +1,150 @@
+//! Runs random scenarios: the guarantees must hold throughout, and the outbox must drain afterwards.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
+use std::panic::catch_unwind;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use sendoff_core::relay::Hold;
+use sendoff_core::store::{OutboxAdmin, Which};
+use tokio::time::{Instant, sleep};
+
+use crate::faults::Fleet;
+use crate::link::CALL_TIMEOUT;
+use crate::pipe::transfer_time;
+use crate::scenario::{Dice, Scenario, Transaction};
+use crate::world::{Mode, World, millis, simulate};
+
+const SEEDS_DEFAULT: u64 = 300;
+
+/// How many failures are listed.
+const FAILURES_MAX: usize = 40;
+
+fn variable(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
+}
+
+/// Returns the run's violations, and its trace if it `records`.
+fn run(seed: u64, records: bool) -> (Vec<String>, Vec<String>) {
+    let mut dice = Dice::new(seed);
+    let scenario = dice.scenario();
+    let transactions = dice.transactions(&scenario);
+    simulate(seed, scenario.setup.clone(), records, async |world| {
+        let fleet = Fleet::start(world, scenario.relays);
+        let faults = scenario.faults.iter().map(async |(at, lasts, fault)| {
+            sleep(*at).await;
+            fleet.suffer(fault, *lasts).await;
+        });
+        join(join_all(faults), join_all(transactions.into_iter().map(|one| send(world, one))))
+            .await;
+        check_drain(world, &scenario).await;
+        check_duplicates(world, &scenario);
+        (world.ledger().violations.clone(), world.trace.lines())
+    })
+}
+
+async fn send(world: &World, Transaction { at, open_for, commits, drafts }: Transaction) {
+    sleep(at).await;
+    let (transaction, ids) = world.insert(drafts).await;
+    sleep(open_for).await;
+    if commits {
+        world.commit(transaction, ids).await;
+    }
+}
+
+async fn check_drain(world: &Arc<World>, scenario: &Scenario) {
+    // A call may have to time out, a lease expire, a lane change hands and a retry fall due.
+    let recovery = CALL_TIMEOUT + scenario.lease * 4;
+    let (start, bound) = (Instant::now(), recovery + work(world) * 3);
+    world.trace.note(format_args!("the faults have ended; {bound:?} to drain"));
+    while world.drained(scenario.lease / 2).await.is_none() {
+        if start.elapsed() > bound {
+            let stats = world.store.stats().await.unwrap();
+            let left: Vec<usize> = world.ledger().pending.iter().copied().take(5).collect();
+            let violation = format!("progress: {left:?} remain after {bound:?}, of {stats:?}");
+            return world.ledger().violations.push(violation);
+        }
+        // A rejection can be settled after its fault has ended.
+        world.store.requeue(&Which::All).await.unwrap();
+    }
+}
+
+/// The time that one relay needs for the pending messages if nothing goes wrong.
+fn work(world: &World) -> Duration {
+    let (setup, ledger) = (&world.setup, world.ledger());
+    let (mut keys, mut bytes) = (BTreeMap::<_, usize>::new(), 0);
+    for draft in ledger.pending.iter().map(|id| &ledger.messages[*id].draft) {
+        *keys.entry(&draft.key).or_default() += 1;
+        bytes += draft.bytes;
+    }
+    let at_once = match &setup.mode {
+        Mode::Lanes(settings) if settings.hold != Hold::All => settings.in_flight_max,
+        _ => 1,
+    };
+    let at_once = setup.brokers.iter().map(|broker| broker.slots).fold(at_once, usize::min);
+    let steps = ledger.pending.len() / at_once + keys.into_values().max().unwrap_or(0);
+    let publish = setup.brokers.iter().map(|broker| broker.latency).max().unwrap();
+    let step = publish + setup.link.latency * 2 + millis(5);
+    let rates = setup.brokers.iter().map(|broker| broker.bandwidth.rate());
+    let transfers = rates.chain([setup.link.bandwidth]).map(|rate| transfer_time(bytes, rate));
+    step.mul_f64(steps as f64) + transfers.sum()
+}
+
+fn check_duplicates(world: &World, scenario: &Scenario) {
+    // A relay that is short of connections may fail to renew its lease.
+    let is_excused = scenario.setup.link.connections.is_some()
+        || scenario.faults.iter().any(|(_, _, fault)| fault.excuses_duplicates());
+    let mut ledger = world.ledger();
+    if let Some(first) = ledger.duplicates.first().filter(|_| !is_excused) {
+        let violation = format!("duplicates: {}, first m{first}", ledger.duplicates.len());
+        ledger.violations.push(violation);
+    }
+}
+
+fn first_violation(seed: u64) -> Option<String> {
+    let violations = catch_unwind(|| run(seed, false).0);
+    violations.map_or(Some("the simulation panicked".to_owned()), |all| all.into_iter().next())
+}
+
+#[test]
+fn random_scenarios_keep_the_guarantees_and_drain() {
+    let seeds = match variable("SENDOFF_SIMULATION_SEED") {
+        Some(seed) => seed..=seed,
+        None => 1..=variable("SENDOFF_SIMULATION_SEEDS").unwrap_or(SEEDS_DEFAULT),
+    };
+    let next = AtomicU64::new(*seeds.start());
+    let work = || -> Vec<(u64, String)> {
+        std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed))
+            .take_while(|seed| seeds.contains(seed))
+            .filter_map(|seed| Some((seed, first_violation(seed)?)))
+            .take(FAILURES_MAX)
+            .collect()
+    };
+    // A short run shares the machine with other tests.
+    let is_long = seeds.end() - seeds.start() >= 10_000;
+    let threads = if is_long { std::thread::available_parallelism().unwrap().get() } else { 1 };
+    let failures: BTreeMap<u64, String> = std::thread::scope(|scope| {
+        let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
+        workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
+    });
+    let Some(first) = failures.keys().next() else { return };
+    for (seed, violation) in &failures {
+        println!("seed {seed}: {violation}");
+    }
+    panic!(
+        "replay with SENDOFF_SIMULATION_SEED={first} SENDOFF_SIMULATION_TRACE=1\n{:?}",
+        Dice::new(*first).scenario()
+    );
+}
+
+#[test]
+fn a_seed_replays_exactly() {
+    let hasher = RandomState::new();
+    let hash = |seed| hasher.hash_one(run(seed, true));
+    for seed in variable("SENDOFF_SIMULATION_SEED").map_or(1..=20, |seed| seed..=seed) {
+        assert_eq!(hash(seed), hash(seed), "seed {seed}");
+    }
+}
