@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 use crate::ledger::Draft;
 use crate::pipe::{Pipe, jittered};
+use crate::trace::note;
 use crate::world::{World, seconds};
 
 pub(crate) const QUEUE_FULL: &str = "a queue is full";
@@ -105,14 +106,14 @@ impl Broker {
         for (stored, id) in ids.iter().enumerate() {
             let draft = &ledger.messages[*id].draft;
             if let Some(error) = faults.iter().find_map(|fault| fault.rejection(draft)) {
-                world.trace.note(format_args!("broker rejects m{id}: {error}"));
+                note!("broker rejects m{id}: {error}");
                 return Some(RunResult::failed(stored, error));
             }
-            world.trace.note(format_args!("broker stores m{id}"));
+            note!("broker stores m{id}");
             ledger.delivered(*id);
         }
         if faults.contains(&BrokerFault::LosesConfirmations) && fastrand::u8(..4) == 0 {
-            world.trace.note(format_args!("broker loses the confirmation of {ids:?}"));
+            note!("broker loses the confirmation of {ids:?}");
             let closed = PublishError::new(PublishClass::Lost, "connection closed");
             return fastrand::bool().then(|| RunResult::failed(0, closed));
         }

@@ -12,6 +12,7 @@ use tokio::time::sleep;
 
 use crate::broker::{BrokerModel, request};
 use crate::process::Process;
+use crate::trace::note;
 use crate::world::millis;
 
 #[derive(Debug)]
@@ -36,7 +37,7 @@ fn id_of(message: &Message) -> usize {
 
 async fn write(process: &Process, target: usize, ids: Vec<usize>) -> RunResult {
     let Process { world, number, .. } = process;
-    world.trace.note(format_args!("r{number} publishes {ids:?}"));
+    note!("r{number} publishes {ids:?}");
     ids.iter().for_each(|id| world.ledger().publishing(*number, *id));
     request(world, target, ids).await
 }

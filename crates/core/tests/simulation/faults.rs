@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use crate::broker::BrokerFault;
 use crate::link::LinkFault;
 use crate::process::Process;
+use crate::trace::note;
 use crate::world::World;
 
 /// A number is the index of a relay or broker.
@@ -56,7 +57,7 @@ impl Fleet {
     pub(crate) async fn suffer(&self, fault: &Fault, lasts: Duration) {
         let world = &self.world;
         let relay = |place: &usize| self.places.lock().unwrap()[*place].clone();
-        world.trace.note(format_args!("begin {fault:?}"));
+        note!("begin {fault:?}");
         match fault {
             Fault::Kill(place) | Fault::Stop(place) => {
                 let Some(process) = self.places.lock().unwrap()[*place].take() else { return };
@@ -88,7 +89,7 @@ impl Fleet {
                 world.store.resume(Some(scope)).await.unwrap();
             }
         }
-        world.trace.note(format_args!("end {fault:?}"));
+        note!("end {fault:?}");
     }
 }
 

@@ -160,6 +160,11 @@ impl Ledger {
                 self.deleted(result.seq);
             } else if is_stale && !settled.fenced.contains(&result.seq) {
                 self.violations.push(format!("fencing: r{relay} wrote {result:?}"));
+            } else if matches!(result.outcome, Outcome::Quarantined { .. })
+                && self.order == Order::Total
+                && !is_stale
+            {
+                self.set_aside(result.seq);
             }
         }
     }
@@ -171,7 +176,7 @@ impl Ledger {
         }
     }
 
-    /// A claim relay quarantined the row, which then holds nothing back.
+    /// A quarantined row holds nothing back in total order or with row locks.
     pub(crate) fn set_aside(&mut self, seq: i64) {
         self.leave_order(self.ids[&seq]);
     }

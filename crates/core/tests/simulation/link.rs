@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::pipe::{Pipe, jittered};
 use crate::process::Process;
+use crate::trace::note;
 use crate::world::seconds;
 
 pub(crate) const CALL_TIMEOUT: Duration = seconds(10);
@@ -138,7 +139,7 @@ impl Link {
     }
 
     pub(crate) fn note(&self, event: std::fmt::Arguments<'_>) {
-        self.process.world.trace.note(format_args!("r{} {event}", self.process.number));
+        note!("r{} {event}", self.process.number);
     }
 }
 

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::link::{Link, LinkFault};
+use crate::trace::note;
 use crate::world::{Mode, World};
 
 /// A relay polled this often at one instant is in a busy loop, which would stop virtual time.
@@ -32,7 +33,7 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) fn start(world: &Arc<World>, number: usize) -> Arc<Self> {
-        world.trace.note(format_args!("r{number} starts"));
+        note!("r{number} starts");
         let process = Arc::new(Self {
             world: Arc::clone(world),
             number,
@@ -65,15 +66,14 @@ impl Process {
                 self.world.ledger().violations.push(format!("crash: r{} {failure}", self.number));
             }
         }
-        self.world.trace.note(format_args!("r{} has ended", self.number));
+        note!("r{} has ended", self.number);
         self.ended.notify_one();
     }
 
     fn relay(self: &Arc<Self>) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
         let (store, routes) = (Arc::new(Link::new(self)), self.routes());
-        let (world, number) = (Arc::clone(&self.world), self.number);
-        let report =
-            move |report: &Report| world.trace.note(format_args!("r{number} reports {report:?}"));
+        let number = self.number;
+        let report = move |report: &Report| note!("r{number} reports {report:?}");
         match self.world.setup.mode.clone() {
             Mode::Lanes(settings) => {
                 let relay = Relay::routed(store, routes).settings(settings).report(report);

@@ -13,6 +13,7 @@ use crate::broker::{Bandwidth, BrokerFault, BrokerModel, QUEUE_FULL};
 use crate::ledger::{Draft, Ledger, Order};
 use crate::link::{Call, LinkFault, LinkModel};
 use crate::process::Process;
+use crate::trace;
 use crate::world::{Mode, Setup, World, millis, seconds, simulate};
 
 /// How long a measurement waits.
@@ -248,8 +249,10 @@ fn assert_backs_off_from_a_full_queue(mode: Mode) {
         world.send(spread("k", 100)).await;
         sleep(seconds(20)).await;
         let copies = world.brokers[0].requests();
-        let says_why = |line: &String| line.contains("reports") && line.contains(QUEUE_FULL);
-        let is_reported = world.trace.lines().iter().any(says_why);
+        let says_why = |line: &String| {
+            (line.contains("reports") || line.contains("logs WARN")) && line.contains(QUEUE_FULL)
+        };
+        let is_reported = trace::end().iter().any(says_why);
         assert!(copies <= 1_000 && is_reported, "{copies} copies of 100; reported: {is_reported}");
         world.brokers[0].faults.lock().unwrap().clear();
         assert_drains(world, seconds(60)).await;

@@ -16,6 +16,7 @@ use crate::faults::Fleet;
 use crate::link::CALL_TIMEOUT;
 use crate::pipe::transfer_time;
 use crate::scenario::{Dice, Scenario, Transaction};
+use crate::trace::{self, note};
 use crate::world::{Mode, World, millis, simulate};
 
 const SEEDS_DEFAULT: u64 = 300;
@@ -42,7 +43,7 @@ fn run(seed: u64, records: bool) -> (Vec<String>, Vec<String>) {
             .await;
         check_drain(world, &scenario).await;
         check_duplicates(world, &scenario);
-        (world.ledger().violations.clone(), world.trace.lines())
+        (world.ledger().violations.clone(), trace::end())
     })
 }
 
@@ -59,7 +60,7 @@ async fn check_drain(world: &Arc<World>, scenario: &Scenario) {
     // A call may have to time out, a lease expire, a lane change hands and a retry fall due.
     let recovery = CALL_TIMEOUT + scenario.lease * 4;
     let (start, bound) = (Instant::now(), recovery + work(world) * 3);
-    world.trace.note(format_args!("the faults have ended; {bound:?} to drain"));
+    note!("the faults have ended; {bound:?} to drain");
     while world.drained(scenario.lease / 2).await.is_none() {
         if start.elapsed() > bound {
             let stats = world.store.stats().await.unwrap();

@@ -5,9 +5,9 @@ use std::fmt;
 use async_trait::async_trait;
 use sendoff_core::Result;
 use sendoff_core::store::{
-    Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow, Content, FetchRequest,
-    FetchResult, LaneCursor, LeaseGrant, LeaseRequest, Mark, Marked, OpenSender, OutboxStore,
-    PublishResult, RelayId, ResumeRequest, ResumeResult, Row, Settled,
+    Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow, Content, Excluded,
+    FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant, LeaseRequest, Mark, Marked,
+    OpenSender, OutboxStore, PublishResult, RelayId, ResumeRequest, ResumeResult, Row, Settled,
 };
 
 use crate::link::{Call, Cost, Link};
@@ -32,6 +32,22 @@ impl fmt::Display for Seqs<'_> {
     }
 }
 
+impl Link {
+    async fn fetch(
+        &self,
+        verb: &str,
+        rows: impl Future<Output = Result<FetchResult>>,
+    ) -> Result<FetchResult> {
+        let statement = async {
+            let result = rows.await?;
+            self.note(format_args!("{verb}{}", Seqs(&result.rows)));
+            let cost = read_cost(result.rows.iter().map(|row| &row.content));
+            Ok((result, cost))
+        };
+        self.call(Call::Fetch, statement).await
+    }
+}
+
 #[async_trait]
 impl OutboxStore for Link {
     fn address(&self) -> &str {
@@ -49,13 +65,7 @@ impl OutboxStore for Link {
     }
 
     async fn look(&self, request: &FetchRequest) -> Result<FetchResult> {
-        let statement = async {
-            let result = self.store.look(request).await?;
-            self.note(format_args!("fetches{}", Seqs(&result.rows)));
-            let cost = read_cost(result.rows.iter().map(|row| &row.content));
-            Ok((result, cost))
-        };
-        self.call(Call::Fetch, statement).await
+        self.fetch("fetches", self.store.look(request)).await
     }
 
     async fn open_senders(&self, ranges: &[(LaneCursor, i64)]) -> Result<Option<Vec<OpenSender>>> {
@@ -64,6 +74,14 @@ impl OutboxStore for Link {
 
     async fn still_open(&self, ids: &[u64]) -> Result<Vec<u64>> {
         self.ask(self.store.still_open(ids)).await
+    }
+
+    fn reads_held(&self) -> bool {
+        self.store.reads_held()
+    }
+
+    async fn fetch_held(&self, request: &HeldRequest) -> Result<FetchResult> {
+        self.fetch("streams", self.store.fetch_held(request)).await
     }
 
     fn reads_roots(&self) -> bool {
@@ -119,8 +137,16 @@ impl ClaimStore for Link {
     }
 
     async fn claim<'a>(&'a self, request: &ClaimRequest) -> Result<Option<Box<dyn Claimed + 'a>>> {
+        self.claim_except(request, &Excluded::default()).await
+    }
+
+    async fn claim_except<'a>(
+        &'a self,
+        request: &ClaimRequest,
+        excluded: &Excluded,
+    ) -> Result<Option<Box<dyn Claimed + 'a>>> {
         let statement = async {
-            let claimed = self.store.claim(request).await?;
+            let claimed = self.store.claim_except(request, excluded).await?;
             let rows = claimed.as_ref().map_or(&[][..], |claimed| claimed.rows());
             for row in rows {
                 self.note(format_args!("claims seq {}", row.seq));
@@ -155,6 +181,10 @@ struct Claim<'a> {
 impl Claimed for Claim<'_> {
     fn rows(&self) -> &[ClaimedRow] {
         self.claimed.rows()
+    }
+
+    fn row_name(&self, seq: i64) -> Option<String> {
+        self.claimed.row_name(seq)
     }
 
     async fn mark(self: Box<Self>, marks: &[Mark]) -> Result<Marked> {

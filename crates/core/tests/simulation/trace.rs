@@ -1,34 +1,61 @@
-//! The events of a run, with their virtual times.
+//! The events of this thread's run, including the relays' logs, with their virtual times.
 
-use std::fmt;
-use std::sync::Mutex;
+use std::cell::RefCell;
+use std::fmt::{self, Write};
 
 use tokio::time::Instant;
+use tracing::field::Field;
+use tracing::{Event, Subscriber};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
-#[derive(Debug)]
-pub(crate) struct Trace {
+struct Trace {
     start: Instant,
     prints: bool,
-    /// `None` unless someone reads them, since formatting is slow.
-    lines: Option<Mutex<Vec<String>>>,
+    lines: Vec<String>,
 }
 
-impl Trace {
-    pub(crate) fn new(records: bool) -> Self {
-        let prints = std::env::var_os("SENDOFF_SIMULATION_TRACE").is_some();
-        Self { start: Instant::now(), prints, lines: (records || prints).then(Mutex::default) }
-    }
+thread_local! {
+    /// `None` unless someone reads it, since formatting is slow.
+    static TRACE: RefCell<Option<Trace>> = const { RefCell::new(None) };
+}
 
-    pub(crate) fn note(&self, event: fmt::Arguments<'_>) {
-        let Some(lines) = &self.lines else { return };
-        let line = format!("{:9.3} {event}", self.start.elapsed().as_secs_f64());
-        if self.prints {
+macro_rules! note {
+    ($($event:tt)*) => { $crate::trace::record(format_args!($($event)*)) };
+}
+pub(crate) use note;
+
+pub(crate) fn begin(records: bool) {
+    let prints = std::env::var_os("SENDOFF_SIMULATION_TRACE").is_some();
+    TRACE.set((records || prints).then(|| {
+        // Only the first call has an effect.
+        tracing::subscriber::set_global_default(tracing_subscriber::registry().with(Logs)).ok();
+        Trace { start: Instant::now(), prints, lines: Vec::new() }
+    }));
+}
+
+pub(crate) fn record(event: fmt::Arguments<'_>) {
+    TRACE.with_borrow_mut(|trace| {
+        let Some(trace) = trace else { return };
+        let line = format!("{:9.3} {event}", trace.start.elapsed().as_secs_f64());
+        if trace.prints {
             println!("{line}");
         }
-        lines.lock().unwrap().push(line);
-    }
+        trace.lines.push(line);
+    });
+}
 
-    pub(crate) fn lines(&self) -> Vec<String> {
-        self.lines.as_ref().map(|lines| lines.lock().unwrap().clone()).unwrap_or_default()
+pub(crate) fn end() -> Vec<String> {
+    TRACE.take().map(|trace| trace.lines).unwrap_or_default()
+}
+
+struct Logs;
+
+impl<S: Subscriber> Layer<S> for Logs {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        let mut fields = String::new();
+        event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
+            write!(fields, " {field}={value:?}").unwrap();
+        });
+        note!("a relay logs {}{fields}", event.metadata().level());
     }
 }

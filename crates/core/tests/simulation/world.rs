@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use crate::broker::{Broker, BrokerModel};
 use crate::ledger::{Draft, Ledger, Order};
 use crate::link::LinkModel;
-use crate::trace::Trace;
+use crate::trace::{self, note};
 
 static BODY: [u8; 100_000] = [0; 100_000];
 
@@ -48,7 +48,6 @@ pub(crate) struct World {
     pub(crate) clock: Clock,
     pub(crate) store: MemoryStore,
     pub(crate) brokers: Vec<Broker>,
-    pub(crate) trace: Trace,
     ledger: Mutex<Ledger>,
 }
 
@@ -63,11 +62,11 @@ pub(crate) fn simulate<T>(
     fastrand::seed(seed);
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_time().start_paused(true).build().unwrap().block_on(async {
+        trace::begin(records);
         let clock = Clock::tokio();
         let world = World {
             store: MemoryStore::with_clock(clock.clone()),
             brokers: setup.brokers.iter().map(Broker::new).collect(),
-            trace: Trace::new(records),
             ledger: Mutex::new(Ledger::new(setup.order)),
             clock,
             setup,
@@ -98,7 +97,7 @@ impl World {
                 due_at: draft.delay.map(|delay| self.clock.now() + delay),
             };
             let seq = transaction.insert(row).await.unwrap();
-            self.trace.note(format_args!("insert m{id} at seq {seq}: {draft:?}"));
+            note!("insert m{id} at seq {seq}: {draft:?}");
             self.ledger().inserted(seq, draft);
         }
         (transaction, ids)
@@ -106,7 +105,7 @@ impl World {
 
     pub(crate) async fn commit(&self, transaction: MemoryTransaction, ids: Range<usize>) {
         transaction.commit().await.unwrap();
-        self.trace.note(format_args!("commit {ids:?}"));
+        note!("commit {ids:?}");
         ids.for_each(|id| self.ledger().committed(id));
     }
 
