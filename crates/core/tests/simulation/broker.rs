@@ -107,6 +107,7 @@ impl Broker {
             let draft = &ledger.messages[*id].draft;
             if let Some(error) = faults.iter().find_map(|fault| fault.rejection(draft)) {
                 note!("broker rejects m{id}: {error}");
+                ledger.rejected(*id, &error);
                 return Some(RunResult::failed(stored, error));
             }
             note!("broker stores m{id}");

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sendoff_core::lane::{LANES_DEFAULT, Lane};
+use sendoff_core::publisher::{PublishClass, PublishError};
 use sendoff_core::store::{LeaseGrant, Outcome, PublishResult, Settled};
 use tokio::time::Instant;
 
@@ -13,6 +14,14 @@ pub(crate) enum Order {
     None,
     Key,
     Total,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Rules {
+    pub(crate) order: Order,
+    /// A quarantined message holds nothing back.
+    pub(crate) passes_quarantined: bool,
+    pub(crate) attempts_max: Option<u32>,
 }
 
 /// A message to send.
@@ -31,6 +40,7 @@ pub(crate) struct Sent {
     pub(crate) due_at: Instant,
     pub(crate) delivered_at: Option<Instant>,
     lane: Lane,
+    publishes: u32,
     /// The number of commits before it was inserted.
     inserted: usize,
     /// The number of commits before its own.
@@ -48,7 +58,7 @@ struct Owner {
 
 #[derive(Debug)]
 pub(crate) struct Ledger {
-    order: Order,
+    rules: Rules,
     pub(crate) messages: Vec<Sent>,
     /// Committed messages that are still in the outbox.
     pub(crate) pending: BTreeSet<usize>,
@@ -62,9 +72,9 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    pub(crate) fn new(order: Order) -> Self {
+    pub(crate) fn new(rules: Rules) -> Self {
         Self {
-            order,
+            rules,
             messages: Vec::new(),
             pending: BTreeSet::new(),
             duplicates: Vec::new(),
@@ -86,6 +96,7 @@ impl Ledger {
             inserted: self.commits,
             committed: None,
             claim: None,
+            publishes: 0,
             draft,
         });
     }
@@ -101,7 +112,7 @@ impl Ledger {
     }
 
     fn order_of(&self, id: usize) -> Option<String> {
-        match self.order {
+        match self.rules.order {
             Order::None => None,
             Order::Key => self.messages[id].draft.key.clone(),
             Order::Total => Some(String::new()),
@@ -143,6 +154,12 @@ impl Ledger {
 
     /// A relay writes a message to the network.
     pub(crate) fn publishing(&mut self, relay: usize, id: usize) {
+        self.messages[id].publishes += 1;
+        let Rules { passes_quarantined, attempts_max, .. } = self.rules;
+        if passes_quarantined && Some(self.messages[id].publishes) == attempts_max {
+            // This may be its last attempt.
+            self.leave_order(id);
+        }
         let sent = &self.messages[id];
         let lease = self.owners.get(&sent.lane).map(|owner| (owner.relay, owner.until));
         if !lease.or(sent.claim).is_some_and(|(by, until)| by == relay && Instant::now() < until) {
@@ -160,11 +177,6 @@ impl Ledger {
                 self.deleted(result.seq);
             } else if is_stale && !settled.fenced.contains(&result.seq) {
                 self.violations.push(format!("fencing: r{relay} wrote {result:?}"));
-            } else if matches!(result.outcome, Outcome::Quarantined { .. })
-                && self.order == Order::Total
-                && !is_stale
-            {
-                self.set_aside(result.seq);
             }
         }
     }
@@ -176,8 +188,10 @@ impl Ledger {
         }
     }
 
-    /// A quarantined row holds nothing back in total order or with row locks.
-    pub(crate) fn set_aside(&mut self, seq: i64) {
-        self.leave_order(self.ids[&seq]);
+    /// The broker rejected a message. A relay may move on before it has recorded a quarantine.
+    pub(crate) fn rejected(&mut self, id: usize, error: &PublishError) {
+        if error.class() == PublishClass::Permanent && self.rules.passes_quarantined {
+            self.leave_order(id);
+        }
     }
 }

@@ -193,14 +193,8 @@ impl Claimed for Claim<'_> {
             let marked = claimed.mark(marks).await?;
             link.note(format_args!("marks {marks:?}: {marked:?}"));
             let mut ledger = link.process.world.ledger();
-            for Mark { seq, verdict } in marks {
-                match verdict {
-                    ClaimResult::Published => ledger.deleted(*seq),
-                    ClaimResult::Quarantined { .. } if !marked.leaves(*seq) => {
-                        ledger.set_aside(*seq);
-                    }
-                    _ => {}
-                }
+            for mark in marks.iter().filter(|mark| mark.verdict == ClaimResult::Published) {
+                ledger.deleted(mark.seq);
             }
             Ok((marked, write_cost(marks.len())))
         };

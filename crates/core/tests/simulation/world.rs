@@ -12,7 +12,7 @@ use sendoff_core::time::Clock;
 use tokio::time::{Instant, sleep};
 
 use crate::broker::{Broker, BrokerModel};
-use crate::ledger::{Draft, Ledger, Order};
+use crate::ledger::{Draft, Ledger, Order, Rules};
 use crate::link::LinkModel;
 use crate::trace::{self, note};
 
@@ -42,6 +42,16 @@ pub(crate) struct Setup {
     pub(crate) brokers: Vec<BrokerModel>,
 }
 
+impl Setup {
+    fn rules(&self) -> Rules {
+        let (passes_quarantined, attempts_max) = match &self.mode {
+            Mode::Lanes(settings) => (settings.hold == Hold::All, settings.attempts_max),
+            Mode::RowLocks(settings, _) => (true, settings.attempts_max),
+        };
+        Rules { order: self.order, passes_quarantined, attempts_max }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) setup: Setup,
@@ -67,7 +77,7 @@ pub(crate) fn simulate<T>(
         let world = World {
             store: MemoryStore::with_clock(clock.clone()),
             brokers: setup.brokers.iter().map(Broker::new).collect(),
-            ledger: Mutex::new(Ledger::new(setup.order)),
+            ledger: Mutex::new(Ledger::new(setup.rules())),
             clock,
             setup,
         };
