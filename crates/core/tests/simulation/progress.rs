@@ -158,7 +158,7 @@ fn a_target_that_is_down_gets_few_requests() {
 }
 
 /// Compares a backlog that waited between `hold` and `release` with one that did not.
-fn assert_recovers(hold: impl AsyncFn(&World), release: impl AsyncFn(&World)) {
+fn assert_recovers(hold: impl AsyncFnOnce(&World), release: impl AsyncFnOnce(&World)) {
     let backlog = || std::iter::repeat_n(draft("held"), 5_000);
     let usual = with_relay(setup(window(600), STREAM), async |world| {
         arrival(world, world.send(backlog()).await).await
