@@ -30,6 +30,8 @@ const FULL_EVERY: Duration = Duration::from_secs(1);
 const FULL_SHARE: u32 = 20;
 /// The delay between passes while sweeps have more to delete.
 const SWEEP_AGAIN: Duration = Duration::from_millis(20);
+/// How long a slow claim keeps claims from returning to their full size at once.
+const SLOW_FOR: Duration = Duration::from_secs(600);
 const MARK_BACKOFF: Backoff =
     Backoff { first: Duration::from_millis(200), max: Duration::from_secs(30) };
 
@@ -53,8 +55,10 @@ struct Scheduler<'a> {
     next_full: Instant,
     /// Consecutive failures to write marks.
     marks_failed: u32,
-    /// Consecutive batches that failed without a confirmation.
-    batches_failed: u32,
+    /// When a claim was last slow.
+    slow_at: Option<Instant>,
+    /// Consecutive batches that the target asked to retry later, without a confirmation.
+    batches_postponed: u32,
     reported_waiting: bool,
     pace: Pace,
     /// A wake-up started this pass.
@@ -83,7 +87,8 @@ pub(super) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
         rows_max: parts.settings.batch,
         next_full: now,
         marks_failed: 0,
-        batches_failed: 0,
+        slow_at: None,
+        batches_postponed: 0,
         reported_waiting: false,
         pace: Pace::default(),
         woken: false,
@@ -139,7 +144,11 @@ impl Scheduler<'_> {
             Some(turns) => (turns.limit(rows_max), !turns.is_empty()),
             None => (rows_max, false),
         };
-        let claimed = match stop.while_claiming(self.cycle.claim(after, rows_max)).await {
+        let claimed = stop.while_claiming(self.cycle.claim(after, rows_max)).await;
+        if started.elapsed() > self.parts.settings.publish_timeout / 6 {
+            self.slow_at = Some(Instant::now());
+        }
+        let claimed = match claimed {
             None => {
                 self.rows_max = rows_max;
                 return Break(PassEnd::Stopped);
@@ -157,7 +166,9 @@ impl Scheduler<'_> {
             self.next_full = Instant::now() + FULL_EVERY.max(self.claim_took * FULL_SHARE);
         }
         let Some(claimed) = claimed else {
-            self.rows_max = self.parts.settings.batch;
+            // Other relays may have locked the rows, so an empty claim says nothing about the link.
+            let was_slow = self.slow_at.is_some_and(|at| at.elapsed() < SLOW_FOR);
+            self.rows_max = if was_slow { rows_max } else { self.parts.settings.batch };
             return self.on_empty(is_full, stop).await;
         };
         let first = claimed.rows().first().map_or(self.position, |row| row.seq);
@@ -219,8 +230,9 @@ impl Scheduler<'_> {
 
     fn on_marked(&mut self, batch: Summary, stop: &Stop<'_>) -> ControlFlow<PassEnd> {
         let by_key = self.parts.hold == Hold::Key;
-        let before = if batch.confirmed > 0 { 0 } else { self.batches_failed };
-        self.batches_failed = before.saturating_add(u32::from(!batch.retries.is_empty()));
+        let before = if batch.confirmed > 0 { 0 } else { self.batches_postponed };
+        let is_postponed = batch.retries.iter().any(|one| retry::requested(one.class).is_some());
+        self.batches_postponed = before.saturating_add(u32::from(is_postponed));
         if batch.settled > 0 && !self.woken {
             self.pace.found(Instant::now());
         }
@@ -243,7 +255,7 @@ impl Scheduler<'_> {
     fn retry_delay(&self, retry: &Retry) -> Option<Duration> {
         let settings = &self.parts.settings;
         if let Some(wait) = retry::requested(retry.class) {
-            return Some(wait.max(retry::doubled(settings.poll, self.batches_failed)));
+            return Some(wait.max(retry::doubled(settings.poll, self.batches_postponed)));
         }
         (retry.counts && settings.attempts_max.is_some())
             .then(|| retry::doubled(settings.poll, retry.failed_before.saturating_add(1)))

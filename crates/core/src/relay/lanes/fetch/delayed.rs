@@ -1,6 +1,6 @@
 //! Decides when a waiting row joins its key's order, so that it overtakes no unread row.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use crate::lane::Lane;
@@ -49,7 +49,9 @@ impl Engine {
         let horizon = response.horizon.map_or(i64::MAX, |horizon| horizon.seq);
         let behind = if is_blocker { row.seq - 1 } else { horizon };
         let behind = self.joins.get(&row.seq).map_or(behind, |join| join.behind);
-        let read = reached.get(&row.lane).map_or(owned.position, |seq| owned.position.max(*seq));
+        // Only this fetch shows that no late commit precedes a blocker.
+        let position = if is_blocker { 0 } else { owned.position };
+        let read = reached.get(&row.lane).map_or(position, |seq| position.max(*seq));
         if streamed.unwrap_or(read) >= behind {
             self.joins.remove(&row.seq);
             return true;
@@ -59,6 +61,14 @@ impl Engine {
             self.joins.entry(row.seq).or_insert(join);
         }
         false
+    }
+
+    /// Drops the positions of these keys' delayed rows, which must follow the rows just released.
+    pub(crate) fn rejoin(&mut self, released: &HashSet<Arc<str>>) {
+        if !released.is_empty() {
+            self.joins
+                .retain(|_, join| join.key.as_ref().is_none_or(|key| !released.contains(key)));
+        }
     }
 
     fn streamed_to(&self, key: Option<&str>) -> Option<i64> {

@@ -75,7 +75,7 @@ impl Engine {
             let is_last = !response.truncated && rows.len() < refill.cursor.rows_max;
             self.buffer_refill(refill, rows, now);
             if is_last {
-                self.window.end_stream(refill);
+                self.window.close_stream(refill);
             }
         }
     }
@@ -89,7 +89,7 @@ impl Engine {
             {
                 // A blocker is fetched as a waiting row.
                 self.fetches.waiting_in(now, Duration::ZERO);
-                return self.window.end_stream(refill);
+                return self.window.close_stream(refill);
             }
             if self.window.stream_to(refill, row.seq, row.content.size_bytes()) {
                 let row = Row { blocker: false, waiting: true, ..row };

@@ -28,6 +28,8 @@ pub(crate) struct Entry {
     pub(super) state: State,
     /// Distinguishes this entry from an earlier one with the same seq that a queue may still list.
     pub(super) version: u64,
+    /// It was fetched without a message, so it is being held, parked or quarantined.
+    pub(super) is_deferred: bool,
     /// Its result blocks its key.
     pub(super) holds: bool,
     /// The number of unknown outcomes, and the time of the last.
@@ -45,8 +47,6 @@ pub(crate) enum Source {
     Fetch,
     /// In place, by its key's stream.
     Stream,
-    /// As the last row of that stream.
-    StreamEnd,
 }
 
 impl Entry {

@@ -117,6 +117,7 @@ impl Window {
                 return Offered::Refused;
             }
             if decided {
+                self.streams.stop_before(order, offer.seq);
                 self.drop_idle_key(order);
             } else if self.global_key.is_some() {
                 self.insert_by_seq(order, (offer.seq, offer.sink));
@@ -150,6 +151,7 @@ impl Window {
             size,
             state: if decided { State::Decided } else { State::Queued },
             version: self.versions,
+            is_deferred: decided,
             holds: false,
             unknown: 0,
             unknown_at: None,

@@ -3,6 +3,9 @@
 //! Releasing rewrites every row, and a long queue would then crowd out the lane's other keys. While
 //! a key streams, the store keeps its first remaining row as the blocker, so new rows are held too
 //! and another relay can continue.
+//!
+//! A stream sees only held rows, so it must not pass a row that is about to be held, such as a late
+//! commit. It closes instead, and its last row releases the key.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -11,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Window;
-use super::entry::Source;
+use super::entry::{Source, State};
 use crate::lane::Lane;
 use crate::store::KeyCursor;
 
@@ -45,6 +48,8 @@ struct Stream {
     epoch: i64,
     /// The last seq buffered.
     after: i64,
+    /// The lowest row that the running refill may miss, because it is not held yet.
+    stop: i64,
     refill_rows: usize,
     refilled_at: Option<Instant>,
     /// The size of the last row buffered.
@@ -62,6 +67,15 @@ pub(crate) struct Refill {
 impl Streams {
     pub(super) fn close(&mut self, key: &str) {
         self.open.remove(key);
+    }
+
+    /// Keeps the key's stream from passing a row that is about to be held.
+    pub(super) fn stop_before(&mut self, key: &str, seq: i64) {
+        match self.open.get_mut(key) {
+            Some(stream) if seq > stream.after => stream.stop = stream.stop.min(seq),
+            Some(_) => self.close(key),
+            None => {}
+        }
     }
 
     fn expect(&mut self, key: &Arc<str>, streams_until: Option<Instant>) {
@@ -122,8 +136,7 @@ impl Window {
             // A store that releases in batches ends each with a ready blocker.
             Source::Fetch if !entry.waiting => streams.enabled,
             Source::Fetch => entry.attempts == 0 && streams.expected.contains_key(key),
-            Source::Stream => true,
-            Source::StreamEnd => false,
+            Source::Stream => false,
         };
         // A store promotes the next row if there are too many to release.
         streams.expect(key, None);
@@ -137,6 +150,7 @@ impl Window {
             lane: entry.lane,
             epoch: entry.epoch,
             after: seq,
+            stop: i64::MAX,
             refill_rows: REFILL_ROWS_MIN,
             refilled_at: None,
             row_bytes: 1,
@@ -167,10 +181,19 @@ impl Window {
                 Some(lasted) if lasted > REFILL_EVERY => stream.refill_rows / 2,
                 _ => stream.refill_rows,
             };
+            stream.stop = i64::MAX;
             stream.refill_rows = rows.max(REFILL_ROWS_MIN).min(share);
             let cursor =
                 KeyCursor::new(stream.lane, Arc::clone(key), stream.after, stream.refill_rows);
             refills.push(Refill { id: stream.id, epoch: stream.epoch, cursor });
+        }
+        if !refills.is_empty() {
+            for (seq, entry) in &self.entries {
+                let is_pending = entry.is_deferred && entry.state == State::Decided;
+                if let Some(key) = entry.key.as_ref().filter(|_| is_pending) {
+                    self.streams.stop_before(key, *seq);
+                }
+            }
         }
         refills
     }
@@ -191,8 +214,8 @@ impl Window {
         let Some(stream) = self.stream_of(refill).filter(|stream| seq > stream.after) else {
             return false;
         };
-        if known == Some(false) {
-            // It awaits settlement, and later rows must not overtake it.
+        if known == Some(false) || seq >= stream.stop {
+            // A row awaits settlement, and later ones must not overtake it.
             self.close_stream(refill);
             return false;
         }
@@ -203,21 +226,10 @@ impl Window {
         known.is_none()
     }
 
-    /// Stops reading. The key continues from the blocker that the store has kept.
+    /// Stops reading. The last row buffered releases the key, or the store promotes the next one.
     pub(crate) fn close_stream(&mut self, refill: &Refill) {
         if self.stream_of(refill).is_some() {
             self.streams.close(&refill.cursor.key);
-        }
-    }
-
-    /// Closes a stream that has no more rows. Its last row releases those held in the meantime.
-    pub(crate) fn end_stream(&mut self, refill: &Refill) {
-        let Some(last) = self.stream_of(refill).map(|stream| stream.after) else { return };
-        self.streams.close(&refill.cursor.key);
-        if let Some(entry) = self.entries.get_mut(&last)
-            && entry.source == Source::Stream
-        {
-            entry.source = Source::StreamEnd;
         }
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::sink::PROBE_ROWS;
 use crate::message::Message;
 use crate::relay::lanes::Engine;
 use crate::store::Reading;
@@ -81,7 +82,9 @@ impl Engine {
         for target in 0..self.targets() {
             let is_due =
                 self.sinks[target].rejections.parked_at.is_none_or(|at| now >= at + PARK_EVERY);
-            let is_crowded = self.is_rejecting(target, now) && self.uses(target, 3);
+            let is_crowded = self.is_rejecting(target, now)
+                && self.uses(target, 3)
+                && self.window.rows_of(target) > PROBE_ROWS;
             if !is_crowded || !is_due || self.stop_by.is_some() {
                 continue;
             }
@@ -93,7 +96,8 @@ impl Engine {
                 Reverse(message.map(|message| rejections.rank(*seq, message)))
             });
             for seq in queued {
-                if self.uses(target, 1) && self.window.get(seq).is_some() {
+                let is_surplus = self.uses(target, 1) && self.window.rows_of(target) > PROBE_ROWS;
+                if is_surplus && self.window.get(seq).is_some() {
                     self.park_queued(seq, self.mark_of(target, seq));
                 }
             }

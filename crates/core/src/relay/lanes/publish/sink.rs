@@ -32,7 +32,7 @@ use crate::store::TargetCapacity;
 const GRACE: Duration = Duration::from_secs(1);
 
 /// Rows kept in memory to probe an unavailable target.
-const PROBE_ROWS: usize = 8;
+pub(super) const PROBE_ROWS: usize = 8;
 
 /// After this long an outage may really be a run of bad messages, so more rows are read to find a
 /// good one. Shorter outages are spared the writes.
@@ -309,7 +309,7 @@ impl Engine {
         let (rows, bytes) = self.share();
         let each = self.window.bytes_of(target) / self.window.rows_of(target).max(1);
         let by_bytes = (bytes / 4 * 3).checked_div(each).unwrap_or(usize::MAX);
-        (rows / 4 * 3).min(by_bytes)
+        (rows / 4 * 3).min(by_bytes).max(1)
     }
 
     /// How many parked rows each target can take back. Empty for a single target that has parked

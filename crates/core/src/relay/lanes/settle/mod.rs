@@ -3,6 +3,7 @@
 
 mod rejected;
 
+use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -10,6 +11,7 @@ use tokio::time::Instant;
 use self::rejected::Rejected;
 use super::classify::decision::{Decided, PendingReport, releases};
 use super::control::gate::GateState;
+use super::order::{Entry, Window};
 use super::{Engine, Event, STORE_BACKOFF};
 use crate::error::{Error, ErrorKind, Result, Retry};
 use crate::relay::report::Report;
@@ -74,6 +76,20 @@ impl Settles {
     }
 }
 
+/// How many results, up to `max`, can be written together. A row is held only if its key has a
+/// blocker, so holds are not mixed with publishes that replace one.
+fn batch_len(queue: &VecDeque<Decided>, max: usize, window: &Window) -> usize {
+    let results = || queue.iter().take(max).map(|one| &one.decision);
+    let Some(hold) = results().position(|one| one.outcome == Outcome::Held) else {
+        return max.min(queue.len());
+    };
+    let replaces = results().position(|one| {
+        matches!(one.outcome, Outcome::Published { .. })
+            && window.get(one.seq).is_some_and(Entry::holds_others)
+    });
+    replaces.map_or(max.min(queue.len()), |replaces| replaces.max(hold))
+}
+
 impl Engine {
     pub(crate) fn is_settled(&self) -> bool {
         self.decisions.is_empty() && self.settles.rejected.is_empty() && !self.settles.running
@@ -96,7 +112,7 @@ impl Engine {
             (false, true) => (&mut self.decisions, rows_max),
             (false, false) => return,
         };
-        let count = count.min(rows_max).min(queue.len());
+        let count = batch_len(queue, count.min(rows_max), &self.window);
         let releasing = queue.iter().take(count).any(|one| releases(&one.decision));
         if releasing && self.leases.running {
             // The running renewal would write back the old floors.
@@ -224,6 +240,7 @@ impl Engine {
     ) {
         let started = self.fetches.started;
         self.roots.settled += batch.len();
+        let mut released = HashSet::new();
         for Decided { decision, report } in batch {
             self.forget(&decision, report.as_deref());
             let fenced = !settled.fenced.is_empty() && settled.fenced.contains(&decision.seq);
@@ -233,6 +250,7 @@ impl Engine {
                     // Ignore `settled.released`: an earlier attempt whose response was lost may
                     // have released the rows.
                     if *releases {
+                        released.extend(decision.key.clone());
                         self.lanes.release_above(decision.lane, decision.seq, started);
                         self.fetches.want();
                         self.fetches.waiting_in(now, Duration::ZERO);
@@ -258,6 +276,7 @@ impl Engine {
                 self.report(&report);
             }
         }
+        self.rejoin(&released);
         // A key that was blocked until now may have refused rows.
         self.fetches.want_if_refused();
         if !settled.fenced.is_empty() {
