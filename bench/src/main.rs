@@ -85,6 +85,8 @@ enum Name {
     Memory,
     /// One hot key and external tables, with and without network delay.
     Ordered,
+    /// A million messages of one key: their drain after a pause, and the latency of other keys.
+    Skew,
     /// The MySQL store on MariaDB, or on the server in SENDOFF_TEST_MYSQL_SERVER.
     Mysql,
     /// The WAL relay and Debezium, from PostgreSQL to Kafka.
@@ -115,6 +117,7 @@ impl Name {
             (Self::Console, "console"),
             (Self::Memory, "memory"),
             (Self::Ordered, "ordered"),
+            (Self::Skew, "skew"),
             (Self::Mysql, "mysql"),
             (Self::Debezium, "debezium"),
             (Self::Host, "host"),
@@ -220,6 +223,7 @@ async fn measure_one(env: &Environment, name: Name, budget: &Budget) -> Result<A
         Name::Console => measure::console::measure(env, budget).await,
         Name::Memory => measure::memory::measure(env, budget).await,
         Name::Ordered => measure::ordered::measure(env, budget).await,
+        Name::Skew => Box::pin(measure::skew::measure(env, budget)).await,
         Name::Mysql => Box::pin(measure::mysql::measure(env, budget)).await,
         Name::Debezium => Box::pin(measure::debezium::measure(env, budget)).await,
         Name::Host => measure::host::measure(env, budget).await,

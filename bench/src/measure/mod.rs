@@ -19,6 +19,7 @@ pub(crate) mod relay_nats;
 pub(crate) mod send;
 pub(crate) mod send_cpu;
 mod side_by_side;
+pub(crate) mod skew;
 pub(crate) mod soak;
 
 use std::time::{Duration, Instant};

@@ -1,6 +1,6 @@
 //! `mysql`: throughput, fetch time, memory and deadlocks of the MySQL store.
 
-mod database;
+pub(super) mod database;
 mod senders;
 mod throughput;
 
