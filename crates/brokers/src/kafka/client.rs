@@ -8,9 +8,10 @@ use std::time::Duration;
 use rdkafka::error::RDKafkaErrorCode as Code;
 use sendoff_core::publisher::PublishClass;
 use sendoff_core::{Message, PublishError, Result};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::address::Address;
+use super::pace::Pace;
 use super::producer::{Mode, Producer, Queued};
 use super::record::Record;
 use super::topic::{Partitions, is_missing, unusable};
@@ -25,6 +26,7 @@ const THROTTLED: PublishClass = PublishClass::Throttled { wait: Duration::from_s
 
 pub(super) struct Client {
     pub(super) address: Address,
+    pub(super) pace: Arc<Pace>,
     /// One producer per [`Mode`], started when needed. `None` after the close.
     producers: Mutex<Option<[Option<Arc<Producer>>; 3]>>,
     holds: Mutex<HashMap<(String, Scope), (PublishError, Instant)>>,
@@ -54,7 +56,9 @@ impl From<PublishError> for Failure {
 
 impl Client {
     pub(super) fn new(address: Address) -> Self {
-        Self { address, producers: Mutex::new(Some([None, None, None])), holds: Mutex::default() }
+        let pace = Arc::new(Pace::new(address.properties.delivery_timeout));
+        let producers = Mutex::new(Some([None, None, None]));
+        Self { address, pace, producers, holds: Mutex::default() }
     }
 
     pub(super) fn deadline(&self) -> Instant {
@@ -75,7 +79,7 @@ impl Client {
         if let Some(open) = slot.as_ref().filter(|producer| producer.is_open()) {
             return Ok(Arc::clone(open));
         }
-        let started = Producer::start(&self.address.properties, mode, topic);
+        let started = Producer::start(&self.address.properties, &self.pace, mode, topic);
         let started = started.map_err(|error| PublishError::unreachable(error.to_string()))?;
         Ok(Arc::clone(slot.insert(started)))
     }
@@ -95,9 +99,9 @@ impl Client {
         let topic = record.topic;
         let partitions = match producer.cached(topic) {
             Some(cached) => cached,
-            None => Box::pin(timeout_at(deadline, producer.look_up(topic)))
-                .await
-                .map_err(|_| PublishError::unreachable(producer.diagnosis.outage().to_string()))?,
+            None => Box::pin(producer.within(deadline, producer.look_up(topic))).await.ok_or_else(
+                || PublishError::unreachable(producer.diagnosis.outage().to_string()),
+            )?,
         };
         if let Some(error) = producer.failure() {
             return Err(PublishError::unreachable(error.detail()).into());

@@ -1,7 +1,10 @@
-//! Remembers why a client's connections fail, which librdkafka reports only through callbacks.
+//! Remembers why a client's connections fail or stall, which librdkafka reports only through
+//! callbacks.
 
+use std::collections::HashMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use rdkafka::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
@@ -9,15 +12,37 @@ use rdkafka::consumer::ConsumerContext;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use sendoff_core::store::clean_error;
 use sendoff_core::{Error, ErrorKind};
+use serde::Deserialize;
+use tokio::time::Instant;
 
 use crate::lock::lock;
 
 const OPERATION: &str = "connecting to Kafka";
+const WARN_EVERY: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub(super) struct Diagnosis {
     last_failure: Mutex<Option<String>>,
     all_down: AtomicBool,
+    throttled_until: Mutex<Option<Instant>>,
+    warned_at: Mutex<Option<Instant>>,
+}
+
+/// The `rdkafka` crate has no throttle callback, so throttling is read from the statistics.
+#[derive(Deserialize)]
+struct Statistics {
+    brokers: HashMap<String, Broker>,
+}
+
+#[derive(Deserialize)]
+struct Broker {
+    nodename: String,
+    throttle: Milliseconds,
+}
+
+#[derive(Deserialize)]
+struct Milliseconds {
+    max: u32,
 }
 
 impl Diagnosis {
@@ -25,6 +50,27 @@ impl Diagnosis {
     /// host may have another address, and brokers close idle connections.
     pub(super) fn take_all_down(&self) -> bool {
         self.all_down.swap(false, Ordering::Relaxed)
+    }
+
+    /// When the brokers that enforce a quota read from this client again.
+    pub(super) fn throttled_until(&self) -> Option<Instant> {
+        *lock(&self.throttled_until)
+    }
+
+    fn throttled(&self, broker: &str, wait_ms: u32) {
+        let now = Instant::now();
+        let mut until = lock(&self.throttled_until);
+        *until = (*until).max(Some(now + Duration::from_millis(wait_ms.into())));
+        drop(until);
+        let mut warned_at = lock(&self.warned_at);
+        if warned_at.is_none_or(|at| now >= at + WARN_EVERY) {
+            *warned_at = Some(now);
+            tracing::warn!(
+                broker,
+                wait_ms,
+                "Kafka is throttling this client; raise its quota to go faster"
+            );
+        }
     }
 
     /// Short enough to leave room for advice in a stored error.
@@ -60,7 +106,12 @@ impl ClientContext for Diagnosis {
         self.all_down.fetch_or(code(&error) == Code::AllBrokersDown, Ordering::Relaxed);
     }
 
-    fn stats_raw(&self, _: &[u8]) {}
+    fn stats_raw(&self, json: &[u8]) {
+        let Ok(Statistics { brokers }) = serde_json::from_slice(json) else { return };
+        for broker in brokers.values().filter(|broker| broker.throttle.max > 0) {
+            self.throttled(&broker.nodename, broker.throttle.max);
+        }
+    }
 }
 
 impl ConsumerContext for Diagnosis {}

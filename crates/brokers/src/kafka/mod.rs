@@ -25,6 +25,7 @@ mod diagnosis;
 mod doctor;
 mod driver;
 mod inspect;
+mod pace;
 mod producer;
 mod properties;
 mod publisher;

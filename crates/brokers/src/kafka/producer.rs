@@ -4,6 +4,7 @@
 //! from. So whenever a record must not be sent, the whole producer is retired and replaced.
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -15,9 +16,10 @@ use rdkafka::producer::{
 use sendoff_core::publisher::PublishClass;
 use sendoff_core::{PublishError, Result};
 use tokio::sync::{OnceCell, SetOnce, mpsc};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use super::diagnosis::{Diagnosis, code, setup_failed};
+use super::pace::Pace;
 use super::properties::Properties;
 use super::record::Record;
 use super::topic::{Partitions, is_missing};
@@ -34,6 +36,8 @@ const UNHEALTHY_FOR: Duration = Duration::from_secs(1);
 const SEQUENCED_FOR: Duration = Duration::from_secs(10);
 /// librdkafka never forgets a topic.
 const TOPICS_MAX: usize = 10_000;
+/// Roughly what Sendoff's headers add to a record.
+const HEADER_BYTES: usize = 256;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mode {
@@ -71,18 +75,25 @@ pub(super) struct Producer {
     has_responded: AtomicBool,
     topics: Mutex<HashMap<String, Arc<Lookup>>>,
     sequenced: Mutex<HashMap<(String, i32), Instant>>,
+    pace: Arc<Pace>,
     timeout: Duration,
 }
 
 impl Producer {
     /// `topic` is only used to probe the connection.
-    pub(super) fn start(properties: &Properties, mode: Mode, topic: &str) -> Result<Arc<Self>> {
+    pub(super) fn start(
+        properties: &Properties,
+        pace: &Arc<Pace>,
+        mode: Mode,
+        topic: &str,
+    ) -> Result<Arc<Self>> {
         let timeout = properties.delivery_timeout;
         let mut config = properties.config(&[("linger.ms", "1")]);
         config.set("enable.idempotence", "true").set("acks", "all");
         config.set("message.max.bytes", properties.record_bytes_max.to_string());
-        // For a process that was suspended; otherwise our own deadline comes first.
-        config.set("message.timeout.ms", timeout.as_millis().to_string());
+        // Our own deadline comes first, unless the process is suspended or throttled.
+        config.set("message.timeout.ms", properties.throttled_timeout().as_millis().to_string());
+        config.set("statistics.interval.ms", (timeout / 4).as_millis().min(1_000).to_string());
         if mode == Mode::Isolated {
             config.set("batch.num.messages", "1");
         } else if mode == Mode::Gapless {
@@ -99,6 +110,7 @@ impl Producer {
             has_responded: AtomicBool::new(false),
             topics: Mutex::default(),
             sequenced: Mutex::default(),
+            pace: Arc::clone(pace),
             timeout,
         });
         let (polled, topic) = (Arc::clone(&producer), topic.to_owned());
@@ -120,7 +132,8 @@ impl Producer {
         }
         // Requests that were already sent may still be confirmed, but not retried.
         let end = Instant::now() + self.timeout;
-        while self.failure().is_none() && client.in_flight_count() > 0 && Instant::now() < end {
+        while self.failure().is_none() && client.in_flight_count() > 0 && !self.left(end).is_zero()
+        {
             client.purge(PurgeConfig::default().queue());
             client.poll(DRAIN_POLL);
         }
@@ -128,6 +141,27 @@ impl Producer {
         client.poll(DRAIN_POLL);
         drop(client);
         let _ = self.destroyed.set(());
+    }
+
+    /// The time until `deadline`. The timeout starts again when a throttling broker resumes reading.
+    fn left(&self, deadline: Instant) -> Duration {
+        let resumed = self.diagnosis.throttled_until().map(|until| until + self.timeout);
+        deadline.max(resumed.unwrap_or(deadline)).saturating_duration_since(Instant::now())
+    }
+
+    /// `None` if the time runs out.
+    pub(super) async fn within<T>(
+        &self,
+        deadline: Instant,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut work = pin!(work);
+        loop {
+            match tokio::time::timeout(self.left(deadline), &mut work).await {
+                Err(_) if !self.left(deadline).is_zero() => {}
+                result => return result.ok(),
+            }
+        }
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -203,7 +237,7 @@ impl Producer {
         let mut creation_waits = if is_new { 5 } else { 0 };
         // Short calls at first, because a call cannot be interrupted.
         let mut wait = PROBE / 2;
-        while Instant::now() < end {
+        while !self.left(end).is_zero() {
             let client = lock(&self.client).clone().ok_or(Code::PurgeQueue)?;
             let metadata = client.client().fetch_metadata(Some(topic), wait);
             match metadata.ok().and_then(|all| all.topics().first().map(Partitions::of)) {
@@ -219,7 +253,7 @@ impl Producer {
                 Some(Ok(_)) if !self.has_responded.swap(true, Ordering::Relaxed) => {}
                 Some(partitions) => return partitions,
                 None => {
-                    wait = (wait * 2).min(end.saturating_duration_since(Instant::now()));
+                    wait = (wait * 2).min(self.left(end));
                     std::thread::sleep(DRAIN_POLL);
                 }
             }
@@ -252,12 +286,14 @@ pub(super) struct Queued<'a> {
     sender: Reports,
     reports: mpsc::UnboundedReceiver<(usize, Report)>,
     unreported: usize,
+    /// The number and total size of all records pushed.
+    pushed: (usize, usize),
 }
 
 impl<'a> Queued<'a> {
     pub(super) fn new(producer: &'a Producer) -> Self {
         let (sender, reports) = mpsc::unbounded_channel();
-        Self { producer, sender, reports, unreported: 0 }
+        Self { producer, sender, reports, unreported: 0, pushed: (0, 0) }
     }
 
     /// Queues a record. `index` identifies its report.
@@ -267,6 +303,8 @@ impl<'a> Queued<'a> {
         record: &Record<'_>,
         partition: Option<i32>,
     ) -> Result<(), Code> {
+        let parts = [record.key.as_deref(), record.value].into_iter().flatten();
+        let bytes = HEADER_BYTES + parts.map(<[u8]>::len).sum::<usize>();
         let record = BaseRecord {
             topic: record.topic,
             partition,
@@ -279,6 +317,7 @@ impl<'a> Queued<'a> {
         let client = lock(&self.producer.client);
         client.as_ref().ok_or(Code::PurgeQueue)?.send(record).map_err(|(error, _)| code(&error))?;
         self.unreported += 1;
+        self.pushed = (self.pushed.0 + 1, self.pushed.1 + bytes);
         Ok(())
     }
 
@@ -290,9 +329,13 @@ impl<'a> Queued<'a> {
     pub(super) async fn next(&mut self, deadline: Instant) -> Option<(usize, Report)> {
         let report = match self.reports.try_recv() {
             Ok(report) => report,
-            Err(_) => timeout_at(deadline, self.reports.recv()).await.ok()??,
+            Err(_) => self.producer.within(deadline, self.reports.recv()).await??,
         };
         self.unreported -= 1;
+        if report.1.is_ok() {
+            let (count, bytes) = self.pushed;
+            self.producer.pace.confirmed(bytes / count);
+        }
         Some(report)
     }
 }

@@ -28,6 +28,9 @@ const EVENT_HUBS: [(&str, &str); 3] = [
     ("metadata.max.age.ms", "180000"),
 ];
 
+/// How much longer than `delivery.timeout.ms` a record may wait for a broker that is throttling.
+const THROTTLE_WAIT_MAX: Duration = Duration::from_secs(24);
+
 /// Why a property cannot have this value, if it cannot.
 fn refusal(name: &str, value: &str) -> Option<&'static str> {
     Some(match (name, value) {
@@ -109,7 +112,6 @@ impl Properties {
             let value = value.filter(|value| range.contains(value));
             value.ok_or_else(|| format!("`{name}` must be {} to {}", range.start(), range.end()))
         };
-        // Below the relay's default publish timeout, so that we can say which partition is stuck.
         let timeout_ms = number("delivery.timeout.ms", 4_000, 100..=3_000_000)?;
         Ok(Self {
             delivery_timeout: Duration::from_millis(timeout_ms as u64),
@@ -121,8 +123,9 @@ impl Properties {
         })
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
-        self.given.get(name).map(String::as_str)
+    /// The delivery timeout under a quota.
+    pub(super) fn throttled_timeout(&self) -> Duration {
+        self.delivery_timeout + THROTTLE_WAIT_MAX
     }
 
     /// The given properties over `defaults`.

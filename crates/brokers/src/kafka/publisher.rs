@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use super::address::{Address, invalid};
 use super::batch::Batcher;
 use super::client::{Client, Failure};
+use super::pace::IN_FLIGHT_MAX;
 
-const IN_FLIGHT_MAX: usize = 10_000;
 const DESTROY_WAIT: Duration = Duration::from_secs(2);
 
 /// Publishes to Kafka with an idempotent producer and `acks=all`. It connects on first use.
@@ -54,13 +54,12 @@ impl Publisher for KafkaPublisher {
 
     fn limits(&self) -> PublisherLimits {
         let body_bytes_max = self.client.address.properties.record_bytes_max;
-        PublisherLimits { in_flight_max: IN_FLIGHT_MAX, body_bytes_max }
+        PublisherLimits { in_flight_max: self.client.pace.in_flight_max(), body_bytes_max }
     }
 
     fn default_timeout(&self) -> Option<Duration> {
-        let properties = &self.client.address.properties;
-        let longer = properties.delivery_timeout + Duration::from_secs(1);
-        properties.get("delivery.timeout.ms").map(|_| longer)
+        // Our own timeouts come first, so that we can say which partition is stuck.
+        Some(self.client.address.properties.throttled_timeout() + Duration::from_secs(2))
     }
 
     fn check(&self, message: &Message) -> Result<(), PublishError> {

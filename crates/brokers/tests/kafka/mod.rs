@@ -7,6 +7,7 @@ mod clients;
 mod cluster;
 mod consume;
 mod failures;
+mod quota;
 mod settings;
 mod suite;
 mod topic;
