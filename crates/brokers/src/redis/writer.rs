@@ -1,7 +1,8 @@
 //! The task that sends queued publishes as pipelines on one connection.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -9,7 +10,6 @@ use redis::{Cmd, Pipeline, Value};
 use sendoff_core::publisher::PublishClass;
 use sendoff_core::{ErrorKind, Message, PublishError};
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 
 use super::address::Address;
 use super::connection::Connection;
@@ -17,11 +17,12 @@ use super::connector::Connector;
 use super::entry;
 use super::job::{Content, Job};
 use super::reply::{self, Failure};
-use crate::lock::lock;
 
 pub(super) const IN_FLIGHT_MAX: usize = 4_096;
 /// Enough to encode one pipeline while the server executes another.
 const PIPELINES_MAX: usize = 3;
+/// A pipeline is confirmed as a whole, so a larger one would hide the progress of a slow link.
+const PIPELINE_BYTES_MAX: usize = 1 << 20;
 /// The default of `proto-max-bulk-len`.
 const BYTES_MAX: usize = 512 << 20;
 /// Of the server's query buffer, for field names and neighbouring commands.
@@ -35,16 +36,11 @@ pub(super) struct Writer {
     connector: Arc<Connector>,
     /// The server's limit, read on connecting. It closes the connection on a larger message.
     server_bytes_max: AtomicUsize,
-    warned_at: Mutex<Option<Instant>>,
 }
 
 impl Writer {
     pub(super) fn new(connector: Arc<Connector>) -> Self {
-        Self {
-            connector,
-            server_bytes_max: AtomicUsize::new(BYTES_MAX),
-            warned_at: Mutex::default(),
-        }
+        Self { connector, server_bytes_max: AtomicUsize::new(BYTES_MAX) }
     }
 
     pub(super) fn address(&self) -> &Address {
@@ -105,24 +101,32 @@ impl Writer {
 
     pub(super) async fn run(self: Arc<Self>, mut queue: mpsc::Receiver<Vec<Job>>) {
         let (mut current, mut in_flight) = (None::<Arc<Connection>>, FuturesUnordered::new());
+        let mut waiting = VecDeque::new();
         loop {
-            let mut batches = Vec::new();
+            let (mut batches, has_room) = (Vec::new(), in_flight.len() < PIPELINES_MAX);
             tokio::select! {
                 biased;
                 Some(()) = in_flight.next() => continue,
+                () = std::future::ready(()), if has_room && !waiting.is_empty() => {}
                 count = queue.recv_many(&mut batches, IN_FLIGHT_MAX),
-                    if in_flight.len() < PIPELINES_MAX => if count == 0 { return },
+                    if has_room => if count == 0 { return },
             }
-            let mut jobs: Vec<Job> = batches.into_iter().flatten().collect();
+            waiting.extend(batches.into_iter().flatten());
             if !current.as_ref().is_some_and(|connection| connection.is_open()) {
                 while in_flight.next().await.is_some() {}
                 let connected = self.connect().await.map(Arc::new);
                 current = connected
-                    .inspect_err(|why| fail(&mut jobs, PublishClass::Unreachable, why))
+                    .inspect_err(|why| {
+                        fail(
+                            &mut Vec::from_iter(waiting.drain(..)),
+                            PublishClass::Unreachable,
+                            why,
+                        );
+                    })
                     .ok();
             }
             if let Some(connection) = &current {
-                in_flight.push(self.publish(Arc::clone(connection), jobs));
+                in_flight.push(self.publish(Arc::clone(connection), next_pipeline(&mut waiting)));
             }
         }
     }
@@ -148,17 +152,7 @@ impl Writer {
                     failure.of_write(entry::key(address, message), address.key.is_some())
                 }),
             };
-            job.finish(result.inspect_err(|error| self.warn_if_postponed(error)));
-        }
-    }
-
-    /// The relay does not log postponed messages.
-    fn warn_if_postponed(&self, error: &PublishError) {
-        let PublishClass::Postponed { wait } = error.class() else { return };
-        let mut warned_at = lock(&self.warned_at);
-        if warned_at.is_none_or(|at| at.elapsed() >= wait) {
-            *warned_at = Some(Instant::now());
-            tracing::warn!(target_address = %self.address(), %error, "messages are postponed");
+            job.finish(result);
         }
     }
 
@@ -173,7 +167,7 @@ impl Writer {
     async fn send(&self, to: &Connection, jobs: &mut Vec<Job>) -> Result<Vec<Value>, Failure> {
         // Redis syncs its log after each read of a pipeline, but only once for a transaction. A
         // transaction counts towards the query buffer as a whole.
-        let bytes: usize = jobs.iter().flat_map(Job::messages).map(|m| m.size_bytes() + 256).sum();
+        let bytes: usize = jobs.iter().map(size_bytes).sum();
         if jobs.len() >= TRANSACTION_MIN
             && bytes < self.server_bytes_max.load(Ordering::Relaxed) / 8
         {
@@ -214,6 +208,22 @@ impl Writer {
         }
         Ok(replies)
     }
+}
+
+/// Roughly, as commands.
+fn size_bytes(job: &Job) -> usize {
+    job.messages().iter().map(|message| message.size_bytes() + 256).sum()
+}
+
+fn next_pipeline(waiting: &mut VecDeque<Job>) -> Vec<Job> {
+    let mut bytes = 0;
+    let fitting = waiting.iter().take_while(|job| {
+        let has_room = bytes < PIPELINE_BYTES_MAX;
+        bytes += size_bytes(job);
+        has_room
+    });
+    let count = fitting.count();
+    waiting.drain(..count).collect()
 }
 
 fn fail(jobs: &mut [Job], class: PublishClass, failure: &Failure) {

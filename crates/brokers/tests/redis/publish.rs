@@ -1,11 +1,14 @@
 //! Stream names, trimming, and what the server's refusals mean.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select_all};
 use sendoff_conformance::servers::Redis;
 use sendoff_core::publisher::{Answers, PublishBatch, PublishClass, RunResult};
 use sendoff_core::{Message, PublishError, Publisher};
+use tokio::io::{AsyncReadExt, copy};
+use tokio::net::{TcpListener, TcpStream};
 
 use super::server::{bodies, entries, expect_outage, message, publisher, query, run, until};
 
@@ -159,4 +162,25 @@ async fn a_reset_discards_a_batch_that_is_partly_written() {
     server.resume().unwrap();
     until(async || query::<String>(&server, "CLIENT LIST").lines().count() == 1).await;
     assert!(query::<u8>(&server, "XLEN t") < 12);
+}
+
+/// Otherwise the relay could not tell a slow link from a dead one.
+#[tokio::test]
+async fn early_messages_are_confirmed_while_later_ones_are_still_being_sent() {
+    let server = Redis::start().unwrap();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let publisher = publisher(&format!("redis://{}", listener.local_addr().unwrap()));
+    let link = async {
+        let (from_client, mut to_client) = listener.accept().await.unwrap().0.into_split();
+        let upstream = TcpStream::connect(("127.0.0.1", server.port())).await.unwrap();
+        let (mut from_server, mut to_server) = upstream.into_split();
+        let mut first_part = from_client.take(1_500_000);
+        tokio::join!(copy(&mut first_part, &mut to_server), copy(&mut from_server, &mut to_client))
+    };
+    let large = Message::builder("shop", "t").body(vec![0; 400_000]).build().unwrap();
+    let first = select_all((0..40).map(|_| publisher.publish(&large)));
+    tokio::select! {
+        (result, ..) = first => result.unwrap(),
+        _ = tokio::time::timeout(Duration::from_secs(15), link) => panic!("nothing was confirmed"),
+    }
 }
