@@ -103,10 +103,10 @@ async fn every_connection_is_encrypted_and_verified_on_request() {
     let fixture = Fixture::new(false);
     let store = fixture.open("localhost", "sslmode=verify-full&sslrootcert={}/ca.pem").unwrap();
     assert_eq!(store.migrate().await.unwrap().state, SchemaState::Current);
-    // The listener has its own connection, and the first wake-up shows that it is open.
+    // The first wake-up shows that the store is listening.
     tokio::time::timeout(Duration::from_secs(30), store.news()).await.unwrap().unwrap();
     store.send_all(&[message("1", "k")]).await.unwrap();
-    assert_eq!(fixture.encrypted(), "2 of 2");
+    assert_eq!(fixture.encrypted(), "1 of 1");
     drop(store);
 
     for query in

@@ -6,11 +6,15 @@ use super::*;
 async fn claim_cost_is_independent_of_the_backlog() {
     let (relay, client) = relay().await;
     send(&client, 1, 100).await;
-    let few = Explained::of(&relay, "claim(0, 50, 1048576, 'default')").await;
+    let few = Explained::of(&relay, "claim(0, 50, 1048576, 'default', '{}', '{}')").await;
     assert_eq!(few.rows(), 51, "fifty and the header");
     send(&client, 101, 100_000).await;
     for after in [0, 50_000] {
-        let many = Explained::of(&relay, &format!("claim({after}, 50, 1048576, 'default')")).await;
+        let many = Explained::of(
+            &relay,
+            &format!("claim({after}, 50, 1048576, 'default', '{{}}', '{{}}')"),
+        )
+        .await;
         assert_eq!(many.rows(), 51);
         assert!(many.blocks() <= 2 * few.blocks() + 50, "{} and {}", many.blocks(), few.blocks());
     }
