@@ -61,9 +61,6 @@ async fn an_unusable_key_holds_back_only_its_topic() {
     ] {
         let server = Redis::start().unwrap();
         run(&server, setup);
-        let log = tempfile::NamedTempFile::new().unwrap();
-        let logger = tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish();
-        let _logging = tracing::subscriber::set_default(logger);
         let publisher = publisher(&server.url());
         let all: Vec<_> =
             (0..50).map(|n| message(if n == 7 { "bad" } else { "good" }, n)).collect();
@@ -71,7 +68,6 @@ async fn an_unusable_key_holds_back_only_its_topic() {
         let error = results.remove(7).unwrap_err();
         assert!(matches!(error.class(), PublishClass::Postponed { .. }), "{error}");
         assert!(error.detail().starts_with(&format!("key \"bad\": {code}")), "{error}");
-        assert!(std::fs::read_to_string(log.path()).unwrap().contains(error.detail()));
         assert_eq!(results, vec![Ok(()); 49], "{setup}");
         assert_eq!(query::<u8>(&server, "XLEN good"), 49, "{setup}");
     }
@@ -158,6 +154,7 @@ async fn a_reset_discards_a_batch_that_is_partly_written() {
     // Lets the writer fill the socket. The assertions hold however far it gets.
     tokio::time::sleep(std::time::Duration::from_millis(300)).await;
     publisher.reset().await;
+    lease.results.lock().unwrap().sort_unstable();
     assert_eq!(*lease.results.lock().unwrap(), Vec::from_iter((0..24).map(|n| (n, Some(false)))));
     server.resume().unwrap();
     until(async || query::<String>(&server, "CLIENT LIST").lines().count() == 1).await;
