@@ -98,7 +98,7 @@ pub async fn a_busy_key_does_not_starve_the_keys_of_its_lane<S: OutboxSubject>()
     let others = (0..320).map(|n| keyed(format!("other{n}"), format!("other{n}")));
     fixture.send(&busy.chain(others).collect::<Result<Vec<Message>>>()?).await?;
     let target = MemoryPublisher::new();
-    target.next(200, On::Key("busy".to_owned()), Act::Delay(Duration::from_millis(20)));
+    target.next(200, On::Key("busy".to_owned()), Act::Delay(Duration::from_millis(25)));
     let settings = RelaySettings { window_rows: 128, in_flight_max: 64, ..Default::default() };
     let store = fixture.subject.open().await?.outbox();
     let relay = Relay::builder(store, Arc::new(target.clone())).settings(settings).build()?;

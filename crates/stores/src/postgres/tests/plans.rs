@@ -37,6 +37,7 @@ async fn relay() -> (Client, Client) {
         ("ready", sql::FETCH_READY),
         ("ready_small", sql::FETCH_READY_SMALL),
         ("waiting", sql::FETCH_WAITING),
+        ("held", sql::FETCH_HELD),
         ("global", sql::FETCH_GLOBAL),
         ("settle_published", sql::SETTLE_PUBLISHED),
         ("settle_published_retaining", sql::SETTLE_PUBLISHED_RETAINING),

@@ -15,6 +15,8 @@ use crate::store::{Outcome, Reading};
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// Keys that together publish this many rows a second drain about as fast as they could be held.
 const FAST_ROWS_PER_SECOND: u128 = 5_000;
+/// One hiccup of the target spoils up to two checks, and must not cause a backlog to be rewritten.
+const SLOW_CHECKS_MIN: u32 = 3;
 /// A key is busy if it has this part of the buffered rows, and a few at least.
 const BUSY_PART: usize = 128;
 const BUSY_ROWS_MIN: usize = 4;
@@ -26,13 +28,15 @@ pub(crate) struct BusyKeys {
     checked_at: Instant,
     /// The busy keys of the last check, with the rows that each had published.
     seen: HashMap<Arc<str>, u64>,
+    /// Consecutive checks that found them slow, not counting those without any progress.
+    slow_checks: u32,
     /// Keys whose next row becomes a blocker.
     chosen: HashSet<Arc<str>>,
 }
 
 impl BusyKeys {
     pub(crate) fn new(now: Instant) -> Self {
-        Self { checked_at: now, seen: HashMap::new(), chosen: HashSet::new() }
+        Self { checked_at: now, seen: HashMap::new(), slow_checks: 0, chosen: HashSet::new() }
     }
 }
 
@@ -46,6 +50,7 @@ impl Engine {
         }
         self.busy.checked_at = now;
         let before = std::mem::take(&mut self.busy.seen);
+        let slow_checks = std::mem::take(&mut self.busy.slow_checks);
         self.busy.chosen.clear();
         if !self.window.has_streams_enabled() || self.reading() != Reading::Lanes {
             return;
@@ -64,7 +69,11 @@ impl Engine {
             Some((key, published.saturating_sub(*before.get(key)?)))
         });
         let published: u64 = still.clone().map(|(_, published)| published).sum();
-        if u128::from(published) * 1_000 < FAST_ROWS_PER_SECOND * elapsed.as_millis() {
+        let is_slow = u128::from(published) * 1_000 < FAST_ROWS_PER_SECOND * elapsed.as_millis();
+        if is_slow && still.clone().next().is_some() {
+            self.busy.slow_checks = slow_checks.saturating_add(u32::from(published > 0));
+        }
+        if self.busy.slow_checks >= SLOW_CHECKS_MIN {
             self.busy.chosen = still.map(|(key, _)| Arc::clone(key)).collect();
         }
     }

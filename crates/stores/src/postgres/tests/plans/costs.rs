@@ -21,6 +21,26 @@ async fn claim_cost_is_independent_of_the_backlog() {
 }
 
 #[tokio::test]
+async fn a_long_held_queue_is_read_and_settled_by_index() {
+    let (relay, client) = relay().await;
+    let fill = "INSERT INTO sendoff.outbox (id, source, topic, key, held) \
+                SELECT n::text, 'test', 't', 'hot', true FROM generate_series(1, 50000) n";
+    client.batch_execute(fill).await.unwrap();
+    let lane = "ARRAY(SELECT lane FROM sendoff.outbox LIMIT 1)";
+    for (statistics, first) in [("SELECT 1", 1), ("ANALYZE sendoff.outbox", 101)] {
+        client.batch_execute(statistics).await.unwrap();
+        let fetch = format!("held({lane}, '{{hot}}', '{{25000}}', '{{100}}', 1048576)");
+        let fetch = Explained::of(&relay, &fetch).await;
+        assert_eq!(fetch.rows(), 101, "a hundred and the header");
+        assert!(fetch.blocks() < 200, "{}", fetch.text);
+        let seqs = format!("ARRAY(SELECT generate_series({first}, {first} + 99)::bigint)");
+        let settle = format!("settle_published({seqs}, 'r', '{{}}', '{{}}', NULL)");
+        let settle = Explained::of(&relay, &settle).await;
+        assert!(settle.blocks() < 1_000, "{}", settle.text);
+    }
+}
+
+#[tokio::test]
 async fn quick_fetch_cost_ignores_waiting_and_held_rows() {
     let (relay, client) = relay().await;
     client.batch_execute("ANALYZE sendoff.outbox").await.unwrap();
