@@ -10,6 +10,7 @@ mod pipeline;
 mod publish;
 mod retry;
 pub(super) mod row_locks;
+mod sequences;
 mod stop;
 mod turns;
 mod window;

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::publish::{Delivered, Delivery, End, Mode};
 use super::retry::concerns_target;
+use super::sequences::sequences;
 use super::stop::Stop;
 use super::turns::{Turns, is_heavy, turn_length};
 use super::window::Window;
@@ -281,21 +282,4 @@ impl<'a> Pipeline<'a> {
         state.delivered.push(self.delivery.delivered(row, end));
         is_quarantined || *hold == Hold::None
     }
-}
-
-/// Groups the rows that must keep their order.
-pub(super) fn sequences(rows: &[ClaimedRow], hold: Hold) -> Vec<Vec<&ClaimedRow>> {
-    if hold != Hold::Key {
-        return vec![rows.iter().collect()];
-    }
-    let (mut sequences, mut by_key) = (Vec::<Vec<_>>::new(), HashMap::new());
-    for row in rows {
-        let new = sequences.len();
-        let index = row.key.as_deref().map_or(new, |key| *by_key.entry(key).or_insert(new));
-        match sequences.get_mut(index) {
-            Some(sequence) => sequence.push(row),
-            None => sequences.push(vec![row]),
-        }
-    }
-    sequences
 }

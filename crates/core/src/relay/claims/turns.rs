@@ -1,7 +1,7 @@
 //! In per-key order, decides which keys each claim skips, so that no key can fill every batch.
 //!
 //! A key that failed is skipped until its retry. Busy keys take turns, and between turns the relay
-//! looks past all of them. A skipped key is never published, and all its rows return together, so
+//! claims past all of them. A skipped key is never published, and all its rows return together, so
 //! its order is kept. Nothing here is durable: forgetting a key only makes it claimable.
 
 use std::cmp::Reverse;
@@ -11,9 +11,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::attempts::{Name, name_of};
-use super::pipeline::sequences;
 use super::publish::{Delivered, Delivery, End};
 use super::retry::{self, concerns_target};
+use super::sequences::sequences;
 use crate::message::Message;
 use crate::relay::policy::Hold;
 use crate::relay::run::is_unknown;
@@ -85,7 +85,7 @@ enum Phase {
         until: Instant,
     },
     /// Claims skip all busy keys. `cost` is the claim time that this has added.
-    Look {
+    Skip {
         until: Instant,
         cost: Duration,
     },
@@ -178,17 +178,17 @@ impl Turns {
             }
         }
         if matches!(self.phase, Phase::Turn { until } if now >= until) && !busy.is_empty() {
-            self.phase = Phase::Look { until: now + TURN_MIN, cost: Duration::ZERO };
+            self.phase = Phase::Skip { until: now + TURN_MIN, cost: Duration::ZERO };
         }
-        let is_look = matches!(self.phase, Phase::Look { .. });
-        let is_new_lap = !is_look && busy.iter().all(|(turn, _)| **turn == Turn::Over);
+        let is_skipping = matches!(self.phase, Phase::Skip { .. });
+        let is_new_lap = !is_skipping && busy.iter().all(|(turn, _)| **turn == Turn::Over);
         for (turn, is_admitted) in busy {
             if is_new_lap {
                 *turn = Turn::Due;
-            } else if is_look && *turn == Turn::Running {
+            } else if is_skipping && *turn == Turn::Running {
                 *turn = Turn::Over;
             }
-            *is_admitted = !is_look && *turn != Turn::Over;
+            *is_admitted = !is_skipping && *turn != Turn::Over;
         }
     }
 
@@ -214,7 +214,7 @@ impl Turns {
         let skipped_busy = self.skips_busy();
         let gone = self.forget_absent(&BTreeSet::new());
         self.retries.0 = RETRIES_MIN.max(gone * 2);
-        self.advance_look(claim_took, false, false);
+        self.advance_phase(claim_took, false, false);
         skipped_busy
     }
 
@@ -254,7 +254,7 @@ impl Turns {
             recovered += self.forget_absent(&seen);
         }
         self.retries.0 = RETRIES_MIN.max(recovered * 2);
-        self.advance_look(claim_took, has_progress, is_full && (has_progress || skips_more));
+        self.advance_phase(claim_took, has_progress, is_full && (has_progress || skips_more));
         !is_outage && (skips_more || skipped_busy)
     }
 
@@ -375,12 +375,12 @@ impl Turns {
         before - self.entries.len()
     }
 
-    fn advance_look(&mut self, claim_took: Duration, has_progress: bool, has_more: bool) {
-        let Phase::Look { until, cost } = self.phase else { return };
+    fn advance_phase(&mut self, claim_took: Duration, has_progress: bool, has_more: bool) {
+        let Phase::Skip { until, cost } = self.phase else { return };
         let cost = if has_progress { cost.max(claim_took) } else { cost + claim_took };
         let now = Instant::now();
         self.phase = if has_more && now < until {
-            Phase::Look { until, cost }
+            Phase::Skip { until, cost }
         } else {
             Phase::Turn { until: now + turn_length(cost) }
         };

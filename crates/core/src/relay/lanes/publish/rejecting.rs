@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::sink::PROBE_ROWS;
 use crate::message::Message;
 use crate::relay::lanes::Engine;
 use crate::store::Reading;
@@ -19,6 +18,8 @@ use crate::store::Reading;
 const TOPICS_MAX: usize = 4_096;
 /// Rows moved to the front per round of probes, at least. Those left go first once the target is up.
 const CHOSEN_MIN: usize = 32;
+/// Rows that are never parked, however small the share, so that there is something to probe with.
+const BUFFERED_ROWS_MIN: usize = 8;
 /// The minimum interval between scans of the window for rows to park.
 const PARK_EVERY: Duration = Duration::from_millis(20);
 
@@ -84,7 +85,7 @@ impl Engine {
                 self.sinks[target].rejections.parked_at.is_none_or(|at| now >= at + PARK_EVERY);
             let is_crowded = self.is_rejecting(target, now)
                 && self.uses(target, 3)
-                && self.window.rows_of(target) > PROBE_ROWS;
+                && self.window.rows_of(target) > BUFFERED_ROWS_MIN;
             if !is_crowded || !is_due || self.stop_by.is_some() {
                 continue;
             }
@@ -96,7 +97,8 @@ impl Engine {
                 Reverse(message.map(|message| rejections.rank(*seq, message)))
             });
             for seq in queued {
-                let is_surplus = self.uses(target, 1) && self.window.rows_of(target) > PROBE_ROWS;
+                let is_surplus =
+                    self.uses(target, 1) && self.window.rows_of(target) > BUFFERED_ROWS_MIN;
                 if is_surplus && self.window.get(seq).is_some() {
                     self.park_queued(seq, self.mark_of(target, seq));
                 }

@@ -32,7 +32,7 @@ use crate::store::TargetCapacity;
 const GRACE: Duration = Duration::from_secs(1);
 
 /// Rows kept in memory to probe an unavailable target.
-pub(super) const PROBE_ROWS: usize = 8;
+const PROBE_ROWS: usize = 8;
 
 /// After this long an outage may really be a run of bad messages, so more rows are read to find a
 /// good one. Shorter outages are spared the writes.
