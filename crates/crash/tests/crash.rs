@@ -114,14 +114,19 @@ fn nothing_is_lost_overtaken_or_made_up_between_postgres_and_redis() {
     }
 }
 
-#[test]
-fn under_all_one_relay_publishes_in_order_and_the_others_take_over() {
-    survives(scaled(5, 12), "--hold all --lease-ms 600 --relays 1,3 --rate 40");
-}
+/// The simulation covers these modes, so only `./test full` runs them on real servers.
+mod hold_modes {
+    use super::survives;
 
-#[test]
-fn under_none_nothing_is_lost_or_made_up() {
-    survives(scaled(5, 12), "--hold none --lease-ms 600 --relays 1,2");
+    #[test]
+    fn under_all_one_relay_publishes_in_order_and_the_others_take_over() {
+        survives(12, "--hold all --lease-ms 600 --relays 1,3 --rate 40");
+    }
+
+    #[test]
+    fn under_none_nothing_is_lost_or_made_up() {
+        survives(12, "--hold none --lease-ms 600 --relays 1,2");
+    }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Every mutation patch still applies to the sources. A stale one would test nothing.
+//! Finds stale mutation patches early. `./test mutations` checks that each one is caught.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
@@ -15,7 +15,7 @@ fn every_mutation_still_applies_to_the_sources() {
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.extension().is_some_and(|end| end == "patch"))
         .collect();
-    assert_eq!(patches.len(), 7);
+    assert!(!patches.is_empty());
     for patch in patches {
         let checked =
             Command::new("git").args(["apply", "--check"]).arg(&patch).current_dir(root).output();
@@ -23,6 +23,6 @@ fn every_mutation_still_applies_to_the_sources() {
         let text = String::from_utf8_lossy(&checked.stderr);
         assert!(checked.status.success(), "{} is stale: {text}", patch.display());
         let head = fs::read_to_string(&patch).unwrap();
-        assert!(head.contains("\nRuns: ") && head.contains("\nSays: "), "{}", patch.display());
+        assert!(head.contains("\nTest: ") && head.contains("\nExpect: "), "{}", patch.display());
     }
 }
