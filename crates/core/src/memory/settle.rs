@@ -8,9 +8,6 @@ use super::state::State;
 use crate::store::{Outcome, PublishResult, RelayId, Settled};
 use crate::time::Timestamp;
 
-/// As in the databases, a key with more held rows promotes one instead of releasing them.
-const RELEASED_MAX: usize = 1_000;
-
 impl State {
     pub(super) fn settle(
         &mut self,
@@ -53,7 +50,7 @@ impl State {
         freed.sort_by_key(|(_, releases)| !releases);
         for (result, releases) in freed {
             let Some(key) = result.key.as_deref() else { continue };
-            if releases && self.stuck(key).nth(RELEASED_MAX).is_none() {
+            if releases && self.stuck(key).nth(self.released_max).is_none() {
                 settled.released += self.release_key(result, key);
             } else {
                 // The lane's owner does not know that this key's rows are unblocked.

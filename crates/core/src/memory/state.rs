@@ -30,6 +30,8 @@ pub(super) struct State {
     pub(super) blockers: HashMap<String, BTreeSet<i64>>,
     /// By key: rows that are held.
     pub(super) held: HashMap<String, BTreeSet<i64>>,
+    /// As in the databases, a key with more held rows promotes one instead of releasing them.
+    pub(super) released_max: usize,
     pub(super) quarantine: BTreeSet<i64>,
     /// Parked rows, by the reason they are parked.
     pub(super) parked: BTreeMap<Arc<str>, BTreeSet<i64>>,
@@ -98,6 +100,7 @@ impl State {
             waiting: vec![BTreeSet::new(); count],
             blockers: HashMap::new(),
             held: HashMap::new(),
+            released_max: 20_000,
             quarantine: BTreeSet::new(),
             parked: BTreeMap::new(),
             pauses: Vec::new(),

@@ -153,6 +153,12 @@ impl MemoryStore {
         state.usable_from = usable_from.unwrap_or(version);
     }
 
+    /// Sets how many held rows of a key one settlement releases, so that a test can reach the
+    /// handling of long queues with few rows. The default is 20,000.
+    pub fn set_released_max(&self, rows: usize) {
+        self.shared.lock().released_max = rows;
+    }
+
     /// Backdates every deduplication entry by `by`, so that it reaches the horizon sooner.
     pub fn age_pairs(&self, by: Duration) {
         for pair in self.shared.lock().pairs.values_mut() {

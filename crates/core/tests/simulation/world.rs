@@ -81,6 +81,12 @@ pub(crate) fn simulate<T>(
             clock,
             setup,
         };
+        // Scaled with the window. Total order holds no more rows than a database releases.
+        if let Mode::Lanes(settings) = &world.setup.mode
+            && settings.hold != Hold::All
+        {
+            world.store.set_released_max(settings.window_rows / 12);
+        }
         script(&Arc::new(world)).await
     })
 }

@@ -1,3 +1,5 @@
+//! Sharing, opening and closing connections, in paused time.
+
 use std::future::pending;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

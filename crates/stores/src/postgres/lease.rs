@@ -15,7 +15,6 @@ use tokio_postgres::types::ToSql;
 use super::fetch::lane_number;
 use super::pool::Pool;
 use super::sql;
-use super::store::PostgresStore;
 
 pub(super) const OPERATION: &str = "leasing lanes";
 
@@ -65,8 +64,12 @@ impl Lanes {
     }
 }
 
-pub(super) async fn lease(store: &PostgresStore, request: &LeaseRequest) -> Result<LeaseGrant> {
-    let mut checkout = store.leases.checkout(OPERATION).await?;
+pub(super) async fn lease(
+    pool: &Pool,
+    old_snapshot: &OldSnapshot,
+    request: &LeaseRequest,
+) -> Result<LeaseGrant> {
+    let mut checkout = pool.checkout(OPERATION).await?;
     let relay = request.relay.as_str();
     // A role that may not see other sessions still gets its lease.
     let has_old_snapshot = !request.keep.is_empty()
@@ -75,7 +78,7 @@ pub(super) async fn lease(store: &PostgresStore, request: &LeaseRequest) -> Resu
             .await
             .is_ok_and(|rows| !rows.is_empty());
     let micros = |time| i64::try_from(whole_micros(time)).unwrap_or(i64::MAX);
-    let (ttl, ahead) = (micros(request.ttl), micros(store.old_snapshot.ahead(has_old_snapshot)));
+    let (ttl, ahead) = (micros(request.ttl), micros(old_snapshot.ahead(has_old_snapshot)));
     let keep = Lanes::of(&request.keep);
     let back = Lanes::of(&request.release);
     let machine = Machine::this();

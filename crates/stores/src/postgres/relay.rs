@@ -23,7 +23,8 @@ impl OutboxStore for PostgresStore {
     }
 
     async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {
-        let grant = self.leases.bounded(lease::OPERATION, lease::lease(self, request)).await?;
+        let leased = lease::lease(&self.leases, &self.old_snapshot, request);
+        let grant = self.leases.bounded(lease::OPERATION, leased).await?;
         // The lease has succeeded, so a failure here is left for the next call to repair.
         let repaired = lease::release_orphaned_holds(&self.leases, &request.relay, &self.cursor);
         if let Err(error) = self.leases.bounded(lease::OPERATION, repaired).await {
