@@ -124,7 +124,7 @@ async fn a_throttled_record_is_retried_without_using_an_attempt() {
         RDKafkaRespErr::RD_KAFKA_RESP_ERR_POLICY_VIOLATION,
         RDKafkaRespErr::RD_KAFKA_RESP_ERR_THROTTLING_QUOTA_EXCEEDED,
     ] {
-        let mock = MockCluster::new(1).unwrap();
+        let mock = mock_cluster();
         mock.create_topic("t", 1, 1).unwrap();
         mock.request_errors(RDKafkaApiKey::Produce, &[code; 100]);
         let url = format!("kafka://{}?{PATIENT}", mock.bootstrap_servers());
@@ -170,7 +170,7 @@ async fn an_abandoned_record_never_leaves_the_buffer() {
 
 #[tokio::test]
 async fn too_few_replicas_postpone_a_record_and_it_is_not_sent_later() {
-    let mock = MockCluster::new(1).unwrap();
+    let mock = mock_cluster();
     mock.create_topic("t", 1, 1).unwrap();
     let errors = [RDKafkaRespErr::RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS; 5_000];
     mock.request_errors(RDKafkaApiKey::Produce, &errors);
@@ -190,4 +190,10 @@ async fn too_few_replicas_postpone_a_record_and_it_is_not_sent_later() {
     let reader: BaseConsumer =
         config.set("bootstrap.servers", mock.bootstrap_servers()).create().unwrap();
     assert_eq!(reader.fetch_watermarks("t", 0, TIMEOUT), Ok((0, 0)));
+}
+
+fn mock_cluster() -> MockCluster<'static, rdkafka::producer::DefaultProducerContext> {
+    // As the publisher does. Otherwise OpenSSL cleans up at exit, under librdkafka's threads.
+    openssl_sys::init();
+    MockCluster::new(1).unwrap()
 }

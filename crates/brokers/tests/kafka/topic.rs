@@ -44,6 +44,8 @@ impl Topic {
 
     /// All of partition 0.
     pub(super) fn records(&self) -> Vec<OwnedMessage> {
+        // As the publisher does. Otherwise OpenSSL cleans up at exit, under librdkafka's threads.
+        openssl_sys::init();
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", self.kafka.hosts()).set("group.id", "reader");
         config.set("enable.auto.commit", "false").set("enable.partition.eof", "true");
