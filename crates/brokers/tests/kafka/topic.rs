@@ -27,6 +27,8 @@ impl Topic {
     }
 
     pub(super) fn on(kafka: KafkaAccess, partitions: u32, config: &[(&str, &str)]) -> Self {
+        // As the publisher does. Otherwise OpenSSL cleans up at exit, under librdkafka's threads.
+        openssl_sys::init();
         Self { name: kafka.fresh_topic(partitions, config).unwrap(), kafka }
     }
 
@@ -44,8 +46,6 @@ impl Topic {
 
     /// All of partition 0.
     pub(super) fn records(&self) -> Vec<OwnedMessage> {
-        // As the publisher does. Otherwise OpenSSL cleans up at exit, under librdkafka's threads.
-        openssl_sys::init();
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", self.kafka.hosts()).set("group.id", "reader");
         config.set("enable.auto.commit", "false").set("enable.partition.eof", "true");
