@@ -61,6 +61,7 @@
 mod address;
 mod answer;
 mod connection;
+mod deadline;
 mod doctor;
 mod driver;
 mod extras;

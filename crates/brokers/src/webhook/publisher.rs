@@ -25,6 +25,7 @@ use crate::webhook::WebhookOptions;
 use crate::webhook::address::{WebhookAddress, host_and_port, origin, path_and_query, shown};
 use crate::webhook::answer::{self, Disposition};
 use crate::webhook::connection::{Connection, Dial, Failure};
+use crate::webhook::deadline::Deadline;
 use crate::webhook::extras::WebhookExtras;
 use crate::webhook::headers::{render, webhook_id};
 use crate::webhook::network::Private;
@@ -49,6 +50,7 @@ pub struct WebhookPublisher {
     permits: Semaphore,
     pool: Pool,
     refusals: Mutex<Refusals>,
+    deadline: Deadline,
     closed: watch::Sender<bool>,
 }
 
@@ -114,6 +116,7 @@ impl WebhookPublisher {
             permits: Semaphore::new(options.in_flight_max),
             pool: Pool::default(),
             refusals: Mutex::default(),
+            deadline: Deadline::new(options.answer_timeout),
             closed: watch::Sender::new(false),
             address,
             options,
@@ -341,9 +344,9 @@ impl Publisher for WebhookPublisher {
         let headers =
             self.sign(render(message, self.extras.content_type.as_ref())?, &id, message.body())?;
         let timeout = self.options.answer_timeout;
-        let posting = tokio::time::timeout(timeout, self.post(&id, &headers, message.body()));
+        let posting = self.deadline.run(self.post(&id, &headers, message.body()));
         self.unless_closed(async {
-            posting.await.unwrap_or_else(|_| {
+            posting.await.unwrap_or_else(|| {
                 Err(PublishError::new(
                     PublishClass::TimedOut,
                     format!(

@@ -60,7 +60,7 @@ pub(crate) struct ResolveArguments {
     /// The message's id
     pub(crate) id: Option<String>,
     /// The message's source, if several sources use this id
-    #[arg(long, requires = "id")]
+    #[arg(long, requires = "id", conflicts_with_all = ["all", "reason"])]
     pub(crate) source: Option<String>,
     /// All quarantined messages
     #[arg(long)]

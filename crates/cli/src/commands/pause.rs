@@ -88,6 +88,12 @@ fn text(pauses: &[PauseStatus]) -> String {
 /// Warns of a likely mistake without rejecting it: a topic may contain a literal `*`, and the relay
 /// may define the target in another configuration file.
 fn warn_if_unknown(configuration: &Configuration, scope: &PauseScope) {
+    // A relay that is started with `--mode wal` does honour the pause.
+    if matches!(configuration.layout(), Ok(Some(_))) {
+        tracing::warn!(
+            "this pause does not stop the relay of an external table, except in WAL mode; stop that relay instead"
+        );
+    }
     let mut tokens = scope.name().split('.');
     if matches!(scope, PauseScope::Topic(_))
         && tokens.any(|token| token.len() > 1 && token.contains(['*', '>']))

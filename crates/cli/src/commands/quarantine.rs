@@ -73,7 +73,9 @@ struct Listing {
 
 impl Listing {
     fn print(self, arguments: &ListArguments, format: Format) -> CommandResult {
-        let mut text = if self.rows.is_empty() {
+        let mut text = if self.rows.is_empty() && arguments.after > 0 {
+            format!("nothing is in quarantine after {}\n", arguments.after)
+        } else if self.rows.is_empty() {
             "nothing is in quarantine\n".to_owned()
         } else {
             table(self.headings, &self.rows)
@@ -139,7 +141,7 @@ async fn list_rows(table: &Table, arguments: &ListArguments) -> Result<Listing, 
         json: json!({ "layout": table.layout.name(), "messages": found }),
         headings: &["row", "id", "topic", "attempts", "quarantined", "error"],
         rows: rows.collect(),
-        more: "--limit".to_owned(),
+        more: format!("--limit {}", arguments.limit.saturating_mul(2)),
     })
 }
 

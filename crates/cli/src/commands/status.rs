@@ -239,7 +239,7 @@ fn holder(holder: &Holder) -> String {
     let key = holder.key.as_deref().map_or(String::new(), |key| format!(" of key {}", shown(key)));
     let place = match (holder.place, holder.retry_at) {
         (Place::Quarantined, _) => "in quarantine".to_owned(),
-        (_, Some(_)) if holder.attempts == 0 => "being retried, no attempt counted".to_owned(),
+        (_, Some(_)) if holder.attempts == 0 => "waiting its turn, no attempt counted".to_owned(),
         (_, Some(at)) => {
             format!("failed {}, again at {at}", counted(holder.attempts.into(), "time"))
         }

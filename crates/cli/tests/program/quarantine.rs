@@ -133,6 +133,9 @@ fn id_shared_by_two_sources_is_resolved_only_for_the_named_one() {
         let output = folder.run(&["quarantine", command, "1"]);
         assert_eq!(output.code, 2, "{}", output.err);
         assert!(output.err.contains("billing or shop"), "{}", output.err);
+        for many in ["--all", "--reason=undecodable"] {
+            assert_eq!(folder.run(&["quarantine", command, many, "--source", "shop"]).code, 2);
+        }
     }
     folder.run(&["quarantine", "discard", "1", "--source", "shop"]).ok();
     let left = folder.run(&["quarantine", "list", "--json"]).ok().json();

@@ -80,6 +80,21 @@ macro_rules! is_stop {
     };
 }
 
+/// Whether the key of row `o` has a held row with a seq below `$before`. With that bound inside the
+/// subquery, the planner scans the primary key once one key has most of the rows.
+macro_rules! is_behind_held {
+    ($and:literal, $before:literal) => {
+        concat!(
+            "((SELECT b.seq FROM sendoff.outbox b \
+                WHERE b.held AND b.lane = o.lane AND b.key >= o.key AND b.key <= o.key",
+            $and,
+            " ORDER BY b.key, b.seq LIMIT 1) < ",
+            $before,
+            ") IS TRUE"
+        )
+    };
+}
+
 /// Whether row `o` must wait for a row of its key with a seq below `$before`.
 ///
 /// The two uncorrelated EXISTS run once per fetch, usually on an empty index. Rows are checked
@@ -106,12 +121,12 @@ macro_rules! is_blocked {
             $before,
             ")) OR (",
             $held,
-            " AND EXISTS ( \
-                  SELECT 1 FROM sendoff.outbox b WHERE b.held \
-                     AND b.lane = o.lane AND b.key = o.key AND b.seq < ",
-            $before,
+            " AND ",
+            is_behind_held!("", $before),
             // A row that is due for the first time waits for retrying rows, not the reverse.
-            " AND (o.retry_at IS NULL OR b.due_at IS NULL OR b.retry_at IS NOT NULL)))))"
+            " AND (o.retry_at IS NULL OR ",
+            is_behind_held!(" AND (b.due_at IS NULL OR b.retry_at IS NOT NULL)", $before),
+            "))))"
         )
     };
 }

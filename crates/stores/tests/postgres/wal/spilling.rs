@@ -43,6 +43,23 @@ async fn failed_and_paused_messages_wait_in_the_outbox_and_keep_key_order_throug
 }
 
 #[tokio::test]
+async fn a_busy_key_moves_to_the_outbox_and_lets_later_keys_pass() {
+    let shop = Shop::ready().await;
+    shop.target.always(On::Key("a".to_owned()), Act::Delay(Duration::from_millis(50)));
+    // More than the relay reads ahead.
+    let busy = (0..10_000).map(|n| format!("a{n:05}")).collect::<Vec<_>>().join(" ");
+    shop.sql(&insert(&busy)).await;
+    shop.sql(&insert("b1")).await;
+    shop.start();
+    shop.delivers("b1").await;
+    assert!(shop.target.ids().len() < 2_000);
+    shop.target.clear();
+    shop.delivers("a09999").await;
+    let ids = shop.target.ids();
+    assert_eq!(ids.into_iter().filter(|id| id != "b1").collect::<Vec<_>>().join(" "), busy);
+}
+
+#[tokio::test]
 async fn a_kill_loses_no_message_in_flight_and_stores_none_twice_or_out_of_order() {
     let shop = Shop::ready().await;
     shop.target.next(1, id("a1"), Act::Hang);

@@ -84,7 +84,11 @@ impl Engine {
         if self.busy.chosen.is_empty() {
             return false;
         }
-        let entry = self.window.get(seq).filter(|entry| !entry.waiting && entry.unknown == 0);
+        // Delayed rows are ordered by their due times, which a stream would ignore.
+        let entry = self.window.get(seq).filter(|entry| {
+            let is_delayed = entry.message.as_ref().is_some_and(|one| one.due_at().is_some());
+            !is_delayed && !entry.holds_others() && entry.unknown == 0
+        });
         let Some((attempts, sink, key)) = entry.and_then(|entry| {
             Some((entry.attempts, entry.sink, self.busy.chosen.take(entry.key.as_ref()?)?))
         }) else {

@@ -52,7 +52,11 @@ impl Engine {
         // Only this fetch shows that no late commit precedes a blocker.
         let position = if is_blocker { 0 } else { owned.position };
         let read = reached.get(&row.lane).map_or(position, |seq| position.max(*seq));
-        if streamed.unwrap_or(read) >= behind {
+        // A stream can last for hours, and untracked rows would hide other waiting rows that long.
+        let is_tracked = self.joins.len() < JOINS_MAX / 2 || self.joins.contains_key(&row.seq);
+        if streamed.filter(|_| is_tracked).unwrap_or(read) >= behind
+            || (!is_tracked && !response.is_cut(row.lane) && !self.is_capped(row.lane))
+        {
             self.joins.remove(&row.seq);
             return true;
         }
