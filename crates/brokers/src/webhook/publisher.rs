@@ -344,7 +344,7 @@ impl Publisher for WebhookPublisher {
         let headers =
             self.sign(render(message, self.extras.content_type.as_ref())?, &id, message.body())?;
         let timeout = self.options.answer_timeout;
-        let posting = self.deadline.run(self.post(&id, &headers, message.body()));
+        let posting = self.deadline.run(Box::pin(self.post(&id, &headers, message.body())));
         self.unless_closed(async {
             posting.await.unwrap_or_else(|| {
                 Err(PublishError::new(
