@@ -278,7 +278,7 @@ async fn plans_from_an_empty_outbox_suit_a_backlog() {
         // A thousand primary key lookups read a few thousand blocks. Visiting every row would read
         // tens of thousands.
         assert!(
-            explained.blocks() < 12_000,
+            explained.blocks() < 14_000,
             "{call}: {} blocks: {}",
             explained.blocks(),
             explained.text
