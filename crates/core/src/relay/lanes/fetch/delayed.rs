@@ -49,11 +49,11 @@ impl Engine {
         let horizon = response.horizon.map_or(i64::MAX, |horizon| horizon.seq);
         let behind = if is_blocker { row.seq - 1 } else { horizon };
         let behind = self.joins.get(&row.seq).map_or(behind, |join| join.behind);
-        // Only this fetch shows that no late commit precedes a blocker.
-        let position = if is_blocker { 0 } else { owned.position };
-        let read = reached.get(&row.lane).map_or(position, |seq| position.max(*seq));
-        // A stream can last for hours, and untracked rows would hide other waiting rows that long.
+        // Untracked rows hide other waiting rows, so they must not wait for a stream or a capped lane.
         let is_tracked = self.joins.len() < JOINS_MAX / 2 || self.joins.contains_key(&row.seq);
+        // Only this fetch shows that no late commit precedes a blocker.
+        let position = if is_blocker && is_tracked { 0 } else { owned.position };
+        let read = reached.get(&row.lane).map_or(position, |seq| position.max(*seq));
         if streamed.filter(|_| is_tracked).unwrap_or(read) >= behind
             || (!is_tracked && !response.is_cut(row.lane) && !self.is_capped(row.lane))
         {
@@ -84,7 +84,8 @@ impl Engine {
         self.joins.iter().filter_map(|(seq, join)| {
             let owned = self.lanes.get(join.lane)?;
             let position = self.streamed_to(join.key.as_deref()).unwrap_or(owned.position);
-            (position < join.behind).then_some(*seq)
+            let awaits_fetch = join.key.is_none() && join.behind > 0 && self.is_capped(join.lane);
+            (position < join.behind || awaits_fetch).then_some(*seq)
         })
     }
 
