@@ -152,6 +152,7 @@ pub(super) fn from_driver(
 
 fn advice(code: u16) -> Option<&'static str> {
     Some(match code {
+        1040 | 1203 | 1226 => "raise the connection limit or reduce the number of clients",
         1049 => "create the database, then run `sendoff migrate`",
         1153 => "raise the server's max_allowed_packet",
         1449 => RECREATE_TRIGGER,
