@@ -1,13 +1,20 @@
 //! Free loopback ports.
 
+use std::collections::VecDeque;
 use std::io;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
 
 /// Ports below this one belong to well-known servers.
 const PORT_MIN: u16 = 10_240;
 
-/// Returns a loopback port that is currently unused.
+/// The UDP ports with the same numbers as this process's latest TCP ports. They keep other tests
+/// from taking the port of a server that is not started yet, or is about to restart.
+static RESERVED: Mutex<VecDeque<UdpSocket>> = Mutex::new(VecDeque::new());
+const RESERVED_MAX: usize = 128;
+
+/// Returns a loopback port that is unused, and that no other test has just been given.
 ///
 /// The port is outside the kernel's ephemeral range. Otherwise a client that keeps reconnecting to
 /// a stopped server would eventually be assigned the server's port, connect to itself, and prevent
@@ -21,7 +28,13 @@ pub fn free_port() -> io::Result<u16> {
     );
     for _ in 0..200 {
         let port = fastrand::u16(range.clone());
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
+        let address = (Ipv4Addr::LOCALHOST, port);
+        if let Ok(reservation) = UdpSocket::bind(address)
+            && TcpListener::bind(address).is_ok()
+        {
+            let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+            reserved.truncate(RESERVED_MAX - 1);
+            reserved.push_front(reservation);
             return Ok(port);
         }
     }
@@ -60,8 +73,9 @@ mod tests {
     }
 
     #[test]
-    fn a_free_port_can_be_bound() {
+    fn a_free_port_is_reserved_and_can_be_bound() {
         let port = free_port().unwrap();
+        assert!(std::net::UdpSocket::bind(("127.0.0.1", port)).is_err());
         std::net::TcpListener::bind(("127.0.0.1", port)).unwrap();
     }
 }
