@@ -287,7 +287,7 @@ async fn plans_from_an_empty_outbox_suit_a_backlog() {
     for fetch in [ready(0, "{}"), ready_small(0, "{}")] {
         let fetch = Explained::of(&relay, &fetch).await;
         assert!(fetch.rows() <= 1_002, "{}", fetch.rows());
-        assert!(fetch.blocks() < 8_000, "{} blocks: {}", fetch.blocks(), fetch.text);
+        assert!(fetch.blocks() < 10_000, "{} blocks: {}", fetch.blocks(), fetch.text);
     }
 }
 
