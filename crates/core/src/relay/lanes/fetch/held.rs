@@ -85,9 +85,11 @@ impl Engine {
             return self.window.close_stream(refill);
         }
         for row in rows {
-            if matches!(row.content, Content::Blocked) && !self.window.has_fetched(refill, row.seq)
+            let is_blocker = matches!(row.content, Content::Blocked);
+            if self.window.has_passed(refill, row.seq)
+                || (is_blocker && !self.window.has_fetched(refill, row.seq))
             {
-                // A blocker is fetched as a waiting row.
+                // The key continues from its first blocker, which is fetched as a waiting row.
                 self.fetches.waiting_in(now, Duration::ZERO);
                 return self.window.close_stream(refill);
             }

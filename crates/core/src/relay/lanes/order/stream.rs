@@ -176,6 +176,8 @@ impl Window {
             if queued >= stream.refill_rows.min(share) {
                 continue;
             }
+            // The first refill checks that no row is held or blocking below the stream's start.
+            let after = if stream.refilled_at.is_none() { 0 } else { stream.after };
             let rows = match stream.refilled_at.replace(now).map(|at| now - at) {
                 Some(lasted) if lasted < REFILL_EVERY / 4 => stream.refill_rows * 2,
                 Some(lasted) if lasted > REFILL_EVERY => stream.refill_rows / 2,
@@ -183,8 +185,7 @@ impl Window {
             };
             stream.stop = i64::MAX;
             stream.refill_rows = rows.max(REFILL_ROWS_MIN).min(share);
-            let cursor =
-                KeyCursor::new(stream.lane, Arc::clone(key), stream.after, stream.refill_rows);
+            let cursor = KeyCursor::new(stream.lane, Arc::clone(key), after, stream.refill_rows);
             refills.push(Refill { id: stream.id, epoch: stream.epoch, cursor });
         }
         if !refills.is_empty() {
@@ -200,6 +201,11 @@ impl Window {
 
     fn stream_of(&mut self, refill: &Refill) -> Option<&mut Stream> {
         self.streams.open.get_mut(&refill.cursor.key).filter(|stream| stream.id == refill.id)
+    }
+
+    /// Whether the stream has passed a row that it never read, such as a parked late commit.
+    pub(crate) fn has_passed(&mut self, refill: &Refill, seq: i64) -> bool {
+        refill.cursor.after == 0 && self.stream_of(refill).is_some_and(|one| seq < one.after)
     }
 
     /// Whether a row is buffered, or was published while the refill ran.
