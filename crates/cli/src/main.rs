@@ -112,6 +112,7 @@ fn run(arguments: &Arguments, flags: Vec<Value>, format: Format) -> CommandResul
     // These work without a valid configuration.
     match &arguments.command {
         Command::Completions { shell } => return commands::completions::run(*shell),
+        Command::Man { folder } => return commands::man::run(folder),
         Command::Import { command } => return commands::import::run(command, format),
         _ => {}
     }
@@ -191,6 +192,7 @@ async fn dispatch(
             commands::config::show(configuration, format)
         }
         Command::Completions { shell } => commands::completions::run(*shell),
+        Command::Man { folder } => commands::man::run(folder),
         Command::Import { command } => commands::import::run(command, format),
     }
 }

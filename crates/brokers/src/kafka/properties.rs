@@ -142,9 +142,20 @@ impl Properties {
                 config.set(name, value);
             }
         }
+        if needs_ca_probe() && config.get("ssl.ca.location").is_none() {
+            config.set("ssl.ca.location", "probe");
+        }
         config.set_log_level(RDKafkaLogLevel::Debug);
         config
     }
+}
+
+/// A statically linked OpenSSL does not know where the system keeps its certificates, unless one of
+/// its variables says so.
+#[expect(unexpected_cfgs, reason = "scripts/package sets it")]
+fn needs_ca_probe() -> bool {
+    let is_set = |name| std::env::var_os(name).is_some();
+    cfg!(sendoff_portable) && !is_set("SSL_CERT_FILE") && !is_set("SSL_CERT_DIR")
 }
 
 fn set_protocol(given: &mut BTreeMap<String, String>, tls: bool) -> Result<(), String> {

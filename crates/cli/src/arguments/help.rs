@@ -6,7 +6,17 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Try the demo", &["up", "verify"]),
     (
         "Set up",
-        &["migrate", "roles", "wal", "import", "retention", "inbox", "config", "completions"],
+        &[
+            "migrate",
+            "roles",
+            "wal",
+            "import",
+            "retention",
+            "inbox",
+            "config",
+            "completions",
+            "man",
+        ],
     ),
     ("Run", &["relay", "serve", "host"]),
     ("Send and coordinate", &["send", "barrier"]),

@@ -146,6 +146,11 @@ pub(crate) enum Command {
         /// The shell
         shell: clap_complete::Shell,
     },
+    /// Write a man page for each command
+    Man {
+        /// The folder to write to, such as /usr/local/share/man/man1
+        folder: PathBuf,
+    },
 }
 
 /// `sendoff migrate`.

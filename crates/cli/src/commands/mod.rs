@@ -9,6 +9,7 @@ pub(crate) mod doctor;
 pub(crate) mod host;
 pub(crate) mod import;
 pub(crate) mod inbox;
+pub(crate) mod man;
 pub(crate) mod migrate;
 pub(crate) mod pause;
 pub(crate) mod quarantine;

@@ -1,4 +1,4 @@
-//! Completions and help.
+//! Completions, man pages and help.
 
 use std::process::Command;
 
@@ -29,6 +29,17 @@ fn completions_name_every_command_for_every_shell() {
     // bash is always available, so use it to check the script's syntax.
     let read = Command::new("bash").arg("-n").arg(folder.path("bash")).status();
     assert!(read.unwrap().success());
+}
+
+#[test]
+fn man_pages_cover_nested_commands_and_settings() {
+    let folder = Folder::new();
+    folder.run(&["man", "man/man1"]).ok();
+    let page = |name: &str| std::fs::read_to_string(folder.path(&format!("man/man1/{name}.1")));
+    assert!(page("sendoff").unwrap().contains("Exit codes:"));
+    assert!(page("sendoff-relay").unwrap().contains("SENDOFF_STORE"));
+    assert!(page("sendoff-barrier-create").is_ok());
+    assert_eq!(folder.run(&["man", "man/man1/sendoff.1"]).code, 2);
 }
 
 #[test]
