@@ -226,6 +226,23 @@ need_postgres() {
     install_with "PostgreSQL $1" micromamba create -y -p "$2" -c conda-forge "postgresql=$1"
 }
 
+missing_packaging_packages() {
+    has perl || echo perl
+    has man || echo man-db
+    has systemd-analyze || echo systemd
+}
+
+need_package_tests() {
+    local folder=$SENDOFF_TEST_TOOLS/glibc-2.17 platform=64
+    need_packages node
+    need_packages packaging
+    need_python_tools packages pytest==9.2.0 auditwheel==6.8.2
+    [ ! -d "$folder" ] || return 0
+    has micromamba || die "install micromamba, which provides the old glibc that the packages are tested on"
+    [ "$(uname -m)" = x86_64 ] || platform=$(uname -m)
+    install_with "glibc 2.17" micromamba create -y -p "$folder" -c conda-forge "sysroot_linux-$platform=2.17"
+}
+
 need_playwright() { need_python_tools browser playwright==1.66.1; }
 
 need_browser() {

@@ -1,0 +1,76 @@
+"""Builds the portable binary and finds out what it needs from the system."""
+
+import json
+import os
+import platform
+import re
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parent.parent
+ARCH = platform.machine().replace("arm64", "aarch64")
+IS_LINUX = sys.platform == "linux"
+TARGET = f"{ARCH}-unknown-linux-gnu" if IS_LINUX else f"{ARCH}-apple-darwin"
+OLDEST_GLIBC = (2, 17)
+OLDEST_MACOS = "11.0"
+GLIBC_LIBRARIES = re.compile(r"(lib(c|m|dl|rt|pthread|util)|ld-linux-[\w-]+)\.so\.\d")
+# A cfg in crates/brokers makes OpenSSL static.
+PORTABLE = {"RUSTFLAGS": f"{os.environ.get('RUSTFLAGS', '')} --cfg sendoff_portable".strip()}
+
+
+class PackagingError(Exception):
+    """A failure that its message explains."""
+
+
+@dataclass(frozen=True)
+class Binary:
+    path: Path
+    version: str
+    # The oldest glibc it runs on, such as "2.17". None on macOS.
+    glibc: str | None
+
+
+def output(*command: str | Path, env: dict[str, str] | None = None) -> str:
+    return subprocess.check_output(command, cwd=ROOT, env=os.environ | (env or {}), text=True)
+
+
+def dotted(version: tuple[int, ...]) -> str:
+    return ".".join(map(str, version))
+
+
+def build() -> Path:
+    env = PORTABLE | {"LIBZ_SYS_STATIC": "1"}
+    if IS_LINUX:
+        command = ["zigbuild", "--target", f"{TARGET}.{dotted(OLDEST_GLIBC)}"]
+        # Zig emits debug info by default.
+        env |= {"CFLAGS": "-g0", "CXXFLAGS": "-g0"}
+        if ARCH == "aarch64":
+            # jemalloc aborts on pages larger than it was built for, and some Arm kernels use 64 KiB.
+            env["JEMALLOC_SYS_WITH_LG_PAGE"] = "16"
+    else:
+        command = ["build", "--target", TARGET]
+        env |= {"MACOSX_DEPLOYMENT_TARGET": OLDEST_MACOS, "CARGO_PROFILE_RELEASE_STRIP": "symbols"}
+    output("cargo", *command, "--release", "--locked", "--package", "sendoff-cli", env=env)
+    metadata = json.loads(output("cargo", "metadata", "--format-version", "1", "--no-deps"))
+    return Path(metadata["target_directory"], TARGET, "release", "sendoff")
+
+
+def inspect(path: Path) -> Binary:
+    """Refuses a binary that needs more than the system's base libraries."""
+    version = output(path, "--version").split()[1]
+    if not IS_LINUX:
+        libraries = re.findall(r"^\t(\S+)", output("otool", "-L", path), re.MULTILINE)
+        refuse(path, [name for name in libraries if not name.startswith(("/usr/lib/", "/System/"))])
+        return Binary(path, version, None)
+    elf = output("readelf", "--wide", "--dynamic", "--version-info", path, env={"LC_ALL": "C"})
+    libraries = re.findall(r"\(NEEDED\).*\[(.+)\]", elf)
+    refuse(path, [name for name in libraries if not GLIBC_LIBRARIES.fullmatch(name)])
+    needed = [(int(major), int(minor)) for major, minor in re.findall(r"GLIBC_(\d+)\.(\d+)", elf)]
+    return Binary(path, version, dotted(max([OLDEST_GLIBC, *needed])))
+
+
+def refuse(path: Path, libraries: list[str]) -> None:
+    if libraries:
+        raise PackagingError(f"{path} is not portable: it needs {', '.join(libraries)}")

@@ -1,0 +1,73 @@
+"""Builds the release packages for this machine's platform."""
+
+import argparse
+import hashlib
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import binary
+import clients
+import formats
+
+PARTS = ("cli", "clients")
+
+
+def parse_arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="scripts/package", description=__doc__)
+    parser.add_argument("parts", nargs="*", metavar="cli|clients", help="what to build (default: both)")
+    parser.add_argument("--out", type=Path, default=binary.ROOT / "dist", metavar="DIR", help="default: dist")
+    parser.add_argument("--binary", type=Path, metavar="FILE", help="pack this portable binary instead of building one")
+    parser.add_argument(
+        "--for-registry",
+        action="store_true",
+        help="make the npm launcher depend on the platform packages; only safe once their names are ours",
+    )
+    arguments = parser.parse_args()
+    if not set(arguments.parts) <= set(PARTS):
+        parser.error("the parts are cli and clients")
+    arguments.parts = arguments.parts or PARTS
+    return arguments
+
+
+def require_programs(arguments: argparse.Namespace) -> None:
+    """Reports a missing program before the long build instead of after it."""
+    needed = ["npm"]
+    if "cli" in arguments.parts:
+        needed += ["cargo"] if arguments.binary else ["cargo", "cc", "cmake", "make", "perl"]
+        needed += ["dpkg-deb", "readelf"] if sys.platform == "linux" else []
+    if missing := [name for name in needed if not shutil.which(name)]:
+        raise binary.PackagingError(f"install these programs first: {', '.join(missing)}")
+
+
+def write_checksums(out: Path) -> None:
+    lines = [
+        f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n"
+        for file in sorted(out.iterdir())
+        if file.is_file() and file.name != "SHA256SUMS"
+    ]
+    (out / "SHA256SUMS").write_text("".join(lines))
+    print(*lines, sep="", end="")
+
+
+def main() -> None:
+    arguments = parse_arguments()
+    require_programs(arguments)
+    out = arguments.out.resolve()
+    out.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory() as work:
+        if "cli" in arguments.parts:
+            program = binary.inspect(arguments.binary.resolve() if arguments.binary else binary.build())
+            formats.pack(program, Path(work), out, for_registry=arguments.for_registry)
+        if "clients" in arguments.parts:
+            clients.pack(Path(work), out)
+    write_checksums(out)
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except (binary.PackagingError, subprocess.CalledProcessError, OSError) as error:
+        sys.exit(f"scripts/package: {error}")

@@ -1,0 +1,30 @@
+"""Finds the packages and runs programs."""
+
+import os
+import subprocess
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+DIST = Path(os.environ["SENDOFF_TEST_DIST"]).resolve()
+NPM_INSTALL = ("npm", "install", "--offline", "--ignore-scripts", "--no-audit")
+TIMEOUT_S = 300
+
+
+def package(pattern: str) -> Path:
+    [path] = DIST.glob(pattern)
+    return path
+
+
+def run(*command: str | Path, code: int = 0, stdin: str = "", cwd: Path | None = None) -> str:
+    """Checks the exit code, and returns standard output followed by standard error."""
+    done = subprocess.run(command, input=stdin, cwd=cwd, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    assert done.returncode == code, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+def wait_until(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while not condition():
+        assert time.monotonic() < deadline, "timed out"
+        time.sleep(0.1)

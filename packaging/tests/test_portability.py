@@ -1,0 +1,127 @@
+"""The binary brings its own TLS and compression, and trusts the system's certificates."""
+
+import base64
+import json
+import os
+import secrets
+import socket
+import ssl
+import sys
+import threading
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import pytest
+from support import TIMEOUT_S, package, run
+
+KAFKA = Path(os.environ["SENDOFF_TEST_KAFKA_FOLDER"])
+PORTS = json.loads((KAFKA / "ports.json").read_text())
+KAFKA_URL = f"kafkas://shop:hush@127.0.0.1:{PORTS['SASLTLS']}?sasl.mechanism=SCRAM-SHA-512"
+POSTGRES_URL = os.environ["SENDOFF_TEST_POSTGRES_URL"]
+BUNDLES = {
+    "debian": "ssl/certs/ca-certificates.crt",
+    "rhel": "pki/tls/certs/ca-bundle.crt",
+    "fedora": "pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+    "suse": "ssl/ca-bundle.pem",
+    "alpine": "ssl/cert.pem",
+}
+
+
+def kafka(*words: str) -> list:
+    """Calls Kafka's Java clients through Broker.java."""
+    with socket.create_connection(("127.0.0.1", PORTS["control"]), TIMEOUT_S) as connection:
+        connection.sendall(json.dumps(words).encode())
+        connection.shutdown(socket.SHUT_WR)
+        reply = json.load(connection.makefile())
+    assert "Ok" in reply, reply
+    return reply["Ok"]
+
+
+@pytest.fixture
+def topic() -> str:
+    name = f"package_{secrets.token_hex(6)}"
+    kafka("create", name, "1")
+    return name
+
+
+def relay_postgres_to_kafka(command: list[str | Path], name: str, compression: str) -> None:
+    store = ("--store", POSTGRES_URL, "--schema", name)
+    run(*command, "migrate", *store)
+    send = f"SELECT {name}.send_json('{name}', key => 'ada', body => to_jsonb(n)) FROM generate_series(1, 200) n"
+    run("psql", "-X", POSTGRES_URL, "-c", send)
+    url = f"{KAFKA_URL}&ca={KAFKA}/ca.pem&compression.type={compression}"
+    run(*command, "relay", *store, "--to", url, "--once", "--max-wait", "120s")
+    assert [record[3] for record in kafka("consume", name)] == [str(n) for n in range(1, 201)]
+    run("psql", "-X", POSTGRES_URL, "-c", f"DROP SCHEMA {name} CASCADE")
+
+
+def test_postgres_is_relayed_to_kafka_over_tls(sendoff: Path, topic: str) -> None:
+    relay_postgres_to_kafka([sendoff], topic, "zstd")
+
+
+def test_glibc_2_17_is_the_only_library_needed(tarball: Path, topic: str) -> None:
+    [loader] = Path(os.environ["SENDOFF_TEST_TOOLS"]).glob("glibc-2.17/*/sysroot/lib64/ld-2.17.so")
+    command: list[str | Path] = [loader, "--inhibit-cache", "--library-path", loader.parent, tarball]
+    libraries = run(*command[:-1], "--list", tarball)
+    assert libraries.count("=> /") == libraries.count(f"=> {loader.parent}"), libraries
+    relay_postgres_to_kafka(command, topic, "gzip")
+
+
+def test_auditwheel_agrees_with_the_wheels_tag() -> None:
+    wheel = package("sendoff_cli-*.whl")
+    tag = wheel.stem.split("-")[-1]
+    assert tag.startswith("manylinux_2_17_")
+    report = " ".join(run(sys.executable, "-m", "auditwheel", "show", wheel).split())
+    assert f'is consistent with the following platform tag: "{tag}"' in report
+
+
+class Receiver(BaseHTTPRequestHandler):
+    def do_POST(self) -> None:
+        self.rfile.read(int(self.headers["content-length"]))
+        self.send_response(204)
+        self.end_headers()
+
+
+@pytest.fixture(params=["openssl", "rustls"])
+def target(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    """A URL whose certificate only the test's authority vouches for."""
+    if request.param == "openssl":
+        yield KAFKA_URL
+        return
+    monkeypatch.setenv("SENDOFF_WEBHOOK_SECRETS", "whsec_" + base64.b64encode(secrets.token_bytes(32)).decode())
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(KAFKA / "server.pem")
+    with ThreadingHTTPServer(("127.0.0.1", 0), Receiver) as server:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever).start()
+        yield f"https://127.0.0.1:{server.server_port}/"
+        server.shutdown()
+
+
+def relay_with_etc(binary: Path, topic: str, url: str, bundle: str, pem: Path, *, wait: str, code: int) -> str:
+    """Relays one message in a mount namespace whose /etc holds only `pem`, at the path `bundle`."""
+    Path("etc", bundle).parent.mkdir(parents=True)
+    Path("etc", bundle).write_bytes(pem.read_bytes())
+    store = ("--store", "sqlite:shop.db")
+    run(binary, "migrate", *store)
+    run(binary, "send", *store, "--topic", topic, "a tent")
+    isolated = ("unshare", "--map-root-user", "--mount", "sh", "-c", 'mount --bind etc /etc && exec "$@"', "sh")
+    return run(*isolated, binary, "relay", *store, "--to", url, "--once", "--max-wait", wait, code=code)
+
+
+@pytest.mark.parametrize("system", BUNDLES)
+def test_the_systems_certificates_are_found(tarball: Path, topic: str, target: str, system: str) -> None:
+    relayed = relay_with_etc(tarball, topic, target, BUNDLES[system], KAFKA / "ca.pem", wait="120s", code=0)
+    assert "1 published" in relayed
+
+
+def test_an_unknown_authority_is_refused(tarball: Path, topic: str, target: str) -> None:
+    relayed = relay_with_etc(tarball, topic, target, BUNDLES["debian"], KAFKA / "client.pem", wait="10s", code=4)
+    assert "certificate" in relayed
+
+
+def test_ssl_cert_file_takes_precedence(tarball: Path, topic: str, target: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SSL_CERT_FILE", str(KAFKA / "ca.pem"))
+    relayed = relay_with_etc(tarball, topic, target, BUNDLES["debian"], KAFKA / "client.pem", wait="120s", code=0)
+    assert "1 published" in relayed
