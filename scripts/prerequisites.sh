@@ -243,6 +243,31 @@ need_package_tests() {
     install_with "glibc 2.17" micromamba create -y -p "$folder" -c conda-forge "sysroot_linux-$platform=2.17"
 }
 
+# Compiles better-sqlite3, without optimization and with the installed Node's headers if there are any.
+install_knex() {
+    local prefix
+    prefix=$(node --print 'path.resolve(process.execPath, "../..")')
+    [ ! -e "$prefix/include/node/node.h" ] || local -x npm_config_nodedir=$prefix
+    CFLAGS=-O0 CXXFLAGS=-O0 npm_config_build_from_source=true npm install --no-audit --no-fund --prefix "$@"
+}
+
+need_migration_tools() {
+    local pom=examples/migrations/flyway/pom.xml folder=$SENDOFF_TEST_TOOLS/flyway
+    local packages=(knex@3.3.0 pg@8.23.1 mysql2@3.26.1 better-sqlite3@12.11.1)
+    need_python_tools migrations alembic==1.20.1 sqlalchemy==2.1.9 django==5.2.20 'psycopg[binary]==3.3.9' pymysql==1.2.4
+    need_packages java
+    need_packages node
+    if ! cmp -s "$pom" "$folder/installed"; then
+        rm -rf "$folder"
+        install_with Flyway copy_jars "$pom" "$folder"
+        cp "$pom" "$folder/installed"
+    fi
+    folder=$SENDOFF_TEST_TOOLS/knex
+    [ "$(cat "$folder/installed" 2>/dev/null)" != "${packages[*]}" ] || return 0
+    install_with "${packages[*]}" install_knex "$folder" "${packages[@]}"
+    echo "${packages[*]}" >"$folder/installed"
+}
+
 need_playwright() { need_python_tools browser playwright==1.66.1; }
 
 need_browser() {
