@@ -1,17 +1,21 @@
-# From the repository root: docker build -f deploy/Dockerfile -t sendoff .
-FROM rust:1.95-bookworm AS build
-RUN apt-get update && apt-get install -y --no-install-recommends cmake libssl-dev zlib1g-dev
-WORKDIR /src
-COPY . .
-RUN cargo install --locked --path crates/cli --root /out
+# The context is a folder with the Linux tarball of one release: docker build -f deploy/Dockerfile -t sendoff dist
+FROM debian:12-slim AS unpack
+COPY sendoff-*-unknown-linux-gnu.tar.gz /dist/
+RUN set -- /dist/sendoff-*-"$(uname -m)"-unknown-linux-gnu.tar.gz \
+    && if [ $# -ne 1 ] || [ ! -f "$1" ]; then echo "expected one tarball for $(uname -m), found:" /dist/* >&2; exit 1; fi \
+    && mkdir /sendoff \
+    && tar --extract --file "$1" --directory /sendoff --strip-components 1 --no-same-owner
 
-FROM debian:bookworm-slim
+FROM debian:12-slim
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates libssl3 libstdc++6 zlib1g \
+    && apt-get install -y --no-install-recommends ca-certificates \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --uid 10001 --create-home --home-dir /var/lib/sendoff sendoff
-COPY --from=build /out/bin/sendoff /usr/local/bin/sendoff
+COPY --from=unpack /sendoff/sendoff /usr/local/bin/
+COPY --from=unpack /sendoff/LICENSE-* /usr/share/doc/sendoff/
+# Numeric, so that Kubernetes can verify runAsNonRoot.
 USER 10001
+RUN sendoff --version
 WORKDIR /var/lib/sendoff
 ENTRYPOINT ["sendoff"]
 CMD ["relay"]

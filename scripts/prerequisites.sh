@@ -284,7 +284,33 @@ need_javascript_linters() {
     echo "${packages[*]}" >"$folder/installed"
 }
 
+install_actionlint() {
+    { has micromamba && micromamba create -y -p "$1" -c conda-forge "actionlint=$2"; } ||
+        GOBIN=$1/bin go install "github.com/rhysd/actionlint/cmd/actionlint@v$2"
+}
+
+need_actionlint() {
+    local folder=$SENDOFF_TEST_TOOLS/actionlint version=1.7.12
+    [[ $("$folder/bin/actionlint" -version 2>/dev/null) == *"$version"* ]] ||
+        install_with "actionlint $version" install_actionlint "$folder" "$version"
+}
+
+missing_chart_packages() {
+    has bwrap || echo bubblewrap
+    has promtool || echo prometheus
+}
+
+need_chart_tools() {
+    local folder=$SENDOFF_TEST_TOOLS/helm version=4.2.0
+    need_packages chart
+    need_python_tools chart kubernetes-validate==1.37.0
+    [[ $("$folder/bin/helm" version --short 2>/dev/null) != *"$version"* ]] || return 0
+    has micromamba || die "install micromamba, which provides Helm"
+    install_with "Helm $version" micromamba create -y -p "$folder" -c conda-forge "kubernetes-helm=$version"
+}
+
 need_linters() {
+    need_actionlint
     need_playwright
     need_javascript_linters
     need_packages lint

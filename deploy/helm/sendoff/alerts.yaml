@@ -1,0 +1,41 @@
+# Prometheus alert rules for the relays of one outbox, scraped as the job "sendoff".
+groups:
+  - name: sendoff
+    rules:
+      - alert: NoRelayReady
+        expr: absent(sendoff_ready{job="sendoff"} == 1)
+        for: 1m
+        labels: { severity: critical }
+        annotations: { summary: "No relay is running and connected to the database" }
+      - alert: NoLaneOwner
+        expr: sum(sendoff_relay_lanes_owned{job="sendoff"}) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations: { summary: "No relay owns a lane" }
+      - alert: OutboxStalled
+        expr: max by (cause) (sendoff_stalled{job="sendoff", cause!="paused"}) > 0
+        labels: { severity: critical }
+        annotations: { summary: "Delivery has stalled: {{ $labels.cause }}" }
+      - alert: OutboxTargetDown
+        expr: max by (target) (sendoff_relay_target_down{job="sendoff"}) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations: { summary: "{{ $labels.target }} is unavailable" }
+      - alert: OutboxLags
+        expr: max(sendoff_outbox_oldest_due_age_seconds{job="sendoff"}) > 300
+        for: 2m
+        labels: { severity: warning }
+        annotations: { summary: "A message has been due for {{ $value | humanizeDuration }}" }
+      - alert: OutboxQuarantine
+        expr: max(sendoff_outbox_quarantined_messages{job="sendoff"}) > 0
+        labels: { severity: warning }
+        annotations: { summary: "Messages in quarantine: {{ $value }}" }
+      - alert: PublishesFail
+        expr: sum(rate(sendoff_relay_publishes_failed_total{job="sendoff"}[5m])) > 1
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "More than one publish per second is failing" }
+      - alert: RelayIsFenced
+        expr: increase(sendoff_relay_verdicts_fenced_total{job="sendoff"}[10m]) > 0
+        labels: { severity: warning }
+        annotations: { summary: "A relay lost its lease: it was paused, swapping or overloaded" }
