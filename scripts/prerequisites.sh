@@ -87,6 +87,12 @@ missing_python_packages() {
     /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || printf '%s\n' python3-venv ca-certificates
 }
 
+# mysqlclient has no wheels for Linux.
+missing_mysqlclient_packages() {
+    pkg-config --exists libmariadb 2>/dev/null || echo libmariadb-dev
+    [ -x /usr/bin/python3-config ] || echo python3-dev
+}
+
 missing_browser_packages() { has chromium || printf '%s\n' chromium fonts-inter; }
 
 missing_node_packages() { has npm || printf '%s\n' nodejs npm; }
