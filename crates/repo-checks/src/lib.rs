@@ -22,8 +22,8 @@ pub struct File {
     pub text: String,
 }
 
-/// Names to skip: git metadata (a file in a worktree), build output and local Sendoff data.
-const SKIPPED_NAMES: [&str; 3] = [".git", "target", "sendoff-data"];
+/// Names to skip: git metadata (a file in a worktree), build output, npm packages and local data.
+const SKIPPED_NAMES: [&str; 4] = [".git", "target", "node_modules", "sendoff-data"];
 
 /// Third-party and generated files to skip.
 const SKIPPED_FILES: [&str; 3] = ["Cargo.lock", "LICENSE-APACHE", "LICENSE-MIT"];
