@@ -231,7 +231,9 @@ impl Policies {
     /// The policy for a topic at the target with this index.
     pub(super) fn policy_at(&self, topic: &str, place: Option<usize>) -> Policy {
         if topic.starts_with(RESERVED_PREFIX) {
-            return self.base;
+            // Barrier commands depend on their order, whatever the application's messages need.
+            let hold = if self.base.hold == Hold::None { Hold::Key } else { self.base.hold };
+            return Policy { hold, ..self.base };
         }
         let target = self.of_target(place);
         let matching = self.overrides.iter().find(|one| one.topics.matches(topic));
@@ -313,6 +315,13 @@ mod tests {
             base,
             "an internal task is the relay's own"
         );
+    }
+
+    #[test]
+    fn internal_tasks_keep_their_order_when_messages_do_not() {
+        let base = Policy { hold: Hold::None, ..RelaySettings::default().policy() };
+        let policies = Policies::new(base, &[], LEASE).unwrap();
+        assert_eq!(policies.policy_of("$sendoff.barrier.ack").hold, Hold::Key);
     }
 
     #[test]

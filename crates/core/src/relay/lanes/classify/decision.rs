@@ -214,8 +214,10 @@ impl Engine {
     ) -> bool {
         let base = *self.parts.policies.base();
         let policy = message.as_ref().map_or(base, |message| self.policy_of(message));
+        // A refused barrier command must not stop that barrier's other commands.
+        let is_internal = message.as_ref().is_some_and(Message::is_reserved);
         let holds = match policy.hold {
-            Hold::Key if self.has_key(seq) => Hold::Key,
+            Hold::Key if self.has_key(seq) && !is_internal => Hold::Key,
             Hold::Key | Hold::All | Hold::None => Hold::None,
         };
         let (error, cause) = (clean_error(&error.0), error.1);
