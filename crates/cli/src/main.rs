@@ -18,6 +18,7 @@ mod demo;
 mod exit;
 mod http;
 mod layout;
+mod listen;
 mod log;
 mod members;
 mod output;
@@ -187,6 +188,7 @@ async fn dispatch(
         Command::Barrier { tenant, command } => {
             commands::barrier::run(configuration, tenant, command, format).await
         }
+        Command::Consume => Box::pin(commands::consume::run(configuration, format)).await,
         Command::Serve => commands::serve::run(configuration, format).await,
         Command::Config { command: ConfigCommand::Show } => {
             commands::config::show(configuration, format)

@@ -2,6 +2,7 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use sendoff::backend::{self, Setting};
 use sendoff::file::FolderKeys;
@@ -15,6 +16,8 @@ use crate::exit::{Exit, Failure};
 use crate::redact::masked;
 
 pub(crate) const OPERATION: &str = "opening the store";
+/// The retry interval while the store is unreachable at startup.
+const STARTUP_RETRY: Duration = Duration::from_secs(1);
 
 /// An open store. Dereferences to its capabilities.
 #[derive(Debug)]
@@ -52,22 +55,11 @@ impl Store {
         url: &str,
         context: StoreContext,
     ) -> Result<Self, Error> {
-        let drivers = store_drivers();
-        let own = drivers.driver(url)?.settings();
-        for (setting, flag) in driver_flags(configuration) {
-            // 0.1.0 ignores --schema on DynamoDB, which has no settings.
-            if !own.is_empty() && own.iter().all(|own| own.key != setting.key) {
-                return Err(Error::invalid(
-                    OPERATION,
-                    format!("--{flag} does not apply to this store"),
-                )
-                .subject(masked(url))
-                .advice("remove the flag"));
-            }
-        }
+        check_flags(configuration, url)?;
         let remedy = remedy(configuration, url);
         let options = configuration.options().with_extension(context);
-        let backend = drivers.open(url, &options).map_err(|error| explained(error, &remedy))?;
+        let backend =
+            store_drivers().open(url, &options).map_err(|error| explained(error, &remedy))?;
         Ok(Self { backend, shown: masked(url), remedy })
     }
 
@@ -100,6 +92,26 @@ impl Store {
     }
 }
 
+/// Repeats a startup check while the database is down, so that an outage does not end the process.
+pub(crate) async fn until_reachable<F>(check: impl Fn() -> F) -> Result<(), Error>
+where
+    F: Future<Output = Result<(), Error>>,
+{
+    use ErrorKind::{Conflict, Locked, Timeout, Unreachable};
+    loop {
+        match check().await {
+            Err(error) if matches!(error.kind(), Unreachable | Timeout | Conflict | Locked) => {
+                tracing::error!(
+                    event = "not_ready", kind = error.kind().as_str(), %error,
+                    "not ready: the store cannot be reached; trying again"
+                );
+                tokio::time::sleep(STARTUP_RETRY).await;
+            }
+            other => return other,
+        }
+    }
+}
+
 /// Returns the configured store's URL.
 pub(crate) fn named(configuration: &Configuration) -> Result<&str, Error> {
     configuration.text(&settings::STORE).ok_or_else(|| {
@@ -108,6 +120,23 @@ pub(crate) fn named(configuration: &Configuration) -> Result<&str, Error> {
             store_drivers().examples()
         ))
     })
+}
+
+/// Rejects flags that belong to another store's driver.
+pub(crate) fn check_flags(configuration: &Configuration, url: &str) -> Result<(), Error> {
+    let own = store_drivers().driver(url)?.settings();
+    for (setting, flag) in driver_flags(configuration) {
+        // 0.1.0 ignores --schema on DynamoDB, which has no settings.
+        if !own.is_empty() && own.iter().all(|own| own.key != setting.key) {
+            return Err(Error::invalid(
+                OPERATION,
+                format!("--{flag} does not apply to this store"),
+            )
+            .subject(masked(url))
+            .advice("remove the flag"));
+        }
+    }
+    Ok(())
 }
 
 /// The replication slots in an external table's database, which need not have Sendoff's schema.

@@ -196,3 +196,61 @@ async fn messages_that_share_an_id_all_survive_quarantine_and_return_unchanged()
     let page = DeliveryQuery { rows_max: 10, ..DeliveryQuery::default() };
     assert_eq!(store.quarantined_deliveries(&page).await.unwrap(), []);
 }
+
+/// Unavailable until `up_at`. Records when it was called.
+#[derive(Debug)]
+struct Recovering {
+    up_at: Instant,
+    pause: Duration,
+    calls: Mutex<Vec<Instant>>,
+}
+
+#[async_trait]
+impl Step for Recovering {
+    async fn handle(&self, _: &ConsumerName, _: &Message) -> Result<Handled, StepError> {
+        self.calls.lock().unwrap().push(Instant::now());
+        if Instant::now() < self.up_at {
+            return Err(StepError::Handler(HandlerError::unavailable("it is down", self.pause)));
+        }
+        Ok(Handled::First)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_is_reported_and_costs_no_attempts() {
+    for (order, pause) in [
+        (KeyOrder::Kept, Duration::ZERO),
+        (KeyOrder::Free, Duration::ZERO),
+        (KeyOrder::Kept, SECOND * 20),
+    ] {
+        let broker = Arc::new(Broker::default());
+        for n in 0..40 {
+            let message = Message::builder("test", "t").key(n.to_string()).build().unwrap();
+            let stored = Stored { message, delivered: 0, due: Some(Instant::now()) };
+            broker.0.lock().unwrap().insert(n, stored);
+        }
+        let up_at = Instant::now() + SECOND * 120;
+        let step = Arc::new(Recovering { up_at, pause, calls: Mutex::default() });
+        let settings =
+            ConsumerSettings { order, window: 16, attempts_max: Some(1), ..Default::default() };
+        let (name, store) = (ConsumerName::new("test").unwrap(), Arc::new(MemoryStore::new()));
+        let consumer = Consumer::new(&name, broker.clone(), store, step.clone(), settings).unwrap();
+        let progress = consumer.progress();
+        let run = consumer.run(async {
+            sleep(SECOND * 110).await;
+            assert_eq!(progress.status().outage.as_deref(), Some("it is down"));
+            assert!(progress.is_ready());
+            let redelivered = broker.0.lock().unwrap().values().any(|one| one.delivered > 1);
+            assert!(order == KeyOrder::Kept || !redelivered, "SQS would dead-letter them");
+            sleep(SECOND * 60).await;
+        });
+        let counters = run.await.unwrap();
+        assert_eq!((counters.handled, counters.quarantined), (40, 0), "{order:?}");
+        assert_eq!(progress.status().outage, None);
+        let mut rounds = step.calls.lock().unwrap().clone();
+        rounds.retain(|at| *at < up_at);
+        assert!(rounds.len() < 2_000, "{} calls during the outage", rounds.len());
+        rounds.dedup();
+        assert!(rounds.windows(2).all(|pair| pair[1] - pair[0] >= pause));
+    }
+}

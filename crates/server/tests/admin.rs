@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sendoff_core::backend::Store;
+use sendoff_core::inbox::{ConsumerName, QuarantineEntry};
 use sendoff_core::memory::{MemoryPublisher, MemoryStore};
 use sendoff_core::relay::Routes;
-use sendoff_core::store::Retention;
+use sendoff_core::store::{QuarantineReason, Retention};
 use sendoff_core::{Message, Relay};
 use sendoff_server::{Admin, Api};
 use serde_json::{Value, json};
@@ -16,11 +17,13 @@ use crate::service::{BEARER, Service, TOKEN};
 pub(crate) const READER: &str = "a-read-only-token";
 pub(crate) const BARRIERS: &str = "a-token-for-barriers";
 
-/// `bad-1` and `bad-2` are quarantined, `held` waits for `bad-1`, and `good` is retained.
+/// `bad-1` and `bad-2` are quarantined, `held` waits for `bad-1`, and `good` is retained. The
+/// consumers `billing` and `mail` have each quarantined a `bad-1` too.
 pub(crate) async fn store_with_failures() -> Store {
     let memory = Arc::new(MemoryStore::new());
     let store = Store::new(memory.clone())
         .with_barriers(memory.clone())
+        .with_inbox(memory.clone())
         .with_pauses(memory.clone())
         .with_retention(memory.clone())
         .with_tail(memory);
@@ -36,6 +39,16 @@ pub(crate) async fn store_with_failures() -> Store {
         Message::builder("shop", topic).id(id).key(key).body("secret").build().unwrap()
     });
     store.admin().send_all(&messages).await.unwrap();
+    for consumer in ["billing", "mail"] {
+        let entry = QuarantineEntry {
+            consumer: ConsumerName::new(consumer).unwrap(),
+            message: messages[0].clone(),
+            reason: QuarantineReason::Permanent,
+            error: "rejected".to_owned(),
+            attempts: 1,
+        };
+        store.inbox().unwrap().set_aside(&entry).await.unwrap();
+    }
     let routes = Routes::builder().target("main", Arc::new(MemoryPublisher::new()));
     let routes = routes.rule("orders".parse().unwrap(), "main").build().unwrap();
     let relay = Relay::routed(store.outbox(), routes).build().unwrap();
@@ -79,7 +92,7 @@ async fn every_admin_route_refuses_a_missing_or_too_weak_token() {
         assert!([405, 418].contains(&off.raw(&method, &url, &bearer(BARRIERS), "").await.status));
         checked += 1;
     }
-    assert_eq!(checked, 18 + usize::from(cfg!(feature = "script")));
+    assert_eq!(checked, 19 + usize::from(cfg!(feature = "script")));
     assert_eq!(off.raw("GET", "/console/login", "", "").await.status, 418);
     for (name, token) in [("short", "guessable"), ("twice", READER), ("", BARRIERS)] {
         let api = api().admin(admin(&store).operator_token(name, token));
@@ -124,6 +137,25 @@ async fn the_quarantine_is_paged_counted_and_resolved() {
         json!({ "messages": 1, "released": 1 })
     );
     assert_eq!(get("/v1/status").await["counts"]["quarantined"], 0);
+}
+
+#[tokio::test]
+async fn a_consumers_quarantine_is_resolved_apart_from_the_others() {
+    let service = Service::at_root(Api::new().admin(admin(&store_with_failures().await))).await;
+    let list =
+        async |query: &str| service.get(&format!("/v1/inbox/quarantine?{query}"), 200).await.json;
+    let after = format!("after={}", list("limit=1").await["next_after"]);
+    assert_eq!(list(&after).await["messages"][0]["consumer"], "mail");
+
+    let one = json!({ "consumer": "billing", "id": "bad-1" });
+    service.post("/v1/quarantine/requeue", one.clone(), 200).await;
+    service.post("/v1/quarantine/requeue", one, 404).await;
+    assert_eq!(list("consumer=mail").await["messages"][0]["requeued"], false);
+    service.post("/v1/quarantine/discard", json!({ "consumer": "mail", "all": true }), 200).await;
+    let left = list("id=bad-1").await;
+    assert_eq!(ids(&left["messages"]), ["bad-1"]);
+    assert_eq!(left["messages"][0]["requeued"], true);
+    assert_eq!(service.get("/v1/status", 200).await.json["counts"]["quarantined"], 2);
 }
 
 #[tokio::test]

@@ -81,6 +81,7 @@ async fn every_link_works_under_the_prefix_needs_a_session_and_changes_nothing()
         }
     }
     assert!(seen.contains(&format!("{BASE}/confirm/discard?reason=no_route")));
+    assert!(seen.contains(&format!("{BASE}/confirm/discard?consumer=mail&source=shop&id=bad-1")));
     assert_eq!(store.admin().stats().await.unwrap().quarantined, 2);
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sendoff_core::Relay;
+use sendoff_core::consumer::ConsumerProgress;
 use sendoff_core::memory::MemoryPublisher;
 use sendoff_server::{Api, Monitor};
 use serde_json::json;
@@ -58,6 +59,29 @@ async fn requests_and_responses_with_every_field_match_their_schemas() {
     {
         service.get(path, 200).await;
     }
+}
+
+#[tokio::test]
+async fn an_unsealed_barrier_is_grown_and_then_sealed_or_cancelled() {
+    let service = Service::at_root(api()).await;
+    for id in ["b", "c"] {
+        let create = json!({ "id": id, "members": ["a"], "sealed": false });
+        service.post("/v1/barriers", create, 201).await;
+    }
+    let grow = "/v1/barriers/b/members";
+    assert_eq!(service.post(grow, json!({ "members": ["a", "b"] }), 200).await.json["members"], 1);
+    service.post(grow, json!({}), 400).await;
+    service.post(grow, json!({ "members": ["c", "c"] }), 422).await;
+    let acks = json!([{ "member": "a" }, { "member": "b" }]);
+    assert_eq!(service.post("/v1/barriers/b/acks", acks, 200).await.json["complete"], false);
+    assert_eq!(service.post("/v1/barriers/b/seal", json!(null), 200).await.json["complete"], true);
+    service.post(grow, json!({ "members": ["c"] }), 409).await;
+
+    service.post("/v1/barriers/b/cancellation", json!(null), 409).await;
+    service.post("/v1/barriers/other/seal", json!(null), 404).await;
+    assert_eq!(service.raw("POST", "/v1/barriers/c/cancellation", "", "").await.status, 401);
+    service.post("/v1/barriers/c/cancellation", json!(null), 200).await;
+    assert_eq!(service.get("/v1/barriers/c", 200).await.json["state"], "cancelled");
 }
 
 #[tokio::test]
@@ -137,7 +161,11 @@ async fn the_reference_has_every_metric_with_its_kind_and_no_other() {
     let relay = Relay::builder(store.outbox(), Arc::new(MemoryPublisher::new())).build().unwrap();
     monitor.watch(&relay, "memory:");
 
-    let metrics = service.raw("GET", "/metrics", "", "").await.text;
+    let mut metrics = service.raw("GET", "/metrics", "", "").await.text;
+    let consumer = Monitor::consumer(&store, ConsumerProgress::default());
+    let service = Service::at_root(Api::new().monitor(consumer).public_metrics()).await;
+    assert_eq!(service.get("/health/ready", 503).await.json["reason"], "consumer");
+    metrics += &service.raw("GET", "/metrics", "", "").await.text;
     let served =
         metrics.lines().filter_map(|line| line.strip_prefix("# TYPE sendoff_")?.split_once(' '));
     let page = reference("metrics.md");

@@ -23,6 +23,7 @@ fn accepted_by(subcommand: &str, leaf: Option<&str>) -> Vec<Setting> {
         }
         "send" => vec![settings::SOURCE, settings::BODY_BYTES_MAX],
         "barrier" if leaf == Some("consume") => settings::ACKS.to_vec(),
+        "consume" => settings::CONSUME.to_vec(),
         "serve" => settings::SERVE.to_vec(),
         _ => Vec::new(),
     };

@@ -18,7 +18,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
             "man",
         ],
     ),
-    ("Run", &["relay", "serve", "host"]),
+    ("Run", &["relay", "consume", "serve", "host"]),
     ("Send and coordinate", &["send", "barrier"]),
     ("Inspect", &["status", "show", "tail", "pauses", "doctor"]),
     ("Intervene", &["quarantine", "pause", "resume", "resend"]),

@@ -90,6 +90,8 @@ pub(crate) enum Command {
     Send(SendArguments),
     /// Publish committed messages to a target
     Relay(RelayArguments),
+    /// Post a broker's messages to your application, in key order
+    Consume,
     /// Count pending, held, quarantined and published messages
     Status(StatusArguments),
     /// Show a message's state and the reason for it
@@ -159,6 +161,12 @@ pub(crate) struct MigrateArguments {
     /// With --layout: drop the table, unless it has unpublished messages
     #[arg(long, requires = "layout.name")]
     pub(crate) down: bool,
+    /// Print the SQL without connecting; the store can be just `postgres:`, `mysql:` or `sqlite:`
+    #[arg(long, conflicts_with = "down")]
+    pub(crate) print: bool,
+    /// With --print: the schema version that the database already has [default: 0]
+    #[arg(long, value_name = "VERSION", requires = "print")]
+    pub(crate) from: Option<u32>,
 }
 
 /// `sendoff relay`.

@@ -1,9 +1,9 @@
 //! `sendoff inbox` and `sendoff quarantine --inbox`: the consumers' retention and quarantine.
 
+use sendoff::Error;
 use sendoff::inbox::{ConsumerName, DeliveryQuery, QuarantinedDelivery, WhichDelivery};
-use sendoff::server::operations::quarantine::Resolution;
+use sendoff::server::operations::quarantine::{Resolution, no_such_delivery, resolve_deliveries};
 use sendoff::store::Which;
-use sendoff::{Error, ErrorKind};
 use serde_json::{Value, json};
 
 use super::quarantine_view::QuarantineView;
@@ -103,7 +103,7 @@ pub(super) async fn show(
     let mut messages = fetch(store, &query).await?;
     messages.retain(|message| show.source.as_ref().is_none_or(|source| *source == message.source));
     if messages.is_empty() {
-        return Err(not_found(store, &show.id).into());
+        return Err(no_such_delivery(&show.id).subject(&store.shown).into());
     }
     let text: Vec<String> = messages.iter().map(text).collect();
     let listed: Vec<Value> = messages.iter().map(as_json).collect();
@@ -120,30 +120,9 @@ pub(super) async fn repair(
     format: Format,
 ) -> CommandResult {
     let which = WhichDelivery { consumer: consumer(&arguments.inbox)?, which };
-    let (resolved, done) = match resolution {
-        Resolution::Requeue => (store.inbox()?.requeue_deliveries(&which).await, "requeued"),
-        Resolution::Discard => (store.inbox()?.discard_deliveries(&which).await, "discarded"),
-    };
-    let resolved = resolved.map_err(|error| store.explain(error))?;
-    if let (0, Which::Id { id, .. }) = (resolved, &which.which) {
-        let query = DeliveryQuery {
-            consumer: which.consumer.clone(),
-            id: Some(id.clone()),
-            after: 0,
-            rows_max: SHOWN_MAX,
-        };
-        let left = fetch(store, &query).await?;
-        return Err(match left.iter().any(|message| message.requeued_at.is_none()) {
-            true => Error::invalid(
-                "requeueing a message",
-                "it cannot be decoded, so it cannot be handled",
-            )
-            .subject(shown(id))
-            .advice("inspect it with `sendoff quarantine show --inbox`, then discard it"),
-            false => not_found(store, id),
-        }
-        .into());
-    }
+    let resolved = resolve_deliveries(&*store.inbox()?, &which, resolution).await;
+    let (resolved, done) =
+        (resolved.map_err(|error| store.explain(error))?, resolution.past_tense());
     format.answer(
         &json!({ "done": done, "messages": resolved }),
         &format!("{done} {}", counted(resolved, "message")),
@@ -159,13 +138,6 @@ async fn fetch(store: &Store, query: &DeliveryQuery) -> Result<Vec<QuarantinedDe
         message.headers = masked_headers(&message.topic, &message.headers);
     }
     Ok(messages)
-}
-
-fn not_found(store: &Store, id: &str) -> Error {
-    Error::new(ErrorKind::NotFound, "reading the inbox's quarantine")
-        .subject(&store.shown)
-        .detail(format!("no consumer has quarantined message {}, or it was requeued", shown(id)))
-        .advice("`sendoff quarantine list --inbox` lists quarantined messages")
 }
 
 fn as_json(message: &QuarantinedDelivery) -> Value {

@@ -4,6 +4,7 @@
 pub(crate) mod barrier;
 pub(crate) mod completions;
 pub(crate) mod config;
+pub(crate) mod consume;
 pub(crate) mod doctor;
 #[cfg(feature = "script")]
 pub(crate) mod host;

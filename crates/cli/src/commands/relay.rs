@@ -1,6 +1,5 @@
 //! `sendoff relay`: publishes committed messages until stopped or, with `--once`, drained.
 
-mod listen;
 mod origin;
 mod progress;
 mod runner;
@@ -9,28 +8,25 @@ mod slot;
 use std::io::IsTerminal;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
+use sendoff::Error;
 use sendoff::relay::{Once, OnceEnd, RelayCounters};
-use sendoff::{Error, ErrorKind};
 use serde_json::json;
 use tokio::time::Instant;
 
 use crate::arguments::RelayArguments;
 use crate::configuration::{Configuration, parse_duration, settings};
 use crate::exit::{CommandResult, Exit, Failure};
+use crate::listen::Server;
 use crate::output::{Format, grouped, stdout_closed};
 use crate::stall;
 use crate::stop::Stop;
+use crate::store::until_reachable;
 use crate::target::Targets;
 
-use listen::Server;
 use origin::Origin;
 use runner::Runner;
 use slot::Slot;
-
-/// The retry interval while the store is unreachable at startup.
-const SCHEMA_RETRY: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(
     configuration: &Configuration,
@@ -115,32 +111,12 @@ fn deadline(arguments: &RelayArguments) -> Result<Option<Instant>, Error> {
     Ok(Some(Instant::now() + wait))
 }
 
-/// Checks the schema, retrying while the database is down so that an outage does not end the relay.
 async fn schema(from: &Origin, slot: &Slot) -> Result<(), Error> {
-    loop {
-        let check = async {
-            slot.check().await?;
-            from.check().await
-        };
-        match check.await {
-            Err(error) if is_transient(error.kind()) => {
-                tracing::error!(
-                    event = "not_ready", kind = error.kind().as_str(), %error,
-                    "the relay is not ready: the store cannot be reached; trying again"
-                );
-                tokio::time::sleep(SCHEMA_RETRY).await;
-            }
-            other => return other,
-        }
-    }
-}
-
-/// Whether a startup error is transient.
-fn is_transient(kind: ErrorKind) -> bool {
-    matches!(
-        kind,
-        ErrorKind::Unreachable | ErrorKind::Timeout | ErrorKind::Conflict | ErrorKind::Locked
-    )
+    until_reachable(|| async {
+        slot.check().await?;
+        from.check().await
+    })
+    .await
 }
 
 /// Returns the exit code for a stop before the store was reached.

@@ -185,7 +185,7 @@ impl Configuration {
     }
 
     /// A value, or `None` if it is `never`.
-    fn unless_never<T>(
+    pub(crate) fn unless_never<T>(
         &self,
         setting: &Setting,
         read: impl Fn(&Options, &Setting) -> Result<T>,

@@ -156,6 +156,45 @@ settings! { SERVE:
         .default("30s").flag("request-timeout", "DURATION").help("Timeout for one request");
 }
 
+settings! { CONSUME:
+    CONSUME_FROM = Setting::new("consume.from", Kind::Text)
+        .flag("from", "URL")
+        .help("Topic, stream or queue that `consume` reads");
+    CONSUME_TO = Setting::new("consume.to", Kind::Text)
+        .flag("to", "URL")
+        .help("HTTP or HTTPS URL of the application's handler");
+    CONSUME_CONSUMER = Setting::new("consume.consumer", Kind::Text)
+        .flag("consumer", "NAME")
+        .help("Consumer name on the broker and in the inbox quarantine");
+    CONSUME_ORDER = Setting::new("consume.order", Kind::Word(&["key", "none"]))
+        .default("key").flag("order", "ORDER")
+        .help("`key` keeps order per key, with one active process; `none` lets processes share the work");
+    CONSUME_IN_FLIGHT = Setting::new("consume.in_flight", Kind::Count)
+        .default("8").flag("in-flight", "N")
+        .help("Maximum concurrent requests, up to 10000");
+    CONSUME_ATTEMPTS_MAX = Setting::new("consume.attempts_max", Kind::CountOrNever)
+        .default("never").flag("attempts-max", "N")
+        .help("Failed attempts before a message is quarantined; outages do not count");
+    CONSUME_BACKOFF_FIRST = Setting::new("consume.backoff_first", Kind::Duration)
+        .default("200ms").flag("backoff-first", "DURATION")
+        .help("Delay after the first failure; doubles with each further failure");
+    CONSUME_BACKOFF_MAX = Setting::new("consume.backoff_max", Kind::Duration)
+        .default("60s").flag("backoff-max", "DURATION")
+        .help("Maximum delay after a failure");
+    CONSUME_LEASE = Setting::new("consume.lease", Kind::Duration)
+        .default("15s").flag("lease", "DURATION")
+        .help("How long a standby waits after the active process crashes");
+    CONSUME_CANCEL_AFTER = Setting::new("consume.cancel_after", Kind::Duration)
+        .default("10s").flag("cancel-after", "DURATION")
+        .help("When to cancel running requests after a stop signal");
+    CONSUME_LISTEN = Setting::new("consume.listen", Kind::Text)
+        .flag("listen", "ADDRESS:PORT")
+        .help("Address for health checks, /metrics and /console, such as 127.0.0.1:9465");
+    CONSUME_ACCEPT_SHORT_RETENTION = Setting::new("consume.accept_short_retention", Kind::Word(&["true", "false"]))
+        .default("false")
+        .help("Start even if the broker can redeliver for longer than the inbox remembers");
+}
+
 settings! { ACKS:
     ACKS_FROM = Setting::new("acks.from", Kind::Text).flag("from", "URL")
         .help("Topic or queue that `barrier consume` reads acknowledgements from");
@@ -186,8 +225,11 @@ settings! { LOG:
 /// Every setting, in the order of `config show` and of the reference.
 pub(crate) static ALL: LazyLock<Vec<Setting>> = LazyLock::new(|| {
     let (stores, targets) = (store_drivers().settings(), target_drivers().settings());
-    [GENERAL, &stores, &targets, RELAY, WAL, LAYOUT, COLUMNS, DEBEZIUM, SERVE, ACKS, ADMIN, LOG]
-        .concat()
+    [
+        GENERAL, &stores, &targets, RELAY, WAL, LAYOUT, COLUMNS, DEBEZIUM, SERVE, CONSUME, ACKS,
+        ADMIN, LOG,
+    ]
+    .concat()
 });
 
 /// An array of tables, `[[key]]`. It has no variable, flag or default.

@@ -54,6 +54,7 @@ pages! {
     using_the_console: "docs/how-to/use-the-console.md",
     following_a_trace_works: "docs/how-to/follow-a-trace.md",
     consuming_works: "docs/how-to/consume-once.md",
+    consuming_over_http_works: "docs/how-to/consume-over-http.md",
     using_webhooks_works: "docs/how-to/use-webhooks.md",
     using_rabbitmq_works: "docs/how-to/use-rabbitmq.md",
     using_redis_works: "docs/how-to/use-redis.md",

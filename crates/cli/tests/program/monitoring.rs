@@ -16,6 +16,12 @@ fn relay(folder: &Folder, more: &[&str]) -> (Process, u16) {
     }
     arguments.extend(more);
     let process = folder.start(&arguments);
+    let port = listening_port(&process);
+    (process, port)
+}
+
+/// Waits for the `listening` event in a JSON log.
+pub(super) fn listening_port(process: &Process) -> u16 {
     let mut port = None;
     until("it listens", || {
         port = events(&process.err())
@@ -24,7 +30,7 @@ fn relay(folder: &Folder, more: &[&str]) -> (Process, u16) {
             .map(|event| event["address"].as_str().unwrap().rsplit_once(':').unwrap().1.to_owned());
         port.is_some()
     });
-    (process, port.unwrap().parse().unwrap())
+    port.unwrap().parse().unwrap()
 }
 
 /// The lines of a JSON log.

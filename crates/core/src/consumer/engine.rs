@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::background::Background;
+use super::outage::Outage;
 use super::port::{Delivery, Receipt};
 use super::queues::{KeyQueues, Position};
 use super::responder::Responder;
@@ -16,7 +17,6 @@ use super::step::Handled;
 use super::work::{End, Ended, Executor};
 use super::{ConsumerCounters, KeyOrder, Parts, check_retention};
 use crate::error::{ErrorKind, Result};
-use crate::store::clean_error;
 
 /// How often recovery checks whether all outstanding deliveries have arrived.
 const RECOVERY_CHECK_EVERY: Duration = Duration::from_millis(100);
@@ -41,6 +41,8 @@ pub(super) async fn run(
         () = &mut stop => return Ok(engine.counters),
     };
     checked?;
+    // A standby is ready too, or a rolling deployment would wait for it forever.
+    engine.parts.progress.ready.set(true);
     let mut background = Background::begin(&engine.parts);
     loop {
         engine.check_lease(&mut background).await;
@@ -48,6 +50,7 @@ pub(super) async fn run(
         let resumes_at = pauses.into_iter().filter(|at| *at > Instant::now()).min();
         engine.begin_work();
         engine.free_capacity().await;
+        engine.report();
         let subscription = Arc::clone(&engine.parts.subscription);
         let (capacity, receives_at) = (engine.capacity(), engine.receives_at);
         let next = async {
@@ -78,7 +81,9 @@ pub(super) async fn run(
     engine.drain().await;
     engine.responder.release().await;
     background.release(RELEASE_WITHIN).await;
-    engine.parts.ready.set(false);
+    engine.parts.progress.ready.set(false);
+    engine.has_lease = false;
+    engine.report();
     Ok(engine.counters)
 }
 
@@ -88,13 +93,14 @@ struct Engine {
     responder: Responder,
     queues: KeyQueues,
     retries: Retries,
+    outage: Outage,
     tasks: JoinSet<Ended>,
     counters: ConsumerCounters,
     /// Whether this process holds the lease.
     has_lease: bool,
     /// Some outstanding deliveries may not have arrived, so no handler starts.
     recovering: bool,
-    /// After a store failure, no handler starts before this time.
+    /// After a store failure or an outage, no handler starts before this time.
     begins_at: Instant,
     /// After a broker failure, no deliveries are requested before this time.
     receives_at: Instant,
@@ -117,6 +123,7 @@ impl Engine {
             responder: Responder::of(&parts),
             queues: KeyQueues::default(),
             retries: Retries::new(),
+            outage: Outage::new(parts.progress.clone()),
             tasks: JoinSet::new(),
             counters: ConsumerCounters::default(),
             has_lease: false,
@@ -134,6 +141,15 @@ impl Engine {
 
     fn ordered(&self) -> bool {
         self.parts.settings.order == KeyOrder::Kept
+    }
+
+    fn report(&self) {
+        self.parts.progress.update(|status| {
+            status.is_active = self.has_lease;
+            status.counters = self.counters;
+            status.running = self.queues.running() as u64;
+            status.buffered = self.queues.buffered() as u64;
+        });
     }
 
     /// Checks the inbox retention, retrying until both the store and the broker respond.
@@ -163,12 +179,13 @@ impl Engine {
             self.executor.mark_cancelled();
             self.queues = KeyQueues::default();
             self.retries = Retries::new();
+            self.outage.forget();
             self.responder.release().await;
             self.recovering = true;
         }
         if has_lease && !self.has_lease {
             self.recovering = self.ordered();
-            self.parts.ready.set(true);
+            self.parts.progress.ready.set(true);
         }
         self.has_lease = has_lease;
     }
@@ -200,7 +217,7 @@ impl Engine {
                 self.broker_failures_in_a_row = 0;
                 self.responder.flush_acks().await;
                 if self.store_failures_in_a_row == 0 {
-                    self.parts.ready.set(true);
+                    self.parts.progress.ready.set(true);
                 }
                 let ordered = self.ordered();
                 self.recovering |= ordered && self.parts.subscription.take_gap();
@@ -222,7 +239,7 @@ impl Engine {
     fn broker_failed(&mut self) -> Duration {
         self.broker_failures_in_a_row = self.broker_failures_in_a_row.saturating_add(1);
         if self.broker_failures_in_a_row > 1 {
-            self.parts.ready.set(false);
+            self.parts.progress.ready.set(false);
         }
         self.parts.settings.backoff.wait_with_jitter(self.broker_failures_in_a_row)
     }
@@ -264,12 +281,17 @@ impl Engine {
         let Some(Ended { position, end }) = ended else { return };
         let was_retry = self.retries.ended(position);
         if was_retry {
-            self.retries.are_failing = matches!(end, End::Failed(_) | End::Unavailable(_));
+            // Without key order, returning a message costs an attempt and may dead-letter it.
+            self.retries.are_failing = matches!(end, End::Failed(_) | End::Unavailable(_))
+                || (matches!(end, End::Postponed(..)) && self.ordered());
         }
         if !matches!(end, End::StoreFailed(_) | End::Unavailable(_)) {
             self.store_failures_in_a_row = 0;
         }
         let consumer = self.parts.name.as_str();
+        if matches!(end, End::Handled(_) | End::Failed(_) | End::Quarantined) {
+            self.outage.responded(consumer);
+        }
         match end {
             End::Handled(handled) => {
                 let outcome = match handled {
@@ -288,8 +310,8 @@ impl Engine {
                 }
             }
             End::Failed(error) => {
-                let error = clean_error(&error);
-                tracing::info!(consumer, outcome = "retried", %error, "message will be retried");
+                let failure = (self.parts.clock.now(), error);
+                self.parts.progress.update(|status| status.last_failure = Some(failure));
                 self.counters.retried += 1;
                 let failures = self.queues.failures(position).saturating_add(1);
                 let wait = self.parts.settings.backoff.wait_with_jitter(failures);
@@ -301,17 +323,26 @@ impl Engine {
                 self.store_failures_in_a_row = self.store_failures_in_a_row.saturating_add(1);
                 // One failure may be just a deadlock; more count as an outage.
                 if self.store_failures_in_a_row > 1 {
-                    self.parts.ready.set(false);
+                    self.parts.progress.ready.set(false);
                 }
-                self.queues.put_back(position);
-                let backoff = self.parts.settings.backoff;
-                let wait = backoff.wait_with_jitter(self.store_failures_in_a_row);
-                self.retries.not_before = Instant::now() + wait.min(OUTAGE_WAIT_MAX);
-                // A message that fails again says nothing about the untried ones.
-                if !was_retry {
-                    self.begins_at = self.retries.not_before;
-                }
+                self.back_off(position, was_retry, self.store_failures_in_a_row);
             }
+            End::Postponed(error, pause) => {
+                let failures = self.outage.failed(consumer, &error, pause);
+                self.back_off(position, was_retry, failures);
+                self.begins_at = self.begins_at.max(Instant::now() + pause);
+            }
+        }
+    }
+
+    /// Keeps a message for a retry that costs no attempt, and delays the next handlers.
+    fn back_off(&mut self, position: Position, was_retry: bool, failures_in_a_row: u32) {
+        self.queues.put_back(position);
+        let wait = self.parts.settings.backoff.wait_with_jitter(failures_in_a_row);
+        self.retries.not_before = Instant::now() + wait.min(OUTAGE_WAIT_MAX);
+        // A message that fails again says nothing about the untried ones.
+        if !was_retry {
+            self.begins_at = self.begins_at.max(self.retries.not_before);
         }
     }
 

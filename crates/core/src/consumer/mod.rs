@@ -18,7 +18,9 @@ mod background;
 mod crashes;
 mod engine;
 mod feed;
+mod outage;
 mod port;
+mod progress;
 mod queues;
 mod responder;
 mod retries;
@@ -33,6 +35,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use feed::{Feed, FeedSubscription, Fetched};
 pub use port::{Delivery, DeliveryContent, Outstanding, Receipt, Subscription};
+pub use progress::{ConsumerProgress, ConsumerStatus};
 pub use settings::{ConsumerSettings, KeyOrder};
 pub use step::{Handled, HandlerError, Handling, Step, StepError};
 
@@ -61,7 +64,7 @@ pub(crate) struct Parts {
     step: Arc<dyn Step>,
     settings: ConsumerSettings,
     clock: Clock,
-    ready: ConsumerReadiness,
+    progress: ConsumerProgress,
     counts_crashes: bool,
 }
 
@@ -87,6 +90,11 @@ impl Consumer {
         settings: ConsumerSettings,
     ) -> Result<Self> {
         settings.check()?;
+        let progress = ConsumerProgress::default();
+        progress.update(|status| {
+            status.name = name.to_string();
+            status.from = subscription.address().to_owned();
+        });
         Ok(Self {
             parts: Parts {
                 name: name.clone(),
@@ -95,7 +103,7 @@ impl Consumer {
                 step,
                 settings,
                 clock: Clock::system(),
-                ready: ConsumerReadiness::default(),
+                progress,
                 counts_crashes: true,
             },
         })
@@ -111,7 +119,13 @@ impl Consumer {
     /// A handle for checking readiness while the consumer runs.
     #[must_use]
     pub fn readiness(&self) -> ConsumerReadiness {
-        self.parts.ready.clone()
+        self.parts.progress.ready.clone()
+    }
+
+    /// A handle for reading the counters and state while the consumer runs.
+    #[must_use]
+    pub fn progress(&self) -> ConsumerProgress {
+        self.parts.progress.clone()
     }
 
     /// Runs until `stop` completes. It then waits up to [`ConsumerSettings::cancel_after`] for

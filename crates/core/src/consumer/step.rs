@@ -2,6 +2,7 @@
 
 use std::error::Error as StdError;
 use std::fmt;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
@@ -101,6 +102,19 @@ impl HandlerError {
         Self(cause.into())
     }
 
+    /// A service that the handler needs is unavailable. The message is retried without counting an
+    /// attempt, and the consumer slows down until a handler gets another result. No handler starts
+    /// during `pause`, which is for a service that asks for one; it is capped at an hour.
+    #[must_use]
+    pub fn unavailable(cause: impl Into<Box<dyn StdError + Send + Sync>>, pause: Duration) -> Self {
+        Self(Box::new(Unavailable { cause: cause.into(), pause: pause.min(PAUSE_MAX) }))
+    }
+
+    /// The pause of an [`unavailable`](Self::unavailable) error.
+    pub(super) fn pause(&self) -> Option<Duration> {
+        self.0.downcast_ref::<Unavailable>().map(|error| error.pause)
+    }
+
     /// Whether retrying cannot fix it.
     #[must_use]
     pub fn is_permanent(&self) -> bool {
@@ -145,5 +159,25 @@ impl fmt::Display for HandlerError {
 impl fmt::Debug for HandlerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(&self.0, f)
+    }
+}
+
+const PAUSE_MAX: Duration = Duration::from_secs(3_600);
+
+#[derive(Debug)]
+struct Unavailable {
+    cause: Box<dyn StdError + Send + Sync>,
+    pause: Duration,
+}
+
+impl fmt::Display for Unavailable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.cause, f)
+    }
+}
+
+impl StdError for Unavailable {
+    fn source(&self) -> Option<&(dyn StdError + 'static)> {
+        Some(&*self.cause)
     }
 }

@@ -9,7 +9,7 @@ use super::step::{Handled, StepError};
 use super::{ConsumerStore, Parts, Step, alias};
 use crate::error::Result;
 use crate::inbox::{ConsumerName, QuarantineEntry};
-use crate::store::QuarantineReason;
+use crate::store::{QuarantineReason, clean_error};
 
 /// How long to wait for a timed-out handler to abort. One that blocks its thread cannot.
 const ENDS_WITHIN: Duration = Duration::from_secs(1);
@@ -36,6 +36,8 @@ pub(super) enum End {
     StoreFailed(String),
     /// The step reported an outage although the store responds, so it may affect only this message.
     Unavailable(String),
+    /// A service that the handler needs is unavailable, and may have asked for a pause.
+    Postponed(String, Duration),
 }
 
 /// The state shared by all handler tasks.
@@ -103,7 +105,10 @@ impl Executor {
             Ok(Ok(Err(StepError::Handler(error)))) if error.is_permanent() => {
                 self.send_to_quarantine(&work, QuarantineReason::Permanent, error.to_string()).await
             }
-            Ok(Ok(Err(StepError::Handler(error)))) => self.failed(&work, error.to_string()).await,
+            Ok(Ok(Err(StepError::Handler(error)))) => match error.pause() {
+                Some(pause) => End::Postponed(clean_error(&error.to_string()), pause),
+                None => self.failed(&work, error.to_string()).await,
+            },
             Ok(Err(_)) => self.failed(&work, "the handler panicked".to_owned()).await,
             Err(_) => {
                 let error = format!("the handler took longer than {:?}", self.timeout);
@@ -133,7 +138,17 @@ impl Executor {
         if requeued || self.attempts_max.is_some_and(|max| attempts >= max) {
             return self.send_to_quarantine(work, QuarantineReason::Attempts, error).await;
         }
-        End::Failed(error)
+        let (id, error) = (work.message.id(), clean_error(&error));
+        tracing::warn!(
+            event = "handler_failed",
+            consumer = self.name.as_str(),
+            source = work.message.source(),
+            id,
+            attempts,
+            %error,
+            "message will be retried"
+        );
+        End::Failed(format!("attempt {attempts} of message {id}: {error}"))
     }
 
     async fn send_to_quarantine(
@@ -154,11 +169,12 @@ impl Executor {
             return End::StoreFailed(error.to_string());
         }
         tracing::warn!(
+            event = "inbox_quarantined",
             consumer = self.name.as_str(),
             source = entry.message.source(),
             id = entry.message.id(),
             reason = reason.as_str(),
-            error = %crate::store::clean_error(&entry.error),
+            error = %clean_error(&entry.error),
             "message quarantined"
         );
         End::Quarantined

@@ -242,7 +242,9 @@ impl PublishError {
         self
     }
 
-    pub(crate) fn is_ambiguous(&self) -> bool {
+    /// Whether it was marked [`PublishError::ambiguous`].
+    #[must_use]
+    pub fn is_ambiguous(&self) -> bool {
         self.ambiguous
     }
 

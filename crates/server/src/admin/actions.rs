@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sendoff_core::barrier::{BarrierId, Change, Changed};
+use sendoff_core::inbox::{ConsumerName, WhichDelivery};
 use sendoff_core::store::{PauseScope, RepairResult, Resend, Which};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -34,6 +35,8 @@ pub(crate) struct QuarantineSelection {
     all: bool,
     /// With `reason` or `all`, change nothing if a fresh count exceeds this.
     at_most: Option<u64>,
+    /// Use this consumer's quarantine instead of the outbox's. Not with `at_most`.
+    pub(crate) consumer: Option<String>,
 }
 
 impl QuarantineSelection {
@@ -171,6 +174,19 @@ impl Service {
 
     async fn perform(&self, action: &Action) -> Result<Done> {
         Ok(match action {
+            Action::Resolve(
+                resolution,
+                selection @ QuarantineSelection { consumer: Some(name), .. },
+            ) => {
+                if selection.at_most.is_some() {
+                    return Err(Failure::invalid("at_most does not apply to a consumer"));
+                }
+                let consumer = Some(ConsumerName::new(name)?);
+                let which = WhichDelivery { consumer, which: selection.which()? };
+                let inbox = self.store()?.inbox()?;
+                let messages = quarantine::resolve_deliveries(&*inbox, &which, *resolution).await?;
+                Done::Resolved(RepairResult { messages, released: 0 })
+            }
             Action::Resolve(resolution, selection) => {
                 let which = selection.which()?;
                 if let (Some(limit), None) = (selection.at_most, &selection.id) {

@@ -9,6 +9,7 @@ mod cache;
 mod failure;
 pub(crate) mod groups;
 pub(crate) mod health;
+pub(crate) mod inbox;
 pub(crate) mod messages;
 pub(crate) mod paging;
 mod reads;

@@ -21,7 +21,7 @@ use crate::operations::{doctor, pauses};
 
 pub(crate) struct Service {
     pub(crate) config: Admin,
-    pub(super) monitor: Option<Monitor>,
+    pub(crate) monitor: Option<Monitor>,
     pub(super) wake: Wake,
     pub(super) bodies: Bodies,
     /// Reads cost money, so they are rare.

@@ -62,6 +62,7 @@ fn parse(context: &Context) -> Result<Action> {
 /// The page that shows the action's effect.
 fn origin(context: &Context, action: &Action) -> String {
     match action {
+        Action::Resolve(_, selection) if selection.consumer.is_some() => context.url("/inbox", &[]),
         Action::Resolve(..) => context.url("/quarantine", &[]),
         Action::Pause(_) | Action::Resume(_) => context.url("/pauses", &[]),
         Action::Resend(_) => context.url("/messages", &[("id", &context.parameter("id"))]),
@@ -109,7 +110,11 @@ async fn question(context: &Context) -> Result<Markup> {
 async fn describe(context: &Context, action: &Action) -> Result<Question> {
     let (label, subject, effect) = match action {
         Action::Resolve(resolution, selection) => {
-            return resolve(context, *resolution, &selection.which()?).await;
+            let which = selection.which()?;
+            return match &selection.consumer {
+                Some(consumer) => Ok(resolve_deliveries(*resolution, consumer, &which)),
+                None => resolve(context, *resolution, &which).await,
+            };
         }
         Action::Pause(which) => (
             "Pause publishing",
@@ -149,6 +154,26 @@ async fn describe(context: &Context, action: &Action) -> Result<Question> {
         Action::Demo(_) => return Err(Failure::invalid("use the buttons on the overview")),
     };
     Ok(Question { label: label.to_owned(), subject, effect: effect.to_owned(), at_most: None })
+}
+
+fn resolve_deliveries(resolution: Resolution, consumer: &str, which: &Which) -> Question {
+    let (verb, effect) = match resolution {
+        Resolution::Requeue => ("Requeue", "The consumer tries once more. Fix the cause first."),
+        Resolution::Discard => ("Discard", "Discarded messages are deleted and never handled."),
+    };
+    let (amount, subject) = match which {
+        Which::Id { id, .. } => ("this message", format!("{id} of {consumer}")),
+        Which::Reason(reason) => {
+            ("these messages", format!("{consumer}, reason: {}", reason.as_str()))
+        }
+        Which::All => ("all messages", format!("the quarantine of {consumer}")),
+    };
+    Question {
+        label: format!("{verb} {amount}"),
+        subject,
+        effect: effect.to_owned(),
+        at_most: None,
+    }
 }
 
 async fn resolve(context: &Context, resolution: Resolution, which: &Which) -> Result<Question> {

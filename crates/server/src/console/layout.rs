@@ -12,10 +12,11 @@ use crate::operations::COUNT_MAX;
 use crate::operations::display::counted;
 
 /// Path, label, and the icon as an SVG path.
-const SECTIONS: [(&str, &str, &str); 7] = [
+const SECTIONS: [(&str, &str, &str); 8] = [
     ("", "Overview", "M3 12h4l3-8 4 16 3-8h4"),
     ("/messages", "Messages", "M3 5h18v14H3zM3 7l9 6 9-6"),
     ("/quarantine", "Quarantine", "M12 4l9 16H3zM12 10v4M12 17v.1"),
+    ("/inbox", "Inbox", "M3 13l3-8h12l3 8v6H3zM3 13h5l1 3h6l1-3h5"),
     ("/barriers", "Barriers", "M3 5h4l6 7-6 7H3M3 12h18M18 9l3 3-3 3"),
     ("/tenants", "Tenants", "M8 7l-5 5 5 5M16 7l5 5-5 5M13.5 5l-3 14"),
     ("/pauses", "Pauses", "M6 5h4v14H6zM14 5h4v14h-4z"),
@@ -83,6 +84,7 @@ fn sidebar(context: &Context) -> Markup {
     let quarantined = service.history().last().map_or(0, |sample| sample.quarantined);
     let applies = |path| match path {
         "/barriers" => service.store().is_ok_and(|store| store.barriers().is_ok()),
+        "/inbox" => service.store().is_ok_and(|store| store.inbox().is_ok()),
         "/pauses" => service.store().is_ok_and(|store| store.pauses().is_ok()),
         #[cfg(feature = "script")]
         "/tenants" => service.config.tenants.is_some(),

@@ -24,6 +24,8 @@ pub(super) enum Reason {
     Store,
     /// The schema does not match this version.
     Schema,
+    /// The consumer is starting, or its latest calls to the broker or store failed.
+    Consumer,
 }
 
 /// A cached check that the store responds with a usable schema.

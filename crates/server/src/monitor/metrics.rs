@@ -1,5 +1,6 @@
 //! Defines and renders every metric. `docs/reference/metrics.md` documents them.
 
+use sendoff_core::consumer::ConsumerStatus;
 use sendoff_core::relay::{RelayCounters, Timings};
 use sendoff_core::store::{AgeFrom, Backlog, SlotStatus, StallCause};
 
@@ -132,6 +133,55 @@ const OF_SLOT: [OfSlot; 4] = [
     (gauge("sendoff_wal_gap", "1 if messages may be missing, else 0."), |s| s.gap.is_some().into()),
 ];
 
+type OfConsumer = (Metric, fn(&ConsumerStatus) -> u64);
+
+const OF_CONSUMER: [OfConsumer; 10] = [
+    (
+        counter("sendoff_consumer_messages_handled_total", "Messages that the handler accepted."),
+        |c| c.counters.handled + c.counters.repeats,
+    ),
+    (counter("sendoff_consumer_messages_quarantined_total", "Messages quarantined."), |c| {
+        c.counters.quarantined
+    }),
+    (
+        counter(
+            "sendoff_consumer_messages_gone_total",
+            "Messages that the broker deleted before they were handled.",
+        ),
+        |c| c.counters.gone,
+    ),
+    (
+        counter("sendoff_consumer_attempts_failed_total", "Failed attempts that will be retried."),
+        |c| c.counters.retried,
+    ),
+    (
+        counter(
+            "sendoff_consumer_calls_postponed_total",
+            "Calls that found the handler unavailable.",
+        ),
+        |c| c.postponed,
+    ),
+    (
+        counter(
+            "sendoff_consumer_store_failures_total",
+            "Messages retried because the store failed.",
+        ),
+        |c| c.counters.store_failures,
+    ),
+    (
+        gauge(
+            "sendoff_consumer_active",
+            "1 while this process handles messages, 0 while it stands by.",
+        ),
+        |c| c.is_active.into(),
+    ),
+    (gauge("sendoff_consumer_handler_down", "1 while the handler is unavailable, else 0."), |c| {
+        c.outage.is_some().into()
+    }),
+    (gauge("sendoff_consumer_messages_in_flight", "Messages being handled."), |c| c.running),
+    (gauge("sendoff_consumer_messages_buffered", "Messages in memory."), |c| c.buffered),
+];
+
 /// Which of the optional relay metrics have a value.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Known {
@@ -167,6 +217,12 @@ pub(super) fn relay(
     let of_lanes = if known.lanes { &OF_LANES[..] } else { &[] };
     for (metric, of) in OF_RELAY.iter().chain(of_lanes) {
         page.count(metric, &[], of(counters));
+    }
+}
+
+pub(super) fn consumer(page: &mut Page, status: &ConsumerStatus) {
+    for (metric, of) in &OF_CONSUMER {
+        page.count(metric, &[("consumer", &status.name)], of(status));
     }
 }
 

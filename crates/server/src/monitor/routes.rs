@@ -100,6 +100,9 @@ async fn ready(State(monitor): State<Monitor>) -> Response {
         Reason::Starting => "the relay has not reached the store yet; see the log",
         Reason::Store => "the store is not responding; see the log",
         Reason::Schema => "the store's schema does not match this version of Sendoff",
+        Reason::Consumer => {
+            "the consumer is starting, or cannot use its broker or store; see the log"
+        }
     };
     let body = Json(NotReady { ready: false, reason, detail });
     (StatusCode::SERVICE_UNAVAILABLE, body).into_response()

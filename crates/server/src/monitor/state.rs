@@ -1,8 +1,9 @@
-//! Monitors a store, and the relay if this process runs one.
+//! Monitors a store, and the relay or consumer if this process runs one.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use sendoff_core::backend::Store;
+use sendoff_core::consumer::{ConsumerProgress, ConsumerStatus};
 use sendoff_core::relay::{Progress, Report};
 use sendoff_core::store::{ClaimStore, SlotStatus, Stall};
 
@@ -27,33 +28,42 @@ struct Shared {
     relay: Mutex<Option<Arc<(RelayHandle, String)>>>,
     /// The stall while no relay is watched.
     stall: Mutex<Option<Stall>>,
+    consumer: Option<ConsumerProgress>,
 }
 
 impl Monitor {
     /// Reports the store's backlog, and is ready while the store responds with a usable schema.
     #[must_use]
     pub fn store(store: &Store) -> Self {
-        Self::new(Source::Store(store.outbox()), Some(StoreCheck::of(store.admin())))
+        Self::new(Source::Store(store.outbox()), Some(StoreCheck::of(store.admin())), None)
     }
 
     /// Reports the store's backlog, and is not ready until a [watched](Self::watch) relay is.
     #[must_use]
     pub fn relay(store: &Store) -> Self {
-        Self::new(Source::Store(store.outbox()), None)
+        Self::new(Source::Store(store.outbox()), None, None)
     }
 
     /// Like [`Monitor::relay`], for a relay that reads an external table.
     #[must_use]
     pub fn external_table(table: Arc<dyn ClaimStore>) -> Self {
-        Self::new(Source::Table(table), None)
+        Self::new(Source::Table(table), None, None)
     }
 
-    fn new(source: Source, check: Option<StoreCheck>) -> Self {
+    /// Reports a consumer instead of the outbox, and is ready while both it and the store are.
+    #[must_use]
+    pub fn consumer(store: &Store, consumer: ConsumerProgress) -> Self {
+        let check = StoreCheck::of(store.admin());
+        Self::new(Source::Store(store.outbox()), Some(check), Some(consumer))
+    }
+
+    fn new(source: Source, check: Option<StoreCheck>, consumer: Option<ConsumerProgress>) -> Self {
         Self(Arc::new(Shared {
             backlogs: Backlogs::of(source),
             check,
             relay: Mutex::default(),
             stall: Mutex::default(),
+            consumer,
         }))
     }
 
@@ -89,6 +99,14 @@ impl Monitor {
         self.watched().map(|watched| watched.0.progress.clone())
     }
 
+    pub(crate) fn consumer_status(&self) -> Option<ConsumerStatus> {
+        self.0.consumer.as_ref().map(ConsumerProgress::status)
+    }
+
+    pub(crate) fn is_consumer_ready(&self) -> bool {
+        self.0.consumer.as_ref().is_none_or(ConsumerProgress::is_ready)
+    }
+
     fn watched(&self) -> Option<Arc<(RelayHandle, String)>> {
         self.0.relay.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -99,7 +117,10 @@ impl Monitor {
             (Some((relay, _)), _) if relay.progress.tally().store_failures > 0 => {
                 Err(Reason::Store)
             }
-            (None, Some(check)) => check.ask().await,
+            (None, Some(check)) => {
+                check.ask().await?;
+                if self.is_consumer_ready() { Ok(()) } else { Err(Reason::Consumer) }
+            }
             _ => Err(Reason::Starting),
         }
     }
@@ -110,6 +131,12 @@ impl Monitor {
 
     pub(super) async fn metrics(&self) -> String {
         let mut page = Page::default();
+        // A consumer's role may not read the outbox.
+        if let Some(status) = self.consumer_status() {
+            metrics::process(&mut page, self.ready().await.is_ok());
+            metrics::consumer(&mut page, &status);
+            return page.text();
+        }
         // If a table is locked, all three time out. In sequence they would outlast the scrape.
         let (ready, backlog, slots) =
             tokio::join!(self.ready(), self.0.backlogs.read(), self.slots());

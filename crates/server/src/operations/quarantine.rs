@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use sendoff_core::inbox::{DeliveryQuery, InboxAdmin, WhichDelivery};
 use sendoff_core::store::{OutboxAdmin, Place, QuarantineReason, RepairResult, Which};
 use sendoff_core::{Error, ErrorKind, Result};
 
@@ -51,6 +52,35 @@ pub async fn resolve(
         Which::Id { id, .. } if changed.messages == 0 => Err(not_quarantined(id)),
         _ => Ok(changed),
     }
+}
+
+/// Applies `resolution` to consumers' messages, and returns the count. An id must match one.
+pub async fn resolve_deliveries(
+    inbox: &dyn InboxAdmin,
+    which: &WhichDelivery,
+    resolution: Resolution,
+) -> Result<u64> {
+    let count = match resolution {
+        Resolution::Requeue => inbox.requeue_deliveries(which).await?,
+        Resolution::Discard => inbox.discard_deliveries(which).await?,
+    };
+    let (0, Which::Id { id, source }) = (count, &which.which) else { return Ok(count) };
+    let (consumer, rows_max) = (which.consumer.clone(), 100);
+    let query = DeliveryQuery { consumer, id: Some(id.clone()), after: 0, rows_max };
+    let mut left = inbox.quarantined_deliveries(&query).await?;
+    left.retain(|message| source.as_ref().is_none_or(|source| *source == message.source));
+    if left.iter().all(|message| message.requeued_at.is_some()) {
+        return Err(no_such_delivery(id));
+    }
+    Err(Error::invalid("requeueing a message", "it cannot be decoded, so it cannot be handled")
+        .subject(shown(id))
+        .advice("inspect it with `sendoff quarantine show --inbox`, then discard it"))
+}
+
+pub fn no_such_delivery(id: &str) -> Error {
+    Error::new(ErrorKind::NotFound, "reading the inbox's quarantine")
+        .detail(format!("no consumer has quarantined message {}, or it was requeued", shown(id)))
+        .advice("`sendoff quarantine list --inbox` lists quarantined messages")
 }
 
 pub fn not_quarantined(id: &str) -> Error {

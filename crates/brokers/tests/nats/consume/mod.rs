@@ -196,6 +196,7 @@ impl Step for MemoryStep {
 /// A running consumer.
 struct Worker {
     ready: ConsumerReadiness,
+    progress: sendoff_core::consumer::ConsumerProgress,
     stop: oneshot::Sender<()>,
     task: JoinHandle<Result<ConsumerCounters>>,
 }
@@ -203,9 +204,9 @@ struct Worker {
 impl Worker {
     fn of(consumer: Consumer) -> Self {
         let (stop, stopped) = oneshot::channel();
-        let ready = consumer.readiness();
+        let (ready, progress) = (consumer.readiness(), consumer.progress());
         let task = tokio::spawn(consumer.run(async { drop(stopped.await) }));
-        Self { ready, stop, task }
+        Self { ready, progress, stop, task }
     }
 
     async fn stop(self) -> ConsumerCounters {

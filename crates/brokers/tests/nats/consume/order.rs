@@ -90,7 +90,7 @@ async fn order_holds_when_the_server_forgets_its_last_deliveries() {
         tokio::time::sleep(Duration::from_millis(400)).await;
         let log = Log::new();
         let next = fixture.consume_with("billing", options(), short_lease(), &log);
-        eventually("it has the work", || async { next.ready.is_ready() }).await;
+        eventually("it has the work", || async { next.progress.status().is_active }).await;
         let later: Vec<Message> = messages(40, 2).split_off(6);
         fixture.publish(&later).await;
         eventually("they are with it", || async {

@@ -8,6 +8,7 @@ use utoipa_axum::routes;
 use super::{Call, Routes, TenantParameter, schema};
 use crate::admin::barriers::BarrierQuery;
 use crate::admin::groups::Groups;
+use crate::admin::inbox::{InboxQuarantine, InboxQuery};
 use crate::admin::messages::{MessageQuery, Messages};
 use crate::admin::paging::Paging;
 use crate::admin::status::OutboxStatus;
@@ -26,6 +27,7 @@ pub(super) fn routes() -> Routes {
         .routes(routes!(messages))
         .routes(routes!(quarantine))
         .routes(routes!(groups))
+        .routes(routes!(inbox))
         .routes(routes!(pauses))
         .routes(routes!(barriers))
         .routes(routes!(why))
@@ -80,6 +82,16 @@ async fn quarantine(call: Call) -> Result<Json<Messages>> {
 )]
 async fn groups(call: Call) -> Result<Json<Groups>> {
     call.service.groups().await.map(Json)
+}
+
+/// List the messages that consumers have quarantined
+#[utoipa::path(
+    get, path = "/v1/inbox/quarantine", operation_id = "listInboxQuarantine", tag = "admin",
+    params(InboxQuery),
+    responses((status = 200, description = "Success", body = InboxQuarantine)),
+)]
+async fn inbox(call: Call) -> Result<Json<InboxQuarantine>> {
+    call.service.inbox_quarantine(query(&call.uri)?).await.map(Json)
 }
 
 /// List the active pauses

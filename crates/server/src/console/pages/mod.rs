@@ -1,7 +1,9 @@
 //! One module per section of the console.
 
 mod barriers;
+mod consumer;
 mod doctor;
+mod inbox;
 mod messages;
 mod overview;
 mod pauses;
@@ -36,6 +38,7 @@ pub(super) fn routes() -> Router<Arc<Service>> {
     routes
         .route("/console/messages", page!("Messages", messages))
         .route("/console/quarantine", page!("Quarantine", quarantine))
+        .route("/console/inbox", page!("Inbox", inbox))
         .route("/console/barriers", page!("Barriers", barriers))
         .route("/console/pauses", page!("Pauses", pauses))
         .route("/console/doctor", page!("Doctor", doctor))

@@ -19,6 +19,11 @@ use crate::operations::COUNT_MAX;
 use crate::operations::display::{duration_text, grouped};
 
 pub(super) async fn content(context: &Context) -> Result<Markup> {
+    if let Some(monitor) = &context.service.monitor
+        && let Some(status) = monitor.consumer_status()
+    {
+        return super::consumer::content(context, &status, monitor.is_consumer_ready()).await;
+    }
     let status = context.service.status().await?;
     let live = context.service.counts().await?.relays;
     let now = status.counts;

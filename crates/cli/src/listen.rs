@@ -1,4 +1,4 @@
-//! `sendoff relay --listen`: health checks, metrics and the console beside the relay.
+//! `--listen`: health checks, metrics and the console beside a relay or consumer.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ use crate::stop::Stop;
 /// A scrape may wait for the database, and idle browser connections must not crowd it out.
 const BOUNDS: Bounds = Bounds { connections: 256, request_timeout: Duration::from_secs(15) };
 
-/// Runs until the relay has stopped, so that metrics stay available during shutdown.
+/// Runs until the work has stopped, so that metrics stay available during shutdown.
 #[derive(Debug)]
-pub(super) struct Server {
+pub(crate) struct Server {
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
 }
@@ -23,7 +23,7 @@ pub(super) struct Server {
 impl Server {
     /// # Errors
     /// The address is invalid or cannot be bound.
-    pub(super) async fn begin(address: &str, monitor: &Monitor, admin: Admin) -> Result<Self> {
+    pub(crate) async fn begin(address: &str, monitor: &Monitor, admin: Admin) -> Result<Self> {
         let has_console = admin.is_enabled();
         let api = Api::new().monitor(monitor.clone()).public_metrics().admin(admin);
         let routes = api.request_timeout(BOUNDS.request_timeout).router()?.fallback(not_found);
@@ -42,7 +42,7 @@ impl Server {
     }
 
     /// Stops, allowing a second for requests in progress.
-    pub(super) async fn end(self) {
+    pub(crate) async fn end(self) {
         self.stop.send_replace(true);
         let _ = tokio::time::timeout(Duration::from_secs(1), self.task).await;
     }

@@ -1,0 +1,246 @@
+//! `sendoff consume` between real brokers and an application that uses the inbox.
+
+mod app;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use rustix::process::Signal;
+use sendoff::amazon::{Amazon, AmazonOptions, Credentials};
+use sendoff_conformance::servers::{self, Nats, Redis, free_port};
+
+use super::barrier_consume::stop;
+use super::folder::{Folder, Process, until};
+use super::http;
+use super::monitoring::listening_port;
+use app::App;
+
+const TOKEN: &str = "a-token-for-the-operator";
+
+struct Fixture {
+    folder: Folder,
+    broker: String,
+    /// The application's.
+    port: u16,
+    variables: Vec<(&'static str, String)>,
+}
+
+impl Fixture {
+    fn new(broker: String) -> Self {
+        let variables = vec![
+            ("SENDOFF_WEBHOOK_SECRETS", "whsec_c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0".to_owned()),
+            ("SENDOFF_ADMIN_OPERATOR_TOKENS", format!("ops:{TOKEN}")),
+        ];
+        Self { folder: Folder::with_store(), broker, port: free_port().unwrap(), variables }
+    }
+
+    fn on_nats() -> (Nats, Self) {
+        let nats = Nats::start().unwrap();
+        let fixture = Self::new(format!("{}/ORDERS?create=true", nats.url()));
+        (nats, fixture)
+    }
+
+    fn start(&self, arguments: &[&str]) -> Process {
+        let mut command = self.folder.command(arguments);
+        command.envs(self.variables.clone());
+        Process::spawn(command)
+    }
+
+    fn hook(&self) -> String {
+        format!("http://127.0.0.1:{}/hook", self.port)
+    }
+
+    /// Publishes the bodies `a0`, `a1` and so on for each key.
+    fn publish(&self, keys: &[&str], each: usize) {
+        for key in keys {
+            let lines: String = (0..each).map(|n| format!("{key}{n}\n")).collect();
+            let send = ["send", "--topic", "orders", "--key", key, "--lines"];
+            self.folder.feed(&send, lines.as_bytes()).ok();
+        }
+        self.start(&["relay", "--once", "--to", &self.broker]).wait().ok();
+    }
+
+    fn consume(&self, more: &[&str]) -> Process {
+        let hook = self.hook();
+        let consume = ["consume", "--from", &self.broker, "--to", &hook, "--consumer", "billing"];
+        let flags =
+            ["--json", "--log-format", "json", "--backoff-first", "20ms", "--backoff-max", "100ms"];
+        self.start(&[&consume[..], &flags[..], more].concat())
+    }
+
+    /// An outage, a retry, a lost response, a rejection and a requeue.
+    fn applies_each_message_once_in_key_order(&self) {
+        self.publish(&["a", "b", "c"], 4);
+        let consumer = self.consume(&["--attempts-max", "5"]);
+        until("the outage is reported", || consumer.err().contains("handler_down"));
+        let app = App::start(&self.folder, self.port, |body, earlier| match (body, earlier) {
+            ("a1", 0) => (false, 500),
+            ("b1", 0) => (true, 500),
+            ("c1", 0) => (false, 422),
+            _ => (true, 204),
+        });
+        until("the others are applied", || app.effects().len() == 11);
+        let listed = self.folder.run(&["quarantine", "list", "--inbox", "--json"]).ok();
+        assert!(listed.out.contains("422"), "{listed:?}");
+        self.folder.run(&["quarantine", "requeue", "--inbox", "--all"]).ok();
+        until("the requeued message is applied", || app.effects().len() == 12);
+        let summary = stop(consumer);
+        assert!(summary["handled"] == 12 && summary["quarantined"] == 1, "{summary}");
+        let mut effects = app.effects();
+        effects.sort_by_key(|body| body.chars().next());
+        assert_eq!(effects.join(" "), "a0 a1 a2 a3 b0 b1 b2 b3 c0 c2 c3 c1");
+    }
+}
+
+#[test]
+fn nats_messages_are_applied_once_in_key_order() {
+    let (_nats, fixture) = Fixture::on_nats();
+    fixture.applies_each_message_once_in_key_order();
+}
+
+#[test]
+fn kafka_messages_are_applied_once_in_key_order() {
+    let kafka = servers::kafka().unwrap();
+    let topic = kafka.fresh_topic(2, &[]).unwrap();
+    let url = format!("{}/{topic}?group={topic}&delivery.timeout.ms=60000", kafka.url());
+    Fixture::new(url).applies_each_message_once_in_key_order();
+}
+
+#[test]
+fn rabbitmq_messages_are_applied_once_in_key_order() {
+    let host = servers::rabbitmq().unwrap();
+    let url = format!("{}?exchange=o&queue=o&create=true&connection_timeout=60000", host.url());
+    Fixture::new(url).applies_each_message_once_in_key_order();
+}
+
+#[test]
+fn redis_messages_are_applied_once_in_key_order() {
+    let redis = Redis::start().unwrap();
+    let url = format!("{}?stream=orders&connect_timeout=60s", redis.url());
+    Fixture::new(url).applies_each_message_once_in_key_order();
+}
+
+#[test]
+fn sqs_fifo_messages_are_applied_once_in_key_order() {
+    let endpoint = servers::amazon().unwrap();
+    let name = format!("consume-{:016x}.fifo", fastrand::u64(..));
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let amazon = Amazon::connect(AmazonOptions {
+            region: Some("eu-central-1".to_owned()),
+            endpoint: Some(endpoint.clone()),
+            credentials: Some(Credentials::new("local", "local", None, None, "test")),
+            ..AmazonOptions::default()
+        });
+        let client = aws_sdk_sqs::Client::new(amazon.await.unwrap().config());
+        let fifo = aws_sdk_sqs::types::QueueAttributeName::FifoQueue;
+        Box::pin(client.create_queue().queue_name(&name).attributes(fifo, "true").send())
+            .await
+            .unwrap();
+    });
+    let mut fixture = Fixture::new(format!("sqs://eu-central-1/{name}"));
+    fixture.variables.push(("AWS_ENDPOINT_URL", endpoint));
+    fixture.applies_each_message_once_in_key_order();
+}
+
+#[test]
+fn the_request_equals_the_relays_and_a_duplicate_is_the_applications_to_skip() {
+    let (_nats, fixture) = Fixture::on_nats();
+    let app = App::start(&fixture.folder, fixture.port, |_, _| (true, 204));
+    let send =
+        ["send", "--topic", "t", "--key", "é", "--id", "1", "--header", "X-Note=50%", "body"];
+    for (n, to) in [fixture.hook(), fixture.broker.clone()].iter().enumerate() {
+        // An outbox takes each id once.
+        let store = ["--store", &format!("sqlite:{n}.db")];
+        for command in [&["migrate"][..], &send, &["relay", "--once", "--to", to]] {
+            fixture.start(&[command, &store[..]].concat()).wait().ok();
+        }
+    }
+    let consumer = fixture.consume(&[]);
+    until("both have arrived", || app.requests().len() == 2);
+    assert_eq!(stop(consumer)["handled"], 1);
+    let mut requests = app.requests();
+    for (headers, _) in &mut requests {
+        assert!(headers.remove("webhook-timestamp").is_some());
+        assert!(headers.remove("webhook-signature").unwrap().as_bytes().starts_with(b"v1,"));
+    }
+    assert_eq!(requests[0], requests[1]);
+    assert_eq!(app.effects(), ["body"]);
+}
+
+#[test]
+fn an_outage_uses_no_attempts_and_shows_in_the_metrics_and_console() {
+    let (_nats, fixture) = Fixture::on_nats();
+    fixture.publish(&["a"], 1);
+    let is_up = Arc::new(AtomicBool::new(false));
+    let app = App::start(&fixture.folder, fixture.port, {
+        let is_up = Arc::clone(&is_up);
+        move |_, earlier| match is_up.load(Ordering::SeqCst) {
+            true => (true, 204),
+            false => (false, [404, 404, 404, 404, 401, 502, 503, 504, 400][earlier % 9]),
+        }
+    });
+    let consumer = fixture.consume(&["--attempts-max", "1", "--listen", "127.0.0.1:0"]);
+    let port = listening_port(&consumer);
+    until("every status was tried", || app.requests().len() > 12);
+    let has = |line: &str| http::text(port, "/metrics").contains(line);
+    assert!(has("sendoff_consumer_handler_down{consumer=\"billing\"} 1\n"));
+    assert_eq!(http::request(port, "GET", "/health/ready", b"").0, 200);
+    let form = "content-type: application/x-www-form-urlencoded\r\n";
+    let (head, _) =
+        http::exchange(port, "POST", "/console/login", form, format!("token={TOKEN}").as_bytes());
+    let session = head.split("set-cookie: ").nth(1).unwrap().split(';').next().unwrap();
+    let overview = http::text_with(port, "/console", &format!("cookie: {session}\r\n"));
+    assert!(overview.contains("The handler is unavailable"), "{overview}");
+
+    is_up.store(true, Ordering::SeqCst);
+    until("it is handled", || has("messages_handled_total{consumer=\"billing\"} 1\n"));
+    assert!(has("sendoff_consumer_handler_down{consumer=\"billing\"} 0\n"));
+    assert_eq!(stop(consumer)["quarantined"], 0);
+}
+
+#[test]
+fn a_stop_finishes_the_running_request_and_a_ready_standby_takes_over() {
+    let (_nats, fixture) = Fixture::on_nats();
+    fixture.publish(&["a"], 3);
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let released = std::sync::Mutex::new(released);
+    let app = App::start(&fixture.folder, fixture.port, move |_, _| {
+        let _ = released.lock().unwrap().recv_timeout(super::folder::TIMEOUT);
+        (true, 204)
+    });
+    let active = fixture.consume(&[]);
+    until("a request is running", || app.requests().len() == 1);
+    let standby = fixture.consume(&["--listen", "127.0.0.1:0", "--lease", "3s"]);
+    let port = listening_port(&standby);
+    until("the standby is ready", || http::request(port, "GET", "/health/ready", b"").0 == 200);
+    assert!(http::text(port, "/metrics").contains("active{consumer=\"billing\"} 0\n"));
+
+    active.signal(Signal::TERM);
+    until("it is stopping", || active.err().contains("stopping"));
+    drop(release);
+    assert!(active.wait().ok().out.contains(r#""handled":1,"#));
+    until("the standby has taken over", || app.effects().len() == 3);
+    assert_eq!(stop(standby)["handled"], 2);
+    assert_eq!(app.effects(), ["a0", "a1", "a2"]);
+}
+
+#[test]
+fn bad_settings_are_usage_errors() {
+    let folder = Folder::with_store();
+    let from = "--from nats://127.0.0.1:1/S --consumer billing";
+    for (flags, reason) in [
+        (String::new(), "pass --from"),
+        ("--from nats://127.0.0.1:1/S".to_owned(), "pass --consumer"),
+        ("--from file:x --consumer billing".to_owned(), "cannot be consumed"),
+        (from.to_owned(), "pass --to"),
+        (format!("{from} --to nats://me:hush@127.0.0.1:1/S"), "not an http"),
+        (format!("{from} --in-flight 0"), "between 1 and 10,000"),
+    ] {
+        let arguments: Vec<&str> =
+            std::iter::once("consume").chain(flags.split_whitespace()).collect();
+        // The relay's target is not the consumer's.
+        let output = folder.run_with(&arguments, &[("SENDOFF_TO", "http://127.0.0.1:1/")]);
+        assert!(output.code == 2 && output.err.contains(reason), "{output:?}");
+        assert!(!output.err.contains("hush"), "{output:?}");
+    }
+}
