@@ -9,6 +9,7 @@ use sendoff_core::barrier::KeySource;
 use sendoff_core::store::{ClaimStore, Doctor, ReadRow};
 use sendoff_core::{Error, Result};
 
+use crate::printed::PRINTING;
 use crate::{Layout, TableAdmin};
 
 /// The operation named in errors about a store's URL.
@@ -39,6 +40,19 @@ pub trait StoreDriver: Driver<Output = Store> {
     ) -> Result<Arc<dyn ExternalTable>> {
         let _ = (url, options, layout, rows);
         Err(Error::invalid("opening the store", "this store does not support external tables"))
+    }
+
+    /// Returns the SQL of each schema version after `from`, for another tool to apply in order.
+    /// Opens nothing.
+    ///
+    /// Every statement is followed by the line `-- end of statement`.
+    ///
+    /// # Errors
+    /// If there is no version `from`, or a setting is invalid. The default implementation fails.
+    fn migration_sql(&self, options: &Options, from: u32) -> Result<Vec<String>> {
+        let _ = (options, from);
+        Err(Error::invalid(PRINTING, "this store has no SQL schema")
+            .advice("migrate without --print"))
     }
 }
 

@@ -22,6 +22,7 @@ mod external;
 pub mod mysql;
 #[cfg(feature = "postgres")]
 pub mod postgres;
+mod printed;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod race;
 #[cfg_attr(

@@ -1,6 +1,6 @@
 //! `sendoff migrate`: brings a store's schema up to this program's version.
 
-use sendoff::{Error, Layout};
+use sendoff::{Error, Layout, store_drivers};
 use serde_json::json;
 
 use crate::arguments::MigrateArguments;
@@ -8,7 +8,7 @@ use crate::configuration::Configuration;
 use crate::exit::{CommandResult, Exit};
 use crate::layout::Table;
 use crate::output::Format;
-use crate::store::Store;
+use crate::store::{self, Store};
 
 /// Migrates the store. It is idempotent and safe to run concurrently.
 pub(crate) async fn run(
@@ -16,6 +16,9 @@ pub(crate) async fn run(
     arguments: &MigrateArguments,
     format: Format,
 ) -> CommandResult {
+    if arguments.print {
+        return print(configuration, arguments.from.unwrap_or(0), format);
+    }
     if let Some(layout) = configuration.layout()? {
         return of_layout(configuration, (layout, arguments.down), format).await;
     }
@@ -41,6 +44,23 @@ pub(crate) async fn run(
         }),
         &text,
     )?;
+    Ok(Exit::Done)
+}
+
+/// Prints the SQL of the versions after `from`. Only the scheme of the store's URL is used.
+fn print(configuration: &Configuration, from: u32, format: Format) -> CommandResult {
+    if configuration.layout()?.is_some() {
+        let error = Error::invalid("migrating", "--print does not support external tables");
+        return Err(error.advice("add --layout none to print Sendoff's own schema").into());
+    }
+    let url = store::named(configuration)?;
+    store::check_flags(configuration, url)?;
+    let migrations = store_drivers().driver(url)?.migration_sql(&configuration.options(), from)?;
+    let version = (from..).zip(&migrations).last().map_or(from, |(previous, _)| previous + 1);
+    let sql = migrations.concat();
+    let current = format!("-- Version {from} is the latest version of Sendoff's schema.");
+    let text = if sql.is_empty() { &current } else { &sql };
+    format.answer(&json!({ "from": from, "version": version, "sql": sql }), text)?;
     Ok(Exit::Done)
 }
 

@@ -221,9 +221,10 @@ impl Store {
         let (version, needed) = (schema.version, schema.needed);
         let (kind, detail) = match schema.state {
             SchemaState::Current | SchemaState::Newer => return Ok(()),
-            SchemaState::Missing if version == 0 => {
-                (ErrorKind::SchemaMissing, "it was never migrated".to_owned())
-            }
+            SchemaState::Missing if version == 0 => (
+                ErrorKind::SchemaMissing,
+                "it was never migrated, or was loaded from a schema-only dump".to_owned(),
+            ),
             SchemaState::Missing => {
                 let mut detail = format!("it is at version {version}, {needed} is needed");
                 if !schema.missing.is_empty() {

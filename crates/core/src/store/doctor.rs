@@ -96,9 +96,11 @@ pub fn judge_schema(schema: &Schema) -> Finding {
             CHECK,
             format!("version {version} is newer than {} but compatible", schema.needed),
         ),
-        SchemaState::Missing if version == 0 => {
-            Finding::failure(CHECK, "it was never migrated", "run `sendoff migrate`")
-        }
+        SchemaState::Missing if version == 0 => Finding::failure(
+            CHECK,
+            "it was never migrated, or was loaded from a schema-only dump",
+            "run `sendoff migrate`",
+        ),
         SchemaState::Missing => Finding::failure(
             CHECK,
             format!(

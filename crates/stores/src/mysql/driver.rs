@@ -53,6 +53,11 @@ impl StoreDriver for MySqlDriver {
         Address::parse(url).map(drop)
     }
 
+    fn migration_sql(&self, options: &Options, from: u32) -> Result<Vec<String>> {
+        let has_trigger = MySqlOptions::from_options(options)?.trigger.unwrap_or(true);
+        super::printed::migrations(has_trigger, from)
+    }
+
     fn open_table(
         &self,
         url: &str,

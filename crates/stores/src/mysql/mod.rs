@@ -39,6 +39,7 @@ mod options;
 mod parameters;
 mod pause;
 mod pool;
+mod printed;
 mod quarantine;
 mod relay;
 mod schema;

@@ -18,9 +18,9 @@ use super::trigger::{Plan, State};
 use crate::schema::{checksum, compare, needs_migration};
 
 /// The oldest version whose programs can use the current schema.
-const USABLE_FROM: u32 = 1;
+pub(super) const USABLE_FROM: u32 = 1;
 /// Earlier programs look messages up in the table that the trigger fills.
-const USABLE_WITHOUT_TRIGGER_FROM: u32 = 4;
+pub(super) const USABLE_WITHOUT_TRIGGER_FROM: u32 = 4;
 
 const VERSION_TABLE: &str = "sendoff_schema_version";
 
@@ -105,7 +105,7 @@ async fn apply(connection: &mut Connection, trigger: &Plan, wait_max: Duration) 
         } else {
             connection.command(text).await?;
         }
-        connection.command(&sql::record(version, &checksum(text), usable_from)).await?;
+        connection.command(&sql::record(version, &checksum(text), &usable_from)).await?;
     }
     Ok(())
 }

@@ -68,6 +68,10 @@ impl StoreDriver for PostgresDriver {
             .advice(format!("write {}", self.example())))
     }
 
+    fn migration_sql(&self, options: &Options, from: u32) -> Result<Vec<String>> {
+        super::sql::printed::migrations(&PostgresOptions::from_options(options)?.schema, from)
+    }
+
     fn open_table(
         &self,
         url: &str,

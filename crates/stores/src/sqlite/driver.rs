@@ -45,6 +45,10 @@ impl StoreDriver for SqliteDriver {
         path_of(url).map(drop)
     }
 
+    fn migration_sql(&self, _: &Options, from: u32) -> Result<Vec<String>> {
+        super::printed::migrations(from)
+    }
+
     fn open_table(
         &self,
         url: &str,

@@ -10,7 +10,7 @@ use super::worker::Session;
 use crate::schema::{checksum, needs_migration};
 
 /// The oldest schema version whose programs can use [`NEEDED`]. Later changes were only additions.
-const USABLE_FROM: u32 = 2;
+pub(super) const USABLE_FROM: u32 = 2;
 
 /// Upgrades the schema. The check and the change share one write transaction, so concurrent
 /// migrations are serialized and all but the first find nothing to do.

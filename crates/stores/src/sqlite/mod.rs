@@ -81,6 +81,7 @@ mod notifications;
 mod options;
 mod owner;
 mod pause;
+mod printed;
 mod quarantine;
 mod relay;
 mod retention;

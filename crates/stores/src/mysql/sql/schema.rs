@@ -1,5 +1,7 @@
 //! The migrations and their bookkeeping.
 
+use std::fmt::Display;
+
 use super::{Literal, NOW};
 
 /// Version n is the nth file. Each must create its tables with `IF NOT EXISTS`.
@@ -49,7 +51,7 @@ pub(in crate::mysql) fn lock(seconds: u128) -> String {
     format!("SELECT GET_LOCK(CONCAT('sendoff_migrate_', CRC32(DATABASE())), {seconds})")
 }
 
-pub(in crate::mysql) fn record(version: u32, checksum: &str, usable_from: u32) -> String {
+pub(in crate::mysql) fn record(version: u32, checksum: &str, usable_from: &impl Display) -> String {
     format!(
         "INSERT INTO sendoff_schema_version VALUES ({version}, {}, {usable_from}, {NOW})
          ON DUPLICATE KEY UPDATE usable_from = {usable_from}",

@@ -40,6 +40,14 @@ pub(in crate::mysql) fn create_stand_in() -> String {
     )
 }
 
+/// The stand-in as one statement. Alone, it refuses a duplicate with error 1048 instead of 1062.
+pub(in crate::mysql) fn create_simple_stand_in() -> String {
+    format!(
+        "CREATE TRIGGER {STAND_IN} AFTER INSERT ON sendoff_outbox FOR EACH ROW {RECORD_KEY}
+    ON DUPLICATE KEY UPDATE seq = IF(seq = NEW.seq AND sent_at = NEW.created_at, seq, NULL)"
+    )
+}
+
 pub(in crate::mysql) fn drop(name: &str) -> String {
     format!("DROP TRIGGER {name}")
 }

@@ -237,6 +237,7 @@ mod fetch_global;
 #[macro_use]
 mod fetch_roots;
 mod pause;
+pub(super) mod printed;
 #[macro_use]
 pub(super) mod publication;
 mod roles;

@@ -1,0 +1,73 @@
+//! The migrations as SQL for other tools.
+//!
+//! It has no compound statements, which clients could run only with `DELIMITER`. All that depends on
+//! `mysql.trigger` is in one version.
+
+use sendoff_core::Result;
+
+use super::schema::{USABLE_FROM, USABLE_WITHOUT_TRIGGER_FROM};
+use super::sql::schema::{self as sql, MIGRATIONS};
+use super::sql::trigger::{self, HAS_INDEX, STAND_IN, TRIGGER};
+use crate::printed;
+use crate::schema::checksum;
+
+/// The version that installs the trigger, or the index that takes its place.
+const TRIGGER_VERSION: u32 = 4;
+
+pub(super) fn migrations(has_trigger: bool, from: u32) -> Result<Vec<String>> {
+    let versions = (1..).zip(MIGRATIONS).map(|(version, text)| {
+        let mut statements = Vec::new();
+        statements.extend((version == 1).then(|| sql::VERSION_TABLE.to_owned()));
+        match sql::around_trigger(text) {
+            Some((before, after)) => statements.extend(printed::split(&[before, after].concat())),
+            None => statements.extend(printed::split(text)),
+        }
+        if version == TRIGGER_VERSION {
+            statements.extend(if has_trigger { with_trigger() } else { without_trigger(from) });
+        }
+        statements.push(sql::record(version, &checksum(text), &usable_from(version)));
+        statements
+    });
+    printed::format("MySQL", &versions.collect::<Vec<_>>(), from)
+}
+
+fn with_trigger() -> Vec<String> {
+    vec![
+        format!(
+            "-- A stand-in keeps ids unique while the trigger is replaced.\n{}",
+            drop_if_exists(STAND_IN)
+        ),
+        trigger::create_simple_stand_in(),
+        drop_if_exists(TRIGGER),
+        trigger::create(true),
+        trigger::drop(STAND_IN),
+    ]
+}
+
+fn without_trigger(from: u32) -> Vec<String> {
+    let mut statements = vec![
+        format!(
+            "SET @sendoff_sql = IF(EXISTS ({HAS_INDEX}),\n    'DO 0', '{}')",
+            trigger::ADD_INDEX
+        ),
+        "PREPARE sendoff_statement FROM @sendoff_sql".to_owned(),
+        "EXECUTE sendoff_statement".to_owned(),
+        "DEALLOCATE PREPARE sendoff_statement".to_owned(),
+    ];
+    // A new database has no trigger, and MariaDB requires the privilege even with `IF EXISTS`.
+    statements.extend((from > 0).then(|| drop_if_exists(TRIGGER)));
+    statements
+}
+
+fn drop_if_exists(name: &str) -> String {
+    format!("DROP TRIGGER IF EXISTS {name}")
+}
+
+/// An expression, so that later versions are the same with and without the trigger.
+fn usable_from(version: u32) -> String {
+    let usable_from = USABLE_FROM.min(version);
+    if version < TRIGGER_VERSION {
+        return usable_from.to_string();
+    }
+    format!("IF(EXISTS ({HAS_INDEX}), {USABLE_WITHOUT_TRIGGER_FROM}, {usable_from})")
+}

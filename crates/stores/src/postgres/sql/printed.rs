@@ -1,0 +1,69 @@
+//! The migrations as SQL for other tools.
+//!
+//! Each version is one `DO` block, so it is atomic with or without a transaction. It can also skip
+//! itself, which keeps an old migration from replacing the functions of a newer one.
+
+use md5::{Digest, Md5};
+use sendoff_core::Result;
+
+use crate::postgres::migrations::{MIGRATIONS, USABLE_FROM};
+use crate::postgres::schema_name::SchemaName;
+use crate::postgres::sql;
+use crate::printed;
+
+/// The version that added the column `usable_from`.
+const RECORDS_USABLE_FROM: u32 = 3;
+
+pub(in crate::postgres) fn migrations(name: &SchemaName, from: u32) -> Result<Vec<String>> {
+    let versions = MIGRATIONS.map(|(version, text)| vec![name.sql_of(block(name, version, text))]);
+    printed::format("PostgreSQL", &versions, from)
+}
+
+fn block(name: &SchemaName, version: u32, text: &str) -> String {
+    let lock = sql::migration_lock(name).replacen("SELECT", "PERFORM", 1);
+    let (private, record) = (sql::PRIVATE, record(version, text));
+    format!(
+        "DO $migration$
+DECLARE
+    applied_version integer := 0;
+    caller_lock_timeout text := current_setting('lock_timeout');
+BEGIN
+{lock};
+IF to_regclass('sendoff.schema_version') IS NOT NULL THEN
+    SELECT coalesce(max(v.version), 0) INTO applied_version FROM sendoff.schema_version v;
+END IF;
+IF applied_version >= {version} THEN
+    RETURN;
+ELSIF applied_version + 1 < {version} THEN
+    RAISE EXCEPTION 'cannot apply version {version} of the Sendoff schema to version %', applied_version
+        USING HINT = 'Apply the versions in between first.';
+END IF;
+
+-- Senders queue behind a statement that waits for a table lock, so wait briefly and try again.
+FOR lock_attempt IN 1..60 LOOP BEGIN
+PERFORM set_config('lock_timeout', '500ms', true);
+
+{text}
+{private};
+{record};
+PERFORM set_config('lock_timeout', caller_lock_timeout, true);
+RETURN;
+EXCEPTION WHEN lock_not_available THEN
+    IF lock_attempt = 60 THEN RAISE; END IF;
+    PERFORM pg_sleep(1);
+END; END LOOP;
+END
+$migration$"
+    )
+}
+
+fn record(version: u32, text: &str) -> String {
+    let checksum: String = Md5::digest(text).iter().map(|byte| format!("{byte:02x}")).collect();
+    let row = if version < RECORDS_USABLE_FROM {
+        format!("(version, checksum) VALUES ({version}, '{checksum}')")
+    } else {
+        let usable_from = USABLE_FROM.min(version);
+        format!("(version, checksum, usable_from) VALUES ({version}, '{checksum}', {usable_from})")
+    };
+    format!("INSERT INTO sendoff.schema_version {row}")
+}
