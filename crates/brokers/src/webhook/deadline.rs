@@ -1,20 +1,19 @@
 //! The answer timeout. It restarts while a receiver works through the requests queued ahead.
 
 use std::pin::pin;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use sendoff_core::publisher::QueueDelay;
 use tokio::time::{Instant, timeout_at};
 
 pub(super) struct Deadline {
     timeout: Duration,
-    /// The start and end of the latest slow request that succeeded.
-    latest: Mutex<Option<(Instant, Instant)>>,
+    queue_delay: QueueDelay,
 }
 
 impl Deadline {
     pub(super) fn new(timeout: Duration) -> Self {
-        Self { timeout, latest: Mutex::default() }
+        Self { timeout, queue_delay: QueueDelay::default() }
     }
 
     /// `None` if the time runs out.
@@ -22,22 +21,19 @@ impl Deadline {
         &self,
         request: impl Future<Output = Result<(), E>>,
     ) -> Option<Result<(), E>> {
-        let latest = || self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         let (mut request, started) = (pin!(request), Instant::now());
-        // Requests sent within this time of each other may arrive in any order.
-        let slack = self.timeout / 8;
-        let mut since = started;
+        let mut delay = Duration::ZERO;
         loop {
-            let Some(deadline) = since.checked_add(self.timeout) else {
+            let Some(deadline) = (started + delay).checked_add(self.timeout) else {
                 return Some(request.await);
             };
             if let Ok(result) = timeout_at(deadline, &mut request).await {
-                if result.is_ok() && started.elapsed() >= slack {
-                    *latest() = Some((started, Instant::now()));
+                if result.is_ok() {
+                    self.queue_delay.confirmed(started, Instant::now(), self.timeout);
                 }
                 return Some(result);
             }
-            since = latest().filter(|(start, end)| *start <= started + slack && *end > since)?.1;
+            delay = Some(self.queue_delay.of(started)).filter(|longer| *longer > delay)?;
         }
     }
 }

@@ -3,6 +3,7 @@
 mod batch;
 pub(crate) mod failure;
 mod permanent;
+mod queue_delay;
 mod run;
 
 use std::fmt;
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 pub use batch::{Answers, PublishBatch};
 pub use permanent::{Permanent, is_permanent, permanent};
+pub use queue_delay::QueueDelay;
 pub use run::{RunLimits, RunResult};
 
 crate::compat::aliases!(publisher);

@@ -83,17 +83,24 @@ pub(crate) struct Broker {
     pub(crate) model: BrokerModel,
     pub(crate) faults: Mutex<Vec<BrokerFault>>,
     requests: AtomicUsize,
+    answers: AtomicUsize,
     pipe: Option<Pipe>,
 }
 
 impl Broker {
     pub(crate) fn new(model: &BrokerModel) -> Self {
         let pipe = model.bandwidth.rate().map(Pipe::new);
-        Self { model: *model, faults: Mutex::default(), requests: AtomicUsize::new(0), pipe }
+        let (requests, answers) = Default::default();
+        Self { model: *model, faults: Mutex::default(), requests, answers, pipe }
     }
 
     pub(crate) fn requests(&self) -> usize {
         self.requests.load(Ordering::Relaxed)
+    }
+
+    /// Whether it has a limited bandwidth, and a relay gave up a request.
+    pub(crate) fn was_overloaded(&self) -> bool {
+        self.pipe.is_some() && self.answers.load(Ordering::Relaxed) < self.requests()
     }
 
     /// Stores messages up to the first that it rejects. `None` if no answer is sent.
@@ -142,5 +149,6 @@ pub(crate) async fn request(world: &Arc<World>, target: usize, ids: Vec<usize>) 
     });
     let Some(result) = served.await.unwrap() else { return std::future::pending().await };
     sleep(one_way).await;
+    broker.answers.fetch_add(1, Ordering::Relaxed);
     result
 }

@@ -25,6 +25,8 @@ pub(crate) enum Fault {
     /// Afterwards an operator requeues whatever is in quarantine.
     Broker(usize, BrokerFault),
     Pause(PauseScope),
+    /// The broker rejects these keys for good. Afterwards an operator discards the quarantine.
+    Discard(usize, &'static str),
 }
 
 impl Fault {
@@ -34,7 +36,7 @@ impl Fault {
             Self::Broker(_, fault) => {
                 matches!(fault, BrokerFault::Silent | BrokerFault::LosesConfirmations)
             }
-            Self::Stop(_) | Self::Pause(_) => false,
+            Self::Stop(_) | Self::Pause(_) | Self::Discard(..) => false,
         }
     }
 }
@@ -82,6 +84,15 @@ impl Fleet {
             Fault::Broker(target, fault) => {
                 list_for(&world.brokers[*target].faults, *fault, lasts).await;
                 world.store.requeue(&Which::All).await.unwrap();
+            }
+            Fault::Discard(target, keys) => {
+                let fault = BrokerFault::RejectsForGood(keys);
+                list_for(&world.brokers[*target].faults, fault, lasts).await;
+                for message in world.store.quarantined(0, u32::MAX).await.unwrap() {
+                    note!("discard seq {}", message.seq);
+                    world.ledger().discarded(message.seq);
+                }
+                world.store.discard(&Which::All).await.unwrap();
             }
             Fault::Pause(scope) => {
                 world.store.pause(scope, "").await.unwrap();

@@ -188,6 +188,12 @@ impl Ledger {
         }
     }
 
+    pub(crate) fn discarded(&mut self, seq: i64) {
+        let id = self.ids[&seq];
+        self.pending.remove(&id);
+        self.leave_order(id);
+    }
+
     /// The broker rejected a message. A relay may move on before it has recorded a quarantine.
     pub(crate) fn rejected(&mut self, id: usize, error: &PublishError) {
         if error.class() == PublishClass::Permanent && self.rules.passes_quarantined {

@@ -180,13 +180,14 @@ impl Dice {
         ]);
         let key = PauseScope::Key(self.pick(&["k0", "k1"]).to_owned());
         let topic = PauseScope::Topic(self.pick(&["a", "b"]).parse().unwrap());
-        match self.0.u8(..12) {
+        match self.0.u8(..13) {
             0 => Fault::Kill(relay),
             1 => Fault::Stop(relay),
             2 | 3 => Fault::Freeze(relay),
             4 | 5 => Fault::Link(relay, link),
             6 => Fault::Pause(key),
             7 => Fault::Pause(topic),
+            8 => Fault::Discard(target, keys),
             _ => Fault::Broker(target, broker),
         }
     }

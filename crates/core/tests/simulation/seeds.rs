@@ -12,6 +12,7 @@ use sendoff_core::relay::Hold;
 use sendoff_core::store::{OutboxAdmin, Which};
 use tokio::time::{Instant, sleep};
 
+use crate::broker::Broker;
 use crate::faults::Fleet;
 use crate::link::CALL_TIMEOUT;
 use crate::pipe::transfer_time;
@@ -97,6 +98,8 @@ fn work(world: &World) -> Duration {
 fn check_duplicates(world: &World, scenario: &Scenario) {
     // A relay that is short of connections may fail to renew its lease.
     let is_excused = scenario.setup.link.connections.is_some()
+        // A relay cannot tell a broker that is busy with other relays from one that is silent.
+        || scenario.relays > 1 && world.brokers.iter().any(Broker::was_overloaded)
         || scenario.faults.iter().any(|(_, _, fault)| fault.excuses_duplicates());
     let mut ledger = world.ledger();
     if let Some(first) = ledger.duplicates.first().filter(|_| !is_excused) {
@@ -121,6 +124,7 @@ fn random_scenarios_keep_the_guarantees_and_drain() {
         std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed))
             .take_while(|seed| seeds.contains(seed))
             .filter_map(|seed| Some((seed, first_violation(seed)?)))
+            .inspect(|(seed, violation)| println!("seed {seed}: {violation}"))
             .take(FAILURES_MAX)
             .collect()
     };
@@ -132,9 +136,6 @@ fn random_scenarios_keep_the_guarantees_and_drain() {
         workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
     });
     let Some(first) = failures.keys().next() else { return };
-    for (seed, violation) in &failures {
-        println!("seed {seed}: {violation}");
-    }
     panic!(
         "replay with SENDOFF_SIMULATION_SEED={first} SENDOFF_SIMULATION_TRACE=1\n{:?}",
         Dice::new(*first).scenario()

@@ -243,11 +243,7 @@ impl Cycle {
 }
 
 pub(super) fn size_bytes(rows: &[ClaimedRow]) -> usize {
-    let size = |row: &ClaimedRow| match &row.content {
-        Content::Message(message) => message.size_bytes(),
-        Content::Undecodable(_) | Content::Blocked => 0,
-    };
-    rows.iter().map(size).sum()
+    rows.iter().map(|row| row.content.size_bytes()).sum()
 }
 
 /// The report for a row whose publish outlasted its claim.

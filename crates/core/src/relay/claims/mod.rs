@@ -6,6 +6,7 @@
 mod attempts;
 pub(super) mod batch;
 mod cycle;
+mod in_flight;
 mod pipeline;
 mod publish;
 mod retry;
@@ -13,7 +14,6 @@ pub(super) mod row_locks;
 mod sequences;
 mod stop;
 mod turns;
-mod window;
 
 use std::time::Duration;
 

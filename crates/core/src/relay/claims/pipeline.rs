@@ -12,12 +12,12 @@ use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use super::in_flight::InFlightLimit;
 use super::publish::{Delivered, Delivery, End, Mode};
 use super::retry::concerns_target;
 use super::sequences::sequences;
 use super::stop::Stop;
 use super::turns::{Turns, is_heavy, turn_length};
-use super::window::Window;
 use crate::message::Message;
 use crate::publisher::{PublishClass, PublishError, RunResult};
 use crate::relay::policy::Hold;
@@ -34,15 +34,15 @@ const STARTS_FOR_MAX: Duration = Duration::from_millis(2_500);
 #[derive(Default)]
 pub(super) struct Pacing {
     run_lengths: HashMap<usize, RunLength>,
-    /// By target. Only per-key order has windows and turns.
-    windows: Vec<Window>,
+    /// By target. Only per-key order has these limits and turns.
+    in_flight: Vec<InFlightLimit>,
     pub(super) turns: Option<Turns>,
 }
 
 impl Pacing {
     pub(super) fn by_key(targets: usize, poll: Duration) -> Self {
-        let windows = (0..targets).map(|_| Window::default()).collect();
-        Self { windows, turns: Some(Turns::new(poll)), ..Self::default() }
+        let in_flight = (0..targets).map(|_| InFlightLimit::default()).collect();
+        Self { in_flight, turns: Some(Turns::new(poll)), ..Self::default() }
     }
 }
 
@@ -81,10 +81,11 @@ impl<'a> Pipeline<'a> {
     ) -> Self {
         let capacity = delivery.routes.list().iter().enumerate().map(|(place, target)| {
             let limit = catch_unwind(AssertUnwindSafe(|| target.publisher.limits().in_flight_max));
-            let window = lock(pacing).windows.get_mut(place).map(|one| one.next(delivery.timeout));
+            let fitting =
+                lock(pacing).in_flight.get_mut(place).map(|one| one.next(delivery.timeout));
             let limit = limit
                 .unwrap_or(1)
-                .min(window.unwrap_or(usize::MAX))
+                .min(fitting.unwrap_or(usize::MAX))
                 .clamp(1, usize::from(u16::MAX));
             (limit, Semaphore::new(limit))
         });
@@ -204,8 +205,8 @@ impl<'a> Pipeline<'a> {
             }
         }
         let timed_out = result.error.as_ref().is_some_and(|e| e.class() == PublishClass::TimedOut);
-        if let Some(window) = lock(self.pacing).windows.get_mut(target) {
-            window.ended(len, result.confirmed, timed_out, took);
+        if let Some(limit) = lock(self.pacing).in_flight.get_mut(target) {
+            limit.ended(len, result.confirmed, timed_out, took);
         }
         if timed_out {
             self.delivery.reset(target).await;
@@ -230,8 +231,8 @@ impl<'a> Pipeline<'a> {
         {
             return None;
         }
-        if let Some(window) = target.and_then(|target| pacing.windows.get_mut(target)) {
-            window.begun(messages.len());
+        if let Some(limit) = target.and_then(|target| pacing.in_flight.get_mut(target)) {
+            limit.begun(messages.len());
         }
         state.has_begun = true;
         state.in_flight += messages.len() as u64;

@@ -9,7 +9,7 @@ use crate::publisher::{PublishClass, PublishError};
 /// The limit on a delay requested by the target.
 const REQUESTED_DELAY_MAX: Duration = Duration::from_secs(3_600);
 const DELAY_MAX: Duration = Duration::from_secs(60);
-/// The longest delay during an outage, and the first after a rejection that may be one.
+/// The longest delay during an outage, and the shortest after a rejection that may be one.
 const OUTAGE_DELAY: Duration = Duration::from_secs(5);
 
 /// Whether the failure holds back every message for its target.
@@ -31,9 +31,7 @@ pub(super) fn delay(
     match requested(error.class()) {
         Some(wait) => wait.max(backoff),
         None if concerns_target(message, error) => backoff.min(OUTAGE_DELAY.max(poll)),
-        None if error.class() == PublishClass::Unreachable => {
-            doubled(OUTAGE_DELAY.max(poll), failures)
-        }
+        None if error.class() == PublishClass::Unreachable => backoff.max(OUTAGE_DELAY),
         None => backoff,
     }
 }

@@ -55,6 +55,21 @@ fn one_message_of_a_key_is_in_flight_at_a_time_and_in_order() {
 }
 
 #[test]
+fn a_row_that_is_about_to_be_held_is_not_overtaken_if_its_blocker_vanishes() {
+    let mut window = Window::new(1);
+    window.offer(Offer { message: None, ..offer_of_fetch(5, Some("k"), 1) });
+    window.blocked(5);
+    assert_eq!(window.offer(offer_of_fetch(6, Some("k"), 2)), Offered::Refused);
+    assert_eq!(window.offer(offer_of_fetch(4, Some("k"), 2)), Offered::Taken);
+    window.dismissed(5, 3);
+    assert_eq!(window.offer(offer_of_fetch(6, Some("k"), 3)), Offered::Refused, "3 skipped 5");
+    assert_eq!(window.offer(offer_of_fetch(5, Some("k"), 4)), Offered::Taken);
+    assert_eq!(window.offer(offer_of_fetch(6, Some("k"), 4)), Offered::Taken);
+    window.fetches_ended(3);
+    assert_eq!(window.settled_rows(), 0);
+}
+
+#[test]
 fn a_failed_key_is_refused_until_settled_and_older_fetches_end() {
     let mut window = Window::new(1);
     window.offer(offer(1, Some("k")));

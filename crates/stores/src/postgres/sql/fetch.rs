@@ -150,6 +150,23 @@ macro_rules! next_due {
     };
 }
 
+/// Opens two subqueries that weigh the rows `p` and mark those that fit in `$bytes`. The caller
+/// continues with `FROM` and defines the window `w`.
+macro_rules! weighed_rows {
+    ($bytes:literal) => {
+        concat!(
+            " FROM (SELECT c.*, sum(c.weight) OVER w <= ",
+            $bytes,
+            "::bigint OR sum(c.weight) OVER w = c.weight AS fits, \
+                    sum(c.weight) OVER w - c.weight <= ",
+            $bytes,
+            " OR count(*) FILTER (WHERE c.weight > 0) OVER w <= 2 AS near \
+              FROM (SELECT p.*, CASE WHEN p.blocked THEN 0 \
+                    ELSE octet_length(p.body) + pg_column_size(p.headers) END AS weight "
+        )
+    };
+}
+
 /// Fetches ready rows without a running total, assuming, as is usual, that none exceeds an even
 /// share of the bytes. Takes the parameters of [`FETCH_READY`], except that $6 is the share. A
 /// larger row is returned without its body in state 2, and the caller must use [`FETCH_READY`].
@@ -229,14 +246,7 @@ pub(in crate::postgres) const FETCH_QUICK: &str = concat!(
 /// the byte limit is returned without its body, to signal that there is more.
 pub(in crate::postgres) const FETCH_READY: &str = concat!(
     header_and_columns!(),
-    " FROM ( \
-        SELECT c.*, \
-               sum(c.weight) OVER w <= $6::bigint OR sum(c.weight) OVER w = c.weight AS fits, \
-               sum(c.weight) OVER w - c.weight <= $6 \
-               OR count(*) FILTER (WHERE c.weight > 0) OVER w <= 2 AS near \
-          FROM ( \
-            SELECT p.*, CASE WHEN p.blocked THEN 0 \
-                        ELSE octet_length(p.body) + pg_column_size(p.headers) END AS weight ",
+    weighed_rows!("$6"),
     ready_rows!(""),
     ") AS c \
         WINDOW w AS (ROWS UNBOUNDED PRECEDING)) AS r \
@@ -276,15 +286,8 @@ pub(in crate::postgres) const FETCH_WAITING: &str = concat!(
     header_nulls!("false"),
     " UNION ALL SELECT ",
     row_columns!(),
-    " FROM ( \
-        SELECT c.*, \
-               sum(c.weight) OVER w <= $5::bigint OR sum(c.weight) OVER w = c.weight AS fits, \
-               sum(c.weight) OVER w - c.weight <= $5 \
-               OR count(*) FILTER (WHERE c.weight > 0) OVER w <= 2 AS near \
-          FROM ( \
-            SELECT p.*, CASE WHEN p.blocked THEN 0 \
-                        ELSE octet_length(p.body) + pg_column_size(p.headers) END AS weight \
-              FROM chosen h \
+    weighed_rows!("$5"),
+    "FROM chosen h \
              CROSS JOIN LATERAL ( \
                 SELECT o.seq, h.at, o.lane, o.attempts, o.retry_at IS NOT NULL AND o.holds AS blocker, o.key, \
                        greatest(o.due_at, o.created_at) AS since, o.id, o.source, o.topic, o.headers, o.body, o.due_at, ",
@@ -323,15 +326,8 @@ pub(in crate::postgres) const FETCH_HELD: &str = concat!(
     header_nulls!("false"),
     " UNION ALL SELECT ",
     row_columns!(),
-    " FROM ( \
-        SELECT c.*, \
-               sum(c.weight) OVER w <= $5::bigint OR sum(c.weight) OVER w = c.weight AS fits, \
-               sum(c.weight) OVER w - c.weight <= $5 \
-               OR count(*) FILTER (WHERE c.weight > 0) OVER w <= 2 AS near \
-          FROM ( \
-            SELECT p.*, CASE WHEN p.blocked THEN 0 \
-                        ELSE octet_length(p.body) + pg_column_size(p.headers) END AS weight \
-              FROM unnest($1::smallint[], $2::text[], $3::bigint[], $4::bigint[]) \
+    weighed_rows!("$5"),
+    "FROM unnest($1::smallint[], $2::text[], $3::bigint[], $4::bigint[]) \
                    AS k (lane, key, after, rows) \
              CROSS JOIN LATERAL (",
     next_of_key!("o.held"),

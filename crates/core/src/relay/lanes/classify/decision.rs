@@ -61,7 +61,10 @@ impl Engine {
     pub(crate) fn decide_unpublished(&mut self, seq: i64, obstacle: Unpublishable) {
         let failed_before = self.window.get(seq).map_or(0, |entry| entry.attempts);
         match obstacle {
-            Unpublishable::Blocked => self.decide(seq, Outcome::Held, None),
+            Unpublishable::Blocked => {
+                self.window.blocked(seq);
+                self.decide(seq, Outcome::Held, None);
+            }
             Unpublishable::Parked(mark) => {
                 self.decide(seq, Outcome::Parked { mark }, None);
                 for lane in self.window.refused(seq) {

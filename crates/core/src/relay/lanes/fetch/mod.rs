@@ -9,6 +9,7 @@
 //!   few seconds, and after acquiring lanes, it starts at 0 (a *full scan*).
 
 mod buffer;
+mod capacity;
 pub(crate) mod delayed;
 pub(crate) mod held;
 mod poll;
@@ -21,6 +22,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use self::capacity::LANE_ROWS_MIN;
 use self::senders::{Check, Senders};
 use self::size::FetchSize;
 use self::watermark::OwnedLane;
@@ -38,8 +40,6 @@ const FULL_EVERY: Duration = Duration::from_secs(3);
 /// Rescans may use at most 1/20 of the time.
 const RESCAN_SHARE: u32 = 20;
 const RESCAN_ROWS_MAX: usize = 1_024;
-/// Minimum rows requested per lane.
-const LANE_ROWS_MIN: usize = 16;
 
 /// Stride between the first lanes of consecutive fetches. Prime, so that every lane gets a turn.
 const LANE_STRIDE: u64 = 10_007;
@@ -418,54 +418,5 @@ impl Engine {
             }
         }
         self.window.fetches_ended(self.fetches.ended());
-    }
-
-    /// Maximum queued rows per lane, so that a hot lane cannot fill the window. A single lane or
-    /// strict order may use all of it.
-    pub(crate) fn lane_cap(&self) -> usize {
-        let window = self.parts.settings.window_rows;
-        if self.lanes.len() <= 1 || self.is_strict() {
-            window
-        } else {
-            (window / 8).max(LANE_ROWS_MIN)
-        }
-    }
-
-    /// Whether less than `quarters`/4 of the window is used. The head fetch starts while a quarter
-    /// is free, so that the publisher does not run dry while it runs.
-    fn has_capacity(&self, quarters: usize, now: Instant) -> bool {
-        let part = |max: usize| (max / 4 * quarters + max % 4 * quarters / 4).max(1);
-        let rows_max = self.parts.settings.window_rows;
-        self.window.rows() < part(rows_max)
-            && self.bytes_taken() < part(self.parts.settings.window_bytes)
-            // Rows settled during a slow fetch stay tracked until it finishes.
-            && self.window.settled_rows() < rows_max.saturating_mul(16)
-            && self.shares_have_capacity(quarters, now)
-    }
-
-    /// Whether buffered rows keep the head fetch from starting.
-    pub(crate) fn is_window_full(&self, now: Instant) -> bool {
-        let settings = &self.parts.settings;
-        self.window.rows() >= settings.window_rows / 4 * 3
-            || self.window.bytes() >= settings.window_bytes / 2
-            || !self.shares_have_capacity(3, now)
-    }
-
-    /// Whether the window, a lane or a topic root is too full for the head fetch.
-    pub(crate) fn leaves_rows_unread(&self) -> bool {
-        let settings = &self.parts.settings;
-        self.window.rows() >= settings.window_rows / 2
-            || self.window.bytes() >= settings.window_bytes / 2
-            || !self.fetches.capped.is_empty()
-            || self.roots.left_out
-    }
-
-    /// Whether the last head fetch skipped the lane's ready rows.
-    pub(crate) fn is_capped(&self, lane: Lane) -> bool {
-        self.fetches.capped.contains(&lane)
-    }
-
-    fn bytes_taken(&self) -> usize {
-        self.window.bytes() + self.fetches.reserved + self.settles.report_bytes
     }
 }

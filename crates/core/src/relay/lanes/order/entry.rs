@@ -139,7 +139,7 @@ pub(crate) enum Offered {
     Taken,
     /// Already in the window.
     Known,
-    /// Its key has just failed. Fetch it again once that is settled.
+    /// Its key has just failed or been held. Fetch it again once that is settled.
     Refused,
 }
 

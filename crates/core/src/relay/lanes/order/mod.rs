@@ -6,6 +6,7 @@
 
 mod entry;
 mod evict;
+mod holds;
 mod key;
 mod park;
 mod query;
@@ -25,6 +26,7 @@ use crate::message::Message;
 
 pub(crate) use entry::{Confirmed, Entry, Offer, Offered, Source};
 use entry::{Key, LaneCounts, State};
+use holds::PendingHolds;
 use queue::Queue;
 pub(crate) use stream::Refill;
 use stream::Streams;
@@ -40,6 +42,7 @@ pub(crate) struct Window {
     /// Settled rows and refusing keys, each kept until the given fetch has finished.
     tombstones: VecDeque<(u64, i64)>,
     refusing: VecDeque<(u64, Arc<str>)>,
+    holds: PendingHolds,
     queued: LaneCounts,
     streams: Streams,
     versions: u64,
@@ -60,6 +63,7 @@ impl Window {
             queues: std::iter::repeat_with(Queue::default).take(sinks.max(1)).collect(),
             tombstones: VecDeque::new(),
             refusing: VecDeque::new(),
+            holds: PendingHolds::default(),
             queued: LaneCounts::default(),
             streams: Streams::default(),
             versions: 0,
@@ -103,11 +107,15 @@ impl Window {
         }
         self.versions += 1;
         let decided = offer.message.is_none();
+        // Whatever else blocks a key also closes its stream.
+        let is_fetched = offer.source == Source::Fetch;
+        let follows_hold = |key| self.holds.precedes(key, offer.seq, offer.fetch);
+        if is_fetched && !decided && offer.key.as_deref().is_some_and(follows_hold) {
+            return Offered::Refused;
+        }
         let order = self.order(offer.key.as_ref());
         if let Some(order) = &order {
             let state = self.keys.entry(Arc::clone(order)).or_default();
-            // Whatever else blocks a key also closes its stream.
-            let is_fetched = offer.source == Source::Fetch;
             if is_fetched && state.holding > 0 {
                 // Running fetches may have started above this row; later ones will not.
                 state.refuses_up_to = offer.fetches_started;
@@ -271,6 +279,14 @@ impl Window {
         self.hold_key(seq, &order, seq)
     }
 
+    /// Records that a row was fetched as blocked. Later rows of its key are refused unless they are
+    /// blocked too.
+    pub(crate) fn blocked(&mut self, seq: i64) {
+        if let Some(key) = self.entries.get(&seq).and_then(|entry| entry.key.as_ref()) {
+            self.holds.insert(key, seq);
+        }
+    }
+
     /// Returns a row to the head of its key after a target failure or an unknown outcome.
     pub(crate) fn requeue(&mut self, seq: i64, unknown: bool, alone: bool) {
         let Some(&Entry { sink, unknown, version, .. }) = self.mark_queued(seq, unknown, alone)
@@ -329,18 +345,21 @@ impl Window {
     /// fetch must find it.
     pub(crate) fn dismissed(&mut self, seq: i64, fetches_started: u64) {
         self.settled(seq, fetches_started);
-        if self.entries.remove(&seq).is_some() {
-            self.settled -= 1;
+        let Some(entry) = self.entries.remove(&seq) else { return };
+        self.settled -= 1;
+        if let Some(key) = &entry.key {
+            self.holds.settled(key, seq, fetches_started);
         }
     }
 
     /// Settled rows that older fetches may still return.
     pub(crate) fn settled_rows(&self) -> usize {
-        self.settled
+        self.settled + self.holds.settled_rows()
     }
 
     /// Drops the state kept for fetches up to number `ended`.
     pub(crate) fn fetches_ended(&mut self, ended: u64) {
+        self.holds.fetches_ended(ended);
         while let Some((number, seq)) = self.tombstones.front().copied() {
             if number > ended {
                 break;

@@ -1,35 +1,17 @@
 //! Fits publishing to a slow link or a quota, which would otherwise time out and send duplicates.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::publisher::QueueDelay;
+
 /// A lowered limit is lifted after this long without a timeout.
 const FORGET_AFTER: Duration = Duration::from_secs(300);
 
-/// The start and end of a target's latest slow publish.
-///
-/// A publish that is queued behind others has not had its turn, so its timeout restarts whenever an
-/// earlier one is confirmed. There are only so many of those, which keeps the wait bounded.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Turns(Arc<Mutex<Option<(Instant, Instant)>>>);
-
-impl Turns {
-    fn lock(&self) -> MutexGuard<'_, Option<(Instant, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// How much the timeout of a publish that started at `started_at` is extended.
-    pub(super) fn waited(&self, started_at: Instant) -> Duration {
-        let earlier = self.lock().filter(|(started, _)| *started <= started_at);
-        earlier.map_or(Duration::ZERO, |(_, ended)| ended.saturating_duration_since(started_at))
-    }
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct Congestion {
-    pub(super) turns: Turns,
+    pub(super) queue_delay: QueueDelay,
     /// For publishes that share a link and all time out together: the lowered in-flight limit, and
     /// when it was lowered.
     limit: Option<(usize, Instant)>,
@@ -52,11 +34,9 @@ impl Congestion {
         in_flight: usize,
         timeout: Duration,
     ) {
-        let took = now.saturating_duration_since(started_at);
-        if took >= timeout / 8 {
-            *self.turns.lock() = Some((started_at, now));
-        }
+        self.queue_delay.confirmed(started_at, now, timeout);
         if let Some((limit, _)) = &mut self.limit {
+            let took = now.saturating_duration_since(started_at);
             // As many as would finish in half of the timeout, at this pace.
             let fit = (timeout / 2).as_micros() * (in_flight as u128 + 1) / took.as_micros().max(1);
             *limit = usize::try_from(fit).unwrap_or(usize::MAX).max(*limit);

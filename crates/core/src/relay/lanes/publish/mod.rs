@@ -18,13 +18,12 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use tokio::time::Instant;
 
-use self::congestion::Turns;
 use self::in_flight::{InFlight, Pending};
 use self::term::Term;
 use self::trace::PublishSpan;
 use super::Engine;
 use crate::message::Message;
-use crate::publisher::{PublishBatch, PublishError, Publisher};
+use crate::publisher::{PublishBatch, PublishError, Publisher, QueueDelay};
 use crate::relay::run::timed_out;
 use crate::store::OutboxStore;
 use crate::time::Clock;
@@ -59,7 +58,7 @@ pub(crate) struct Single {
     message: Arc<Message>,
     timeout: Duration,
     term: Term,
-    turns: Turns,
+    queue_delay: QueueDelay,
     clock: Clock,
     generation: u64,
     started_at: Instant,
@@ -68,7 +67,7 @@ pub(crate) struct Single {
 
 impl Single {
     pub(crate) async fn publish(self) -> Finished {
-        let Self { to, seq, message, timeout, term, turns, clock, started_at, .. } = self;
+        let Self { to, seq, message, timeout, term, queue_delay, clock, started_at, .. } = self;
         // Check the lease again: the process may have been suspended since.
         let result = if term.left(&clock).is_zero() {
             None
@@ -82,7 +81,7 @@ impl Single {
             })
             .catch_unwind();
             let first_polled = Instant::now();
-            let timeout_at = || first_polled + timeout + turns.waited(started_at);
+            let timeout_at = || first_polled + timeout + queue_delay.of(started_at);
             Some(match term.run(&clock, timeout_at, publish).await {
                 Ok(Ok(result)) => result,
                 Ok(Err(_)) => Err(PublishError::failed("the publisher panicked")),
@@ -213,7 +212,7 @@ impl Engine {
             timeout: policy.publish_timeout,
             message,
             term,
-            turns: self.sinks[sink].congestion.turns.clone(),
+            queue_delay: self.sinks[sink].congestion.queue_delay.clone(),
             clock: self.parts.clock.clone(),
             generation: self.publishing.generation,
             started_at,
@@ -258,7 +257,7 @@ impl Engine {
         self.on_batch_results();
         while let Some(pending) =
             self.publishing.in_flight.overdue(now, &self.parts.clock, |sink, started_at| {
-                self.sinks[sink].congestion.turns.waited(started_at)
+                self.sinks[sink].congestion.queue_delay.of(started_at)
             })
         {
             let waited = pending.deadline.saturating_duration_since(pending.started_at);

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::congestion::Turns;
 use super::term::Term;
 use super::trace::PublishSpan;
 use crate::message::Message;
-use crate::publisher::{Publisher, RunResult};
+use crate::publisher::{Publisher, QueueDelay, RunResult};
 use crate::relay::lanes::Engine;
 use crate::relay::run::{RUN_MIN, publish_run, run_len, timed_out};
 use crate::time::Clock;
@@ -25,7 +24,7 @@ pub(crate) struct Run {
     publisher: Arc<dyn Publisher>,
     messages: Vec<Arc<Message>>,
     term: Term,
-    turns: Turns,
+    queue_delay: QueueDelay,
     clock: Clock,
 }
 
@@ -36,7 +35,7 @@ impl Run {
             return (self, RunResult::declined());
         }
         let first_polled = Instant::now();
-        let timeout_at = || first_polled + self.timeout + self.turns.waited(self.started_at);
+        let timeout_at = || first_polled + self.timeout + self.queue_delay.of(self.started_at);
         let publish = publish_run(&*self.publisher, &self.messages, Duration::MAX);
         let result = self.term.run(&self.clock, timeout_at, publish).await;
         (self, result.unwrap_or_else(|waited| RunResult::failed(0, timed_out(waited))))
@@ -71,7 +70,7 @@ impl Engine {
             publisher: Arc::clone(&self.parts.routes.list()[sink].publisher),
             messages,
             term: self.publishing.term.clone(),
-            turns: self.sinks[sink].congestion.turns.clone(),
+            queue_delay: self.sinks[sink].congestion.queue_delay.clone(),
             clock: self.parts.clock.clone(),
         });
         true

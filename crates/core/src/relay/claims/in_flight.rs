@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-const WINDOW_FIRST: usize = 64;
-/// The largest factor by which one claim changes the window.
+const LIMIT_FIRST: usize = 64;
+/// The largest factor by which one claim changes the limit.
 const STEP_MAX: usize = 8;
 
-pub(super) struct Window {
+pub(super) struct InFlightLimit {
     size: usize,
     claim: Observed,
 }
@@ -24,13 +24,13 @@ struct Observed {
     took: Option<(Duration, Duration)>,
 }
 
-impl Default for Window {
+impl Default for InFlightLimit {
     fn default() -> Self {
-        Self { size: WINDOW_FIRST, claim: Observed::default() }
+        Self { size: LIMIT_FIRST, claim: Observed::default() }
     }
 }
 
-impl Window {
+impl InFlightLimit {
     /// Starts a claim and returns its limit, which follows from the previous claim.
     pub(super) fn next(&mut self, timeout: Duration) -> usize {
         let Observed { peak, timed_out, took, .. } = std::mem::take(&mut self.claim);
