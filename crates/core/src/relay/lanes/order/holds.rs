@@ -16,8 +16,8 @@ pub(super) struct PendingHolds {
 }
 
 impl PendingHolds {
-    pub(super) fn insert(&mut self, key: &Arc<str>, seq: i64) {
-        self.rows.entry(Arc::clone(key)).or_default().insert(seq, u64::MAX);
+    pub(super) fn insert(&mut self, key: Arc<str>, seq: i64) {
+        self.rows.entry(key).or_default().insert(seq, u64::MAX);
     }
 
     /// Whether `fetch` may have skipped a row of the key below `seq`.
@@ -25,10 +25,10 @@ impl PendingHolds {
         self.rows.get(key).is_some_and(|rows| rows.range(..seq).any(|(_, last)| fetch <= *last))
     }
 
-    pub(super) fn settled(&mut self, key: &Arc<str>, seq: i64, fetches_started: u64) {
-        if let Some(last) = self.rows.get_mut(key).and_then(|rows| rows.get_mut(&seq)) {
+    pub(super) fn settled(&mut self, key: Arc<str>, seq: i64, fetches_started: u64) {
+        if let Some(last) = self.rows.get_mut(&key).and_then(|rows| rows.get_mut(&seq)) {
             *last = fetches_started;
-            self.settled.push_back((fetches_started, Arc::clone(key), seq));
+            self.settled.push_back((fetches_started, key, seq));
         }
     }
 

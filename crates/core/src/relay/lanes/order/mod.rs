@@ -109,12 +109,11 @@ impl Window {
         let decided = offer.message.is_none();
         // Whatever else blocks a key also closes its stream.
         let is_fetched = offer.source == Source::Fetch;
-        let follows_hold = |key| self.holds.precedes(key, offer.seq, offer.fetch);
-        if is_fetched && !decided && offer.key.as_deref().is_some_and(follows_hold) {
-            return Offered::Refused;
-        }
         let order = self.order(offer.key.as_ref());
         if let Some(order) = &order {
+            if is_fetched && !decided && self.holds.precedes(order, offer.seq, offer.fetch) {
+                return Offered::Refused;
+            }
             let state = self.keys.entry(Arc::clone(order)).or_default();
             if is_fetched && state.holding > 0 {
                 // Running fetches may have started above this row; later ones will not.
@@ -282,8 +281,10 @@ impl Window {
     /// Records that a row was fetched as blocked. Later rows of its key are refused unless they are
     /// blocked too.
     pub(crate) fn blocked(&mut self, seq: i64) {
-        if let Some(key) = self.entries.get(&seq).and_then(|entry| entry.key.as_ref()) {
-            self.holds.insert(key, seq);
+        // A delayed row joins the end of its key's order, and a retry blocks the key itself.
+        let ready = self.entries.get(&seq).filter(|entry| !entry.waiting);
+        if let Some(order) = ready.and_then(|entry| self.order(entry.key.as_ref())) {
+            self.holds.insert(order, seq);
         }
     }
 
@@ -347,8 +348,8 @@ impl Window {
         self.settled(seq, fetches_started);
         let Some(entry) = self.entries.remove(&seq) else { return };
         self.settled -= 1;
-        if let Some(key) = &entry.key {
-            self.holds.settled(key, seq, fetches_started);
+        if let Some(order) = self.order(entry.key.as_ref()) {
+            self.holds.settled(order, seq, fetches_started);
         }
     }
 
