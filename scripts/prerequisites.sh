@@ -87,6 +87,12 @@ missing_python_packages() {
     /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || printf '%s\n' python3-venv ca-certificates
 }
 
+# mysqlclient has no wheels for Linux.
+missing_mysqlclient_packages() {
+    pkg-config --exists libmariadb 2>/dev/null || echo libmariadb-dev
+    [ -x /usr/bin/python3-config ] || echo python3-dev
+}
+
 missing_browser_packages() { has chromium || printf '%s\n' chromium fonts-inter; }
 
 missing_node_packages() { has npm || printf '%s\n' nodejs npm; }
@@ -226,6 +232,48 @@ need_postgres() {
     install_with "PostgreSQL $1" micromamba create -y -p "$2" -c conda-forge "postgresql=$1"
 }
 
+missing_packaging_packages() {
+    has perl || echo perl
+    has man || echo man-db
+    has systemd-analyze || echo systemd
+}
+
+need_package_tests() {
+    local folder=$SENDOFF_TEST_TOOLS/glibc-2.17 platform=64
+    need_packages node
+    need_packages packaging
+    need_python_tools packages pytest==9.2.0 auditwheel==6.8.2
+    [ ! -d "$folder" ] || return 0
+    has micromamba || die "install micromamba, which provides the old glibc that the packages are tested on"
+    [ "$(uname -m)" = x86_64 ] || platform=$(uname -m)
+    install_with "glibc 2.17" micromamba create -y -p "$folder" -c conda-forge "sysroot_linux-$platform=2.17"
+}
+
+# Compiles better-sqlite3, without optimization and with the installed Node's headers if there are any.
+install_knex() {
+    local prefix
+    prefix=$(node --print 'path.resolve(process.execPath, "../..")')
+    [ ! -e "$prefix/include/node/node.h" ] || local -x npm_config_nodedir=$prefix
+    CFLAGS=-O0 CXXFLAGS=-O0 npm_config_build_from_source=true npm install --no-audit --no-fund --prefix "$@"
+}
+
+need_migration_tools() {
+    local pom=examples/migrations/flyway/pom.xml folder=$SENDOFF_TEST_TOOLS/flyway
+    local packages=(knex@3.3.0 pg@8.23.1 mysql2@3.26.1 better-sqlite3@12.11.1)
+    need_python_tools migrations alembic==1.20.1 sqlalchemy==2.1.9 django==5.2.20 'psycopg[binary]==3.3.9' pymysql==1.2.4
+    need_packages java
+    need_packages node
+    if ! cmp -s "$pom" "$folder/installed"; then
+        rm -rf "$folder"
+        install_with Flyway copy_jars "$pom" "$folder"
+        cp "$pom" "$folder/installed"
+    fi
+    folder=$SENDOFF_TEST_TOOLS/knex
+    [ "$(cat "$folder/installed" 2>/dev/null)" != "${packages[*]}" ] || return 0
+    install_with "${packages[*]}" install_knex "$folder" "${packages[@]}"
+    echo "${packages[*]}" >"$folder/installed"
+}
+
 need_playwright() { need_python_tools browser playwright==1.66.1; }
 
 need_browser() {
@@ -242,7 +290,33 @@ need_javascript_linters() {
     echo "${packages[*]}" >"$folder/installed"
 }
 
+install_actionlint() {
+    { has micromamba && micromamba create -y -p "$1" -c conda-forge "actionlint=$2"; } ||
+        GOBIN=$1/bin go install "github.com/rhysd/actionlint/cmd/actionlint@v$2"
+}
+
+need_actionlint() {
+    local folder=$SENDOFF_TEST_TOOLS/actionlint version=1.7.12
+    [[ $("$folder/bin/actionlint" -version 2>/dev/null) == *"$version"* ]] ||
+        install_with "actionlint $version" install_actionlint "$folder" "$version"
+}
+
+missing_chart_packages() {
+    has bwrap || echo bubblewrap
+    has promtool || echo prometheus
+}
+
+need_chart_tools() {
+    local folder=$SENDOFF_TEST_TOOLS/helm version=4.2.0
+    need_packages chart
+    need_python_tools chart kubernetes-validate==1.37.0
+    [[ $("$folder/bin/helm" version --short 2>/dev/null) != *"$version"* ]] || return 0
+    has micromamba || die "install micromamba, which provides Helm"
+    install_with "Helm $version" micromamba create -y -p "$folder" -c conda-forge "kubernetes-helm=$version"
+}
+
 need_linters() {
+    need_actionlint
     need_playwright
     need_javascript_linters
     need_packages lint
