@@ -1,0 +1,30 @@
+// Builds dist/. It is CommonJS only: ES modules can import that, and two builds could be loaded side by side.
+
+import { execSync } from "node:child_process";
+import { copyFileSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+
+process.chdir(import.meta.dirname);
+rmSync("dist", { recursive: true, force: true });
+
+// Without the type check, this also works before `npm ci`. Standard output belongs to `npm pack`.
+const { typescript } = JSON.parse(readFileSync("package.json", "utf8")).devDependencies;
+execSync(`npm exec --yes --no-dry-run --no-global --package typescript@${typescript} -- tsc --noCheck --types null`, {
+  stdio: ["ignore", 2, 2],
+});
+
+// A module survives bundling, unlike files that are read at run time.
+const migrations = {};
+for (const dialect of ["postgres", "mysql", "sqlite"]) {
+  const folder = `../../schema/${dialect}`;
+  const files = readdirSync(folder).filter((name) => name.endsWith(".sql"));
+  migrations[dialect] = files.toSorted().map((name) => ({
+    version: Number.parseInt(name, 10),
+    statements: readFileSync(`${folder}/${name}`, "utf8")
+      .split(/^-- end of statement$/m)
+      .map((statement) => statement.trim())
+      .filter(Boolean),
+  }));
+}
+writeFileSync("dist/migrations.js", `exports.migrations = ${JSON.stringify(migrations, null, 2)};\n`);
+
+for (const name of ["LICENSE-APACHE", "LICENSE-MIT"]) copyFileSync(`../../${name}`, `dist/${name}`);

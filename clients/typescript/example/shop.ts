@@ -1,0 +1,77 @@
+// A shop that invoices each order of a batch, and ships the batch once all are invoiced.
+
+import { createServer, type IncomingMessage } from "node:http";
+import type { AddressInfo } from "node:net";
+import { json } from "node:stream/consumers";
+import { Pool } from "pg";
+import * as sendoff from "sendoff";
+
+interface Batch {
+  batch: string;
+  address: string;
+  items: string[];
+}
+
+const pool = new Pool({ connectionString: process.env["DATABASE_URL"] });
+pool.on("error", console.error);
+
+// Invoices and shipments have no unique constraints: only the inbox prevents duplicates.
+await pool.query(`
+  CREATE TABLE IF NOT EXISTS batches (batch text PRIMARY KEY);
+  CREATE TABLE IF NOT EXISTS orders (id serial PRIMARY KEY, batch text, item text);
+  CREATE TABLE IF NOT EXISTS invoices (order_id integer);
+  CREATE TABLE IF NOT EXISTS shipments (batch text, address text, items integer)`);
+await sendoff.migrate(pool);
+
+async function placeBatch({ batch, address, items }: Batch): Promise<void> {
+  const tx = await pool.connect();
+  try {
+    await tx.query("BEGIN");
+    const added = await tx.query("INSERT INTO batches VALUES ($1) ON CONFLICT DO NOTHING", [batch]);
+    if (added.rowCount === 1) {
+      const insert = "INSERT INTO orders (batch, item) SELECT $1, unnest($2::text[]) RETURNING id";
+      const orders: number[] = (await tx.query(insert, [batch, items])).rows.map((row) => row.id);
+      await sendoff.barrier.create(tx, batch, orders, { continueWith: "batches.done", state: address });
+      for (const order of orders) {
+        await sendoff.send(tx, { topic: "orders.placed", key: order, json: { batch, order } });
+      }
+    }
+    await tx.query("COMMIT");
+  } catch (error) {
+    await tx.query("ROLLBACK");
+    throw error;
+  } finally {
+    tx.release();
+  }
+}
+
+const hook = sendoff.handler(pool, { consumer: "shop" }, async (tx, delivery) => {
+  if (delivery.topic === "orders.placed") {
+    const { batch, order } = delivery.json<{ batch: string; order: number }>();
+    await tx.query("INSERT INTO invoices VALUES ($1)", [order]);
+    await sendoff.barrier.ack(tx, batch, order);
+  } else if (delivery.topic === "batches.done") {
+    const batch = delivery.json<{ barrier: string }>().barrier;
+    const address = await sendoff.barrier.state(tx, batch);
+    const results = await sendoff.barrier.results(tx, batch);
+    await tx.query("INSERT INTO shipments VALUES ($1, $2, $3)", [batch, address, results.length]);
+  }
+});
+
+async function postBatch(request: IncomingMessage): Promise<number> {
+  try {
+    await placeBatch((await json(request)) as Batch);
+    return 204;
+  } catch (error) {
+    console.error(error);
+    return 500;
+  }
+}
+
+const server = createServer(async (request, response) => {
+  if (request.url === "/hook") return hook.node(request, response);
+  response.writeHead(request.url === "/batches" ? await postBatch(request) : 404).end();
+});
+server.listen(Number(process.env["PORT"] ?? 8000), "127.0.0.1", () => {
+  console.log(`http://127.0.0.1:${(server.address() as AddressInfo).port}`);
+});

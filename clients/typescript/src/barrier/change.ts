@@ -1,0 +1,132 @@
+// Changes barriers. PostgreSQL does so at once. Elsewhere a change is an outbox row that the relay applies, so there
+// is no result, and a refusal is quarantined.
+
+import type { Connection, Returned } from "../connection.js";
+import type { Dialect } from "../drivers/driver.js";
+import { BarrierRefused } from "../errors.js";
+import { buildMessage } from "../message.js";
+import { type Operation, qualified, query, write } from "../operation.js";
+import { insert } from "../outbox.js";
+import type { Identifier } from "../validate.js";
+import {
+  ACK_OPTIONS,
+  type AckOptions,
+  type Address,
+  checkAck,
+  checkAddress,
+  checkMembers,
+  checkPlan,
+  CREATE_OPTIONS,
+  type CreateOptions,
+  type Fields,
+  type Scope,
+} from "./input.js";
+
+export interface Created {
+  id: string;
+  existing: boolean;
+  /** The existing barrier has other members. */
+  differs: boolean;
+  complete: boolean;
+}
+
+export interface Acknowledged {
+  /** The member already had an outcome, which stands. */
+  duplicate: boolean;
+  complete: boolean;
+  /** For a duplicate: whether the two outcomes differ. */
+  conflict?: boolean;
+}
+
+export interface Changed {
+  id: string;
+  /** How many members were added. */
+  members: number;
+  complete: boolean;
+  epoch: number;
+}
+
+/** Creates a barrier, unless it exists. Only PostgreSQL returns a result. */
+export function create<C extends Connection>(
+  tx: C,
+  id: Identifier,
+  members: Iterable<Identifier>,
+  options: CreateOptions = {},
+): Returned<C, Created | undefined> {
+  return write(tx, (dialect) => {
+    const address = checkAddress(dialect, id, options, CREATE_OPTIONS);
+    const plan = checkPlan(checkMembers(members), options);
+    if (dialect !== "postgres") return enqueue(dialect, "create", address, plan);
+    return call<Created>("barrier_create", { ...address, ...plan, strict: options.strict });
+  });
+}
+
+/** Records a member's outcome. Its first outcome counts. Only PostgreSQL returns a result. */
+export function ack<C extends Connection>(
+  tx: C,
+  id: Identifier,
+  member: Identifier,
+  options: AckOptions = {},
+): Returned<C, Acknowledged | undefined> {
+  return write(tx, (dialect) => {
+    const address = checkAddress(dialect, id, options, ACK_OPTIONS);
+    const fields = checkAck(member, options);
+    if (dialect !== "postgres") return enqueue(dialect, "ack", address, fields);
+    return call<Acknowledged>("barrier_ack", { ...address, ...fields });
+  });
+}
+
+/** Adds members to a barrier that is not sealed. */
+export function grow<C extends Connection>(
+  tx: C,
+  id: Identifier,
+  members: Iterable<Identifier>,
+  options: Scope = {},
+): Returned<C, Changed | undefined> {
+  return write(tx, (dialect) => change(dialect, "grow", id, options, { members: checkMembers(members) }));
+}
+
+/** Fixes the list of members, so that the barrier can complete. */
+export function seal<C extends Connection>(tx: C, id: Identifier, options: Scope = {}): Returned<C, Changed | undefined> {
+  return write(tx, (dialect) => change(dialect, "seal", id, options, {}));
+}
+
+/** Ends a barrier without a continuation. */
+export function cancel<C extends Connection>(tx: C, id: Identifier, options: Scope = {}): Returned<C, Changed | undefined> {
+  return write(tx, (dialect) => change(dialect, "cancel", id, options, {}));
+}
+
+function change(dialect: Dialect, action: string, id: Identifier, scope: Scope, fields: Fields): Operation<Changed | undefined> {
+  const address = checkAddress(dialect, id, scope);
+  if (dialect !== "postgres") return enqueue(dialect, action, address, fields);
+  return call<Changed>("barrier_change", { ...address, action, ...fields });
+}
+
+function* enqueue(dialect: Dialect, action: string, { id }: Address, fields: Fields): Operation<undefined> {
+  const message = buildMessage({ topic: action, key: `barrier:${id}`, json: fields });
+  yield* insert(dialect, { ...message, topic: `$sendoff.barrier.${action}` });
+}
+
+/** The arguments that are not text. They are bound as JSON. */
+const ARGUMENTS: Record<string, string> = {
+  members: "members => ARRAY(SELECT jsonb_array_elements_text(?::text::jsonb))",
+  state: "state => ?::text::jsonb",
+  deadline_s: "deadline => make_interval(secs => ?::text::float8)",
+  at_least: "at_least => ?::text::bigint",
+  first_failure_ends: "first_failure_ends => ?::text::boolean",
+  sealed: "sealed => ?::text::boolean",
+  strict: "strict => ?::text::boolean",
+  ok: "ok => ?::text::boolean",
+  result: "result => ?::text::jsonb",
+};
+
+function* call<T>(name: string, fields: Fields): Operation<T> {
+  const given = Object.entries(fields).filter(([, value]) => value !== undefined);
+  const list = given.map(([field]) => ARGUMENTS[field] ?? `${field} => ?::text`).join(", ");
+  const values = given.map(([field, value]) => (field in ARGUMENTS ? JSON.stringify(value) : String(value)));
+  const [row] = yield* query(`SELECT ${qualified("postgres", name)}(${list})::text AS answer`, values);
+  const answer = JSON.parse(String(row?.["answer"])) as { refused?: string; detail: string; near?: string[] };
+  if (answer.refused === undefined) return answer as T;
+  const near = answer.near?.length ? `; did you mean ${answer.near.map((text) => JSON.stringify(text)).join(" or ")}?` : "";
+  throw new BarrierRefused(answer.refused, answer.detail + near);
+}

@@ -1,0 +1,5 @@
+// A barrier waits for an acknowledgement from each of its members, then sends one message, the continuation.
+
+export { ack, type Acknowledged, cancel, type Changed, create, type Created, grow, seal } from "./change.js";
+export type { AckOptions, CreateOptions, Scope } from "./input.js";
+export { type MemberResult, results, state, status, type Status } from "./read.js";

@@ -1,0 +1,140 @@
+// Validates barrier calls. On MySQL and SQLite the caller sees no later refusal, so this checks all that it can.
+
+import type { Dialect } from "../drivers/driver.js";
+import { BarrierRefused, invalid, InvalidInput } from "../errors.js";
+import {
+  checkName,
+  checkNonEmpty,
+  checkOptions,
+  checkSize,
+  checkText,
+  checkTopic,
+  type Identifier,
+  integerAsText,
+  toJson,
+} from "../validate.js";
+
+export interface Scope {
+  /** Barriers of different tenants can have the same id. PostgreSQL only. */
+  tenant?: string | undefined;
+}
+
+export interface CreateOptions extends Scope {
+  /** The continuation's topic. Without it, no message is sent. */
+  continueWith?: string | undefined;
+  /** A JSON value for the continuation's handler to read with `barrier.state`. */
+  state?: unknown;
+  /** Counted from the barrier's creation, and rounded up to whole seconds. */
+  deadlineMs?: number | undefined;
+  /** Whether the deadline only marks the barrier as overdue (the default) or sends the continuation. */
+  onDeadline?: "mark" | "continue" | undefined;
+  /** Complete after this many members instead of all. */
+  atLeast?: number | undefined;
+  /** Which members count towards `atLeast`. Default `resolved`. */
+  counting?: "resolved" | "successful" | undefined;
+  firstFailureEnds?: boolean | undefined;
+  /** If false, the barrier can grow, and does not complete until it is sealed. */
+  sealed?: boolean | undefined;
+  /** Refuse if the barrier exists with other members. Always so on MySQL and SQLite. */
+  strict?: boolean | undefined;
+}
+
+export interface AckOptions extends Scope {
+  /** Whether the member succeeded. Default: true, unless there is an `error`. */
+  ok?: boolean | undefined;
+  error?: string | undefined;
+  /** A JSON value for `barrier.results`. */
+  result?: unknown;
+}
+
+export interface Address {
+  id: string;
+  tenant: string;
+}
+
+/** A command's fields, named as in its JSON form. */
+export type Fields = Record<string, unknown>;
+
+const MEMBERS_MAX = 1_000_000;
+const MEMBER_BYTES_MAX = 1024;
+const OUTCOME_BYTES_MAX = 8192;
+const STATE_BYTES_MAX = 262_144;
+const JSON_DEPTH_MAX = 64;
+const DEADLINE_S_MAX = 601_200;
+
+export const CREATE_OPTIONS = [
+  "continueWith",
+  "state",
+  "deadlineMs",
+  "onDeadline",
+  "atLeast",
+  "counting",
+  "firstFailureEnds",
+  "sealed",
+  "strict",
+];
+export const ACK_OPTIONS = ["ok", "error", "result"];
+
+export function checkAddress(dialect: Dialect, id: Identifier, options: Scope, known: string[] = []): Address {
+  checkOptions("the options", options, [...known, "tenant"]);
+  const { tenant = "" } = options;
+  if (tenant !== "" && dialect !== "postgres") throw invalid("barrier tenants need PostgreSQL");
+  return { id: checkName("the barrier's id", integerAsText(id)), tenant: tenant === "" ? "" : checkName("the tenant", tenant) };
+}
+
+export function checkMembers(members: Iterable<Identifier>): string[] {
+  // A string is iterable too, by character.
+  if (typeof members !== "object" || !(Symbol.iterator in Object(members))) throw invalid("the members must be an array");
+  const names = new Set<string>();
+  for (const member of members) {
+    if (names.size === MEMBERS_MAX) throw new InvalidInput("too_large", `the limit is ${MEMBERS_MAX} members`);
+    const name = checkNonEmpty(`member ${names.size + 1}`, integerAsText(member), MEMBER_BYTES_MAX);
+    if (names.has(name)) throw new BarrierRefused("duplicate_name", `the member ${JSON.stringify(name)} is listed twice`);
+    names.add(name);
+  }
+  return [...names];
+}
+
+export function checkPlan(members: string[], options: CreateOptions): Fields {
+  const { continueWith, state, deadlineMs, onDeadline = "mark", atLeast, counting = "resolved" } = options;
+  const { firstFailureEnds = false, sealed = true, strict = false } = options;
+  checkChoice("onDeadline", onDeadline, ["mark", "continue"]);
+  checkChoice("counting", counting, ["resolved", "successful"]);
+  for (const [name, flag] of Object.entries({ firstFailureEnds, sealed, strict })) checkChoice(name, flag, [true, false]);
+  if (continueWith !== undefined) checkTopic("continueWith", continueWith);
+  if (state !== undefined) {
+    checkSize("the state", Buffer.byteLength(toJson("the state", state, JSON_DEPTH_MAX)), STATE_BYTES_MAX);
+  }
+  if (deadlineMs === undefined) {
+    if (onDeadline === "continue") throw invalid("onDeadline needs deadlineMs");
+  } else if (!(Number.isFinite(deadlineMs) && deadlineMs > 0 && deadlineMs <= DEADLINE_S_MAX * 1000)) {
+    throw invalid(`deadlineMs must be above 0 and at most ${DEADLINE_S_MAX * 1000}`);
+  }
+  if (atLeast !== undefined) {
+    if (!Number.isSafeInteger(atLeast) || atLeast < 1) throw invalid("atLeast must be a whole number from 1");
+    if (sealed && members.length > 0 && atLeast > members.length) throw invalid("atLeast exceeds the number of members");
+  }
+  return {
+    members,
+    continue_with: continueWith,
+    state,
+    deadline_s: deadlineMs && Math.ceil(deadlineMs / 1000),
+    on_deadline: options.onDeadline,
+    at_least: atLeast,
+    counting: options.counting,
+    first_failure_ends: firstFailureEnds,
+    sealed,
+  };
+}
+
+export function checkAck(member: Identifier, { error, ok = error === undefined, result }: AckOptions): Fields {
+  checkChoice("ok", ok, [true, false]);
+  if (error !== undefined) checkText("the error", error, OUTCOME_BYTES_MAX);
+  const outcome = { ok, error, result };
+  checkSize("the outcome", Buffer.byteLength(toJson("the result", outcome, JSON_DEPTH_MAX + 1)), OUTCOME_BYTES_MAX);
+  return { member: checkNonEmpty("the member", integerAsText(member), MEMBER_BYTES_MAX), ...outcome };
+}
+
+function checkChoice(what: string, value: unknown, choices: unknown[]): void {
+  if (!choices.includes(value)) throw invalid(`${what} must be ${choices.join(" or ")}`);
+}

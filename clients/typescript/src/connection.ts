@@ -1,0 +1,40 @@
+// The types of callers' connections. They are structural, so that no driver's types need be installed.
+
+type Method = (...values: never[]) => unknown;
+
+/** better-sqlite3, or Drizzle on it. */
+export type SyncConnection = { pragma: Method; inTransaction: boolean } | { run(query: never): { changes: number } };
+
+/** A transaction, connection or pool of a supported driver. */
+export type Connection =
+  | SyncConnection
+  | { query: Method }
+  | { execute: Method }
+  | { executeQuery: Method }
+  | { raw: Method }
+  | { unsafe: Method }
+  | { $queryRawUnsafe: Method };
+
+/** Calls on a synchronous connection return their result directly, since its transactions cannot wait. */
+export type Returned<C, T> = C extends SyncConnection ? T : Promise<T>;
+
+/** The type of a transaction that is begun on the pool or database `D`. */
+export type TransactionOf<D> =
+  // Prisma
+  D extends { $transaction(work: (tx: infer T) => never): unknown } ? T
+  // better-sqlite3
+  : D extends { pragma: Method } ? D
+  // Knex
+  : D extends { transactionProvider(): () => Promise<infer T> } ? T
+  // Kysely
+  : D extends { transaction(): { execute(work: (tx: infer T) => never): unknown } } ? T
+  // Drizzle
+  : D extends { transaction(work: (tx: infer T) => never): unknown } ? T
+  // Postgres.js
+  : D extends { begin(options: never, work: (tx: infer T) => never): unknown } ? T
+  // mysql2, with callbacks or promises
+  : D extends { promise(): infer P } ? TransactionOf<P>
+  : D extends { getConnection(): Promise<infer T> } ? T
+  // pg
+  : D extends { totalCount: number; connect(): Promise<infer T>; connect(callback: never): void } ? T
+  : never;

@@ -1,0 +1,44 @@
+// Recognizes the caller's connection.
+
+import { invalid } from "../errors.js";
+import { type BetterSqlite3, betterSqlite3 } from "./better-sqlite3.js";
+import type { Driver } from "./driver.js";
+import { type Drizzle, drizzle } from "./drizzle.js";
+import { type Knex, knex } from "./knex.js";
+import { type Kysely, kysely } from "./kysely.js";
+import { type Mysql2Connection, mysql2Connection, type Mysql2Pool, mysql2Pool } from "./mysql2.js";
+import { type PgClient, pgClient, type PgPool, pgPool } from "./pg.js";
+import { type PostgresJs, postgresJs } from "./postgres-js.js";
+import { type Prisma, prisma } from "./prisma.js";
+
+export function driverFor(connection: unknown): Driver {
+  const driver = detect(connection);
+  if (driver) return driver;
+  throw invalid(
+    "unsupported connection; pass one of pg, Postgres.js, mysql2 or better-sqlite3, of Drizzle on one of these, " +
+      "or of Knex, Kysely or Prisma on PostgreSQL, MySQL or SQLite",
+  );
+}
+
+function detect(db: unknown): Driver | undefined {
+  // Prisma comes first, since its models can have any name.
+  if (has<Prisma>(db, "$queryRawUnsafe")) return prisma(db);
+  if (has<Drizzle>(db, "session", "dialect")) {
+    const inner = detect(db.session.client);
+    return inner && drizzle(db, inner);
+  }
+  if (has<Knex>(db, "raw", "client", "transaction")) return knex(db);
+  if (has<Kysely>(db, "executeQuery", "isTransaction")) return kysely(db);
+  if (has<BetterSqlite3>(db, "prepare", "pragma", "inTransaction")) return betterSqlite3(db);
+  if (has<PostgresJs>(db, "unsafe", "typed")) return postgresJs(db);
+  if (has<PgPool>(db, "query", "totalCount")) return pgPool(db);
+  if (has<PgClient>(db, "query", "escapeLiteral")) return pgClient(db);
+  if (has<{ promise(): unknown }>(db, "execute", "promise")) return detect(db.promise());
+  if (has<Mysql2Pool>(db, "execute", "getConnection", "pool")) return mysql2Pool(db);
+  if (has<Mysql2Connection>(db, "execute", "beginTransaction", "connection")) return mysql2Connection(db);
+  return undefined;
+}
+
+function has<T>(value: unknown, ...names: string[]): value is T {
+  return names.every((name) => (value as Record<string, unknown> | null)?.[name] !== undefined);
+}

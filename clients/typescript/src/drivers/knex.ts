@@ -1,0 +1,44 @@
+import { type AsyncDriver, type Dialect, mysqlResult, type Result, type Row, type Value } from "./driver.js";
+
+export interface Knex {
+  client: { dialect: string };
+  isTransaction?: boolean;
+  isCompleted?(): boolean;
+  raw(sql: string, values?: Value[]): Promise<unknown>;
+  transaction<T>(work: (tx: object) => Promise<T>): Promise<T>;
+}
+
+const DIALECTS: Record<string, Dialect> = { postgresql: "postgres", mysql: "mysql", sqlite3: "sqlite" };
+
+export function knex(db: Knex): AsyncDriver | undefined {
+  const dialect = DIALECTS[db.client.dialect];
+  if (!dialect) return undefined;
+  return {
+    sync: false,
+    dialect,
+    inTransaction: () => db.isTransaction === true && !db.isCompleted?.(),
+    async execute({ sql, values }) {
+      let result: unknown;
+      try {
+        if (values.length > 0) result = await db.raw(sql, values);
+        else result = await db.raw(dialect === "postgres" ? sql.replaceAll("?", "\\?") : sql);
+      } catch (error) {
+        throw withoutValues(error);
+      }
+      if (dialect === "postgres") return result as Result;
+      if (dialect === "mysql") return mysqlResult((result as unknown[])[0]);
+      return { rows: Array.isArray(result) ? (result as Row[]) : [] };
+    },
+    transaction: db.isTransaction ? undefined : (work) => db.transaction(work),
+  };
+}
+
+/** Knex puts the statement and its values, and so the payload, before the driver's message. */
+function withoutValues(error: unknown): unknown {
+  if (error instanceof Error) {
+    const original = error.message;
+    error.message = original.split(" - ").at(-1) ?? "";
+    if (error.stack) error.stack = error.stack.replace(original, () => error.message);
+  }
+  return error;
+}

@@ -1,0 +1,49 @@
+// The library's own errors. Their text never contains a payload or a secret.
+
+/** The base class. Errors of the database driver are not wrapped in it. */
+export class SendoffError<Code extends string = string> extends Error {
+  override name = "SendoffError";
+  readonly code: Code;
+
+  constructor(code: Code, message: string) {
+    super(message);
+    this.code = code;
+  }
+}
+
+/** An argument breaks a rule or a limit. Nothing was written. */
+export class InvalidInput extends SendoffError<"invalid" | "too_large"> {
+  override name = "InvalidInput";
+}
+
+/** A write was attempted outside a transaction, or a handler's transaction ended early. */
+export class NotInTransaction extends SendoffError<"no_transaction"> {
+  override name = "NotInTransaction";
+
+  constructor(message: string) {
+    super("no_transaction", message);
+  }
+}
+
+/** A barrier refused the call, which changed nothing. The code is the refusal's, such as `unknown_member`. */
+export class BarrierRefused extends SendoffError {
+  override name = "BarrierRefused";
+}
+
+/** A request is not correctly signed, or is not a delivery. */
+export class InvalidDelivery extends SendoffError<"signature" | "corrupt"> {
+  override name = "InvalidDelivery";
+}
+
+/** Throw this in a handler to have the message quarantined instead of retried. */
+export class Reject extends SendoffError<"rejected"> {
+  override name = "Reject";
+
+  constructor(message = "the handler rejected the message") {
+    super("rejected", message);
+  }
+}
+
+export function invalid(message: string): InvalidInput {
+  return new InvalidInput("invalid", message);
+}

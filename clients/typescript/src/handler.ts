@@ -1,0 +1,108 @@
+// Turns a function into a webhook receiver that applies each message once.
+
+import type { Connection, SyncConnection, TransactionOf } from "./connection.js";
+import type { Delivery } from "./delivery.js";
+import { driverFor } from "./drivers/detect.js";
+import type { Dialect } from "./drivers/driver.js";
+import { invalid, InvalidDelivery, NotInTransaction, Reject } from "./errors.js";
+import { fetchHandler, type FetchHandler, nodeHandler, type NodeHandler, type Receive } from "./http.js";
+import { type InboxKey, isRecorded, record, sweep } from "./inbox.js";
+import { type Operation, run } from "./operation.js";
+import { parseSecrets } from "./signature.js";
+import { checkName, checkOptions } from "./validate.js";
+import { verify, type VerifyOptions } from "./webhook.js";
+
+export interface HandlerOptions extends VerifyOptions {
+  /** Each consumer applies a message once. Processes that share the work use the same name. */
+  consumer: string;
+}
+
+/** Call it with a request's headers and raw body to get the response's status. */
+export interface Handler extends Receive {
+  /** A listener for `node:http`, or a route for Express. */
+  node: NodeHandler;
+  /** A route for frameworks that use the Fetch API. */
+  fetch: FetchHandler;
+}
+
+type Work = (tx: object, delivery: Delivery) => unknown;
+type Apply = (key: InboxKey, delivery: Delivery) => unknown;
+
+const MUST_BE_SYNC = "better-sqlite3 transactions cannot wait, so the handler must not be async or return a promise";
+
+/**
+ * Returns a receiver that verifies a request, begins a transaction, admits the message, calls `work` and commits.
+ *
+ * The status is 204 for an applied or duplicate message, 401 for a bad signature, 400 for a request that is not a
+ * delivery, and 422 if `work` throws `Reject`. Any other error rolls back and is rethrown, so the sender retries.
+ */
+export function handler<D extends Connection>(
+  database: D,
+  options: HandlerOptions,
+  work: (tx: TransactionOf<D>, delivery: Delivery) => D extends SyncConnection ? undefined | void : unknown,
+): Handler {
+  checkOptions("the handler's options", options, ["consumer", "secrets"]);
+  const consumer = checkName("the consumer", options.consumer);
+  // Fail at startup rather than at the first delivery.
+  parseSecrets(options.secrets);
+  if (typeof work !== "function") throw invalid("the handler must be a function");
+  const apply = applier(database, work as Work);
+
+  const receive: Receive = async (headers, body) => {
+    let delivery: Delivery;
+    try {
+      delivery = verify(headers, body, options);
+    } catch (error) {
+      if (error instanceof InvalidDelivery) return error.code === "signature" ? 401 : 400;
+      throw error;
+    }
+    try {
+      await apply([consumer, delivery.source, delivery.id], delivery);
+    } catch (error) {
+      if (error instanceof Reject) return 422;
+      throw error;
+    }
+    return 204;
+  };
+  return Object.assign(receive, { node: nodeHandler(receive), fetch: fetchHandler(receive) });
+}
+
+function applier(database: Connection, work: Work): Apply {
+  const driver = driverFor(database);
+  if (driver.sync) {
+    // The rest of an async function would run after the rollback.
+    if (Reflect.get(work, Symbol.toStringTag) === "AsyncFunction") throw invalid(MUST_BE_SYNC);
+    return (key, delivery) => {
+      if (driver.inTransaction()) throw invalid("the connection is in another transaction, so the handler cannot commit");
+      driver.transaction((tx) => {
+        if (!run(tx as SyncConnection, (dialect) => record(dialect, key))) return;
+        if ("then" in Object(work(tx, delivery))) throw invalid(MUST_BE_SYNC);
+        run(tx as SyncConnection, (dialect) => finish(dialect, tx, key));
+      });
+    };
+  }
+
+  const { transaction } = driver;
+  if (!transaction) throw invalid("a handler begins its own transactions; pass a pool, not a connection or transaction");
+  return async (key, delivery) => {
+    const finished = await transaction(async (tx) => {
+      if (await run(tx as Connection, (dialect) => record(dialect, key))) {
+        await work(tx, delivery);
+        await run(tx as Connection, (dialect) => finish(dialect, tx, key));
+      }
+      return true;
+    });
+    // Knex resolves, without a value, if the handler calls `rollback()`.
+    if (finished !== true) throw endedEarly();
+  };
+}
+
+/** If the handler swallowed an error that ended the transaction, COMMIT would succeed and the message be lost. */
+function* finish(dialect: Dialect, tx: object, key: InboxKey): Operation<void> {
+  if (!(yield* isRecorded(dialect, key)) || driverFor(tx).inTransaction() === false) throw endedEarly();
+  yield* sweep(dialect);
+}
+
+function endedEarly(): NotInTransaction {
+  return new NotInTransaction("the transaction ended inside the handler; let database errors propagate");
+}

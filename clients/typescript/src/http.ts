@@ -1,0 +1,53 @@
+// Connects a receiver to HTTP servers.
+
+import type { IncomingMessage, ServerResponse } from "node:http";
+import { types } from "node:util";
+import { invalid } from "./errors.js";
+import { settings } from "./settings.js";
+import type { RequestHeaders } from "./webhook.js";
+
+export type Receive = (headers: RequestHeaders, body: Uint8Array | string) => Promise<number>;
+export type FetchHandler = (request: Request) => Promise<Response>;
+export type NodeHandler = (request: IncomingMessage, response: ServerResponse, next?: (error: unknown) => void) => void;
+
+export function fetchHandler(receive: Receive): FetchHandler {
+  return async (request) => {
+    const body = await readBody(request.body ?? []);
+    return new Response(null, { status: body ? await receive(request.headers, body) : 413 });
+  };
+}
+
+export function nodeHandler(receive: Receive): NodeHandler {
+  async function respond(request: IncomingMessage, response: ServerResponse): Promise<void> {
+    const body = await rawBody(request);
+    const status = body ? await receive(request.headers, body) : 413;
+    response.writeHead(status).end();
+  }
+
+  return (request, response, next) => {
+    respond(request, response).catch((error: unknown) => {
+      if (next) return next(error);
+      console.error("sendoff: handling a delivery failed:", error);
+      if (!response.headersSent) response.writeHead(500);
+      response.end();
+    });
+  };
+}
+
+async function rawBody(request: IncomingMessage & { body?: unknown; rawBody?: unknown }): Promise<Uint8Array | undefined> {
+  if (!request.readableDidRead) return readBody(request);
+  const kept = [request.rawBody, request.body].find(types.isUint8Array);
+  if (!kept) throw invalid("a body parser has consumed the request; add this route before it, or use express.raw()");
+  return kept;
+}
+
+/** Returns undefined if the body is too large. It reads on, because a closed connection would hide the 413. */
+async function readBody(stream: AsyncIterable<Uint8Array> | Iterable<Uint8Array>): Promise<Buffer | undefined> {
+  const chunks: Uint8Array[] = [];
+  let size = 0;
+  for await (const chunk of stream) {
+    size += chunk.length;
+    if (size <= settings.bodyBytesMax) chunks.push(chunk);
+  }
+  return size <= settings.bodyBytesMax ? Buffer.concat(chunks) : undefined;
+}

@@ -1,0 +1,80 @@
+// Records which messages a consumer has applied.
+
+import type { Connection, Returned } from "./connection.js";
+import type { Dialect, Value } from "./drivers/driver.js";
+import { bindText, execute, type Operation, qualified, query, readBytes, write } from "./operation.js";
+import { checkName, checkNonEmpty, checkText, type Identifier, integerAsText } from "./validate.js";
+
+export type InboxKey = [consumer: string, source: string, id: string];
+
+const ID_BYTES_MAX = 1024;
+const ADMISSIONS_PER_SWEEP = 10;
+const WHERE_KEY = "WHERE consumer = ? AND source = ? AND id = ?";
+
+/**
+ * Returns true if the consumer has not yet applied this message. Do its work in the same transaction.
+ * A concurrent delivery of the message waits until that transaction ends.
+ */
+export function admit<C extends Connection>(
+  tx: C,
+  consumer: string,
+  source: string,
+  id: Identifier,
+): Returned<C, boolean> {
+  return write(tx, function* (dialect) {
+    const admitted = yield* record(dialect, [
+      checkName("the consumer", consumer),
+      checkText("the source", source, ID_BYTES_MAX),
+      checkNonEmpty("the id", integerAsText(id), ID_BYTES_MAX),
+    ]);
+    if (admitted) yield* sweep(dialect);
+    return admitted;
+  });
+}
+
+function bind(dialect: Dialect, key: InboxKey): Value[] {
+  return key.map((text) => bindText(dialect, text));
+}
+
+/** Returns whether the record is new. */
+export function* record(dialect: Dialect, key: InboxKey): Operation<boolean> {
+  const values = bind(dialect, key);
+  const insert = "INSERT INTO sendoff_inbox (consumer, source, id) VALUES (?, ?, ?)";
+  if (dialect === "mysql") {
+    // The update must change the row: with CLIENT_FOUND_ROWS, an unchanged one counts as 1, like a new one.
+    return (yield* execute(`${insert} ON DUPLICATE KEY UPDATE handled_at = handled_at + 1`, values)).affectedRows === 1;
+  }
+  const sql =
+    dialect === "postgres"
+      ? `SELECT 1 AS admitted WHERE ${qualified(dialect, "inbox_admit")}(?::text, ?::text, ?::text)`
+      : `${insert} ON CONFLICT (consumer, source, id) DO NOTHING RETURNING 1 AS admitted`;
+  return (yield* query(sql, values)).length === 1;
+}
+
+/** Returns whether the record is still there. On PostgreSQL, any statement fails once the transaction is aborted. */
+export function* isRecorded(dialect: Dialect, key: InboxKey): Operation<boolean> {
+  const rows = yield* dialect === "postgres"
+    ? query("SELECT 1 AS found")
+    : query(`SELECT 1 AS found FROM sendoff_inbox ${WHERE_KEY}`, bind(dialect, key));
+  return rows.length === 1;
+}
+
+let admissions = 0;
+
+/** Now and then deletes expired records on MySQL. The other databases do that themselves. */
+export function* sweep(dialect: Dialect): Operation<void> {
+  if (dialect !== "mysql" || admissions++ % ADMISSIONS_PER_SWEEP !== 0) return;
+  const expired = `handled_at < TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))
+    - (SELECT keep_for FROM sendoff_inbox_retention)`;
+  const rows = yield* query(
+    `SELECT consumer, source, id, CAST(handled_at AS CHAR) AS handled FROM sendoff_inbox
+      WHERE ${expired} ORDER BY handled_at LIMIT ${2 * ADMISSIONS_PER_SWEEP}`,
+  );
+  // Deleting a range would take gap locks, which block other consumers.
+  for (const { consumer, source, id, handled } of rows) {
+    yield* execute(`DELETE FROM sendoff_inbox ${WHERE_KEY} AND handled_at = CAST(? AS SIGNED)`, [
+      ...[consumer, source, id].map(readBytes),
+      String(handled),
+    ]);
+  }
+}

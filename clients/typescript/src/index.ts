@@ -1,0 +1,12 @@
+export * as barrier from "./barrier/index.js";
+export { configure, type Settings } from "./settings.js";
+export type { Connection, Returned, SyncConnection, TransactionOf } from "./connection.js";
+export type { Delivery } from "./delivery.js";
+export type { Dialect } from "./drivers/driver.js";
+export { BarrierRefused, InvalidDelivery, InvalidInput, NotInTransaction, Reject, SendoffError } from "./errors.js";
+export { handler, type Handler, type HandlerOptions } from "./handler.js";
+export { admit } from "./inbox.js";
+export type { Message } from "./message.js";
+export { send } from "./outbox.js";
+export { migrate, schema } from "./schema.js";
+export { type RequestHeaders, verify, type VerifyOptions } from "./webhook.js";

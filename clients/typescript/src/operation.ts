@@ -1,0 +1,72 @@
+// An operation is a generator that yields statements, so that one implementation serves both synchronous and
+// asynchronous drivers.
+
+import type { Connection, Returned } from "./connection.js";
+import { driverFor } from "./drivers/detect.js";
+import type { AsyncDriver, Dialect, Result, Row, Statement, SyncDriver, Value } from "./drivers/driver.js";
+import { NotInTransaction } from "./errors.js";
+import { settings } from "./settings.js";
+
+export type Operation<T> = Generator<Statement, T, Result>;
+
+/** Runs an operation on any connection. */
+export function run<C extends Connection, T>(connection: C, start: (dialect: Dialect) => Operation<T>): Returned<C, T> {
+  const driver = driverFor(connection);
+  const operation = start(driver.dialect);
+  return (driver.sync ? runSync(driver, operation) : runAsync(driver, operation)) as Returned<C, T>;
+}
+
+/** Runs an operation that must be part of the caller's transaction. */
+export function write<C extends Connection, T>(tx: C, start: (dialect: Dialect) => Operation<T>): Returned<C, T> {
+  return run(tx, function* (dialect) {
+    if (driverFor(tx).inTransaction() === false) {
+      throw new NotInTransaction("this call needs an open transaction; begin one and pass it instead of the pool");
+    }
+    return yield* start(dialect);
+  });
+}
+
+function runSync<T>(driver: SyncDriver, operation: Operation<T>): T {
+  let step = operation.next();
+  while (!step.done) step = operation.next(driver.execute(step.value));
+  return step.value;
+}
+
+async function runAsync<T>(driver: AsyncDriver, operation: Operation<T>): Promise<T> {
+  let step = operation.next();
+  try {
+    while (!step.done) step = operation.next(await driver.execute(step.value));
+  } catch (error) {
+    // mysql2 attaches the statement with its values, and so the payload.
+    if (error instanceof Error) Reflect.deleteProperty(error, "sql");
+    throw error;
+  }
+  return step.value;
+}
+
+export function* execute(sql: string, values: Value[] = []): Operation<Result> {
+  return yield { sql, values, returnsRows: false };
+}
+
+export function* query(sql: string, values: Value[] = []): Operation<Row[]> {
+  return (yield { sql, values, returnsRows: true }).rows;
+}
+
+/** Returns the qualified name of one of Sendoff's tables or functions. */
+export function qualified(dialect: Dialect, name: string): string {
+  return dialect === "postgres" ? `"${settings.schema.replaceAll('"', '""')}".${name}` : `sendoff_${name}`;
+}
+
+/** Binds text. MySQL gets bytes, which no character set or escaping mode can alter. */
+export function bindText(dialect: Dialect, text: string | null): Value {
+  return dialect === "mysql" && text !== null ? Buffer.from(text) : text;
+}
+
+/** Reads a column that the driver returns as text or bytes. */
+export function readBytes(column: unknown): Buffer {
+  return Buffer.from((column ?? "") as string | Uint8Array);
+}
+
+export function readText(column: unknown): string | null {
+  return column === null ? null : readBytes(column).toString();
+}

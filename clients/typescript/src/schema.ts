@@ -1,0 +1,44 @@
+// Creates and upgrades Sendoff's tables.
+
+import type { Connection, Returned } from "./connection.js";
+import { driverFor } from "./drivers/detect.js";
+import type { Dialect, SyncDriver } from "./drivers/driver.js";
+import { invalid } from "./errors.js";
+import { migrations } from "./migrations.js";
+import { execute, type Operation, query, run } from "./operation.js";
+import { settings } from "./settings.js";
+
+/** Returns the statements that upgrade a database at version `from`. Run each alone, without parameters. */
+export function schema(dialect: Dialect, from = 0): string[] {
+  if (!Object.hasOwn(migrations, dialect)) throw invalid("the dialect must be postgres, mysql or sqlite");
+  if (!Number.isInteger(from) || from < 0) throw invalid("the version to start from must be a whole number");
+  if (dialect === "postgres" && settings.schema !== "sendoff") {
+    throw invalid("these statements are for the schema `sendoff`; for another, use `sendoff migrate --schema NAME`");
+  }
+  return migrations[dialect].filter(({ version }) => version > from).flatMap(({ statements }) => statements);
+}
+
+/** Applies the migrations that the database lacks, in the caller's transaction if there is one. */
+export function migrate<C extends Connection>(connection: C): Returned<C, void> {
+  const driver = driverFor(connection);
+  const transaction = driver.transaction as SyncDriver["transaction"] | undefined;
+  return transaction ? transaction((tx) => run(tx as C, upgrade)) : run(connection, upgrade);
+}
+
+function* upgrade(dialect: Dialect): Operation<void> {
+  for (const statement of schema(dialect, yield* version(dialect))) yield* execute(statement);
+}
+
+function* version(dialect: Dialect): Operation<number> {
+  // PostgreSQL's statements check the version themselves, under a lock.
+  if (dialect === "postgres") return 0;
+  const tables = yield* query(
+    dialect === "mysql"
+      ? `SELECT 1 AS found FROM information_schema.tables
+          WHERE table_schema = DATABASE() AND table_name = 'sendoff_schema_version'`
+      : "SELECT 1 AS found FROM sqlite_master WHERE name = 'sendoff_schema_version'",
+  );
+  if (tables.length === 0) return 0;
+  const [row] = yield* query("SELECT max(version) AS version FROM sendoff_schema_version");
+  return Number(row?.["version"]);
+}

@@ -1,0 +1,25 @@
+// Process-wide defaults.
+
+import { invalid } from "./errors.js";
+import { checkName, checkNonEmpty, checkOptions } from "./validate.js";
+
+export interface Settings {
+  /** The name of the sending service. Default `app`. */
+  source: string;
+  /** The PostgreSQL schema of Sendoff's tables. Default `sendoff`. */
+  schema: string;
+  /** The largest body that is sent or received. Default 16 MiB. */
+  bodyBytesMax: number;
+}
+
+export const settings: Settings = { source: "app", schema: "sendoff", bodyBytesMax: 16 << 20 };
+
+/** Changes the given settings for the whole process. */
+export function configure(changes: Partial<Settings>): void {
+  checkOptions("the settings", changes, Object.keys(settings));
+  const { source = settings.source, schema = settings.schema, bodyBytesMax = settings.bodyBytesMax } = changes;
+  checkName("the source", source);
+  checkNonEmpty("the schema", schema, 63);
+  if (!Number.isSafeInteger(bodyBytesMax) || bodyBytesMax < 0) throw invalid("bodyBytesMax must be a whole number");
+  Object.assign(settings, { source, schema, bodyBytesMax });
+}

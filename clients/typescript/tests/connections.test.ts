@@ -1,0 +1,115 @@
+// Behaviour that is particular to one database or driver.
+
+import assert from "node:assert/strict";
+import { after, before, describe, test } from "node:test";
+import mysql from "mysql2/promise";
+import pg from "pg";
+import { admit, barrier, configure, handler, migrate, send } from "sendoff";
+import { delivery, sent } from "sendoff/testing";
+import { cli, count, isFull, type Scratch, scratch } from "./support.ts";
+
+describe("PostgreSQL", () => {
+  let db: Scratch;
+  let client: pg.Client;
+
+  before(async () => {
+    db = await scratch("postgres");
+    client = new pg.Client(db.url);
+    await client.connect();
+    await migrate(client);
+  });
+
+  after(async () => {
+    await client.end();
+    await db.drop();
+  });
+
+  test("a client is refused before BEGIN and after COMMIT", async () => {
+    await assert.rejects(send(client, { topic: "t" }), { code: "no_transaction" });
+    await client.query("BEGIN");
+    await send(client, { topic: "t" });
+    await client.query("COMMIT");
+    await assert.rejects(send(client, { topic: "t" }), { code: "no_transaction" });
+    assert.equal(await count(db, "sendoff.outbox"), 1);
+  });
+
+  test("a handler refuses a single client", () => {
+    assert.throws(() => handler(client, { consumer: "test" }, () => {}), /pass a pool/);
+  });
+
+  test("a handler survives the loss of its connection", async (t) => {
+    const pool = new pg.Pool({ connectionString: db.url, max: 1 });
+    t.after(() => pool.end());
+    const request = delivery({ topic: "t" });
+    const losing = handler(pool, { consumer: "test" }, async (tx) => {
+      const { rows } = await tx.query("SELECT pg_backend_pid() AS pid");
+      const ended = new Promise((resolve) => tx.once("end", resolve));
+      await db.query(`SELECT pg_terminate_backend(${rows[0].pid})`);
+      await ended;
+    });
+    await assert.rejects(losing(...request));
+    const work = t.mock.fn();
+    assert.equal(await handler(pool, { consumer: "test" }, work)(...request), 204);
+    assert.equal(work.mock.callCount(), 1);
+  });
+
+  test("barrier calls return results, keep tenants apart, and leave the transaction usable", async (t) => {
+    await client.query("BEGIN");
+    t.after(() => client.query("ROLLBACK"));
+    const acme = { tenant: "acme" };
+    const created = await barrier.create(client, "b", ["a"], { ...acme, sealed: false });
+    assert.deepEqual(created, { id: "b", existing: false, differs: false, complete: false });
+    await assert.rejects(barrier.create(client, "b", ["x"], { ...acme, strict: true }), { code: "conflict" });
+    await assert.rejects(barrier.ack(client, "b", "a"), { code: "not_found" });
+    await assert.rejects(barrier.results(client, "b"), { code: "not_found" });
+    assert.equal((await barrier.grow(client, "b", ["a", "c"], acme))?.members, 1);
+    await barrier.seal(client, "b", acme);
+    await assert.rejects(barrier.grow(client, "b", ["d"], acme), { code: "conflict" });
+    assert.equal((await barrier.ack(client, "b", "a", acme))?.complete, false);
+    assert.equal((await barrier.ack(client, "b", "a", { ...acme, ok: false }))?.conflict, true);
+    assert.equal((await barrier.ack(client, "b", "c", acme))?.complete, true);
+    assert.equal((await barrier.results(client, "b", acme)).length, 2);
+  });
+
+  test("another schema can be configured", async (t) => {
+    await cli("migrate", "--store", db.url, "--schema", "Shop 2");
+    configure({ schema: "Shop 2" });
+    t.after(() => configure({ schema: "sendoff" }));
+    await client.query("BEGIN");
+    await send(client, { topic: "t", id: "elsewhere" });
+    await admit(client, "test", "shop", "1");
+    await barrier.create(client, "b", ["a"]);
+    await client.query("COMMIT");
+    assert.deepEqual((await sent(client)).map(({ id }) => id), ["elsewhere"]);
+    for (const table of ["outbox", "inbox", "barrier"]) assert.equal(await count(db, `"Shop 2".${table}`), 1);
+    await assert.rejects(migrate(client), /sendoff migrate --schema/);
+  });
+
+  if (isFull) {
+    test("a Knex transaction that was rolled back is refused", async (t) => {
+      const knex = (await import("knex")).default({ client: "pg", connection: db.url });
+      t.after(() => knex.destroy());
+      const tx = await knex.transaction();
+      await tx.rollback();
+      await assert.rejects(send(tx, { topic: "t" }), { code: "no_transaction" });
+      const hook = handler(knex, { consumer: "test" }, (own) => own.rollback());
+      await assert.rejects(hook(...delivery({ topic: "t" })));
+    });
+  }
+});
+
+test("mysql2 needs BEGIN, or autocommit turned off", async (t) => {
+  const db = await scratch("mysql");
+  const connection = await mysql.createConnection(db.url);
+  t.after(() => connection.end().then(db.drop));
+  await assert.rejects(send(connection, { topic: "t" }), { code: "no_transaction" });
+  await migrate(connection);
+  await connection.beginTransaction();
+  await send(connection, { topic: "t" });
+  await connection.commit();
+  await assert.rejects(send(connection, { topic: "t" }), { code: "no_transaction" });
+  await connection.query("SET autocommit = 0");
+  await send(connection, { topic: "t" });
+  await connection.commit();
+  assert.equal(await count(db, "sendoff_outbox"), 2);
+});

@@ -1,0 +1,277 @@
+// What every driver must do.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { after, before, beforeEach, describe, test } from "node:test";
+import { inspect } from "node:util";
+import { Worker } from "node:worker_threads";
+import { admit, barrier, type Connection, handler, migrate, Reject, SendoffError, send } from "sendoff";
+import { delivery, reset, sent } from "sendoff/testing";
+import { type Client, type Driver, drivers } from "./drivers.ts";
+import { cli, count, isFull, type Scratch, scratch, sqlitePath, until } from "./support.ts";
+
+type Step = (tx: Connection) => unknown;
+
+const AWKWARD = `'a' "b" ? \\? :c $1 %s C:\\new crêpe 🎪`;
+const WAITING = {
+  postgres: "pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'",
+  mysql: `information_schema.innodb_trx JOIN information_schema.processlist p ON p.id = trx_mysql_thread_id
+    WHERE trx_state = 'LOCK WAIT' AND p.db = DATABASE()`,
+};
+
+const fail: Step = () => {
+  throw new Error("on purpose");
+};
+
+for (const driver of isFull ? [...drivers, ...(await import("./more-drivers.ts")).drivers] : drivers) {
+  describe(`${driver.name} on ${driver.dialect}`, () => suite(driver));
+}
+
+function suite({ dialect, open }: Driver): void {
+  let db: Scratch;
+  let client: Client;
+
+  /** Runs steps one after another, synchronously if the driver is. */
+  function sequence(tx: Connection, steps: Step[], results: unknown[] = []): unknown {
+    if (client.sync) return steps.forEach((step) => results.push(step(tx)));
+    return (async () => {
+      for (const step of steps) results.push(await step(tx));
+    })();
+  }
+
+  async function transaction(...steps: Step[]): Promise<unknown[]> {
+    const results: unknown[] = [];
+    await client.transaction((tx) => sequence(tx, steps, results));
+    return results;
+  }
+
+  const effect: Step = (tx) => client.execute(tx, "INSERT INTO effects VALUES ('1')");
+  const receiver = (...steps: Step[]) => handler(client.pool, { consumer: "test" }, (tx) => sequence(tx, steps));
+
+  async function relay(): Promise<Record<string, unknown>[]> {
+    const lines = (await cli("relay", "--store", db.url, "--to", "stdout:", "--once")).split("\n");
+    return lines.filter((line) => line.startsWith("{")).map((line) => JSON.parse(line));
+  }
+
+  before(async () => {
+    db = await scratch(dialect);
+    await db.query("CREATE TABLE effects (id text)");
+    client = await open(db.url);
+    await migrate(client.pool);
+  });
+
+  beforeEach(async () => {
+    await reset(client.pool);
+    await db.query("DELETE FROM effects");
+  });
+
+  after(async () => {
+    await client.close();
+    await db.drop();
+  });
+
+  test("migrating again keeps the data, and leaves nothing for the binary to do", async () => {
+    await transaction((tx) => send(tx, { topic: "t" }));
+    await migrate(client.pool);
+    assert.equal((await sent(client.pool)).length, 1);
+    assert.doesNotMatch(await cli("migrate", "--store", db.url), /migrated from/);
+  });
+
+  test("a committed message arrives unchanged", async () => {
+    const names = { id: "2030-01-01T00:00:00.000Z", source: AWKWARD, topic: AWKWARD, key: AWKWARD };
+    const headers = { snake_case: AWKWARD, "content-type": "application/json" };
+    const [, id] = await transaction(
+      (tx) => send(tx, { ...names, headers, json: { item_name: AWKWARD } }),
+      (tx) => send(tx, { topic: "bytes", key: AWKWARD, body: new Uint8Array([9, 0, 255, 92, 39]).subarray(1) }),
+      (tx) => send(tx, { topic: "empty", key: AWKWARD, id: 7n }),
+    );
+    const [first] = await sent(client.pool, { topic: AWKWARD });
+    const body = JSON.stringify({ item_name: AWKWARD });
+    assert.deepEqual(first, { ...names, headers, body: Buffer.from(body), dueAt: null });
+    assert.deepEqual(await relay(), [
+      { ...names, headers, body },
+      { id, source: "app", topic: "bytes", key: AWKWARD, headers: {}, body_base64: "AP9cJw==" },
+      { id: "7", source: "app", topic: "empty", key: AWKWARD, headers: {}, body: "" },
+    ]);
+  });
+
+  test("a due time is stored exactly, and only due messages are published", async () => {
+    const times = [new Date("2400-02-29T12:00:00.001Z"), new Date("9999-12-30T22:00:00.999Z"), new Date(-1)];
+    await transaction(...times.map((dueAt, id): Step => (tx) => send(tx, { topic: "t", id, dueAt })));
+    assert.deepEqual((await sent(client.pool)).map(({ dueAt }) => dueAt), times);
+    assert.deepEqual((await relay()).map(({ id }) => id), ["2"]);
+  });
+
+  test("a rollback sends, admits and creates nothing", async () => {
+    const steps: Step[] = [
+      (tx) => admit(tx, "test", "shop", "1"),
+      (tx) => send(tx, { topic: "t" }),
+      (tx) => barrier.create(tx, "b", [], { continueWith: "done" }),
+    ];
+    await assert.rejects(transaction(...steps, fail), /on purpose/);
+    assert.equal(await count(db, dialect === "postgres" ? "sendoff.outbox" : "sendoff_outbox"), 0);
+    assert.equal(await barrier.status(client.pool, "b"), null);
+    assert.equal((await transaction(...steps))[0], true);
+  });
+
+  test("a rollback does not overtake a send that is still running", async () => {
+    const both: Step = (tx) => Promise.all([send(tx, { topic: "t" }), send(tx, { topic: "" })]);
+    await assert.rejects(transaction(both), { code: "invalid" });
+    await transaction((tx) => send(tx, { topic: "later" }));
+    assert.deepEqual((await sent(client.pool)).map(({ topic }) => topic), ["later"]);
+  });
+
+  test("writes outside a transaction are refused", async () => {
+    const writes: Step[] = [
+      (tx) => send(tx, { topic: "t" }),
+      (tx) => admit(tx, "test", "shop", "1"),
+      (tx) => barrier.create(tx, "b", ["a"]),
+      (tx) => barrier.ack(tx, "b", "a"),
+      (tx) => barrier.grow(tx, "b", ["c"]),
+      (tx) => barrier.seal(tx, "b"),
+      (tx) => barrier.cancel(tx, "b"),
+    ];
+    for (const write of writes) await assert.rejects(async () => write(client.pool), { code: "no_transaction" });
+    assert.deepEqual(await sent(client.pool), []);
+  });
+
+  test("a duplicate id is the driver's error, without the payload, until a reset", async () => {
+    const again: Step = (tx) => send(tx, { topic: "t", id: "order-1", body: "card-number" });
+    await transaction(again);
+    await assert.rejects(transaction(again), (error) => {
+      assert.ok(!(error instanceof SendoffError));
+      const text = inspect(error, { depth: 9 });
+      assert.match(text, /duplicate|unique/i);
+      assert.doesNotMatch(text, new RegExp(`card-number|${Buffer.from("card-number").toString("hex")}`, "i"));
+      return true;
+    });
+    await reset(client.pool);
+    await transaction(again);
+  });
+
+  test("each consumer admits each source and id once", async () => {
+    const keys = [["a", "s", "x"], ["b", "s", "x"], ["a", "t", "x"], ["a", "s", "X"], ["a", "s", "x "], ["a", "", AWKWARD]];
+    const steps = keys.map(([consumer, source, id]): Step => (tx) => admit(tx, consumer, source, id));
+    assert.deepEqual(await transaction(...steps), keys.map(() => true));
+    assert.deepEqual(await transaction(...steps), keys.map(() => false));
+  });
+
+  test("two concurrent deliveries are applied once", async () => {
+    const [headers, body] = delivery({ topic: "t" });
+    if (dialect === "sqlite") {
+      const flag = new Int32Array(new SharedArrayBuffer(4));
+      const workerData = { path: sqlitePath(db.url), headers, body, flag };
+      const rival = new Worker(new URL("sqlite-rival.ts", import.meta.url), { workerData });
+      await once(rival, "message");
+      const exited = once(rival, "exit");
+      Atomics.store(flag, 0, 1);
+      Atomics.notify(flag, 0);
+      assert.equal(await receiver(effect)(headers, body), 204);
+      assert.deepEqual(await exited, [0]);
+    } else {
+      const isWaiting = async (): Promise<boolean> => (await count(db, WAITING[dialect])) > 0;
+      let overlapped: Promise<void> | undefined;
+      const receive = receiver(effect, () => (overlapped ??= until("the other delivery waits", isWaiting)));
+      assert.deepEqual(await Promise.all([receive(headers, body), receive(headers, body)]), [204, 204]);
+    }
+    assert.equal(await count(db, "effects"), 1);
+  });
+
+  test("a handler that fails or rejects leaves nothing, and the retry is applied", async () => {
+    const request = delivery({ topic: "t" });
+    const reply: Step = (tx) => send(tx, { topic: "reply" });
+    const reject: Step = () => {
+      throw new Reject();
+    };
+    await assert.rejects(receiver(effect, reply, fail)(...request), /on purpose/);
+    assert.equal(await receiver(effect, reply, reject)(...request), 422);
+    assert.equal(await count(db, "effects"), 0);
+    assert.equal(await receiver(effect, reply)(...request), 204);
+    assert.equal(await receiver(effect, reply)(...request), 204);
+    assert.equal(await count(db, "effects"), 1);
+    assert.equal((await sent(client.pool)).length, 1);
+  });
+
+  test("a handler whose transaction ended is not reported as applied", async () => {
+    const request = delivery({ topic: "t" });
+    // An error aborts the transaction on PostgreSQL. Elsewhere only some do, such as a deadlock, by rolling back.
+    const end: Step = (tx) =>
+      dialect === "postgres"
+        ? Promise.resolve(client.execute(tx, "SELECT 1 / 0")).catch(() => {})
+        : client.execute(tx, "ROLLBACK");
+    await assert.rejects(receiver(effect, end)(...request));
+    assert.equal(await receiver(effect)(...request), 204);
+    assert.equal(await count(db, "effects"), 1);
+  });
+
+  test("a barrier grows, is sealed and continues once with its state and results", async () => {
+    const state = { ship_to: AWKWARD };
+    await transaction(
+      (tx) => barrier.create(tx, AWKWARD, [1, AWKWARD], { continueWith: "done", state, sealed: false }),
+      (tx) => barrier.ack(tx, AWKWARD, 1, { result: { invoice_id: "17" } }),
+      (tx) => barrier.ack(tx, AWKWARD, AWKWARD, { error: AWKWARD }),
+      (tx) => barrier.grow(tx, AWKWARD, new Set(["z"])),
+    );
+    assert.deepEqual(await relay(), []);
+    const open = { state: "open", reason: null, epoch: 1, sealed: false, stateValue: state };
+    assert.deepEqual(await barrier.status(client.pool, AWKWARD), open);
+    assert.deepEqual(await barrier.results(client.pool, AWKWARD), [
+      { member: AWKWARD, status: "failed", error: AWKWARD, result: null },
+      { member: "1", status: "ok", error: null, result: { invoice_id: "17" } },
+      { member: "z", status: "pending", error: null, result: null },
+    ]);
+
+    const last: Step = (tx) => barrier.ack(tx, AWKWARD, "z");
+    await transaction((tx) => barrier.seal(tx, AWKWARD), last, last);
+    assert.deepEqual((await relay()).map(({ topic, key }) => [topic, key]), [["done", AWKWARD]]);
+    assert.deepEqual(await barrier.status(client.pool, AWKWARD), { ...open, state: "complete", reason: "all", sealed: true });
+    assert.deepEqual(await barrier.state(client.pool, AWKWARD), state);
+
+    await reset(client.pool);
+    await assert.rejects(async () => barrier.state(client.pool, AWKWARD), { code: "not_found" });
+    await assert.rejects(async () => barrier.results(client.pool, AWKWARD), { code: "not_found" });
+  });
+
+  test("a barrier ends by its policy or by cancellation", async () => {
+    const policy = { atLeast: 1, counting: "successful", deadlineMs: 3_600_500, onDeadline: "continue" } as const;
+    await transaction(
+      (tx) => barrier.create(tx, "policy", ["a", "b", "c"], policy),
+      (tx) => barrier.ack(tx, "policy", "a", { ok: false }),
+      (tx) => barrier.ack(tx, "policy", "b"),
+      (tx) => barrier.create(tx, "first_failure", ["a", "b"], { firstFailureEnds: true }),
+      (tx) => barrier.ack(tx, "first_failure", "a", { ok: false }),
+      (tx) => barrier.create(tx, "cancelled", ["a"], { continueWith: "done" }),
+      (tx) => barrier.cancel(tx, "cancelled"),
+    );
+    assert.deepEqual(await relay(), []);
+    for (const id of ["policy", "first_failure", "cancelled"]) {
+      assert.equal((await barrier.status(client.pool, id))?.reason, id);
+    }
+    assert.equal((await barrier.results(client.pool, "policy"))[1].status, "ok");
+  });
+
+  test("a refused acknowledgement is not silent", async () => {
+    const create: Step = (tx) => barrier.create(tx, "b", ["a.xml"]);
+    const acknowledged = transaction(create, (tx) => barrier.ack(tx, "b", "A.xml"));
+    if (dialect === "postgres") {
+      await assert.rejects(acknowledged, { name: "BarrierRefused", code: "unknown_member", message: /"a\.xml"/ });
+    } else {
+      await acknowledged;
+      // The relay's exit code reports the quarantined command.
+      await relay().catch(() => {});
+      assert.match(await cli("quarantine", "list", "--store", db.url), /unknown_member/);
+    }
+  });
+
+  test("expired inbox records are deleted without a relay", async () => {
+    const inbox = dialect === "postgres" ? "sendoff.inbox" : "sendoff_inbox";
+    const old = dialect === "postgres" ? "'2020-01-01'" : "1577836800000000";
+    await db.query(`INSERT INTO ${inbox} (consumer, source, id, handled_at) VALUES ('test', 'old', '1', ${old})`);
+    let admitted = 0;
+    while ((await count(db, `${inbox} WHERE source = 'old'`)) > 0) {
+      assert.ok(admitted < 5000, "the record is still there");
+      await transaction(...Array.from({ length: 10 }, (): Step => (tx) => admit(tx, "test", "new", admitted++)));
+    }
+    assert.equal(await count(db, inbox), admitted);
+  });
+}

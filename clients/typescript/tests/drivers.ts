@@ -1,0 +1,82 @@
+// The drivers of the default run, each used as an application would use it.
+
+import Sqlite from "better-sqlite3";
+import mysql from "mysql2/promise";
+import pg from "pg";
+import type { Connection, Dialect, TransactionOf } from "sendoff";
+import { sqlitePath } from "./support.ts";
+
+/** Its methods take the type of transaction that a handler would get, so that type checking tests that too. */
+export interface Client<D = Connection, Tx = Connection> {
+  pool: D;
+  sync?: true;
+  transaction(work: (tx: Tx) => unknown): unknown;
+  execute(tx: Tx, sql: string): unknown;
+  close(): unknown;
+}
+
+export interface Driver {
+  name: string;
+  dialect: Dialect;
+  open(url: string): Client | Promise<Client>;
+}
+
+export function client<D extends Connection>(pool: D, methods: Omit<Client<D, TransactionOf<D>>, "pool">): Client {
+  return { pool, ...methods } as unknown as Client;
+}
+
+async function byHand<C extends { query(sql: string): Promise<unknown>; release(): void }>(
+  connection: C,
+  work: (tx: C) => unknown,
+): Promise<void> {
+  try {
+    await connection.query("BEGIN");
+    await work(connection);
+    await connection.query("COMMIT");
+  } catch (error) {
+    await connection.query("ROLLBACK");
+    throw error;
+  } finally {
+    connection.release();
+  }
+}
+
+export const drivers: Driver[] = [
+  {
+    name: "pg",
+    dialect: "postgres",
+    open(url) {
+      const pool = new pg.Pool({ connectionString: url });
+      return client(pool, {
+        transaction: async (work) => byHand(await pool.connect(), work),
+        execute: (tx, sql) => tx.query(sql),
+        close: () => pool.end(),
+      });
+    },
+  },
+  {
+    name: "mysql2",
+    dialect: "mysql",
+    open(url) {
+      const pool = mysql.createPool(url);
+      return client(pool, {
+        transaction: async (work) => byHand(await pool.getConnection(), work),
+        execute: (tx, sql) => tx.query(sql),
+        close: () => pool.end(),
+      });
+    },
+  },
+  {
+    name: "better-sqlite3",
+    dialect: "sqlite",
+    open(url) {
+      const db = new Sqlite(sqlitePath(url), { timeout: 60_000 });
+      return client(db, {
+        sync: true,
+        transaction: (work) => db.transaction(() => work(db))(),
+        execute: (tx, sql) => tx.exec(sql),
+        close: () => db.close(),
+      });
+    },
+  },
+];

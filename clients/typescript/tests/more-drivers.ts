@@ -1,0 +1,181 @@
+// The drivers that only `./test full` installs.
+
+import { PrismaBetterSqlite3 } from "@prisma/adapter-better-sqlite3";
+import { PrismaMariaDb } from "@prisma/adapter-mariadb";
+import { PrismaPg } from "@prisma/adapter-pg";
+import Sqlite from "better-sqlite3";
+import { sql as drizzleSql } from "drizzle-orm";
+import { drizzle as drizzleSqlite } from "drizzle-orm/better-sqlite3";
+import { drizzle as drizzleMysql } from "drizzle-orm/mysql2";
+import { drizzle as drizzlePg } from "drizzle-orm/node-postgres";
+import { drizzle as drizzlePostgresJs } from "drizzle-orm/postgres-js";
+import knex, { type Knex } from "knex";
+import * as kysely from "kysely";
+import mysql from "mysql2";
+import pg from "pg";
+import postgres from "postgres";
+import { type Client, client, type Driver } from "./drivers.ts";
+import { PrismaClient as PrismaMysql } from "./generated/mysql/client.ts";
+import { PrismaClient as PrismaPostgres } from "./generated/postgresql/client.ts";
+import { PrismaClient as PrismaSqlite } from "./generated/sqlite/client.ts";
+import { sqlitePath } from "./support.ts";
+
+function openKnex(config: Knex.Config): Client {
+  const db = knex(config);
+  return client(db, {
+    transaction: (work) => db.transaction(async (tx) => work(tx)),
+    execute: (tx, sql) => tx.raw(sql),
+    close: () => db.destroy(),
+  });
+}
+
+function openKysely(dialect: kysely.Dialect): Client {
+  const plugins = [new kysely.CamelCasePlugin(), new kysely.ParseJSONResultsPlugin()];
+  const db = new kysely.Kysely<{ effects: { id: string } }>({ dialect, plugins });
+  return client(db, {
+    transaction: (work) => db.transaction().execute(async (tx) => work(tx)),
+    execute: (tx, sql) => kysely.sql.raw(sql).execute(tx),
+    close: () => db.destroy(),
+  });
+}
+
+// Prisma's defaults of a few seconds are too short for a busy machine.
+const transactionOptions = { maxWait: 120_000, timeout: 120_000 };
+
+function openPrisma(db: PrismaPostgres): Client {
+  return client(db, {
+    transaction: (work) => db.$transaction(async (tx) => work(tx)),
+    execute: (tx, sql) => tx.$executeRawUnsafe(sql),
+    close: () => db.$disconnect(),
+  });
+}
+
+export const drivers: Driver[] = [
+  { name: "Knex", dialect: "postgres", open: (url) => openKnex({ client: "pg", connection: url }) },
+  { name: "Knex", dialect: "mysql", open: (url) => openKnex({ client: "mysql2", connection: url }) },
+  {
+    name: "Knex",
+    dialect: "sqlite",
+    open: (url) => openKnex({ client: "better-sqlite3", connection: { filename: sqlitePath(url) }, useNullAsDefault: true }),
+  },
+  {
+    name: "Kysely",
+    dialect: "postgres",
+    open: (url) => openKysely(new kysely.PostgresDialect({ pool: new pg.Pool({ connectionString: url }) })),
+  },
+  { name: "Kysely", dialect: "mysql", open: (url) => openKysely(new kysely.MysqlDialect({ pool: mysql.createPool(url) })) },
+  {
+    name: "Kysely",
+    dialect: "sqlite",
+    open: (url) => openKysely(new kysely.SqliteDialect({ database: new Sqlite(sqlitePath(url)) })),
+  },
+  {
+    name: "Drizzle with pg",
+    dialect: "postgres",
+    open(url) {
+      const db = drizzlePg(url);
+      return client(db, {
+        transaction: (work) => db.transaction(async (tx) => work(tx)),
+        execute: (tx, sql) => tx.execute(sql),
+        close: () => db.$client.end(),
+      });
+    },
+  },
+  {
+    name: "Drizzle with Postgres.js",
+    dialect: "postgres",
+    open(url) {
+      const db = drizzlePostgresJs(postgres(url, { onnotice() {} }));
+      return client(db, {
+        transaction: (work) => db.transaction(async (tx) => work(tx)),
+        execute: (tx, sql) => tx.execute(sql),
+        close: () => db.$client.end(),
+      });
+    },
+  },
+  {
+    name: "Drizzle",
+    dialect: "mysql",
+    open(url) {
+      const pool = mysql.createPool(url);
+      const db = drizzleMysql(pool);
+      return client(db, {
+        transaction: (work) => db.transaction(async (tx) => work(tx)),
+        execute: (tx, sql) => tx.execute(sql),
+        close: () => pool.promise().end(),
+      });
+    },
+  },
+  {
+    name: "Drizzle",
+    dialect: "sqlite",
+    open(url) {
+      const db = drizzleSqlite(sqlitePath(url));
+      return client(db, {
+        sync: true,
+        transaction: (work) => db.transaction(work),
+        execute: (tx, sql) => tx.run(drizzleSql.raw(sql)),
+        close: () => db.$client.close(),
+      });
+    },
+  },
+  {
+    name: "Prisma",
+    dialect: "postgres",
+    open: (url) => openPrisma(new PrismaPostgres({ adapter: new PrismaPg({ connectionString: url }), transactionOptions })),
+  },
+  {
+    name: "Prisma",
+    dialect: "mysql",
+    open(url) {
+      const { hostname: host, port, username: user, password, pathname } = new URL(url);
+      const config = { host, port: Number(port), user, password, database: pathname.slice(1), connectTimeout: 60_000 };
+      const db = new PrismaMysql({ adapter: new PrismaMariaDb(config), transactionOptions });
+      return openPrisma(db as unknown as PrismaPostgres);
+    },
+  },
+  {
+    name: "Prisma with an extension",
+    dialect: "sqlite",
+    open(url) {
+      const adapter = new PrismaBetterSqlite3({ url: sqlitePath(url) });
+      const db = new PrismaSqlite({ adapter, transactionOptions }).$extends({ name: "audit" });
+      return client(db, {
+        transaction: (work) => db.$transaction(async (tx) => work(tx)),
+        execute: (tx, sql) => tx.$executeRawUnsafe(sql),
+        close: () => db.$disconnect(),
+      });
+    },
+  },
+  {
+    name: "Postgres.js",
+    dialect: "postgres",
+    open(url) {
+      const db = postgres(url, { onnotice() {}, transform: postgres.camel });
+      return client(db, {
+        transaction: (work) => db.begin(async (tx) => work(tx)),
+        execute: (tx, sql) => tx.unsafe(sql),
+        close: () => db.end(),
+      });
+    },
+  },
+  {
+    name: "mysql2 with callbacks and Latin-1",
+    dialect: "mysql",
+    open(url) {
+      const pool = mysql.createPool({ uri: url, charset: "latin1" });
+      return client(pool, {
+        async transaction(work) {
+          const tx = await pool.promise().getConnection();
+          await tx.beginTransaction();
+          await Promise.resolve(tx)
+            .then(work)
+            .then(() => tx.commit())
+            .finally(() => tx.rollback().then(() => tx.release()));
+        },
+        execute: (tx, sql) => tx.query(sql),
+        close: () => pool.promise().end(),
+      });
+    },
+  },
+];

@@ -1,0 +1,90 @@
+// The rules that are shared with the Rust and Python libraries.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { describe, test } from "node:test";
+import Sqlite from "better-sqlite3";
+import { type Message, migrate, send, verify } from "sendoff";
+import { delivery, reset, sent } from "sendoff/testing";
+
+const vectors = JSON.parse(readFileSync(new URL("../../vectors.json", import.meta.url), "utf8"), (_, value) =>
+  typeof value?.times === "number" ? value.repeat.repeat(value.times) : value,
+);
+
+const db = new Sqlite(":memory:");
+migrate(db);
+const sendAlone = db.transaction((message: Message) => {
+  reset(db);
+  send(db, message);
+});
+
+function complete({ key = null, headers = {}, body = "", ...names }: Message): object {
+  return { ...names, key, headers, body: Buffer.from(body) };
+}
+
+describe("messages", () => {
+  for (const { name, message, error } of vectors.messages) {
+    test(name, () => {
+      if (error) return assert.throws(() => sendAlone(message), { name: "InvalidInput", code: error });
+      sendAlone(message);
+      assert.deepEqual(sent(db), [{ ...complete(message), dueAt: null }]);
+      const options = { secrets: vectors.secret };
+      assert.deepEqual(verify(...delivery(message, options), options), complete(message));
+    });
+  }
+});
+
+describe("times", () => {
+  for (const { time, microseconds, error } of vectors.times) {
+    test(time, () => {
+      // A Date cannot lack an offset, so that case stays a string.
+      const message = { topic: "t", dueAt: /(Z|[+-]\d\d:\d\d)$/.test(time) ? new Date(time) : time };
+      if (error) return assert.throws(() => sendAlone(message), { code: error });
+      sendAlone(message);
+      const stored = db.prepare("SELECT due_at FROM sendoff_outbox").safeIntegers().pluck().get();
+      assert.equal(stored, (BigInt(microseconds) / 1000n) * 1000n);
+    });
+  }
+});
+
+describe("secrets", () => {
+  for (const { name, text, count, error } of vectors.secrets) {
+    test(name, () => {
+      const sign = (): string => delivery({ topic: "t" }, { secrets: text })[0]["webhook-signature"];
+      if (error) assert.throws(sign, { code: error, message: /^(?!.*(eHh4|c2Vu))/ });
+      else assert.equal(sign().split(" ").length, count);
+    });
+  }
+});
+
+describe("signatures", () => {
+  for (const { name, secrets, id, timestamp, body_hex, signature, now, valid } of vectors.signatures) {
+    test(name, (t) => {
+      t.mock.timers.enable({ apis: ["Date"], now: now * 1000 });
+      const [source, messageId] = id.split("/");
+      const headers = {
+        "Webhook-Id": id,
+        "Webhook-Timestamp": timestamp,
+        "Webhook-Signature": signature,
+        "Sendoff-Source": source,
+        "Sendoff-Id": messageId,
+        "Sendoff-Topic": "t",
+      };
+      const check = (): string => verify(headers, Buffer.from(body_hex, "hex"), { secrets }).id;
+      if (valid) assert.equal(check(), messageId);
+      else assert.throws(check, { name: "InvalidDelivery", code: "signature" });
+    });
+  }
+});
+
+describe("deliveries", () => {
+  for (const { name, headers, body_hex, message, error } of vectors.deliveries) {
+    test(name, (t) => {
+      t.mock.timers.enable({ apis: ["Date"], now: vectors.now * 1000 });
+      const body = Buffer.from(body_hex, "hex");
+      const decode = (): object => verify(new Headers(headers), body, { secrets: vectors.secret });
+      if (error) assert.throws(decode, { name: "InvalidDelivery", code: error });
+      else assert.deepEqual(decode(), complete({ ...message, body }));
+    });
+  }
+});
