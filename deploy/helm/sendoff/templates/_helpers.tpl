@@ -23,16 +23,16 @@ labels:
 {{/* Refuses values with which the relays could not start, or that would be ignored. */}}
 {{- define "sendoff.validate" -}}
 {{- $variables := merge (dict) .Values.env .Values.secrets }}
-{{- if not (or (hasKey $variables "SENDOFF_STORE") (regexMatch `\bstore["']?\s*=` .Values.config)) }}
+{{- if not (or (get $variables "SENDOFF_STORE") (regexMatch `\bstore["']?\s*=` .Values.config)) }}
 {{- fail "no store: set secrets.SENDOFF_STORE to the name and key of a Secret with the database URL" }}
 {{- end }}
-{{- if not (or (hasKey $variables "SENDOFF_TO") (regexMatch `\bto["']?\s*=` .Values.config)) }}
+{{- if not (or (get $variables "SENDOFF_TO") (regexMatch `\bto["']?\s*=` .Values.config)) }}
 {{- fail "no target: set `to` in config, or secrets.SENDOFF_TO" }}
 {{- end }}
-{{- if or (hasKey $variables "SENDOFF_RELAY_CANCEL_AFTER") (regexMatch `(?m)^[^#\n]*\bcancel_after["']?\s*=` .Values.config) }}
+{{- if or (get $variables "SENDOFF_RELAY_CANCEL_AFTER") (regexMatch `(?m)^[^#\n]*\bcancel_after["']?\s*=` .Values.config) }}
 {{- fail "set cancelAfterSeconds instead of relay.cancel_after, so that the termination grace period follows it" }}
 {{- end }}
-{{- if hasKey $variables "SENDOFF_RELAY_LISTEN" }}
+{{- if get $variables "SENDOFF_RELAY_LISTEN" }}
 {{- fail "set listen.address and listen.port instead of SENDOFF_RELAY_LISTEN, so that the probes follow them" }}
 {{- end }}
 {{- end }}
@@ -91,13 +91,15 @@ env:
     value: {{ int .Values.cancelAfterSeconds }}s
   {{- /* Secrets come first, because $(NAME) sees only earlier variables. */}}
   {{- range $name, $reference := $secrets }}
+  {{- if $reference }}
   - name: {{ quote $name }}
     valueFrom:
       secretKeyRef:
         {{- toYaml $reference | nindent 8 }}
   {{- end }}
+  {{- end }}
   {{- range $name, $value := .Values.env }}
-  {{- if not (hasKey $secrets $name) }}
+  {{- if not (get $secrets $name) }}
   - name: {{ quote $name }}
     value: {{ quote $value }}
   {{- end }}
