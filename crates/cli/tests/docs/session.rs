@@ -151,9 +151,13 @@ impl Session {
             .envs(self.rabbitmq.as_ref().map(|host| ("AMQP_URL", host.url())))
             .envs(self.redis.as_ref().map(|redis| ("REDIS_URL", redis.url())))
             .envs(self.mysql.as_ref().map(|url| ("MYSQL_URL", url)))
+            .env("CHECKOUT", super::root())
             .env("KAFKA_URL", &self.kafka)
             .env("DATABASE_URL", &self.database)
             .envs(self.wal.as_ref().map(|server| ("WAL_DATABASE_URL", server.url())))
+            // As if the reader had installed the Python client.
+            .env("PYTHONPATH", super::root().join("clients/python/src"))
+            .env("PYTHONDONTWRITEBYTECODE", "1")
             .env("NATS_URL", &self.nats);
         // A reader has only the `SENDOFF_*` variables that the page sets.
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("SENDOFF_")) {
