@@ -69,7 +69,11 @@ missing_java_packages() {
 
 missing_galera_packages() { [ -e /usr/lib/galera/libgalera_smm.so ] || echo galera-4; }
 
-missing_lint_packages() { has shellcheck || echo shellcheck; }
+missing_lint_packages() {
+    has shellcheck || echo shellcheck
+    has go || echo golang-go
+    has javac || echo default-jdk-headless
+}
 
 missing_server_packages() {
     local name
