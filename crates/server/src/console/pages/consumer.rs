@@ -29,9 +29,8 @@ pub(super) async fn content(
     Ok(html! {
         div #health data-live role="status" { (banner(tone, title, &prose(detail), &link)) }
         section.card.totals #totals data-live {
+            header { h2 { (name(&status.name)) } span.muted { (name(&status.from)) } }
             (facts([
-                ("Consumer", Some(name(&status.name))),
-                ("From", Some(name(&status.from))),
                 ("In flight", count(status.running)),
                 ("In memory", count(status.buffered)),
             ]))
