@@ -21,6 +21,9 @@ export function schema(dialect: Dialect, from = 0): string[] {
 /** Applies the migrations that the database lacks, in the caller's transaction if there is one. */
 export function migrate<C extends Connection>(connection: C): Returned<C, void> {
   const driver = driverFor(connection);
+  if (driver.alwaysPrepares && driver.dialect === "mysql") {
+    throw invalid("Prisma cannot create Sendoff's trigger on MySQL; run `sendoff migrate`, or pass a mysql2 connection");
+  }
   const transaction = driver.transaction as SyncDriver["transaction"] | undefined;
   return transaction ? transaction((tx) => run(tx as C, upgrade)) : run(connection, upgrade);
 }

@@ -27,7 +27,8 @@ for (const driver of isFull ? [...drivers, ...(await import("./more-drivers.ts")
   describe(`${driver.name} on ${driver.dialect}`, () => suite(driver));
 }
 
-function suite({ dialect, open }: Driver): void {
+function suite({ name, dialect, open }: Driver): void {
+  const canMigrate = name !== "Prisma" || dialect !== "mysql";
   let db: Scratch;
   let client: Client;
 
@@ -57,7 +58,7 @@ function suite({ dialect, open }: Driver): void {
     db = await scratch(dialect);
     await db.query("CREATE TABLE effects (id text)");
     client = await open(db.url);
-    await migrate(client.pool);
+    await (canMigrate ? migrate(client.pool) : cli("migrate", "--store", db.url));
   });
 
   beforeEach(async () => {
@@ -71,8 +72,10 @@ function suite({ dialect, open }: Driver): void {
   });
 
   test("migrating again keeps the data, and leaves nothing for the binary to do", async () => {
+    if (!canMigrate) return assert.throws(() => migrate(client.pool), /run `sendoff migrate`/);
     await transaction((tx) => send(tx, { topic: "t" }));
     await migrate(client.pool);
+    await transaction(migrate);
     assert.equal((await sent(client.pool)).length, 1);
     assert.doesNotMatch(await cli("migrate", "--store", db.url), /migrated from/);
   });
@@ -133,6 +136,16 @@ function suite({ dialect, open }: Driver): void {
     ];
     for (const write of writes) await assert.rejects(async () => write(client.pool), { code: "no_transaction" });
     assert.deepEqual(await sent(client.pool), []);
+  });
+
+  test("a handler does not run in its caller's transaction", async () => {
+    let answer: Promise<number> | undefined;
+    const nested: Step = (tx) => {
+      const receive = async (): Promise<number> => handler(tx, { consumer: "test" }, () => {})(...delivery({ topic: "t" }));
+      (answer = receive()).catch(() => {});
+    };
+    await transaction(nested);
+    await assert.rejects(async () => answer, { code: "invalid" });
   });
 
   test("a duplicate id is the driver's error, without the payload, until a reset", async () => {

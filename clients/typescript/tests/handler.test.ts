@@ -85,7 +85,7 @@ test("a handler without a secret is refused at startup", () => {
   assert.throws(() => handler(db, { consumer: "test", secrets: "" }, () => {}), /no webhook secret/);
 });
 
-test("better-sqlite3 refuses a handler that would not commit before it answers", async () => {
+test("better-sqlite3 refuses an asynchronous handler", async () => {
   const db = new Sqlite(":memory:");
   migrate(db);
   const request = delivery({ topic: "t" });
@@ -93,8 +93,6 @@ test("better-sqlite3 refuses a handler that would not commit before it answers",
   assert.throws(() => handler(db, { consumer: "test" }, async () => {}), /must not be async/);
   // @ts-expect-error As above.
   await assert.rejects(handler(db, { consumer: "test" }, () => Promise.resolve())(...request), /must not be async/);
-  db.exec("BEGIN");
-  await assert.rejects(handler(db, { consumer: "test" }, () => {})(...request), /in another transaction/);
   assert.equal(db.prepare("SELECT count(*) FROM sendoff_inbox").pluck().get(), 0);
 });
 

@@ -23,6 +23,8 @@ interface Common {
   dialect: Dialect;
   /** Undefined if the driver cannot tell. Asking the server instead would let a ROLLBACK overtake the write. */
   inTransaction(): boolean | undefined;
+  /** Set if it prepares every statement, which MySQL does not allow for CREATE TRIGGER. */
+  alwaysPrepares?: true;
 }
 
 export interface SyncDriver extends Common {

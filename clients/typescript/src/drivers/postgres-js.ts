@@ -2,7 +2,6 @@ import { type AsyncDriver, nativeSql, type Row, type Value } from "./driver.js";
 
 export interface PostgresJs {
   unsafe(sql: string, values: Value[]): Promise<Row[]>;
-  /** Only the pool has this. */
   begin?<T>(work: (tx: object) => Promise<T>): Promise<T>;
   /** Only a transaction has this. A reserved connection has neither. */
   savepoint?: unknown;
@@ -12,8 +11,8 @@ export function postgresJs(sql: PostgresJs): AsyncDriver {
   return {
     sync: false,
     dialect: "postgres",
-    inTransaction: () => (sql.begin ? false : sql.savepoint ? true : undefined),
+    inTransaction: () => (sql.savepoint ? true : sql.begin ? false : undefined),
     execute: async (statement) => ({ rows: await sql.unsafe(nativeSql("postgres", statement), statement.values) }),
-    transaction: sql.begin?.bind(sql),
+    transaction: sql.savepoint ? undefined : sql.begin?.bind(sql),
   };
 }

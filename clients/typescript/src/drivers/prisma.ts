@@ -19,6 +19,7 @@ export function prisma(db: Prisma): AsyncDriver | undefined {
     sync: false,
     dialect,
     inTransaction: () => inTransaction,
+    alwaysPrepares: true,
     async execute(statement) {
       const sql = nativeSql(dialect, statement);
       if (statement.returnsRows) return { rows: await db.$queryRawUnsafe(sql, ...statement.values) };
