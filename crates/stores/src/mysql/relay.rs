@@ -88,7 +88,7 @@ impl OutboxStore for MySqlStore {
     }
 
     async fn attend(&self, message: &Message) -> Result<(), PublishError> {
-        sendoff_core::barrier::run_task(self, message).await
+        crate::sql::barrier::tasks::run(self, message).await
     }
 
     async fn tend(&self, request: &ResumeRequest) -> Result<ResumeResult> {

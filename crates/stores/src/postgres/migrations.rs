@@ -1,13 +1,13 @@
 //! The migrations, and the objects that they create.
 
 /// The version that this program needs.
-pub(super) const VERSION: u32 = 6;
+pub(super) const VERSION: u32 = 7;
 
 /// The oldest schema version whose programs can use [`VERSION`]. Later migrations are additive.
 pub(super) const USABLE_FROM: u32 = 2;
 
 /// Every migration is idempotent.
-pub(super) const MIGRATIONS: [(u32, &str); 6] = [
+pub(super) const MIGRATIONS: [(u32, &str); 7] = [
     (1, include_str!("migrations/0001_outbox.sql")),
     (
         2,
@@ -46,6 +46,14 @@ pub(super) const MIGRATIONS: [(u32, &str); 6] = [
             include_str!("migrations/0006_publication.sql"),
             include_str!("migrations/0006_barrier_input.sql"),
             include_str!("migrations/0006_wal.sql"),
+        ),
+    ),
+    (
+        7,
+        concat!(
+            include_str!("migrations/0007_inbox.sql"),
+            include_str!("migrations/0007_barrier.sql"),
+            include_str!("migrations/0007_grants.sql"),
         ),
     ),
 ];
@@ -163,6 +171,14 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "barrier_lookalike",
     "barrier_run",
     "barrier_unusable",
+    "barrier_change",
+    "barrier_check",
+    "barrier_name_folded",
+    "barrier_name_json",
+    "barrier_record_refusal",
+    "barrier_results",
+    "inbox_admit",
+    "inbox_prune",
     "keep_turn",
     "resend",
 ];

@@ -121,6 +121,6 @@ impl OutboxStore for SqliteStore {
     }
 
     async fn attend(&self, message: &Message) -> Result<(), PublishError> {
-        sendoff_core::barrier::run_task(self, message).await
+        crate::sql::barrier::tasks::run(self, message).await
     }
 }

@@ -122,7 +122,7 @@ pub(super) const NOW: &str = concat!("SELECT ", now!());
 
 // Schema.
 
-pub(super) const MIGRATIONS: [&str; 4] = [
+pub(super) const MIGRATIONS: [&str; 5] = [
     include_str!("migrations/0001_outbox.sql"),
     include_str!("migrations/0002_barrier.sql"),
     concat!(
@@ -131,6 +131,7 @@ pub(super) const MIGRATIONS: [&str; 4] = [
         include_str!("migrations/0003_policy.sql"),
     ),
     concat!(include_str!("migrations/0004_inbox.sql"), include_str!("migrations/0004_host.sql"),),
+    include_str!("migrations/0005_triggers.sql"),
 ];
 
 pub(super) const VERSION_TABLE: &str = "CREATE TABLE IF NOT EXISTS sendoff_schema_version (
@@ -155,7 +156,7 @@ pub(super) const OBJECTS: &str =
     r"SELECT name FROM sqlite_schema WHERE name LIKE 'sendoff\_%' ESCAPE '\'";
 
 /// The objects that the migrations create, in display order.
-pub(super) const OBJECTS_NEEDED: [&str; 44] = [
+pub(super) const OBJECTS_NEEDED: [&str; 46] = [
     "sendoff_schema_version",
     "sendoff_outbox",
     "sendoff_outbox_ready",
@@ -200,6 +201,8 @@ pub(super) const OBJECTS_NEEDED: [&str; 44] = [
     "sendoff_inbox_quarantine_requeued",
     "sendoff_item",
     "sendoff_item_expiry",
+    "sendoff_outbox_due_at",
+    "sendoff_inbox_prune",
 ];
 
 // Fetches.

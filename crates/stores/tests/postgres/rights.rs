@@ -12,6 +12,13 @@ const CREATE: &str = "SELECT sendoff.barrier_create('b', ARRAY['m'])";
 const ACK: &str = "SELECT sendoff.barrier_ack('made', 'm')";
 const STATUS: &str = "SELECT sendoff.barrier_status('made')";
 const CANCEL: &str = "SELECT sendoff.barrier_cancel('', 'made')";
+const CHANGE: &str = "SELECT sendoff.barrier_change('made', 'seal')";
+const RESULTS: &str = "SELECT sendoff.barrier_results('made')";
+const CHECKED_ACK: &str = "SELECT sendoff.barrier_check(sendoff.barrier_ack('made', 'm')), \
+                                  sendoff.barrier_ack('made', 7)";
+const READ_STATE: &str = "DO $$ BEGIN IF NOT sendoff.barrier_status('made') ? 'state_value' \
+                          THEN RAISE insufficient_privilege; END IF; END $$";
+const ADMIT_FUNCTION: &str = "SELECT sendoff.inbox_admit('c', 's', 'i')";
 const CLOSE: &str = "SELECT sendoff.barrier_close(1, 1, 'deadline')";
 const LIST: &str = "SELECT sendoff.barrier_list('', NULL, 10)";
 const MARK: &str = "UPDATE sendoff.outbox SET retry_at = now(), held = false, holds = true, attempts = 1, \
@@ -132,6 +139,7 @@ pub(crate) const RIGHTS: &[Rights] = &[
         may: &[
             ACK,
             "SELECT sendoff.barrier_ack('made', 'm'::bytea)",
+            CHECKED_ACK,
             STATUS,
             "SELECT sendoff.barrier_resolve_one('', 'made', 'm', true, '{}', '', NULL)",
         ],
@@ -158,12 +166,28 @@ pub(crate) const RIGHTS: &[Rights] = &[
             "SELECT name FROM sendoff.barrier_member",
             "SELECT sendoff.barrier_page('', 'made', 'resolved', '', 10)",
             "SELECT sendoff.barrier_state('', 'made')",
+            READ_STATE,
+            CHANGE,
+            RESULTS,
+            ADMIT_FUNCTION,
             "SELECT sendoff.barrier_reopen('', 'made', ARRAY['m'::bytea])",
         ],
     },
     Rights {
         role: Role::Coordinator,
-        may: &[CREATE, ACK, STATUS, CANCEL, LIST, "SELECT incarnation FROM sendoff.barrier"],
+        may: &[
+            CREATE,
+            "SELECT sendoff.barrier_create('b', '{m}')",
+            ACK,
+            CHECKED_ACK,
+            STATUS,
+            READ_STATE,
+            CANCEL,
+            CHANGE,
+            RESULTS,
+            LIST,
+            "SELECT incarnation FROM sendoff.barrier",
+        ],
         may_not: &[
             ITEMS,
             PUT_ITEM,
@@ -191,6 +215,7 @@ pub(crate) const RIGHTS: &[Rights] = &[
         role: Role::Consumer,
         may: &[
             ADMIT,
+            ADMIT_FUNCTION,
             "DELETE FROM sendoff.inbox",
             "INSERT INTO sendoff.inbox_claim (consumer, id, token) VALUES ('c', 'i', '')",
             "SELECT keep_for FROM sendoff.inbox_retention",

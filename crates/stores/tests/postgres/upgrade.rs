@@ -72,7 +72,8 @@ async fn the_upgrade_neither_locks_nor_rewrites_a_backlog_that_is_being_written(
         let rows = number(&client, &format!("SELECT count(*) FROM sendoff.{table}")).await;
         assert_eq!(rows, backlog + 1 + inserted + called, "{table}");
     }
-    let oldest = "SELECT usable_from::bigint FROM sendoff.schema_version WHERE version = 6";
+    let oldest =
+        "SELECT usable_from::bigint FROM sendoff.schema_version ORDER BY version DESC LIMIT 1";
     assert!(number(&client, oldest).await <= 5, "released relays accept the schema");
 }
 
@@ -110,4 +111,34 @@ async fn a_damaged_schema_is_repaired_by_the_upgrade() {
     let (url, client) = released_schema().await;
     client.batch_execute("DROP TABLE sendoff.tally; DROP FUNCTION sendoff.send").await.unwrap();
     assert_eq!(open(&url).migrate().await.unwrap().state, SchemaState::Current);
+}
+
+#[tokio::test]
+async fn existing_roles_get_the_inbox_and_barrier_functions_that_match_their_grants() {
+    let (url, client) = released_schema().await;
+    let role = format!("service_{}", url.rsplit_once('/').unwrap().1);
+    let grants = format!(
+        "CREATE ROLE {role}; GRANT USAGE ON SCHEMA sendoff TO {role}; \
+         GRANT SELECT, INSERT ON sendoff.inbox TO {role}; \
+         GRANT EXECUTE ON FUNCTION sendoff.barrier_seal, sendoff.barrier_page, \
+            sendoff.barrier_ack(text, text, boolean, text, jsonb, text, text) TO {role}; \
+         SELECT sendoff.barrier_create('b', ARRAY['7'])"
+    );
+    client.batch_execute(&grants).await.unwrap();
+    open(&url).migrate().await.unwrap();
+    // Released grants name these without arguments, which fails once a function is overloaded.
+    let released = "GRANT EXECUTE ON FUNCTION sendoff.send, sendoff.send_json, sendoff.send_text, \
+                    sendoff.barrier_status, sendoff.barrier_state, sendoff.barrier_grow, \
+                    sendoff.barrier_seal, sendoff.barrier_cancel TO CURRENT_USER";
+    client.batch_execute(released).await.unwrap();
+    let calls = format!(
+        "SET ROLE {role}; \
+         SELECT sendoff.inbox_admit('c', 's', 'i'), sendoff.barrier_change('b', 'seal'), \
+                sendoff.barrier_check(sendoff.barrier_ack('b', 7)), sendoff.barrier_results('b')"
+    );
+    client.batch_execute(&calls).await.unwrap();
+    for denied in ["barrier_change('b', 'cancel')", "barrier_create('c', '{a}')"] {
+        let error = client.batch_execute(&format!("SELECT sendoff.{denied}")).await.unwrap_err();
+        assert_eq!(error.code().unwrap().code(), "42501", "{denied}");
+    }
 }

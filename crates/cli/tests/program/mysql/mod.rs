@@ -29,7 +29,7 @@ impl Shop {
         shop
     }
 
-    fn sql(&self, sql: &str) -> String {
+    pub(crate) fn sql(&self, sql: &str) -> String {
         mysql_execute(&self.url, sql).unwrap().trim_end().to_owned()
     }
 

@@ -17,8 +17,9 @@ use crate::mysql::connection::{Connection, retry_conflicts};
 use crate::mysql::fields::{execute, query};
 use crate::mysql::sql::barrier as sql;
 use crate::mysql::store::MySqlStore;
+use crate::sql::barrier::tasks::CommandStore;
 use crate::sql::barrier::{or_busy, probe, rows};
-use crate::sql::value::Value;
+use crate::sql::value::{Fields, Value};
 
 const READING: &str = "reading a barrier";
 
@@ -107,6 +108,14 @@ impl BarrierAdmin for MySqlStore {
             self.record_evidence(&batch, &answers).await;
         }
         Ok(true)
+    }
+}
+
+impl CommandStore for MySqlStore {
+    async fn commands(&self, parameters: [Value; 5]) -> Result<Vec<Fields>> {
+        let mut values = vec![parameters[0].clone()];
+        values.extend(parameters);
+        query(&mut self.admin.get(READING).await?, sql::COMMANDS, values).await
     }
 }
 

@@ -98,6 +98,15 @@ pub(in crate::mysql) const LIST: &str =
     "SELECT DISTINCT id FROM sendoff_barrier FORCE INDEX (by_id)
     WHERE tenant = ? AND id > ? ORDER BY id LIMIT ?";
 
+/// The key, then the parameters of `CommandStore::commands`. No index has the key, but the lane rules
+/// out most rows without reading them.
+pub(in crate::mysql) const COMMANDS: &str =
+    "SELECT seq, topic, body FROM sendoff_outbox FORCE INDEX (queue)
+      WHERE state IN ('ready', 'waiting', 'held', 'parked') AND lane = CRC32(?) % 64
+        AND `key` = ? AND LOCATE(CAST(? AS BINARY), topic) = 1 AND seq > ? AND created_at <= ?
+        AND due_at IS NULL
+      ORDER BY seq LIMIT ?";
+
 // Members.
 
 fn repeated(item: &str, count: usize) -> String {

@@ -43,72 +43,15 @@ GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox T
 GRANT EXECUTE ON FUNCTION sendoff.send, sendoff.send_json, sendoff.send_text TO sendoff_writer;
 ";
 
-/// Acknowledges barrier members and reads barrier status.
-pub(in crate::postgres) const ACKER: &str = "\
-GRANT USAGE ON SCHEMA sendoff TO sendoff_acker;
-GRANT EXECUTE ON FUNCTION
-    sendoff.barrier_ack(text, bytea, boolean, text, jsonb, text, text),
-    sendoff.barrier_ack(text, text, boolean, text, jsonb, text, text),
-    sendoff.barrier_ack_run(text, text, bytea, boolean, text, jsonb, text, text),
-    sendoff.barrier_ack_run(text, text, text, boolean, text, jsonb, text, text),
-    sendoff.barrier_run,
-    sendoff.barrier_unusable,
-    sendoff.barrier_resolve,
-    sendoff.barrier_resolve_one,
-    sendoff.barrier_names,
-    sendoff.barrier_witness,
-    sendoff.barrier_status
-TO sendoff_acker;
-";
-
-/// Creates, changes and reads barriers, and acknowledges members.
-pub(in crate::postgres) const COORDINATOR: &str = "\
-GRANT USAGE ON SCHEMA sendoff TO sendoff_coordinator;
-GRANT SELECT (tenant, id, gone, incarnation, epoch, probe) ON sendoff.barrier TO sendoff_coordinator;
-GRANT EXECUTE ON FUNCTION
-    sendoff.barrier_create(text, bytea[], text, jsonb, interval, text, bigint, text, boolean, boolean,
-        boolean, text),
-    sendoff.barrier_create(text, text[], text, jsonb, interval, text, bigint, text, boolean, boolean,
-        boolean, text),
-    sendoff.barrier_ack(text, bytea, boolean, text, jsonb, text, text),
-    sendoff.barrier_ack(text, text, boolean, text, jsonb, text, text),
-    sendoff.barrier_insert,
-    sendoff.barrier_grow,
-    sendoff.barrier_seal,
-    sendoff.barrier_cancel,
-    sendoff.barrier_reopen,
-    sendoff.barrier_ack_run(text, text, bytea, boolean, text, jsonb, text, text),
-    sendoff.barrier_ack_run(text, text, text, boolean, text, jsonb, text, text),
-    sendoff.barrier_run,
-    sendoff.barrier_unusable,
-    sendoff.barrier_resolve,
-    sendoff.barrier_resolve_one,
-    sendoff.barrier_names,
-    sendoff.barrier_witness,
-    sendoff.barrier_status,
-    sendoff.barrier_state,
-    sendoff.barrier_list,
-    sendoff.barrier_page,
-    sendoff.barrier_reasons
-TO sendoff_coordinator;
-";
-
-/// Admits, claims and quarantines deliveries.
-pub(in crate::postgres) const CONSUMER: &str = "\
-GRANT USAGE ON SCHEMA sendoff TO sendoff_consumer;
-GRANT SELECT ON sendoff.inbox_retention TO sendoff_consumer;
-GRANT SELECT, INSERT, DELETE ON sendoff.inbox TO sendoff_consumer;
-GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.inbox_claim, sendoff.inbox_quarantine
-    TO sendoff_consumer;
-";
-
-/// Grants every function in the schema except `$names`, so that new ones are included.
-macro_rules! functions_but {
-    ($role:literal, $names:literal) => {
+/// Grants the functions whose name is `$op` (`IN` or `NOT IN`) `$names`, with all their overloads.
+macro_rules! functions {
+    ($role:literal, $op:literal, $names:literal) => {
         concat!(
             "DO $$ DECLARE f regprocedure; BEGIN
     FOR f IN SELECT p.oid FROM pg_catalog.pg_proc p
-              WHERE p.pronamespace = to_regnamespace('sendoff') AND p.proname NOT IN (",
+              WHERE p.pronamespace = to_regnamespace('sendoff') AND p.proname ",
+            $op,
+            " (",
             $names,
             ")
     LOOP EXECUTE format('GRANT EXECUTE ON FUNCTION %s TO ",
@@ -119,6 +62,46 @@ END $$;
         )
     };
 }
+
+/// Acknowledges barrier members and reads barrier status.
+pub(in crate::postgres) const ACKER: &str = concat!(
+    "GRANT USAGE ON SCHEMA sendoff TO sendoff_acker;\n",
+    functions!(
+        "sendoff_acker",
+        "IN",
+        "
+    'barrier_ack', 'barrier_ack_run', 'barrier_check', 'barrier_status', 'barrier_run',
+    'barrier_unusable', 'barrier_resolve', 'barrier_resolve_one', 'barrier_names', 'barrier_witness'"
+    )
+);
+
+/// Creates, changes and reads barriers, and acknowledges members.
+pub(in crate::postgres) const COORDINATOR: &str = concat!(
+    "\
+GRANT USAGE ON SCHEMA sendoff TO sendoff_coordinator;
+GRANT SELECT (tenant, id, gone, incarnation, epoch, probe) ON sendoff.barrier TO sendoff_coordinator;
+",
+    functions!(
+        "sendoff_coordinator",
+        "IN",
+        "
+    'barrier_create', 'barrier_insert', 'barrier_change', 'barrier_grow', 'barrier_seal',
+    'barrier_cancel', 'barrier_reopen', 'barrier_results', 'barrier_state', 'barrier_list',
+    'barrier_page', 'barrier_reasons',
+    'barrier_ack', 'barrier_ack_run', 'barrier_check', 'barrier_status', 'barrier_run',
+    'barrier_unusable', 'barrier_resolve', 'barrier_resolve_one', 'barrier_names', 'barrier_witness'"
+    )
+);
+
+/// Admits, claims and quarantines deliveries.
+pub(in crate::postgres) const CONSUMER: &str = "\
+GRANT USAGE ON SCHEMA sendoff TO sendoff_consumer;
+GRANT SELECT ON sendoff.inbox_retention, sendoff.schema_version TO sendoff_consumer;
+GRANT SELECT, INSERT, DELETE ON sendoff.inbox TO sendoff_consumer;
+GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.inbox_claim, sendoff.inbox_quarantine
+    TO sendoff_consumer;
+GRANT EXECUTE ON FUNCTION sendoff.inbox_admit, sendoff.inbox_prune TO sendoff_consumer;
+";
 
 /// Grants SELECT on every table except tenants' items, so that new ones are included.
 macro_rules! tables_but_items {
@@ -180,8 +163,9 @@ GRANT UPDATE (kept_at) ON sendoff.message_key TO ",
 /// Like all roles, it revokes nothing, so a name used for several roles gets all their privileges.
 pub(in crate::postgres) const RELAY: &str = concat!(
     publishing!("sendoff_relay"),
-    functions_but!(
+    functions!(
         "sendoff_relay",
+        "NOT IN",
         "'send', 'send_json', 'send_text', 'resend', 'barrier_create', 'barrier_insert',
                                     'barrier_grow', 'barrier_seal', 'barrier_cancel', 'barrier_reopen'"
     )
@@ -196,7 +180,7 @@ GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox T
 GRANT INSERT ON sendoff.inbox TO sendoff_host;
 GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.item TO sendoff_host;
 ",
-    functions_but!("sendoff_host", "'resend'")
+    functions!("sendoff_host", "NOT IN", "'resend'")
 );
 
 /// Reads everything, and repairs quarantined messages and barriers. Relay state is read-only.
@@ -212,5 +196,5 @@ GRANT UPDATE, DELETE ON sendoff.inbox_quarantine TO sendoff_operator;
 GRANT UPDATE (held, holds, parked, attempts, retry_at, quarantined_at, quarantine_reason, last_error)
     ON sendoff.outbox TO sendoff_operator;
 ",
-    functions_but!("sendoff_operator", "'send', 'send_json', 'send_text'")
+    functions!("sendoff_operator", "NOT IN", "'send', 'send_json', 'send_text'")
 );

@@ -1,8 +1,10 @@
 //! Barrier code shared by the SQL stores that run [`sendoff_core::barrier::plain`].
 
+mod command;
 pub(crate) mod header;
 pub(crate) mod probe;
 pub(crate) mod rows;
+pub(crate) mod tasks;
 
 use sendoff_core::barrier::{Answer, Refusal, RefusalCode};
 use sendoff_core::{ErrorKind, Result};

@@ -12,8 +12,9 @@ use super::blocking::{Blocking, now};
 use super::ledger::Ledger;
 use super::read;
 use super::statements::Statements;
+use crate::sql::barrier::tasks::CommandStore;
 use crate::sql::barrier::{or_busy, rows};
-use crate::sql::value::Value;
+use crate::sql::value::{Fields, Value};
 use crate::sqlite::error::Failure;
 use crate::sqlite::sql::barrier as on;
 use crate::sqlite::store::SqliteStore;
@@ -99,6 +100,12 @@ impl BarrierAdmin for SqliteStore {
             self.record_evidence(&batch, &answers).await;
         }
         Ok(true)
+    }
+}
+
+impl CommandStore for SqliteStore {
+    async fn commands(&self, parameters: [Value; 5]) -> Result<Vec<Fields>> {
+        self.read_barrier(move |admin| now(admin.0.query(on::COMMANDS, parameters.into()))).await
     }
 }
 

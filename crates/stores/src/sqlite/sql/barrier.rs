@@ -281,3 +281,10 @@ mod tests {
         }
     }
 }
+
+/// See `CommandStore::commands`. It scans the outbox, but only for a barrier that is open at its
+/// deadline.
+pub(in crate::sqlite) const COMMANDS: &str = "SELECT seq, topic, body FROM sendoff_outbox
+    WHERE key = ?1 AND instr(topic, ?2) = 1 AND seq > ?3 AND created_at <= ?4
+      AND due_at IS NULL AND quarantined_at IS NULL
+    ORDER BY seq LIMIT ?5";
