@@ -1,0 +1,22 @@
+"""Invoices and shipments have no unique constraint: only the inbox prevents duplicates."""
+
+from django.db import models
+
+
+class Batch(models.Model):
+    name = models.CharField(max_length=100, primary_key=True)
+
+
+class Order(models.Model):
+    batch = models.ForeignKey(Batch, on_delete=models.CASCADE)
+    item = models.TextField()
+
+
+class Invoice(models.Model):
+    order = models.ForeignKey(Order, on_delete=models.CASCADE)
+
+
+class Shipment(models.Model):
+    batch = models.ForeignKey(Batch, on_delete=models.CASCADE)
+    address = models.TextField()
+    invoices = models.JSONField()

@@ -1,0 +1,33 @@
+"""Send, admit and acknowledge messages in your own database transaction. `sendoff.aio` is the asyncio version."""
+
+from . import _inbox, _outbox, _schema, aio, barrier
+from ._drivers import blocking
+from ._errors import BarrierRefused, InvalidDelivery, InvalidInput, NotInTransaction, Reject, SendoffError
+from ._handler import handler
+from ._message import Message
+from ._schema import schema
+from ._settings import configure
+from ._webhook import verify
+
+__all__ = [
+    "BarrierRefused",
+    "InvalidDelivery",
+    "InvalidInput",
+    "Message",
+    "NotInTransaction",
+    "Reject",
+    "SendoffError",
+    "admit",
+    "aio",
+    "barrier",
+    "configure",
+    "handler",
+    "migrate",
+    "schema",
+    "send",
+    "verify",
+]
+
+send = blocking(_outbox.send)
+admit = blocking(_inbox.admit)
+migrate = blocking(_schema.migrate)

@@ -1,0 +1,204 @@
+"""Changes barriers: with SQL functions on PostgreSQL, and elsewhere with outbox rows that the relay applies."""
+
+import json
+import math
+from collections.abc import Iterable
+from dataclasses import dataclass, fields
+from datetime import timedelta
+from typing import Any, Literal, TypeVar
+
+from . import _values
+from ._drivers import Database, database
+from ._errors import BarrierRefused, InvalidInput
+from ._message import Message, new_id
+from ._outbox import insert
+from ._settings import settings
+from ._values import Identifier
+
+_DEADLINE_SECONDS_MAX = 601_200
+
+# How an argument of PostgreSQL's functions is bound, if not as text.
+_JSON = "CAST(CAST(? AS text) AS jsonb)"
+_CASTS = {
+    "members": f"ARRAY(SELECT jsonb_array_elements_text({_JSON}))",
+    "state": _JSON,
+    "result": _JSON,
+    "deadline": "make_interval(secs => CAST(? AS integer))",
+    "at_least": "CAST(? AS bigint)",
+    **dict.fromkeys(("ok", "first_failure_ends", "sealed", "strict"), "CAST(? AS boolean)"),
+}
+
+
+@dataclass(frozen=True)
+class Created:
+    """`differs` means that the barrier already existed with other members."""
+
+    existing: bool
+    differs: bool
+    complete: bool
+
+
+@dataclass(frozen=True)
+class Acknowledged:
+    """`duplicate` means that the member already had an outcome, which stands."""
+
+    duplicate: bool
+    complete: bool
+
+
+@dataclass(frozen=True)
+class Changed:
+    """`members` is the number of members added."""
+
+    members: int
+    complete: bool
+
+
+Reply = TypeVar("Reply", Created, Acknowledged, Changed)
+
+
+async def create(
+    connection: Any,
+    /,
+    id: Identifier,
+    members: Iterable[Identifier],
+    *,
+    continue_with: str | None = None,
+    state: Any = None,
+    deadline: timedelta | None = None,
+    on_deadline: Literal["mark", "continue"] = "mark",
+    at_least: int | None = None,
+    counting: Literal["resolved", "successful"] = "resolved",
+    first_failure_ends: bool = False,
+    sealed: bool = True,
+    strict: bool = False,
+    tenant: str = "",
+) -> Created | None:
+    """Creates a barrier, which sends a message to `continue_with` once its members are acknowledged."""
+    names = _members(members)
+    _values.check_size("state", len(_values.to_json("state", state).encode()), 256 << 10)
+    seconds = None if deadline is None else math.ceil(_values.duration("deadline", deadline).total_seconds())
+    if seconds is not None and not 1 <= seconds <= _DEADLINE_SECONDS_MAX:
+        raise InvalidInput(f"the deadline must be 1 to {_DEADLINE_SECONDS_MAX} seconds")
+    if on_deadline != "mark" and (on_deadline != "continue" or deadline is None):
+        raise InvalidInput("on_deadline must be mark, or continue with a deadline")
+    if counting not in ("resolved", "successful"):
+        raise InvalidInput("counting must be resolved or successful")
+    if at_least is not None and (type(at_least) is not int or at_least < 1 or (sealed and at_least > len(names) > 0)):
+        raise InvalidInput("at_least must be 1 to the number of members")
+    plan = {
+        "members": names,
+        "continue_with": None if continue_with is None else _values.topic("continuation topic", continue_with),
+        "state": state,
+        "on_deadline": on_deadline,
+        "at_least": at_least,
+        "counting": counting,
+        "first_failure_ends": _flag("first_failure_ends", first_failure_ends),
+        "sealed": _flag("sealed", sealed),
+    }
+    db = await _open(connection)
+    if db.dialect == "postgres":
+        return await _call(db, Created, "create", id, tenant, **plan, deadline=seconds, strict=_flag("strict", strict))
+    await _command(db, "create", id, tenant, **plan, deadline_s=seconds)
+    return None
+
+
+async def ack(
+    connection: Any,
+    /,
+    id: Identifier,
+    member: Identifier,
+    *,
+    ok: bool = True,
+    error: str | None = None,
+    result: Any = None,
+    tenant: str = "",
+) -> Acknowledged | None:
+    """Records a member's outcome. Success and failure both resolve it, and the first outcome stands."""
+    if error is not None:
+        _values.utf8("error", error)
+    outcome = _given({"ok": _flag("ok", ok), "error": error, "result": result})
+    _values.check_size("outcome", len(_values.to_json("outcome", outcome).encode()), 8 << 10)
+    [name] = _members([member])
+    db = await _open(connection)
+    if db.dialect == "postgres":
+        return await _call(db, Acknowledged, "ack", id, tenant, member=name, **outcome)
+    await _command(db, "ack", id, tenant, member=name, **outcome)
+    return None
+
+
+async def grow(
+    connection: Any, /, id: Identifier, members: Iterable[Identifier], *, tenant: str = ""
+) -> Changed | None:
+    """Adds members to a barrier that was created with `sealed=False`."""
+    return await _change(connection, "grow", id, tenant, _members(members))
+
+
+async def seal(connection: Any, /, id: Identifier, *, tenant: str = "") -> Changed | None:
+    """Fixes the list of members, so that the barrier can complete."""
+    return await _change(connection, "seal", id, tenant)
+
+
+async def cancel(connection: Any, /, id: Identifier, *, tenant: str = "") -> Changed | None:
+    """Ends a barrier without a continuation."""
+    return await _change(connection, "cancel", id, tenant)
+
+
+async def _change(
+    connection: Any, action: str, id: Identifier, tenant: str, members: list[str] | None = None
+) -> Changed | None:
+    db = await _open(connection)
+    if db.dialect == "postgres":
+        return await _call(db, Changed, "change", id, tenant, action=action, members=members)
+    await _command(db, action, id, tenant, members=members)
+    return None
+
+
+def _members(members: Iterable[Identifier]) -> list[str]:
+    if isinstance(members, str | bytes) or not isinstance(members, Iterable):
+        raise InvalidInput(f"the members must be a list of names, not {type(members).__name__}")
+    names = [_values.text("name of a member", member, 1024) for member in members]
+    if "" in names:
+        raise InvalidInput("the name of a member is empty")
+    if len(names) > 1_000_000:
+        raise InvalidInput(f"there are {len(names)} members, the limit is 1000000", "too_large")
+    if len(set(names)) < len(names):
+        raise BarrierRefused("a member is listed twice", "duplicate_name")
+    return names
+
+
+def _flag(what: str, value: object) -> bool:
+    if not isinstance(value, bool):
+        raise InvalidInput(f"{what} must be a bool, not {type(value).__name__}")
+    return value
+
+
+def _given(arguments: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in arguments.items() if value is not None}
+
+
+async def _open(connection: Any) -> Database:
+    db = await database(connection)
+    await db.require_transaction()
+    return db
+
+
+async def _call(db: Database, reply: type[Reply], function: str, id: Identifier, tenant: str, **rest: Any) -> Reply:
+    arguments = _given({"id": _values.name("barrier id", id), "tenant": _values.text("tenant", tenant, 255), **rest})
+    casts = {name: _CASTS.get(name, "CAST(? AS text)") for name in arguments}
+    listed = ", ".join(f'"{name}" => {cast}' for name, cast in casts.items())
+    values = [_values.to_json(name, value) if _JSON in casts[name] else value for name, value in arguments.items()]
+    [(text,)] = await db.query(f"SELECT CAST({db.name('barrier_' + function)}({listed}) AS text)", *values)
+    result = json.loads(text)
+    if "refused" in result:
+        raise BarrierRefused(f"barrier {arguments['id']!r}: {result['detail']}", result["refused"])
+    return reply(**{field.name: result[field.name] for field in fields(reply)})
+
+
+async def _command(db: Database, action: str, id: Identifier, tenant: str, **arguments: Any) -> None:
+    if tenant:
+        raise InvalidInput("only PostgreSQL can change a tenant's barrier in your transaction")
+    topic = f"{_values.RESERVED_PREFIX}barrier.{action}"
+    body = _values.to_json("barrier command", _given(arguments)).encode()
+    _values.check_size("barrier command", len(body), settings.body_bytes_max)
+    await insert(db, Message(new_id(), settings.source, topic, f"barrier:{_values.name('barrier id', id)}", body=body))

@@ -1,0 +1,295 @@
+"""One interface to every driver's connection. It imports no driver that the application has not.
+
+Each operation is written once, as a coroutine. With a synchronous driver it never suspends, so `run` can finish it
+without an event loop.
+"""
+
+import functools
+import inspect
+import re
+from base64 import b64encode
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
+from contextlib import asynccontextmanager, suppress
+from typing import Any, ClassVar, Concatenate, Literal, ParamSpec, TypeVar
+
+from ._errors import InvalidInput, NotInTransaction
+from ._settings import settings
+
+Dialect = Literal["postgres", "mysql", "sqlite"]
+Row = tuple[Any, ...]
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+_DIALECTS: dict[str, Dialect] = {"postgresql": "postgres", "mysql": "mysql", "mariadb": "mysql", "sqlite": "sqlite"}
+_DB_API_PACKAGES: dict[str, Dialect] = {
+    "psycopg": "postgres",
+    "psycopg2": "postgres",
+    "pg8000": "postgres",
+    "pymysql": "mysql",
+    "MySQLdb": "mysql",
+    "mysql": "mysql",
+    "aiomysql": "mysql",
+    "sqlite3": "sqlite",
+    "aiosqlite": "sqlite",
+}
+_MYSQL_NO_SUCH_SAVEPOINT = 1305
+
+
+async def resolve(value: Any) -> Any:
+    return await value if inspect.isawaitable(value) else value
+
+
+def mysql_code(error: Exception) -> object:
+    original = getattr(error, "orig", error)
+    return getattr(original, "errno", None) or next(iter(original.args), None)
+
+
+def decode(value: Any) -> Any:
+    """Converts a MySQL name, which is stored as bytes, to text."""
+    return value.decode() if isinstance(value, bytes | bytearray) else value
+
+
+def _number_placeholders(sql: str, prefix: str) -> str:
+    numbers = iter(range(1, sql.count("?") + 1))
+    return re.sub(r"\?", lambda _: f"{prefix}{next(numbers)}", sql)
+
+
+class Database:
+    """A connection. Statements use `?` for parameters; without parameters they are sent unchanged."""
+
+    advice: ClassVar[str] = "begin a transaction first"
+
+    def __init__(self, connection: Any, dialect: Dialect) -> None:
+        self.connection = connection
+        self.dialect = dialect
+
+    def name(self, name: str) -> str:
+        """The full name of one of Sendoff's tables or functions."""
+        return f'"{settings.schema}".{name}' if self.dialect == "postgres" else f"sendoff_{name}"
+
+    async def query(self, sql: str, *parameters: object) -> list[Row]:
+        rows = await self._run(*self._bind(sql, parameters), fetch=True)
+        return [tuple(row.values() if isinstance(row, Mapping) else row) for row in rows]
+
+    async def execute(self, sql: str, *parameters: object) -> Any:
+        """Returns the number of rows changed, except with asyncpg."""
+        return await self._run(*self._bind(sql, parameters), fetch=False)
+
+    def _bind(self, sql: str, parameters: Row) -> tuple[str, Row]:
+        if self.dialect != "mysql" or not parameters:
+            return sql, parameters
+        # Text would be converted to the connection's character set, and aiomysql 0.3 cannot bind bytes.
+        values = [value.encode() if isinstance(value, str) else value for value in parameters]
+        marks = ("FROM_BASE64(?)" if isinstance(value, bytes | bytearray) else "?" for value in values)
+        encoded = tuple(b64encode(v).decode() if isinstance(v, bytes | bytearray) else v for v in values)
+        return re.sub(r"\?", lambda _: next(marks), sql), encoded
+
+    async def _run(self, sql: str, parameters: Row, fetch: bool) -> Any:
+        cursor = await resolve(self._cursor())
+        try:
+            arguments = (self._placeholders(sql), parameters) if parameters else (sql,)
+            await resolve(cursor.execute(*arguments))
+            return await resolve(cursor.fetchall()) if fetch else cursor.rowcount
+        finally:
+            await resolve(cursor.close())
+
+    def _cursor(self) -> Any:
+        return self.connection.cursor()
+
+    def _placeholders(self, sql: str) -> str:
+        return sql if self.dialect == "sqlite" else sql.replace("?", "%s")
+
+    async def in_transaction(self) -> bool:
+        """Whether the next write waits for a commit. True if the driver cannot tell."""
+        return await self._driver_in_transaction(self.connection)
+
+    async def _driver_in_transaction(self, driver: Any) -> bool:
+        if self.dialect == "sqlite":
+            begins = driver.isolation_level is not None and getattr(driver, "autocommit", None) is not True
+            return bool(driver.in_transaction or begins)
+        autocommit = await resolve(driver.get_autocommit()) if hasattr(driver, "get_autocommit") else driver.autocommit
+        if not autocommit:
+            return True
+        if self.dialect == "mysql":
+            return await self._savepoints_work()
+        if not hasattr(driver, "info"):
+            return bool(getattr(driver, "_in_transaction", True))
+        if not driver.info.transaction_status:
+            # Within `with connection`, psycopg2 begins at the first statement.
+            await self.query("SELECT 1")
+        return bool(driver.info.transaction_status)
+
+    async def _savepoints_work(self) -> bool:
+        """MySQL has no variable that shows a transaction, but outside one it forgets savepoints."""
+        await self.execute("SAVEPOINT sendoff_probe")
+        try:
+            await self.execute("RELEASE SAVEPOINT sendoff_probe")
+        except Exception as error:
+            if mysql_code(error) != _MYSQL_NO_SUCH_SAVEPOINT:
+                raise
+            return False
+        return True
+
+    async def require_transaction(self) -> None:
+        if not await self.in_transaction():
+            raise NotInTransaction(f"the connection is in autocommit mode and outside a transaction; {self.advice}")
+
+    @asynccontextmanager
+    async def transaction(self) -> AsyncIterator[None]:
+        """Commits at the end of the block, or rolls back on an exception."""
+        # In autocommit mode, some drivers ignore `commit()`.
+        explicit = await self._begin()
+        try:
+            yield
+            await resolve(self.execute("COMMIT") if explicit else self.connection.commit())
+        except BaseException:
+            # The first error says more than one about a broken connection.
+            with suppress(Exception):
+                await resolve(self.execute("ROLLBACK") if explicit else self.connection.rollback())
+            raise
+
+    async def _begin(self) -> bool:
+        if await self.in_transaction():
+            return False
+        await self.execute("BEGIN")
+        return True
+
+
+class _Psycopg(Database):
+    advice = "use `with connection.transaction()`"
+
+    def _cursor(self) -> Any:
+        return self.connection.cursor(row_factory=lambda _: tuple)
+
+
+class _Asyncpg(Database):
+    advice = "use `async with connection.transaction()`"
+
+    async def _run(self, sql: str, parameters: Row, fetch: bool) -> Any:
+        method = self.connection.fetch if fetch else self.connection.execute
+        return await method(_number_placeholders(sql, "$") if parameters else sql, *parameters)
+
+    async def in_transaction(self) -> bool:
+        return bool(self.connection.is_in_transaction())
+
+    @asynccontextmanager
+    async def transaction(self) -> AsyncIterator[None]:
+        async with self.connection.transaction():
+            yield
+
+
+class _Django(Database):
+    advice = "use `with transaction.atomic()`"
+
+    def _placeholders(self, sql: str) -> str:
+        return sql.replace("?", "%s")
+
+    async def in_transaction(self) -> bool:
+        if self.dialect == "sqlite":
+            # After some errors SQLite rolls back without Django knowing.
+            self.connection.ensure_connection()
+            return await self._driver_in_transaction(self.connection.connection)
+        return not self.connection.get_autocommit()
+
+    @asynccontextmanager
+    async def transaction(self) -> AsyncIterator[None]:
+        from django.db.transaction import atomic
+
+        with atomic(using=self.connection.alias):
+            yield
+
+
+class _SqlAlchemy(Database):
+    """`connection` is the caller's session or connection, and `bound` the connection that it uses."""
+
+    advice = "use an isolation level other than AUTOCOMMIT"
+
+    def __init__(self, connection: Any, bound: Any) -> None:
+        super().__init__(connection, _dialect(bound.dialect.name))
+        self.bound = bound
+
+    @classmethod
+    async def open(cls, connection: Any) -> Database:
+        if hasattr(connection, "exec_driver_sql"):
+            return cls(connection, connection)
+        if hasattr(connection, "session_factory"):
+            connection = connection()
+        # Take the session's row locks first: they are what puts concurrent sends in order.
+        flushing = getattr(getattr(connection, "sync_session", connection), "_flushing", False)
+        if connection.autoflush and not flushing:
+            await resolve(connection.flush())
+        return cls(connection, await resolve(connection.connection()))
+
+    async def _run(self, sql: str, parameters: Row, fetch: bool) -> Any:
+        from sqlalchemy import text
+
+        if parameters:
+            named = {f"p{number}": value for number, value in enumerate(parameters, 1)}
+            result = await resolve(self.bound.execute(text(_number_placeholders(sql, ":p")), named))
+        else:
+            result = await resolve(self.bound.exec_driver_sql(sql, execution_options={"no_parameters": True}))
+        return result.fetchall() if fetch else result.rowcount
+
+    async def in_transaction(self) -> bool:
+        if not self.bound.in_transaction():
+            await resolve(self.bound.begin())
+        pooled = getattr(self.bound, "sync_connection", self.bound).connection
+        if hasattr(pooled.driver_connection, "is_in_transaction"):
+            # asyncpg has no autocommit setting, so SQLAlchemy keeps one.
+            return bool(not pooled.dbapi_connection.autocommit or pooled.driver_connection.is_in_transaction())
+        return await self._driver_in_transaction(pooled.driver_connection)
+
+    async def _begin(self) -> bool:
+        return False
+
+
+def _dialect(name: str) -> Dialect:
+    if name not in _DIALECTS:
+        raise InvalidInput(f"Sendoff runs on PostgreSQL, MySQL and SQLite, not on {name}")
+    return _DIALECTS[name]
+
+
+async def database(connection: Any) -> Database:
+    # Unlike `type()`, `__class__` sees through the proxies of tracing libraries.
+    for package in (base.__module__.partition(".")[0] for base in connection.__class__.__mro__):
+        if package == "django" and hasattr(connection, "vendor"):
+            return _Django(connection, _dialect(connection.vendor))
+        if package == "sqlalchemy" and (hasattr(connection, "exec_driver_sql") or hasattr(connection, "autoflush")):
+            return await _SqlAlchemy.open(connection)
+        if package == "asyncpg" and hasattr(connection, "is_in_transaction"):
+            return _Asyncpg(connection, "postgres")
+        if package in _DB_API_PACKAGES and hasattr(connection, "cursor") and hasattr(connection, "commit"):
+            return (_Psycopg if package == "psycopg" else Database)(connection, _DB_API_PACKAGES[package])
+    raise InvalidInput(
+        f"expected the connection or session of your transaction, not {type(connection).__name__}; "
+        f"Sendoff supports Django, SQLAlchemy, asyncpg and the connections of {', '.join(_DB_API_PACKAGES)}"
+    )
+
+
+def check_synchronous(connection: object) -> None:
+    is_asyncpg = hasattr(connection, "is_in_transaction")
+    if is_asyncpg or inspect.iscoroutinefunction(getattr(connection, "commit", None)):
+        raise InvalidInput("the connection is asynchronous; use the functions of sendoff.aio and await them")
+
+
+def run(operation: Coroutine[Any, Any, T]) -> T:
+    """Finishes a coroutine that uses only synchronous connections."""
+    try:
+        operation.send(None)
+    except StopIteration as finished:
+        result: T = finished.value
+        return result
+    operation.close()
+    raise InvalidInput("the call is asynchronous; use the functions of sendoff.aio and await them")
+
+
+def blocking(operation: Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]) -> Callable[Concatenate[Any, P], T]:
+    """Makes the synchronous version of an operation."""
+
+    @functools.wraps(operation)
+    def call(connection: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        check_synchronous(connection)
+        return run(operation(connection, *args, **kwargs))
+
+    return call

@@ -1,0 +1,96 @@
+"""Wraps a function so that it applies each webhook delivery once."""
+
+import inspect
+import logging
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AsyncExitStack
+from typing import Any
+
+from . import _values
+from ._drivers import check_synchronous, database, resolve, run
+from ._errors import InvalidDelivery, InvalidInput, NotInTransaction, Reject
+from ._inbox import admit
+from ._message import Message
+from ._webhook import RequestHeaders, Secrets, parse_secrets, verify
+
+Apply = Callable[[Any, Message], object]
+AsyncApply = Callable[[Any, Message], Awaitable[object]]
+Handler = Callable[[RequestHeaders, bytes], int]
+AsyncHandler = Callable[[RequestHeaders, bytes], Coroutine[Any, Any, int]]
+
+_log = logging.getLogger("sendoff")
+
+
+def handler(consumer: str, connect: Callable[[], Any], *, secrets: Secrets | None = None) -> Callable[[Apply], Handler]:
+    """Turns `apply(connection, message)` into a function from a request's headers and raw body to an HTTP status.
+
+    For each delivery it runs `with connect() as connection`, admits the message, calls `apply` unless the message is a
+    duplicate, and commits. An exception rolls back. `Reject` then gives 422, and any other propagates.
+    """
+
+    async def enter(stack: AsyncExitStack) -> Any:
+        opened = connect()
+        if inspect.iscoroutine(opened):
+            opened.close()
+            raise InvalidInput("connect is asynchronous; use sendoff.aio.handler")
+        check_synchronous(opened)
+        return stack.enter_context(opened)
+
+    def wrap(apply: Apply) -> Handler:
+        if inspect.iscoroutinefunction(apply):
+            raise InvalidInput("the function is asynchronous; use sendoff.aio.handler")
+        handle = _wrap(consumer, enter, apply, secrets)
+        return lambda headers, body: run(handle(headers, body))
+
+    return wrap
+
+
+def async_handler(
+    consumer: str, connect: Callable[[], Any], *, secrets: Secrets | None = None
+) -> Callable[[AsyncApply], AsyncHandler]:
+    """The asynchronous version of `sendoff.handler`. `connect` may be `pool.acquire` or an `async_sessionmaker`."""
+
+    async def enter(stack: AsyncExitStack) -> Any:
+        opened = connect()
+        if not hasattr(opened, "__aenter__"):
+            opened = await resolve(opened)
+        if hasattr(opened, "__aenter__"):
+            return await stack.enter_async_context(opened)
+        stack.push_async_callback(lambda: resolve(opened.close()))
+        return opened
+
+    return lambda apply: _wrap(consumer, enter, apply, secrets)
+
+
+def _wrap(
+    consumer: str, enter: Callable[[AsyncExitStack], Awaitable[Any]], apply: Apply, secrets: Secrets | None
+) -> AsyncHandler:
+    consumer = _values.name("consumer", consumer)
+    if secrets is not None:
+        parse_secrets(secrets)
+
+    async def handle(headers: RequestHeaders, body: bytes) -> int:
+        try:
+            message = verify(headers, body, secrets=secrets)
+        except InvalidDelivery as error:
+            _log.warning("consumer %s refused a request: %s", consumer, error)
+            return 401 if error.code == "signature" else 400
+        try:
+            async with AsyncExitStack() as stack:
+                await _apply_once(await enter(stack), consumer, message, apply)
+        except Reject as error:
+            _log.warning("consumer %s rejected message %r from %r: %s", consumer, message.id, message.source, error)
+            return 422
+        return 204
+
+    return handle
+
+
+async def _apply_once(connection: Any, consumer: str, message: Message, apply: Apply) -> None:
+    async with (await database(connection)).transaction():
+        if not await admit(connection, consumer, message.source, message.id):
+            return
+        await resolve(apply(connection, message))
+        # If `apply` swallowed a database error, the commit could succeed with nothing in it.
+        if await admit(connection, consumer, message.source, message.id):
+            raise NotInTransaction("the handler's transaction was rolled back; do not swallow database errors")

@@ -1,0 +1,97 @@
+"""Messages, and how they are built from the arguments of `send`."""
+
+import json as _json
+import os
+import sys
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any
+from uuid import UUID
+
+from . import _values
+from ._errors import InvalidInput, Reject
+from ._settings import settings
+from ._values import Identifier
+
+# None is a JSON value, so it cannot mean "not given".
+UNSET: Any = object()
+
+
+@dataclass(frozen=True)
+class Message:
+    """A message. Source and id identify it, and stay the same on redelivery. Deliveries have no `due_at`."""
+
+    id: str
+    source: str
+    topic: str
+    key: str | None = None
+    headers: Mapping[str, str] = field(default_factory=dict, repr=False)
+    body: bytes = field(default=b"", repr=False)
+    due_at: datetime | None = None
+
+    def json(self) -> Any:
+        """Parses the body. Raises `Reject` if it is not JSON, since a retry would not help."""
+        try:
+            return _json.loads(self.body)
+        except (ValueError, RecursionError):
+            raise Reject("the body is not JSON") from None
+
+
+def new_id() -> str:
+    """A UUIDv7. Ids that grow with time keep the index of message ids compact."""
+    random = int.from_bytes(os.urandom(10), "big") & ~(0xF << 76 | 0b11 << 62)
+    return str(UUID(int=time.time_ns() // 1_000_000 << 80 | 7 << 76 | 0b10 << 62 | random))
+
+
+def _trace_headers() -> dict[str, str]:
+    # An application that has not imported OpenTelemetry has no span.
+    trace = sys.modules.get("opentelemetry.trace")
+    context = trace.get_current_span().get_span_context() if trace else None
+    if context is None or not context.is_valid:
+        return {}
+    headers = {"traceparent": f"00-{context.trace_id:032x}-{context.span_id:016x}-{context.trace_flags & 1:02x}"}
+    if context.trace_state:
+        headers["tracestate"] = context.trace_state.to_header()
+    return headers
+
+
+def build(
+    topic: str,
+    *,
+    key: Identifier | None,
+    json: Any,
+    body: bytes | str | None,
+    headers: Mapping[str, str] | None,
+    id: Identifier | None,
+    source: str | None,
+    due_at: datetime | None,
+) -> Message:
+    if not isinstance(headers, Mapping | None):
+        raise InvalidInput(f"the headers must be a mapping, not {type(headers).__name__}")
+    headers = dict(headers or {})
+    names = {name.lower() for name in headers if isinstance(name, str)}
+    if json is not UNSET:
+        if body is not None:
+            raise InvalidInput("give json or body, not both")
+        body = _values.to_json("body", json)
+        if "content-type" not in names:
+            headers["content-type"] = "application/json"
+    if "traceparent" not in names:
+        headers.update(_trace_headers())
+    _values.check_headers(headers)
+
+    if not isinstance(body, bytes | bytearray | memoryview | str | None):
+        raise InvalidInput(f"the body must be bytes or a str, not {type(body).__name__}; pass other values as json")
+    content = _values.utf8("body", body) if isinstance(body, str) else bytes(body or b"")
+    _values.check_size("body", len(content), settings.body_bytes_max)
+    return Message(
+        id=new_id() if id is None else _values.name("id", id),
+        source=settings.source if source is None else _values.name("source", source),
+        topic=_values.topic("topic", topic),
+        key=None if key is None else _values.text("key", key, 1024),
+        headers=headers,
+        body=content,
+        due_at=due_at,
+    )

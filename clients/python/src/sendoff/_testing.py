@@ -1,0 +1,44 @@
+"""Reads and empties Sendoff's tables for an application's tests."""
+
+import json
+from typing import Any
+
+from ._drivers import database, decode
+from ._message import Message
+from ._values import EPOCH, MICROSECOND, RESERVED_PREFIX
+
+_TABLES = ["outbox", "message_key", "inbox", "barrier_evidence", "barrier_member", "barrier"]
+_MORE_TABLES = {"postgres": [], "mysql": ["blocker", "barrier_lock", "barrier_state"], "sqlite": ["barrier_group"]}
+
+
+async def sent(connection: Any, /, topic: str | None = None) -> list[Message]:
+    """Returns the messages in the outbox in send order, optionally of one topic. No relay should be running."""
+    db = await database(connection)
+    if db.dialect == "postgres":
+        rest = "key, CAST(headers AS text), body, CAST(extract(epoch FROM due_at) * 1000000 AS bigint)"
+    else:
+        rest = "`key`, headers, body, due_at"
+    rows = await db.query(f"SELECT id, source, topic, {rest} FROM {db.name('outbox')} ORDER BY seq")
+    messages = [_message(*row) for row in rows]
+    return [one for one in messages if topic in (None, one.topic) and not one.topic.startswith(RESERVED_PREFIX)]
+
+
+def _message(id: Any, source: Any, topic: Any, key: Any, headers: Any, body: Any, due_at: int | None) -> Message:
+    # A row inserted with SQL may have other scalars as header values, which the relay converts like this.
+    pairs = json.loads(headers or "{}").items()
+    return Message(
+        id=decode(id),
+        source=decode(source),
+        topic=decode(topic),
+        key=decode(key),
+        headers={name: v if isinstance(v, str) else json.dumps(v) for name, v in pairs if v is not None},
+        body=body.encode() if isinstance(body, str) else bytes(body or b""),
+        due_at=None if due_at is None else EPOCH + due_at * MICROSECOND,
+    )
+
+
+async def reset(connection: Any, /) -> None:
+    """Deletes all messages, used ids, inbox rows and barriers. It does not commit."""
+    db = await database(connection)
+    for table in _MORE_TABLES[db.dialect] + _TABLES:
+        await db.execute(f"DELETE FROM {db.name(table)}")

@@ -1,0 +1,117 @@
+"""Checks and converts arguments by the rules of the Rust message builder."""
+
+import json
+import re
+from collections.abc import Mapping
+from datetime import date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from uuid import UUID
+
+from ._errors import InvalidInput
+
+Identifier = str | int | UUID
+
+RESERVED_PREFIX = "$sendoff."
+EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+MICROSECOND = timedelta(microseconds=1)
+
+_LATEST = datetime(9999, 12, 30, 22, 0, 0, 999999, tzinfo=timezone.utc)
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
+_HEADER_NAME = re.compile(r"[^\x00-\x1f\x7f-\x9f\s:]+")
+_LINE_BREAK_OR_NUL = re.compile(r"[\0\r\n]")
+
+
+def utf8(what: str, value: object) -> bytes:
+    if not isinstance(value, str):
+        raise InvalidInput(f"the {what} must be a str, not {type(value).__name__}")
+    try:
+        return value.encode()
+    except UnicodeEncodeError:
+        raise InvalidInput(f"the {what} has an unpaired surrogate") from None
+
+
+def check_size(what: str, size: int, limit: int) -> None:
+    if size > limit:
+        raise InvalidInput(f"the {what} has {size} bytes, the limit is {limit}", "too_large")
+
+
+def text(what: str, value: object, bytes_max: int) -> str:
+    """Returns a plain `str`, also for a member of a string enum, which some drivers cannot bind."""
+    if isinstance(value, UUID):
+        value = str(value)
+    elif isinstance(value, int) and not isinstance(value, bool):
+        value = str(int(value))
+    encoded = utf8(what, value)
+    if b"\0" in encoded:
+        raise InvalidInput(f"the {what} has a NUL")
+    check_size(what, len(encoded), bytes_max)
+    return encoded.decode()
+
+
+def name(what: str, value: object, bytes_max: int = 255) -> str:
+    checked = text(what, value, bytes_max)
+    if not checked:
+        raise InvalidInput(f"the {what} is empty")
+    if _CONTROL.search(checked):
+        raise InvalidInput(f"the {what} has a control character")
+    return checked
+
+
+def topic(what: str, value: object) -> str:
+    checked = name(what, value)
+    if checked.startswith(RESERVED_PREFIX):
+        raise InvalidInput(f"topics that begin with {RESERVED_PREFIX} are reserved")
+    return checked
+
+
+def check_headers(headers: Mapping[str, str]) -> None:
+    size = 0
+    for header, value in headers.items():
+        size += len(utf8("name of a header", header))
+        if not _HEADER_NAME.fullmatch(header):
+            raise InvalidInput(f"the header name {header!r} is empty or has whitespace, a colon or a control character")
+        size += len(utf8(f"value of header {header!r}", value))
+        if _LINE_BREAK_OR_NUL.search(value):
+            raise InvalidInput(f"the value of header {header!r} has a NUL, a carriage return or a line feed")
+    check_size("set of headers", size, 64 << 10)
+
+
+def duration(what: str, value: object) -> timedelta:
+    if not isinstance(value, timedelta):
+        raise InvalidInput(f"the {what} must be a timedelta, not {type(value).__name__}")
+    return value
+
+
+def due_time(due_at: datetime | None, delay: timedelta | None) -> datetime | None:
+    """Returns the due time in UTC."""
+    if due_at is not None and delay is not None:
+        raise InvalidInput("give due_at or delay, not both")
+    try:
+        if delay is not None:
+            due_at = datetime.now(timezone.utc) + duration("delay", delay)
+        if due_at is None:
+            return None
+        if not isinstance(due_at, datetime) or due_at.utcoffset() is None:
+            raise InvalidInput("due_at must be a datetime with a time zone")
+        if due_at <= _LATEST:
+            return due_at.astimezone(timezone.utc)
+    except OverflowError:
+        pass
+    raise InvalidInput("the due time must be between 0001-01-01 and 9999-12-30")
+
+
+def _json_default(value: object) -> str:
+    if isinstance(value, date | time):
+        return value.isoformat()
+    if isinstance(value, UUID | Decimal):
+        return str(value)
+    raise TypeError(f"it contains a value of type {type(value).__name__}")
+
+
+def to_json(what: str, value: object) -> str:
+    try:
+        encoded = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=_json_default)
+    except (TypeError, ValueError, RecursionError) as error:
+        raise InvalidInput(f"cannot encode the {what} as JSON: {error}") from None
+    utf8(what, encoded)
+    return encoded

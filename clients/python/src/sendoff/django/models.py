@@ -1,0 +1,1 @@
+"""Django sends migration signals only to applications that have this module."""

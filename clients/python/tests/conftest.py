@@ -1,0 +1,126 @@
+"""Databases on the servers that `./test clients` starts."""
+
+import json
+import os
+import subprocess
+from contextlib import ExitStack, closing, contextmanager
+from urllib.parse import urlsplit
+from uuid import uuid4
+
+import django
+import django.conf
+import drivers
+import pytest
+
+import sendoff
+import sendoff.testing
+
+os.environ["SENDOFF_WEBHOOK_SECRETS"] = "whsec_" + "eHh4" * 8
+django.conf.settings.configure(USE_TZ=True)
+django.setup()
+
+collect_ignore = [] if drivers.FULL else ["test_sqlalchemy.py"]
+
+
+class Store:
+    def __init__(self, dialect, url, connection):
+        self.dialect, self.url, self.connection = dialect, url, connection
+
+    def query(self, sql):
+        with closing(self.connection.cursor()) as cursor:
+            cursor.execute(sql)
+            return [tuple(row) for row in cursor.fetchall()] if cursor.description else []
+
+    def command(self, *arguments):
+        return [os.environ["SENDOFF_TEST_BINARY"], *arguments, "--store", self.url]
+
+    def run(self, *arguments):
+        done = subprocess.run(
+            self.command(*arguments), check=False, capture_output=True, timeout=drivers.PATIENCE_SECONDS
+        )
+        assert done.returncode == 0, done.stderr.decode()
+        return done.stdout.decode()
+
+    def relay(self):
+        """Empties the outbox with the real relay, and returns what it published."""
+        lines = self.run("relay", "--once", "--to", "stdout:").split("\n")
+        return [json.loads(line) for line in lines if line.startswith("{")]
+
+
+@contextmanager
+def empty_store(dialect, folder):
+    name = f"python_{uuid4().hex}"
+    with ExitStack() as stack:
+        if dialect == "sqlite":
+            url = f"sqlite:{folder / name}.db"
+        else:
+            server = os.environ[f"SENDOFF_TEST_{dialect.upper()}_URL"]
+            admin = Store(dialect, server, stack.enter_context(closing(drivers.plain_connection(server))))
+            admin.query(f"CREATE DATABASE {name}" + (" CHARACTER SET utf8mb4" if dialect == "mysql" else ""))
+            stack.callback(admin.query, f"DROP DATABASE {name}" + (" WITH (FORCE)" if dialect == "postgres" else ""))
+            url = urlsplit(server)._replace(path=f"/{name}").geturl()
+        yield Store(dialect, url, stack.enter_context(closing(drivers.plain_connection(url))))
+
+
+@pytest.fixture
+def new_store(tmp_path):
+    """Creates databases without tables."""
+    with ExitStack() as stack:
+        yield lambda dialect: stack.enter_context(empty_store(dialect, tmp_path))
+
+
+@pytest.fixture(scope="session")
+def stores(tmp_path_factory):
+    with ExitStack() as stack:
+        folder = tmp_path_factory.mktemp("stores")
+        made = {name: stack.enter_context(empty_store(name, folder)) for name in ("postgres", "mysql", "sqlite")}
+        for store in made.values():
+            store.run("migrate")
+            store.query("CREATE TABLE effects (n integer)")
+        yield made
+
+
+@pytest.fixture(params=drivers.ALL, ids=lambda driver: driver.name)
+def driver(request):
+    return request.param
+
+
+@pytest.fixture
+def store(stores, driver):
+    store = stores[driver.dialect]
+    sendoff.testing.reset(store.connection)
+    store.query("DELETE FROM effects")
+    return store
+
+
+@pytest.fixture
+def connect(driver, store, new_store):
+    """Opens connections with the driver under test. They close before any new store is dropped."""
+    with ExitStack() as stack:
+
+        def open_connection(autocommit=False, url=store.url):
+            connection = drivers.wait(driver.connect(url, autocommit))
+            stack.callback(lambda: drivers.wait(getattr(connection, "ensure_closed", connection.close)()))
+            return connection
+
+        yield open_connection
+
+
+@pytest.fixture
+def connection(connect):
+    return connect()
+
+
+@pytest.fixture
+def configure():
+    before = vars(sendoff._settings.settings).copy()
+    yield sendoff.configure
+    sendoff.configure(**before)
+
+
+def pytest_terminal_summary(terminalreporter):
+    """Prints the line that `./test` adds to its totals."""
+    passed, failed, errors, skipped = (
+        len(terminalreporter.stats.get(kind, [])) for kind in ("passed", "failed", "error", "skipped")
+    )
+    terminalreporter.write_line(f"test result: {passed} passed; {failed + errors} failed; {skipped} skipped")

@@ -1,0 +1,209 @@
+"""Every supported driver behind one blocking interface, so that each test is written once."""
+
+import asyncio
+import importlib
+import inspect
+import os
+import sqlite3
+import threading
+from contextlib import contextmanager, nullcontext
+from urllib.parse import unquote, urlsplit
+
+import sendoff
+import sendoff.aio.testing
+import sendoff.testing
+
+FULL = bool(os.environ.get("SENDOFF_TEST_FULL"))
+PATIENCE_SECONDS = 120
+
+_loop = asyncio.new_event_loop()
+threading.Thread(target=_loop.run_forever, daemon=True).start()
+
+
+async def resolve(value):
+    return await value if inspect.isawaitable(value) else value
+
+
+def wait(value):
+    if not inspect.isawaitable(value):
+        return value
+    return asyncio.run_coroutine_threadsafe(resolve(value), _loop).result(PATIENCE_SECONDS)
+
+
+class Blocking:
+    """A module whose functions wait for their results."""
+
+    def __init__(self, module):
+        self.module = module
+
+    def __getattr__(self, name):
+        found = getattr(self.module, name)
+        return Blocking(found) if inspect.ismodule(found) else lambda *args, **kwargs: wait(found(*args, **kwargs))
+
+
+def address(url, database="database"):
+    parts = urlsplit(url)
+    account = {"user": unquote(parts.username), "password": unquote(parts.password or "")}
+    return {"host": parts.hostname, "port": parts.port, database: parts.path[1:], **account}
+
+
+class DbApi:
+    """Where a driver allows it, connections return rows as dicts, which the client must cope with."""
+
+    def __init__(self, name, dialect, is_async=False):
+        self.name, self.dialect, self.is_async = name, dialect, is_async
+        self.module = sendoff.aio if is_async else sendoff
+        self.api = Blocking(self.module)
+
+    def connect(self, url, autocommit=False):
+        module = importlib.import_module(self.name.removesuffix("-async"))
+        match self.name:
+            case "psycopg" | "psycopg-async":
+                kind = module.AsyncConnection if self.is_async else module.Connection
+                return kind.connect(url, autocommit=autocommit, row_factory=module.rows.dict_row)
+            case "psycopg2":
+                extras = importlib.import_module("psycopg2.extras")
+                connection = module.connect(url, cursor_factory=extras.RealDictCursor)
+                connection.autocommit = autocommit
+                return connection
+            case "pg8000":
+                connection = module.connect(**address(url))
+                connection.autocommit = autocommit
+                return connection
+            case "pymysql":
+                options = {"cursorclass": module.cursors.DictCursor, "charset": "latin1"}
+                return module.connect(**address(url), autocommit=autocommit, **options)
+            case "sqlite3" | "aiosqlite":
+                level = None if autocommit else ""
+                return module.connect(urlsplit(url).path, isolation_level=level, timeout=PATIENCE_SECONDS)
+            case "aiomysql":
+                return module.connect(**address(url, "db"), autocommit=autocommit)
+            case _:
+                return module.connect(**address(url), autocommit=autocommit)
+
+    def execute(self, connection, sql):
+        if not self.is_async:
+            return connection.cursor().execute(sql)
+
+        async def run():
+            await (await resolve(connection.cursor())).execute(sql)
+
+        return run()
+
+    @contextmanager
+    def transaction(self, connection):
+        try:
+            yield
+        except BaseException:
+            wait(connection.rollback())
+            raise
+        wait(connection.commit())
+
+
+class Asyncpg(DbApi):
+    async def connect(self, url, autocommit=False):
+        connection = await importlib.import_module("asyncpg").connect(url)
+        # Most applications register a JSON codec, which must not encode the client's JSON again.
+        await connection.set_type_codec("jsonb", encoder=repr, decoder=repr, schema="pg_catalog")
+        return connection
+
+    def execute(self, connection, sql):
+        return connection.execute(sql)
+
+    @contextmanager
+    def transaction(self, connection):
+        transaction = connection.transaction()
+        wait(transaction.start())
+        with super().transaction(transaction):
+            yield
+
+
+class SqlAlchemy(DbApi):
+    def __init__(self, scheme, dialect, is_async=False, session=True):
+        super().__init__(f"sqlalchemy-{'session' if session else 'connection'}-{scheme}", dialect, is_async)
+        self.scheme, self.session = scheme, session
+
+    def connect(self, url, autocommit=False):
+        from sqlalchemy import NullPool, create_engine
+        from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+        from sqlalchemy.orm import Session
+
+        options = {"isolation_level": "AUTOCOMMIT"} if autocommit else {}
+        rest = url.partition(":")[2]
+        if self.dialect == "sqlite":
+            rest = f"///{rest}?timeout={PATIENCE_SECONDS}"
+        create = create_async_engine if self.is_async else create_engine
+        engine = create(f"{self.scheme}:{rest}", poolclass=NullPool, **options)
+        if self.session:
+            return AsyncSession(engine) if self.is_async else Session(engine)
+        return engine.connect()
+
+    def execute(self, connection, sql):
+        from sqlalchemy import text
+
+        return connection.execute(text(sql))
+
+
+class Django(DbApi):
+    def connect(self, url, autocommit=False):
+        from django.db import connections
+
+        if self.dialect == "sqlite":
+            fields = {"NAME": urlsplit(url).path, "OPTIONS": {"timeout": PATIENCE_SECONDS}}
+        else:
+            fields = {name.upper(): value for name, value in address(url, "name").items()}
+        engine = {"postgres": "postgresql", "mysql": "mysql", "sqlite": "sqlite3"}[self.dialect]
+        database = {"default": {"ENGINE": f"django.db.backends.{engine}", **fields}}
+        connections.settings[url] = connections.configure_settings(database)["default"]
+        return connections[url]
+
+    def transaction(self, connection):
+        from django.db.transaction import atomic
+
+        return atomic(using=connection.alias)
+
+
+def handler(driver, url, apply, autocommit=False):
+    """Wraps the coroutine function `apply` as an application on this driver would."""
+
+    def connect():
+        connection = driver.connect(url, autocommit)
+        return nullcontext(connection) if isinstance(driver, Django) else connection
+
+    wrapped = apply if driver.is_async else lambda *arguments: sendoff._drivers.run(apply(*arguments))
+    handle = driver.module.handler("billing", connect)(wrapped)
+    return lambda *request: wait(handle(*request))
+
+
+def plain_connection(url):
+    """An autocommit connection, for setting up and checking."""
+    if url.startswith("sqlite:"):
+        return sqlite3.connect(urlsplit(url).path, isolation_level=None, timeout=PATIENCE_SECONDS)
+    if url.startswith("mysql:"):
+        return importlib.import_module("pymysql").connect(**address(url), autocommit=True)
+    return importlib.import_module("psycopg").connect(url, autocommit=True)
+
+
+PLAIN = [DbApi("psycopg", "postgres"), DbApi("pymysql", "mysql"), DbApi("sqlite3", "sqlite")]
+OTHERS = [
+    DbApi("psycopg2", "postgres"),
+    DbApi("pg8000", "postgres"),
+    DbApi("MySQLdb", "mysql"),
+    DbApi("mysql.connector", "mysql"),
+    DbApi("psycopg-async", "postgres", is_async=True),
+    DbApi("aiomysql", "mysql", is_async=True),
+    DbApi("aiosqlite", "sqlite", is_async=True),
+    Asyncpg("asyncpg", "postgres", is_async=True),
+    SqlAlchemy("postgresql+psycopg", "postgres"),
+    SqlAlchemy("postgresql+psycopg2", "postgres", session=False),
+    SqlAlchemy("mysql+pymysql", "mysql"),
+    SqlAlchemy("sqlite", "sqlite"),
+    SqlAlchemy("postgresql+asyncpg", "postgres", is_async=True),
+    SqlAlchemy("postgresql+psycopg_async", "postgres", is_async=True, session=False),
+    SqlAlchemy("mysql+aiomysql", "mysql", is_async=True),
+    SqlAlchemy("sqlite+aiosqlite", "sqlite", is_async=True),
+    Django("django-postgres", "postgres"),
+    Django("django-mysql", "mysql"),
+    Django("django-sqlite", "sqlite"),
+]
+ALL = PLAIN + OTHERS if FULL else PLAIN

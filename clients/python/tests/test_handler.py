@@ -1,0 +1,156 @@
+"""The inbox and the handler wrapper, through each driver."""
+
+import asyncio
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+
+import drivers
+import pytest
+from django.test import RequestFactory, override_settings
+
+import sendoff
+import sendoff.django
+from sendoff.testing import delivery
+
+
+async def add_effect(driver, connection):
+    await drivers.resolve(driver.execute(connection, "INSERT INTO effects VALUES (1)"))
+
+
+def effects(store):
+    return len(store.query("SELECT n FROM effects"))
+
+
+def test_a_message_is_admitted_once_per_consumer(driver, connection):
+    rows = [("billing", "shop", "é"), ("billing", "shop", "É"), ("billing", "web", "é"), ("mail", "shop", "é")]
+    for expected in (True, False):
+        with driver.transaction(connection):
+            assert [driver.api.admit(connection, *row) for row in rows] == [expected] * 4
+
+
+@pytest.mark.parametrize("autocommit", [False, True], ids=["implicit", "autocommit"])
+@pytest.mark.parametrize("first_fails", [False, True], ids=["first-commits", "first-fails"])
+def test_two_concurrent_deliveries_apply_once(driver, store, first_fails, autocommit):
+    entered, calls = threading.Event(), []
+
+    async def apply(connection, message):
+        calls.append(message.json())
+        await add_effect(driver, connection)
+        if not entered.is_set():
+            entered.set()
+            # Leave time for the other delivery to reach the inbox.
+            await drivers.resolve((asyncio if driver.is_async else time).sleep(0.1))
+            if first_fails:
+                raise sendoff.Reject
+
+    handle, request = drivers.handler(driver, store.url, apply, autocommit), delivery("t", json=7)
+    if autocommit and isinstance(driver, drivers.SqlAlchemy):
+        with pytest.raises(sendoff.NotInTransaction):
+            handle(*request)
+        return
+    with ThreadPoolExecutor(2) as pool:
+        first = pool.submit(handle, *request)
+        first.add_done_callback(lambda _: entered.set())
+        entered.wait()
+        second = pool.submit(handle, *request)
+        assert (first.result(), second.result()) == (422 if first_fails else 204, 204)
+    assert calls == ([7, 7] if first_fails else [7])
+    assert effects(store) == 1
+
+
+def test_an_exception_rolls_back_and_propagates(driver, store):
+    failures = [ZeroDivisionError]
+
+    async def apply(connection, message):
+        await add_effect(driver, connection)
+        if failures:
+            raise failures.pop()
+
+    handle, request = drivers.handler(driver, store.url, apply), delivery("t")
+    with pytest.raises(ZeroDivisionError):
+        handle(*request)
+    assert effects(store) == 0
+    assert (handle(*request), effects(store)) == (204, 1)
+
+
+@pytest.mark.parametrize("autocommit", [False, True], ids=["implicit", "autocommit"])
+def test_a_lost_transaction_is_not_reported_as_success(driver, store, autocommit):
+    async def careless(connection, message):
+        await add_effect(driver, connection)
+        # Any error ends a PostgreSQL transaction. The others need a deadlock or a full disk, so imitate that.
+        with suppress(Exception):
+            sql = "SELECT 1 / 0" if driver.dialect == "postgres" else "ROLLBACK"
+            await drivers.resolve(driver.execute(connection, sql))
+
+    request = delivery("t")
+    with pytest.raises(Exception, match="transaction"):
+        drivers.handler(driver, store.url, careless, autocommit)(*request)
+    assert drivers.handler(driver, store.url, lambda connection, _: add_effect(driver, connection))(*request) == 204
+    assert effects(store) == 1
+
+
+def test_mysql_removes_expired_inbox_rows(stores, monkeypatch):
+    store = stores["mysql"]
+    sendoff.testing.reset(store.connection)
+    store.query("INSERT INTO sendoff_inbox (consumer, source, id, handled_at) VALUES ('c', 's', 'old', 1)")
+    monkeypatch.setattr(sendoff._inbox, "_SWEEP_CHANCE", 1)
+    store.connection.begin()
+    assert sendoff.admit(store.connection, "c", "s", "new")
+    store.connection.commit()
+    assert store.query("SELECT id FROM sendoff_inbox") == [(b"new",)]
+
+
+def test_bad_requests_never_reach_the_database(monkeypatch):
+    handle = sendoff.handler("billing", pytest.fail)(pytest.fail)
+    headers, body = delivery("t", body="a")
+    assert handle(headers, b"b") == handle({}, body) == 401
+    assert handle({**headers, "sendoff-id": "other"}, body) == 400
+    with pytest.raises(sendoff.InvalidInput, match="raw bytes"):
+        handle(headers, "a")
+    monkeypatch.delenv("SENDOFF_WEBHOOK_SECRETS")
+    with pytest.raises(sendoff.InvalidInput, match="no webhook secret"):
+        handle(headers, body)
+
+
+def test_a_blocking_handler_refuses_a_coroutine_function():
+    with pytest.raises(sendoff.InvalidInput, match="sendoff.aio.handler"):
+        sendoff.handler("billing", pytest.fail)(add_effect)
+
+
+@pytest.mark.parametrize("driver", [drivers.Django("django", "sqlite")], ids=["django"])
+def test_the_django_view(connection):
+    seen = []
+    view = sendoff.django.handler("billing", using=connection.alias)(lambda _, message: seen.append(message.json()))
+
+    def post(headers, body):
+        return view(RequestFactory().post("/", body, "application/octet-stream", headers=headers)).status_code
+
+    request = delivery("t", json=1)
+    assert [post(*request), post(*request), post(*delivery("t", body="not JSON"))] == [204, 204, 422]
+    assert view(RequestFactory().get("/")).status_code == 405
+    with override_settings(DATA_UPLOAD_MAX_MEMORY_SIZE=1):
+        assert post(*delivery("t", json=22)) == 413
+    assert seen == [1]
+
+
+if drivers.FULL:
+
+    def test_an_asyncpg_pool(stores):
+        import asyncpg
+
+        async def apply(connection, message):
+            with pytest.raises(sendoff.InvalidInput, match="sendoff.aio"):
+                sendoff.send(connection, "blocking")
+            await sendoff.aio.send(connection, "invoices.made")
+
+        async def deliver_twice(request):
+            async with asyncpg.create_pool(store.url, min_size=2, max_size=2) as pool:
+                handle = sendoff.aio.handler("billing", pool.acquire)(apply)
+                return await asyncio.gather(handle(*request), handle(*request))
+
+        store = stores["postgres"]
+        sendoff.testing.reset(store.connection)
+        assert drivers.wait(deliver_twice(delivery("t"))) == [204, 204]
+        assert [message.topic for message in sendoff.testing.sent(store.connection)] == ["invoices.made"]
