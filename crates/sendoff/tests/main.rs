@@ -2,3 +2,4 @@
 
 mod consume;
 mod tables;
+mod vectors;
