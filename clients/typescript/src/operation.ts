@@ -28,18 +28,30 @@ export function write<C extends Connection, T>(tx: C, start: (dialect: Dialect) 
 
 function runSync<T>(driver: SyncDriver, operation: Operation<T>): T {
   let step = operation.next();
-  while (!step.done) step = operation.next(driver.execute(step.value));
+  while (!step.done) {
+    let result: Result;
+    try {
+      result = driver.execute(step.value);
+    } catch (error) {
+      step = operation.throw(error);
+      continue;
+    }
+    step = operation.next(result);
+  }
   return step.value;
 }
 
 async function runAsync<T>(driver: AsyncDriver, operation: Operation<T>): Promise<T> {
   let step = operation.next();
-  try {
-    while (!step.done) step = operation.next(await driver.execute(step.value));
-  } catch (error) {
-    // mysql2 attaches the statement with its values, and so the payload.
-    if (error instanceof Error) Reflect.deleteProperty(error, "sql");
-    throw error;
+  while (!step.done) {
+    step = await driver.execute(step.value).then(
+      (result) => operation.next(result),
+      (error: unknown) => {
+        // mysql2 attaches the statement with its values, and so the payload.
+        if (error instanceof Error) Reflect.deleteProperty(error, "sql");
+        return operation.throw(error);
+      },
+    );
   }
   return step.value;
 }

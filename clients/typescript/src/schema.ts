@@ -3,10 +3,14 @@
 import type { Connection, Returned } from "./connection.js";
 import { driverFor } from "./drivers/detect.js";
 import type { Dialect, SyncDriver } from "./drivers/driver.js";
-import { invalid } from "./errors.js";
+import { invalid, SendoffError } from "./errors.js";
 import { migrations } from "./migrations.js";
 import { execute, type Operation, query, run } from "./operation.js";
 import { settings } from "./settings.js";
+
+/** The lock that `sendoff migrate` takes. Without a selected database, the first statement reports that. */
+const MYSQL_LOCK = "CONCAT('sendoff_migrate_', CRC32(COALESCE(DATABASE(), '')))";
+const MYSQL_LOCK_WAIT_S = 60;
 
 /** Returns the statements that upgrade a database at version `from`. Run each alone, without parameters. */
 export function schema(dialect: Dialect, from = 0): string[] {
@@ -29,6 +33,20 @@ export function migrate<C extends Connection>(connection: C): Returned<C, void> 
 }
 
 function* upgrade(dialect: Dialect): Operation<void> {
+  if (dialect !== "mysql") return yield* applyMissing(dialect);
+  // A transaction does not keep concurrent migrations apart here, because DDL commits it.
+  const [lock] = yield* query(`SELECT GET_LOCK(${MYSQL_LOCK}, ${MYSQL_LOCK_WAIT_S}) AS held`);
+  if (Number(lock?.["held"]) !== 1) {
+    throw new SendoffError("busy", `another migration has held the lock for ${MYSQL_LOCK_WAIT_S} s; try again`);
+  }
+  try {
+    yield* applyMissing(dialect);
+  } finally {
+    yield* execute(`DO RELEASE_LOCK(${MYSQL_LOCK})`);
+  }
+}
+
+function* applyMissing(dialect: Dialect): Operation<void> {
   for (const statement of schema(dialect, yield* version(dialect))) yield* execute(statement);
 }
 

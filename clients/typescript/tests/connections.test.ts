@@ -98,6 +98,20 @@ describe("PostgreSQL", () => {
   }
 });
 
+test("MySQL migrations take turns, and a failed one releases its lock", async (t) => {
+  const db = await scratch("mysql");
+  const pool = mysql.createPool(db.url);
+  t.after(() => pool.end().then(db.drop));
+  await db.query("CREATE TABLE sendoff_schema_version (unexpected integer)");
+  await assert.rejects(migrate(pool), { code: "ER_BAD_FIELD_ERROR" });
+  const isFree = "SELECT IS_FREE_LOCK(CONCAT('sendoff_migrate_', CRC32(DATABASE()))) AS free";
+  assert.deepEqual(await db.query(isFree), [{ free: 1 }]);
+
+  await db.query("DROP TABLE sendoff_schema_version");
+  await Promise.all([migrate(pool), migrate(pool), migrate(pool)]);
+  assert.equal(await count(db, "information_schema.triggers WHERE trigger_schema = DATABASE()"), 1);
+});
+
 test("mysql2 needs BEGIN, or autocommit turned off", async (t) => {
   const db = await scratch("mysql");
   const connection = await mysql.createConnection(db.url);
