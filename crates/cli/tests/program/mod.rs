@@ -33,6 +33,7 @@ mod layout;
 mod layout_admin;
 mod layout_deletes;
 mod libpq;
+mod migrate_print;
 mod monitoring;
 mod mysql;
 mod pause;

@@ -1,0 +1,1 @@
+"""An application whose migrations include the schema."""

@@ -1,0 +1,1 @@
+"""The migrations, each next to its SQL."""
