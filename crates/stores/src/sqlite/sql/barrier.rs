@@ -220,6 +220,13 @@ pub(in crate::sqlite) const STUCK: &str = concat!(
       ORDER BY no LIMIT ?2"
 );
 
+/// See `CommandStore::commands`. It scans the outbox, but only for a barrier that is open at its
+/// deadline.
+pub(in crate::sqlite) const COMMANDS: &str = "SELECT seq, topic, body FROM sendoff_outbox
+    WHERE key = ?1 AND instr(topic, ?2) = 1 AND seq > ?3 AND created_at <= ?4
+      AND due_at IS NULL AND quarantined_at IS NULL
+    ORDER BY seq LIMIT ?5";
+
 #[cfg(test)]
 mod tests {
     use rusqlite::Connection;
@@ -281,10 +288,3 @@ mod tests {
         }
     }
 }
-
-/// See `CommandStore::commands`. It scans the outbox, but only for a barrier that is open at its
-/// deadline.
-pub(in crate::sqlite) const COMMANDS: &str = "SELECT seq, topic, body FROM sendoff_outbox
-    WHERE key = ?1 AND instr(topic, ?2) = 1 AND seq > ?3 AND created_at <= ?4
-      AND due_at IS NULL AND quarantined_at IS NULL
-    ORDER BY seq LIMIT ?5";
