@@ -234,7 +234,7 @@ fn bad_settings_are_usage_errors() {
         ("--from file:x --consumer billing".to_owned(), "cannot be consumed"),
         (from.to_owned(), "pass --to"),
         (format!("{from} --to nats://me:hush@127.0.0.1:1/S"), "not an http"),
-        (format!("{from} --in-flight 0"), "between 1 and 10,000"),
+        (format!("{from} --in-flight 10001"), "between 1 and 10,000"),
     ] {
         let arguments: Vec<&str> =
             std::iter::once("consume").chain(flags.split_whitespace()).collect();
