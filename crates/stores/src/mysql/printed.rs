@@ -7,7 +7,7 @@ use sendoff_core::Result;
 
 use super::schema::{USABLE_FROM, USABLE_WITHOUT_TRIGGER_FROM};
 use super::sql::schema::{self as sql, MIGRATIONS};
-use super::sql::trigger::{self, HAS_INDEX, STAND_IN, TRIGGER};
+use super::sql::trigger::{self, HAS_INDEX, STAND_IN, TRIGGER, drop_if_exists};
 use crate::printed;
 use crate::schema::checksum;
 
@@ -45,22 +45,10 @@ fn with_trigger() -> Vec<String> {
 }
 
 fn without_trigger(from: u32) -> Vec<String> {
-    let mut statements = vec![
-        format!(
-            "SET @sendoff_sql = IF(EXISTS ({HAS_INDEX}),\n    'DO 0', '{}')",
-            trigger::ADD_INDEX
-        ),
-        "PREPARE sendoff_statement FROM @sendoff_sql".to_owned(),
-        "EXECUTE sendoff_statement".to_owned(),
-        "DEALLOCATE PREPARE sendoff_statement".to_owned(),
-    ];
-    // A new database has no trigger, and MariaDB requires the privilege even with `IF EXISTS`.
+    let mut statements = trigger::add_index_if_missing();
+    // A new database has no trigger, and the account may lack the privilege to drop one.
     statements.extend((from > 0).then(|| drop_if_exists(TRIGGER)));
     statements
-}
-
-fn drop_if_exists(name: &str) -> String {
-    format!("DROP TRIGGER IF EXISTS {name}")
 }
 
 /// An expression, so that later versions are the same with and without the trigger.

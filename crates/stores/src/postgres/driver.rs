@@ -69,7 +69,7 @@ impl StoreDriver for PostgresDriver {
     }
 
     fn migration_sql(&self, options: &Options, from: u32) -> Result<Vec<String>> {
-        super::sql::printed::migrations(&PostgresOptions::from_options(options)?.schema, from)
+        super::printed::migrations(&PostgresOptions::from_options(options)?.schema, from)
     }
 
     fn open_table(

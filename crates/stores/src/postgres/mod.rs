@@ -30,6 +30,7 @@ mod migrations;
 mod options;
 mod pause;
 mod pool;
+mod printed;
 mod relay;
 mod retention;
 mod roles;

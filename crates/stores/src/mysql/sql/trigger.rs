@@ -52,6 +52,10 @@ pub(in crate::mysql) fn drop(name: &str) -> String {
     format!("DROP TRIGGER {name}")
 }
 
+pub(in crate::mysql) fn drop_if_exists(name: &str) -> String {
+    format!("DROP TRIGGER IF EXISTS {name}")
+}
+
 /// Records the messages that were sent while there was no trigger.
 pub(in crate::mysql) const RECORD_MISSING_KEYS: &str =
     "INSERT INTO sendoff_message_key (id, source, seq, sent_at)
@@ -65,6 +69,16 @@ pub(in crate::mysql) const HAS_INDEX: &str = "SELECT 1 FROM information_schema.s
 
 pub(in crate::mysql) const ADD_INDEX: &str =
     "ALTER TABLE sendoff_outbox ADD UNIQUE INDEX sendoff_unique_id (id, source)";
+
+/// Only MariaDB has `ADD INDEX IF NOT EXISTS`.
+pub(in crate::mysql) fn add_index_if_missing() -> Vec<String> {
+    vec![
+        format!("SET @sendoff_sql = IF(EXISTS ({HAS_INDEX}),\n    'DO 0', '{ADD_INDEX}')"),
+        "PREPARE sendoff_statement FROM @sendoff_sql".to_owned(),
+        "EXECUTE sendoff_statement".to_owned(),
+        "DEALLOCATE PREPARE sendoff_statement".to_owned(),
+    ]
+}
 
 pub(in crate::mysql) const DROP_INDEX: &str =
     "ALTER TABLE sendoff_outbox DROP INDEX sendoff_unique_id";

@@ -1,25 +1,18 @@
-//! The migrations as SQL for other tools.
+//! A migration as one `DO` block, for other tools to apply.
 //!
-//! Each version is one `DO` block, so it is atomic with or without a transaction. It can also skip
-//! itself, which keeps an old migration from replacing the functions of a newer one.
+//! The block is atomic with or without a transaction. It can also skip itself, which keeps an old
+//! migration from replacing the functions of a newer one.
 
 use md5::{Digest, Md5};
-use sendoff_core::Result;
 
-use crate::postgres::migrations::{MIGRATIONS, USABLE_FROM};
+use crate::postgres::migrations::USABLE_FROM;
 use crate::postgres::schema_name::SchemaName;
 use crate::postgres::sql;
-use crate::printed;
 
 /// The version that added the column `usable_from`.
 const RECORDS_USABLE_FROM: u32 = 3;
 
-pub(in crate::postgres) fn migrations(name: &SchemaName, from: u32) -> Result<Vec<String>> {
-    let versions = MIGRATIONS.map(|(version, text)| vec![name.sql_of(block(name, version, text))]);
-    printed::format("PostgreSQL", &versions, from)
-}
-
-fn block(name: &SchemaName, version: u32, text: &str) -> String {
+pub(in crate::postgres) fn block(name: &SchemaName, version: u32, text: &str) -> String {
     let lock = sql::migration_lock(name).replacen("SELECT", "PERFORM", 1);
     let (private, record) = (sql::PRIVATE, record(version, text));
     format!(
