@@ -262,7 +262,7 @@ async fn migrate_is_idempotent_and_restores_dropped_objects() {
     let versions =
         "SELECT version || ' ' || applied_at || ' ' || checksum FROM sendoff_schema_version";
     let before = dump(versions);
-    assert_eq!(before.len(), 4);
+    assert_eq!(before.len(), 5);
     assert_eq!(fixture.store.migrate().await.unwrap().state, SchemaState::Current);
     assert_eq!(dump(versions), before);
 
