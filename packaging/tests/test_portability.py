@@ -4,6 +4,7 @@ import base64
 import json
 import os
 import secrets
+import shutil
 import socket
 import ssl
 import sys
@@ -19,6 +20,7 @@ KAFKA = Path(os.environ["SENDOFF_TEST_KAFKA_FOLDER"])
 PORTS = json.loads((KAFKA / "ports.json").read_text())
 KAFKA_URL = f"kafkas://shop:hush@127.0.0.1:{PORTS['SASLTLS']}?sasl.mechanism=SCRAM-SHA-512"
 POSTGRES_URL = os.environ["SENDOFF_TEST_POSTGRES_URL"]
+ISOLATED_SHELL = ("unshare", "--map-root-user", "--mount", "sh", "-c")
 BUNDLES = {
     "debian": "ssl/certs/ca-certificates.crt",
     "rhel": "pki/tls/certs/ca-bundle.crt",
@@ -45,27 +47,33 @@ def topic() -> str:
     return name
 
 
-def relay_postgres_to_kafka(command: list[str | Path], name: str, compression: str) -> None:
+def relay_postgres_to_kafka(command: list[str | Path], name: str, ca: Path, compression: str) -> None:
     store = ("--store", POSTGRES_URL, "--schema", name)
     run(*command, "migrate", *store)
     send = f"SELECT {name}.send_json('{name}', key => 'ada', body => to_jsonb(n)) FROM generate_series(1, 200) n"
     run("psql", "-X", POSTGRES_URL, "-c", send)
-    url = f"{KAFKA_URL}&ca={KAFKA}/ca.pem&compression.type={compression}"
+    url = f"{KAFKA_URL}&ca={ca}&compression.type={compression}"
     run(*command, "relay", *store, "--to", url, "--once", "--max-wait", "120s")
     assert [record[3] for record in kafka("consume", name)] == [str(n) for n in range(1, 201)]
     run("psql", "-X", POSTGRES_URL, "-c", f"DROP SCHEMA {name} CASCADE")
 
 
 def test_postgres_is_relayed_to_kafka_over_tls(sendoff: Path, topic: str) -> None:
-    relay_postgres_to_kafka([sendoff], topic, "zstd")
+    relay_postgres_to_kafka([sendoff], topic, KAFKA / "ca.pem", "zstd")
 
 
 def test_glibc_2_17_is_the_only_library_needed(tarball: Path, topic: str) -> None:
-    [loader] = Path(os.environ["SENDOFF_TEST_TOOLS"]).glob("glibc-2.17/*/sysroot/lib64/ld-2.17.so")
-    command: list[str | Path] = [loader, "--inhibit-cache", "--library-path", loader.parent, tarball]
-    libraries = run(*command[:-1], "--list", tarball)
-    assert libraries.count("=> /") == libraries.count(f"=> {loader.parent}"), libraries
-    relay_postgres_to_kafka(command, topic, "gzip")
+    # Not `ld.so PROGRAM`: that loader would run the program's initialisers twice.
+    [glibc] = Path(os.environ["SENDOFF_TEST_TOOLS"]).glob("glibc-2.17/*/sysroot/lib64")
+    Path("root/lib64").mkdir(parents=True)
+    Path("root/lib").symlink_to("lib64")
+    for pattern in ("ld-linux*", "libc.so.6", "libm.so.6", "libdl.so.2", "libpthread.so.0"):
+        shutil.copy(next(glibc.glob(pattern)), "root/lib64")
+    shutil.copy(tarball, "root")
+    shutil.copy(KAFKA / "ca.pem", "root")
+    Path("root/dev").mkdir()
+    script = 'mount --rbind /dev root/dev && exec unshare --root root /sendoff "$@"'
+    relay_postgres_to_kafka([*ISOLATED_SHELL, script, "sh"], topic, Path("/ca.pem"), "gzip")
 
 
 def test_auditwheel_agrees_with_the_wheels_tag() -> None:
@@ -106,7 +114,7 @@ def relay_with_etc(binary: Path, topic: str, url: str, bundle: str, pem: Path, *
     store = ("--store", "sqlite:shop.db")
     run(binary, "migrate", *store)
     run(binary, "send", *store, "--topic", topic, "a tent")
-    isolated = ("unshare", "--map-root-user", "--mount", "sh", "-c", 'mount --bind etc /etc && exec "$@"', "sh")
+    isolated = (*ISOLATED_SHELL, 'mount --bind etc /etc && exec "$@"', "sh")
     return run(*isolated, binary, "relay", *store, "--to", url, "--once", "--max-wait", wait, code=code)
 
 
