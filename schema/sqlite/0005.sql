@@ -4,7 +4,7 @@ WHEN new.due_at BETWEEN 1900 AND 9999
   OR new.due_at BETWEEN 20000101 AND 21991231
   OR new.due_at BETWEEN 1000000000 AND 99999999999999
 BEGIN
-    SELECT RAISE(ABORT, 'sendoff: due_at must be in microseconds since 1970, not seconds or milliseconds');
+    SELECT RAISE(ABORT, 'sendoff_outbox.due_at must be in microseconds since 1970, not seconds or milliseconds');
 END;
 -- end of statement
 CREATE TRIGGER IF NOT EXISTS sendoff_inbox_prune AFTER INSERT ON sendoff_inbox
@@ -16,7 +16,7 @@ BEGIN
          ORDER BY handled_at LIMIT 10);
 END;
 -- end of statement
-INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (5, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, '9a244a45da753ffa');
+INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (5, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, '1691b77126a6dc2c');
 -- end of statement
 UPDATE sendoff_schema_version SET usable_from = 2 WHERE version = 5;
 -- end of statement

@@ -161,6 +161,8 @@ fn sqlite_refuses_a_due_time_in_another_unit() {
         let error = folder.database().execute(send, [wrong]).unwrap_err();
         assert!(error.to_string().contains("due_at must be in microseconds"), "{wrong}: {error}");
     }
+    let sent = folder.run(&["send", "--topic", "t", "--at", "1970-01-20T00:00:00Z", "--json", "x"]);
+    assert_eq!(sent.error()["kind"], "invalid", "not a duplicate: {sent:?}");
     assert_eq!(folder.database().execute(send, [seconds * 1_000_000]).unwrap(), 1);
 }
 

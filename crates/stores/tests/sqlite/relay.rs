@@ -240,7 +240,7 @@ async fn waiting_rows_are_fetched_by_due_time_and_the_next_is_reported() {
     fixture
         .send(&[
             at("late", now + 3_600_000_000),
-            at("second", 2_000),
+            at("second", 1_001),
             at("first", 1_000),
             message("ready"),
         ])

@@ -1,13 +1,14 @@
 -- Triggers for senders and consumers in any language, version 5.
 
 -- Refuses what a year, a date, seconds or milliseconds would become: such a message would be published
--- at once. Adding a CHECK would rewrite the table.
+-- at once. Adding a CHECK would rewrite the table. The error must not contain "sendoff:", which programs
+-- take for a duplicate.
 CREATE TRIGGER IF NOT EXISTS sendoff_outbox_due_at BEFORE INSERT ON sendoff_outbox
 WHEN new.due_at BETWEEN 1900 AND 9999
   OR new.due_at BETWEEN 20000101 AND 21991231
   OR new.due_at BETWEEN 1000000000 AND 99999999999999
 BEGIN
-    SELECT RAISE(ABORT, 'sendoff: due_at must be in microseconds since 1970, not seconds or milliseconds');
+    SELECT RAISE(ABORT, 'sendoff_outbox.due_at must be in microseconds since 1970, not seconds or milliseconds');
 END;
 
 -- Keeps the inbox bounded where no relay or consumer sweeps it. It leaves them a day, or the retention
