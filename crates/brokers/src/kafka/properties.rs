@@ -142,20 +142,25 @@ impl Properties {
                 config.set(name, value);
             }
         }
-        if needs_ca_probe() && config.get("ssl.ca.location").is_none() {
-            config.set("ssl.ca.location", "probe");
+        let has_ca = self.given.keys().any(|name| name.starts_with("ssl.ca"));
+        if let Some(location) = ca_from_environment().filter(|_| !has_ca) {
+            config.set("ssl.ca.location", location);
         }
         config.set_log_level(RDKafkaLogLevel::Debug);
         config
     }
 }
 
-/// A statically linked OpenSSL does not know where the system keeps its certificates, unless one of
-/// its variables says so.
+/// With a statically linked OpenSSL, librdkafka searches the usual places for certificates and
+/// ignores OpenSSL's variables.
 #[expect(unexpected_cfgs, reason = "scripts/package sets it")]
-fn needs_ca_probe() -> bool {
-    let is_set = |name| std::env::var_os(name).is_some();
-    cfg!(sendoff_portable) && !is_set("SSL_CERT_FILE") && !is_set("SSL_CERT_DIR")
+fn ca_from_environment() -> Option<String> {
+    if !cfg!(sendoff_portable) {
+        return None;
+    }
+    let values = ["SSL_CERT_FILE", "SSL_CERT_DIR"].map(std::env::var_os);
+    let found = values.iter().flatten().flat_map(std::env::split_paths).find(|path| path.exists());
+    found.map(|path| path.display().to_string())
 }
 
 fn set_protocol(given: &mut BTreeMap<String, String>, tls: bool) -> Result<(), String> {
