@@ -86,7 +86,10 @@ pub fn no_such_delivery(id: &str) -> Error {
 pub fn not_quarantined(id: &str) -> Error {
     Error::new(ErrorKind::NotFound, "reading the quarantine")
         .detail(format!("message {} is not quarantined", shown(id)))
-        .advice(format!("`sendoff show {}` says where it is", quoted(id)))
+        .advice(format!(
+            "`sendoff show {}` says where it is; for a consumer's quarantine, add --inbox",
+            quoted(id)
+        ))
 }
 
 /// Ids are unique only within a source.
