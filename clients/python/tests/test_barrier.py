@@ -23,7 +23,7 @@ def test_from_creation_to_continuation(driver, connection, store):
             barrier.grow(connection, "é", ["ç"]),
             barrier.ack(connection, "é", 1, result={"invoice": 7}),
             barrier.ack(connection, "é", 1, ok=False),
-            barrier.ack(connection, "é", 'b"', ok=False, error="out of stock"),
+            barrier.ack(connection, "é", 'b"', error="out of stock"),
             barrier.seal(connection, "é"),
         ]
         assert driver.api.testing.sent(connection) == []
@@ -62,7 +62,7 @@ def test_policies_and_cancellation(driver, connection, store):
     with driver.transaction(connection):
         sendoff.barrier.create(connection, "quorum", ["a", "b", "c"], at_least=1, counting="successful")
         sendoff.barrier.ack(connection, "quorum", "a", ok=False)
-        sendoff.barrier.ack(connection, "quorum", "b")
+        sendoff.barrier.ack(connection, "quorum", "b", ok=True, error="a warning")
         sendoff.barrier.create(connection, "fragile", ["a", "b"], first_failure_ends=True)
         sendoff.barrier.ack(connection, "fragile", "a", ok=False)
         sendoff.barrier.create(connection, "dropped", ["a"], continue_with="done")

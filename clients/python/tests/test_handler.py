@@ -119,6 +119,57 @@ def test_a_blocking_handler_refuses_a_coroutine_function():
         sendoff.handler("billing", pytest.fail)(add_effect)
 
 
+def test_a_generator_is_refused_and_admits_nothing(stores):
+    def generator(connection, message):
+        yield
+
+    async def async_generator(connection, message):
+        yield
+
+    store = stores["sqlite"]
+    sendoff.testing.reset(store.connection)
+    for apply in (generator, async_generator):
+        for module in (sendoff, sendoff.aio):
+            with pytest.raises(sendoff.InvalidInput, match="generator"):
+                module.handler("billing", pytest.fail)(apply)
+        hidden = sendoff.handler("billing", lambda: store.connection)(lambda *given, apply=apply: apply(*given))
+        with pytest.raises(sendoff.InvalidInput, match="generator"):
+            hidden(*delivery("t"))
+    assert store.query("SELECT id FROM sendoff_inbox") == []
+
+
+@pytest.mark.parametrize("dialect", ["postgres", "mysql", "sqlite"])
+def test_reset_empties_the_inbox_quarantine(stores, dialect):
+    store = stores[dialect]
+    table = "sendoff.inbox_quarantine" if dialect == "postgres" else "sendoff_inbox_quarantine"
+    store.query(
+        f"INSERT INTO {table} (consumer, source, id, topic, headers, body, reason, error, attempts, quarantined_at) "
+        f"VALUES ('c', 's', '1', 't', '{{}}', '', 'rejected', '', 1, {'now()' if dialect == 'postgres' else 1})"
+    )
+    sendoff.testing.reset(store.connection)
+    assert store.query(f"SELECT id FROM {table}") == []
+
+
+QUEUEING = [drivers.DbApi("psycopg-async", "postgres", is_async=True)]
+QUEUEING += [drivers.DbApi("aiosqlite", "sqlite", is_async=True)] if drivers.FULL else []
+
+
+@pytest.mark.parametrize("driver", QUEUEING, ids=lambda driver: driver.name)
+def test_a_write_that_waits_behind_a_rollback_is_refused(driver, connect, store):
+    connection = connect(autocommit=True)
+    slow = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 50000) SELECT max(i) FROM n"
+
+    async def race(write):
+        await connection.execute("BEGIN")
+        steps = connection.execute(slow), connection.execute("ROLLBACK"), write
+        return (await asyncio.gather(*steps, return_exceptions=True))[-1]
+
+    aio = sendoff.aio
+    for write in (aio.send(connection, "t"), aio.admit(connection, "c", "s", 1), aio.barrier.create(connection, 1, [])):
+        assert isinstance(drivers.wait(race(write)), sendoff.NotInTransaction)
+    assert sendoff.testing.sent(store.connection) == []
+
+
 @pytest.mark.parametrize("driver", [drivers.Django("django", "sqlite")], ids=["django"])
 def test_the_django_view(connection):
     seen = []

@@ -2,7 +2,7 @@
 
 import pytest
 from sqlalchemy import create_engine, event
-from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, scoped_session, sessionmaker
+from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scoped_session, sessionmaker
 
 import sendoff
 from sendoff.testing import sent
@@ -54,3 +54,26 @@ def test_a_handler_can_connect_with_begin(sessions):
 def test_an_engine_is_refused():
     with pytest.raises(sendoff.InvalidInput, match="not Engine"):
         sendoff.send(create_engine("sqlite://"), "t")
+
+
+def test_a_session_with_binds_needs_a_single_database(sessions):
+    engine = sessions.kw["bind"]
+    with Session(binds={Base: engine}) as session:
+        sendoff.send(session, "rolled back")
+        session.rollback()
+        sendoff.send(session, "committed")
+        session.commit()
+    with Session(binds={Base: create_engine("sqlite://"), Order: engine}) as session:
+        with pytest.raises(sendoff.InvalidInput, match="bind_arguments"):
+            sendoff.send(session, "t")
+        connection = session.connection(bind_arguments={"mapper": Order})
+        assert [message.topic for message in sent(connection)] == ["committed"]
+
+
+def test_the_documented_sqlite_setting_keeps_a_savepoint_in_its_transaction(sessions):
+    event.listen(sessions.kw["bind"], "begin", lambda connection: connection.exec_driver_sql("BEGIN"))
+    with sessions() as session:
+        with session.begin_nested():
+            sendoff.send(session, "t")
+        session.rollback()
+        assert sent(session) == []

@@ -44,6 +44,10 @@ export class Reject extends SendoffError<"rejected"> {
   }
 }
 
+export function transactionEnded(): NotInTransaction {
+  return new NotInTransaction("the transaction ended before this call ran; wait for every promise that uses it");
+}
+
 export function invalid(message: string): InvalidInput {
   return new InvalidInput("invalid", message);
 }

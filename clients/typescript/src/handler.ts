@@ -46,6 +46,7 @@ export function handler<D extends Connection>(
   // Fail at startup rather than at the first delivery.
   parseSecrets(options.secrets);
   if (typeof work !== "function") throw invalid("the handler must be a function");
+  refuseGenerator(work);
   const apply = applier(database, work as Work);
 
   const receive: Receive = async (headers, body) => {
@@ -76,7 +77,9 @@ function applier(database: Connection, work: Work): Apply {
       if (driver.inTransaction()) throw invalid("the connection is in another transaction, so the handler cannot commit");
       driver.transaction((tx) => {
         if (!run(tx as SyncConnection, (dialect) => record(dialect, key))) return;
-        if ("then" in Object(work(tx, delivery))) throw invalid(MUST_BE_SYNC);
+        const result = work(tx, delivery);
+        refuseGenerator(result);
+        if ("then" in Object(result)) throw invalid(MUST_BE_SYNC);
         run(tx as SyncConnection, (dialect) => finish(dialect, tx, key));
       });
     };
@@ -86,8 +89,8 @@ function applier(database: Connection, work: Work): Apply {
   if (!transaction) throw invalid("a handler begins its own transactions; pass a pool, not a connection or transaction");
   return async (key, delivery) => {
     const finished = await transaction(async (tx) => {
-      if (await run(tx as Connection, (dialect) => record(dialect, key))) {
-        await work(tx, delivery);
+      if (await run(tx as Connection, (dialect) => record(dialect, key, { mark: true }))) {
+        refuseGenerator(await work(tx, delivery));
         await run(tx as Connection, (dialect) => finish(dialect, tx, key));
       }
       return true;
@@ -101,6 +104,13 @@ function applier(database: Connection, work: Work): Apply {
 function* finish(dialect: Dialect, tx: object, key: InboxKey): Operation<void> {
   if (!(yield* isRecorded(dialect, key)) || driverFor(tx).inTransaction() === false) throw endedEarly();
   yield* sweep(dialect);
+}
+
+/** Takes the handler or, since a wrapper can hide a generator function, its result. */
+function refuseGenerator(value: unknown): void {
+  if (/^\[object (Async)?Generator(Function)?]$/.test(Object.prototype.toString.call(value))) {
+    throw invalid("the handler must not be a generator, because its body would never run");
+  }
 }
 
 function endedEarly(): NotInTransaction {

@@ -9,6 +9,7 @@ export type InboxKey = [consumer: string, source: string, id: string];
 
 const ID_BYTES_MAX = 1024;
 const ADMISSIONS_PER_SWEEP = 10;
+const MARK = "'sendoff.handling'";
 const WHERE_KEY = "WHERE consumer = ? AND source = ? AND id = ?";
 
 /**
@@ -36,25 +37,27 @@ function bind(dialect: Dialect, key: InboxKey): Value[] {
   return key.map((text) => bindText(dialect, text));
 }
 
-/** Returns whether the record is new. */
-export function* record(dialect: Dialect, key: InboxKey): Operation<boolean> {
+/** Returns whether the record is new. `mark` prepares for `isRecorded`. */
+export function* record(dialect: Dialect, key: InboxKey, { mark = false } = {}): Operation<boolean> {
   const values = bind(dialect, key);
   const insert = "INSERT INTO sendoff_inbox (consumer, source, id) VALUES (?, ?, ?)";
   if (dialect === "mysql") {
     // The update must change the row: with CLIENT_FOUND_ROWS, an unchanged one counts as 1, like a new one.
     return (yield* execute(`${insert} ON DUPLICATE KEY UPDATE handled_at = handled_at + 1`, values)).affectedRows === 1;
   }
-  const sql =
-    dialect === "postgres"
-      ? `SELECT 1 AS admitted WHERE ${qualified(dialect, "inbox_admit")}(?::text, ?::text, ?::text)`
-      : `${insert} ON CONFLICT (consumer, source, id) DO NOTHING RETURNING 1 AS admitted`;
+  if (dialect === "postgres") {
+    const admitted = `${qualified(dialect, "inbox_admit")}(?::text, ?::text, ?::text)::text AS admitted`;
+    const [row] = yield* query(`SELECT ${admitted}${mark ? `, set_config(${MARK}, 'on', true)` : ""}`, values);
+    return row?.["admitted"] === "true";
+  }
+  const sql = `${insert} ON CONFLICT (consumer, source, id) DO NOTHING RETURNING 1 AS admitted`;
   return (yield* query(sql, values)).length === 1;
 }
 
-/** Returns whether the record is still there. On PostgreSQL, any statement fails once the transaction is aborted. */
+/** Returns whether the record is still there. On PostgreSQL, the mark lasts as long as its transaction. */
 export function* isRecorded(dialect: Dialect, key: InboxKey): Operation<boolean> {
   const rows = yield* dialect === "postgres"
-    ? query("SELECT 1 AS found")
+    ? query(`SELECT 1 AS found WHERE current_setting(${MARK}, true) = 'on'`)
     : query(`SELECT 1 AS found FROM sendoff_inbox ${WHERE_KEY}`, bind(dialect, key));
   return rows.length === 1;
 }

@@ -94,7 +94,11 @@ function buildHeaders({ headers, json }: Message): Record<string, string> {
   return Object.fromEntries(entries);
 }
 
-function buildBody({ body, json }: Message): Buffer {
+function buildBody(message: Message): Buffer {
+  const { body, json } = message;
+  if ("json" in message && json === undefined && body === undefined) {
+    throw invalid("json is undefined; leave the property out to send an empty body");
+  }
   if (json !== undefined && body !== undefined) throw invalid("give either json or body, not both");
   const given = json === undefined ? (body ?? "") : toJson("json", json);
   if (typeof given !== "string" && !types.isUint8Array(given)) {

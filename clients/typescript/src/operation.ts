@@ -4,7 +4,7 @@
 import type { Connection, Returned } from "./connection.js";
 import { driverFor } from "./drivers/detect.js";
 import type { AsyncDriver, Dialect, Result, Row, Statement, SyncDriver, Value } from "./drivers/driver.js";
-import { NotInTransaction } from "./errors.js";
+import { NotInTransaction, transactionEnded } from "./errors.js";
 import { settings } from "./settings.js";
 
 export type Operation<T> = Generator<Statement, T, Result>;
@@ -16,13 +16,20 @@ export function run<C extends Connection, T>(connection: C, start: (dialect: Dia
   return (driver.sync ? runSync(driver, operation) : runAsync(driver, operation)) as Returned<C, T>;
 }
 
-/** Runs an operation that must be part of the caller's transaction. */
+/** Runs an operation that must be part of the caller's transaction. On PostgreSQL its statements must suit `guarded`. */
 export function write<C extends Connection, T>(tx: C, start: (dialect: Dialect) => Operation<T>): Returned<C, T> {
   return run(tx, function* (dialect) {
-    if (driverFor(tx).inTransaction() === false) {
-      throw new NotInTransaction("this call needs an open transaction; begin one and pass it instead of the pool");
+    const driver = driverFor(tx);
+    if (driver.inTransaction() === false) {
+      throw new NotInTransaction("this call needs an open transaction; it has ended, was not begun, or this is a pool");
     }
-    return yield* start(dialect);
+    const operation = start(dialect);
+    let step = operation.next();
+    while (!step.done) {
+      if (driver.inTransaction() === false) throw transactionEnded();
+      step = operation.next(yield { ...step.value, needsTransaction: true });
+    }
+    return step.value;
   });
 }
 

@@ -19,7 +19,7 @@ const SELECTED: Record<Dialect, string> = {
   sqlite: "key, headers, CAST(due_at / 1000 AS TEXT) AS due",
 };
 
-const TABLES = ["outbox", "message_key", "inbox", "barrier_evidence", "barrier_member"];
+const TABLES = ["outbox", "message_key", "inbox", "inbox_claim", "inbox_quarantine", "barrier_evidence", "barrier_member"];
 const MORE_TABLES: Record<Dialect, string[]> = {
   postgres: ["barrier"],
   mysql: ["barrier_state", "barrier", "barrier_lock", "blocker"],
@@ -53,7 +53,7 @@ function readMessage({ id, source, topic, key, headers, body, due }: Row): SentM
   });
 }
 
-/** Deletes all messages, inbox records and barriers, so that their ids can be used again. */
+/** Deletes all messages, quarantined ones too, inbox records and barriers, so that their ids can be used again. */
 export function reset<C extends Connection>(connection: C): Returned<C, void> {
   return run(connection, function* (dialect) {
     for (const table of [...TABLES, ...MORE_TABLES[dialect]]) yield* execute(`DELETE FROM ${qualified(dialect, table)}`);

@@ -1,5 +1,6 @@
 // Checks of arguments. They also check types, because JavaScript callers have no compiler.
 
+import { types } from "node:util";
 import { invalid, InvalidInput } from "./errors.js";
 
 /** Text, or an integer that stands for its decimal digits. */
@@ -62,10 +63,16 @@ export function toJson(what: string, value: unknown, depthMax = Infinity): strin
     if (typeof item === "string") checkUnicode(what, item);
     if (typeof item === "number" && !Number.isFinite(item)) throw invalid(`${what} has a number that is not finite`);
     if (typeof item === "bigint") throw invalid(`${what} has a bigint; convert it to a string or number`);
-    if (item instanceof Map || item instanceof Set || item instanceof Promise) {
-      throw invalid(`${what} has a ${item[Symbol.toStringTag]}, which JSON cannot represent`);
+    if (item === null && types.isDate(Reflect.get(this, name))) throw invalid(`${what} has an invalid Date`);
+    if (Array.isArray(this) && ["undefined", "function", "symbol"].includes(typeof item)) {
+      throw invalid(`${what} has an array with an element of type ${typeof item}`);
     }
     if (typeof item === "object" && item !== null) {
+      const type = Object.prototype.toString.call(item).slice("[object ".length, -1);
+      const isOpaque = type !== "Object" && type !== "Array" && Object.keys(item).length === 0;
+      if (isOpaque || item instanceof Error || item instanceof Promise || type === "Error") {
+        throw invalid(`${what} has an object of type ${type}, which JSON cannot represent`);
+      }
       const depth = (depths.get(this) ?? 0) + 1;
       if (depth > depthMax) throw invalid(`${what} is nested more than ${depthMax} levels deep`);
       depths.set(item, depth);

@@ -33,6 +33,23 @@ describe("PostgreSQL", () => {
     assert.equal(await count(db, "sendoff.outbox"), 1);
   });
 
+  test("a write keeps its place before a COMMIT, and is refused behind one", async () => {
+    await client.query("BEGIN");
+    const sends = ["1", "2"].map((id) => send(client, { topic: "queued", id }));
+    const commit = client.query("COMMIT");
+    await assert.rejects(send(client, { topic: "queued" }), { code: "no_transaction" });
+    await Promise.all([...sends, commit]);
+    assert.deepEqual((await sent(client, { topic: "queued" })).map(({ id }) => id), ["1", "2"]);
+  });
+
+  test("a handler's connection refuses queries once the handler has finished", async (t) => {
+    const pool = new pg.Pool({ connectionString: db.url });
+    t.after(() => pool.end());
+    const lent: pg.PoolClient[] = [];
+    await handler(pool, { consumer: "test" }, (tx) => lent.push(tx))(...delivery({ topic: "t" }));
+    await assert.rejects(lent[0].query("SELECT 1"), { code: "no_transaction" });
+  });
+
   test("a handler refuses a single client", () => {
     assert.throws(() => handler(client, { consumer: "test" }, () => {}), /pass a pool/);
   });
@@ -127,3 +144,32 @@ test("mysql2 needs BEGIN, or autocommit turned off", async (t) => {
   await connection.commit();
   assert.equal(await count(db, "sendoff_outbox"), 2);
 });
+
+for (const pipelining of [false, true]) {
+  test(`mysql2 refuses a write behind a ROLLBACK or a deadlock, ${pipelining ? "with" : "without"} pipelining`, async (t) => {
+    const db = await scratch("mysql");
+    const connection = await mysql.createConnection({ uri: db.url, pipelining });
+    t.after(() => connection.end().then(db.drop));
+    await migrate(connection);
+    const refused = (): Promise<void> => assert.rejects(send(connection, { topic: "t" }), { code: "no_transaction" });
+    // The second time, the statement is already prepared.
+    for (let round = 0; round < 2; round++) {
+      await connection.query("BEGIN");
+      await Promise.all([connection.query("ROLLBACK"), refused(), refused()]);
+    }
+
+    // InnoDB rolls back the transaction that has written less.
+    await db.query("CREATE TABLE locks (id integer PRIMARY KEY)");
+    await db.query("BEGIN");
+    await db.query("INSERT INTO locks VALUES (1), (3), (4), (5), (6)");
+    await connection.query("BEGIN");
+    await connection.query("INSERT INTO locks VALUES (2)");
+    await Promise.all([
+      assert.rejects(connection.query("INSERT INTO locks VALUES (1)"), { code: "ER_LOCK_DEADLOCK" }),
+      refused(),
+      db.query("INSERT INTO locks VALUES (2)"),
+    ]);
+    await db.query("ROLLBACK");
+    assert.deepEqual(await sent(connection), []);
+  });
+}

@@ -124,6 +124,63 @@ function suite({ name, dialect, open }: Driver): void {
     assert.deepEqual((await sent(client.pool)).map(({ topic }) => topic), ["later"]);
   });
 
+  if (dialect !== "sqlite") {
+    test("a write that follows another branch's failure is not committed", async () => {
+      const writes: Step[] = [
+        (tx) => send(tx, { topic: "t" }),
+        (tx) => admit(tx, "test", "shop", "1"),
+        (tx) => barrier.create(tx, "b", ["a"]),
+      ];
+      for (const write of writes) {
+        let late: Promise<unknown> | undefined;
+        const race: Step = (tx) => {
+          late = Promise.resolve(effect(tx)).then(() => write(tx));
+          return Promise.all([late, Promise.reject(new Error("on purpose"))]);
+        };
+        for (const start of [() => transaction(race), () => receiver(race)(...delivery({ topic: "t" }))]) {
+          await assert.rejects(start(), /on purpose/);
+          await assert.rejects(async () => late);
+        }
+      }
+      const prefix = dialect === "postgres" ? "sendoff." : "sendoff_";
+      for (const table of ["outbox", "inbox", "barrier"]) assert.equal(await count(db, prefix + table), 0);
+    });
+
+    test("a finished handler's transaction does not join the next one on its connection", async () => {
+      let stale: Connection;
+      await receiver((tx) => (stale = tx, undefined))(...delivery({ topic: "t" }));
+      const late: Step = () => assert.rejects(async () => send(stale, { topic: "t" }));
+      // Pools lend their idle connections in different orders, so hold them all.
+      const nest = (depth: number): Promise<unknown> => transaction(late, () => depth > 0 && nest(depth - 1));
+      await nest(3);
+      assert.deepEqual(await sent(client.pool), []);
+    });
+
+    test("a handler that rolls back and begins again is not reported as applied", async () => {
+      const steps = ["ROLLBACK", "BEGIN"].map((sql): Step => (tx) => client.execute(tx, sql));
+      await assert.rejects(receiver(...steps, effect)(...delivery({ topic: "t" })));
+      assert.equal(await count(db, "effects"), 0);
+    });
+  }
+
+  test("a generator is refused as a handler, and admits nothing", async () => {
+    const request = delivery({ topic: "t" });
+    for (const generator of [function* () {}, async function* () {}]) {
+      assert.throws(() => handler(client.pool, { consumer: "test" }, generator), /generator/);
+      await assert.rejects(handler(client.pool, { consumer: "test" }, () => generator())(...request), /generator/);
+    }
+    await receiver(effect)(...request);
+    assert.equal(await count(db, "effects"), 1);
+  });
+
+  test("a reset empties the inbox quarantine", async () => {
+    const [table, now] = dialect === "postgres" ? ["sendoff.inbox_quarantine", "now()"] : ["sendoff_inbox_quarantine", 1];
+    await db.query(`INSERT INTO ${table} (consumer, source, id, topic, headers, body, reason, error, attempts, quarantined_at)
+      VALUES ('c', 's', '1', 't', '{}', '', 'rejected', '', 1, ${now})`);
+    await reset(client.pool);
+    assert.equal(await count(db, table), 0);
+  });
+
   test("writes outside a transaction are refused", async () => {
     const writes: Step[] = [
       (tx) => send(tx, { topic: "t" }),

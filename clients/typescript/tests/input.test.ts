@@ -47,6 +47,11 @@ test("falsy values are values", () => {
   assert.deepEqual([id, key], ["0", "0"]);
 });
 
+test("json keeps what JSON can represent", () => {
+  const json = { at: new Date(0), absent: undefined, empty: [{}, [], Object.create(null), null] };
+  assert.deepEqual(stored({ topic: "t", json }).json(), { at: "1970-01-01T00:00:00.000Z", empty: [{}, [], {}, null] });
+});
+
 test("json sets the content type unless there is one", () => {
   assert.deepEqual(stored({ topic: "t", json: 1 }).headers, { "content-type": "application/json" });
   const headers = { "Content-Type": "application/ld+json" };
@@ -62,6 +67,8 @@ test("mistakes in a message are refused without quoting the payload", () => {
     { body: { private: 1 } },
     { body: "private\ud800" },
     ...[circular, [NaN], [1n], new Map(), Promise.resolve(), () => {}, "\ud800", nested(100_000)].map((json) => ({ json })),
+    ...[undefined, [undefined], { at: new Date(NaN) }, new Error("private"), /private/].map((json) => ({ json })),
+    ...[new URLSearchParams("private"), Object.assign(new Error("private"), { code: 1 })].map((json) => ({ json })),
     ...[1.5, 2 ** 53, {}, true, "\ud800"].map((key) => ({ key })),
     ...[{ a: 1 }, { a: "private\n" }, new Headers({ a: "b" }), "a"].map((headers) => ({ headers })),
     ...[Date.now(), "2030-01-01T00:00:00Z", new Date(NaN), new Date(Date.now() / 1000)].map((dueAt) => ({ dueAt })),

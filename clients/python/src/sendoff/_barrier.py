@@ -109,12 +109,17 @@ async def ack(
     id: Identifier,
     member: Identifier,
     *,
-    ok: bool = True,
+    ok: bool | None = None,
     error: str | None = None,
     result: Any = None,
     tenant: str = "",
 ) -> Acknowledged | None:
-    """Records a member's outcome. Success and failure both resolve it, and the first outcome stands."""
+    """Records a member's outcome. Success and failure both resolve it, and the first outcome stands.
+
+    `ok` defaults to true unless there is an `error`.
+    """
+    if ok is None:
+        ok = error is None
     if error is not None:
         _values.utf8("error", error)
     outcome = _given({"ok": _flag("ok", ok), "error": error, "result": result})

@@ -8,7 +8,7 @@ import functools
 import inspect
 import re
 from base64 import b64encode
-from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Any, ClassVar, Concatenate, Literal, ParamSpec, TypeVar
 
@@ -55,6 +55,26 @@ def _number_placeholders(sql: str, prefix: str) -> str:
     return re.sub(r"\?", lambda _: f"{prefix}{next(numbers)}", sql)
 
 
+def _sqlite_in_transaction(driver: Any) -> bool:
+    begins = driver.isolation_level is not None and getattr(driver, "autocommit", None) is not True
+    return bool(driver.in_transaction or begins)
+
+
+class _CheckedParameters(Sequence[Any]):
+    """Parameters that run a check when the driver reads them, which is when the statement's turn has come."""
+
+    def __init__(self, values: Row, check: Callable[[], None]) -> None:
+        self.values = values
+        self.check = check
+
+    def __len__(self) -> int:
+        self.check()
+        return len(self.values)
+
+    def __getitem__(self, index: Any) -> Any:
+        return self.values[index]
+
+
 class Database:
     """A connection. Statements use `?` for parameters; without parameters they are sent unchanged."""
 
@@ -63,6 +83,7 @@ class Database:
     def __init__(self, connection: Any, dialect: Dialect) -> None:
         self.connection = connection
         self.dialect = dialect
+        self.writing = False
 
     def name(self, name: str) -> str:
         """The full name of one of Sendoff's tables or functions."""
@@ -88,11 +109,24 @@ class Database:
     async def _run(self, sql: str, parameters: Row, fetch: bool) -> Any:
         cursor = await resolve(self._cursor())
         try:
-            arguments = (self._placeholders(sql), parameters) if parameters else (sql,)
+            # These drivers queue the statements of concurrent tasks, so a ROLLBACK may be ahead of this one.
+            queued = self.writing and (self.dialect == "sqlite" or isinstance(self, _Psycopg))
+            queued = queued and inspect.iscoroutinefunction(self.connection.commit)
+            values = _CheckedParameters(parameters, self._check_still_open) if queued else parameters
+            arguments = (self._placeholders(sql), values) if parameters else (sql,)
             await resolve(cursor.execute(*arguments))
             return await resolve(cursor.fetchall()) if fetch else cursor.rowcount
         finally:
             await resolve(cursor.close())
+
+    def _check_still_open(self) -> None:
+        driver = self.connection
+        if self.dialect == "sqlite":
+            is_open = _sqlite_in_transaction(driver)
+        else:
+            is_open = not driver.autocommit or driver.info.transaction_status
+        if not is_open:
+            raise NotInTransaction("the transaction ended before this call ran; wait for every task that uses it")
 
     def _cursor(self) -> Any:
         return self.connection.cursor()
@@ -106,8 +140,7 @@ class Database:
 
     async def _driver_in_transaction(self, driver: Any) -> bool:
         if self.dialect == "sqlite":
-            begins = driver.isolation_level is not None and getattr(driver, "autocommit", None) is not True
-            return bool(driver.in_transaction or begins)
+            return _sqlite_in_transaction(driver)
         autocommit = await resolve(driver.get_autocommit()) if hasattr(driver, "get_autocommit") else driver.autocommit
         if not autocommit:
             return True
@@ -134,6 +167,7 @@ class Database:
     async def require_transaction(self) -> None:
         if not await self.in_transaction():
             raise NotInTransaction(f"the connection is in autocommit mode and outside a transaction; {self.advice}")
+        self.writing = True
 
     @asynccontextmanager
     async def transaction(self) -> AsyncIterator[None]:
@@ -219,7 +253,23 @@ class _SqlAlchemy(Database):
         flushing = getattr(getattr(connection, "sync_session", connection), "_flushing", False)
         if connection.autoflush and not flushing:
             await resolve(connection.flush())
-        return cls(connection, await resolve(connection.connection()))
+        return cls(connection, await cls._session_connection(connection))
+
+    @staticmethod
+    async def _session_connection(session: Any) -> Any:
+        from sqlalchemy.exc import UnboundExecutionError
+
+        with suppress(UnboundExecutionError):
+            return await resolve(session.connection())
+        inner = getattr(session, "sync_session", session)
+        # The attribute is private before SQLAlchemy 2.1.
+        binds = set((getattr(inner, "binds", None) or getattr(inner, "_Session__binds", {})).values())
+        if len(binds) != 1:
+            raise InvalidInput(
+                "the session is not bound to exactly one database; "
+                'pass session.connection(bind_arguments={"mapper": YourModel})'
+            )
+        return await resolve(session.connection(bind_arguments={"bind": binds.pop()}))
 
     async def _run(self, sql: str, parameters: Row, fetch: bool) -> Any:
         from sqlalchemy import text

@@ -19,6 +19,7 @@ Handler = Callable[[RequestHeaders, bytes], int]
 AsyncHandler = Callable[[RequestHeaders, bytes], Coroutine[Any, Any, int]]
 
 _log = logging.getLogger("sendoff")
+_NO_GENERATOR = "the handler must not be a generator, because its body would never run"
 
 
 def handler(consumer: str, connect: Callable[[], Any], *, secrets: Secrets | None = None) -> Callable[[Apply], Handler]:
@@ -66,6 +67,8 @@ def _wrap(
     consumer: str, enter: Callable[[AsyncExitStack], Awaitable[Any]], apply: Apply, secrets: Secrets | None
 ) -> AsyncHandler:
     consumer = _values.name("consumer", consumer)
+    if inspect.isgeneratorfunction(apply) or inspect.isasyncgenfunction(apply):
+        raise InvalidInput(_NO_GENERATOR)
     if secrets is not None:
         parse_secrets(secrets)
 
@@ -90,7 +93,10 @@ async def _apply_once(connection: Any, consumer: str, message: Message, apply: A
     async with (await database(connection)).transaction():
         if not await admit(connection, consumer, message.source, message.id):
             return
-        await resolve(apply(connection, message))
+        result = await resolve(apply(connection, message))
+        # A decorator can hide a generator function.
+        if inspect.isgenerator(result) or inspect.isasyncgen(result):
+            raise InvalidInput(_NO_GENERATOR)
         # If `apply` swallowed a database error, the commit could succeed with nothing in it.
         if await admit(connection, consumer, message.source, message.id):
             raise NotInTransaction("the handler's transaction was rolled back; do not swallow database errors")

@@ -7,7 +7,8 @@ from ._drivers import database, decode
 from ._message import Message
 from ._values import EPOCH, MICROSECOND, RESERVED_PREFIX
 
-_TABLES = ["outbox", "message_key", "inbox", "barrier_evidence", "barrier_member", "barrier"]
+_INBOX_TABLES = ["inbox", "inbox_claim", "inbox_quarantine"]
+_TABLES = ["outbox", "message_key", *_INBOX_TABLES, "barrier_evidence", "barrier_member", "barrier"]
 _MORE_TABLES = {"postgres": [], "mysql": ["blocker", "barrier_lock", "barrier_state"], "sqlite": ["barrier_group"]}
 
 
@@ -38,7 +39,7 @@ def _message(id: Any, source: Any, topic: Any, key: Any, headers: Any, body: Any
 
 
 async def reset(connection: Any, /) -> None:
-    """Deletes all messages, used ids, inbox rows and barriers. It does not commit."""
+    """Deletes all messages, quarantined ones too, used ids, inbox rows and barriers. It does not commit."""
     db = await database(connection)
     for table in _MORE_TABLES[db.dialect] + _TABLES:
         await db.execute(f"DELETE FROM {db.name(table)}")

@@ -1,5 +1,7 @@
 // What the library needs from a database driver. Drivers are recognized by their shape and never imported.
 
+import { transactionEnded } from "../errors.js";
+
 export type Dialect = "postgres" | "mysql" | "sqlite";
 
 /** Drivers convert other types in different ways, so statements cast from text. */
@@ -11,6 +13,8 @@ export interface Statement {
   sql: string;
   values: Value[];
   returnsRows: boolean;
+  /** It must not run if the transaction ends first, as it does when a ROLLBACK is ahead in the driver's queue. */
+  needsTransaction?: true;
 }
 
 export interface Result {
@@ -21,7 +25,7 @@ export interface Result {
 
 interface Common {
   dialect: Dialect;
-  /** Undefined if the driver cannot tell. Asking the server instead would let a ROLLBACK overtake the write. */
+  /** Undefined if the driver cannot tell. It ignores statements that are still queued. */
   inTransaction(): boolean | undefined;
   /** Set if it prepares every statement, which MySQL does not allow for CREATE TRIGGER. */
   alwaysPrepares?: true;
@@ -55,6 +59,45 @@ export function mysqlResult(result: unknown): Result {
   return { rows: [], affectedRows: (result as { affectedRows: number }).affectedRows };
 }
 
+/**
+ * Runs a PostgreSQL SELECT of one row, without a WHERE clause, only inside a transaction. The setting lasts until its
+ * transaction ends. Both statements are queued at once, so that a later COMMIT does not overtake them.
+ */
+export async function guarded(execute: AsyncDriver["execute"], statement: Statement): Promise<Result> {
+  const [, result] = await Promise.all([
+    execute({ sql: "SELECT set_config('sendoff.in_transaction', 'on', true)", values: [], returnsRows: true }),
+    execute({ ...statement, sql: `${statement.sql} WHERE current_setting('sendoff.in_transaction', true) = 'on'` }),
+  ]);
+  if (result.rows.length === 0) throw transactionEnded();
+  return result;
+}
+
+/** Handles of transactions that the library began and has ended. Their connections may serve other transactions now. */
+export const ended = new WeakSet<object>();
+
+/** Lends `work` a handle to the connection that refuses queries once `work` has settled. */
+async function lend<T>(connection: object, work: (tx: object) => Promise<T>): Promise<T> {
+  const tx: object = new Proxy(connection, {
+    get(target, name) {
+      const value: unknown = Reflect.get(target, name);
+      if (typeof value !== "function" || name === "constructor") return value;
+      return (...values: unknown[]): unknown => {
+        if (!ended.has(tx) || !QUERY_METHODS.includes(name)) return Reflect.apply(value, target, values);
+        const callback = values.at(-1);
+        if (typeof callback === "function") return process.nextTick(callback, transactionEnded());
+        return Promise.reject(transactionEnded());
+      };
+    },
+  });
+  try {
+    return await work(tx);
+  } finally {
+    ended.add(tx);
+  }
+}
+
+const QUERY_METHODS: (string | symbol)[] = ["query", "execute", "prepare", "beginTransaction", "commit", "rollback"];
+
 /** Runs `work` in a transaction on a pooled connection, and releases the connection. */
 export async function pooledTransaction<T>(
   connection: { query(sql: string): Promise<unknown> },
@@ -64,7 +107,7 @@ export async function pooledTransaction<T>(
   let broken = false;
   try {
     await connection.query("BEGIN");
-    const result = await work(connection);
+    const result = await lend(connection, work);
     await connection.query("COMMIT");
     return result;
   } catch (error) {

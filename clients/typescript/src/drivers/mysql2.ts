@@ -1,10 +1,20 @@
-import { type AsyncDriver, mysqlResult, pooledTransaction, type Value } from "./driver.js";
+import { transactionEnded } from "../errors.js";
+import { type AsyncDriver, ended, mysqlResult, pooledTransaction, type Statement, type Value } from "./driver.js";
+
+type Callback = (error: Error | null, result?: unknown) => void;
+
+/** The connection with callbacks, which the one with promises wraps. */
+interface Core {
+  /** Recorded since mysql2 3.25. */
+  serverStatus?: number;
+  query(sql: string, callback: Callback): unknown;
+  execute(query: object, values: Value[], callback: Callback): { start(...values: unknown[]): unknown; onResult: Callback };
+}
 
 export interface Mysql2Connection {
   query(sql: string): Promise<unknown[]>;
   execute(query: { sql: string; rowsAsArray: boolean }, values: Value[]): Promise<unknown[]>;
-  /** The status is recorded since mysql2 3.25. */
-  connection?: { serverStatus?: number };
+  connection?: Core;
 }
 
 export interface Mysql2Pool extends Mysql2Connection {
@@ -14,15 +24,36 @@ export interface Mysql2Pool extends Mysql2Connection {
 const IN_TRANSACTION = 1;
 const AUTOCOMMIT = 2;
 
+function isOpen(status: number | undefined): boolean | undefined {
+  return status === undefined ? undefined : (status & IN_TRANSACTION) !== 0 || (status & AUTOCOMMIT) === 0;
+}
+
+/** MySQL cannot make a statement depend on a transaction, so check when its turn in the driver's queue comes. */
+function executeIfOpen(core: Core, { sql, values }: Statement): Promise<unknown> {
+  return new Promise((resolve, reject) => {
+    // This refreshes the status: a deadlock rolls back, but an error packet has no status.
+    core.query("DO 0", () => {});
+    const done: Callback = (error, result) => (error ? reject(error) : resolve(result));
+    const command = core.execute({ sql, rowsAsArray: false }, values, done);
+    const start = command.start.bind(command);
+    command.start = (...given) => {
+      if (isOpen(core.serverStatus)) return start(...given);
+      command.onResult(transactionEnded());
+      return null;
+    };
+  });
+}
+
 export function mysql2Connection(client: Mysql2Connection): AsyncDriver {
   return {
     sync: false,
     dialect: "mysql",
-    inTransaction() {
-      const status = client.connection?.serverStatus;
-      return status === undefined ? undefined : (status & IN_TRANSACTION) !== 0 || (status & AUTOCOMMIT) === 0;
-    },
-    async execute({ sql, values, returnsRows }) {
+    inTransaction: () => !ended.has(client) && isOpen(client.connection?.serverStatus),
+    async execute(statement) {
+      if (statement.needsTransaction && client.connection?.serverStatus !== undefined) {
+        return mysqlResult(await executeIfOpen(client.connection, statement));
+      }
+      const { sql, values, returnsRows } = statement;
       // MySQL cannot prepare CREATE TRIGGER.
       const plain = values.length === 0 && !returnsRows;
       const [result] = await (plain ? client.query(sql) : client.execute({ sql, rowsAsArray: false }, values));

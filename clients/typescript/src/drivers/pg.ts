@@ -1,9 +1,12 @@
-import { type AsyncDriver, nativeSql, pooledTransaction, type Result, type Value } from "./driver.js";
+import { type AsyncDriver, ended, guarded, nativeSql, pooledTransaction, type Result, type Value } from "./driver.js";
 
 export interface PgClient {
   query(sql: string, values?: Value[]): Promise<Result>;
   /** Since pg 8.21. */
   getTransactionStatus?(): string | null;
+  readyForQuery?: boolean;
+  pipeline?: boolean;
+  _queryQueue?: unknown[];
 }
 
 export interface PgPool extends PgClient {
@@ -11,15 +14,24 @@ export interface PgPool extends PgClient {
 }
 
 export function pgClient(client: PgClient): AsyncDriver {
+  const execute: AsyncDriver["execute"] = (statement) => client.query(nativeSql("postgres", statement), statement.values);
   return {
     sync: false,
     dialect: "postgres",
     inTransaction() {
+      if (ended.has(client)) return false;
       const status = client.getTransactionStatus?.();
       return status ? status !== "I" : undefined;
     },
-    execute: (statement) => client.query(nativeSql("postgres", statement), statement.values),
+    execute: (statement) =>
+      statement.needsTransaction && !isIdleInTransaction(client) ? guarded(execute, statement) : execute(statement),
   };
+}
+
+/** Then the next statement runs at once, and needs no guard. */
+function isIdleInTransaction(client: PgClient): boolean {
+  const isIdle = client.readyForQuery === true && !client.pipeline && client["_queryQueue"]?.length === 0;
+  return isIdle && client.getTransactionStatus?.() === "T";
 }
 
 function ignore(): void {}

@@ -1,4 +1,4 @@
-import { type AsyncDriver, nativeSql, type Row, type Value } from "./driver.js";
+import { type AsyncDriver, guarded, nativeSql, type Row, type Value } from "./driver.js";
 
 export interface PostgresJs {
   unsafe(sql: string, values: Value[]): Promise<Row[]>;
@@ -8,11 +8,14 @@ export interface PostgresJs {
 }
 
 export function postgresJs(sql: PostgresJs): AsyncDriver {
+  const execute: AsyncDriver["execute"] = async (statement) => ({
+    rows: await sql.unsafe(nativeSql("postgres", statement), statement.values),
+  });
   return {
     sync: false,
     dialect: "postgres",
     inTransaction: () => (sql.savepoint ? true : sql.begin ? false : undefined),
-    execute: async (statement) => ({ rows: await sql.unsafe(nativeSql("postgres", statement), statement.values) }),
+    execute: (statement) => (statement.needsTransaction ? guarded(execute, statement) : execute(statement)),
     transaction: sql.savepoint ? undefined : sql.begin?.bind(sql),
   };
 }
