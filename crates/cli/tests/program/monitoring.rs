@@ -116,13 +116,18 @@ fn relay_metrics_match_the_reference() {
     let folder = Folder::with_store();
     let (_relay, port) = relay(&folder, &[]);
     until("it has begun", || http::text(port, "/metrics").contains("sendoff_relay_looks_total"));
+    assert_metrics_are_documented(port, |name| !name.starts_with("sendoff_consumer_"));
+}
+
+/// Compares a process's metrics with those in the reference that `applies` selects.
+pub(super) fn assert_metrics_are_documented(port: u16, applies: impl Fn(&str) -> bool) {
     let page = http::text(port, "/metrics");
     let reference = include_str!("../../../../docs/reference/metrics.md");
     let described: BTreeSet<&str> = reference
         .lines()
         .filter_map(|line| line.strip_prefix("| `")?.split_once('`'))
         .map(|(name, _)| name)
-        .filter(|name| name.starts_with("sendoff_"))
+        .filter(|name| name.starts_with("sendoff_") && applies(name))
         .collect();
     let typed: BTreeSet<&str> = page
         .lines()

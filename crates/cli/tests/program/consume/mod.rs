@@ -12,7 +12,7 @@ use sendoff_conformance::servers::{self, Nats, Redis, free_port};
 use super::barrier_consume::stop;
 use super::folder::{Folder, Process, until};
 use super::http;
-use super::monitoring::listening_port;
+use super::monitoring::{assert_metrics_are_documented, listening_port};
 use app::App;
 
 const TOKEN: &str = "a-token-for-the-operator";
@@ -214,6 +214,11 @@ fn a_stop_finishes_the_running_request_and_a_ready_standby_takes_over() {
     let port = listening_port(&standby);
     until("the standby is ready", || http::request(port, "GET", "/health/ready", b"").0 == 200);
     assert!(http::text(port, "/metrics").contains("active{consumer=\"billing\"} 0\n"));
+    assert_metrics_are_documented(port, |name| {
+        name.starts_with("sendoff_consumer_")
+            || name == "sendoff_build_info"
+            || name == "sendoff_ready"
+    });
 
     active.signal(Signal::TERM);
     until("it is stopping", || active.err().contains("stopping"));
