@@ -12,7 +12,7 @@ IF applied_version >= 1 THEN
     RETURN;
 ELSIF applied_version + 1 < 1 THEN
     RAISE EXCEPTION 'cannot apply version 1 of the Sendoff schema to version %', applied_version
-        USING HINT = 'Apply the versions in between first.';
+        USING HINT = 'Apply the earlier versions first. After loading a schema-only dump, apply them all again.';
 END IF;
 
 -- Senders queue behind a statement that waits for a table lock, so wait briefly and try again.

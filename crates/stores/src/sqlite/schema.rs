@@ -19,18 +19,22 @@ pub(super) fn schema(connection: &Connection) -> Result<Schema, Failure> {
     let mut there = connection.prepare(sql::OBJECTS)?;
     let there =
         there.query_map([], |row| row.get::<_, String>(0))?.collect::<Result<Vec<_>, _>>()?;
-    let (version, changed) = if there.iter().any(|name| name == "sendoff_schema_version") {
-        (version(connection)?, changed(connection)?)
+    let (version, applied) = if there.iter().any(|name| name == "sendoff_schema_version") {
+        (version(connection)?, checksums(connection)?)
     } else {
-        (0, Vec::new())
+        (0, HashMap::new())
     };
-    let missing: Vec<String> = sql::OBJECTS_NEEDED
+    let mut missing: Vec<String> = sql::OBJECTS_NEEDED
         .iter()
         .filter(|needed| !there.iter().any(|name| name == *needed))
         .map(|needed| (*needed).to_owned())
         .collect();
+    // Another tool applied a later version to a schema-only dump.
+    if version == NEEDED && !applied.contains_key(&1) {
+        missing.push("the rows of earlier versions".to_owned());
+    }
     let usable_from = if version > NEEDED { usable_from(connection)? } else { None };
-    Ok(compare((version, usable_from), NEEDED, missing, changed))
+    Ok(compare((version, usable_from), NEEDED, missing, changed(&applied)))
 }
 
 /// Rejects a schema version that this program cannot use. A missing version table surfaces as
@@ -61,17 +65,19 @@ fn version(connection: &Connection) -> Result<u32, Failure> {
     Ok(u32::try_from(version.unwrap_or(0)).unwrap_or(u32::MAX))
 }
 
-/// Returns the applied versions whose checksum differs from this program's migration.
-fn changed(connection: &Connection) -> Result<Vec<u32>, Failure> {
+fn checksums(connection: &Connection) -> Result<HashMap<i64, String>, Failure> {
     let mut versions = connection.prepare(sql::VERSIONS)?;
-    let applied = versions
-        .query_map([], |row| Ok((row.get::<_, i64>(0)?, row.get::<_, String>(1)?)))?
-        .collect::<Result<HashMap<_, _>, _>>()?;
+    let rows = versions.query_map([], |row| Ok((row.get(0)?, row.get(1)?)))?;
+    Ok(rows.collect::<Result<_, _>>()?)
+}
+
+/// Returns the applied versions whose checksum differs from this program's migration.
+fn changed(applied: &HashMap<i64, String>) -> Vec<u32> {
     let ours = (1_u32..).zip(sql::MIGRATIONS);
     let changed = ours.filter(|(version, text)| {
         applied.get(&i64::from(*version)).is_some_and(|found| *found != checksum(text))
     });
-    Ok(changed.map(|(version, _)| version).collect())
+    changed.map(|(version, _)| version).collect()
 }
 
 /// Returns the error for a missing row that a migration created.

@@ -97,6 +97,16 @@ fn works_with_the_client(kind: Kind) {
         }
         loaded.assert_works();
     }
+
+    // PostgreSQL refuses the next version instead.
+    if kind != Kind::Postgres {
+        let loaded = Database::new(kind);
+        loaded.sql(&dump);
+        loaded.sql(kind.files().last().unwrap());
+        assert_eq!(loaded.folder.run(&["relay", "--once"]).code, 5);
+        loaded.folder.run(&["migrate"]).ok();
+        loaded.assert_works();
+    }
 }
 
 #[test]
