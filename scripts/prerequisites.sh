@@ -195,12 +195,15 @@ need_mysql() {
     install_with "MySQL $1" micromamba create -y -p "$folder" -c conda-forge "mysql-server=$1" "mysql-client=$1"
 }
 
-need_connect() {
-    local pom=crates/conformance/src/servers/connect/pom.xml folder=$SENDOFF_TEST_TOOLS/connect
+need_connect() { need_jars "Kafka Connect" crates/conformance/src/servers/connect/pom.xml connect; }
+
+# Keeps the tool folder $3 at the dependencies of the POM $2. $1 names them.
+need_jars() {
+    local pom=$2 folder=$SENDOFF_TEST_TOOLS/$3
     need_packages java
     if cmp -s "$pom" "$folder/installed"; then return; fi
     rm -rf "$folder"
-    install_with "Kafka Connect" copy_jars "$pom" "$folder"
+    install_with "$1" copy_jars "$pom" "$folder"
     cp "$pom" "$folder/installed"
 }
 
@@ -262,17 +265,11 @@ install_knex() {
 }
 
 need_migration_tools() {
-    local pom=examples/migrations/flyway/pom.xml folder=$SENDOFF_TEST_TOOLS/flyway
+    local folder=$SENDOFF_TEST_TOOLS/knex
     local packages=(knex@3.3.0 pg@8.23.1 mysql2@3.26.1 better-sqlite3@12.11.1)
     need_python_tools migrations alembic==1.20.1 sqlalchemy==2.1.9 django==5.2.20 'psycopg[binary]==3.3.9' pymysql==1.2.4
-    need_packages java
+    need_jars Flyway examples/migrations/flyway/pom.xml flyway
     need_packages node
-    if ! cmp -s "$pom" "$folder/installed"; then
-        rm -rf "$folder"
-        install_with Flyway copy_jars "$pom" "$folder"
-        cp "$pom" "$folder/installed"
-    fi
-    folder=$SENDOFF_TEST_TOOLS/knex
     [ "$(cat "$folder/installed" 2>/dev/null)" != "${packages[*]}" ] || return 0
     install_with "${packages[*]}" install_knex "$folder" "${packages[@]}"
     echo "${packages[*]}" >"$folder/installed"
