@@ -8,7 +8,7 @@ from datetime import timedelta
 from typing import Any, Literal, TypeVar
 
 from . import _values
-from ._drivers import Database, database
+from ._drivers import Database, writable
 from ._errors import BarrierRefused, InvalidInput
 from ._message import Message, new_id
 from ._outbox import insert
@@ -96,7 +96,7 @@ async def create(
         "first_failure_ends": _flag("first_failure_ends", first_failure_ends),
         "sealed": _flag("sealed", sealed),
     }
-    db = await _open(connection)
+    db = await writable(connection)
     if db.dialect == "postgres":
         return await _call(db, Created, "create", id, tenant, **plan, deadline=seconds, strict=_flag("strict", strict))
     await _command(db, "create", id, tenant, **plan, deadline_s=seconds)
@@ -125,7 +125,7 @@ async def ack(
     outcome = _given({"ok": _flag("ok", ok), "error": error, "result": result})
     _values.check_size("outcome", len(_values.to_json("outcome", outcome).encode()), 8 << 10)
     [name] = _members([member])
-    db = await _open(connection)
+    db = await writable(connection)
     if db.dialect == "postgres":
         return await _call(db, Acknowledged, "ack", id, tenant, member=name, **outcome)
     await _command(db, "ack", id, tenant, member=name, **outcome)
@@ -152,7 +152,7 @@ async def cancel(connection: Any, /, id: Identifier, *, tenant: str = "") -> Cha
 async def _change(
     connection: Any, action: str, id: Identifier, tenant: str, members: list[str] | None = None
 ) -> Changed | None:
-    db = await _open(connection)
+    db = await writable(connection)
     if db.dialect == "postgres":
         return await _call(db, Changed, "change", id, tenant, action=action, members=members)
     await _command(db, action, id, tenant, members=members)
@@ -180,12 +180,6 @@ def _flag(what: str, value: object) -> bool:
 
 def _given(arguments: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in arguments.items() if value is not None}
-
-
-async def _open(connection: Any) -> Database:
-    db = await database(connection)
-    await db.require_transaction()
-    return db
 
 
 async def _call(db: Database, reply: type[Reply], function: str, id: Identifier, tenant: str, **rest: Any) -> Reply:

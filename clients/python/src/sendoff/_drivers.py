@@ -317,6 +317,13 @@ async def database(connection: Any) -> Database:
     )
 
 
+async def writable(connection: Any) -> Database:
+    """The database of a connection that is in a transaction."""
+    db = await database(connection)
+    await db.require_transaction()
+    return db
+
+
 def check_synchronous(connection: object) -> None:
     is_asyncpg = hasattr(connection, "is_in_transaction")
     if is_asyncpg or inspect.iscoroutinefunction(getattr(connection, "commit", None)):

@@ -4,7 +4,7 @@ import random
 from typing import Any
 
 from . import _values
-from ._drivers import Database, database
+from ._drivers import Database, writable
 from ._values import Identifier
 
 _SWEEP_CHANCE = 0.01
@@ -16,8 +16,7 @@ async def admit(connection: Any, /, consumer: str, source: str, id: Identifier) 
     A concurrent delivery of the same message waits here until this transaction ends.
     """
     row = (_values.name("consumer", consumer), _values.text("source", source, 1024), _values.name("id", id, 1024))
-    db = await database(connection)
-    await db.require_transaction()
+    db = await writable(connection)
     if db.dialect == "postgres":
         text = "CAST(? AS text)"
         [(admitted,)] = await db.query(f"SELECT {db.name('inbox_admit')}({text}, {text}, {text})", *row)

@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from . import _values
-from ._drivers import Database, database
+from ._drivers import Database, writable
 from ._message import UNSET, Message, build
 from ._values import EPOCH, MICROSECOND, Identifier
 
@@ -30,8 +30,7 @@ async def send(
     """
     due_at = _values.due_time(due_at, delay)
     message = build(topic, key=key, json=json, body=body, headers=headers, id=id, source=source, due_at=due_at)
-    db = await database(connection)
-    await db.require_transaction()
+    db = await writable(connection)
     await insert(db, message)
     return message.id
 
