@@ -38,7 +38,7 @@ use std::process::ExitCode;
 use clap::error::{ContextValue, ErrorKind as Misread};
 use sendoff::{Error, ErrorKind};
 
-use arguments::{Arguments, Command, ConfigCommand};
+use arguments::{Arguments, Command, ConfigCommand, ImportCommand};
 use configuration::{Configuration, Value};
 use exit::{CommandResult, Exit, Failure};
 use output::Format;
@@ -114,7 +114,9 @@ fn run(arguments: &Arguments, flags: Vec<Value>, format: Format) -> CommandResul
     match &arguments.command {
         Command::Completions { shell } => return commands::completions::run(*shell),
         Command::Man { folder } => return commands::man::run(folder),
-        Command::Import { command } => return commands::import::run(command, format),
+        Command::Import { command: ImportCommand::Debezium(connector) } => {
+            return commands::import::debezium::run(connector, format);
+        }
         _ => {}
     }
     // For `host`, `--config` names `host.toml`, not `sendoff.toml`.
@@ -195,6 +197,8 @@ async fn dispatch(
         }
         Command::Completions { shell } => commands::completions::run(*shell),
         Command::Man { folder } => commands::man::run(folder),
-        Command::Import { command } => commands::import::run(command, format),
+        Command::Import { command: ImportCommand::Debezium(connector) } => {
+            commands::import::debezium::run(connector, format)
+        }
     }
 }

@@ -26,7 +26,7 @@ pub(crate) use barrier::{
 pub(crate) use host::HostArguments;
 #[cfg(feature = "script")]
 pub(crate) use host::{HostCommand, HostTestArguments};
-pub(crate) use import::ImportCommand;
+pub(crate) use import::{ImportCommand, ImportDebeziumArguments};
 pub(crate) use pause::{PauseArguments, ResumeArguments};
 pub(crate) use quarantine::{
     InboxArguments, ListArguments, QuarantineCommand, ResolveArguments, ShowQuarantinedArguments,
