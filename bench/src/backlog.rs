@@ -26,8 +26,6 @@ pub(crate) fn program() -> Result<PathBuf> {
 pub(crate) enum Source {
     /// Sendoff's outbox, with this many keys.
     Outbox(u32),
-    /// Debezium's table as it comes, which has no order column.
-    Debezium,
     /// Debezium's table with the order column and index of the guide.
     OrderedDebezium,
 }
@@ -55,10 +53,6 @@ impl Backlog {
     async fn fill(self, env: &Environment) -> Result<()> {
         let Self { source, messages, body_bytes } = self;
         let body = format!("to_jsonb(repeat(chr(97 + n % 26), {body_bytes} - 2))");
-        let order = match source {
-            Source::OrderedDebezium => ", no bigint GENERATED ALWAYS AS IDENTITY UNIQUE",
-            _ => "",
-        };
         let insert = match source {
             Source::Outbox(keys) => format!(
                 "TRUNCATE sendoff.outbox, sendoff.message_key; \
@@ -66,10 +60,11 @@ impl Backlog {
                  SELECT gen_random_uuid(), 'shop', 'orders.placed', 'customer-' || n % {keys}, \
                         convert_to({body}::text, 'UTF8')"
             ),
-            _ => format!(
+            Source::OrderedDebezium => format!(
                 "DROP TABLE IF EXISTS outboxevent; \
                  CREATE TABLE outboxevent (id uuid PRIMARY KEY, aggregatetype varchar(255) NOT NULL, \
-                     aggregateid varchar(255) NOT NULL, type varchar(255) NOT NULL, payload jsonb{order}); \
+                     aggregateid varchar(255) NOT NULL, type varchar(255) NOT NULL, payload jsonb, \
+                     no bigint GENERATED ALWAYS AS IDENTITY UNIQUE); \
                  INSERT INTO outboxevent \
                  SELECT gen_random_uuid(), 'Order', 'customer-' || n % 10000, 'Placed', {body}"
             ),
@@ -85,7 +80,6 @@ impl Backlog {
         env.sample_disk()?;
         let layout = match self.source {
             Source::Outbox(_) => "",
-            Source::Debezium => "layout.name = 'debezium'",
             Source::OrderedDebezium => "layout.name = 'debezium'\nlayout.order = 'no'",
         };
         let run = relay_once(layout, arguments).await?;

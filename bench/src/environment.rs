@@ -56,13 +56,7 @@ impl Environment {
         // The data directory belongs to the server, but its parent is on the same disk.
         let disk = DiskProbe::new(data.parent().unwrap_or(&data))?;
         let url = postgres.create_database("bench").during("creating a database")?;
-        let pid_file = std::fs::read_to_string(data.join("postmaster.pid"))
-            .during("reading PostgreSQL's process id")?;
-        let postmaster_pid = pid_file
-            .lines()
-            .next()
-            .and_then(|line| line.trim().parse().ok())
-            .ok_or_else(|| Failure::new("PostgreSQL's pid file names no process"))?;
+        let postmaster_pid = postmaster_pid(&postgres)?;
         let nats_url = nats.url();
         let client = async_nats::connect(&nats_url).await.during("connecting to NATS")?;
         Ok(Self {
@@ -165,6 +159,13 @@ pub(crate) struct Mark {
     wal_bytes: u64,
     /// When it was taken.
     pub(crate) start: Instant,
+}
+
+pub(crate) fn postmaster_pid(postgres: &Postgres) -> Result<u32> {
+    let pid_file = std::fs::read_to_string(postgres.data().join("postmaster.pid"))
+        .during("reading PostgreSQL's process id")?;
+    let pid = pid_file.lines().next().and_then(|line| line.trim().parse().ok());
+    pid.ok_or_else(|| Failure::new("PostgreSQL's pid file names no process"))
 }
 
 fn start_servers() -> Result<(Postgres, Nats)> {

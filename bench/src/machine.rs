@@ -99,7 +99,7 @@ impl Cpu {
 }
 
 /// The CPU time of a process and its children, including those that have exited.
-fn family_us(pid: u32) -> f64 {
+pub(crate) fn family_us(pid: u32) -> f64 {
     let mut ticks = 0;
     let Ok(entries) = fs::read_dir("/proc") else {
         return 0.0;

@@ -63,10 +63,6 @@ struct Arguments {
 enum Name {
     /// What a send costs the caller's transaction.
     Send,
-    /// PostgreSQL's CPU time per send, relative to a plain outbox table.
-    SendCpu,
-    /// What the database alone allows: read and settled, published nowhere.
-    Drain,
     /// From rows in PostgreSQL to JetStream acknowledgements.
     RelayNats,
     /// From PostgreSQL to Kafka, RabbitMQ and Redis: throughput, one hot key and memory.
@@ -77,24 +73,12 @@ enum Name {
     Idle,
     /// What acknowledgements of a barrier cost, one at a time and in batches.
     Barrier,
-    /// What a claim takes with millions of rows beside it.
-    Claim,
-    /// The console's page times over a large backlog, and what ten open tabs cost a relay.
-    Console,
     /// The most memory that a relay has at once.
     Memory,
-    /// One hot key and external tables, with and without network delay.
-    Ordered,
-    /// A million messages of one key: their drain after a pause, and the latency of other keys.
-    Skew,
     /// The MySQL store on MariaDB, or on the server in SENDOFF_TEST_MYSQL_SERVER.
     Mysql,
-    /// The WAL relay and Debezium, from PostgreSQL to Kafka.
+    /// Sendoff and Debezium, from PostgreSQL to Kafka, with one event per transaction.
     Debezium,
-    /// What calls of scripts cost, how long they wait, and the memory of a host.
-    Host,
-    /// What an envelope costs over bare JSON, decoded and encoded. Needs no server.
-    Envelope,
     /// Half of full speed for half an hour (--quick: half a minute), with sizes before and after.
     Soak,
     /// All of them but the soak, one after the other.
@@ -106,23 +90,15 @@ impl Name {
     fn parts(self) -> Vec<(Self, &'static str)> {
         let all = [
             (Self::Send, "send"),
-            (Self::SendCpu, "send-cpu"),
-            (Self::Drain, "drain"),
             (Self::RelayNats, "relay-nats"),
             (Self::Brokers, "brokers"),
             (Self::Latency, "latency"),
             (Self::Idle, "idle"),
             (Self::Barrier, "barrier"),
-            (Self::Claim, "claim"),
-            (Self::Console, "console"),
             (Self::Memory, "memory"),
-            (Self::Ordered, "ordered"),
-            (Self::Skew, "skew"),
             (Self::Mysql, "mysql"),
             (Self::Debezium, "debezium"),
-            (Self::Host, "host"),
             (Self::Soak, "soak"),
-            (Self::Envelope, "envelope"),
         ];
         let wanted = |name| if self == Self::All { name != Self::Soak } else { name == self };
         all.into_iter().filter(|(name, _)| wanted(*name)).collect()
@@ -164,11 +140,6 @@ fn answer(arguments: &Arguments) -> Result<String> {
 
 async fn measure(arguments: &Arguments) -> Result<String> {
     let begun = Instant::now();
-    if arguments.name == Name::Envelope {
-        let answer = measure::envelope::measure(arguments.quick)?;
-        let json = || Value::Object(answer.json.clone()).to_string();
-        return Ok(if arguments.json { json() } else { answer.text });
-    }
     let env = Environment::prepare().await?;
     let mut answers = Vec::new();
     let mut part_begun = begun;
@@ -212,23 +183,15 @@ async fn measure(arguments: &Arguments) -> Result<String> {
 async fn measure_one(env: &Environment, name: Name, budget: &Budget) -> Result<Answer> {
     match name {
         Name::Send => measure::send::measure(env, budget).await,
-        Name::SendCpu => measure::send_cpu::measure(env, budget).await,
-        Name::Drain => measure::drain::measure(env, budget).await,
         Name::RelayNats => measure::relay_nats::measure(env, budget).await,
         Name::Brokers => measure::brokers::measure(env, budget).await,
         Name::Latency => measure::latency::measure(env, budget).await,
         Name::Idle => measure::idle::measure(env, budget).await,
         Name::Barrier => measure::barrier::measure(env, budget).await,
-        Name::Claim => measure::claim::measure(env, budget).await,
-        Name::Console => measure::console::measure(env, budget).await,
         Name::Memory => measure::memory::measure(env, budget).await,
-        Name::Ordered => measure::ordered::measure(env, budget).await,
-        Name::Skew => Box::pin(measure::skew::measure(env, budget)).await,
         Name::Mysql => Box::pin(measure::mysql::measure(env, budget)).await,
         Name::Debezium => Box::pin(measure::debezium::measure(env, budget)).await,
-        Name::Host => measure::host::measure(env, budget).await,
         Name::Soak => measure::soak::measure(env, budget).await,
-        Name::Envelope => measure::envelope::measure(budget.quick),
         Name::All => Err(Failure::new("all of them are not one measurement")),
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! A closed loop sends less to a slow system, which understates its latency.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
@@ -11,28 +12,33 @@ use crate::environment::Environment;
 use crate::failure::{During, Result};
 use crate::writers::{Wakes, Woken, Writer, Writing};
 
-/// Evenly spaced send times.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Schedule {
-    interval: Duration,
-    messages: usize,
-}
+/// When each message is due, from the start.
+#[derive(Debug, Clone)]
+pub(crate) struct Schedule(Arc<[Duration]>);
 
 impl Schedule {
-    /// `per_s` messages per second for `time`.
-    pub(crate) fn new(per_s: u32, time: Duration) -> Self {
-        let interval = Duration::from_secs(1) / per_s;
-        let messages = time.as_nanos() / interval.as_nanos().max(1);
-        Self { interval, messages: usize::try_from(messages).unwrap_or(usize::MAX) }
+    /// `per_s` evenly spaced messages per second for `time`.
+    pub(crate) fn even(per_s: u32, time: Duration) -> Self {
+        Self::with_gaps(time, || Duration::from_secs(1) / per_s)
+    }
+
+    /// The same rate on average, with exponentially distributed gaps that every run repeats.
+    pub(crate) fn random(per_s: u32, time: Duration) -> Self {
+        let mut random = fastrand::Rng::with_seed(1);
+        Self::with_gaps(time, || Duration::from_secs_f64(-(-random.f64()).ln_1p()) / per_s)
+    }
+
+    fn with_gaps(time: Duration, mut gap: impl FnMut() -> Duration) -> Self {
+        let offsets = std::iter::successors(Some(Duration::ZERO), |last| Some(*last + gap()));
+        Self(offsets.take_while(|offset| *offset < time).collect())
     }
 
     pub(crate) fn messages(&self) -> usize {
-        self.messages
+        self.0.len()
     }
 
-    /// When message `number` is due, from the start.
     pub(crate) fn offset(&self, number: usize) -> Duration {
-        self.interval.saturating_mul(u32::try_from(number).unwrap_or(u32::MAX))
+        self.0[number]
     }
 }
 
@@ -60,7 +66,7 @@ pub(crate) async fn send_paced(
     let start = Instant::now();
     let mut running = JoinSet::new();
     for (first, mut writer) in writers.into_iter().enumerate() {
-        let schedule = *schedule;
+        let schedule = schedule.clone();
         running.spawn(async move {
             let mut committed = Vec::new();
             for number in (first..schedule.messages()).step_by(connections) {
@@ -87,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_schedule_spreads_messages_evenly() {
-        let schedule = Schedule::new(1_000, Duration::from_secs(2));
+        let schedule = Schedule::even(1_000, Duration::from_secs(2));
         assert_eq!(schedule.messages(), 2_000);
         assert_eq!(schedule.offset(0), Duration::ZERO);
         assert_eq!(schedule.offset(1_500), Duration::from_millis(1_500));

@@ -1,4 +1,4 @@
-//! Where messages go: a JetStream stream, another broker, or nowhere.
+//! Where messages go: a JetStream stream or another broker.
 //!
 //! The baselines publish with async-nats as its documentation advises: send the whole batch, then
 //! await all acknowledgements. Sendoff uses its own publisher, to the same stream.
@@ -16,8 +16,6 @@ use crate::peers::PeerRow;
 /// Where messages go.
 #[derive(Debug, Clone)]
 pub(crate) enum Target {
-    /// Nowhere: the database alone is measured.
-    Nowhere,
     /// A JetStream stream.
     Stream(Box<StreamTarget>),
     /// A topic or queue of another broker.
@@ -53,7 +51,6 @@ impl Target {
     pub(crate) async fn publish_all(&self, rows: Vec<PeerRow>) -> Result<()> {
         const OPERATION: &str = "publishing to JetStream";
         let stream = match self {
-            Self::Nowhere => return Ok(()),
             Self::Broker(destination) => return destination.client.publish_all(&rows).await,
             Self::Stream(stream) => stream,
         };

@@ -6,9 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
-use sendoff_core::publisher::PublishBatch;
-use sendoff_core::{Message, PublishError, Publisher};
+use sendoff_core::Publisher;
 
 use crate::environment::Environment;
 use crate::failure::Result;
@@ -41,7 +39,6 @@ pub(crate) async fn drain(
     // Short relative to a run, but long relative to reading the counters.
     const POLL_INTERVAL: Duration = Duration::from_micros(500);
     let publisher: Arc<dyn Publisher> = match target {
-        Target::Nowhere => Arc::new(NullPublisher),
         Target::Stream(stream) => Arc::new(product::publisher(&stream.address)?),
         Target::Broker(destination) => Arc::clone(&destination.publisher),
     };
@@ -55,26 +52,4 @@ pub(crate) async fn drain(
     };
     relay.stop().await?;
     Ok(drained)
-}
-
-/// A target that confirms at once, so that the database alone is measured.
-#[derive(Debug)]
-struct NullPublisher;
-
-#[async_trait]
-impl Publisher for NullPublisher {
-    fn address(&self) -> &str {
-        "nowhere:"
-    }
-
-    async fn publish(&self, _message: &Message) -> std::result::Result<(), PublishError> {
-        Ok(())
-    }
-
-    fn hand_over(&self, batch: PublishBatch) -> std::result::Result<(), PublishBatch> {
-        for (ticket, _) in batch.messages {
-            batch.answers.answer(ticket, Ok(()));
-        }
-        Ok(())
-    }
 }

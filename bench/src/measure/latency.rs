@@ -27,6 +27,9 @@ const WRITERS: usize = 16;
 /// Messages sent during this initial period are not counted.
 const WARM_UP: Duration = Duration::from_millis(500);
 
+/// The rate of a quiet service, whose messages come with random gaps.
+const QUIET_PER_S: u32 = 20;
+
 /// A kind of wake-up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Hint {
@@ -34,7 +37,7 @@ enum Hint {
     InProcess,
     /// PostgreSQL's notification, after the commit, on the waker's own connection.
     Notification,
-    /// None: the relay polls, at this interval when idle.
+    /// None: the relay polls, with this `--poll`.
     Poll(Duration),
 }
 
@@ -94,26 +97,20 @@ pub(crate) async fn measure(env: &Environment, budget: &Budget) -> Result<Answer
 
 fn entries(budget: &Budget) -> Vec<Entry> {
     const SHORT: Hint = Hint::Poll(Duration::from_millis(5));
-    const USUAL: Hint = Hint::Poll(Duration::from_millis(200));
+    let usual = Hint::Poll(RelaySettings::default().poll);
     let entry = |name, title, hint, per_s| Entry { name, title, hint, per_s };
     const PROCESS: &str = "in-process wake-up";
     const NOTIFIED: &str = "notification after the commit";
     const POLL_5: &str = "none, --poll 5ms";
-    const POLL_200: &str = "none, default polling";
+    const POLL_DEFAULT: &str = "none, default polling";
     let mut entries = vec![
         entry("wake_1000", PROCESS, Hint::InProcess, 1_000),
         entry("notification_1000", NOTIFIED, Hint::Notification, 1_000),
         entry("poll_5ms_1000", POLL_5, SHORT, 1_000),
-        entry("poll_200ms_1000", POLL_200, USUAL, 1_000),
+        entry("poll_default_1000", POLL_DEFAULT, usual, 1_000),
+        entry("poll_5ms_20", POLL_5, SHORT, QUIET_PER_S),
+        entry("poll_default_20", POLL_DEFAULT, usual, QUIET_PER_S),
     ];
-    if !budget.quick {
-        entries.extend([
-            entry("wake_100", PROCESS, Hint::InProcess, 100),
-            entry("notification_100", NOTIFIED, Hint::Notification, 100),
-            entry("poll_5ms_100", POLL_5, SHORT, 100),
-            entry("poll_200ms_100", POLL_200, USUAL, 100),
-        ]);
-    }
     entries.retain(|entry| budget.wants(entry.name));
     entries
 }
@@ -124,8 +121,11 @@ async fn run(env: &Environment, entry: &Entry, budget: &Budget) -> Result<Latenc
         .await
         .during("emptying the tables")?;
     let stream = env.fresh_stream().await?;
-    let time = WARM_UP + Duration::from_millis(budget.pick(1_200, 8_000));
-    let schedule = Schedule::new(entry.per_s, time);
+    let time = |quick_ms, full_ms| WARM_UP + Duration::from_millis(budget.pick(quick_ms, full_ms));
+    let schedule = match entry.per_s {
+        QUIET_PER_S => Schedule::random(QUIET_PER_S, time(5_000, 20_000)),
+        per_s => Schedule::even(per_s, time(1_200, 8_000)),
+    };
     let stamps = Arc::new(Stamps::new(schedule.messages()));
     let stamping = Arc::clone(&stamps);
     let publisher = ObservedPublisher::new(product::publisher(&stream.address)?, move |message| {
@@ -140,7 +140,6 @@ async fn run(env: &Environment, entry: &Entry, budget: &Budget) -> Result<Latenc
         }
         Hint::Notification => Woken::ByNotification(writers::waker(env)?),
         Hint::Poll(poll) => {
-            setup.options.listen = false;
             setup.settings = RelaySettings { poll, ..RelaySettings::default() };
             Woken::No
         }
@@ -263,14 +262,18 @@ fn answer(entries: &[Entry], found: &[Vec<Latencies>]) -> Answer {
         );
     }
     let mut text = format!(
-        "From the commit to the acknowledgement ({WRITERS} connections, open loop; medians of the \
-         runs' percentiles)\n\n{table}"
+        "From the commit to the acknowledgement ({WRITERS} connections, open loop; one message per \
+         transaction; random gaps at {QUIET_PER_S}/s; medians of the runs' percentiles)\n\n{table}"
     );
-    let p50 = |name: &str| json.get(name).and_then(|entry| entry["p50_ms"].as_f64());
-    if let (Some(default), Some(short)) = (p50("poll_200ms_1000"), p50("poll_5ms_1000")) {
-        let times = ratio(default, short);
-        text += &format!("\nAt 1,000/s, the default's p50 is {times} times that of --poll 5ms.\n");
-        json.insert("default_to_poll_5ms".to_owned(), json!(times));
+    for (per_s, figure) in [(1_000, "p50"), (QUIET_PER_S, "p99")] {
+        let of = |poll| json.get(&format!("poll_{poll}_{per_s}"))?[format!("{figure}_ms")].as_f64();
+        if let (Some(default), Some(short)) = (of("default"), of("5ms")) {
+            let times = ratio(default, short);
+            text += &format!(
+                "\nAt {per_s}/s, the default's {figure} is {times} times that of --poll 5ms."
+            );
+            json.insert(format!("default_to_poll_5ms_{figure}_{per_s}"), json!(times));
+        }
     }
     Answer { text, json }
 }

@@ -4,22 +4,14 @@
 
 pub(crate) mod barrier;
 pub(crate) mod brokers;
-pub(crate) mod claim;
-pub(crate) mod console;
 pub(crate) mod debezium;
-pub(crate) mod drain;
-pub(crate) mod envelope;
-pub(crate) mod host;
 pub(crate) mod idle;
 pub(crate) mod latency;
 pub(crate) mod memory;
 pub(crate) mod mysql;
-pub(crate) mod ordered;
 pub(crate) mod relay_nats;
 pub(crate) mod send;
-pub(crate) mod send_cpu;
 mod side_by_side;
-pub(crate) mod skew;
 pub(crate) mod soak;
 
 use std::time::{Duration, Instant};

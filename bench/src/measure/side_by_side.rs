@@ -48,8 +48,6 @@ pub(crate) enum Sink<'a> {
     Broker(&'a dyn Broker),
     /// To a JetStream stream, where they are counted.
     Stream,
-    /// Nowhere: the database alone.
-    Nowhere,
 }
 
 /// The results of a comparison.
@@ -170,7 +168,6 @@ async fn run(
     let target = match sink {
         Sink::Stream => Target::Stream(Box::new(env.fresh_stream().await?)),
         Sink::Broker(broker) => Target::Broker(Destination::open(broker).await?.into()),
-        Sink::Nowhere => Target::Nowhere,
     };
     let mark = env.mark().await?;
     // On a slow machine the run ends early, and the rate counts what was done.
@@ -194,7 +191,6 @@ async fn check(
     let arrived = match target {
         Target::Broker(destination) => destination.messages().await?,
         Target::Stream(_) => env.stream_messages().await?,
-        Target::Nowhere => gone,
     };
     // Messages in flight at the time limit are settled after the count was taken.
     if arrived == gone && settled <= gone {

@@ -1,49 +1,59 @@
-//! The time from a commit's return to a Kafka consumer, at 1,000 single-row transactions a second.
+//! The time from a commit's return to a Kafka consumer, at 1,000 transactions a second.
 
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use futures_util::future::try_join_all;
 use rdkafka::Message;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 
-use super::rig::{PAYLOAD, Rig, Side, TIMEOUT, end_offsets};
-use crate::environment;
+use super::clients::{Clients, Pace};
+use super::pipeline::{Kind, Pipeline, Tuning};
+use super::report::{Figures, Report};
+use super::rig::{Rig, TIMEOUT};
+use super::{rotated, rounds};
 use crate::failure::{During, Failure, Result};
+use crate::measure::{Budget, log_progress};
+use crate::statistics::percentile;
 
-const WRITERS: u32 = 8;
+/// Transactions that are not counted: the first of a turn, and the first that its consumer gets.
+const WARM_UP: u32 = 500;
 
-/// Returns sorted milliseconds. The first third of the time is a warm-up.
-pub(super) async fn measure(rig: &mut Rig, side: Side, seconds: u32) -> Result<Vec<f64>> {
-    let count = seconds * 1_000;
+pub(super) async fn measure(rig: &Rig, budget: &Budget, report: &mut Report) -> Result<()> {
+    let count = budget.pick(2_000, 6_500);
+    if !budget.quick {
+        log_progress("warming up for latency");
+        turn(rig, Kind::Debezium, 2 * count).await?;
+    }
+    for round in 0..rounds(budget) {
+        for kind in rotated(&[Kind::Wal, Kind::Debezium], round) {
+            report.add("latency", kind, turn(rig, kind, count).await?);
+        }
+    }
+    Ok(())
+}
+
+async fn turn(rig: &Rig, kind: Kind, count: u32) -> Result<Figures> {
+    rig.reset().await?;
+    let mut pipeline = Pipeline::create(rig, kind, Tuning::Latency).await?;
+    pipeline.start()?;
+    let clients = Clients::connect(rig.postgres.url(), kind, pipeline.name.clone()).await?;
+    clients.commit(Pace::Steady(WARM_UP)).await?;
+    let before = pipeline.reach(WARM_UP.into()).await?;
     let consumer = rig.consumer()?;
-    consumer.assign(&end_offsets(&consumer, side)?).during("assigning partitions")?;
+    consumer.assign(&pipeline.end_offsets()?).during("assigning partitions")?;
     let receiving = tokio::task::spawn_blocking(move || receive(&consumer, count));
-    let (url, start) = (rig.postgres.url(), Instant::now());
-    let commits = try_join_all((0..WRITERS).map(|first| write(&url, start, first, count))).await?;
-    rig.written += u64::from(count);
+    let commits = clients.commit(Pace::Steady(count)).await?;
+    let written = u64::from(WARM_UP + count);
+    let mut figures = pipeline.reach(written).await?.since(&before);
     let arrivals = receiving.await.during("consuming")??;
-    let measured = commits.into_iter().flatten().filter(|(number, _)| *number >= count / 3);
+    let measured = commits.into_iter().filter(|(number, _)| *number >= WARM_UP);
     let mut latencies: Vec<_> =
         measured.map(|(number, at)| (arrivals[&number] - at).as_secs_f64() * 1e3).collect();
     latencies.sort_by(f64::total_cmp);
-    Ok(latencies)
-}
-
-async fn write(url: &str, start: Instant, first: u32, count: u32) -> Result<Vec<(u32, Instant)>> {
-    let client = environment::connect(url).await?;
-    let sql = format!(
-        "INSERT INTO outboxevent SELECT gen_random_uuid(), 'Order', n, 'Placed', {PAYLOAD} \
-         FROM CAST($1 AS bigint) n"
-    );
-    let insert = client.prepare(&sql).await.during("preparing the insert")?;
-    let mut commits = Vec::new();
-    for number in (first..count).step_by(WRITERS as usize) {
-        tokio::time::sleep_until((start + Duration::from_millis(number.into())).into()).await;
-        client.execute(&insert, &[&i64::from(number)]).await.during("inserting a row")?;
-        commits.push((number, Instant::now()));
-    }
-    Ok(commits)
+    figures
+        .extend([("p50_ms", percentile(&latencies, 50)), ("p99_ms", percentile(&latencies, 99))]);
+    pipeline.finish(written, &mut figures).await?;
+    Ok(figures)
 }
 
 fn receive(consumer: &BaseConsumer, count: u32) -> Result<HashMap<u32, Instant>> {

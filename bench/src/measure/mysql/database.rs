@@ -14,7 +14,7 @@ pub(super) const PLAIN: &str = "batch_outbox";
 
 /// Room for the backlog and its log. Each server ignores the other's `loose` option. Commits are
 /// durable.
-pub(crate) const OPTIONS: [&str; 4] = [
+const OPTIONS: [&str; 4] = [
     "--innodb-buffer-pool-size=2G",
     "--innodb-log-buffer-size=64M",
     "--loose-innodb-log-file-size=2G",
@@ -97,7 +97,7 @@ impl Database {
 }
 
 /// Connects over TCP, like the store.
-pub(crate) async fn connect(url: &str) -> Result<Conn> {
+pub(super) async fn connect(url: &str) -> Result<Conn> {
     let url = url.split('?').next().unwrap_or(url);
     let options = OptsBuilder::from_opts(Opts::from_url(url).during("reading the URL")?);
     Conn::new(options.prefer_socket(false)).await.during("connecting to MySQL")

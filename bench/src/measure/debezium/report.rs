@@ -1,0 +1,105 @@
+//! Collects the figures of every turn, and compares their medians with the targets.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Map, json};
+
+use super::pipeline::Kind;
+use crate::measure::{Answer, log_progress};
+use crate::statistics::{median, ratio, tenth};
+use crate::table::{Table, thousands};
+
+/// The figures of one turn, by their names in JSON.
+pub(super) type Figures = BTreeMap<&'static str, f64>;
+
+/// The work, Sendoff's kind, the figure, and the bound on its ratio to Debezium's: a minimum for a
+/// rate, and otherwise a maximum.
+const TARGETS: [(&str, Kind, &str, f64); 6] = [
+    ("drain", Kind::Wal, "per_s", 1.5),
+    ("live", Kind::Wal, "per_s", 1.2),
+    ("live", Kind::SendJson, "per_s", 1.1),
+    ("live", Kind::Emit, "per_s", 1.4),
+    ("latency", Kind::Wal, "p50_ms", 1.0),
+    ("latency", Kind::Wal, "p99_ms", 1.0),
+];
+const MEMORY_RATIO_MAX: f64 = 0.2;
+
+#[derive(Debug, Default)]
+pub(super) struct Report(BTreeMap<(&'static str, Kind), Vec<Figures>>);
+
+impl Report {
+    pub(super) fn add(&mut self, work: &'static str, kind: Kind, mut figures: Figures) {
+        for value in figures.values_mut() {
+            *value = ratio(*value, 1.0);
+        }
+        log_progress(&format!("{work}, {}: {figures:?}", kind.name()));
+        self.0.entry((work, kind)).or_default().push(figures);
+    }
+
+    fn values(&self, work: &'static str, kind: Kind, figure: &str) -> Vec<f64> {
+        let turns = self.0.get(&(work, kind)).into_iter().flatten();
+        turns.filter_map(|turn| turn.get(figure).copied()).collect()
+    }
+
+    fn peak_mib(&self, is_debezium: bool) -> f64 {
+        let side = self.0.iter().filter(|((_, kind), _)| (*kind == Kind::Debezium) == is_debezium);
+        let peaks = side.flat_map(|(_, turns)| turns).filter_map(|turn| turn.get("peak_mib"));
+        peaks.copied().fold(0.0, f64::max)
+    }
+
+    pub(super) fn answer(&self, rounds: usize) -> Answer {
+        let mut json = Map::from_iter([("rounds".to_owned(), json!(rounds))]);
+        let mut costs = Table::new(&[
+            "work",
+            "messages/s",
+            "slowest - fastest",
+            "CPU us each: PostgreSQL",
+            "relay or Connect",
+            "Kafka",
+        ]);
+        for (&(work, kind), turns) in &self.0 {
+            let (name, rates) =
+                (format!("{work}_{}", kind.name()), self.values(work, kind, "per_s"));
+            let extreme = |pick| thousands(rates.iter().copied().reduce(pick).unwrap_or(0.0));
+            let range = [f64::min as fn(f64, f64) -> f64, f64::max].map(extreme).join(" - ");
+            let mut row = vec![name.clone(), thousands(median(rates.clone())), range];
+            let cpu = |figure| tenth(median(self.values(work, kind, figure))).to_string();
+            row.extend(["postgres_us", "relay_us", "kafka_us"].map(cpu));
+            costs.row(row);
+            json.insert(name, json!(turns));
+        }
+        let medians = TARGETS.map(|(work, kind, figure, bound)| {
+            let sides = [kind, Kind::Debezium].map(|kind| median(self.values(work, kind, figure)));
+            (format!("{work}_{}_{figure}", kind.name()), sides, bound)
+        });
+        let peaks = [false, true].map(|is_debezium| self.peak_mib(is_debezium));
+        let memory = ("peak_mib".to_owned(), peaks, MEMORY_RATIO_MAX);
+        let mut targets = Table::new(&["figure", "Sendoff", "Debezium", "ratio", "target", "met"]);
+        for (name, [ours, theirs], bound) in medians.into_iter().chain([memory]) {
+            // Left out by `--only`.
+            if ours == 0.0 || theirs == 0.0 {
+                continue;
+            }
+            let (times, is_rate) = (ratio(ours, theirs), name.ends_with("per_s"));
+            let is_met = if is_rate { times >= bound } else { times <= bound };
+            let shown = |value| if is_rate { thousands(value) } else { tenth(value).to_string() };
+            targets.row(vec![
+                name.clone(),
+                shown(ours),
+                shown(theirs),
+                times.to_string(),
+                format!("at {} {bound}", if is_rate { "least" } else { "most" }),
+                if is_met { "yes" } else { "no" }.to_owned(),
+            ]);
+            json.insert(
+                name,
+                json!({ "sendoff": ours, "debezium": theirs, "ratio": times, "met": is_met }),
+            );
+        }
+        let text = format!(
+            "PostgreSQL to Kafka, one event per transaction; medians of {rounds} rounds\n\n{targets}\n{costs}\n\
+             drain_alone is the server decoding without a client. live_alone is the clients without an event.\n"
+        );
+        Answer { text, json }
+    }
+}
