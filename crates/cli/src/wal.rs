@@ -14,10 +14,7 @@ pub(crate) fn open(configuration: &Configuration) -> Result<WalStore, Error> {
         return Err(Error::invalid(store::OPERATION, "WAL mode needs a postgres:// URL")
             .subject(masked(url)));
     }
-    let layout = configuration.named_layout()?.ok_or_else(|| {
-        Error::invalid(store::OPERATION, "WAL mode reads an external table, and no layout is named")
-            .advice("pass --layout; Sendoff's own outbox needs no --mode")
-    })?;
+    let layout = configuration.named_layout()?;
     let given = configuration.options();
     let text = |setting| given.text(setting).unwrap_or_default().to_owned();
     let mut options = WalOptions::default();
@@ -29,6 +26,13 @@ pub(crate) fn open(configuration: &Configuration) -> Result<WalStore, Error> {
     if let Some(keys) = store::context(false).key_source {
         outbox = outbox.with_key_source(keys);
     }
+    let Some(layout) = layout else {
+        if options.prefix.is_some() && configuration.set(&settings::WAL_PREFIX).is_some() {
+            return Err(Error::invalid(store::OPERATION, "wal.prefix needs a layout")
+                .advice("pass --layout, or unset wal.prefix and call sendoff.emit"));
+        }
+        return WalStore::without_layout(outbox, options);
+    };
     WalStore::new(outbox, &layout, layout::rows(configuration, &layout)?, options)
 }
 

@@ -8,6 +8,9 @@ pub(crate) struct RolesArguments {
     /// The role that sends
     #[arg(long, value_name = "NAME")]
     pub(crate) writer: Option<String>,
+    /// The role that calls sendoff.emit; granted only if named
+    #[arg(long, value_name = "NAME")]
+    pub(crate) emitter: Option<String>,
     /// The role that acknowledges members of barriers
     #[arg(long, value_name = "NAME")]
     pub(crate) acker: Option<String>,

@@ -38,13 +38,14 @@ pub(crate) async fn run(
     Ok(Exit::Done)
 }
 
-/// Returns the named roles, or all roles under their default names.
+/// Returns the named roles, or the usual ones under their default names.
 ///
 /// # Errors
 /// If a name is invalid.
 fn roles(arguments: &RolesArguments) -> sendoff::Result<Roles> {
     let named = [
         (Role::Writer, &arguments.writer),
+        (Role::Emitter, &arguments.emitter),
         (Role::Acker, &arguments.acker),
         (Role::Coordinator, &arguments.coordinator),
         (Role::Consumer, &arguments.consumer),

@@ -94,7 +94,7 @@ settings! { WAL:
         .help("Slot lag at which waiting messages move to Sendoff's outbox");
     WAL_PREFIX = Setting::new("wal.prefix", Kind::Text)
         .default("sendoff")
-        .help("Prefix of the `pg_logical_emit_message` calls to publish, or `none`");
+        .help("Prefix of the `pg_logical_emit_message` calls to publish beside a layout, or `none`");
 }
 
 settings! { LAYOUT:

@@ -50,6 +50,7 @@ pages! {
     using_postgres_works: "docs/how-to/use-postgres.md",
     using_a_migration_tool_works: "docs/how-to/use-your-migration-tool.md",
     relaying_from_the_wal_works: "docs/how-to/relay-from-the-wal.md",
+    emitting_through_the_wal_works: "docs/how-to/emit-through-the-wal.md",
     running_the_relay_works: "docs/how-to/run-the-relay.md",
     choosing_a_policy_works: "docs/how-to/choose-a-policy.md",
     sending_to_several_targets_works: "docs/how-to/send-to-several-targets.md",

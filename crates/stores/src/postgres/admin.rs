@@ -10,7 +10,7 @@ use sendoff_core::{Message, Result};
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
-use super::insert::insert_all;
+use super::insert::{Destination, insert_all};
 use super::pool::Checkout;
 use super::statement::{Prepared, Whole};
 use super::store::PostgresStore;
@@ -172,7 +172,7 @@ async fn send_all(
 ) -> std::result::Result<(), tokio_postgres::Error> {
     let schema = checkout.schema().clone();
     let transaction = checkout.transaction().await?;
-    insert_all(transaction.client(), &schema, messages).await?;
+    insert_all(transaction.client(), Destination::Outbox(&schema), messages).await?;
     transaction.commit().await
 }
 

@@ -1,10 +1,12 @@
 //! Inserts messages with tokio-postgres, and splits large batches for every driver.
 
+use std::borrow::Cow;
+
 use sendoff_core::Message;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Statement};
 
-use super::schema_name::SchemaName;
+use super::schema_name::{DEFAULT_SCHEMA, SchemaName};
 use super::sql;
 use super::wire::{Json, Time};
 
@@ -12,15 +14,36 @@ use super::wire::{Json, Time};
 /// sent in several statements, in order.
 const STATEMENT_BYTES_MAX: usize = 64 << 20;
 
+/// Where a send writes.
+#[derive(Clone, Copy)]
+pub(super) enum Destination<'a> {
+    Outbox(&'a SchemaName),
+    /// Through the schema's emit function.
+    Wal(&'a SchemaName),
+}
+
+pub(super) static DEFAULT_OUTBOX: Destination<'static> = Destination::Outbox(&DEFAULT_SCHEMA);
+
+impl Destination<'_> {
+    /// The statement to run for one of the senders' INSERTs.
+    pub(super) fn sql(self, insert: impl Into<Cow<'static, str>>) -> Cow<'static, str> {
+        match (self, insert.into()) {
+            (Self::Outbox(schema), Cow::Borrowed(insert)) => schema.sql(insert),
+            (Self::Outbox(schema), Cow::Owned(insert)) => schema.sql_of(insert).into(),
+            (Self::Wal(schema), insert) => schema.sql_of(sql::emit::instead_of(&insert)).into(),
+        }
+    }
+}
+
 pub(super) async fn insert_all(
     client: &Client,
-    schema: &SchemaName,
+    to: Destination<'_>,
     messages: &[Message],
 ) -> Result<(), tokio_postgres::Error> {
     for part in parts(messages) {
         match part {
-            [message] => insert_one(client, schema, None, message).await?,
-            many => insert_many(client, schema, many).await?,
+            [message] => insert_one(client, to, None, message).await?,
+            many => insert_many(client, to, many).await?,
         }
     }
     Ok(())
@@ -41,7 +64,7 @@ pub(super) fn parts(messages: &[Message]) -> impl Iterator<Item = &[Message]> {
 
 pub(super) async fn insert_one(
     client: &Client,
-    schema: &SchemaName,
+    to: Destination<'_>,
     prepared: Option<&Statement>,
     message: &Message,
 ) -> Result<(), tokio_postgres::Error> {
@@ -59,14 +82,14 @@ pub(super) async fn insert_one(
     ];
     match prepared {
         Some(statement) => client.execute(statement, &params.map(|(value, _)| value)).await?,
-        None => client.execute_typed(&schema.sql(sql::INSERT_SQL), &params).await?,
+        None => client.execute_typed(&to.sql(sql::INSERT_SQL), &params).await?,
     };
     Ok(())
 }
 
 async fn insert_many(
     client: &Client,
-    schema: &SchemaName,
+    to: Destination<'_>,
     messages: &[Message],
 ) -> Result<(), tokio_postgres::Error> {
     let ids: Vec<&str> = messages.iter().map(Message::id).collect();
@@ -85,6 +108,6 @@ async fn insert_many(
         (&bodies, Type::BYTEA_ARRAY),
         (&due_ats, Type::TIMESTAMPTZ_ARRAY),
     ];
-    client.execute_typed(&schema.sql(sql::INSERT_MANY), &params).await?;
+    client.execute_typed(&to.sql(sql::INSERT_MANY), &params).await?;
     Ok(())
 }

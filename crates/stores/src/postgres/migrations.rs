@@ -1,13 +1,13 @@
 //! The migrations, and the objects that they create.
 
 /// The version that this program needs.
-pub(super) const VERSION: u32 = 7;
+pub(super) const VERSION: u32 = 8;
 
 /// The oldest schema version whose programs can use [`VERSION`]. Later migrations are additive.
 pub(super) const USABLE_FROM: u32 = 2;
 
 /// Every migration is idempotent.
-pub(super) const MIGRATIONS: [(u32, &str); 7] = [
+pub(super) const MIGRATIONS: [(u32, &str); 8] = [
     (1, include_str!("migrations/0001_outbox.sql")),
     (
         2,
@@ -56,6 +56,7 @@ pub(super) const MIGRATIONS: [(u32, &str); 7] = [
             include_str!("migrations/0007_grants.sql"),
         ),
     ),
+    (8, include_str!("migrations/0008_emit.sql")),
 ];
 
 /// Tables, indexes and sequences in the schema `sendoff`.
@@ -116,12 +117,15 @@ pub(super) const RELATIONS: &[&str] = &[
     "item_pkey",
     "item_expiry",
     "wal_slot",
+    "emit_slot",
 ];
 
 pub(super) const FUNCTIONS: &[&str] = &[
     "send",
     "send_json",
     "send_text",
+    "emit",
+    "emit_bytes",
     "record_keys",
     "barrier_message_id",
     "barrier_lacking",

@@ -3,7 +3,7 @@
 //! - [`send`] writes messages in your transaction. Other languages use [`INSERT_SQL`] or the SQL
 //!   functions `sendoff.send`, `sendoff.send_json` and `sendoff.send_text`.
 //! - [`PostgresStore`] serves the relay and the admin API on its own connections.
-//! - [`WalStore`] feeds a relay from logical replication.
+//! - [`WalStore`] feeds a relay from logical replication, including what [`Within::emitting`] sends.
 //! - [`PostgresWaker`] notifies relays in other processes after a commit.
 //! - [`Roles`] defines least-privilege grants. Migrations must run as the schema's owner.
 //! - [`SchemaName`] selects a schema other than `sendoff`.

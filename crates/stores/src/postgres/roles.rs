@@ -30,10 +30,12 @@ pub enum Role {
     Host,
     /// Counts, finds, requeues and discards messages, and has full control of barriers.
     Operator,
+    /// Sends messages through the WAL with `sendoff.emit`, and reads nothing.
+    Emitter,
 }
 
 impl Role {
-    /// All roles.
+    /// All roles except [`Self::Emitter`], which is granted only by name.
     pub const ALL: [Self; 7] = [
         Self::Writer,
         Self::Acker,
@@ -55,6 +57,7 @@ impl Role {
             Self::Relay => "sendoff_relay",
             Self::Host => "sendoff_host",
             Self::Operator => "sendoff_operator",
+            Self::Emitter => "sendoff_emitter",
         }
     }
 
@@ -67,6 +70,7 @@ impl Role {
             Self::Relay => sql::RELAY,
             Self::Host => sql::HOST,
             Self::Operator => sql::OPERATOR,
+            Self::Emitter => sql::EMITTER,
         }
     }
 }
@@ -96,7 +100,7 @@ impl Roles {
         Self::default()
     }
 
-    /// Returns every role under its default name, such as `sendoff_writer`.
+    /// Returns each of [`Role::ALL`] under its default name, such as `sendoff_writer`.
     ///
     /// # Errors
     /// Never fails: the default names are valid.

@@ -6,8 +6,7 @@
 use sendoff_core::Message;
 use sendoff_core::outbox::Transaction;
 
-use super::insert::insert_all;
-use super::schema_name::DEFAULT_SCHEMA;
+use super::insert::{DEFAULT_OUTBOX, insert_all};
 use super::within::Within;
 
 /// The [`Transaction`] driver marker for tokio-postgres. It is always inferred.
@@ -27,7 +26,7 @@ impl Transaction<TokioPostgres> for tokio_postgres::Transaction<'_> {
     type Error = tokio_postgres::Error;
 
     async fn append(&mut self, messages: &[Message]) -> Result<(), Self::Error> {
-        insert_all(self.client(), &DEFAULT_SCHEMA, messages).await
+        insert_all(self.client(), DEFAULT_OUTBOX, messages).await
     }
 
     async fn commit(self) -> Result<(), Self::Error> {
@@ -39,8 +38,8 @@ impl Transaction<TokioPostgres> for Within<tokio_postgres::Transaction<'_>> {
     type Error = tokio_postgres::Error;
 
     async fn append(&mut self, messages: &[Message]) -> Result<(), Self::Error> {
-        let (transaction, schema, _) = self.parts();
-        insert_all(transaction.client(), schema, messages).await
+        let (transaction, to, _) = self.sending();
+        insert_all(transaction.client(), to, messages).await
     }
 
     async fn commit(self) -> Result<(), Self::Error> {

@@ -3,8 +3,7 @@
 use sendoff_core::Message;
 use sendoff_core::outbox::Transaction;
 
-use super::insert::{insert_all, insert_one};
-use super::schema_name::DEFAULT_SCHEMA;
+use super::insert::{DEFAULT_OUTBOX, insert_all, insert_one};
 use super::sql;
 use super::within::Within;
 
@@ -16,7 +15,7 @@ impl Transaction<Deadpool> for deadpool_postgres::Transaction<'_> {
     type Error = tokio_postgres::Error;
 
     async fn append(&mut self, messages: &[Message]) -> Result<(), Self::Error> {
-        insert_all(self.client(), &DEFAULT_SCHEMA, messages).await
+        insert_all(self.client(), DEFAULT_OUTBOX, messages).await
     }
 
     async fn commit(self) -> Result<(), Self::Error> {
@@ -39,16 +38,16 @@ impl Transaction<Deadpool> for Within<deadpool_postgres::Transaction<'_>> {
 
     async fn append(&mut self, messages: &[Message]) -> Result<(), Self::Error> {
         let prepared = self.prepared;
-        let (transaction, schema, named) = self.parts();
+        let (transaction, to, named) = self.sending();
         // In a batch, planning is a negligible part of the cost.
         if prepared
             && named
             && let [message] = messages
         {
-            let statement = transaction.prepare_cached(&schema.sql(sql::INSERT_SQL)).await?;
-            return insert_one(transaction.client(), schema, Some(&statement), message).await;
+            let statement = transaction.prepare_cached(&to.sql(sql::INSERT_SQL)).await?;
+            return insert_one(transaction.client(), to, Some(&statement), message).await;
         }
-        insert_all(transaction.client(), schema, messages).await
+        insert_all(transaction.client(), to, messages).await
     }
 
     async fn commit(self) -> Result<(), Self::Error> {

@@ -10,8 +10,7 @@ use diesel_async::{AnsiTransactionManager, AsyncPgConnection, RunQueryDsl, Trans
 use sendoff_core::Message;
 use sendoff_core::outbox::Transaction;
 
-use super::insert::parts;
-use super::schema_name::{DEFAULT_SCHEMA, SchemaName};
+use super::insert::{DEFAULT_OUTBOX, Destination, parts};
 use super::sql;
 use super::within::Within;
 
@@ -68,7 +67,7 @@ impl Transaction<Diesel> for InTransaction<'_> {
     type Error = Error;
 
     async fn append(&mut self, messages: &[Message]) -> Result<(), Self::Error> {
-        insert_all(self.0, &DEFAULT_SCHEMA, messages).await
+        insert_all(self.0, DEFAULT_OUTBOX, messages).await
     }
 
     /// Commits the connection's innermost transaction. Inside Diesel's `transaction(..)`, commit by
@@ -82,8 +81,8 @@ impl Transaction<Diesel> for Within<InTransaction<'_>> {
     type Error = Error;
 
     async fn append(&mut self, messages: &[Message]) -> Result<(), Self::Error> {
-        let (transaction, schema, _) = self.parts();
-        insert_all(transaction.0, schema, messages).await
+        let (transaction, to, _) = self.sending();
+        insert_all(transaction.0, to, messages).await
     }
 
     /// Behaves like the wrapped transaction's `commit`.
@@ -94,13 +93,13 @@ impl Transaction<Diesel> for Within<InTransaction<'_>> {
 
 async fn insert_all(
     connection: &mut AsyncPgConnection,
-    schema: &SchemaName,
+    to: Destination<'_>,
     messages: &[Message],
 ) -> Result<(), Error> {
     for part in parts(messages) {
         match part {
-            [message] => insert_one(connection, schema, message).await?,
-            many => insert_many(connection, schema, many).await?,
+            [message] => insert_one(connection, to, message).await?,
+            many => insert_many(connection, to, many).await?,
         }
     }
     Ok(())
@@ -112,10 +111,10 @@ fn due_at(message: &Message) -> Option<i64> {
 
 async fn insert_one(
     connection: &mut AsyncPgConnection,
-    schema: &SchemaName,
+    to: Destination<'_>,
     message: &Message,
 ) -> Result<(), Error> {
-    sql_query(schema.sql(sql::INSERT_PLAIN))
+    sql_query(to.sql(sql::INSERT_PLAIN))
         .bind::<Text, _>(message.id())
         .bind::<Text, _>(message.source())
         .bind::<Text, _>(message.topic())
@@ -130,7 +129,7 @@ async fn insert_one(
 
 async fn insert_many(
     connection: &mut AsyncPgConnection,
-    schema: &SchemaName,
+    to: Destination<'_>,
     messages: &[Message],
 ) -> Result<(), Error> {
     let column = |of: fn(&Message) -> &str| messages.iter().map(of).collect::<Vec<_>>();
@@ -138,7 +137,7 @@ async fn insert_many(
     let headers: Vec<String> = messages.iter().map(|m| m.headers().to_json()).collect();
     let bodies: Vec<&[u8]> = messages.iter().map(|m| m.body().as_ref()).collect();
     let due_ats: Vec<Option<i64>> = messages.iter().map(due_at).collect();
-    sql_query(schema.sql(sql::INSERT_MANY_PLAIN))
+    sql_query(to.sql(sql::INSERT_MANY_PLAIN))
         .bind::<Array<Text>, _>(column(Message::id))
         .bind::<Array<Text>, _>(column(Message::source))
         .bind::<Array<Text>, _>(column(Message::topic))

@@ -4,8 +4,7 @@ use sea_orm::{ConnectionTrait, DatabaseTransaction, DbBackend, DbErr, Statement,
 use sendoff_core::Message;
 use sendoff_core::outbox::Transaction;
 
-use super::insert::parts;
-use super::schema_name::{DEFAULT_SCHEMA, SchemaName};
+use super::insert::{DEFAULT_OUTBOX, Destination, parts};
 use super::sql;
 use super::within::Within;
 
@@ -18,7 +17,7 @@ impl Transaction<SeaOrm> for DatabaseTransaction {
 
     /// Rejects a transaction on any database but PostgreSQL, without sending.
     async fn append(&mut self, messages: &[Message]) -> Result<(), Self::Error> {
-        insert_all(self, &DEFAULT_SCHEMA, messages).await
+        insert_all(self, DEFAULT_OUTBOX, messages).await
     }
 
     async fn commit(self) -> Result<(), Self::Error> {
@@ -30,8 +29,8 @@ impl Transaction<SeaOrm> for Within<DatabaseTransaction> {
     type Error = DbErr;
 
     async fn append(&mut self, messages: &[Message]) -> Result<(), Self::Error> {
-        let (transaction, schema, _) = self.parts();
-        insert_all(transaction, schema, messages).await
+        let (transaction, to, _) = self.sending();
+        insert_all(transaction, to, messages).await
     }
 
     async fn commit(self) -> Result<(), Self::Error> {
@@ -53,14 +52,14 @@ pub(super) fn check(transaction: &DatabaseTransaction) -> Result<DbBackend, DbEr
 
 async fn insert_all(
     transaction: &DatabaseTransaction,
-    schema: &SchemaName,
+    to: Destination<'_>,
     messages: &[Message],
 ) -> Result<(), DbErr> {
     let backend = check(transaction)?;
     for part in parts(messages) {
         // Rows rather than arrays, because SeaORM's arrays cannot hold NULL.
         for rows in part.chunks(sql::INSERT_ROWS_MAX) {
-            let text = schema.sql_of(sql::insert_rows(rows.len()));
+            let text = to.sql(sql::insert_rows(rows.len()));
             let values = rows.iter().flat_map(row);
             transaction.execute_raw(Statement::from_sql_and_values(backend, text, values)).await?;
         }

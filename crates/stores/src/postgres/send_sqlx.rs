@@ -14,8 +14,8 @@ use sqlx::postgres::types::Oid;
 use sqlx::postgres::{PgArgumentBuffer, PgHasArrayType, PgTypeInfo};
 use sqlx::{AssertSqlSafe, Encode, PgConnection, Postgres, SqlSafeStr, SqlStr, Type};
 
-use super::insert::parts;
-use super::schema_name::{DEFAULT_SCHEMA, SchemaName};
+use super::insert::{DEFAULT_OUTBOX, Destination, parts};
+use super::schema_name::SchemaName;
 use super::sql;
 use super::wire::Time;
 use super::within::Within;
@@ -74,7 +74,7 @@ impl Transaction<Sqlx> for sqlx::Transaction<'_, Postgres> {
     type Error = sqlx::Error;
 
     async fn append(&mut self, messages: &[Message]) -> Result<(), Self::Error> {
-        insert_all(self, &DEFAULT_SCHEMA, true, messages).await
+        insert_all(self, DEFAULT_OUTBOX, true, messages).await
     }
 
     async fn commit(self) -> Result<(), Self::Error> {
@@ -86,8 +86,8 @@ impl Transaction<Sqlx> for Within<sqlx::Transaction<'_, Postgres>> {
     type Error = sqlx::Error;
 
     async fn append(&mut self, messages: &[Message]) -> Result<(), Self::Error> {
-        let (transaction, schema, named) = self.parts();
-        insert_all(transaction, schema, named, messages).await
+        let (transaction, to, named) = self.sending();
+        insert_all(transaction, to, named, messages).await
     }
 
     async fn commit(self) -> Result<(), Self::Error> {
@@ -97,7 +97,11 @@ impl Transaction<Sqlx> for Within<sqlx::Transaction<'_, Postgres>> {
 
 /// Returns a statement for the schema, in sqlx's type.
 pub(super) fn text(schema: &SchemaName, template: &'static str) -> SqlStr {
-    match schema.sql(template) {
+    statement(schema.sql(template))
+}
+
+fn statement(text: Cow<'static, str>) -> SqlStr {
+    match text {
         Cow::Borrowed(text) => text.into_sql_str(),
         // Safe: our own statement, with a quoted schema name.
         Cow::Owned(text) => AssertSqlSafe(text).into_sql_str(),
@@ -106,13 +110,13 @@ pub(super) fn text(schema: &SchemaName, template: &'static str) -> SqlStr {
 
 async fn insert_all(
     connection: &mut PgConnection,
-    schema: &SchemaName,
+    to: Destination<'_>,
     named: bool,
     messages: &[Message],
 ) -> Result<(), sqlx::Error> {
     for part in parts(messages) {
         let query = match part {
-            [message] => sqlx::query(text(schema, sql::INSERT_SQL))
+            [message] => sqlx::query(statement(to.sql(sql::INSERT_SQL)))
                 .bind(message.id())
                 .bind(message.source())
                 .bind(message.topic())
@@ -128,7 +132,7 @@ async fn insert_all(
                 let bodies: Vec<&[u8]> = many.iter().map(|m| m.body().as_ref()).collect();
                 let due_ats: Vec<Option<DueAt>> =
                     many.iter().map(|m| m.due_at().map(|at| DueAt(Time(at)))).collect();
-                sqlx::query(text(schema, sql::INSERT_MANY))
+                sqlx::query(statement(to.sql(sql::INSERT_MANY)))
                     .bind(column(Message::id))
                     .bind(column(Message::source))
                     .bind(column(Message::topic))

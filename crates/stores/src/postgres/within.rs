@@ -2,6 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
+use super::insert::Destination;
 use super::schema_name::SchemaName;
 
 /// A transaction whose sends and barrier calls use one schema. Created by [`SchemaName::on`].
@@ -12,6 +13,7 @@ pub struct Within<T> {
     transaction: T,
     schema: SchemaName,
     named: bool,
+    emits: bool,
     #[cfg(feature = "deadpool-postgres-0_14")]
     pub(super) prepared: bool,
 }
@@ -39,6 +41,7 @@ impl SchemaName {
             transaction,
             schema: self.clone(),
             named: true,
+            emits: false,
             #[cfg(feature = "deadpool-postgres-0_14")]
             prepared: false,
         }
@@ -55,6 +58,31 @@ impl<T> Within<T> {
         self
     }
 
+    /// Sends through the WAL alone, like the SQL function `sendoff.emit`. This costs the database
+    /// less than an outbox row, and needs the [emitter](super::Role::Emitter) role and a relay on
+    /// [`WalStore::without_layout`](super::WalStore::without_layout).
+    ///
+    /// A duplicate id is not rejected. A send fails if the message has a due time, or if no
+    /// replication slot would receive it.
+    ///
+    /// ```no_run
+    /// use sendoff_core::Outbox;
+    /// use sendoff_stores::postgres::SchemaName;
+    /// # async fn place(client: &mut tokio_postgres::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let outbox = Outbox::new("shop");
+    /// let message = outbox.message("orders.placed").body("a tent").build()?;
+    ///
+    /// let mut transaction = SchemaName::default().on(client.transaction().await?).emitting();
+    /// outbox.send(&mut transaction, &message).await?;
+    /// transaction.into_inner().commit().await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn emitting(mut self) -> Self {
+        self.emits = true;
+        self
+    }
+
     /// Returns the driver's transaction, to commit or roll back.
     pub fn into_inner(self) -> T {
         self.transaction
@@ -63,6 +91,12 @@ impl<T> Within<T> {
     /// Returns the transaction, the schema, and whether named statements are allowed.
     pub(super) fn parts(&mut self) -> (&mut T, &SchemaName, bool) {
         (&mut self.transaction, &self.schema, self.named)
+    }
+
+    /// The same, for a send.
+    pub(super) fn sending(&mut self) -> (&mut T, Destination<'_>, bool) {
+        let to = if self.emits { Destination::Wal } else { Destination::Outbox };
+        (&mut self.transaction, to(&self.schema), self.named)
     }
 }
 

@@ -46,8 +46,10 @@ const PUT_ITEM: &str = "INSERT INTO sendoff.item (tenant, key, value, version) V
 const DELETE_ITEM: &str = "DELETE FROM sendoff.item";
 const LANE: &str = "UPDATE sendoff.lane SET floor = 0";
 
-/// Statements that only the owner may run.
+/// Statements that none of the usual roles may run.
 pub(crate) const DENIED_TO_ALL: &[&str] = &[
+    "SELECT sendoff.emit('t')",
+    "SELECT sendoff.emit_bytes('t')",
     "CREATE TABLE sendoff.mine (x integer)",
     "CREATE FUNCTION sendoff.mine() RETURNS integer LANGUAGE sql AS 'SELECT 1'",
     "ALTER TABLE sendoff.outbox DISABLE TRIGGER outbox_record_keys",

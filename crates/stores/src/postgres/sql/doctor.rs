@@ -49,7 +49,7 @@ pub(in crate::postgres) const EXAMINE_RIGHTS: &str = "WITH ours AS MATERIALIZED 
                     AND NOT has_sequence_privilege(c.oid, 'SELECT')) \
             UNION ALL SELECT 'EXECUTE on sendoff.' || f.proname FROM pg_catalog.pg_proc f \
              WHERE f.pronamespace IN (SELECT oid FROM ours) \
-               AND f.proname <> ALL ('{send,resend,barrier_create,barrier_insert,barrier_grow, \
+               AND f.proname <> ALL ('{send,emit,emit_bytes,resend,barrier_create,barrier_insert,barrier_grow, \
                                        barrier_seal,barrier_cancel,barrier_reopen}'::name[]) \
                AND NOT has_function_privilege(f.oid, 'EXECUTE')), \
         coalesce((SELECT has_schema_privilege(oid, 'USAGE') FROM ours), true) \

@@ -226,6 +226,7 @@ mod barrier;
 mod browse;
 mod counts;
 mod doctor;
+pub(super) mod emit;
 mod inbox;
 mod insert;
 mod lease;
@@ -291,7 +292,8 @@ pub(super) use retention::{
     RESEND, RETAINED, RETENTION, RETENTION_WRITE, ROTATE_PARTITIONS, SWEEP_RESENT,
 };
 pub(super) use roles::{
-    ACKER, CONSUMER, COORDINATOR, HOST, OPERATOR, PRIVATE, RELAY, RESET_ROLE, ROLES_RIGHTS, WRITER,
+    ACKER, CONSUMER, COORDINATOR, EMITTER, HOST, OPERATOR, PRIVATE, RELAY, RESET_ROLE,
+    ROLES_RIGHTS, WRITER,
 };
 pub(super) use schema::{
     SCHEMA_CHANGED, SCHEMA_EXISTS, SCHEMA_MISSING, SCHEMA_RECORD, SCHEMA_USABLE, SCHEMA_VERSION,

@@ -52,11 +52,12 @@ macro_rules! descendants {
 /// The catalog rows that put the table of slot `w` in its publication. Oids and `xmin` also reveal
 /// a change that was undone, during which inserts were not published.
 ///
-/// The last two parts are null for a sound table, so that its text is the same in every release.
+/// The last two parts are null for a sound table, so that its text is the same in every release. A
+/// slot without a table depends only on the publication's existence.
 macro_rules! definition {
     () => {
         concat!(
-            "(SELECT concat_ws(' ', p.oid, p.xmin, c.relnamespace, c.relname, c.relpersistence, \
+            "coalesce((SELECT concat_ws(' ', p.oid, p.xmin, c.relnamespace, c.relname, c.relpersistence, \
                 (SELECT r.oid FROM pg_publication_rel r WHERE r.prpubid = p.oid AND r.prrelid = c.oid), \
                 (SELECT n.oid FROM pg_publication_namespace n \
                   WHERE n.pnpubid = p.oid AND n.pnnspid = c.relnamespace), \
@@ -67,7 +68,8 @@ macro_rules! definition {
             descendants!(),
             " d WHERE d.relkind = 'f' OR d.relpersistence <> 'p' OR NOT (d.implied OR d.timely))) \
             FROM pg_publication p, pg_class c \
-           WHERE p.pubname = w.publication::name AND c.oid = w.table_id::oid)"
+           WHERE p.pubname = w.publication::name AND c.oid = w.table_id::oid), \
+          (SELECT p.oid::text FROM pg_publication p WHERE p.pubname = w.publication::name AND w.table_id = 0))"
         )
     };
 }

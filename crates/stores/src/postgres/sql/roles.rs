@@ -43,9 +43,15 @@ GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox T
 GRANT EXECUTE ON FUNCTION sendoff.send, sendoff.send_json, sendoff.send_text TO sendoff_writer;
 ";
 
+/// Emits, and reads nothing.
+pub(in crate::postgres) const EMITTER: &str = "\
+GRANT USAGE ON SCHEMA sendoff TO sendoff_emitter;
+GRANT EXECUTE ON FUNCTION sendoff.emit, sendoff.emit_bytes TO sendoff_emitter;
+";
+
 /// Grants the functions whose name is `$op` (`IN` or `NOT IN`) `$names`, with all their overloads.
 macro_rules! functions {
-    ($role:literal, $op:literal, $names:literal) => {
+    ($role:literal, $op:literal, $names:expr) => {
         concat!(
             "DO $$ DECLARE f regprocedure; BEGIN
     FOR f IN SELECT p.oid FROM pg_catalog.pg_proc p
@@ -63,16 +69,18 @@ END $$;
     };
 }
 
-/// Acknowledges barrier members and reads barrier status.
-pub(in crate::postgres) const ACKER: &str = concat!(
-    "GRANT USAGE ON SCHEMA sendoff TO sendoff_acker;\n",
-    functions!(
-        "sendoff_acker",
-        "IN",
+macro_rules! acking {
+    () => {
         "
     'barrier_ack', 'barrier_ack_run', 'barrier_check', 'barrier_status', 'barrier_run',
     'barrier_unusable', 'barrier_resolve', 'barrier_resolve_one', 'barrier_names', 'barrier_witness'"
-    )
+    };
+}
+
+/// Acknowledges barrier members and reads barrier status.
+pub(in crate::postgres) const ACKER: &str = concat!(
+    "GRANT USAGE ON SCHEMA sendoff TO sendoff_acker;\n",
+    functions!("sendoff_acker", "IN", acking!())
 );
 
 /// Creates, changes and reads barriers, and acknowledges members.
@@ -84,12 +92,13 @@ GRANT SELECT (tenant, id, gone, incarnation, epoch, probe) ON sendoff.barrier TO
     functions!(
         "sendoff_coordinator",
         "IN",
-        "
+        concat!(
+            "
     'barrier_create', 'barrier_insert', 'barrier_change', 'barrier_grow', 'barrier_seal',
     'barrier_cancel', 'barrier_reopen', 'barrier_results', 'barrier_state', 'barrier_list',
-    'barrier_page', 'barrier_reasons',
-    'barrier_ack', 'barrier_ack_run', 'barrier_check', 'barrier_status', 'barrier_run',
-    'barrier_unusable', 'barrier_resolve', 'barrier_resolve_one', 'barrier_names', 'barrier_witness'"
+    'barrier_page', 'barrier_reasons',",
+            acking!()
+        )
     )
 );
 
@@ -166,8 +175,8 @@ pub(in crate::postgres) const RELAY: &str = concat!(
     functions!(
         "sendoff_relay",
         "NOT IN",
-        "'send', 'send_json', 'send_text', 'resend', 'barrier_create', 'barrier_insert',
-                                    'barrier_grow', 'barrier_seal', 'barrier_cancel', 'barrier_reopen'"
+        "'send', 'send_json', 'send_text', 'emit', 'emit_bytes', 'resend',
+    'barrier_create', 'barrier_insert', 'barrier_grow', 'barrier_seal', 'barrier_cancel', 'barrier_reopen'"
     )
 );
 
@@ -180,7 +189,7 @@ GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox T
 GRANT INSERT ON sendoff.inbox TO sendoff_host;
 GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.item TO sendoff_host;
 ",
-    functions!("sendoff_host", "NOT IN", "'resend'")
+    functions!("sendoff_host", "NOT IN", "'emit', 'emit_bytes', 'resend'")
 );
 
 /// Reads everything, and repairs quarantined messages and barriers. Relay state is read-only.
@@ -196,5 +205,5 @@ GRANT UPDATE, DELETE ON sendoff.inbox_quarantine TO sendoff_operator;
 GRANT UPDATE (held, holds, parked, attempts, retry_at, quarantined_at, quarantine_reason, last_error)
     ON sendoff.outbox TO sendoff_operator;
 ",
-    functions!("sendoff_operator", "NOT IN", "'send', 'send_json', 'send_text'")
+    functions!("sendoff_operator", "NOT IN", "'send', 'send_json', 'send_text', 'emit', 'emit_bytes'")
 );

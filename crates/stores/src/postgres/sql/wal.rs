@@ -153,7 +153,8 @@ pub(in crate::postgres) const CHECKPOINT: &str = concat!(
     "WITH saved AS ( \
         UPDATE sendoff.wal_slot w SET revision = revision + 1, confirmed_lsn = $4::bigint, \
                positions = $5::bigint[], complete_at = least(now(), coalesce($6::timestamptz, complete_at)) \
-         WHERE w.name = $1::text AND w.revision = $2::bigint AND to_regclass($8::text)::oid = w.table_id::oid \
+         WHERE w.name = $1::text AND w.revision = $2::bigint \
+           AND coalesce(to_regclass($8::text)::oid, 0) = w.table_id::oid \
            AND extract(epoch FROM pg_postmaster_start_time())::text = $3::text AND w.definition = ",
     definition!(),
     " RETURNING 1 \
@@ -263,7 +264,7 @@ pub(in crate::postgres) enum Change<'a> {
     Store { role: &'a str, schema: &'a SchemaName },
     Logged { table: &'a str },
     FullIdentity { table: &'a str },
-    Publish { publication: &'a str, table: &'a str },
+    Publish { publication: &'a str, table: Option<&'a str> },
     AddTable { publication: &'a str, table: &'a str },
     Parameter { publication: &'a str, name: &'a str, value: &'a str },
     Unpublish { publication: &'a str },
@@ -281,14 +282,15 @@ impl Change<'_> {
             Self::Store { role, schema } => format!(
                 "GRANT {} TO {role}; GRANT {} TO {role};",
                 schema.sql("INSERT ON sendoff.outbox"),
-                schema.sql("INSERT, UPDATE, DELETE ON sendoff.wal_slot")
+                schema.sql("INSERT, UPDATE, DELETE ON sendoff.wal_slot, sendoff.emit_slot")
             ),
             Self::Logged { table } => format!("ALTER TABLE {table} SET LOGGED;"),
             Self::FullIdentity { table } => format!("ALTER TABLE {table} REPLICA IDENTITY FULL;"),
             Self::Publish { publication, table } => format!(
-                "CREATE PUBLICATION {} FOR TABLE {table} \
+                "CREATE PUBLICATION {}{} \
                  WITH (publish = 'insert', publish_via_partition_root = true);",
-                identifier(publication)
+                identifier(publication),
+                table.map(|table| format!(" FOR TABLE {table}")).unwrap_or_default()
             ),
             Self::AddTable { publication, table } => {
                 format!("ALTER PUBLICATION {} ADD TABLE {table};", identifier(publication))

@@ -108,7 +108,7 @@ impl Commit<'_> {
                 return Ok(conflict(format!("the barrier {}", operation.id()), answers));
             }
         }
-        let sent = insert::insert_all(client, schema, &step.messages);
+        let sent = insert::insert_all(client, insert::Destination::Outbox(schema), &step.messages);
         let (written, sent) = join(self.write(), sent).await;
         written?;
         sent?;

@@ -22,7 +22,8 @@ impl Source {
     /// Logical messages need no privilege on the table, and can name any topic.
     async fn publishers(&self) -> Result<Option<Finding>> {
         const CHECK: &str = "wal-publishers";
-        let table = self.layout.table();
+        let Some(external) = &self.external else { return self.forgers().await };
+        let table = external.layout.table();
         let Some(prefix) = &self.options.prefix else {
             let found = format!("only roles that may insert into {table} can publish");
             return Ok(Some(Finding::ok(CHECK, found)));

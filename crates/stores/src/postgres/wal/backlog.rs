@@ -10,6 +10,7 @@ use tokio_postgres::Row;
 
 use super::connection::{Changes, Connection, Feedback, OPERATION, lsn_text};
 use super::decode::{Decoder, lacks_publication};
+use super::emit;
 use super::source::Source;
 use super::spill::{self, Record};
 use crate::postgres::error::timed_out;
@@ -49,7 +50,7 @@ impl Recovery {
 
 impl<'a> Backlog<'a> {
     pub(super) async fn new(source: &'a Source, facts: &'a Row, table_id: i64) -> Result<Self> {
-        let is_replaced = facts.get::<_, Option<i64>>("table_id") != Some(table_id);
+        let is_replaced = emit::table_id(facts) != table_id;
         let former_table = u32::try_from(table_id).ok().filter(|_| is_replaced);
         Ok(Self { source, facts, former_table, end: source.wal_end().await? })
     }
@@ -116,7 +117,7 @@ impl<'a> Backlog<'a> {
         let source = self.source;
         let connection = Connection::open(&source.outbox.connector).await?;
         let (changes, feedback) = connection.start(&source.options, lsn).await?;
-        let mut decoder = Decoder::new(source, self.facts, lsn);
+        let mut decoder = Decoder::new(source, self.facts, lsn).await?;
         decoder.table.members.extend(self.former_table);
         Ok(Cursor { source, decoder, changes, feedback, end: self.end, has_failed: false })
     }

@@ -32,7 +32,7 @@ pub(super) struct Writer<'a> {
     pub(super) revision: i64,
     pub(super) server: String,
     /// The table's qualified name, which a renamed schema can give to another table.
-    pub(super) table: String,
+    pub(super) table: Option<String>,
     /// The end of the WAL at the previous checkpoint.
     pub(super) wal_end: i64,
 }

@@ -7,7 +7,7 @@ use sendoff_core::{ErrorKind, Result};
 use tokio_postgres::Row;
 
 use super::connection::OPERATION;
-use super::project::Projection;
+use super::emit::{self, NO_TABLE};
 use super::settings::{needs, role, server};
 use super::slots::{INIT, Registration};
 use super::source::Source;
@@ -31,7 +31,11 @@ fn publication(facts: &Row, publication: &str, table: &str) -> Finding {
     if facts.get::<_, Option<i64>>("publication_id").is_none() {
         match is(facts, "owns") && is(facts, "creates") {
             true => Finding::warning(CHECK, it("does not exist"), INIT),
-            false => needs(CHECK, it("does not exist"), &Change::Publish { publication, table }),
+            false => needs(
+                CHECK,
+                it("does not exist"),
+                &Change::Publish { publication, table: Some(table) },
+            ),
         }
     } else if !is(facts, "inserts") {
         needs(CHECK, it("omits inserts"), &set("publish", facts.get("operations")))
@@ -61,10 +65,14 @@ impl Source {
         const CHECK: &str = "wal-table";
         const FIX: &str = "fix the table or the layout";
         let mut findings = vec![server(facts, self.options.spill_bytes), role(facts)];
+        let Some(external) = &self.external else {
+            findings.push(emit::publication(facts, &self.options.publication));
+            return Ok(findings);
+        };
         let Some(table) = facts.get::<_, Option<&str>>("name") else {
             findings.push(Finding::failure(
                 CHECK,
-                format!("table {} does not exist", self.layout.table()),
+                format!("table {} does not exist", external.layout.table()),
                 FIX,
             ));
             return Ok(findings);
@@ -73,7 +81,7 @@ impl Source {
         if let Some(published) = facts.get::<_, Option<Vec<String>>>("published") {
             columns.retain(|column| published.contains(&column.definition.name));
         }
-        findings.push(match Projection::new(&self.layout, &self.reader, columns).check(&[]) {
+        findings.push(match external.project(columns).check(&[]) {
             Err(why) => Finding::failure(CHECK, format!("{table}: {why}"), FIX),
             Ok(()) if is(facts, "logged") => {
                 Finding::ok(CHECK, format!("{table} matches the layout"))
@@ -98,7 +106,7 @@ impl Source {
         facts: &Row,
         slot: Option<&Registration>,
     ) -> Result<Vec<Finding>> {
-        let mut findings = Vec::new();
+        let mut findings = Vec::from_iter(self.emit_conflict(facts, slot).await?);
         if !self.writes.read(OPERATION, sql::MAY_STORE, &[]).await?.iter().any(|row| row.get(0)) {
             let (role, schema) = (facts.get("role"), self.outbox.connector.schema());
             let found = format!("{role} may not store messages or checkpoints");
@@ -106,8 +114,8 @@ impl Source {
         }
         if let Some(Registration { status, publication, table_id, .. }) = slot
             && (*publication != self.options.publication
-                || (status.gap.is_none()
-                    && Some(*table_id) != facts.get::<_, Option<i64>>("table_id")))
+                || (*table_id == NO_TABLE) != self.external.is_none()
+                || (status.gap.is_none() && *table_id != emit::table_id(facts)))
         {
             let found = format!("slot {} was set up for another table or publication", status.slot);
             findings.push(Finding::failure(

@@ -7,6 +7,7 @@ use tokio_postgres::{Client, Row, SimpleQueryMessage};
 use super::connection::OPERATION;
 use super::settings::needs;
 use super::source::Source;
+use crate::Layout;
 use crate::postgres::engine::SYNTAX;
 use crate::postgres::error::from_driver;
 use crate::postgres::sql::publication as sql;
@@ -71,9 +72,9 @@ impl Source {
     }
 
     /// Says whether pending rows precede a new slot. `client` is in the slot's snapshot.
-    pub(super) async fn skipped_rows(&self, client: &Client) -> Finding {
+    pub(super) async fn skipped_rows(&self, layout: &Layout, client: &Client) -> Finding {
         const CHECK: &str = "wal-snapshot";
-        let (query, slot) = (sql::any_row(&SYNTAX.pending_rows(&self.layout)), &self.options.slot);
+        let (query, slot) = (sql::any_row(&SYNTAX.pending_rows(layout)), &self.options.slot);
         let rows =
             match self.outbox.admin.bounded(OPERATION, self.returns_rows(client, &query)).await {
                 Ok(false) => {

@@ -21,6 +21,8 @@ use crate::postgres::wire::Time;
 pub(super) struct Decoder<'a> {
     source: &'a Source,
     pub(super) table: Table,
+    /// Of the logical messages to publish.
+    prefix: Option<String>,
     /// Changes to other relations are ignored.
     projections: HashMap<u32, Projection<'a>>,
     /// Every change before this has been decoded.
@@ -33,8 +35,9 @@ pub(super) struct Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    pub(super) fn new(source: &'a Source, facts: &Row, lsn: i64) -> Self {
-        Self {
+    pub(super) async fn new(source: &'a Source, facts: &Row, lsn: i64) -> Result<Self> {
+        Ok(Self {
+            prefix: source.prefix().await?,
             source,
             table: Table::new(facts),
             projections: HashMap::new(),
@@ -44,7 +47,7 @@ impl<'a> Decoder<'a> {
             committed_at: Time(Timestamp::MAX),
             age: Duration::ZERO,
             warned: false,
-        }
+        })
     }
 
     /// Decodes everything received so far.
@@ -82,7 +85,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn apply(&mut self, event: Event<'_>) -> Option<Change> {
-        let wanted = self.source.options.prefix.as_deref().map(str::as_bytes);
+        let wanted = self.prefix.as_deref().map(str::as_bytes);
         match event {
             Event::Keepalive { lsn } if !self.in_transaction => {
                 self.next = self.next.max(Position::first(lsn));

@@ -1,5 +1,5 @@
 //! The format of `pg_logical_emit_message` content: a JSON object, optionally followed by a line
-//! feed and a binary body.
+//! feed and a binary body. `sendoff.emit` writes it too.
 
 use std::collections::BTreeMap;
 

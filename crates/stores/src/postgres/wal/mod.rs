@@ -1,4 +1,5 @@
-//! Relays an external table from logical replication. The ADR on WAL mode explains the design.
+//! Relays an external table, or emitted messages, from logical replication. The ADR on WAL mode
+//! explains the design.
 //!
 //! ```text
 //! connection ─► pgoutput ─► decode ─► queue ◄─ fetch, settle ─► store ◄─► relay
@@ -17,6 +18,7 @@ mod checks;
 mod connection;
 mod coverage;
 mod decode;
+mod emit;
 mod lease;
 mod logical;
 mod options;

@@ -55,7 +55,7 @@ impl Source {
         };
         let connection = Connection::open(&self.outbox.connector).await?;
         let (mut changes, mut feedback) = connection.start(&self.options, lsn).await?;
-        let mut decoder = Decoder::new(self, &facts, lsn);
+        let mut decoder = Decoder::new(self, &facts, lsn).await?;
         while decoder.decode(&mut changes).await?.is_empty() {
             if decoder.next.lsn >= end {
                 feedback.confirm(if advances { decoder.next.lsn } else { 0 }, false).await?;

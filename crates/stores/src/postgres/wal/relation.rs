@@ -36,13 +36,14 @@ impl Table {
         source: &'a Source,
         relation: &Relation<'_>,
     ) -> Result<Option<Projection<'a>>> {
+        let Some(external) = &source.external else { return Ok(None) };
         if !self.includes(source, relation).await? {
             return Ok(None);
         }
         let current = source.columns(self.id).await?;
         let project = |columns: &[(&str, u32)]| {
             let columns = columns.iter().map(|column| describe(*column, &current)).collect();
-            Projection::new(&source.layout, &source.reader, columns)
+            external.project(columns)
         };
         let as_written = project(&relation.columns);
         if as_written.check(&[]).is_ok() {
@@ -51,7 +52,7 @@ impl Table {
         let own = source.columns(relation.id.into()).await?;
         let renamed = project(&current_names(&relation.columns, &own));
         if renamed.check(&[]).is_err()
-            && let Err(why) = Projection::new(&source.layout, &source.reader, current).check(&[])
+            && let Err(why) = external.project(current).check(&[])
         {
             let error = source.error(ErrorKind::SchemaMissing, format!("{}: {why}", self.name));
             return Err(error.advice("fix the table or the layout"));

@@ -8,7 +8,7 @@ use sendoff_core::Result;
 use sendoff_core::store::{Content, Row};
 
 use super::connection::OPERATION;
-use super::project::{Column, Projection};
+use super::project::Column;
 use super::source::Source;
 use super::spill::Payload;
 use crate::postgres::fetch::UNDECODABLE;
@@ -21,11 +21,11 @@ impl Source {
     pub(super) async fn reread(&self, rows: &mut [Row]) -> Result<()> {
         let rows = rows.iter_mut().filter(|row| matches!(row.content, Content::Undecodable(_)));
         let mut rows: HashMap<_, _> = rows.map(|row| (row.seq, row)).collect();
-        if rows.is_empty() {
+        let Some(external) = self.external.as_ref().filter(|_| !rows.is_empty()) else {
             return Ok(());
-        }
+        };
         let seqs: Vec<i64> = rows.keys().copied().collect();
-        let (name, header) = (self.layout.name(), UNDECODABLE);
+        let (name, header) = (external.layout.name(), UNDECODABLE);
         let stored = self.writes.read(OPERATION, sql::UNDECODED, &[&seqs, &name, &header]).await?;
         if stored.is_empty() {
             return Ok(());
@@ -49,7 +49,7 @@ impl Source {
             Some((column.clone(), value.as_deref().map(str::as_bytes)))
         };
         let (columns, values): (_, Vec<_>) = columns.iter().filter_map(value).unzip();
-        let projection = Projection::new(&self.layout, &self.reader, columns);
+        let projection = self.external.as_ref()?.project(columns);
         Some(match projection.read(&values, false, || id.to_owned()) {
             // Settling checks the id, so the row would be published again and again.
             Payload::Message(message) if message.id() != id => Content::Undecodable(format!(

@@ -67,6 +67,7 @@ async fn session(shared: &Shared, relay: &RelayId, stop: &CancellationToken) -> 
     shared.queue().resume(lsn, positions);
     let wal_end = source.wal_end().await?;
     let visibility = Visibility::new(shared, server.clone());
+    let decoder = Decoder::new(source, &facts, lsn).await?;
     let table = facts.get("name");
     let mut writer = Writer { shared, feedback, revision: saved.get(0), server, table, wal_end };
     writer.read_keys().await?;
@@ -78,7 +79,7 @@ async fn session(shared: &Shared, relay: &RelayId, stop: &CancellationToken) -> 
     );
     tokio::select! {
         stopped = writer.run(stop) => stopped?,
-        failed = read(shared, Decoder::new(source, &facts, lsn), visibility, &mut changes) => match failed? {},
+        failed = read(shared, decoder, visibility, &mut changes) => match failed? {},
     }
     changes.close(writer.feedback).await
 }

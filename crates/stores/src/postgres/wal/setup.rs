@@ -11,15 +11,15 @@ use super::connection::Connection;
 use super::options::{WalDrop, WalInit, WalOptions};
 use super::settings::needs;
 use super::slots::Registration;
-use super::snapshot;
 use super::source::Source;
 use super::store::WalStore;
+use super::{emit, snapshot};
 use crate::connections::Priority;
 use crate::postgres::error::from_driver;
 use crate::postgres::pool::Pool;
 use crate::postgres::session::Use;
 use crate::postgres::sql::wal::Change;
-use crate::postgres::sql::{COMMIT, wal as sql};
+use crate::postgres::sql::{COMMIT, emit as emit_sql, wal as sql};
 
 const OPERATION: &str = "setting up the replication slot";
 const DROPPING: &str = "dropping the replication slot";
@@ -35,6 +35,11 @@ impl WalStore {
     /// Database errors, or [`ErrorKind::Invalid`] if an existing slot cannot be adopted.
     pub async fn init(&self, init: WalInit) -> Result<Vec<Finding>> {
         let (source, limits) = (&self.shared.source, Limits::default());
+        if init.snapshot && source.external.is_none() {
+            return Err(
+                Error::invalid(OPERATION, "a snapshot needs a table").advice("pass --layout")
+            );
+        }
         let facts = source.facts().await?;
         let mut findings = source.prerequisites(&facts).await?;
         if failure(&findings).is_none()
@@ -98,16 +103,11 @@ impl WalStore {
         }
         if how != WalDrop::KeepSlot && facts.get("readable") {
             let may_lose = how == WalDrop::IfDrained && !facts.get::<_, bool>("invalidated");
-            if may_lose && source.unless_stalled(Box::pin(source.may_have_unread(&slot))).await? {
-                return Err(Error::invalid(
-                    DROPPING,
-                    format!("slot {name} may have unpublished messages"),
-                )
-                .advice(
-                    "run `sendoff relay --mode wal --once` first, or pass --force to lose them",
-                ));
+            if may_lose {
+                Box::pin(source.without_emitters(source.drop_if_drained(&slot))).await?;
+            } else {
+                source.outbox.read(DROPPING, sql::DROP_SLOT, &[name]).await?;
             }
-            source.outbox.read(DROPPING, sql::DROP_SLOT, &[name]).await?;
         }
         let users = super::slots::registered(&source.outbox.admin).await?;
         if how != WalDrop::KeepSlot
@@ -179,12 +179,15 @@ impl Source {
             self.apply(OPERATION, &Change::Publish { publication, table: facts.get("name") })
                 .await?;
         }
-        let table_id: i64 = facts.get("table_id");
+        let table_id = emit::table_id(facts);
         let registration =
             [slot as _, publication as _, &publishes as _, &table_id as _, &is_new as _];
         if is_new {
             // Recorded first, so that an interrupted setup is reported and can start again.
             self.outbox.read(OPERATION, sql::REGISTER, &registration).await?;
+            if self.external.is_none() {
+                self.outbox.read(OPERATION, emit_sql::REGISTER, &[slot]).await?;
+            }
             for command in sql::create_slot(slot, facts.get("has_failover")) {
                 self.command(&connection, &command).await?;
             }
@@ -195,8 +198,11 @@ impl Source {
             recovery = Box::pin(backlog.plan(facts.get("slot_lsn"))).await?;
         }
         let mut notes = Vec::from_iter(recovery.finding());
-        if !copies && (is_new || earlier.is_some_and(|earlier| !earlier.is_complete)) {
-            notes.push(self.skipped_rows(&connection.client).await);
+        if let Some(external) = &self.external
+            && !copies
+            && (is_new || earlier.is_some_and(|earlier| !earlier.is_complete))
+        {
+            notes.push(self.skipped_rows(&external.layout, &connection.client).await);
         }
         // The catalog is read during this transaction, which must leave it the working connection.
         let pool = Pool::new(&self.outbox.connector, Use::Admin, Priority::Urgent);
@@ -231,6 +237,17 @@ impl Source {
             self.command(&connection, &sql::enable_failover(&self.options.slot)).await?;
         }
         Ok(())
+    }
+
+    async fn drop_if_drained(&self, slot: &Registration) -> Result<()> {
+        let name = &slot.status.slot;
+        if self.unless_stalled(Box::pin(self.may_have_unread(slot))).await? {
+            let why = format!("slot {name} may have unpublished messages");
+            return Err(Error::invalid(DROPPING, why).advice(
+                "run `sendoff relay --mode wal --once` first, or pass --force to lose them",
+            ));
+        }
+        self.outbox.read(DROPPING, sql::DROP_SLOT, &[name]).await.map(drop)
     }
 
     async fn may_have_unread(&self, slot: &Registration) -> Result<bool> {

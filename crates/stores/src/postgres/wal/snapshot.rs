@@ -7,7 +7,6 @@ use sendoff_core::Result;
 use sendoff_core::time::Timestamp;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-use super::project::Projection;
 use super::source::Source;
 use super::spill::{self, Record};
 use crate::postgres::engine::SYNTAX;
@@ -22,11 +21,12 @@ pub(super) async fn copy(
     from: &Client,
     to: &mut Checkout<'_>,
 ) -> Result<u64> {
-    let (layout, columns) = (&source.layout, source.columns(table_id).await?);
+    let Some(external) = &source.external else { return Ok(0) };
+    let (layout, columns) = (&external.layout, source.columns(table_id).await?);
     let names: Vec<_> =
         columns.iter().map(|column| sql::identifier(&column.definition.name)).collect();
     let query = sql::existing_rows(&names, &SYNTAX.pending_rows(layout), layout.order().is_some());
-    let projection = Projection::new(layout, &source.reader, columns);
+    let projection = external.project(columns);
     let mut rows = pin!(from.simple_query_raw(&query).await.map_err(|error| to.failed(error))?);
     let (mut batch, mut bytes, mut count) = (Vec::new(), 0, 0);
     while let Some(message) = rows.try_next().await.map_err(|error| to.failed(error))? {

@@ -9,7 +9,7 @@ use tokio_postgres::Row;
 
 use super::connection::OPERATION;
 use super::options::WalOptions;
-use super::project::{Column, Format};
+use super::project::{Column, Format, Projection};
 use super::slots::{self, Registration};
 use crate::connections::Priority;
 use crate::external::layout::{Layout, quoted};
@@ -22,11 +22,24 @@ use crate::postgres::sql::wal as sql;
 /// How long [`Source::recent_columns`] reuses what it read.
 const COLUMNS_VALID_FOR: Duration = Duration::from_secs(1);
 
+/// The table whose inserts are published, and how to read them.
+#[derive(Debug)]
+pub(super) struct External {
+    pub(super) layout: Layout,
+    pub(super) reader: Box<dyn ReadRow>,
+}
+
+impl External {
+    pub(super) fn project(&self, columns: Vec<Column>) -> Projection<'_> {
+        Projection::new(&self.layout, &self.reader, columns)
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) outbox: PostgresStore,
-    pub(super) layout: Layout,
-    pub(super) reader: Box<dyn ReadRow>,
+    /// `None` if the slot receives emitted messages instead.
+    pub(super) external: Option<External>,
     pub(super) options: WalOptions,
     /// For checkpoints.
     pub(super) writes: Pool,
@@ -38,13 +51,12 @@ pub(super) struct Source {
 impl Source {
     pub(super) fn new(
         outbox: PostgresStore,
-        layout: Layout,
-        reader: Box<dyn ReadRow>,
+        external: Option<External>,
         options: WalOptions,
     ) -> Self {
         let writes = Pool::new(&outbox.connector, Use::Relay, Priority::Work);
         let catalog = Pool::new(&outbox.connector, Use::External, Priority::Work);
-        Self { outbox, layout, reader, options, writes, catalog, recent_columns: Mutex::default() }
+        Self { outbox, external, options, writes, catalog, recent_columns: Mutex::default() }
     }
 
     pub(super) fn error(&self, kind: ErrorKind, detail: impl Into<String>) -> Error {
@@ -57,8 +69,8 @@ impl Source {
 
     /// The row of [`sql::FACTS`].
     pub(super) async fn facts(&self) -> Result<Row> {
-        let (table, WalOptions { publication, slot, .. }) =
-            (quoted(self.layout.table()), &self.options);
+        let WalOptions { publication, slot, .. } = &self.options;
+        let table = self.external.as_ref().map(|external| quoted(external.layout.table()));
         let mut rows =
             self.catalog.read(OPERATION, sql::FACTS, &[&table, publication, slot]).await?;
         rows.pop().ok_or_else(|| self.error(ErrorKind::Unexpected, "the catalog returned no row"))

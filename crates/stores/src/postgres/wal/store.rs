@@ -19,7 +19,7 @@ use super::lease::{Owner, lease};
 use super::options::WalOptions;
 use super::queue::{FIRST_SEQ, LANE};
 use super::shared::Shared;
-use super::source::Source;
+use super::source::{External, Source};
 use super::waits;
 use crate::Layout;
 use crate::postgres::PostgresStore;
@@ -70,9 +70,23 @@ impl WalStore {
         rows: impl ReadRow,
         options: WalOptions,
     ) -> Result<Self> {
-        options.check()?;
-        let shared =
-            Arc::new(Shared::new(Source::new(outbox, layout.clone(), Box::new(rows), options)));
+        let external = External { layout: layout.clone(), reader: Box::new(rows) };
+        Self::of(Source::new(outbox, Some(external), options))
+    }
+
+    /// Creates a store for the messages of `sendoff.emit` and
+    /// [`Within::emitting`](crate::postgres::Within::emitting). A schema can have one such slot. It
+    /// publishes no other logical messages, whatever [`WalOptions::prefix`] is.
+    ///
+    /// # Errors
+    /// As for [`new`](Self::new).
+    pub fn without_layout(outbox: PostgresStore, options: WalOptions) -> Result<Self> {
+        Self::of(Source::new(outbox, None, options))
+    }
+
+    fn of(source: Source) -> Result<Self> {
+        source.options.check()?;
+        let shared = Arc::new(Shared::new(source));
         let notifications = stream::unfold(Arc::clone(&shared), |shared| async {
             if shared.source.outbox.news().await.is_err() {
                 // Polling covers lost notifications, and fetches report an outage.

@@ -2,6 +2,7 @@
 
 mod coverage;
 mod decoding;
+mod emit;
 mod failures;
 mod once;
 mod setup;

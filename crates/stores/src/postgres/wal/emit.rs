@@ -1,0 +1,118 @@
+//! A slot without a layout, which receives the messages of `sendoff.emit`.
+//!
+//! Only such a slot does. An older relay always has a layout, so it can never read the slot and
+//! skip messages that it does not know.
+
+use sendoff_core::store::Finding;
+use sendoff_core::{ErrorKind, Result};
+use tokio_postgres::Row;
+
+use super::connection::OPERATION;
+use super::settings::needs;
+use super::slots::{INIT, Registration};
+use super::source::Source;
+use crate::connections::Priority;
+use crate::postgres::pool::Pool;
+use crate::postgres::session::Use;
+use crate::postgres::sql::emit as sql;
+use crate::postgres::sql::wal::Change;
+
+/// The table id that such a slot is registered with.
+pub(super) const NO_TABLE: i64 = 0;
+
+pub(super) fn table_id(facts: &Row) -> i64 {
+    facts.try_get("table_id").unwrap_or(NO_TABLE)
+}
+
+/// The server needs a publication even for logical messages. Any will do.
+pub(super) fn publication(facts: &Row, publication: &str) -> Finding {
+    const CHECK: &str = "wal-publication";
+    let missing = format!("publication {publication} does not exist");
+    if facts.get::<_, Option<i64>>("publication_id").is_some() {
+        Finding::ok(CHECK, "without a layout, the slot receives only emitted messages")
+    } else if facts.get("creates") {
+        Finding::warning(CHECK, missing, INIT)
+    } else {
+        needs(CHECK, missing, &Change::Publish { publication, table: None })
+    }
+}
+
+impl Source {
+    /// The prefix of the logical messages to publish.
+    pub(super) async fn prefix(&self) -> Result<Option<String>> {
+        if self.external.is_some() {
+            return Ok(self.options.prefix.clone());
+        }
+        let rows = self.writes.read(OPERATION, sql::SLOT, &[]).await?;
+        let own = rows.iter().find(|row| row.get::<_, &str>(0) == self.options.slot);
+        let missing = || {
+            self.error(ErrorKind::SchemaMissing, "the slot's row in emit_slot is missing")
+                .advice("run `sendoff wal drop --force`, then `sendoff wal init`")
+        };
+        own.map(|row| Some(row.get(1))).ok_or_else(missing)
+    }
+
+    /// Why this slot cannot receive emitted messages, if it is meant to.
+    pub(super) async fn emit_conflict(
+        &self,
+        facts: &Row,
+        slot: Option<&Registration>,
+    ) -> Result<Option<Finding>> {
+        if self.external.is_some() || slot.is_some() {
+            return Ok(None);
+        }
+        let (found, next) = match self.writes.read(OPERATION, sql::SLOT, &[]).await?.first() {
+            Some(other) => (
+                format!("slot {} already receives the emitted messages", other.get::<_, &str>(0)),
+                "name it with --slot, or drop it first",
+            ),
+            None if facts.get("has_slot") => (
+                format!(
+                    "slot {} exists, and without a layout its rows would be skipped",
+                    self.options.slot
+                ),
+                "pass --layout, or choose another --slot",
+            ),
+            None => return Ok(None),
+        };
+        Ok(Some(Finding::failure("wal-slot", found, next)))
+    }
+
+    /// Runs `work` while no transaction has an uncommitted emitted message.
+    pub(super) async fn without_emitters(
+        &self,
+        work: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
+        const OPERATION: &str = "waiting for the transactions that emit";
+        if self.external.is_some() {
+            return work.await;
+        }
+        let pool = Pool::new(&self.outbox.connector, Use::Admin, Priority::Urgent);
+        // Dropping it closes its connection, which releases the lock.
+        let checkout = pool.checkout(OPERATION).await?;
+        let lock = format!("{}; {}", checkout.begin(), checkout.schema().sql(sql::LOCK));
+        pool.bounded(OPERATION, checkout.command(&lock)).await?;
+        work.await
+    }
+
+    /// Finds roles that can publish without the grant, such as members of `pg_read_all_data`.
+    pub(super) async fn forgers(&self) -> Result<Option<Finding>> {
+        const CHECK: &str = "wal-publishers";
+        let rows = self.outbox.read(OPERATION, sql::FORGERS, &[]).await?;
+        Ok(rows.first().map(|row| {
+            let (logins, functions): (Vec<&str>, &str) = (row.get(0), row.get(1));
+            if logins.is_empty() {
+                return Finding::ok(CHECK, "emitting needs the emitter role");
+            }
+            let found = format!(
+                "these logins can read emit_slot, and so emit without the emitter role: {}",
+                logins.join(", ")
+            );
+            let next = format!(
+                "revoke their SELECT on it; or, as a superuser, grant EXECUTE ON FUNCTION \
+                 {functions} to the schema's owner and revoke it from PUBLIC"
+            );
+            Finding::warning(CHECK, found, next)
+        }))
+    }
+}
