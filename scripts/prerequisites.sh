@@ -156,8 +156,8 @@ need_python_tools() {
     [ "$(cat "$folder/installed" 2>/dev/null)" = "$*" ] || install_with "$*" install_python_tools "$folder" "$@"
 }
 
-# Pinned, because moto_tuning.py patches its internals.
-need_moto() { need_python_tools moto 'moto[server]==5.2.5'; }
+# Pinned, because moto_tuning.py patches its internals. AWS's signer for MSK shares its boto3.
+need_moto() { need_python_tools moto 'moto[server]==5.2.5' aws-msk-iam-sasl-signer-python==1.0.2; }
 
 # The official libraries that the webhook tests use as receivers.
 need_receivers() { need_python_tools receivers standardwebhooks==1.4.2 cloudevents==2.2.0; }

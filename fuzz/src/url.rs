@@ -12,6 +12,7 @@ pub(crate) const TARGET: Target = Target {
     run: target,
     seeds: &[
         b"kafkas://|@a,b:1/t?group=g&linger.ms=5&sasl.mechanism=SCRAM-SHA-256",
+        b"kafka://a?sasl.oauthbearer.token.endpoint.url=https://b/t&sasl.oauthbearer.client.id=|",
         b"nats://|@host:4222/STREAM?create=true",
         b"tls://|@a,tls://[::1]:2/STREAM?replicas=3&domain=hub&tls_first=true&discover=false",
         b"amqps://|@a,b:1/%2F?exchange=x&queue=q&prefetch=9&heartbeat=1&management=http://a:1",

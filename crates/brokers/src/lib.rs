@@ -29,7 +29,13 @@ mod request;
 #[cfg(feature = "sqs")]
 pub mod sqs;
 mod target;
-#[cfg(any(feature = "nats", feature = "rabbitmq", feature = "redis", feature = "webhook"))]
+#[cfg(any(
+    feature = "kafka",
+    feature = "nats",
+    feature = "rabbitmq",
+    feature = "redis",
+    feature = "webhook"
+))]
 mod tls;
 #[cfg(feature = "webhook")]
 pub mod webhook;

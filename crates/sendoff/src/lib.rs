@@ -70,6 +70,7 @@
 //! | `sqlx-0_9-postgres`, `sqlx-0_9-mysql`, `sqlx-0_9-sqlite` | That store, and sending with sqlx |
 //! | `deadpool-postgres-0_14`, `diesel-async-0_9`, `sea-orm-2` | Sending with that driver |
 //! | `kafka`, `nats`, `rabbitmq`, `redis`, `sqs`, `webhook`, `file` | That target |
+//! | `msk` | Kafka with IAM, for Amazon MSK |
 //! | `formats` | BabelQueue, CloudEvents and Debezium formats |
 //! | `script` | The host for tenants' Luau scripts |
 //! | `dynamodb`, `s3` | A store and buckets for the script host |

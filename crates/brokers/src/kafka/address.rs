@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use sendoff_core::backend::Options;
 use sendoff_core::{Error, Result};
 
 use super::properties::Properties;
@@ -20,11 +21,18 @@ pub(super) struct Address {
 }
 
 impl Address {
-    pub(super) fn parse(url: &str) -> Result<Self> {
-        Self::read(url).map_err(invalid)
+    pub(super) fn parse(url: &str, options: &Options) -> Result<Self> {
+        Self::read(url, options).map_err(invalid)
     }
 
-    fn read(url: &str) -> Result<Self, String> {
+    /// Also checks that the login has what it needs, which may not be in the URL.
+    pub(super) fn open(url: &str, options: &Options) -> Result<Self> {
+        let address = Self::parse(url, options)?;
+        address.properties.tokens.iter().try_for_each(|tokens| tokens.source.check())?;
+        Ok(address)
+    }
+
+    fn read(url: &str, options: &Options) -> Result<Self, String> {
         let mut url = BrokerUrl::parse(url, &[("kafka", 9092), ("kafkas", 9092)])?;
         let topics: Vec<_> = url.path.split_terminator(',').map(str::to_owned).collect();
         topics.iter().try_for_each(|topic| check_name(topic))?;
@@ -34,7 +42,7 @@ impl Address {
         }
         let slash = if topics.is_empty() { "" } else { "/" };
         let shown = format!("{}://{}{slash}{}", url.scheme, url.hosts(), url.path);
-        Ok(Self { shown, topics, group, properties: Properties::from_url(url)? })
+        Ok(Self { shown, topics, group, properties: Properties::from_url(url, options)? })
     }
 }
 

@@ -1,27 +1,36 @@
-//! Remembers why a client's connections fail or stall, which librdkafka reports only through
-//! callbacks.
+//! A client's callbacks. They supply its tokens, and remember why its connections fail or stall,
+//! which librdkafka reports in no other way.
 
 use std::collections::HashMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rdkafka::ClientContext;
+use rdkafka::client::OAuthToken;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::ConsumerContext;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use sendoff_core::store::clean_error;
+use sendoff_core::time::Clock;
 use sendoff_core::{Error, ErrorKind};
 use serde::Deserialize;
 use tokio::time::Instant;
 
+use super::login::{Failure, Tokens};
+use super::properties::Properties;
 use crate::lock::lock;
 
 const OPERATION: &str = "connecting to Kafka";
 const WARN_EVERY: Duration = Duration::from_secs(30);
+/// librdkafka uses a token's expiry only to decide when to ask again. It is told this one, so that it
+/// soon has any token that [`Tokens`] fetched in the background.
+const ASK_AGAIN_MS: i64 = 1_000;
 
 #[derive(Default)]
 pub(super) struct Diagnosis {
+    tokens: Option<Arc<Tokens>>,
+    has_token: AtomicBool,
     last_failure: Mutex<Option<String>>,
     all_down: AtomicBool,
     throttled_until: Mutex<Option<Instant>>,
@@ -46,6 +55,10 @@ struct Milliseconds {
 }
 
 impl Diagnosis {
+    pub(super) fn new(properties: &Properties) -> Self {
+        Self { tokens: properties.tokens.clone(), ..Self::default() }
+    }
+
     /// Whether all connections were down at some point since the last call. That is only a hint: a
     /// host may have another address, and brokers close idle connections.
     pub(super) fn take_all_down(&self) -> bool {
@@ -75,13 +88,27 @@ impl Diagnosis {
 
     /// Short enough to leave room for advice in a stored error.
     pub(super) fn last_failure(&self) -> Option<String> {
-        lock(&self.last_failure).as_ref().map(|text| clean_error(text).chars().take(320).collect())
+        let text = self.login_failure().map(|failure| failure.detail);
+        let text = text.or_else(|| lock(&self.last_failure).clone())?;
+        Some(clean_error(&text).chars().take(320).collect())
+    }
+
+    /// Explains more than a broker's refusal of the expired token.
+    fn login_failure(&self) -> Option<Failure> {
+        self.tokens.as_ref()?.failure()
+    }
+
+    fn without_token<'a>(&self, text: &'a str) -> &'a str {
+        self.tokens.as_ref().map_or(text, |tokens| tokens.before_token(text))
     }
 
     pub(super) fn outage(&self) -> Error {
         let reason = self.last_failure().unwrap_or_else(|| "no broker responded".to_owned());
-        let (kind, advice) = if reason.contains("SASL") {
-            (ErrorKind::Denied, "check the user, password and `sasl.mechanism`")
+        let (kind, advice) = if let Some(failure) = self.login_failure() {
+            (failure.kind, failure.advice)
+        } else if reason.contains("SASL") {
+            let advice = self.tokens.as_ref().map(|tokens| tokens.source.refusal_advice());
+            (ErrorKind::Denied, advice.unwrap_or("check the user, password and `sasl.mechanism`"))
         } else if reason.starts_with("ssl:") || reason.starts_with("sasl_ssl:") {
             (ErrorKind::Unreachable, "check the hosts, and the `ca`, `cert` and `key` parameters")
         } else {
@@ -92,8 +119,31 @@ impl Diagnosis {
 }
 
 impl ClientContext for Diagnosis {
+    const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
+
+    fn generate_oauth_token(
+        &self,
+        _: Option<&str>,
+    ) -> Result<OAuthToken, Box<dyn std::error::Error>> {
+        let tokens = self.tokens.as_ref().ok_or("the URL has no source of tokens")?;
+        // Only a new client may wait: open connections can outlive their token.
+        let has_token = self.has_token.load(Ordering::Relaxed);
+        let Some(token) = (if has_token { tokens.latest() } else { tokens.valid() }) else {
+            // Without a token librdkafka does not connect, and so reports no failed connection.
+            self.all_down.store(true, Ordering::Relaxed);
+            return Err("no token".into());
+        };
+        self.has_token.store(true, Ordering::Relaxed);
+        let lifetime_ms = Clock::system().now().as_millisecond() + ASK_AGAIN_MS;
+        Ok(OAuthToken { token, principal_name: "sendoff".to_owned(), lifetime_ms })
+    }
+
     fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
+        let text = self.without_token(text);
         tracing::debug!(facility, text, "librdkafka");
+        if facility == "FAIL" && text.contains("SASL") {
+            self.tokens.iter().for_each(|tokens| tokens.refused());
+        }
         // Disconnects are logged, but not reported as errors.
         if facility == "FAIL" && !matches!(level, RDKafkaLogLevel::Debug) {
             let without_thread = text.split_once("]: ").map_or(text, |(_, rest)| rest);
@@ -102,7 +152,7 @@ impl ClientContext for Diagnosis {
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
-        tracing::debug!(%error, reason, "librdkafka");
+        tracing::debug!(%error, reason = self.without_token(reason), "librdkafka");
         self.all_down.fetch_or(code(&error) == Code::AllBrokersDown, Ordering::Relaxed);
     }
 

@@ -20,10 +20,19 @@ struct Check {
     advice: &'static str,
 }
 
-const CHECKS: [Check; 7] = [
+const CHECKS: [Check; 8] = [
     Check {
         name: "topic-config",
-        applies: |topic, _| Some(topic.config.is_empty()),
+        applies: |_, address| address.properties.tokens.is_some().then_some(true),
+        fine: "",
+        problem: "settings cannot be read with OAuth or IAM, and were not checked",
+        advice: "check min.insync.replicas, unclean.leader.election.enable and retention yourself",
+    },
+    Check {
+        name: "topic-config",
+        applies: |topic, address| {
+            address.properties.tokens.is_none().then_some(topic.config.is_empty())
+        },
         fine: "topic settings are readable",
         problem: "settings cannot be read, and were not checked",
         advice: "grant the DescribeConfigs ACL; the relay does not need it",

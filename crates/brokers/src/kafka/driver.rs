@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sendoff_core::backend::{Driver, Options};
+use sendoff_core::backend::{Driver, Options, Setting};
 use sendoff_core::consumer::Subscription;
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::store::Finding;
 use sendoff_core::{Publisher, Result};
 
 use super::address::{Address, EXAMPLE};
-use super::consume::subscribe;
+use super::consume;
 use super::doctor::examine;
+use super::login::CLIENT_SECRET;
 use super::publisher::KafkaPublisher;
 use crate::driver::{Subscriber, TargetDriver};
 
@@ -26,19 +27,23 @@ impl Driver for KafkaDriver {
         EXAMPLE
     }
 
-    fn open(&self, url: &str, _: &Options) -> Result<Self::Output> {
-        Ok(Arc::new(KafkaPublisher::new(url)?))
+    fn settings(&self) -> &'static [Setting] {
+        &[CLIENT_SECRET]
+    }
+
+    fn open(&self, url: &str, options: &Options) -> Result<Self::Output> {
+        Ok(Arc::new(KafkaPublisher::open(url, options)?))
     }
 }
 
 #[async_trait]
 impl TargetDriver for KafkaDriver {
     fn address(&self, url: &str) -> Result<String> {
-        Ok(Address::parse(url)?.shown)
+        Ok(Address::parse(url, &Options::default())?.shown)
     }
 
-    async fn examine(&self, url: &str, _: &Options, _: Duration) -> Result<Vec<Finding>> {
-        Ok(examine(&Address::parse(url)?).await)
+    async fn examine(&self, url: &str, options: &Options, _: Duration) -> Result<Vec<Finding>> {
+        Ok(examine(&Address::open(url, options)?).await)
     }
 
     fn subscriber(&self) -> Option<&dyn Subscriber> {
@@ -56,8 +61,8 @@ impl Subscriber for KafkaDriver {
         &self,
         url: &str,
         consumer: &ConsumerName,
-        _: &Options,
+        options: &Options,
     ) -> Result<Arc<dyn Subscription>> {
-        subscribe(url, consumer)
+        consume::open(url, consumer, options)
     }
 }

@@ -23,7 +23,7 @@ pub(super) struct TopicInfo {
     /// The fewest of any partition.
     pub(super) replicas: usize,
     pub(super) in_sync: usize,
-    /// Empty without the DescribeConfigs ACL.
+    /// Empty without the DescribeConfigs ACL, and with OAuth or IAM.
     pub(super) config: HashMap<String, String>,
 }
 
@@ -56,8 +56,13 @@ pub(super) async fn inspect(address: &Address) -> Result<Vec<TopicInfo>> {
     let (names, timeout) = (address.topics.clone(), address.properties.delivery_timeout);
     let mut config = address.properties.config(&[]);
     config.set("allow.auto.create.topics", "false");
+    let diagnosis = Diagnosis::new(&address.properties);
+    let has_tokens = address.properties.tokens.is_some();
     let inspected = tokio::task::spawn_blocking(move || {
-        let client = config.create_with_context(Diagnosis::default()).map_err(setup_failed)?;
+        let client: BaseConsumer<_> =
+            config.create_with_context(diagnosis).map_err(setup_failed)?;
+        // Runs the callback for the first token.
+        drop(client.poll(Duration::ZERO));
         let mut topics = Vec::new();
         for index in 0..names.len().max(1) {
             let metadata = metadata(&client, names.get(index).map(String::as_str), timeout)?;
@@ -66,7 +71,11 @@ pub(super) async fn inspect(address: &Address) -> Result<Vec<TopicInfo>> {
         topics.retain(|topic| !names.is_empty() || !topic.name.starts_with("__"));
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         topics.dedup_by(|a, b| a.name == b.name);
-        describe(&config, &mut topics, timeout).map(|()| topics)
+        // rdkafka's admin client never runs the token callback, so it cannot log in.
+        if !has_tokens {
+            describe(&config, &mut topics, timeout)?;
+        }
+        Ok(topics)
     });
     let stopped = |error| Error::new(ErrorKind::Unexpected, "inspecting Kafka").caused_by(error);
     inspected.await.map_err(stopped)?

@@ -25,6 +25,7 @@ mod diagnosis;
 mod doctor;
 mod driver;
 mod inspect;
+mod login;
 mod pace;
 mod producer;
 mod properties;

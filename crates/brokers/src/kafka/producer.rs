@@ -100,7 +100,8 @@ impl Producer {
             // The guarantee does not cover expiry, which could drop just the start of a run.
             config.set("enable.gapless.guarantee", "true").set("message.timeout.ms", "0");
         }
-        let client = config.create_with_context(Diagnosis::default()).map_err(setup_failed)?;
+        let client =
+            config.create_with_context(Diagnosis::new(properties)).map_err(setup_failed)?;
         let client: Arc<Native> = Arc::new(client);
         let producer = Arc::new(Self {
             client: Mutex::new(Some(Arc::clone(&client))),

@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::ClientConfig;
 use rdkafka::config::RDKafkaLogLevel;
+use sendoff_core::backend::Options;
 
+use super::login::{OAUTHBEARER, Source, Tokens};
 use crate::broker_url::BrokerUrl;
 
 /// Other spellings, which would bypass a check or compete with a default.
-const ALIASES: [(&str, &str); 8] = [
+const ALIASES: [(&str, &str); 10] = [
     ("request.required.acks", "acks"),
     ("metadata.broker.list", "bootstrap.servers"),
     ("message.send.max.retries", "retries"),
@@ -19,6 +22,8 @@ const ALIASES: [(&str, &str); 8] = [
     ("sasl.mechanisms", "sasl.mechanism"),
     ("message.timeout.ms", "delivery.timeout.ms"),
     ("max.in.flight.requests.per.connection", "max.in.flight"),
+    ("sasl.oauthbearer.client.credentials.client.id", "sasl.oauthbearer.client.id"),
+    ("sasl.oauthbearer.client.credentials.client.secret", "sasl.oauthbearer.client.secret"),
 ];
 
 /// Azure Event Hubs closes a connection at a request over 1,046,528 bytes, and after 240 s of silence.
@@ -65,10 +70,12 @@ pub(super) struct Properties {
     pub(super) record_bytes_max: usize,
     pub(super) batch_bytes_max: usize,
     pub(super) is_event_hubs: bool,
+    /// For OAuth and IAM.
+    pub(super) tokens: Option<Arc<Tokens>>,
 }
 
 impl Properties {
-    pub(super) fn from_url(mut url: BrokerUrl) -> Result<Self, String> {
+    pub(super) fn from_url(mut url: BrokerUrl, options: &Options) -> Result<Self, String> {
         // Before any call into librdkafka. This disables OpenSSL's atexit cleanup, which races with
         // exiting threads and corrupts the heap.
         openssl_sys::init();
@@ -100,7 +107,9 @@ impl Properties {
             ("ssl.key.location", path(key)),
         ];
         given.extend(from_url.into_iter().filter_map(|(name, value)| Some((name.into(), value?))));
-        set_protocol(&mut given, url.scheme == "kafkas")?;
+        let tls = url.scheme == "kafkas";
+        let tokens = Source::take(&mut given, options, tls)?.map(Tokens::new);
+        set_protocol(&mut given, tls)?;
         for (name, value) in &given {
             // librdkafka's own message quotes the value.
             ClientConfig::new().set(name, value).create_native_config().map_err(|_| {
@@ -119,6 +128,7 @@ impl Properties {
             record_bytes_max: number("message.max.bytes", 1_048_588, 1_000..=1_000_000_000)?,
             batch_bytes_max: number("batch.size", 1_000_000, 1..=1_000_000_000)?,
             is_event_hubs,
+            tokens,
             given,
         })
     }
@@ -169,14 +179,18 @@ fn set_protocol(given: &mut BTreeMap<String, String>, tls: bool) -> Result<(), S
     if !tls && any("ssl.") {
         return Err("TLS parameters need kafkas://".to_owned());
     }
-    if sasl {
+    if sasl && given.get("sasl.mechanism").is_none_or(|name| name != OAUTHBEARER) {
         if !(any("sasl.username") && any("sasl.password")) {
             return Err("SASL needs a user and a password".to_owned());
         }
         let mechanism = given.entry("sasl.mechanism".to_owned()).or_insert("PLAIN".to_owned());
         mechanism.make_ascii_uppercase();
         if !["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"].contains(&mechanism.as_str()) {
-            return Err("`sasl.mechanism` must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512".to_owned());
+            return Err(
+                "`sasl.mechanism` must be PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER \
+                        or AWS_MSK_IAM"
+                    .to_owned(),
+            );
         }
     }
     let protocol = match (sasl, tls) {

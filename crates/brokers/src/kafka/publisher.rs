@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
+use sendoff_core::backend::Options;
 use sendoff_core::publisher::{PublishBatch, PublisherLimits, RunLimits, RunResult};
 use sendoff_core::{Message, PublishError, Publisher, Result};
 use tokio::time::timeout;
@@ -30,7 +31,11 @@ impl KafkaPublisher {
     /// # Errors
     /// The URL is invalid, or sets a librdkafka property that would break a guarantee.
     pub fn new(url: &str) -> Result<Self> {
-        let address = Address::parse(url)?;
+        Self::open(url, &Options::default())
+    }
+
+    pub(super) fn open(url: &str, options: &Options) -> Result<Self> {
+        let address = Address::open(url, options)?;
         if address.topics.len() > 1 {
             return Err(invalid("a target names at most one topic"));
         }

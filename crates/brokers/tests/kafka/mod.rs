@@ -7,6 +7,8 @@ mod clients;
 mod cluster;
 mod consume;
 mod failures;
+mod issuer;
+mod login;
 mod quota;
 mod settings;
 mod suite;

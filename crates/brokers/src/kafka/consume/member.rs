@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::{Duration, Instant};
 
+use rdkafka::client::OAuthToken;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
@@ -77,8 +78,9 @@ impl Member {
         }
         // librdkafka commits what we store: periodically, before a revocation and on leaving.
         config.set("group.id", group).set("enable.auto.offset.store", "false");
+        let member = Self { diagnosis: Diagnosis::new(&address.properties), ..Self::default() };
         let client: BaseConsumer<Self> =
-            config.create_with_context(Self::default()).map_err(setup_failed)?;
+            config.create_with_context(member).map_err(setup_failed)?;
         let topics: Vec<_> = address.topics.iter().map(String::as_str).collect();
         client.subscribe(&topics).map_err(setup_failed)?;
         let member = Arc::clone(client.context());
@@ -219,6 +221,15 @@ impl Member {
 }
 
 impl ClientContext for Member {
+    const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
+
+    fn generate_oauth_token(
+        &self,
+        config: Option<&str>,
+    ) -> Result<OAuthToken, Box<dyn std::error::Error>> {
+        self.diagnosis.generate_oauth_token(config)
+    }
+
     fn log(&self, level: RDKafkaLogLevel, facility: &str, text: &str) {
         if facility == "OFFSET" && matches!(level, RDKafkaLogLevel::Warning) {
             tracing::warn!(text, "Kafka reset an offset; unread records may have been deleted");

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::Result;
+use sendoff_core::backend::Options;
 use sendoff_core::consumer::{Feed, FeedSubscription, Fetched, Subscription};
 use sendoff_core::inbox::ConsumerName;
 
@@ -28,7 +29,15 @@ const LEAVE_WAIT: Duration = Duration::from_secs(10);
 /// # Errors
 /// The URL is invalid or names no topic.
 pub fn subscribe(url: &str, consumer: &ConsumerName) -> Result<Arc<dyn Subscription>> {
-    let address = Address::parse(url)?;
+    open(url, consumer, &Options::default())
+}
+
+pub(super) fn open(
+    url: &str,
+    consumer: &ConsumerName,
+    options: &Options,
+) -> Result<Arc<dyn Subscription>> {
+    let address = Address::open(url, options)?;
     if address.topics.is_empty() {
         return Err(invalid("it names no topic to consume").advice("append /TOPIC to the hosts"));
     }

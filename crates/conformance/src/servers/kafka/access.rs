@@ -62,7 +62,8 @@ impl KafkaAccess {
         &self.folder
     }
 
-    /// A listener's port: `PLAIN`, `SASL` (mechanism PLAIN), `SASLTLS` (also SCRAM) or `MTLS`.
+    /// A listener's port: `PLAIN`, `SASL` (mechanism PLAIN), `SASLTLS` (also SCRAM and OAuth) or
+    /// `MTLS`.
     #[must_use]
     pub fn port(&self, listener: &str) -> u16 {
         self.ports[listener]

@@ -108,6 +108,7 @@ impl Kafka {
             ("server.pem", server.key + &server.certificate),
             ("client.pem", client.certificate),
             ("client.key", client.key),
+            ("jwks.json", include_str!("jwks.json").to_owned()),
             ("ports.json", serde_json::to_string(&ports)?),
         ] {
             fs::write(folder.path().join(name), content)?;
@@ -127,6 +128,7 @@ impl Kafka {
         let lines = [
             include_str!("server.properties").to_owned(),
             format!("node.id={id}"),
+            format!("sasl.oauthbearer.jwks.endpoint.url={}", self.keys_url()),
             format!("controller.quorum.voters={}", voters.join(",")),
             format!("listeners={}", listeners("127.0.0.1")),
             format!("advertised.listeners={}", listeners("127.0.0.2")),
@@ -139,11 +141,16 @@ impl Kafka {
         fs::write(self.folder.path().join("server.properties"), lines.join("\n"))
     }
 
+    fn keys_url(&self) -> String {
+        format!("file:{}", self.folder.path().join("jwks.json").display())
+    }
+
     fn spawn(&mut self) -> io::Result<()> {
         let control = self.port("control");
         let mut java = Command::new("java");
         java.args(["-Xms256m", "-Xmx512m", "-XX:-UsePerfData", "-Djava.net.preferIPv4Stack=true"]);
         java.args(["-Djava.io.tmpdir=.", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]);
+        java.arg(format!("-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={}", self.keys_url()));
         if !self.optimized {
             java.args(["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]);
         }
