@@ -1,4 +1,5 @@
-//! Adaptive polling: quick while messages flow, slowing to the configured interval when they stop.
+//! Adaptive polling: it follows the recent arrival rate, and slows to the configured interval when
+//! messages stop.
 
 use std::time::Duration;
 
@@ -7,23 +8,35 @@ use tokio::time::Instant;
 const DELAY_MIN: Duration = Duration::from_millis(3);
 /// The minimum delay as a multiple of the last poll's duration, to spare a slow database.
 const IDLE_FACTOR: u32 = 2;
+/// Polls in an average gap between messages.
+const POLLS_PER_GAP: u32 = 6;
+/// In a longer silence, the delay is this fraction of it.
+const SILENCE_DIVISOR: u32 = 8;
+/// A longer gap counts as this, so that the average recovers within a few messages.
+const GAP_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
-    last_found: Option<Instant>,
+    /// When messages were last found, and a moving average of the gaps until then.
+    found: Option<(Instant, Duration)>,
 }
 
 impl Pace {
     /// Records new messages that no wake-up announced. Senders that wake the relay need no polls.
     pub(crate) fn found(&mut self, now: Instant) {
-        self.last_found = Some(now);
+        let average = self.found.map_or(GAP_MAX, |(last, average)| {
+            (average * 2 + now.saturating_duration_since(last).min(GAP_MAX)) / 3
+        });
+        self.found = Some((now, average));
     }
 
-    /// The delay after a poll that lasted `took`, at most `interval`. It is the time since the last
-    /// message, so it doubles with each empty poll.
+    /// The delay after a poll that lasted `took`, at most `interval`. It never exceeds the time
+    /// since the last message, because messages often come in bursts.
     pub(crate) fn delay(&self, now: Instant, took: Duration, interval: Duration) -> Duration {
-        self.last_found.map_or(interval, |found| {
-            now.saturating_duration_since(found)
+        self.found.map_or(interval, |(last, gap)| {
+            let silence = now.saturating_duration_since(last);
+            (gap / POLLS_PER_GAP)
+                .clamp(silence / SILENCE_DIVISOR, silence)
                 .max(DELAY_MIN)
                 .max(took * IDLE_FACTOR)
                 .min(interval)

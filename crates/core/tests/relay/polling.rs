@@ -133,10 +133,63 @@ async fn polls_are_quick_while_messages_flow_and_slow_down_afterwards() {
         let (fixture, progress) = start(row_locks, true).await;
         let latency = latency(&fixture).await;
         assert!(latency <= Duration::from_millis(4), "row locks {row_locks}: {latency:?}");
-        let (slowing, idle) = (polls_in(1, &progress).await, polls_in(10, &progress).await);
-        assert!(slowing <= 16, "row locks {row_locks}: {slowing}");
+        let (slowing, idle) = (polls_in(2, &progress).await, polls_in(10, &progress).await);
+        assert!(slowing <= 55, "row locks {row_locks}: {slowing}");
         assert!((49..=60).contains(&idle), "row locks {row_locks}: {idle}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn polls_keep_up_with_twenty_messages_a_second() {
+    for row_locks in [false, true] {
+        let (fixture, _) = start(row_locks, true).await;
+        let (mut random, mut latencies) = (fastrand::Rng::with_seed(1), Vec::new());
+        for n in 1..=320 {
+            // The gaps between independent arrivals are exponential.
+            sleep(Duration::from_secs_f64(-(1.0 - random.f64()).ln() / 20.0)).await;
+            fixture.store.send_all(&[message(n, None)]).await.expect("sent");
+            let sent = Instant::now();
+            fixture.delivered(n).await;
+            latencies.extend((n > 20).then(|| sent.elapsed()));
+        }
+        latencies.sort();
+        let p99 = latencies[296];
+        assert!(p99 <= Duration::from_millis(35), "row locks {row_locks}: {p99:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn fetches_and_settlements_are_batched_under_load_only() {
+    let (fixture, progress) = start(false, true).await;
+    for n in 1..=2_000 {
+        let messages: Vec<_> = (0..4).map(|at| message(n * 4 + at, None)).collect();
+        fixture.send(&messages).await;
+        sleep(Duration::from_millis(1)).await;
+    }
+    fixture.delivered(8_000).await;
+    let tally = progress.tally();
+    assert!(tally.looks < 300 && tally.settlements < 300, "2,000 wake-ups: {tally:?}");
+
+    sleep(Duration::from_secs(1)).await;
+    for n in 1..=50 {
+        fixture.send(&[message(format!("quiet-{n}"), None)]).await;
+        sleep(Duration::from_millis(2)).await;
+        assert_eq!(fixture.target.ids().len(), 8_000 + n);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_does_not_linger_even_with_a_small_window() {
+    let fixture = Fixture::new();
+    let messages: Vec<_> = (0..4_000).map(|n| message(n, None)).collect();
+    fixture.send(&messages).await;
+    let started = Instant::now();
+    let relay =
+        fixture.relay(RelaySettings { window_rows: 100, in_flight_max: 100, ..Default::default() });
+    fixture.delivered(4_000).await;
+    // 40 windows, each settled after 3 ms.
+    assert!(started.elapsed() < Duration::from_millis(400), "{:?}", started.elapsed());
+    relay.stop().await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -90,11 +90,22 @@ impl Runner {
         }
     }
 
-    pub(super) async fn run(self, stop: impl Future<Output = ()> + Send) -> RelayCounters {
-        match self {
-            Self::Lanes(relay) => relay.run(stop).await,
-            Self::RowLocks(relay) => relay.run(stop).await,
-        }
+    /// Runs as a task. On the main thread, every call to the store would wake another thread.
+    pub(super) async fn run_on_worker(self, stop: impl Future<Output = ()>) -> RelayCounters {
+        let (running, dropped) = tokio::sync::oneshot::channel::<()>();
+        let stopped = async { drop(dropped.await) };
+        let mut task = match self {
+            Self::Lanes(relay) => tokio::spawn(async move { relay.run(stopped).await }),
+            Self::RowLocks(relay) => tokio::spawn(async move { relay.run(stopped).await }),
+        };
+        let ended = tokio::select! {
+            ended = &mut task => ended,
+            () = stop => {
+                drop(running);
+                task.await
+            }
+        };
+        ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
     }
 
     pub(super) async fn run_once(

@@ -259,7 +259,7 @@ impl Engine {
         let is_open = self.gate == gate::GateState::Open;
         [
             self.leases.deadline().filter(|_| is_open && !self.settles.releasing),
-            self.settles.deadline(!self.decisions.is_empty(), now),
+            self.settle_deadline(now),
             self.fetch_deadline(now).filter(|_| is_open),
             self.publishing_deadline(now),
             self.pauses.deadline().filter(|_| is_open && self.stop_by.is_none()),

@@ -4,10 +4,10 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff_core::relay::Backoff;
+use sendoff_core::relay::{Backoff, Load};
 use sendoff_core::store::{RelayId, Stall};
 use sendoff_core::{ErrorKind, Result};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::checkpoint::Writer;
@@ -19,11 +19,6 @@ use super::visibility::Visibility;
 use crate::postgres::sql::wal as sql;
 
 const BACKOFF: Backoff = Backoff { first: Duration::from_millis(50), max: Duration::from_secs(1) };
-
-/// The server sends each change separately. With this many queued, latency no longer depends on
-/// reading at once, so changes are gathered for [`LINGER`].
-const LINGER_ROWS: usize = 256;
-const LINGER: Duration = Duration::from_millis(1);
 
 /// Runs sessions until `stop`.
 pub(super) async fn run(shared: Arc<Shared>, relay: RelayId, stop: CancellationToken) {
@@ -90,9 +85,12 @@ async fn read(
     mut visibility: Visibility<'_>,
     from: &mut Changes,
 ) -> Result<Infallible> {
-    let mut is_behind = false;
+    let (mut is_behind, mut load) = (false, Load::default());
     loop {
         let mut changes = decoder.decode(from).await?;
+        let (now, is_empty) = (Instant::now(), changes.is_empty());
+        load.record(changes.len(), now);
+        let linger = load.linger(now);
         loop {
             let visible = visibility.wait(&changes).await?;
             let later = changes.split_off(visible);
@@ -111,8 +109,10 @@ async fn read(
         if is_behind {
             // Lets the writer run, which shares this task.
             tokio::task::yield_now().await;
-        } else if shared.queue().len() >= LINGER_ROWS {
-            sleep(LINGER).await;
+        } else if !is_empty && !linger.is_zero() {
+            // The server writes each begin, change and commit separately. While we do not read,
+            // TCP merges them into large segments, which halves the server's work.
+            sleep(linger).await;
         }
         while shared.queue().is_full() {
             shared.space.notified().await;

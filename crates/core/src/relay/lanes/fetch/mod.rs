@@ -29,6 +29,7 @@ use self::watermark::OwnedLane;
 use super::{Engine, Event, STORE_BACKOFF};
 use crate::error::Result;
 use crate::lane::Lane;
+use crate::relay::Load;
 use crate::relay::pace::Pace;
 use crate::store::{FetchRequest, FetchResult, LaneCursor, Reading};
 
@@ -61,6 +62,11 @@ pub(crate) struct Fetches {
     /// A wake-up arrived since the last head fetch started.
     woken: bool,
     pace: Pace,
+    load: Load,
+    /// How long new messages and results gather, after the last head fetch. Zero with a backlog.
+    pub(crate) linger: Duration,
+    /// Wake-ups and quick polls wait for this.
+    gather_until: Instant,
     /// When a fetch last returned rows.
     found_at: Option<Instant>,
     /// Rows were refused because their key had just failed: fetch again once that is settled.
@@ -90,6 +96,7 @@ pub(crate) struct Completed {
     woken: bool,
     /// Lane, epoch and starting seq.
     from: Vec<(Lane, i64, i64)>,
+    rows_max: usize,
     bytes_max: usize,
     /// Start and end on the boot clock.
     at: (Duration, Duration),
@@ -111,6 +118,9 @@ impl Fetches {
             wanted: true,
             woken: false,
             pace: Pace::default(),
+            load: Load::default(),
+            linger: Duration::ZERO,
+            gather_until: now,
             found_at: None,
             refused: false,
             failures: 0,
@@ -129,10 +139,6 @@ impl Fetches {
 
     pub(crate) fn want(&mut self) {
         self.wanted = true;
-    }
-
-    pub(crate) fn wake(&mut self) {
-        (self.wanted, self.woken) = (true, true);
     }
 
     /// Requests an immediate fetch of ready and waiting rows.
@@ -172,7 +178,7 @@ impl Engine {
         if !self.may_fetch() || !self.has_capacity(4, now) {
             return None;
         }
-        let head = fetches.next_poll.min(fetches.next_waiting).max(fetches.not_before);
+        let head = fetches.next_head().max(fetches.not_before);
         let head = (fetches.head.is_none() && self.has_capacity(3, now)).then_some(head);
         let rescan = fetches.rescan.is_none().then_some(fetches.next_full.max(fetches.not_before));
         head.into_iter().chain(rescan).min()
@@ -198,8 +204,7 @@ impl Engine {
     fn begin_head_fetch(&mut self, now: Instant) {
         let uncapped = |lane: &Lane| self.window.queued_in(*lane) <= self.lane_cap() / 2;
         let wanted = self.fetches.wanted
-            || now >= self.fetches.next_poll
-            || now >= self.fetches.next_waiting
+            || now >= self.fetches.next_head()
             || self.fetches.capped.iter().any(uncapped);
         if self.fetches.head.is_some() || !wanted || !self.has_capacity(3, now) {
             return;
@@ -331,7 +336,8 @@ impl Engine {
         request.reading = self.reading();
         request.lanes =
             from.iter().map(|(lane, _, after)| LaneCursor { lane: *lane, after: *after }).collect();
-        let (bytes_max, woken) = (request.bytes_max, self.fetches.woken);
+        let FetchRequest { rows_max, bytes_max, .. } = request;
+        let woken = self.fetches.woken;
         let full = from.iter().all(|(_, _, after)| *after == 0);
         let store = self.parts.store.clone();
         let clock = self.parts.clock.clone();
@@ -348,6 +354,7 @@ impl Engine {
                 full,
                 woken,
                 from,
+                rows_max,
                 bytes_max,
                 at,
                 started,
@@ -400,6 +407,7 @@ impl Engine {
                 if done.slot == Slot::Head {
                     let cut = done.from.iter().filter(|(lane, ..)| response.is_cut(*lane));
                     self.fetches.backlogged = cut.count() + self.fetches.capped.len();
+                    self.fetches.gather(&response, done.rows_max, done.started);
                 }
                 let found = response.truncated || !response.rows.is_empty();
                 self.drain_fetched(done.number, done.slot == Slot::Head, done.full, found);

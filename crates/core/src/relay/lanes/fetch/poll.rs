@@ -1,13 +1,18 @@
-//! Schedules polls: quick ones while messages flow, and a single cheap check when idle.
+//! Schedules head fetches: batched under load, quick while messages flow, and a single cheap check
+//! when idle.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::Fetches;
 use super::senders::Check;
 use crate::error::Result;
 use crate::relay::lanes::Engine;
 use crate::store::{FetchRequest, FetchResult, OutboxStore};
+
+/// A fetch of this many rows gains nothing from more.
+const BATCH_ROWS: usize = 500;
 
 /// Runs a fetch, unless `idle_within` is set and the store has no work within that time.
 pub(super) async fn fetch(
@@ -27,6 +32,30 @@ pub(super) async fn fetch(
     Ok(Some(response))
 }
 
+impl Fetches {
+    pub(crate) fn wake(&mut self) {
+        self.woken = true;
+    }
+
+    /// When the next poll or wake-up is due.
+    pub(super) fn next_head(&self) -> Instant {
+        let poll = self.next_poll.min(self.next_waiting);
+        if self.woken { poll.min(self.gather_until) } else { poll }
+    }
+
+    /// Records a head fetch that began at `started`, and sets how long the next one gathers.
+    pub(super) fn gather(&mut self, response: &FetchResult, rows_max: usize, started: Instant) {
+        let rows = response.rows.len();
+        self.load.record(rows, started);
+        // A store that wakes the relay for the rest may fill only part of the request.
+        let is_behind = self.backlogged > 0 || rows >= BATCH_ROWS.min(rows_max / 4);
+        self.linger = if is_behind { Duration::ZERO } else { self.load.linger(started) };
+        if rows > 0 {
+            self.gather_until = started + self.linger;
+        }
+    }
+}
+
 impl Engine {
     /// Jittered so that relays do not poll in step.
     pub(crate) fn poll_interval(&self) -> Duration {
@@ -36,7 +65,7 @@ impl Engine {
     /// Whether the next poll is expected to find nothing.
     pub(super) fn is_idle(&self, now: Instant) -> bool {
         let poll = self.parts.settings.poll;
-        !self.fetches.wanted
+        !(self.fetches.wanted || self.fetches.woken)
             && self.window.rows() == 0
             && self.fetches.found_at.is_none_or(|at| now >= at + poll)
     }
@@ -45,7 +74,8 @@ impl Engine {
     pub(super) fn schedule_quick_poll(&mut self, now: Instant, took: Duration) {
         if self.parts.store.allows_quick_polls() {
             let delay = self.fetches.pace.delay(now, took, self.parts.settings.poll);
-            self.fetches.next_poll = self.fetches.next_poll.min(now + delay);
+            let at = self.fetches.gather_until.max(now + delay);
+            self.fetches.next_poll = self.fetches.next_poll.min(at);
         }
     }
 }

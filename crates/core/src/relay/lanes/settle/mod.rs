@@ -17,7 +17,7 @@ use crate::error::{Error, ErrorKind, Result, Retry};
 use crate::relay::report::Report;
 use crate::store::{Outcome, PublishResult, Settled};
 
-/// How long to wait for a batch to fill. Unsettled messages are delivered again after a crash.
+/// The least wait for a batch to fill. Unsettled messages are delivered again after a crash.
 const LINGER: Duration = Duration::from_millis(3);
 
 /// Conflicts retried without backoff.
@@ -68,12 +68,6 @@ impl Settles {
     pub(crate) fn decided(&mut self) {
         self.first_decided.get_or_insert_with(Instant::now);
     }
-
-    pub(crate) fn deadline(&self, any: bool, now: Instant) -> Option<Instant> {
-        let gathered = self.first_decided.filter(|_| any).map(|first| first + LINGER);
-        let due = gathered.into_iter().chain(self.rejected.due(now)).min()?;
-        (!self.running).then(|| due.max(self.not_before))
-    }
 }
 
 /// How many results, up to `max`, can be written together. A row is held only if its key has a
@@ -95,12 +89,23 @@ impl Engine {
         self.decisions.is_empty() && self.settles.rejected.is_empty() && !self.settles.running
     }
 
+    /// When the waiting results have gathered for long enough.
+    fn gathered_at(&self) -> Option<Instant> {
+        self.settles.first_decided.map(|first| first + LINGER.max(self.fetches.linger))
+    }
+
+    pub(crate) fn settle_deadline(&self, now: Instant) -> Option<Instant> {
+        let gathered = self.gathered_at().filter(|_| !self.decisions.is_empty());
+        let due = gathered.into_iter().chain(self.settles.rejected.due(now)).min()?;
+        (!self.settles.running).then(|| due.max(self.settles.not_before))
+    }
+
     pub(crate) fn begin_settle(&mut self, now: Instant) {
         if self.settles.running || now < self.settles.not_before {
             return;
         }
         let rows_max = (self.parts.settings.settle_rows_max >> self.settles.halvings).max(1);
-        let gathered = self.settles.first_decided.is_none_or(|first| now >= first + LINGER);
+        let gathered = self.gathered_at().is_none_or(|at| now >= at);
         let has_new = !self.decisions.is_empty()
             && (self.decisions.len() >= rows_max || gathered || self.stop_by.is_some());
         let rejected = &mut self.settles.rejected;
