@@ -97,8 +97,10 @@ impl<'a> Pipeline<'a> {
             (Kind::Debezium, Tuning::Latency) => (1, 0, 16_384),
             _ => (10, 20, 262_144),
         };
+        // A connector whose topic.prefix is in use waits two minutes to register its metrics.
         let options = format!(
-            "{CONNECTOR} slot.name={name} transforms.outbox.route.topic.replacement={name} \
+            "{CONNECTOR} slot.name={name} topic.prefix={name} \
+             transforms.outbox.route.topic.replacement={name} \
              poll.interval.ms={poll_ms} producer.override.linger.ms={linger_ms} \
              producer.override.batch.size={batch_bytes}"
         );
