@@ -31,6 +31,7 @@ const ASK_AGAIN_MS: i64 = 1_000;
 pub(super) struct Diagnosis {
     tokens: Option<Arc<Tokens>>,
     has_token: AtomicBool,
+    first_token_timeout: Duration,
     last_failure: Mutex<Option<String>>,
     all_down: AtomicBool,
     throttled_until: Mutex<Option<Instant>>,
@@ -56,7 +57,8 @@ struct Milliseconds {
 
 impl Diagnosis {
     pub(super) fn new(properties: &Properties) -> Self {
-        Self { tokens: properties.tokens.clone(), ..Self::default() }
+        let first_token_timeout = properties.delivery_timeout;
+        Self { tokens: properties.tokens.clone(), first_token_timeout, ..Self::default() }
     }
 
     /// Whether all connections were down at some point since the last call. That is only a hint: a
@@ -128,7 +130,9 @@ impl ClientContext for Diagnosis {
         let tokens = self.tokens.as_ref().ok_or("the URL has no source of tokens")?;
         // Only a new client may wait: open connections can outlive their token.
         let has_token = self.has_token.load(Ordering::Relaxed);
-        let Some(token) = (if has_token { tokens.latest() } else { tokens.valid() }) else {
+        let token =
+            if has_token { tokens.latest() } else { tokens.valid(self.first_token_timeout) };
+        let Some(token) = token else {
             // Without a token librdkafka does not connect, and so reports no failed connection.
             self.all_down.store(true, Ordering::Relaxed);
             return Err("no token".into());

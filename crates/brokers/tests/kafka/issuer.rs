@@ -125,10 +125,13 @@ impl State {
                 Some((401, body.to_string()))
             }
             Behavior::Issue => {
-                let expiry = Clock::system().now().as_second() + self.lifetime_s;
+                let now = Clock::system().now().as_second();
+                let expiry = now + self.lifetime_s;
                 self.expiries_s.push(expiry);
                 let audience = form.get("audience");
-                let claims = json!({"iss": "test", "sub": "shop", "aud": audience, "exp": expiry});
+                let claims = json!({
+                    "iss": "test", "sub": "shop", "aud": audience, "iat": now, "exp": expiry,
+                });
                 let stated = self.stated_lifetime_s.unwrap_or(self.lifetime_s);
                 let body = json!({"access_token": jwt(&claims), "expires_in": stated});
                 Some((200, body.to_string()))

@@ -67,3 +67,27 @@ fn a_barrier_completes_and_continues_through_redis() {
     let url = |name| format!("{}?stream={name}&connect_timeout=60s", redis.url());
     end_to_end(&url("acks"), &url("events"));
 }
+
+#[test]
+fn a_failed_kafka_login_is_explained_without_the_secret_and_costs_no_message() {
+    let folder = Folder::with_store();
+    let [broker, issuer] = [(); 2].map(|()| servers::free_port().unwrap());
+    let to = format!(
+        "kafka://127.0.0.1:{broker}?sasl.oauthbearer.client.id=shop\
+         &sasl.oauthbearer.token.endpoint.url=http://127.0.0.1:{issuer}/token"
+    );
+    let settings = "kafka.client_secret = 'hush'\nrelay.attempts_max = 1\nrelay.alert_every = '1s'";
+    folder.write("sendoff.toml", format!("store = 'sqlite:shop.db'\nto = '{to}'\n{settings}"));
+    folder.run(&["send", "--topic", "orders", "{}"]).ok();
+    let cause = format!("the OAuth issuer http://127.0.0.1:{issuer} is unreachable");
+    let relay = folder.start(&["relay"]);
+    until("the log names the cause", || relay.err().contains(&cause));
+    until("status names the cause", || folder.run(&["status"]).out.contains(&cause));
+    let doctor = folder.run(&["doctor", "--json"]).out;
+    assert!(doctor.contains(&cause), "{doctor}");
+    relay.signal(Signal::TERM);
+    let shown = [relay.wait().err, doctor, folder.run(&["config", "show"]).ok().out].concat();
+    assert!(!shown.contains("hush"), "{shown}");
+    folder.run(&["relay", "--once", "--to", "file:out.jsonl"]).ok();
+    assert_eq!(folder.deliveries("out.jsonl").len(), 1);
+}

@@ -68,12 +68,12 @@ pub(super) fn no_credentials(kind: ErrorKind, reason: &str) -> Failure {
     Failure { kind, detail: format!("cannot get AWS credentials: {reason}"), advice }
 }
 
-/// The SDK's outer errors only say that loading failed.
+/// The SDK's outer errors only say that loading failed, and later lines list every provider.
 fn root_cause(mut error: &dyn std::error::Error) -> String {
     while let Some(source) = error.source() {
         error = source;
     }
-    error.to_string()
+    error.to_string().lines().next().unwrap_or_default().trim_end_matches(". Attempted:").to_owned()
 }
 
 fn is_region(text: &str) -> bool {

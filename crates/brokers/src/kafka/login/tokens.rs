@@ -54,11 +54,12 @@ impl Tokens {
         state.token.as_ref().map(|(token, _)| token.value.clone())
     }
 
-    /// A token that has not expired. Waits for one fetch if there is none.
-    pub(in crate::kafka) fn valid(self: &Arc<Self>) -> Option<String> {
+    /// A token that has not expired. If there is none, waits for a fetch, which continues after
+    /// `timeout`.
+    pub(in crate::kafka) fn valid(self: &Arc<Self>, timeout: Duration) -> Option<String> {
         self.latest();
         let waits = |state: &mut State| state.is_fetching && !state.is_valid();
-        let waited = self.fetched.wait_timeout_while(lock(&self.state), FETCH_TIMEOUT * 2, waits);
+        let waited = self.fetched.wait_timeout_while(lock(&self.state), timeout, waits);
         let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         state.token.as_ref().filter(|_| state.is_valid()).map(|(token, _)| token.value.clone())
     }
