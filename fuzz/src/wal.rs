@@ -27,7 +27,8 @@ fn run(data: &[u8]) {
         let truncated = pgoutput::parse(&data[..data.len() - 1]);
         assert!(truncated.is_none_or(|other| other == event), "truncation changed an event");
     }
-    if let Some(Ok(message)) = logical::Envelope::parse(data).map(|envelope| envelope.message("id"))
+    if let Some(Ok(message)) =
+        logical::Envelope::parse(data).map(|envelope| envelope.message(|| "id".to_owned()))
     {
         assert!(message.body().len() < data.len());
     }
