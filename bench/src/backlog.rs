@@ -12,7 +12,7 @@ use crate::machine;
 use crate::statistics::{tenth, to_f64};
 
 /// The path of the `sendoff` binary, set by `bench/run`.
-const PROGRAM: &str = "SENDOFF_BENCH_PROGRAM";
+pub(crate) const PROGRAM: &str = "SENDOFF_BENCH_PROGRAM";
 
 /// The exit code after `--max-wait`.
 const GAVE_UP: i32 = 4;

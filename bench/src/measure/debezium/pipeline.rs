@@ -146,6 +146,7 @@ impl<'a> Pipeline<'a> {
     fn sendoff(&self, arguments: &[&str]) -> Result<Command> {
         let mut command = Command::new(backlog::program()?);
         command.args(arguments).args(["--log-level", "warn"]).current_dir(self.folder.path());
+        command.env_remove(backlog::PROGRAM);
         Ok(command)
     }
 
