@@ -68,7 +68,7 @@ impl Table {
 
     /// Rejects `attempts_max` if the table has no column to record quarantine.
     pub(crate) fn check_attempts(&self, attempts_max: Option<u32>) -> Result<(), Error> {
-        if attempts_max.is_none() || self.layout.has_quarantine() {
+        if attempts_max.is_none() || self.backend.can_quarantine() {
             return Ok(());
         }
         let detail = "relay.attempts_max (--attempts-max) is set, but the table has no column to mark a row as quarantined";

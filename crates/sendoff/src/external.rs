@@ -9,7 +9,8 @@ pub use sendoff_core::store::{
     ReadRow, TableColumn, Unreadable,
 };
 pub use sendoff_stores::{
-    EmitError, Emitting, Engine, EnvelopeSql, EnvelopeTransaction, EnvelopeValue, EnvelopesIn,
-    ExternalTable, Layout, Mapping, Sharing, StatusWords, TableAdmin, TableId, TableQuery,
-    TableRow,
+    ColumnDescription, EmitError, Emitting, Engine, EnvelopeSql, EnvelopeTransaction,
+    EnvelopeValue, EnvelopesIn, ExternalTable, IndexDescription, Layout, Mapping, PreviewRow,
+    Rules, Sharing, StatusWords, TableAdmin, TableDescription, TableId, TablePreview, TableQuery,
+    TableRow, TimeFormat, ValueKind,
 };

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use sendoff_core::backend::{Driver, Options, Setting, SettingKind as Kind, Store};
 use sendoff_core::barrier::KeySource;
-use sendoff_core::store::{ClaimStore, Doctor, ReadRow};
+use sendoff_core::store::{ClaimStore, Doctor, ExternalRow, ReadRow};
 use sendoff_core::{Error, Result};
 
 use crate::printed::PRINTING;
-use crate::{Layout, TableAdmin};
+use crate::{Layout, TableAdmin, TableDescription, TablePreview};
 
 /// The operation named in errors about a store's URL.
 pub(crate) const READING_URL: &str = "reading the store's URL";
@@ -76,6 +76,37 @@ pub trait ExternalTable: ClaimStore + Doctor + TableAdmin {
     /// # Errors
     /// If it holds unpublished messages, or the database fails.
     async fn drop_table(&self) -> Result<()>;
+
+    /// Reads the next due rows as a relay would, without locking or changing them.
+    ///
+    /// # Errors
+    /// As for [`Self::check_table`]. The default implementation fails.
+    async fn preview(&self, rows_max: u32) -> Result<TablePreview> {
+        let _ = rows_max;
+        Err(not_readable())
+    }
+
+    /// Reads the table's definition, whether or not the layout fits it.
+    ///
+    /// # Errors
+    /// If the database fails. The default implementation fails.
+    async fn describe_table(&self) -> Result<TableDescription> {
+        Err(not_readable())
+    }
+
+    /// Runs one query in the database's own dialect. On PostgreSQL, cast values other than
+    /// integers and bytes to text.
+    ///
+    /// # Errors
+    /// If the database fails. The default implementation fails.
+    async fn select(&self, sql: &str) -> Result<Vec<ExternalRow>> {
+        let _ = sql;
+        Err(not_readable())
+    }
+}
+
+fn not_readable() -> Error {
+    Error::invalid("reading an external table", "this store does not support it")
 }
 
 /// Settings chosen by the program rather than its user. Attach it with [`Options::with_extension`].

@@ -44,10 +44,13 @@ use sendoff_core::register_driver;
 
 pub use driver::{ExternalTable, StoreContext, StoreDriver};
 pub use external::admin::{TableAdmin, TableId, TableQuery, TableRow};
+pub use external::catalog::{ColumnDescription, IndexDescription, TableDescription, ValueKind};
 pub use external::emit::{EmitError, Emitting};
 pub use external::engine::Engine;
 pub use external::envelopes::{EnvelopeSql, EnvelopeTransaction, EnvelopeValue, EnvelopesIn};
-pub use external::layout::{Layout, Mapping, Sharing, StatusWords};
+pub use external::layout::{Layout, Mapping, Rules, Sharing, StatusWords};
+pub use external::preview::{PreviewRow, TablePreview};
+pub use external::time::TimeFormat;
 pub use seen::TimedClaim;
 
 // The name released in 0.1.0.

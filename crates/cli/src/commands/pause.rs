@@ -19,6 +19,7 @@ pub(crate) async fn pause(
 ) -> CommandResult {
     let PauseArguments { topic, key, target, reason, .. } = arguments;
     let scope = scope(topic.as_deref(), key.as_deref(), target.as_deref())?;
+    refuse_for_polled_table(configuration).await?;
     warn_if_unknown(configuration, &scope);
     let store = Store::open(configuration, false)?;
     store.check_schema().await?;
@@ -85,15 +86,23 @@ fn text(pauses: &[PauseStatus]) -> String {
     table(&["kind", "name", "parked", "held behind", "since", "reason"], &rows)
 }
 
+/// A relay that polls an external table reads no pauses. One that is started with `--mode wal` does,
+/// and has registered its slot.
+async fn refuse_for_polled_table(configuration: &Configuration) -> Result<(), Error> {
+    if !matches!(configuration.layout(), Ok(Some(_)))
+        || !crate::store::slots_beside_table(configuration).await.is_empty()
+    {
+        return Ok(());
+    }
+    Err(Error::invalid("pausing", "a pause does not stop a relay that polls an external table").advice(
+        "stop that relay, or restart it with a `filter` in [layout]; to pause Sendoff's own outbox, \
+         set SENDOFF_LAYOUT_NAME=none",
+    ))
+}
+
 /// Warns of a likely mistake without rejecting it: a topic may contain a literal `*`, and the relay
 /// may define the target in another configuration file.
 fn warn_if_unknown(configuration: &Configuration, scope: &PauseScope) {
-    // A relay that is started with `--mode wal` does honour the pause.
-    if matches!(configuration.layout(), Ok(Some(_))) {
-        tracing::warn!(
-            "this pause does not stop the relay of an external table, except in WAL mode; stop that relay instead"
-        );
-    }
     let mut tokens = scope.name().split('.');
     if matches!(scope, PauseScope::Topic(_))
         && tokens.any(|token| token.len() > 1 && token.contains(['*', '>']))

@@ -157,19 +157,30 @@ async fn table_counts(table: &Table) -> Result<(Counts, String)> {
     let stats = table.backend.count().await?;
     let (pending, quarantined) = (stats.pending, stats.quarantined);
     let failing = table.backend.table_rows(&TableQuery::Failing(1)).await?.into_iter().next();
+    // The table may have no column for the failure, but decoding the next row shows it.
+    let next = table.backend.preview(1).await?.rows.into_iter().next();
+    let undecodable = next.and_then(|next| Some((next.row, next.message.err()?)));
     let value = json!({
         "store": table.shown,
         "layout": table.layout.name(),
         "pending": pending,
+        "due": stats.due,
         "quarantined": quarantined,
         "failing": failing,
+        "undecodable": undecodable.as_ref().map(|(row, why)| json!({ "row": row, "error": why })),
     });
-    let mut text = format!(
-        "store        {}\npending      {}\nquarantined  {}\n",
-        table.shown,
-        grouped(pending),
-        grouped(quarantined)
-    );
+    let mut text = format!("store        {}\npending      {}", table.shown, grouped(pending));
+    if stats.due < pending {
+        text.push_str(&format!("  (due {})", grouped(stats.due)));
+    }
+    text.push_str(&format!("\nquarantined  {}", grouped(quarantined)));
+    if quarantined > 0 {
+        text.push_str("  ATTENTION: `sendoff quarantine list` says why");
+    }
+    text.push('\n');
+    if let Some((row, why)) = &undecodable {
+        text.push_str(&format!("undecodable  row {}, which is next: {}\n", shown(row), shown(why)));
+    }
     if let Some(first) = failing {
         let times = first
             .attempts

@@ -2,7 +2,7 @@
 
 use sendoff::backend::Setting;
 use sendoff::debezium::{self, EventRouter};
-use sendoff::{Layout, Mapping, Result, Sharing, StatusWords};
+use sendoff::{Layout, Mapping, Result, Rules, Sharing, StatusWords};
 
 use super::settings::COLUMNS;
 use super::{Configuration, Value, settings, wrong};
@@ -62,8 +62,10 @@ impl Configuration {
             NO_LAYOUT => return Ok(None),
             "messaging" => self.without_columns().map(|()| Layout::messaging())?,
             "babelqueue" => self.without_columns().map(|()| Layout::babelqueue())?,
-            "debezium" => Layout::mapped(name, self.mapping(Mapping::debezium())?)?,
-            _ => Layout::mapped(name, self.mapping(Mapping::default())?)?,
+            "debezium" => {
+                Layout::mapped_with(name, self.mapping(Mapping::debezium())?, self.rules()?)?
+            }
+            _ => Layout::mapped_with(name, self.mapping(Mapping::default())?, self.rules()?)?,
         };
         Ok(Some(layout.with_sharing(match self.text(&settings::LAYOUT_RELAYS) {
             Some("many") => Sharing::Rows,
@@ -76,8 +78,16 @@ impl Configuration {
         let Some(first) = debezium::SETTINGS.iter().find_map(|setting| self.set(setting)) else {
             return Ok(None);
         };
-        if !self.is_wal() || self.text(&settings::LAYOUT_NAME) != Some("debezium") {
-            return Err(wrong(first, "[debezium] needs the mode `wal` and the layout `debezium`"));
+        let has_scheme = |setting, schemes: &[&str]| {
+            self.text(setting).map(|url| schemes.iter().any(|scheme| url.starts_with(scheme)))
+        };
+        let polls =
+            !self.is_wal() && has_scheme(&settings::STORE, &["mysql", "mariadb"]) == Some(true);
+        if !(self.is_wal() || polls) || self.text(&settings::LAYOUT_NAME) != Some("debezium") {
+            return Err(wrong(
+                first,
+                "[debezium] needs the layout `debezium`, and the mode `wal` or MySQL",
+            ));
         }
         // Everything that shapes a message, so that the router can refuse what it does not use.
         let shaping = [
@@ -93,7 +103,18 @@ impl Configuration {
         ];
         let given =
             shaping.iter().chain(debezium::SETTINGS).filter_map(|setting| self.set(setting));
-        let given: Vec<_> = given.map(|value| (value.key, value.text.as_str())).collect();
+        let mut given: Vec<_> = given.map(|value| (value.key, value.text.as_str())).collect();
+        given.retain(|&(key, text)| match key {
+            // A polling relay's statement selects these for the router.
+            "layout.headers" => !polls,
+            "layout.topic_prefix" | "layout.event_type" => !polls || text != "none",
+            // Other targets have no partitions, and would see the topic as a stored message's key.
+            "debezium.order" => !polls && has_scheme(&settings::TO, &["kafka"]) != Some(false),
+            _ => true,
+        });
+        if polls && self.text(&settings::LAYOUT_TOPIC_PREFIX) != Some("none") {
+            return Err(wrong(first, "with [debezium], set layout.topic_prefix to `none`"));
+        }
         EventRouter::new(&given).map(Some)
     }
 
@@ -105,6 +126,25 @@ impl Configuration {
             )),
             None => Ok(()),
         }
+    }
+
+    fn rules(&self) -> Result<Rules> {
+        let text = |setting: &Setting| {
+            self.text(setting).filter(|text| !["", "none"].contains(text)).map(str::to_owned)
+        };
+        let mut rules = Rules::default();
+        rules.filter = text(&settings::LAYOUT_FILTER);
+        rules.pending = text(&settings::LAYOUT_PENDING);
+        rules.quarantined = text(&settings::LAYOUT_QUARANTINED);
+        rules.due_at = text(&settings::LAYOUT_DUE_AT);
+        rules.on_published = text(&settings::LAYOUT_ON_PUBLISHED);
+        rules.on_failed = text(&settings::LAYOUT_ON_FAILED);
+        rules.on_quarantined = text(&settings::LAYOUT_ON_QUARANTINED);
+        rules.on_requeued = text(&settings::LAYOUT_ON_REQUEUED);
+        rules.time_zone = text(&settings::LAYOUT_TIME_ZONE);
+        rules.time_format = self.text(&settings::LAYOUT_TIME_FORMAT).map(str::parse).transpose()?;
+        rules.skip_unpublishable = self.text(&settings::LAYOUT_UNPUBLISHABLE) == Some("skip");
+        Ok(rules)
     }
 
     fn mapping(&self, known: Mapping) -> Result<Mapping> {
@@ -145,19 +185,17 @@ impl Configuration {
     }
 }
 
-/// Parses three status values, such as `NEW, SENT, DEAD`.
+/// Parses two or three status values, such as `NEW, SENT, DEAD`.
 fn words(value: &Value) -> Result<StatusWords> {
     let words: Vec<&str> = value.text.split(',').map(str::trim).collect();
-    match words[..] {
-        [pending, published, failed] if words.iter().all(|word| !word.is_empty()) => {
-            let [pending, published, failed] = [pending, published, failed].map(str::to_owned);
-            Ok(StatusWords { pending, published, failed })
-        }
-        _ => Err(wrong(
+    if !(2..=3).contains(&words.len()) || words.contains(&"") {
+        return Err(wrong(
             value,
-            "write three words separated by commas, for pending, published and failed",
-        )),
+            "write two or three words separated by commas, for pending, published and failed",
+        ));
     }
+    let [pending, published, failed] = [0, 1, 2].map(|at| words.get(at).unwrap_or(&"").to_string());
+    Ok(StatusWords { pending, published, failed })
 }
 
 #[cfg(test)]
@@ -209,7 +247,7 @@ mod tests {
         assert!(babelqueue.layout().unwrap_err().to_string().contains("layout.body"));
         let custom = of(&[("layout.name", "custom")]).layout().unwrap_err().to_string();
         assert!(custom.contains("table is not set"), "{custom}");
-        let words = of(&[("layout.name", "debezium"), ("layout.status_words", "a,b")]);
+        let words = of(&[("layout.name", "debezium"), ("layout.status_words", "a")]);
         assert!(words.layout().unwrap_err().to_string().contains("three words"));
     }
 }

@@ -95,6 +95,11 @@ settings! { WAL:
     WAL_PREFIX = Setting::new("wal.prefix", Kind::Text)
         .default("sendoff")
         .help("Prefix of the `pg_logical_emit_message` calls to publish beside a layout, or `none`");
+    WAL_TABLES = Setting::new("wal.tables", Kind::Text)
+        .help("Comma-separated patterns for the `SCHEMA.TABLE` names to read instead of `layout.table`");
+    WAL_CHILD_TABLES = Setting::new("wal.child_tables", Kind::Word(&["publish", "skip"]))
+        .default("publish")
+        .help("What to do with inserts into tables that inherit from the outbox table");
 }
 
 settings! { LAYOUT:
@@ -108,7 +113,7 @@ settings! { LAYOUT:
 settings! { COLUMNS:
     LAYOUT_TABLE = Setting::new("layout.table", Kind::Text)
         .help("Table name, optionally with its schema");
-    LAYOUT_ORDER = Setting::new("layout.order", Kind::Text).help("Column to order by");
+    LAYOUT_ORDER = Setting::new("layout.order", Kind::Text).help("Column to order by, or several separated by commas");
     LAYOUT_ID = Setting::new("layout.id", Kind::Text).help("Id column");
     LAYOUT_SOURCE = Setting::new("layout.source", Kind::Text).help("Source column");
     LAYOUT_TOPIC = Setting::new("layout.topic", Kind::Text).help("Topic column");
@@ -122,7 +127,7 @@ settings! { COLUMNS:
     LAYOUT_BODY = Setting::new("layout.body", Kind::Text).help("Body column");
     LAYOUT_STATUS = Setting::new("layout.status", Kind::Text).help("Status column");
     LAYOUT_STATUS_WORDS = Setting::new("layout.status_words", Kind::Text)
-        .help("Status values for pending, published and failed");
+        .help("Status values for pending, published and, if there is one, failed");
     LAYOUT_PUBLISHED_AT = Setting::new("layout.published_at", Kind::Text)
         .help("Column for the publish time");
     LAYOUT_DELETE_PUBLISHED = Setting::new("layout.delete_published", Kind::Word(&["true", "false"]))
@@ -137,6 +142,28 @@ settings! { COLUMNS:
         .help("Column for the quarantine time");
     LAYOUT_QUARANTINE_REASON = Setting::new("layout.quarantine_reason", Kind::Text)
         .help("Column for the quarantine reason");
+    LAYOUT_DUE_AT = Setting::new("layout.due_at", Kind::Text)
+        .help("Columns with a time before which a row is not published");
+    LAYOUT_TIME_FORMAT = Setting::new("layout.time_format", Kind::Word(&["seconds", "milliseconds", "microseconds", "nanoseconds", "ticks", "julian", "iso", "sql"]))
+        .help("How times are written to columns of other types");
+    LAYOUT_TIME_ZONE = Setting::new("layout.time_zone", Kind::Text)
+        .help("Zone of times that are stored without one: `UTC`, an offset or a name");
+    LAYOUT_FILTER = Setting::new("layout.filter", Kind::Text)
+        .help("SQL condition for the rows to relay");
+    LAYOUT_PENDING = Setting::new("layout.pending", Kind::Text)
+        .help("SQL condition for unpublished rows");
+    LAYOUT_QUARANTINED = Setting::new("layout.quarantined", Kind::Text)
+        .help("SQL condition for quarantined rows");
+    LAYOUT_ON_PUBLISHED = Setting::new("layout.on_published", Kind::Text)
+        .help("SQL assignments for a published row");
+    LAYOUT_ON_FAILED = Setting::new("layout.on_failed", Kind::Text)
+        .help("SQL assignments for a row that failed and stays pending");
+    LAYOUT_ON_QUARANTINED = Setting::new("layout.on_quarantined", Kind::Text)
+        .help("SQL assignments for a quarantined row");
+    LAYOUT_ON_REQUEUED = Setting::new("layout.on_requeued", Kind::Text)
+        .help("SQL assignments for a requeued row");
+    LAYOUT_UNPUBLISHABLE = Setting::new("layout.unpublishable", Kind::Word(&["block", "skip"]))
+        .help("What a row that can never be published does if the table cannot record that; by default it blocks");
 }
 
 settings! { SERVE:

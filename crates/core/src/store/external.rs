@@ -3,10 +3,12 @@
 //! A store that claims with user-supplied statements returns each row as a [`ExternalRow`]. A
 //! [`ReadRow`] maps the columns of one kind of table to a message.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use serde_json::value::RawValue;
 
 use crate::message::{Headers, Message, StoredMessage};
 
@@ -95,15 +97,15 @@ impl ExternalColumn {
 pub struct TableColumn {
     /// The column's name.
     pub name: String,
-    /// The type's internal name, such as `int4` or `timestamptz`.
+    /// The type's internal name, such as `int4` or `_text`. For a domain, that of its base type.
     pub type_name: String,
     /// The type modifier, such as a timestamp's precision, or -1.
     pub type_modifier: i32,
     /// Whether it allows null.
     pub nullable: bool,
-    /// The default, as an SQL expression.
+    /// The default, as an SQL expression, unless the type is a domain.
     pub default: Option<String>,
-    /// The labels of an enum type, in order.
+    /// The labels of an enum type, or of an array's enum elements, in order.
     pub labels: Vec<String>,
 }
 
@@ -210,6 +212,14 @@ pub trait ReadRow: fmt::Debug + Send + Sync + 'static {
     /// Why the row cannot be decoded, without quoting a value. The row is quarantined.
     fn read(&self, row: &ExternalRow) -> Result<Message, Unreadable>;
 
+    /// The same for a WAL relay, which skips the row if there is no message.
+    ///
+    /// # Errors
+    /// As for [`Self::read`].
+    fn read_or_skip(&self, row: &ExternalRow) -> Result<Option<Message>, Unreadable> {
+        self.read(row).map(Some)
+    }
+
     /// A reader that maps the table's own columns, instead of those that the layout selects. A WAL
     /// relay asks whenever the table's definition changes, and then passes it whole rows.
     ///
@@ -229,13 +239,17 @@ impl ReadRow for Box<dyn ReadRow> {
         (**self).read(row)
     }
 
+    fn read_or_skip(&self, row: &ExternalRow) -> Result<Option<Message>, Unreadable> {
+        (**self).read_or_skip(row)
+    }
+
     fn for_table(&self, columns: &[TableColumn]) -> Result<Option<Box<dyn ReadRow>>, Unreadable> {
         (**self).for_table(columns)
     }
 }
 
 /// Reads rows whose columns are a message's fields. `id`, `topic` and `body` are required.
-/// `source`, `key`, `headers` (a JSON object of strings) and `event_type`, which becomes the header
+/// `source`, `key`, `headers` (a JSON object) and `event_type`, which becomes the header
 /// `eventType`, are optional.
 ///
 /// ```
@@ -279,7 +293,7 @@ impl ReadRow for MessageRows {
     fn read(&self, row: &ExternalRow) -> Result<Message, Unreadable> {
         let mut headers = match row.text("headers")? {
             None => Headers::new(),
-            Some(json) => Headers::from_json(json.as_bytes()).map_err(|error| error.to_string())?,
+            Some(json) => read_headers(&json)?,
         };
         if let Some(kind) = row.text("event_type")? {
             headers.set("eventType", kind);
@@ -298,6 +312,40 @@ impl ReadRow for MessageRows {
         };
         Message::restore(stored).map_err(|error| error.to_string())
     }
+}
+
+/// Reads headers as programs store them: an object, a list of pairs, or either in a JSON string.
+/// A value that is an object or array becomes its JSON text.
+fn read_headers(json: &str) -> Result<Headers, Unreadable> {
+    #[derive(serde::Deserialize)]
+    struct Pair<'a> {
+        #[serde(alias = "Key", alias = "name", alias = "Name")]
+        key: String,
+        #[serde(borrow, alias = "Value")]
+        value: &'a RawValue,
+    }
+    let inner = serde_json::from_str::<String>(json).ok();
+    let json = inner.as_deref().unwrap_or(json).trim();
+    let pairs: Result<BTreeMap<String, &RawValue>, _> = match json {
+        "" | "null" => return Ok(Headers::new()),
+        list if list.starts_with('[') => serde_json::from_str::<Vec<Pair<'_>>>(list)
+            .map(|pairs| pairs.into_iter().map(|pair| (pair.key, pair.value)).collect()),
+        object => serde_json::from_str(object),
+    };
+    // Drop the parser's message, which can quote a value.
+    let pairs = pairs.map_err(|_| "decoding the headers: they are not a JSON object")?;
+    let mut headers = Headers::new();
+    for (name, value) in pairs {
+        let value = match value.get() {
+            "null" => continue,
+            text if text.starts_with('"') => serde_json::from_str(text)
+                .map_err(|_| format!("the value of the header {name:?} is not valid Unicode"))?,
+            // In JSON, a line break can only be white space.
+            other => other.replace(['\r', '\n'], ""),
+        };
+        headers.set(name, value);
+    }
+    Ok(headers)
 }
 
 #[cfg(test)]
@@ -331,15 +379,25 @@ mod tests {
     }
 
     #[test]
+    fn reads_headers_as_programs_store_them() {
+        for (stored, expected) in [
+            ("", "{}"),
+            ("null", "{}"),
+            ("[]", "{}"),
+            (r#""{\"a\":1.50}""#, r#"{"a":"1.50"}"#),
+            (r#"[{"Key":"a","Value":true}]"#, r#"{"a":"true"}"#),
+            ("{\"a\":[1,\n2]}", r#"{"a":"[1,2]"}"#),
+        ] {
+            assert_eq!(read_headers(stored).unwrap().to_json(), expected, "{stored}");
+        }
+    }
+
+    #[test]
     fn an_invalid_row_is_reported_without_its_values() {
         let broken = [
             row(&[("id", text("s3cret\n")), ("topic", text("t")), ("body", text(""))]),
             row(&[("id", Cell::Null), ("topic", text("t")), ("body", text("s3cret"))]),
-            row(&[
-                ("id", text("1")),
-                ("topic", text("t")),
-                ("headers", text(r#"{"a":["s3cret"]}"#)),
-            ]),
+            row(&[("id", text("1")), ("topic", text("t")), ("headers", text(r#"["s3cret"]"#))]),
             row(&[("id", text("1")), ("topic", Cell::Bytes(Bytes::from_static(b"\xffs3cret")))]),
         ];
         for row in broken {

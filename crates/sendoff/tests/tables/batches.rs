@@ -13,7 +13,7 @@ use crate::tables::running::{Running, run_with, settings};
 on_both!(
     by_default_a_batch_is_one_run_and_one_commit,
     a_row_that_cannot_be_quarantined_blocks_the_rest_of_its_batch,
-    rows_before_one_that_cannot_be_marked_are_settled,
+    rows_around_one_that_cannot_be_marked_are_settled,
     per_key_order_passes_batches_of_waiting_rows,
     a_stall_names_the_next_row,
 );
@@ -58,15 +58,15 @@ async fn a_row_that_cannot_be_quarantined_blocks_the_rest_of_its_batch(db: Datab
     assert_eq!(table.counts().await, (4, 0));
 }
 
-async fn rows_before_one_that_cannot_be_marked_are_settled(db: Database) {
+async fn rows_around_one_that_cannot_be_marked_are_settled(db: Database) {
     let table = notes(&db).await;
     db.execute("UPDATE notes SET id = 'twice' WHERE no IN (2, 5)").await;
     let relay = start(&table, &MemoryPublisher::new());
     let is_named =
         || relay.reports("store").iter().any(|reported| reported.error.contains("row twice"));
-    until("only it is in the way", || async { is_named() && table.counts().await.0 == 4 }).await;
+    until("only it is left", || async { is_named() && table.counts().await.0 == 2 }).await;
     relay.stop().await;
-    assert_eq!(db.read("SELECT min(no) FROM notes").await, "2");
+    assert_eq!(db.read("SELECT no FROM notes ORDER BY no").await, "2\n5");
 }
 
 async fn per_key_order_passes_batches_of_waiting_rows(db: Database) {

@@ -253,7 +253,7 @@ async fn a_mark_that_changes_no_row_is_an_error_and_the_row_waits(db: Database) 
     .await;
     let target = MemoryPublisher::new();
     let relay = run(table.claims(), &target);
-    until("it came twice", || async { target.deliveries().len() >= 2 }).await;
+    until("it keeps failing", || async { relay.reports("store").len() >= 3 }).await;
     until("it is not ready", || async { !relay.ready.is_ready() }).await;
     let reported = relay.reports("store");
     relay.stop().await;
@@ -261,7 +261,7 @@ async fn a_mark_that_changes_no_row_is_an_error_and_the_row_waits(db: Database) 
         reported[0].error.contains("marking row 1 published changed 0 rows, want 1"),
         "{reported:?}"
     );
-    assert_eq!(table.counts().await, (1, 0));
+    assert_eq!((table.counts().await, target.deliveries().len()), ((1, 0), 1));
 }
 
 async fn a_drain_publishes_what_was_committed_meanwhile(db: Database) {

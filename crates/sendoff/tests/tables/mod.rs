@@ -31,4 +31,6 @@ mod messaging_reports;
 mod messaging_sink;
 mod monitoring;
 mod running;
+#[cfg(feature = "mysql")]
+mod shapes;
 mod statements;

@@ -5,9 +5,9 @@ use sendoff_core::store::{Cell, ExternalRow, Unreadable};
 use sendoff_core::{Error, Result};
 use serde::Serialize;
 
-use super::layout::Layout;
 use super::named_sql::{NamedSql, Params};
-use super::sql::AdminSql;
+use super::plan;
+use super::sql::admin::AdminSql;
 use super::table::{Driver, Table};
 
 /// A row of an external table. A field is `None` if the table has no such column. Times are in the
@@ -78,12 +78,14 @@ pub trait TableAdmin: std::fmt::Debug + Send + Sync + 'static {
     async fn table_discard(&self, which: Option<&TableId>) -> Result<u64>;
 }
 
-/// Implements [`TableAdmin`] and `Doctor` for an engine that implements [`Driver`].
+/// Implements `ExternalTable`, [`TableAdmin`] and `Doctor` for an engine that implements [`Driver`].
 macro_rules! impl_admin {
     ($engine:ty) => {
         const _: () = {
-            use sendoff_core::store::{Doctor, Finding, doctor::Limits};
+            use sendoff_core::store::{Doctor, ExternalRow, Finding, doctor::Limits};
             use $crate::external::admin::{self, TableAdmin, TableId, TableQuery, TableRow};
+            use $crate::external::catalog::TableDescription;
+            use $crate::external::preview::{self, TablePreview};
 
             #[async_trait::async_trait]
             impl TableAdmin for $engine {
@@ -96,7 +98,34 @@ macro_rules! impl_admin {
                 }
 
                 async fn table_discard(&self, which: Option<&TableId>) -> Result<u64> {
-                    admin::change(self, which, |sql| sql.discard).await
+                    admin::change(self, which, |sql| Some(sql.discard)).await
+                }
+            }
+
+            #[async_trait::async_trait]
+            impl $crate::ExternalTable for $engine {
+                async fn check_table(&self) -> Result<()> {
+                    self.verify().await
+                }
+
+                async fn create_table(&self) -> Result<()> {
+                    self.migrate().await
+                }
+
+                async fn drop_table(&self) -> Result<()> {
+                    self.migrate_down().await
+                }
+
+                async fn preview(&self, rows_max: u32) -> Result<TablePreview> {
+                    preview::preview(self, rows_max).await
+                }
+
+                async fn describe_table(&self) -> Result<TableDescription> {
+                    $crate::external::plan::describe(self).await
+                }
+
+                async fn select(&self, sql: &str) -> Result<Vec<ExternalRow>> {
+                    self.ask("reading an external table", sql, Vec::new()).await
                 }
             }
 
@@ -114,11 +143,10 @@ pub(crate) use impl_admin;
 /// The most rows returned for one id.
 const OF_ONE_ID: u32 = 100;
 
-pub(crate) async fn rows(driver: &impl Driver, query: &TableQuery) -> Result<Vec<TableRow>> {
+pub(crate) async fn rows(driver: &dyn Driver, query: &TableQuery) -> Result<Vec<TableRow>> {
     const OPERATION: &str = "reading an external table";
     let table = driver.table();
-    let layout = layout_of(OPERATION, table, matches!(query, TableQuery::Quarantined(_)))?;
-    let sql = AdminSql::of(layout, table.syntax);
+    let sql = admin_sql(OPERATION, driver, matches!(query, TableQuery::Quarantined(_))).await?;
     let (sql, which, rows_max) = match query {
         TableQuery::Quarantined(rows_max) => (Some(sql.quarantined), None, *rows_max),
         TableQuery::Failing(rows_max) => (sql.failing, None, *rows_max),
@@ -133,13 +161,16 @@ pub(crate) async fn rows(driver: &impl Driver, query: &TableQuery) -> Result<Vec
 
 /// Runs the statement that `pick` selects on quarantined rows.
 pub(crate) async fn change(
-    driver: &impl Driver,
+    driver: &dyn Driver,
     which: Option<&TableId>,
-    pick: fn(AdminSql) -> String,
+    pick: fn(AdminSql) -> Option<String>,
 ) -> Result<u64> {
     const OPERATION: &str = "changing quarantined rows";
     let table = driver.table();
-    let sql = pick(AdminSql::of(layout_of(OPERATION, table, true)?, table.syntax));
+    let sql = pick(admin_sql(OPERATION, driver, true).await?).ok_or_else(|| {
+        Error::invalid(OPERATION, "the layout does not say how to requeue a row")
+            .advice("set `on_requeued` in [layout]")
+    })?;
     let (sql, params) = prepare(OPERATION, table, &sql, which)?;
     driver.execute(OPERATION, sql, params).await.map_err(|e| table.explain(e))
 }
@@ -173,21 +204,23 @@ fn prepare(
             .subject(layout.table())
             .advice("select the row by its id alone"));
     }
-    let sql =
-        NamedSql::parse(sql, table.syntax.dialect).map_err(|why| Error::invalid(operation, why))?;
+    let sql = table.parse(operation, sql)?;
     let id = which.map_or(Cell::Null, |which| Cell::Text(which.id.clone()));
     Ok((sql, vec![("id", id), ("source", source.map_or(Cell::Null, Cell::Text))]))
 }
 
-fn layout_of<'a>(
+/// Reads the catalog each time, since a stale column type could select the wrong rows.
+async fn admin_sql(
     operation: &'static str,
-    table: &'a Table,
+    driver: &dyn Driver,
     quarantine: bool,
-) -> Result<&'a Layout> {
-    let Some(layout) = &table.layout else {
+) -> Result<AdminSql> {
+    let plan = plan::load(driver).await?;
+    let Some(terms) = &plan.terms else {
         return Err(Error::invalid(operation, "a custom engine has no admin statements")
             .advice("query the table directly"));
     };
+    let layout = &terms.layout;
     if quarantine && !layout.has_quarantine() {
         let advice = "a row that can never be published blocks the others; fix or delete it, or set \
                       status, quarantined_at or quarantine_reason in [layout]";
@@ -195,5 +228,5 @@ fn layout_of<'a>(
             .subject(layout.table())
             .advice(advice));
     }
-    Ok(layout)
+    Ok(AdminSql::of(terms))
 }

@@ -4,43 +4,30 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use sendoff_core::store::{
-    Cell, ClaimRequest, ClaimResult, ClaimedRow, Content, Excluded, ExternalRow, Mark, ReadRow,
-    Refused, clean_error,
+    Cell, ClaimRequest, ClaimResult, ClaimedRow, Content, ExternalRow, Mark, ReadRow, Refused,
+    Unreadable, clean_error,
 };
-use sendoff_core::{Error, ErrorKind, Result};
+use sendoff_core::{Error, ErrorKind, Message, Result};
 
 use super::engine::Statements;
 use super::named_sql::{NamedSql, Params};
-use super::table::Table;
+use super::names::printable;
+use super::sql::FAULT;
+use super::table::RowKeys;
 
 pub(crate) const CLAIMING: &str = "claiming messages";
 pub(crate) const MARKING: &str = "marking messages";
 
-impl Table {
-    /// The statement and parameters of a claim.
-    pub(crate) fn claim_sql(
-        &self,
-        request: &ClaimRequest,
-        excluded: &Excluded,
-    ) -> Result<(NamedSql, Params)> {
-        let number = |n: usize| Cell::Integer(i64::try_from(n).unwrap_or(i64::MAX));
-        let mut params =
-            vec![("rows_max", number(request.rows_max)), ("bytes_max", number(request.bytes_max))];
-        let excludes = !excluded.rows.is_empty() || !excluded.keys.is_empty();
-        let Some(layout) = self.layout.as_ref().filter(|_| excludes) else {
-            return Ok((self.statements.claim.clone(), params));
-        };
-        for (name, list) in [("rows", &excluded.rows), ("keys", &excluded.keys)] {
-            params.push((name, Cell::Text(serde_json::json!(list).to_string())));
-        }
-        let sql = NamedSql::parse(&self.syntax.claim_except(layout), self.syntax.dialect);
-        Ok((sql.map_err(|why| Error::invalid(CLAIMING, why))?, params))
-    }
+/// A row's message, unless the statement or the reader finds fault with it.
+pub(crate) fn decode(row: &ExternalRow, reader: &dyn ReadRow) -> Result<Message, Unreadable> {
+    row.text(FAULT)?.map_or_else(|| reader.read(row), Err)
+}
 
-    /// A user's own claim statement cannot exclude rows, so only a layout names them.
-    pub(crate) fn row_name(&self, batch: &Batch, seq: i64) -> Option<String> {
-        self.layout.as_ref().and(batch.names.get(&seq))?.1.clone()
-    }
+/// A row's key as text. For a binary key, a layout selects that too.
+pub(crate) fn row_name(row: &ExternalRow) -> Option<String> {
+    let is_binary = matches!(row.get("seq"), Some(Cell::Bytes(_)));
+    let columns: &[&str] = if is_binary { &["seq_text", "id"] } else { &["seq"] };
+    row.text(columns.iter().find(|column| row.get(column).is_some())?).ok()?
 }
 
 /// Names the required columns that the result of `claim_row` lacks.
@@ -67,8 +54,8 @@ pub(crate) fn wrong_columns(address: &str, why: String) -> Error {
 /// The rows of one claim.
 pub(crate) struct Batch {
     pub(crate) rows: Vec<ClaimedRow>,
-    /// Each row's key in the table, by seq, and that key as text.
-    names: HashMap<i64, (Cell, Option<String>)>,
+    pub(crate) keys: RowKeys,
+    pub(crate) statements: Arc<Statements>,
 }
 
 /// The statement that records one row's publish result.
@@ -89,6 +76,7 @@ impl Batch {
         rows: Vec<ExternalRow>,
         reader: &dyn ReadRow,
         request: &ClaimRequest,
+        statements: Arc<Statements>,
     ) -> Result<Self> {
         let (mut claimed, mut names) =
             (Vec::with_capacity(rows.len()), HashMap::with_capacity(rows.len()));
@@ -114,7 +102,7 @@ impl Batch {
                 let attempts = row.integer("attempts").ok().flatten().unwrap_or(0);
                 u32::try_from(attempts).unwrap_or(0)
             });
-            let content = match reader.read(&row) {
+            let content = match decode(&row, reader) {
                 Ok(message) => Content::Message(Arc::new(message)),
                 Err(why) => Content::Undecodable(why),
             };
@@ -123,23 +111,20 @@ impl Batch {
                 _ => None,
             };
             claimed.push(ClaimedRow { seq, key, attempts, age: None, content });
-            // A layout selects the text form of a binary key as `id`.
-            let text = row.text(if matches!(name, Cell::Bytes(_)) { "id" } else { "seq" });
-            names.entry(seq).or_insert((name, text.ok().flatten()));
+            names.entry(seq).or_insert((name, row_name(&row)));
         }
-        Ok(Self { rows: claimed, names })
+        Ok(Self { rows: claimed, keys: Arc::new(names), statements })
     }
 
     /// The statements to run for `marks`, and the rows that the table cannot quarantine.
     pub(crate) fn markings<'a>(
         &'a self,
         address: &str,
-        statements: &'a Statements,
         marks: &[Mark],
     ) -> (Vec<Marking<'a>>, Option<Refused>) {
-        let (mut markings, mut refused) = (Vec::new(), None);
+        let (statements, mut markings, mut refused) = (&*self.statements, Vec::new(), None);
         for mark in marks {
-            let name = self.names.get(&mark.seq);
+            let name = self.keys.get(&mark.seq);
             let row = name.map_or(&Cell::Null, |(row, _)| row);
             let shown = name.and_then(|(_, text)| text.as_deref()).unwrap_or_default();
             let mut params = vec![("seq", row.clone())];
@@ -158,7 +143,8 @@ impl Batch {
                             no_quarantine(address, &printable(shown), &reason)
                         });
                     }
-                    params.push(("reason", Cell::Text(reason)));
+                    params
+                        .extend(["reason", "error"].map(|name| (name, Cell::Text(reason.clone()))));
                     ("quarantined", statements.quarantine.as_ref())
                 }
             };
@@ -183,10 +169,6 @@ impl Marking<'_> {
     }
 }
 
-fn printable(name: &str) -> String {
-    name.chars().take(100).flat_map(char::escape_debug).collect()
-}
-
 /// The table rejected the statement that records a failure.
 pub(crate) fn unmarkable(error: Error) -> Error {
     error.advice(
@@ -200,7 +182,6 @@ fn no_quarantine(address: &str, row: &str, reason: &str) -> Error {
         "row {row} can never be published ({reason}), and the table has no quarantine column"
     );
     Error::invalid("quarantining a message", detail).subject(address).advice(
-        "fix or delete the row, which blocks the others; with a quarantine_reason column the relay \
-         quarantines such rows",
+        "fix or delete the row; with a quarantine_reason column the relay quarantines such rows",
     )
 }

@@ -3,20 +3,22 @@
 use sendoff_core::store::Stats;
 use sendoff_core::{Error, Result};
 
+use super::plan;
 use super::table::Driver;
 
-pub(crate) async fn count(driver: &impl Driver) -> Result<Stats> {
+pub(crate) async fn count(driver: &dyn Driver) -> Result<Stats> {
     const OPERATION: &str = "counting messages";
-    let table = driver.table();
+    let (table, plan) = (driver.table(), plan::current(driver).await?);
     let invalid =
         |why: &str| Error::invalid(OPERATION, why).subject(table.statements.name.as_str());
-    let sql = table.statements.count.clone();
+    let sql = plan.statements.count.clone();
     let sql = sql.ok_or_else(|| invalid("the engine has no statement `count`"))?;
     let rows = driver.query(OPERATION, sql, Vec::new()).await.map_err(|e| table.explain(e))?;
     let number = |name| Some(u64::try_from(rows.first()?.integer(name).ok()??).unwrap_or(0));
     let pending = number("pending")
         .ok_or_else(|| invalid("the statement `count` returns no integer column pending"))?;
+    let due = plan.terms.as_ref().and(number("due")).unwrap_or(pending);
     let (quarantined, oldest_due_ms) =
         (number("quarantined").unwrap_or(0), number("oldest_due_ms"));
-    Ok(Stats { pending, due: pending, quarantined, oldest_due_ms, ..Stats::default() })
+    Ok(Stats { pending, due, quarantined, oldest_due_ms, ..Stats::default() })
 }

@@ -79,6 +79,7 @@ pub(crate) struct Statements {
 /// Unparsed statements. `None` marks one that is not needed.
 pub(crate) struct Texts<'a> {
     pub(crate) name: &'a str,
+    pub(crate) is_layout: bool,
     pub(crate) emit: Option<&'a str>,
     pub(crate) claim: &'a str,
     pub(crate) published: &'a str,
@@ -92,6 +93,7 @@ impl Engine {
     pub(crate) fn texts(&self) -> Texts<'_> {
         Texts {
             name: &self.name,
+            is_layout: false,
             emit: Some(&self.emit),
             claim: &self.claim_row,
             published: &self.mark_published,
@@ -118,6 +120,8 @@ const PUBLISHED: Signature =
     Signature { field: "mark_published", required: &["seq"], optional: &[] };
 const QUARANTINE: Signature =
     Signature { field: "quarantine", required: &["seq", "reason"], optional: &[] };
+/// A layout's settings call the reason `error`, as for any failure.
+const LAYOUT_QUARANTINE: Signature = Signature { required: &["seq", "error"], ..QUARANTINE };
 const FAILED: Signature =
     Signature { field: "mark_failed", required: &["seq", "error"], optional: &[] };
 const COUNT: Signature = Signature { field: "count", required: &[], optional: &[] };
@@ -137,16 +141,21 @@ impl Statements {
         let claim = read(&CLAIM, Some(texts.claim));
         let published = read(&PUBLISHED, Some(texts.published));
         let published_many = read(&PUBLISHED, texts.published_many);
-        let quarantine = read(&QUARANTINE, texts.quarantine);
+        let signature = if texts.is_layout { &LAYOUT_QUARANTINE } else { &QUARANTINE };
+        let quarantine = read(signature, texts.quarantine);
         let failed = read(&FAILED, texts.failed);
         let count = read(&COUNT, texts.count);
         if texts.name.is_empty() {
             faults.push("it has no name".to_owned());
         }
         let (Some(claim), Some(published), true) = (claim, published, faults.is_empty()) else {
+            let advice = match texts.is_layout {
+                true => "check the SQL in [layout]",
+                false => "parameters are written :name; see the documentation of Engine",
+            };
             return Err(Error::invalid("checking an engine's statements", faults.join("; "))
                 .subject(texts.name)
-                .advice("parameters are written :name; see the documentation of Engine"));
+                .advice(advice));
         };
         Ok(Self {
             name: texts.name.to_owned(),

@@ -3,6 +3,9 @@
 use sendoff_core::store::Finding;
 use sendoff_core::{Error, Result};
 
+use super::names::table_parts;
+use super::time::TimeFormat;
+
 /// How relays share a table.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Sharing {
@@ -20,6 +23,7 @@ pub enum Sharing {
 pub struct Layout {
     pub(crate) name: String,
     pub(crate) kind: Kind,
+    pub(crate) rules: Box<Rules>,
     pub(crate) sharing: Sharing,
     deletes_confirmed: bool,
 }
@@ -39,23 +43,13 @@ impl Layout {
     /// columns. Decode its rows with `EventRows`.
     #[must_use]
     pub fn messaging() -> Self {
-        Self {
-            name: "messaging".to_owned(),
-            kind: Kind::Messaging,
-            sharing: Sharing::Alone,
-            deletes_confirmed: false,
-        }
+        Self::new("messaging".to_owned(), Kind::Messaging, Rules::default())
     }
 
     /// Describes `babelqueue_outbox`: envelopes with a status. Decode its rows with `EnvelopeRows`.
     #[must_use]
     pub fn babelqueue() -> Self {
-        Self {
-            name: "babelqueue".to_owned(),
-            kind: Kind::BabelQueue,
-            sharing: Sharing::Alone,
-            deletes_confirmed: false,
-        }
+        Self::new("babelqueue".to_owned(), Kind::BabelQueue, Rules::default())
     }
 
     /// Describes any table by a column mapping. Decode its rows with `MessageRows`.
@@ -63,9 +57,21 @@ impl Layout {
     /// # Errors
     /// [`sendoff_core::ErrorKind::Invalid`] if the mapping is incomplete or contradictory.
     pub fn mapped(name: impl Into<String>, mapping: Mapping) -> Result<Self> {
-        mapping.check()?;
-        let kind = Kind::Mapped(Box::new(mapping));
-        Ok(Self { name: name.into(), kind, sharing: Sharing::Alone, deletes_confirmed: false })
+        Self::mapped_with(name, mapping, Rules::default())
+    }
+
+    /// Like [`Self::mapped`], for a table that takes more than column names to describe.
+    ///
+    /// # Errors
+    /// As for [`Self::mapped`].
+    pub fn mapped_with(name: impl Into<String>, mapping: Mapping, rules: Rules) -> Result<Self> {
+        mapping.check(&rules)?;
+        Ok(Self::new(name.into(), Kind::Mapped(Box::new(mapping)), rules))
+    }
+
+    fn new(name: String, kind: Kind, rules: Rules) -> Self {
+        let rules = Box::new(rules);
+        Self { name, kind, rules, sharing: Sharing::Alone, deletes_confirmed: false }
     }
 
     /// Sets how relays share the table.
@@ -88,7 +94,7 @@ impl Layout {
     pub fn deletion(&self) -> Option<Finding> {
         const CHECK: &str = "deletes";
         let Kind::Mapped(mapping) = &self.kind else { return None };
-        if mapping.status.is_some() || mapping.published_at.is_some() {
+        if mapping.marks_published() || self.rules.on_published.is_some() {
             return None;
         }
         let found = format!(
@@ -120,38 +126,17 @@ impl Layout {
         }
     }
 
-    /// Returns the columns that the table must have.
-    pub(crate) fn columns(&self) -> Vec<&str> {
+    /// Returns the columns that a built-in layout needs besides those of its mapping.
+    pub(crate) fn unmapped_columns(&self) -> &'static [&'static str] {
         match &self.kind {
-            Kind::Messaging => {
-                vec![
-                    "seq",
-                    "source",
-                    "id",
-                    "header",
-                    "data",
-                    "created_at",
-                    "published_at",
-                    "quarantined_at",
-                    "quarantine_reason",
-                ]
-            }
-            Kind::BabelQueue => vec![
-                "id",
-                "queue",
-                "body",
-                "status",
-                "attempts",
-                "last_error",
-                "created_at",
-                "published_at",
-                "failed_at",
-            ],
-            Kind::Mapped(mapping) => mapping.columns(),
+            Kind::Messaging => &["id", "header", "created_at"],
+            Kind::BabelQueue => &["created_at"],
+            Kind::Mapped(_) => &[],
         }
     }
 
     /// Returns the column that orders rows.
+    #[cfg(feature = "postgres")]
     pub(crate) fn order(&self) -> Option<&str> {
         match &self.kind {
             Kind::Messaging => Some("seq"),
@@ -160,13 +145,18 @@ impl Layout {
         }
     }
 
-    /// Returns the status column.
-    pub(crate) fn status(&self) -> Option<&str> {
-        match &self.kind {
-            Kind::Messaging => None,
-            Kind::BabelQueue => Some("status"),
-            Kind::Mapped(mapping) => mapping.status.as_deref(),
+    /// Refuses what needs a query, since WAL mode sees only the values of inserted rows.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn check_for_wal(&self) -> Result<()> {
+        let Kind::Mapped(mapping) = &self.kind else { return Ok(()) };
+        if self.rules.conditions().next().is_none()
+            && !mapping.columns().any(super::names::is_expression)
+        {
+            return Ok(());
         }
+        let detail =
+            "WAL mode cannot apply expressions, `filter`, `pending`, `quarantined` or `due_at`";
+        Err(Error::invalid(READING, detail).advice("remove them, or poll the table"))
     }
 
     /// Returns whether the table has a source column.
@@ -183,20 +173,71 @@ impl Layout {
     pub fn has_quarantine(&self) -> bool {
         match &self.kind {
             Kind::Messaging | Kind::BabelQueue => true,
-            Kind::Mapped(mapping) => mapping.has_quarantine(),
+            Kind::Mapped(mapping) => mapping.has_quarantine() || self.rules.quarantined.is_some(),
         }
     }
 }
 
+const READING: &str = "reading a layout";
+
+/// What a [`Mapping`] cannot say about a table. SQL is in the database's own dialect, and the table
+/// has the alias `t`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Rules {
+    /// A condition. Other rows are neither published, counted nor changed.
+    pub filter: Option<String>,
+    /// The condition for unpublished rows, instead of the one that the mapping implies.
+    pub pending: Option<String>,
+    /// The condition for quarantined rows, instead of the one that the mapping implies.
+    pub quarantined: Option<String>,
+    /// Columns, separated by commas, or an expression. A row waits until each is NULL or has passed.
+    pub due_at: Option<String>,
+    /// More assignments for a published row, which is then not deleted.
+    pub on_published: Option<String>,
+    /// More assignments for a row that failed and stays pending. They may use `:error`.
+    pub on_failed: Option<String>,
+    /// More assignments for a row that is quarantined. They may use `:error`.
+    pub on_quarantined: Option<String>,
+    /// More assignments for a row that is requeued.
+    pub on_requeued: Option<String>,
+    /// Whether to pass over a row that can never be published, if the table cannot record that.
+    /// Otherwise it blocks the others.
+    pub skip_unpublishable: bool,
+    /// How to write times to columns of other types. By default, like the table's other times.
+    pub time_format: Option<TimeFormat>,
+    /// The zone of times that are stored without one: `UTC`, an offset such as `+02:00`, or a name.
+    pub time_zone: Option<String>,
+}
+
+impl Rules {
+    fn conditions(&self) -> impl Iterator<Item = &String> {
+        [&self.filter, &self.pending, &self.quarantined, &self.due_at].into_iter().flatten()
+    }
+
+    /// Whether a condition seems to use this column.
+    pub(crate) fn tests(&self, column: &str) -> bool {
+        let column = column.to_lowercase();
+        self.conditions().any(|sql| {
+            let sql = sql.to_lowercase();
+            sql.split(|c: char| !c.is_alphanumeric() && c != '_').any(|word| word == column)
+        })
+    }
+}
+
 /// Maps a table's columns to message fields. `None` means that there is no such column.
+///
+/// A name may be in double quotes. Instead of a column, a part of the message may be an SQL
+/// expression in parentheses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Mapping {
     /// The table's name, as `schema.table` if it is not on the search path.
     pub table: String,
-    /// The column that orders rows: an increasing number or timestamp. Without one, order is not
-    /// guaranteed.
+    /// The column that orders rows: an increasing number or timestamp, or several separated by
+    /// commas. Without one, order is not guaranteed.
     pub order: Option<String>,
-    /// The column that identifies the row: a number, text or UUID. It becomes the message's id.
+    /// The message's id: a unique number, text or UUID. It also identifies the row, unless only
+    /// another key of the table has an index.
     pub id: String,
     /// The message's source.
     pub source: Option<String>,
@@ -206,7 +247,7 @@ pub struct Mapping {
     pub topic_prefix: String,
     /// The message's key.
     pub key: Option<String>,
-    /// The message's headers: a JSON object of strings.
+    /// The message's headers: a JSON object.
     pub headers: Option<String>,
     /// The event type, which becomes the header `eventType`.
     pub event_type: Option<String>,
@@ -237,7 +278,7 @@ pub struct StatusWords {
     pub pending: String,
     /// The row was published.
     pub published: String,
-    /// The row is quarantined because it can never be published.
+    /// The row is quarantined because it can never be published. Empty if there is no such value.
     pub failed: String,
 }
 
@@ -267,15 +308,19 @@ impl Mapping {
         }
     }
 
-    pub(crate) fn has_quarantine(&self) -> bool {
-        self.status.is_some() || self.quarantined_at.is_some() || self.quarantine_reason.is_some()
+    fn marks_published(&self) -> bool {
+        self.status.is_some() || self.published_at.is_some()
     }
 
-    /// Returns all mapped columns.
-    pub(crate) fn columns(&self) -> Vec<&str> {
-        let mut columns = vec![self.id.as_str(), self.body.as_str()];
+    fn has_quarantine(&self) -> bool {
+        (self.status.is_some() && !self.words.failed.is_empty())
+            || self.quarantined_at.is_some()
+            || self.quarantine_reason.is_some()
+    }
+
+    /// Returns the settings that name one column or expression.
+    pub(crate) fn columns(&self) -> impl Iterator<Item = &str> {
         let optional = [
-            &self.order,
             &self.source,
             &self.topic,
             &self.key,
@@ -289,15 +334,10 @@ impl Mapping {
             &self.quarantined_at,
             &self.quarantine_reason,
         ];
-        for column in optional.into_iter().flatten() {
-            if !columns.contains(&column.as_str()) {
-                columns.push(column);
-            }
-        }
-        columns
+        [&self.id, &self.body].into_iter().chain(optional.into_iter().flatten()).map(String::as_str)
     }
 
-    fn check(&self) -> Result<()> {
+    fn check(&self, rules: &Rules) -> Result<()> {
         let mut faults: Vec<String> = Vec::new();
         for (what, value) in [("table", &self.table), ("id", &self.id), ("body", &self.body)] {
             if value.is_empty() {
@@ -307,17 +347,20 @@ impl Mapping {
         if self.topic.is_none() && self.topic_prefix.is_empty() {
             faults.push("neither a topic column nor a fixed topic is set".to_owned());
         }
-        let names = self.table.split('.').chain(self.columns());
-        for name in names.filter(|name| !name.is_empty()) {
-            if name.len() > 63 || name.chars().any(|c| c.is_control() || c == '"') {
-                faults
-                    .push(format!("`{}` is not a valid column or table name", name.escape_debug()));
-            }
+        if self.columns().chain([self.table.as_str()]).any(|name| name.contains('\0')) {
+            faults.push("a name contains a NUL character".to_owned());
         }
-        if self.table.split('.').count() > 2
-            || (self.table.split('.').any(str::is_empty) && !self.table.is_empty())
-        {
-            faults.push("the table is written table or schema.table".to_owned());
+        let parts = table_parts(&self.table);
+        if parts.len() > 2 || (parts.iter().any(String::is_empty) && !self.table.is_empty()) {
+            let fault = "the table is written table or schema.table; quote a name that has a dot";
+            faults.push(fault.to_owned());
+        }
+        if rules.on_published.is_some() && rules.pending.is_none() && !self.marks_published() {
+            faults
+                .push("on_published needs `pending`, to tell which rows it has marked".to_owned());
+        }
+        if rules.on_quarantined.is_some() && rules.quarantined.is_none() && !self.has_quarantine() {
+            faults.push("on_quarantined needs `quarantined`, to find those rows".to_owned());
         }
         let StatusWords { pending, published, failed } = &self.words;
         if self.status.is_some() && (pending == published || pending == failed) {
@@ -330,21 +373,8 @@ impl Mapping {
         if faults.is_empty() {
             return Ok(());
         }
-        Err(Error::invalid("reading a layout", faults.join("; "))
-            .advice("see the layout reference"))
+        Err(Error::invalid(READING, faults.join("; ")).advice("see the layout reference"))
     }
-}
-
-/// Quotes an identifier, which may be schema-qualified.
-pub(crate) fn quoted(name: &str) -> String {
-    let parts: Vec<String> =
-        name.split('.').map(|part| format!("\"{}\"", part.replace('"', "\"\""))).collect();
-    parts.join(".")
-}
-
-/// Quotes a string literal. Backslashes are not escaped, which assumes standard-conforming strings.
-pub(crate) fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
 }
 
 #[cfg(test)]

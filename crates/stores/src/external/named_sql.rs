@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use sendoff_core::store::Cell;
 
-use super::layout::literal;
+use super::names::{identifier, literal, table_parts};
 
 /// Parameter values by name.
 pub(crate) type Params = Vec<(&'static str, Cell)>;
@@ -29,6 +29,19 @@ impl Dialect {
             Self::Postgres | Self::Sqlite => literal(text),
             Self::MySql => literal(&text.replace('\\', r"\\")),
         }
+    }
+
+    /// Quotes a column's name.
+    pub(crate) fn identifier(self, name: &str) -> String {
+        match self {
+            Self::Postgres | Self::Sqlite => identifier(name),
+            Self::MySql => format!("`{}`", name.replace('`', "``")),
+        }
+    }
+
+    /// Quotes a table's name, which may be schema-qualified.
+    pub(crate) fn table(self, table: &str) -> String {
+        table_parts(table).iter().map(|part| self.identifier(part)).collect::<Vec<_>>().join(".")
     }
 }
 

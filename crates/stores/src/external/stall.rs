@@ -2,32 +2,38 @@
 
 use std::time::Duration;
 
+use sendoff_core::Result;
 use sendoff_core::store::{ExternalRow, ProgressCheck, Stall, StallCause, clean_error};
-use sendoff_core::{Error, Result};
 
 use super::named_sql::NamedSql;
-use super::table::Table;
+use super::table::{Plan, Table};
 
 pub(crate) const CHECKING: &str = "checking the table";
 
 impl Table {
-    /// Selects a layout's first pending row, with `columns` added, or runs an engine's `count`.
-    pub(crate) fn progress_sql(&self, columns: &str) -> Result<Option<NamedSql>> {
-        let Some(layout) = &self.layout else { return Ok(self.statements.count.clone()) };
-        let sql = NamedSql::parse(&self.syntax.first_pending(layout, columns), self.syntax.dialect);
-        sql.map(Some).map_err(|why| Error::invalid(CHECKING, why))
+    /// Selects a layout's first due row, with `columns` added, or runs an engine's `count`.
+    pub(crate) fn progress_sql(&self, plan: &Plan, columns: &str) -> Result<Option<NamedSql>> {
+        let Some(terms) = &plan.terms else { return Ok(plan.statements.count.clone()) };
+        self.parse(CHECKING, &terms.first_due(columns)).map(Some)
+    }
+
+    /// Adds the rows that this process could not mark.
+    pub(crate) fn with_unmarked(&self, mut check: ProgressCheck) -> ProgressCheck {
+        check.fault = check.fault.or_else(|| self.unmarked().stall());
+        check
     }
 }
 
 /// Reads the progress with a single query.
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
-pub(crate) async fn check_progress(driver: &impl super::table::Driver) -> Result<ProgressCheck> {
+pub(crate) async fn check_progress(driver: &dyn super::table::Driver) -> Result<ProgressCheck> {
     let (table, mut check) = (driver.table(), ProgressCheck::default());
-    if let Some(sql) = table.progress_sql("")? {
+    let plan = super::plan::current(driver).await?;
+    if let Some(sql) = table.progress_sql(&plan, "")? {
         let rows = driver.query(CHECKING, sql, Vec::new()).await;
         record_progress(&mut check, rows.map_err(|error| table.explain(error))?.first());
     }
-    Ok(check)
+    Ok(table.with_unmarked(check))
 }
 
 /// Records the result of [`Table::progress_sql`].

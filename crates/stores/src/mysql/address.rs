@@ -86,6 +86,11 @@ impl Address {
         &self.display
     }
 
+    /// The zone in which the application writes times, if its URL says so.
+    pub(super) fn time_zone(&self) -> Option<&str> {
+        self.given.get(Name::TimeZone).filter(|zone| !zone.eq_ignore_ascii_case("local"))
+    }
+
     pub(super) fn has_user(&self) -> bool {
         self.given.get(Name::User).is_some()
     }

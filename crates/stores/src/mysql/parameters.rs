@@ -28,6 +28,7 @@ pub(super) enum Name {
     Cleartext,
     DefaultsFile,
     SingleWriter,
+    TimeZone,
 }
 
 /// It has no `Debug`, since it may hold a password.
@@ -44,8 +45,9 @@ impl Parameters {
                 "allowcleartextpasswords" => Name::Cleartext,
                 "defaultsfile" | "readdefaultfile" => Name::DefaultsFile,
                 "singlewriter" => Name::SingleWriter,
+                "timezone" => Name::TimeZone,
                 // The application's URL may set these; they do not affect what is stored.
-                "charset" | "collation" | "timezone" => continue,
+                "charset" | "collation" => continue,
                 other => shared_name(other).ok_or_else(|| {
                     // Anything else could be part of a password.
                     let is_name = pair.contains('=')

@@ -9,6 +9,8 @@ use sendoff_core::store::{Doctor, Finding, OutboxAdmin};
 use sendoff_core::time::{Clock, Timestamp, whole_micros};
 use tokio_postgres::Row;
 
+use super::pool::Pool;
+use super::session::Connector;
 use super::store::PostgresStore;
 use super::wal::slots;
 use super::{admin, sql};
@@ -34,27 +36,7 @@ impl Doctor for PostgresStore {
 
 impl PostgresStore {
     async fn examine_all(&self, limits: &Limits, findings: &mut Vec<Finding>) -> Result<()> {
-        let begun = Clock::system().now();
-        let rows = self.read(OPERATION, sql::EXAMINE_SERVER, &[]).await?;
-        let address = self.connector.address();
-        findings.push(match rows.first().and_then(|row| row.get::<_, Option<String>>(7)) {
-            None => Finding::ok("reachable", format!("{address} is reachable")),
-            Some(why) => Finding::failure(
-                "reachable",
-                format!("{address} is reachable but read-only: {why}"),
-                "connect to the primary, or check the setting on the server, database and role",
-            ),
-        });
-        if self.connector.is_pooled() {
-            findings.push(Finding::ok(
-                "pooler",
-                "connected through a pooler, so no session state or LISTEN is used; if it is in \
-                 session mode, postgres.pooler = \"session\" is faster",
-            ));
-        }
-        for row in &rows {
-            findings.extend(server(row, begun, Clock::system().now()));
-        }
+        findings.extend(examine_server(&self.admin, &self.connector).await?);
         for row in &self.read(OPERATION, sql::EXAMINE_RIGHTS, &[]).await? {
             findings.extend(rights(row));
             if !row.get::<_, bool>(2) {
@@ -93,6 +75,32 @@ impl PostgresStore {
             .extend(slots::registered(&self.admin).await?.iter().map(|slot| slot.finding(limits)));
         Ok(())
     }
+}
+
+/// The checks of the server itself, which also apply to external tables.
+pub(super) async fn examine_server(pool: &Pool, connector: &Connector) -> Result<Vec<Finding>> {
+    let begun = Clock::system().now();
+    let rows = pool.read(OPERATION, sql::EXAMINE_SERVER, &[]).await?;
+    let address = connector.address();
+    let mut findings = vec![match rows.first().and_then(|row| row.get::<_, Option<String>>(7)) {
+        None => Finding::ok("reachable", format!("{address} is reachable")),
+        Some(why) => Finding::failure(
+            "reachable",
+            format!("{address} is reachable but read-only: {why}"),
+            "connect to the primary, or check the setting on the server, database and role",
+        ),
+    }];
+    if connector.is_pooled() {
+        findings.push(Finding::ok(
+            "pooler",
+            "connected through a pooler, so no session state or LISTEN is used; if it is in \
+             session mode, postgres.pooler = \"session\" is faster",
+        ));
+    }
+    for row in &rows {
+        findings.extend(server(row, begun, Clock::system().now()));
+    }
+    Ok(findings)
 }
 
 fn server(row: &Row, before: Timestamp, after: Timestamp) -> Vec<Finding> {

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use sendoff_core::backend::{Driver, Options, Setting, SettingKind as Kind, Store};
 use sendoff_core::store::ReadRow;
 use sendoff_core::{Error, Result};
@@ -83,21 +82,6 @@ impl StoreDriver for PostgresDriver {
         let engine =
             PostgresEngine::of_layout(url, PostgresOptions::from_options(options)?, layout, rows)?;
         Ok(Arc::new(engine.with_connections_max(connections_max(options, &CONNECTIONS)?)))
-    }
-}
-
-#[async_trait]
-impl ExternalTable for PostgresEngine {
-    async fn check_table(&self) -> Result<()> {
-        self.verify().await
-    }
-
-    async fn create_table(&self) -> Result<()> {
-        self.migrate().await
-    }
-
-    async fn drop_table(&self) -> Result<()> {
-        self.migrate_down().await
     }
 }
 

@@ -35,13 +35,8 @@ fn unreadable(error: &Error) -> Finding {
 
 fn examine(session: &Session<'_>, limits: &Limits) -> Result<Vec<Finding>, Failure> {
     session.snapshot(|tx| {
-        let mut findings = vec![
-            reachable(session, tx)?,
-            Finding::ok("server", format!("SQLite {}", rusqlite::version())),
-            journal(tx)?,
-            synchronous(session.file.options.synchronous),
-            log(session),
-        ];
+        let mut findings = durability(session, tx)?;
+        findings.extend([journal(tx)?, log(session)]);
         let schema = judge_schema(&schema::schema(tx)?);
         let is_usable = schema.next.is_none();
         findings.push(schema);
@@ -54,6 +49,15 @@ fn examine(session: &Session<'_>, limits: &Limits) -> Result<Vec<Finding>, Failu
         }
         Ok(findings)
     })
+}
+
+/// The checks that also apply to external tables.
+pub(super) fn durability(session: &Session<'_>, tx: &Connection) -> Result<Vec<Finding>, Failure> {
+    Ok(vec![
+        reachable(session, tx)?,
+        Finding::ok("server", format!("SQLite {}", rusqlite::version())),
+        synchronous(session.file.options.synchronous),
+    ])
 }
 
 /// Checks that the file is writable, since SQLite also opens read-only files.

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use sendoff_core::backend::{Driver, Options, Setting, SettingKind as Kind, Store};
 use sendoff_core::store::ReadRow;
 use sendoff_core::{Error, Result};
@@ -59,21 +58,6 @@ impl StoreDriver for SqliteDriver {
         let path = file_of(url, options)?;
         let options = SqliteOptions::from_options(options)?;
         Ok(Arc::new(SqliteEngine::of_layout(&path, options, layout, rows)?))
-    }
-}
-
-#[async_trait]
-impl ExternalTable for SqliteEngine {
-    async fn check_table(&self) -> Result<()> {
-        self.verify().await
-    }
-
-    async fn create_table(&self) -> Result<()> {
-        self.migrate().await
-    }
-
-    async fn drop_table(&self) -> Result<()> {
-        self.migrate_down().await
     }
 }
 

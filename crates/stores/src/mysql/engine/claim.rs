@@ -1,5 +1,6 @@
 //! Claims rows of an external table. Each claim is one transaction.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -15,8 +16,12 @@ use crate::external::claim::{
     Batch, CLAIMING, Marking, missing_columns, unmarkable, wrong_columns,
 };
 use crate::external::count::count;
+use crate::external::engine::Statements;
+use crate::external::guard;
 use crate::external::layout::Sharing;
+use crate::external::named_sql::{NamedSql, Params};
 use crate::external::stall::check_progress;
+use crate::external::table::Locked;
 use crate::mysql::connection::Connection;
 
 /// The pauses before a locked row is tried again. A commit releases its locks just after its rows
@@ -48,12 +53,7 @@ impl ClaimStore for MySqlEngine {
         request: &ClaimRequest,
         excluded: &Excluded,
     ) -> Result<Option<Box<dyn Claimed + 'a>>> {
-        let mut connection = self.claims.get(CLAIMING).await?;
-        let batch = self.lock_rows(&mut connection, request, excluded).await;
-        let Some(batch) = batch.map_err(|error| self.table.explain(error))? else {
-            return connection.end(sql::ROLLBACK).await.map(|_| None);
-        };
-        Ok(Some(Box::new(EngineClaim { engine: self, connection, batch })))
+        guard::claim(self, request, excluded).await
     }
 
     async fn check_progress(&self) -> Result<ProgressCheck> {
@@ -65,11 +65,33 @@ impl ClaimStore for MySqlEngine {
     }
 
     fn can_quarantine(&self) -> bool {
-        self.table.statements.quarantine.is_some()
+        self.table.can_quarantine()
     }
 
     async fn count(&self) -> Result<Stats> {
         count(self).await
+    }
+}
+
+pub(super) async fn lock<'a>(
+    engine: &'a MySqlEngine,
+    request: &ClaimRequest,
+    statements: Arc<Statements>,
+    sql: (NamedSql, Params),
+) -> Result<Option<Locked<'a>>> {
+    let mut connection = engine.claims.get(CLAIMING).await?;
+    match engine.lock_rows(&mut connection, request, statements, sql).await {
+        Ok(Some(batch)) => Ok(Some(Locked {
+            keys: Arc::clone(&batch.keys),
+            claimed: Box::new(EngineClaim { engine, connection, batch }),
+        })),
+        Ok(None) => connection.end(sql::ROLLBACK).await.map(|_| None),
+        // Closing the connection would release the table too late for the next claim.
+        Err(error) if is_rejection(&error) => {
+            let _ = connection.end(sql::ROLLBACK).await;
+            Err(error)
+        }
+        Err(error) => Err(error),
     }
 }
 
@@ -78,10 +100,11 @@ impl MySqlEngine {
         &self,
         connection: &mut Connection,
         request: &ClaimRequest,
-        excluded: &Excluded,
+        statements: Arc<Statements>,
+        (statement, params): (NamedSql, Params),
     ) -> Result<Option<Batch>> {
         let layout = self.table.layout.as_ref();
-        let mut setup = sql::session(&self.table).to_owned();
+        let mut setup = self.session.clone();
         if let Some(layout) = layout.filter(|layout| layout.sharing == Sharing::Alone) {
             setup = format!("{setup}; {}", sql::try_lock(layout.table()));
         }
@@ -89,7 +112,6 @@ impl MySqlEngine {
         if results.iter().flat_map(|result| &result.rows).any(|has_lock| !has_lock.bool(0)) {
             return Ok(None);
         }
-        let (statement, params) = self.table.claim_sql(request, excluded)?;
         let mut pauses = LOCKED_PAUSES_MS.into_iter().map(Duration::from_millis);
         loop {
             let (columns, rows) = query(connection, inline(&statement, &params)).await?;
@@ -98,7 +120,8 @@ impl MySqlEngine {
                 return Err(wrong_columns(self.address(), why));
             }
             if layout.is_none() || first.get("seq") != Some(&Cell::Null) {
-                return Batch::read(self.address(), rows, &*self.table.reader, request).map(Some);
+                let reader = &*self.table.reader;
+                return Batch::read(self.address(), rows, reader, request, statements).map(Some);
             }
             let Some(pause) = pauses.next() else {
                 return Err(connection
@@ -120,14 +143,10 @@ impl Claimed for EngineClaim<'_> {
         &self.batch.rows
     }
 
-    fn row_name(&self, seq: i64) -> Option<String> {
-        self.engine.table.row_name(&self.batch, seq)
-    }
-
     async fn mark(self: Box<Self>, marks: &[Mark]) -> Result<Marked> {
         let Self { engine, mut connection, batch } = *self;
         let address = engine.address();
-        let (markings, mut refused) = batch.markings(address, &engine.table.statements, marks);
+        let (markings, mut refused) = batch.markings(address, marks);
         let (published, failed): (Vec<_>, Vec<_>) =
             markings.into_iter().partition(Marking::is_published);
         for markings in published.chunks(MARKS_PER_BATCH) {

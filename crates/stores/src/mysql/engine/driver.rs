@@ -1,23 +1,39 @@
 //! MySQL's driver calls for external tables.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use async_trait::async_trait;
 use sendoff_core::Result;
-use sendoff_core::store::{ExternalRow, Finding};
+use sendoff_core::store::{ClaimRequest, ExternalRow, Finding};
 
+use super::MySqlEngine;
 use super::values::{inline, query};
-use super::{MySqlEngine, sql, status};
-use crate::ExternalTable;
 use crate::external::admin::impl_admin;
-use crate::external::layout::Layout;
+use crate::external::engine::Statements;
 use crate::external::named_sql::{NamedSql, Params};
-use crate::external::table::{Description, Driver, Table, VERIFYING};
+use crate::external::table::{Driver, Locked, Table, VERIFYING};
+use crate::mysql::connection::last;
 use crate::mysql::doctor;
+
+/// How long a rehearsal waits for a lock: the least that the server allows.
+const REHEARSAL_WAIT: Duration = Duration::from_secs(1);
 
 impl_admin!(MySqlEngine);
 
+#[async_trait]
 impl Driver for MySqlEngine {
     fn table(&self) -> &Table {
         &self.table
+    }
+
+    async fn lock<'a>(
+        &'a self,
+        request: &ClaimRequest,
+        statements: Arc<Statements>,
+        claim: (NamedSql, Params),
+    ) -> Result<Option<Locked<'a>>> {
+        super::claim::lock(self, request, statements, claim).await
     }
 
     async fn query(
@@ -34,40 +50,26 @@ impl Driver for MySqlEngine {
         Ok(results.first().map_or(0, |result| result.affected))
     }
 
-    async fn describe(&self, table: &str) -> Result<Description> {
-        let results = self.connect(VERIFYING).await?.batch(sql::describe(table)).await?;
-        // Column names are case-insensitive, so report them as the layout spells them.
-        let wanted = self.table.layout.as_ref().map(Layout::columns).unwrap_or_default();
-        let spell = |name: String| {
-            let same = wanted.iter().find(|wanted| wanted.to_lowercase() == name.to_lowercase());
-            same.map_or(name, |same| (*same).to_owned())
-        };
-        let mut lists =
-            results.iter().map(|result| result.rows.iter().map(|row| spell(row.text(0))).collect());
-        let (columns, indexed): (Vec<_>, _) =
-            (lists.next().unwrap_or_default(), lists.next().unwrap_or_default());
-        Ok(Description { exists: !columns.is_empty(), columns, indexed })
+    async fn rehearse(
+        &self,
+        change: NamedSql,
+        found: NamedSql,
+        params: Params,
+    ) -> Result<(u64, bool)> {
+        let mut connection = self.connect(VERIFYING).await?;
+        let both = format!("{};{}", inline(&change, &params), inline(&found, &params));
+        let idle_max = self.admin.options.query_timeout;
+        let [changed, rows] =
+            last(connection.begin_with(idle_max, Some(REHEARSAL_WAIT), &both).await?);
+        connection.rollback().await?;
+        Ok((changed.affected, !rows.rows.is_empty()))
     }
 
     async fn examine_server(&self) -> Result<Vec<Finding>> {
-        let mut connection = self.connect(VERIFYING).await?;
-        let mut findings = Vec::from_iter(status::warning(&mut connection, &self.table).await?);
-        findings.extend(doctor::server(&mut connection, self.admin.address.as_str()).await?);
-        Ok(findings)
-    }
-}
-
-#[async_trait]
-impl ExternalTable for MySqlEngine {
-    async fn check_table(&self) -> Result<()> {
-        self.verify().await
+        doctor::server(&mut self.connect(VERIFYING).await?, self.admin.address.as_str()).await
     }
 
-    async fn create_table(&self) -> Result<()> {
-        self.migrate().await
-    }
-
-    async fn drop_table(&self) -> Result<()> {
-        self.migrate_down().await
+    fn has_time_zone(&self) -> bool {
+        self.admin.address.time_zone().is_some()
     }
 }

@@ -4,7 +4,6 @@ mod claim;
 mod driver;
 mod emit;
 mod sql;
-mod status;
 mod values;
 
 use std::fmt;
@@ -25,17 +24,20 @@ use crate::external::emit::Emitting;
 use crate::external::engine::Engine;
 use crate::external::layout::{Kind, Layout};
 use crate::external::migrate::{MIGRATING, REMOVING, still_needed};
+use crate::external::plan;
 use crate::external::table::{Table, VERIFYING};
 
 /// An outbox in a MySQL or MariaDB table that another program defines.
 ///
 /// It is a [`sendoff_core::store::ClaimStore`] for `RowLockRelay` and `BatchRelay`, and needs none
-/// of Sendoff's tables. Statements run at READ COMMITTED, in strict mode and in the server's default
-/// time zone.
+/// of Sendoff's tables. Statements run at READ COMMITTED, in strict mode and in the time zone
+/// that the layout or the URL names, or else the server's.
 pub struct MySqlEngine {
     claims: Arc<Pool>,
     admin: Arc<Pool>,
     table: Table,
+    /// The statement that prepares a connection.
+    session: String,
 }
 
 impl fmt::Debug for MySqlEngine {
@@ -84,6 +86,7 @@ impl MySqlEngine {
         Ok(Self {
             claims: pool(Role::Primary, options.query_timeout, Priority::Claim),
             admin: pool(Role::Any, options.admin_timeout, Priority::Admin),
+            session: sql::session(&table, connector.address.time_zone()),
             table,
         })
     }
@@ -99,9 +102,10 @@ impl MySqlEngine {
     /// One error lists all faults: [`ErrorKind::SchemaMissing`] if a table or column is missing,
     /// otherwise [`ErrorKind::Invalid`]. Also those of the connection.
     pub async fn verify(&self) -> Result<()> {
+        let plan = plan::load(self).await?;
         let mut connection = self.connect(VERIFYING).await?;
         let (mut faults, mut missing) = (Vec::new(), false);
-        for (field, statement) in self.table.statements.all() {
+        for (field, statement) in plan.statements.all() {
             let text = statement.text.to_string();
             let prepared = connection.call(|conn| {
                 Box::pin(async move {
@@ -124,7 +128,6 @@ impl MySqlEngine {
                 Err(error) => return Err(error),
             }
         }
-        faults.extend(status::faults(&mut connection, &self.table).await?);
         self.table.verified(self.admin.address.as_str(), &faults, missing)
     }
 
@@ -159,7 +162,7 @@ impl MySqlEngine {
 
     async fn connect(&self, operation: &'static str) -> Result<Connection> {
         let mut connection = self.admin.get(operation).await?;
-        connection.batch(sql::session(&self.table).to_owned()).await?;
+        connection.batch(self.session.clone()).await?;
         Ok(connection)
     }
 }

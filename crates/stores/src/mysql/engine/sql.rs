@@ -2,14 +2,16 @@
 
 use crate::external::layout::Sharing;
 use crate::external::named_sql::Dialect;
-use crate::external::sql::{Claim, Syntax, unpublished};
+use crate::external::names::table_parts;
+use crate::external::sql::unpublished;
+use crate::external::syntax::{Claim, Syntax, is_operand};
 use crate::external::table::Table;
+use crate::external::time::offset_minutes;
 
 pub(super) const CREATE_BABELQUEUE: &str = include_str!("migrations/babelqueue_0001.up.sql");
 
 pub(super) static SYNTAX: Syntax = Syntax {
     dialect: Dialect::MySql,
-    now: "NOW(6)",
     yes: "TRUE",
     no: "FALSE",
     typed: cast,
@@ -24,6 +26,7 @@ pub(super) static SYNTAX: Syntax = Syntax {
         )
     },
     age: |_| "TIMESTAMPDIFF(MICROSECOND, t.created_at, NOW(6)) DIV 1000".to_owned(),
+    zone_offset: "TIMESTAMPDIFF(MINUTE, UTC_TIMESTAMP(), NOW())",
     // A DELETE with a long IN list may scan the table, and so wait for uncommitted inserts.
     any_seq: None,
     elements: |list| {
@@ -33,21 +36,30 @@ pub(super) static SYNTAX: Syntax = Syntax {
         )
     },
     claim,
+    catalog,
 };
 
-/// Layouts are written in standard SQL. The table's other users write local times.
-pub(super) fn session(table: &Table) -> &'static str {
-    match table.layout {
-        Some(_) => {
-            "SET time_zone = DEFAULT, sql_mode = 'STRICT_ALL_TABLES,ANSI_QUOTES,PIPES_AS_CONCAT'"
+/// Prepares a session. Times are local to the layout's zone, the URL's, or the server's.
+pub(super) fn session(table: &Table, zone_of_url: Option<&str>) -> String {
+    let Some(layout) = &table.layout else { return "SET time_zone = DEFAULT".to_owned() };
+    let zone = |zone: &str| match offset_minutes(zone) {
+        Some(0) => "'+00:00'".to_owned(),
+        _ => Dialect::MySql.literal(zone),
+    };
+    let zone = match (layout.rules.time_zone.as_deref().map(zone), zone_of_url.map(zone)) {
+        (Some(zone), _) => zone,
+        // The application's driver may know names that the server does not.
+        (None, Some(zone)) => {
+            format!("IF(CONVERT_TZ(NOW(), '+00:00', {zone}) IS NULL, @@global.time_zone, {zone})")
         }
-        None => "SET time_zone = DEFAULT",
-    }
+        (None, None) => "DEFAULT".to_owned(),
+    };
+    format!("SET time_zone = {zone}, sql_mode = 'STRICT_ALL_TABLES,PIPES_AS_CONCAT'")
 }
 
 /// A column as UTF-8 bytes, which no collation folds. Other values need no conversion.
 fn cast(value: &str, name: &str) -> String {
-    if name != "text" || !value.starts_with("t.") {
+    if name != "text" || !is_operand(value) {
         return value.to_owned();
     }
     // Numbers and times have the binary character set too, but HEX gives them another length.
@@ -69,27 +81,33 @@ fn cast(value: &str, name: &str) -> String {
 /// a single relay chooses rows from a snapshot and then locks them; one that another session has
 /// locked comes back as NULLs.
 fn claim(claim: &Claim<'_>) -> String {
-    let Claim { table, id, position, pending, columns, from, weight, sharing } = claim;
+    let Claim { table, key, order, pending, columns, from, weight, sharing } = claim;
     let lock = if *sharing == Sharing::Alone { "" } else { " FOR UPDATE SKIP LOCKED" };
     // Looked up after the sort, or MySQL would copy each JSON body into its sort buffer.
-    let weight = format!("(SELECT MAX({weight}) FROM {table} t WHERE {id} = p.id)");
+    let weight = format!("(SELECT MAX({weight}) FROM {table} t WHERE {key} = p.sendoff_key)");
+    // The prefix keeps the names apart from the columns that a layout's SQL uses.
+    let (mut sorted, mut window) = (String::new(), String::new());
+    for (at, value) in order.iter().enumerate() {
+        sorted += &format!(", {value} AS sendoff_{at}");
+        window += &format!("p.sendoff_{at}, ");
+    }
     format!(
         "SELECT {columns} FROM ( \
-            SELECT p.id, SUM({weight}) OVER w AS total, ROW_NUMBER() OVER w AS place FROM ( \
-                SELECT {id} AS id, {position} AS position {from} LIMIT :rows_max{lock}) p \
-            WINDOW w AS (ORDER BY p.position, p.id)) r \
-           LEFT JOIN {table} t ON {id} = r.id AND {pending} \
-          WHERE r.total <= :bytes_max OR r.place = 1 ORDER BY r.place FOR UPDATE SKIP LOCKED"
+            SELECT p.sendoff_key, SUM({weight}) OVER w AS sendoff_total, \
+                   ROW_NUMBER() OVER w AS sendoff_place \
+              FROM (SELECT {key} AS sendoff_key{sorted} {from} LIMIT :rows_max{lock}) p \
+            WINDOW w AS (ORDER BY {window}p.sendoff_key)) r \
+           LEFT JOIN {table} t ON {key} = r.sendoff_key AND {pending} \
+          WHERE r.sendoff_total <= :bytes_max OR r.sendoff_place = 1 \
+          ORDER BY r.sendoff_place FOR UPDATE SKIP LOCKED"
     )
 }
 
 /// The database and name of a table, as expressions.
 fn locate(table: &str) -> (String, String) {
-    let literal = |text| Dialect::MySql.literal(text);
-    match table.split_once('.') {
-        Some((database, name)) => (literal(database), literal(name)),
-        None => ("DATABASE()".to_owned(), literal(table)),
-    }
+    let mut parts = table_parts(table).into_iter().rev().map(|part| Dialect::MySql.literal(&part));
+    let name = parts.next().unwrap_or_default();
+    (parts.next().unwrap_or_else(|| "DATABASE()".to_owned()), name)
 }
 
 fn is_table(table: &str) -> String {
@@ -109,23 +127,21 @@ pub(super) const ROLLBACK: &str = "ROLLBACK; DO RELEASE_ALL_LOCKS()";
 pub(super) const SAVEPOINT: &str = "SAVEPOINT sendoff_external";
 pub(super) const UNDO: &str = "ROLLBACK TO SAVEPOINT sendoff_external";
 
-/// Two results: the table's columns, and the first column of each index.
-pub(super) fn describe(table: &str) -> String {
+fn catalog(table: &str) -> [String; 2] {
     let is_table = is_table(table);
-    format!(
-        "SELECT column_name FROM information_schema.columns WHERE {is_table}; \
-         SELECT column_name FROM information_schema.statistics WHERE {is_table} AND seq_in_index = 1"
-    )
-}
-
-/// Returns a row if the column is numeric.
-pub(super) fn is_numeric(table: &str, column: &str) -> String {
-    format!(
-        "SELECT 1 FROM information_schema.columns \
-          WHERE {} AND column_name = {} AND numeric_precision IS NOT NULL",
-        is_table(table),
-        Dialect::MySql.literal(column)
-    )
+    let columns = format!(
+        "SELECT column_name AS name, column_type AS type_name, is_nullable = 'YES' AS nullable, \
+                column_default AS default_value, extra LIKE '%auto_increment%' AS is_serial, \
+                (SELECT IF(engine = 'InnoDB', 'table', COALESCE(engine, 'view')) \
+                   FROM information_schema.tables WHERE {is_table} LIMIT 1) AS storage \
+           FROM information_schema.columns WHERE {is_table} ORDER BY ordinal_position"
+    );
+    let indexes = format!(
+        "SELECT index_name AS name, column_name AS part, non_unique = 0 AS is_unique, \
+                index_name = 'PRIMARY' AS is_primary \
+           FROM information_schema.statistics WHERE {is_table} ORDER BY index_name, seq_in_index"
+    );
+    [columns, indexes]
 }
 
 pub(super) fn lock_and_count(table: &str) -> String {

@@ -1,5 +1,7 @@
 //! Claims rows of an external table: one transaction per claim, running the user's statements.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use futures_util::future::{try_join, try_join_all};
 use sendoff_core::store::{
@@ -16,7 +18,10 @@ use super::sql;
 use super::wire::{array, execute, query};
 use crate::external::claim::{Batch, CLAIMING, MARKING, Marking, unmarkable, wrong_columns};
 use crate::external::count::count;
+use crate::external::engine::Statements;
+use crate::external::guard;
 use crate::external::named_sql::{NamedSql, Params};
+use crate::external::table::Locked;
 use crate::postgres::pool::Checkout;
 use crate::postgres::sql::{COMMIT, ROLLBACK};
 
@@ -49,10 +54,7 @@ impl ClaimStore for PostgresEngine {
         request: &ClaimRequest,
         excluded: &Excluded,
     ) -> Result<Option<Box<dyn Claimed + 'a>>> {
-        let sql = self.table.claim_sql(request, excluded)?;
-        let claimed = self.claims.bounded(CLAIMING, claim(self, request, &sql)).await;
-        let claimed = claimed.map_err(|error| self.table.explain(error))?;
-        Ok(claimed.map(|claimed| Box::new(claimed) as Box<dyn Claimed + 'a>))
+        guard::claim(self, request, excluded).await
     }
 
     async fn check_progress(&self) -> Result<ProgressCheck> {
@@ -64,7 +66,7 @@ impl ClaimStore for PostgresEngine {
     }
 
     fn can_quarantine(&self) -> bool {
-        self.table.statements.quarantine.is_some()
+        self.table.can_quarantine()
     }
 
     async fn count(&self) -> Result<Stats> {
@@ -72,9 +74,21 @@ impl ClaimStore for PostgresEngine {
     }
 }
 
+pub(super) async fn lock<'a>(
+    engine: &'a PostgresEngine,
+    request: &ClaimRequest,
+    statements: Arc<Statements>,
+    sql: (NamedSql, Params),
+) -> Result<Option<Locked<'a>>> {
+    let claimed = engine.claims.bounded(CLAIMING, claim(engine, request, statements, &sql)).await?;
+    Ok(claimed
+        .map(|claim| Locked { keys: Arc::clone(&claim.batch.keys), claimed: Box::new(claim) }))
+}
+
 async fn claim<'a>(
     engine: &'a PostgresEngine,
     request: &ClaimRequest,
+    statements: Arc<Statements>,
     (statement, params): &(NamedSql, Params),
 ) -> Result<Option<EngineClaim<'a>>> {
     let checkout = engine.claims.checkout(CLAIMING).await?;
@@ -106,7 +120,8 @@ async fn claim<'a>(
             .collect(),
         Err(why) => Err(wrong_columns(&engine.address, why)),
     };
-    match read.and_then(|rows| Batch::read(&engine.address, rows, &*engine.table.reader, request)) {
+    let reader = &*engine.table.reader;
+    match read.and_then(|rows| Batch::read(&engine.address, rows, reader, request, statements)) {
         Ok(batch) => Ok(Some(EngineClaim { engine, checkout, batch })),
         Err(error) => {
             roll_back(checkout).await?;
@@ -146,10 +161,6 @@ impl Claimed for EngineClaim<'_> {
         &self.batch.rows
     }
 
-    fn row_name(&self, seq: i64) -> Option<String> {
-        self.engine.table.row_name(&self.batch, seq)
-    }
-
     async fn mark(self: Box<Self>, marks: &[Mark]) -> Result<Marked> {
         let engine = self.engine;
         engine.claims.bounded(MARKING, mark(*self, marks)).await
@@ -166,14 +177,14 @@ impl Claimed for EngineClaim<'_> {
 async fn mark(claim: EngineClaim<'_>, marks: &[Mark]) -> Result<Marked> {
     let EngineClaim { engine, mut checkout, batch } = claim;
     checkout.set_operation(MARKING);
-    let (markings, mut refused) = batch.markings(&engine.address, &engine.table.statements, marks);
+    let (markings, mut refused) = batch.markings(&engine.address, marks);
     let (published, others): (Vec<_>, Vec<_>) =
         markings.into_iter().partition(Marking::is_published);
     let client = checkout.client();
     let failed = |error| checkout.failed(error);
     // Pipelined in polling order: one round trip.
     let marked =
-        try_join(client.batch_execute(MARK_LOCK_WAIT), mark_published(engine, client, &published))
+        try_join(client.batch_execute(MARK_LOCK_WAIT), mark_published(&batch, client, &published))
             .await;
     let ((), wrong) = marked.map_err(failed)?;
     if let Some(wrong) = wrong {
@@ -197,12 +208,11 @@ async fn mark(claim: EngineClaim<'_>, marks: &[Mark]) -> Result<Marked> {
 
 /// Uses one statement for a layout's batch. Returns the error if the row count differs.
 async fn mark_published(
-    engine: &PostgresEngine,
+    batch: &Batch,
     client: &Client,
     markings: &[Marking<'_>],
 ) -> Result<Option<Error>, tokio_postgres::Error> {
-    let (Some(statement), wanted @ 2..) = (&engine.table.statements.published_many, markings.len())
-    else {
+    let (Some(statement), wanted @ 2..) = (&batch.statements.published_many, markings.len()) else {
         return run(client, markings).await;
     };
     let params = vec![("seq", array(markings.iter().map(|one| one.row)))];

@@ -33,8 +33,9 @@ use super::session::{Connector, Use};
 use super::sql::ROLLBACK;
 use crate::connections::Priority;
 use crate::external::emit::Emitting;
-use crate::external::engine::Engine;
+use crate::external::engine::{Engine, Statements};
 use crate::external::layout::{Layout, Sharing};
+use crate::external::plan;
 use crate::external::table::{Table, VERIFYING};
 
 use shape::Shape;
@@ -158,15 +159,16 @@ impl PostgresEngine {
     /// [`ErrorKind::SchemaMissing`] if a table, column or function is missing, otherwise
     /// [`ErrorKind::Invalid`].
     pub async fn verify(&self) -> Result<()> {
-        self.admin.bounded(VERIFYING, self.verify_all()).await
+        let plan = plan::load(self).await?;
+        self.admin.bounded(VERIFYING, self.verify_all(&plan.statements)).await
     }
 
-    async fn verify_all(&self) -> Result<()> {
+    async fn verify_all(&self, statements: &Statements) -> Result<()> {
         let mut checkout = self.admin.checkout(VERIFYING).await?;
         let (mut faults, mut missing) = (Vec::new(), false);
         // One transaction, so that a pooler closes each statement where it prepared it.
         checkout.command(&format!("{}; SAVEPOINT verify", checkout.begin())).await?;
-        for (field, statement) in self.table.statements.all() {
+        for (field, statement) in statements.all() {
             match checkout.client().prepare(&statement.text).await {
                 Ok(prepared) if field == "claim_row" => {
                     faults.extend(Shape::of(prepared.columns(), &*self.table.reader).err());

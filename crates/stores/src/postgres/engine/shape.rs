@@ -6,10 +6,12 @@ use sendoff_core::store::{Cell, ColumnKind, ExternalColumn, ExternalRow, ReadRow
 use tokio_postgres::{Column, Row};
 
 use super::wire::Read;
+use crate::external::sql;
 
 /// The columns that a claim returns in addition to the reader's.
 const SEQ: ExternalColumn = ExternalColumn::required("seq", ColumnKind::Text);
 const ATTEMPTS: ExternalColumn = ExternalColumn::optional("attempts", ColumnKind::Integer);
+const FAULT: ExternalColumn = ExternalColumn::optional(sql::FAULT, ColumnKind::Text);
 
 /// The columns to read, with their positions and decoders.
 #[derive(Debug)]
@@ -23,7 +25,7 @@ impl Shape {
     pub(super) fn of(found: &[Column], reader: &dyn ReadRow) -> Result<Self, String> {
         let mut faults = Vec::new();
         let (mut columns, mut reads) = (Vec::new(), Vec::new());
-        let wanted = [SEQ, ATTEMPTS].into_iter().chain(reader.columns().iter().copied());
+        let wanted = [SEQ, ATTEMPTS, FAULT].into_iter().chain(reader.columns().iter().copied());
         for column in wanted {
             let Some(at) = found.iter().position(|found| found.name() == column.name) else {
                 if column.required {

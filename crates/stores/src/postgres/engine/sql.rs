@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use crate::external::layout::{Sharing, literal, quoted};
+use crate::external::layout::Sharing;
 use crate::external::named_sql::Dialect;
-use crate::external::sql::{Claim, Syntax, cast};
+use crate::external::names::{literal, quoted};
+use crate::external::syntax::{Claim, Syntax};
 use crate::postgres::schema_name::SchemaName;
 
 /// Selects the oldest rows within the row and byte limits. Rows beyond the byte limit are not
@@ -25,7 +26,6 @@ fn claim(claim: &Claim<'_>) -> String {
 
 pub(in crate::postgres) static SYNTAX: Syntax = Syntax {
     dialect: Dialect::Postgres,
-    now: "statement_timestamp()",
     yes: "true",
     no: "false",
     cut: |text, (table, column)| {
@@ -39,16 +39,18 @@ pub(in crate::postgres) static SYNTAX: Syntax = Syntax {
         )
     },
     typed: |value, name| format!("{value}::{name}"),
-    cast,
+    cast: |value, name| format!("CAST({value} AS {name})"),
     delete: "DELETE",
     age: |has_zone| {
         // A column without a time zone is read in the session's time zone.
         let now = if has_zone { "statement_timestamp()" } else { "localtimestamp" };
         format!("(extract(epoch FROM {now} - t.created_at) * 1000)::bigint")
     },
+    zone_offset: "(extract(timezone FROM now()) / 60)::integer",
     any_seq: Some("ANY (:seq)"),
     elements: |list| format!("SELECT json_array_elements_text({list}::json)"),
     claim,
+    catalog,
 };
 
 /// Returns the SQL that follows a claim's `BEGIN`. It sets the idle timeout and, if only one relay
@@ -95,14 +97,56 @@ pub(super) fn lock(table: &str) -> String {
     format!("LOCK TABLE {table} IN ACCESS EXCLUSIVE MODE")
 }
 
-/// Returns whether the table exists, its columns, and the leading columns of its indexes.
-pub(super) const TABLE: &str = "SELECT c.oid IS NOT NULL AND c.relkind IN ('r', 'p', 'v', 'f'), \
-       ARRAY(SELECT a.attname::text FROM pg_catalog.pg_attribute a \
-              WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped), \
-       ARRAY(SELECT DISTINCT a.attname::text FROM pg_catalog.pg_index i \
-               JOIN pg_catalog.pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[0] \
-              WHERE i.indrelid = c.oid AND i.indisvalid) \
-  FROM (SELECT to_regclass($1::text) AS oid) r LEFT JOIN pg_catalog.pg_class c ON c.oid = r.oid";
+fn catalog(table: &str) -> [String; 2] {
+    let table = format!("to_regclass({})", literal(&quoted(table)));
+    let columns = format!(
+        "SELECT a.attname::text AS name, \
+                CASE y.typtype WHEN 'd' THEN format_type(y.typbasetype, y.typtypmod) \
+                               ELSE format_type(y.oid, a.atttypmod) END AS type_name, \
+                (NOT a.attnotnull)::integer AS nullable, e.default_value, \
+                (a.attidentity <> '' OR e.default_value LIKE 'nextval(%')::integer AS is_serial, \
+                (SELECT json_agg(l.enumlabel ORDER BY l.enumsortorder)::text \
+                   FROM pg_catalog.pg_enum l WHERE l.enumtypid IN (y.oid, y.typbasetype)) AS labels, \
+                CASE WHEN c.relkind = 'v' THEN 'view' WHEN c.relkind = 'f' THEN 'foreign' \
+                     WHEN EXISTS (SELECT FROM pg_catalog.pg_class p WHERE p.relpersistence = 'u' \
+                            AND (p.oid = c.oid OR p.oid IN (SELECT i.inhrelid \
+                                  FROM pg_catalog.pg_inherits i WHERE i.inhparent = c.oid))) \
+                     THEN 'unlogged' ELSE 'table' END AS storage \
+           FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid \
+           JOIN pg_catalog.pg_type y ON y.oid = a.atttypid \
+           LEFT JOIN LATERAL (SELECT pg_get_expr(d.adbin, d.adrelid) AS default_value \
+                  FROM pg_catalog.pg_attrdef d \
+                 WHERE d.adrelid = c.oid AND d.adnum = a.attnum) e ON true \
+          WHERE c.oid = {table} AND c.relkind IN ('r', 'p', 'v', 'f') \
+            AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum"
+    );
+    let indexes = format!(
+        "SELECT i.indexrelid::text AS name, a.attname::text AS part, \
+                i.indisunique::integer AS is_unique, i.indisprimary::integer AS is_primary, \
+                (i.indpred IS NOT NULL)::integer AS is_partial \
+           FROM pg_catalog.pg_index i \
+          CROSS JOIN unnest(i.indkey::smallint[]) WITH ORDINALITY AS k (number, place) \
+           LEFT JOIN pg_catalog.pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = k.number \
+          WHERE i.indrelid = {table} AND i.indisvalid AND k.place <= i.indnkeyatts \
+          ORDER BY i.indexrelid, k.place"
+    );
+    [columns, indexes]
+}
+
+/// The table's columns whose sequences do not number rows in the order of their inserts.
+pub(super) fn unordered_sequences(table: &str) -> String {
+    format!(
+        "SELECT a.attname::text AS name, s.seqrelid::regclass::text AS sequence \
+           FROM pg_catalog.pg_depend d JOIN pg_catalog.pg_sequence s ON s.seqrelid = d.objid \
+           JOIN pg_catalog.pg_attribute a ON a.attrelid = d.refobjid AND a.attnum = d.refobjsubid \
+          WHERE d.classid = 'pg_catalog.pg_class'::regclass AND d.refobjid = to_regclass({}) \
+            AND (s.seqcache <> 1 OR s.seqincrement < 0 OR s.seqcycle)",
+        literal(&quoted(table))
+    )
+}
+
+/// Follows the `BEGIN` of a change that will be rolled back.
+pub(super) const REHEARSAL: &str = "SET LOCAL lock_timeout = 300; SET CONSTRAINTS ALL IMMEDIATE";
 
 /// The BabelQueue SDKs' statements for `babelqueue_outbox`.
 pub(super) mod envelopes {

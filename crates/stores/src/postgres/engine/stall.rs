@@ -5,14 +5,29 @@ use sendoff_core::store::ProgressCheck;
 
 use super::wire::{query, read_all};
 use super::{PostgresEngine, sql};
-use crate::external::layout::quoted;
 use crate::external::named_sql::NamedSql;
+use crate::external::names::quoted;
+use crate::external::plan;
 use crate::external::stall::{CHECKING, record_progress};
 use crate::postgres::stall::Inspection;
 
 impl PostgresEngine {
     pub(super) async fn inspect(&self) -> Result<ProgressCheck> {
-        let statements = [self.table.progress_sql("")?, self.table.progress_sql(sql::LOCKER)?];
+        let table = &self.table;
+        if let (None, Some(terms)) = (plan::known(table), &table.unbound.terms) {
+            // Reading the catalog would wait for a lock on the table.
+            let probe = Some(table.parse(CHECKING, &terms.any(terms.syntax.no))?);
+            let check = self.inspect_with([probe.clone(), probe]).await?;
+            if check.fault.as_ref().is_some_and(|fault| fault.blocks_reads) {
+                return Ok(check);
+            }
+        }
+        let plan = plan::current(self).await?;
+        let statements = [table.progress_sql(&plan, "")?, table.progress_sql(&plan, sql::LOCKER)?];
+        Ok(table.with_unmarked(self.inspect_with(statements).await?))
+    }
+
+    async fn inspect_with(&self, statements: [Option<NamedSql>; 2]) -> Result<ProgressCheck> {
         let inspect = async {
             let mut inspection = Inspection::begin(&self.checks).await?;
             let read = self.read_progress(&mut inspection, statements).await;

@@ -70,6 +70,7 @@ impl WalStore {
         rows: impl ReadRow,
         options: WalOptions,
     ) -> Result<Self> {
+        layout.check_for_wal()?;
         let external = External { layout: layout.clone(), reader: Box::new(rows) };
         Self::of(Source::new(outbox, Some(external), options))
     }

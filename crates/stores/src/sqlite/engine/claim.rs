@@ -15,15 +15,17 @@ use sendoff_core::store::{
 use sendoff_core::{Error, ErrorKind, Result};
 
 use super::SqliteEngine;
-use super::driver::{bound, execute, read};
 use super::lease::LeaseFile;
+use super::values::{bound, execute, read};
 use crate::external::claim::{
     Batch, CLAIMING, MARKING, missing_columns, unmarkable, wrong_columns,
 };
 use crate::external::count::count;
+use crate::external::engine::Statements;
+use crate::external::guard;
 use crate::external::named_sql::{NamedSql, Params};
 use crate::external::stall::check_progress;
-use crate::external::table::Table;
+use crate::external::table::{Locked, Table};
 use crate::sqlite::error::Failure;
 use crate::sqlite::worker::Session;
 use crate::sqlite::write_lock;
@@ -50,15 +52,7 @@ impl ClaimStore for SqliteEngine {
         request: &ClaimRequest,
         excluded: &Excluded,
     ) -> Result<Option<Box<dyn Claimed + 'a>>> {
-        let sql = self.table.claim_sql(request, excluded)?;
-        let (lease, table, asked) = (self.lease.clone(), Arc::clone(&self.table), request.clone());
-        let claimed = self
-            .writes
-            .run(CLAIMING, move |session| claim(session, &lease, &table, &asked, &sql))
-            .await?;
-        Ok(claimed.map(|(token, batch)| {
-            Box::new(EngineClaim { engine: self, token, batch }) as Box<dyn Claimed + 'a>
-        }))
+        guard::claim(self, request, excluded).await
     }
 
     async fn news(&self) -> Result<()> {
@@ -81,7 +75,7 @@ impl ClaimStore for SqliteEngine {
     }
 
     fn can_quarantine(&self) -> bool {
-        self.table.statements.quarantine.is_some()
+        self.table.can_quarantine()
     }
 
     async fn count(&self) -> Result<Stats> {
@@ -100,11 +94,27 @@ impl ClaimStore for SqliteEngine {
     }
 }
 
+pub(super) async fn lock<'a>(
+    engine: &'a SqliteEngine,
+    request: &ClaimRequest,
+    statements: Arc<Statements>,
+    sql: (NamedSql, Params),
+) -> Result<Option<Locked<'a>>> {
+    let (lease, table, asked) = (engine.lease.clone(), Arc::clone(&engine.table), request.clone());
+    let read =
+        move |session: &Session<'_>| claim(session, &lease, &table, &asked, statements, &sql);
+    Ok(engine.writes.run(CLAIMING, read).await?.map(|(token, batch)| Locked {
+        keys: Arc::clone(&batch.keys),
+        claimed: Box::new(EngineClaim { engine, token, batch }),
+    }))
+}
+
 fn claim(
     session: &Session<'_>,
     lease: &LeaseFile,
     table: &Table,
     request: &ClaimRequest,
+    statements: Arc<Statements>,
     (statement, params): &(NamedSql, Params),
 ) -> Result<Option<(String, Batch)>, Failure> {
     let taken = lease
@@ -129,7 +139,7 @@ fn claim(
         }
         Ok(rows)
     })?;
-    let batch = Batch::read(address, rows, reader, request)?;
+    let batch = Batch::read(address, rows, reader, request, statements)?;
     Ok((!batch.rows.is_empty()).then_some((token, batch)))
 }
 
@@ -153,16 +163,10 @@ impl Claimed for EngineClaim<'_> {
         &self.batch.rows
     }
 
-    fn row_name(&self, seq: i64) -> Option<String> {
-        self.engine.table.row_name(&self.batch, seq)
-    }
-
     async fn mark(self: Box<Self>, marks: &[Mark]) -> Result<Marked> {
         let Self { engine, token, batch } = *self;
-        let (lease, table, marks) =
-            (engine.lease.clone(), Arc::clone(&engine.table), marks.to_vec());
-        let mark =
-            move |session: &Session<'_>| mark_all(session, (&lease, &token), &table, &batch, marks);
+        let (lease, marks) = (engine.lease.clone(), marks.to_vec());
+        let mark = move |session: &Session<'_>| mark_all(session, (&lease, &token), &batch, marks);
         engine.writes.run(MARKING, mark).await
     }
 
@@ -175,7 +179,6 @@ impl Claimed for EngineClaim<'_> {
 fn mark_all(
     session: &Session<'_>,
     (lease, token): (&LeaseFile, &str),
-    table: &Table,
     batch: &Batch,
     mut marks: Vec<Mark>,
 ) -> Result<Marked, Failure> {
@@ -186,7 +189,7 @@ fn mark_all(
         fenced.extend(marks.iter().map(|mark| mark.seq));
         marks.retain(|mark| matches!(mark.verdict, ClaimResult::Published));
     }
-    let (markings, refused) = batch.markings(&session.file.address, &table.statements, &marks);
+    let (markings, refused) = batch.markings(&session.file.address, &marks);
     let mut marked = Marked { published: 0, fenced, refused };
     session.transaction(|tx| {
         for mark in &markings {

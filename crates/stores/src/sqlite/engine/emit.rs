@@ -4,7 +4,7 @@ use rusqlite::{Connection, Savepoint, Transaction};
 use sendoff_core::Message;
 use sendoff_core::outbox::BlockingTransaction;
 
-use super::driver::execute;
+use super::values::execute;
 use crate::external::emit::{EmitError, Emitting, params_of};
 use crate::external::named_sql::NamedSql;
 use crate::sqlite::send::{Rusqlite, all_or_none};

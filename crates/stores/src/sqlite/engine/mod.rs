@@ -12,6 +12,7 @@ mod envelopes_in;
 mod lease;
 mod migrate;
 mod sql;
+mod values;
 
 use std::fmt;
 use std::path::Path;
@@ -27,8 +28,9 @@ use super::notifications::Notifier;
 use super::options::SqliteOptions;
 use super::worker::{Session, Worker};
 use crate::external::emit::Emitting;
-use crate::external::engine::Engine;
+use crate::external::engine::{Engine, Statements};
 use crate::external::layout::Layout;
+use crate::external::plan;
 use crate::external::table::{Table, VERIFYING};
 
 use lease::LeaseFile;
@@ -129,16 +131,14 @@ impl SqliteEngine {
     }
 
     fn of(path: &Path, options: SqliteOptions, table: Table) -> Result<Self> {
-        // Layouts with the same name may use different tables.
-        let claimed_from =
-            table.layout.as_ref().map_or(table.statements.name.as_str(), Layout::table);
+        let claimed_from = table.layout.as_ref().map_or(table.statements.name.clone(), lease_name);
         let patience = options.busy_timeout;
         let file = Arc::new(DatabaseFile::open(path, options)?);
         Ok(Self {
             writes: Worker::start("claims", &file, Role::Writes)?,
             admin: Worker::start("admin", &file, Role::Reads)?,
             notifier: Notifier::new(&file),
-            lease: LeaseFile::beside(&file.path, claimed_from, patience),
+            lease: LeaseFile::beside(&file.path, &claimed_from, patience),
             table: Arc::new(table),
             file,
         })
@@ -157,17 +157,26 @@ impl SqliteEngine {
     /// a table or column is missing, otherwise [`sendoff_core::ErrorKind::Invalid`]. Also fails if
     /// the file cannot be read.
     pub async fn verify(&self) -> Result<()> {
-        let table = Arc::clone(&self.table);
-        let faults = self.admin.run(VERIFYING, move |session| Ok(faults(session, &table))).await?;
+        let (table, plan) = (Arc::clone(&self.table), plan::load(self).await?);
+        let prepare = move |session: &Session<'_>| Ok(faults(session, &table, &plan.statements));
+        let faults = self.admin.run(VERIFYING, prepare).await?;
         let missing =
             |fault: &String| fault.contains("no such table") || fault.contains("no such column");
         self.table.verified(&self.file.address, &faults, faults.iter().any(missing))
     }
 }
 
-fn faults(session: &Session<'_>, table: &Table) -> Vec<String> {
+/// Layouts with the same name may use different tables, or different rows of one.
+fn lease_name(layout: &Layout) -> String {
+    let Some(filter) = &layout.rules.filter else { return layout.table().to_owned() };
+    let hash =
+        filter.bytes().fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
+    format!("{}_{hash:08x}", layout.table())
+}
+
+fn faults(session: &Session<'_>, table: &Table, statements: &Statements) -> Vec<String> {
     let mut faults = Vec::new();
-    for (field, statement) in table.statements.all() {
+    for (field, statement) in statements.all() {
         match session.connection.prepare(&statement.text) {
             Ok(prepared) if field == "claim_row" => {
                 faults.extend(claim::shape(&prepared, &*table.reader).err());

@@ -1,30 +1,67 @@
 //! SQLite's SQL for external tables.
 
 use crate::external::named_sql::Dialect;
-use crate::external::sql::{Claim, Syntax, cast};
+use crate::external::names::{literal, table_parts};
+use crate::external::syntax::{Claim, Syntax, is_operand};
 
 pub(super) static SYNTAX: Syntax = Syntax {
     dialect: Dialect::Sqlite,
-    now: "CURRENT_TIMESTAMP",
     yes: "1",
     no: "0",
     // SQLite columns have no length limit.
     cut: |text, _| format!("substr({text}, 1, 500)"),
-    typed: |value, _| value.to_owned(),
-    cast,
+    typed,
+    cast: |value, name| format!("CAST({} AS {name})", typed(value, name)),
     delete: "DELETE",
     age: |_| "CAST((julianday('now') - julianday(t.created_at)) * 86400000 AS INTEGER)".to_owned(),
+    zone_offset: "0",
     any_seq: None,
     elements: |list| format!("SELECT value FROM json_each({list})"),
     claim: |Claim { columns, from, .. }| format!("SELECT {columns} {from} LIMIT :rows_max"),
+    catalog,
 };
 
-/// The columns of a table, with their position in the primary key.
-pub(super) const COLUMNS: &str = "SELECT name, pk FROM pragma_table_info(?1)";
+/// Leaves a value as it is, except that sixteen bytes that are not text become a UUID.
+fn typed(value: &str, name: &str) -> String {
+    if name != "text" || !is_operand(value) {
+        return value.to_owned();
+    }
+    let parts = [(1, 4), (5, 2), (7, 2), (9, 2), (11, 6)]
+        .map(|(at, length)| format!("hex(substr({value}, {at}, {length}))"));
+    format!(
+        "CASE WHEN typeof({value}) = 'blob' AND length({value}) = 16 AND hex({value}) NOT GLOB '{}' \
+              THEN lower({}) ELSE {value} END",
+        "[2-7]?".repeat(16),
+        parts.join(" || '-' || ")
+    )
+}
 
-/// The leading column of each index of a table.
-pub(super) const INDEXED: &str = "SELECT i.name FROM pragma_index_list(?1) l, \
-     pragma_index_info(l.name) i WHERE i.seqno = 0 AND i.name IS NOT NULL";
+fn catalog(table: &str) -> [String; 2] {
+    // A schema prefix would name an attached database, and these connections have none.
+    let table = literal(&table_parts(table).pop().unwrap_or_default());
+    // A primary key without an index is the rowid.
+    let is_rowid = format!(
+        "pk = 1 AND NOT EXISTS (SELECT 1 FROM pragma_index_list({table}) WHERE origin = 'pk')"
+    );
+    let columns = format!(
+        "SELECT name, type AS type_name, NOT \"notnull\" AND pk = 0 AS nullable, \
+                dflt_value AS default_value, {is_rowid} AS is_serial, \
+                (SELECT CASE l.type WHEN 'virtual' THEN 'foreign' ELSE l.type END \
+                   FROM pragma_table_list({table}) l) AS storage \
+           FROM pragma_table_xinfo({table}) ORDER BY cid"
+    );
+    let indexes = format!(
+        "SELECT l.name AS name, i.name AS part, l.\"unique\" AS is_unique, \
+                l.origin = 'pk' AS is_primary, l.partial AS is_partial, i.seqno AS place \
+           FROM pragma_index_list({table}) l, pragma_index_info(l.name) i \
+          UNION ALL SELECT '', name, 1, 1, 0, 0 FROM pragma_table_info({table}) WHERE {is_rowid} \
+          ORDER BY 1, 6"
+    );
+    [columns, indexes]
+}
+
+/// The columns of a table.
+pub(super) const COLUMNS: &str = "SELECT name FROM pragma_table_info(?1)";
 
 /// Statements on `babelqueue_outbox`, as the BabelQueue SDKs use it.
 pub(super) mod envelopes {

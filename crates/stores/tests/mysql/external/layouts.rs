@@ -144,6 +144,7 @@ async fn a_failure_that_the_table_rejects_does_not_undo_other_marks() {
 async fn a_mark_that_changes_several_rows_is_rolled_back() {
     let database = Database::new();
     database.insert(&["a"]);
+    database.sql("ALTER TABLE letters ADD INDEX (`key`)");
     let engine = database.open(Mapping { id: "key".to_owned(), ..letters() }, Sharing::Alone);
     let claim = engine.claim(&request(1)).await.unwrap().unwrap();
     database.insert(&["A"]);

@@ -1,0 +1,253 @@
+//! Claims a layout's rows so that one bad row neither stops the others nor is published repeatedly.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use sendoff_core::store::{
+    Cell, ClaimRequest, ClaimResult, Claimed, ClaimedRow, Content, Excluded, Mark, Marked,
+    clean_error,
+};
+use sendoff_core::{Error, Message, Result};
+use tokio::time::Instant;
+
+use super::claim::{CLAIMING, MARKING};
+use super::named_sql::Params;
+use super::plan;
+use super::preview::read_one;
+use super::sql::Reading;
+use super::table::{Driver, Locked, Plan, RowKeys, is_transient};
+use super::terms::Terms;
+use super::unmarked::{Published, fingerprint};
+
+/// How long a claim spends on the marks of earlier rows.
+const REMARK_FOR: Duration = Duration::from_millis(500);
+
+pub(crate) async fn claim<'a>(
+    driver: &'a dyn Driver,
+    request: &ClaimRequest,
+    excluded: &Excluded,
+) -> Result<Option<Box<dyn Claimed + 'a>>> {
+    let mut plan = plan::current(driver).await?;
+    if let (true, Some(terms)) = (plan.is_provisional, &plan.terms) {
+        if driver.ask(CLAIMING, &terms.any(terms.syntax.yes), Vec::new()).await?.is_empty() {
+            return Ok(None);
+        }
+        plan = plan::load(driver).await?;
+    }
+    let Some(terms) = &plan.terms else {
+        let claim = (plan.statements.claim.clone(), limits(request));
+        let locked = driver.lock(request, Arc::clone(&plan.statements), claim).await;
+        return Ok(locked.map_err(|error| failed(driver, error))?.map(|locked| locked.claimed));
+    };
+    let claimer = Claimer { driver, request, plan: &plan, terms };
+    let locked = claimer.next(excluded).await.map_err(|error| failed(driver, error))?;
+    Ok(locked.map(|Locked { claimed, keys }| {
+        Box::new(Guarded { driver, plan, claimed, keys }) as Box<dyn Claimed + 'a>
+    }))
+}
+
+/// The table may have been altered, so the next call reads the catalog again.
+fn failed(driver: &dyn Driver, error: Error) -> Error {
+    if !is_transient(&error) {
+        *driver.table().bound() = None;
+    }
+    driver.table().explain(error)
+}
+
+fn limits(request: &ClaimRequest) -> Params {
+    let number = |n: usize| Cell::Integer(i64::try_from(n).unwrap_or(i64::MAX));
+    vec![("rows_max", number(request.rows_max)), ("bytes_max", number(request.bytes_max))]
+}
+
+async fn is_pending(driver: &dyn Driver, terms: &Terms, key: &Cell) -> Result<bool> {
+    Ok(!driver.ask(MARKING, &terms.still_pending(), vec![("seq", key.clone())]).await?.is_empty())
+}
+
+fn stays_pending() -> Error {
+    Error::invalid(MARKING, "a row is still pending after it was marked as published")
+        .advice("check `pending` and `on_published` in [layout], and the table's triggers")
+}
+
+struct Claimer<'a, 'b> {
+    driver: &'a dyn Driver,
+    request: &'b ClaimRequest,
+    plan: &'b Plan,
+    terms: &'b Terms,
+}
+
+impl<'a> Claimer<'a, '_> {
+    async fn next(&self, excluded: &Excluded) -> Result<Option<Locked<'a>>> {
+        self.mark_earlier_rows().await?;
+        let (names, is_full, unmarked) = {
+            let mut unmarked = self.driver.table().unmarked();
+            (unmarked.names(), unmarked.is_full(), unmarked.error())
+        };
+        let mut all = excluded.clone();
+        all.rows.extend(names);
+        let locked = if is_full { None } else { self.lock_except(&all).await? };
+        // The relay must see an empty claim to readmit the rows that it excluded itself.
+        let may_fail = is_full || (excluded.rows.is_empty() && excluded.keys.is_empty());
+        match unmarked {
+            Some(error) if locked.is_none() && may_fail => Err(error),
+            _ => Ok(locked),
+        }
+    }
+
+    async fn lock_except(&self, excluded: &Excluded) -> Result<Option<Locked<'a>>> {
+        let (filter, mut params) = (self.terms.except(excluded), limits(self.request));
+        for (name, list) in [("rows", &excluded.rows), ("keys", &excluded.keys)] {
+            params.push((name, Cell::Text(serde_json::json!(list).to_string())));
+        }
+        let error = match self.lock(&filter, Reading::Message, params.clone()).await {
+            Err(error) if !is_transient(&error) => error,
+            locked => return locked,
+        };
+        if self.terms.operands().iter().all(|operand| operand.name.is_some()) {
+            return Err(error);
+        }
+        // An expression may fail on some row, so take the first one alone.
+        let first = self.terms.peek(&filter, Reading::Key, 1);
+        let rows = self.driver.ask(CLAIMING, &first, params).await?;
+        let Some(key) = rows.first().and_then(|row| row.get("seq")) else { return Err(error) };
+        let is_readable = read_one(self.driver, self.terms, key).await?.is_some();
+        self.lock_one(key, if is_readable { Reading::Message } else { Reading::Key }).await
+    }
+
+    async fn lock_one(&self, key: &Cell, reading: Reading) -> Result<Option<Locked<'a>>> {
+        let mut params = limits(self.request);
+        params.push(("seq", key.clone()));
+        self.lock(&self.terms.only(), reading, params).await
+    }
+
+    async fn lock(
+        &self,
+        filter: &str,
+        reading: Reading,
+        params: Params,
+    ) -> Result<Option<Locked<'a>>> {
+        let sql = match filter {
+            "" => self.plan.statements.claim.clone(),
+            _ => self.driver.table().parse(CLAIMING, &self.terms.claim(filter, reading))?,
+        };
+        self.driver.lock(self.request, Arc::clone(&self.plan.statements), (sql, params)).await
+    }
+
+    /// Marks, one by one, the rows that were published while the table rejected their marks.
+    async fn mark_earlier_rows(&self) -> Result<()> {
+        let (table, until) = (self.driver.table(), Instant::now() + REMARK_FOR);
+        while Instant::now() < until {
+            let Some(row) = table.unmarked().next() else { break };
+            match self.mark_again(&row).await {
+                Ok(true) => table.unmarked().remove(&row),
+                Ok(false) => break,
+                Err(error) if is_transient(&error) => return Err(error),
+                Err(error) => table.unmarked().reject(row, &error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns `false` if another relay has the row.
+    async fn mark_again(&self, row: &Published) -> Result<bool> {
+        let Some(Locked { claimed, .. }) = self.lock_one(&row.key, Reading::Message).await? else {
+            return Ok(!is_pending(self.driver, self.terms, &row.key).await?);
+        };
+        let same = claimed.rows().iter().find(|found| match &found.content {
+            Content::Message(message) => fingerprint(message) == row.fingerprint,
+            _ => false,
+        });
+        let Some(seq) = same.map(|found| found.seq) else {
+            return claimed.give_back().await.map(|()| true);
+        };
+        claimed.mark(&[Mark { seq, verdict: ClaimResult::Published }]).await?;
+        if is_pending(self.driver, self.terms, &row.key).await? {
+            return Err(stays_pending());
+        }
+        Ok(true)
+    }
+}
+
+/// A claim that remembers the rows that the table would not mark.
+struct Guarded<'a> {
+    driver: &'a dyn Driver,
+    plan: Arc<Plan>,
+    claimed: Box<dyn Claimed + 'a>,
+    keys: RowKeys,
+}
+
+#[async_trait]
+impl Claimed for Guarded<'_> {
+    fn rows(&self) -> &[ClaimedRow] {
+        self.claimed.rows()
+    }
+
+    fn row_name(&self, seq: i64) -> Option<String> {
+        self.keys.get(&seq)?.1.clone()
+    }
+
+    async fn mark(self: Box<Self>, marks: &[Mark]) -> Result<Marked> {
+        let Self { driver, plan, claimed, keys } = *self;
+        let published = published(claimed.rows(), marks);
+        let remember = |(seq, message): &(i64, Arc<Message>)| {
+            let (key, name) = keys.get(seq)?.clone();
+            Some(Published { key, name: name?, fingerprint: fingerprint(message), is_tried: false })
+        };
+        let error = match claimed.mark(marks).await {
+            Err(error) if is_transient(&error) => return Err(error),
+            Err(error) => error,
+            Ok(marked) => {
+                skip_refused(driver, &keys, marks, &marked);
+                let first = published.first().and_then(remember);
+                if !has_no_effect(driver, &plan, first).await {
+                    return Ok(marked);
+                }
+                stays_pending()
+            }
+        };
+        driver.table().unmarked().add(published.iter().filter_map(remember).collect(), &error);
+        Err(failed(driver, error))
+    }
+
+    async fn give_back(self: Box<Self>) -> Result<()> {
+        self.claimed.give_back().await
+    }
+}
+
+/// The published messages, in the order of their rows.
+fn published(rows: &[ClaimedRow], marks: &[Mark]) -> Vec<(i64, Arc<Message>)> {
+    let marks = marks.iter().filter(|mark| mark.verdict == ClaimResult::Published);
+    let seqs: std::collections::HashSet<i64> = marks.map(|mark| mark.seq).collect();
+    let message = |row: &ClaimedRow| match &row.content {
+        Content::Message(message) if seqs.contains(&row.seq) => {
+            Some((row.seq, Arc::clone(message)))
+        }
+        _ => None,
+    };
+    rows.iter().filter_map(message).collect()
+}
+
+/// Whether a batch's first row is still pending after its mark. That costs a query, so it is checked
+/// only if the layout has its own SQL for this, or the last batch began with the same message.
+async fn has_no_effect(driver: &dyn Driver, plan: &Plan, first: Option<Published>) -> bool {
+    let (Some(terms), Some(first)) = (&plan.terms, first) else { return false };
+    let before = driver.table().unmarked().last_first.replace(first.fingerprint);
+    let rules = &terms.layout.rules;
+    let is_suspect = before == Some(first.fingerprint)
+        || rules.pending.is_some()
+        || rules.on_published.is_some();
+    is_suspect && is_pending(driver, terms, &first.key).await.unwrap_or(false)
+}
+
+/// Lets later claims pass over the rows that the relay went past but could not quarantine.
+fn skip_refused(driver: &dyn Driver, keys: &RowKeys, marks: &[Mark], marked: &Marked) {
+    let table = driver.table();
+    let Some(refused) = marked.refused.as_ref().filter(|_| table.can_quarantine()) else { return };
+    for mark in marks.iter().filter(|mark| refused.seqs.contains(&mark.seq)) {
+        if let ClaimResult::Quarantined { error, .. } = &mark.verdict
+            && let Some((_, Some(name))) = keys.get(&mark.seq)
+        {
+            table.unmarked().skip(name.clone(), clean_error(error));
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! The queries that sample a layout's table.
+
+use crate::external::state::Status;
+use crate::external::terms::Terms;
+
+/// How many rows a search for repeated values reads.
+const SAMPLE_ROWS: u32 = 10_000;
+
+/// `v0 AS c0, v1 AS c1, ...`
+fn numbered(values: impl Iterator<Item = String>) -> String {
+    let named = values.enumerate().map(|(at, value)| format!("{value} AS c{at}"));
+    named.collect::<Vec<_>>().join(", ")
+}
+
+impl Terms {
+    /// Some rows' values as text, in the columns `c0`, `c1` and so on.
+    pub(crate) fn sample(&self, values: &[String]) -> String {
+        let columns = numbered(values.iter().map(|value| self.text(value)));
+        format!("SELECT {columns} FROM {} t LIMIT 100", self.table)
+    }
+
+    /// Returns a row if two of the rows that meet the condition agree in all these values.
+    pub(crate) fn repeats(&self, values: &[String], condition: &str) -> String {
+        let groups: Vec<String> = (0..values.len()).map(|at| format!("c{at}")).collect();
+        format!(
+            "SELECT 1 AS found FROM (SELECT {} FROM {} t WHERE {condition} LIMIT {SAMPLE_ROWS}) s \
+              GROUP BY {} HAVING count(*) > 1 LIMIT 1",
+            numbered(values.iter().cloned()),
+            self.table,
+            groups.join(", ")
+        )
+    }
+
+    /// The most frequent values, as `c0`, that are none of the status words.
+    pub(crate) fn unknown_statuses(&self, status: &Status) -> String {
+        format!(
+            "SELECT c0 FROM (SELECT {} AS c0 FROM {} t WHERE {} AND {} IS NOT TRUE \
+                              AND ({}) IS NOT TRUE LIMIT {SAMPLE_ROWS}) s \
+              GROUP BY c0 ORDER BY count(*) DESC LIMIT 5",
+            self.text(&status.column.sql),
+            self.table,
+            self.state.scope,
+            status.known,
+            self.state.quarantined,
+        )
+    }
+
+    /// Returns the minutes, as `c0`, by which the session's time zone differs from UTC.
+    pub(crate) fn zone_offset(&self) -> String {
+        format!("SELECT {} AS c0", self.syntax.zone_offset)
+    }
+}

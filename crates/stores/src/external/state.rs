@@ -1,0 +1,239 @@
+//! A row's state in SQL: the conditions that recognize it, and the assignments that change it.
+
+use super::catalog::ValueKind;
+use super::layout::{Mapping, Rules, StatusWords};
+use super::named_sql::Dialect;
+use super::operand::{Constant, Operand, Resolver, enclosed};
+use super::syntax::Syntax;
+use super::time::{TimeFormat, Times};
+
+/// Part of a `SET` clause.
+#[derive(Clone)]
+pub(crate) struct Assignment {
+    pub(crate) sql: String,
+    /// The same in words.
+    pub(crate) shown: String,
+}
+
+/// Conditions on the table `t`, and assignments to its columns.
+#[derive(Default)]
+pub(crate) struct State {
+    /// The rows that the layout covers.
+    pub(crate) scope: String,
+    pub(crate) pending: String,
+    pub(crate) quarantined: String,
+    /// Empty if published rows are deleted.
+    pub(crate) on_published: Vec<Assignment>,
+    /// These take the parameter `error`.
+    pub(crate) on_failed: Vec<Assignment>,
+    /// These take the parameter `error`. Empty if the table cannot record quarantine.
+    pub(crate) on_quarantined: Vec<Assignment>,
+    pub(crate) on_requeued: Vec<Assignment>,
+    pub(crate) status: Option<Status>,
+    /// The condition for rows whose status is pending although they have a publish time.
+    pub(crate) contradictory: Option<String>,
+    /// Why no row could be found or marked.
+    pub(crate) faults: Vec<String>,
+}
+
+/// A status column.
+pub(crate) struct Status {
+    pub(crate) column: Operand,
+    pub(crate) words: StatusWords,
+    /// The condition that it has one of the words.
+    pub(crate) known: String,
+    /// Why it cannot hold the word for failed rows.
+    pub(crate) unfit: Option<String>,
+}
+
+/// Derives a [`State`] from a layout's columns, and adds the layout's own SQL.
+pub(crate) struct Builder<'a> {
+    pub(crate) syntax: &'a Syntax,
+    pub(crate) resolver: Resolver<'a>,
+    pub(crate) times: &'a Times,
+    pub(crate) mapping: &'a Mapping,
+    pub(crate) rules: &'a Rules,
+    /// Whether to cut errors to the length of their columns.
+    pub(crate) truncates: bool,
+}
+
+/// The derived tests, before the layout's own conditions replace them.
+#[derive(Default)]
+struct Tests {
+    unpublished: Vec<String>,
+    /// The status of a quarantined row.
+    failed: Option<String>,
+    /// That the quarantine column is not set.
+    unquarantined: Option<String>,
+}
+
+impl Builder<'_> {
+    pub(crate) fn build(&self) -> State {
+        let (mut state, mut tests, rules) = (State::default(), Tests::default(), self.rules);
+        self.add_status(&mut state, &mut tests);
+        self.add_publish_time(&mut state, &mut tests);
+        self.add_quarantine(&mut state, &mut tests);
+        state.on_published.extend(own(&rules.on_published));
+        state.on_quarantined.extend(own(&rules.on_quarantined));
+        let noted = self.note_failure(&mut state);
+        if !state.on_quarantined.is_empty() {
+            state.on_quarantined.extend(noted.iter().cloned());
+        }
+        state.on_failed = noted.into_iter().chain(own(&rules.on_failed)).collect();
+        state.on_requeued.extend(own(&rules.on_requeued));
+        self.add_conditions(&mut state, tests);
+        state
+    }
+
+    fn add_conditions(&self, state: &mut State, tests: Tests) {
+        let Tests { unpublished, failed, unquarantined } = tests;
+        let [filter, pending, quarantined] =
+            [&self.rules.filter, &self.rules.pending, &self.rules.quarantined]
+                .map(|condition| condition.as_deref().map(enclosed));
+        let all = |parts: Vec<String>| {
+            let parts: Vec<String> = filter.iter().cloned().chain(parts).collect();
+            if parts.is_empty() { self.syntax.yes.to_owned() } else { parts.join(" AND ") }
+        };
+        let not = |test: &String| format!("({test}) IS NOT TRUE");
+        let mut parts = match pending {
+            Some(pending) => std::iter::once(pending).chain(failed.iter().map(not)).collect(),
+            None => unpublished,
+        };
+        parts.extend(unquarantined.iter().cloned().chain(quarantined.iter().map(not)));
+        let is_set = |test: String| match test.strip_suffix(" IS NULL") {
+            Some(column) => format!("{column} IS NOT NULL"),
+            None => format!("NOT ({test})"),
+        };
+        let quarantined = quarantined.or(unquarantined.map(is_set)).or(failed);
+        state.scope = all(Vec::new());
+        state.pending = all(parts);
+        state.quarantined =
+            quarantined.map_or_else(|| self.syntax.no.to_owned(), |test| all(vec![test]));
+    }
+
+    fn add_status(&self, state: &mut State, tests: &mut Tests) {
+        let Some(column) = self.column(&self.mapping.status) else { return };
+        let mut words = self.mapping.words.clone();
+        if column.kind() == Some(ValueKind::Boolean) && words == StatusWords::default() {
+            let [pending, published, failed] = ["0", "1", ""].map(str::to_owned);
+            words = StatusWords { pending, published, failed };
+        }
+        let word = |word: &str| column.word(word, self.syntax.dialect);
+        let (pending, published) = match (word(&words.pending), word(&words.published)) {
+            (Ok(pending), Ok(published)) if pending.value != published.value => {
+                (pending, published)
+            }
+            (Ok(_), Ok(_)) => {
+                state.faults.push("the values for pending and published are the same".to_owned());
+                return;
+            }
+            (pending, published) => {
+                state.faults.extend(pending.err().into_iter().chain(published.err()));
+                return;
+            }
+        };
+        let failed = (!words.failed.is_empty()).then(|| word(&words.failed)).transpose();
+        let unfit = failed.as_ref().err().cloned();
+        let is_distinct =
+            |failed: &Constant| failed.value != pending.value && failed.value != published.value;
+        let failed = failed.ok().flatten().filter(is_distinct);
+        state.on_published.push(self.assign(&column, &published.value, None));
+        state.on_quarantined.extend(failed.iter().map(|to| self.assign(&column, &to.value, None)));
+        state.on_requeued.push(self.assign(&column, &pending.value, None));
+        let known = [&pending, &published].into_iter().chain(&failed).map(|word| &*word.test);
+        let known = format!("({})", known.collect::<Vec<_>>().join(" OR "));
+        tests.unpublished.push(pending.test);
+        tests.failed = failed.map(|failed| failed.test);
+        state.status = Some(Status { column, words, known, unfit });
+    }
+
+    fn add_publish_time(&self, state: &mut State, tests: &mut Tests) {
+        let Some(column) = self.column(&self.mapping.published_at) else { return };
+        state.on_published.push(self.stamp(&column));
+        let is_required = column.column.as_ref().is_some_and(|column| !column.nullable);
+        let status = tests.unpublished.first().cloned();
+        if self.rules.pending.is_some() || (is_required && status.is_some()) {
+            return;
+        }
+        let Some(Constant { test, .. }) = self.unset(&column, state) else { return };
+        state.contradictory = status.map(|status| format!("{status} AND NOT ({test})"));
+        tests.unpublished.push(test);
+    }
+
+    fn add_quarantine(&self, state: &mut State, tests: &mut Tests) {
+        let time = self.column(&self.mapping.quarantined_at);
+        let reason = self.column(&self.mapping.quarantine_reason);
+        state.on_quarantined.extend(time.iter().map(|column| self.stamp(column)));
+        state.on_quarantined.extend(reason.iter().map(|column| self.error(column)));
+        for column in time.iter().chain(&reason) {
+            if let Some(Constant { value, test }) = self.unset(column, state) {
+                state.on_requeued.push(self.assign(column, &value, None));
+                tests.unquarantined.get_or_insert(test);
+            }
+        }
+    }
+
+    /// The assignments that count and describe a failure.
+    fn note_failure(&self, state: &mut State) -> Vec<Assignment> {
+        let mut noted = Vec::new();
+        if let Some(column) = self.column(&self.mapping.attempts) {
+            let more =
+                format!("coalesce({}, 0) + 1", self.syntax.dialect.identifier(column.shown()));
+            noted.push(self.assign(&column, &more, Some("one more")));
+            state.on_requeued.push(self.assign(&column, "0", None));
+        }
+        noted.extend(self.column(&self.mapping.last_error).map(|column| self.error(&column)));
+        noted.extend(self.column(&self.mapping.failed_at).map(|column| self.stamp(&column)));
+        noted
+    }
+
+    fn column(&self, setting: &Option<String>) -> Option<Operand> {
+        setting.as_deref().map(|setting| self.resolver.column(setting))
+    }
+
+    fn unset(&self, column: &Operand, state: &mut State) -> Option<Constant> {
+        let unset = column.unset();
+        if unset.is_none() {
+            let name = column.shown();
+            state.faults.push(format!("the column {name} is NOT NULL, so no row is ever pending"));
+        }
+        unset
+    }
+
+    fn assign(&self, column: &Operand, value: &str, shown: Option<&str>) -> Assignment {
+        Assignment {
+            sql: format!("{} = {value}", self.syntax.dialect.identifier(column.shown())),
+            shown: format!("{} = {}", column.shown(), shown.unwrap_or(value)),
+        }
+    }
+
+    /// Sets a time to now, or a flag.
+    fn stamp(&self, column: &Operand) -> Assignment {
+        if column.kind() == Some(ValueKind::Boolean) {
+            return self.assign(column, self.syntax.yes, None);
+        }
+        let shown = match column.column.as_ref().map(|column| self.times.format(column)) {
+            None | Some(TimeFormat::Sql) => "the current time".to_owned(),
+            Some(format) => format!("the current time ({})", format.as_str()),
+        };
+        self.assign(column, &self.times.now(column.column.as_ref()), Some(&shown))
+    }
+
+    fn error(&self, column: &Operand) -> Assignment {
+        let text = match self.truncates {
+            true => (self.syntax.cut)(":error", (&self.mapping.table, column.shown())),
+            false => (self.syntax.typed)(":error", "text"),
+        };
+        let value = match (column.kind(), self.syntax.dialect) {
+            (Some(ValueKind::Json), Dialect::Postgres) => format!("to_jsonb({text})"),
+            (Some(ValueKind::Json), Dialect::MySql) => format!("JSON_QUOTE({text})"),
+            _ => text,
+        };
+        self.assign(column, &value, Some("the error"))
+    }
+}
+
+/// The layout's own assignments. The line feed ends a trailing comment.
+fn own(sql: &Option<String>) -> Option<Assignment> {
+    sql.as_ref().map(|sql| Assignment { sql: format!("{sql}\n"), shown: sql.trim().to_owned() })
+}
