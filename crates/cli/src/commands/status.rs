@@ -157,8 +157,9 @@ async fn table_counts(table: &Table) -> Result<(Counts, String)> {
     let stats = table.backend.count().await?;
     let (pending, quarantined) = (stats.pending, stats.quarantined);
     let failing = table.backend.table_rows(&TableQuery::Failing(1)).await?.into_iter().next();
-    // The table may have no column for the failure, but decoding the next row shows it.
-    let next = table.backend.preview(1).await?.rows.into_iter().next();
+    // The table may have no column for the failure, but decoding the next row shows it. A role that
+    // may not read bodies still gets its counts.
+    let next = table.backend.preview(1).await.ok().and_then(|next| next.rows.into_iter().next());
     let undecodable = next.and_then(|next| Some((next.row, next.message.err()?)));
     let value = json!({
         "store": table.shown,

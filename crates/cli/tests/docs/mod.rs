@@ -73,6 +73,7 @@ pages! {
     keeping_and_sending_again_works: "docs/how-to/keep-and-resend.md",
     restoring_from_a_backup_works: "docs/how-to/restore-from-a-backup.md",
     the_settings_are_as_the_reference_says: "docs/reference/configuration.md",
+    the_layouts_are_as_the_reference_says: "docs/reference/layouts.md",
     the_sql_is_as_the_reference_says: "docs/reference/sql.md",
 }
 

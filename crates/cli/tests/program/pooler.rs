@@ -92,7 +92,7 @@ fn an_external_table_with_enums_leaves_nothing_either() {
                   topic = 'topic'\nbody = 'body'\nstatus = 'state'";
     let folder = folder_for(&url, layout);
     for (command, code) in
-        [("doctor", 0), ("relay --once --batch 1", 3), ("show 2", 0), ("quarantine list", 0)]
+        [("doctor", 10), ("relay --once --batch 1", 3), ("show 2", 0), ("quarantine list", 0)]
     {
         let output = folder.run(&words(command));
         assert_eq!(output.code, code, "{command}: {output:?}");

@@ -96,20 +96,24 @@ impl Unmarked {
 
     /// Describes the published rows that are not marked, if there are any.
     pub(crate) fn error(&self) -> Option<Error> {
+        let (kind, detail) = self.describe()?;
+        Some(Error::new(kind, "recording published rows").detail(detail).advice(ADVICE))
+    }
+
+    fn describe(&self) -> Option<(ErrorKind, String)> {
         let (first, (kind, why)) = (self.published.front()?, self.rejection.as_ref()?);
         let rows = match (printable(&first.name), self.published.len() - 1) {
             (name, 0) => format!("row {name} was"),
             (name, more) => format!("row {name} and {more} more were"),
         };
-        let error = Error::new(*kind, "recording published rows");
-        Some(error.detail(format!("{rows} published but not marked: {why}")).advice(ADVICE))
+        Some((*kind, format!("{rows} published but not marked: {why}")))
     }
 
     /// What only an administrator can resolve.
     pub(crate) fn stall(&self) -> Option<Stall> {
         let is_tried = self.published.back().is_some_and(|row| row.is_tried);
-        let (detail, advice) = match self.error().filter(|_| is_tried) {
-            Some(error) => (error.to_string(), ADVICE),
+        let (detail, advice) = match self.describe().filter(|_| is_tried) {
+            Some((_, detail)) => (detail, ADVICE),
             None => {
                 let (name, (_, why)) = self.skipped.iter().min_by_key(|(name, _)| *name)?;
                 let name = printable(name);
