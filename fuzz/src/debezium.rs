@@ -1,7 +1,7 @@
 //! Debezium connector configurations, and the payloads that the router expands.
 
 use sendoff_core::store::{Cell, ExternalRow, ReadRow, TableColumn};
-use sendoff_formats::debezium::{EventRouter, Properties, import};
+use sendoff_formats::debezium::{EventRouter, Properties, Source, import};
 use sendoff_formats::json::Json;
 
 use crate::Target;
@@ -13,6 +13,8 @@ pub(crate) const CONNECTOR: Target = Target {
     seeds: &[
         b"transforms.o.route.topic.regex=(?<a>\\\\w+)(\\u002e)\ntransforms.o.route.topic.replacement=$21${a}",
         b"transforms.o.table.fields.additional.placement : a:header:b,\\\n c:envelope\ntopic.prefix=p",
+        b"kind: KafkaConnector\nspec: &s\n  class: Postgres\n  config: {a: '${b:-c}'}\n---\nd: {<<: *s}",
+        b"curl -d '{\"connector.class\": \"'$A'\"}'",
     ],
 };
 
@@ -29,14 +31,18 @@ pub(crate) const PAYLOAD: Target = Target {
 fn connector(data: &[u8]) {
     const REQUIRED: &str = "connector.class=Postgres\ntable.include.list=a.b\ntransforms=o
         transforms.o.type=EventRouter\nkey.converter=JsonConverter\nvalue.converter=JsonConverter";
-    let text = format!("{REQUIRED}\n{}", String::from_utf8_lossy(data));
+    let text = String::from_utf8_lossy(data);
+    if let Ok(source) = Source::parse(&text, None) {
+        drop(source.import(&|_| None));
+    }
+    let text = format!("{REQUIRED}\n{text}");
     let Ok(Ok(import)) = Properties::parse(&text).map(|it| import(it, Properties::default()))
     else {
         return;
     };
     let own = import.settings.iter().filter(|(key, _)| key.starts_with("debezium."));
     let own: Vec<_> = own.map(|(key, value)| (*key, value.as_str())).collect();
-    assert!(EventRouter::new(&own).is_ok());
+    assert!(EventRouter::new(&own).is_ok() || own.iter().any(|(_, value)| value.contains("<<")));
 }
 
 fn payload(data: &[u8]) {

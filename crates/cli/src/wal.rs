@@ -1,6 +1,7 @@
 //! Opens and checks the WAL store that the configuration describes.
 
 use sendoff::Error;
+use sendoff::debezium::check_placeholders;
 use sendoff::postgres::{PostgresStore, WalOptions, WalStore};
 use sendoff::store::doctor::{Doctor, Finding, Limits};
 
@@ -22,6 +23,18 @@ pub(crate) fn open(configuration: &Configuration) -> Result<WalStore, Error> {
     options.publication = text(&settings::WAL_PUBLICATION);
     options.spill_bytes = given.bytes(&settings::WAL_SPILL_BYTES)? as u64;
     options.prefix = Some(text(&settings::WAL_PREFIX)).filter(|prefix| prefix != "none");
+    let tables = text(&settings::WAL_TABLES);
+    options.tables = tables.split_terminator(',').map(|it| it.trim().to_owned()).collect();
+    options.skips_children = text(&settings::WAL_CHILD_TABLES) == "skip";
+    for setting in [
+        settings::WAL_SLOT,
+        settings::WAL_PUBLICATION,
+        settings::WAL_TABLES,
+        settings::LAYOUT_TABLE,
+    ] {
+        check_placeholders(given.text(&setting).unwrap_or_default())
+            .map_err(|why| Error::invalid(store::OPERATION, format!("{}: {why}", setting.key)))?;
+    }
     let mut outbox = PostgresStore::from_options(url, &given)?;
     if let Some(keys) = store::context(false).key_source {
         outbox = outbox.with_key_source(keys);

@@ -1,6 +1,6 @@
 //! Sends records, and decides whether a failure concerns a record, its topic or the cluster.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -292,7 +292,8 @@ impl Client {
         Err(PublishError::new(class, "Kafka timed out or rejected a batch; will retry"))
     }
 
-    /// Sends the leading records that share a partition.
+    /// Sends the leading records that share a partition, or that may span those of their topic.
+    /// Each partition stores a prefix of its records.
     pub(super) async fn send_run(
         &self,
         records: &[Record<'_>],
@@ -302,36 +303,46 @@ impl Client {
         let Some(first) = records.first() else { return Ok(()) };
         let (topic, producer) = (first.topic, self.producer(Mode::Gapless, first.topic)?);
         let (partitions, partition) = self.route(&producer, first, deadline).await?;
-        let Some(position) = partition.map(|number| (topic.to_owned(), number)) else {
-            return Ok(());
+        // As with the Java client, records without a key stick to one partition for a while.
+        let any = fastrand::i32(0..partitions.count);
+        let target = |next: &Record<'_>| match next.spans_partitions {
+            _ if next.topic != topic => None,
+            true => Some(self.partition(&partitions, next).ok()?.unwrap_or(any)),
+            false => next.partition(&partitions).filter(|number| Some(*number) == partition),
         };
-        let same =
-            |next: &&Record<'_>| next.topic == topic && next.partition(&partitions) == partition;
-        let records = &records[..records.iter().take_while(same).count()];
-        let (alone, together) = records.split_at(usize::from(!producer.is_sequenced(&position)));
+        let targets: Vec<i32> = records.iter().map_while(target).collect();
+        let mut positions = HashSet::new();
+        let (alone, together): (Vec<usize>, _) = (0..targets.len()).partition(|at| {
+            positions.insert(targets[*at])
+                && !producer.is_sequenced(&(topic.to_owned(), targets[*at]))
+        });
+        // A purge reports later records before earlier ones that are in flight.
+        let mut reports = vec![None; targets.len()];
         for part in [alone, together] {
             let mut queued = Queued::new(&producer);
-            let is_complete =
-                (0..part.len()).all(|at| queued.push(at, &part[at], partition).is_ok());
-            // A purge reports later records before earlier ones that are in flight.
-            let mut reports = vec![None; queued.len()];
-            for at in 0..reports.len() {
+            let push = |at: &&usize| queued.push(**at, &records[**at], Some(targets[**at])).is_ok();
+            let pushed = part.iter().take_while(push).count();
+            for &at in &part[..pushed] {
                 while reports[at].is_none() {
                     let next = queued.next(deadline).await;
                     let (index, report) = next.unwrap_or((at, Err(Code::MessageTimedOut)));
                     reports[index] = Some(report);
                 }
+                *confirmed +=
+                    reports[*confirmed..].iter().take_while(|it| **it == Some(Ok(()))).count();
                 if let Some(Err(code)) = reports[at] {
                     producer.retire();
-                    return Err(self.classify(&producer, topic, partition, code));
+                    let failure = self.classify(&producer, topic, Some(targets[at]), code);
+                    return if at == *confirmed { Err(failure) } else { Ok(()) };
                 }
-                *confirmed += 1;
             }
-            if !is_complete {
+            if pushed < part.len() {
                 return Ok(());
             }
         }
-        producer.mark_sequenced(position);
+        positions
+            .into_iter()
+            .for_each(|number| producer.mark_sequenced((topic.to_owned(), number)));
         Ok(())
     }
 

@@ -12,6 +12,7 @@ use sendoff_core::{Publisher, Result};
 
 use super::address::{Address, EXAMPLE};
 use super::consume;
+use super::creation::CREATE_TOPICS;
 use super::doctor::examine;
 use super::login::CLIENT_SECRET;
 use super::publisher::KafkaPublisher;
@@ -28,7 +29,7 @@ impl Driver for KafkaDriver {
     }
 
     fn settings(&self) -> &'static [Setting] {
-        &[CLIENT_SECRET]
+        &[CLIENT_SECRET, CREATE_TOPICS]
     }
 
     fn open(&self, url: &str, options: &Options) -> Result<Self::Output> {

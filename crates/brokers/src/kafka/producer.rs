@@ -18,6 +18,7 @@ use sendoff_core::{PublishError, Result};
 use tokio::sync::{OnceCell, SetOnce, mpsc};
 use tokio::time::Instant;
 
+use super::creation::Creator;
 use super::diagnosis::{Diagnosis, code, setup_failed};
 use super::pace::Pace;
 use super::properties::Properties;
@@ -75,6 +76,7 @@ pub(super) struct Producer {
     has_responded: AtomicBool,
     topics: Mutex<HashMap<String, Arc<Lookup>>>,
     sequenced: Mutex<HashMap<(String, i32), Instant>>,
+    creator: Creator,
     pace: Arc<Pace>,
     timeout: Duration,
 }
@@ -94,6 +96,10 @@ impl Producer {
         // Our own deadline comes first, unless the process is suspended or throttled.
         config.set("message.timeout.ms", properties.throttled_timeout().as_millis().to_string());
         config.set("statistics.interval.ms", (timeout / 4).as_millis().min(1_000).to_string());
+        if !properties.creation.is_empty() {
+            // The broker would create a topic first, with its own defaults.
+            config.set("allow.auto.create.topics", "false");
+        }
         if mode == Mode::Isolated {
             config.set("batch.num.messages", "1");
         } else if mode == Mode::Gapless {
@@ -111,6 +117,10 @@ impl Producer {
             has_responded: AtomicBool::new(false),
             topics: Mutex::default(),
             sequenced: Mutex::default(),
+            creator: Creator {
+                rules: properties.creation.clone(),
+                config: properties.tokens.is_none().then(|| properties.config(&[])),
+            },
             pace: Arc::clone(pace),
             timeout,
         });
@@ -237,11 +247,18 @@ impl Producer {
         // The first request may make the broker create the topic, which takes a moment.
         let mut creation_waits = if is_new { 5 } else { 0 };
         // Short calls at first, because a call cannot be interrupted.
-        let mut wait = PROBE / 2;
+        let (mut wait, mut may_create) = (PROBE / 2, true);
         while !self.left(end).is_zero() {
             let client = lock(&self.client).clone().ok_or(Code::PurgeQueue)?;
             let metadata = client.client().fetch_metadata(Some(topic), wait);
             match metadata.ok().and_then(|all| all.topics().first().map(Partitions::of)) {
+                Some(Err(code))
+                    if is_missing(code)
+                        && std::mem::take(&mut may_create)
+                        && self.creator.create(topic, self.timeout) =>
+                {
+                    creation_waits = 20;
+                }
                 Some(Err(code))
                     if creation_waits > 0
                         && (is_missing(code) || code == Code::LeaderNotAvailable) =>

@@ -9,6 +9,7 @@ use rdkafka::ClientConfig;
 use rdkafka::config::RDKafkaLogLevel;
 use sendoff_core::backend::Options;
 
+use super::creation::{CREATE_TOPICS, Rule};
 use super::login::{OAUTHBEARER, Source, Tokens};
 use crate::broker_url::BrokerUrl;
 
@@ -72,6 +73,7 @@ pub(super) struct Properties {
     pub(super) is_event_hubs: bool,
     /// For OAuth and IAM.
     pub(super) tokens: Option<Arc<Tokens>>,
+    pub(super) creation: Vec<Rule>,
 }
 
 impl Properties {
@@ -129,6 +131,7 @@ impl Properties {
             batch_bytes_max: number("batch.size", 1_000_000, 1..=1_000_000_000)?,
             is_event_hubs,
             tokens,
+            creation: Rule::parse_list(options.text(&CREATE_TOPICS).unwrap_or("[]"))?,
             given,
         })
     }

@@ -16,6 +16,7 @@ use super::address::{Address, invalid};
 use super::batch::Batcher;
 use super::client::{Client, Failure};
 use super::pace::IN_FLIGHT_MAX;
+use super::record::ORDER;
 
 const DESTROY_WAIT: Duration = Duration::from_secs(2);
 
@@ -85,11 +86,15 @@ impl Publisher for KafkaPublisher {
     }
 
     fn run_limits(&self, message: &Message) -> Option<RunLimits> {
-        let record = self.client.record(message).ok()?;
-        let partition = record.partition(&self.client.batched()?.cached(record.topic)?.ok()?)?;
+        let topic = self.client.address.topics.first().map_or(message.topic(), String::as_str);
+        let partitions = self.client.batched()?.cached(topic)?.ok()?;
+        let partition = match message.headers().get(ORDER) {
+            Some(_) => None,
+            None => Some(self.client.record(message).ok()?.partition(&partitions)?),
+        };
         // Otherwise a denied topic would keep retiring the producer that all runs share.
-        self.client.check_holds(record.topic, Some(partition)).ok()?;
-        let group = BuildHasherDefault::<DefaultHasher>::new().hash_one((record.topic, partition));
+        self.client.check_holds(topic, partition).ok()?;
+        let group = BuildHasherDefault::<DefaultHasher>::new().hash_one((topic, partition));
         Some(RunLimits::new(IN_FLIGHT_MAX).with_group(group))
     }
 

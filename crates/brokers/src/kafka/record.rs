@@ -27,6 +27,9 @@ pub const KEY_BASE64: &str = "kafka-key-base64";
 /// Exactly the record's headers, as a JSON array of `[name, value]` pairs. A value is a string or
 /// null. Neither Sendoff's headers nor the message's are added.
 pub const HEADERS: &str = "kafka-headers";
+/// With `partition`, the message's key is not sent, and only the order within a partition matters,
+/// so an ordered run may span a topic's partitions. [`KEY_BASE64`] has the record's key, if any.
+pub const ORDER: &str = "kafka-order";
 
 const DELIVERY_ID: &str = "Sendoff-Delivery-Id";
 
@@ -36,6 +39,7 @@ pub(super) struct Record<'a> {
     pub(super) topic: &'a str,
     pub(super) key: Option<Cow<'a, [u8]>>,
     pub(super) value: Option<&'a [u8]>,
+    pub(super) spans_partitions: bool,
     partition: Option<i32>,
     timestamp_ms: Option<i64>,
     exact_headers: Option<Vec<(Text<'a>, Option<Text<'a>>)>>,
@@ -52,10 +56,14 @@ impl<'a> Record<'a> {
             text.parse::<bool>().ok().filter(|null| !null || message.body().is_empty())
         })?;
         let key = control(message, KEY_BASE64, "Base64", |text| BASE64_STANDARD.decode(text).ok())?;
+        let order =
+            control(message, ORDER, "partition", |text| (text == "partition").then_some(()))?;
+        let own_key = message.key().filter(|_| order.is_none());
         Ok(Self {
             message,
             topic,
-            key: key.map(Cow::Owned).or(message.key().map(|key| key.as_bytes().into())),
+            spans_partitions: order.is_some(),
+            key: key.map(Cow::Owned).or(own_key.map(|key| key.as_bytes().into())),
             value: (tombstone != Some(true)).then(|| &message.body()[..]),
             partition: control(message, PARTITION, "a partition number", |text| {
                 text.parse::<i32>().ok().filter(|partition| *partition >= 0)
@@ -93,7 +101,7 @@ impl<'a> Record<'a> {
             if is_event && cloudevents::is_attribute(&name) {
                 name = format!("ce_{}", name[3..].to_ascii_lowercase()).into();
             }
-            if ![TOMBSTONE, PARTITION, TIMESTAMP, KEY_BASE64].contains(&&*name) {
+            if ![TOMBSTONE, PARTITION, TIMESTAMP, KEY_BASE64, ORDER].contains(&&*name) {
                 headers = headers.insert(Header { key: &name, value: Some(&*value) });
             }
         }

@@ -1,8 +1,11 @@
 //! JSON expansion: Debezium infers a schema from the payload and keeps what that schema describes.
 
+use std::borrow::Cow;
+
 use indexmap::IndexMap;
 
-use super::data::{Schema, Type, Value};
+use super::data::{Datum, Schema, Type, Value};
+use super::dropped::Dropped;
 use crate::json::{Json, ParseError};
 
 /// Every object in an array gets all members of its siblings, so the output can be quadratic.
@@ -20,21 +23,34 @@ pub(super) enum Failure {
 pub(super) struct Expander {
     keep_nulls: bool,
     keep_empty_arrays: bool,
+    /// Whether the objects in an array are merged at every depth.
+    merge_nested: bool,
     bytes_left: usize,
 }
 
+/// A payload and its inferred schema.
+pub(super) struct Expansion {
+    expander: Expander,
+    json: Json,
+    schema: Schema,
+}
+
+impl Expansion {
+    /// What the schema describes, and the members that it does not.
+    pub(super) fn datum(&self) -> Result<(Datum<'_>, Vec<Dropped<'_>>), Failure> {
+        let (mut expander, mut dropped) = (self.expander, Vec::new());
+        let value = expander.fit(&self.schema, &self.json, &mut dropped)?;
+        Ok((Datum { schema: Cow::Borrowed(&self.schema), value }, dropped))
+    }
+}
+
 impl Expander {
-    pub(super) fn new(keep_nulls: bool, keep_empty_arrays: bool) -> Self {
-        Self { keep_nulls, keep_empty_arrays, bytes_left: BYTES_MAX }
+    pub(super) fn new([keep_nulls, keep_empty_arrays, merge_nested]: [bool; 3]) -> Self {
+        Self { keep_nulls, keep_empty_arrays, merge_nested, bytes_left: BYTES_MAX }
     }
 
-    /// Calls `then` with the expanded payload of the column `name`.
-    pub(super) fn expand<T>(
-        mut self,
-        name: &str,
-        text: &str,
-        then: impl FnOnce(&Schema, Value<'_>) -> T,
-    ) -> Result<T, Failure> {
+    /// Parses the payload in the column `name`.
+    pub(super) fn expand(mut self, name: &str, text: &str) -> Result<Expansion, Failure> {
         if !text.starts_with('{') {
             return Err(Failure::Unfit);
         }
@@ -48,7 +64,7 @@ impl Expander {
             _ => Failure::TooLarge,
         })?;
         let schema = self.infer(Some(name), &json)?.ok_or(Failure::Unfit)?;
-        Ok(then(&schema, self.fit(&schema, &json)?))
+        Ok(Expansion { expander: self, json, schema })
     }
 
     fn charge(&mut self, name: &str) -> Result<(), Failure> {
@@ -59,13 +75,12 @@ impl Expander {
 
     /// `None` drops the member.
     fn infer(&mut self, path: Option<&str>, json: &Json) -> Result<Option<Schema>, Failure> {
-        let array = |items| Schema::optional(Type::Array(Box::new(items)));
         Ok(match json {
             Json::Null if !self.keep_nulls => None,
             Json::Array(items) if items.is_empty() => {
-                self.keep_empty_arrays.then(|| array(Schema::scalar("string")))
+                self.keep_empty_arrays.then(|| Schema::array(Schema::scalar("string")))
             }
-            Json::Array(items) => Some(array(self.infer_items(path, items)?)),
+            Json::Array(items) => Some(Schema::array(self.infer_items(path, items)?)),
             Json::Object(members) => {
                 let mut fields = IndexMap::with_capacity(members.len());
                 for (name, member) in members.iter() {
@@ -96,31 +111,56 @@ impl Expander {
             let other = self.infer(path, item)?.ok_or(Failure::Unfit)?;
             // Its merge of two different schemas loses this flag.
             schema.optional = schema.optional && schema.describe(None) == other.describe(None);
-            let (Type::Struct(fields), Type::Struct(more)) = (&mut schema.kind, other.kind) else {
-                break;
-            };
-            for (name, field) in more {
-                if fields.get(&name).is_none_or(|known| known.is("bytes")) {
-                    fields.insert(name, field);
-                }
-            }
+            self.merge(&mut schema, other);
         }
         Ok(schema)
     }
 
-    fn fit<'a>(&mut self, schema: &'a Schema, json: &'a Json) -> Result<Value<'a>, Failure> {
+    fn merge(&self, schema: &mut Schema, other: Schema) {
+        match (&mut schema.kind, other.kind) {
+            (Type::Array(items), Type::Array(more)) => self.merge(items, *more),
+            (Type::Struct(fields), Type::Struct(more)) => {
+                for (name, field) in more {
+                    match fields.get_mut(&name).filter(|known| !known.is("bytes")) {
+                        Some(known) if self.merge_nested => self.merge(known, field),
+                        Some(_) => {}
+                        None => drop(fields.insert(name, field)),
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn fit<'a>(
+        &mut self,
+        schema: &'a Schema,
+        json: &'a Json,
+        dropped: &mut Vec<Dropped<'a>>,
+    ) -> Result<Value<'a>, Failure> {
         Ok(match (json, &schema.kind) {
             (Json::Null, _) if schema.optional => Value::Null,
             (Json::Array(items), Type::Array(schema)) => {
-                let items = items.iter().map(|item| self.fit(schema, item));
+                let items = items.iter().map(|item| self.fit(schema, item, dropped));
                 Value::Array(items.collect::<Result<_, _>>()?)
             }
             (Json::Object(members), Type::Struct(fields)) => {
-                let fields = fields.iter().map(|(name, schema)| {
+                let (mut values, mut kept) = (Vec::with_capacity(fields.len()), 0);
+                for (name, schema) in fields {
                     self.charge(name)?;
-                    Ok((name.as_str(), self.fit(schema, members.get(name).unwrap_or(&Json::Null))?))
-                });
-                Value::Struct(fields.collect::<Result<_, _>>()?)
+                    let member = members.get(name).inspect(|_| kept += 1).unwrap_or(&Json::Null);
+                    values.push((name.as_str(), self.fit(schema, member, dropped)?));
+                }
+                if kept < members.len() {
+                    let object = schema.name.as_deref().unwrap_or("[]");
+                    let others = members.iter().filter(|(name, _)| !fields.contains_key(*name));
+                    dropped.extend(others.map(|(name, it)| Dropped {
+                        object,
+                        name,
+                        cause: cause(it),
+                    }));
+                }
+                Value::Struct(values)
             }
             _ if !schema.is(type_name(json)) => return Err(Failure::Unfit),
             (Json::Bool(value), _) => Value::Bool(*value),
@@ -128,6 +168,14 @@ impl Expander {
             (Json::Number(number), _) if !number.is_integer() => Value::Double(number.to_f64()),
             _ => Value::Integer(json.as_i64().ok_or(Failure::Unfit)?),
         })
+    }
+}
+
+fn cause(member: &Json) -> &'static str {
+    match member {
+        Json::Null => "it is null; see debezium.json_nulls",
+        Json::Array(items) if items.is_empty() => "it is empty; see debezium.json_empty_arrays",
+        _ => "the first element of its array lacks it; see debezium.json_shapes",
     }
 }
 

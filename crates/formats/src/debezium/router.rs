@@ -1,26 +1,22 @@
-//! Maps a row to a message that the Kafka publisher sends as Debezium's record.
-//!
-//! What a message has no field for travels in that publisher's `kafka-*` control headers, and so
-//! survives a stay in the outbox.
+//! Maps a row to the record of Debezium's event router.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
-use bytes::Bytes;
-use sendoff_core::message::StoredMessage;
-use sendoff_core::store::{ExternalColumn, ExternalRow, ReadRow, TableColumn, Unreadable};
-use sendoff_core::{Error, Headers, Limits, Message};
-use sha2::{Digest, Sha256};
+use sendoff_core::store::{Cell, ExternalColumn, ExternalRow, ReadRow, TableColumn, Unreadable};
+use sendoff_core::{Error, Message};
 
 use super::column::Column;
 use super::converter::plain;
-use super::data::{Schema, Type, Value};
-use super::expand::Failure;
+use super::data::{Datum, Record, Schema, Value};
+use super::dropped::Warnings;
+use super::expand::{Expansion, Failure};
+use super::message::message;
 use super::settings::{Place, Settings};
 
-/// A row reader for a WAL relay that produces the records of Debezium's `EventRouter`.
+/// A row reader that produces the records of Debezium's `EventRouter`.
+///
+/// A WAL relay gives it the columns' types. A polling relay does not, so there every column is text.
 ///
 /// ```
 /// let router = sendoff_formats::debezium::EventRouter::new(&[
@@ -31,7 +27,16 @@ use super::settings::{Place, Settings};
 /// # Ok::<(), sendoff_core::Error>(())
 /// ```
 #[derive(Debug, Clone)]
-pub struct EventRouter(Arc<Settings>);
+pub struct EventRouter {
+    shared: Arc<Shared>,
+    polled: Arc<OnceLock<Result<Polled, Unreadable>>>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    settings: Settings,
+    warnings: Warnings,
+}
 
 impl EventRouter {
     /// Takes keys and values as in `sendoff.toml`: [`SETTINGS`](super::SETTINGS), `source`,
@@ -41,7 +46,9 @@ impl EventRouter {
     /// A setting is unknown or invalid, or the key or value converter is not set.
     pub fn new(settings: &[(&str, &str)]) -> Result<Self, Error> {
         let invalid = |reason| Error::invalid("reading the Debezium settings", reason);
-        Ok(Self(Arc::new(Settings::parse(settings).map_err(invalid)?)))
+        let settings = Settings::parse(settings).map_err(invalid)?;
+        let shared = Arc::new(Shared { settings, warnings: Warnings::default() });
+        Ok(Self { shared, polled: Arc::default() })
     }
 }
 
@@ -50,19 +57,78 @@ impl ReadRow for EventRouter {
         &[]
     }
 
-    fn read(&self, _: &ExternalRow) -> Result<Message, Unreadable> {
-        Err("Debezium records need the column types, which only a WAL relay provides".to_owned())
+    fn read(&self, row: &ExternalRow) -> Result<Message, Unreadable> {
+        self.polled.get_or_init(|| Polled::new(&self.shared)).as_ref()?.read(row)
     }
 
     fn for_table(&self, columns: &[TableColumn]) -> Result<Option<Box<dyn ReadRow>>, Unreadable> {
-        Ok(Some(Box::new(TableRouter::new(&self.0, columns)?)))
+        Ok(Some(Box::new(TableRouter::new(&self.shared, columns)?)))
+    }
+}
+
+/// The router for a polling relay's rows, whose `headers` are a JSON object of the other columns.
+#[derive(Debug)]
+struct Polled {
+    router: TableRouter,
+    /// The columns of the body, id, topic and key, and then the others.
+    names: Arc<[String]>,
+}
+
+impl Polled {
+    fn new(shared: &Arc<Shared>) -> Result<Self, Unreadable> {
+        let Settings { body, id, topic, key, fields, value_converter, .. } = &shared.settings;
+        let own = [body, id, topic]
+            .map(String::clone)
+            .into_iter()
+            .chain([key.clone().unwrap_or_default()]);
+        let names: Arc<[String]> = own.chain(fields.iter().map(|it| it.column.clone())).collect();
+        let define = |name: &String| {
+            let is_number =
+                fields.iter().any(|it| it.place == Place::Partition && it.column == *name);
+            let mut column = TableColumn::default();
+            (column.name, column.nullable) = (name.clone(), true);
+            column.type_name = String::from(match value_converter.format {
+                None if name == body => "bytea",
+                _ if name == body => "json",
+                _ if is_number => "int4",
+                _ => "text",
+            });
+            column
+        };
+        let table: Vec<_> = names.iter().map(define).collect();
+        Ok(Self { router: TableRouter::new(shared, &table)?, names })
+    }
+
+    fn read(&self, row: &ExternalRow) -> Result<Message, Unreadable> {
+        let text = |name| row.text(name).map(|text| text.map_or(Cell::Null, Cell::Text));
+        let converter = self.router.shared.settings.value_converter;
+        let body = match row.get("body") {
+            Some(Cell::Null) => Cell::Null,
+            Some(Cell::Bytes(_)) if converter.raw_bytes => Cell::Bytes(row.payload("body")),
+            _ if converter.format.is_none() => Cell::Bytes(row.payload("body")),
+            _ => text("body").unwrap_or_else(|_| Cell::Bytes(row.payload("body"))),
+        };
+        let others: serde_json::Value =
+            serde_json::from_slice(&row.payload("headers")).unwrap_or_default();
+        let mut cells = vec![body, text("id")?, text("topic")?, text("key")?];
+        for name in &self.names[cells.len()..] {
+            cells.push(match others.get(name) {
+                None if !self.names[..4].contains(name) => {
+                    return Err(format!("layout.headers does not select the column {name}"));
+                }
+                None | Some(serde_json::Value::Null) => Cell::Null,
+                Some(serde_json::Value::String(text)) => Cell::Text(text.clone()),
+                Some(other) => other.as_i64().map_or(Cell::Text(other.to_string()), Cell::Integer),
+            });
+        }
+        self.router.read(&ExternalRow::new(Arc::clone(&self.names), cells))
     }
 }
 
 /// The router, bound to one version of the table.
 #[derive(Debug)]
 struct TableRouter {
-    settings: Arc<Settings>,
+    shared: Arc<Shared>,
     id: Column,
     topic: Column,
     key: Option<Column>,
@@ -74,10 +140,11 @@ struct TableRouter {
 }
 
 impl TableRouter {
-    fn new(settings: &Arc<Settings>, table: &[TableColumn]) -> Result<Self, Unreadable> {
-        let find = |name: &str| Column::find(table, name);
+    fn new(shared: &Arc<Shared>, table: &[TableColumn]) -> Result<Self, Unreadable> {
+        let settings = &shared.settings;
+        let find = |name: &str| Column::find(table, name, &settings.modes);
         let mut router = Self {
-            settings: settings.clone(),
+            shared: Arc::clone(shared),
             id: find(&settings.id)?,
             topic: find(&settings.topic)?,
             key: settings.key.as_deref().map(find).transpose()?,
@@ -88,10 +155,10 @@ impl TableRouter {
             envelope: Vec::new(),
         };
         for field in &settings.fields {
-            if settings.ignore_missing && !table.iter().any(|column| column.name == field.column) {
-                continue;
-            }
-            let column = find(&field.column)?;
+            let column = match find(&field.column) {
+                Err(_) if settings.ignore_missing => continue,
+                column => column?,
+            };
             match field.place {
                 Place::Header => router.headers.push((field.name.clone(), column)),
                 Place::Envelope => router.envelope.push((field.name.clone(), column)),
@@ -106,115 +173,78 @@ impl TableRouter {
             let unfit = column.filter(|column| !fits(column));
             unfit.map_or(Ok(()), |it| Err(format!("column {} must have {what}", it.name)))
         };
-        let Settings { key_converter, value_converter, header_converter, .. } = *self.settings;
-        let accepted =
-            "a type that its converter accepts: `bytes` needs bytea, `string` refuses it";
+        let settings = &self.shared.settings;
+        let Settings { key_converter, value_converter, header_converter, .. } = *settings;
+        let accepted = "a type that its converter accepts: `bytes` needs bytea, and `string` \
+                        refuses what Debezium sends as bytes, such as numeric without a scale";
         require(Some(&self.topic), "a text type", &|it| it.schema.is("string"))?;
         require(self.partition.as_ref(), "the type integer", &|it| it.schema.is("int32"))?;
         require(self.timestamp.as_ref(), "the type timestamp", &|it| it.units_per_ms().is_some())?;
+        if settings.transforms.iter().any(|transform| transform.reshapes()) {
+            return Ok(());
+        }
         require(self.key.as_ref(), accepted, &|it| key_converter.accepts(&it.schema))?;
         for (_, column) in &self.headers {
             require(Some(column), accepted, &|it| header_converter.accepts(&it.schema))?;
         }
-        if !self.settings.has_envelope {
+        if !settings.has_envelope {
             return require(Some(&self.body), accepted, &|it| value_converter.accepts(&it.schema));
         }
-        let fits = value_converter.accepts(&self.envelope_schema(&self.body.schema, ""));
+        let fits = value_converter.accepts(&self.envelope_schema(self.body.schema.clone(), ""));
         fits.then_some(()).ok_or_else(|| "this envelope needs a JSON value converter".to_owned())
     }
 
-    fn envelope_schema(&self, payload: &Schema, routed_by: &str) -> Schema {
-        let others = self.envelope.iter().map(|(name, it)| (name.clone(), it.schema.clone()));
-        let fields = [("payload".to_owned(), payload.clone())].into_iter().chain(others);
-        let name = self.settings.schema_prefix.as_ref().map(|it| format!("{it}.{routed_by}.Value"));
-        Schema { optional: false, name, ..Schema::optional(Type::Struct(fields.collect())) }
+    fn envelope_schema(&self, payload: Schema, routed_by: &str) -> Schema {
+        let others = self.envelope.iter().map(|(name, it)| (name.as_str(), it.schema.clone()));
+        let prefix = self.shared.settings.schema_prefix.as_ref();
+        let name = prefix.map(|prefix| format!("{prefix}.{routed_by}.Value"));
+        Schema {
+            name,
+            ..Schema::structure([("payload", payload)].into_iter().chain(others)).required()
+        }
     }
 
-    /// The record's value; `None` is a tombstone.
-    fn value(&self, row: &ExternalRow, routed_by: &str) -> Result<Option<Bytes>, Unreadable> {
-        let settings = &self.settings;
-        let write = |schema: &Schema, payload: Value<'_>| {
-            let convert = |schema: &Schema, value: Value<'_>| {
-                Ok(settings.value_converter.write(schema, value).map(|it| it.into_owned().into()))
-            };
-            if !settings.has_envelope {
-                return convert(schema, payload);
-            }
-            let mut members = vec![("payload", payload)];
-            for (name, column) in &self.envelope {
-                members.push((name, column.value(row)?));
-            }
-            convert(&self.envelope_schema(schema, routed_by), Value::Struct(members))
-        };
-        let payload = self.body.value(row)?;
-        let is_blank = match &payload {
+    /// The record's value; `None` is a tombstone. An expanded payload borrows from `expansion`.
+    fn value<'a>(
+        &'a self,
+        row: &'a ExternalRow,
+        (id, routed_by): (&str, &str),
+        expansion: &'a mut Option<Expansion>,
+    ) -> Result<Option<Datum<'a>>, Unreadable> {
+        let (settings, mut payload) = (&self.shared.settings, self.body.datum(row)?);
+        let is_blank = match &payload.value {
             Value::Text(text) => text.bytes().all(|byte| byte <= b' '),
             other => matches!(other, Value::Null),
         };
         if is_blank && settings.tombstones {
             return Ok(None);
         }
-        if let (Some(expander), Value::Text(text)) = (settings.expander, &payload) {
-            match expander.expand(&self.body.name, text, write) {
-                Ok(written) => return written,
+        if let (Some(expander), Value::Text(text)) = (settings.expander, &payload.value) {
+            let expanded = match expander.expand(&self.body.name, text) {
+                Ok(parsed) => expansion.insert(parsed).datum(),
+                Err(failure) => Err(failure),
+            };
+            match expanded {
+                Ok((datum, dropped)) => {
+                    self.shared.warnings.report(id, &dropped);
+                    payload = datum;
+                }
                 Err(Failure::TooLarge) => {
                     return Err("the JSON is too large or deep to expand".into());
                 }
                 Err(Failure::Unfit) => {}
             }
         }
-        write(&self.body.schema, payload)
-    }
-
-    fn headers(&self, row: &ExternalRow) -> Result<Headers, Unreadable> {
-        let mut headers = Headers::new();
-        let mut exact = Vec::with_capacity(self.headers.len());
-        for (name, column) in &self.headers {
-            let value = self.settings.header_converter.write(&column.schema, column.value(row)?);
-            // A plain copy, for targets other than Kafka.
-            if let Some(value) = value.as_deref().filter(|value| is_portable(name, value)) {
-                headers.set(name, value);
-            }
-            exact.push((name, value));
+        if !settings.has_envelope {
+            return Ok(Some(payload));
         }
-        headers.set("kafka-headers", serde_json::to_string(&exact).map_err(|it| it.to_string())?);
-        for (name, column) in
-            [("kafka-partition", &self.partition), ("kafka-timestamp", &self.timestamp)]
-        {
-            if let Some(column) = column
-                && let Value::Integer(number) = column.value(row)?
-            {
-                headers.set(name, (number / column.units_per_ms().unwrap_or(1)).to_string());
-            }
+        let schema = Cow::Owned(self.envelope_schema(payload.schema.into_owned(), routed_by));
+        let mut members = vec![("payload", payload.value)];
+        for (name, column) in &self.envelope {
+            members.push((name, column.value(row)?));
         }
-        Ok(headers)
+        Ok(Some(Datum { schema, value: Value::Struct(members) }))
     }
-
-    /// The key that orders the message. The record's key goes into `headers` if it differs.
-    fn key<'a>(
-        &self,
-        row: &'a ExternalRow,
-        headers: &mut Headers,
-    ) -> Result<Option<Cow<'a, str>>, Unreadable> {
-        let Some(column) = &self.key else { return Ok(None) };
-        let value = column.value(row)?;
-        let Some(bytes) = self.settings.key_converter.write(&column.schema, value.clone()) else {
-            return Ok(None);
-        };
-        let key = plain(value)
-            .filter(|key| (1..=Limits::KEY_BYTES_MAX).contains(&key.len()))
-            .unwrap_or_else(|| BASE64_STANDARD.encode(Sha256::digest(&bytes)).into());
-        if key.as_bytes() != &*bytes {
-            headers.set("kafka-key-base64", BASE64_STANDARD.encode(bytes));
-        }
-        Ok(Some(key))
-    }
-}
-
-fn is_portable(name: &str, value: &str) -> bool {
-    name.bytes().all(|byte| byte.is_ascii_graphic())
-        && !name.starts_with("kafka-")
-        && !value.bytes().any(|byte| byte.is_ascii_control())
 }
 
 impl ReadRow for TableRouter {
@@ -223,25 +253,36 @@ impl ReadRow for TableRouter {
     }
 
     fn read(&self, row: &ExternalRow) -> Result<Message, Unreadable> {
+        self.read_or_skip(row)?.ok_or_else(|| "a Filter transform drops the row".to_owned())
+    }
+
+    fn read_or_skip(&self, row: &ExternalRow) -> Result<Option<Message>, Unreadable> {
+        let settings = &self.shared.settings;
         let text = |column: &Column| {
             plain(column.value(row)?).ok_or_else(|| format!("column {} is null", column.name))
         };
-        let routed_by = text(&self.topic)?;
-        let mut headers = self.headers(row)?;
-        let key = self.key(row, &mut headers)?;
-        let body = self.value(row, &routed_by)?.unwrap_or_else(|| {
-            headers.set("kafka-tombstone", "true");
-            Bytes::new()
-        });
-        let message = StoredMessage {
-            id: &text(&self.id)?,
-            source: &self.settings.source,
-            topic: &self.settings.route.topic(&routed_by),
-            key: key.as_deref(),
-            headers,
-            body,
-            due_at: None,
+        let number = |column: Option<&Column>| -> Result<_, Unreadable> {
+            let Some(column) = column else { return Ok(None) };
+            let Value::Integer(number) = column.value(row)? else { return Ok(None) };
+            Ok(Some(number / column.units_per_ms().unwrap_or(1)))
         };
-        Message::restore(message).map_err(|error| error.to_string())
+        let (routed_by, id, mut expansion) = (text(&self.topic)?, text(&self.id)?, None);
+        let mut record = Record {
+            topic: settings.route.topic(&routed_by),
+            partition: number(self.partition.as_ref())?,
+            timestamp_ms: number(self.timestamp.as_ref())?,
+            key: self.key.as_ref().map(|column| column.datum(row)).transpose()?,
+            value: self.value(row, (&id, &routed_by), &mut expansion)?,
+            headers: Vec::with_capacity(self.headers.len()),
+        };
+        for (name, column) in &self.headers {
+            record.headers.push((name, column.datum(row)?));
+        }
+        for transform in &settings.transforms {
+            if !transform.apply(&mut record)? {
+                return Ok(None);
+            }
+        }
+        message(settings, &id, record).map(Some)
     }
 }

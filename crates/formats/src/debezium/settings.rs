@@ -2,9 +2,12 @@
 
 use sendoff_core::backend::{Setting, SettingKind as Kind};
 
+use super::column::Modes;
 use super::converter::{Converter, Format};
 use super::expand::Expander;
+use super::placeholder::check_placeholders;
 use super::topic::{DEFAULT_REGEX, Pattern, Route};
+use super::transform::Transform;
 
 const BOOLEAN: Kind = Kind::Word(&["true", "false"]);
 const CONVERTER: Kind = Kind::Word(&[
@@ -15,6 +18,14 @@ const CONVERTER: Kind = Kind::Word(&[
     "bytes-or-string",
     "bytes-or-json",
     "bytes-or-json-with-schema",
+]);
+const TIMES: Kind = Kind::Word(&[
+    "adaptive",
+    "adaptive_time_microseconds",
+    "connect",
+    "isostring",
+    "microseconds",
+    "nanoseconds",
 ]);
 
 /// The `[debezium]` table of `sendoff.toml`.
@@ -51,8 +62,34 @@ pub const SETTINGS: &[Setting] = &[
     Setting::new("debezium.json_empty_arrays", Kind::Word(&["ignore", "optional_string"]))
         .default("ignore")
         .help("Whether expansion drops or keeps empty arrays"),
+    Setting::new("debezium.json_shapes", Kind::Word(&["first", "merge"]))
+        .default("first")
+        .help("Whether expansion keeps the first or all shapes of an object nested in an array"),
     Setting::new("debezium.schema_prefix", Kind::Text)
         .help("Start of an envelope's schema name: `TOPIC_PREFIX.SCHEMA.TABLE`"),
+    Setting::new("debezium.order", Kind::Word(&["key", "partition"]))
+        .default("key")
+        .help("Which records reach Kafka in commit order"),
+    Setting::new("debezium.transforms", Kind::Text)
+        .help("Transforms after the router, as a JSON array of their options"),
+    Setting::new("debezium.binary", Kind::Word(&["bytes", "base64", "base64-url-safe", "hex"]))
+        .default("bytes")
+        .help("Form of `bytea`"),
+    Setting::new("debezium.decimals", Kind::Word(&["precise", "double", "string"]))
+        .default("precise")
+        .help("Form of `numeric` and `money`"),
+    Setting::new("debezium.numeric_decimals", Kind::Text)
+        .help("Which of `key,value,header` write a precise decimal as a JSON number"),
+    Setting::new("debezium.times", TIMES).default("adaptive").help("Form of times without a zone"),
+    Setting::new("debezium.intervals", Kind::Word(&["numeric", "string"]))
+        .default("numeric")
+        .help("Form of `interval`"),
+    Setting::new("debezium.hstore", Kind::Word(&["json", "map"]))
+        .default("json")
+        .help("Form of `hstore`"),
+    Setting::new("debezium.unknown_types", BOOLEAN)
+        .default("false")
+        .help("Send the text of other types as bytes"),
 ];
 
 /// Settings that the program declares, with the defaults of Debezium's table.
@@ -122,8 +159,11 @@ pub(super) struct Settings {
     pub(super) timestamp: Option<String>,
     pub(super) key_converter: Converter,
     pub(super) value_converter: Converter,
-    pub(super) header_converter: Format,
+    pub(super) header_converter: Converter,
+    pub(super) modes: Modes,
     pub(super) route: Route,
+    pub(super) transforms: Vec<Transform>,
+    pub(super) orders_partitions: bool,
     pub(super) fields: Vec<Field>,
     pub(super) has_envelope: bool,
     pub(super) ignore_missing: bool,
@@ -138,7 +178,7 @@ impl Settings {
         for (key, text) in given {
             let setting =
                 find(key).ok_or_else(|| format!("{key} does not apply with [debezium]"))?;
-            setting.kind.check(text).map_err(about(key))?;
+            check_placeholders(text).and_then(|()| setting.kind.check(text)).map_err(about(key))?;
         }
         let get = |key: &str| match given.iter().rfind(|(name, _)| *name == key) {
             Some((_, text)) => Some(*text),
@@ -146,8 +186,13 @@ impl Settings {
         };
         let text = |key| get(key).unwrap_or_default();
         let unset = |key| format!("{key} is not set");
-        let converter = |key| Converter::parse(text(key)).ok_or_else(|| unset(key));
-        let value_converter = converter("debezium.value_converter")?;
+        let converter = |part| {
+            let is_numeric = text("debezium.numeric_decimals").contains(part);
+            let key = format!("debezium.{part}_converter");
+            let converter = get(&key).and_then(|name| Converter::parse(name, is_numeric));
+            converter.ok_or_else(|| format!("{key} is not set"))
+        };
+        let value_converter = converter("value")?;
         let [regex, replacement, fields, prefix] = [
             "debezium.topic_regex",
             "debezium.topic_replacement",
@@ -159,9 +204,9 @@ impl Settings {
         let has_envelope = fields.iter().any(|field| field.place == Place::Envelope);
         let is_named = has_envelope && value_converter.format == Some(Format::JsonWithSchema);
         let prefix = is_named.then(|| get(prefix).ok_or_else(|| unset(prefix))).transpose()?;
-        let keeps = |key| text(key) != "ignore";
-        let expander =
-            Expander::new(keeps("debezium.json_nulls"), keeps("debezium.json_empty_arrays"));
+        let keeps = ["debezium.json_nulls", "debezium.json_empty_arrays", "debezium.json_shapes"];
+        let expander = Expander::new(keeps.map(|key| !matches!(text(key), "ignore" | "first")));
+        let transforms = Transform::parse_list(get("debezium.transforms").unwrap_or("[]"));
         Ok(Self {
             source: text("source").to_owned(),
             id: text("layout.id").to_owned(),
@@ -169,10 +214,12 @@ impl Settings {
             key: get("layout.key").filter(|name| *name != "none").map(str::to_owned),
             body: text("layout.body").to_owned(),
             timestamp: get("debezium.timestamp").map(str::to_owned),
-            key_converter: converter("debezium.key_converter")?,
+            key_converter: converter("key")?,
             value_converter,
-            header_converter: Format::parse(text("debezium.header_converter"))
-                .unwrap_or(Format::Simple),
+            header_converter: converter("header")?,
+            modes: modes(text),
+            transforms: transforms.map_err(about("debezium.transforms"))?,
+            orders_partitions: text("debezium.order") == "partition",
             route: Route::new(pattern, text(replacement)).map_err(about(replacement))?,
             fields,
             has_envelope,
@@ -181,6 +228,17 @@ impl Settings {
             expander: (text("debezium.expand_json") == "true").then_some(expander),
             schema_prefix: prefix.map(str::to_owned),
         })
+    }
+}
+
+fn modes<'a>(text: impl Fn(&'static str) -> &'a str) -> Modes {
+    Modes {
+        binary: text("debezium.binary").to_owned(),
+        decimal: text("debezium.decimals").to_owned(),
+        time: text("debezium.times").to_owned(),
+        text_intervals: text("debezium.intervals") == "string",
+        hstore_maps: text("debezium.hstore") == "map",
+        unknown_types: text("debezium.unknown_types") == "true",
     }
 }
 

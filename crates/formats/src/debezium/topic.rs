@@ -65,7 +65,8 @@ impl Route {
                 ('$', false) => replacement.push(Piece::Group(
                     pattern.group(&mut text).ok_or("a `$` names no group of the topic regex")?,
                 )),
-                ('a'..='z' | 'A'..='Z' | '0'..='9' | '.' | '_' | '-', _) => {
+                // A later transform may remove the separators, and other targets accept them.
+                ('a'..='z' | 'A'..='Z' | '0'..='9' | '.' | '_' | '-' | ':' | '/', _) => {
                     replacement.push(Piece::Literal(c));
                 }
                 _ => return Err(format!("{c:?} is not allowed in a Kafka topic")),

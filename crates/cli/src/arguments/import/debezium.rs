@@ -7,9 +7,20 @@ use clap::Args;
 /// `sendoff import debezium`.
 #[derive(Debug, Args)]
 pub(crate) struct ImportDebeziumArguments {
-    /// The connector's JSON or properties; - for stdin
+    /// The connector as JSON, properties or YAML, or a curl command with it; - for stdin
     pub(crate) file: PathBuf,
-    /// The Kafka Connect worker's properties, for the brokers and default converters
+    /// The worker's properties, KafkaConnect resource or Compose file, for the brokers and default converters
     #[arg(long, value_name = "FILE")]
     pub(crate) worker: Option<PathBuf>,
+    /// Which of the file's connectors, or of a connector's routers, to import
+    #[arg(long, value_name = "NAME")]
+    pub(crate) name: Option<String>,
+    /// Give a variable its value, or set an option if the name has a dot
+    #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
+    pub(crate) set: Vec<(String, String)>,
+}
+
+fn pair(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
 }

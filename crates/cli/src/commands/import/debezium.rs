@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use sendoff::debezium::{self, Properties};
+use sendoff::debezium::Source;
 use sendoff::text::{self, escape};
 use sendoff::{Error, ErrorKind, Result};
 use serde_json::json;
@@ -15,11 +15,19 @@ use crate::output::{Format, counted};
 const OPERATION: &str = "importing a Debezium connector";
 
 pub(crate) fn run(
-    ImportDebeziumArguments { file, worker }: &ImportDebeziumArguments,
+    ImportDebeziumArguments { file, worker, name, set }: &ImportDebeziumArguments,
     format: Format,
 ) -> CommandResult {
-    let worker = worker.as_deref().map(read).transpose()?.unwrap_or_default();
-    match debezium::import(read(file)?, worker) {
+    let mut source = read(file, |text| Source::parse(text, name.as_deref()))?;
+    if let Some(worker) = worker {
+        read(worker, |text| source.read_worker(text))?;
+    }
+    for (option, value) in set.iter().filter(|(name, _)| name.contains('.')) {
+        source.set(option, value);
+    }
+    let variable =
+        |wanted: &str| set.iter().rfind(|(name, _)| name == wanted).map(|it| it.1.clone());
+    match source.import(&variable) {
         Ok(import) => {
             let toml = import.to_toml();
             let settings = BTreeMap::from_iter(import.settings);
@@ -40,13 +48,13 @@ pub(crate) fn run(
     }
 }
 
-fn read(path: &Path) -> Result<Properties> {
+fn read<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T>) -> Result<T> {
     let text = if path == "-" {
         text::read(std::io::stdin(), text::FILE_BYTES_MAX)
     } else {
         text::read_file(path)
     };
     text.map_err(|error| Error::new(ErrorKind::Invalid, OPERATION).caused_by(error))
-        .and_then(|text| Properties::parse(&text))
+        .and_then(|text| parse(&text))
         .map_err(|error| error.subject(path.display().to_string()))
 }

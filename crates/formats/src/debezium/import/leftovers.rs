@@ -1,56 +1,57 @@
-//! Decides on the connector options that have no setting: harmless, or unsupported.
+//! Decides on the connector options that have no setting.
+//!
+//! Those that can change a routed record are listed here. Any other only tunes Debezium, or is
+//! unknown to it, and Kafka Connect ignores unknown options.
 
-use super::draft::{Draft, UNKNOWN};
-
-/// Options that never change a routed record. A name also covers the options below it. The
-/// `handling.mode`s concern column types that the router refuses.
-const HARMLESS: &str = "
-    config.action.reload custom.metric.tags database.history database.server.id database.server.name
-    database.tcpKeepAlive decimal.handling.mode errors event.processing.failure.handling.mode
-    extended.headers.enabled flush.lsn.source heartbeat.topics.prefix hstore.handling.mode
-    include.schema.changes include.unknown.datatypes incremental.snapshot interval.handling.mode lsn.flush
-    max.batch.size max.queue.size message.key.columns offset.flush offset.mismatch.strategy offset.storage
-    poll predicates publication.autocreate.mode publish.via.partition.root query.fetch.size
-    replica.identity.autoset.values retriable.restart.connector.wait.ms schema.exclude.list
-    schema.history.internal schema.include.list schema.refresh.mode slot.failover slot.max.retries
-    slot.retry.delay.ms snapshot.delay.ms snapshot.fetch.size snapshot.lock.timeout.ms snapshot.locking.mode
-    snapshot.max.threads statistics.metrics.enabled status.update.interval.ms tasks.max tombstones.on.delete
-    topic.heartbeat.prefix xmin.fetch.interval.ms";
-
-/// Options that are harmless with these values only.
-const RESTRICTED: [(&str, &[&str]); 9] = [
-    ("binary.handling.mode", &["bytes"]),
-    ("exactly.once.support", &["requested"]),
-    ("field.name.adjustment.mode", &["none"]),
-    ("include.schema.comments", &["false"]),
-    ("provide.transaction.metadata", &["false"]),
-    ("schema.name.adjustment.mode", &["none"]),
-    ("slot.drop.on.stop", &["false"]),
-    ("snapshot.mode", &["initial", "no_data", "never", "when_needed"]),
-    ("time.precision.mode", &["adaptive", "adaptive_time_microseconds"]),
-];
+use super::draft::{CUSTOM, Draft, UNSUPPORTED, items};
 
 pub(super) fn check(draft: &mut Draft) {
+    let converters =
+        ["debezium.key_converter", "debezium.value_converter", "debezium.header_converter"];
+    let has_schemas = converters.iter().any(|key| draft.setting(key).ends_with("with-schema"));
+    let omits_fields = draft.setting("debezium.missing_fields") == "ignore";
+    let aliases = items(draft.connector.get("post.processors").unwrap_or(""));
+    let processors: Vec<_> = aliases
+        .flat_map(|it| [format!("{it}.type"), format!("post.processors.{it}.type")])
+        .collect();
     for (name, value) in std::mem::take(&mut draft.connector.0) {
-        let value = value.to_ascii_lowercase();
-        let is_under = |parent: &str| {
-            name.strip_prefix(parent).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-        };
-        let allowed = RESTRICTED.iter().find(|(option, _)| *option == name).map(|(_, it)| *it);
-        match (name.as_str(), allowed) {
-            ("name", _) => {}
-            (_, Some(allowed)) if allowed.contains(&value.as_str()) => draft.ignore(name),
-            (_, Some(allowed)) => draft.refuse(&name, &format!("must be {}", allowed.join(" or "))),
-            ("skipped.operations", _) if !value.contains(['c', '$']) => draft.ignore(name),
-            ("heartbeat.interval.ms" | "heartbeat.action.query", _) => {
-                draft
-                    .note(format!("{name}: the slot advances without a heartbeat topic or query."));
+        let is_under = |parents: &[&str]| parents.iter().any(|parent| name.starts_with(parent));
+        match (name.as_str(), value.to_ascii_lowercase().as_str()) {
+            ("name" | "debezium.sink.type", _) | (_, "") => {}
+            ("exactly.once.support", "required") => {
+                draft.refuse(&name, "records are delivered at least once");
             }
-            _ if HARMLESS.split_whitespace().any(is_under) => draft.ignore(name),
-            _ if is_under("topic.creation") => {
-                draft.refuse(&name, "Sendoff does not create topics: create them, and remove this");
+            ("converters", _) => draft.refuse(&name, CUSTOM),
+            ("topic.naming.strategy" | "database.sslfactory", class)
+                if !class.starts_with("io.debezium.") && !class.starts_with("org.postgresql.") =>
+            {
+                draft.refuse(&name, CUSTOM);
             }
-            _ => draft.refuse(&name, UNKNOWN),
+            (_, class) if processors.contains(&name) && !class.starts_with("io.debezium.") => {
+                draft.refuse(&name, CUSTOM);
+            }
+            ("database.sslpassword", _) => draft.refuse(&name, "decrypt the key to a PEM file, and remove this"),
+            ("skipped.operations", list) if list.contains(['c', '<']) => draft.refuse(&name, UNSUPPORTED),
+            ("money.fraction.digits", digits) if digits != "2" => draft.refuse(&name, UNSUPPORTED),
+            _ if is_under(&["column.mask.", "column.truncate."])
+                || (has_schemas && name.ends_with(".propagate.source.type"))
+                || (omits_fields && is_under(&["column.include", "column.exclude", "column.whitelist", "column.blacklist"])) =>
+            {
+                draft.refuse(&name, UNSUPPORTED);
+            }
+            ("heartbeat.interval.ms" | "heartbeat.action.query", _) if !draft.polls => {
+                draft.note(format!("{name}: the slot advances without a heartbeat topic or query."));
+            }
+            ("provide.transaction.metadata", "true") => {
+                draft.note("Nothing is written to the topic for transaction metadata.");
+            }
+            ("snapshot.mode", "always" | "initial_only") if !draft.polls => draft.note(format!(
+                "{name}: the relay publishes new rows. `sendoff wal init --snapshot` also publishes old ones, once."
+            )),
+            _ if is_under(&["database.ssl.keystore", "database.ssl.truststore"]) => {
+                draft.note("Java key stores are not read: add the database's PEM files to `store`.");
+            }
+            _ => draft.ignore(name),
         }
     }
 }

@@ -16,9 +16,8 @@ impl Properties {
     /// # Errors
     /// The text is malformed. The error quotes no value.
     pub fn parse(text: &str) -> Result<Self> {
-        let invalid = |why| Error::invalid("reading a Kafka Connect configuration", why);
         if text.trim().is_empty() {
-            return Err(invalid("it is empty".to_owned()));
+            return Err(invalid("it is empty"));
         }
         let is_json = text.trim_start().starts_with(['{', '[']);
         let options = if is_json { json(text) } else { java(text) };
@@ -43,10 +42,18 @@ impl fmt::Debug for Properties {
     }
 }
 
+pub(super) fn invalid(why: impl Into<String>) -> Error {
+    Error::invalid("reading a Kafka Connect configuration", why)
+}
+
 fn json(text: &str) -> Result<BTreeMap<String, String>, String> {
     let root: Value = serde_json::from_str(text).map_err(|why| format!("invalid JSON: {why}"))?;
-    let options = root.get("config").unwrap_or(&root).as_object();
-    let options = options.ok_or("expected a JSON object with one connector's options")?;
+    options(root.get("config").unwrap_or(&root))
+}
+
+/// The options in a JSON object.
+pub(super) fn options(object: &Value) -> Result<BTreeMap<String, String>, String> {
+    let options = object.as_object().ok_or("expected an object with one connector's options")?;
     let option = |(name, value): (&String, &Value)| match value {
         Value::Null => None,
         Value::String(text) => Some(Ok((name.clone(), text.trim().to_owned()))),
@@ -56,7 +63,7 @@ fn json(text: &str) -> Result<BTreeMap<String, String>, String> {
     options.iter().filter_map(option).collect()
 }
 
-fn java(text: &str) -> Result<BTreeMap<String, String>, String> {
+pub(super) fn java(text: &str) -> Result<BTreeMap<String, String>, String> {
     let continues = |line: &str| (line.len() - line.trim_end_matches('\\').len()) % 2 == 1;
     let mut options = BTreeMap::new();
     let mut lines = text.lines().map(str::trim_start).zip(1..);
@@ -78,10 +85,14 @@ fn java(text: &str) -> Result<BTreeMap<String, String>, String> {
         let rest = rest.trim_start();
         let value = unescape(rest.strip_prefix(['=', ':']).unwrap_or(rest));
         let value = value.ok_or_else(|| format!("line {number} has an invalid \\u escape"))?;
-        if value.starts_with(['"', '\'']) && !name.contains("password") {
+        let mut value = value.trim();
+        if name.starts_with("DEBEZIUM_") {
+            // A file of environment variables.
+            value = value.trim_matches(['"', '\'']);
+        } else if value.starts_with(['"', '\'']) && !name.contains("password") {
             return Err(format!("line {number} has quotes, which Java reads as part of the value"));
         }
-        options.insert(name.to_owned(), value.trim().to_owned());
+        options.insert(name.to_owned(), value.to_owned());
     }
     Ok(options)
 }

@@ -60,27 +60,78 @@ fn options_become_settings_or_notes() {
 }
 
 #[test]
-fn nothing_is_guessed() {
+fn each_kind_of_option_is_carried_over() {
+    let topics = "topic.creation.default.partitions=3\ntopic.creation.default.replication.factor=1
+        topic.creation.groups=g\ntopic.creation.g.include=a.*, b\ntopic.creation.g.cleanup.policy=compact";
+    let oauth = r#"producer.override.security.protocol=SASL_SSL
+        producer.override.sasl.mechanism=OAUTHBEARER
+        producer.override.sasl.oauthbearer.token.endpoint.url=https://idp
+        producer.override.sasl.jaas.config=Module required clientId="shop" clientSecret="hush";"#;
+    let iam = "producer.override.security.protocol=SASL_SSL\nproducer.override.sasl.mechanism=AWS_MSK_IAM";
+    let others = "table.include.list=public.events,public.users\ntransforms.o.predicate=p
+        predicates.p.type=TopicNameMatches\npredicates.p.pattern=.*events";
+    let old =
+        "topic.prefix=\ndatabase.server.name=shop\ntransforms.o.table.field.event.payload.id=ref";
+    for (options, line) in [
+        ("transforms.o.misspelt=1", "# Not needed: transforms.o.misspelt"),
+        (
+            "transforms.o.table.field.event.payload.id=ref",
+            "Not needed: transforms.o.table.field.event",
+        ),
+        (old, r#"key = "ref""#),
+        ("table.include.list=\ntable.whitelist=a.b", r#"table = "a.b""#),
+        ("table.include.list=a.b, c\\\\.d", r#"tables = "a.b,c.d""#),
+        ("table.include.list=\nschema.include.list=a,b", r#"tables = "(a|b)\\..*""#),
+        (others, r#"slot = "sendoff""#),
+        ("slot.drop.on.stop=true", "The connector drops its slot"),
+        ("binary.handling.mode=HEX", r#"binary = "hex""#),
+        (
+            topics,
+            r#"{"cleanup.policy":"compact","include":"a.*|b","partitions":"3","replication.factor":"1"},"#,
+        ),
+        (oauth, "url=https%3A%2F%2Fidp&sasl.oauthbearer.client.id=shop\""),
+        (iam, r#"to = "kafkas://a:1,b:2?sasl.mechanism=AWS_MSK_IAM""#),
+        ("slot.name=${env:SLOT}", r#"slot = "<<SLOT>>""#),
+        ("slot.name=${SLOT:-s}", r#"slot = "s""#),
+        (
+            "transforms.o.route.topic.replacement=$STAGE.$${routedByValue}",
+            r#""<<STAGE>>.${routedByValue}""#,
+        ),
+        (
+            "connector.class=io.debezium.connector.mysql.MySqlConnector",
+            "If a writer deletes its row at once",
+        ),
+    ] {
+        let toml = import(options, WORKER).unwrap().to_toml();
+        assert!(toml.contains(line) && !toml.contains("hush"), "{options}\n{toml}");
+    }
+}
+
+#[test]
+fn what_would_change_the_records_is_refused() {
     assert_eq!(import("", "group.id=connect").unwrap_err(), ["key.converter", "value.converter"]);
-    let second = "transforms=o,x\ntransforms.x.type=InsertField";
-    assert_eq!(import(second, WORKER).unwrap_err(), ["transforms.x.type"]);
+    for (chain, class) in
+        [("o,x", "com.example.Own"), ("o,x", "InsertHeader"), ("x,o", "ExtractNewRecordState")]
+    {
+        let options = format!("transforms={chain}\ntransforms.x.type={class}");
+        assert_eq!(import(&options, WORKER).unwrap_err(), ["transforms.x.type"]);
+    }
     for option in [
-        "connector.class=io.debezium.connector.mysql.MySqlConnector",
+        "connector.class=io.debezium.connector.mongodb.MongoDbConnector",
         "value.converter=io.confluent.connect.avro.AvroConverter",
-        "table.include.list=public.a,public.b",
-        "table.include.list=public.outbox.*",
-        "slot.name=${env:SLOT}",
-        "slot.drop.on.stop=true",
+        "value.converter=${CONVERTER}",
+        "exactly.once.support=required",
+        "converters=own",
+        "table.include.list=outbox",
         "plugin.name=pgouput",
         "skipped.operations=u,c",
         "column.mask.with.5.chars=public.events.payload",
         "producer.override.partitioner.class=Own",
         "transforms.o.predicate=missing",
         "transforms.o.route.topic.regex=(?=a).*",
-        "transforms.o.route.topic.replacement=${other}",
+        "transforms.o.route.topic.replacement=$7",
         "transforms.o.table.expand.json.payload=yes",
         "transforms.o.table.fields.additional.placement=type:footer",
-        "transforms.o.misspelt=1",
     ] {
         assert_eq!(import(option, WORKER).unwrap_err(), [option.split_once('=').unwrap().0]);
     }

@@ -88,6 +88,50 @@ fn expansion_keeps_what_the_inferred_schema_describes() {
 }
 
 #[test]
+fn expansion_can_merge_nested_shapes() {
+    let (expand, payload) =
+        ("value_converter=json expand_json=true", r#"{"l":[{"a":{"x":1}},{"a":{"y":2}}]}"#);
+    assert_eq!(value(expand, Some(payload)).unwrap(), r#"{"l":[{"a":{"x":1}},{"a":{"x":null}}]}"#);
+    let merged = value(&format!("{expand} json_shapes=merge"), Some(payload)).unwrap();
+    assert_eq!(merged, r#"{"l":[{"a":{"x":1,"y":null}},{"a":{"x":null,"y":2}}]}"#);
+}
+
+/// The full tests compare many more with Debezium.
+#[test]
+fn column_types_are_represented_as_by_debezium() {
+    for (settings, type_name, text, expected) in [
+        ("", "numeric", "12.3400", r#"{"scale":2,"value":"BNI="}"#),
+        ("decimals=string", "numeric", "NaN", r#""NAN""#),
+        ("", "money", "-$5.00", r#""/gw=""#),
+        ("binary=hex", "bytea", "az", r#""617a""#),
+        ("", "interval", "1 year 2 mons 3 days 04:05:06.78", "37091106780000"),
+        ("", "timetz", "23:00:00-05:30", r#""04:30:00Z""#),
+        ("", "timestamptz", "0044-03-15 00:00:00+00 BC", r#""-0043-03-15T00:00:00.000000Z""#),
+        ("", "_text", r#"{"a b",NULL}"#, r#"["a b",null]"#),
+        ("", "vector", "[1,2.5]", "[1.0,2.5]"),
+        ("", "geography", "0101000020E6100000", r#"{"wkb":"AQEAACDmEAAA","srid":4326}"#),
+    ] {
+        let settings = format!("value_converter=json {settings}");
+        let message = route(&settings, &[("payload", type_name, Some(text))]).unwrap();
+        assert_eq!(message.body(), expected, "{type_name}");
+    }
+}
+
+#[test]
+fn transforms_apply_in_order_and_a_placeholder_is_refused() {
+    let transforms = r#"transforms=[{"type":"RegexRouter","regex":"outbox.event.(.*)","replacement":"$1"},
+        {"type":"InsertHeader","header":"v","value.literal":"1.0","predicate":"TopicNameMatches","predicate.pattern":"Order"},
+        {"type":"DropHeaders","headers":"id"}]"#;
+    let message = route(&transforms.replace(char::is_whitespace, ""), &[]).unwrap();
+    assert_eq!(
+        (message.topic(), message.headers().get("kafka-headers")),
+        ("Order", Some(r#"[["v","1"]]"#))
+    );
+    let error = EventRouter::new(&[("layout.key", "<<KEY>>")]).unwrap_err();
+    assert!(error.to_string().contains("replace <<KEY>>"), "{error}");
+}
+
+#[test]
 fn expansion_is_bounded() {
     let payload = format!(r#"{{"a":[{{"{}":1}}{}]}}"#, "k".repeat(40_000), ",{}".repeat(2_000));
     let error = route("expand_json=true", &[("payload", "text", Some(&payload))]).unwrap_err();

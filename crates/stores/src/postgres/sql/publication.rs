@@ -49,15 +49,20 @@ macro_rules! descendants {
     };
 }
 
-/// The catalog rows that put the table of slot `w` in its publication. Oids and `xmin` also reveal
-/// a change that was undone, during which inserts were not published.
+/// The catalog rows that put table `$table` in the publication of slot `w`. Oids and `xmin` also
+/// reveal a change that was undone, during which inserts were not published. A new owner changes
+/// `xmin` too, which is recognized by the dependency that the same transaction wrote.
 ///
-/// The last two parts are null for a sound table, so that its text is the same in every release. A
-/// slot without a table depends only on the publication's existence.
-macro_rules! definition {
-    () => {
+/// The last two parts are null for a sound table, so that its text is the same in every release.
+macro_rules! table_definition {
+    ($table:literal, $list:literal) => {
         concat!(
-            "coalesce((SELECT concat_ws(' ', p.oid, p.xmin, c.relnamespace, c.relname, c.relpersistence, \
+            "(SELECT concat_ws(' ', p.oid, coalesce(( \
+                 SELECT nullif(split_part(w.definition, ' ', 2), '') FROM pg_shdepend o \
+                  WHERE o.dbid = (SELECT oid FROM pg_database WHERE datname = current_database()) \
+                    AND o.classid = p.tableoid AND o.objid = p.oid AND o.deptype = 'o' AND o.xmin = p.xmin \
+                    AND p.pubinsert AND (p.pubviaroot OR c.relkind <> 'p')), p.xmin::text), \
+                c.relnamespace, c.relname, c.relpersistence, \
                 (SELECT r.oid FROM pg_publication_rel r WHERE r.prpubid = p.oid AND r.prrelid = c.oid), \
                 (SELECT n.oid FROM pg_publication_namespace n \
                   WHERE n.pnpubid = p.oid AND n.pnnspid = c.relnamespace), \
@@ -66,10 +71,31 @@ macro_rules! definition {
             " THEN NULL ELSE 'unpublished' END, \
                 (SELECT string_agg(concat_ws(':', d.oid, d.relpersistence, d.entry), ' ' ORDER BY d.oid) FROM ",
             descendants!(),
-            " d WHERE d.relkind = 'f' OR d.relpersistence <> 'p' OR NOT (d.implied OR d.timely))) \
+            " d WHERE (d.relkind = 'f' OR d.relpersistence <> 'p' OR NOT (d.implied OR d.timely)) \
+                  AND (d.relispartition OR (strpos(", $list, ", '\nskip') > 0) IS NOT TRUE))) \
             FROM pg_publication p, pg_class c \
-           WHERE p.pubname = w.publication::name AND c.oid = w.table_id::oid), \
-          (SELECT p.oid::text FROM pg_publication p WHERE p.pubname = w.publication::name AND w.table_id = 0))"
+           WHERE p.pubname = w.publication::name AND c.oid = ", $table, "::oid)"
+        )
+    };
+}
+
+/// The definition of slot `w`: that of its table, or without one the publication's oid. Further
+/// lines repeat those of `$list`: `skip` if inheritance children do not count, and the oid, name and
+/// definition of each other table. A dropped one can miss nothing, and keeps its line.
+macro_rules! definition {
+    () => {
+        definition!("w.definition")
+    };
+    ($list:literal) => {
+        concat!(
+            "(coalesce(", table_definition!("w.table_id", $list), ", \
+               (SELECT p.oid::text FROM pg_publication p WHERE p.pubname = w.publication::name AND w.table_id = 0)) \
+             || CASE WHEN strpos(", $list, ", '\nskip') > 0 THEN '\nskip' ELSE '' END \
+             || coalesce((SELECT string_agg(concat('\n', m.part[1], '\t', m.part[2], '\t', coalesce(",
+            table_definition!("m.part[1]", $list),
+            ", CASE WHEN to_regclass(m.part[2]) IS NULL THEN m.part[3] END)), '' ORDER BY m.n) \
+                  FROM regexp_matches(", $list, ", '\n([0-9]+)\t([^\t]*)\t([^\n]*)', 'g') \
+                       WITH ORDINALITY AS m (part, n)), ''))"
         )
     };
 }
@@ -130,3 +156,26 @@ pub(in crate::postgres) const MEMBERSHIP: &str = "WITH RECURSIVE ancestor AS ( \
                OR quote_ident($3::text) || '.' || quote_ident($4::text) = $5::text, \
            NOT EXISTS (SELECT FROM pg_class WHERE oid = $1) \
                AND EXISTS (SELECT FROM pg_class WHERE oid = $2::oid AND relkind = 'r' AND relhassubclass)";
+
+/// The tables outside schema $2 that match a pattern of $1, with those patterns. Each has the columns
+/// $3 or is among $4, whose first table comes first. A descendant of a match is read as part of it,
+/// unless it is an inheritance child and $5.
+pub(in crate::postgres) const MATCHING: &str = "WITH found AS ( \
+        SELECT c.oid, c.relispartition, c.relnamespace::regnamespace || '.' || quote_ident(c.relname) AS name, \
+               ARRAY(SELECT p FROM unnest($1::text[]) p WHERE n.nspname || '.' || c.relname ~* p) AS patterns \
+          FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace \
+         WHERE c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND n.nspname <> $2::text \
+           AND n.nspname || '.' || c.relname ~* ANY ($1) \
+           AND ($3::text[] <@ ARRAY(SELECT a.attname::text COLLATE \"default\" FROM pg_attribute a WHERE a.attrelid = c.oid) \
+                OR c.oid::bigint = ANY ($4::bigint[]))) \
+    SELECT f.oid::bigint, f.name, f.patterns FROM found f \
+     WHERE ($5::boolean AND NOT f.relispartition) OR NOT EXISTS ( \
+           SELECT FROM pg_inherits i JOIN found parent ON parent.oid = i.inhparent WHERE i.inhrelid = f.oid) \
+     ORDER BY (f.oid::bigint = ($4)[1]) IS NOT TRUE, f.oid";
+
+/// The ancestors of relation $1, of which only partitioned ones count if $2; and whether its name $3
+/// matches a pattern of $4.
+pub(in crate::postgres) const LINEAGE: &str = "WITH RECURSIVE ancestor AS ( \
+        SELECT $1::oid AS id UNION SELECT i.inhparent FROM pg_inherits i JOIN ancestor a ON i.inhrelid = a.id \
+          JOIN pg_class k ON k.oid = i.inhparent WHERE k.relkind = 'p' OR NOT $2::boolean) \
+    SELECT ARRAY(SELECT id::bigint FROM ancestor), $3::text ~* ANY ($4::text[])";

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::external::layout::literal;
+use crate::external::names::literal;
 use crate::postgres::schema_name::SchemaName;
 
 macro_rules! is_invalidated {
@@ -14,7 +14,7 @@ macro_rules! is_invalidated {
 /// Every registered slot. A standby need not have the slots, so it reports none.
 pub(in crate::postgres) const SLOTS: &str = concat!(
     "SELECT w.name, w.publication, w.publication_id, w.owns_publication, w.table_id, w.confirmed_lsn, \
-            w.complete_at, w.definition IS NOT NULL AS complete, s.active IS TRUE AS active, \
+            w.complete_at, w.definition, w.definition IS NOT NULL AS complete, s.active IS TRUE AS active, \
             (s.confirmed_flush_lsn - '0/0')::bigint AS slot_lsn, \
             to_jsonb(s) ->> 'invalidation_reason' AS invalidation_reason, \
             greatest(pg_current_wal_lsn() - s.confirmed_flush_lsn, 0)::bigint AS lag_bytes, \
@@ -50,6 +50,7 @@ pub(in crate::postgres) const FACTS: &str = concat!(
             has_database_privilege(current_database(), 'CREATE') AS creates, \
             c.oid::bigint AS table_id, c.relnamespace::regnamespace || '.' || quote_ident(c.relname) AS name, \
             pg_has_role(c.relowner, 'USAGE') IS TRUE AS owns, (c.relpersistence = 'p') IS TRUE AS logged, \
+            (c.relkind = 'r') IS TRUE AS is_plain, \
             ARRAY(WITH RECURSIVE tree AS ( \
                       SELECT c.oid UNION SELECT i.inhrelid FROM pg_inherits i JOIN tree ON i.inhparent = tree.oid) \
                   SELECT oid FROM tree WHERE oid IS NOT NULL) AS relations, \
@@ -79,12 +80,20 @@ pub(in crate::postgres) const FACTS: &str = concat!(
     is_implied!("c")
 );
 
-/// The replicated columns of table $1. A domain has the output function of its base type.
-pub(in crate::postgres) const COLUMNS: &str = "SELECT a.attname::text, t.typname::text, a.atttypmod, \
-        NOT a.attnotnull, pg_get_expr(d.adbin, d.adrelid), \
-        ARRAY(SELECT e.enumlabel::text FROM pg_enum e WHERE e.enumtypid = t.oid ORDER BY e.enumsortorder), \
-        t.oid, t.typoutput::text, a.attnum \
+/// The replicated columns of table $1, with domains resolved to their base types.
+pub(in crate::postgres) const COLUMNS: &str = "SELECT a.attname::text, \
+        CASE WHEN b.typtype = 'e' THEN ltrim(b.typname, '_') ELSE b.typname::text END, r.modifier, \
+        NOT (a.attnotnull OR t.typnotnull), CASE WHEN t.typtype <> 'd' THEN pg_get_expr(d.adbin, d.adrelid) END, \
+        ARRAY(SELECT e.enumlabel::text FROM pg_enum e WHERE e.enumtypid IN (b.oid, b.typelem) ORDER BY e.enumsortorder), \
+        t.oid, b.typoutput::text, a.attnum \
       FROM pg_attribute a JOIN pg_type t ON t.oid = a.atttypid \
+     CROSS JOIN LATERAL (WITH RECURSIVE base AS ( \
+              SELECT t.oid, t.typbasetype, greatest(a.atttypmod, t.typtypmod) AS modifier \
+              UNION ALL \
+              SELECT n.oid, n.typbasetype, greatest(base.modifier, n.typtypmod) \
+                FROM pg_type n JOIN base ON n.oid = base.typbasetype) \
+          SELECT oid, modifier FROM base WHERE typbasetype = 0) r \
+      JOIN pg_type b ON b.oid = r.oid \
       LEFT JOIN pg_attrdef d ON d.adrelid = a.attrelid AND d.adnum = a.attnum \
      WHERE a.attrelid = $1::bigint::oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '' \
      ORDER BY a.attnum";
@@ -105,13 +114,21 @@ pub(in crate::postgres) const REGISTER: &str = "INSERT INTO sendoff.wal_slot AS 
            complete_at = CASE WHEN $5::boolean THEN now() ELSE w.complete_at END";
 
 /// Completes the setup of slot $1. $2 says that it is new; an adopted slot may still be advancing.
-/// $3 is an LSN to start from instead of the slot's position, or null.
+/// $3 is an LSN to start from instead of the slot's position, or null. $4 lists what else to watch.
 pub(in crate::postgres) const COMPLETE: &str = concat!(
     "UPDATE sendoff.wal_slot w SET confirmed_lsn = coalesce($3::bigint, ( \
         SELECT (confirmed_flush_lsn - '0/0')::bigint FROM pg_replication_slots \
          WHERE slot_name = w.name AND $2::boolean)), definition = ",
-    definition!(),
+    definition!("$4::text"),
     " WHERE w.name = $1::text"
+);
+
+/// Makes the definition of slot $1 cover what $2 lists, unless that would hide a gap.
+pub(in crate::postgres) const WATCH: &str = concat!(
+    "UPDATE sendoff.wal_slot w SET definition = ",
+    definition!("$2::text"),
+    " WHERE w.name = $1::text AND w.definition = ",
+    definition!()
 );
 
 pub(in crate::postgres) const UNREGISTER: &str =

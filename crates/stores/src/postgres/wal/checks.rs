@@ -10,11 +10,15 @@ use super::connection::OPERATION;
 use super::emit::{self, NO_TABLE};
 use super::settings::{needs, role, server};
 use super::slots::{INIT, Registration};
-use super::source::Source;
+use super::source::{External, Source};
 use super::store::WalStore;
+use super::tables;
 use crate::postgres::sql::wal as sql;
 use crate::postgres::sql::wal::Change;
 use crate::server_checks::unreadable;
+
+const TABLE: &str = "wal-table";
+const FIX: &str = "fix the table or the layout";
 
 pub(super) fn failure(findings: &[Finding]) -> Option<&Finding> {
     findings.iter().find(|finding| finding.grade == Grade::Failure)
@@ -24,7 +28,8 @@ fn is(facts: &Row, name: &str) -> bool {
     facts.get(name)
 }
 
-fn publication(facts: &Row, publication: &str, table: &str) -> Finding {
+/// `all` names every table that a new publication needs.
+fn publication(facts: &Row, publication: &str, table: &str, all: &str) -> Finding {
     const CHECK: &str = "wal-publication";
     let it = |what: &str| format!("publication {publication} {what}");
     let set = |name, value| Change::Parameter { publication, name, value };
@@ -34,7 +39,7 @@ fn publication(facts: &Row, publication: &str, table: &str) -> Finding {
             false => needs(
                 CHECK,
                 it("does not exist"),
-                &Change::Publish { publication, table: Some(table) },
+                &Change::Publish { publication, table: Some(all) },
             ),
         }
     } else if !is(facts, "inserts") {
@@ -62,34 +67,28 @@ fn publication(facts: &Row, publication: &str, table: &str) -> Finding {
 impl Source {
     /// The checks that need neither a slot nor Sendoff's schema.
     pub(super) async fn prerequisites(&self, facts: &Row) -> Result<Vec<Finding>> {
-        const CHECK: &str = "wal-table";
-        const FIX: &str = "fix the table or the layout";
         let mut findings = vec![server(facts, self.options.spill_bytes), role(facts)];
         let Some(external) = &self.external else {
             findings.push(emit::publication(facts, &self.options.publication));
             return Ok(findings);
         };
-        let Some(table) = facts.get::<_, Option<&str>>("name") else {
-            findings.push(Finding::failure(
-                CHECK,
-                format!("table {} does not exist", external.layout.table()),
-                FIX,
-            ));
+        findings.extend(self.examine_patterns().await?);
+        let others = self.other_facts(facts).await?;
+        let Some(names) = tables::names(facts, &others) else {
+            let found = format!("table {} does not exist", external.layout.table());
+            findings.extend(
+                self.options.tables.is_empty().then(|| Finding::failure(TABLE, found, FIX)),
+            );
             return Ok(findings);
         };
-        let mut columns = self.columns(facts.get("table_id")).await?;
-        if let Some(published) = facts.get::<_, Option<Vec<String>>>("published") {
-            columns.retain(|column| published.contains(&column.definition.name));
+        findings.extend(self.examine_table(external, facts, &names).await?);
+        for facts in &others {
+            let mut more = self.examine_table(external, facts, &names).await?;
+            more.retain(|new| {
+                new.grade != Grade::Ok && findings.iter().all(|it| it.found != new.found)
+            });
+            findings.extend(more);
         }
-        findings.push(match external.project(columns).check(&[]) {
-            Err(why) => Finding::failure(CHECK, format!("{table}: {why}"), FIX),
-            Ok(()) if is(facts, "logged") => {
-                Finding::ok(CHECK, format!("{table} matches the layout"))
-            }
-            Ok(()) => needs(CHECK, format!("{table} is unlogged"), &Change::Logged { table }),
-        });
-        findings.push(publication(facts, &self.options.publication, table));
-        findings.extend(self.coverage(facts).await?);
         if is(facts, "has_slot") && !is(facts, "readable") {
             let found = format!(
                 "slot {} belongs to another database or plugin, or is temporary or two-phase",
@@ -98,6 +97,27 @@ impl Source {
             findings.push(Finding::failure("wal-slot", found, "choose another name with --slot"));
         }
         Ok(findings)
+    }
+
+    async fn examine_table(
+        &self,
+        external: &External,
+        facts: &Row,
+        all: &str,
+    ) -> Result<Vec<Finding>> {
+        let (table, mut columns) = (facts.get("name"), self.columns(facts.get("table_id")).await?);
+        if let Some(published) = facts.get::<_, Option<Vec<String>>>("published") {
+            columns.retain(|column| published.contains(&column.definition.name));
+        }
+        let shape = match external.project(columns).check(&[]) {
+            Err(why) => Finding::failure(TABLE, format!("{table}: {why}"), FIX),
+            Ok(()) if is(facts, "logged") => {
+                Finding::ok(TABLE, format!("{table} matches the layout"))
+            }
+            Ok(()) => needs(TABLE, format!("{table} is unlogged"), &Change::Logged { table }),
+        };
+        let published = publication(facts, &self.options.publication, table, all);
+        Ok([vec![shape, published], self.coverage(facts).await?].concat())
     }
 
     /// Failures to do with Sendoff's schema: privileges, and a slot that serves something else.
@@ -149,6 +169,9 @@ impl Source {
         let facts = self.facts().await?;
         let mut findings = self.prerequisites(&facts).await?;
         findings.extend(self.attached_rows(&facts).await?);
+        for other in self.other_facts(&facts).await? {
+            findings.extend(self.attached_rows(&other).await?);
+        }
         let mut slot = None;
         if judge_schema(&self.outbox.schema().await?).grade != Grade::Failure {
             slot = self.registration().await?;

@@ -7,8 +7,6 @@ use tokio_postgres::{Client, Row, SimpleQueryMessage};
 use super::connection::OPERATION;
 use super::settings::needs;
 use super::source::Source;
-use crate::Layout;
-use crate::postgres::engine::SYNTAX;
 use crate::postgres::error::from_driver;
 use crate::postgres::sql::publication as sql;
 use crate::postgres::sql::wal::Change;
@@ -22,7 +20,14 @@ impl Source {
         let rows = self.catalog.read(OPERATION, sql::FAULTS, &[&table_id, publication]).await?;
         let Some(faults) = rows.first() else { return Ok(Vec::new()) };
         let (fault, mut findings) = (|name: &str| faults.get::<_, Option<&str>>(name), Vec::new());
-        if let Some(table) = fault("foreign_table") {
+        if self.is_alone(facts) {
+            let found = format!(
+                "inserts into the children of {} are skipped",
+                facts.get::<_, &str>("name")
+            );
+            findings
+                .extend(faults.get::<_, bool>("has_children").then(|| Finding::ok(CHECK, found)));
+        } else if let Some(table) = fault("foreign_table") {
             let found = format!("{table} is a foreign table, so its rows are not in the WAL");
             findings.push(Finding::failure(CHECK, found, "detach it from the outbox table"));
         } else if let Some(table) = fault("unlogged") {
@@ -50,7 +55,8 @@ impl Source {
 
     /// Warns of a partition or child that was attached with rows in it.
     pub(super) async fn attached_rows(&self, facts: &Row) -> Result<Option<Finding>> {
-        let (table_id, pool) = (facts.get::<_, Option<i64>>("table_id"), &self.catalog);
+        let table_id = facts.get::<_, Option<i64>>("table_id").filter(|_| !self.is_alone(facts));
+        let pool = &self.catalog;
         for row in
             pool.read(OPERATION, sql::ATTACHED, &[&table_id, &self.options.publication]).await?
         {
@@ -72,9 +78,10 @@ impl Source {
     }
 
     /// Says whether pending rows precede a new slot. `client` is in the slot's snapshot.
-    pub(super) async fn skipped_rows(&self, layout: &Layout, client: &Client) -> Finding {
+    pub(super) async fn skipped_rows(&self, tables: &[&Row], client: &Client) -> Finding {
         const CHECK: &str = "wal-snapshot";
-        let (query, slot) = (sql::any_row(&SYNTAX.pending_rows(layout)), &self.options.slot);
+        let each = tables.iter().filter_map(|facts| Some(sql::any_row(&self.pending_rows(facts)?)));
+        let (query, slot) = (each.collect::<Vec<_>>().join("; "), &self.options.slot);
         let rows =
             match self.outbox.admin.bounded(OPERATION, self.returns_rows(client, &query)).await {
                 Ok(false) => {

@@ -39,7 +39,7 @@ impl<'a> Decoder<'a> {
         Ok(Self {
             prefix: source.prefix().await?,
             source,
-            table: Table::new(facts),
+            table: Box::pin(Table::new(source, facts)).await?,
             projections: HashMap::new(),
             next: Position::first(lsn),
             in_transaction: false,
@@ -104,12 +104,14 @@ impl<'a> Decoder<'a> {
             Event::Insert { relation, values, is_partial } => {
                 let projection = self.projections.get(&relation);
                 return self.count(
-                    projection.map(|table| table.read(&values, is_partial, || self.default_id())),
+                    projection
+                        .and_then(|table| table.read(&values, is_partial, || self.default_id())),
                 );
             }
             Event::Message { transactional: true, prefix, content } => {
-                return self
-                    .count((Some(prefix) == wanted).then(|| logical(content, self.default_id())));
+                return self.count(
+                    (Some(prefix) == wanted).then(|| logical(content, || self.default_id())),
+                );
             }
             Event::Message { prefix, .. } if Some(prefix) == wanted && !self.warned => {
                 self.warned = true;
@@ -127,7 +129,7 @@ impl<'a> Decoder<'a> {
     fn count(&mut self, payload: Option<Payload>) -> Option<Change> {
         let position = self.next;
         self.next.ordinal += 1;
-        let record = Record { payload: payload?, committed_at: self.committed_at, outcome: None };
+        let record = Record::new(payload?, self.committed_at);
         Some(Change { position, xid: self.xid, age: self.age, record })
     }
 
@@ -142,18 +144,18 @@ pub(super) fn lacks_publication(error: &Error) -> bool {
     error.to_string().contains("(SQLSTATE 42704)")
 }
 
-fn logical(content: &[u8], id: String) -> Payload {
+fn logical(content: &[u8], default_id: impl Fn() -> String) -> Payload {
     let envelope = Envelope::parse(content);
     let message = match &envelope {
-        Some(envelope) => envelope.message(&id),
+        Some(envelope) => envelope.message(&default_id),
         None => Err("the content does not start with a JSON object".to_owned()),
     };
     Payload::new(message, |reason| {
-        let field = |name| envelope.as_ref()?.text(name).ok()?;
+        let field = |name| Some(envelope.as_ref()?.text(name).ok()??.into_owned());
         Undecodable::new(
             reason,
             SOURCE,
-            (field("id"), id),
+            (field("id"), default_id()),
             field("key"),
             Bytes::copy_from_slice(content),
         )

@@ -37,6 +37,7 @@ mod snapshot;
 mod source;
 mod spill;
 mod store;
+mod tables;
 mod visibility;
 pub(super) mod waits;
 

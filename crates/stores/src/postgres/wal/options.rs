@@ -14,12 +14,24 @@ pub struct WalOptions {
     pub spill_bytes: u64,
     /// The prefix of the `pg_logical_emit_message` calls to publish, if any. Default `sendoff`.
     pub prefix: Option<String>,
+    /// Regular expressions for `schema.table`, which ignore case. If there are any, the tables that
+    /// match and have the layout's topic and body columns are read instead of the layout's table.
+    pub tables: Vec<String>,
+    /// Whether inserts into inheritance children are ignored. Partitions are always read.
+    pub skips_children: bool,
 }
 
 impl Default for WalOptions {
     fn default() -> Self {
         let name = || "sendoff".to_owned();
-        Self { slot: name(), publication: name(), spill_bytes: 1 << 30, prefix: Some(name()) }
+        Self {
+            slot: name(),
+            publication: name(),
+            spill_bytes: 1 << 30,
+            prefix: Some(name()),
+            tables: Vec::new(),
+            skips_children: false,
+        }
     }
 }
 

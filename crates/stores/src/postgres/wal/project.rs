@@ -80,6 +80,12 @@ fn fields(layout: &Layout) -> Vec<(&'static str, Option<&str>)> {
     ]
 }
 
+/// The columns by which a table is recognized as an outbox.
+pub(super) fn identifying_columns(layout: &Layout) -> Vec<&str> {
+    let wanted = fields(layout).into_iter().filter(|(name, _)| matches!(*name, "topic" | "body"));
+    wanted.filter_map(|(_, column)| column).collect()
+}
+
 struct Field<'a> {
     name: &'static str,
     column: Option<&'a str>,
@@ -126,18 +132,19 @@ impl<'a> Projection<'a> {
         }
     }
 
+    /// `None` if the reader skips the row.
     pub(super) fn read(
         &self,
         values: &[Option<&[u8]>],
         is_partial: bool,
         default_id: impl Fn() -> String,
-    ) -> Payload {
+    ) -> Option<Payload> {
         let message = if is_partial {
             Err("an update brought the row into the row filter, without its large values".into())
         } else {
-            self.message(values)
+            self.message(values).transpose()?
         };
-        Payload::new(message, |reason| {
+        Some(Payload::new(message, |reason| {
             let text = |at: usize| Some(String::from_utf8_lossy((*values.get(at)?)?).into_owned());
             let field = |name| text(self.fields.iter().find(|field| field.name == name)?.index?);
             let names = self.columns.iter().map(|column| column.definition.name.as_str());
@@ -146,10 +153,10 @@ impl<'a> Projection<'a> {
             let row = if is_partial { json!({ "partial": row }) } else { row }.to_string();
             let id = (field("id").or_else(|| field("seq")), default_id());
             Undecodable::new(reason, self.layout.name(), id, field("key"), row.into())
-        })
+        }))
     }
 
-    fn message(&self, values: &[Option<&[u8]>]) -> Result<Message, Unreadable> {
+    fn message(&self, values: &[Option<&[u8]>]) -> Result<Option<Message>, Unreadable> {
         self.check(&OPTIONAL)?;
         let cell = |at: usize| match values.get(at) {
             Some(Some(value)) => self.columns[at].format.cell(value),
@@ -157,7 +164,7 @@ impl<'a> Projection<'a> {
         };
         let row = |cells| ExternalRow::new(Arc::clone(&self.names), cells);
         if let Ok(Some(reader)) = &self.whole {
-            return reader.read(&row((0..self.columns.len()).map(cell).collect()));
+            return reader.read_or_skip(&row((0..self.columns.len()).map(cell).collect()));
         }
         // The same as a cast to text.
         let text = |at: usize| {
@@ -178,6 +185,6 @@ impl<'a> Projection<'a> {
             }
             _ => field.index.map(cell),
         });
-        self.reader.read(&row(cells.map(|cell| cell.unwrap_or(Cell::Null)).collect()))
+        self.reader.read_or_skip(&row(cells.map(|cell| cell.unwrap_or(Cell::Null)).collect()))
     }
 }

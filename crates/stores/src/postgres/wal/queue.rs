@@ -4,6 +4,9 @@
 //!
 //! 1. A message is stored only with or after all earlier queued messages of its key.
 //! 2. A message is offered to the relay only while the outbox has no message of its key.
+//!
+//! A message that is ordered by topic has that as its key. Once quarantined, or behind a quarantined
+//! message, it falls back to its own key, so that the rest of the topic continues.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -103,7 +106,24 @@ pub(super) struct Queue {
 }
 
 fn is_stored(keys: Option<&HashSet<Arc<str>>>, entry: &Entry) -> bool {
-    entry.key.as_ref().is_some_and(|key| keys.is_none_or(|keys| keys.contains(key)))
+    entry.key.is_some() && keys.is_none_or(|keys| entry.is_among(keys))
+}
+
+impl Entry {
+    fn is_among(&self, keys: &HashSet<Arc<str>>) -> bool {
+        !keys.is_empty()
+            && (self.key.as_ref().is_some_and(|key| keys.contains(key)) || self.is_own_among(keys))
+    }
+
+    fn is_own_among(&self, keys: &HashSet<Arc<str>>) -> bool {
+        self.change.record.own_key().is_some_and(|key| keys.contains(key))
+    }
+
+    fn use_own_key(&mut self) {
+        if std::mem::take(&mut self.change.record.by_topic) {
+            self.key = self.change.record.key().map(Arc::from);
+        }
+    }
 }
 
 impl Queue {
@@ -120,7 +140,7 @@ impl Queue {
         self.unread = positions.split_off(&self.read);
     }
 
-    pub(super) fn len(&self) -> usize {
+    fn len(&self) -> usize {
         self.entries.len()
     }
 
@@ -146,7 +166,7 @@ impl Queue {
             let size_bytes = payload.size_bytes();
             self.bytes += size_bytes;
             self.pushed += 1;
-            let key = payload.key().map(Arc::from);
+            let key = change.record.key().map(Arc::from);
             let entry =
                 Entry { change, key, size_bytes, read_at, offered: false, spills, recalls: 0 };
             diverted |= spills || is_stored(self.stored_keys.as_ref(), &entry);
@@ -178,7 +198,7 @@ impl Queue {
                 || entry.offered
                 || entry.spills
                 || is_stored(self.stored_keys.as_ref(), entry)
-                || entry.key.as_ref().is_some_and(|key| spilling.contains(key))
+                || entry.is_among(&spilling)
             {
                 continue;
             }
@@ -213,6 +233,9 @@ impl Queue {
         }
         let Some(entry) = self.entries.get_mut(&seq) else { return false };
         (entry.change.record.outcome, entry.spills) = (Some(outcome.clone()), true);
+        if matches!(outcome, Outcome::Quarantined { .. }) {
+            entry.use_own_key();
+        }
         true
     }
 
@@ -273,17 +296,23 @@ impl Queue {
         }
         for (seq, entry) in &mut self.entries {
             let follows = is_stored(self.stored_keys.as_ref(), entry);
-            let record = &mut entry.change.record;
+            let is_held = self.stored_keys.as_ref().is_some_and(|keys| entry.is_own_among(keys));
+            let record = &entry.change.record;
             let is_free =
                 !entry.offered || record.outcome.is_some() || entry.recalls >= RECALLS_MAX;
             let is_wanted = entry.spills || (follow && follows);
-            if !is_free || !is_wanted || entry.key.as_ref().is_some_and(|key| staying.contains(key))
-            {
+            let waits =
+                if is_held { entry.is_own_among(&staying) } else { entry.is_among(&staying) };
+            if !is_free || !is_wanted || waits {
                 staying.extend(entry.key.clone());
+                staying.extend(record.own_key().map(Arc::from));
                 continue;
             }
+            if is_held {
+                entry.use_own_key();
+            }
             // A row with a retry time could overtake the key's ready rows, so let it fail again.
-            record.outcome.take_if(|outcome| {
+            entry.change.record.outcome.take_if(|outcome| {
                 follows
                     && matches!(
                         outcome,

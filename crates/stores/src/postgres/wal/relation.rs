@@ -8,8 +8,9 @@ use tokio_postgres::types::Type;
 
 use super::connection::OPERATION;
 use super::pgoutput::Relation;
-use super::project::{Column, Format, OPTIONAL, Projection};
-use super::source::Source;
+use super::project::{Column, Format, OPTIONAL, Projection, identifying_columns};
+use super::source::{External, Source};
+use super::tables::Matched;
 use crate::postgres::sql::publication as sql;
 
 /// The outbox table, as it was when reading began.
@@ -18,15 +19,25 @@ pub(super) struct Table {
     name: String,
     /// Relations that are known to hold its rows.
     pub(super) members: Vec<u32>,
+    /// Whether its inheritance children are ignored.
+    is_alone: bool,
+    /// The tables that match a pattern.
+    matched: Vec<Matched>,
 }
 
 impl Table {
-    pub(super) fn new(facts: &Row) -> Self {
-        Self {
-            id: facts.try_get("table_id").unwrap_or(0),
+    pub(super) async fn new(source: &Source, facts: &Row) -> Result<Self> {
+        let (is_alone, mut members) =
+            (source.is_alone(facts), facts.get::<_, Vec<u32>>("relations"));
+        let id = facts.try_get("table_id").unwrap_or(0);
+        members.retain(|member| !is_alone || i64::from(*member) == id);
+        Ok(Self {
+            id,
             name: facts.try_get("name").unwrap_or_default(),
-            members: facts.get("relations"),
-        }
+            members,
+            is_alone,
+            matched: source.matched().await?,
+        })
     }
 
     /// Returns `None` for another table of the publication. Fails if the layout no longer fits the
@@ -37,10 +48,8 @@ impl Table {
         relation: &Relation<'_>,
     ) -> Result<Option<Projection<'a>>> {
         let Some(external) = &source.external else { return Ok(None) };
-        if !self.includes(source, relation).await? {
-            return Ok(None);
-        }
-        let current = source.columns(self.id).await?;
+        let Some(id) = self.table_of(source, external, relation).await? else { return Ok(None) };
+        let current = source.columns(id).await?;
         let project = |columns: &[(&str, u32)]| {
             let columns = columns.iter().map(|column| describe(*column, &current)).collect();
             external.project(columns)
@@ -54,10 +63,40 @@ impl Table {
         if renamed.check(&[]).is_err()
             && let Err(why) = external.project(current).check(&[])
         {
-            let error = source.error(ErrorKind::SchemaMissing, format!("{}: {why}", self.name));
+            let Relation { schema, name, .. } = relation;
+            let name = if id == self.id { self.name.clone() } else { format!("{schema}.{name}") };
+            let error = source.error(ErrorKind::SchemaMissing, format!("{name}: {why}"));
             return Err(error.advice("fix the table or the layout"));
         }
         Ok(Some(if renamed.check(&OPTIONAL).is_ok() { renamed } else { as_written }))
+    }
+
+    /// The outbox table that a relation is, or is part of.
+    async fn table_of(
+        &self,
+        source: &Source,
+        external: &External,
+        relation: &Relation<'_>,
+    ) -> Result<Option<i64>> {
+        if !source.options.tables.is_empty() {
+            let Relation { id, schema, name, columns } = relation;
+            let (name, patterns) = (format!("{schema}.{name}"), source.patterns());
+            let parameters =
+                [id as _, &source.options.skips_children as _, &name as _, &patterns as _];
+            let lineage = source.catalog.read(OPERATION, sql::LINEAGE, &parameters).await?;
+            let ancestors: Vec<i64> = lineage.first().map(|row| row.get(0)).unwrap_or_default();
+            if let Some(table) = self.matched.iter().find(|table| ancestors.contains(&table.id)) {
+                return Ok(Some(table.id));
+            }
+            // It was created or dropped since reading began.
+            if lineage.iter().any(|row| row.get(1))
+                && *schema != source.outbox.connector.schema().as_str()
+                && identifying_columns(&external.layout).iter().all(|name| has(columns, name))
+            {
+                return Ok(Some((*id).into()));
+            }
+        }
+        Ok(self.includes(source, relation).await?.then_some(self.id))
     }
 
     async fn includes(&self, source: &Source, relation: &Relation<'_>) -> Result<bool> {
@@ -65,9 +104,10 @@ impl Table {
         if self.members.contains(id) {
             return Ok(true);
         }
+        let parent = if self.is_alone { 0 } else { self.id };
         let rows = source
             .catalog
-            .read(OPERATION, sql::MEMBERSHIP, &[id, &self.id, schema, name, &self.name])
+            .read(OPERATION, sql::MEMBERSHIP, &[id, &parent, schema, name, &self.name])
             .await?;
         let is = |column: usize| rows.iter().any(|row| row.get::<_, bool>(column));
         if is(0) || !is(1) {

@@ -50,7 +50,7 @@ impl Source {
         };
         let (columns, values): (_, Vec<_>) = columns.iter().filter_map(value).unzip();
         let projection = self.external.as_ref()?.project(columns);
-        Some(match projection.read(&values, false, || id.to_owned()) {
+        Some(match projection.read(&values, false, || id.to_owned())? {
             // Settling checks the id, so the row would be published again and again.
             Payload::Message(message) if message.id() != id => Content::Undecodable(format!(
                 "message {id:?}: the layout now gives it another id; {ADVICE}"

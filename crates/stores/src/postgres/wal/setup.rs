@@ -13,7 +13,7 @@ use super::settings::needs;
 use super::slots::Registration;
 use super::source::Source;
 use super::store::WalStore;
-use super::{emit, snapshot};
+use super::{emit, snapshot, tables};
 use crate::connections::Priority;
 use crate::postgres::error::from_driver;
 use crate::postgres::pool::Pool;
@@ -82,6 +82,7 @@ impl WalStore {
             notes.extend(
                 gap.map(|gap| Finding::warning("wal-gap", gap, "send them again if needed")),
             );
+            Box::pin(source.watch_tables()).await?;
             source.enable_failover().await?;
         }
         Ok([source.examine(&limits).await?, notes].concat())
@@ -175,8 +176,11 @@ impl Source {
         if exists && is_new {
             self.outbox.read(OPERATION, sql::DROP_SLOT, &[slot]).await?;
         }
+        let others = self.other_facts(facts).await?;
+        let (all, names) =
+            (Vec::from_iter([facts].into_iter().chain(&others)), tables::names(facts, &others));
         if publishes {
-            self.apply(OPERATION, &Change::Publish { publication, table: facts.get("name") })
+            self.apply(OPERATION, &Change::Publish { publication, table: names.as_deref() })
                 .await?;
         }
         let table_id = emit::table_id(facts);
@@ -198,11 +202,11 @@ impl Source {
             recovery = Box::pin(backlog.plan(facts.get("slot_lsn"))).await?;
         }
         let mut notes = Vec::from_iter(recovery.finding());
-        if let Some(external) = &self.external
+        if self.external.is_some()
             && !copies
             && (is_new || earlier.is_some_and(|earlier| !earlier.is_complete))
         {
-            notes.push(self.skipped_rows(&external.layout, &connection.client).await);
+            notes.push(self.skipped_rows(&all, &connection.client).await);
         }
         // The catalog is read during this transaction, which must leave it the working connection.
         let pool = Pool::new(&self.outbox.connector, Use::Admin, Priority::Urgent);
@@ -212,19 +216,22 @@ impl Source {
             Box::pin(backlog.store(&recovery, &mut checkout)).await?;
         }
         if copies {
-            let rows = snapshot::copy(self, table_id, &connection.client, &mut checkout).await?;
-            let found = format!("existing rows copied to the outbox: {rows}");
-            notes.push(Finding::ok("wal-snapshot", found));
+            notes.push(snapshot::copy(self, &all, &connection.client, &mut checkout).await?);
         }
         if !is_new {
             checkout.query_in_transaction(sql::REGISTER, &registration).await?;
         }
-        checkout
-            .query_in_transaction(sql::COMPLETE, &[slot, &is_new, &recovery.resume_lsn])
-            .await?;
+        let (lsn, list) = (recovery.resume_lsn, self.watch_list(&others));
+        checkout.query_in_transaction(sql::COMPLETE, &[slot, &is_new, &lsn, &list]).await?;
         checkout.command(COMMIT).await?;
         checkout.keep();
         Ok(notes)
+    }
+
+    /// Extends gap detection to the tables that have matched since the setup.
+    async fn watch_tables(&self) -> Result<()> {
+        let list = self.watch_list(&self.other_facts(&self.facts().await?).await?);
+        self.outbox.read(OPERATION, sql::WATCH, &[&self.options.slot, &list]).await.map(drop)
     }
 
     /// Makes an adopted slot a failover slot, if nothing is reading it.

@@ -19,6 +19,8 @@ pub(in crate::postgres) struct Registration {
     pub(super) publication_id: i64,
     pub(super) owns_publication: bool,
     pub(super) table_id: i64,
+    /// Further tables that its definition covers.
+    pub(super) other_tables: Vec<i64>,
     /// False while `init` runs, or if it was interrupted.
     pub(super) is_complete: bool,
     /// Everything committed before this is published or stored.
@@ -81,12 +83,14 @@ fn registration(row: &Row, is_ahead: bool) -> Registration {
     status.lag_bytes = count("lag_bytes");
     status.lag_ms = count("lag_ms");
     status.retained_bytes = count("retained_bytes");
+    let lines = row.get::<_, Option<&str>>("definition").unwrap_or("").lines().skip(1);
     Registration {
         status,
         publication,
         publication_id: row.get("publication_id"),
         owns_publication: row.get("owns_publication"),
         table_id: row.get("table_id"),
+        other_tables: lines.filter_map(|line| line.split_once('\t')?.0.parse().ok()).collect(),
         is_complete,
         confirmed_lsn,
     }

@@ -12,7 +12,8 @@ use super::options::WalOptions;
 use super::project::{Column, Format, Projection};
 use super::slots::{self, Registration};
 use crate::connections::Priority;
-use crate::external::layout::{Layout, quoted};
+use crate::external::layout::Layout;
+use crate::external::names::quoted;
 use crate::postgres::PostgresStore;
 use crate::postgres::pool::Pool;
 use crate::postgres::session::Use;
@@ -69,8 +70,16 @@ impl Source {
 
     /// The row of [`sql::FACTS`].
     pub(super) async fn facts(&self) -> Result<Row> {
+        let table = if self.options.tables.is_empty() {
+            self.external.as_ref().map(|external| quoted(external.layout.table()))
+        } else {
+            Box::pin(self.matched()).await?.into_iter().next().map(|table| table.name)
+        };
+        self.facts_of(table.as_deref()).await
+    }
+
+    pub(super) async fn facts_of(&self, table: Option<&str>) -> Result<Row> {
         let WalOptions { publication, slot, .. } = &self.options;
-        let table = self.external.as_ref().map(|external| quoted(external.layout.table()));
         let mut rows =
             self.catalog.read(OPERATION, sql::FACTS, &[&table, publication, slot]).await?;
         rows.pop().ok_or_else(|| self.error(ErrorKind::Unexpected, "the catalog returned no row"))

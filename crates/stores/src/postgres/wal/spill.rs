@@ -25,6 +25,30 @@ pub(super) struct Record {
     pub(super) committed_at: Time,
     /// The relay's result, if it could not publish the message.
     pub(super) outcome: Option<Outcome>,
+    /// Whether it is ordered with its whole topic, instead of by its own key.
+    pub(super) by_topic: bool,
+}
+
+impl Record {
+    pub(super) fn new(payload: Payload, committed_at: Time) -> Self {
+        // The Kafka publisher then keeps the order within each partition, and ignores the key.
+        let by_topic =
+            matches!(&payload, Payload::Message(it) if it.headers().get("kafka-order").is_some());
+        Self { payload, committed_at, outcome: None, by_topic }
+    }
+
+    /// The key that orders it, in the relay and in the outbox.
+    pub(super) fn key(&self) -> Option<&str> {
+        match &self.payload {
+            Payload::Message(message) if self.by_topic => Some(message.topic()),
+            payload => payload.key(),
+        }
+    }
+
+    /// Its own key, if another orders it.
+    pub(super) fn own_key(&self) -> Option<&str> {
+        self.by_topic.then(|| self.payload.key()).flatten()
+    }
 }
 
 #[derive(Clone)]
@@ -135,7 +159,8 @@ struct Columns<'a> {
 }
 
 impl<'a> Columns<'a> {
-    fn push(&mut self, Record { payload, committed_at, outcome }: &'a Record) {
+    fn push(&mut self, record: &'a Record) {
+        let Record { payload, committed_at, outcome, .. } = record;
         let (id, source) = payload.id_and_source();
         let (topic, headers, body) = match payload {
             Payload::Message(message) => {
@@ -158,7 +183,7 @@ impl<'a> Columns<'a> {
         self.id.push(id);
         self.source.push(source);
         self.topic.push(topic);
-        self.key.push(payload.key());
+        self.key.push(record.key());
         self.headers.push(Json(headers));
         self.body.push(body);
         self.due_at.push(payload.due_at());

@@ -1,10 +1,17 @@
-//! For each configuration, both publish the same writes to the same topics.
+//! For each configuration, both publish the same writes to the same topics, in the same order.
+//!
+//! Options that start with `test.`, which both ignore, choose the schema, the topics and the number
+//! of records. `NAME` is the database's name, and `ALL:PLACE` places every column of `types.sql`.
 
 use std::collections::BTreeMap;
 
 use sendoff_conformance::servers::Connect;
 
-use super::servers::{Sender, Servers};
+use super::servers::{Record, Sender, Servers};
+
+const COLUMNS: &str =
+    "SELECT string_agg(attname || ':PLACE', ',' ORDER BY attnum) FROM pg_attribute
+    WHERE attrelid = 'outboxevent'::regclass AND attnum > 4 AND attname !~ '^(far|unknown)_'";
 
 pub(super) fn compare_all(servers: &Servers) {
     let cases = include_str!("configurations.txt").split("\n\n");
@@ -12,38 +19,60 @@ pub(super) fn compare_all(servers: &Servers) {
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
-fn compare(servers: &Servers, case: &str) -> Vec<String> {
+fn compare(servers: &Servers, case: &str) -> Option<String> {
     let (title, options) = case.split_once('\n').unwrap();
     let Servers { postgres, connect, .. } = servers;
-    let name = servers.database(include_str!("outbox.sql"));
-    let consumer = servers.topics(&if options.contains("route.topic.regex") {
-        vec![format!("eu0.{name}"), name.clone()]
-    } else {
-        vec![format!("outbox.event.{name}")]
+    let directive = |name| options.lines().find_map(|line| line.strip_prefix(name));
+    let name = servers.database(match directive("test.schema=") {
+        Some("types") => include_str!("types.sql"),
+        Some("tables") => include_str!("tables.sql"),
+        _ => include_str!("outbox.sql"),
     });
-    let mut connector = Connect::outbox_connector(postgres, &name, options);
+    let sql = |sql: &str| postgres.execute(&name, sql).unwrap().trim().to_owned();
+    let topics = directive("test.topics=").unwrap_or("outbox.event.NAME").replace("NAME", &name);
+    let consumer = servers.topics(&topics.split(',').map(str::to_owned).collect::<Vec<_>>());
+    let options =
+        ["envelope", "header"].iter().fold(options.replace("NAME", &name), |text, place| {
+            text.replace(&format!("ALL:{place}"), &sql(&COLUMNS.replace("PLACE", place)))
+        });
+    let mut connector = Connect::outbox_connector(postgres, &name, &options);
     connector["poll.interval.ms"] = 20.into();
     connect.run(postgres, &connector).unwrap();
     let folder = servers.import(&connector);
     let slot = format!("{name}_sendoff");
     folder.run(&["wal", "init", "--slot", &slot]).ok();
 
-    let rows: usize =
-        postgres.execute(&name, "SELECT write_events()").unwrap().trim().parse().unwrap();
-    folder.run(&["relay", "--once", "--slot", &slot]).ok();
-    let (mut theirs, mut ours) = (BTreeMap::new(), BTreeMap::new());
+    let written = sql("SELECT write_events()");
+    let rows: usize = directive("test.records=").unwrap_or(&written).parse().unwrap();
+    let relay = folder.run(&["relay", "--once", "--slot", &slot]);
+    if !relay.out.contains(&format!("drained: {rows} published")) {
+        return Some(format!("{title}: expected {rows} records: {relay:?}"));
+    }
+    let (mut theirs, mut ours) = (Vec::new(), Vec::new());
     while theirs.len() < rows || ours.len() < rows {
         let (sender, mut record) = servers.receive(&consumer);
         // Otherwise, producers use the current time and choose a partition at random.
         record.timestamp = record.timestamp.filter(|_| options.contains("event.timestamp"));
         record.partition = if record.key.is_some() { record.partition } else { -1 };
-        let records = if sender == Sender::Debezium { &mut theirs } else { &mut ours };
-        records.insert(record.headers[0].clone(), record);
+        if sender == Sender::Debezium { &mut theirs } else { &mut ours }.push(record);
     }
     connect.stop(postgres, &connector).unwrap();
     println!("{title}: compared {rows} records");
-    let different = theirs.values().zip(ours.values()).filter(|(theirs, ours)| theirs != ours);
-    different
-        .map(|(theirs, ours)| format!("{title}\nDebezium {theirs:?}\nSendoff  {ours:?}"))
-        .collect()
+    let mut pairs = by_partition(theirs).zip(by_partition(ours));
+    let (theirs, ours) = pairs.find(|(theirs, ours)| theirs != ours)?;
+    let (theirs, ours) = (format!("{theirs:?}"), format!("{ours:?}"));
+    let same = theirs.bytes().zip(ours.bytes()).take_while(|(a, b)| a == b).count();
+    let near =
+        |text: &str| text.chars().skip(same.saturating_sub(120)).take(300).collect::<String>();
+    Some(format!("{title}\nDebezium {}\nSendoff  {}", near(&theirs), near(&ours)))
+}
+
+/// Each partition's records in their order, and those without a key by their id.
+fn by_partition(records: Vec<Record>) -> impl Iterator<Item = Record> {
+    let mut partitions: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for record in records {
+        let id = record.key.is_none().then(|| record.headers.clone());
+        partitions.entry((record.topic.clone(), record.partition, id)).or_default().push(record);
+    }
+    partitions.into_values().flatten()
 }

@@ -20,7 +20,7 @@ pub(super) struct Servers {
 
 impl Servers {
     pub(super) fn start() -> Self {
-        let settings = [("wal_level", "logical"), ("max_replication_slots", "64")];
+        let settings = [("wal_level", "logical"), ("max_replication_slots", "128")];
         let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let config = PostgresConfig { fsync: false, settings, ..PostgresConfig::default() };
         let kafka = servers::kafka().unwrap();
@@ -87,7 +87,7 @@ pub(super) enum Sender {
 /// Bytes are escaped to ASCII, which is lossless and readable in a failure.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Record {
-    topic: String,
+    pub(super) topic: String,
     pub(super) partition: i32,
     pub(super) timestamp: Option<i64>,
     pub(super) key: Option<String>,

@@ -1,0 +1,151 @@
+//! Finds a connector and its worker in the kinds of file that they are kept in.
+
+mod resources;
+mod server;
+mod text;
+mod yaml;
+
+use sendoff_core::Result;
+
+use super::chain::routers;
+use super::draft::{Draft, Import, Unsupported, items};
+use super::properties::{Properties, invalid};
+use super::{translate, variables};
+
+/// What a file contains.
+#[derive(Default)]
+struct Found {
+    connectors: Vec<Properties>,
+    /// Each with its name.
+    workers: Vec<Properties>,
+}
+
+/// The option in which a connector names its worker.
+const WORKER: &str = "strimzi.io/cluster";
+
+/// A connector's options, and those of the worker that runs it.
+#[derive(Debug, Clone)]
+pub struct Source {
+    connector: Properties,
+    worker: Properties,
+    /// Set if this is one of the connector's several routers.
+    router: Option<String>,
+}
+
+impl Source {
+    pub(super) fn new(connector: Properties, worker: Properties) -> Self {
+        Self { connector, worker, router: None }
+    }
+
+    /// Reads JSON, Java properties or YAML: a connector, Strimzi's resources, or the configuration
+    /// of Debezium Server. They may be inside a curl command, Markdown or a ksqlDB statement.
+    /// `name` chooses among several connectors, or among a connector's routers.
+    ///
+    /// # Errors
+    /// The text is malformed, or does not have exactly one such connector. The error quotes no value.
+    pub fn parse(text: &str, name: Option<&str>) -> Result<Self> {
+        let Found { mut connectors, workers } = text::find(text).map_err(invalid)?;
+        connectors.dedup();
+        if connectors.iter().any(|connector| !routers(connector).is_empty()) {
+            connectors.retain(|connector| !routers(connector).is_empty());
+        } else {
+            connectors.truncate(1);
+        }
+        let label = |(it, number): (&Properties, usize)| {
+            it.get("name").map_or(number.to_string(), str::to_owned)
+        };
+        let labels: Vec<_> = connectors.iter().zip(1..).map(label).collect();
+        let chosen =
+            connectors.iter().zip(&labels).zip(1_usize..).filter(|((it, label), number)| {
+                name.is_none_or(|name| {
+                    name == *label || name == number.to_string() || routers(it).contains(&name)
+                })
+            });
+        let connector = match chosen.map(|((connector, _), _)| connector).collect::<Vec<_>>()[..] {
+            [connector] => connector.clone(),
+            [] if labels.is_empty() => {
+                return Err(
+                    invalid("it has no connector").advice("pass the file that has connector.class")
+                );
+            }
+            _ => {
+                let error = invalid(format!("its outbox connectors are {}", labels.join(", ")));
+                return Err(error.advice("pass --name with the name or number of one"));
+            }
+        };
+        let mut source = Self::new(connector, Properties::default());
+        source.adopt(workers);
+        if let Some(alias) = name {
+            source.choose_router(alias);
+        }
+        Ok(source)
+    }
+
+    /// Adds the worker's options: its properties, a `KafkaConnect` resource or a Compose file.
+    ///
+    /// # Errors
+    /// The text is malformed, or has no worker for this connector.
+    pub fn read_worker(&mut self, text: &str) -> Result<()> {
+        let mut found = text::find(text).map_err(invalid)?;
+        if found.workers.is_empty()
+            && found.connectors.is_empty()
+            && text.trim_start().starts_with('{')
+        {
+            found.workers.push(Properties::parse(text)?);
+        }
+        self.adopt(found.workers)
+            .then_some(())
+            .ok_or_else(|| invalid("it has no worker for this connector"))
+    }
+
+    /// Sets an option of the connector, or of the worker if it comes from there.
+    pub fn set(&mut self, option: &str, value: &str) {
+        let is_workers = ["key.converter", "value.converter", "header.converter"]
+            .iter()
+            .any(|class| option.starts_with(class) && self.connector.get(class).is_none())
+            || option == "bootstrap.servers"
+            || (option.starts_with("producer.") && !option.starts_with("producer.override."));
+        let options = if is_workers { &mut self.worker } else { &mut self.connector };
+        options.0.insert(option.to_owned(), value.to_owned());
+    }
+
+    /// Translates it. `variables` gives the value of a variable; without one, the settings have
+    /// the placeholder `<<NAME>>`.
+    ///
+    /// # Errors
+    /// Every option that is missing or cannot be honoured.
+    pub fn import(
+        mut self,
+        variables: &dyn Fn(&str) -> Option<String>,
+    ) -> Result<Import, Vec<Unsupported>> {
+        self.connector.0.remove(WORKER);
+        let mut draft = Draft::new(self.connector, self.worker);
+        let is_legal = |c: char| c.is_ascii_alphanumeric();
+        draft.new_slot = self
+            .router
+            .map(|it| format!("sendoff_{}", it.to_lowercase().replace(|c| !is_legal(c), "_")));
+        variables::substitute(&mut draft, variables);
+        translate(draft)
+    }
+
+    /// Takes the only worker, or the one that the connector names. Returns whether there is one.
+    fn adopt(&mut self, mut workers: Vec<Properties>) -> bool {
+        if workers.len() > 1 && self.connector.get(WORKER).is_some() {
+            workers.retain(|worker| worker.get("name") == self.connector.get(WORKER));
+        }
+        workers.dedup();
+        let Ok([worker]) = <[Properties; 1]>::try_from(workers) else { return false };
+        self.worker.0.extend(worker.0);
+        true
+    }
+
+    fn choose_router(&mut self, alias: &str) {
+        let all = routers(&self.connector);
+        if all.len() > 1 && all.contains(&alias) {
+            let chain = items(self.connector.get("transforms").unwrap_or(""));
+            let chain: Vec<_> = chain.filter(|it| *it == alias || !all.contains(it)).collect();
+            self.connector.0.insert("transforms".to_owned(), chain.join(","));
+            self.router = Some(alias.to_owned());
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Searches a JSON or YAML document for connectors and workers.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::{Found, WORKER, server, text};
+use crate::debezium::import::properties::{Properties, options};
+
+const JSON_CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
+
+/// `name` is that of the enclosing object.
+pub(super) fn search(
+    value: &Value,
+    name: Option<&str>,
+    found: &mut Found,
+    depth: usize,
+) -> Result<(), String> {
+    let name = value["name"].as_str().or(value["metadata"]["name"].as_str()).or(name);
+    let (spec, is_connector) = (&value["spec"], value.get("connector.class").is_some());
+    let mut connector = match value["kind"].as_str() {
+        Some("KafkaConnect") => {
+            found.workers.push(strimzi_worker(spec, name)?);
+            return Ok(());
+        }
+        Some("DebeziumServer") => server::of_resource(spec),
+        Some("KafkaConnector" | "Connector") if spec["class"].is_string() => {
+            let config = spec.get("config").or(spec.get("configs"));
+            let mut connector = config.map(options).transpose()?.unwrap_or_default();
+            for (option, value) in [
+                ("connector.class", &spec["class"]),
+                (WORKER, &value["metadata"]["labels"][WORKER]),
+            ] {
+                connector.extend(value.as_str().map(|value| (option.to_owned(), value.to_owned())));
+            }
+            connector
+        }
+        _ if is_connector => options(value)?,
+        _ => {
+            let variables = variables(value);
+            found.workers.extend(container_worker(&variables));
+            let Some(connector) = server::of_options(&variables) else {
+                return descend(value, name, found, depth);
+            };
+            connector
+        }
+    };
+    connector.extend(name.map(|name| ("name".to_owned(), name.to_owned())));
+    found.connectors.push(Properties(connector));
+    Ok(())
+}
+
+fn descend(
+    value: &Value,
+    name: Option<&str>,
+    found: &mut Found,
+    depth: usize,
+) -> Result<(), String> {
+    match value {
+        Value::Array(items) => items.iter().try_for_each(|it| search(it, name, found, depth)),
+        Value::Object(members) => {
+            members.values().try_for_each(|it| search(it, name, found, depth))
+        }
+        // A file in a ConfigMap, or a command.
+        Value::String(inner)
+            if inner.contains("connector.class") && inner.contains(['\n', '{']) =>
+        {
+            text::read(inner, found, depth + 1)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The options or environment variables directly in an object or a list.
+fn variables(value: &Value) -> BTreeMap<String, String> {
+    let mut all = BTreeMap::new();
+    for (name, member) in value.as_object().into_iter().flatten() {
+        if !member.is_object() || name == "debezium" {
+            flatten(name, member, &mut all);
+        }
+    }
+    for item in value.as_array().into_iter().flatten() {
+        if let Some((name, value)) = item.as_str().and_then(|text| text.split_once('=')) {
+            all.insert(name.to_owned(), value.to_owned());
+        } else if let Some(name) = item["name"].as_str() {
+            // Without a value, it comes from a Secret.
+            let value =
+                item["value"].as_str().map_or_else(|| format!("${{{name}}}"), str::to_owned);
+            all.insert(name.to_owned(), value);
+        }
+    }
+    all
+}
+
+/// Adds the scalars within a value, with their paths as names. A null key names its parent.
+pub(super) fn flatten(path: &str, value: &Value, all: &mut BTreeMap<String, String>) {
+    match value {
+        Value::Null | Value::Array(_) => {}
+        Value::String(text) => drop(all.insert(path.to_owned(), text.trim().to_owned())),
+        Value::Object(members) => members.iter().for_each(|(name, member)| {
+            flatten(format!("{path}.{name}").trim_end_matches('.'), member, all);
+        }),
+        other => drop(all.insert(path.to_owned(), other.to_string())),
+    }
+}
+
+fn json_converters() -> BTreeMap<String, String> {
+    ["key.converter", "value.converter"].map(|it| (it.to_owned(), JSON_CONVERTER.to_owned())).into()
+}
+
+/// The environment of Confluent's or Debezium's image, or a worker's options as JSON.
+fn container_worker(variables: &BTreeMap<String, String>) -> Option<Properties> {
+    let has = |name: &str| variables.contains_key(name);
+    if has("bootstrap.servers") && has("key.converter") {
+        return Some(Properties(variables.clone()));
+    }
+    let is_debeziums = has("BOOTSTRAP_SERVERS") && has("CONFIG_STORAGE_TOPIC");
+    let mut worker = if is_debeziums { json_converters() } else { BTreeMap::new() };
+    for (name, value) in variables {
+        let bare =
+            ["BOOTSTRAP_SERVERS", "KEY_CONVERTER", "VALUE_CONVERTER"].contains(&name.as_str());
+        if let Some(name) = name.strip_prefix("CONNECT_").or(bare.then_some(name)) {
+            worker.insert(name.to_lowercase().replace('_', "."), value.clone());
+        }
+    }
+    (is_debeziums || has("CONNECT_BOOTSTRAP_SERVERS")).then_some(Properties(worker))
+}
+
+fn strimzi_worker(spec: &Value, name: Option<&str>) -> Result<Properties, String> {
+    let mut worker = json_converters();
+    worker.extend(
+        spec.get("config").filter(|it| !it.is_null()).map(options).transpose()?.unwrap_or_default(),
+    );
+    let login = &spec["authentication"];
+    let kind = login["type"].as_str().unwrap_or("");
+    let mechanism = match kind {
+        "oauth" => Some("OAUTHBEARER"),
+        "custom" => login["config"]["sasl.mechanism"].as_str(),
+        "" | "tls" => None,
+        other => Some(other),
+    };
+    let sasl = if mechanism.is_some() { "SASL_" } else { "" };
+    let protocol = format!("{sasl}{}", if spec.get("tls").is_some() { "SSL" } else { "PLAINTEXT" });
+    let has_authority = spec["tls"]["trustedCertificates"].get(0).is_some();
+    flatten("producer", &login["config"], &mut worker);
+    for (option, value) in [
+        ("name", name),
+        ("bootstrap.servers", spec["bootstrapServers"].as_str()),
+        ("producer.security.protocol", Some(&protocol)),
+        ("producer.sasl.mechanism", mechanism),
+        ("producer.sasl.oauthbearer.token.endpoint.url", login["tokenEndpointUri"].as_str()),
+        ("producer.sasl.oauthbearer.client.credentials.client.id", login["clientId"].as_str()),
+        ("producer.sasl.oauthbearer.scope", login["scope"].as_str()),
+        ("producer.sasl.oauthbearer.audience", login["audience"].as_str()),
+        ("producer.ssl.truststore.type", has_authority.then_some("Secret")),
+        ("producer.ssl.keystore.type", (kind == "tls").then_some("Secret")),
+    ] {
+        worker.extend(value.map(|value| (option.to_owned(), value.to_owned())));
+    }
+    Ok(Properties(worker))
+}

@@ -1,0 +1,69 @@
+//! Replaces the variables of shells, config providers, Quarkus and Helm with values or placeholders.
+
+use regex_lite::{Captures, Regex};
+
+use super::draft::Draft;
+use crate::debezium::placeholder::{is_name, placeholder};
+
+pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+/// With any number of escapes, because each tool that the file passes through needs its own.
+const VARIABLE: &str = r"\\?\$+\{([^{}]+)\}|\$\(([A-Z_][A-Z0-9_]*)\)|\$([A-Z_][A-Z0-9_]+)";
+const PROVIDERS: &str = "aws azure configmaps dir directory env file gcp secret secretManager \
+                         secrets secretsmanager sm ssm vault";
+
+pub(super) fn substitute(draft: &mut Draft, lookup: Lookup<'_>) {
+    let Ok(variable) = Regex::new(VARIABLE) else { return };
+    let texts: Vec<_> = draft.connector.0.values().cloned().collect();
+    let is_group = |name: &str| {
+        ["routedByValue", "topic", "timestamp"].contains(&name)
+            || texts.iter().any(|text| text.contains(&format!("(?<{name}>")))
+    };
+    let mut notes = Vec::new();
+    for (option, value) in draft.connector.0.iter_mut().chain(&mut draft.worker.0) {
+        // These are never copied, and a `$` in them may be a character of the secret.
+        if ["password", "secret"].iter().any(|word| option.ends_with(word)) {
+            continue;
+        }
+        let replace = |found: &Captures<'_>| {
+            let inner = found.iter().skip(1).flatten().next().map_or("", |it| it.as_str());
+            if is_group(inner) {
+                return format!("${{{inner}}}");
+            }
+            let (name, default) = split(inner);
+            let name = name.trim_start_matches('.').replace(|c| !is_name(c), "_");
+            if let Some(value) = lookup(&name) {
+                return value;
+            }
+            if default.is_some() {
+                notes.push(format!(
+                    "{option} has the default of {name}; --set {name}=VALUE changes it."
+                ));
+            }
+            default.map_or_else(|| placeholder(&name), str::to_owned)
+        };
+        *value = variable.replace_all(value, replace).into_owned();
+        // Docker Compose and Quarkus double the `$` of a group or an inner class.
+        while ["replacement", ".type"].iter().any(|end| option.ends_with(end))
+            && value.contains("$$")
+        {
+            *value = value.replace("$$", "$");
+        }
+    }
+    notes.into_iter().for_each(|note| draft.note(note));
+}
+
+/// The name and default in `NAME`, `NAME:-default`, `NAME:default` or `provider:[path:]NAME`.
+fn split(inner: &str) -> (&str, Option<&str>) {
+    let Some((first, rest)) = inner.split_once(':') else { return (inner, None) };
+    let is_provider = PROVIDERS.split_whitespace().any(|name| name == first)
+        || (rest.contains(':')
+            && !first.contains(['_', '.'])
+            && first.contains(char::is_lowercase));
+    match rest.chars().next() {
+        _ if is_provider => (rest.rsplit(':').next().unwrap_or(rest), None),
+        Some('?') => (first, None),
+        Some('-' | '=') => (first, Some(&rest[1..])),
+        _ => (first, Some(rest)),
+    }
+}

@@ -1,0 +1,103 @@
+//! The kinds of file that a connector is kept in.
+
+use sendoff_formats::debezium::{Import, Source};
+
+const OPTIONS: [(&str, &str); 7] = [
+    ("connector.class", "io.debezium.connector.postgresql.PostgresConnector"),
+    ("table.include.list", "public.events"),
+    ("key.converter", "StringConverter"),
+    ("value.converter", "StringConverter"),
+    ("transforms", "o"),
+    ("transforms.o.type", "io.debezium.transforms.outbox.EventRouter"),
+    ("transforms.o.route.topic.replacement", "${STAGE}.${routedByValue}"),
+];
+
+/// The options, each written as `form` with `K` and `V`.
+fn written(form: &str, separator: &str) -> String {
+    let (before, rest) = form.split_once('K').unwrap();
+    let (between, after) = rest.split_once('V').unwrap();
+    OPTIONS.map(|(name, value)| [before, name, between, value, after].concat()).join(separator)
+}
+
+fn import(text: &str, name: Option<&str>) -> Import {
+    let source = Source::parse(text, name).unwrap_or_else(|error| panic!("{error}\n{text}"));
+    let stage = |name: &str| (name == "STAGE").then(|| "live".to_owned());
+    source.import(&stage).unwrap_or_else(|all| panic!("{all:?}\n{text}"))
+}
+
+fn strimzi(name: &str) -> String {
+    let (class, config) = (OPTIONS[0].1, written("    K: V # why", "\n"));
+    let config = config.split_once('\n').unwrap().1;
+    format!(
+        "kind: KafkaConnector\nmetadata:\n  name: {name}\nspec:\n  class: {class}\n  config:\n{config}\n"
+    )
+}
+
+#[test]
+fn every_form_of_a_connector_gives_the_same_settings() {
+    let (properties, members) = (written("K=V", "\n"), written(r#""K": "V""#, ",\n"));
+    let body = format!("{{\"name\": \"n\", \"config\": {{{members}}}}}");
+    let expected = import(&properties, None);
+    assert!(expected.to_toml().contains(r#"topic_replacement = "live.${routedByValue}""#));
+    for text in [
+        format!("// A comment\n{{\n{members},\n}}"),
+        format!("[{body}]"),
+        written("K: \"V\"", "\n"),
+        strimzi("n"),
+        strimzi("n").replace("${STAGE}", "{{ .STAGE | lower }}"),
+        format!("kind: ConfigMap\ndata:\n  connector.properties: |\n{}", written("    K=V", "\n")),
+        format!(
+            "#!/bin/sh\ncurl -d '{}' \\\n  \"$CONNECT\"",
+            body.replace("${STAGE}", "'\"$STAGE\"'")
+        ),
+        format!("curl -d \"{}\" connect", body.replace('"', "\\\"")),
+        format!("curl -d @- connect <<END\n{}\nEND", body.replace("${r", "\\${r")),
+        format!("# Set-up\n```sh\nmake\n```\nThen:\n```json\n{body}\n```"),
+        format!("CREATE SOURCE CONNECTOR n WITH (\n{});", written("'K' = 'V'", ",\n")),
+    ] {
+        assert_eq!(import(&text, None), expected, "{text}");
+    }
+}
+
+#[test]
+fn strimzis_worker_is_read_and_one_of_several_connectors_is_chosen() {
+    let worker = "kind: KafkaConnect\nspec:\n  bootstrapServers: k:9093\n  tls: {}
+  authentication: {type: scram-sha-512}\n  config:\n    value.converter.schemas.enable: false";
+    let bare = strimzi("b").replace("    value.converter", "    # value.converter");
+    let all = [worker, &strimzi("a"), &bare].join("\n---\n");
+    assert!(Source::parse(&all, None).unwrap_err().to_string().contains("connectors are a, b"));
+    let toml = import(&all, Some("b")).to_toml();
+    assert!(toml.contains(r#"value_converter = "json""#), "{toml}");
+    assert!(toml.contains("kafkas://USER:PASSWORD@k:9093?sasl.mechanism=SCRAM-SHA-512"), "{toml}");
+}
+
+#[test]
+fn debezium_server_has_its_own_formats() {
+    let properties = written("debezium.source.K=V", "\n")
+        .replace("source.transforms", "transforms")
+        + "\ndebezium.format.schemas.enable=false\ndebezium.format.key=simplestring
+           debezium.sink.type=kafka\ndebezium.sink.kafka.producer.bootstrap.servers=k:1";
+    let variables = properties.lines().map(|line| {
+        let (name, value) = line.trim().split_once('=').unwrap();
+        format!("    - {}={value}\n", name.to_uppercase().replace('.', "_"))
+    });
+    let compose = format!("server:\n  environment:\n{}", variables.collect::<String>());
+    for text in [properties.as_str(), &compose] {
+        let toml = import(text, None).to_toml();
+        let formats =
+            "key_converter = \"string\"\nvalue_converter = \"json\"\nheader_converter = \"json\"";
+        assert!(toml.contains(formats) && toml.contains("kafka://k:1"), "{toml}");
+    }
+}
+
+#[test]
+fn a_malformed_or_explosive_file_is_refused_without_its_values() {
+    let copies = (1..40).map(|n| format!("  a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1));
+    let aliases = format!("all:\n  a0: &a0 hush\n{}", copies.collect::<String>());
+    let nested = format!("all:\n  {}hush", "- ".repeat(10_000));
+    for text in
+        [&aliases, &nested, "spec:\n  a: 'hush", "spec:\n{{- if hush }}\n", "a=hush", "{\"hush\""]
+    {
+        assert!(!Source::parse(text, None).unwrap_err().to_string().contains("hush"));
+    }
+}
