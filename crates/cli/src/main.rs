@@ -171,6 +171,9 @@ async fn dispatch(
             Box::pin(commands::wal::run(configuration, command, format)).await
         }
         Command::Send(send) => commands::send::run(configuration, send, format).await,
+        Command::Relay(relay) if relay.dry_run => {
+            Box::pin(commands::relay::dry_run::run(configuration, relay.limit, format)).await
+        }
         Command::Relay(relay) => commands::relay::run(configuration, relay, format).await,
         Command::Status(status) => commands::status::run(configuration, status, format).await,
         Command::Show(show) => commands::show::run(configuration, show, format).await,
@@ -199,6 +202,9 @@ async fn dispatch(
         Command::Man { folder } => commands::man::run(folder),
         Command::Import { command: ImportCommand::Debezium(connector) } => {
             commands::import::debezium::run(connector, format)
+        }
+        Command::Import { command: ImportCommand::Table(table) } => {
+            Box::pin(commands::import::table::run(configuration, table, format)).await
         }
     }
 }

@@ -110,7 +110,7 @@ fn no_target() -> Error {
     ))
 }
 
-fn conflicting_targets(origin: &Origin) -> Error {
+pub(crate) fn conflicting_targets(origin: &Origin) -> Error {
     Error::invalid(OPERATION, "both `to` and routes are set")
         .subject(origin.to_string())
         .advice("delete `to`, or the [target.NAME] and [[route]] tables")

@@ -10,6 +10,7 @@ use crate::configuration::{Origin, Value, settings};
 fn accepted_by(subcommand: &str, leaf: Option<&str>) -> Vec<Setting> {
     let targets = || [vec![settings::TO], target_drivers().settings()].concat();
     let own = match subcommand {
+        "import" if leaf == Some("table") => vec![settings::TO],
         "up" | "verify" | "completions" | "man" | "import" => return Vec::new(),
         // The store's URL is in the host's file.
         "host" => return store_drivers().settings(),

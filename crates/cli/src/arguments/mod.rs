@@ -26,7 +26,7 @@ pub(crate) use barrier::{
 pub(crate) use host::HostArguments;
 #[cfg(feature = "script")]
 pub(crate) use host::{HostCommand, HostTestArguments};
-pub(crate) use import::{ImportCommand, ImportDebeziumArguments};
+pub(crate) use import::{ImportCommand, ImportDebeziumArguments, ImportTableArguments};
 pub(crate) use pause::{PauseArguments, ResumeArguments};
 pub(crate) use quarantine::{
     InboxArguments, ListArguments, QuarantineCommand, ResolveArguments, ShowQuarantinedArguments,
@@ -81,7 +81,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: WalCommand,
     },
-    /// Convert a Debezium connector into a sendoff.toml
+    /// Write a sendoff.toml for an existing table or a Debezium connector
     Import {
         #[command(subcommand)]
         command: ImportCommand,
@@ -178,6 +178,13 @@ pub(crate) struct RelayArguments {
     /// With --once: give up after this long
     #[arg(long, value_name = "DURATION", requires = "once")]
     pub(crate) max_wait: Option<String>,
+    /// Show the next messages and how their rows would be marked, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// With --dry-run: how many messages to show
+    #[arg(long, value_name = "N", default_value_t = 5, requires = "dry_run")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=100))]
+    pub(crate) limit: u32,
 }
 
 /// `sendoff up`.

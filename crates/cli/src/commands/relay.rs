@@ -1,5 +1,6 @@
 //! `sendoff relay`: publishes committed messages until stopped or, with `--once`, drained.
 
+pub(crate) mod dry_run;
 mod origin;
 mod progress;
 mod runner;
@@ -78,7 +79,7 @@ pub(crate) async fn run(
         progress.end();
         drained(&once.map_err(|error| from.explain(error))?, &from.quarantine())
     } else {
-        let totals = relay.run(enough).await;
+        let totals = relay.run_on_worker(enough).await;
         progress.end();
         stopped(&totals)
     };

@@ -7,6 +7,7 @@ mod environment;
 mod file;
 mod layout;
 mod list;
+mod proposed;
 mod routes;
 mod row_locks;
 pub(crate) mod settings;

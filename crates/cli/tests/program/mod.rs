@@ -52,6 +52,7 @@ mod sql_interface;
 mod sqs;
 mod stall;
 mod stores;
+mod tables;
 mod up;
 mod up_batch;
 mod up_scripts;

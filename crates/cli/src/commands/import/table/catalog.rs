@@ -1,0 +1,205 @@
+//! Reads a table's definition and a bounded sample of its rows. Nothing is locked or written.
+
+use std::collections::BTreeSet;
+
+use sendoff::store::{Cell, ExternalRow};
+use sendoff::{Error, ErrorKind, ValueKind};
+
+use super::checks::allowed_values;
+use super::dialect::{Dialect, setting_name};
+use super::survey::{Column, Index, Survey};
+use super::{OPERATION, open};
+use crate::configuration::Configuration;
+use crate::exit::{Exit, Failure};
+use crate::layout::Table;
+use crate::store;
+
+/// The rows sampled at each end of the primary key.
+const ROWS: usize = 250;
+/// How much of a value is sampled.
+const CHARS: usize = 4_096;
+
+/// A table in the catalog.
+struct Listed {
+    schema: String,
+    name: String,
+    is_visible: bool,
+}
+
+pub(super) async fn read(configuration: &Configuration, name: &str) -> Result<Survey, Failure> {
+    let dialect = Dialect::of(store::named(configuration)?);
+    // The catalog can be read through any layout.
+    let any = open(configuration, [("name", "debezium")])?;
+    let listed = find(&any, dialect, name).await?;
+    let mut survey = Survey {
+        dialect,
+        schema: Some(listed.schema.clone()).filter(|_| !listed.is_visible),
+        name: listed.name.clone(),
+        columns: Vec::new(),
+        indexes: Vec::new(),
+        has_rowid: false,
+        today: String::new(),
+        positions: positions(&any, dialect, &listed).await?,
+    };
+    let name = survey.qualified(setting_name);
+    let table = open(configuration, [("name", "debezium"), ("table", name.as_str())])?;
+    describe(&table, &mut survey).await?;
+    sample(&table, &mut survey).await?;
+    // A SQLite column needs no type.
+    for column in survey.columns.iter_mut().filter(|column| column.type_name.is_empty()) {
+        let first = column.present().chain(column.default.as_deref()).next();
+        let is_number = first.is_some_and(|value| value.parse::<i64>().is_ok());
+        column.kind = if is_number { ValueKind::BigInteger } else { ValueKind::Text };
+    }
+    Ok(survey)
+}
+
+fn text(row: &ExternalRow, column: &str) -> String {
+    String::from_utf8_lossy(&row.payload(column)).into_owned()
+}
+
+async fn list(table: &Table, dialect: Dialect, condition: &str) -> Result<Vec<Listed>, Error> {
+    let sql = format!(
+        "SELECT * FROM ({}) t WHERE {condition} ORDER BY visible DESC, space, name LIMIT 1000",
+        dialect.tables()
+    );
+    let rows = table.backend.select(&sql).await?;
+    let listed = |row| Listed {
+        schema: text(row, "space"),
+        name: text(row, "name"),
+        is_visible: text(row, "visible") == "1",
+    };
+    Ok(rows.iter().map(listed).collect())
+}
+
+/// Finds a table whose name may be quoted, qualified, or in the wrong case.
+async fn find(table: &Table, dialect: Dialect, typed: &str) -> Result<Listed, Failure> {
+    let bare = typed.replace(['"', '`'], "");
+    let last = bare.split_once('.').map_or(bare.as_str(), |(_, name)| name);
+    let names = [typed, &bare, last].map(|name| format!("lower({})", dialect.literal(name)));
+    let mut found = list(table, dialect, &format!("lower(name) IN ({})", names.join(", "))).await?;
+    let rank = |one: &Listed| {
+        let full = format!("{}.{}", one.schema, one.name);
+        // On MySQL, another schema is another database.
+        let is_near = one.is_visible || dialect == Dialect::Postgres;
+        [
+            one.is_visible && (one.name == typed || one.name == bare),
+            full == bare,
+            one.is_visible && one.name.eq_ignore_ascii_case(&bare),
+            full.eq_ignore_ascii_case(&bare),
+            is_near && one.name.eq_ignore_ascii_case(&bare),
+        ]
+        .iter()
+        .position(|matches| *matches)
+    };
+    let best = found.iter().filter_map(rank).min();
+    found.retain(|one| best.is_some() && rank(one) == best);
+    if found.len() == 1 {
+        return Ok(found.remove(0));
+    }
+    let mut detail = format!("several tables are named {typed}");
+    if found.is_empty() {
+        detail = format!("there is no table {typed}");
+        let like = "visible = 1 AND (lower(name) LIKE '%outbox%' OR lower(name) LIKE '%event%')";
+        found = list(table, dialect, like).await?;
+    }
+    let names: Vec<_> = found.iter().take(10).map(|t| format!("{}.{}", t.schema, t.name)).collect();
+    let advice = match names.is_empty() {
+        true => "check the name and the database".to_owned(),
+        false => format!("did you mean {}?", names.join(" or ")),
+    };
+    let error = Error::new(ErrorKind::NotFound, OPERATION).detail(detail).advice(advice);
+    Err(Failure::with_exit(Exit::Schema, error))
+}
+
+async fn positions(
+    table: &Table,
+    dialect: Dialect,
+    own: &Listed,
+) -> Result<Vec<(String, String)>, Error> {
+    let like = ["%offset%", "%position%", "%checkpoint%", "%cursor%", "last%"]
+        .map(|pattern| format!("lower(field) LIKE '{pattern}'"));
+    let (columns, like) = (dialect.columns(&own.schema), like.join(" OR "));
+    let sql = format!("SELECT * FROM ({columns}) c WHERE {like} ORDER BY name, field LIMIT 2000");
+    let rows = table.backend.select(&sql).await?;
+    let pairs = rows.iter().map(|row| (text(row, "name"), text(row, "field")));
+    Ok(pairs.filter(|(name, _)| *name != own.name).collect())
+}
+
+async fn describe(table: &Table, survey: &mut Survey) -> Result<(), Error> {
+    let dialect = survey.dialect;
+    let description = table.backend.describe_table().await?;
+    let sql = dialect.definition(&survey.name, &survey.qualified(|part| dialect.name(part)));
+    // MySQL shows a definition only to users with a privilege on the whole table.
+    let rows = table.backend.select(&sql).await.unwrap_or_default();
+    let definition: String = rows.iter().map(|row| text(row, "create table") + "\n").collect();
+    survey.has_rowid = dialect == Dialect::Sqlite
+        && !definition.is_empty()
+        && !definition.rsplit(')').next().is_some_and(|end| end.to_lowercase().contains("rowid"));
+    for column in description.columns {
+        let mut labels = column.labels;
+        if labels.is_empty() {
+            labels = allowed_values(&definition, &column.name);
+        }
+        survey.columns.push(Column {
+            default: column.default.map(|value| normalized(column.kind, value)),
+            name: column.name,
+            type_name: column.type_name,
+            kind: column.kind,
+            nullable: column.nullable,
+            is_serial: column.is_serial,
+            labels,
+            values: Vec::new(),
+        });
+    }
+    survey.indexes.extend(description.indexes.into_iter().map(|index| Index {
+        columns: index.columns,
+        is_unique: index.is_unique,
+        is_primary: index.is_primary,
+        is_partial: index.is_partial,
+    }));
+    let today = table.backend.select("SELECT CAST(CURRENT_DATE AS CHAR(10)) AS today").await?;
+    survey.today = today.first().map(|row| text(row, "today")).unwrap_or_default();
+    Ok(())
+}
+
+/// Spells booleans alike on every database.
+fn normalized(kind: ValueKind, value: String) -> String {
+    match (kind, value.to_lowercase().as_str()) {
+        (ValueKind::Boolean, "0" | "false" | "b'0'") => "false".to_owned(),
+        (ValueKind::Boolean, "1" | "true" | "b'1'") => "true".to_owned(),
+        _ => value,
+    }
+}
+
+async fn sample(table: &Table, survey: &mut Survey) -> Result<(), Error> {
+    let dialect = survey.dialect;
+    let selected = survey.columns.iter().enumerate();
+    let selected = selected.map(|(at, one)| format!("{} AS c{at}", dialect.sample(one, CHARS)));
+    let (selected, from) =
+        (selected.collect::<Vec<_>>().join(", "), survey.qualified(|part| dialect.name(part)));
+    // Only the primary key is known to give an order without a scan.
+    let key: Vec<String> = survey.primary_key().iter().map(|name| dialect.name(name)).collect();
+    let mut orders = vec![String::new()];
+    if !key.is_empty() {
+        let by = |way: &str| format!("ORDER BY t.{} {way}", key.join(&format!(" {way}, t.")));
+        orders = vec![by("ASC"), by("DESC")];
+    }
+    // The two ends of a small table overlap.
+    let mut seen = BTreeSet::new();
+    for order in orders {
+        let sql = format!("SELECT {selected} FROM {from} t {order} LIMIT {ROWS}");
+        for row in table.backend.select(&sql).await? {
+            let value = |(at, column): (usize, &Column)| {
+                let name = format!("c{at}");
+                let is_null = row.get(&name).is_none_or(|cell| *cell == Cell::Null);
+                (!is_null).then(|| normalized(column.kind, text(&row, &name)))
+            };
+            let values: Vec<_> = survey.columns.iter().enumerate().map(value).collect();
+            if seen.insert(values.clone()) {
+                survey.columns.iter_mut().zip(values).for_each(|(to, value)| to.values.push(value));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,90 @@
+//! Finds the values that a CHECK constraint allows in a column.
+
+#[derive(Debug, PartialEq, Eq)]
+enum Token {
+    /// A keyword or identifier, in lower case.
+    Word(String),
+    Value(String),
+    Sign(char),
+}
+
+/// Returns the values in `column IN (...)`, which PostgreSQL prints as `column = ANY (ARRAY[...])`.
+pub(super) fn allowed_values(sql: &str, column: &str) -> Vec<String> {
+    let (tokens, column) = (tokens(sql), Token::Word(column.to_lowercase()));
+    let is_cast = |token: &&Token| match token {
+        Token::Word(word) => ["text", "character", "varying", "bpchar"].contains(&word.as_str()),
+        Token::Sign(sign) => ")]:=".contains(*sign),
+        Token::Value(_) => false,
+    };
+    let mut values = Vec::new();
+    for (at, _) in tokens.iter().enumerate().filter(|(_, token)| **token == column) {
+        let mut rest = tokens[at + 1..].iter().skip_while(is_cast);
+        let end = match rest.next() {
+            Some(Token::Word(word)) if word == "in" => Token::Sign(')'),
+            Some(Token::Word(word)) if word == "any" => Token::Sign(']'),
+            _ => continue,
+        };
+        for token in rest.take_while(|token| **token != end) {
+            if let Token::Value(value) = token
+                && !values.contains(value)
+            {
+                values.push(value.clone());
+            }
+        }
+    }
+    values
+}
+
+fn tokens(sql: &str) -> Vec<Token> {
+    let (mut chars, mut tokens) = (sql.chars().peekable(), Vec::new());
+    let in_word = |c: &char| c.is_alphanumeric() || *c == '_';
+    while let Some(first) = chars.next() {
+        let mut text = String::new();
+        if "'\"`".contains(first) {
+            while let Some(next) = chars.next() {
+                // A doubled quote stands for itself.
+                if next == first && chars.next_if_eq(&first).is_none() {
+                    break;
+                }
+                text.push(next);
+            }
+            let is_string = first == '\'';
+            tokens.push(if is_string {
+                Token::Value(text)
+            } else {
+                Token::Word(text.to_lowercase())
+            });
+        } else if in_word(&first) || first == '-' {
+            text.push(first);
+            text.extend(std::iter::from_fn(|| chars.next_if(in_word)));
+            let is_number = text.parse::<i64>().is_ok();
+            tokens.push(if is_number {
+                Token::Value(text)
+            } else {
+                Token::Word(text.to_lowercase())
+            });
+        } else if !first.is_whitespace() {
+            tokens.push(Token::Sign(first));
+        }
+    }
+    tokens
+}
+
+#[cfg(test)]
+mod tests {
+    use super::allowed_values;
+
+    #[test]
+    fn each_database_s_form_of_a_list_is_read() {
+        for sql in [
+            "CHECK (((state)::text = ANY ((ARRAY['A'::character varying, 'it''s'::character varying])::text[])))",
+            "CHECK (((state)::text = ANY (ARRAY[('A'::character varying)::text, ('it''s'::character varying)::text])))",
+            "`state` text DEFAULT 'x', CHECK ((`state` in (_utf8mb4'A',_utf8mb4'it''s')))",
+            "kind TEXT CHECK (kind IN ('k')), State TEXT CHECK (\"State\" IN ('A', 'it''s'))",
+        ] {
+            assert_eq!(allowed_values(sql, "state"), ["A", "it's"], "{sql}");
+        }
+        assert_eq!(allowed_values("CHECK (state IN (-1, 2))", "state"), ["-1", "2"]);
+        assert!(allowed_values("CHECK (state NOT IN ('A'))", "state").is_empty());
+    }
+}

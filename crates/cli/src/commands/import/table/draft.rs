@@ -1,0 +1,174 @@
+//! A layout under construction, with the reason for each setting.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::dialect::setting_name;
+use super::names::Names;
+use super::survey::{Column, Survey};
+
+#[derive(Debug, Default)]
+pub(super) struct Proposal {
+    pub(super) settings: Vec<Line>,
+    pub(super) notes: Vec<Note>,
+    /// The layout is incomplete while there are any.
+    pub(super) questions: Vec<Question>,
+    /// The statement that creates the index, if the table lacks it.
+    pub(super) index: Option<String>,
+    /// The columns that no setting names.
+    pub(super) unused: Vec<String>,
+}
+
+/// A setting of `[layout]`.
+#[derive(Debug)]
+pub(super) struct Line {
+    pub(super) key: String,
+    pub(super) value: String,
+    pub(super) why: String,
+}
+
+/// Something to check or improve.
+#[derive(Debug, Serialize)]
+pub(super) struct Note {
+    pub(super) text: String,
+    pub(super) sql: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Question {
+    pub(super) question: String,
+    pub(super) choices: Vec<Choice>,
+}
+
+/// An argument for `--set`, or a statement to run before importing again.
+#[derive(Debug, Serialize)]
+pub(super) struct Choice {
+    pub(super) set: Option<String>,
+    pub(super) sql: Option<String>,
+    pub(super) meaning: String,
+}
+
+/// Why no layout can relay the table correctly.
+#[derive(Debug)]
+pub(super) struct Refusal {
+    pub(super) reason: String,
+    pub(super) advice: String,
+}
+
+impl Choice {
+    pub(super) fn set(key: &str, value: &str, meaning: impl Into<String>) -> Self {
+        Self { set: Some(format!("{key}={value}")), sql: None, meaning: meaning.into() }
+    }
+}
+
+impl Proposal {
+    pub(super) fn values(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.settings.iter().map(|line| (line.key.as_str(), line.value.as_str()))
+    }
+
+    pub(super) fn note(&mut self, text: impl Into<String>) {
+        self.notes.push(Note { text: text.into(), sql: None });
+    }
+}
+
+pub(super) struct Draft<'a> {
+    pub(super) survey: &'a Survey,
+    pub(super) proposal: Proposal,
+    /// The user's settings, which replace guesses.
+    given: &'a BTreeMap<String, String>,
+    used: BTreeSet<&'a str>,
+}
+
+impl<'a> Draft<'a> {
+    pub(super) fn new(survey: &'a Survey, given: &'a BTreeMap<String, String>) -> Self {
+        let mut draft =
+            Self { survey, proposal: Proposal::default(), given, used: BTreeSet::new() };
+        for (key, value) in given.iter().filter(|(_, value)| *value != "none") {
+            let named = draft.given_column(key).filter(|_| key != "topic_prefix");
+            draft.used.extend(named.map(|column| column.name.as_str()));
+            let (key, value, why) = (key.clone(), value.clone(), "Given with --set.".to_owned());
+            draft.proposal.settings.push(Line { key, value, why });
+        }
+        draft
+    }
+
+    pub(super) fn given(&self, key: &str) -> Option<&'a str> {
+        self.given.get(key).map(String::as_str)
+    }
+
+    /// The column that the user named. `None` also for `none` and for an expression.
+    pub(super) fn given_column(&self, key: &str) -> Option<&'a Column> {
+        let name = self.given(key).filter(|name| *name != "none")?.trim_matches('"');
+        self.survey.columns.iter().find(|column| column.name.eq_ignore_ascii_case(name))
+    }
+
+    /// The value so far, given or guessed.
+    pub(super) fn value(&self, key: &str) -> Option<&str> {
+        self.proposal.values().find(|(own, _)| *own == key).map(|(_, value)| value)
+    }
+
+    /// Adds a setting, unless it was given or has been guessed.
+    pub(super) fn set(&mut self, key: &str, value: impl Into<String>, why: impl Into<String>) {
+        if self.given(key).is_none() && self.value(key).is_none() {
+            let line = Line { key: key.to_owned(), value: value.into(), why: why.into() };
+            self.proposal.settings.push(line);
+        }
+    }
+
+    /// Maps a setting to a column, unless it was given.
+    pub(super) fn map(&mut self, key: &str, column: &'a Column, why: impl Into<String>) {
+        if self.given(key).is_none() {
+            self.take(column);
+            self.set(key, setting_name(&column.name), why);
+        }
+    }
+
+    /// Keeps a column from being guessed for anything else.
+    pub(super) fn take(&mut self, column: &'a Column) {
+        self.used.insert(&column.name);
+    }
+
+    /// The columns that have no role yet.
+    pub(super) fn free(&self) -> Vec<&'a Column> {
+        self.survey.columns.iter().filter(|one| !self.used.contains(one.name.as_str())).collect()
+    }
+
+    /// The free columns that have one of these names and pass the test, best first.
+    pub(super) fn named(&self, names: Names, fits: impl Fn(&Column) -> bool) -> Vec<&'a Column> {
+        names.ranked(self.free().into_iter().filter(|column| fits(column)), |column| &column.name)
+    }
+
+    /// Returns the given column, or else maps the best of [`Self::named`].
+    pub(super) fn pick(
+        &mut self,
+        key: &str,
+        names: Names,
+        fits: impl Fn(&Column) -> bool,
+        why: &str,
+    ) -> Option<&'a Column> {
+        if self.given(key).is_some() {
+            return self.given_column(key);
+        }
+        let column = *self.named(names, fits).first()?;
+        self.map(key, column, why);
+        Some(column)
+    }
+
+    pub(super) fn ask(&mut self, question: impl Into<String>, choices: Vec<Choice>) {
+        self.proposal.questions.push(Question { question: question.into(), choices });
+    }
+
+    pub(super) fn suggest(&mut self, text: impl Into<String>, sql: String) {
+        self.proposal.notes.push(Note { text: text.into(), sql: Some(sql) });
+    }
+
+    /// The table's name in SQL.
+    pub(super) fn table(&self) -> String {
+        self.survey.qualified(|part| self.survey.dialect.name(part))
+    }
+
+    pub(super) fn add_column(&self, definition: &str) -> String {
+        format!("ALTER TABLE {} ADD COLUMN {definition};", self.table())
+    }
+}

@@ -1,0 +1,74 @@
+//! Guesses a layout from a table's description. A guess that could lose or repeat messages becomes
+//! a question instead.
+
+mod marks;
+mod message;
+mod order;
+mod status;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use sendoff::{Layout, TimeFormat, ValueKind};
+
+use super::dialect::setting_name;
+use super::draft::{Draft, Proposal, Refusal};
+use super::names::suggests_time;
+use super::survey::{Column, Survey, is_blank};
+
+/// The most values of one column that a question lists.
+const VALUES_SHOWN: usize = 8;
+
+/// Proposes a layout. The settings in `given` replace guesses.
+pub(super) fn layout(
+    survey: &Survey,
+    given: &BTreeMap<String, String>,
+) -> Result<Proposal, Refusal> {
+    let mut draft = Draft::new(survey, given);
+    draft.set("name", "custom", "");
+    draft.set("table", survey.qualified(setting_name), "");
+    let id = message::id(&mut draft)?;
+    let body = message::body(&mut draft)?;
+    let marks = marks::guess(&mut draft)?;
+    let order = order::guess(&mut draft, id);
+    order::due(&mut draft);
+    marks::filter(&mut draft, &marks);
+    message::fields(&mut draft, body)?;
+    order::index(&mut draft, &marks, order);
+    if survey.rows() == 0 {
+        draft.proposal.note("The table is empty, so every guess rests on names and types alone.");
+    }
+    for built_in in [Layout::messaging(), Layout::babelqueue()] {
+        if built_in.table() == survey.name {
+            let name = built_in.name();
+            draft.proposal.note(format!("`--layout {name}` reads this table without a mapping."));
+        }
+    }
+    // Conditions and expressions can name any column.
+    let is_named = |name: &str| {
+        let mut values =
+            draft.proposal.values().filter(|(key, _)| !["name", "table"].contains(key));
+        values.any(|(_, value)| value.split(|c: char| " \"`(),:".contains(c)).any(|w| w == name))
+    };
+    let unused = draft.free().into_iter().map(|column| column.name.clone());
+    let unused = unused.filter(|name| !is_named(name)).collect();
+    Ok(Proposal { unused, ..draft.proposal })
+}
+
+fn is_text(column: &Column) -> bool {
+    column.kind == ValueKind::Text
+}
+
+/// Whether the column holds times, perhaps as numbers or text.
+fn is_time(column: &Column) -> bool {
+    if column.has_time_type() || !(column.is_number() || is_text(column)) {
+        return column.has_time_type();
+    }
+    let mut values = column.present().filter(|value| !is_blank(value)).peekable();
+    match values.peek() {
+        None => suggests_time(&column.name),
+        // Small numbers are counts or flags.
+        Some(_) => values.all(|value| value.len() >= 9 && TimeFormat::of_value(value).is_some()),
+    }
+}

@@ -1,0 +1,190 @@
+//! Guesses in which order and when rows are published, and the index that finds them.
+
+use sendoff::ValueKind;
+
+use super::super::dialect::{Dialect, setting_name};
+use super::super::draft::{Choice, Draft};
+use super::super::names;
+use super::super::survey::Column;
+use super::marks::Marks;
+use super::status::unset;
+use super::{is_text, is_time};
+
+/// Sets `order`, and returns its first column.
+pub(super) fn guess<'a>(draft: &mut Draft<'a>, id: Option<&'a Column>) -> Option<&'a Column> {
+    if draft.given("order").is_some() {
+        return draft.given_column("order");
+    }
+    let survey = draft.survey;
+    let is_counter = |column: &&Column| {
+        column.is_integer()
+            && survey.is_unique(column)
+            && (names::COUNTER.has(&column.name) || names::ID.has(&column.name))
+    };
+    let serial = survey.columns.iter().find(|column| column.is_serial);
+    if let Some(counter) = serial.or_else(|| survey.columns.iter().find(is_counter)) {
+        let why = match counter.is_serial {
+            true => "A counter that the database increments.",
+            false => "A unique number, assumed to increase.",
+        };
+        draft.map("order", counter, why);
+        return Some(counter);
+    }
+    let created = draft.named(names::CREATED, is_time).first().copied();
+    match (created, survey.has_rowid) {
+        (Some(time), true) => {
+            draft.take(time);
+            let order = format!("{}, rowid", setting_name(&time.name));
+            draft.set("order", order, "The creation time, and then the order of insertion.");
+        }
+        (None, true) => draft.set("order", "rowid", "The order of insertion."),
+        (Some(time), false) => {
+            draft.map("order", time, "The creation time. Rows with the same time follow the id.");
+            warn_of_ties(draft, time);
+        }
+        (None, false) => {
+            if let Some(id) = id {
+                draft.map("order", id, "Right only if ids increase, as ULIDs and UUIDv7 do.");
+            }
+            suggest_counter(draft, "No counter or creation time shows the order of rows.");
+            return id;
+        }
+    }
+    created
+}
+
+fn warn_of_ties(draft: &mut Draft<'_>, time: &Column) {
+    let default = time.default.as_deref().unwrap_or_default().to_lowercase();
+    let is_of_transaction = draft.survey.dialect == Dialect::Postgres
+        && ["now()", "current_timestamp", "transaction_timestamp"]
+            .iter()
+            .any(|f| default.contains(f));
+    let is_precise = time.type_name.contains("(6)")
+        || (draft.survey.dialect == Dialect::Postgres
+            && time.has_time_type()
+            && !time.type_name.contains('('));
+    let tie = if time.counts().values().any(|count| *count > 1) {
+        "Some sampled rows have"
+    } else if is_of_transaction {
+        "The rows of one transaction have"
+    } else if !is_precise {
+        "Rows written in quick succession can have"
+    } else {
+        return;
+    };
+    let name = &time.name;
+    suggest_counter(draft, &format!("{tie} the same {name}, and random ids then shuffle them."));
+}
+
+fn suggest_counter(draft: &mut Draft<'_>, problem: &str) {
+    let definition = match draft.survey.dialect {
+        Dialect::Postgres => "seq bigint GENERATED ALWAYS AS IDENTITY",
+        Dialect::MySql => "seq BIGINT NOT NULL AUTO_INCREMENT UNIQUE",
+        Dialect::Sqlite => return draft.proposal.note(problem),
+    };
+    draft.suggest(
+        format!(
+            "{problem} If order matters, add a counter while no row is pending, and import again. \
+             That rewrites the table."
+        ),
+        draft.add_column(definition),
+    );
+}
+
+/// Sets `due_at`, or asks about a column that has future times.
+pub(super) fn due(draft: &mut Draft<'_>) {
+    let survey = draft.survey;
+    for expiry in draft.named(names::EXPIRY, is_time) {
+        let name = &expiry.name;
+        draft.proposal.note(format!("Pending rows are published even after their {name}."));
+    }
+    if draft.given("due_at").is_some() {
+        return;
+    }
+    // These databases compare times only after a cast.
+    let needs_cast = |column: &Column| is_text(column) && survey.dialect != Dialect::Sqlite;
+    let written = |column: &Column| match needs_cast(column) {
+        true => {
+            let (name, to) = (survey.dialect.name(&column.name), survey.dialect.time_type());
+            format!("(CAST({name} AS {to}))")
+        }
+        false => setting_name(&column.name),
+    };
+    let mut due = draft.named(names::DUE, is_time);
+    if due.iter().any(|column| needs_cast(column)) {
+        // An expression cannot be part of a list.
+        due.truncate(1);
+    }
+    if due.is_empty() {
+        let is_future = |value: &str| {
+            value.get(4..5) == Some("-") && value.get(..10).is_some_and(|day| *day > *survey.today)
+        };
+        let is_unknown = |name: &str| !names::EXPIRY.has(name) && !names::NOT_DUE.has(name);
+        let mut free = draft.free().into_iter().filter(|one| is_time(one) && is_unknown(&one.name));
+        if let Some(column) = free.find(|column| column.present().any(is_future)) {
+            let choices = vec![
+                Choice::set("due_at", &written(column), "a row waits until then"),
+                Choice::set("due_at", "none", "rows are published at once"),
+            ];
+            draft.ask(
+                format!("{} is in the future in some rows. Do they wait?", column.name),
+                choices,
+            );
+        }
+        return;
+    }
+    due.iter().for_each(|column| draft.take(column));
+    let list: Vec<String> = due.iter().map(|column| written(column)).collect();
+    draft.set("due_at", list.join(", "), "A row waits until then, and later rows overtake it.");
+    let is_local = |column: &&&Column| column.kind == ValueKind::LocalTime;
+    if let Some(local) = due.iter().find(is_local)
+        && survey.dialect != Dialect::Sqlite
+        && draft.given("time_zone").is_none()
+    {
+        draft.proposal.note(format!(
+            "{} is read in the server's time zone. If your application writes another, such as \
+             UTC, set `time_zone`.",
+            local.name
+        ));
+    }
+}
+
+/// Proposes an index that finds the oldest pending rows, unless the table has one.
+pub(super) fn index(draft: &mut Draft<'_>, marks: &Marks<'_>, order: Option<&Column>) {
+    let (survey, dialect) = (draft.survey, draft.survey.dialect);
+    let mark = marks.status.as_ref().map(|status| status.column).or(marks.published_at);
+    let wanted: Vec<&Column> = mark.into_iter().chain(order).collect();
+    let names: Vec<String> = wanted.iter().map(|column| column.name.clone()).collect();
+    let is_served = survey.indexes.iter().any(|index| {
+        // MySQL and SQLite end every index with the primary key.
+        let implied = if dialect == Dialect::Postgres { &[] } else { survey.primary_key() };
+        [index.columns.as_slice(), implied].concat().starts_with(&names)
+            || (index.is_partial && !index.is_unique && index.columns.first() == names.last())
+    });
+    if is_served || wanted.is_empty() {
+        return;
+    }
+    let pending = match (draft.value("pending"), &marks.status, marks.published_at) {
+        (Some(test), ..) => Some(test.to_owned()),
+        (None, Some(status), _) => {
+            status.pending.as_deref().map(|word| dialect.is_any(status.column, &[word]))
+        }
+        (None, None, time) => time.map(|time| unset(draft, time)),
+    };
+    let part = |column: &&Column| {
+        let is_long = ["text", "blob"].iter().any(|kind| column.type_name.ends_with(kind));
+        let prefix = if dialect == Dialect::MySql && is_long { "(191)" } else { "" };
+        format!("{}{prefix}", dialect.name(&column.name))
+    };
+    let all = wanted.iter().map(part).collect::<Vec<_>>().join(", ");
+    let (table, name) = (draft.table(), survey.name.chars().take(50).collect::<String>());
+    let name = dialect.name(&format!("{name}_pending_idx"));
+    draft.proposal.index = Some(match (dialect, pending, order) {
+        (Dialect::Postgres, Some(pending), Some(order)) => {
+            let order = part(&order);
+            format!("CREATE INDEX CONCURRENTLY {name} ON {table} ({order}) WHERE {pending};")
+        }
+        (Dialect::Postgres, ..) => format!("CREATE INDEX CONCURRENTLY {name} ON {table} ({all});"),
+        _ => format!("CREATE INDEX {name} ON {table} ({all});"),
+    });
+}

@@ -1,0 +1,272 @@
+//! Guesses the status column or flag, and what its values mean.
+
+use sendoff::ValueKind;
+
+use super::super::draft::{Choice, Draft};
+use super::super::names::{self, Names};
+use super::super::survey::Column;
+use super::{VALUES_SHOWN, is_text, is_time};
+
+/// The ways to spell false and true.
+const FLAGS: [[&str; 2]; 6] =
+    [["false", "true"], ["0", "1"], ["N", "Y"], ["n", "y"], ["F", "T"], ["f", "t"]];
+
+pub(super) struct Status<'a> {
+    pub(super) column: &'a Column,
+    /// `None` until a question is answered.
+    pub(super) pending: Option<String>,
+    pub(super) has_failed: bool,
+}
+
+/// Finds the column. With several candidates, the others are noted.
+pub(super) fn column<'a>(draft: &mut Draft<'a>) -> Option<&'a Column> {
+    if draft.given("status").is_some() {
+        return draft.given_column("status");
+    }
+    let is_status = |one: &Column| {
+        one.kind == ValueKind::Boolean || ((is_text(one) || one.is_integer()) && !is_time(one))
+    };
+    let is_flag = |one: &Column| !is_time(one) && flag_values(one).is_some();
+    let mut found = draft.named(names::STATUS, is_status);
+    found.extend(draft.named(names::DONE_FLAG, is_flag));
+    found.extend(draft.named(names::WAITING_FLAG, is_flag));
+    let column = *found.first()?;
+    if found.len() > 1 {
+        let choice = |one: &&Column| {
+            let name = super::setting_name(&one.name);
+            Choice::set("status", &name, format!("the relay reads and sets {}", one.name))
+        };
+        draft.ask("Which column marks published rows?", found.iter().map(choice).collect());
+    }
+    draft.map("status", column, "Shows whether a row has been published.");
+    Some(column)
+}
+
+/// The column's spelling of false and true, if it holds nothing else.
+fn flag_values(column: &Column) -> Option<[&'static str; 2]> {
+    let known: Vec<&str> = column.present().chain(column.default.as_deref()).collect();
+    let candidates = match column.kind {
+        // SQLite stores whatever it is given.
+        ValueKind::Boolean => &FLAGS[..],
+        _ if column.is_integer() => return Some(FLAGS[1]),
+        _ if is_text(column) && !known.is_empty() => &FLAGS[..],
+        _ => &[],
+    };
+    let found = candidates.iter().copied().find(|pair| known.iter().all(|one| pair.contains(one)));
+    found.or((column.kind == ValueKind::Boolean).then_some(FLAGS[0]))
+}
+
+/// Sets the words for pending, published and failed, or asks for them.
+pub(super) fn words<'a>(
+    draft: &mut Draft<'a>,
+    column: &'a Column,
+    published_at: Option<&Column>,
+    failures: &[&Column],
+) -> Status<'a> {
+    let words = match draft.given("status_words") {
+        Some(given) => Some(given.split(',').map(|word| word.trim().to_owned()).collect()),
+        None => of_flag(draft, column).or_else(|| of_vocabulary(draft, column, published_at)),
+    };
+    let Some(words): Option<Vec<String>> = words else {
+        ask_for_words(draft, column, published_at.is_some());
+        return Status { column, pending: None, has_failed: true };
+    };
+    let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    if draft.given("pending").is_none() {
+        pending(draft, column, &words, published_at, failures);
+    }
+    Status { column, pending: Some(words[0].to_owned()), has_failed: words.len() > 2 }
+}
+
+fn of_flag(draft: &mut Draft<'_>, column: &Column) -> Option<Vec<String>> {
+    let [no, yes] = flag_values(column)?;
+    let (is_done, is_waiting) =
+        (names::DONE_FLAG.has(&column.name), names::WAITING_FLAG.has(&column.name));
+    let is_binary = column.present().all(|value| [no, yes].contains(&value));
+    let words = match column.default.as_deref() {
+        _ if !is_binary => return None,
+        _ if is_done => [no, yes],
+        _ if is_waiting => [yes, no],
+        Some("false") if column.kind == ValueKind::Boolean => [no, yes],
+        _ => return None,
+    };
+    draft.set("status_words", words.join(", "), "The values for pending and published.");
+    Some(words.map(str::to_owned).into())
+}
+
+fn of_vocabulary(
+    draft: &mut Draft<'_>,
+    column: &Column,
+    published_at: Option<&Column>,
+) -> Option<Vec<String>> {
+    let seen = column.counts();
+    let is_closed = !column.labels.is_empty();
+    // A word in use is better evidence than one that is only allowed.
+    let best = |names: Names| {
+        let allowed = names.ranked(column.labels.iter().map(String::as_str), |word| word);
+        names.ranked(seen.keys().copied(), |word| word).first().or(allowed.first()).copied()
+    };
+    let pending = match column.default.as_deref() {
+        Some(default) => Some(default).filter(|word| names::PENDING_WORD.has(word))?,
+        None => best(names::PENDING_WORD)?,
+    };
+    let mut invented = Vec::new();
+    let mut invent = |word: &str| {
+        let word = in_style_of(pending, word);
+        invented.push(word.clone());
+        word
+    };
+    let published = match best(names::DONE_WORD) {
+        Some(word) => word.to_owned(),
+        None if is_closed => return None,
+        None => {
+            let stem = published_at.and_then(|time| names::DONE_AT.find(&time.name));
+            invent(stem.map(|(_, word)| word).filter(|word| word.ends_with("ed")).unwrap_or("sent"))
+        }
+    };
+    // The most final word, even if unused: the application may retry the others.
+    let known = seen.keys().copied().chain(column.labels.iter().map(String::as_str));
+    let failed = match names::DEAD_WORD.ranked(known, |word| word).first() {
+        Some(word) => Some((*word).to_owned()),
+        None => (!is_closed).then(|| invent("failed")),
+    };
+    if !invented.is_empty() {
+        draft.proposal.note(format!(
+            "No row or constraint shows every value of {}, so `status_words` makes up {}. Use your \
+             application's words if it has its own.",
+            column.name,
+            invented.join(" and ")
+        ));
+    }
+    let why = match failed {
+        Some(_) => "The values for pending, published and failed. Failed rows are not retried.",
+        None => "The values for pending and published.",
+    };
+    let words: Vec<String> = [pending.to_owned(), published].into_iter().chain(failed).collect();
+    draft.set("status_words", words.join(", "), why);
+    Some(words)
+}
+
+fn in_style_of(model: &str, word: &str) -> String {
+    match (model.starts_with(char::is_uppercase), model.contains(char::is_lowercase)) {
+        (true, false) => word.to_uppercase(),
+        (true, true) => word[..1].to_uppercase() + &word[1..],
+        (false, _) => word.to_owned(),
+    }
+}
+
+/// The sampled values, with `null` for NULL.
+fn seen(column: &Column) -> Vec<(&str, usize)> {
+    let nulls = column.values.iter().filter(|value| value.is_none()).count();
+    let mut counts: Vec<_> = column.counts().into_iter().collect();
+    // Long values are not statuses, and may be payloads.
+    counts.retain(|(value, _)| value.len() <= 40);
+    counts.extend((nulls > 0).then_some(("null", nulls)));
+    counts
+}
+
+fn listed(counts: &[(&str, usize)]) -> String {
+    let counts = counts.iter().take(VALUES_SHOWN);
+    let rows = |count: usize| crate::output::counted(count as u64, "row");
+    counts
+        .map(|(value, count)| format!("{value} ({})", rows(*count)))
+        .collect::<Vec<_>>()
+        .join(", ")
+}
+
+fn ask_for_words(draft: &mut Draft<'_>, column: &Column, has_time: bool) {
+    let counts = seen(column);
+    let mut values: Vec<&str> = column.default.as_deref().into_iter().collect();
+    let labels = column.labels.iter().map(String::as_str);
+    for value in counts.iter().map(|(value, _)| *value).chain(labels) {
+        if !values.contains(&value) {
+            values.push(value);
+        }
+    }
+    let starts = if column.default.is_some() { 1 } else { values.len() };
+    let pairs = values.iter().take(starts).flat_map(|a| values.iter().map(move |b| (a, b)));
+    let choice = |(pending, published)| {
+        let meaning = format!("{pending} is pending and {published} is published");
+        Choice::set("status_words", &format!("{pending}, {published}"), meaning)
+    };
+    let mut choices: Vec<_> =
+        pairs.filter(|(a, b)| a != b).take(VALUES_SHOWN).map(choice).collect();
+    let meaning = "your own values; the third lets the relay quarantine rows";
+    choices.push(Choice::set("status_words", "PENDING, PUBLISHED, FAILED", meaning));
+    if has_time {
+        choices.push(Choice::set("status", "none", "ignore it, and go by the publish time alone"));
+    }
+    let mut question = format!("What do the values of {} mean?", column.name);
+    if !counts.is_empty() {
+        question += &format!(" The sample has {}.", listed(&counts));
+    }
+    question.extend(column.default.as_ref().map(|value| format!(" The default is {value}.")));
+    draft.ask(question, choices);
+}
+
+/// Widens the test for pending rows where the words alone would skip some.
+fn pending(
+    draft: &mut Draft<'_>,
+    column: &Column,
+    words: &[&str],
+    published_at: Option<&Column>,
+    failures: &[&Column],
+) {
+    let dialect = draft.survey.dialect;
+    let mut waiting = vec![words[0]];
+    let is_flag = words.len() == 2 && FLAGS.iter().any(|[no, yes]| [*no, *yes] == words);
+    if is_flag && column.nullable && (column.default.is_none() || column.values.contains(&None)) {
+        waiting.push("null");
+    }
+    let is_final = |word: &str| names::CANCELLED_WORD.has(word) || names::DONE_WORD.has(word);
+    let is_other =
+        |word: &str| !words.contains(&word) && !waiting.contains(&word) && !is_final(word);
+    let others: Vec<_> = seen(column).into_iter().filter(|(word, _)| is_other(word)).collect();
+    let test = dialect.is_any(column, &waiting);
+    let unsent = published_at.map_or(String::new(), |time| format!(" AND {}", unset(draft, time)));
+    let rows = 0..draft.survey.rows();
+    let rows =
+        rows.filter(|row| waiting.contains(&column.values[*row].as_deref().unwrap_or("null")));
+    let timed: Vec<usize> =
+        rows.filter(|row| published_at.is_some_and(|t| t.is_set(*row))).collect();
+    let has_failed = |row: &usize| failures.iter().any(|failure| failure.is_set(*row));
+    let (name, time) = (&column.name, published_at.map_or("", |time| &time.name));
+    if !others.is_empty() && draft.given("status_words").is_some() {
+        draft.proposal.note(format!("Rows with another {name} are skipped: {}.", listed(&others)));
+    }
+    if !others.is_empty() && draft.given("status_words").is_none() {
+        let all: Vec<&str> =
+            waiting.iter().copied().chain(others.iter().map(|(w, _)| *w)).collect();
+        let choices = vec![
+            Choice::set("pending", &dialect.is_any(column, &all), "publish them, perhaps again"),
+            Choice::set("pending", &test, "skip them"),
+        ];
+        draft.ask(format!("Are the rows with this {name} pending: {}?", listed(&others)), choices);
+    } else if !timed.iter().all(has_failed) {
+        let choices = vec![
+            Choice::set("pending", &test, format!("they are pending: only {name} counts")),
+            Choice::set("pending", &format!("{test}{unsent}"), "they have been published"),
+        ];
+        draft
+            .ask(format!("Some rows are pending by {name} but have {time}. Which holds?"), choices);
+    } else if published_at.is_some() && (!timed.is_empty() || !(is_flag || failures.is_empty())) {
+        draft.set("pending", test, format!("Only {name} counts: a failed attempt may set {time}."));
+    } else if waiting.len() > 1 {
+        draft.set("pending", format!("{test}{unsent}"), format!("{name} can also be NULL."));
+    }
+    let unseen = column.labels.iter().filter(|word| is_other(word) && others.is_empty());
+    let unseen: Vec<&str> = unseen.map(String::as_str).collect();
+    if !unseen.is_empty() {
+        draft.proposal.note(format!(
+            "Rows whose {name} is {} are skipped. Check that the old relay leaves none behind.",
+            unseen.join(" or ")
+        ));
+    }
+}
+
+/// The condition that a publish time is not set.
+pub(super) fn unset(draft: &Draft<'_>, time: &Column) -> String {
+    let words: Vec<&str> =
+        time.blanks().into_iter().chain(time.nullable.then_some("null")).collect();
+    draft.survey.dialect.is_any(time, &words)
+}

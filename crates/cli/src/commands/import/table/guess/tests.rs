@@ -1,0 +1,250 @@
+//! Guesses on described tables. `tests/program/tables` runs real ones.
+
+use sendoff::ValueKind;
+
+use super::super::dialect::Dialect;
+use super::super::draft::{Proposal, Refusal};
+use super::super::print;
+use super::super::survey::{Column, Index, Survey};
+
+/// Parses `name type [null] [key] [unique] [serial] [=DEFAULT] [<LABEL|LABEL>] [: VALUE | VALUE]`
+/// for each column, separated by semicolons. `-` is a NULL.
+fn table(columns: &str) -> Survey {
+    let mut indexes = Vec::new();
+    let mut parse = |text: &str| {
+        let (definition, values) = text.split_once(" : ").unwrap_or((text, ""));
+        let words: Vec<&str> = definition.split_whitespace().collect();
+        let has = |word| words[2..].contains(&word);
+        if has("key") || has("unique") {
+            let columns = vec![words[0].to_owned()];
+            indexes.push(Index {
+                columns,
+                is_unique: true,
+                is_primary: has("key"),
+                is_partial: false,
+            });
+        }
+        let labels = words.iter().filter_map(|word| word.strip_prefix('<')?.strip_suffix('>'));
+        let values = values.split('|').map(str::trim).filter(|value| !value.is_empty());
+        Column {
+            name: words[0].to_owned(),
+            type_name: words[1].to_owned(),
+            kind: match words[1] {
+                "bool" => ValueKind::Boolean,
+                "int" => ValueKind::Integer,
+                "bigint" => ValueKind::BigInteger,
+                "time" => ValueKind::Time,
+                "json" => ValueKind::Json,
+                "uuid" => ValueKind::Uuid,
+                "bytes" => ValueKind::Bytes,
+                _ => ValueKind::Text,
+            },
+            nullable: has("null"),
+            default: words.iter().find_map(|word| word.strip_prefix('=')).map(str::to_owned),
+            is_serial: has("serial"),
+            labels: labels.flat_map(|list| list.split('|')).map(str::to_owned).collect(),
+            values: values.map(|value| (value != "-").then(|| value.to_owned())).collect(),
+        }
+    };
+    let mut columns: Vec<Column> = columns.split(';').map(&mut parse).collect();
+    let rows = columns.iter().map(|column| column.values.len()).max().unwrap();
+    columns.iter_mut().for_each(|column| column.values.resize(rows, None));
+    Survey {
+        dialect: Dialect::Postgres,
+        schema: None,
+        name: "outbox".to_owned(),
+        columns,
+        indexes,
+        has_rowid: false,
+        today: "2030-01-01".to_owned(),
+        positions: Vec::new(),
+    }
+}
+
+/// A table with an id, a body and these columns.
+fn with(columns: &str) -> Survey {
+    table(&format!("id bigint key serial; payload json; {columns}"))
+}
+
+fn guess(survey: &Survey, given: &[(&str, &str)]) -> Result<Proposal, Refusal> {
+    let given = given.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+    super::layout(survey, &given.collect())
+}
+
+/// Asserts that there is no question, and that each `key=value` was guessed. `key=` means unset.
+#[track_caller]
+fn assert_guessed(survey: &Survey, expected: &[&str]) {
+    let proposal = guess(survey, &[]).unwrap();
+    assert!(proposal.questions.is_empty(), "{proposal:?}");
+    for (key, value) in expected.iter().map(|pair| pair.split_once('=').unwrap()) {
+        let found = proposal.values().find(|(own, _)| *own == key).unwrap_or_default().1;
+        assert_eq!(found, value, "{key} in {proposal:?}");
+    }
+}
+
+/// Asserts that there is one question, and that this choice is offered and settles it.
+#[track_caller]
+fn assert_asked(survey: &Survey, choice: &str) {
+    let questions = guess(survey, &[]).unwrap().questions;
+    assert_eq!(questions.len(), 1, "{questions:?}");
+    let mut choices = questions[0].choices.iter();
+    assert!(choices.any(|one| one.set.as_deref() == Some(choice)), "{questions:?}");
+    let answered = guess(survey, &[choice.split_once('=').unwrap()]).unwrap();
+    assert!(answered.questions.is_empty(), "{answered:?}");
+}
+
+#[test]
+fn names_are_recognized_in_any_case_style() {
+    for name in ["processed_on_utc", "ProcessedOnUtc", "processedonutc", "DATE_SENT", "sentAt"] {
+        assert_guessed(&with(&format!("{name} time null")), &[&format!("published_at={name}")]);
+    }
+    let survey = with("sent bool; attempts int =0; version text null; max_attempts int");
+    assert_guessed(&survey, &["attempts=attempts", "due_at=", "last_error="]);
+}
+
+#[test]
+fn a_time_that_every_new_row_has_is_not_a_mark() {
+    for column in ["sent_at time", "sent_at time null =now()"] {
+        assert_asked(&with(column), "delete_published=true");
+    }
+}
+
+#[test]
+fn a_zero_in_place_of_null_is_pending() {
+    assert_guessed(&with("sent_at bigint null : 0"), &["pending=(sent_at = 0 OR sent_at IS NULL)"]);
+    assert_guessed(&with("sent_at time : 0001-01-01"), &["pending=sent_at = '0001-01-01'"]);
+}
+
+#[test]
+fn deletion_is_never_guessed() {
+    let proposal = guess(&with("topic text"), &[]).unwrap();
+    assert!(!proposal.questions.is_empty());
+    assert!(proposal.values().all(|(key, _)| key != "delete_published"));
+    assert_guessed(&with("sent bool =false"), &["delete_published=false"]);
+}
+
+#[test]
+fn flags_are_read_in_their_own_spelling() {
+    assert_guessed(&with("is_sent bool =false"), &["status_words=false, true", "pending="]);
+    assert_guessed(&with("pending bool =true"), &["status_words=true, false"]);
+    assert_guessed(&with("published int =0 : 0 | 1"), &["status_words=0, 1"]);
+    assert_guessed(&with("processed text =N"), &["status_words=N, Y"]);
+    assert_guessed(&with("sent bool null"), &["pending=(sent = false OR sent IS NULL)"]);
+    assert_asked(&with("published int =0 : 0 | 1 | 2"), "status_words=0, 2");
+}
+
+#[test]
+fn status_words_come_from_labels_defaults_and_rows() {
+    let labelled = with("status text <NEW|BUSY|DONE|FAILED|DEAD>");
+    assert_guessed(&labelled, &["status_words=NEW, DONE, DEAD"]);
+    assert_guessed(&with("state text <new|sent>"), &["status_words=new, sent"]);
+    assert_guessed(
+        &with("status text : Ready | Relayed"),
+        &["status_words=Ready, Relayed, Failed"],
+    );
+    let empty = with("status text =PENDING; processed_at time null");
+    assert_guessed(&empty, &["status_words=PENDING, PROCESSED, FAILED"]);
+}
+
+#[test]
+fn numbers_and_unknown_words_are_asked_about() {
+    assert_asked(&with("status int =0 : 0 | 1 | 2"), "status_words=0, 2");
+    assert_asked(&with("status text : offen | fertig"), "status_words=offen, fertig");
+    assert_asked(&with("status text =draft : draft | sent"), "status_words=draft, sent");
+    let in_flight = with("status text =new : new | sending | sent | cancelled");
+    assert_asked(&in_flight, "pending=status IN ('new', 'sending')");
+}
+
+#[test]
+fn rival_marks_are_asked_about() {
+    assert_asked(&with("sent_at time null; processed_at time null"), "published_at=processed_at");
+    assert_asked(&with("status text =new; sent bool =false"), "status=sent");
+    assert_asked(&with("available_at time; delivered_at time null"), "delete_published=true");
+    assert_guessed(&with("delivered_at time null"), &["published_at=delivered_at"]);
+}
+
+#[test]
+fn a_pending_row_with_a_publish_time_needs_an_explanation() {
+    let disputed = "sent bool =false : false; sent_at time null : 2029-01-01 00:00:00";
+    assert_asked(&with(disputed), "pending=sent = false AND sent_at IS NULL");
+    assert_guessed(&with(&format!("{disputed}; attempts int : 1")), &["pending=sent = false"]);
+}
+
+#[test]
+fn the_unit_of_an_epoch_mark_is_copied_from_other_rows_or_columns() {
+    let own = with("sent_at bigint null : 1900000000 | -");
+    assert_guessed(&own, &["published_at=sent_at", "time_format=seconds"]);
+    let other = with("sent_at bigint =0 : 0; created_at bigint : 1900000000000");
+    assert_guessed(&other, &["published_at=sent_at", "time_format=milliseconds"]);
+}
+
+#[test]
+fn due_times_are_mapped_and_unknown_future_times_are_asked_about() {
+    let two = with("sent bool; next_retry_at time null; availableAt time; expires_at time");
+    assert_guessed(&two, &["due_at=availableAt, next_retry_at"]);
+    assert_asked(
+        &with("sent bool =false : false; embargo time : 2030-01-02 00:00:00"),
+        "due_at=embargo",
+    );
+    assert_guessed(
+        &with("sent bool =false : false; locked_until time : 2030-01-02 00:00:00"),
+        &["due_at="],
+    );
+}
+
+#[test]
+fn rows_of_other_readers_are_asked_about() {
+    let listeners = with("sent_at time null; handler_name text : mail | it's");
+    assert_asked(&listeners, "filter=handler_name = 'it''s'");
+    assert_guessed(&with("sent_at time null; queue text : a | b"), &["filter=", "topic=queue"]);
+}
+
+#[test]
+fn only_a_unique_column_becomes_the_id() {
+    assert_guessed(&with("sent bool; event_id uuid unique"), &["id=event_id", "order=id"]);
+    assert_guessed(&with("sent bool; event_id uuid"), &["id=id"]);
+    let refusal = guess(&table("payload json; sent bool"), &[]).unwrap_err();
+    assert!(refusal.reason.contains("identifies a row"), "{refusal:?}");
+}
+
+#[test]
+fn times_that_can_tie_get_a_tie_breaker_or_a_note() {
+    let mut survey = table("id uuid key; payload json; sent bool; created_at time =now()");
+    let notes = guess(&survey, &[]).unwrap().notes;
+    assert!(notes.iter().any(|note| note.text.contains("one transaction")), "{notes:?}");
+    (survey.dialect, survey.has_rowid) = (Dialect::Sqlite, true);
+    assert_guessed(&survey, &["order=created_at, rowid"]);
+}
+
+#[test]
+fn a_table_whose_progress_is_elsewhere_is_refused_even_with_deletes() {
+    let mut survey = table("position bigint key serial; payload json");
+    survey.positions = vec![("archive".to_owned(), "position".to_owned())];
+    assert_asked(&survey, "delete_published=true");
+    survey.positions = vec![("subscriptions".to_owned(), "last_position".to_owned())];
+    let refusal = guess(&survey, &[("delete_published", "true")]).unwrap_err();
+    assert!(refusal.reason.contains("subscriptions.last_position"), "{refusal:?}");
+}
+
+#[test]
+fn the_index_is_proposed_only_if_it_is_missing() {
+    let mut survey = with("sent_at time null");
+    let expected =
+        "CREATE INDEX CONCURRENTLY outbox_pending_idx ON outbox (id) WHERE sent_at IS NULL;";
+    assert_eq!(guess(&survey, &[]).unwrap().index.unwrap(), expected);
+    let columns = vec!["id".to_owned()];
+    survey.indexes.push(Index { columns, is_unique: false, is_primary: false, is_partial: true });
+    assert_eq!(guess(&survey, &[]).unwrap().index, None);
+}
+
+#[test]
+fn the_file_is_toml_whatever_the_names_and_has_no_password() {
+    let mut survey = with("sent bool =false");
+    survey.name = "a.\"b'\n\u{202e}\\c".to_owned();
+    let proposal = guess(&survey, &[]).unwrap();
+    let text = print::toml(&survey, &proposal, "postgres://u:hush@h/d", Some("amqp://u:hush@h/"));
+    let file: toml::Table = text.parse().unwrap();
+    assert_eq!(file["layout"]["table"].as_str(), Some("\"a.\"\"b'\n\u{202e}\\c\""));
+    assert_eq!(file.len(), 1, "{text}");
+    assert!(!text.contains("hush") && !text.contains('\u{202e}'), "{text}");
+}

@@ -1,0 +1,118 @@
+//! `sendoff import table`: proposes a layout for an existing outbox table.
+//!
+//! [`catalog`] reads a [`survey::Survey`]. [`guess`] is a pure function of it, and [`print`] writes
+//! the result as TOML.
+
+mod catalog;
+mod checks;
+mod dialect;
+mod draft;
+mod guess;
+mod names;
+mod print;
+mod survey;
+
+use std::collections::BTreeMap;
+
+use sendoff::text::escape;
+use sendoff::{Error, Layout};
+use serde_json::json;
+
+use crate::arguments::ImportTableArguments;
+use crate::configuration::{Configuration, settings};
+use crate::exit::{CommandResult, Exit, Failure};
+use crate::layout::Table;
+use crate::output::{Format, counted};
+use crate::store::{self, quoted};
+
+use draft::{Proposal, Question};
+
+const OPERATION: &str = "importing a table";
+/// How many pending rows are decoded to check the proposal.
+const ROWS_TRIED: u32 = 20;
+
+pub(crate) async fn run(
+    configuration: &Configuration,
+    arguments: &ImportTableArguments,
+    format: Format,
+) -> CommandResult {
+    let given: BTreeMap<String, String> = arguments.set.iter().cloned().collect();
+    // Reports a misspelt setting before any question that it was meant to answer.
+    configuration.with_layout(given.iter().map(|(key, value)| (key.as_str(), value.as_str())))?;
+    let survey = Box::pin(catalog::read(configuration, &arguments.name)).await?;
+    let mut proposal = guess::layout(&survey, &given).map_err(|refusal| {
+        Error::invalid(OPERATION, format!("it cannot be relayed: {}", refusal.reason))
+            .subject(survey.name.as_str())
+            .advice(refusal.advice)
+    })?;
+    if !proposal.questions.is_empty() {
+        for question in &proposal.questions {
+            format.answer_on_stderr(question, &question_text(question))?;
+        }
+        let open = counted(proposal.questions.len() as u64, "question");
+        let detail = format!("{open} to answer, since a wrong guess could lose or repeat messages");
+        return Err(Error::invalid(OPERATION, detail)
+            .subject(survey.name.as_str())
+            .advice("run the command again with a choice for each")
+            .into());
+    }
+    try_out(configuration, &mut proposal).await?;
+    let to = configuration.text(&settings::TO);
+    let toml = print::toml(&survey, &proposal, store::named(configuration)?, to);
+    let layout: BTreeMap<_, _> =
+        proposal.values().map(|(key, value)| (format!("layout.{key}"), value)).collect();
+    let value = json!({
+        "toml": toml, "settings": layout, "notes": proposal.notes, "index": proposal.index,
+    });
+    if format == Format::Text {
+        // Standard output usually goes to a file.
+        for note in &proposal.notes {
+            let see = if note.sql.is_some() { " The file has the SQL." } else { "" };
+            format.answer_on_stderr(note, &escape(&format!("note: {}{see}", note.text)))?;
+        }
+    }
+    format.answer(&value, &toml)?;
+    Ok(Exit::Done)
+}
+
+/// Opens the store with these `[layout]` settings.
+fn open<'a>(
+    configuration: &Configuration,
+    layout: impl IntoIterator<Item = (&'a str, &'a str)>,
+) -> Result<Table, Failure> {
+    let proposed = configuration.with_layout(layout)?;
+    let layout: Layout =
+        proposed.layout()?.ok_or_else(|| Error::invalid(OPERATION, "no layout is named"))?;
+    Table::open(&proposed, layout, false)
+}
+
+/// Checks that the database accepts the layout, and notes rows that it cannot decode.
+async fn try_out(configuration: &Configuration, proposal: &mut Proposal) -> Result<(), Failure> {
+    let table = open(configuration, proposal.values())?;
+    let checked = async {
+        table.backend.check_table().await?;
+        table.backend.preview(ROWS_TRIED).await
+    };
+    let rows = checked.await.map_err(|error| match error.retry() {
+        sendoff::error::Retry::Never => error.advice("correct the layout with --set KEY=VALUE"),
+        _ => error,
+    })?;
+    let reasons: Vec<_> = rows.rows.iter().filter_map(|row| row.message.as_ref().err()).collect();
+    if let Some(reason) = reasons.first() {
+        let (bad, all) = (reasons.len(), counted(rows.rows.len() as u64, "pending row"));
+        proposal.note(format!("{bad} of the next {all} cannot be published: {reason}."));
+    }
+    Ok(())
+}
+
+fn question_text(question: &Question) -> String {
+    let mut text = escape(&question.question) + "\n";
+    for choice in &question.choices {
+        let how = match (&choice.set, &choice.sql) {
+            (Some(set), _) => format!("--set {}", quoted(set)),
+            (None, sql) => sql.clone().unwrap_or_default(),
+        };
+        text += &format!("  {}\n      {}\n", escape(&how), escape(&choice.meaning));
+    }
+    text
+}

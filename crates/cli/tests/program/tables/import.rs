@@ -1,0 +1,57 @@
+//! What `sendoff import table` reads from each database, and how it fails.
+
+use super::{Database, KINDS};
+
+#[test]
+fn constraints_uris_and_nested_json_are_read_on_each_database() {
+    for kind in KINDS {
+        let database = Database::new(
+            kind,
+            r#"CREATE TABLE letters (id int PRIMARY KEY, destination text, content text,
+                 state varchar(9) NOT NULL DEFAULT 'open' CHECK (state IN ('open', 'relayed', 'parked')));
+               INSERT INTO letters (id, destination, content) VALUES
+                 (1, 'amqp://host/shop/orders/?bind=true', '{"headers":{"key":"7"},"body":"kayak"}')"#,
+        );
+        let output = database.import("LETTERS", &[]).ok();
+        assert!(output.out.contains(r#"status_words = "open, relayed, parked""#), "{output:?}");
+        assert!(!format!("{output:?}").contains("kayak"), "{output:?}");
+        database.folder.write("sendoff.toml", output.out);
+        database.run(&["relay", "--once"]).ok();
+        let sent = &database.folder.deliveries("out.jsonl")[0];
+        let fields = ["topic", "key", "body"].map(|name| sent[name].as_str().unwrap());
+        assert_eq!(fields, ["orders", "7", "kayak"], "{kind}");
+        assert_eq!(database.query("SELECT state FROM letters"), "relayed");
+    }
+}
+
+#[test]
+fn both_ends_of_a_large_table_are_sampled_and_the_file_is_untouched() {
+    let database = Database::new(
+        "sqlite",
+        "CREATE TABLE outbox (id INTEGER PRIMARY KEY, topic TEXT, payload TEXT, status TEXT);
+         WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 2000)
+         INSERT INTO outbox SELECT i, 't', 'b', iif(i < 1990, 'done', 'ready') FROM n",
+    );
+    let before = std::fs::read(database.folder.path("shop.db")).unwrap();
+    let toml = database.import("outbox", &[]).ok().out;
+    assert!(toml.contains("500 sampled rows") && toml.contains("ready, done, failed"), "{toml}");
+    assert!(std::fs::read(database.folder.path("shop.db")).unwrap() == before);
+    assert_eq!(std::fs::read_dir(database.folder.path("")).unwrap().count(), 1);
+}
+
+#[test]
+fn mistakes_and_questions_print_no_file() {
+    let database =
+        Database::new("sqlite", "CREATE TABLE outbox (id INTEGER PRIMARY KEY, payload TEXT)");
+    for (table, more, code, expected) in [
+        ("outbx", &[][..], 5, "did you mean main.outbox?"),
+        ("outbox", &[], 2, "--set delete_published=true"),
+        ("outbox", &["--set", "staus=x"], 2, "`staus` is not a setting"),
+        ("outbox", &["--set", "status"], 2, "KEY=VALUE"),
+        ("outbox", &["--set", "published_at=missing"], 5, "missing"),
+    ] {
+        let output = database.import(table, more);
+        assert_eq!((output.code, output.out.as_str()), (code, ""), "{output:?}");
+        assert!(output.err.contains(expected), "{output:?}");
+    }
+}
