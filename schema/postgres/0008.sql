@@ -27,7 +27,7 @@ PERFORM set_config('lock_timeout', '500ms', true);
 -- Any role may write a logical message, so the relay accepts only those with this secret prefix.
 CREATE TABLE IF NOT EXISTS sendoff.emit_slot (
     name   text    COLLATE "C" PRIMARY KEY REFERENCES sendoff.wal_slot ON DELETE CASCADE,
-    prefix text    NOT NULL DEFAULT 'sendoff.emit.' || gen_random_uuid(),
+    prefix text    NOT NULL DEFAULT 'emit-sendoff-' || gen_random_uuid(),
     one    boolean NOT NULL DEFAULT true UNIQUE CHECK (one)
 );
 
@@ -86,7 +86,7 @@ BEGIN
     IF NOT FOUND THEN
         RAISE object_not_in_prerequisite_state
             USING MESSAGE = 'no replication slot would receive the message',
-                  HINT = 'sendoff wal init, run without a layout, sets one up or says what is wrong.';
+                  HINT = 'The command "wal init", run without a layout, sets one up or says what is wrong.';
     END IF;
     lsn := pg_logical_emit_message(true, secret, convert_to(
         json_build_object('topic', topic, 'key', key, 'id', id, 'source', source, 'headers', headers)::text
@@ -115,7 +115,7 @@ RETURN sendoff.emit_bytes(topic, key, convert_to(body::text, 'UTF8'),
 REVOKE ALL ON FUNCTION sendoff.emit, sendoff.emit_bytes FROM PUBLIC;
 
 DO $$ DECLARE f regprocedure; BEGIN FOR f IN SELECT p.oid FROM pg_catalog.pg_proc p WHERE p.pronamespace = to_regnamespace('sendoff') AND p.proname NOT IN ('send', 'send_json', 'send_text') AND pg_has_role(p.proowner, 'USAGE') LOOP EXECUTE format('REVOKE ALL ON FUNCTION %s FROM PUBLIC', f); END LOOP; REVOKE ALL ON SCHEMA sendoff FROM PUBLIC; END $$;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (8, '1621b35f7f6e0638871d7ec0aeb7451d', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (8, '4c31788a86fc21692d307bcf7b271a75', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN

@@ -6,7 +6,7 @@
 -- Any role may write a logical message, so the relay accepts only those with this secret prefix.
 CREATE TABLE IF NOT EXISTS sendoff.emit_slot (
     name   text    COLLATE "C" PRIMARY KEY REFERENCES sendoff.wal_slot ON DELETE CASCADE,
-    prefix text    NOT NULL DEFAULT 'sendoff.emit.' || gen_random_uuid(),
+    prefix text    NOT NULL DEFAULT 'emit-sendoff-' || gen_random_uuid(),
     one    boolean NOT NULL DEFAULT true UNIQUE CHECK (one)
 );
 
@@ -65,7 +65,7 @@ BEGIN
     IF NOT FOUND THEN
         RAISE object_not_in_prerequisite_state
             USING MESSAGE = 'no replication slot would receive the message',
-                  HINT = 'sendoff wal init, run without a layout, sets one up or says what is wrong.';
+                  HINT = 'The command "wal init", run without a layout, sets one up or says what is wrong.';
     END IF;
     lsn := pg_logical_emit_message(true, secret, convert_to(
         json_build_object('topic', topic, 'key', key, 'id', id, 'source', source, 'headers', headers)::text

@@ -110,7 +110,7 @@ async fn only_the_emitter_role_publishes() {
     shop.sql(
         r#"SET ROLE reports;
            SELECT pg_logical_emit_message(true, prefix, '{"topic": "t", "id": "forged"}')
-             FROM unnest('{sendoff, sendoff.emit, sendoff.emit., ""}'::text[]) prefix;
+             FROM unnest('{sendoff, sendoff.emit, emit-sendoff-, ""}'::text[]) prefix;
            SET ROLE shop; SELECT sendoff.emit('t', id => 'granted')"#,
     )
     .await;
