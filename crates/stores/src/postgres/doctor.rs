@@ -6,15 +6,14 @@ use sendoff_core::store::doctor::{
     BeginWith, COUNT_MAX, Limits, judge_capped_stats, judge_schema, judge_versions,
 };
 use sendoff_core::store::{Doctor, Finding, OutboxAdmin};
-use sendoff_core::time::{Clock, Timestamp, whole_micros};
+use sendoff_core::time::whole_micros;
 use tokio_postgres::Row;
 
-use super::pool::Pool;
-use super::session::Connector;
+use super::server::examine_server;
 use super::store::PostgresStore;
 use super::wal::slots;
 use super::{admin, sql};
-use crate::server_checks::{clock, unreadable};
+use crate::server_checks::unreadable;
 
 const OPERATION: &str = "checking the store";
 
@@ -75,78 +74,6 @@ impl PostgresStore {
             .extend(slots::registered(&self.admin).await?.iter().map(|slot| slot.finding(limits)));
         Ok(())
     }
-}
-
-/// The checks of the server itself, which also apply to external tables.
-pub(super) async fn examine_server(pool: &Pool, connector: &Connector) -> Result<Vec<Finding>> {
-    let begun = Clock::system().now();
-    let rows = pool.read(OPERATION, sql::EXAMINE_SERVER, &[]).await?;
-    let address = connector.address();
-    let mut findings = vec![match rows.first().and_then(|row| row.get::<_, Option<String>>(7)) {
-        None => Finding::ok("reachable", format!("{address} is reachable")),
-        Some(why) => Finding::failure(
-            "reachable",
-            format!("{address} is reachable but read-only: {why}"),
-            "connect to the primary, or check the setting on the server, database and role",
-        ),
-    }];
-    if connector.is_pooled() {
-        findings.push(Finding::ok(
-            "pooler",
-            "connected through a pooler, so no session state or LISTEN is used; if it is in \
-             session mode, postgres.pooler = \"session\" is faster",
-        ));
-    }
-    for row in &rows {
-        findings.extend(server(row, begun, Clock::system().now()));
-    }
-    Ok(findings)
-}
-
-fn server(row: &Row, before: Timestamp, after: Timestamp) -> Vec<Finding> {
-    let text = |column: usize| row.get::<_, String>(column);
-    let (version, encoding) = (text(0), text(1));
-    vec![
-        // Connecting already rejects an old server or an encoding that would alter text.
-        Finding::ok("server", format!("PostgreSQL {version}, encoding {encoding}")),
-        synchronous_commit(&text(2)),
-        switch("fsync", &text(3), "an OS crash can lose or corrupt data"),
-        switch("full-page-writes", &text(4), "an OS crash can corrupt pages"),
-        autovacuum(&text(5)),
-        clock(row.get(6), before, after),
-    ]
-}
-
-fn synchronous_commit(value: &str) -> Finding {
-    const CHECK: &str = "synchronous-commit";
-    if value != "off" {
-        return Finding::ok(CHECK, format!("synchronous_commit is {value} in this session"));
-    }
-    Finding::warning(
-        CHECK,
-        "synchronous_commit is off: a crash can lose commits whose messages were already published",
-        "set synchronous_commit = on for every role and database that sends",
-    )
-}
-
-fn switch(check: &'static str, value: &str, impact: &str) -> Finding {
-    let setting = check.replace('-', "_");
-    if value == "on" {
-        return Finding::ok(check, format!("{setting} is on"));
-    }
-    let next = format!("set {setting} = on in postgresql.conf and reload");
-    Finding::failure(check, format!("{setting} is {value}: {impact}"), next)
-}
-
-fn autovacuum(value: &str) -> Finding {
-    if value == "on" {
-        return Finding::ok("autovacuum", "autovacuum is on");
-    }
-    Finding::warning(
-        "autovacuum",
-        "autovacuum is off: dead rows pile up in the outbox",
-        "set autovacuum = on in postgresql.conf and reload",
-    )
 }
 
 fn rights(row: &Row) -> [Finding; 2] {

@@ -45,6 +45,7 @@ mod send_diesel;
 mod send_sea_orm;
 #[cfg(feature = "sqlx-0_9-postgres")]
 mod send_sqlx;
+mod server;
 mod session;
 mod settle;
 mod sql;

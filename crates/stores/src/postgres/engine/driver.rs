@@ -12,7 +12,7 @@ use crate::external::admin::impl_admin;
 use crate::external::engine::Statements;
 use crate::external::named_sql::{NamedSql, Params};
 use crate::external::table::{Driver, Locked, Table, VERIFYING};
-use crate::postgres::doctor;
+use crate::postgres::server::examine_server;
 use crate::postgres::sql::{COMMIT, ROLLBACK};
 
 impl_admin!(PostgresEngine);
@@ -85,7 +85,7 @@ impl Driver for PostgresEngine {
     }
 
     async fn examine_server(&self) -> Result<Vec<Finding>> {
-        let mut findings = doctor::examine_server(&self.admin, &self.connector).await?;
+        let mut findings = examine_server(&self.admin, &self.connector).await?;
         let Some(terms) = &self.table.unbound.terms else { return Ok(findings) };
         let sql = sql::unordered_sequences(terms.layout.table());
         for row in self.ask(VERIFYING, &sql, Vec::new()).await? {
