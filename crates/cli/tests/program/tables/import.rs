@@ -25,6 +25,19 @@ fn constraints_uris_and_nested_json_are_read_on_each_database() {
 }
 
 #[test]
+fn the_index_can_be_created_on_a_partitioned_table_and_is_then_not_proposed_again() {
+    let database = Database::new(
+        "postgres",
+        "CREATE TABLE outbox (id bigserial, day date, topic text, payload json, sent_at timestamptz,
+           PRIMARY KEY (id, day)) PARTITION BY RANGE (day);
+         CREATE TABLE outbox_rest PARTITION OF outbox DEFAULT",
+    );
+    let index = || database.import("outbox", &["--json"]).ok().json()["index"].clone();
+    database.execute(index().as_str().unwrap());
+    assert!(index().is_null());
+}
+
+#[test]
 fn both_ends_of_a_large_table_are_sampled_and_the_file_is_untouched() {
     let database = Database::new(
         "sqlite",

@@ -24,6 +24,7 @@ struct Listed {
     schema: String,
     name: String,
     is_visible: bool,
+    is_partitioned: bool,
 }
 
 pub(super) async fn read(configuration: &Configuration, name: &str) -> Result<Survey, Failure> {
@@ -37,6 +38,8 @@ pub(super) async fn read(configuration: &Configuration, name: &str) -> Result<Su
         name: listed.name.clone(),
         columns: Vec::new(),
         indexes: Vec::new(),
+        is_view: false,
+        is_partitioned: listed.is_partitioned,
         has_rowid: false,
         today: String::new(),
         positions: positions(&any, dialect, &listed).await?,
@@ -68,6 +71,7 @@ async fn list(table: &Table, dialect: Dialect, condition: &str) -> Result<Vec<Li
         schema: text(row, "space"),
         name: text(row, "name"),
         is_visible: text(row, "visible") == "1",
+        is_partitioned: text(row, "kind") == "p",
     };
     Ok(rows.iter().map(listed).collect())
 }
@@ -133,6 +137,7 @@ async fn describe(table: &Table, survey: &mut Survey) -> Result<(), Error> {
     // MySQL shows a definition only to users with a privilege on the whole table.
     let rows = table.backend.select(&sql).await.unwrap_or_default();
     let definition: String = rows.iter().map(|row| text(row, "create table") + "\n").collect();
+    survey.is_view = description.storage == "view";
     survey.has_rowid = dialect == Dialect::Sqlite
         && !definition.is_empty()
         && !definition.rsplit(')').next().is_some_and(|end| end.to_lowercase().contains("rowid"));

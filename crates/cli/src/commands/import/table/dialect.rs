@@ -144,7 +144,7 @@ impl Dialect {
     pub(super) fn tables(self) -> &'static str {
         match self {
             Self::Postgres => {
-                "SELECT n.nspname::text AS space, c.relname::text AS name, \
+                "SELECT n.nspname::text AS space, c.relname::text AS name, c.relkind::text AS kind, \
                         pg_table_is_visible(c.oid)::int AS visible \
                    FROM pg_catalog.pg_class c JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace \
                   WHERE c.relkind IN ('r', 'p', 'v', 'f') \

@@ -160,7 +160,9 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) fn suggest(&mut self, text: impl Into<String>, sql: String) {
-        self.proposal.notes.push(Note { text: text.into(), sql: Some(sql) });
+        // A view's table would have to change instead.
+        let sql = Some(sql).filter(|_| !self.survey.is_view);
+        self.proposal.notes.push(Note { text: text.into(), sql });
     }
 
     /// The table's name in SQL.

@@ -41,8 +41,7 @@ pub(crate) async fn run(
     configuration.with_layout(given.iter().map(|(key, value)| (key.as_str(), value.as_str())))?;
     let survey = Box::pin(catalog::read(configuration, &arguments.name)).await?;
     let mut proposal = guess::layout(&survey, &given).map_err(|refusal| {
-        Error::invalid(OPERATION, format!("it cannot be relayed: {}", refusal.reason))
-            .subject(survey.name.as_str())
+        Error::invalid(OPERATION, format!("{} cannot be relayed: {}", survey.name, refusal.reason))
             .advice(refusal.advice)
     })?;
     if !proposal.questions.is_empty() {
@@ -52,7 +51,6 @@ pub(crate) async fn run(
         let open = counted(proposal.questions.len() as u64, "question");
         let detail = format!("{open} to answer, since a wrong guess could lose or repeat messages");
         return Err(Error::invalid(OPERATION, detail)
-            .subject(survey.name.as_str())
             .advice("run the command again with a choice for each")
             .into());
     }
@@ -109,6 +107,9 @@ fn question_text(question: &Question) -> String {
     let mut text = escape(&question.question) + "\n";
     for choice in &question.choices {
         let how = match (&choice.set, &choice.sql) {
+            (Some(set), _) if set.contains('\'') && !set.contains(['"', '$', '`', '\\', '!']) => {
+                format!("--set \"{set}\"")
+            }
             (Some(set), _) => format!("--set {}", quoted(set)),
             (None, sql) => sql.clone().unwrap_or_default(),
         };

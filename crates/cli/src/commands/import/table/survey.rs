@@ -14,6 +14,9 @@ pub(super) struct Survey {
     pub(super) name: String,
     pub(super) columns: Vec<Column>,
     pub(super) indexes: Vec<Index>,
+    pub(super) is_view: bool,
+    /// Whether PostgreSQL partitions it, which limits how it can be indexed.
+    pub(super) is_partitioned: bool,
     /// Whether it has SQLite's implicit counter.
     pub(super) has_rowid: bool,
     /// The database's date, as `2030-01-31`.

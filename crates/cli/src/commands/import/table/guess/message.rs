@@ -50,13 +50,17 @@ pub(super) fn id<'a>(draft: &mut Draft<'a>) -> Result<Option<&'a Column>, Refusa
             "add a primary key of one column, and import again",
         ));
     };
-    draft.map("id", id, "Assumed to be unique.");
+    draft.map("id", id, "Must be unique, though no constraint says so.");
+    if survey.is_view || survey.indexes.iter().any(|one| one.columns.first() == Some(&id.name)) {
+        return Ok(Some(id));
+    }
+    let unique = if survey.is_partitioned { "" } else { " UNIQUE" };
     let (dialect, table) = (survey.dialect, draft.table());
     let name =
         dialect.name(&format!("{}_id_idx", survey.name.chars().take(50).collect::<String>()));
     draft.suggest(
-        format!("{} has no unique index, which the relay needs to mark rows quickly.", id.name),
-        format!("CREATE UNIQUE INDEX {name} ON {table} ({});", dialect.name(&id.name)),
+        format!("{} has no index, which the relay needs to mark rows quickly.", id.name),
+        format!("CREATE{unique} INDEX {name} ON {table} ({});", dialect.name(&id.name)),
     );
     Ok(Some(id))
 }

@@ -161,7 +161,7 @@ pub(super) fn index(draft: &mut Draft<'_>, marks: &Marks<'_>, order: Option<&Col
         [index.columns.as_slice(), implied].concat().starts_with(&names)
             || (index.is_partial && !index.is_unique && index.columns.first() == names.last())
     });
-    if is_served || wanted.is_empty() {
+    if is_served || wanted.is_empty() || survey.is_view {
         return;
     }
     let pending = match (draft.value("pending"), &marks.status, marks.published_at) {
@@ -179,12 +179,11 @@ pub(super) fn index(draft: &mut Draft<'_>, marks: &Marks<'_>, order: Option<&Col
     let all = wanted.iter().map(part).collect::<Vec<_>>().join(", ");
     let (table, name) = (draft.table(), survey.name.chars().take(50).collect::<String>());
     let name = dialect.name(&format!("{name}_pending_idx"));
-    draft.proposal.index = Some(match (dialect, pending, order) {
-        (Dialect::Postgres, Some(pending), Some(order)) => {
-            let order = part(&order);
-            format!("CREATE INDEX CONCURRENTLY {name} ON {table} ({order}) WHERE {pending};")
-        }
-        (Dialect::Postgres, ..) => format!("CREATE INDEX CONCURRENTLY {name} ON {table} ({all});"),
-        _ => format!("CREATE INDEX {name} ON {table} ({all});"),
-    });
+    let is_postgres = dialect == Dialect::Postgres;
+    let how = if is_postgres && !survey.is_partitioned { " CONCURRENTLY" } else { "" };
+    let key = match pending.zip(order).filter(|_| is_postgres) {
+        Some((pending, order)) => format!("({}) WHERE {pending}", part(&order)),
+        None => format!("({all})"),
+    };
+    draft.proposal.index = Some(format!("CREATE INDEX{how} {name} ON {table} {key};"));
 }

@@ -55,6 +55,8 @@ fn table(columns: &str) -> Survey {
         name: "outbox".to_owned(),
         columns,
         indexes,
+        is_view: false,
+        is_partitioned: false,
         has_rowid: false,
         today: "2030-01-01".to_owned(),
         positions: Vec::new(),
