@@ -90,7 +90,7 @@ impl Producer {
         topic: &str,
     ) -> Result<Arc<Self>> {
         let timeout = properties.delivery_timeout;
-        let mut config = properties.config(&[("linger.ms", "1")]);
+        let mut config = properties.config(&[("linger.ms", "0")]);
         config.set("enable.idempotence", "true").set("acks", "all");
         config.set("message.max.bytes", properties.record_bytes_max.to_string());
         // Our own deadline comes first, unless the process is suspended or throttled.

@@ -6,9 +6,9 @@ use tokio::time::Instant;
 
 /// About how far back the arrival rate looks.
 const MEMORY: Duration = Duration::from_millis(250);
-/// The messages per second at which the linger is a millisecond. It grows with the square of the
+/// The messages per second at which the linger is a millisecond. It grows with the cube of the
 /// rate, because the work that it saves only matters under load.
-const RATE_AT_1_MS: f64 = 800.0;
+const RATE_AT_1_MS: f64 = 1_300.0;
 /// Timers are no finer than this.
 const LINGER_MIN: Duration = Duration::from_millis(1);
 const LINGER_MAX: Duration = Duration::from_millis(20);
@@ -33,10 +33,10 @@ impl Load {
         self.at = Some(now);
     }
 
-    /// The time to leave between reads: none below 800 messages a second, and at most 20 ms.
+    /// The time to leave between reads: none below 1,300 messages a second, and at most 20 ms.
     #[must_use]
     pub fn linger(&self, now: Instant) -> Duration {
-        let steps = (self.rate_at(now) / RATE_AT_1_MS).powi(2);
+        let steps = (self.rate_at(now) / RATE_AT_1_MS).powi(3);
         if steps < 1.0 {
             return Duration::ZERO;
         }
@@ -64,11 +64,11 @@ mod tests {
 
     #[test]
     fn the_linger_grows_with_the_rate_up_to_a_limit() {
-        let lingers = [20, 700, 1_000, 2_000, 5_000, 100_000].map(|rate| {
+        let lingers = [20, 1_000, 1_500, 2_000, 5_000, 100_000].map(|rate| {
             let (load, now) = after_two_seconds(rate);
             load.linger(now).as_millis()
         });
-        assert_eq!(lingers, [0, 0, 1, 6, 20, 20]);
+        assert_eq!(lingers, [0, 0, 1, 3, 20, 20]);
     }
 
     #[test]

@@ -33,6 +33,12 @@ pub(crate) struct Endpoint {
     pub(super) address: Option<SocketAddr>,
 }
 
+impl Endpoint {
+    pub(crate) fn is_tcp(&self) -> bool {
+        self.address.is_some()
+    }
+}
+
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.address {

@@ -42,6 +42,7 @@ pub(super) struct Connection {
     transport: mpsc::Receiver<Transport>,
     connector: Arc<Connector>,
     timeout: Duration,
+    is_tcp: bool,
 }
 
 impl Connection {
@@ -66,14 +67,15 @@ impl Connection {
         let fit =
             connector.settings.fit(text(3) == "t", text(4) == "on").map_err(Failure::Unwanted)?;
         let (server, pid) = (text(5).to_owned(), text(6).parse().unwrap_or(0));
-        let connector = Arc::clone(connector);
-        Ok((fit, Self { client, pid, server, driver, transport, connector, timeout }))
+        let (connector, is_tcp) = (Arc::clone(connector), endpoint.is_tcp());
+        Ok((fit, Self { client, pid, server, driver, transport, connector, timeout, is_tcp }))
     }
 
     /// Streams from `lsn`, or from the slot's confirmed position if that is later.
     pub(super) async fn start(self, options: &WalOptions, lsn: i64) -> Result<(Changes, Feedback)> {
         // The client outlives the driver, which would otherwise log out.
-        let Self { client: _client, pid, server, driver, mut transport, connector, timeout } = self;
+        let Self { client: _client, pid, server, driver, mut transport, connector, .. } = self;
+        let (timeout, is_tcp) = (self.timeout, self.is_tcp);
         drop(driver);
         let address = connector.address().to_owned();
         let transport = transport.recv().await.ok_or_else(|| closed(&address))?;
@@ -91,7 +93,8 @@ impl Connection {
             probes: Pool::new(&connector, Use::Relay, Priority::Urgent),
             is_busy,
         };
-        let mut changes = Changes { from, buffer: BytesMut::new(), sender, address, timeout };
+        let buffer = BytesMut::new();
+        let mut changes = Changes { from, buffer, sender, address, timeout, is_tcp };
         let command = sql::start(&options.slot, &options.publication, &lsn_text(lsn)) + "\0";
         feedback.send(b'Q', command.as_bytes()).await?;
         while changes.next()?.is_none() {
@@ -137,6 +140,7 @@ pub(super) struct Changes {
     sender: Sender,
     address: String,
     timeout: Duration,
+    pub(super) is_tcp: bool,
 }
 
 impl Changes {

@@ -109,9 +109,9 @@ async fn read(
         if is_behind {
             // Lets the writer run, which shares this task.
             tokio::task::yield_now().await;
-        } else if !is_empty && !linger.is_zero() {
+        } else if from.is_tcp && !is_empty && !linger.is_zero() {
             // The server writes each begin, change and commit separately. While we do not read,
-            // TCP merges them into large segments, which halves the server's work.
+            // TCP merges them. A Unix socket would fill up and stall the server instead.
             sleep(linger).await;
         }
         while shared.queue().is_full() {
