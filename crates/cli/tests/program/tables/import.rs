@@ -25,6 +25,27 @@ fn constraints_uris_and_nested_json_are_read_on_each_database() {
 }
 
 #[test]
+fn failed_rows_in_the_index_of_pending_rows_are_asked_about_and_then_relayed() {
+    for (kind, bytes) in [("sqlite", "blob"), ("postgres", "bytea")] {
+        let sql = format!(
+            r#"CREATE TABLE outbox (id int PRIMARY KEY, topic text, payload text, metadata {bytes},
+                 status text NOT NULL DEFAULT 'NEW');
+               CREATE INDEX waiting ON outbox (id) WHERE status IN ('NEW', 'FAILED');
+               INSERT INTO outbox VALUES (1, 't', 'a', CAST('{{"a":"b"}}' AS {bytes}), 'FAILED')"#
+        );
+        let database = Database::new(kind, &sql);
+        let answer = "pending=status IN ('NEW', 'FAILED')";
+        let asked = database.import("outbox", &[]);
+        assert!(asked.code == 2 && asked.err.contains(answer), "{asked:?}");
+        let toml = database.import("outbox", &["--set", answer]).ok().out;
+        database.folder.write("sendoff.toml", toml);
+        database.run(&["relay", "--once"]).ok();
+        assert_eq!(database.query("SELECT status FROM outbox"), "SENT");
+        assert_eq!(database.folder.deliveries("out.jsonl")[0]["headers"]["a"], "b");
+    }
+}
+
+#[test]
 fn the_index_can_be_created_on_a_partitioned_table_and_is_then_not_proposed_again() {
     let database = Database::new(
         "postgres",

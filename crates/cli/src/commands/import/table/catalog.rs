@@ -38,6 +38,7 @@ pub(super) async fn read(configuration: &Configuration, name: &str) -> Result<Su
         name: listed.name.clone(),
         columns: Vec::new(),
         indexes: Vec::new(),
+        predicates: Vec::new(),
         is_view: false,
         is_partitioned: listed.is_partitioned,
         has_rowid: false,
@@ -133,7 +134,12 @@ async fn positions(
 async fn describe(table: &Table, survey: &mut Survey) -> Result<(), Error> {
     let dialect = survey.dialect;
     let description = table.backend.describe_table().await?;
-    let sql = dialect.definition(&survey.name, &survey.qualified(|part| dialect.name(part)));
+    let qualified = survey.qualified(|part| dialect.name(part));
+    if let Some(sql) = dialect.predicates(&survey.name, &qualified) {
+        let rows = table.backend.select(&sql).await?;
+        survey.predicates = rows.iter().map(|row| text(row, "predicate")).collect();
+    }
+    let sql = dialect.definition(&survey.name, &qualified);
     // MySQL shows a definition only to users with a privilege on the whole table.
     let rows = table.backend.select(&sql).await.unwrap_or_default();
     let definition: String = rows.iter().map(|row| text(row, "create table") + "\n").collect();

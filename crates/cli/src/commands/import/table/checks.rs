@@ -1,4 +1,4 @@
-//! Finds the values that a CHECK constraint allows in a column.
+//! Finds the values that a constraint or condition allows in a column.
 
 #[derive(Debug, PartialEq, Eq)]
 enum Token {
@@ -33,6 +33,23 @@ pub(super) fn allowed_values(sql: &str, column: &str) -> Vec<String> {
         }
     }
     values
+}
+
+/// Whether a condition certainly rejects a value: it starts with `column = ...` or
+/// `column IN (...)`, lists only other values, and has no alternative.
+pub(super) fn excludes(condition: &str, column: &str, value: &str) -> bool {
+    let tokens = tokens(condition);
+    let word = |word: &str| Token::Word(word.to_lowercase());
+    let [first, operator, rest @ ..] = tokens.as_slice() else { return false };
+    let is_other = |token: &Token| match token {
+        Token::Value(listed) => !listed.eq_ignore_ascii_case(value),
+        Token::Sign(sign) => "(,)".contains(*sign),
+        Token::Word(_) => false,
+    };
+    *first == word(column)
+        && [Token::Sign('='), word("in")].contains(operator)
+        && rest.iter().take_while(|token| **token != word("and")).all(is_other)
+        && !rest.contains(&word("or"))
 }
 
 fn tokens(sql: &str) -> Vec<Token> {

@@ -183,6 +183,23 @@ impl Dialect {
         }
     }
 
+    /// Selects SQL that contains each partial index's condition, as `predicate`. MySQL has none.
+    pub(super) fn predicates(self, name: &str, qualified: &str) -> Option<String> {
+        match self {
+            Self::Postgres => Some(format!(
+                "SELECT pg_get_expr(indpred, indrelid) AS predicate FROM pg_catalog.pg_index \
+                  WHERE indpred IS NOT NULL AND indrelid = to_regclass({})",
+                self.literal(qualified)
+            )),
+            Self::MySql => None,
+            Self::Sqlite => Some(format!(
+                "SELECT sql AS predicate FROM sqlite_master \
+                  WHERE type = 'index' AND sql LIKE '%where%' AND tbl_name = {}",
+                self.literal(name)
+            )),
+        }
+    }
+
     /// Selects SQL that contains a table's CHECK constraints, as `create table`.
     pub(super) fn definition(self, name: &str, qualified: &str) -> String {
         match self {

@@ -67,8 +67,9 @@ pub(super) const DEAD_REASON: Names = names("", "quarantine deadletter dead pois
 pub(super) const FAILED_AT: Names =
     names("last", "failed failure error errored attempt attempted", TIME);
 pub(super) const ATTEMPTS: Names = names(
-    "num publish delivery send processing completion finished failed",
-    "attempts attempt retries retry tries errors failures errorcount failurecount failcount",
+    "num number of total publish delivery send processing completion finished failed",
+    "attempts attempt timesattempted retries retry timesretried tries timestried errors failures \
+     errorcount failurecount failcount",
     "count counter",
 );
 pub(super) const ERROR: Names =
@@ -107,6 +108,9 @@ pub(super) const PENDING_WORD: Names = names(
 );
 pub(super) const DONE_WORD: Names = names("", DONE, "");
 pub(super) const DEAD_WORD: Names = names("permanently publish published send", DEAD, "");
+/// The words of [`DEAD_WORD`] that some applications use for rows that they retry.
+pub(super) const FAILED_WORD: Names =
+    names("publish published send", "failed failure error errored", "");
 /// Rows that were withdrawn.
 pub(super) const CANCELLED_WORD: Names =
     names("", "cancelled canceled discarded skipped ignored expired archived deleted", "");

@@ -14,6 +14,8 @@ pub(super) struct Survey {
     pub(super) name: String,
     pub(super) columns: Vec<Column>,
     pub(super) indexes: Vec<Index>,
+    /// SQL that contains the condition of each partial index.
+    pub(super) predicates: Vec<String>,
     pub(super) is_view: bool,
     /// Whether PostgreSQL partitions it, which limits how it can be indexed.
     pub(super) is_partitioned: bool,

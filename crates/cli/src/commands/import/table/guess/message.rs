@@ -124,14 +124,19 @@ pub(super) fn fields<'a>(draft: &mut Draft<'a>, body: Option<&'a Column>) -> Res
         return Ok(());
     };
     let mut path: Vec<&str> = path.iter().map(String::as_str).collect();
-    if path.is_empty() {
+    if column.kind == ValueKind::Bytes && dialect == Dialect::Postgres {
+        draft.take(column);
+        let value = format!("(convert_from({}, 'UTF8'))", dialect.name(&column.name));
+        draft.set("headers", value, "A JSON object.");
+    } else if path.is_empty() {
         draft.map("headers", column, "A JSON object.");
     } else {
         draft.take(column);
         let value = format!("({})", dialect.member(column, &path, false));
         draft.set("headers", value, format!("Nested in {}.", column.name));
     }
-    if let Some(key) = member(names::KEY, &objects) {
+    // JSON functions do not read bytes.
+    if let Some(key) = member(names::KEY, &objects).filter(|_| column.kind != ValueKind::Bytes) {
         path.push(&key);
         let value = format!("({})", dialect.member(column, &path, true));
         draft.set("key", value, format!("The header {key}. {why}"));
@@ -164,10 +169,15 @@ fn headers<'a>(draft: &Draft<'a>) -> Option<Nested<'a>> {
         let mut values = column.present();
         is_document(column) && values.all(|v| v.is_empty() || v.starts_with(['{', '[', '"', 'n']))
     };
-    match draft.named(names::HEADERS, is_json).first().copied() {
-        Some(column) => nested(column).or_else(|| Some(whole(column))),
-        None => draft.free().into_iter().filter(|column| is_document(column)).find_map(nested),
+    let is_json_bytes = |column: &Column| {
+        let objects = column.objects().len();
+        column.kind == ValueKind::Bytes && objects > 0 && objects == column.present().count()
+    };
+    if let Some(column) = draft.named(names::HEADERS, is_json).first().copied() {
+        return nested(column).or_else(|| Some(whole(column)));
     }
+    let inner = draft.free().into_iter().filter(|column| is_document(column)).find_map(nested);
+    inner.or_else(|| draft.named(names::HEADERS, is_json_bytes).first().copied().map(whole))
 }
 
 /// Takes the body out of a JSON object that has only headers and a payload.

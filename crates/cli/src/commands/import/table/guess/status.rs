@@ -1,7 +1,10 @@
 //! Guesses the status column or flag, and what its values mean.
 
+use std::collections::BTreeSet;
+
 use sendoff::ValueKind;
 
+use super::super::checks::{allowed_values, excludes};
 use super::super::draft::{Choice, Draft};
 use super::super::names::{self, Names};
 use super::super::survey::Column;
@@ -126,9 +129,14 @@ fn of_vocabulary(
     };
     // The most final word, even if unused: the application may retry the others.
     let known = seen.keys().copied().chain(column.labels.iter().map(String::as_str));
-    let failed = match names::DEAD_WORD.ranked(known, |word| word).first() {
-        Some(word) => Some((*word).to_owned()),
-        None => (!is_closed).then(|| invent("failed")),
+    let mut dead = names::DEAD_WORD.ranked(known, |word| word);
+    dead.sort_by_key(|word| names::FAILED_WORD.has(word));
+    // The relay skips rows that have this word, even if they meet the user's condition.
+    let condition = draft.given("pending").filter(|condition| *condition != "none");
+    let is_free = |word: &str| condition.is_none_or(|sql| excludes(sql, &column.name, word));
+    let failed = match dead.into_iter().find(|word| is_free(word)) {
+        Some(word) => Some(word.to_owned()),
+        None => ["failed", "dead"].into_iter().find(|word| !is_closed && is_free(word)).map(invent),
     };
     if !invented.is_empty() {
         draft.proposal.note(format!(
@@ -139,7 +147,7 @@ fn of_vocabulary(
         ));
     }
     let why = match failed {
-        Some(_) => "The values for pending, published and failed. Failed rows are not retried.",
+        Some(_) => "The values for pending, published and quarantined (never retried).",
         None => "The values for pending and published.",
     };
     let words: Vec<String> = [pending.to_owned(), published].into_iter().chain(failed).collect();
@@ -234,7 +242,10 @@ fn pending(
     if !others.is_empty() && draft.given("status_words").is_some() {
         draft.proposal.note(format!("Rows with another {name} are skipped: {}.", listed(&others)));
     }
-    if !others.is_empty() && draft.given("status_words").is_none() {
+    let retried = retried(draft, column, words);
+    if !retried.is_empty() {
+        ask_about_retries(draft, column, words[0], &retried, &others);
+    } else if !others.is_empty() && draft.given("status_words").is_none() {
         let all: Vec<&str> =
             waiting.iter().copied().chain(others.iter().map(|(w, _)| *w)).collect();
         let choices = vec![
@@ -262,6 +273,71 @@ fn pending(
             unseen.join(" or ")
         ));
     }
+}
+
+/// The words for failure that the table suggests are not final, unless the user gave the words.
+fn retried(draft: &Draft<'_>, column: &Column, words: &[&str]) -> Vec<String> {
+    if draft.given("status_words").is_some() {
+        return Vec::new();
+    }
+    let survey = draft.survey;
+    let literal = |word: &str| survey.dialect.literal(word);
+    let indexes = || survey.predicates.iter().filter(|sql| sql.contains(&literal(words[0])));
+    let is_due = |one: &&Column| {
+        names::DUE.has(&one.name)
+            || draft.given_column("due_at").is_some_and(|c| c.name == one.name)
+    };
+    // Any time today counts, since the column's time zone is not known.
+    let is_ahead = |time: &str| {
+        time.get(4..5) == Some("-") && time.get(..10).is_some_and(|day| *day >= *survey.today)
+    };
+    let is_scheduled = |word: &str| {
+        let times = survey.columns.iter().filter(is_due);
+        times.flat_map(|time| column.values.iter().zip(&time.values)).any(|(status, time)| {
+            status.as_deref() == Some(word) && time.as_deref().is_some_and(is_ahead)
+        })
+    };
+    let mut known: BTreeSet<String> = column.present().map(str::to_owned).collect();
+    known.extend(column.labels.iter().cloned());
+    known.extend(indexes().flat_map(|sql| allowed_values(sql, &column.name)));
+    let has_final =
+        known.iter().any(|word| names::DEAD_WORD.has(word) && !names::FAILED_WORD.has(word));
+    known.retain(|word| {
+        names::FAILED_WORD.has(word)
+            && (has_final
+                || is_scheduled(word)
+                || indexes().any(|sql| sql.contains(&literal(word))))
+    });
+    known.into_iter().collect()
+}
+
+/// Asks whether failed rows are pending. `others` are the sampled values that have no meaning yet.
+fn ask_about_retries(
+    draft: &mut Draft<'_>,
+    column: &Column,
+    pending: &str,
+    retried: &[String],
+    others: &[(&str, usize)],
+) {
+    let dialect = draft.survey.dialect;
+    let choice = |words: &[&str], meaning: &str| {
+        Choice::set("pending", &dialect.is_any(column, words), meaning)
+    };
+    let mut words = vec![pending];
+    words.extend(retried.iter().map(String::as_str));
+    let mut choices =
+        vec![choice(&words, "yes: publish them"), choice(&[pending], "no: skip them")];
+    let others: Vec<_> = others.iter().copied().filter(|(word, _)| !words.contains(word)).collect();
+    if !others.is_empty() {
+        words.extend(others.iter().map(|(word, _)| *word));
+        let meaning = format!("yes, and also publish {}, perhaps again", listed(&others));
+        choices.push(choice(&words, &meaning));
+    }
+    let (name, retried) = (&column.name, retried.join(" or "));
+    draft.ask(
+        format!("Are rows whose {name} is {retried} retried? The table suggests so."),
+        choices,
+    );
 }
 
 /// The condition that a publish time is not set.

@@ -55,6 +55,7 @@ fn table(columns: &str) -> Survey {
         name: "outbox".to_owned(),
         columns,
         indexes,
+        predicates: Vec::new(),
         is_view: false,
         is_partitioned: false,
         has_rowid: false,
@@ -137,7 +138,7 @@ fn flags_are_read_in_their_own_spelling() {
 
 #[test]
 fn status_words_come_from_labels_defaults_and_rows() {
-    let labelled = with("status text <NEW|BUSY|DONE|FAILED|DEAD>");
+    let labelled = with("status text <NEW|BUSY|DONE|DEAD>");
     assert_guessed(&labelled, &["status_words=NEW, DONE, DEAD"]);
     assert_guessed(&with("state text <new|sent>"), &["status_words=new, sent"]);
     assert_guessed(
@@ -155,6 +156,56 @@ fn numbers_and_unknown_words_are_asked_about() {
     assert_asked(&with("status text =draft : draft | sent"), "status_words=draft, sent");
     let in_flight = with("status text =new : new | sending | sent | cancelled");
     assert_asked(&in_flight, "pending=status IN ('new', 'sending')");
+}
+
+#[test]
+fn a_guessed_word_never_quarantines_rows_of_a_given_condition() {
+    let open = with("status text =NEW : NEW | SENT | FAILED");
+    let closed = with("status text <NEW|SENT|FAILED>");
+    for (survey, pending, expected) in [
+        (&open, "status = 'NEW' AND id > 5", "NEW, SENT, FAILED"),
+        (&open, "status IN ('NEW','FAILED')", "NEW, SENT, DEAD"),
+        (&closed, "status IN ('NEW','FAILED')", "NEW, SENT"),
+        (&open, "status <> 'SENT'", "NEW, SENT"),
+        (&open, "status = 'NEW' AND id > 5 OR id = 1", "NEW, SENT"),
+    ] {
+        let proposal = guess(survey, &[("pending", pending)]).unwrap();
+        assert!(proposal.values().any(|pair| pair == ("status_words", expected)), "{proposal:?}");
+    }
+}
+
+#[test]
+fn failed_rows_that_seem_to_be_retried_are_asked_about() {
+    let choice = "pending=status IN ('NEW', 'FAILED')";
+    let due = |day| with(&format!("status text =NEW : FAILED; retry_at time : {day} 01:00:00"));
+    assert_asked(&due("2030-01-01"), choice);
+    assert_asked(&due("2030-01-01"), "pending=status = 'NEW'");
+    assert_guessed(&due("2029-12-31"), &["status_words=NEW, SENT, FAILED"]);
+    assert_asked(&with("status text <NEW|SENT|FAILED|DEAD>"), choice);
+    assert_asked(&with("status text <NEW|SENT|FAILED|PERMANENTLY_FAILED>"), choice);
+    let busy = with("status text : NEW | BUSY | FAILED | DEAD");
+    assert_asked(&busy, "pending=status IN ('NEW', 'FAILED', 'BUSY')");
+}
+
+#[test]
+fn attempts_and_binary_metadata_are_recognized() {
+    for name in ["times_attempted", "number_of_attempts"] {
+        assert_guessed(&with(&format!("sent bool; {name} int")), &[&format!("attempts={name}")]);
+    }
+    let json = with(r#"sent bool; metadata bytes null : {"key":"7"} | -"#);
+    assert_guessed(&json, &["headers=(convert_from(metadata, 'UTF8'))", "key="]);
+    assert_guessed(&with("sent bool; metadata bytes : other"), &["headers="]);
+}
+
+#[test]
+fn a_url_is_printed_unless_it_has_a_secret() {
+    let survey = with("sent bool");
+    let proposal = guess(&survey, &[]).unwrap();
+    let text = print::toml(&survey, &proposal, "mysql://root@h/d", Some("nats://hush@h/S"));
+    assert!(text.contains("\nstore = \"mysql://root@h/d\"") && !text.contains("hush"), "{text}");
+    for url in ["mysql://root:hush@h/d", "mysql://root@h/d?password=hush"] {
+        assert!(!print::toml(&survey, &proposal, url, None).contains("hush"));
+    }
 }
 
 #[test]
