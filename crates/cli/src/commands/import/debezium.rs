@@ -22,12 +22,17 @@ pub(crate) fn run(
     if let Some(worker) = worker {
         read(worker, |text| source.read_worker(text))?;
     }
-    for (option, value) in set.iter().filter(|(name, _)| name.contains('.')) {
-        source.set(option, value);
+    let matched: Vec<_> = set.iter().map(|(name, value)| (name, source.set(name, value))).collect();
+    let import = source.import(&|_| None);
+    for (name, is_matched) in matched {
+        if !is_matched || import.as_ref().is_ok_and(|import| import.ignored.contains(name)) {
+            let warning =
+                format!("--set {name} matches no variable, and no option that has an effect");
+            let text = format!("warning: {}", escape(&warning));
+            format.answer_on_stderr(&json!({ "warning": warning }), &text)?;
+        }
     }
-    let variable =
-        |wanted: &str| set.iter().rfind(|(name, _)| name == wanted).map(|it| it.1.clone());
-    match source.import(&variable) {
+    match import {
         Ok(import) => {
             let toml = import.to_toml();
             let settings = BTreeMap::from_iter(import.settings);

@@ -99,3 +99,17 @@ fn a_refusal_lists_every_option_and_prints_no_configuration() {
     assert_eq!(named, ["database.sslpassword", "key.converter", "error"]);
     assert!(!output.err.contains("hush"), "{output:?}");
 }
+
+#[test]
+fn set_takes_a_dotted_helm_value_and_warns_of_names_without_effect() {
+    let connector = [CONNECTOR, "plugin.name=pgoutput\nslot.name={{ .Values.db.slot }}"].concat();
+    let set = ["Values.db.slot=mine", "publication.name=ours", "TYPO=hush", "Values.typo=hush"];
+    let arguments: Vec<_> =
+        IMPORT.into_iter().chain(set.into_iter().flat_map(|it| ["--set", it])).collect();
+    let output = Folder::new().feed(&arguments, connector.as_bytes()).ok();
+    assert!(output.out.contains(r#"slot = "mine""#), "{output:?}");
+    assert!(output.out.contains(r#"publication = "ours""#), "{output:?}");
+    let named: Vec<_> = output.err.lines().filter_map(|line| line.split(' ').nth(2)).collect();
+    assert_eq!(named, ["TYPO", "Values.typo"]);
+    assert!(!output.err.contains("hush"), "{output:?}");
+}

@@ -49,8 +49,8 @@ fn converter(draft: &mut Draft, option: &str, key: &'static str) -> bool {
     let Some(class) = class else {
         if option != "header.converter" {
             let reason = format!(
-                "comes from the worker: pass its properties, KafkaConnect resource or Compose file \
-                 with --worker, or the class with --set {option}=JsonConverter, which is the \
+                "comes from the worker: pass its properties, KafkaConnect resource, env or Compose \
+                 file with --worker, or the class with --set {option}=JsonConverter, which is the \
                  default of Debezium's image and of Strimzi"
             );
             draft.refuse(option, &reason);

@@ -39,7 +39,9 @@ pub(super) fn sasl(
     match mechanism.as_str() {
         "PLAIN" | "SCRAM-SHA-256" | "SCRAM-SHA-512" => {
             parameters.push(("sasl.mechanism", mechanism));
-            Ok("USER:PASSWORD@")
+            // Event Hubs has this fixed user name.
+            let is_fixed = entry.contains("$ConnectionString");
+            Ok(if is_fixed { "%24ConnectionString:PASSWORD@" } else { "USER:PASSWORD@" })
         }
         _ if mechanism == "AWS_MSK_IAM" || handler.starts_with("software.amazon.msk.") => {
             parameters.push(("sasl.mechanism", "AWS_MSK_IAM".to_owned()));

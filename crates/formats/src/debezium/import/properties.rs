@@ -71,7 +71,7 @@ pub(super) fn java(text: &str) -> Result<BTreeMap<String, String>, String> {
         if part.is_empty() || part.starts_with(['#', '!']) {
             continue;
         }
-        let mut line = part.to_owned();
+        let mut line = part.strip_prefix("export ").unwrap_or(part).to_owned();
         while continues(part) {
             part = lines.next().map_or("", |(next, _)| next);
             line.pop();
@@ -86,9 +86,10 @@ pub(super) fn java(text: &str) -> Result<BTreeMap<String, String>, String> {
         let value = unescape(rest.strip_prefix(['=', ':']).unwrap_or(rest));
         let value = value.ok_or_else(|| format!("line {number} has an invalid \\u escape"))?;
         let mut value = value.trim();
-        if name.starts_with("DEBEZIUM_") {
+        if name.starts_with("DEBEZIUM_") || !name.contains(char::is_lowercase) {
             // A file of environment variables.
-            value = value.trim_matches(['"', '\'']);
+            let unquote = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
+            value = unquote('"').or_else(|| unquote('\'')).unwrap_or(value);
         } else if value.starts_with(['"', '\'']) && !name.contains("password") {
             return Err(format!("line {number} has quotes, which Java reads as part of the value"));
         }

@@ -12,12 +12,30 @@ const VARIABLE: &str = r"\\?\$+\{([^{}]+)\}|\$\(([A-Z_][A-Z0-9_]*)\)|\$([A-Z_][A
 const PROVIDERS: &str = "aws azure configmaps dir directory env file gcp secret secretManager \
                          secrets secretsmanager sm ssm vault";
 
+/// What the router and Connect's transformations replace themselves.
+const GROUPS: [&str; 3] = ["routedByValue", "topic", "timestamp"];
+
+/// A variable's name as its placeholder has it: `.Values.slot` is `Values_slot`.
+pub(super) fn normalize(name: &str) -> String {
+    name.trim_start_matches('.').replace(|c| !is_name(c), "_")
+}
+
+/// Whether any of the texts has the variable with this normalized name.
+pub(super) fn occurs<'a>(name: &str, mut texts: impl Iterator<Item = &'a String>) -> bool {
+    let Ok(variable) = Regex::new(VARIABLE) else { return false };
+    let is_named = |found: Captures<'_>| normalize(split(inner(&found)).0) == name;
+    !GROUPS.contains(&name) && texts.any(|text| variable.captures_iter(text).any(is_named))
+}
+
+fn inner<'a>(found: &Captures<'a>) -> &'a str {
+    (1..found.len()).find_map(|group| found.get(group)).map_or("", |it| it.as_str())
+}
+
 pub(super) fn substitute(draft: &mut Draft, lookup: Lookup<'_>) {
     let Ok(variable) = Regex::new(VARIABLE) else { return };
     let texts: Vec<_> = draft.connector.0.values().cloned().collect();
     let is_group = |name: &str| {
-        ["routedByValue", "topic", "timestamp"].contains(&name)
-            || texts.iter().any(|text| text.contains(&format!("(?<{name}>")))
+        GROUPS.contains(&name) || texts.iter().any(|text| text.contains(&format!("(?<{name}>")))
     };
     let mut notes = Vec::new();
     for (option, value) in draft.connector.0.iter_mut().chain(&mut draft.worker.0) {
@@ -25,19 +43,25 @@ pub(super) fn substitute(draft: &mut Draft, lookup: Lookup<'_>) {
         if ["password", "secret"].iter().any(|word| option.ends_with(word)) {
             continue;
         }
+        let lacks_route =
+            option.ends_with("route.topic.replacement") && !value.contains("routedByValue");
         let replace = |found: &Captures<'_>| {
-            let inner = found.iter().skip(1).flatten().next().map_or("", |it| it.as_str());
+            let inner = inner(found);
             if is_group(inner) {
                 return format!("${{{inner}}}");
             }
             let (name, default) = split(inner);
-            let name = name.trim_start_matches('.').replace(|c| !is_name(c), "_");
+            let name = normalize(name);
             if let Some(value) = lookup(&name) {
                 return value;
             }
             if default.is_some() {
                 notes.push(format!(
                     "{option} has the default of {name}; --set {name}=VALUE changes it."
+                ));
+            } else if lacks_route {
+                notes.push(format!(
+                    "{option}: {name} is read as a variable. For the value of route.by.field, write ${{routedByValue}}."
                 ));
             }
             default.map_or_else(|| placeholder(&name), str::to_owned)

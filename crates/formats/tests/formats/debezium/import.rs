@@ -44,6 +44,15 @@ fn options_become_settings_or_notes() {
     for (options, line) in [
         ("", r#"to = "kafka://a:1,b:2""#),
         (sasl, "kafkas://USER:PASSWORD@a:1,b:2?sasl.mechanism=PLAIN"),
+        (
+            sasl.replace(
+                "hush",
+                r#"Module required username="$$ConnectionString" password="hush";"#,
+            )
+            .as_str(),
+            "kafkas://%24ConnectionString:PASSWORD@a:1",
+        ),
+        ("transforms.o.route.topic.replacement=a.${routingKey}", "write ${routedByValue}"),
         (database, r#"store = "postgres://a%40b@h:5432/d?sslmode=require""#),
         (predicate, r#"slot = "debezium""#),
         ("plugin.name=decoderbufs", "Only a pgoutput slot"),

@@ -101,3 +101,43 @@ fn a_malformed_or_explosive_file_is_refused_without_its_values() {
         assert!(!Source::parse(text, None).unwrap_err().to_string().contains("hush"));
     }
 }
+
+#[test]
+fn a_workers_environment_is_read_from_an_env_file_or_a_compose_service() {
+    let connector = written("K=V", "\n").replace("value.converter", "# value.converter");
+    let schemas = "CONNECT_VALUE_CONVERTER_SCHEMAS_ENABLE";
+    for worker in [
+        format!("BOOTSTRAP_SERVERS=k:1\n{schemas}=false"),
+        format!(
+            "export CONNECT_BOOTSTRAP_SERVERS='k:1'\nCONNECT_VALUE_CONVERTER=JsonConverter\n{schemas}=false"
+        ),
+        format!(
+            "services:
+  app: {{image: shop, environment: [BOOTSTRAP_SERVERS=other]}}
+  cdc: {{image: 'debezium/connect:1.9', environment: ['BOOTSTRAP_SERVERS=k:1', {schemas}=false]}}"
+        ),
+    ] {
+        let mut source = Source::parse(&connector, None).unwrap();
+        source.read_worker(&worker).unwrap();
+        let toml = source.import(&|_| None).unwrap().to_toml();
+        assert!(toml.contains(r#"to = "kafka://k:1""#), "{toml}");
+        assert!(toml.contains(r#"value_converter = "json""#), "{toml}");
+    }
+}
+
+#[test]
+fn a_worker_file_without_worker_settings_is_refused() {
+    let mut source = Source::parse(&written("K=V", "\n"), None).unwrap();
+    for worker in ["a=b", "CONNECT_TIMEOUT=1", r#"{"a": "b"}"#, "services:\n  app: {image: shop}"] {
+        let error = source.read_worker(worker).unwrap_err().to_string();
+        assert!(error.contains("no worker settings"), "{error}");
+    }
+}
+
+#[test]
+fn a_helm_template_that_cannot_be_parsed_has_to_be_rendered() {
+    for text in ["spec:\n  name: {{ include \"x\" . }}-config", "spec:\n  {{- include \"x\" . }}"] {
+        let error = Source::parse(text, None).unwrap_err().to_string();
+        assert_eq!(error.matches("helm template").count(), 1, "{error}");
+    }
+}

@@ -23,18 +23,31 @@ struct Found {
 /// The option in which a connector names its worker.
 const WORKER: &str = "strimzi.io/cluster";
 
+/// How the names of the worker's options that the import reads begin.
+const WORKER_OPTIONS: [&str; 7] = [
+    "bootstrap.servers",
+    "key.converter",
+    "value.converter",
+    "header.converter",
+    "producer.",
+    "topic.creation.enable",
+    "exactly.once.source.support",
+];
+
 /// A connector's options, and those of the worker that runs it.
 #[derive(Debug, Clone)]
 pub struct Source {
     connector: Properties,
     worker: Properties,
+    /// The values of variables, from `set`.
+    values: Properties,
     /// Set if this is one of the connector's several routers.
     router: Option<String>,
 }
 
 impl Source {
     pub(super) fn new(connector: Properties, worker: Properties) -> Self {
-        Self { connector, worker, router: None }
+        Self { connector, worker, values: Properties::default(), router: None }
     }
 
     /// Reads JSON, Java properties or YAML: a connector, Strimzi's resources, or the configuration
@@ -81,7 +94,7 @@ impl Source {
         Ok(source)
     }
 
-    /// Adds the worker's options: its properties, a `KafkaConnect` resource or a Compose file.
+    /// Adds the worker's options: its properties, env file, `KafkaConnect` resource or Compose file.
     ///
     /// # Errors
     /// The text is malformed, or has no worker for this connector.
@@ -93,20 +106,38 @@ impl Source {
         {
             found.workers.push(Properties::parse(text)?);
         }
+        let is_read = |name: &String| WORKER_OPTIONS.iter().any(|start| name.starts_with(start));
+        found.workers.retain(|worker| worker.0.keys().any(is_read));
+        if found.workers.is_empty() {
+            return Err(invalid("it has no worker settings").advice(
+                "pass properties with bootstrap.servers, a KafkaConnect resource, or an env file \
+                 or Compose service with CONNECT_BOOTSTRAP_SERVERS; a service with \
+                 BOOTSTRAP_SERVERS also needs a Kafka Connect image or CONFIG_STORAGE_TOPIC",
+            ));
+        }
         self.adopt(found.workers)
             .then_some(())
-            .ok_or_else(|| invalid("it has no worker for this connector"))
+            .ok_or_else(|| invalid("cannot tell which of its workers runs this connector"))
     }
 
-    /// Sets an option of the connector, or of the worker if it comes from there.
-    pub fn set(&mut self, option: &str, value: &str) {
+    /// Sets a variable, or an option of the connector, or of the worker if it comes from there.
+    /// Any other name with a dot adds an option. Returns whether it set anything.
+    pub fn set(&mut self, option: &str, value: &str) -> bool {
+        let variable = variables::normalize(option);
+        let texts = self.connector.0.values().chain(self.worker.0.values());
+        let is_variable = variables::occurs(&variable, texts);
+        self.values.0.insert(variable, value.to_owned());
         let is_workers = ["key.converter", "value.converter", "header.converter"]
             .iter()
             .any(|class| option.starts_with(class) && self.connector.get(class).is_none())
             || option == "bootstrap.servers"
             || (option.starts_with("producer.") && !option.starts_with("producer.override."));
         let options = if is_workers { &mut self.worker } else { &mut self.connector };
-        options.0.insert(option.to_owned(), value.to_owned());
+        let is_option = options.0.contains_key(option) || (option.contains('.') && !is_variable);
+        if is_option {
+            options.0.insert(option.to_owned(), value.to_owned());
+        }
+        is_option || is_variable
     }
 
     /// Translates it. `variables` gives the value of a variable; without one, the settings have
@@ -124,16 +155,18 @@ impl Source {
         draft.new_slot = self
             .router
             .map(|it| format!("sendoff_{}", it.to_lowercase().replace(|c| !is_legal(c), "_")));
-        variables::substitute(&mut draft, variables);
+        let lookup =
+            |name: &str| self.values.get(name).map(str::to_owned).or_else(|| variables(name));
+        variables::substitute(&mut draft, &lookup);
         translate(draft)
     }
 
     /// Takes the only worker, or the one that the connector names. Returns whether there is one.
     fn adopt(&mut self, mut workers: Vec<Properties>) -> bool {
+        workers.dedup();
         if workers.len() > 1 && self.connector.get(WORKER).is_some() {
             workers.retain(|worker| worker.get("name") == self.connector.get(WORKER));
         }
-        workers.dedup();
         let Ok([worker]) = <[Properties; 1]>::try_from(workers) else { return false };
         self.worker.0.extend(worker.0);
         true

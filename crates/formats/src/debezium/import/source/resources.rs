@@ -37,8 +37,9 @@ pub(super) fn search(
         }
         _ if is_connector => options(value)?,
         _ => {
+            found.workers.extend(image_worker(value));
             let variables = variables(value);
-            found.workers.extend(container_worker(&variables));
+            found.workers.extend(container_worker(&variables, false));
             let Some(connector) = server::of_options(&variables) else {
                 return descend(value, name, found, depth);
             };
@@ -108,13 +109,26 @@ fn json_converters() -> BTreeMap<String, String> {
     ["key.converter", "value.converter"].map(|it| (it.to_owned(), JSON_CONVERTER.to_owned())).into()
 }
 
+/// A Compose service or a container that runs an image of Kafka Connect.
+fn image_worker(container: &Value) -> Option<Properties> {
+    let mut parts = container["image"].as_str()?.split(['/', ':', '@']);
+    let is_connect = parts.any(|part| part.trim_end_matches("-base").ends_with("connect"));
+    let environment = container.get("environment").or(container.get("env"))?;
+    container_worker(&variables(environment), is_connect)
+        .filter(|worker| worker.get("bootstrap.servers").is_some())
+}
+
 /// The environment of Confluent's or Debezium's image, or a worker's options as JSON.
-fn container_worker(variables: &BTreeMap<String, String>) -> Option<Properties> {
+/// Other programs have `BOOTSTRAP_SERVERS` too, so that is enough only if `is_connect`.
+pub(super) fn container_worker(
+    variables: &BTreeMap<String, String>,
+    is_connect: bool,
+) -> Option<Properties> {
     let has = |name: &str| variables.contains_key(name);
     if has("bootstrap.servers") && has("key.converter") {
         return Some(Properties(variables.clone()));
     }
-    let is_debeziums = has("BOOTSTRAP_SERVERS") && has("CONFIG_STORAGE_TOPIC");
+    let is_debeziums = has("BOOTSTRAP_SERVERS") && (is_connect || has("CONFIG_STORAGE_TOPIC"));
     let mut worker = if is_debeziums { json_converters() } else { BTreeMap::new() };
     for (name, value) in variables {
         let bare =
@@ -123,7 +137,8 @@ fn container_worker(variables: &BTreeMap<String, String>) -> Option<Properties> 
             worker.insert(name.to_lowercase().replace('_', "."), value.clone());
         }
     }
-    (is_debeziums || has("CONNECT_BOOTSTRAP_SERVERS")).then_some(Properties(worker))
+    let is_worker = is_connect || is_debeziums || has("CONNECT_BOOTSTRAP_SERVERS");
+    (is_worker && !worker.is_empty()).then_some(Properties(worker))
 }
 
 fn strimzi_worker(spec: &Value, name: Option<&str>) -> Result<Properties, String> {

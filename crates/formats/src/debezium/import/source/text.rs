@@ -10,6 +10,7 @@ use crate::debezium::import::properties::{Properties, java};
 const ATTEMPTS_MAX: usize = 1_000;
 /// Text within text, such as properties in a ConfigMap in Markdown.
 const DEPTH_MAX: usize = 3;
+const TEMPLATE: &str = "it seems to be a template: run `helm template` first and pass its output";
 
 fn regex(pattern: &str) -> Result<Regex, String> {
     Regex::new(pattern).map_err(|error| error.to_string())
@@ -22,7 +23,10 @@ pub(super) fn find(text: &str) -> Result<Found, String> {
     // A template's expression is a variable like any other, and would break the syntax.
     let text = regex(r"\{\{-?\s*([\w.]+)\s*(?:\|[^{}]*)?-?\}\}")?.replace_all(text, "$${$1}");
     let mut found = Found::default();
-    read(&text, &mut found, 0).map(|()| found)
+    match read(&text, &mut found, 0) {
+        Err(why) if text.contains("{{") && why != TEMPLATE => Err(format!("{why}; {TEMPLATE}")),
+        result => result.map(|()| found),
+    }
 }
 
 pub(super) fn read(text: &str, found: &mut Found, depth: usize) -> Result<(), String> {
@@ -39,9 +43,7 @@ pub(super) fn read(text: &str, found: &mut Found, depth: usize) -> Result<(), St
         Vec::new()
     } else if has(r"(?m)^(?:---\s*|[\w.-]+:\s*(?:#.*)?|(?:apiVersion|kind): .*)$")? {
         if has(r"(?m)^\s*(?:\{\{|\$\{(?:end|else)\})")? {
-            return Err(
-                "it is a template with conditions: render it first, as with `helm template`".into(),
-            );
+            return Err(TEMPLATE.to_owned());
         }
         yaml::documents(text)?
     } else if has(r"(?im)^[^#\n]*\bCREATE\s+SOURCE\s+CONNECTOR\b")? {
@@ -53,7 +55,8 @@ pub(super) fn read(text: &str, found: &mut Found, depth: usize) -> Result<(), St
         let is_server = options.keys().any(|name| name.to_lowercase().starts_with("debezium"));
         let names = ["connector.class", "transforms", "table.include.list"];
         if depth == 0 && !is_server && !names.iter().any(|name| options.contains_key(*name)) {
-            found.workers.push(Properties(options));
+            let environment = resources::container_worker(&options, true);
+            found.workers.push(environment.unwrap_or(Properties(options)));
             return Ok(());
         }
         vec![Value::from_iter(options)]
