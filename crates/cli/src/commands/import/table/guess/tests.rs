@@ -192,9 +192,9 @@ fn attempts_and_binary_metadata_are_recognized() {
     for name in ["times_attempted", "number_of_attempts"] {
         assert_guessed(&with(&format!("sent bool; {name} int")), &[&format!("attempts={name}")]);
     }
-    let json = with(r#"sent bool; metadata bytes null : {"key":"7"} | -"#);
+    let json = with(r#"sent bool : false | false; metadata bytes null : {"key":"7"} | -"#);
     assert_guessed(&json, &["headers=(convert_from(metadata, 'UTF8'))", "key="]);
-    assert_guessed(&with("sent bool; metadata bytes : other"), &["headers="]);
+    assert_guessed(&with("sent bool : false; metadata bytes : other"), &["headers="]);
 }
 
 #[test]
