@@ -23,8 +23,8 @@ use crate::lock::lock;
 
 const OPERATION: &str = "connecting to Kafka";
 const WARN_EVERY: Duration = Duration::from_secs(30);
-/// librdkafka uses a token's expiry only to decide when to ask again. It is told this one, so that it
-/// soon has any token that [`Tokens`] fetched in the background.
+/// The token lifetime reported to librdkafka, which uses it only to schedule the next refresh. A
+/// short one makes it pick up the tokens that [`Tokens`] renews in the background.
 const ASK_AGAIN_MS: i64 = 1_000;
 
 #[derive(Default)]
