@@ -1,12 +1,10 @@
 //! Lists a directory as the key source of a barrier probe: `folder:acks/batch-7/`.
 
-mod answer;
-
 use std::fs::{File, ReadDir};
 use std::path::{Path, PathBuf, is_separator};
 
 use async_trait::async_trait;
-use sendoff_core::barrier::{Ack, KeyPages, KeySource, MemberName, Outcome};
+use sendoff_core::barrier::{Ack, KeyPages, KeySource, MemberName, Outcome, read_answer_file};
 use sendoff_core::{Error, ErrorKind, Result};
 
 const LISTING: &str = "listing the files under a prefix";
@@ -153,7 +151,7 @@ impl Walk {
 
     fn ack(&self, path: &Path) -> Option<Ack> {
         let member = MemberName::new(&with_slashes(path)[self.prefix.len()..]).ok()?;
-        let outcome = match File::open(path).and_then(answer::read) {
+        let outcome = match File::open(path).and_then(read_answer_file) {
             Ok(outcome) => outcome,
             // Renamed or removed since it was listed.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return None,
@@ -225,7 +223,7 @@ mod tests {
     #[tokio::test]
     async fn parses_file_content_as_the_outcome() {
         let folder = tempfile::tempdir().unwrap();
-        let long = format!(r#"{{"ok":false,"error":"{}"}}"#, "x".repeat(OUTCOME_BYTES_MAX));
+        let long = format!(r#"{{"ok":false,"result":"{}"}}"#, "x".repeat(OUTCOME_BYTES_MAX));
         for (name, content) in [
             ("1", ""),
             ("2", r#"{"ok": false, "error": "no"}"#),

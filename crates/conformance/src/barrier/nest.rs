@@ -29,6 +29,12 @@ fn is_ok(member: &MemberOutcome) -> bool {
     member.outcome.as_ref().is_some_and(Outcome::is_ok)
 }
 
+/// The result that the child reported, as compact JSON.
+fn result(member: &MemberOutcome) -> String {
+    let result = member.outcome.as_ref().and_then(Outcome::result);
+    result.map(|result| result.as_str().to_owned()).unwrap_or_default()
+}
+
 /// A complete child resolves its member successfully, and the last child completes the parent.
 pub async fn a_complete_child_acknowledges_itself<S: Subject>() -> Result<()> {
     let fixture = fixture::<S>().await?;
@@ -41,6 +47,7 @@ pub async fn a_complete_child_acknowledges_itself<S: Subject>() -> Result<()> {
     let member = resolved(&fixture).await?;
     assert_eq!((member.member.to_string().as_str(), member.channel.as_str()), ("two", "barrier"));
     assert!(is_ok(&member));
+    assert_eq!(result(&member), r#"{"reason":"all","failed":0,"missing":0}"#);
     assert!(fixture.ack_all(&batch("one", ["x", "y"])).await?.complete);
     let mut ended: Vec<String> =
         fixture.deliver().await?.iter().map(|message| continuation(message).barrier).collect();
@@ -62,6 +69,7 @@ pub async fn a_childs_failures_are_reported<S: Subject>() -> Result<()> {
     assert!(is_ok(&member));
     let error = member.outcome.as_ref().and_then(Outcome::error).unwrap_or_default();
     assert!(error.contains("1 member failed"), "{error}");
+    assert_eq!(result(&member), r#"{"reason":"all","failed":1,"missing":0}"#);
     Ok(())
 }
 
@@ -87,6 +95,7 @@ pub async fn a_childs_deadline_resolves_its_parents_member<S: Subject>() -> Resu
     assert!(!is_ok(&member));
     let error = member.outcome.as_ref().and_then(Outcome::error).unwrap_or_default();
     assert!(error.contains("deadline") && error.contains("1 is missing"), "{error}");
+    assert_eq!(result(&member), r#"{"reason":"deadline","failed":0,"missing":1}"#);
     Ok(())
 }
 

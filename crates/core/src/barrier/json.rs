@@ -31,6 +31,12 @@ impl Json {
         self.0.get()
     }
 
+    /// Returns a string's content, or any other value as JSON text.
+    #[must_use]
+    pub fn to_text(&self) -> String {
+        serde_json::from_str(self.as_str()).unwrap_or_else(|_| self.as_str().to_owned())
+    }
+
     /// Returns whether both encode the same value, ignoring formatting.
     #[must_use]
     pub fn same_value(&self, other: &Self) -> bool {

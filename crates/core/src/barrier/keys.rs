@@ -65,6 +65,16 @@ pub trait KeySource: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// [`ErrorKind::Invalid`] if the source does not recognize the prefix, or the source's error.
     async fn keys(&self, prefix: &str) -> Result<Box<dyn KeyPages>>;
+
+    /// Like [`Self::keys`], for a barrier of `tenant`. Stores call this method, so a source can
+    /// override it to keep tenants apart.
+    ///
+    /// # Errors
+    /// As [`Self::keys`].
+    async fn tenant_keys(&self, tenant: &str, prefix: &str) -> Result<Box<dyn KeyPages>> {
+        let _ = tenant;
+        self.keys(prefix).await
+    }
 }
 
 /// A paginated listing of the keys under a prefix, in any order.
@@ -148,7 +158,7 @@ impl KeyProbe {
         };
         let within = if at_deadline { DEADLINE_TIMEOUT } else { ON_DEMAND_TIMEOUT };
         let until = Instant::now() + within;
-        let pages = bounded(until, within, source.keys(prefix)).await?;
+        let pages = bounded(until, within, source.tenant_keys(id.tenant(), prefix)).await?;
         Ok(Ok(Self { pages, within, until, found: 0 }))
     }
 

@@ -11,6 +11,7 @@
 //! acknowledgements with its own locking.
 
 mod answer;
+mod answer_file;
 mod blocking;
 mod facade;
 mod failed;
@@ -31,6 +32,7 @@ mod task;
 pub use answer::{
     Ack, AckBatch, Acked, AckedBatch, Change, Changed, Created, Late, MemberAnswer, Winner,
 };
+pub use answer_file::read_answer_file;
 pub use facade::Barriers;
 pub use failed::Failed;
 pub use json::Json;

@@ -80,6 +80,27 @@ impl Outcome {
         self
     }
 
+    /// Shortens a failure's error so that the outcome fits its limit, and ends it with `...`. Use it
+    /// for a partner's text, which must not keep the member pending.
+    #[must_use]
+    pub fn truncate_error(mut self) -> Self {
+        fn size(value: &impl Serialize) -> usize {
+            serde_json::to_vec(value).map_or(usize::MAX, |encoded| encoded.len())
+        }
+        if self.ok || size(&self) <= OUTCOME_BYTES_MAX {
+            return self;
+        }
+        let Some(mut error) = self.error.take() else { return self };
+        let mut total = size(&self.clone().with_error("..."));
+        let end = error.char_indices().find(|(_, character)| {
+            // Without the quotes.
+            total = total.saturating_add(size(character) - 2);
+            total > OUTCOME_BYTES_MAX
+        });
+        error.truncate(end.map_or(error.len(), |(at, _)| at));
+        self.with_error(error + "...")
+    }
+
     /// Whether it is a success.
     #[must_use]
     pub fn is_ok(&self) -> bool {
@@ -185,6 +206,18 @@ mod tests {
         assert_eq!(over.encode().unwrap_err().code(), RefusalCode::TooLarge);
         let escaped = Outcome::ok().with_error("\u{1}".repeat(OUTCOME_BYTES_MAX / 6));
         assert_eq!(escaped.encode().unwrap_err().code(), RefusalCode::TooLarge);
+    }
+
+    #[test]
+    fn a_truncated_error_fills_the_limit() {
+        for unit in ["x", "\u{1}", "\u{1f600}", "\""] {
+            let long = Outcome::failed().with_error(unit.repeat(OUTCOME_BYTES_MAX));
+            let long = long.with_result(Json::parse("[1]").unwrap());
+            let size = long.truncate_error().encode().unwrap().len();
+            assert!(size > OUTCOME_BYTES_MAX - 6, "{unit:?}: {size}");
+        }
+        let short = Outcome::failed().with_error("no");
+        assert_eq!(short.clone().truncate_error(), short);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::json::Json;
 use super::name::BarrierId;
 use super::outcome::Outcome;
 use super::status::Reason;
@@ -191,17 +192,24 @@ impl InternalTask {
         builder.build()
     }
 
-    /// Returns the outcome that a barrier reports to its parent after ending for `reason`.
+    /// Returns the outcome that a barrier reports to its parent after ending for `reason`. Its
+    /// result is an object with `reason`, `failed` and `missing`.
     #[must_use]
     pub fn outcome(reason: Reason, failed: u64, missing: u64) -> Outcome {
         let are = plural(missing, "is", "are");
         let counts = format!("{} failed, {missing} {are} missing", counted(failed, "member"));
-        match reason {
+        let outcome = match reason {
             Reason::All | Reason::Policy if failed == 0 && missing == 0 => Outcome::ok(),
             Reason::All | Reason::Policy => Outcome::ok().with_error(counts),
             Reason::Unmet | Reason::FirstFailure | Reason::Deadline | Reason::Cancelled => {
                 Outcome::failed().with_error(format!("ended by {}; {counts}", reason.as_str()))
             }
+        };
+        let reason = reason.as_str();
+        let result = format!(r#"{{"reason":"{reason}","failed":{failed},"missing":{missing}}}"#);
+        match Json::parse(result) {
+            Ok(result) => outcome.with_result(result),
+            Err(_) => outcome,
         }
     }
 }

@@ -9,6 +9,7 @@ use super::operation::{BarrierAnswer, BarrierOperation};
 use crate::barrier::{AckBatch, BarrierId, BarrierState, MemberAnswer, Outcomes, Page, Status};
 use crate::error::Result;
 use crate::message::Message;
+use crate::store::OutboxAdmin;
 
 /// A handler's reads and buffered writes.
 #[derive(Debug, Clone, Default)]
@@ -147,6 +148,12 @@ pub trait StepStore: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// If the database fails.
     async fn sweep_items(&self, rows_max: u32) -> Result<u64>;
+
+    /// The outbox that steps send to. A host needs it to discard events that a newer upload has
+    /// superseded, and to notice discarded writes. The default is `None`.
+    fn outbox_admin(&self) -> Option<&dyn OutboxAdmin> {
+        None
+    }
 }
 
 /// A consistent, read-only view of the store.

@@ -18,6 +18,7 @@ use sendoff_core::step::{
     Item, ItemQuery, KEY_BYTES_MAX, PAGE_BYTES_MAX, PAGE_MAX, Step, StepEnd, StepSnapshot,
     StepStore,
 };
+use sendoff_core::store::OutboxAdmin;
 use sendoff_core::{Error, ErrorKind, Result};
 use validate::Validation;
 
@@ -36,6 +37,10 @@ const ITEMS_AT_ONCE: usize = 64;
 
 #[async_trait]
 impl StepStore for DynamoDbStore {
+    fn outbox_admin(&self) -> Option<&dyn OutboxAdmin> {
+        Some(self)
+    }
+
     /// DynamoDB has no snapshots. Each read sees current data, and the commit validates the reads.
     async fn snapshot<'a>(&'a self) -> Result<Box<dyn StepSnapshot + 'a>> {
         Ok(Box::new(snapshot::Reads(self)))

@@ -13,6 +13,7 @@ use sendoff_core::barrier::{AckBatch, MemberAnswer};
 use sendoff_core::step::{
     Item, ItemQuery, PAGE_BYTES_MAX, PAGE_MAX, Step, StepEnd, StepSnapshot, StepStore,
 };
+use sendoff_core::store::OutboxAdmin;
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
@@ -23,6 +24,10 @@ use super::store::PostgresStore;
 
 #[async_trait]
 impl StepStore for PostgresStore {
+    fn outbox_admin(&self) -> Option<&dyn OutboxAdmin> {
+        Some(self)
+    }
+
     async fn snapshot<'a>(&'a self) -> Result<Box<dyn StepSnapshot + 'a>> {
         let begun = snapshot::begin(&self.snapshots);
         Ok(Box::new(self.snapshots.bounded(snapshot::READING, begun).await?))

@@ -12,6 +12,7 @@ use sendoff_core::barrier::{AckBatch, MemberAnswer};
 use sendoff_core::step::{
     Item, ItemQuery, PAGE_BYTES_MAX, PAGE_MAX, Step, StepEnd, StepSnapshot, StepStore,
 };
+use sendoff_core::store::OutboxAdmin;
 
 use super::error::Failure;
 use super::sql;
@@ -19,6 +20,10 @@ use super::store::SqliteStore;
 
 #[async_trait]
 impl StepStore for SqliteStore {
+    fn outbox_admin(&self) -> Option<&dyn OutboxAdmin> {
+        Some(self)
+    }
+
     async fn snapshot<'a>(&'a self) -> Result<Box<dyn StepSnapshot + 'a>> {
         Ok(Box::new(self.readers.begin(&self.file).await?))
     }

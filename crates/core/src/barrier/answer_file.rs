@@ -4,14 +4,22 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Read};
 
-use sendoff_core::barrier::{Json, Outcome};
-use sendoff_core::text::{self, FILE_BYTES_MAX};
 use serde::de::{self, Deserializer, MapAccess, Visitor};
+
+use super::json::Json;
+use super::outcome::Outcome;
+use crate::text::{self, FILE_BYTES_MAX};
 
 const FIELDS: [&str; 5] = ["ok", "error", "errors", "result", "run"];
 
-/// Reads the outcome that a file reports. Errors give the reason and never quote the file.
-pub(super) fn read(file: impl Read) -> io::Result<Outcome> {
+/// Reads the outcome that an acknowledgement file reports, for a [`super::KeySource`].
+///
+/// A JSON object with `ok`, and optionally `error`, `result` and `run`, is the outcome. Any other
+/// content means success, unless it suggests a failure.
+///
+/// # Errors
+/// If the file cannot be read or is ambiguous. The error gives the reason and never quotes the file.
+pub fn read_answer_file(file: impl Read) -> io::Result<Outcome> {
     let mut bytes = Vec::new();
     file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     // Dropping NULs and non-ASCII bytes gives the same text in every common encoding.
@@ -20,14 +28,24 @@ pub(super) fn read(file: impl Read) -> io::Result<Outcome> {
     let start = ascii.trim_start();
     let mut fields = BTreeMap::new();
     if start.starts_with('{') && !start.starts_with("{\\rtf") {
-        let text = text::read(&bytes[..], FILE_BYTES_MAX)?;
-        let mut json = serde_json::Deserializer::from_str(&text);
-        let read = json.deserialize_map(Fields).and_then(|fields| json.end().map(|()| fields));
-        fields = read.map_err(|error| io::Error::other(format!("invalid JSON: {error}")))?;
+        fields = match text::read(&bytes[..], FILE_BYTES_MAX) {
+            Ok(text) => parse(&text)?,
+            // A rejection counts even if its error is in a legacy encoding.
+            Err(error) => parse(&String::from_utf8_lossy(&bytes))
+                .ok()
+                .filter(|fields| fields.get("ok").is_some_and(|ok| ok.as_str() == "false"))
+                .ok_or(error)?,
+        };
     } else if ascii.contains("\"ok\":") {
         return Err(io::Error::other("it has an ok field but is not a single JSON object"));
     }
     outcome(&fields, &ascii).map_err(io::Error::other)
+}
+
+fn parse(text: &str) -> io::Result<BTreeMap<String, Json>> {
+    let mut json = serde_json::Deserializer::from_str(text);
+    let read = json.deserialize_map(Fields).and_then(|fields| json.end().map(|()| fields));
+    read.map_err(|error| io::Error::other(format!("invalid JSON: {error}")))
 }
 
 fn outcome(fields: &BTreeMap<String, Json>, ascii: &str) -> Result<Outcome, String> {
@@ -45,19 +63,16 @@ fn outcome(fields: &BTreeMap<String, Json>, ascii: &str) -> Result<Outcome, Stri
         }
         None => Outcome::ok(),
     };
-    // A value such as `"error": 422` is kept as its JSON text.
-    let as_text = |value: &Json| {
-        serde_json::from_str::<String>(value.as_str()).unwrap_or_else(|_| value.as_str().to_owned())
-    };
     if let Some(error) = field("error") {
-        outcome = outcome.with_error(as_text(error));
+        outcome = outcome.with_error(error.to_text());
     }
     if let Some(result) = field("result") {
         outcome = outcome.with_result(result.clone());
     }
     if let Some(run) = field("run") {
-        outcome = outcome.for_run(as_text(run));
+        outcome = outcome.for_run(run.to_text());
     }
+    let outcome = outcome.truncate_error();
     outcome.encode().map_err(|refusal| refusal.to_string())?;
     Ok(outcome)
 }
@@ -97,7 +112,8 @@ impl<'de> Visitor<'de> for Fields {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::read_answer_file as read;
+    use super::{FILE_BYTES_MAX, Outcome};
 
     const REJECTION: &str = r#"{"ok":false,"error":"422"}"#;
 
@@ -111,10 +127,18 @@ mod tests {
     }
 
     #[test]
+    fn a_rejection_counts_whatever_its_error_is() {
+        let latin = read(&b"{\"ok\":false,\"error\":\"ung\xfcltig\"}"[..]).unwrap();
+        assert_eq!(latin, Outcome::failed().with_error("ung\u{fffd}ltig"));
+        let long = format!(r#"{{"ok":false,"error":"{}"}}"#, "x".repeat(100_000));
+        assert!(read(long.as_bytes()).unwrap().error().unwrap().ends_with("x..."));
+    }
+
+    #[test]
     fn a_doubtful_answer_is_unreadable() {
         let huge = format!(r#"{{"pad":"{}","ok":false}}"#, "x".repeat(FILE_BYTES_MAX));
         for (file, why) in [
-            (&b"{\"ok\":false,\"error\":\"ung\xfcltig\"}"[..], "not UTF-8"),
+            (&b"{\"ok\":true,\"result\":\"ung\xfcltig\"}"[..], "not UTF-8"),
             (br#"{"ok":"false"}"#, "true or false"),
             (br#"{"ok":null}"#, "true or false"),
             (br#"{"ok":false,"ok":true}"#, "duplicate"),
