@@ -15,9 +15,15 @@ pub(crate) fn hint(has_relay: bool, failure: Option<&str>, has_pause: bool) -> O
     failing.or_else(|| has_pause.then(paused))
 }
 
-/// Whether to look for `progressed_within`. No store records when it last
-/// published, but a recently sent message that has left the outbox shows progress.
+/// Records that a message was published `micros` ago, unless the hint is a cause that may have
+/// arisen since. A time in the future means that the clock has changed.
 #[cfg(any(feature = "postgres", feature = "mysql", feature = "sqlite"))]
-pub(crate) fn blames_a_message(hint: Option<&Stall>) -> bool {
-    hint.is_some_and(|hint| hint.cause == StallCause::Publish)
+pub(crate) fn record_last_publish(
+    check: &mut sendoff_core::store::ProgressCheck,
+    micros: Option<i64>,
+) {
+    if check.hint.as_ref().is_none_or(|hint| hint.cause == StallCause::Publish) {
+        let micros = micros.and_then(|micros| u64::try_from(micros).ok());
+        check.progressed_within = micros.map(std::time::Duration::from_micros);
+    }
 }

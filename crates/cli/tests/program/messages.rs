@@ -188,6 +188,7 @@ fn others_flow_past_a_failing_message(folder: &Folder, backdate: impl Fn()) {
 
     let gate = receiver.gate.lock().unwrap();
     run(folder, "send --topic mail --key bob --id good good").ok();
+    backdate();
     receiver.has_received(&["bad", "good"]);
     assert_eq!(ask(folder, "status")["stall"]["cause"], "publish");
     assert_eq!(ask(folder, "show good")["messages"][0]["waiting_cause"], "relay");
@@ -200,7 +201,8 @@ fn others_flow_past_a_failing_message(folder: &Folder, backdate: impl Fn()) {
 
 #[test]
 fn a_failing_message_is_no_stall_while_others_are_published() {
-    let backdate = "UPDATE sendoff_outbox SET created_at = created_at - 3600000000";
+    let backdate = "UPDATE sendoff_outbox SET created_at = created_at - 3600000000; \
+                    UPDATE sendoff_message_key SET sent_at = sent_at - 3600000000";
     let folder = Folder::with_store();
     others_flow_past_a_failing_message(&folder, || {
         folder.database().execute_batch(backdate).unwrap();
@@ -216,7 +218,8 @@ fn a_failing_message_is_no_stall_while_others_are_published() {
     folder.write("sendoff.toml", format!("store = '{url}'"));
     run(&folder, "migrate").ok();
     others_flow_past_a_failing_message(&folder, || {
-        let backdate = "UPDATE sendoff.outbox SET created_at = now() - interval '1 hour'";
+        let backdate = "UPDATE sendoff.outbox SET created_at = now() - interval '1 hour'; \
+                        UPDATE sendoff.message_key SET sent_at = now() - interval '1 hour'";
         let mut psql = Command::new(Postgres::psql().unwrap());
         assert!(psql.args(["-Xq", "-c", backdate, &url]).status().unwrap().success());
     });

@@ -278,6 +278,24 @@ pub async fn a_failing_message_is_found_among_delayed_ones<S: OutboxSubject>() -
     Ok(())
 }
 
+/// A count that is too low must reach the cap, or views would show it as exact.
+pub async fn retrying_and_overdue_messages_do_not_lower_the_delayed_count<S: OutboxSubject>()
+-> Result<()> {
+    let fixture = Fixture::<S>::new().await?;
+    let (due_at, past) = (fixture.time_in(LONG * 2).await?, fixture.time_in(Duration::ZERO).await?);
+    fixture.send_keyed("k", &["failing"]).await?;
+    let owner = fixture.owner().await?;
+    owner.settle(&owner.row("failing").await?, retry(LONG)).await?;
+    let timed = (0..20).map(|n| message(&n.to_string()).key("k").due_at(due_at).build());
+    let overdue = (20..25).map(|n| message(&n.to_string()).due_at(past).build());
+    fixture.send(&timed.chain(overdue).collect::<Result<Vec<_>>>()?).await?;
+
+    let stats = fixture.store.admin().stats_up_to(10).await?;
+    assert!(stats.pending - stats.due >= 10, "{stats:?}");
+    assert_eq!((stats.due, stats.retrying), (6, 1));
+    Ok(())
+}
+
 /// Published messages are searched newest first, and a scan that stops early can be continued.
 pub async fn retained_messages_are_searched_newest_first<S: OutboxSubject>() -> Result<()> {
     let fixture = Fixture::<S>::new().await?;

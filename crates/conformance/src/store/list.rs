@@ -106,6 +106,8 @@ macro_rules! store_suite {
                 details_say_what_a_message_waits_for
                 #[needs(HighVolume)]
                 a_failing_message_is_found_among_delayed_ones
+                #[needs(Pauses, StoredHolds)]
+                retrying_and_overdue_messages_do_not_lower_the_delayed_count
                 #[needs(Retention)]
                 retained_messages_are_searched_newest_first
                 #[needs(Retention)]

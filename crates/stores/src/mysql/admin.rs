@@ -43,10 +43,10 @@ impl OutboxAdmin for MySqlStore {
     }
 
     async fn stats_up_to(&self, count_max: u32) -> Result<Stats> {
-        let mut connection = self.admin.get("counting messages").await?;
-        let stats = backlog::stats(&mut connection, count_max).await?;
-        drop(connection);
-        listing::with_retries(self, stats, count_max).await
+        let read = |limit| async move {
+            backlog::stats(&mut self.admin.get("counting messages").await?, limit).await
+        };
+        listing::stats_up_to(self, count_max, read).await
     }
 
     async fn find(&self, id: &str, source: Option<&str>) -> Result<Vec<MessageStatus>> {

@@ -1,7 +1,5 @@
 //! Reads the facts for stall detection, without waiting long for a lock.
 
-use std::time::Duration;
-
 use sendoff_core::store::{ProgressCheck, Stall, StallCause};
 use sendoff_core::{ErrorKind, Result};
 
@@ -52,10 +50,7 @@ async fn read(from: &mut Connection, check: &mut ProgressCheck, has_leases: bool
             check.hint = Some(locked(detail, "information_schema.innodb_trx"));
         }
     }
-    if crate::stall::blames_a_message(check.hint.as_ref()) {
-        let rows = from.rows(sql::last_gone()).await?;
-        check.progressed_within = rows.first().map(|row| Duration::from_micros(row.number(0)));
-    }
+    crate::stall::record_last_publish(check, cluster.maybe_integer(5));
     Ok(())
 }
 

@@ -59,9 +59,13 @@ impl OutboxAdmin for PostgresStore {
     }
 
     async fn stats_up_to(&self, count_max: u32) -> Result<Stats> {
-        let limit = i64::from(count_max);
-        let rows = self.read_by_index("counting messages", sql::STATS_CAPPED, &[&limit]).await?;
-        browse::with_retries(self, rows.first().map(stats).unwrap_or_default(), count_max).await
+        let read = |limit| async move {
+            let limit = i64::from(limit);
+            let rows =
+                self.read_by_index("counting messages", sql::STATS_CAPPED, &[&limit]).await?;
+            Ok(rows.first().map(stats).unwrap_or_default())
+        };
+        browse::stats_up_to(self, count_max, read).await
     }
 
     async fn find(&self, id: &str, source: Option<&str>) -> Result<Vec<MessageStatus>> {

@@ -1,13 +1,13 @@
 //! The migrations, and the objects that they create.
 
 /// The version that this program needs.
-pub(super) const VERSION: u32 = 9;
+pub(super) const VERSION: u32 = 10;
 
 /// The oldest schema version whose programs can use [`VERSION`]. Later migrations are additive.
 pub(super) const USABLE_FROM: u32 = 2;
 
 /// Every migration is idempotent.
-pub(super) const MIGRATIONS: [(u32, &str); 9] = [
+pub(super) const MIGRATIONS: [(u32, &str); 10] = [
     (1, include_str!("migrations/0001_outbox.sql")),
     (
         2,
@@ -58,6 +58,7 @@ pub(super) const MIGRATIONS: [(u32, &str); 9] = [
     ),
     (8, include_str!("migrations/0008_emit.sql")),
     (9, include_str!("migrations/0009_actions.sql")),
+    (10, include_str!("migrations/0010_progress.sql")),
 ];
 
 /// Tables, indexes and sequences in the schema `sendoff`.

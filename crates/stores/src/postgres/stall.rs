@@ -169,10 +169,6 @@ async fn read(
         Some(guess) if guess.cause == StallCause::Store => hint().or(Some(guess)),
         found => found.or_else(hint),
     };
-    if crate::stall::blames_a_message(check.hint.as_ref()) {
-        let rows = inspection.checkout.query_unprepared(sql::STALL_LAST_GONE, &[]).await?;
-        let row = rows.first().filter(|row| row.get::<_, Option<i64>>(0).is_some());
-        check.progressed_within = row.map(|row| Duration::from_micros(count(row, 0)));
-    }
+    crate::stall::record_last_publish(check, row.get(6));
     Ok(())
 }

@@ -309,13 +309,19 @@ pub(crate) async fn counts(store: &dyn Browse, filter: &MessageFilter) -> Result
     Ok(counts)
 }
 
-/// Adds the retries that capped stats have missed behind `count_max` delayed messages.
-pub(crate) async fn with_retries(
+/// Corrects the capped stats that `read` returns. It samples delayed and retrying messages together,
+/// so either kind can crowd out the other.
+pub(crate) async fn stats_up_to<F: Future<Output = Result<Stats>>>(
     store: &dyn Browse,
-    mut stats: Stats,
     count_max: u32,
+    read: impl Fn(u32) -> F,
 ) -> Result<Stats> {
-    if stats.pending >= count_max.into() && stats.retrying < FAILED_MAX.into() {
+    let mut stats = read(count_max).await?;
+    let (delayed, cap) = (stats.pending.saturating_sub(stats.due), u64::from(count_max));
+    if delayed.max(stats.retrying) < cap && delayed + stats.retrying >= cap {
+        stats = read(count_max.saturating_mul(2)).await?;
+    }
+    if stats.pending >= cap && stats.retrying < FAILED_MAX.into() {
         let mut filter = MessageFilter::default();
         filter.state = Some(Place::Retrying);
         let missed = counts(store, &filter).await?.total().saturating_sub(stats.retrying);

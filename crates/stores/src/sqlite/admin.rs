@@ -52,9 +52,11 @@ impl OutboxAdmin for SqliteStore {
     }
 
     async fn stats_up_to(&self, count_max: u32) -> Result<Stats> {
-        let count = move |tx: &Connection| stats(tx, count_max.into());
-        let stats = self.admin.run("counting messages", move |session| session.read(count)).await?;
-        browse::with_retries(self, stats, count_max).await
+        let read = |limit: u32| {
+            let count = move |tx: &Connection| stats(tx, limit.into());
+            self.admin.run("counting messages", move |session| session.read(count))
+        };
+        browse::stats_up_to(self, count_max, read).await
     }
 
     async fn find(&self, id: &str, source: Option<&str>) -> Result<Vec<MessageStatus>> {

@@ -123,7 +123,7 @@ pub(super) const NOW: &str = concat!("SELECT ", now!());
 
 // Schema.
 
-pub(super) const MIGRATIONS: [&str; 6] = [
+pub(super) const MIGRATIONS: [&str; 7] = [
     include_str!("migrations/0001_outbox.sql"),
     include_str!("migrations/0002_barrier.sql"),
     concat!(
@@ -134,6 +134,7 @@ pub(super) const MIGRATIONS: [&str; 6] = [
     concat!(include_str!("migrations/0004_inbox.sql"), include_str!("migrations/0004_host.sql"),),
     include_str!("migrations/0005_triggers.sql"),
     include_str!("migrations/0006_actions.sql"),
+    include_str!("migrations/0007_progress.sql"),
 ];
 
 pub(super) const VERSION_TABLE: &str = "CREATE TABLE IF NOT EXISTS sendoff_schema_version (
@@ -307,8 +308,11 @@ pub(super) const LANE_HELD_BY: &str =
 pub(super) const PUBLISHED: &str =
     "DELETE FROM sendoff_outbox WHERE seq = ?1 AND (?2 IS NULL OR CAST(id AS TEXT) = ?2)";
 
-pub(super) const PUBLISHED_COUNT: &str =
-    "UPDATE sendoff_total SET published = published + ?1 WHERE one = 1";
+pub(super) const PUBLISHED_COUNT: &str = concat!(
+    "UPDATE sendoff_total SET published = published + ?1, published_at = ",
+    now!(),
+    " WHERE one = 1 AND ?1 > 0"
+);
 
 pub(super) const RETRY: &str = "UPDATE sendoff_outbox
     SET retry_at = ?2, attempts = ?3, last_error = ?4, held = 0, holds = ?5

@@ -18,9 +18,9 @@ pub(super) fn check(session: &Session<'_>) -> Result<ProgressCheck, Failure> {
             return Ok(check);
         }
         let now = Session::now(tx)?;
-        let (since, failure, has_pause): (Option<i64>, _, _) = tx
+        let (since, failure, has_pause, idle): (Option<i64>, _, _, _) = tx
             .prepare_cached(sql::STALL_PROGRESS)?
-            .query_row([now], |row| Ok((row.get(0)?, text(row, 1)?, row.get(2)?)))?;
+            .query_row([now], |row| Ok((row.get(0)?, text(row, 1)?, row.get(2)?, row.get(3)?)))?;
         let has_relay = tx.prepare_cached(sql::STATS_LEASED)?.query_row([now], |row| row.get(0))?;
         check.has_due = Some(since.is_some());
         check.oldest_due = since.map(|since| age(now, since));
@@ -28,11 +28,7 @@ pub(super) fn check(session: &Session<'_>) -> Result<ProgressCheck, Failure> {
             tx.prepare_cached(sql::STATS_PUBLISHED)?.query_row([], |row| row.get(0))?;
         check.hint = write_lock::stall(&session.file.path)
             .or_else(|| crate::stall::hint(has_relay, failure.as_deref(), has_pause));
-        if crate::stall::blames_a_message(check.hint.as_ref()) {
-            let sent: Option<i64> =
-                tx.prepare_cached(sql::STALL_LAST_GONE)?.query_row([], |row| row.get(0))?;
-            check.progressed_within = sent.map(|sent| age(now, sent));
-        }
+        crate::stall::record_last_publish(&mut check, idle);
         Ok(check)
     })
 }

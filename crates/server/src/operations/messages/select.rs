@@ -170,7 +170,7 @@ async fn by_id(
     found.retain(|one| filter.state.is_none_or(|state| state == one.place));
     let sources: BTreeSet<String> = found.iter().map(|one| quoted(&shown(&one.source))).collect();
     if sources.is_empty() {
-        let slot = if is_known { "" } else { "; in WAL mode, not those still in the slot" };
+        let slot = if is_known { "" } else { "; in WAL mode, pause its key to take it out of the slot" };
         return Err(Error::new(ErrorKind::NotFound, SELECTING)
             .detail(format!("message {} {detail}", shown(id)))
             .advice(format!("`sendoff messages list` lists the unpublished messages{slot}")));

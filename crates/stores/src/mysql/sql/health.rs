@@ -51,13 +51,19 @@ pub(in crate::mysql) fn backlog(limit: u32) -> String {
 /// 4. [`cluster`].
 pub(in crate::mysql) fn stats(limit: u32) -> String {
     let (totals, limit) = (totals(limit), up_to(limit));
-    let is_due = "(o.retry_at IS NOT NULL OR o.place <= @now)";
+    let timed = |when: &str| {
+        format!(
+            "(SELECT o.retry_at IS NOT NULL OR o.place <= @now AS is_due, o.retry_at,
+                     {DUE_SINCE} AS since
+                FROM {BY_STATE} WHERE state = 'waiting' AND place {when} @now {limit})"
+        )
+    };
+    let (overdue, future) = (timed("<="), timed(">"));
     format!(
         "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; START TRANSACTION READ ONLY;
          SET @now = {NOW}; {totals};
          SELECT COUNT(*), SUM(is_due), COUNT(retry_at), MIN(IF(is_due, since, NULL)) FROM (
-            SELECT {is_due} AS is_due, o.retry_at, {DUE_SINCE} AS since FROM {BY_STATE}
-             WHERE state = 'waiting' {limit}) w;
+            {overdue} UNION ALL {future}) w;
          SELECT SUM(paused), SUM(NOT paused), MIN(IF(paused, NULL, since)) FROM (
             SELECT {IS_PAUSED} AS paused, {DUE_SINCE} AS since FROM {}
              WHERE b.mark IS NOT NULL AND NOT o.held {limit}) p;
@@ -67,12 +73,14 @@ pub(in crate::mysql) fn stats(limit: u32) -> String {
     )
 }
 
-/// The published messages, lanes, leased lanes, live relays, and whether a pause is active.
+/// The published messages, lanes, leased lanes, live relays, whether a pause is active, and the
+/// microseconds since the last publish.
 pub(in crate::mysql) fn cluster() -> String {
     format!(
         "SELECT ({PUBLISHED}), COUNT(*), SUM(owner IS NOT NULL AND lease_until > {NOW}),
                 (SELECT COUNT(*) FROM sendoff_relay r WHERE r.lease_until > {NOW}),
-                EXISTS (SELECT 1 FROM sendoff_pause) FROM sendoff_lane"
+                EXISTS (SELECT 1 FROM sendoff_pause),
+                {NOW} - (SELECT MAX(published_at) FROM sendoff_progress) FROM sendoff_lane"
     )
 }
 
@@ -83,16 +91,6 @@ pub(in crate::mysql) fn overdue() -> String {
     format!(
         "SELECT o.seq FROM ({FIRST_READY}) h JOIN {BY_SEQ} ON o.seq = h.first
           WHERE o.created_at < {NOW} - 2000000"
-    )
-}
-
-/// Of the latest messages, the age in microseconds of the newest one that has left the outbox.
-pub(in crate::mysql) fn last_gone() -> String {
-    format!(
-        "SELECT {NOW} - k.sent_at
-           FROM (SELECT seq, sent_at FROM sendoff_message_key FORCE INDEX (by_time)
-                  ORDER BY sent_at DESC LIMIT 256) k
-           LEFT JOIN {BY_SEQ} ON o.seq = k.seq WHERE o.seq IS NULL ORDER BY k.sent_at DESC LIMIT 1"
     )
 }
 

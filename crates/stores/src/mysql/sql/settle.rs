@@ -31,7 +31,9 @@ pub(in crate::mysql) fn count_and_commit(published: u64) -> String {
     }
     format!(
         "INSERT INTO sendoff_tally VALUES (CONNECTION_ID() % 32, {published})
-         ON DUPLICATE KEY UPDATE published = published + {published}; COMMIT"
+         ON DUPLICATE KEY UPDATE published = published + {published};
+         INSERT INTO sendoff_progress VALUES (CONNECTION_ID() % 32, {NOW})
+         ON DUPLICATE KEY UPDATE published_at = {NOW}; COMMIT"
     )
 }
 

@@ -54,6 +54,12 @@ macro_rules! scan_timed {
     };
 }
 
+macro_rules! failed {
+    () => {
+        "o.retry_at IS NOT NULL OR o.quarantined_at IS NOT NULL ORDER BY o.lane, o.key, o.seq"
+    };
+}
+
 pub(in crate::postgres) fn scan(index: Index) -> &'static str {
     match index {
         Index::Outbox => scan!("0, ''", 1, "o.seq > c.seq ORDER BY o.seq"),
@@ -69,10 +75,14 @@ pub(in crate::postgres) fn scan(index: Index) -> &'static str {
         Index::Timed => scan_timed!("c.at"),
         Index::Overdue | Index::NonBlocking => scan_timed!("c.at", "now()"),
         Index::Future => scan_timed!("greatest(c.at, now())"),
-        Index::Failed => scan!(
-            "0, ''",
-            1,
-            "o.retry_at IS NOT NULL OR o.quarantined_at IS NOT NULL ORDER BY o.lane, o.key, o.seq"
+        // A full step is discarded, so the index alone finds out whether it would be full.
+        Index::Failed => concat!(
+            "WITH last AS MATERIALIZED (SELECT o.seq FROM sendoff.outbox o WHERE ",
+            failed!(),
+            " OFFSET $5::bigint - 1 LIMIT 1) SELECT * FROM (",
+            scan!("0, ''::text", 1, failed!()),
+            ") AS step WHERE NOT EXISTS (SELECT FROM last) UNION ALL \
+             SELECT seq, 0, '', $5, NULL, NULL, NULL, NULL, NULL, NULL FROM last"
         ),
         Index::Held => scan!(
             "o.lane, o.key",

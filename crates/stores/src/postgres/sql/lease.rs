@@ -162,9 +162,10 @@ pub(in crate::postgres) const SWEEP_KEYS: &str = "WITH old AS MATERIALIZED ( \
 pub(in crate::postgres) const SWEEP_COUNTERS: &str = "WITH folded AS ( \
         DELETE FROM sendoff.tally WHERE ctid = ANY (ARRAY( \
             SELECT ctid FROM sendoff.tally LIMIT 10000 FOR UPDATE SKIP LOCKED)) \
-        RETURNING published \
+        RETURNING published, published_at \
      ) \
-     UPDATE sendoff.total SET published = published + (SELECT sum(published) FROM folded) \
+     UPDATE sendoff.total SET published = published + (SELECT sum(published) FROM folded), \
+            published_at = (SELECT max(published_at) FROM folded) \
       WHERE EXISTS (SELECT 1 FROM folded)";
 
 /// Deletes relay heartbeats that expired over an hour ago.

@@ -330,8 +330,7 @@ pub(super) use settle::{
     SETTLE_RETAINING,
 };
 pub(super) use stall::{
-    STALL_ACCESS, STALL_LAST_GONE, STALL_LOCKS, STALL_PROGRESS, STALL_SCHEMA, STALL_SETTINGS,
-    lock_timeout,
+    STALL_ACCESS, STALL_LOCKS, STALL_PROGRESS, STALL_SCHEMA, STALL_SETTINGS, lock_timeout,
 };
 pub(super) use step::{
     BEGIN_SNAPSHOT, ITEM, ITEMS, ITEMS_DELETE, ITEMS_PUT, ITEMS_SWEEP, item_lock,

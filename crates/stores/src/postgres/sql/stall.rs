@@ -13,7 +13,8 @@ pub(in crate::postgres) const STALL_SETTINGS: &str = "SET LOCAL statement_timeou
      SET LOCAL jit = off; SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off";
 
 /// From the first due rows of each lane: the oldest age in microseconds, the transactions that may
-/// have locked them, and an error. Then the published count, and whether any relay or pause exists.
+/// have locked them, and an error. Then the published count, whether any relay or pause exists, and
+/// the microseconds since the last publish.
 pub(in crate::postgres) const STALL_PROGRESS: &str = concat!(
     "WITH head AS MATERIALIZED ( \
         SELECT o.* FROM sendoff.lane l CROSS JOIN LATERAL ( \
@@ -41,7 +42,10 @@ pub(in crate::postgres) const STALL_PROGRESS: &str = concat!(
             EXISTS (SELECT 1 FROM sendoff.lane l WHERE l.owner IS NOT NULL AND ",
     is_leased!(),
     "), \
-            EXISTS (SELECT 1 FROM sendoff.pause) \
+            EXISTS (SELECT 1 FROM sendoff.pause), \
+            (extract(epoch FROM clock_timestamp() - greatest( \
+                (SELECT published_at FROM sendoff.total), \
+                (SELECT max(published_at) FROM sendoff.tally))) * 1000000)::bigint \
        FROM head",
 );
 
@@ -188,10 +192,3 @@ pub(in crate::postgres) const STALL_LOCKS: &str = "WITH l AS MATERIALIZED ( \
             SELECT p.gid FROM l JOIN pg_catalog.pg_prepared_xacts p ON p.transaction = l.transactionid \
              WHERE f.pid IS NULL AND l.virtualtransaction = f.virtualtransaction) AS p ON true \
       ORDER BY f.rank, f.granted DESC, f.xact_start, f.pid, f.place LIMIT 1";
-
-/// Of the latest messages, the age in microseconds of the newest one that has left the outbox.
-pub(in crate::postgres) const STALL_LAST_GONE: &str = "\
-     SELECT (extract(epoch FROM now() - max(k.sent_at)) * 1000000)::bigint \
-       FROM (SELECT seq, sent_at FROM sendoff.message_key \
-              ORDER BY coalesce(kept_at, sent_at) DESC LIMIT 256) AS k \
-      WHERE (SELECT true FROM sendoff.outbox o WHERE o.seq = k.seq LIMIT 1) IS NULL";

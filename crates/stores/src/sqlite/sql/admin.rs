@@ -15,6 +15,20 @@ pub(in crate::sqlite) const STATS_OLDEST_READY: &str = concat!(
     " ORDER BY seq LIMIT 1"
 );
 
+/// Up to `?1` delayed or retrying rows whose time meets `$when`.
+macro_rules! timed {
+    ($when:literal) => {
+        concat!(
+            "SELECT * FROM (SELECT due_at, created_at, retry_at
+               FROM sendoff_outbox INDEXED BY sendoff_outbox_waiting WHERE ",
+            is_waiting!(),
+            " AND coalesce(retry_at, due_at) ",
+            $when,
+            " LIMIT ?1)"
+        )
+    };
+}
+
 /// For waiting rows that are not parked: their count, how many are due at `?2` (including retries),
 /// how many are retrying, and when the oldest due one became due.
 pub(in crate::sqlite) const STATS_WAITING: &str = concat!(
@@ -23,10 +37,11 @@ pub(in crate::sqlite) const STATS_WAITING: &str = concat!(
             coalesce(sum(retry_at IS NOT NULL), 0),
             min(CASE WHEN coalesce(due_at, created_at) <= ?2
                      THEN max(coalesce(due_at, created_at), created_at) END)
-       FROM (SELECT due_at, created_at, retry_at
-               FROM sendoff_outbox INDEXED BY sendoff_outbox_waiting WHERE ",
-    is_waiting!(),
-    " AND coalesce(retry_at, due_at) < 9223372036854775807 LIMIT ?1)"
+       FROM (",
+    timed!("<= ?2"),
+    " UNION ALL ",
+    timed!("BETWEEN ?2 + 1 AND 9223372036854775806"),
+    ")"
 );
 
 pub(in crate::sqlite) const STATS_HELD: &str = "SELECT count(*) FROM (SELECT 1

@@ -1,7 +1,7 @@
 //! Columns that schema versions add to existing tables.
 
 /// The version, an existence check and the `ALTER TABLE`. They run before that version's migration.
-pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 6] = [
+pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 7] = [
     (
         3,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox') WHERE name = 'holds')",
@@ -32,5 +32,10 @@ pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 6] = [
         6,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox') WHERE name = 'last_response')",
         "ALTER TABLE sendoff_outbox ADD COLUMN last_response TEXT",
+    ),
+    (
+        7,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_total') WHERE name = 'published_at')",
+        "ALTER TABLE sendoff_total ADD COLUMN published_at INTEGER",
     ),
 ];

@@ -1,11 +1,11 @@
 //! Stall detection.
 
-/// Samples the first rows due at `?1`. Returns when the oldest became due, one of their errors, and
-/// whether any pause exists.
+/// Samples the first rows due at `?1`. Returns when the oldest became due, one of their errors,
+/// whether any pause exists, and the microseconds since the last publish.
 pub(in crate::sqlite) const STALL_PROGRESS: &str = concat!(
     "SELECT min(max(coalesce(due_at, created_at), created_at)),
             min('message ' || id || ' keeps failing: ' || nullif(last_error, '')),
-            EXISTS (SELECT 1 FROM sendoff_pause)
+            EXISTS (SELECT 1 FROM sendoff_pause), ?1 - (SELECT published_at FROM sendoff_total WHERE one = 1)
        FROM sendoff_outbox WHERE coalesce(due_at, ?1) <= ?1 AND seq IN (
         SELECT * FROM (SELECT seq FROM sendoff_outbox INDEXED BY sendoff_outbox_ready WHERE ",
     is_ready!(),
@@ -18,8 +18,3 @@ pub(in crate::sqlite) const STALL_PROGRESS: &str = concat!(
         UNION ALL
         SELECT * FROM (SELECT seq FROM sendoff_parked WHERE mark >= 'target:' ORDER BY mark LIMIT 1))"
 );
-
-/// Of the latest messages, when the newest one that has left the outbox was sent.
-pub(in crate::sqlite) const STALL_LAST_GONE: &str = "SELECT max(k.sent_at)
-       FROM (SELECT seq, sent_at FROM sendoff_message_key ORDER BY seq DESC LIMIT 256) k
-      WHERE NOT EXISTS (SELECT 1 FROM sendoff_outbox o WHERE o.seq = k.seq)";

@@ -1,0 +1,2 @@
+-- Version 7 only adds the column `published_at` to `sendoff_total`, before this runs. With it, a single
+-- check can tell slow delivery from a stall.
