@@ -267,6 +267,7 @@ pub async fn what_can_never_be_taken_goes_to_quarantine_at_once<S: OutboxSubject
         })
         .await?;
     assert_eq!((quarantined.id.as_str(), quarantined.reason.as_str()), ("1", "permanent"));
+    assert_eq!(quarantined.attempts, 1, "the rejected attempt counts");
     assert_eq!(fixture.place("5").await?, Some(Place::Held), "its key's next one");
     assert_eq!(target.tally().begun, 7);
     relay.stop().await?;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::{join_all, try_join_all};
 use sendoff_core::lane::Lane;
-use sendoff_core::store::{Outcome, PublishResult, RelayId, Settled};
+use sendoff_core::store::{Outcome, PublishResult, QuarantineReason, RelayId, Settled};
 use sendoff_core::{Error, ErrorKind, Result};
 
 use super::cache::AT_ONCE;
@@ -220,8 +220,14 @@ impl DynamoDbStore {
             Outcome::Quarantined { reason, error, holds } => {
                 row.0.remove("retry_us");
                 row.set("quarantine_why", text(reason.as_str()));
+                // A settlement may be repeated, and must count once.
                 if row.maybe_number("quarantined_us").is_none() {
                     row.set("quarantined_us", micros(self.now()));
+                    if !matches!(reason, QuarantineReason::Undecodable | QuarantineReason::NoRoute)
+                    {
+                        let before = row.maybe_number("attempt_count").unwrap_or(0);
+                        row.set("attempt_count", number(before.saturating_add(1)));
+                    }
                 }
                 row.set("last_error", text(error));
                 row.set("holds_key", flag(*holds));
