@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use sendoff_core::memory::MemoryPublisher;
-use sendoff_core::relay::RowLockRelay;
+use sendoff_core::relay::{RowLockRelay, RowLockSettings};
 use sendoff_core::store::{Ask, LeaseRequest, OutboxAdmin, OutboxStore, StallCause};
 use sendoff_stores::postgres::PostgresStore;
 use tokio::time::timeout;
@@ -57,7 +57,10 @@ async fn a_lane_relay_delivers_with_two_connections() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_row_lock_relay_delivers_with_two_connections() {
     let ((store, url), target) = (migrated().await, Arc::new(MemoryPublisher::new()));
-    let relay = RowLockRelay::builder(Arc::new(limited(&url).await), target).build().unwrap();
+    // The default batch of one would take 2,000 commits in turn, which tests the machine's speed.
+    let settings = RowLockSettings { batch: 50, ..RowLockSettings::default() };
+    let relay = RowLockRelay::builder(Arc::new(limited(&url).await), target);
+    let relay = relay.settings(settings).build().unwrap();
     send(&store).await;
     relay.run(drained(&store).map(drop)).await;
 }
