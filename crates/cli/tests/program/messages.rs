@@ -268,6 +268,35 @@ fn an_action_changes_only_what_was_confirmed() {
     assert_eq!(listed(&folder, "--state ready"), ["now"]);
 }
 
+/// Runs a command on a pseudo-terminal, calls `meanwhile` once it has listed what it would change,
+/// and types `answer`.
+fn confirm(folder: &Folder, line: &str, answer: &str, meanwhile: impl Fn()) -> RunOutput {
+    let mut script = Command::new("script");
+    script.args(["-qec", &format!("exec \"$PROGRAM\" {line}"), "/dev/null"]).env_clear();
+    script.env("PROGRAM", env!("CARGO_BIN_EXE_sendoff")).current_dir(folder.path(""));
+    let (process, mut keyboard) = Process::spawn_with_input(script);
+    until("it asks", || process.out().contains("would "));
+    meanwhile();
+    keyboard.write_all(answer.as_bytes()).unwrap();
+    process.wait()
+}
+
+#[test]
+fn at_a_terminal_only_a_yes_discards_and_only_what_was_listed() {
+    let folder = Folder::with_store();
+    send(&folder, &["first"]);
+    // The last one is Ctrl-D.
+    for answer in ["\n", "no\n", "\x04"] {
+        let declined = confirm(&folder, "messages discard first", answer, || {});
+        assert!(declined.code == 4 && declined.out.contains("Continue? [y/N]"), "{declined:?}");
+    }
+    assert_eq!(listed(&folder, ""), ["first"]);
+    let late = || send(&folder, &["late"]);
+    let agreed = confirm(&folder, "messages discard --key ada", "Y\n", late).ok();
+    assert!(agreed.out.contains("discarded 1 message"), "{agreed:?}");
+    assert_eq!(listed(&folder, ""), ["late"]);
+}
+
 #[test]
 fn published_messages_are_listed_and_resent_by_key() {
     on_each_with_retention(|folder| {

@@ -122,6 +122,32 @@ async fn sqlx_sends_every_field_and_all_or_none() {
     assert_eq!(messages(&rows), [keyed("first", "k"), keyed("0", "k"), full]);
 }
 
+#[cfg(feature = "sqlx-0_9-mysql")]
+#[tokio::test]
+async fn sqlx_cancels_a_delayed_message_if_its_transaction_commits() {
+    let database = Database::migrated().await.unwrap();
+    let url = format!("{}?ssl-mode=disabled", database.url);
+    let pool = sqlx::MySqlPool::connect(&url).await.unwrap();
+    let insert = "INSERT INTO sendoff_outbox (id, source, topic, due_at) VALUES \
+        ('due', 'shop', 't', NULL), ('é', 'shop', 't', 4000000000000000), \
+        ('é', 'other', 't', 4000000000000000)";
+    database.run(insert).await.unwrap();
+    let outbox = sendoff_core::Outbox::new("shop");
+    let sources = "SELECT source FROM sendoff_outbox ORDER BY seq";
+
+    let mut transaction = pool.begin().await.unwrap();
+    assert!(outbox.cancel(&mut transaction, "é").await.unwrap());
+    transaction.rollback().await.unwrap();
+    assert_eq!(database.query::<String>(sources).await, ["shop", "shop", "other"]);
+
+    let mut transaction = pool.begin().await.unwrap();
+    for (id, is_cancelled) in [("é", true), ("é", false), ("due", false), ("unknown", false)] {
+        assert_eq!(outbox.cancel(&mut transaction, id).await.unwrap(), is_cancelled, "{id}");
+    }
+    transaction.commit().await.unwrap();
+    assert_eq!(database.query::<String>(sources).await, ["shop", "other"]);
+}
+
 #[tokio::test]
 async fn a_senders_time_zone_changes_neither_due_times_nor_ages() {
     let database = Database::migrated().await.unwrap();
