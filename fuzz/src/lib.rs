@@ -10,12 +10,14 @@ mod barrier;
 mod constraint;
 mod debezium;
 mod delivery;
+mod documents;
 mod formats;
 mod libpq;
 mod message;
 mod nats;
 mod option_file;
 mod script;
+mod signature;
 mod text;
 mod url;
 mod wal;
@@ -54,6 +56,9 @@ pub const TARGETS: &[Target] = &[
     formats::EVENT_HEADERS,
     script::SCRIPT_JSON,
     script::RESULT,
+    signature::SIGNATURE,
+    documents::CSV,
+    documents::XML,
     text::TEXT,
     url::TARGET,
     url::STORE,

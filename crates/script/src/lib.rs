@@ -9,6 +9,7 @@
 
 mod answer;
 pub mod bucket;
+mod document;
 mod draft;
 mod event;
 mod failure;
@@ -16,8 +17,11 @@ pub mod host;
 mod limits;
 mod reader;
 mod rejections;
+mod request;
 mod route;
 mod run;
+mod secret;
+mod signature;
 mod surface;
 mod tenant;
 mod topic;
@@ -26,16 +30,20 @@ mod value;
 mod vm;
 
 pub use answer::Answer;
+#[doc(hidden)]
+pub use document::{csv_again, xml_again};
 pub use draft::LogLine;
 pub use event::{Event, ExternalEvent, ObjectEvent, Request};
 pub use failure::{Code, ScriptError};
 pub use limits::{DELAY_MAX, Limits, OBJECT_BYTES_MAX, OPS_CEILING};
+pub use request::{check_allowed_host, describe_request};
 pub use run::{Call, Drafted, Failed, Ran, Runner};
+pub use signature::Signature;
 pub use surface::DEFINITIONS;
 pub use tenant::{Tenant, check_name};
 pub use topic::{Kind, kind};
 pub use value::{Integers, json_again};
-pub use vm::{Entry, Program, Usage};
+pub use vm::{Entry, Modules, Program, Usage};
 
 #[cfg_attr(not(sendoff_semver), doc(hidden))]
 pub use self::ExternalEvent as ForeignEvent;

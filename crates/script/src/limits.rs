@@ -8,8 +8,8 @@ use sendoff_core::{Error, Result};
 pub const OPS_CEILING: u32 = 10_000;
 /// Maximum size of a bucket object or a request body.
 pub const OBJECT_BYTES_MAX: usize = 16 << 20;
-/// Maximum delay of a queue message.
-pub const DELAY_MAX: Duration = Duration::from_secs(900);
+/// Maximum delay of a queue message: the lifetime of a barrier.
+pub const DELAY_MAX: Duration = sendoff_core::barrier::LIVES;
 
 /// The limits of one call. Start from the default and change what you need.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct Limits {
     pub wall: Duration,
     /// Memory of the VM. Default 64 MiB, 1 MiB to 1 GiB.
     pub memory_bytes: usize,
-    /// Log lines. Default 200.
+    /// Log lines; further ones are dropped and counted. Default 200.
     pub log_lines_max: usize,
     /// Total output of messages, objects, items and log lines. Default 64 MiB.
     pub output_bytes_max: usize,

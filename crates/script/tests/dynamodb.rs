@@ -83,6 +83,14 @@ async fn only_one_of_two_concurrent_acks_reports_completion() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_message_can_wait_as_long_as_a_barrier_lives() {
+    let fixture = Fixture::new().await;
+    fixture.returns("native.queue.send('s', 1, { delay_s = 604800 })").await;
+    let stats = fixture.store.stats().await.unwrap();
+    assert_eq!((stats.pending, stats.due), (1, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_script_that_raises_has_done_nothing() {
     let fixture = Fixture::new().await;
     fixture.returns(CREATE).await;

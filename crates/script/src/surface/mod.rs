@@ -9,10 +9,13 @@ mod barrier;
 mod bucket;
 mod crypto;
 mod db;
+mod documents;
 mod http;
 mod json;
 mod plain;
 mod queue;
+mod secret;
+mod time;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -36,12 +39,15 @@ pub(crate) type Shared = Rc<RefCell<Draft>>;
 pub(crate) fn fill(lua: &Lua, raw: &Table, draft: &Shared, guard: &Rc<Guard>) -> mlua::Result<()> {
     let binder = Binder { lua, raw, draft, guard };
     plain::bind(&binder)?;
+    time::bind(&binder)?;
     json::bind(&binder)?;
+    documents::bind(&binder)?;
     crypto::bind(&binder)?;
     db::bind(&binder)?;
     queue::bind(&binder)?;
     bucket::bind(&binder)?;
     http::bind(&binder)?;
+    secret::bind(&binder)?;
     barrier::bind(&binder)
 }
 

@@ -16,6 +16,9 @@ export type ForeignEvent = {
   body: string,
 }
 
+-- The event of a barrier's `continue_with` script. Pass it to `barrier.hydrate`.
+export type Continuation = { tenant: string, barrier: string, epoch: number, reason: string }
+
 export type Request = {
   name: string,
   method: string,
@@ -27,7 +30,7 @@ export type Request = {
 -- The response of `on_callback`. It may also return a string body, nil for 204, or a value to send as JSON.
 export type Answer = { status: number?, headers: { [string]: string }?, body: any? }
 
-export type Outcome = { ok: boolean?, error: string?, result: any?, run: string? }
+export type Outcome = { ok: boolean?, error: any?, result: any?, run: string? }
 
 export type KnownOutcome = { ok: boolean, error: string?, result: any?, at: number, channel: string }
 
@@ -85,9 +88,12 @@ export type BarrierResult = {
   get: (self: BarrierResult, member: string) -> (KnownOutcome?, string?),
 }
 
+-- A list of names, or one list for each group of the policy.
+export type Members = { string } | { [string]: { string } }
+
 export type BarrierPlan = {
   id: string?,
-  members: { string },
+  members: Members,
   continue_with: string?,
   state: any?,
   deadline_s: number?,
@@ -96,14 +102,109 @@ export type BarrierPlan = {
   sealed: boolean?,
   strict: boolean?,
   parent: { id: string, member: string }?,
+  -- BUCKET/PREFIX, listed before the deadline closes the barrier.
   probe: string?,
+}
+
+-- A table is sent as JSON.
+export type HttpBody = Bytes | { [any]: any } | nil
+
+export type HttpParameters = { [string]: string | number | boolean | { string | number | boolean } }
+
+export type SignatureScheme = "github" | "shopify" | "slack" | "stripe" | "standard-webhooks" | {
+  header: string,
+  algorithm: ("sha1" | "sha256" | "sha512")?,
+  encoding: ("hex" | "base64")?,
+  prefix: string?,
+  payload: string?,
+  timestamp_header: string?,
+  timestamp_prefix: string?,
+}
+
+export type HttpOptions = {
+  headers: { [string]: string }?,
+  query: HttpParameters?,
+  basic: { user: string, password: string? }?,
+  sign: { secret: string, scheme: SignatureScheme }?,
+  key: string?,
+  reply: string?,
+  context: any?,
+  attempts: number?,
+}
+
+export type LoginOptions = {
+  headers: { [string]: string }?,
+  query: HttpParameters?,
+  basic: { user: string, password: string? }?,
+  form: HttpParameters?,
+  body: HttpBody,
+  token_field: string?,
+  token_header: string?,
+}
+
+-- The event of a request's reply script.
+export type HttpResponse = {
+  id: string,
+  ok: boolean,
+  status: number?,
+  headers: { [string]: string },
+  body: string,
+  truncated: boolean,
+  error: string?,
+  attempts: number,
+  context: any,
 }
 
 export type Item = { key: string, value: any, version: string }
 
+export type CsvReading = {
+  header: boolean?,
+  columns: { string }?,
+  required: { string }?,
+  delimiter: string?,
+  encoding: string?,
+  skip_lines: number?,
+  quotes: boolean?,
+  ragged: boolean?,
+  trim: boolean?,
+}
+
+-- `lines[i]` is the line on which row `i` starts.
+export type CsvInfo = { columns: { string }, lines: { number }, delimiter: string }
+
+export type CsvWriting = {
+  columns: { string }?,
+  header: boolean?,
+  delimiter: string?,
+  line_ending: string?,
+  quote_all: boolean?,
+  encoding: string?,
+  bom: boolean?,
+}
+
+-- A decoded element. Only mixed content has strings among its children.
+export type XmlElement = {
+  name: string,
+  namespace: string?,
+  prefix: string?,
+  attributes: { [string]: string },
+  text: string?,
+  children: { XmlElement | string },
+  line: number,
+}
+
+export type XmlWriting = {
+  indent: number?,
+  encoding: string?,
+  declaration: boolean?,
+  doctype: { system: string, public: string? }?,
+}
+
+export type XmlPrefixes = { [string]: string }
+
 export type Bucket = {
   get: (key: string) -> string?,
-  put: (key: string, data: Bytes) -> (),
+  put: (key: string, data: Bytes, options: { last: boolean? }?) -> (),
   delete: (key: string, options: { etag: string? }?) -> (),
   exists: (key: string) -> boolean,
   list: (prefix: string?, options: { limit: number?, after: string? }?) -> ({ string }, string?),
@@ -116,7 +217,7 @@ declare native: {
     hydrate: (event: any) -> BarrierResult?,
     status: (id: string) -> BarrierStatus?,
     pending: (id: string) -> () -> string?,
-    grow: (id: string, members: { string }) -> Changed,
+    grow: (id: string, members: Members) -> Changed,
     seal: (id: string) -> Changed,
     cancel: (id: string) -> Changed,
     exclude: (id: string, member: string) -> Changed,
@@ -143,18 +244,45 @@ declare native: {
   queue: {
     send: (script: string, message: any, options: { delay_s: number?, key: string? }?) -> string,
   },
+  -- A placeholder that requests and `crypto` replace with the secret. Valid in this call only.
+  secret: (name: string) -> string,
   http: {
-    post: (url: string, body: Bytes, options: { headers: { [string]: string }?, key: string? }?) -> string,
+    get: (url: string, options: HttpOptions?) -> string,
+    head: (url: string, options: HttpOptions?) -> string,
+    delete: (url: string, options: (HttpOptions & { body: HttpBody, form: HttpParameters? })?) -> string,
+    post: (url: string, body: HttpBody, options: (HttpOptions & { form: HttpParameters? })?) -> string,
+    put: (url: string, body: HttpBody, options: (HttpOptions & { form: HttpParameters? })?) -> string,
+    patch: (url: string, body: HttpBody, options: (HttpOptions & { form: HttpParameters? })?) -> string,
+    login: (url: string, options: LoginOptions) -> string,
   },
   json: {
     encode: (value: any) -> string,
     decode: (text: Bytes, options: { integers: ("number" | "string")? }?) -> any,
     array: (value: any?) -> any,
+    null: any,
+  },
+  csv: {
+    decode: (document: Bytes, options: CsvReading?) -> ({ { [any]: string } }, CsvInfo),
+    encode: (rows: { any }, options: CsvWriting?) -> string,
+  },
+  xml: {
+    decode: (document: Bytes, options: { encoding: string? }?) -> XmlElement,
+    -- The element has the fields of an `XmlElement`, of which only `name` is required.
+    encode: (element: any, options: XmlWriting?) -> string,
+    -- A path that ends in an attribute finds strings.
+    find: (element: XmlElement, path: string, prefixes: XmlPrefixes?) -> XmlElement?,
+    find_all: (element: XmlElement, path: string, prefixes: XmlPrefixes?) -> { XmlElement },
+    text: (element: XmlElement, path: string?, prefixes: XmlPrefixes?) -> string?,
   },
   log: (level: "debug" | "info" | "warn" | "error", message: string) -> (),
   time: {
     now: () -> number,
     iso: (time: number?) -> string,
+    parse: (
+      text: string,
+      options: { format: string?, zone: string?, ambiguous: ("compatible" | "earlier" | "later" | "reject")? }?
+    ) -> number,
+    format: (time: number, options: { format: string?, zone: string? }?) -> string,
   },
   uuid: {
     v4: () -> string,

@@ -1,8 +1,7 @@
-//! `native.log`, `native.time`, `native.uuid`, `native.base64`.
+//! `native.log`, `native.uuid`, `native.base64`.
 
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
-use sendoff_core::time::Timestamp;
 use uuid::Uuid;
 
 use super::Binder;
@@ -23,20 +22,11 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
         draft.log(&level, &String::from_utf8_lossy(&text))?;
         Ok(())
     })?;
-    binder.function("time.now", |_, draft, _| Ok(seconds(draft.clock.now())))?;
-    binder.function("time.iso", |_, draft, arguments| {
-        let at = match arguments.value(0) {
-            mlua::Value::Nil => draft.clock.now(),
-            value => of_seconds(&value).ok_or_else(|| {
-                arguments.wrong("the time", "a number of seconds since 1970", &value)
-            })?,
-        };
-        Ok(at.to_string())
-    })?;
     binder.function("uuid.v4", |_, _, _| Ok(Uuid::new_v4().to_string()))?;
     binder.function("uuid.v7", |_, _, _| Ok(Uuid::now_v7().to_string()))?;
-    binder.function("base64.encode", |_, _, arguments| {
+    binder.function("base64.encode", |lua, _, arguments| {
         let data = arguments.bytes(0, "the data")?;
+        super::secret::refuse(lua, arguments.function, &data)?;
         let options = arguments.options(1, &["url"])?;
         Ok(match options.flag("url")? {
             Some(true) => BASE64_URL_SAFE_NO_PAD.encode(data),
@@ -54,24 +44,4 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
             .map_err(|error| HostError::invalid(format!("base64.decode: not base64: {error}")))?;
         Ok(lua.create_string(decoded)?)
     })
-}
-
-/// Converts to fractional Unix seconds.
-#[expect(clippy::cast_precision_loss, reason = "microseconds of this age are exact in a number")]
-pub(super) fn seconds(at: Timestamp) -> f64 {
-    at.as_microsecond() as f64 / 1e6
-}
-
-#[expect(
-    clippy::cast_possible_truncation,
-    reason = "an out-of-range value is reported as an invalid time"
-)]
-#[expect(clippy::cast_precision_loss, reason = "seconds are far below 2^53")]
-fn of_seconds(value: &mlua::Value) -> Option<Timestamp> {
-    let seconds = match value {
-        mlua::Value::Integer(seconds) => *seconds as f64,
-        mlua::Value::Number(seconds) => *seconds,
-        _ => return None,
-    };
-    Timestamp::from_microsecond((seconds * 1e6) as i64).ok()
 }

@@ -195,7 +195,7 @@ pub(crate) const ATTACKS: &[Attack] = &[
     // The sandbox.
     Attack { name: "loading text", body: "return loadstring('return 1')()", ends: RAISED },
     Attack { name: "loading bytecode", body: "return load('\\27Lua')()", ends: RAISED },
-    Attack { name: "requiring a file", body: "return require('/etc/passwd')", ends: RAISED },
+    Attack { name: "requiring a file", body: "require('/etc/passwd')", ends: &[Code::Invalid] },
     Attack { name: "the environment", body: "return getfenv(0)", ends: RAISED },
     Attack { name: "setting the environment", body: "setfenv(1, {})", ends: RAISED },
     Attack { name: "the file system", body: "return io.open('/etc/passwd')", ends: RAISED },
@@ -292,10 +292,9 @@ pub(crate) const ATTACKS: &[Attack] = &[
     },
     Attack {
         name: "a flood of log lines",
-        body: "for i = 1, 1e6 do native.log('info', 'x') end",
-        ends: OUTPUT,
+        body: "while true do native.log('info', 'x') end",
+        ends: &[Code::CpuLimit, Code::OutputLimit],
     },
-    Attack { name: "a flood of prints", body: "while true do print('x') end", ends: OUTPUT },
     Attack {
         name: "a flood of host calls",
         body: "while true do native.time.now() end",
@@ -370,7 +369,7 @@ pub(crate) const ATTACKS: &[Attack] = &[
     },
     Attack {
         name: "a delay over the limit",
-        body: "native.queue.send('s', 1, { delay_s = 901 })",
+        body: "native.queue.send('s', 1, { delay_s = 604801 })",
         ends: INVALID,
     },
     Attack {

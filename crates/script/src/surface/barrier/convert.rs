@@ -4,7 +4,7 @@ use mlua::{Lua, Table, Value};
 use sendoff_core::barrier::{Acked, Changed, Json, Reason, Status, Winner};
 use sendoff_core::time::Timestamp;
 
-use super::super::plain::seconds;
+use super::super::time::seconds;
 use crate::draft::Member;
 use crate::failure::Code;
 use crate::topic;

@@ -1,0 +1,199 @@
+//! Reads CSV into rows of strings.
+
+use std::collections::HashMap;
+
+use csv::{ByteRecord, ReaderBuilder, StringRecord};
+use mlua::{LuaString, Table};
+use sendoff_core::text::{BYTE_ORDER_MARK, counted};
+
+use super::scan;
+use crate::document::charset::Charset;
+use crate::document::meter::Meter;
+use crate::document::text::{Lines, invalid};
+use crate::value::{Halt, mark_array};
+
+/// The options of `csv.decode`.
+#[derive(Default)]
+pub(crate) struct Reading {
+    pub(crate) charset: Charset,
+    pub(crate) delimiter: Option<u8>,
+    pub(crate) skip_lines: u64,
+    pub(crate) header: bool,
+    pub(crate) columns: Option<Vec<LuaString>>,
+    pub(crate) required: Vec<LuaString>,
+    /// Quotes are ordinary characters.
+    pub(crate) unquoted: bool,
+    pub(crate) ragged: bool,
+    pub(crate) trim: bool,
+}
+
+/// Returns the rows, and a table of the column names, each row's line and the delimiter.
+pub(crate) fn read(
+    meter: &Meter<'_>,
+    bytes: &[u8],
+    options: &Reading,
+) -> Result<(Table, Table), Halt> {
+    let lua = meter.lua;
+    let text = options.charset.decode(meter, bytes)?;
+    // DOS programs end a file with Ctrl-Z.
+    let text = text.strip_suffix('\x1a').unwrap_or(&text);
+    let mut lines = Lines::new(text.as_bytes());
+    let (mut at, delimiter) = preamble(meter, &mut lines, text, options)?;
+    let bytes = text.as_bytes();
+    let mut reader = ReaderBuilder::new()
+        .delimiter(delimiter)
+        .quoting(!options.unquoted)
+        .flexible(true)
+        .from_reader(&bytes[at..]);
+    // Otherwise the reader keeps copies of the first record.
+    reader.set_byte_headers(ByteRecord::new());
+    let mut record = StringRecord::new();
+    let mut shape = Shape { options, columns: None, width: None };
+    if let Some(columns) = &options.columns {
+        shape.name(columns.clone())?;
+    }
+    let mut expects_header = options.header;
+    let (rows, row_lines) = (lua.create_table()?, lua.create_table()?);
+    loop {
+        at += bytes[at..].iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
+        if at == bytes.len() {
+            break;
+        }
+        let end = scan::record_end(meter, &mut lines, bytes, at, delimiter, !options.unquoted)?;
+        // The record's buffer grows by doubling.
+        meter.scratch(2 * (end - at))?;
+        reader.read_record(&mut record).map_err(|_| lines.error(at, invalid("unreadable row")))?;
+        let start = std::mem::replace(&mut at, end);
+        if record.iter().all(is_blank) {
+            continue;
+        }
+        if std::mem::take(&mut expects_header) {
+            shape.header(meter, &record).map_err(|halt| lines.error(start, halt))?;
+        } else {
+            rows.raw_push(shape.row(meter, &record).map_err(|halt| lines.error(start, halt))?)?;
+            row_lines.raw_push(lines.at(start))?;
+        }
+    }
+    if expects_header {
+        return Err(lines.error(at, invalid("the file is empty; expected a header")));
+    }
+    let names = shape.columns.into_iter().flatten().filter(|name| !name.as_bytes().is_empty());
+    let (columns, info) = (lua.create_sequence_from(names)?, lua.create_table()?);
+    for array in [&rows, &row_lines, &columns] {
+        if array.raw_len() == 0 {
+            mark_array(lua, array)?;
+        }
+    }
+    info.raw_set("columns", columns)?;
+    info.raw_set("lines", row_lines)?;
+    info.raw_set("delimiter", lua.create_string([delimiter])?)?;
+    Ok((rows, info))
+}
+
+/// Returns the offset of the first record, and the delimiter.
+fn preamble(
+    meter: &Meter<'_>,
+    lines: &mut Lines<'_>,
+    text: &str,
+    options: &Reading,
+) -> Result<(usize, u8), Halt> {
+    let mut rest = text.trim_start_matches(BYTE_ORDER_MARK);
+    let declared = scan::declared_delimiter(rest);
+    for _ in 0..options.skip_lines + u64::from(declared.is_some()) {
+        meter.step(0)?;
+        rest = scan::after_line(rest);
+    }
+    // The `csv` crate would drop a mark here without saying so.
+    let rest = rest.trim_start_matches(BYTE_ORDER_MARK);
+    let start = text.len() - rest.len();
+    let delimiter = match declared.or(options.delimiter) {
+        Some(delimiter) => delimiter,
+        None if options.header => scan::detect_delimiter(rest)
+            .map_err(|halt| lines.error(text.len() - rest.trim_start().len(), halt))?,
+        None => b',',
+    };
+    Ok((start, delimiter))
+}
+
+fn is_blank(field: &str) -> bool {
+    field.trim_start().is_empty()
+}
+
+/// Turns records into rows.
+struct Shape<'a> {
+    options: &'a Reading,
+    /// Without names, rows are arrays.
+    columns: Option<Vec<LuaString>>,
+    width: Option<usize>,
+}
+
+impl Shape<'_> {
+    fn header(&mut self, meter: &Meter<'_>, record: &StringRecord) -> Result<(), Halt> {
+        match self.width {
+            None => {
+                let names = record.iter().map(|name| meter.lua.create_string(name.trim()));
+                self.name(names.collect::<Result<_, _>>()?)
+            }
+            Some(_) => self.check_width(record),
+        }
+    }
+
+    fn name(&mut self, columns: Vec<LuaString>) -> Result<(), Halt> {
+        // Luau interns strings, so equal names have one address.
+        let mut positions = HashMap::new();
+        for (position, name) in (1..).zip(&columns) {
+            if let Some(first) = positions.insert(name.to_pointer(), position)
+                && !name.as_bytes().is_empty()
+            {
+                return Err(invalid(format!(
+                    "columns {first} and {position} have the same name; give distinct names in \
+                     the columns option"
+                )));
+            }
+        }
+        let mut required = self.options.required.iter();
+        if let Some(name) = required.find(|name| !positions.contains_key(&name.to_pointer())) {
+            return Err(invalid(format!("there is no column {:?}", name.to_string_lossy())));
+        }
+        self.width = Some(columns.len());
+        self.columns = Some(columns);
+        Ok(())
+    }
+
+    fn check_width(&mut self, record: &StringRecord) -> Result<(), Halt> {
+        let width = *self.width.get_or_insert(record.len());
+        let loses_data = self.columns.is_some() && !record.iter().skip(width).all(is_blank);
+        if record.len() == width || (self.options.ragged && !loses_data) {
+            return Ok(());
+        }
+        let advice = if loses_data {
+            "check the delimiter and quotes, or set skip_lines if a title precedes the header"
+        } else {
+            "ragged = true allows that"
+        };
+        let fields = counted(record.len() as u64, "field");
+        Err(invalid(format!("the row has {fields} instead of {width}; {advice}")))
+    }
+
+    fn row(&mut self, meter: &Meter<'_>, record: &StringRecord) -> Result<Table, Halt> {
+        self.check_width(record)?;
+        let trim = self.options.trim;
+        let fields = record.iter().map(|field| if trim { field.trim() } else { field });
+        let Some(columns) = &self.columns else {
+            return Ok(meter.lua.create_sequence_from(fields)?);
+        };
+        let row = meter.lua.create_table_with_capacity(0, columns.len().min(record.len()))?;
+        for ((position, name), field) in (1..).zip(columns).zip(fields) {
+            meter.step(field.len())?;
+            if !name.as_bytes().is_empty() {
+                row.raw_set(name, field)?;
+            } else if !is_blank(field) {
+                return Err(invalid(format!(
+                    "column {position} has a value but no name; set the columns option, or \
+                     skip_lines if a title precedes the header"
+                )));
+            }
+        }
+        Ok(row)
+    }
+}

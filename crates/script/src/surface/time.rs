@@ -1,0 +1,189 @@
+//! `native.time`.
+
+use jiff::civil::{DateTime, Time};
+use jiff::fmt::rfc2822;
+use jiff::fmt::strtime::{BrokenDownTime, Config, PosixCustom};
+use jiff::fmt::temporal::{DateTimeParser, Pieces};
+use jiff::tz::{Disambiguation, Offset, TimeZone, TimeZoneDatabase};
+use mlua::Value;
+use sendoff_core::time::Timestamp;
+
+use super::{Arguments, Binder};
+use crate::failure::HostError;
+use crate::value::Halt;
+
+/// Maximum length of a date, a pattern or a zone.
+const TEXT_BYTES_MAX: usize = 256;
+/// The zone names that RFC 2822 defines, and `UTC`. `jiff` reads any other name as UTC too.
+const RFC_2822_ZONES: [&str; 12] =
+    ["UT", "UTC", "GMT", "Z", "EST", "EDT", "CST", "CDT", "MST", "MDT", "PST", "PDT"];
+const SECONDS: &str = "a number of seconds since 1970";
+
+pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
+    binder.function("time.now", |_, draft, _| Ok(seconds(draft.clock.now())))?;
+    binder.function("time.iso", |_, draft, arguments| {
+        let at = match arguments.value(0) {
+            Value::Nil => draft.clock.now(),
+            value => of_seconds(&value, f64::trunc)
+                .ok_or_else(|| arguments.wrong("the time", SECONDS, &value))?,
+        };
+        Ok(at.to_string())
+    })?;
+    binder.function("time.parse", |_, _, arguments| {
+        let text = arguments.text(0, "the text")?;
+        let options = arguments.options(1, &["ambiguous", "format", "zone"])?;
+        let (format, zone) = (options.text("format")?, options.text("zone")?);
+        let rule = options.text("ambiguous")?;
+        let at = parse(text.trim(), format.as_deref(), zone.as_deref(), rule.as_deref());
+        at.map(seconds).map_err(|what| refuse(arguments, &what))
+    })?;
+    binder.function("time.format", |_, _, arguments| {
+        let value = arguments.value(0);
+        let at =
+            of_seconds(&value, f64::round).filter(|_| !value.as_f64().is_some_and(f64::is_nan));
+        let at = at.ok_or_else(|| arguments.wrong("the time", SECONDS, &value))?;
+        let options = arguments.options(1, &["format", "zone"])?;
+        format(at, options.text("format")?.as_deref(), options.text("zone")?.as_deref())
+            .map_err(|what| refuse(arguments, &what))
+    })
+}
+
+fn refuse(arguments: &Arguments, what: &str) -> Halt {
+    HostError::invalid(format!("{}: {what}", arguments.function)).into()
+}
+
+/// Converts to fractional Unix seconds.
+#[expect(clippy::cast_precision_loss, reason = "microseconds of this age are exact in a number")]
+pub(super) fn seconds(at: Timestamp) -> f64 {
+    at.as_microsecond() as f64 / 1e6
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    reason = "an out-of-range value is reported as an invalid time"
+)]
+#[expect(clippy::cast_precision_loss, reason = "seconds are far below 2^53")]
+fn of_seconds(value: &Value, round: fn(f64) -> f64) -> Option<Timestamp> {
+    let seconds = match value {
+        Value::Integer(seconds) => *seconds as f64,
+        Value::Number(seconds) => *seconds,
+        _ => return None,
+    };
+    Timestamp::from_microsecond(round(seconds * 1e6) as i64).ok()
+}
+
+enum Format<'a> {
+    Iso8601,
+    Rfc2822,
+    Pattern(&'a str),
+}
+
+impl<'a> Format<'a> {
+    fn named(name: Option<&'a str>) -> Result<Self, &'static str> {
+        match name {
+            None | Some("iso8601" | "rfc3339") => Ok(Self::Iso8601),
+            Some("rfc2822") => Ok(Self::Rfc2822),
+            Some(pattern) if pattern.contains('%') && pattern.len() <= TEXT_BYTES_MAX => {
+                Ok(Self::Pattern(pattern))
+            }
+            Some(_) => {
+                Err("format must be \"iso8601\", \"rfc2822\" or a strftime pattern such as \
+                            \"%d.%m.%Y\", of up to 256 bytes")
+            }
+        }
+    }
+}
+
+/// Looks in the bundled database, so that every host gives the same result.
+fn zone_named(name: &str) -> Result<TimeZone, &'static str> {
+    let zones = TimeZoneDatabase::bundled();
+    // The parser also takes POSIX rules, in which UTC+2 is two hours behind UTC.
+    let zone = match name.as_bytes() {
+        long if long.len() > TEXT_BYTES_MAX => None,
+        [b'+' | b'-', ..] => DateTimeParser::new().parse_time_zone_with(&zones, name).ok(),
+        _ => zones.get(name).ok(),
+    };
+    zone.filter(|zone| !zone.is_unknown())
+        .ok_or("unknown zone; use a name such as \"Europe/Berlin\" or an offset such as \"+02:00\"")
+}
+
+/// Parses a time. The errors are our own, because those of `jiff` can quote the text.
+fn parse(
+    text: &str,
+    format: Option<&str>,
+    zone: Option<&str>,
+    rule: Option<&str>,
+) -> Result<Timestamp, String> {
+    let (format, zone) = (Format::named(format)?, zone.map(zone_named).transpose()?);
+    let rule = match rule {
+        None | Some("compatible") => Disambiguation::Compatible,
+        Some("earlier") => Disambiguation::Earlier,
+        Some("later") => Disambiguation::Later,
+        Some("reject") => Disambiguation::Reject,
+        Some(_) => return Err("ambiguous must be compatible, earlier, later or reject".into()),
+    };
+    if text.len() > TEXT_BYTES_MAX {
+        return Err(format!("the text exceeds {TEXT_BYTES_MAX} bytes"));
+    }
+    let (local, own_zone) = match format {
+        Format::Rfc2822 => return Ok(parse_rfc2822(text)?),
+        Format::Iso8601 => parse_iso8601(text)?,
+        Format::Pattern(pattern) => {
+            let wrong = || format!("the text is not a valid date in the format {pattern:?}");
+            let fields = BrokenDownTime::parse(pattern, text).map_err(|_| wrong())?;
+            if let Some(at) = fields.timestamp() {
+                return Ok(at);
+            }
+            let local = fields.to_datetime().map_err(|_| wrong())?;
+            if local.year() < 1_000 {
+                return Err("the year is before 1000; use %y for a year with two digits".into());
+            }
+            let named = fields.iana_time_zone().map(zone_named).transpose()?;
+            (local, fields.offset().map(Offset::to_time_zone).or(named))
+        }
+    };
+    let zone =
+        own_zone.or(zone).ok_or("the text has no offset; set zone, for example to \"UTC\"")?;
+    let candidates = zone.to_ambiguous_timestamp(local);
+    let what = match candidates.is_ambiguous() {
+        true => "the local time is skipped or repeated by a clock change",
+        false => "the time is out of range",
+    };
+    candidates.disambiguate(rule).map_err(|_| what.into())
+}
+
+fn parse_iso8601(text: &str) -> Result<(DateTime, Option<TimeZone>), &'static str> {
+    let wrong = |_| "the text is not a valid ISO 8601 date; set format if it has another form";
+    let pieces = Pieces::parse(text).map_err(wrong)?;
+    let named = pieces.to_time_zone_with(&TimeZoneDatabase::bundled()).map_err(wrong)?;
+    let local = DateTime::from_parts(pieces.date(), pieces.time().unwrap_or(Time::midnight()));
+    Ok((local, pieces.to_numeric_offset().map(Offset::to_time_zone).or(named)))
+}
+
+fn parse_rfc2822(text: &str) -> Result<Timestamp, &'static str> {
+    let at = rfc2822::DateTimeParser::new().parse_timestamp(text);
+    let at = at.map_err(|_| "the text is not a valid RFC 2822 date")?;
+    let uncommented = text.split('(').next().unwrap_or_default();
+    let zone = uncommented.split_whitespace().next_back().unwrap_or_default();
+    if zone.starts_with(['+', '-']) || RFC_2822_ZONES.contains(&&*zone.to_ascii_uppercase()) {
+        return Ok(at);
+    }
+    Err("RFC 2822 does not define the text's zone name; use a pattern and the zone option")
+}
+
+fn format(at: Timestamp, format: Option<&str>, zone: Option<&str>) -> Result<String, String> {
+    let zone = zone.map_or(Ok(TimeZone::UTC), zone_named)?;
+    let is_utc = zone.iana_name() == Some("UTC");
+    let local = at.to_zoned_datetime(zone);
+    let with = |pattern: &str| {
+        let config = Config::new().custom(PosixCustom::new());
+        BrokenDownTime::from(&local).to_string_with_config(&config, pattern)
+    };
+    let text = match Format::named(format)? {
+        Format::Iso8601 if is_utc => Ok(at.to_string()),
+        Format::Iso8601 => with("%Y-%m-%dT%H:%M:%S%.f%:z"),
+        Format::Rfc2822 => rfc2822::to_string(&local),
+        Format::Pattern(pattern) => with(pattern),
+    };
+    text.map_err(|error| error.to_string())
+}

@@ -1,0 +1,98 @@
+//! `native.time`, and long delays.
+
+use sendoff_core::barrier::LIVES;
+use sendoff_core::store::{OutboxAdmin, TailAdmin};
+use sendoff_core::time::Clock;
+use sendoff_script::Code;
+
+use crate::script::documents::{assert_gives, assert_refuses, fixture};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_instant_is_read_from_many_forms() {
+    let cases = [
+        "time.parse('2026-07-01T12:30:00Z')",
+        "time.parse(' 2026-07-01 14:30:00.000+02:00 ', { zone = 'Asia/Tokyo' })",
+        "time.parse('20260701T083000-0400')",
+        "time.parse('2026-07-01T14:30[Europe/Berlin]')",
+        "time.parse('2026-07-01T18:00', { zone = '+05:30' })",
+        "time.parse('2026-07-01', { zone = 'UTC' }) + 12.5 * 3600",
+        "time.parse('Wed, 1 Jul 2026 08:30:00 EDT', { format = 'rfc2822' })",
+        "time.parse('1 Jul 2026 14:30 +0200 (CEST)', { format = 'rfc2822' })",
+        "time.parse('1.7.2026 14:30', { format = '%d.%m.%Y %H:%M', zone = 'Europe/Berlin' })",
+        "time.parse('07/01/26 8:30 AM -0400', { format = '%m/%d/%y %I:%M %p %z' })",
+        "time.parse('1782909000', { format = '%s' })",
+    ];
+    assert_gives(&cases.map(|luau| (luau, "1782909000"))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn times_are_formatted_in_a_zone() {
+    assert_gives(&[
+        ("time.format(1782909000)", r#""2026-07-01T12:30:00Z""#),
+        (
+            "time.format(1782909000.123, { zone = 'Europe/Berlin' })",
+            r#""2026-07-01T14:30:00.123+02:00""#,
+        ),
+        (
+            "time.format(0, { zone = 'Europe/Berlin', format = '%d.%m.%Y %H:%M %Z' })",
+            r#""01.01.1970 01:00 CET""#,
+        ),
+        (
+            "time.format(1782909000, { zone = '-04:00', format = 'rfc2822' })",
+            r#""Wed, 1 Jul 2026 08:30:00 -0400""#,
+        ),
+        ("time.iso(1782909000.5)", r#""2026-07-01T12:30:00.5Z""#),
+    ])
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clock_changes_follow_the_chosen_rule() {
+    let (gap, fold) = ("2026-03-29T02:30", "2026-10-25T02:30");
+    for (local, rule, utc) in [
+        (gap, "nil", "2026-03-29T01:30:00Z"),
+        (gap, "'earlier'", "2026-03-29T00:30:00Z"),
+        (fold, "nil", "2026-10-25T00:30:00Z"),
+        (fold, "'later'", "2026-10-25T01:30:00Z"),
+    ] {
+        let parse = |rule| {
+            format!("time.parse('{local}', {{ zone = 'Europe/Berlin', ambiguous = {rule} }})")
+        };
+        assert_gives(&[(&format!("time.iso({})", parse(rule)), &format!("{utc:?}"))]).await;
+        assert_refuses(Code::Invalid, &[(&parse("'reject'"), "clock change")]).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_date_that_could_be_misread_is_refused() {
+    let cases = [
+        ("time.parse('2026-07-01T12:30')", "has no offset; set zone"),
+        ("time.parse('2026-02-30', { zone = 'UTC' })", "not a valid ISO 8601 date"),
+        ("time.parse('2026-07-01hush')", "not a valid ISO 8601 date"),
+        ("time.parse('2026-07-01 hush', { format = '%F', zone = 'UTC' })", "in the format \"%F\""),
+        ("time.parse('01.07.26', { format = '%d.%m.%Y', zone = 'UTC' })", "use %y"),
+        ("time.parse('1 Jul 2026 14:30 CEST', { format = 'rfc2822' })", "zone name"),
+        ("time.parse(string.rep('1', 1e6))", "exceeds 256 bytes"),
+        ("time.format(0, { format = 'YYYY-MM-DD' })", "strftime pattern"),
+        ("time.format(0, { format = string.rep('%200Y', 1e5) })", "256 bytes"),
+        ("time.format(0, { format = '%' })", "time.format: "),
+        ("time.format(0, { zone = 'UTC+2' })", "unknown zone"),
+        ("time.format(0, { zone = '../UTC' })", "unknown zone"),
+        ("time.format(nil)", "number of seconds"),
+        ("time.format(0 / 0)", "number of seconds"),
+        ("time.format(1782909000000)", "number of seconds"),
+    ];
+    assert_refuses(Code::Invalid, &cases).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_can_wait_as_long_as_a_barrier_lives() {
+    let fixture = fixture().await;
+    let earliest = Clock::system().now().as_second() + 604_800;
+    fixture
+        .returns(&format!("native.queue.send('s', 1, {{ delay_s = {} }})", LIVES.as_secs()))
+        .await;
+    let recent = fixture.store.recent(1).await.unwrap();
+    assert!(recent[0].due_at.unwrap().as_second() >= earliest, "{recent:?}");
+    assert_eq!(fixture.store.stats().await.unwrap().due, 0);
+}
