@@ -3,16 +3,19 @@
 use std::fmt;
 
 use sendoff_core::barrier::{Refusal, RefusalCode};
+use sendoff_core::store::{ERROR_CHARS_MAX, clean_error};
 use sendoff_core::{Error, ErrorKind};
 
 /// Maximum length of a script's error message.
-const MESSAGE_BYTES_MAX: usize = 2_000;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 2_000;
+/// Starts the traceback at the end of an error message.
+pub(crate) const TRACEBACK: &str = " (traceback: ";
 
 /// A stable error code ([`Code::as_str`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Code {
-    /// The script does not compile.
+    /// The script, or a module that it requires, does not compile.
     Syntax,
     /// The script raised an error of its own.
     Raised,
@@ -34,7 +37,7 @@ pub enum Code {
     MemoryLimit,
     /// The limit on backend calls was reached.
     OpsLimit,
-    /// Too many log lines, output bytes or host calls.
+    /// Too many output bytes or host calls.
     OutputLimit,
     /// Every commit attempt conflicted, because data that the script had read was changed.
     Conflict,
@@ -125,7 +128,7 @@ pub struct ScriptError {
     pub tenant: String,
     /// The script.
     pub script: String,
-    /// The description, with the script's line number if known.
+    /// The description on one line, with the location and a traceback if known.
     pub message: String,
 }
 
@@ -135,6 +138,19 @@ impl ScriptError {
         let message = message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)]
             .replace(|c: char| c.is_control(), " ");
         Self { code, tenant: tenant.to_owned(), script: script.to_owned(), message }
+    }
+
+    /// Returns the text to store with a message. If it is too long, the traceback is what stays.
+    pub(crate) fn abridged(&self) -> String {
+        let text = self.to_string();
+        let Some(at) = text.rfind(TRACEBACK) else { return text };
+        let (head, traceback) = (clean_error(&text[..at]), &text[at..]);
+        match ERROR_CHARS_MAX.checked_sub(traceback.chars().count() + "...".len()) {
+            Some(room) if head.chars().count() > room => {
+                format!("{}...{traceback}", head.chars().take(room).collect::<String>())
+            }
+            _ => text,
+        }
     }
 }
 

@@ -17,6 +17,8 @@ pub(crate) struct HostArguments {
 pub(crate) enum HostCommand {
     /// Run a tenant's scripts on sample events and a temporary store, and print their effects
     Test(HostTestArguments),
+    /// Print the script API's type definitions, for editors
+    Types,
 }
 
 /// `sendoff host test`.
@@ -25,7 +27,8 @@ pub(crate) struct HostTestArguments {
     /// The tenant
     #[arg(long)]
     pub(crate) tenant: String,
-    /// Events, one JSON object per line with `event` and optional `script` and `entry`; - for stdin
+    /// Events, one JSON object per line with `message`, `object`, `request`, `response`,
+    /// `continuation` or `event`, and optional `script` and `entry`; - for stdin
     #[arg(long, value_name = "FILE", default_value = "-")]
     pub(crate) events: PathBuf,
 }

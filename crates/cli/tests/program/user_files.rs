@@ -85,6 +85,44 @@ fn an_ack_is_refused_with_its_cause() {
 }
 
 #[test]
+fn a_doubtful_members_file_gets_a_warning() {
+    let folder = Folder::with_store();
+    for (id, flag, content, warning) in [
+        ("empty", "--members-file", "", "list.csv lists no members"),
+        ("json", "--members-json", "[]", "list.csv lists no members"),
+        ("title", "--members-file", "Open invoices\n\na.xml\nb.xml\n", "line 1 of list.csv looks"),
+    ] {
+        folder.write("list.csv", content);
+        let err = folder.run(&["barrier", "create", id, flag, "list.csv"]).ok().err;
+        assert!(err.contains(warning), "{err}");
+    }
+}
+
+#[test]
+fn an_ack_that_has_ok_may_have_extra_fields_and_any_error() {
+    let folder = Folder::with_store();
+    folder.create("b", &["a", "b", "c"], &[]);
+    let long = format!(r#"{{"member":"b","ok":false,"error":"{}"}}"#, "x".repeat(9_000));
+    let lines = [
+        r#"{"member":"a","ok":false,"error":{"code":7},"sent":"today"}"#,
+        &long,
+        r#"{"member":"c","status":"rejected"}"#,
+        r#"{"member":"c","error":422}"#,
+        r#"{"member":"c","ok":false,"ok":true}"#,
+    ];
+    let acked = folder.feed(&["barrier", "ack", "b", "--lines"], lines.join("\n").as_bytes());
+    assert_eq!((acked.code, counts(&folder)), (8, json!([2, 2, 1])), "{}", acked.out);
+}
+
+#[test]
+fn a_schedule_needs_its_script() {
+    let folder = host("");
+    folder.write("host.toml", format!("{HOST}schedule = {{ nightly = '0 3 * * *' }}"));
+    let refused = folder.start(&["host"]).wait();
+    assert!(refused.err.contains("nightly of the tenant acme names a script"), "{}", refused.err);
+}
+
+#[test]
 fn files_saved_on_windows_give_the_same_result() {
     for form in 0..2 {
         let folder = Folder::with_store();
@@ -104,8 +142,8 @@ fn files_saved_on_windows_give_the_same_result() {
         folder.write("in/a", saved("[7]\n"));
         let script = "function on_queue(_, key)\nprint(native.json.decode(native.bucket.In.get(key))[1]) end";
         folder.write("default.lua", saved(script));
-        let output = folder
-            .feed(&["host", "test", "--tenant", "acme", "--json"], &saved("{\"event\":\"a\"}\n"));
+        let events = saved("{\"script\":\"default\",\"event\":\"a\"}\n");
+        let output = folder.feed(&["host", "test", "--tenant", "acme", "--json"], &events);
         assert_eq!(output.ok().json()["did"]["logs"], json!(["info 7"]));
     }
 }
@@ -152,7 +190,7 @@ fn text_cannot_forge_a_line_or_an_escape() {
         folder
             .feed(
                 &["host", "test", "--tenant", "acme"],
-                json!({ "event": TEXT }).to_string().as_bytes(),
+                json!({ "script": "default", "event": TEXT }).to_string().as_bytes(),
             )
             .out,
     );

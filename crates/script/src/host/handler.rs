@@ -7,27 +7,24 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use sendoff_core::step::Handled;
-use sendoff_core::{Headers, Message, PublishError, Wake};
-use url::Url;
+use sendoff_core::{Message, PublishError, Wake};
 
+use super::delivery::{DEFAULT, Delivery, handled};
+use super::last::Receipts;
 use super::library::{Library, ROUTER};
 use super::outages::Outages;
-use super::outgoing::Outgoing;
+use super::requests::Requests;
 use super::seen::{self, Seen};
 use super::stats::TenantStats;
 use super::watch::Uploads;
 use crate::answer::Answer;
-use crate::event::{Event, ExternalEvent, ObjectEvent};
+use crate::event::Event;
 use crate::failure::{Code, ScriptError};
 use crate::run::{Call, Failed, Ran, Runner};
 use crate::tenant::Tenant;
 use crate::topic::{self, Kind};
 use crate::turns::Turns;
 use crate::vm::{Entry, Program};
-
-/// The script that receives object and external events if there is no router.
-const DEFAULT: &str = "default";
 
 /// One tenant's message handler.
 pub(super) struct Handler {
@@ -42,7 +39,8 @@ pub(super) struct Handler {
     pub(super) retries: tokio::sync::Semaphore,
     pub(super) outages: Outages,
     pub(super) seen: Arc<Seen>,
-    pub(super) outgoing: Arc<dyn Outgoing>,
+    pub(super) receipts: Receipts,
+    pub(super) requests: Requests,
     /// Wakes the host's relay.
     pub(super) wake: Wake,
 }
@@ -58,28 +56,20 @@ impl Handler {
     pub(super) async fn handle(&self, message: &Message) -> Result<(), PublishError> {
         let (_, kind) = topic::kind(message);
         match kind {
-            Kind::Script(name) => {
-                let event = Event::Json(message.body().clone());
-                self.queue(name, event, message).await
+            Kind::Script(_) | Kind::Schedule(_) | Kind::Object | Kind::Foreign => {
+                self.deliver(message).await
             }
-            Kind::Schedule(name) => {
-                let program = self.program(name)?;
-                self.run(program, Entry::Schedule, Event::None, Some(message)).await.map(drop)
-            }
-            Kind::Object => {
-                let object: ObjectEvent =
-                    serde_json::from_slice(message.body()).map_err(|error| {
-                        PublishError::permanent(format!("invalid object event: {error}"))
-                    })?;
-                self.route_and_run(Event::Object(object), message).await
-            }
-            Kind::Foreign => {
-                let event = Event::Message(Box::new(ExternalEvent::of(message)));
-                self.route_and_run(event, message).await
-            }
-            Kind::Put => self.put(message).await,
+            Kind::Put => self.receipts.in_order(message, self.put(message)).await,
             Kind::Delete => self.delete(message).await,
-            Kind::Request => self.request(message).await,
+            Kind::Request => Box::pin(self.requests.handle(message)).await,
+        }
+    }
+
+    async fn deliver(&self, message: &Message) -> Result<(), PublishError> {
+        let Delivery { script, entry, event } = Delivery::of(message)?;
+        match script {
+            None => self.route_and_run(event, message).await,
+            Some(name) => self.invoke(name, entry, event, message).await,
         }
     }
 
@@ -91,10 +81,10 @@ impl Handler {
             None if self.library.has(ROUTER) => {
                 return Err(PublishError::permanent("the router does not compile"));
             }
-            None => return self.queue(DEFAULT, event, message).await,
+            None => return self.invoke(DEFAULT, Entry::Queue, event, message).await,
         };
         let name = self.route(router, event.clone()).await?;
-        self.queue(&name, event, message).await
+        self.invoke(&name, Entry::Queue, event, message).await
     }
 
     async fn route(&self, router: Arc<Program>, event: Event) -> Result<String, PublishError> {
@@ -126,11 +116,17 @@ impl Handler {
         })
     }
 
-    async fn queue(&self, name: &str, event: Event, message: &Message) -> Result<(), PublishError> {
+    async fn invoke(
+        &self,
+        name: &str,
+        entry: Entry,
+        event: Event,
+        message: &Message,
+    ) -> Result<(), PublishError> {
         let program = self.program(name)?;
-        let ran = self.run(program, Entry::Queue, event, Some(message)).await?;
+        let ran = self.run(program, entry, event, Some(message)).await?;
         if ran.returned.is_none() && !ran.repeated {
-            let what = format!("the script {name} has no function on_queue");
+            let what = format!("the script {name} has no function {}", entry.name());
             return Err(PublishError::permanent(what));
         }
         Ok(())
@@ -143,11 +139,7 @@ impl Handler {
         event: Event,
         message: Option<&Message>,
     ) -> Call {
-        let handled = message.map(|message| Handled {
-            consumer: format!("host.{}", self.tenant.name()),
-            source: message.source().to_owned(),
-            id: message.id().to_owned(),
-        });
+        let handled = message.map(|message| handled(self.tenant.name(), message));
         Call { tenant: Arc::clone(&self.tenant), program, entry, event, handled }
     }
 
@@ -206,8 +198,8 @@ impl Handler {
         self.log(&failed.error.script, &failed.logs);
         match failed.error.code {
             // An outage of the store or a bucket does not use up an attempt.
-            Code::Unavailable => PublishError::unreachable(failed.error.to_string()),
-            _ => PublishError::failed(failed.error.to_string()),
+            Code::Unavailable => PublishError::unreachable(failed.error.abridged()),
+            _ => PublishError::failed(failed.error.abridged()),
         }
     }
 
@@ -302,22 +294,6 @@ impl Handler {
                 self.tenant.name()
             ))
         })
-    }
-
-    async fn request(&self, message: &Message) -> Result<(), PublishError> {
-        let url = message.headers().get(topic::URL).unwrap_or_default();
-        if Url::parse(url).is_err() {
-            return Err(PublishError::permanent("the request has no URL"));
-        }
-        let headers = message.headers().iter().filter(|(name, _)| *name != topic::URL);
-        let headers: Headers = headers.collect();
-        let sent = Message::builder(message.source(), message.topic())
-            .id(message.id())
-            .headers(headers)
-            .body(message.body().clone())
-            .build()
-            .map_err(|error| PublishError::permanent(error.to_string()))?;
-        self.outgoing.post(url, self.tenant.http_private, &sent).await
     }
 }
 

@@ -1,14 +1,13 @@
-//! Loads a tenant's scripts from a folder and recompiles them when they change.
+//! Loads a tenant's scripts and modules from a folder, and recompiles them when they change.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
-use std::time::SystemTime;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use sendoff_core::{Error, ErrorKind, Result, text};
 
 use crate::tenant::check_name;
-use crate::vm::Program;
+use crate::vm::{ModuleFolder, Modules, Program, SourceFile};
 
 /// The name of the routing script.
 pub(super) const ROUTER: &str = "router";
@@ -18,14 +17,16 @@ pub(super) const ROUTER: &str = "router";
 pub(super) struct Library {
     tenant: String,
     folder: PathBuf,
+    /// Locked for the whole of a refresh.
+    modules: Mutex<ModuleFolder>,
     scripts: RwLock<BTreeMap<String, Script>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Script {
-    changed: (SystemTime, u64),
-    /// The last version that compiled.
-    program: Option<Arc<Program>>,
+    file: SourceFile,
+    /// The last version that compiled, with the current modules, or why there is none.
+    program: Result<Arc<Program>, String>,
 }
 
 impl Library {
@@ -34,79 +35,101 @@ impl Library {
         let library = Self {
             tenant: tenant.to_owned(),
             folder: folder.to_owned(),
+            modules: Mutex::default(),
             scripts: RwLock::default(),
         };
         library.refresh()?;
         Ok(library)
     }
 
-    /// Picks up new, changed and removed scripts. If one fails to compile, its last good version
-    /// stays in use.
+    /// Picks up new, changed and removed scripts and modules, all at once. If one fails to compile,
+    /// its last good version stays in use.
     pub(super) fn refresh(&self) -> Result<()> {
         let failed = |error: std::io::Error| {
             Error::new(ErrorKind::NotFound, "reading a tenant's scripts")
                 .subject(self.folder.display().to_string())
                 .caused_by(error)
         };
-        let mut found = BTreeMap::new();
-        for entry in std::fs::read_dir(&self.folder).map_err(failed)? {
-            let path = entry.map_err(failed)?.path();
-            let is_script = path.extension().is_some_and(|e| e == "lua" || e == "luau");
-            let Some(name) = path.file_stem().and_then(|name| name.to_str()) else { continue };
-            if !is_script || name.starts_with('.') || name.ends_with(".d") {
-                continue;
+        let mut modules = self.modules.lock().unwrap_or_else(PoisonError::into_inner);
+        // If the folder is a link that a deployment replaces, read only one of its targets.
+        let folder = self.folder.canonicalize().map_err(failed)?;
+        let files = list(&folder).map_err(failed)?;
+        let modules_changed = modules.refresh(&folder, |error, has_previous| {
+            let kept = kept(has_previous);
+            tracing::error!(tenant = self.tenant, error, kept, "a module cannot be loaded");
+        });
+        let mut previous = self.scripts.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut scripts = BTreeMap::new();
+        for (name, file) in files {
+            let mut last = previous.remove(&name);
+            if modules_changed && let Some(Script { program: Ok(program), .. }) = &mut last {
+                *program = Arc::new(Program::clone(program).with_modules(modules.modules()));
             }
-            // If both extensions exist, as after an editor's rename, always prefer `.luau`.
-            if path.extension().is_some_and(|e| e == "lua") && found.contains_key(name) {
-                continue;
-            }
-            // The file may have been removed since it was listed.
-            let Ok(about) = std::fs::metadata(&path) else { continue };
-            let Ok(changed) = about.modified() else { continue };
-            found.insert(name.to_owned(), (path, (changed, about.len())));
-        }
-        let mut scripts = self.scripts.write().unwrap_or_else(PoisonError::into_inner);
-        scripts.retain(|name, _| found.contains_key(name));
-        for (name, (path, changed)) in found {
-            if scripts.get(&name).is_some_and(|known| known.changed == changed) {
-                continue;
-            }
-            let compiled = check_name("script", &name)
-                .map_err(|error| error.to_string())
-                .and_then(|()| text::read_file(&path).map_err(|error| error.to_string()))
-                .and_then(|source| {
-                    Program::compile(&self.tenant, &name, &source).map_err(|e| e.to_string())
-                });
-            let last = scripts.remove(&name).and_then(|known| known.program);
-            let program = match compiled {
-                Ok(program) => Some(Arc::new(program)),
-                Err(error) => {
-                    let kept = if last.is_some() { "previous version" } else { "none" };
-                    tracing::error!(
-                        tenant = self.tenant,
-                        script = name,
-                        error,
-                        kept,
-                        "a script does not compile"
-                    );
-                    last
-                }
+            let program = match last {
+                Some(last) if last.file == file => last.program,
+                last => self.compile(&name, &file.path, modules.modules()).or_else(|error| {
+                    let last = last.and_then(|last| last.program.ok());
+                    let (tenant, script, kept) = (&self.tenant, &name, kept(last.is_some()));
+                    tracing::error!(tenant, script, error, kept, "a script does not compile");
+                    last.ok_or(error)
+                }),
             };
-            scripts.insert(name, Script { changed, program });
+            scripts.insert(name, Script { file, program });
         }
+        *self.scripts.write().unwrap_or_else(PoisonError::into_inner) = scripts;
         Ok(())
+    }
+
+    fn compile(&self, name: &str, path: &Path, modules: &Modules) -> Result<Arc<Program>, String> {
+        check_name("script", name).map_err(|error| error.to_string())?;
+        let file = path.file_name().unwrap_or_default().display();
+        let source = text::read_file(path).map_err(|error| format!("{file}: {error}"))?;
+        let program = Program::compile(&self.tenant, name, &source).map_err(|e| e.to_string())?;
+        Ok(Arc::new(program.with_modules(modules)))
     }
 
     /// Whether a script of this name exists, even if it never compiled.
     pub(super) fn has(&self, name: &str) -> bool {
-        self.scripts.read().unwrap_or_else(PoisonError::into_inner).contains_key(name)
+        self.find(name).is_some()
     }
 
     /// Returns a script's last version that compiled.
     pub(super) fn script(&self, name: &str) -> Option<Arc<Program>> {
-        let scripts = self.scripts.read().unwrap_or_else(PoisonError::into_inner);
-        scripts.get(name).and_then(|script| script.program.clone())
+        self.find(name)?.ok()
     }
+
+    /// Like [`Library::script`], with the error of a script that has never compiled.
+    pub(super) fn find(&self, name: &str) -> Option<Result<Arc<Program>, String>> {
+        let scripts = self.scripts.read().unwrap_or_else(PoisonError::into_inner);
+        scripts.get(name).map(|script| script.program.clone())
+    }
+}
+
+fn kept(has_previous: bool) -> &'static str {
+    if has_previous { "previous version" } else { "none" }
+}
+
+/// Lists the scripts by name. Files in subfolders are never scripts.
+fn list(folder: &Path) -> std::io::Result<BTreeMap<String, SourceFile>> {
+    let mut found = BTreeMap::new();
+    for entry in std::fs::read_dir(folder)? {
+        let path = entry?.path();
+        let is_script = path.extension().is_some_and(|e| e == "lua" || e == "luau");
+        let Some(name) = path.file_stem().and_then(|name| name.to_str()) else { continue };
+        if !is_script || name.starts_with('.') || name.ends_with(".d") {
+            continue;
+        }
+        // If both extensions exist, as after an editor's rename, always prefer `.luau`.
+        if path.extension().is_some_and(|e| e == "lua") && found.contains_key(name) {
+            continue;
+        }
+        let name = name.to_owned();
+        // The file may have been removed since it was listed.
+        if let Some(file) = SourceFile::at(path) {
+            found.insert(name, file);
+        }
+    }
+    Ok(found)
 }
 
 #[cfg(test)]

@@ -4,15 +4,21 @@
 //! watchers, schedules and external queues produce events by writing to the outbox.
 
 mod cron;
+mod delivery;
 mod dispatcher;
 mod handler;
 mod intake;
+mod last;
 mod library;
 mod outages;
 mod outgoing;
+mod requests;
+mod sample;
 mod schedule;
 mod seen;
+mod simulator;
 mod stats;
+mod superseded;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -36,7 +42,9 @@ pub use cron::Cron;
 #[cfg(feature = "s3")]
 pub use intake::Notified;
 pub use intake::{ExternalQueue, Intake, IntakeKind};
-pub use outgoing::Outgoing;
+pub use outgoing::{HttpRequest, HttpResponse, Outgoing};
+pub use sample::Sample;
+pub use simulator::{Simulation, Simulator};
 pub use stats::{ScriptFailure, TenantStats};
 
 #[cfg_attr(not(sendoff_semver), doc(hidden))]
@@ -53,6 +61,7 @@ use dispatcher::TURN_TIMEOUT;
 use handler::Handler;
 use intake::IntakeStep;
 use library::Library;
+use requests::Requests;
 use seen::Seen;
 use watch::{Uploads, Watch};
 
@@ -120,6 +129,7 @@ pub struct Host {
     outbox: Arc<dyn OutboxStore>,
     has_capacity: channel::Sender<bool>,
     arrivals: Arc<tokio::sync::Notify>,
+    quarantined: Arc<tokio::sync::Notify>,
 }
 
 impl fmt::Debug for Host {
@@ -184,21 +194,12 @@ impl Host {
         report: impl Fn(&Report) + Send + Sync + 'static,
     ) -> Result<Self> {
         let seen = Arc::new(Seen::new(Arc::clone(&steps)));
-        let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
-        let share = Share {
-            max: settings.tenant_scripts_max,
-            // One tenant leaves a processor to the others and to the host.
-            young: processors.saturating_sub(1),
-        };
-        let turns = Turns::new(settings.scripts_max, share);
-        let processors = Turns::new(processors, Share::even(processors));
+        let (turns, processors) = schedulers(settings);
         let (mut handlers, mut watches, mut schedules) = (BTreeMap::new(), Vec::new(), Vec::new());
-        let mut wall = Duration::ZERO;
+        let (script_time, time_max) = time_limits(&residents)?;
         let wake = Wake::new();
         for Resident { tenant, scripts, watched, schedules: times } in residents {
-            tenant.limits.check()?;
-            wall = wall.max(tenant.limits.wall);
-            let name = tenant.name().to_owned();
+            let (name, tenant) = (tenant.name().to_owned(), Arc::new(tenant));
             let mut uploads_by_bucket = BTreeMap::new();
             for (bucket, folder) in watched {
                 let seen = Arc::clone(&seen);
@@ -206,12 +207,16 @@ impl Host {
                 uploads_by_bucket.insert(bucket.clone(), uploads.clone());
                 watches.push(Watch { tenant: name.clone(), name: bucket, folder, uploads, seen });
             }
+            let library = Library::open(&name, &scripts)?;
             for (script, cron) in times {
-                schedules.push(schedule::Schedule { tenant: name.clone(), script, cron });
+                let exists = library.has(&script);
+                schedules.push(schedule::Schedule::new(&name, script, cron, exists)?);
             }
             let handler = Handler {
-                library: Library::open(&name, &scripts)?,
-                tenant: Arc::new(tenant),
+                library,
+                receipts: last::Receipts::new(&name, &steps),
+                requests: Requests::new(&tenant, outgoing, &steps, &wake, script_time),
+                tenant,
                 watched: uploads_by_bucket,
                 runner: Runner::sharing(Arc::clone(&steps), processors.clone()),
                 turns: turns.clone(),
@@ -221,7 +226,6 @@ impl Host {
                 stats: std::sync::Mutex::default(),
                 outages: outages::Outages::default(),
                 seen: Arc::clone(&seen),
-                outgoing: Arc::clone(outgoing),
                 wake: wake.clone(),
             };
             if handlers.insert(name.clone(), Arc::new(handler)).is_some() {
@@ -231,12 +235,12 @@ impl Host {
                 ));
             }
         }
-        let time_max = wall + STEP_OVERHEAD;
         let routes = dispatcher::routes(&handlers, time_max, outbox.reads_roots())?;
+        let quarantined = Arc::default();
         let relay = Relay::routed(Arc::clone(&outbox), routes)
             .settings(relay_settings(settings, time_max, handlers.len()))
             .wake(wake.clone())
-            .report(report)
+            .report(superseded::notifying(&quarantined, report))
             .build()?;
         let (intakes, has_capacity) = (Vec::new(), channel::Sender::new(true));
         Ok(Self {
@@ -252,6 +256,7 @@ impl Host {
             outbox,
             has_capacity,
             arrivals: Arc::default(),
+            quarantined,
         })
     }
 
@@ -335,6 +340,8 @@ impl Host {
             ));
         }
         background.spawn(refresh(self.handlers.values().cloned().collect()));
+        let steps = Arc::clone(&self.steps);
+        background.spawn(superseded::run(steps, self.quarantined, self.wake.clone()));
         background.spawn(sweep(self.steps));
         let (mut intakes, stopping) = (JoinSet::new(), channel::Sender::new(false));
         if !self.intakes.is_empty() {
@@ -357,6 +364,28 @@ impl Host {
         // Dropping `background` aborts the background tasks.
         Ok(counters)
     }
+}
+
+/// Checks the tenants' limits. Returns the longest time for a script's step, and for any message.
+fn time_limits(residents: &[Resident]) -> Result<(Duration, Duration)> {
+    let (mut script, mut request) = (STEP_OVERHEAD, Duration::ZERO);
+    for Resident { tenant, .. } in residents {
+        tenant.limits.check()?;
+        script = script.max(tenant.limits.wall + STEP_OVERHEAD);
+        request = request.max(tenant.http_timeout.unwrap_or_default());
+    }
+    Ok((script, script.max(request)))
+}
+
+/// The schedulers of script slots and of processors.
+fn schedulers(settings: &HostSettings) -> (Turns, Turns) {
+    let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
+    let share = Share {
+        max: settings.tenant_scripts_max,
+        // One tenant leaves a processor to the others and to the host.
+        young: processors.saturating_sub(1),
+    };
+    (Turns::new(settings.scripts_max, share), Turns::new(processors, Share::even(processors)))
 }
 
 fn relay_settings(settings: &HostSettings, time_max: Duration, tenants: usize) -> RelaySettings {

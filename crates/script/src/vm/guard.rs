@@ -10,11 +10,9 @@ use mlua::Lua;
 use sendoff_core::platform::thread_cpu_time;
 use sendoff_core::text::counted;
 
+use super::traceback::Traceback;
 use crate::failure::{Code, HostError};
 use crate::limits::Limits;
-
-/// The prelude's chunk name in errors. No script can have this name.
-pub(super) const OWN_NAME: &str = "[native]";
 
 /// VM interrupts between clock checks.
 const INTERRUPTS: u32 = 16;
@@ -44,7 +42,6 @@ pub(crate) struct Guard {
     data_ops: Cell<u32>,
     host_calls: Cell<u64>,
     output_bytes: Cell<usize>,
-    log_lines: Cell<usize>,
     dead: RefCell<Option<HostError>>,
     has_location: Cell<bool>,
 }
@@ -62,7 +59,6 @@ impl Guard {
             data_ops: Cell::new(0),
             host_calls: Cell::new(0),
             output_bytes: Cell::new(0),
-            log_lines: Cell::new(0),
             dead: RefCell::new(None),
             has_location: Cell::new(false),
         }
@@ -107,13 +103,12 @@ impl Guard {
         dead.get_or_insert_with(|| HostError::new(code, message)).clone()
     }
 
-    /// If the call was killed, adds the script's current location to the error, once.
+    /// If the call was killed, adds the script's location and traceback to the error, once.
     pub(crate) fn add_location(&self, lua: &Lua) {
         if let Some(dead) = self.dead.borrow_mut().as_mut()
             && !self.has_location.replace(true)
-            && let Some(location) = location(lua)
         {
-            dead.message = format!("{location}: {}", dead.message);
+            dead.message = Traceback::capture(lua).locate(&dead.message);
         }
     }
 
@@ -169,19 +164,6 @@ impl Guard {
         Ok(())
     }
 
-    /// Counts a log line.
-    pub(crate) fn logs(&self, bytes: usize) -> Result<(), HostError> {
-        let lines = self.log_lines.get() + 1;
-        self.log_lines.set(lines);
-        if lines > self.limits.log_lines_max {
-            return Err(self.kill(
-                Code::OutputLimit,
-                format!("more than {}", counted(self.limits.log_lines_max as u64, "log line")),
-            ));
-        }
-        self.count_output(bytes)
-    }
-
     /// Returns the remaining wall time.
     pub(crate) fn time_left(&self) -> Duration {
         self.limits.wall.saturating_sub(self.begun.elapsed())
@@ -218,20 +200,6 @@ impl Guard {
             output_bytes: self.output_bytes.get(),
         }
     }
-}
-
-/// Returns the script's current location, as `script:line`.
-fn location(lua: &Lua) -> Option<String> {
-    for level in 0..20 {
-        let found = lua.inspect_stack(level, |at| {
-            let source = at.source().short_src?.into_owned();
-            Some(format!("{source}:{}", at.current_line().filter(|line| *line > 0)?))
-        })?;
-        if let Some(found) = found.filter(|found| !found.starts_with(OWN_NAME)) {
-            return Some(found);
-        }
-    }
-    None
 }
 
 /// Whether a VM error is, or was caused by, an allocation failure.

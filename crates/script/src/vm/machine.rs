@@ -7,10 +7,12 @@ use std::sync::LazyLock;
 use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{Function, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState};
 
-use super::guard::{Guard, OWN_NAME, is_out_of_memory};
+use super::describe::{describe, excerpt};
+use super::guard::{Guard, is_out_of_memory};
 use super::program::{Entry, Program};
-use super::search;
-use crate::failure::{Code, HostError};
+use super::traceback::{OWN_NAME, Traceback};
+use super::{require, search};
+use crate::failure::{Code, HostError, MESSAGE_BYTES_MAX};
 use crate::value;
 
 /// The bytecode that sets up a script's globals. Compiled on first use.
@@ -90,6 +92,7 @@ impl Machine {
 
     /// Runs the script's top-level chunk, then one of its functions.
     pub(crate) fn call(&self, program: &Program, entry: Entry, arguments: MultiValue) -> Ended {
+        self.lua.set_app_data(program.modules().clone());
         let chunk = self
             .lua
             .load(program.code())
@@ -135,23 +138,29 @@ impl Machine {
         }
     }
 
-    /// Converts the prelude's error table.
-    fn to_host_error(&self, problem: &Value) -> HostError {
-        let text = |name: &str| match problem {
-            Value::Table(problem) => {
-                problem.raw_get::<Option<mlua::LuaString>>(name).ok().flatten()
-            }
-            _ => None,
+    /// Converts the prelude's report: the raised `value`, its `message` from `tostring`, and the
+    /// `code` if the host raised it.
+    fn to_host_error(&self, report: &Value) -> HostError {
+        let field = |name: &str| match report {
+            Value::Table(report) => report.raw_get::<Value>(name).unwrap_or_default(),
+            _ => Value::Nil,
         };
-        let text = |name: &str| text(name).map(|text| text.to_string_lossy());
-        let message = text("message").unwrap_or_else(|| "an error without a message".to_owned());
-        if message == "not enough memory" {
-            return self.guard.out_of_memory();
-        }
-        match text("code") {
-            Some(code) => HostError::new(code_of(&code), message),
-            None => HostError::new(Code::Raised, message),
-        }
+        let text = |name| field(name).as_string().map(|text| excerpt(text, MESSAGE_BYTES_MAX));
+        let traceback = self.lua.remove_app_data::<Traceback>().unwrap_or_default();
+        let code = text("code").map_or(Code::Raised, |code| code_of(&code));
+        let message = match (field("value"), text("message")) {
+            (_, Some(message)) if message == "not enough memory" => {
+                let HostError { code, message } = self.guard.out_of_memory();
+                return HostError::new(code, traceback.locate(&message));
+            }
+            (Value::Error(error), _) => traceback.locate(&root_cause(&error).to_string()),
+            (Value::String(_), Some(message)) => traceback.append_to(&message),
+            (Value::Table(table), Some(message)) if has_tostring(&table) => {
+                traceback.append_to(&message)
+            }
+            (value, _) => traceback.locate(&describe(&value)),
+        };
+        HostError::new(code, message)
     }
 
     fn failed(&self, error: &mlua::Error) -> HostError {
@@ -165,10 +174,24 @@ impl Machine {
     }
 }
 
+fn has_tostring(table: &Table) -> bool {
+    let method = table.metatable().and_then(|metatable| metatable.raw_get("__tostring").ok());
+    method.is_some_and(|method: Value| !method.is_nil())
+}
+
+/// Unwraps the error of a Rust function. The wrapper's text lists the prelude's frames.
+fn root_cause(error: &mlua::Error) -> &mlua::Error {
+    match error {
+        mlua::Error::CallbackError { cause, .. } => root_cause(cause),
+        other => other,
+    }
+}
+
 /// Parses an error code that was passed to the prelude.
 fn code_of(word: &str) -> Code {
     use sendoff_core::barrier::RefusalCode;
     [
+        Code::Syntax,
         Code::Invalid,
         Code::TooLarge,
         Code::NotFound,
@@ -215,5 +238,11 @@ fn control(lua: &Lua, guard: &Rc<Guard>) -> mlua::Result<Table> {
         Ok(parts)
     };
     control.raw_set("split", lua.create_function(split)?)?;
+    let trace = |lua: &Lua, ()| {
+        lua.set_app_data(Traceback::capture(lua));
+        Ok(())
+    };
+    control.raw_set("trace", lua.create_function(trace)?)?;
+    require::bind(lua, &control)?;
     Ok(control)
 }

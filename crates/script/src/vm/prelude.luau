@@ -166,10 +166,19 @@ for name, host in next, raw do
   local group, own = string.match(name, "^(%w+)%.([%w_]+)$")
   if group then
     native[group] = native[group] or {}
-    native[group][own] = calls(host)
+    native[group][own] = if type(host) == "function" then calls(host) else host
   else
     native[name] = calls(host)
   end
+end
+
+-- A copy of a decoded object keeps its null fields.
+local null_fields, clone = native.json._null_fields, table.clone
+native.json._null_fields = nil
+table.clone = function(original)
+  local copy = as_called(pcall(call, clone, original))
+  null_fields[copy] = null_fields[original]
+  return copy
 end
 
 -- Buckets: `native.bucket.In.put(key, data)`.
@@ -247,6 +256,11 @@ native.barrier.reconcile = function(id, options)
   if type(options) ~= "table" or type(options.member) ~= "function" or type(options.bucket) ~= "string" then
     raise("invalid", "barrier.reconcile(id, { bucket = name, prefix = text, member = function(key) ... end })")
   end
+  for name in next, options do
+    if name ~= "bucket" and name ~= "prefix" and name ~= "member" then
+      raise("invalid", `barrier.reconcile: unknown option "{name}"; valid options: bucket, prefix, member`)
+    end
+  end
   local bucket = native.bucket[options.bucket]
   local acked, after = 0, nil
   repeat
@@ -298,19 +312,62 @@ globals.print = function(...)
 end
 globals._G = globals
 
--- Runs a function of the script's and says how it ended.
-local function told(problem)
-  if failures[problem] then
-    return { code = problem.code, message = tostring(problem) }
+-- Modules. Each runs once per call and has its own globals, so it cannot define an entry point.
+local resolve = calls(control.resolve)
+local ModuleGlobals = freeze({ __index = globals })
+-- By file: false from when a module starts, then a list of its one result.
+local results: { [string]: false | { any } } = {}
+local files: { [any]: string } = {}
+
+local function why_unfinished(file: string): string
+  local chain = file
+  for level = 2, 1000 do
+    local running = files[info(level, "f")]
+    if running then
+      chain = running .. " -> " .. chain
+      if running == file then
+        return "cyclic require: " .. chain
+      end
+    end
   end
-  local ok, text = pcall(tostring, problem)
-  return { message = if ok then text else "an error without a message" }
+  return file .. " failed or yielded when it was first required"
 end
 
+local function finish(file: string, ...: any)
+  if select("#", ...) ~= 1 then
+    raise("invalid", file .. " must return exactly one value")
+  end
+  results[file] = { ... }
+end
+
+local function require_from(from: string?): (path: string) -> any
+  return function(path)
+    local file = resolve(from, path)
+    if results[file] == nil then
+      local own = setmetatable({ require = require_from(file) }, ModuleGlobals)
+      local chunk = control.load(file, own) or control.out_of_memory()
+      results[file], files[chunk] = false, file
+      finish(file, chunk())
+    end
+    local result = results[file] or raise("invalid", why_unfinished(file))
+    return result[1]
+  end
+end
+globals.require = require_from(nil)
+
+-- Runs while the stack of the failed call still exists.
+local function traced(problem: any): any
+  pcall(control.trace)
+  return problem
+end
+
+-- Runs a function of the script's. Returns true and its result, or false and a report of its error.
 return function(f, ...)
-  local ok, result = xpcall(f, told, ...)
+  local ok, result = xpcall(f, traced, ...)
   if ok then
     return true, result
   end
-  return false, if type(result) == "table" then result else { message = tostring(result) }
+  local printed, text = safe_pcall(tostring, result)
+  local code = if failures[result] then result.code else nil
+  return false, { value = result, message = if printed then text else nil, code = code }
 end

@@ -1,10 +1,12 @@
-//! Compiles scripts.
+//! Compiles scripts and modules.
 
 use std::fmt;
+use std::sync::Arc;
 
 use mlua::chunk::Compiler;
 
-use crate::failure::{Code, ScriptError};
+use super::modules::{Compiled, Modules};
+use crate::failure::{Code, HostError, ScriptError};
 
 /// Maximum size of a script's source.
 const SOURCE_BYTES_MAX: usize = sendoff_core::text::FILE_BYTES_MAX;
@@ -45,7 +47,8 @@ impl Entry {
 pub struct Program {
     tenant: String,
     name: String,
-    code: Vec<u8>,
+    code: Arc<[u8]>,
+    modules: Modules,
 }
 
 impl fmt::Debug for Program {
@@ -58,26 +61,23 @@ impl fmt::Debug for Program {
 }
 
 impl Program {
-    /// Compiles a tenant's script.
+    /// Compiles a tenant's script, with no modules.
     ///
     /// # Errors
     /// [`Code::Syntax`] with the line of the error, or [`Code::TooLarge`] over 1 MiB.
     pub fn compile(tenant: &str, name: &str, source: &str) -> Result<Self, ScriptError> {
-        let failed = |code, message: String| ScriptError::new(code, tenant, name, message);
-        if source.len() > SOURCE_BYTES_MAX {
-            return Err(failed(
-                Code::TooLarge,
-                format!("it has {} bytes, the limit is {SOURCE_BYTES_MAX}", source.len()),
-            ));
-        }
-        let source = source.trim_start_matches(sendoff_core::text::BYTE_ORDER_MARK);
-        let compiler = Compiler::new().set_optimization_level(1).set_debug_level(1);
         // A script that ends with its own `return` does not compile with a second one appended.
-        let compiled = compiler
-            .compile(format!("{source}{ENTRIES}"))
-            .or_else(|_| compiler.compile(source))
-            .map_err(|error| failed(Code::Syntax, describe(name, &error)))?;
-        Ok(Self { tenant: tenant.to_owned(), name: name.to_owned(), code: compiled })
+        let code = compile(name, source, ENTRIES)
+            .or_else(|_| compile(name, source, ""))
+            .map_err(|error| ScriptError::new(error.code, tenant, name, error.message))?;
+        let modules = Modules::default();
+        Ok(Self { tenant: tenant.to_owned(), name: name.to_owned(), code, modules })
+    }
+
+    /// Sets the modules that the script can `require`.
+    #[must_use]
+    pub fn with_modules(self, modules: &Modules) -> Self {
+        Self { modules: modules.clone(), ..self }
     }
 
     /// Returns the name of the tenant that owns the script.
@@ -96,8 +96,30 @@ impl Program {
         &self.code
     }
 
+    pub(super) fn modules(&self) -> &Modules {
+        &self.modules
+    }
+
     pub(crate) fn failed(&self, code: Code, message: impl AsRef<str>) -> ScriptError {
         ScriptError::new(code, &self.tenant, &self.name, message)
+    }
+}
+
+/// Compiles the module in `file`.
+pub(super) fn compile_module(file: &str, source: &str) -> Compiled {
+    compile(file, source, "")
+}
+
+fn compile(name: &str, source: &str, suffix: &str) -> Compiled {
+    if source.len() > SOURCE_BYTES_MAX {
+        let why = format!("{name} has {} bytes, the limit is {SOURCE_BYTES_MAX}", source.len());
+        return Err(HostError::new(Code::TooLarge, why));
+    }
+    let source = source.trim_start_matches(sendoff_core::text::BYTE_ORDER_MARK);
+    let compiler = Compiler::new().set_optimization_level(1).set_debug_level(1);
+    match compiler.compile(format!("{source}{suffix}")) {
+        Ok(code) => Ok(code.into()),
+        Err(error) => Err(HostError::new(Code::Syntax, describe(name, &error))),
     }
 }
 

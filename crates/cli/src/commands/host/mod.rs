@@ -1,17 +1,21 @@
 //! `sendoff host`: runs tenants' scripts on events, until it is stopped.
 
+mod callbacks;
 mod file;
 mod listen;
 mod outgoing;
 mod resources;
 #[cfg(feature = "s3")]
 mod s3;
+mod secrets;
 mod server;
+mod tenant;
 mod test;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use sendoff::script::DEFINITIONS;
 use sendoff::script::host::{Host, HostSettings, Outgoing};
 use sendoff::server::Admin;
 use sendoff::{ErrorKind, Result};
@@ -41,10 +45,13 @@ pub(crate) async fn run(
     format: Format,
 ) -> CommandResult {
     let path = config.map_or_else(|| PathBuf::from(FILE_DEFAULT), Path::to_path_buf);
-    let file = HostFile::read(&path)?;
     match &arguments.command {
-        Some(HostCommand::Test(test)) => test::run(&file, test, format).await,
-        None => host(configuration, &file, format).await,
+        Some(HostCommand::Types) => {
+            format.answer(&json!({ "definitions": DEFINITIONS }), DEFINITIONS)?;
+            Ok(Exit::Done)
+        }
+        Some(HostCommand::Test(test)) => test::run(&HostFile::read(&path)?, test, format).await,
+        None => host(configuration, &HostFile::read(&path)?, format).await,
     }
 }
 
@@ -57,7 +64,9 @@ pub(crate) async fn from_file(path: &Path) -> Result<Host> {
 
 /// Prepares the store and builds the host with its tenants and subscriptions.
 async fn build(configuration: &Configuration, file: &HostFile) -> Result<(Host, Store)> {
-    let store = file.open_store(configuration)?;
+    let mut resources = Resources::default();
+    let residents = file.residents(&mut resources).await?;
+    let store = file.open_store(configuration, &residents)?;
     let steps = store.scripts()?;
     let prepare = async {
         if file.migrates() {
@@ -71,9 +80,7 @@ async fn build(configuration: &Configuration, file: &HostFile) -> Result<(Host, 
         })
     };
     stall::check_at_startup(stall::of_store(configuration, &store), None, prepare).await?;
-    let mut resources = Resources::default();
-    let residents = file.residents(&mut resources).await?;
-    let outgoing: Arc<dyn Outgoing> = Arc::new(outgoing::Webhooks);
+    let outgoing: Arc<dyn Outgoing> = Arc::new(outgoing::Http::default());
     let report = log::reports("scripts", log::QUARANTINE);
     let settings = HostSettings::default();
     let mut host =

@@ -21,7 +21,7 @@ pub struct ExternalQueue {
 
 impl ExternalQueue {
     /// Converts a delivery to an outbox message whose topic begins with its tenant's name.
-    pub(super) fn message(&self, delivered: &Message) -> Result<Message, HandlerError> {
+    pub(crate) fn message(&self, delivered: &Message) -> Result<Message, HandlerError> {
         let refuse = |what: String| Err(HandlerError::permanent(what));
         if delivered.source().starts_with(RESERVED) {
             return refuse(format!("the source prefix {RESERVED} is reserved for the host"));
