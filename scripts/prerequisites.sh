@@ -324,7 +324,19 @@ need_prometheus() {
     install_with "Prometheus $version" micromamba create -y -p "$folder" -c conda-forge "prometheus=$version"
 }
 
+install_selene() {
+    { has micromamba && micromamba create -y -p "$1" -c conda-forge "selene=$2"; } ||
+        cargo install --locked --root "$1" --version "$2" selene
+}
+
+need_selene() {
+    local folder=$SENDOFF_TEST_TOOLS/selene version=0.29.0
+    [ "$("$folder/bin/selene" --version 2>/dev/null)" = "selene $version" ] ||
+        install_with "selene $version" install_selene "$folder" "$version"
+}
+
 need_linters() {
+    need_selene
     need_actionlint
     need_playwright
     need_javascript_linters
