@@ -14,6 +14,23 @@ use crate::exit::Failure;
 const READING: &str = "reading the members";
 /// The size limit of a JSON list: enough for the most members, with names of about 100 bytes.
 const JSON_BYTES_MAX: usize = 128 << 20;
+/// The most rows at each end of a list that are reported as metadata.
+const EDGE_ROWS: usize = 10;
+/// Common column headings and footers.
+const LABELS: [&str; 12] = [
+    "id",
+    "ids",
+    "name",
+    "names",
+    "member",
+    "members",
+    "file",
+    "files",
+    "filename",
+    "file name",
+    "document",
+    "total",
+];
 
 /// Reads a file with one name per line.
 ///
@@ -23,7 +40,7 @@ const JSON_BYTES_MAX: usize = 128 << 20;
 pub(crate) fn from_lines(path: &Path) -> Result<Members, Failure> {
     let (subject, file) = open(path)?;
     let names = lines(file, &subject)?;
-    Ok(Members::ungrouped(names))
+    Ok(warn_if_empty(Members::ungrouped(names), &subject))
 }
 
 /// Reads a file that is a JSON list of names, or an object of groups with a list each.
@@ -33,7 +50,7 @@ pub(crate) fn from_lines(path: &Path) -> Result<Members, Failure> {
 pub(crate) fn from_json(path: &Path) -> Result<Members, Failure> {
     let (subject, file) = open(path)?;
     let text = text::read(file, JSON_BYTES_MAX).map_err(|error| unreadable(&subject, error))?;
-    serde_json::from_str(&text).map_err(|error| {
+    serde_json::from_str(&text).map(|members| warn_if_empty(members, &subject)).map_err(|error| {
             Error::invalid(READING, misread(&error))
                 .subject(subject)
                 .advice(
@@ -68,7 +85,7 @@ fn lines(from: impl BufRead, subject: &str) -> Result<Vec<Vec<u8>>, Failure> {
     let failed = |error| unreadable(subject, error);
     let mut lines = Lines::new(from, MemberName::BYTES_MAX).map_err(failed)?;
     let is_table = subject.to_ascii_lowercase().ends_with(".csv");
-    let (mut names, mut warned) = (Vec::new(), false);
+    let (mut names, mut numbers, mut warned) = (Vec::new(), Vec::new(), false);
     while let Some(line) = lines.read().map_err(failed)? {
         let place = || format!("line {} of {subject}", lines.number());
         let Line::Text(mut name) = line else {
@@ -84,6 +101,7 @@ fn lines(from: impl BufRead, subject: &str) -> Result<Vec<Vec<u8>>, Failure> {
         let is_saved_by_app = is_table || !lines.is_unix();
         let mut why = None;
         match unquoted(&name) {
+            Some(cell) if is_saved_by_app && cell.is_empty() => why = Some("is an empty cell"),
             Some(cell) if is_saved_by_app => name = cell,
             _ if is_table && name.iter().any(|byte| b",;\"".contains(byte)) => {
                 why = Some("is not a single CSV field");
@@ -103,12 +121,56 @@ fn lines(from: impl BufRead, subject: &str) -> Result<Vec<Vec<u8>>, Failure> {
             _ => {}
         }
         names.push(name);
+        numbers.push(lines.number());
     }
     // `echo "$UNSET"` must not create a barrier that completes at once.
     if names.is_empty() && lines.number() > 0 {
         return refuse(RefusalCode::Invalid, format!("{subject} has only blank lines"));
     }
+    if is_table || !lines.is_unix() {
+        for index in metadata_rows(&names) {
+            tracing::warn!(
+                "line {} of {subject} looks like a heading, note or total, but becomes a member",
+                numbers[index]
+            );
+        }
+    }
     Ok(names)
+}
+
+/// The rows at either end of a spreadsheet's list that do not look like its names.
+fn metadata_rows(names: &[Vec<u8>]) -> Vec<usize> {
+    let shape = |name: &Vec<u8>| {
+        let has = |bytes: &[u8]| name.iter().any(|byte| bytes.contains(byte));
+        [has(b" "), has(b":"), has(b"0123456789.@/")]
+    };
+    let is_label = |name: &Vec<u8>| {
+        name.starts_with(b"# ")
+            || name.starts_with(b"sep=")
+            || LABELS.iter().any(|label| name.eq_ignore_ascii_case(label.as_bytes()))
+    };
+    // Titles can outnumber the names of a short list, but only a total follows them.
+    let Some(usual) = names.iter().rev().find(|name| !is_label(name)).map(shape) else {
+        return (0..names.len().min(EDGE_ROWS)).collect();
+    };
+    let usual = names.get(EDGE_ROWS).map_or(usual, shape);
+    let is_odd = |index: &usize| is_label(&names[*index]) || shape(&names[*index]) != usual;
+    let first = (0..names.len()).take_while(is_odd).count();
+    let end = names.len() - (first..names.len()).rev().take_while(is_odd).count();
+    // Where names vary anyway, an unusual one proves nothing.
+    let is_uniform = end - first > 1 && !(first..end).any(|index| is_odd(&index));
+    let edges = (0..first).take(EDGE_ROWS).chain((end..names.len()).take(EDGE_ROWS));
+    edges.filter(|index| is_uniform || is_label(&names[*index])).collect()
+}
+
+/// A failed export leaves an empty file.
+fn warn_if_empty(members: Members, subject: &str) -> Members {
+    if members.is_empty() {
+        tracing::warn!(
+            "{subject} lists no members; a sealed barrier without any completes at once"
+        );
+    }
+    members
 }
 
 /// The content of a line that is one quoted CSV field.
@@ -153,12 +215,27 @@ mod tests {
     }
 
     #[test]
+    fn headings_and_totals_are_noticed() {
+        for (list, rows) in [
+            ("Export of 3 May|Source: ERP|Invoice|a.xml|b.xml|Total", &[0, 1, 2, 5][..]),
+            ("name|Ada Lovelace|Bob|Grace Hopper", &[0]),
+            ("a.xml|b.xml|c.xml", &[]),
+            ("Ada Lovelace|Bob|Grace Hopper|Eve", &[]),
+            ("", &[]),
+        ] {
+            let names: Vec<Vec<u8>> = list.split_terminator('|').map(Into::into).collect();
+            assert_eq!(metadata_rows(&names), rows, "{list}");
+        }
+    }
+
+    #[test]
     fn invalid_name_is_reported_with_its_line() {
         let long = [b"a\n".as_slice(), &[b'x'; 1_025]].concat();
         for (bytes, code) in [
             (&long[..], RefusalCode::TooLarge),
             (b"a\r\nb \r\n", RefusalCode::Invalid),
             (b"a\r\nM\xfcller\r\n", RefusalCode::Invalid),
+            (b"a\r\n\"\"\r\n", RefusalCode::Invalid),
             (b"a\r\nb;;\r\n", RefusalCode::Invalid),
             (b"a\r\n\"b\",\"c\"\r\n", RefusalCode::Invalid),
         ] {

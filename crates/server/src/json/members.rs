@@ -34,6 +34,12 @@ impl Members {
         Ok(Change::Grow(members))
     }
 
+    /// Whether no group has a member.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.iter().all(|(_, names)| names.is_empty())
+    }
+
     /// Members in the default group.
     pub fn ungrouped(names: Vec<Vec<u8>>) -> Self {
         Self(vec![(String::new(), names)])
