@@ -39,7 +39,14 @@ impl Answer {
     /// # Errors
     /// If the status, a header or the body is invalid.
     pub(crate) fn read(returned: &str) -> Result<Self, String> {
-        let value: Value = serde_json::from_str(returned).map_err(|error| error.to_string())?;
+        let mut value: Value = serde_json::from_str(returned).map_err(|error| error.to_string())?;
+        if let Value::Object(parts) = &mut value {
+            // To the script, a null field of a decoded object is absent.
+            parts.retain(|_, part| !part.is_null());
+            if let Some(Value::Object(headers)) = parts.get_mut("headers") {
+                headers.retain(|_, header| !header.is_null());
+            }
+        }
         match value {
             Value::Object(parts) if is_answer(&parts) => Self::of(parts),
             Value::Null => Ok(Self::with(None, Vec::new(), Body::None)),
@@ -61,7 +68,7 @@ impl Answer {
             Some(_) => return Err("response headers must be a table with string keys".to_owned()),
         };
         let body = match parts.remove("body") {
-            None | Some(Value::Null) => Body::None,
+            None => Body::None,
             Some(Value::String(text)) => Body::Text(text),
             Some(other) => Body::Json(other.to_string()),
         };

@@ -186,8 +186,9 @@ impl Runner {
             };
             let writes = drafted.writes();
             let Drafted { step, returned, logs, usage } = drafted;
-            // A read-only call needs no commit to validate its reads.
-            if !writes && step.handled.is_none() {
+            // A read-only call needs no commit to validate its reads. If the function is missing,
+            // the event must stay unhandled, or its requeue would be dropped as a duplicate.
+            if returned.is_none() || (!writes && step.handled.is_none()) {
                 return Ok(Ran { returned, logs, usage, runs, repeated: false, sent: false });
             }
             match self.commit(&step).await {
@@ -348,7 +349,7 @@ fn draft(
         let error = call.program.failed(Code::Unavailable, "the VM did not shut down");
         return Err(FailedRun::new(error, Vec::new(), Vec::new()));
     };
-    let ended = ended.and_then(|returned| match draft.resolve_deletes() {
+    let ended = ended.and_then(|returned| match draft.finish() {
         Ok(()) => Ok(returned),
         Err(error) => Err(call.program.failed(error.code, error.message)),
     });

@@ -5,12 +5,15 @@
 
 mod folder;
 mod key;
+mod probe;
 #[cfg(feature = "s3")]
 mod s3;
 
 pub use folder::Folder;
 pub(crate) use folder::{Fingerprint, tag};
 pub use key::check_key;
+pub use probe::BucketKeys;
+pub(crate) use probe::PROBE_SCHEME;
 #[cfg(feature = "s3")]
 pub(crate) use s3::{ObjectState, decode_key};
 #[cfg(feature = "s3")]

@@ -54,11 +54,14 @@ impl Draft {
     /// Creates a barrier.
     pub(crate) fn create(&mut self, plan: Plan) -> Result<Answer<Created>, HostError> {
         let now = self.clock.now();
+        let id = plan.id().clone();
         let known = match self.known_answer() {
-            Some(BarrierAnswer::Created(answer)) => Some(answer.clone()),
+            // A generated id differs in each run.
+            Some(BarrierAnswer::Created(answer)) => {
+                Some(answer.clone().map(|created| Created { id: id.id().to_owned(), ..created }))
+            }
             _ => None,
         };
-        let id = plan.id().clone();
         let bytes = plan.members().iter().map(|member| member.name.as_bytes().len() + 64).sum();
         self.guard.count_output(bytes)?;
         let view = self.view(&id)?;
@@ -209,7 +212,9 @@ impl Draft {
         change: Change,
     ) -> Result<Answer<Changed>, HostError> {
         let known = match self.known_answer() {
-            Some(BarrierAnswer::Changed(answer)) => Some(answer.clone()),
+            Some(BarrierAnswer::Changed(answer)) => {
+                Some(answer.clone().map(|changed| Changed { id: id.id().to_owned(), ..changed }))
+            }
             _ => None,
         };
         let now = self.clock.now();

@@ -56,7 +56,7 @@ impl Draft {
         let object = (name.to_owned(), key.to_owned());
         let version = etag.or_else(|| self.versions.seen.get(&object).map(String::as_str));
         let is_unresolved = version.is_none();
-        self.send(self.delete_message(name, key, version.unwrap_or_default())?)?;
+        self.send_write(self.delete_message(name, key, version.unwrap_or_default())?, false)?;
         if is_unresolved {
             let index = self.messages.len() - 1;
             self.versions.unresolved.push((index, name.to_owned(), key.to_owned()));
@@ -67,7 +67,7 @@ impl Draft {
 
     /// Looks up the versions that are still unknown. One request per `delete` call would make a
     /// script that deletes many objects exceed its wall time.
-    pub(crate) fn resolve_deletes(&mut self) -> Result<(), HostError> {
+    pub(super) fn resolve_deletes(&mut self) -> Result<(), HostError> {
         let unresolved = std::mem::take(&mut self.versions.unresolved);
         for chunk in unresolved.chunks(CONCURRENT_LOOKUPS) {
             let mut lookups = Vec::new();

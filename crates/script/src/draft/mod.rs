@@ -6,6 +6,7 @@ mod barriers;
 mod deletes;
 mod items;
 mod objects;
+mod order;
 mod view;
 
 use std::collections::{BTreeMap, HashMap};
@@ -17,6 +18,7 @@ use sendoff_core::barrier::MemberName;
 use sendoff_core::step::{
     Assumed, BarrierAnswer, BarrierOperation, Handled, Item, ItemWrite, Step,
 };
+use sendoff_core::text::counted;
 use sendoff_core::time::Clock;
 
 use crate::failure::HostError;
@@ -25,6 +27,7 @@ use crate::tenant::Tenant;
 use crate::vm::Guard;
 
 use deletes::Versions;
+pub(crate) use order::PutOrder;
 pub(crate) use view::Member;
 use view::{Resolved, View};
 
@@ -57,7 +60,10 @@ pub(crate) struct Draft {
     objects: BTreeMap<(String, String), Option<Bytes>>,
     versions: Versions,
     messages: Vec<Message>,
+    /// Puts with `last = true`, which join the messages when the call ends.
+    last_puts: Vec<Message>,
     logs: Vec<LogLine>,
+    dropped_logs: u64,
 }
 
 impl Draft {
@@ -83,7 +89,9 @@ impl Draft {
             objects: BTreeMap::new(),
             versions: Versions::default(),
             messages: Vec::new(),
+            last_puts: Vec::new(),
             logs: Vec::new(),
+            dropped_logs: 0,
         }
     }
 
@@ -103,16 +111,32 @@ impl Draft {
         Ok(())
     }
 
-    /// Buffers a log line, truncating it if it is too long.
+    /// Buffers a log line, truncating it if it is too long. Surplus lines are only counted.
     pub(crate) fn log(&mut self, level: &str, text: &str) -> Result<(), HostError> {
+        if self.logs.len() >= self.tenant.limits.log_lines_max {
+            self.dropped_logs += 1;
+            return Ok(());
+        }
         let text = &text[..text.floor_char_boundary(LOG_LINE_BYTES_MAX)];
-        self.guard.logs(text.len())?;
+        self.guard.count_output(text.len())?;
         self.logs.push(LogLine { level: level.to_owned(), text: text.to_owned() });
         Ok(())
     }
 
+    /// Completes the messages of a call that has returned.
+    pub(crate) fn finish(&mut self) -> Result<(), HostError> {
+        self.resolve_deletes()?;
+        self.order_puts()
+    }
+
     /// Returns the step to commit and the log lines.
-    pub(crate) fn into_step(self, handled: Option<Handled>) -> (Step, Vec<LogLine>) {
+    pub(crate) fn into_step(mut self, handled: Option<Handled>) -> (Step, Vec<LogLine>) {
+        if self.dropped_logs > 0 {
+            let dropped = counted(self.dropped_logs, "log line");
+            let limit = self.tenant.limits.log_lines_max;
+            let text = format!("dropped {dropped} beyond log_lines = {limit}");
+            self.logs.push(LogLine { level: "warn".to_owned(), text });
+        }
         let step = Step {
             tenant: self.tenant.name().to_owned(),
             assumed: self.assumed,

@@ -87,6 +87,7 @@ impl Draft {
         name: &str,
         key: &str,
         data: Bytes,
+        is_last: bool,
     ) -> Result<(), HostError> {
         self.bucket(name)?;
         check_key(key)?;
@@ -97,8 +98,19 @@ impl Draft {
             ));
         }
         let topic = topic::put(self.tenant.name());
-        self.send(self.about_object(topic, name, key, None, data.clone())?)?;
+        self.send_write(self.about_object(topic, name, key, None, data.clone())?, is_last)?;
         self.objects.insert((name.to_owned(), key.to_owned()), Some(data));
+        Ok(())
+    }
+
+    /// Buffers a put or delete. It replaces a last put of the same object, which would undo it.
+    pub(super) fn send_write(&mut self, message: Message, is_last: bool) -> Result<(), HostError> {
+        self.last_puts.retain(|last| last.key() != message.key());
+        if !is_last {
+            return self.send(message);
+        }
+        self.guard.count_output(message.size_bytes())?;
+        self.last_puts.push(message);
         Ok(())
     }
 

@@ -37,6 +37,13 @@ impl Cron {
             && has(self.months, month)
             && right_day
     }
+
+    /// Whether any day matches. `0 0 30 2 *` matches none.
+    pub(super) fn has_date(&self) -> bool {
+        // Dates fall on the same weekdays every 28 years.
+        let time = self.hours.trailing_zeros() * 60 + self.minutes.trailing_zeros();
+        (0..28 * 366).any(|day| self.matches(day * 1_440 + i64::from(time)))
+    }
 }
 
 /// Returns the minutes since the Unix epoch.

@@ -16,7 +16,7 @@ use uuid::Uuid;
 use crate::bucket::Fingerprint;
 
 /// The tenant name of the host's own items. No real tenant can have it.
-const HOST: &str = "";
+pub(super) const HOST: &str = "";
 /// The most recent tags retained per object. Interrupted writes add to the list.
 const TAGS_MAX: usize = 8;
 /// Attempts for a commit that conflicts.

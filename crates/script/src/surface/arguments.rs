@@ -48,6 +48,29 @@ impl Arguments {
         }
     }
 
+    /// Like [`Self::options`], but ignores anything except a table: a call such as
+    /// `delete(key:gsub(...))` passes extra values.
+    pub(crate) fn trailing_options(
+        &self,
+        position: usize,
+        names: &'static [&'static str],
+    ) -> Result<Fields, Halt> {
+        match self.value(position) {
+            Value::Table(table) => Fields::new(self.function, table, names),
+            _ => Ok(Fields { function: self.function, table: None }),
+        }
+    }
+
+    /// Rejects an options table where the function has no options.
+    pub(crate) fn no_options(&self, position: usize) -> Result<(), Halt> {
+        match self.value(position) {
+            Value::Table(table) if !table.is_empty() => {
+                Err(HostError::invalid(format!("{} takes no options", self.function)).into())
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Reads an options table, rejecting keys that are not in `names`.
     pub(crate) fn options(
         &self,
@@ -69,7 +92,7 @@ pub(crate) struct Fields {
 }
 
 impl Fields {
-    fn new(
+    pub(crate) fn new(
         function: &'static str,
         table: Table,
         names: &'static [&'static str],

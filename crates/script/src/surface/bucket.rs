@@ -1,36 +1,34 @@
 //! `native.bucket.<Name>`. The prelude puts the bucket's name before the arguments.
 
 use bytes::Bytes;
-use mlua::Value;
 
 use super::Binder;
 
 pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
     binder.function("bucket.get", |lua, draft, arguments| {
         let (name, key) = (arguments.text(0, "the bucket")?, arguments.text(1, "the key")?);
+        arguments.no_options(2)?;
         draft.guard.charge("bucket.get", 1)?;
         let data = draft.object(&name, &key)?;
         Ok(data.map(|data| lua.create_string(&data)).transpose()?)
     })?;
     binder.function("bucket.exists", |_, draft, arguments| {
         let (name, key) = (arguments.text(0, "the bucket")?, arguments.text(1, "the key")?);
+        arguments.no_options(2)?;
         draft.guard.charge("bucket.exists", 1)?;
         Ok(draft.has_object(&name, &key)?)
     })?;
     binder.function("bucket.put", |_, draft, arguments| {
         let (name, key) = (arguments.text(0, "the bucket")?, arguments.text(1, "the key")?);
         let data = arguments.bytes(2, "the data")?;
+        let is_last = arguments.trailing_options(3, &["last"])?.flag("last")? == Some(true);
         draft.guard.charge("bucket.put", 1)?;
-        draft.put_object(&name, &key, Bytes::from(data))?;
+        draft.put_object(&name, &key, Bytes::from(data), is_last)?;
         Ok(())
     })?;
     binder.function("bucket.delete", |_, draft, arguments| {
         let (name, key) = (arguments.text(0, "the bucket")?, arguments.text(1, "the key")?);
-        // Ignore anything but a table: `delete(key:gsub(...))` passes an extra number.
-        let etag = match arguments.value(2) {
-            Value::Table(_) => arguments.options(2, &["etag"])?.text("etag")?,
-            _ => None,
-        };
+        let etag = arguments.trailing_options(2, &["etag"])?.text("etag")?;
         draft.guard.charge("bucket.delete", 1)?;
         draft.delete_object(&name, &key, etag.as_deref())?;
         Ok(())

@@ -2,10 +2,16 @@
 
 use super::Binder;
 use crate::failure::HostError;
-use crate::value::{Integers, Nulls, decode, encode, mark_array};
+use crate::value::{Integers, Nulls, decode, encode, mark_array, null_fields};
 
 pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
-    binder.function("json.encode", |lua, _, arguments| encode(lua, &arguments.value(0)))?;
+    binder.raw.raw_set("json.null", mlua::Value::NULL)?;
+    // For the prelude's `table.clone`, which removes it from `native`.
+    binder.raw.raw_set("json._null_fields", null_fields(binder.lua)?)?;
+    binder.function("json.encode", |lua, _, arguments| {
+        arguments.no_options(1)?;
+        encode(lua, &arguments.value(0))
+    })?;
     binder.function("json.decode", |lua, _, arguments| {
         let text = arguments.bytes(0, "the text")?;
         let options = arguments.options(1, &["integers"])?;

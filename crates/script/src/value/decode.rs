@@ -1,9 +1,13 @@
 //! Decodes JSON to Luau values. The parser is custom because it must tell an oversized integer from
 //! a float, and its allocations must count against the VM's memory limit as they are made.
 
-use mlua::{IntoLua, Lua, Value};
+use std::collections::BTreeSet;
 
-use super::{DEPTH_MAX, Halt, INTEGER_MAX, JSON_BYTES_MAX, Nulls, Pace, mark_array, refused};
+use mlua::{IntoLua, Lua, Table, Value};
+
+use super::{
+    DEPTH_MAX, Halt, INTEGER_MAX, JSON_BYTES_MAX, Nulls, Pace, mark_array, null_fields, refused,
+};
 
 /// How to decode an integer above 2^53.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +31,7 @@ pub(crate) fn decode(lua: &Lua, text: &[u8], integers: Integers) -> Result<Value
     if std::str::from_utf8(text).is_err() {
         return Err(refused("the text is not UTF-8"));
     }
-    let mut reader = Reader { lua, text, at: 0, integers, pace: Pace::of(lua) };
+    let mut reader = Reader { lua, text, at: 0, integers, pace: Pace::of(lua), last_nulls: None };
     reader.space();
     let value = reader.value(0)?;
     reader.space();
@@ -43,6 +47,7 @@ struct Reader<'a> {
     at: usize,
     integers: Integers,
     pace: Pace,
+    last_nulls: Option<(BTreeSet<Vec<u8>>, Table)>,
 }
 
 impl Reader<'_> {
@@ -130,6 +135,7 @@ impl Reader<'_> {
         if self.consume(b'}') {
             return Ok(Value::Table(table));
         }
+        let mut nulls = BTreeSet::new();
         loop {
             self.space();
             if self.peek() != Some(b'"') {
@@ -142,15 +148,34 @@ impl Reader<'_> {
             }
             self.space();
             let value = self.value(depth + 1)?;
-            table.raw_set(self.lua.create_string(name)?, value)?;
+            table.raw_set(self.lua.create_string(&name)?, &value)?;
+            if value.is_nil() {
+                nulls.insert(name);
+            }
             self.space();
             if self.consume(b'}') {
+                if !nulls.is_empty() {
+                    null_fields(self.lua)?.raw_set(&table, self.list_of(nulls)?)?;
+                }
                 return Ok(Value::Table(table));
             }
             if !self.consume(b',') {
                 return Err(self.wrong("expected , or } in an object"));
             }
         }
+    }
+
+    /// Consecutive records usually have the same null fields, and then share one list.
+    fn list_of(&mut self, names: BTreeSet<Vec<u8>>) -> Result<Table, Halt> {
+        if let Some((_, list)) = self.last_nulls.as_ref().filter(|(last, _)| *last == names) {
+            return Ok(list.clone());
+        }
+        let list = self.lua.create_table_with_capacity(names.len(), 0)?;
+        for name in &names {
+            list.raw_push(self.lua.create_string(name)?)?;
+        }
+        self.last_nulls = Some((names, list.clone()));
+        Ok(list)
     }
 
     fn string(&mut self) -> Result<Vec<u8>, Halt> {

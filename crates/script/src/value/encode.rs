@@ -1,15 +1,28 @@
 //! Encodes Luau values as JSON.
 
+use std::borrow::Cow;
 use std::io;
 
 use mlua::{Lua, LuaString, Table, Value};
 
-use super::{DEPTH_MAX, Halt, INTEGER_MAX, JSON_BYTES_MAX, Nulls, Pace, is_array, refused};
+use super::{
+    DEPTH_MAX, Halt, INTEGER_MAX, JSON_BYTES_MAX, Nulls, Pace, is_array, null_fields, refused,
+};
 
 /// Encodes a value as compact JSON. Object keys are sorted by their bytes, so that equal values
 /// produce equal text.
 pub(crate) fn encode(lua: &Lua, value: &Value) -> Result<String, Halt> {
-    let mut writer = Writer { lua, text: String::new(), pace: Pace::of(lua) };
+    write(lua, value, false)
+}
+
+/// Like [`encode`], but replaces invalid UTF-8 instead of rejecting it.
+pub(crate) fn encode_lossy(lua: &Lua, value: &Value) -> Result<String, Halt> {
+    write(lua, value, true)
+}
+
+fn write(lua: &Lua, value: &Value, is_lossy: bool) -> Result<String, Halt> {
+    let (pace, null_fields) = (Pace::of(lua), null_fields(lua)?);
+    let mut writer = Writer { lua, text: String::new(), pace, null_fields, is_lossy };
     writer.value(value, 0)?;
     Ok(writer.text)
 }
@@ -39,6 +52,8 @@ struct Writer<'a> {
     lua: &'a Lua,
     text: String,
     pace: Pace,
+    null_fields: Table,
+    is_lossy: bool,
 }
 
 impl Writer<'_> {
@@ -49,6 +64,7 @@ impl Writer<'_> {
         }
         match value {
             Value::Nil => self.text.push_str("null"),
+            null if null.is_null() => self.text.push_str("null"),
             Value::Boolean(flag) => self.text.push_str(if *flag { "true" } else { "false" }),
             Value::Integer(number) if number.unsigned_abs() <= INTEGER_MAX.unsigned_abs() => {
                 self.text.push_str(&number.to_string());
@@ -56,10 +72,7 @@ impl Writer<'_> {
             #[expect(clippy::cast_precision_loss, reason = "it was a number of Luau's before")]
             Value::Integer(number) => self.float(*number as f64)?,
             Value::Number(number) => self.float(*number)?,
-            Value::String(text) => {
-                let bytes = text.as_bytes();
-                self.string(&bytes)?;
-            }
+            Value::String(text) => self.string(&text.as_bytes())?,
             Value::Table(table) => self.table(table, depth)?,
             other => {
                 let kind = other.type_name();
@@ -79,12 +92,16 @@ impl Writer<'_> {
     }
 
     fn string(&mut self, bytes: &[u8]) -> Result<(), Halt> {
-        let text = std::str::from_utf8(bytes).map_err(|_| {
-            refused(
+        if bytes.len() > JSON_BYTES_MAX {
+            return Err(too_long());
+        }
+        let text = String::from_utf8_lossy(bytes);
+        if matches!(text, Cow::Owned(_)) && !self.is_lossy {
+            return Err(refused(
                 "a string that is not UTF-8 cannot be encoded as JSON; use native.base64.encode",
-            )
-        })?;
-        serde_json::to_writer(LimitedWriter(&mut self.text), text).map_err(|_| too_long())
+            ));
+        }
+        serde_json::to_writer(LimitedWriter(&mut self.text), &text).map_err(|_| too_long())
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<(), Halt> {
@@ -104,6 +121,14 @@ impl Writer<'_> {
                     let kind = other.type_name();
                     return Err(refused(format!("a {kind} cannot be a JSON object key")));
                 }
+            }
+        }
+        if positions.is_empty()
+            && let Some(fields) = self.null_fields.raw_get::<Option<Table>>(table)?
+        {
+            for name in fields.sequence_values::<LuaString>() {
+                self.pace.step()?;
+                names.push((name?, Value::Nil));
             }
         }
         let nulls = Nulls::of(table);
@@ -149,7 +174,11 @@ impl Writer<'_> {
     }
 
     fn object(&mut self, mut names: Vec<(LuaString, Value)>, depth: usize) -> Result<(), Halt> {
-        names.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        // A field that was null when it was decoded may have been set since.
+        names.sort_unstable_by(|(one, first), (other, second)| {
+            one.cmp(other).then(first.is_nil().cmp(&second.is_nil()))
+        });
+        names.dedup_by(|(one, _), (other, _)| one == other);
         self.text.push('{');
         for (index, (name, value)) in names.iter().enumerate() {
             if index > 0 {

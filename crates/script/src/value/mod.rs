@@ -1,7 +1,7 @@
 //! Converts between Luau values and JSON.
 //!
-//! `nil` is null, and a table is either an array or an object. Strings are UTF-8 and may contain
-//! NUL. NaN, infinities, functions and similar values are rejected, and integers above 2^53 are
+//! `nil` and `native.json.null` are null, and a table is either an array or an object. Strings are
+//! UTF-8 and may contain NUL. NaN, infinities, functions and similar values are rejected, and integers above 2^53 are
 //! rejected rather than rounded. Both directions are bounded in depth and size, and decoded values
 //! count against the VM's memory.
 
@@ -11,8 +11,8 @@ mod nulls;
 
 pub use decode::Integers;
 pub(crate) use decode::decode;
-pub(crate) use encode::encode;
-pub(crate) use nulls::Nulls;
+pub(crate) use encode::{encode, encode_lossy};
+pub(crate) use nulls::{Nulls, null_fields};
 
 use std::rc::Rc;
 
@@ -88,8 +88,9 @@ pub fn json_again(text: &[u8], integers: Integers) -> Result<String, ScriptError
     })
 }
 
-/// Registers the metatable that marks arrays.
+/// Registers the tables that mark arrays and null fields.
 pub(crate) fn prepare(lua: &Lua) -> mlua::Result<()> {
+    nulls::prepare(lua)?;
     let mark = lua.create_table()?;
     mark.raw_set("__metatable", "array")?;
     mark.set_readonly(true);

@@ -1,9 +1,23 @@
-//! Arrays with nulls. A table cannot hold nil, so the array's length is kept in its metatable.
+//! Remembers decoded nulls, because a table cannot hold nil. An array's length is kept in its
+//! metatable, and an object's null fields in a table that scripts cannot see.
 
 use mlua::{Lua, Table, Value};
 
 const LENGTH: &str = "__json_length";
 const AT_END: &str = "__json_ends_in_null";
+/// The registry key of [`null_fields`].
+const FIELDS: &str = "sendoff.null_fields";
+
+pub(super) fn prepare(lua: &Lua) -> mlua::Result<()> {
+    let fields = lua.create_table()?;
+    fields.set_metatable(Some(lua.create_table_from([("__mode", "k")])?))?;
+    lua.set_named_registry_value(FIELDS, fields)
+}
+
+/// A weak table from each decoded object that has null fields to the list of their names.
+pub(crate) fn null_fields(lua: &Lua) -> mlua::Result<Table> {
+    lua.named_registry_value(FIELDS)
+}
 
 /// What `encode` needs to restore the nulls of a decoded array.
 #[derive(Debug, Clone, Copy, Default)]

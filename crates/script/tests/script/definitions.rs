@@ -28,7 +28,7 @@ fn declared() -> BTreeSet<String> {
                 (2, kind) if kind.starts_with('(') => {
                     names.insert(name.to_owned());
                 }
-                (4, kind) if kind.starts_with('(') => {
+                (4, kind) if kind.starts_with('(') || kind == "any," => {
                     names.insert(format!("{group}.{name}"));
                 }
                 _ => {}

@@ -1,6 +1,7 @@
 //! The host's external resources: buckets, their notifications, and the external queue.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,8 @@ use sendoff::script::Tenant;
 use sendoff::script::bucket::{Bucket, Folder};
 use sendoff::script::host::{ExternalQueue, Intake, IntakeKind};
 use sendoff::{Error, Result, target_drivers};
-use serde::Deserialize;
+use serde::de::{self, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 
 use crate::target::subscriber;
 
@@ -50,22 +52,63 @@ impl Queue {
 }
 
 /// A bucket: an address, or a table that contains one.
-#[derive(Debug, Deserialize)]
-#[serde(untagged)]
-pub(super) enum BucketEntry {
-    Address(String),
-    Table(BucketTable),
+#[derive(Debug)]
+pub(super) struct BucketEntry(BucketTable);
+
+/// `#[serde(untagged)]` would hide which key is wrong.
+impl<'de> Deserialize<'de> for BucketEntry {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_any(AddressOrTable).map(Self)
+    }
 }
 
-#[derive(Debug, Deserialize)]
+struct AddressOrTable;
+
+impl<'de> Visitor<'de> for AddressOrTable {
+    type Value = BucketTable;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a bucket's URL, or a table with one")
+    }
+
+    fn visit_str<E: de::Error>(self, url: &str) -> Result<BucketTable, E> {
+        Ok(BucketTable { url: url.to_owned(), ..BucketTable::default() })
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, from: A) -> Result<BucketTable, A::Error> {
+        BucketTable::deserialize(de::value::MapAccessDeserializer::new(from))
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct BucketTable {
+struct BucketTable {
     url: String,
-    #[serde(default = "yes")]
-    events: bool,
+    events: Option<bool>,
     notifications: Option<String>,
     temporary_suffixes: Option<Vec<String>>,
     quiet_ms: Option<u64>,
+}
+
+impl BucketTable {
+    /// Names an option that would have no effect.
+    fn unused_option(&self) -> Option<&'static str> {
+        let (is_s3, is_notified) = (self.url.starts_with("s3://"), self.notifications.is_some());
+        let has_upload_options = self.temporary_suffixes.is_some() || self.quiet_ms.is_some();
+        Some(match self.events {
+            _ if is_s3 && has_upload_options => {
+                "`temporary_suffixes` and `quiet_ms` apply to folders only"
+            }
+            _ if !is_s3 && is_notified => {
+                "folders are watched directly and take no `notifications`"
+            }
+            Some(false) if has_upload_options || is_notified => {
+                "with `events = false`, remove `notifications`, `temporary_suffixes` and `quiet_ms`"
+            }
+            Some(true) if is_s3 && !is_notified => "an S3 bucket needs `notifications` for events",
+            _ => return None,
+        })
+    }
 }
 
 /// Checks that no bucket's folder is, or lies inside, the folder of another bucket that raises
@@ -74,12 +117,8 @@ pub(super) fn check_disjoint(
     beside: &Path,
     buckets: &BTreeMap<String, BucketEntry>,
 ) -> Result<(), String> {
-    let folder = |entry: &BucketEntry| {
-        let (url, events) = match entry {
-            BucketEntry::Address(url) => (url, true),
-            BucketEntry::Table(table) => (&table.url, table.events),
-        };
-        Some((beside.join(url.strip_prefix("folder:")?), events))
+    let folder = |BucketEntry(table): &BucketEntry| {
+        Some((beside.join(table.url.strip_prefix("folder:")?), table.events != Some(false)))
     };
     let folders: Vec<_> =
         buckets.iter().filter_map(|(name, entry)| Some((name, folder(entry)?))).collect();
@@ -90,10 +129,6 @@ pub(super) fn check_disjoint(
         }
     }
     Ok(())
-}
-
-fn yes() -> bool {
-    true
 }
 
 /// The buckets opened so far.
@@ -117,22 +152,15 @@ impl Resources {
         entry: &BucketEntry,
     ) -> Result<Option<Folder>> {
         let refuse = |what: &str| Err(Error::invalid("opening a bucket", what));
-        let (url, events, notifications) = match entry {
-            BucketEntry::Address(url) => (url, true, None),
-            BucketEntry::Table(table) => (&table.url, table.events, table.notifications.as_ref()),
-        };
-        let (suffixes, quiet_ms) = match entry {
-            BucketEntry::Address(_) => (None, None),
-            BucketEntry::Table(table) => (table.temporary_suffixes.as_ref(), table.quiet_ms),
-        };
+        if let Some(why) = entry.0.unused_option() {
+            return refuse(why);
+        }
+        let BucketTable { url, events, temporary_suffixes, quiet_ms, .. } = &entry.0;
         if url.starts_with("s3://") {
-            if suffixes.is_some() || quiet_ms.is_some() {
-                return refuse("`temporary_suffixes` and `quiet_ms` apply to folders only");
-            }
             #[cfg(feature = "s3")]
             return self
                 .s3
-                .open(tenant, name, url, notifications.filter(|_| events))
+                .open(tenant, name, url, entry.0.notifications.as_ref())
                 .await
                 .map(|()| None);
             #[cfg(not(feature = "s3"))]
@@ -141,18 +169,15 @@ impl Resources {
         let Some(path) = url.strip_prefix("folder:").filter(|path| !path.is_empty()) else {
             return refuse("it must be folder:PATH or s3://BUCKET/PREFIX");
         };
-        if notifications.is_some() {
-            return refuse("folders are watched directly and take no `notifications`");
-        }
         let mut folder = Folder::open(&beside.join(path))?;
-        if let Some(suffixes) = suffixes {
+        if let Some(suffixes) = temporary_suffixes {
             folder = folder.with_temporary_suffixes(suffixes)?;
         }
         if let Some(quiet_ms) = quiet_ms {
-            folder = folder.with_quiet_period(Duration::from_millis(quiet_ms));
+            folder = folder.with_quiet_period(Duration::from_millis(*quiet_ms));
         }
         tenant.buckets.insert(name.to_owned(), Arc::new(folder.clone()) as Arc<dyn Bucket>);
-        Ok(events.then_some(folder))
+        Ok(events.unwrap_or(true).then_some(folder))
     }
 
     /// Subscribes to bucket notifications and to the external queue.

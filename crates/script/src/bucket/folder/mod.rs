@@ -78,8 +78,10 @@ impl Folder {
         Ok(self)
     }
 
-    /// Sets how long a file must be unchanged before its event if the system did not report its
-    /// upload, as on a network file system. Default: 1 s, or 30 s for another user's file on Linux.
+    /// Sets how long a file must be unchanged before its event, unless it was renamed into place.
+    ///
+    /// By default a file does not wait once it is closed. If the system did not report that, as on
+    /// a network file system, it waits 1 s, or 30 s for another user's file on Linux.
     #[must_use]
     pub fn with_quiet_period(mut self, quiet: Duration) -> Self {
         self.quiet = Some(quiet);

@@ -1,7 +1,8 @@
 //! Decides which files of a watched folder are completely written.
 //!
 //! A file is complete once it was renamed into place or, on Linux, closed after writing. Without
-//! such an event it is complete once it has stopped changing and has no known writer.
+//! such an event it is complete once it has stopped changing and has no known writer. If
+//! the folder has a quiet period, a closed file waits for it too, because its upload may resume.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -47,6 +48,8 @@ struct Files {
     /// Still open, unless also in `complete`.
     written: HashSet<String>,
     complete: HashSet<String>,
+    /// Those in `complete` that were closed rather than renamed into place.
+    closed: HashSet<String>,
     /// A new folder may hold files that caused no event.
     needs_scan: bool,
     /// Events were lost, so new folders may not be watched either.
@@ -78,6 +81,10 @@ impl Files {
             EventKind::Access(_) | EventKind::Modify(ModifyKind::Name(_)) => {
                 if !track(&mut self.complete, &key) {
                     self.forget(&key);
+                } else if matches!(event.kind, EventKind::Access(_)) {
+                    self.closed.insert(key);
+                } else {
+                    self.closed.remove(&key);
                 }
                 return true;
             }
@@ -85,6 +92,7 @@ impl Files {
             EventKind::Create(_) if !is_empty() => self.forget(&key),
             _ => {
                 self.complete.remove(&key);
+                self.closed.remove(&key);
                 if REPORTS_CLOSE {
                     track(&mut self.written, &key);
                 }
@@ -96,6 +104,7 @@ impl Files {
     fn forget(&mut self, key: &str) {
         self.written.remove(key);
         self.complete.remove(key);
+        self.closed.remove(key);
     }
 }
 
@@ -236,7 +245,15 @@ impl Closed {
     /// The keys reported complete, or `None` if the whole folder has to be scanned.
     pub(super) fn complete_keys(&self) -> Option<Vec<String>> {
         let mut files = self.shared.files();
-        (!std::mem::take(&mut files.needs_scan)).then(|| files.complete.iter().cloned().collect())
+        let needs_scan = std::mem::take(&mut files.needs_scan);
+        // A scan finds the others once they are quiet.
+        let keys = files.complete.iter().filter(|key| !self.may_resume(&files, key));
+        (!needs_scan).then(|| keys.cloned().collect())
+    }
+
+    /// Whether a file was closed, but has to wait for the quiet period.
+    fn may_resume(&self, files: &Files, key: &str) -> bool {
+        self.quiet.is_some_and(|quiet| !quiet.is_zero()) && files.closed.contains(key)
     }
 
     /// Drops the event of an object that needs no processing.
@@ -257,7 +274,7 @@ impl Closed {
         // An earlier close must not vouch for a rewrite that began before the listing.
         self.flush();
         let path = self.root.join(&object.key);
-        let (file, written) = {
+        let (file, written, is_closed) = {
             // Locked before the file is checked, so that a later close cannot vouch for this
             // version.
             let mut files = self.shared.files();
@@ -265,17 +282,20 @@ impl Closed {
                 return Upload::Incomplete;
             };
             let written = files.written.contains(&object.key) && !has_time_set(&file);
-            if files.complete.contains(&object.key) {
+            let is_closed = self.may_resume(&files, &object.key);
+            if files.complete.contains(&object.key) && !is_closed {
                 files.forget(&object.key);
                 return Upload::Complete { rewritten: written };
             }
-            (file, written)
+            (file, written, is_closed)
         };
         let unchanged = seconds_unchanged(&path, &file, self.clock.now().as_second());
         let unchanged = Duration::from_secs(unchanged.try_into().unwrap_or(0));
         let quiet =
             self.quiet.unwrap_or_else(|| if are_hidden(&file) { QUIET_HIDDEN } else { QUIET });
-        if unchanged <= quiet || written && unchanged <= STALLED {
+        // Whole seconds can overstate the time by almost one.
+        let is_quiet = unchanged.checked_sub(Duration::from_secs(1)) >= Some(quiet);
+        if !is_quiet || written && !is_closed && unchanged <= STALLED {
             return Upload::Incomplete;
         }
         if self.writers.is_none() {
@@ -284,8 +304,13 @@ impl Closed {
         if self.writers.as_ref().is_none_or(|writers| writers.hold(&path, &file)) {
             return if unchanged > STALLED { Upload::Stalled } else { Upload::Incomplete };
         }
-        self.shared.files().written.remove(&object.key);
-        Upload::Complete { rewritten: false }
+        let mut files = self.shared.files();
+        if is_closed && files.closed.contains(&object.key) {
+            files.forget(&object.key);
+        } else if !is_closed {
+            files.written.remove(&object.key);
+        }
+        Upload::Complete { rewritten: written && is_closed }
     }
 }
 
@@ -390,6 +415,16 @@ mod tests {
             assert!(closed.is_complete(&listed(&closed, "in/a")).await);
             assert_eq!(closed.complete_keys(), Some(Vec::new()));
         }
+    }
+
+    #[tokio::test]
+    async fn with_a_quiet_period_a_closed_file_waits_and_a_renamed_one_does_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut closed = Closed::new(&Uploads::new(dir.path()), Some(Duration::from_secs(3_600)));
+        std::fs::write(dir.path().join("a"), "half").unwrap();
+        assert!(!closed.is_complete(&listed(&closed, "a")).await);
+        std::fs::rename(dir.path().join("a"), dir.path().join("b")).unwrap();
+        assert!(closed.is_complete(&listed(&closed, "b")).await);
     }
 
     #[tokio::test]

@@ -24,7 +24,7 @@ use closed::{Closed, Upload};
 
 const SCANNING: &str = "scanning a bucket";
 /// The source of the events.
-const SOURCE: &str = "host.buckets";
+pub(super) const SOURCE: &str = "host.buckets";
 /// The interval between full scans.
 pub(super) const SCAN_EVERY: Duration = Duration::from_secs(2);
 

@@ -6,16 +6,17 @@
 
 mod convert;
 mod create;
+mod outcome;
 
 use mlua::{Lua, Value};
 use sendoff_core::barrier::{
-    BarrierId, BarrierState, Change, Json, MemberName, Outcome, Page, RefusalCode, Which,
+    BarrierId, BarrierState, Change, MemberName, Page, RefusalCode, Which,
 };
 
 use super::{Arguments, Binder};
 use crate::draft::Draft;
 use crate::failure::{Code, HostError};
-use crate::value::{Halt, encode};
+use crate::value::Halt;
 
 /// The cost of an acknowledgement, and the extra cost if it completes the barrier.
 const ACK_OPS: usize = 3;
@@ -40,8 +41,14 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
     })?;
     binder.function("barrier.grow", |lua, draft, arguments| {
         let id = id(draft, arguments)?;
-        let names = create::names(draft, "barrier.grow", &arguments.value(1))?;
-        change(lua, draft, &id, Change::grow("", names)?)
+        arguments.no_options(2)?;
+        let mut members = Vec::new();
+        for (group, names) in create::groups(draft, "barrier.grow", &arguments.value(1))? {
+            if let Change::Grow(added) = Change::grow(&group, names)? {
+                members.extend(added);
+            }
+        }
+        change(lua, draft, &id, Change::Grow(members))
     })?;
     binder.function("barrier.seal", |lua, draft, arguments| {
         let id = id(draft, arguments)?;
@@ -55,11 +62,13 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
     })?;
     binder.function("barrier.exclude", |lua, draft, arguments| {
         let (id, name) = (id(draft, arguments)?, member(arguments, 1)?);
+        arguments.no_options(2)?;
         draft.guard.charge("barrier.exclude", ACK_OPS)?;
         change(lua, draft, &id, Change::Exclude(name))
     })?;
     binder.function("barrier.reopen", |lua, draft, arguments| {
         let id = id(draft, arguments)?;
+        arguments.no_options(2)?;
         let names = match arguments.value(1) {
             Value::Nil => draft.guard.charge("barrier.reopen", 1).map(|()| Vec::new())?,
             value => create::names(draft, "barrier.reopen", &value)?,
@@ -79,19 +88,7 @@ fn member(arguments: &Arguments, position: usize) -> Result<MemberName, Halt> {
 
 fn ack(lua: &Lua, draft: &mut Draft, arguments: &Arguments) -> Result<mlua::Table, Halt> {
     let (id, name) = (id(draft, arguments)?, member(arguments, 1)?);
-    let options = arguments.options(2, &["ok", "error", "result", "run"])?;
-    let mut outcome =
-        if options.flag("ok")?.unwrap_or(true) { Outcome::ok() } else { Outcome::failed() };
-    if let Some(error) = options.text("error")? {
-        outcome = outcome.with_error(error);
-    }
-    if let Some(run) = options.text("run")? {
-        outcome = outcome.for_run(run);
-    }
-    let result = options.value("result")?;
-    if !result.is_nil() {
-        outcome = outcome.with_result(Json::parse(encode(lua, &result)?)?);
-    }
+    let outcome = outcome::read(lua, &arguments.options(2, outcome::OPTIONS)?)?;
     draft.guard.charge("barrier.ack", ACK_OPS)?;
     let answer = draft.ack(&id, name, outcome)?.map_err(|refusal| {
         // The specified error text for a completion that another call is about to send.
