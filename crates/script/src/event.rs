@@ -7,6 +7,7 @@ use mlua::{Lua, Value};
 use sendoff_core::Message;
 use serde::{Deserialize, Serialize};
 
+use crate::request::Response;
 use crate::topic;
 use crate::value::{Halt, Integers, decode};
 
@@ -19,7 +20,7 @@ pub enum Event {
     Json(Bytes),
     /// An object was created or changed.
     Object(ObjectEvent),
-    /// A message from an external producer.
+    /// A message from an external producer, or the outcome of a script's HTTP request.
     Message(Box<ExternalEvent>),
     /// A request to a callback.
     Request(Box<Request>),
@@ -102,6 +103,9 @@ impl Event {
                 table.raw_set("etag", object.etag.as_str())?;
             }
             Self::Message(message) => {
+                if let Some(response) = Response::read(&message.topic, &message.headers) {
+                    return response.into_table(lua, &message.body).map(Value::Table);
+                }
                 table.raw_set("source", message.source.as_str())?;
                 table.raw_set("id", message.id.as_str())?;
                 table.raw_set("topic", message.topic.as_str())?;

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use sendoff_core::{Error, Result};
 
 use crate::bucket::Bucket;
 use crate::limits::Limits;
+use crate::secret::{SECRET_BYTES_MAX, Secrets};
 
 /// A tenant's configuration.
 #[derive(Debug, Clone)]
@@ -22,6 +24,9 @@ pub struct Tenant {
     pub http_hosts: Vec<String>,
     /// Whether those hosts may have private IP addresses.
     pub http_private: bool,
+    /// The time for one attempt at a request. Default: the host's longest wall time plus 2 s.
+    pub http_timeout: Option<Duration>,
+    pub(crate) secrets: Secrets,
 }
 
 impl Tenant {
@@ -39,7 +44,25 @@ impl Tenant {
             buckets: BTreeMap::new(),
             http_hosts: Vec::new(),
             http_private: false,
+            http_timeout: None,
+            secrets: Secrets::default(),
         })
+    }
+
+    /// Sets a secret. Scripts can refer to it with `native.secret(name)`, but cannot read it.
+    ///
+    /// # Errors
+    /// [`sendoff_core::ErrorKind::Invalid`] if the name is invalid, or the value is empty or over
+    /// 16 KiB.
+    pub fn set_secret(&mut self, name: &str, value: impl Into<String>) -> Result<()> {
+        check_name("secret", name)?;
+        let value = value.into();
+        if value.is_empty() || value.len() > SECRET_BYTES_MAX {
+            let what = format!("the secret {name} must have 1 to {SECRET_BYTES_MAX} bytes");
+            return Err(Error::invalid("setting a secret", what));
+        }
+        self.secrets.0.insert(name.to_owned(), value);
+        Ok(())
     }
 
     /// Returns the tenant's name.

@@ -38,6 +38,11 @@ impl Keys {
     /// # Errors
     /// If a token is too short or the system's random number generator fails.
     pub(crate) fn new(tokens: &Secrets) -> Result<Self> {
+        Self::of(tokens.checked("bearer token", TOKEN_BYTES_MIN)?)
+    }
+
+    /// Hashes credentials of any length.
+    pub(crate) fn of(tokens: &[String]) -> Result<Self> {
         // With a random key, comparison timing reveals nothing about a token.
         let mut key = <Hmac<Sha256> as KeyInit>::new(&Default::default());
         key.update(secret::random()?.as_bytes());
@@ -46,7 +51,7 @@ impl Keys {
             hash.update(token.as_bytes());
             hash.finalize().into_bytes().to_vec()
         };
-        let hashes = tokens.checked("bearer token", TOKEN_BYTES_MIN)?.iter().map(hash).collect();
+        let hashes = tokens.iter().map(hash).collect();
         Ok(Self { key, hashes })
     }
 

@@ -22,6 +22,8 @@ mod api;
 mod auth;
 mod barriers;
 mod body;
+#[cfg(feature = "script")]
+mod callback_auth;
 mod console;
 #[doc(hidden)]
 pub mod json;
@@ -40,6 +42,8 @@ mod url;
 
 pub use admin::{Admin, DemoControls};
 pub use api::Api;
+#[cfg(feature = "script")]
+pub use callback_auth::CallbackAuth;
 pub use monitor::{Monitor, RelayHandle};
 pub use problem::not_found;
 pub use signer::{Signer, Token};

@@ -23,6 +23,11 @@ impl Secrets {
         self.0.is_empty()
     }
 
+    #[cfg(feature = "script")]
+    pub(crate) fn all(&self) -> &[String] {
+        &self.0
+    }
+
     /// The secrets, unless one is short enough to guess.
     pub(crate) fn checked(&self, what: &str, bytes_min: usize) -> Result<&[String]> {
         let Some(index) = self.0.iter().position(|secret| secret.len() < bytes_min) else {

@@ -5,17 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::http::header::{AUTHORIZATION, CACHE_CONTROL};
+use axum::http::header::CACHE_CONTROL;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use sendoff_core::barrier::RefusalCode;
 use sendoff_script::host::Callbacks;
 use sendoff_script::{Answer, Code as ScriptCode, Request as Asked, ScriptError};
 use tokio::sync::Semaphore;
+use utoipa::openapi::security::{ApiKey, ApiKeyValue, Http, HttpAuthScheme, SecurityScheme};
 use utoipa_axum::{router::OpenApiRouter, routes};
 
 use crate::auth::{self, Keys};
 use crate::body::Bodies;
+use crate::callback_auth::{CallbackAuth, unauthorized};
 use crate::openapi::with_problems;
 use crate::problem::{Code, Problem};
 use crate::secret::Secrets;
@@ -31,15 +33,24 @@ const CONCURRENT_MAX: usize = 64;
 #[must_use]
 pub struct Tenants {
     callbacks: Callbacks,
-    tokens: BTreeMap<String, Secrets>,
+    tenants: BTreeMap<String, Credentials>,
     timeout: Duration,
 }
 
+#[derive(Debug, Default)]
+struct Credentials {
+    tokens: Secrets,
+    by_script: BTreeMap<String, CallbackAuth>,
+}
+
 impl Tenants {
+    /// The name under which [`Tenants::callback`] covers every script that has no entry of its own.
+    pub const EVERY_SCRIPT: &str = "*";
+
     /// Calls scripts through a host's `callbacks`, waiting up to `timeout` for each, queueing
     /// included. Keep [`Api::request_timeout`](crate::Api::request_timeout) longer than that.
     pub fn new(callbacks: Callbacks, timeout: Duration) -> Self {
-        Self { callbacks, tokens: BTreeMap::new(), timeout }
+        Self { callbacks, tenants: BTreeMap::new(), timeout }
     }
 
     /// Exposes a tenant's scripts. `tokens` are valid for this tenant only, and may be empty.
@@ -48,16 +59,26 @@ impl Tenants {
         name: impl Into<String>,
         tokens: impl IntoIterator<Item = impl Into<String>>,
     ) -> Self {
-        self.tokens.insert(name.into(), Secrets::new(tokens));
+        self.tenants.entry(name.into()).or_default().tokens = Secrets::new(tokens);
+        self
+    }
+
+    /// Lets a tenant's script be called with `auth`, as well as with a bearer token.
+    pub fn callback(mut self, tenant: &str, script: &str, auth: CallbackAuth) -> Self {
+        self.tenants
+            .entry(tenant.to_owned())
+            .or_default()
+            .by_script
+            .insert(script.to_owned(), auth);
         self
     }
 
     pub(crate) fn context(self, keys: Keys, bodies: Bodies) -> sendoff_core::Result<Arc<Context>> {
-        let Self { callbacks, tokens, timeout } = self;
+        let Self { callbacks, tenants, timeout } = self;
         let mut access = BTreeMap::new();
-        for (name, tokens) in tokens {
+        for (name, Credentials { tokens, by_script }) in tenants {
             let permits = Arc::new(Semaphore::new(CONCURRENT_MAX));
-            access.insert(name, Access { keys: Keys::new(&tokens)?, permits });
+            access.insert(name, Access { keys: Keys::new(&tokens)?, by_script, permits });
         }
         Ok(Arc::new(Context { callbacks, keys, access, bodies, timeout }))
     }
@@ -73,29 +94,49 @@ pub(crate) struct Context {
     timeout: Duration,
 }
 
-/// One tenant's own tokens and concurrency limit.
+/// One tenant's own credentials and concurrency limit.
 #[derive(Debug)]
 struct Access {
     keys: Keys,
+    by_script: BTreeMap<String, CallbackAuth>,
     permits: Arc<Semaphore>,
+}
+
+impl Access {
+    fn auth(&self, script: &str) -> Option<&CallbackAuth> {
+        self.by_script.get(script).or_else(|| self.by_script.get(Tenants::EVERY_SCRIPT))
+    }
 }
 
 impl Context {
     /// Checks the token. Only a token for every tenant reveals whether a tenant exists.
     fn admit(&self, tenant: &str, headers: &HeaderMap) -> Result<&Access, Problem> {
-        let token = auth::bearer(headers).ok_or_else(auth::no_token)?;
+        let token = auth::bearer(headers).ok_or_else(unauthorized)?;
         let every = self.keys.admit(token);
         match self.access.get(tenant) {
             Some(access) if every || access.keys.admit(token) => Ok(access),
             None if every => Err(no_callback()),
-            _ => Err(auth::no_token()),
+            _ => Err(unauthorized()),
         }
     }
 }
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Context>> {
+    let mut routes = OpenApiRouter::default().routes(routes!(call));
+    let components = routes.get_openapi_mut().components.get_or_insert_default();
+    let named = |name: &str, what: &str| {
+        let text = format!("{what}. The host's configuration chooses the name");
+        ApiKeyValue::with_description(name.to_owned(), text)
+    };
+    let header = ApiKey::Header(named("X-Signature", "An HMAC signature or a token"));
+    let query = ApiKey::Query(named("token", "A token"));
+    components.add_security_schemes_from_iter([
+        ("callbackBasic", SecurityScheme::Http(Http::new(HttpAuthScheme::Basic))),
+        ("callbackHeader", SecurityScheme::ApiKey(header)),
+        ("callbackQuery", SecurityScheme::ApiKey(query)),
+    ]);
     with_problems(
-        OpenApiRouter::default().routes(routes!(call)),
+        routes,
         &[
             Code::Invalid,
             Code::Unauthorized,
@@ -116,10 +157,11 @@ fn no_callback() -> Problem {
 
 /// Call `on_callback` in a tenant's script
 ///
-/// Served by `sendoff host`. The script receives the method, query, body and all headers except
-/// `Authorization`, and chooses the response. It runs to the end even if the client disconnects.
+/// Served by `sendoff host`. The script receives the method, query, body and headers without
+/// the credentials, and chooses the response. It runs to the end even if the client disconnects.
 #[utoipa::path(
     post, path = "/v1/tenants/{tenant}/callbacks/{name}", operation_id = "callScript",
+    security(("bearer" = []), ("callbackBasic" = []), ("callbackHeader" = []), ("callbackQuery" = [])),
     params(
         ("tenant" = String, Path, description = "The tenant", min_length = 1, max_length = 64),
         ("name" = String, Path, description = "The script", min_length = 1, max_length = 64),
@@ -137,19 +179,36 @@ async fn call(State(tenants): State<Arc<Context>>, request: Request) -> Result<R
     let (Some(Ok(tenant)), Some(Ok(name))) = (names.nth(2), names.nth(1)) else {
         return Err(Problem::new(Code::Invalid, "a name in the path is not UTF-8"));
     };
-    let access = tenants.admit(&tenant, &head.headers)?;
+    let own = tenants.access.get(&tenant).and_then(|access| Some((access, access.auth(&name)?)));
+    // Without a valid bearer token, the callback's own credentials decide.
+    let (access, decides) = match (tenants.admit(&tenant, &head.headers), own) {
+        (Ok(access), _) => (access, None),
+        (Err(_), Some((access, auth))) => match auth.check_head(&head) {
+            Ok(()) => (access, Some(auth)),
+            Err(reason) => return Ok(auth.reject(&tenant, &name, &reason)),
+        },
+        (Err(problem), None) => return Err(problem),
+    };
     let place = Arc::clone(&access.permits).try_acquire_owned().map_err(|_| {
         let what = format!("this tenant has {CONCURRENT_MAX} requests in progress; retry later");
         Problem::new(Code::TooMany, what)
     })?;
     let held = tenants.bodies.read(&head.headers, body, BODY_BYTES_MAX).await?;
-    let asked = Asked {
+    let mut asked = Asked {
         name: name.clone(),
         method: head.method.as_str().to_owned(),
         query: head.uri.query().unwrap_or_default().to_owned(),
         headers: headers(&head.headers),
         body: held.bytes.clone(),
     };
+    if let Some(auth) = decides
+        && let Err(reason) = auth.check_body(&head, &asked)
+    {
+        return Ok(auth.reject(&tenant, &name, &reason));
+    }
+    if let Some((_, auth)) = own {
+        auth.strip(&mut asked);
+    }
     let callbacks = tenants.callbacks.clone();
     let called = tokio::spawn(async move {
         let answer = callbacks.call(&tenant, asked).await;
@@ -173,15 +232,7 @@ async fn call(State(tenants): State<Arc<Context>>, request: Request) -> Result<R
 
 /// Returns the headers for the script, except the token, which may be valid for other tenants.
 fn headers(all: &HeaderMap) -> BTreeMap<String, String> {
-    let mut headers = BTreeMap::<String, String>::new();
-    for (name, value) in all.iter().filter(|(name, _)| *name != AUTHORIZATION) {
-        let value = String::from_utf8_lossy(value.as_bytes());
-        headers
-            .entry(name.as_str().to_owned())
-            .and_modify(|known| *known = format!("{known}, {value}"))
-            .or_insert_with(|| value.into_owned());
-    }
-    headers
+    Asked::script_headers(all.iter().map(|(name, value)| (name.as_str(), value.as_bytes())))
 }
 
 fn answered(answer: Answer) -> Response {

@@ -13,6 +13,7 @@ use futures_util::poll;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
+use hyper::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use sendoff_core::PublishError;
@@ -29,9 +30,9 @@ use crate::webhook::tunnel;
 
 /// Maximum bytes read of a response's head and of its body.
 const HEAD_BYTES_MAX: usize = 64 << 10;
-const BODY_BYTES_MAX: usize = 64 << 10;
+pub(super) const BODY_BYTES_MAX: usize = 64 << 10;
 /// How long to wait for the response body once the status is known.
-const BODY_WAIT: Duration = Duration::from_millis(250);
+pub(super) const BODY_WAIT: Duration = Duration::from_millis(250);
 
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
@@ -152,6 +153,35 @@ impl Connection {
         tokio::time::timeout(BODY_WAIT, rest).await.unwrap_or(false) && self.driver.is_some()
     }
 
+    /// Appends up to `bytes_max` bytes of a response's body to `into`. Returns whether that was all.
+    pub(super) async fn read(
+        &mut self,
+        answer: Response<Incoming>,
+        bytes_max: usize,
+        into: &mut Vec<u8>,
+    ) -> bool {
+        let (head, mut body) = answer.into_parts();
+        let is_framed = head.headers.contains_key(CONTENT_LENGTH)
+            || head.headers.contains_key(TRANSFER_ENCODING);
+        let reading = async {
+            while let Some(frame) = body.frame().await {
+                let frame = match frame {
+                    Ok(frame) => frame,
+                    // Many servers end such a body by closing without TLS's `close_notify`.
+                    Err(error) => return !is_framed && is_unexpected_eof(&error),
+                };
+                let Some(data) = frame.data_ref() else { continue };
+                let room = bytes_max.saturating_sub(into.len());
+                into.extend_from_slice(&data[..data.len().min(room)]);
+                if data.len() > room {
+                    return false;
+                }
+            }
+            true
+        };
+        drive(&mut self.driver, reading).await
+    }
+
     /// Whether an idle connection is still open. The receiver may have closed it.
     pub(super) async fn is_open(&mut self) -> bool {
         match &mut self.driver {
@@ -174,6 +204,11 @@ async fn drive<F: Future>(driver: &mut Option<Pin<Box<Driver>>>, work: F) -> F::
         *driver = None;
     }
     work.await
+}
+
+fn is_unexpected_eof(error: &hyper::Error) -> bool {
+    let source = std::error::Error::source(error).and_then(|source| source.downcast_ref());
+    source.is_some_and(|source: &std::io::Error| source.kind() == std::io::ErrorKind::UnexpectedEof)
 }
 
 /// Describes a failed exchange without quoting the request or response.

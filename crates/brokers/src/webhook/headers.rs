@@ -57,6 +57,15 @@ pub(super) fn render(
     message: &Message,
     content_type: Option<&HeaderValue>,
 ) -> std::result::Result<HeaderMap, PublishError> {
+    render_with(message, content_type, |name| is_plain(name) && !is_reserved(name))
+}
+
+/// Like [`render`], with a test for the lowercase names that are sent as they are.
+pub(super) fn render_with(
+    message: &Message,
+    content_type: Option<&HeaderValue>,
+    keeps_name: fn(&str) -> bool,
+) -> std::result::Result<HeaderMap, PublishError> {
     let mut request = Request::default();
     request.add(WEBHOOK_ID, &webhook_id(message))?;
     request.add(ID, message.id())?;
@@ -76,8 +85,7 @@ pub(super) fn render(
         if is_event_type {
             content_type = HeaderValue::try_from(value).ok().or(content_type);
         }
-        if !is_event_type && is_plain(&lower) && !is_reserved(&lower) && taken.insert(lower.clone())
-        {
+        if !is_event_type && keeps_name(&lower) && taken.insert(lower.clone()) {
             request.add(&lower, value)?;
             names.push(name);
         } else {

@@ -61,6 +61,7 @@
 
 mod address;
 mod answer;
+mod client;
 mod connection;
 mod deadline;
 mod doctor;
@@ -81,6 +82,7 @@ use std::time::Duration;
 use sendoff_core::time::Clock;
 
 pub use address::WebhookAddress;
+pub use client::{HttpClient, HttpLimits, HttpResponse};
 pub(crate) use driver::WebhookDriver;
 pub use extras::WebhookExtras;
 pub use headers::read_delivery;

@@ -34,7 +34,8 @@ use crate::webhook::redirect::{self, Redirects};
 use crate::webhook::refusals::Refusals;
 use crate::webhook::secret::WebhookSecret;
 
-const AGENT: HeaderValue = HeaderValue::from_static(concat!("sendoff/", env!("CARGO_PKG_VERSION")));
+pub(super) const AGENT: HeaderValue =
+    HeaderValue::from_static(concat!("sendoff/", env!("CARGO_PKG_VERSION")));
 
 /// Posts messages to one URL. See [`crate::webhook`] for the request format and how responses are
 /// classified.

@@ -31,6 +31,8 @@ const IO_TOTAL_MAX: usize = 4 * IO_MAX;
 const IO_QUEUES: u64 = 1_024;
 /// How long a retry, write or request waits in the store after it got no turn.
 const WAIT_BUSY: Duration = Duration::from_secs(1);
+/// The extra time for storing the outcome of a request that has timed out.
+const REPLY_TIME: Duration = Duration::from_secs(1);
 
 /// Maximum relay targets if the store cannot fetch each tenant separately. Beyond this, tenants
 /// share targets.
@@ -123,8 +125,10 @@ impl TenantSlot {
             }
             _ => return reply.not_sent(),
         };
+        let is_request = topic::kind(&message).1 == Kind::Request;
+        let time_max = if is_request { self.time_max + REPLY_TIME } else { self.time_max };
         let handled = tokio::select! {
-            handled = turn.spend(timeout(self.time_max, self.handler.handle(&message))) => handled,
+            handled = turn.spend(timeout(time_max, self.handler.handle(&message))) => handled,
             // The lease has lapsed. A late write could overwrite that of the new owner.
             () = lease_lapsed(&reply) => return reply.not_sent(),
         };
@@ -135,7 +139,7 @@ impl TenantSlot {
             }
             Ok(handled) => reply.answer(handled.map_err(blame_message)),
             Err(_) => {
-                let detail = format!("timed out after {:?}; the outcome is unknown", self.time_max);
+                let detail = format!("timed out after {time_max:?}; the outcome is unknown");
                 reply.answer(Err(PublishError::failed(detail)));
             }
         }

@@ -1,20 +1,23 @@
-//! `native.crypto`.
+//! `native.crypto`. A secret's placeholder counts as its value.
 
 use hmac::digest::KeyInit;
 use hmac::{Hmac, Mac};
 use mlua::Lua;
 use sha2::{Digest, Sha256};
 
+use super::secret::reveal;
 use super::{Arguments, Binder};
+use crate::secret::same;
 use crate::value::Halt;
 
 pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
-    binder.function("crypto.sha256", |lua, _, arguments| {
-        let digest = Sha256::digest(arguments.bytes(0, "the data")?);
+    binder.function("crypto.sha256", |lua, draft, arguments| {
+        let digest = Sha256::digest(reveal(lua, &draft.tenant, &arguments.bytes(0, "the data")?)?);
         written(lua, arguments, 1, &digest)
     })?;
-    binder.function("crypto.hmac_sha256", |lua, _, arguments| {
-        let (key, data) = (arguments.bytes(0, "the key")?, arguments.bytes(1, "the data")?);
+    binder.function("crypto.hmac_sha256", |lua, draft, arguments| {
+        let key = reveal(lua, &draft.tenant, &arguments.bytes(0, "the key")?)?;
+        let data = reveal(lua, &draft.tenant, &arguments.bytes(1, "the data")?)?;
         // HMAC accepts keys of any length.
         let Ok(mut mac) = Hmac::<Sha256>::new_from_slice(&key) else {
             return Err(crate::failure::HostError::invalid("crypto.hmac_sha256: the key").into());
@@ -22,9 +25,9 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
         mac.update(&data);
         written(lua, arguments, 2, &mac.finalize().into_bytes())
     })?;
-    binder.function("crypto.equal", |_, _, arguments| {
-        let (one, other) =
-            (arguments.bytes(0, "the first argument")?, arguments.bytes(1, "the second argument")?);
+    binder.function("crypto.equal", |lua, draft, arguments| {
+        let one = reveal(lua, &draft.tenant, &arguments.bytes(0, "the first argument")?)?;
+        let other = reveal(lua, &draft.tenant, &arguments.bytes(1, "the second argument")?)?;
         Ok(same(&one, &other))
     })
 }
@@ -42,18 +45,4 @@ fn written(
     }
     let digits: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
     Ok(lua.create_string(digits)?)
-}
-
-/// Compares digests under a random key, so that timing does not reveal where the inputs differ.
-fn same(one: &[u8], other: &[u8]) -> bool {
-    let key = uuid::Uuid::new_v4();
-    let tag = |data: &[u8]| {
-        let mut hash = Sha256::new();
-        hash.update(key.as_bytes());
-        hash.update(data);
-        hash.finalize()
-    };
-    let (one_tag, other_tag) = (tag(one), tag(other));
-    let differs = one_tag.iter().zip(&other_tag).fold(0_u8, |all, (a, b)| all | (a ^ b));
-    differs == 0 && one.len() == other.len()
 }

@@ -31,7 +31,7 @@ pub(super) fn masked_header(topic: &str, name: &str, value: &str) -> String {
     // A script can authenticate its HTTP request with a header of any name.
     let is_request = topic.ends_with(".$request");
     match name.to_ascii_lowercase().as_str() {
-        "content-type" | "sendoff-bucket" | "sendoff-object" => value.to_owned(),
+        "content-type" | "sendoff-bucket" | "sendoff-method" | "sendoff-object" => value.to_owned(),
         "sendoff-url" => masked_url(value),
         name if is_request || has_secret_word(name) => MASK.to_owned(),
         _ => masked_value(value),

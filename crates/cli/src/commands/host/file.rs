@@ -2,17 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use sendoff::backend::{Options, Setting};
+use sendoff::script::bucket::BucketKeys;
 use sendoff::script::host::{ExternalQueue, Resident};
-use sendoff::script::{Limits, Tenant, check_name};
+use sendoff::script::{Request, Tenant};
+use sendoff::server::Tenants;
 use sendoff::{Error, ErrorKind, Result, StoreContext, store_drivers, target_drivers};
 use serde::Deserialize;
 use toml::de::{DeTable, Deserializer};
 
-use super::listen::{AccessTokens, Listen, TOKENS_VARIABLE, Tokens};
-use super::resources::{BucketEntry, Queue, Resources, check_disjoint};
+use super::listen::{AccessTokens, Listen, TOKENS_VARIABLE};
+use super::resources::{Queue, Resources};
+use super::tenant::TenantTable;
 use crate::configuration::{Configuration, Value, settings, take_settings};
 use crate::store::Store;
 
@@ -48,36 +52,6 @@ struct Db {
 
 fn yes() -> bool {
     true
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct TenantTable {
-    scripts: PathBuf,
-    #[serde(default)]
-    queue: bool,
-    max_data_ops: Option<u32>,
-    cpu_ms: Option<u64>,
-    wall_ms: Option<u64>,
-    memory_mb: Option<usize>,
-    log_lines: Option<usize>,
-    #[serde(default)]
-    buckets: BTreeMap<String, BucketEntry>,
-    #[serde(default)]
-    http: Http,
-    #[serde(default)]
-    schedule: BTreeMap<String, String>,
-    #[serde(default)]
-    callback_tokens: Tokens,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Http {
-    #[serde(default)]
-    allow: Vec<String>,
-    #[serde(default)]
-    private: bool,
 }
 
 /// The settings of the broker that `queue.url` names.
@@ -136,20 +110,35 @@ impl HostFile {
                 store_drivers().driver(self.url()).and_then(|driver| driver.check(self.url()));
             checked.map_err(|error| self.wrong(format!("db.url: {error}")))?;
         }
+        self.check_settings()?;
         if let Some(http) = &self.contents.http {
             http.check().map_err(|why| self.wrong(why))?;
         }
         for (name, tenant) in &self.contents.tenant {
-            let tokens = tenant.callback_tokens.check(&format!("tenant.{name}.callback_tokens"));
-            tokens.map_err(|why| self.wrong(why))?;
-            if self.contents.http.is_none() && !tenant.callback_tokens.0.is_empty() {
-                let what = format!("tenant.{name}.callback_tokens needs a section [http]");
-                return Err(self.wrong(what));
-            }
+            let checked = tenant.check(&self.folder, self.contents.http.is_some());
+            checked.map_err(|what| self.wrong(format!("tenant.{name}.{what}")))?;
             let limits = tenant.limits();
             limits.check().map_err(|error| self.wrong(format!("tenant.{name}: {error}")))?;
-            let apart = check_disjoint(&self.folder, &tenant.buckets);
-            apart.map_err(|what| self.wrong(format!("tenant.{name}.buckets.{what}")))?;
+        }
+        Ok(())
+    }
+
+    /// Refuses settings that this host would ignore.
+    fn check_settings(&self) -> Result<()> {
+        let own = store_drivers().driver(self.url())?.settings();
+        let of_stores = store_drivers().settings();
+        for Value { key, .. } in &self.settings {
+            let is_in = |settings: &[Setting]| settings.iter().any(|setting| setting.key == *key);
+            let why = if is_in(&of_stores) && !is_in(own) {
+                "does not apply to the database that db.url names"
+            } else if key.starts_with("admin.") && self.contents.http.is_none() {
+                "needs a section [http]"
+            } else if *key == "kafka.create_topics" {
+                "is for publishing, and the host only consumes from its queue"
+            } else {
+                continue;
+            };
+            return Err(self.wrong(format!("{key} {why}")));
         }
         Ok(())
     }
@@ -182,22 +171,34 @@ impl HostFile {
     /// Returns the host-wide and per-tenant callback tokens.
     ///
     /// # Errors
-    /// If a token is too short, or there is neither a token nor a console.
+    /// If a token is too short, or there is no token, callback or console.
     pub(super) fn tokens(&self, http: &Listen, has_console: bool) -> Result<AccessTokens> {
         let every = http.every_token().map_err(|why| self.wrong(why))?;
         let tenants = self.contents.tenant.iter();
         let each: BTreeMap<String, Vec<String>> = tenants
             .map(|(name, tenant)| (name.clone(), tenant.callback_tokens.0.clone()))
             .collect();
-        if !has_console && every.is_empty() && each.values().all(Vec::is_empty) {
+        let has_callbacks = self.contents.tenant.values().any(|table| !table.callbacks.is_empty());
+        if !has_console && !has_callbacks && every.is_empty() && each.values().all(Vec::is_empty) {
             return Err(self
                 .wrong("[http] has no token, so no script can be called".to_owned())
                 .advice(format!(
-                    "set {TOKENS_VARIABLE}, `tokens` under [http], or `callback_tokens` of a tenant; make one \
-                     with `openssl rand -hex 32`"
+                    "set {TOKENS_VARIABLE}, `tokens` under [http], or `callback_tokens` or `callbacks` \
+                     of a tenant; make a token with `openssl rand -hex 32`"
                 )));
         }
         Ok(AccessTokens { every, each })
+    }
+
+    /// Adds the callbacks that have credentials of their own.
+    ///
+    /// # Errors
+    /// If a secret is missing or does not suit its callback.
+    pub(super) fn with_callbacks(&self, tenants: Tenants) -> Result<Tenants> {
+        self.contents.tenant.iter().try_fold(tenants, |tenants, (name, table)| {
+            let added = table.callbacks.add_to(tenants, name, &table.secrets, &self.folder);
+            added.map_err(|what| self.wrong(format!("tenant.{name}.{what}")))
+        })
     }
 
     /// The longest wall-time limit of any tenant.
@@ -210,9 +211,18 @@ impl HostFile {
     ///
     /// # Errors
     /// If a setting is invalid, or the store cannot be opened.
-    pub(super) fn open_store(&self, configuration: &Configuration) -> Result<Store> {
-        // No key source: tenants' barriers must not probe this machine's folders.
+    pub(super) fn open_store(
+        &self,
+        configuration: &Configuration,
+        residents: &[Resident],
+    ) -> Result<Store> {
+        // Tenants' barriers may probe their own buckets, but no other folder of this machine.
+        let mut keys = BucketKeys::default();
+        for Resident { tenant, .. } in residents {
+            keys.add(tenant.name(), &tenant.buckets);
+        }
         let mut context = StoreContext::default();
+        context.key_source = Some(Arc::new(keys));
         context.create = self.migrates();
         context.file = self.database_file();
         Store::open_url(&configuration.with_file_values(&self.settings), self.url(), context)
@@ -233,12 +243,14 @@ impl HostFile {
         configuration.options_over(&self.settings)
     }
 
-    /// The folder of a tenant's scripts.
-    pub(super) fn scripts(&self, tenant: &str) -> Option<PathBuf> {
-        self.contents.tenant.get(tenant).map(|table| self.folder.join(&table.scripts))
+    /// Removes the credentials that a host would hide from a tenant's callback.
+    pub(super) fn strip_credentials(&self, tenant: &str, request: &mut Request) {
+        if let Some(table) = self.contents.tenant.get(tenant) {
+            table.callbacks.strip(request);
+        }
     }
 
-    /// Builds one tenant.
+    /// Builds one tenant without reading its secrets: each has its name as its value.
     ///
     /// # Errors
     /// If the file has no such tenant, or its settings are invalid.
@@ -246,66 +258,27 @@ impl HostFile {
         let Some(table) = self.contents.tenant.get(name) else {
             return Err(self.wrong(format!("there is no tenant {name}")));
         };
-        let mut tenant =
-            Tenant::new(name).map_err(|e| self.wrong(format!("tenant.{name}: {e}")))?;
-        tenant.limits = table.limits();
-        tenant.queue = table.queue;
-        tenant.http_hosts.clone_from(&table.http.allow);
-        tenant.http_private = table.http.private;
-        let mut watched = BTreeMap::new();
-        for (bucket, entry) in &table.buckets {
-            check_name("bucket", bucket)?;
-            let opened = resources.open(&self.folder, &mut tenant, bucket, entry).await;
-            let opened = opened
-                .map_err(|error| self.wrong(format!("tenant.{name}.buckets.{bucket}: {error}")))?;
-            watched.extend(opened.map(|folder| (bucket.clone(), folder)));
-        }
-        let mut schedules = Vec::new();
-        for (script, cron) in &table.schedule {
-            check_name("script", script)?;
-            let cron = cron.parse().map_err(|error: Error| {
-                self.wrong(format!("tenant.{name}.schedule.{script}: {error}"))
-            })?;
-            schedules.push((script.clone(), cron));
-        }
-        Ok(Resident { tenant, scripts: self.folder.join(&table.scripts), watched, schedules })
+        let tenant = Tenant::new(name).map_err(|e| self.wrong(format!("tenant.{name}: {e}")))?;
+        let resident = table.resident(tenant, &self.folder, resources).await;
+        resident.map_err(|what| self.wrong(format!("tenant.{name}.{what}")))
     }
 
-    /// Builds every tenant.
+    /// Builds every tenant, with its secrets.
     ///
     /// # Errors
-    /// As for [`HostFile::resident`], and if there are none.
+    /// As for [`HostFile::resident`], and if there are none or a secret is missing.
     pub(super) async fn residents(&self, resources: &mut Resources) -> Result<Vec<Resident>> {
         if self.contents.tenant.is_empty() {
             return Err(self.wrong("there is no tenant: add [tenant.NAME]".to_owned()));
         }
         let mut residents = Vec::new();
-        for name in self.contents.tenant.keys() {
-            residents.push(self.resident(name, resources).await?);
+        for (name, table) in &self.contents.tenant {
+            let mut resident = self.resident(name, resources).await?;
+            let read = table.secrets.read_into(&mut resident.tenant, &self.folder);
+            read.map_err(|what| self.wrong(format!("tenant.{name}.{what}")))?;
+            residents.push(resident);
         }
         Ok(residents)
-    }
-}
-
-impl TenantTable {
-    fn limits(&self) -> Limits {
-        let mut limits = Limits::default();
-        if let Some(ops) = self.max_data_ops {
-            limits.data_ops_max = ops;
-        }
-        if let Some(cpu) = self.cpu_ms {
-            limits.cpu = Duration::from_millis(cpu);
-        }
-        if let Some(wall) = self.wall_ms {
-            limits.wall = Duration::from_millis(wall);
-        }
-        if let Some(memory) = self.memory_mb {
-            limits.memory_bytes = memory.saturating_mul(1 << 20);
-        }
-        if let Some(lines) = self.log_lines {
-            limits.log_lines_max = lines;
-        }
-        limits
     }
 }
 
@@ -318,7 +291,7 @@ mod tests {
         let path = folder.path().join("host.toml");
         std::fs::write(&path, text).unwrap();
         let file = HostFile::read(&path)?;
-        let store = file.open_store(&Configuration::default())?;
+        let store = file.open_store(&Configuration::default(), &[])?;
         assert!(folder.path().join("host.db").exists() || store.address().starts_with("dynamodb:"));
         file.residents(&mut Resources::default()).await.map(drop)?;
         assert!(folder.path().join("buckets/In").is_dir());
@@ -394,6 +367,15 @@ mod tests {
             ("url = \"store:\"", "url = \"store:\"\ntenant = \"acme\"", "queue.tenant"),
             ("folder:buckets/Acks", "folder:buckets/./In/Acks", "Acks is inside In"),
             ("url = \"folder:buckets/Acks\"", "url = \"folder:a\", notifications = \"x\"", "Acks"),
+            ("events = false", "events = false, quiet_ms = 5", "events = false"),
+            ("events = false", "event = false", "unknown field `event`"),
+            (
+                "folder:buckets/Acks\", events = false",
+                "s3://acks\", events = true",
+                "notifications",
+            ),
+            ("[queue]", "[postgres]\nconnections = 4\n[queue]", "postgres.connections"),
+            ("[queue]", "[admin]\nbodies = \"operators\"\n[queue]", "admin.bodies"),
             ("sqlite:host.db", "mysql:x", "db.url"),
             ("sqlite:host.db", "dynamodb://eu-central-1", "the table name is missing"),
             ("folder:buckets/In", "s3://x", "buckets.In"),

@@ -74,8 +74,8 @@ pub(super) struct AccessTokens {
 impl Listen {
     /// Runs the checks that need no other section.
     pub(super) fn check(&self) -> Result<(), String> {
-        if self.connections == 0 {
-            return Err("http.connections is 0".to_owned());
+        if !(1..=1_000_000).contains(&self.connections) {
+            return Err("http.connections must be between 1 and 1000000".to_owned());
         }
         self.tokens.check("http.tokens")
     }

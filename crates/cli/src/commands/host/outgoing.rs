@@ -1,32 +1,34 @@
-//! Sends scripts' HTTP requests through the webhook publisher.
+//! Sends scripts' HTTP requests.
 
 use async_trait::async_trait;
 use sendoff::script::host::Outgoing;
+#[cfg(feature = "webhook")]
+use sendoff::script::host::{HttpRequest, HttpResponse};
+#[cfg(feature = "webhook")]
+use sendoff::webhook::{HttpClient, HttpLimits};
 use sendoff::{Message, PublishError};
 
-/// Opens a connection per request, because the script chooses the host.
-#[derive(Debug)]
-pub(super) struct Webhooks;
+#[derive(Debug, Default)]
+pub(super) struct Http {
+    #[cfg(feature = "webhook")]
+    client: HttpClient,
+}
 
 #[async_trait]
-impl Outgoing for Webhooks {
-    #[cfg(not(feature = "webhook"))]
+impl Outgoing for Http {
+    /// Reached only in a build without `send`.
     async fn post(&self, _: &str, _: bool, _: &Message) -> Result<(), PublishError> {
-        let error = crate::exit::not_built("sending a script's request", "webhook");
-        Err(PublishError::permanent(error.to_string()))
+        Err(PublishError::permanent("this build cannot send requests without the feature webhook"))
     }
 
     #[cfg(feature = "webhook")]
-    async fn post(&self, url: &str, private: bool, message: &Message) -> Result<(), PublishError> {
-        use sendoff::Publisher;
-        use sendoff::webhook::{Private, WebhookOptions, WebhookPublisher};
-
-        let private = if private { Private::Always } else { Private::Never };
-        let options = WebhookOptions { private, one_message: true, ..WebhookOptions::default() };
-        let publisher = WebhookPublisher::new(url, options)
-            .map_err(|error| PublishError::permanent(error.to_string()))?;
-        let sent = publisher.publish(message).await;
-        publisher.close().await;
-        sent
+    async fn send(&self, request: &HttpRequest) -> Result<HttpResponse, PublishError> {
+        let mut limits = HttpLimits::new(request.timeout);
+        (limits.private, limits.body_bytes_max) = (request.private, request.response_bytes_max);
+        let got = self.client.send(&request.method, &request.url, &request.message, limits).await?;
+        let mut response = HttpResponse::new(got.status);
+        (response.headers, response.body, response.truncated) =
+            (got.headers, got.body, got.truncated);
+        Ok(response)
     }
 }

@@ -43,6 +43,7 @@ impl BoundServer {
         for (name, tokens) in openers.each {
             tenants = tenants.tenant(name, tokens);
         }
+        let tenants = file.with_callbacks(tenants)?;
         let monitor = Monitor::relay(store);
         monitor.watch(host, "scripts");
         let api = Api::new().tokens(openers.every).tenants(tenants).monitor(monitor);
