@@ -37,8 +37,7 @@ pub(crate) async fn run(
     let found = messages::find(&store, &arguments.id, arguments.source.as_deref()).await;
     let mut found = found.map_err(|error| store.explain(error))?;
     if found.messages.is_empty() && found.retained.is_empty() && found.inbox.is_empty() {
-        let advice =
-            "it was never committed here, or its id has expired (`horizon`, 24 h by default)";
+        let advice = messages::why_unknown(&store).await;
         return Err(not_found(&store.shown, arguments).advice(advice).into());
     }
     let row_locks = matches!(configuration.row_locks(), Ok(Some(_)));
@@ -58,7 +57,7 @@ pub(crate) async fn run(
     let is_retained = |one: &Message| {
         one.state == Place::Gone && found.retained.iter().any(|copy| copy.source == one.source)
     };
-    let text = explained.iter().filter(|one| !is_retained(one)).map(text);
+    let text = explained.iter().filter(|one| !is_retained(one)).map(|one| text(one, &store));
     let text = text.chain(found.retained.iter().map(retained_text));
     let text: Vec<String> = text.chain(found.inbox.iter().map(delivery_text)).collect();
     let statuses = found.messages.iter().map(|details| &details.message.status);
@@ -129,7 +128,7 @@ fn row_text(row: &TableRow, table: &Table) -> String {
     text
 }
 
-fn text(message: &Message) -> String {
+fn text(message: &Message, store: &Store) -> String {
     let mut text = String::new();
     let mut field = |name: &str, value: Option<&str>| {
         // A body or response keeps its lines, each indented so that it cannot pass for a field.
@@ -162,7 +161,7 @@ fn text(message: &Message) -> String {
     }
     field("response", message.response.as_deref());
     field("content", message.body.as_deref().map(String::from_utf8_lossy).as_deref());
-    field("next", next(message).as_deref());
+    field("next", next(message, store).as_deref());
     text
 }
 
@@ -172,7 +171,7 @@ fn held(count: u64) -> String {
 }
 
 /// The commands that would move the message on.
-fn next(message: &Message) -> Option<String> {
+fn next(message: &Message, store: &Store) -> Option<String> {
     let either = |actions: [&str; 2]| {
         let flags = [("source", message.source.as_str())];
         actions
@@ -184,6 +183,7 @@ fn next(message: &Message) -> Option<String> {
         ("pause", _) => "`sendoff pauses`, then `sendoff resume`".to_owned(),
         ("no_relay", _) => "start `sendoff relay`".to_owned(),
         ("target" | "stall", _) => "`sendoff doctor`".to_owned(),
+        _ if !messages::can_change(store, message.state) => return None,
         _ if message.state == Place::DueLater => either(["retry", "cancel"]),
         _ if matches!(message.state, Place::Retrying | Place::Postponed | Place::Quarantined) => {
             either(["retry", "discard"])

@@ -139,6 +139,37 @@ fn a_key_continues_in_wal_mode() {
         };
         server.execute("postgres", &ids.iter().map(emit).collect::<String>()).unwrap();
     });
+    let unknown = run(&folder, "show never-waited");
+    assert!(unknown.code == 6 && unknown.err.contains("still in the slot"), "{unknown:?}");
+}
+
+#[cfg(feature = "dynamodb")]
+#[test]
+fn on_dynamodb_a_failing_message_shows_what_it_holds_and_no_command_that_would_be_refused() {
+    let (folder, aws) = (Folder::new(), sendoff_conformance::servers::Calls::start().unwrap());
+    let url = format!("dynamodb://{}/outbox?endpoint={}", aws.region(), aws.url());
+    folder.write("sendoff.toml", format!("store = '{url}'\nrelay.poll = '5s'"));
+    run(&folder, "migrate").ok();
+    send(&folder, &["bad", "a"]);
+    let (_receiver, _relay) = Receiver::with_relay(&folder);
+    let mut shown = String::new();
+    until("it fails", || {
+        shown = run(&folder, "show bad").ok().out;
+        shown.contains("retrying")
+    });
+    assert!(shown.contains("holds    1 ") && !shown.contains("sendoff messages"), "{shown}");
+}
+
+#[test]
+fn an_older_relay_is_named_as_the_reason_that_a_message_stays_in_flight() {
+    let folder = Folder::with_store();
+    send(&folder, &["a"]);
+    let older = "INSERT INTO sendoff_relay (id, lease_until, started_at) \
+                 VALUES ('older', 4000000000000000, 0); \
+                 UPDATE sendoff_lane SET owner = 'older', lease_until = 4000000000000000";
+    folder.database().execute_batch(older).unwrap();
+    let busy = run(&folder, "messages discard a --yes --wait 1ms");
+    assert!(busy.code == 9 && busy.out.contains("upgrade or stop it"), "{busy:?}");
 }
 
 #[test]
@@ -150,7 +181,7 @@ fn a_message_in_flight_is_reported_and_kept() {
     receiver.has_received(&["bad"]);
     let busy = run(&folder, "messages discard bad --yes --wait 300ms");
     assert!(busy.code == 9 && busy.out.contains("0 messages; 1 is in flight"), "{busy:?}");
-    assert!(!busy.err.contains("messages_deleted"), "{busy:?}");
+    assert!(!busy.err.contains("messages_deleted") && !busy.out.contains("version"), "{busy:?}");
     drop(gate);
     let hint = busy.out.split_once("next: `sendoff ").unwrap().1.trim_end_matches(['`', '\n']);
     assert_eq!(ask(&folder, hint)["changed"], 1);

@@ -6,7 +6,7 @@ use sendoff_core::text::escape;
 
 use super::context::Context;
 use super::widgets::{badge, capitalised, name, or_dash};
-use crate::operations::messages::applies_to;
+use crate::operations::messages::{applies_to, can_change};
 
 /// Leads to `/confirm/LIST/ACTION`.
 #[derive(Clone, Copy)]
@@ -34,7 +34,9 @@ impl Button {
     ];
 
     /// The buttons that apply to at least one of these states.
-    pub(super) fn for_states(states: &[Place]) -> Vec<Self> {
+    pub(super) fn for_states(context: &Context, states: &[Place]) -> Vec<Self> {
+        let mut states = states.to_vec();
+        states.retain(|state| context.service.store().is_ok_and(|store| can_change(store, *state)));
         let is_quarantine = states.iter().all(|state| *state == Place::Quarantined);
         let is_offered = |button: Self| match button.action {
             "retry" => !is_quarantine,

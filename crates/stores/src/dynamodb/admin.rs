@@ -285,12 +285,12 @@ impl OutboxAdmin for DynamoDbStore {
         let lanes = self.lanes().await?;
         let behind = held_counts(&seen);
         let scanned = seen.iter().filter(|one| one.seq > filter.after).filter_map(|one| {
-            let (reason, held) = match one.place {
-                Place::Quarantined => (Some(text_of(&one.row, "quarantine_why")), behind(one.seq)),
+            let reason = match one.place {
+                Place::Quarantined => Some(text_of(&one.row, "quarantine_why")),
                 _ if filter.quarantined => return None,
-                _ => (None, 0),
+                _ => None,
             };
-            Some(ListedMessage::new(self.status(one, &seen, &lanes), reason, held))
+            Some(ListedMessage::new(self.status(one, &seen, &lanes), reason, behind(one.seq)))
         });
         Ok(filter.page((1..).zip(scanned)))
     }

@@ -76,6 +76,7 @@ pub(super) async fn apply(
         notes.push(format!(
             "{count} {are} in flight. Try again once the relay's attempt has ended."
         ));
+        notes.extend(done.warning.map(|warning| capitalised(warning) + "."));
     }
     if done.skipped > 0 {
         notes.push(format!("{} had left the outbox or changed state.", grouped(done.skipped)));

@@ -57,17 +57,30 @@ pub async fn find(store: &Store, id: &str, source: Option<&str>) -> Result<Found
     Ok(Found { messages, retained, inbox })
 }
 
+/// Why [`find`] may have found nothing, in lower case.
+pub async fn why_unknown(store: &Store) -> &'static str {
+    if store.outbox().replication_slots().await.is_ok_and(|slots| !slots.is_empty()) {
+        "in WAL mode, a message that has never had to wait leaves no record. It may be published, \
+         or still in the slot: pause its key to move it to the outbox"
+    } else {
+        "it was never committed here, or its id has expired (`horizon`, 24 h by default)"
+    }
+}
+
 async fn details(admin: &dyn OutboxAdmin, status: MessageStatus) -> Result<MessageDetails> {
     let mut listed = None;
     if let Some(seq) = status.seq {
         if let Some(details) = admin.details(seq).await? {
             return Ok(details);
         }
-        // A store that keeps no details still lists the reason.
+        // A store that keeps no details still lists the reason, and perhaps what a retry holds.
+        let mut filter = MessageFilter::default();
+        (filter.after, filter.scan_max) = (seq - 1, 1);
         if status.place == Place::Quarantined {
-            let mut filter = MessageFilter::default();
-            (filter.quarantined, filter.after, filter.scan_max) = (true, seq - 1, 1);
+            filter.quarantined = true;
             listed = admin.browse(&filter).await?.messages.pop();
+        } else if status.place == Place::Retrying {
+            listed = admin.browse(&filter).await.ok().and_then(|mut page| page.messages.pop());
         }
     }
     let listed = listed.filter(|listed| listed.status.seq == status.seq);

@@ -10,8 +10,8 @@ mod select;
 
 pub use change::{WAIT, apply};
 pub use list::{Cursor, Messages, count, list, list_unpublished};
-pub use lookup::{BODY_BYTES_MAX, Conditions, Found, find};
+pub use lookup::{BODY_BYTES_MAX, Conditions, Found, find, why_unknown};
 pub use message::{Attempt, Message};
 pub use query::{MessageQuery, PUBLISHED, SCAN_MAX};
 pub use report::{Affected, Changed, effect, explain, past_tense};
-pub use select::{Selected, Selection, applies_to, select};
+pub use select::{Selected, Selection, applies_to, can_change, select};

@@ -22,7 +22,8 @@ pub struct Changed {
     pub left: u64,
     /// If not null, more may match: repeat the request with this as `after`.
     pub next_after: Option<String>,
-    /// Present if retried delayed messages may not be published at once.
+    /// Present if retried delayed messages may not be published at once, or if messages are in
+    /// flight and a relay runs another version.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<&'static str>,
     /// In a dry run, exactly the matches. Otherwise the messages in flight.

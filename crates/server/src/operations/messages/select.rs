@@ -170,7 +170,8 @@ async fn by_id(
     found.retain(|one| filter.state.is_none_or(|state| state == one.place));
     let sources: BTreeSet<String> = found.iter().map(|one| quoted(&shown(&one.source))).collect();
     if sources.is_empty() {
-        let slot = if is_known { "" } else { "; in WAL mode, pause its key to take it out of the slot" };
+        let slot =
+            if is_known { "" } else { "; in WAL mode, pause its key to take it out of the slot" };
         return Err(Error::new(ErrorKind::NotFound, SELECTING)
             .detail(format!("message {} {detail}", shown(id)))
             .advice(format!("`sendoff messages list` lists the unpublished messages{slot}")));
@@ -196,6 +197,12 @@ async fn by_id(
 /// Whether an action can change a message in this state.
 pub fn applies_to(action: MessageAction, state: Place) -> bool {
     refusal(action, state).is_none()
+}
+
+/// Whether to offer actions for this state. A relay hands a message over by parking it, so a store
+/// without pauses can change only quarantined messages.
+pub fn can_change(store: &Store, state: Place) -> bool {
+    state == Place::Quarantined || store.pauses().is_ok()
 }
 
 /// What the store would answer. It decides again when the action runs.

@@ -9,14 +9,21 @@ use crate::admin::Result;
 use crate::console::context::Context;
 use crate::console::filter::Filter;
 use crate::console::rows::{Button, filter_link, identity, state_badge};
-use crate::console::widgets::{action, badge, capped, empty, facts, field, name, prose, time};
+use crate::console::widgets::{
+    action, badge, capitalised, capped, empty, facts, field, name, prose, time,
+};
 use crate::operations::display::counted;
 use crate::operations::inbox::InboxMessage;
-use crate::operations::messages::{BODY_BYTES_MAX, Message};
+use crate::operations::messages::{BODY_BYTES_MAX, Message, why_unknown};
 
 pub(super) async fn content(context: &Context, filter: &Filter) -> Result<Markup> {
     let found = context.service.messages(&context.user, filter.query.clone()).await?;
-    let hint = "It was never committed here, or its id has expired.";
+    let is_unknown = found.messages.is_empty() && found.inbox.is_empty();
+    let hint = match context.service.store() {
+        Ok(store) if is_unknown => why_unknown(store).await,
+        _ => "it was never committed here, or it has been published",
+    };
+    let hint = capitalised(&hint.replace('`', "")) + ".";
     Ok(html! {
         form.filters role="search" {
             (field(context, "id", "Id", ""))
@@ -26,8 +33,8 @@ pub(super) async fn content(context: &Context, filter: &Filter) -> Result<Markup
         div.stack #messages data-live {
             @for message in &found.messages { (of_outbox(context, message)) }
             @for message in &found.inbox { (of_consumer(context, message)) }
-            @if found.messages.is_empty() && found.inbox.is_empty() {
-                section.card { (empty("No message has this id", hint)) }
+            @if is_unknown {
+                section.card { (empty("No message has this id", &hint)) }
             }
         }
     })
@@ -79,7 +86,7 @@ fn buttons(context: &Context, message: &Message) -> Markup {
         @if let Some(mark) = &message.mark {
             (picked(context, Button::RESEND, "published", mark))
         } @else if context.service.store().is_ok() {
-            @for button in Button::for_states(&[message.state]) {
+            @for button in Button::for_states(context, &[message.state]) {
                 (button.link(&context.url(&button.path("messages"), &identity), button.label()))
             }
         } @else if message.state == Place::Quarantined {

@@ -25,7 +25,8 @@ pub(super) async fn content(
     } else if is_published {
         page.messages.iter().take(1).map(|_| Button::RESEND).collect()
     } else {
-        Button::for_states(&Vec::from_iter(page.messages.iter().map(|message| message.state)))
+        let states = Vec::from_iter(page.messages.iter().map(|message| message.state));
+        Button::for_states(context, &states)
     };
     let rows = page.messages.iter().map(|message| {
         let pick = message.mark.clone().or(message.seq.map(|seq| seq.to_string()));
