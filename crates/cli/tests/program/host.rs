@@ -284,11 +284,7 @@ fn a_message_that_comes_again_after_its_commit_is_not_logged_twice() {
         "function on_queue(ctx, ev) native.log('info', 'did ' .. ev.id) end",
     )
     .unwrap();
-    let host = fixture.start();
-    fixture.wait("the host is up", || {
-        fixture.path("buckets/In").exists() && fixture.path("host.db").exists()
-    });
-    drop(host);
+    fixture.answer(&["migrate", "--store", "sqlite:host.db"]);
     for id in ["m-1", "m-2"] {
         fixture.answer(&[
             "send",
