@@ -122,7 +122,7 @@ impl Charset {
     /// so callers [`check`](Self::check) the parts where that would be wrong.
     pub(super) fn encode(self, meter: &Meter<'_>, mut text: &str) -> Result<LuaString, Halt> {
         if self.encoding == UTF_8 && self.is_unicode() {
-            return Ok(meter.lua.create_string(text)?);
+            return meter.string(text);
         }
         let mut bytes = Vec::new();
         while !text.is_empty() {
@@ -145,7 +145,7 @@ impl Charset {
             meter.reserve(bytes.len() - before)?;
             text = rest;
         }
-        Ok(meter.lua.create_string(bytes)?)
+        meter.string(bytes)
     }
 
     /// Returns a character's byte in a single-byte encoding.

@@ -79,6 +79,8 @@ async fn results_and_buffers_count_against_the_memory_limit() {
         "csv.decode(string.rep('a,b\\n', 2e5), { header = false })",
         "xml.decode('<a>' .. string.rep('<b/>', 1e5) .. '</a>')",
         "xml.find_all(tree, '//a')",
+        "csv.encode({}) buffer.create(3e6)",
+        "pcall(xml.decode, '<') buffer.create(3e6)",
         // These would fail for other reasons if only the VM's memory counted.
         &format!("csv.encode(table.create(200, {{ {long} }}))"),
         &format!("xml.encode({{ name = 'a', children = table.create(200, {long}) }})"),
@@ -94,6 +96,14 @@ async fn results_and_buffers_count_against_the_memory_limit() {
          return buffer.len(buffer.create(1.2e6))"
     );
     assert_eq!(returns(&fixture, &released).await, "1200000");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn garbage_does_not_use_up_the_memory_limit() {
+    let mut fixture = fixture().await;
+    fixture.tenant.limits.memory_bytes = 4 << 20;
+    let body = "return #xml.decode('<a>' .. string.rep('<b>1</b>', 5000) .. '</a>').children";
+    assert_eq!(returns(&fixture, body).await, "5000");
 }
 
 #[tokio::test(flavor = "multi_thread")]

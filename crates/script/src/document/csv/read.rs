@@ -60,8 +60,8 @@ pub(crate) fn read(
             break;
         }
         let end = scan::record_end(meter, &mut lines, bytes, at, delimiter, !options.unquoted)?;
-        // The record's buffer grows by doubling.
-        meter.scratch(2 * (end - at))?;
+        // The record's buffer grows by doubling, and its fields are copied into the VM.
+        meter.scratch(3 * (end - at))?;
         reader.read_record(&mut record).map_err(|_| lines.error(at, invalid("unreadable row")))?;
         let start = std::mem::replace(&mut at, end);
         if record.iter().all(is_blank) {

@@ -97,7 +97,7 @@ impl<'a> Path<'a> {
         }
         let mut out = Output::new(self.meter);
         self.collect(&first, 0, &mut out)?;
-        Ok(Some(self.meter.lua.create_string(out.text.trim_matches(SPACE))?))
+        self.meter.string(out.text.trim_matches(SPACE)).map(Some)
     }
 
     fn collect(&self, node: &Value, depth: usize, out: &mut Output<'_>) -> Result<(), Halt> {

@@ -245,7 +245,7 @@ impl Tree<'_> {
     fn flush_text(&mut self) -> Result<(), Halt> {
         if let Some(open) = self.open.last_mut().filter(|_| !self.text.is_empty()) {
             open.has_text |= !(is_space(&self.text) && self.text.contains('\n'));
-            open.children.raw_push(self.text.as_str())?;
+            open.children.raw_push(self.meter.string(&self.text)?)?;
             self.text.clear();
         }
         Ok(())
@@ -259,7 +259,7 @@ impl Tree<'_> {
         self.scope.0.truncate(open.outer_scope);
         let length = open.children.raw_len();
         if length == 0 {
-            open.element.raw_set("text", self.text.as_str())?;
+            open.element.raw_set("text", self.meter.string(&self.text)?)?;
             self.text.clear();
         } else if !open.has_text {
             // Drop the indentation.
