@@ -112,7 +112,7 @@ fn host_test_gives_scripts_the_events_of_a_running_host() {
 }
 
 #[test]
-fn an_event_is_passed_unchanged_only_to_a_named_script() {
+fn an_event_that_no_host_would_route_gets_a_warning() {
     let source = "local show = require('./lib/show')
         on_queue, on_callback, on_schedule = show, show, show";
     let folder = tenant(&[("default.luau", source)]);
@@ -124,8 +124,10 @@ fn an_event_is_passed_unchanged_only_to_a_named_script() {
         json!({ "script": "default", "entry": "on_callback", "event": { "body": "text" } }),
         json!({ "script": "default", "entry": "on_schedule", "event": 1 }),
     ];
-    let calls = seen(&test(&folder, &lines).ok().out);
-    assert_eq!(calls[0]["event"]["body"], r#"{"id":"b-1"}"#);
+    let output = test(&folder, &lines).ok().out;
+    assert_eq!(output.matches("warning a host routes").count(), 1, "{output}");
+    let calls = seen(&output);
+    assert_eq!(calls[0]["event"], json!({ "id": "b-1" }));
     assert_eq!(calls[1]["event"]["topic"], "acme.orders");
     assert_eq!(calls[2]["event"], json!({ "bucket": "In", "key": "gone", "size": 0, "etag": "" }));
     assert_eq!(calls[3]["event"], json!({ "id": "b-1" }));
@@ -172,7 +174,8 @@ fn host_test_fails_where_a_host_would_and_carries_on() {
         ("fine.luau", "function on_queue() end"),
     ]);
     let cases = [
-        (json!({ "event": { "batch": "b" } }), "no batch; as on a host"),
+        (json!({ "message": { "body": { "batch": "b" } } }), "no batch"),
+        (json!({ "event": { "batch": "b" } }), "on_route returned nil"),
         (json!({ "object": { "bucket": "In", "key": "a" } }), "on_route returned nil"),
         (json!({ "object": { "bucket": "Out", "key": "a" } }), "no bucket Out"),
         (json!({ "message": { "topic": "acme.$put" } }), "reserved for the host"),
@@ -202,7 +205,7 @@ fn a_traceback_reaches_the_log_and_the_outbox_but_not_the_caller() {
         function on_callback() check() end";
     let folder = tenant(&[("lib/check.luau", module), ("default.luau", script)]);
     let frames = "(traceback: lib/check.luau:2 in check, default:2 in on_queue)";
-    assert!(test(&folder, &[json!({})]).out.trim_end().ends_with(frames));
+    assert!(test(&folder, &[json!({ "message": {} })]).out.trim_end().ends_with(frames));
 
     let (host, port) = start(&folder);
     folder.run(&["send", "--topic=acme.orders", "--id=m", "x"]).ok();

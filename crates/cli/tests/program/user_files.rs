@@ -142,7 +142,7 @@ fn files_saved_on_windows_give_the_same_result() {
         folder.write("in/a", saved("[7]\n"));
         let script = "function on_queue(_, key)\nprint(native.json.decode(native.bucket.In.get(key))[1]) end";
         folder.write("default.lua", saved(script));
-        let events = saved("{\"script\":\"default\",\"event\":\"a\"}\n");
+        let events = saved("{\"event\":\"a\"}\n");
         let output = folder.feed(&["host", "test", "--tenant", "acme", "--json"], &events);
         assert_eq!(output.ok().json()["did"]["logs"], json!(["info 7"]));
     }
@@ -190,7 +190,7 @@ fn text_cannot_forge_a_line_or_an_escape() {
         folder
             .feed(
                 &["host", "test", "--tenant", "acme"],
-                json!({ "script": "default", "event": TEXT }).to_string().as_bytes(),
+                json!({ "event": TEXT }).to_string().as_bytes(),
             )
             .out,
     );

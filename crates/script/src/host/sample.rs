@@ -36,8 +36,8 @@ pub struct Sample {
 /// What a sample stands for.
 pub(super) enum Input {
     Message(SampleMessage),
-    /// A message of which the sample gives only the body.
-    Body(Option<Json>),
+    /// A value for the router or `default`. No host routes one, but released event files have them.
+    Bare(Option<Json>),
     Object(SampleObject),
     /// A value from `queue.send`.
     Sent(Option<Json>),
@@ -48,7 +48,7 @@ pub(super) enum Input {
     Response(SampleResponse),
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SampleMessage {
     source: Option<String>,
@@ -128,7 +128,7 @@ impl Sample {
             Input::Request(_) => entry == Entry::Callback,
             Input::Continuation(_) | Input::Response(_) => entry == Entry::Queue,
             Input::Message(_) | Input::Object(_) => matches!(entry, Entry::Queue | Entry::Route),
-            Input::Body(_) | Input::Sent(_) | Input::Schedule => true,
+            Input::Bare(_) | Input::Sent(_) | Input::Schedule => true,
         };
         if !fits {
             return Err(invalid(format!("a host never passes such an event to {}", entry.name())));
@@ -151,7 +151,7 @@ impl Input {
                 .filter(|message| message.topic.is_some() || message.body.is_some())
                 .map(Self::Message)
                 .or_else(|| parse(event.as_ref()).map(Self::Object))
-                .unwrap_or(Self::Body(event)),
+                .unwrap_or(Self::Bare(event)),
         }
     }
 }
@@ -168,10 +168,6 @@ fn body(value: Option<&Json>) -> Bytes {
 }
 
 impl SampleMessage {
-    pub(super) fn with_body(body: Option<Json>) -> Self {
-        Self { body, ..Self::default() }
-    }
-
     /// Returns the message as an external queue would pass it to the tenant.
     pub(super) fn into_message(self, tenant: &str, id: &str) -> Result<Message> {
         let (source, topic) = (self.source.as_deref(), self.topic.as_deref());

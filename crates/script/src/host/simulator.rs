@@ -13,7 +13,7 @@ use sendoff_core::{Error, ErrorKind, Message, Relay, Result};
 
 use super::delivery::{DEFAULT, Delivery, handled};
 use super::library::{Library, ROUTER};
-use super::sample::{Input, OPERATION, Sample, SampleMessage, SampleResponse, invalid};
+use super::sample::{Input, OPERATION, Sample, SampleResponse, invalid};
 use super::{Resident, requests, schedule};
 use crate::draft::LogLine;
 use crate::event::{Event, Request};
@@ -25,6 +25,8 @@ use crate::vm::Entry;
 
 /// Maximum time spent draining the outbox.
 const DRAIN_MAX: Duration = Duration::from_secs(30);
+const BARE_EVENT: &str = "a host routes messages and objects, never this bare value; write \
+    {\"message\": {\"body\": ...}}, or name the `script` that queue.send calls";
 
 /// Runs sample events as a host would, but never writes an object or sends a request.
 #[derive(Debug)]
@@ -49,6 +51,8 @@ pub struct Simulation {
     pub logs: Vec<LogLine>,
     /// The name of the script that ran and its result, whose log lines are moved to `logs`.
     pub result: Result<(String, Ran)>,
+    /// Why a host would give the script another event.
+    pub warning: Option<&'static str>,
 }
 
 impl Simulator {
@@ -83,23 +87,23 @@ impl Simulator {
         id: &str,
         strip: impl FnOnce(&mut Request),
     ) -> Simulation {
-        let mut logs = Vec::new();
-        let result = Box::pin(self.try_run(sample, id, strip, &mut logs)).await;
-        Simulation { logs, result }
+        let (mut logs, script, input) = (Vec::new(), sample.script.clone(), sample.into_input());
+        let warning = matches!(input, Ok((_, Input::Bare(_)))).then_some(BARE_EVENT);
+        let run = async { self.try_run(script.as_deref(), input?, id, strip, &mut logs).await };
+        let result = Box::pin(run).await;
+        Simulation { logs, result, warning }
     }
 
     async fn try_run(
         &mut self,
-        sample: Sample,
+        script: Option<&str>,
+        (entry, input): (Entry, Input),
         id: &str,
         strip: impl FnOnce(&mut Request),
         logs: &mut Vec<LogLine>,
     ) -> Result<(String, Ran)> {
-        let script = sample.script.clone();
-        let script = script.as_deref();
         check_name("script", script.unwrap_or(DEFAULT))?;
-        let (entry, input) = sample.into_input()?;
-        let is_bare = matches!(input, Input::Body(Some(_)));
+        let is_bare = matches!(input, Input::Bare(_));
         let tenant = self.tenant.name();
         let message = match input {
             Input::Request(request) => {
@@ -110,9 +114,8 @@ impl Simulator {
                 return self.commit(call, logs).await;
             }
             Input::Message(message) => message.into_message(tenant, id)?,
-            Input::Body(body) => SampleMessage::with_body(body).into_message(tenant, id)?,
             Input::Object(object) => object.into_message(&self.tenant, id).await?,
-            Input::Sent(value) => {
+            Input::Sent(value) | Input::Bare(value) => {
                 let topic = topic::script(tenant, script.unwrap_or(DEFAULT));
                 let body = value.as_ref().map_or("null", Json::as_str).to_owned();
                 Message::builder(topic::source(tenant), topic).id(id).body(body).build()?
@@ -124,13 +127,7 @@ impl Simulator {
             Input::Response(response) => self.reply(response).await?,
             Input::Continuation(barrier) => self.continuation(&barrier).await?,
         };
-        self.deliver(&message, script, entry, logs).await.map_err(|error| {
-            if is_bare && error.kind() == ErrorKind::Invalid {
-                return error
-                    .advice("as on a host, this event was a message, with `event` in `body`");
-            }
-            error
-        })
+        self.deliver(&message, script, entry, is_bare, logs).await
     }
 
     /// Handles a message. A named `script` takes the place of the router's choice.
@@ -139,6 +136,7 @@ impl Simulator {
         message: &Message,
         script: Option<&str>,
         wanted: Entry,
+        is_bare: bool,
         logs: &mut Vec<LogLine>,
     ) -> Result<(String, Ran)> {
         let Delivery { script: addressee, entry, event } =
@@ -147,7 +145,7 @@ impl Simulator {
             let router = script.unwrap_or(ROUTER);
             return Ok((router.to_owned(), self.route(router, event, logs).await?.1));
         }
-        let name = match script.or(addressee) {
+        let name = match script.or(addressee.filter(|_| !is_bare)) {
             Some(name) => name.to_owned(),
             None if self.library.has(ROUTER) => self.route(ROUTER, event.clone(), logs).await?.0,
             None => DEFAULT.to_owned(),

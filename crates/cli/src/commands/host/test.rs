@@ -87,10 +87,10 @@ pub(super) async fn run(
             Error::invalid(OPERATION, format!("line {number} of the events: {}", misread(&error)))
         })?;
         let strip = |request: &mut Request| file.strip_credentials(&arguments.tenant, request);
-        let Simulation { logs, result, .. } =
+        let Simulation { logs, result, warning, .. } =
             simulator.run(sample, &number.to_string(), strip).await;
         let (logs, step) = (logged(&logs), steps.take());
-        let (value, text) = match result {
+        let (mut value, mut text) = match result {
             Ok((script, ran)) => {
                 let effects = effects(&script, &ran, &logs, &step);
                 let text = format!("{number}: {}\n", describe(&effects));
@@ -104,6 +104,10 @@ pub(super) async fn run(
                 (json!({ "line": number, "error": error.to_string(), "logs": logs }), text)
             }
         };
+        if let Some(warning) = warning {
+            value["warning"] = warning.into();
+            text.push_str(&format!("  warning {warning}\n"));
+        }
         format.answer(&value, &text)?;
     }
     Ok(exit)
