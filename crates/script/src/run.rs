@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 use uuid::Uuid;
 
 use crate::answer::Answer;
-use crate::draft::{Draft, LogLine};
+use crate::draft::{Draft, Expected, Found, LogLine};
 use crate::event::Event;
 use crate::failure::{Code, ScriptError};
 use crate::reader::Reader;
@@ -131,6 +131,7 @@ pub struct Runner {
     rejections: RejectionLog,
     /// Schedules processor time among tenants, if the runner shares it.
     processors: Option<Turns>,
+    expected: Option<Arc<Expected>>,
 }
 
 /// The actual results of barrier operations in a dry run.
@@ -150,12 +151,26 @@ impl Runner {
             clock: Clock::system(),
             rejections: RejectionLog::default(),
             processors: None,
+            expected: None,
         }
     }
 
     /// Creates a runner whose scripts wait for their tenant's turn on a processor.
     pub(crate) fn sharing(store: Arc<dyn StepStore>, processors: Turns) -> Self {
         Self { processors: Some(processors), ..Self::new(store) }
+    }
+
+    /// Returns a runner whose calls fail if they read another version of their event's object.
+    pub(crate) fn expecting(&self, expected: &Arc<Expected>) -> Self {
+        Self { expected: Some(Arc::clone(expected)), ..self.clone() }
+    }
+
+    pub(crate) fn has_read_other_version(&self) -> bool {
+        self.expected.as_ref().is_some_and(|expected| matches!(*expected.found(), Found::Other(_)))
+    }
+
+    pub(crate) fn store(&self) -> &dyn StepStore {
+        &*self.store
     }
 
     /// Runs a call and commits its effects. The VM runs on Tokio's blocking thread pool.
@@ -284,13 +299,14 @@ impl Runner {
     ) -> Result<Drafted, Box<FailedRun>> {
         let (call, store, clock) = (call.clone(), Arc::clone(&self.store), self.clock.clone());
         let failed = call.program.failed(Code::Unavailable, "the script thread exited");
-        let runtime = Handle::current();
+        let (runtime, expected) = (Handle::current(), self.expected.clone());
+        let program = Arc::clone(&call.program);
         let turn = match &self.processors {
             Some(processors) => processors.take(call.tenant.name()).await,
             None => None,
         };
         let mut drafting = tokio::task::spawn_blocking(move || {
-            draft(&call, &runtime, &store, &clock, known_answers)
+            draft(&call, &runtime, &store, &clock, known_answers, expected)
         });
         let early = tokio::time::timeout(TURN, &mut drafting).await;
         drop(turn);
@@ -298,6 +314,10 @@ impl Runner {
             Ok(drafted) => drafted,
             Err(_) => drafting.await,
         };
+        if self.has_read_other_version() {
+            let error = program.failed(Code::Conflict, "the event's object has changed");
+            return Err(FailedRun::new(error, Vec::new(), Vec::new()));
+        }
         drafted.unwrap_or(Err(FailedRun::new(failed, Vec::new(), Vec::new())))
     }
 
@@ -334,10 +354,13 @@ fn draft(
     store: &Arc<dyn StepStore>,
     clock: &Clock,
     known_answers: Vec<BarrierAnswer>,
+    expected: Option<Arc<Expected>>,
 ) -> Result<Drafted, Box<FailedRun>> {
     let guard = Rc::new(Guard::begin(&call.tenant.limits));
     let reader = Reader::new(runtime, store);
     let mut draft = Draft::new(&call.tenant, &guard, clock, reader, known_answers);
+    draft.scripts.clone_from(&call.program.scripts);
+    draft.expected = expected;
     if let Event::Object(event) = &call.event {
         draft.record_event(event);
     }

@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 
 use memchr::memmem;
 use sha2::{Digest, Sha256};
@@ -15,6 +16,11 @@ pub(crate) const SECRET_BYTES_MAX: usize = 16 << 10;
 /// Maximum placeholders in one string, which bounds how much it can grow.
 const PLACEHOLDERS_MAX: usize = 100;
 const NONCE_BYTES: usize = 32;
+/// Enough of a nonce to recognise what is left of an altered placeholder.
+const NONCE_START_BYTES: usize = 12;
+const ALTERED: &str = "a secret's placeholder was altered; use it unchanged";
+/// What replaces a secret in a response.
+pub(crate) const MASK: &str = "***";
 
 /// Values by name. `Debug` shows only the names.
 #[derive(Clone, Default)]
@@ -74,19 +80,31 @@ pub(crate) fn expand<'a>(
     nonce: &str,
     mut value: impl FnMut(Reference) -> Result<String, String>,
 ) -> Result<Cow<'a, [u8]>, String> {
+    expand_at(text, nonce, |reference, _| value(reference))
+}
+
+/// Like [`expand`], and passes each placeholder's position.
+pub(crate) fn expand_at<'a>(
+    text: &'a [u8],
+    nonce: &str,
+    mut value: impl FnMut(Reference, Range<usize>) -> Result<String, String>,
+) -> Result<Cow<'a, [u8]>, String> {
     if nonce.is_empty() {
         return Ok(Cow::Borrowed(text));
+    }
+    if has_altered_nonce(text, nonce) {
+        return Err(ALTERED.to_owned());
     }
     let (mut expanded, mut done) = (Vec::new(), 0);
     for (index, at) in memmem::find_iter(text, nonce).enumerate() {
         if index == PLACEHOLDERS_MAX {
             return Err(format!("a string refers to secrets more than {PLACEHOLDERS_MAX} times"));
         }
-        let (before, reference) = Reference::split(&text[done..at])
-            .ok_or("a secret's placeholder was altered; use it unchanged")?;
+        let (before, reference) = Reference::split(&text[done..at]).ok_or(ALTERED)?;
+        let place = done + before.len()..at + nonce.len();
+        done = place.end;
         expanded.extend_from_slice(before);
-        expanded.extend_from_slice(value(reference)?.as_bytes());
-        done = at + nonce.len();
+        expanded.extend_from_slice(value(reference, place)?.as_bytes());
     }
     if done == 0 {
         return Ok(Cow::Borrowed(text));
@@ -95,14 +113,26 @@ pub(crate) fn expand<'a>(
     Ok(Cow::Owned(expanded))
 }
 
+/// Whether `text` has the nonce cut short, in upper case or in UTF-16.
+fn has_altered_nonce(text: &[u8], nonce: &str) -> bool {
+    let count = |part: &[u8]| memmem::find_iter(text, part).count();
+    let start = &nonce.as_bytes()[..NONCE_START_BYTES.min(nonce.len())];
+    let upper = start.to_ascii_uppercase();
+    let wide: Vec<u8> = start.iter().flat_map(|byte| [0, *byte]).skip(1).collect();
+    count(start) > count(nonce.as_bytes())
+        || (upper != start && count(&upper) > 0)
+        || count(&wide) > 0
+}
+
 /// Whether `text` has a placeholder from a call other than the one with `nonce`.
-pub(crate) fn has_stale_placeholder(text: &str, nonce: &str) -> bool {
-    let parts: Vec<&str> = text.split('.').collect();
-    parts.windows(3).any(|parts| {
-        let other = parts[2].get(..NONCE_BYTES).filter(|other| *other != nonce);
-        (parts[0].ends_with("secret") || parts[0].ends_with("login"))
-            && other.is_some_and(|other| other.bytes().all(|byte| byte.is_ascii_hexdigit()))
-    })
+pub(crate) fn has_stale_placeholder(text: &[u8], nonce: &str) -> bool {
+    let is_stale = |name_at: usize| {
+        let other = text[name_at..].splitn(2, |byte| *byte == b'.').nth(1)?.get(..NONCE_BYTES)?;
+        Some(other != nonce.as_bytes() && other.iter().all(u8::is_ascii_hexdigit))
+    };
+    ["secret.", "login."]
+        .into_iter()
+        .any(|kind| memmem::find_iter(text, kind).any(|at| is_stale(at + kind.len()) == Some(true)))
 }
 
 /// Compares digests under a random key, so that timing does not reveal where the inputs differ.

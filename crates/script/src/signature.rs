@@ -152,6 +152,16 @@ impl Signature {
         &self.scheme.header
     }
 
+    /// Returns [`Self::header`], and any other header in which the same senders put a signature.
+    pub fn headers(&self) -> impl Iterator<Item = &str> {
+        let other = match self.written.as_str() {
+            Some("github") => Some("x-hub-signature"),
+            Some(STANDARD_WEBHOOKS) => Some("svix-signature"),
+            _ => None,
+        };
+        std::iter::once(self.header()).chain(other)
+    }
+
     /// Returns the names of all headers that signing sets.
     pub(crate) fn header_names(&self) -> impl Iterator<Item = &str> {
         self.scheme.header_names()
@@ -177,7 +187,12 @@ impl Signature {
         now: Timestamp,
     ) -> sendoff_core::Result<()> {
         let wrong = |why: &str| Error::invalid("verifying a signature", why);
-        let header = |name: &str| headers.get(name).map_or("", String::as_str);
+        // Svix sends Standard Webhooks under its own prefix.
+        let is_svix = self.written == STANDARD_WEBHOOKS && !headers.contains_key(self.header());
+        let header = |name: &str| {
+            let name = if is_svix { name.replace("webhook-", "svix-") } else { name.to_owned() };
+            headers.get(&name).map_or("", String::as_str)
+        };
         let scheme = &self.scheme;
         let value = header(&scheme.header);
         let timestamp = match (&scheme.timestamp_header, &scheme.timestamp_prefix) {

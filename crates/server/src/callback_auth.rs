@@ -92,9 +92,10 @@ impl CallbackAuth {
     pub(crate) fn check_head(&self, head: &Parts) -> Result<(), String> {
         let header = |name: &str| head.headers.get(name).map(HeaderValue::as_bytes);
         let (admitted, what) = match &self.method {
-            Method::Signature(signature, _) => {
-                (header(signature.header()).map(|_| true), format!("header {}", signature.header()))
-            }
+            Method::Signature(signature, _) => (
+                signature.headers().find_map(header).map(|_| true),
+                format!("header {}", signature.header()),
+            ),
             Method::Basic(keys) => {
                 let login = header("authorization")
                     .and_then(|value| value.split_at_checked("basic ".len()))
@@ -138,7 +139,9 @@ impl CallbackAuth {
     pub fn strip(&self, request: &mut Request) {
         match &self.method {
             Method::Basic(_) => {}
-            Method::Signature(signature, _) => drop(request.headers.remove(signature.header())),
+            Method::Signature(signature, _) => {
+                request.headers.retain(|name, _| signature.headers().all(|own| own != name));
+            }
             Method::Header(name, _) => drop(request.headers.remove(name.as_str())),
             Method::Query(name, _) => {
                 let (tokens, rest): (Vec<&str>, Vec<&str>) = (request.query.split('&'))

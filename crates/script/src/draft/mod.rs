@@ -4,12 +4,13 @@
 
 mod barriers;
 mod deletes;
+mod expected;
 mod items;
 mod objects;
 mod order;
 mod view;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -27,6 +28,7 @@ use crate::tenant::Tenant;
 use crate::vm::Guard;
 
 use deletes::Versions;
+pub(crate) use expected::{Expected, Found, tag_of};
 pub(crate) use order::PutOrder;
 pub(crate) use view::Member;
 use view::{Resolved, View};
@@ -45,6 +47,8 @@ pub(crate) struct Draft {
     pub(crate) tenant: Arc<Tenant>,
     pub(crate) guard: std::rc::Rc<Guard>,
     pub(crate) clock: Clock,
+    /// The names of the tenant's scripts, if they are known.
+    pub(crate) scripts: Option<Arc<BTreeSet<String>>>,
     reader: Reader,
     assumed: Vec<Assumed>,
     /// The items that the script has read or written, as it sees them.
@@ -59,6 +63,7 @@ pub(crate) struct Draft {
     /// Objects that the script has written. `None` marks a delete.
     objects: BTreeMap<(String, String), Option<Bytes>>,
     versions: Versions,
+    pub(crate) expected: Option<Arc<Expected>>,
     messages: Vec<Message>,
     /// Puts with `last = true`, which join the messages when the call ends.
     last_puts: Vec<Message>,
@@ -78,6 +83,7 @@ impl Draft {
             tenant: Arc::clone(tenant),
             guard: std::rc::Rc::clone(guard),
             clock: clock.clone(),
+            scripts: None,
             reader,
             assumed: Vec::new(),
             items: BTreeMap::new(),
@@ -88,6 +94,7 @@ impl Draft {
             known_answers,
             objects: BTreeMap::new(),
             versions: Versions::default(),
+            expected: None,
             messages: Vec::new(),
             last_puts: Vec::new(),
             logs: Vec::new(),

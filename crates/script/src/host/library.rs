@@ -1,6 +1,6 @@
 //! Loads a tenant's scripts and modules from a folder, and recompiles them when they change.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
@@ -60,12 +60,13 @@ impl Library {
         });
         let mut previous = self.scripts.read().unwrap_or_else(PoisonError::into_inner).clone();
         let mut scripts = BTreeMap::new();
+        let names: Option<Arc<BTreeSet<String>>> = Some(Arc::new(files.keys().cloned().collect()));
         for (name, file) in files {
             let mut last = previous.remove(&name);
             if modules_changed && let Some(Script { program: Ok(program), .. }) = &mut last {
                 *program = Arc::new(Program::clone(program).with_modules(modules.modules()));
             }
-            let program = match last {
+            let mut program = match last {
                 Some(last) if last.file == file => last.program,
                 last => self.compile(&name, &file.path, modules.modules()).or_else(|error| {
                     let last = last.and_then(|last| last.program.ok());
@@ -74,6 +75,11 @@ impl Library {
                     last.ok_or(error)
                 }),
             };
+            if let Ok(program) = &mut program
+                && program.scripts != names
+            {
+                Arc::make_mut(program).scripts.clone_from(&names);
+            }
             scripts.insert(name, Script { file, program });
         }
         *self.scripts.write().unwrap_or_else(PoisonError::into_inner) = scripts;

@@ -62,17 +62,32 @@ pub struct HttpResponse {
     pub status: u16,
     /// The headers by lowercase name. Repeated headers are joined with commas.
     pub headers: BTreeMap<String, String>,
-    /// The body, or its beginning.
+    /// The body, or its beginning. The host undoes its `Content-Encoding`.
     pub body: Vec<u8>,
     /// Whether the body was too large or ended early.
     pub truncated: bool,
+    /// Why the body is incomplete, as the host has determined.
+    pub(super) flaw: Option<Flaw>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Flaw {
+    TooLarge,
+    TimedOut,
+    EndedEarly,
+    Undecodable,
+    HidesSecret,
 }
 
 impl HttpResponse {
     /// Creates a response without headers or a body.
     #[must_use]
     pub fn new(status: u16) -> Self {
-        Self { status, headers: BTreeMap::new(), body: Vec::new(), truncated: false }
+        Self { status, headers: BTreeMap::new(), body: Vec::new(), truncated: false, flaw: None }
+    }
+
+    pub(super) fn drop_body(&mut self, flaw: Flaw) {
+        (self.body, self.truncated, self.flaw) = (Vec::new(), true, Some(flaw));
     }
 }
 

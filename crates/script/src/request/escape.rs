@@ -17,6 +17,10 @@ pub(crate) enum Escape {
     Json,
     /// XML text or an attribute value.
     Xml,
+    /// A CDATA section.
+    Cdata,
+    /// A CSV field. It cannot be escaped, because the delimiter is unknown.
+    Csv,
 }
 
 impl Escape {
@@ -27,13 +31,20 @@ impl Escape {
             "application/x-www-form-urlencoded" => Self::Component,
             other if other.contains("json") => Self::Json,
             other if other.ends_with("xml") => Self::Xml,
+            "text/csv" | "text/tab-separated-values" => Self::Csv,
             _ => Self::Verbatim,
         }
     }
 
     pub(crate) fn apply(self, value: &str) -> String {
         match self {
-            Self::Verbatim => value.to_owned(),
+            // A section has no escapes, so such a value goes between two sections.
+            Self::Cdata
+                if value.contains(|c| matches!(c, ']' | '>') || !matches!(c, ' '..='~')) =>
+            {
+                format!("]]>{}<![CDATA[", Self::Xml.apply(value))
+            }
+            Self::Verbatim | Self::Cdata | Self::Csv => value.to_owned(),
             Self::Path => percent_encode(value.as_bytes(), PATH).to_string(),
             Self::Component => component(value.as_bytes()),
             Self::Json => {

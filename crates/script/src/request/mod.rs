@@ -5,6 +5,7 @@
 mod allow;
 mod describe;
 mod escape;
+mod nesting;
 mod response;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +23,7 @@ pub use allow::check_allowed_host;
 pub(crate) use allow::check_url;
 pub use describe::describe_request;
 pub(crate) use escape::{Escape, component};
+pub(crate) use nesting::escape_between;
 pub(crate) use response::Response;
 
 const METHOD: &str = "sendoff-method";
@@ -54,6 +56,9 @@ pub(crate) struct Basic {
     pub(crate) user: String,
     #[serde(default)]
     pub(crate) password: String,
+    /// Encodes both as in a form, which RFC 6749 asks of OAuth clients.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) form_encoded: bool,
 }
 
 #[derive(Clone, Serialize, Deserialize)]

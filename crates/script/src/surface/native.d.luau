@@ -124,7 +124,7 @@ export type SignatureScheme = "github" | "shopify" | "slack" | "stripe" | "stand
 export type HttpOptions = {
   headers: { [string]: string }?,
   query: HttpParameters?,
-  basic: { user: string, password: string? }?,
+  basic: { user: string, password: string?, form_encoded: boolean? }?,
   sign: { secret: string, scheme: SignatureScheme }?,
   key: string?,
   reply: string?,
@@ -135,7 +135,7 @@ export type HttpOptions = {
 export type LoginOptions = {
   headers: { [string]: string }?,
   query: HttpParameters?,
-  basic: { user: string, password: string? }?,
+  basic: { user: string, password: string?, form_encoded: boolean? }?,
   form: HttpParameters?,
   body: HttpBody,
   token_field: string?,

@@ -1,5 +1,6 @@
 //! Compiles scripts and modules.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -49,6 +50,8 @@ pub struct Program {
     name: String,
     code: Arc<[u8]>,
     modules: Modules,
+    /// The names of the tenant's scripts, if it was loaded from their folder.
+    pub(crate) scripts: Option<Arc<BTreeSet<String>>>,
 }
 
 impl fmt::Debug for Program {
@@ -71,7 +74,7 @@ impl Program {
             .or_else(|_| compile(name, source, ""))
             .map_err(|error| ScriptError::new(error.code, tenant, name, error.message))?;
         let modules = Modules::default();
-        Ok(Self { tenant: tenant.to_owned(), name: name.to_owned(), code, modules })
+        Ok(Self { tenant: tenant.to_owned(), name: name.to_owned(), code, modules, scripts: None })
     }
 
     /// Sets the modules that the script can `require`.

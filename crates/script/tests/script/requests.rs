@@ -49,7 +49,7 @@ impl Outgoing for Recovering {
 }
 
 /// Commits the first reply but reports a failure, which leaves the request in the outbox as a kill
-/// at that moment would.
+/// at that moment would. Refuses a message that says it is too large.
 #[derive(Debug)]
 struct LosesACommit(Arc<dyn StepStore>, AtomicBool);
 
@@ -60,6 +60,9 @@ impl StepStore for LosesACommit {
     }
 
     async fn commit(&self, step: &Step) -> Result<StepEnd> {
+        if step.messages.iter().any(|message| message.body().starts_with(b"too large")) {
+            return Err(Error::new(ErrorKind::TooLarge, "committing"));
+        }
         let end = self.0.commit(step).await?;
         let is_reply = step.messages.iter().any(|message| message.topic().contains("$script"));
         if is_reply && !self.1.swap(true, Ordering::SeqCst) {
@@ -149,4 +152,36 @@ async fn requests_of_earlier_releases_are_sent_if_their_host_is_still_allowed() 
     drain(&store, "", outgoing.clone()).await;
     assert_eq!(*outgoing.0.lock().unwrap(), ["https://partner.example"]);
     assert_eq!(store.stats().await.unwrap().quarantined, 1);
+}
+
+/// Answers with a body that the store refuses.
+#[derive(Debug)]
+struct Verbose;
+
+#[async_trait]
+impl Outgoing for Verbose {
+    async fn post(&self, _: &str, _: bool, _: &Message) -> Result<(), PublishError> {
+        Err(PublishError::permanent("the host calls send"))
+    }
+
+    async fn send(&self, _: &HttpRequest) -> Result<HttpResponse, PublishError> {
+        let mut response = HttpResponse::new(201);
+        response.body = b"too large".to_vec();
+        Ok(response)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_response_that_the_store_refuses_still_reaches_the_reply_script() {
+    let script = "function on_queue(ctx, ev)
+      if not ev.status then return native.http.get('https://partner.example', { reply = 'default' }) end
+      native.db.put('seen', { ev.status, ev.truncated, ev.body, ev.error })
+    end";
+    let fixture = Fixture::new().await;
+    send(&*fixture.store, "acme.go", ["1".to_owned()]).await;
+    drain(&fixture.store, script, Arc::new(Verbose)).await;
+    assert_eq!(
+        item(&*fixture.store, "acme", "seen").await.unwrap(),
+        r#"[201,true,"","the response to GET https://partner.example is too large to store"]"#
+    );
 }

@@ -84,6 +84,10 @@ async fn a_request_that_cannot_be_sent_as_written_is_refused_at_the_call() {
         ("http.post(url, 'a', { form = {} })", Invalid, "not both"),
         ("http.post(url, '', { sign = { secret = key, scheme = 'x' } })", Invalid, "github"),
         ("http.post(url, key:sub(5))", Invalid, "altered"),
+        ("http.post(url, key:sub(1, -2))", Invalid, "altered"),
+        ("http.get(url, { headers = { a = key:upper() } })", Invalid, "altered"),
+        ("http.post(url, (key:gsub('.', '%0\\0')))", Invalid, "altered"),
+        ("http.get(url .. '?key=***')", Invalid, "masks a secret"),
         ("http.post(url, key:rep(1e5))", Invalid, "more than 100 times"),
         ("native.crypto.sha256(key:rep(1e5))", Invalid, "more than 100 times"),
         ("native.base64.encode('user:' .. key)", Invalid, "option basic"),
@@ -163,6 +167,10 @@ fn signatures_of_common_senders_verify() {
         assert!(verifies(&secrets, r#"{"order":7}"#, NOW + 300), "{scheme}");
         assert!(!verifies(&secrets, r#"{"order":8}"#, NOW), "{scheme}");
         assert!(!verifies(&secrets[..1], r#"{"order":7}"#, NOW), "{scheme}");
+        let svix =
+            headers.iter().map(|(name, value)| (name.replace("webhook-", "svix-"), value.clone()));
+        let now = Timestamp::from_second(NOW).unwrap();
+        signature.verify(&secrets, &svix.collect(), br#"{"order":7}"#, now).unwrap();
         for now in [NOW - 301, NOW + 301] {
             assert_eq!(verifies(&secrets, r#"{"order":7}"#, now), !is_timed, "{scheme}");
         }

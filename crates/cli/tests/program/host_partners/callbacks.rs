@@ -95,6 +95,12 @@ fn a_callback_verifies_the_signatures_of_a_script_and_of_the_relay() {
         seen["headers"]["webhook-id"].is_string() && seen["headers"]["stripe-signature"].is_null()
     );
 
+    let svix = "svix-id: 1\r\nsvix-timestamp: 1\r\nsvix-signature: v1,AA\r\n\
+                authorization: Bearer a-token-for-every-tenant\r\n";
+    let seen =
+        request_with(host.port, "POST", "/v1/tenants/acme/callbacks/standard", svix, b"").value;
+    assert!(seen["headers"]["svix-id"] == "1" && seen["headers"]["svix-signature"].is_null());
+
     let sender = Folder::with_store();
     sender.run(&["send", "--topic", "orders", "x"]).ok();
     let relay = ["relay", "--once", "--to", &format!("{callbacks}standard")];

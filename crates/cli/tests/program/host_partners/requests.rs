@@ -72,7 +72,76 @@ fn methods_headers_and_secrets_arrive_as_written() {
     );
     assert_eq!(form(&patch.body), [("password".to_owned(), PASSWORD.to_owned())]);
     assert_eq!(delete.body, r#"<a b="hush/p+w &#38;&#34;&#60;&#233;&#62;=%41"/>"#);
-    assert!(host.stop().contains("content-length cannot be set"));
+    let log = host.stop();
+    assert!(log.contains("content-length cannot be set") && log.contains("is sent as text"));
+}
+
+#[test]
+fn a_secret_arrives_intact_or_the_request_fails() {
+    let (folder, partner) = (folder(FILE), Partner::start());
+    let body = "
+      local json = native.json.encode({ s = password })
+      http.post(url .. '/nested', nil, { form = { p = json }, reply = 'keep', context = 'nested' })
+      http.get(url .. '/basic', { basic = { user = 'a:b c', password = key, form_encoded = true } })
+      http.get(url .. '/header', { headers = { a = password }, reply = 'keep', context = 'header' })
+      return { body = { error = tostring(select(2, pcall(http.get, url, { reply = 'nosuch' }))) } }";
+    script(&folder, &partner.url, body);
+    let host = Host::start(&folder);
+    assert!(host.call("go", "").to_string().contains("there is no script nosuch"));
+    let nested: Value = serde_json::from_str(&form(&partner.first("/nested").body)[0].1).unwrap();
+    assert_eq!(nested, json!({ "s": PASSWORD }));
+    assert!(!host.response("nested").to_string().contains("hush"));
+    let basic = BASE64_STANDARD.encode(format!("a%3Ab+c:{API_KEY}"));
+    assert_eq!(partner.first("/basic").headers["authorization"], format!("Basic {basic}"));
+    let error = host.response("header")["error"].to_string();
+    assert!(error.contains("the secret password must be printable ASCII"), "{error}");
+    assert!(partner.all("/header").is_empty());
+}
+
+/// Compresses its echo of `X-Key`, which it labels as the path says. `/slow` never ends.
+const COMPRESSING_SERVER: &str = "
+import gzip, http.server as h, json
+class Partner(h.BaseHTTPRequestHandler):
+    def do_GET(self):
+        body = gzip.compress(json.dumps({'access_token': self.headers['X-Key']}).encode())
+        self.send_response(200)
+        self.send_header('Content-Encoding', 'br' if self.path == '/br' else 'gzip')
+        self.send_header('Content-Length', len(body) + (self.path == '/slow'))
+        self.end_headers()
+        self.wfile.write(body)
+        self.rfile.read()
+    do_POST = do_GET
+server = h.ThreadingHTTPServer(('127.0.0.1', 0), Partner)
+print(server.server_port, flush=True)
+server.serve_forever()";
+
+#[test]
+fn a_compressed_response_is_masked_and_a_slow_one_is_retried_if_that_is_safe() {
+    let folder = folder(&FILE.replace("private = true", "private = true, timeout_ms = 3000"));
+    let mut command = Command::new("python3");
+    command.args(["-c", COMPRESSING_SERVER]);
+    let server = Process::spawn(command);
+    until("the server listens", || server.out().contains('\n'));
+    let body = "
+      local token = http.login(url .. '/gzip', { headers = { ['X-Key'] = key } })
+      for _, path in { 'gzip', 'br', 'slow' } do
+        http.get(`{url}/{path}`, { headers = { ['X-Key'] = token }, reply = 'keep', context = path, attempts = 2 })
+      end
+      http.post(url .. '/slow', nil, { reply = 'keep', context = 'post' })";
+    script(&folder, &format!("http://127.0.0.1:{}", server.out().trim()), body);
+    let host = Host::start(&folder);
+    host.call("go", "");
+    let gzip = host.response("gzip");
+    assert_eq!(json!([gzip["ok"], gzip["body"]]), json!([true, r#"{"access_token": "***"}"#]));
+    let br = host.response("br");
+    assert!(br["body"] == "" && br["error"].to_string().contains("was dropped"), "{br}");
+    for (context, attempts) in [("slow", 2), ("post", 1)] {
+        let slow = host.response(context);
+        assert!(
+            slow["attempts"] == attempts && slow["error"].to_string().contains("timed out"),
+            "{slow}"
+        );
+    }
 }
 
 #[test]
@@ -196,7 +265,7 @@ fn https_trusts_the_configured_authority_and_notices_a_cut_body() {
     until("the server listens", || server.out().contains('\n'));
     let body = "
       for _, path in { 'whole', 'cut' } do
-        http.get(`{url}/{path}`, { reply = 'keep', context = path })
+        http.get(`{url}/{path}`, { reply = 'keep', context = path, attempts = 1 })
       end";
     script(&folder, &format!("https://127.0.0.1:{}", server.out().trim()), body);
     let host = Host::start(&folder);

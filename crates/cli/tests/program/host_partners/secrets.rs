@@ -71,6 +71,7 @@ fn an_echoed_secret_is_in_no_file_log_listing_or_page() {
 fn host_test_shows_requests_without_reading_secrets() {
     let folder = folder(&FILE.replace("file:password", "file:missing"));
     script(&folder, "http://127.0.0.1", REQUESTS);
+    folder.write("scripts/raise.lua", "");
     let line = br#"{"script": "go", "entry": "on_callback"}"#;
     let output = folder.feed(&["host", "test", "--tenant", "acme", "--json"], line).ok().json();
     let send = &output["did"]["sends"][0];

@@ -1,5 +1,6 @@
 //! Sends one tenant's HTTP requests.
 
+mod decompress;
 mod login;
 mod redact;
 mod reply;
@@ -15,7 +16,7 @@ use sendoff_core::{Message, PublishError, Wake};
 use tokio::time::{Instant, timeout_at};
 use url::Url;
 
-use super::outgoing::{HttpRequest, HttpResponse, Outgoing};
+use super::outgoing::{Flaw, HttpRequest, HttpResponse, Outgoing};
 use crate::request::{Login, StoredRequest, check_url};
 use crate::secret::Reference;
 use crate::tenant::Tenant;
@@ -25,6 +26,8 @@ use resolve::{Values, resolve};
 
 /// How much of a response body a reply script gets.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
+/// How much is decompressed for an error's excerpt, if there is no reply script.
+const EXCERPT_BYTES_MAX: usize = 64 << 10;
 /// Lets `Outgoing` report its own timeout, or return the part of a body that has arrived.
 const GRACE: Duration = Duration::from_millis(200);
 
@@ -74,7 +77,7 @@ impl Requests {
         };
         let number = reply::attempts(&*self.store, message).await? + 1;
         let outcome = self.attempt(attempt).await;
-        reply::conclude(&*self.store, message, reply, number, &label(&request), outcome).await?;
+        reply::conclude(&*self.store, message, reply, number, &request, outcome).await?;
         self.wake.wake();
         Ok(())
     }
@@ -123,11 +126,17 @@ impl Requests {
         let (response, redactor) =
             self.send(Attempt { request: &request, ..attempt }, &id, Values::new(), wanted).await?;
         let label = format!("the login at {}", origin(&request.url));
+        let reason = login::reason(&response, &redactor);
         if status::is_success(response.status) {
+            let flawed = |flaw| status::incomplete(&label, flaw, true);
+            let missing = |why| PublishError::permanent(format!("{label} {why}{reason}"));
             let token = login::read(&login.token, &response);
-            return token.map_err(|why| PublishError::permanent(format!("{label} {why}")));
+            return token.map_err(|why| response.flaw.map_or_else(|| missing(why), flawed));
         }
-        Err(status::failure(&label, &redactor.response(response)))
+        let response = redactor.response(response);
+        let error = status::failure(&label, &response);
+        Err(PublishError::new(error.class(), format!("{}{reason}", error.detail()))
+            .with_response(&response.body))
     }
 
     /// Fills in the secrets and sends once. The caller redacts the response.
@@ -149,7 +158,7 @@ impl Requests {
             }
         }
         let resolved = resolve(request, message, id, &values).map_err(PublishError::permanent)?;
-        let used = values.into_values().chain(resolved.basic);
+        let used = values.into_values().chain(resolved.encoded);
         let redactor = Redactor::new(used, &self.tenant.secrets);
         let request = HttpRequest {
             method: request.method.clone(),
@@ -159,10 +168,20 @@ impl Requests {
             response_bytes_max,
             timeout: deadline.saturating_duration_since(Instant::now()),
         };
-        match self.outgoing.send(&request).await {
-            Ok(response) => Ok((response, redactor)),
-            Err(error) => Err(redactor.error(error)),
+        let sent = self.outgoing.send(&request).await;
+        let mut response = sent.map_err(|error| redactor.error(error))?;
+        let bytes_max = response_bytes_max.unwrap_or(EXCERPT_BYTES_MAX);
+        if response.truncated {
+            response.flaw = Some(if response.body.len() >= bytes_max {
+                Flaw::TooLarge
+            } else if Instant::now() >= deadline {
+                Flaw::TimedOut
+            } else {
+                Flaw::EndedEarly
+            });
         }
+        decompress::decompress(&mut response, bytes_max);
+        Ok((response, redactor))
     }
 }
 
@@ -175,7 +194,7 @@ pub(super) async fn conclude_with(
     let mut request = StoredRequest::read(message).map_err(PublishError::permanent)?;
     let Some(mut reply) = request.options.reply.take() else { return Ok(()) };
     reply.attempts = 1;
-    reply::conclude(store, message, &reply, 1, &label(&request), outcome).await
+    reply::conclude(store, message, &reply, 1, &request, outcome).await
 }
 
 /// Names a request in errors. Its path and query may have credentials.

@@ -3,10 +3,11 @@
 use memchr::memmem;
 use sendoff_core::PublishError;
 
-use crate::host::outgoing::HttpResponse;
-use crate::secret::Secrets;
+use super::RESPONSE_BYTES_MAX;
+use super::decompress::inflate;
+use crate::host::outgoing::{Flaw, HttpResponse};
+use crate::secret::{MASK, Secrets};
 
-const MASK: &[u8] = b"***";
 /// A shorter secret is masked only in the response to a request that used it: it could match
 /// ordinary text.
 const UNUSED_BYTES_MIN: usize = 8;
@@ -29,7 +30,13 @@ impl Redactor {
         let headers = response.headers.iter();
         response.headers =
             headers.map(|(name, value)| (self.text(name), self.text(value))).collect();
+        if self.is_in_gzip_file(&response.body) {
+            response.drop_body(Flaw::HidesSecret);
+        }
         response.body = self.bytes(std::mem::take(&mut response.body));
+        if self.is_in_other_charset(&response.body) {
+            response.drop_body(Flaw::HidesSecret);
+        }
         if response.truncated {
             // The cut may have gone through a secret.
             let tail = self.0.first().map_or(0, String::len) * GROWTH_MAX;
@@ -46,7 +53,26 @@ impl Redactor {
             .with_response(self.text(error.response().unwrap_or_default()).as_bytes())
     }
 
-    fn text(&self, text: &str) -> String {
+    fn is_in_gzip_file(&self, body: &[u8]) -> bool {
+        !self.0.is_empty()
+            && body.starts_with(&[0x1f, 0x8b])
+            && inflate("gzip", body, RESPONSE_BYTES_MAX).is_some_and(|(file, _)| self.is_in(&file))
+    }
+
+    /// Reads the body as Windows-1252 without zeros, which also covers Latin text in UTF-16.
+    fn is_in_other_charset(&self, body: &[u8]) -> bool {
+        if self.0.is_empty() || std::str::from_utf8(body).is_ok_and(|text| !text.contains('\0')) {
+            return false;
+        }
+        let narrow: Vec<u8> = body.iter().copied().filter(|byte| *byte != 0).collect();
+        self.is_in(encoding_rs::WINDOWS_1252.decode_without_bom_handling(&narrow).0.as_bytes())
+    }
+
+    fn is_in(&self, text: &[u8]) -> bool {
+        self.bytes(text.to_vec()) != text
+    }
+
+    pub(super) fn text(&self, text: &str) -> String {
         String::from_utf8_lossy(&self.bytes(text.into())).into_owned()
     }
 
@@ -67,7 +93,7 @@ fn mask(text: Vec<u8>, secret: &str) -> Vec<u8> {
     let (mut masked, mut at) = (Vec::with_capacity(text.len()), 0);
     while let Some(byte) = text.get(at) {
         if let Some(length) = match_length(&text[at..], &characters) {
-            masked.extend_from_slice(MASK);
+            masked.extend_from_slice(MASK.as_bytes());
             at += length;
         } else {
             masked.push(*byte);
@@ -136,6 +162,10 @@ fn spellings(c: char) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
+
+    use flate2::bufread::GzEncoder;
+
     use super::{HttpResponse, Redactor, Secrets};
 
     fn redactor(secret: &str) -> Redactor {
@@ -155,6 +185,22 @@ mod tests {
             "p/w &quot;&#233;&quot;&amp;%25&#x3D;",
         ] {
             assert_eq!(redactor.text(&format!("p[{echoed}]p/w")), "p[***]p/w", "{echoed}");
+        }
+    }
+
+    #[test]
+    fn a_body_whose_secret_cannot_be_masked_is_dropped() {
+        for (text, is_kept) in [("a hush-é b", false), ("a plain é", true)] {
+            let mut gzip = Vec::new();
+            let mut encoder = GzEncoder::new(text.as_bytes(), flate2::Compression::fast());
+            encoder.read_to_end(&mut gzip).unwrap();
+            let utf16 = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            for body in [gzip, utf16, encoding_rs::WINDOWS_1252.encode(text).0.into_owned()] {
+                let mut response = HttpResponse::new(200);
+                response.body = body.clone();
+                let kept = redactor("hush-é").response(response).body;
+                assert_eq!(kept, if is_kept { body } else { Vec::new() });
+            }
         }
     }
 

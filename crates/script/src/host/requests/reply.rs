@@ -16,7 +16,7 @@ use uuid::Uuid;
 use super::status;
 use crate::host::outages::postponed;
 use crate::host::outgoing::HttpResponse;
-use crate::request::{Reply, Response};
+use crate::request::{Reply, Response, StoredRequest};
 use crate::topic;
 
 /// The tenant name of the host's own items.
@@ -29,12 +29,16 @@ fn counter(request: &Message) -> Vec<u8> {
     format!("request\0{}", request.dedup_id()).into_bytes()
 }
 
+/// Whether the store would refuse the same write again.
+fn is_refusal(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::Invalid | ErrorKind::TooLarge)
+}
+
 #[expect(clippy::needless_pass_by_value, reason = "it is handed to `map_err`")]
 fn store_error(error: Error) -> PublishError {
-    match error.kind() {
-        ErrorKind::Invalid | ErrorKind::TooLarge => PublishError::permanent(error.to_string()),
-        _ => PublishError::unreachable(error.to_string()),
-    }
+    let class =
+        if is_refusal(&error) { PublishClass::Permanent } else { PublishClass::Unreachable };
+    PublishError::new(class, error.to_string())
 }
 
 /// Returns how many attempts at a request have failed.
@@ -53,13 +57,17 @@ pub(super) async fn conclude(
     request: &Message,
     reply: &Reply,
     number: u32,
-    label: &str,
+    stored: &StoredRequest,
     outcome: Result<HttpResponse, PublishError>,
 ) -> Result<(), PublishError> {
     let (tenant, id) = (topic::kind(request).0, request.id());
+    let (label, is_idempotent) =
+        (super::label(stored), !matches!(&*stored.method, "POST" | "PATCH"));
     let failure = match &outcome {
-        Ok(response) if status::is_success(response.status) => None,
-        Ok(response) => Some(status::failure(label, response)),
+        Ok(response) if status::is_success(response.status) => {
+            response.flaw.map(|flaw| status::incomplete(&label, flaw, is_idempotent))
+        }
+        Ok(response) => Some(status::failure(&label, response)),
         Err(error) => Some(error.clone()),
     };
     let is_temporary = |error: &&PublishError| error.quarantine_reason().is_none();
@@ -85,24 +93,41 @@ pub(super) async fn conclude(
     if let Ok(received) = outcome {
         (response.status, response.truncated) = (Some(received.status), received.truncated);
         (response.headers, body) = (bounded(received.headers), received.body);
-        if response.truncated && response.error.is_none() {
-            response.error = Some(format!("the response to {label} is too large or ended early"));
-        }
     }
-    let message = message(request, reply, &response, body).map_err(store_error)?;
-    let items = (number > 1).then(|| ItemWrite::Delete { key: counter(request) });
-    let (items, messages) = (items.into_iter().collect(), vec![message]);
-    match store.commit(&Step { tenant: HOST.to_owned(), items, messages, ..Step::default() }).await
-    {
+    let mut committed = commit(store, request, reply, &response, body).await;
+    if committed.as_ref().is_err_and(is_refusal) {
+        // The script must still learn the outcome.
+        (response.headers, response.truncated) = (BTreeMap::new(), true);
+        response
+            .error
+            .get_or_insert_with(|| format!("the response to {label} is too large to store"));
+        committed = commit(store, request, reply, &response, Vec::new()).await;
+    }
+    match committed {
         // An earlier attempt got this far before its host stopped. Its outcome stands.
         Err(error) if error.kind() == ErrorKind::Duplicate => return Ok(()),
         committed => committed.map_err(store_error)?,
-    };
+    }
     if let Some(error) = response.error {
         let script = reply.script.as_str();
         tracing::warn!(tenant, id, script, error, "a request failed; its reply script is called");
     }
     Ok(())
+}
+
+/// Stores the reply and deletes the count of attempts.
+async fn commit(
+    store: &dyn StepStore,
+    request: &Message,
+    reply: &Reply,
+    response: &Response,
+    body: Vec<u8>,
+) -> Result<(), Error> {
+    let items = (response.attempts > 1).then(|| ItemWrite::Delete { key: counter(request) });
+    let (items, messages) =
+        (items.into_iter().collect(), vec![message(request, reply, response, body)?]);
+    let step = Step { tenant: HOST.to_owned(), items, messages, ..Step::default() };
+    store.commit(&step).await.map(drop)
 }
 
 /// Counts a failed attempt, and returns the result that makes the relay try again later.

@@ -6,10 +6,10 @@ use sendoff_core::PublishError;
 use sendoff_core::publisher::PublishClass;
 use sendoff_core::time::Clock;
 
-use crate::host::outgoing::HttpResponse;
+use crate::host::outgoing::{Flaw, HttpResponse};
 
 /// Bounds on the delay that a partner can ask for, in seconds.
-const WAIT_S: (u64, u64) = (1, 3_600);
+const WAIT_S: (f64, f64) = (1.0, 3_600.0);
 
 pub(super) fn is_success(status: u16) -> bool {
     (200..=299).contains(&status)
@@ -21,7 +21,7 @@ pub(super) fn failure(label: &str, response: &HttpResponse) -> PublishError {
     let asked = response.headers.get("retry-after").and_then(|text| retry_after(text));
     let class = match (status, asked) {
         (429 | 503, Some(wait)) => PublishClass::Throttled { wait },
-        (429, None) => PublishClass::Throttled { wait: Duration::from_secs(WAIT_S.0) },
+        (429, None) => PublishClass::Throttled { wait: Duration::from_secs_f64(WAIT_S.0) },
         (408 | 425 | 500..=599, _) => PublishClass::Failed,
         (413, _) => PublishClass::TooLarge,
         _ => PublishClass::Permanent,
@@ -29,6 +29,23 @@ pub(super) fn failure(label: &str, response: &HttpResponse) -> PublishError {
     let note = if (300..=399).contains(&status) { "; redirects are not followed" } else { "" };
     PublishError::new(class, format!("{label} answered {status}{note}"))
         .with_response(&response.body)
+}
+
+/// Classifies a success whose body is incomplete. The partner has acted on the request, so it is
+/// retried only if it `is_idempotent`.
+pub(super) fn incomplete(label: &str, flaw: Flaw, is_idempotent: bool) -> PublishError {
+    let (why, is_temporary) = match flaw {
+        Flaw::TooLarge => ("is too large", false),
+        Flaw::TimedOut => ("timed out", true),
+        Flaw::EndedEarly => ("ended early", true),
+        Flaw::Undecodable => {
+            ("was dropped: it is encoded, but not as valid gzip or deflate", false)
+        }
+        Flaw::HidesSecret => ("was dropped: it has a secret that cannot be masked", false),
+    };
+    let class =
+        if is_temporary && is_idempotent { PublishClass::Failed } else { PublishClass::Permanent };
+    PublishError::new(class, format!("the body of the response to {label} {why}"))
 }
 
 /// Classifies the response to a request that has no reply script.
@@ -46,11 +63,28 @@ pub(super) fn check(label: &str, response: &HttpResponse) -> Result<(), PublishE
     })
 }
 
-/// Parses seconds or an HTTP date.
+/// Parses seconds, which may have a fraction, or an HTTP date.
 fn retry_after(text: &str) -> Option<Duration> {
-    let seconds = text.trim().parse::<u64>().ok().or_else(|| {
+    let seconds = text.trim().parse::<f64>().ok().filter(|seconds| seconds.is_finite());
+    let seconds = seconds.or_else(|| {
         let date = httpdate::parse_http_date(text.trim()).ok()?.duration_since(UNIX_EPOCH).ok()?;
-        Some(date.as_secs().saturating_sub(Clock::system().now().as_second().unsigned_abs()))
+        Some(date.as_secs_f64() - Clock::system().now().as_duration().as_secs_f64())
     })?;
-    Some(Duration::from_secs(seconds.clamp(WAIT_S.0, WAIT_S.1)))
+    Some(Duration::from_secs_f64(seconds.clamp(WAIT_S.0, WAIT_S.1)))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn retry_after_is_read_and_bounded() {
+        for (text, seconds) in [
+            ("4.5", Some(4.5)),
+            ("0", Some(1.0)),
+            ("1e30", Some(3_600.0)),
+            ("Fri, 01 Jan 2100 00:00:00 GMT", Some(3_600.0)),
+            ("NaN", None),
+        ] {
+            assert_eq!(super::retry_after(text).map(|wait| wait.as_secs_f64()), seconds, "{text}");
+        }
+    }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::failure::{Code, HostError};
 use crate::request::{StoredRequest, check_url};
-use crate::secret::{Reference, has_stale_placeholder};
+use crate::secret::{MASK, Reference, has_stale_placeholder};
 use crate::signature::is_header_name;
 use crate::tenant::Tenant;
 
@@ -25,6 +25,18 @@ const RESERVED: [&str; 12] = [
 ];
 const RESERVED_PREFIXES: [&str; 3] = ["proxy-", "sendoff-", "x-forwarded-"];
 
+const MASKED_URL: &str = "the URL has ***, which masks a secret in a response; put the secret's \
+                          placeholder there, or write an asterisk as %2A";
+
+/// Returns a warning about text that is sent as it is, but was probably meant to be a secret.
+pub(super) fn warning(request: &StoredRequest) -> Option<&'static str> {
+    let is_stale = |text: &[u8]| has_stale_placeholder(text, &request.options.nonce);
+    if is_stale(request.url.as_bytes()) || is_stale(&request.body) {
+        return Some("a placeholder from another call is sent as text; call native.secret again");
+    }
+    request.url.contains(MASK).then_some(MASKED_URL)
+}
+
 /// Checks the URL and the placeholders, and returns what those stand for.
 pub(super) fn references(
     tenant: &Tenant,
@@ -35,10 +47,14 @@ pub(super) fn references(
     if !nonce.is_empty() && url.host_str().is_some_and(|host| host.contains(nonce)) {
         return Err(HostError::invalid("the URL's host cannot be a secret"));
     }
-    if request.credentials().any(|text| has_stale_placeholder(text, nonce)) {
+    if request.credentials().any(|text| has_stale_placeholder(text.as_bytes(), nonce)) {
         let what = "a placeholder is valid only in the call that made it; call native.secret or \
                     native.http.login again";
         return Err(HostError::invalid(what));
+    }
+    // A plain POST with such a URL worked in earlier releases.
+    if request.url.contains(MASK) && !request.is_plain_post() {
+        return Err(HostError::invalid(MASKED_URL));
     }
     let references = request.references().map_err(HostError::invalid)?;
     for reference in &references {

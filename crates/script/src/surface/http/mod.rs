@@ -9,7 +9,7 @@ use sendoff_core::Message;
 use super::{Arguments, Binder, secret};
 use crate::draft::Draft;
 use crate::failure::{Code, HostError};
-use crate::request::{Login, TokenSource};
+use crate::request::{Login, Reply, TokenSource};
 use crate::secret::{Reference, SECRET_BYTES_MAX};
 use crate::topic;
 use crate::value::Halt;
@@ -64,6 +64,14 @@ fn send(lua: &Lua, draft: &mut Draft, arguments: &Arguments, method: &str) -> Re
     };
     let mut request = options::request(lua, method, arguments.text(0, "the URL")?, &body, &given)?;
     let references = check::references(&draft.tenant, &request)?;
+    if let Some(Reply { script, .. }) = &request.options.reply
+        && draft.scripts.as_ref().is_some_and(|scripts| !scripts.contains(script))
+    {
+        return Err(HostError::invalid(format!("reply: there is no script {script}")).into());
+    }
+    if let Some(warning) = check::warning(&request) {
+        draft.log("warn", &format!("{}: {warning}", arguments.function))?;
+    }
     for reference in &references {
         if let Reference::Login(number) = reference {
             let login =

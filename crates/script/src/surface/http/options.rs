@@ -52,7 +52,11 @@ pub(super) fn request(
         logins: BTreeMap::new(),
         reply: reply(lua, given)?,
     };
-    if options.basic.as_ref().is_some_and(|basic: &Basic| basic.user.contains(':')) {
+    if options
+        .basic
+        .as_ref()
+        .is_some_and(|basic: &Basic| basic.user.contains(':') && !basic.form_encoded)
+    {
         return Err(invalid("basic: the user cannot contain a colon"));
     }
     let (method, headers) = (method.to_owned(), headers(&given.value("headers")?)?);
