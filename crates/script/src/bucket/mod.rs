@@ -113,11 +113,21 @@ pub trait Bucket: fmt::Debug + Send + Sync + 'static {
         Ok(None)
     }
 
+    /// Whether the storage backend sends a notification that raises an event for an object's
+    /// current version. The default is false.
+    ///
+    /// # Errors
+    /// As [`Bucket::exists`].
+    async fn is_announced(&self, key: &str) -> Result<bool> {
+        let _ = key;
+        Ok(false)
+    }
+
     /// Deletes an object if it has one of `versions`, or is marked as written through this bucket.
     /// An [`Object::tag`] is a version too. Returns false if another version was left in place.
     ///
     /// The default deletes unconditionally, so a bucket that others write to should override
-    /// this method and the two above.
+    /// this method, [`Bucket::get_versioned`] and [`Bucket::version`].
     ///
     /// # Errors
     /// As [`Bucket::delete`].

@@ -27,6 +27,9 @@ impl Draft {
             return Ok(buffered.clone());
         }
         let (data, version) = self.wait("waiting for a bucket", bucket.get_versioned(key))?.unzip();
+        if let Some(expected) = &self.expected {
+            expected.record(name, key, version.as_deref());
+        }
         self.versions.record(name, key, version.unwrap_or_default());
         Ok(data)
     }

@@ -67,36 +67,50 @@ impl Handler {
 
     async fn deliver(&self, message: &Message) -> Result<(), PublishError> {
         let Delivery { script, entry, event } = Delivery::of(message)?;
-        match script {
-            None => self.route_and_run(event, message).await,
-            Some(name) => self.invoke(name, entry, event, message).await,
+        match (script, event) {
+            (None, Event::Object(event)) => Box::pin(self.deliver_object(&event, message)).await,
+            (None, event) => self.route_and_run(&self.runner, event, message).await,
+            (Some(name), event) => self.invoke(&self.runner, name, entry, event, message).await,
         }
     }
 
     /// Runs the router, then the script that it chooses.
-    async fn route_and_run(&self, event: Event, message: &Message) -> Result<(), PublishError> {
+    pub(super) async fn route_and_run(
+        &self,
+        runner: &Runner,
+        event: Event,
+        message: &Message,
+    ) -> Result<(), PublishError> {
         let router = match self.library.script(ROUTER) {
             Some(router) => router,
             // Do not fall back to the default script while a router exists.
             None if self.library.has(ROUTER) => {
                 return Err(PublishError::permanent("the router does not compile"));
             }
-            None => return self.invoke(DEFAULT, Entry::Queue, event, message).await,
+            None => return self.invoke(runner, DEFAULT, Entry::Queue, event, message).await,
         };
-        let name = self.route(router, event.clone()).await?;
-        self.invoke(&name, Entry::Queue, event, message).await
+        let name = self.route(runner, router, event.clone()).await?;
+        self.invoke(runner, &name, Entry::Queue, event, message).await
     }
 
-    async fn route(&self, router: Arc<Program>, event: Event) -> Result<String, PublishError> {
+    async fn route(
+        &self,
+        runner: &Runner,
+        router: Arc<Program>,
+        event: Event,
+    ) -> Result<String, PublishError> {
         let call = self.call(router, Entry::Route, event, None);
         let drafted = self
-            .record_stats(self.runner.draft(&call, Vec::new()).await)
+            .record_stats(runner, runner.draft(&call, Vec::new()).await)
             .map_err(|f| self.failed(&f))?;
         self.log(ROUTER, &drafted.logs);
         drafted.routed().map_err(PublishError::permanent)
     }
 
-    fn record_stats<T>(&self, result: Result<T, Failed>) -> Result<T, Failed> {
+    fn record_stats<T>(&self, runner: &Runner, result: Result<T, Failed>) -> Result<T, Failed> {
+        if runner.has_read_other_version() {
+            return result;
+        }
         let error = result.as_ref().err().map(|failed| &failed.error);
         self.stats.lock().unwrap_or_else(PoisonError::into_inner).record(error);
         result
@@ -118,13 +132,14 @@ impl Handler {
 
     async fn invoke(
         &self,
+        runner: &Runner,
         name: &str,
         entry: Entry,
         event: Event,
         message: &Message,
     ) -> Result<(), PublishError> {
         let program = self.program(name)?;
-        let ran = self.run(program, entry, event, Some(message)).await?;
+        let ran = self.run(runner, program, entry, event, Some(message)).await?;
         if ran.returned.is_none() && !ran.repeated {
             let what = format!("the script {name} has no function {}", entry.name());
             return Err(PublishError::permanent(what));
@@ -145,6 +160,7 @@ impl Handler {
 
     async fn run(
         &self,
+        runner: &Runner,
         program: Arc<Program>,
         entry: Entry,
         event: Event,
@@ -152,7 +168,7 @@ impl Handler {
     ) -> Result<Ran, PublishError> {
         let name = program.name().to_owned();
         let call = self.call(program, entry, event, message);
-        match self.record_stats(self.runner.run(&call).await) {
+        match self.record_stats(runner, runner.run(&call).await) {
             // A duplicate was already logged when it was first applied.
             Ok(ran) if ran.repeated => Ok(ran),
             Ok(ran) => {
@@ -181,7 +197,7 @@ impl Handler {
             // The host is shutting down, but the caller still gets a response.
             None => self.runner.run(&call).await,
         };
-        match self.record_stats(ran) {
+        match self.record_stats(&self.runner, ran) {
             Ok(ran) => {
                 self.log(name, &ran.logs);
                 let answer = ran.returned.as_deref().map(Answer::read).transpose();

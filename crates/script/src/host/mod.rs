@@ -12,6 +12,7 @@ mod last;
 mod library;
 mod outages;
 mod outgoing;
+mod replaced;
 mod requests;
 mod sample;
 mod schedule;

@@ -166,6 +166,20 @@ impl Seen {
         Ok(seen.into_iter().chain(put.map(|item| item.value)).collect())
     }
 
+    /// Whether the last upload had the tag `tag`, and `version` is that upload with other times.
+    pub(super) async fn is_same_upload(
+        &self,
+        name: &[u8],
+        tag: &str,
+        version: &str,
+    ) -> Result<bool> {
+        let fingerprint = |version: &str| version.split(' ').find_map(Fingerprint::parse);
+        let Some(found) = fingerprint(version) else { return Ok(false) };
+        let seen = self.store.snapshot().await?.item(HOST, name).await?;
+        let upload = seen.and_then(|item| fingerprint(&deletable(&item.value, tag)?));
+        Ok(upload.is_some_and(|upload| upload.is_same_upload(&found)))
+    }
+
     /// Starts a scan and returns its number. The scan never forgets records cached after this.
     pub(super) fn begin_scan(&self) -> u64 {
         self.scans.fetch_add(1, Ordering::SeqCst) + 1

@@ -16,6 +16,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use crate::script::amazon::Aws;
+use crate::script::harness::until;
 use crate::script::intake::{LossyAcks, Running, dynamodb, postgres, sqlite, until_empty};
 
 /// Records each object and its content, and copies objects under `in/` to `out/`.
@@ -134,8 +135,12 @@ async fn duplicate_and_late_notifications_raise_one_event() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let (seen, times) = host.seen().await;
-    // Three writes of one object raise three identical events, and the last object one more.
-    assert_eq!(times, "4", "{seen:?}");
+    assert_eq!(times, "2", "the overwritten uploads add no event: {seen:?}");
+    // Another upload of the same bytes does, even within the same second.
+    let etag = bucket.list("last", None, 1).await.unwrap().remove(0).tag;
+    let again = record(&aws, "acme%2Flast", "F1").replace(r#""e""#, &format!("{etag:?}"));
+    notify(&aws, &queue, &format!("{{\"Records\":[{again},{again}]}}")).await;
+    until("its event", async || host.seen().await.1 == "3").await;
     host.stop().await;
 }
 

@@ -50,6 +50,7 @@ pub struct S3 {
 pub(crate) struct ObjectState {
     pub(crate) bytes: u64,
     pub(crate) tag: String,
+    pub(crate) version: String,
     /// Whether a script wrote it through this bucket.
     pub(crate) is_own: bool,
 }
@@ -96,6 +97,7 @@ impl S3 {
         Ok(self.head(key).await?.map(|head| ObjectState {
             bytes: bytes_of(head.content_length()),
             tag: tag_of(head.e_tag()),
+            version: version_of(head.e_tag(), head.last_modified()),
             is_own: self.is_own(key, &head),
         }))
     }
@@ -254,6 +256,11 @@ impl Bucket for S3 {
     async fn version(&self, key: &str) -> Result<Option<String>> {
         check_key(key)?;
         Ok(self.head(key).await?.map(|head| version_of(head.e_tag(), head.last_modified())))
+    }
+
+    async fn is_announced(&self, key: &str) -> Result<bool> {
+        check_key(key)?;
+        Ok(self.head(key).await?.is_some_and(|head| !self.is_own(key, &head)))
     }
 
     async fn exists(&self, key: &str) -> Result<bool> {

@@ -63,14 +63,19 @@ pub enum IntakeKind {
 
 impl IntakeKind {
     /// Converts a delivery to outbox messages.
-    async fn messages(&self, delivered: &Message) -> Result<Vec<Message>, StepError> {
+    #[cfg_attr(not(feature = "s3"), allow(unused_variables, reason = "only S3 needs the store"))]
+    async fn messages(
+        &self,
+        steps: &dyn StepStore,
+        delivered: &Message,
+    ) -> Result<Vec<Message>, StepError> {
         match self {
             Self::Foreign(queue) => {
                 let message = queue.message(delivered).map_err(StepError::Handler)?;
                 Ok(vec![message])
             }
             #[cfg(feature = "s3")]
-            Self::Objects(buckets) => objects::messages(buckets, delivered).await,
+            Self::Objects(buckets) => objects::messages(steps, buckets, delivered).await,
         }
     }
 }
@@ -111,7 +116,7 @@ impl Step for IntakeStep {
         self.arrivals.notify_one();
         // The consumer extends the acknowledgement deadline meanwhile. This fails only at shutdown.
         let _ = self.has_capacity.clone().wait_for(|has_capacity| *has_capacity).await;
-        let messages = self.kind.messages(delivered).await?;
+        let messages = self.kind.messages(&*self.steps, delivered).await?;
         let handled = step::Handled {
             consumer: consumer.as_str().to_owned(),
             source: delivered.source().to_owned(),

@@ -1,17 +1,26 @@
 //! Converts S3 notifications to object events.
 //!
 //! A notification may arrive late, twice or out of order, so the event describes the object as it
-//! is when the notification is read. The event id derives from the write, which deduplicates
-//! repeats. As with folders, there is no event for an object that is already gone or that one of
-//! the tenant's scripts wrote to that bucket.
+//! is when the notification is read. The event id derives from that version, so repeats and the
+//! notifications of overwritten uploads add no event. As with folders, there is none for an object
+//! that is already gone or that one of the tenant's scripts wrote to that bucket.
+
+use std::time::Duration;
 
 use sendoff_core::consumer::{HandlerError, StepError};
+use sendoff_core::step::{Item, ItemWrite, Step, StepStore};
 use sendoff_core::{ErrorKind, Message};
+use uuid::Uuid;
 
 use super::notification::{Write, writes};
 use crate::bucket::{ObjectState, S3, check_key};
 use crate::event::ObjectEvent;
+use crate::host::seen::HOST;
 use crate::host::watch::object_event;
+
+/// How long the first write of a version is remembered: as long as SQS keeps its repeats by default.
+const WRITE_LIFETIME: Duration = Duration::from_hours(4 * 24);
+const WRITE_CHARS_MAX: usize = 256;
 
 /// A bucket whose notifications become events.
 #[derive(Debug, Clone)]
@@ -26,6 +35,7 @@ pub struct Notified {
 
 /// The events of a notification.
 pub(super) async fn messages(
+    steps: &dyn StepStore,
     buckets: &[Notified],
     delivered: &Message,
 ) -> Result<Vec<Message>, StepError> {
@@ -35,7 +45,7 @@ pub(super) async fn messages(
     for write in &writes {
         for notified in buckets {
             if notified.bucket.place().bucket() == write.bucket {
-                messages.extend(message(notified, write).await?);
+                messages.extend(message(steps, notified, write).await?);
             }
         }
     }
@@ -43,7 +53,11 @@ pub(super) async fn messages(
 }
 
 /// The event for one bucket, if any.
-async fn message(notified: &Notified, write: &Write) -> Result<Option<Message>, StepError> {
+async fn message(
+    steps: &dyn StepStore,
+    notified: &Notified,
+    write: &Write,
+) -> Result<Option<Message>, StepError> {
     let mut found = object(notified, &write.key).await?;
     let is_match = |(_, object): &(&str, ObjectState)| object.tag == write.etag;
     if let Some(key) = &write.alternative_key
@@ -55,15 +69,42 @@ async fn message(notified: &Notified, write: &Write) -> Result<Option<Message>, 
     let Some((key, object)) = found.filter(|(_, object)| write.is_copy || !object.is_own) else {
         return Ok(None);
     };
+    let mut id = object.version.clone();
+    if write.etag == object.tag || write.etag.is_empty() {
+        let name = format!("notified\0{}\0{}\0{key}", notified.tenant, notified.name);
+        let is_first = is_first_write(steps, name.into_bytes(), &object.version, &write.version);
+        // Two uploads of the same bytes within a second have the same version.
+        if !is_first.await.map_err(StepError::Store)? {
+            id = format!("{}\0{}", write.etag, write.version);
+        }
+    }
     let event = ObjectEvent {
         bucket: notified.name.clone(),
         key: key.to_owned(),
         size: object.bytes,
         etag: object.tag,
     };
-    let message =
-        object_event(&notified.tenant, &event, &format!("{}\0{}", write.etag, write.version));
+    let message = object_event(&notified.tenant, &event, &id);
     message.map(Some).map_err(|error| StepError::Handler(HandlerError::permanent(error)))
+}
+
+/// Whether `write` is the first that was reported for an object's `version`, and records it if so.
+async fn is_first_write(
+    steps: &dyn StepStore,
+    key: Vec<u8>,
+    version: &str,
+    write: &str,
+) -> sendoff_core::Result<bool> {
+    let prefix = format!("{version} ");
+    let value =
+        format!("{prefix}{}", write.escape_default().take(WRITE_CHARS_MAX).collect::<String>());
+    let stored = steps.snapshot().await?.item(HOST, &key).await?;
+    if let Some(first) = stored.filter(|item| item.value.starts_with(&prefix)) {
+        return Ok(first.value == value);
+    }
+    let item = Item { key, value, version: Uuid::now_v7().simple().to_string() };
+    let items = vec![ItemWrite::Put { item, lives: Some(WRITE_LIFETIME) }];
+    steps.commit(&Step { tenant: HOST.to_owned(), items, ..Step::default() }).await.map(|_| true)
 }
 
 /// An object and its key without the prefix, if it exists and scripts can see it.
