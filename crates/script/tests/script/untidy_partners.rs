@@ -27,7 +27,7 @@ const SCRIPT: &str = r#"function on_queue(ctx, event)
     local b = native.barrier.hydrate(event)
     native.db.put("ended", { b.ok_count, b:get("no").error, b.missing_count })
   elseif event.topic == "acme.probe" then
-    native.barrier.create({ members = { "yes", "no", "cut", "lost" }, continue_with = "default",
+    native.barrier.create({ members = { "yes", "no", "cut", "lost", "cxml", "soap", "fine" }, continue_with = "default",
       deadline_s = 1, on_deadline = "continue", probe = "Out/acks/" })
     native.barrier.create({ id = "odd", members = { "a" } })
     native.barrier.ack("odd", "a", { ok = false, error = string.rep("\0\xfc", 9000) })
@@ -117,12 +117,19 @@ async fn a_corrected_upload_replaces_a_quarantined_one(dirs: &Dirs, store: &impl
 }
 
 async fn a_probe_finds_answers_in_its_own_tenants_bucket(dirs: &Dirs, store: &impl Store) {
-    for (key, answer) in [("yes", ""), ("no", r#"{"ok":false,"error":422}"#), ("cut", "{")] {
+    for (key, answer) in [
+        ("yes", ""),
+        ("no", r#"{"ok":false,"error":422}"#),
+        ("cut", "{"),
+        ("cxml", r#"<R><Status code="500" text="Oops"/></R>"#),
+        ("soap", "<s:Body><s:Fault></s:Fault></s:Body>"),
+        ("fine", r#"<R n="500"><Status code="200" text="OK"/></R>"#),
+    ] {
         dirs.folder("Out").put(&format!("acks/{key}"), answer.as_bytes()).await.unwrap();
     }
     send(store, "acme.probe", ["probe".to_owned()]).await;
     until("the deadline", async || item(store, "acme", "ended").await.is_some()).await;
-    assert_eq!(item(store, "acme", "ended").await.unwrap(), r#"[1,"422",2]"#);
+    assert_eq!(item(store, "acme", "ended").await.unwrap(), r#"[2,"422",4]"#);
     // Earlier versions stored whatever a script passed.
     let outside = format!("folder:{}/", dirs.path("Out/acks").display());
     for (tenant, probe) in [("beta", "bucket:Out/acks/"), ("acme", outside.as_str())] {

@@ -33,6 +33,22 @@ async fn a_rejection_resolves_its_member_whatever_its_error_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_error_without_ok_is_a_failure_unless_it_is_empty() {
+    let fixture = Fixture::new().await;
+    let failures = ["error = 'no stock'", "error = 422", "ok = native.json.null, error = { 'x' }"];
+    let empty = ["nil", "false", "''", "' '", "0", "{}", "native.json.null", "'x', ok = true"];
+    let successes = empty.map(|error| (format!("error = {error}"), "1"));
+    for (outcome, count) in failures.map(|o| (o.to_owned(), "0")).into_iter().chain(successes) {
+        let script = format!(
+            "local id = native.barrier.create({{ members = {{ 'a' }} }})
+             native.barrier.ack(id, 'a', {{ {outcome} }})
+             return native.barrier.hydrate({{ barrier = id }}).ok_count"
+        );
+        assert_eq!(fixture.returns(&script).await, count, "{outcome}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn objects_keep_their_nulls_and_read_as_before() {
     let fixture = Fixture::new().await;
     for (luau, json) in [
