@@ -79,10 +79,9 @@ impl Text {
             }
             Value::Boolean(flag) => Self::Owned(flag.to_string()),
             Value::Integer(number) => Self::Owned(number.to_string()),
+            // Adding zero turns -0 into 0.
             Value::Number(number) if number.is_finite() => {
-                // Fifteen digits hide binary rounding: 19.99 * 3 is 59.97. Adding zero turns -0 into 0.
-                let rounded = format!("{number:.14e}").parse().ok().filter(|n: &f64| n.is_finite());
-                Self::Owned((rounded.unwrap_or(*number) + 0.0).to_string())
+                Self::Owned((without_noise(*number) + 0.0).to_string())
             }
             Value::Number(_) => return Err(invalid("a number is NaN or infinite")),
             other => {
@@ -93,6 +92,18 @@ impl Text {
         meter.step(text.len())?;
         Ok(Some(text))
     }
+}
+
+/// Hides binary rounding: 19.99 * 3 is 59.97, and 100.10 - 100 is 0.1.
+fn without_noise(number: f64) -> f64 {
+    let parse = |text: String| text.parse().ok().filter(|n: &f64| n.is_finite()).unwrap_or(number);
+    if parse(format!("{number:.12e}")).to_bits() == number.to_bits() {
+        return number;
+    }
+    // Subtraction moves the noise into the significant digits.
+    let amount = parse(format!("{number:.4}"));
+    let is_amount = number.abs() < 1e6 && (amount - number).abs() < 1e-9;
+    if is_amount { amount } else { parse(format!("{number:.14e}")) }
 }
 
 impl Deref for Text {

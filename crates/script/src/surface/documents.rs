@@ -95,7 +95,7 @@ fn csv_reading(arguments: &Arguments) -> Result<csv::Reading, Halt> {
         header: options.flag("header")?.unwrap_or(true),
         columns: names(arguments, &options, "columns")?,
         required: names(arguments, &options, "required")?.unwrap_or_default(),
-        unquoted: options.flag("quotes")? == Some(false),
+        quotes: options.flag("quotes")?,
         ragged: options.flag("ragged")?.unwrap_or(false),
         trim: options.flag("trim")?.unwrap_or(false),
     };

@@ -17,17 +17,21 @@ const TEXT_BYTES_MAX: usize = 256;
 /// The zone names that RFC 2822 defines, and `UTC`. `jiff` reads any other name as UTC too.
 const RFC_2822_ZONES: [&str; 12] =
     ["UT", "UTC", "GMT", "Z", "EST", "EDT", "CST", "CDT", "MST", "MDT", "PST", "PDT"];
-const SECONDS: &str = "a number of seconds since 1970";
+const OUT_OF_RANGE: &str = "the time is out of range";
+/// `jiff` ends a day before 9999-12-31, which often stands for "no end". The calendar repeats every
+/// 400 years, so times in that year are computed one cycle earlier.
+const LAST_YEAR: i16 = 9_999;
+const CYCLE_YEARS: i16 = 400;
+const CYCLE_SECONDS: f64 = 146_097.0 * 86_400.0;
 
 pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
     binder.function("time.now", |_, draft, _| Ok(seconds(draft.clock.now())))?;
     binder.function("time.iso", |_, draft, arguments| {
         let at = match arguments.value(0) {
-            Value::Nil => draft.clock.now(),
-            value => of_seconds(&value, f64::trunc)
-                .ok_or_else(|| arguments.wrong("the time", SECONDS, &value))?,
+            Value::Nil => (draft.clock.now(), false),
+            _ => time_argument(arguments, f64::trunc)?,
         };
-        Ok(at.to_string())
+        format(at, None, None).map_err(|what| refuse(arguments, &what))
     })?;
     binder.function("time.parse", |_, _, arguments| {
         let text = arguments.text(0, "the text")?;
@@ -35,13 +39,13 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
         let (format, zone) = (options.text("format")?, options.text("zone")?);
         let rule = options.text("ambiguous")?;
         let at = parse(text.trim(), format.as_deref(), zone.as_deref(), rule.as_deref());
-        at.map(seconds).map_err(|what| refuse(arguments, &what))
+        at.map_err(|what| refuse(arguments, &what))
     })?;
     binder.function("time.format", |_, _, arguments| {
-        let value = arguments.value(0);
-        let at =
-            of_seconds(&value, f64::round).filter(|_| !value.as_f64().is_some_and(f64::is_nan));
-        let at = at.ok_or_else(|| arguments.wrong("the time", SECONDS, &value))?;
+        if arguments.value(0).as_f64().is_some_and(f64::is_nan) {
+            return Err(refuse(arguments, "the time must be a number of seconds, not NaN"));
+        }
+        let at = time_argument(arguments, f64::round)?;
         let options = arguments.options(1, &["format", "zone"])?;
         format(at, options.text("format")?.as_deref(), options.text("zone")?.as_deref())
             .map_err(|what| refuse(arguments, &what))
@@ -58,18 +62,29 @@ pub(super) fn seconds(at: Timestamp) -> f64 {
     at.as_microsecond() as f64 / 1e6
 }
 
+/// Returns the time, and whether it was moved one cycle earlier.
 #[expect(
     clippy::cast_possible_truncation,
     reason = "an out-of-range value is reported as an invalid time"
 )]
 #[expect(clippy::cast_precision_loss, reason = "seconds are far below 2^53")]
-fn of_seconds(value: &Value, round: fn(f64) -> f64) -> Option<Timestamp> {
-    let seconds = match value {
-        Value::Integer(seconds) => *seconds as f64,
-        Value::Number(seconds) => *seconds,
-        _ => return None,
+fn time_argument(arguments: &Arguments, round: fn(f64) -> f64) -> Result<(Timestamp, bool), Halt> {
+    let given = match arguments.value(0) {
+        Value::Integer(seconds) => seconds as f64,
+        Value::Number(seconds) => seconds,
+        other => return Err(arguments.wrong("the time", "a number of seconds since 1970", &other)),
     };
-    Timestamp::from_microsecond(round(seconds * 1e6) as i64).ok()
+    let is_moved = given > seconds(Timestamp::MAX) - 1.0;
+    let moved = if is_moved { given - CYCLE_SECONDS } else { given };
+    let at = Timestamp::from_microsecond(round(moved * 1e6) as i64).ok();
+    at.filter(|_| given < seconds(Timestamp::MAX) + 3.0 * 86_400.0)
+        .map(|at| (at, is_moved))
+        .ok_or_else(|| {
+            refuse(
+                arguments,
+                &format!("{OUT_OF_RANGE}; give a number of seconds, not milliseconds"),
+            )
+        })
 }
 
 enum Format<'a> {
@@ -113,7 +128,7 @@ fn parse(
     format: Option<&str>,
     zone: Option<&str>,
     rule: Option<&str>,
-) -> Result<Timestamp, String> {
+) -> Result<f64, String> {
     let (format, zone) = (Format::named(format)?, zone.map(zone_named).transpose()?);
     let rule = match rule {
         None | Some("compatible") => Disambiguation::Compatible,
@@ -127,61 +142,125 @@ fn parse(
     }
     let (local, own_zone) = match format {
         Format::Rfc2822 => return Ok(parse_rfc2822(text)?),
-        Format::Iso8601 => parse_iso8601(text)?,
+        Format::Iso8601 => with_end_of_day(text, parse_iso8601)?,
         Format::Pattern(pattern) => {
-            let wrong = || format!("the text is not a valid date in the format {pattern:?}");
-            let fields = BrokenDownTime::parse(pattern, text).map_err(|_| wrong())?;
-            if let Some(at) = fields.timestamp() {
-                return Ok(at);
+            if let Some(at) = parse_fields(pattern, text).and_then(|fields| fields.timestamp()) {
+                return Ok(seconds(at));
             }
-            let local = fields.to_datetime().map_err(|_| wrong())?;
-            if local.year() < 1_000 {
-                return Err("the year is before 1000; use %y for a year with two digits".into());
-            }
-            let named = fields.iana_time_zone().map(zone_named).transpose()?;
-            (local, fields.offset().map(Offset::to_time_zone).or(named))
+            with_end_of_day(text, |text| parse_pattern(pattern, text))?
         }
     };
     let zone =
         own_zone.or(zone).ok_or("the text has no offset; set zone, for example to \"UTC\"")?;
-    let candidates = zone.to_ambiguous_timestamp(local);
+    let is_moved = local.year() == LAST_YEAR;
+    let moved = local.with().year(local.year() - if is_moved { CYCLE_YEARS } else { 0 }).build();
+    let candidates = zone.to_ambiguous_timestamp(moved.map_err(|_| OUT_OF_RANGE)?);
     let what = match candidates.is_ambiguous() {
         true => "the local time is skipped or repeated by a clock change",
-        false => "the time is out of range",
+        false => OUT_OF_RANGE,
     };
-    candidates.disambiguate(rule).map_err(|_| what.into())
+    let at = candidates.disambiguate(rule).map_err(|_| what)?;
+    // A fraction could round up to the year 10000.
+    let whole = Timestamp::from_second(at.as_second()).unwrap_or(at);
+    Ok(if is_moved { seconds(whole) + CYCLE_SECONDS } else { seconds(at) })
 }
 
-fn parse_iso8601(text: &str) -> Result<(DateTime, Option<TimeZone>), &'static str> {
+/// A local time, and the zone that its text gives.
+type Local = (DateTime, Option<TimeZone>);
+
+/// Also reads 24:00, as the start of the next day.
+fn with_end_of_day(
+    text: &str,
+    parse: impl Fn(&str) -> Result<Local, String>,
+) -> Result<Local, String> {
+    parse(text).or_else(|error| {
+        let midnight = text.replacen("T24", "T00", 1).replacen(" 24:00", " 00:00", 1);
+        match parse(&midnight) {
+            Ok((local, zone)) if local.time() == Time::midnight() => {
+                Ok((local.tomorrow().map_err(|_| OUT_OF_RANGE)?, zone))
+            }
+            _ => Err(error),
+        }
+    })
+}
+
+/// Lets `%z` and `%:z` both read `Z`, `+0200` and `+02:00`.
+fn parse_fields(pattern: &str, text: &str) -> Option<BrokenDownTime> {
+    BrokenDownTime::parse(pattern, text).ok().or_else(|| {
+        let numeric = text.rsplit_once('Z').map(|(before, after)| format!("{before}+00:00{after}"));
+        let patterns = [pattern.replace("%z", "%:z"), pattern.replace("%:z", "%z")];
+        let mut texts = [Some(text), numeric.as_deref()].into_iter().flatten();
+        texts.find_map(|text| {
+            patterns.iter().find_map(|pattern| BrokenDownTime::parse(pattern, text).ok())
+        })
+    })
+}
+
+fn parse_pattern(pattern: &str, text: &str) -> Result<Local, String> {
+    let wrong = || format!("the text is not a valid date in the format {pattern:?}");
+    let fields = parse_fields(pattern, text).ok_or_else(wrong)?;
+    let local = fields.to_datetime().map_err(|_| wrong())?;
+    if local.year() < 1_000 {
+        return Err("the year is before 1000; use %y for a year with two digits".into());
+    }
+    let named = fields.iana_time_zone().map(zone_named).transpose()?;
+    Ok((local, fields.offset().map(Offset::to_time_zone).or(named)))
+}
+
+fn parse_iso8601(text: &str) -> Result<Local, String> {
+    // XML Schema allows an offset after a date.
+    let text = match text.split_at_checked("2000-01-01".len()) {
+        Some((date, offset))
+            if date.split('-').count() == 3 && offset.starts_with(['Z', '+', '-']) =>
+        {
+            format!("{date}T00:00{offset}")
+        }
+        _ => text.to_owned(),
+    };
     let wrong = |_| "the text is not a valid ISO 8601 date; set format if it has another form";
-    let pieces = Pieces::parse(text).map_err(wrong)?;
+    let pieces = Pieces::parse(&text).map_err(wrong)?;
     let named = pieces.to_time_zone_with(&TimeZoneDatabase::bundled()).map_err(wrong)?;
     let local = DateTime::from_parts(pieces.date(), pieces.time().unwrap_or(Time::midnight()));
     Ok((local, pieces.to_numeric_offset().map(Offset::to_time_zone).or(named)))
 }
 
-fn parse_rfc2822(text: &str) -> Result<Timestamp, &'static str> {
-    let at = rfc2822::DateTimeParser::new().parse_timestamp(text);
+fn parse_rfc2822(text: &str) -> Result<f64, &'static str> {
+    let moved = text.replacen(" 9999 ", " 9599 ", 1);
+    let at = rfc2822::DateTimeParser::new().parse_timestamp(&moved);
     let at = at.map_err(|_| "the text is not a valid RFC 2822 date")?;
     let uncommented = text.split('(').next().unwrap_or_default();
     let zone = uncommented.split_whitespace().next_back().unwrap_or_default();
     if zone.starts_with(['+', '-']) || RFC_2822_ZONES.contains(&&*zone.to_ascii_uppercase()) {
-        return Ok(at);
+        return Ok(seconds(at) + if moved == text { 0.0 } else { CYCLE_SECONDS });
     }
     Err("RFC 2822 does not define the text's zone name; use a pattern and the zone option")
 }
 
-fn format(at: Timestamp, format: Option<&str>, zone: Option<&str>) -> Result<String, String> {
+fn format(
+    (at, is_moved): (Timestamp, bool),
+    format: Option<&str>,
+    zone: Option<&str>,
+) -> Result<String, String> {
     let zone = zone.map_or(Ok(TimeZone::UTC), zone_named)?;
     let is_utc = zone.iana_name() == Some("UTC");
     let local = at.to_zoned_datetime(zone);
+    if is_moved && local.year() + CYCLE_YEARS != LAST_YEAR {
+        return Err(OUT_OF_RANGE.into());
+    }
     let with = |pattern: &str| {
         let config = Config::new().custom(PosixCustom::new());
-        BrokenDownTime::from(&local).to_string_with_config(&config, pattern)
+        let mut fields = BrokenDownTime::from(&local);
+        if is_moved {
+            fields.set_year(Some(LAST_YEAR))?;
+            fields.set_timestamp(None);
+        }
+        fields.to_string_with_config(&config, pattern)
     };
     let text = match Format::named(format)? {
+        Format::Iso8601 if is_utc && is_moved => with("%Y-%m-%dT%H:%M:%S%.fZ"),
         Format::Iso8601 if is_utc => Ok(at.to_string()),
         Format::Iso8601 => with("%Y-%m-%dT%H:%M:%S%.f%:z"),
+        Format::Rfc2822 if is_moved => with("%a, %-d %b %Y %H:%M:%S %z"),
         Format::Rfc2822 => rfc2822::to_string(&local),
         Format::Pattern(pattern) => with(pattern),
     };

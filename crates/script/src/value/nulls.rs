@@ -42,6 +42,11 @@ impl Nulls {
         Ok(array)
     }
 
+    /// The array's length, if it ends in null.
+    pub(crate) fn padded_length(self) -> Option<usize> {
+        usize::try_from(self.length).ok().filter(|_| self.at_end)
+    }
+
     pub(crate) fn of(table: &Table) -> Option<Self> {
         let mark = table.metatable()?;
         Some(Self { length: mark.raw_get(LENGTH).ok()?, at_end: mark.raw_get(AT_END).ok()? })

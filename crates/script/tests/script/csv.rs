@@ -11,6 +11,7 @@ async fn one_table_reads_alike_however_it_was_saved() {
         r"csv.decode('id,name\r\n007,Zoë')",
         r"csv.decode('id,name\r007,Zoë\r\26')",
         r"csv.decode('\n id ; name \n\n007;Zoë\n;\n  \n')",
+        r#"csv.decode('""\r\n" "\n"id";"name"\n"007";"Zoë"')"#,
         r"csv.decode('id\tname\n007\tZoë')",
         r"csv.decode('id|name|\n007|Zoë|')",
         r#"csv.decode('\239\187\191"id","name"\n"007","Zoë"')"#,
@@ -45,6 +46,7 @@ async fn rows_keep_their_text_and_know_their_line() {
         ),
         (r"csv.decode('a,b\n1', { ragged = true })", r#"[{"a":"1"}]"#),
         (r"csv.decode('a,b\n')", "[]"),
+        (r#"csv.decode('a\tb\n1\t"x\ny"')"#, r#"[{"a":"1","b":"x\ny"}]"#),
         (r#"csv.decode('a\tb\n"1\t"2" x', { quotes = false })"#, r#"[{"a":"\"1","b":"\"2\" x"}]"#),
         (
             r#"select(2, csv.decode('sep=;\nb;a\r\n\r\n1;"x\ny"\r2;z\n\n3;z'))"#,
@@ -74,6 +76,7 @@ async fn a_file_that_could_be_misread_is_refused_with_its_line() {
         (r"csv.decode('a\n1\nhush\235')", "line 3: the text is not valid UTF-8"),
         (r"csv.decode('\255\254a\0\n\0b')", "line 2: the text is not valid UTF-16LE"),
         (r#"csv.decode('a,b\n1, "hush"')"#, "line 2: a space precedes an opening quote"),
+        (r#"csv.decode('a\tb\n1\t"hush\n2\t24"')"#, "line 2: a quoted field seems to contain"),
         (r"csv.decode('')", "line 1: the file is empty"),
         (r"csv.decode('a', { encoding = 'ebcdic' })", "encoding must be"),
         (r"csv.decode('a', { delimiter = '||' })", "delimiter must be"),
@@ -90,6 +93,8 @@ async fn rows_are_written_as_asked() {
         (r"csv.encode({ { a = 1 } }, { columns = { 'a' }, header = false, quote_all = true })", r#""\"1\"\r\n""#),
         (r"csv.encode({ { 3, 19.99 * 3, 0.1 + 0.2, -0, 1e-7, 2^53, 1e21 } })", r#""3,59.97,0.3,0,0.0000001,9007199254740992,1000000000000000000000\r\n""#),
         (r"csv.encode({ { 'é€' } }, { encoding = 'windows-1252' }) == '\233\128\r\n'", "true"),
+        (r"csv.encode(native.json.decode('[[1,null,null]]'))", r#""1,,\r\n""#),
+        (r"csv.encode({ { 100.10 - 100, 0.1 + 0.2 - 0.3, 1 / 3, 1.0000000001, 1e-12 } })", r#""0.1,0,0.333333333333333,1.0000000001,0.000000000001\r\n""#),
         (r"csv.encode({ { 'é' } }, { bom = true }) == '\239\187\191é\r\n'", "true"),
         (r"csv.encode({ { 'é' } }, { encoding = 'utf-16' }) == '\255\254\233\0\r\0\n\0'", "true"),
     ])
@@ -127,7 +132,7 @@ async fn random_tables_survive_a_round_trip() {
             columns = { 'a', 'b', 'c' }, delimiter = pick({ ',', ';', '\t', '|' }), encoding = encoding,
             line_ending = pick({ '\n', '\r\n' }), quote_all = pick({ true, false }),
           })
-          local back = csv.decode(bytes, { encoding = encoding })
+          local back = csv.decode(bytes, { encoding = encoding, quotes = true })
           if native.json.encode(back) ~= native.json.encode(rows) then return { round, rows, back } end
         end
         return true"#;

@@ -20,6 +20,14 @@ async fn one_instant_is_read_from_many_forms() {
         "time.parse('1 Jul 2026 14:30 +0200 (CEST)', { format = 'rfc2822' })",
         "time.parse('1.7.2026 14:30', { format = '%d.%m.%Y %H:%M', zone = 'Europe/Berlin' })",
         "time.parse('07/01/26 8:30 AM -0400', { format = '%m/%d/%y %I:%M %p %z' })",
+        "time.parse('2026-07-01+01:00', { zone = 'UTC' }) + 13.5 * 3600",
+        "time.parse('2026-07-01-04:00') + 8.5 * 3600",
+        "time.parse('2026-07-01Z') + 12.5 * 3600",
+        "time.parse('2026-06-30T24:00:00Z') + 12.5 * 3600",
+        "time.parse('30.06.2026 24:00', { format = '%d.%m.%Y %H:%M', zone = 'UTC' }) + 12.5 * 3600",
+        "time.parse('2026-07-01Z', { format = '%F%:z' }) + 12.5 * 3600",
+        "time.parse('2026-07-01T12:30:00Z', { format = '%FT%T%z' })",
+        "time.parse('2026-07-01T14:30:00+02:00', { format = '%FT%T%z' })",
         "time.parse('1782909000', { format = '%s' })",
     ];
     assert_gives(&cases.map(|luau| (luau, "1782909000"))).await;
@@ -40,6 +48,13 @@ async fn times_are_formatted_in_a_zone() {
         (
             "time.format(1782909000, { zone = '-04:00', format = 'rfc2822' })",
             r#""Wed, 1 Jul 2026 08:30:00 -0400""#,
+        ),
+        ("time.parse('9999-12-31', { zone = 'UTC' })", "253402214400"),
+        ("time.parse('31 Dec 9999 00:00 GMT', { format = 'rfc2822' })", "253402214400"),
+        ("time.iso(time.parse('9999-12-31T23:59:59.9999999Z'))", r#""9999-12-31T23:59:59Z""#),
+        (
+            "time.format(253402214400, { zone = 'Europe/Berlin', format = '%a %F %R' })",
+            r#""Fri 9999-12-31 01:00""#,
         ),
         ("time.iso(1782909000.5)", r#""2026-07-01T12:30:00.5Z""#),
     ])
@@ -80,7 +95,9 @@ async fn a_date_that_could_be_misread_is_refused() {
         ("time.format(0, { zone = '../UTC' })", "unknown zone"),
         ("time.format(nil)", "number of seconds"),
         ("time.format(0 / 0)", "number of seconds"),
-        ("time.format(1782909000000)", "number of seconds"),
+        ("time.format(1782909000000)", "not milliseconds"),
+        ("time.format(253402300800)", "out of range"),
+        ("time.parse('2026-07-01T24:30:00Z')", "not a valid ISO 8601 date"),
     ];
     assert_refuses(Code::Invalid, &cases).await;
 }

@@ -129,6 +129,10 @@ async fn elements_are_written_with_their_namespaces() {
             r#"<p:b xmlns:p="u" p:c="1"><d xmlns="v"/></p:b>"#,
         ),
         (
+            r#"xml.decode('<e xmlns:i="http://www.w3.org/2001/XMLSchema-instance" xmlns:o="u" xmlns:s="v"><b i:type="o:T"><c>s:Server</c><d t="o:T"/></b></e>').children[1]"#,
+            r#"<b xmlns:o="u" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="o:T"><c xmlns:s="v">s:Server</c><d t="o:T"/></b>"#,
+        ),
+        (
             r#"xml.decode('<a>\n<z/>\n<p><b>1</b> <i>2</i></p><z xml:space="preserve">\n<b/></z></a>')"#,
             "<a><z/><p><b>1</b> <i>2</i></p><z xml:space=\"preserve\">\n<b/></z></a>",
         ),

@@ -21,8 +21,8 @@ pub(crate) struct Reading {
     pub(crate) header: bool,
     pub(crate) columns: Option<Vec<LuaString>>,
     pub(crate) required: Vec<LuaString>,
-    /// Quotes are ordinary characters.
-    pub(crate) unquoted: bool,
+    /// If false, quotes are ordinary characters.
+    pub(crate) quotes: Option<bool>,
     pub(crate) ragged: bool,
     pub(crate) trim: bool,
 }
@@ -39,10 +39,10 @@ pub(crate) fn read(
     let text = text.strip_suffix('\x1a').unwrap_or(&text);
     let mut lines = Lines::new(text.as_bytes());
     let (mut at, delimiter) = preamble(meter, &mut lines, text, options)?;
-    let bytes = text.as_bytes();
+    let (bytes, quotes) = (text.as_bytes(), options.quotes != Some(false));
     let mut reader = ReaderBuilder::new()
         .delimiter(delimiter)
-        .quoting(!options.unquoted)
+        .quoting(quotes)
         .flexible(true)
         .from_reader(&bytes[at..]);
     // Otherwise the reader keeps copies of the first record.
@@ -59,13 +59,18 @@ pub(crate) fn read(
         if at == bytes.len() {
             break;
         }
-        let end = scan::record_end(meter, &mut lines, bytes, at, delimiter, !options.unquoted)?;
+        let end = scan::record_end(meter, &mut lines, bytes, at, delimiter, quotes)?;
         // The record's buffer grows by doubling, and its fields are copied into the VM.
         meter.scratch(3 * (end - at))?;
         reader.read_record(&mut record).map_err(|_| lines.error(at, invalid("unreadable row")))?;
         let start = std::mem::replace(&mut at, end);
         if record.iter().all(is_blank) {
             continue;
+        }
+        if options.quotes.is_none() && may_hide_rows(&record, delimiter) {
+            let what = "a quoted field seems to contain whole rows; set quotes = false if quotes \
+                        are ordinary characters in this file, or else quotes = true";
+            return Err(lines.error(start, invalid(what)));
         }
         if std::mem::take(&mut expects_header) {
             shape.header(meter, &record).map_err(|halt| lines.error(start, halt))?;
@@ -113,6 +118,15 @@ fn preamble(
         None => b',',
     };
     Ok((start, delimiter))
+}
+
+/// Files with tabs or bars often do not quote, and two stray quotes then merge the rows between them.
+fn may_hide_rows(record: &StringRecord, delimiter: u8) -> bool {
+    let delimiters = |field: &str| memchr::memchr_iter(delimiter, field.as_bytes()).count();
+    matches!(delimiter, b'\t' | b'|')
+        && record.iter().any(|field| {
+            field.contains(['\r', '\n']) && delimiters(field) + 1 >= record.len().max(2)
+        })
 }
 
 fn is_blank(field: &str) -> bool {

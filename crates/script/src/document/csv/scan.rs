@@ -36,12 +36,14 @@ pub(super) fn declared_delimiter(text: &str) -> Option<u8> {
 /// Returns the most frequent of the usual delimiters in the header, outside quotes.
 pub(super) fn detect_delimiter(header: &str) -> Result<u8, Halt> {
     let (mut counts, mut quoted) = (USUAL.map(|delimiter| (0, delimiter)), false);
+    let mut is_blank = true;
     for byte in header.trim_start().bytes().take(SAMPLE_BYTES) {
         quoted ^= byte == b'"';
+        is_blank &= byte == b'"' || byte.is_ascii_whitespace();
         if quoted {
             continue;
         }
-        if matches!(byte, b'\r' | b'\n') {
+        if matches!(byte, b'\r' | b'\n') && !is_blank {
             break;
         }
         if let Some((count, _)) = counts.iter_mut().find(|(_, usual)| *usual == byte) {

@@ -8,7 +8,7 @@ use super::scan::COLUMNS_MAX;
 use crate::document::charset::Charset;
 use crate::document::meter::Meter;
 use crate::document::text::{Text, array_length, check_size, invalid, position, too_large, within};
-use crate::value::Halt;
+use crate::value::{Halt, Nulls};
 
 /// The `csv` crate searches the rest of a quoted field each time its buffer fills.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -77,6 +77,9 @@ impl Writer<'_> {
                 Some(position) => length = length.max(position),
                 None => has_names = true,
             }
+        }
+        if columns.is_none() && !has_names {
+            length = length.max(Nulls::of(row).and_then(Nulls::padded_length).unwrap_or(0));
         }
         let width = columns.map_or(length, <[LuaString]>::len);
         match (has_names, columns) {

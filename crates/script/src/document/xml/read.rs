@@ -226,7 +226,7 @@ impl Tree<'_> {
             }
             pairs.push((name, value));
         }
-        let attributes = self.meter.lua.create_table()?;
+        let (attributes, mut values) = (self.meter.lua.create_table()?, Vec::new());
         for (name, value) in pairs {
             self.meter.step(value.len())?;
             let key = match rules::split_name(name)? {
@@ -236,9 +236,30 @@ impl Tree<'_> {
             if !attributes.raw_get::<Value>(key.as_str())?.is_nil() {
                 return Err(invalid("an attribute appears twice"));
             }
+            let is_type = key.strip_suffix("}type").is_some_and(|uri| uri.ends_with(rules::XSI));
             attributes.raw_set(key, &*value)?;
+            values.push((value, is_type));
+        }
+        for (value, is_type) in values {
+            self.keep_declaration(&attributes, &value, is_type)?;
         }
         Ok(attributes)
+    }
+
+    /// Copies the declaration that a value such as `po:Order` depends on to its element, which a
+    /// script may write without its ancestors.
+    fn keep_declaration(&self, attributes: &Table, value: &str, is_type: bool) -> Result<(), Halt> {
+        let (prefix, key) = match value.trim_matches(SPACE).split_once(':') {
+            Some((prefix, local)) if !prefix.is_empty() && rules::check_name(local).is_ok() => {
+                (prefix, "xmlns:")
+            }
+            None if is_type => ("", "xmlns"),
+            _ => return Ok(()),
+        };
+        if let Some(uri) = self.scope.get(prefix).filter(|uri| !["", rules::XML].contains(uri)) {
+            attributes.raw_set(format!("{key}{prefix}"), uri)?;
+        }
+        Ok(())
     }
 
     /// Makes the pending text a child of the open element.
@@ -256,6 +277,9 @@ impl Tree<'_> {
             self.flush_text()?;
         }
         let Some(open) = self.open.pop() else { return Ok(()) };
+        if self.text.contains(':') {
+            self.keep_declaration(&open.element.raw_get("attributes")?, &self.text, false)?;
+        }
         self.scope.0.truncate(open.outer_scope);
         let length = open.children.raw_len();
         if length == 0 {

@@ -12,6 +12,7 @@ const NAME_BYTES_MAX: usize = 1_024;
 
 pub(super) const SPACE: [char; 4] = [' ', '\t', '\r', '\n'];
 pub(super) const XML: &str = "http://www.w3.org/XML/1998/namespace";
+pub(super) const XSI: &str = "http://www.w3.org/2001/XMLSchema-instance";
 const XMLNS: &str = "http://www.w3.org/2000/xmlns/";
 
 /// Checks the depth of an element. The root's is 0.

@@ -163,7 +163,10 @@ impl Writer<'_> {
         }
         all.sort_unstable_by(|(one, _), (other, _)| one[..].cmp(&other[..]));
         for (key, uri) in &all {
-            if let Some(prefix) = rules::declared_prefix(key) {
+            // Decoding repeats the declarations that values depend on.
+            if let Some(prefix) = rules::declared_prefix(key)
+                && (uri.is_empty() || self.scope.get(prefix) != Some(&uri[..]))
+            {
                 self.scope.declare(prefix, uri)?;
             }
         }
@@ -198,7 +201,9 @@ impl Writer<'_> {
             Some((uri, local)) => {
                 rules::check_name(local)?;
                 if self.scope.prefix_of(uri).is_none() {
-                    let mut prefixes = (1_usize..).map(|number| format!("ns{number}"));
+                    let usual = (uri == rules::XSI).then(|| "xsi".to_owned());
+                    let numbered = (1_usize..).map(|number| format!("ns{number}"));
+                    let mut prefixes = usual.into_iter().chain(numbered);
                     let free = prefixes.find(|prefix| self.scope.get(prefix).is_none());
                     self.scope.declare(&free.unwrap_or_default(), uri)?;
                 }
