@@ -24,6 +24,7 @@ mod host_amazon;
 mod host_authoring;
 mod host_dynamodb;
 mod host_example;
+mod host_example_partner;
 mod host_http;
 mod host_nats;
 mod host_partners;
