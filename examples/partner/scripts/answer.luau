@@ -6,7 +6,7 @@ local PERMANENT = { conflict = true, expired = true, cancelled = true, not_found
 
 -- An order's first answer wins, so a duplicate changes nothing.
 local function record(batch: string, order: string, status: string, reference: any, reason: any)
-  local outcome = { ok = status == "accepted", result = reference, error = reason }
+  local outcome: Outcome = { ok = status == "accepted", result = reference, error = reason }
   local recorded, ack: any = pcall(native.barrier.ack, batch, order, outcome)
   if not recorded and not PERMANENT[ack.code] then
     error(ack)
@@ -31,7 +31,9 @@ end
 
 -- The host has already checked the signature.
 function on_callback(_ctx: Context, request: Request): Answer
-  local decoded, answer = pcall(native.json.decode, request.body)
+  local decoded, answer = pcall(function()
+    return native.json.decode(request.body)
+  end)
   local function has(field: string): boolean
     return decoded and type(answer) == "table" and type(answer[field]) == "string"
   end

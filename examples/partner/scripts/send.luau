@@ -59,11 +59,12 @@ function on_queue(_ctx: Context, file: ObjectEvent)
   elseif sent then
     return reject("another file was already sent under this name")
   end
-  local valid, batch = pcall(prepare, bytes)
+  local valid, result = pcall(prepare, bytes)
   if not valid then
-    local problem: any = batch
+    local problem: any = result
     return reject(if type(problem) == "table" then problem.message else problem)
   end
+  local batch = result :: Batch
 
   send(name, batch)
   -- A barrier expires after a week, so it cannot be the record of what was sent.

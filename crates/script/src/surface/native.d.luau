@@ -125,6 +125,10 @@ export type HttpOptions = {
   headers: { [string]: string }?,
   query: HttpParameters?,
   basic: { user: string, password: string?, form_encoded: boolean? }?,
+  -- In place of a body.
+  form: HttpParameters?,
+  -- For `delete`; the other methods take it as an argument.
+  body: HttpBody,
   sign: { secret: string, scheme: SignatureScheme }?,
   key: string?,
   reply: string?,
@@ -202,6 +206,8 @@ export type XmlWriting = {
 
 export type XmlPrefixes = { [string]: string }
 
+export type TimeParsing = { format: string?, zone: string?, ambiguous: ("compatible" | "earlier" | "later" | "reject")? }
+
 export type Bucket = {
   get: (key: string) -> string?,
   put: (key: string, data: Bytes, options: { last: boolean? }?) -> (),
@@ -249,10 +255,10 @@ declare native: {
   http: {
     get: (url: string, options: HttpOptions?) -> string,
     head: (url: string, options: HttpOptions?) -> string,
-    delete: (url: string, options: (HttpOptions & { body: HttpBody, form: HttpParameters? })?) -> string,
-    post: (url: string, body: HttpBody, options: (HttpOptions & { form: HttpParameters? })?) -> string,
-    put: (url: string, body: HttpBody, options: (HttpOptions & { form: HttpParameters? })?) -> string,
-    patch: (url: string, body: HttpBody, options: (HttpOptions & { form: HttpParameters? })?) -> string,
+    delete: (url: string, options: HttpOptions?) -> string,
+    post: (url: string, body: HttpBody, options: HttpOptions?) -> string,
+    put: (url: string, body: HttpBody, options: HttpOptions?) -> string,
+    patch: (url: string, body: HttpBody, options: HttpOptions?) -> string,
     login: (url: string, options: LoginOptions) -> string,
   },
   json: {
@@ -278,10 +284,7 @@ declare native: {
   time: {
     now: () -> number,
     iso: (time: number?) -> string,
-    parse: (
-      text: string,
-      options: { format: string?, zone: string?, ambiguous: ("compatible" | "earlier" | "later" | "reject")? }?
-    ) -> number,
+    parse: (text: string, options: TimeParsing?) -> number,
     format: (time: number, options: { format: string?, zone: string? }?) -> string,
   },
   uuid: {

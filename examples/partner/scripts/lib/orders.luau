@@ -5,7 +5,7 @@ export type Order = { id: string, customer: string, sku: string, quantity: numbe
 
 -- An order costs three backend calls, and a script gets 1,000 by default.
 local ORDERS_MAX = 300
-local LOCAL_TIME = { format = "%d.%m.%Y %H:%M", zone = "Europe/Berlin" }
+local LOCAL_TIME: TimeParsing = { format = "%d.%m.%Y %H:%M", zone = "Europe/Berlin" }
 
 local orders = {}
 
@@ -28,7 +28,7 @@ function orders.read(bytes: string): { Order }
     end
     local parsed, delivery = pcall(native.time.parse, row.Delivery, LOCAL_TIME)
     -- The order number becomes a file name.
-    check(#row.Order <= 40 and row.Order:match("^[%w-]+$"), "Order must be 1 to 40 letters, digits or hyphens")
+    check(#row.Order <= 40 and row.Order:match("^[%w%-]+$"), "Order must be 1 to 40 letters, digits or hyphens")
     check(not seen[row.Order], "Order repeats an earlier line")
     check(row.Customer ~= "" and row.SKU ~= "", "Customer and SKU are required")
     check(#row.Quantity <= 6 and row.Quantity:match("^[1-9]%d*$"), "Quantity must be 1 to 999999")
