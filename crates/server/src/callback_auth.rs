@@ -19,6 +19,7 @@ use crate::secret::Secrets;
 use crate::url;
 
 const OPERATION: &str = "configuring a callback";
+const HTTP_METHODS: [&str; 7] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 /// Anyone can cause a rejection, so each callback logs one at most this often.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
@@ -29,6 +30,8 @@ const LOG_EVERY: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct CallbackAuth {
     method: Method,
+    /// The HTTP methods that reach the script.
+    pub(crate) http_methods: Vec<String>,
     logged_at: Mutex<Option<Instant>>,
 }
 
@@ -84,8 +87,20 @@ impl CallbackAuth {
         Ok(Self::new(Method::Header(name, Keys::of(checked(tokens, TOKEN_BYTES_MIN)?)?)))
     }
 
+    /// Sets the HTTP methods that reach the script. Default: `POST`.
+    ///
+    /// # Errors
+    /// If there is none, or one is not `GET`, `HEAD`, `POST`, `PUT`, `PATCH`, `DELETE` or `OPTIONS`.
+    pub fn methods(self, methods: &[String]) -> Result<Self> {
+        if methods.is_empty() || !methods.iter().all(|name| HTTP_METHODS.contains(&name.as_str())) {
+            let what = format!("methods must list some of {}", HTTP_METHODS.join(", "));
+            return Err(Error::invalid(OPERATION, what));
+        }
+        Ok(Self { http_methods: methods.to_vec(), ..self })
+    }
+
     fn new(method: Method) -> Self {
-        Self { method, logged_at: Mutex::default() }
+        Self { method, http_methods: vec!["POST".to_owned()], logged_at: Mutex::default() }
     }
 
     /// Checks all that can be checked before the body is read. The error is for the log.

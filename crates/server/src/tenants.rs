@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
-use axum::http::header::CACHE_CONTROL;
+use axum::http::header::{ALLOW, CACHE_CONTROL};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use sendoff_core::barrier::RefusalCode;
@@ -19,7 +19,7 @@ use crate::auth::{self, Keys};
 use crate::body::Bodies;
 use crate::callback_auth::{CallbackAuth, unauthorized};
 use crate::openapi::with_problems;
-use crate::problem::{Code, Problem};
+use crate::problem::{Code, Problem, method_not_allowed};
 use crate::secret::Secrets;
 use crate::url;
 
@@ -122,7 +122,10 @@ impl Context {
 }
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<Context>> {
-    let mut routes = OpenApiRouter::default().routes(routes!(call));
+    // Only POST is described, because the configuration decides on the other methods.
+    let mut routes = OpenApiRouter::default()
+        .routes(routes!(call))
+        .route("/v1/tenants/{tenant}/callbacks/{name}", axum::routing::any(call));
     let components = routes.get_openapi_mut().components.get_or_insert_default();
     let named = |name: &str, what: &str| {
         let text = format!("{what}. The host's configuration chooses the name");
@@ -180,6 +183,10 @@ async fn call(State(tenants): State<Arc<Context>>, request: Request) -> Result<R
         return Err(Problem::new(Code::Invalid, "a name in the path is not UTF-8"));
     };
     let own = tenants.access.get(&tenant).and_then(|access| Some((access, access.auth(&name)?)));
+    let allowed = own.map_or_else(|| "POST".to_owned(), |(_, auth)| auth.http_methods.join(", "));
+    if !allowed.split(", ").any(|method| method == head.method.as_str()) {
+        return Ok(([(ALLOW, allowed)], method_not_allowed(head.method).await).into_response());
+    }
     // Without a valid bearer token, the callback's own credentials decide.
     let (access, decides) = match (tenants.admit(&tenant, &head.headers), own) {
         (Ok(access), _) => (access, None),

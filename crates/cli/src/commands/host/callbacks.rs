@@ -23,6 +23,7 @@ struct Callback {
     basic: Option<String>,
     query: Option<String>,
     header: Option<String>,
+    methods: Option<Vec<String>>,
 }
 
 /// `Debug` hides them, in case a value was written in place of a name.
@@ -63,11 +64,15 @@ impl Callback {
     }
 
     fn auth(&self, secrets: &[String]) -> sendoff::Result<CallbackAuth> {
-        match (&self.signature, &self.basic, &self.query) {
+        let auth = match (&self.signature, &self.basic, &self.query) {
             (Some(signature), _, _) => CallbackAuth::signature(signature.clone(), secrets),
             (_, Some(user), _) => CallbackAuth::basic(user, secrets),
             (_, _, Some(parameter)) => CallbackAuth::query(parameter, secrets),
             _ => CallbackAuth::header(self.header.as_deref().unwrap_or_default(), secrets),
+        }?;
+        match &self.methods {
+            Some(methods) => auth.methods(methods),
+            None => Ok(auth),
         }
     }
 }

@@ -16,7 +16,7 @@ basic = { basic = "ada", secret = ["key", "password"] }
 header = { header = "X-Api-Key", secret = "key" }
 stripe = { signature = "stripe", secret = ["password", "key"] }
 standard = { signature = "standard-webhooks", secret = "whsec" }
-"*" = { query = "token", secret = "key" }
+"*" = { query = "token", secret = "key", methods = ["GET", "POST"] }
 [tenant.other]
 scripts = "scripts"
 "#;
@@ -63,6 +63,12 @@ fn each_callback_accepts_only_its_own_credentials_and_hides_them() {
         call(&format!("acme/callbacks/query?a=1&{token}&b=%20"), "").value["query"],
         "a=1&b=%20"
     );
+    let path = format!("/v1/tenants/acme/callbacks/query?{token}");
+    let send = |method: &str, path: &str| request_with(host.port, method, path, &header, b"");
+    assert_eq!(send("GET", &path).value["method"], "GET");
+    assert_eq!(send("GET", &format!("{path}0")).status, 401);
+    assert_eq!(send("PUT", &path).status, 405);
+    assert_eq!(send("GET", "/v1/tenants/acme/callbacks/header").status, 405);
     assert!(call("acme/callbacks/basic", "").head.contains("www-authenticate: basic"));
     let log = host.stop();
     assert!(

@@ -95,6 +95,7 @@ fn a_setting_that_cannot_work_stops_startup_with_its_name() {
         (FILE.replace("private = true", "timeout_ms = 0"), "http.timeout_ms"),
         (callback("basic = 'a', secret = 'hush'"), "callbacks.go: secret must name"),
         (callback("basic = 'a', query = 'b', secret = 'key'"), "exactly one"),
+        (callback("basic = 'a', secret = 'key', methods = ['get']"), "methods must list"),
         (callback("signature = 'hush', secret = 'key'"), "a signature is github"),
         (callback("signature = 'standard-webhooks', secret = 'key'"), "whsec_"),
     ] {
