@@ -33,18 +33,21 @@ async fn a_rejection_resolves_its_member_whatever_its_error_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_error_without_ok_is_a_failure_unless_it_is_empty() {
+async fn an_error_without_ok_is_a_success_with_a_warning() {
     let fixture = Fixture::new().await;
-    let failures = ["error = 'no stock'", "error = 422", "ok = native.json.null, error = { 'x' }"];
-    let empty = ["nil", "false", "''", "' '", "0", "{}", "native.json.null", "'x', ok = true"];
-    let successes = empty.map(|error| (format!("error = {error}"), "1"));
-    for (outcome, count) in failures.map(|o| (o.to_owned(), "0")).into_iter().chain(successes) {
+    for (outcome, warnings) in [
+        ("error = 'no stock'", 1),
+        ("ok = native.json.null, error = 422", 1),
+        ("error = ''", 0),
+        ("ok = true, error = 'late'", 0),
+    ] {
         let script = format!(
             "local id = native.barrier.create({{ members = {{ 'a' }} }})
              native.barrier.ack(id, 'a', {{ {outcome} }})
              return native.barrier.hydrate({{ barrier = id }}).ok_count"
         );
-        assert_eq!(fixture.returns(&script).await, count, "{outcome}");
+        let ran = fixture.run(&script).await.unwrap();
+        assert_eq!((ran.returned.as_deref(), ran.logs.len()), (Some("1"), warnings), "{outcome}");
     }
 }
 

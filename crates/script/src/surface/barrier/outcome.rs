@@ -4,19 +4,19 @@ use mlua::{Lua, Value};
 use sendoff_core::barrier::{Json, Outcome};
 
 use super::super::Fields;
+use crate::draft::Draft;
 use crate::failure::Code;
 use crate::value::{Halt, encode, encode_lossy};
 
 pub(super) const OPTIONS: &[&str] = &["ok", "error", "result", "run"];
-/// What partners put in `error` when there is none.
-const NO_ERROR: [&str; 4] = ["", "0", "[]", "{}"];
 
-pub(super) fn read(lua: &Lua, options: &Fields) -> Result<Outcome, Halt> {
+pub(super) fn read(lua: &Lua, draft: &mut Draft, options: &Fields) -> Result<Outcome, Halt> {
     let error = error_text(lua, &options.value("error")?)?;
     let ok = if options.value("ok")?.is_null() { None } else { options.flag("ok")? };
-    let ok =
-        ok.unwrap_or_else(|| error.as_deref().is_none_or(|text| NO_ERROR.contains(&text.trim())));
-    let mut outcome = if ok { Outcome::ok() } else { Outcome::failed() };
+    if ok.is_none() && error.as_deref().is_some_and(|text| !text.is_empty()) {
+        draft.log("warn", "barrier.ack: an error without ok = false counts as a success")?;
+    }
+    let mut outcome = if ok.unwrap_or(true) { Outcome::ok() } else { Outcome::failed() };
     if let Some(error) = error {
         outcome = outcome.with_error(error);
     }
