@@ -54,13 +54,17 @@ impl Fixture {
 
     fn start(&self) -> Host {
         let log = fs::OpenOptions::new().create(true).append(true).open(self.path("log")).unwrap();
-        let child = self
+        let mut child = self
             .sendoff(&["host", "--config", "host.toml"])
-            .stdout(Stdio::null())
+            .stdout(Stdio::piped())
             .stderr(log)
             .spawn()
             .unwrap();
-        Host(child)
+        // It prints nothing until it has started.
+        let started = child.stdout.as_mut().unwrap().read_exact(&mut [0]);
+        let host = Host(child);
+        assert!(started.is_ok(), "{}", self.log());
+        host
     }
 
     fn log(&self) -> String {
@@ -114,8 +118,6 @@ impl Drop for Host {
 fn example_scripts_send_wait_and_continue() {
     let fixture = Fixture::new();
     let _host = fixture.start();
-    fixture.wait("the store is there", || fixture.path("host.db").exists());
-    fixture.wait("the host is up", || fixture.path("buckets/In").exists());
     fixture.order("batch-1", &["a.xml", "b.xml", "c.xml"]);
     // They are written concurrently.
     let there = |name: &str| fixture.path("buckets/In/batch-1").join(name).exists();
@@ -141,9 +143,6 @@ fn killed_host_resumes() {
     let names: Vec<String> = (0..12).map(|n| format!("d{n:02}.xml")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let mut host = fixture.start();
-    fixture.wait("the host is up", || {
-        fixture.path("buckets/In").exists() && fixture.path("host.db").exists()
-    });
     fixture.order("batch-2", &names);
     for (n, name) in names.iter().enumerate() {
         let document = fixture.path("buckets/In/batch-2").join(name);
@@ -169,9 +168,6 @@ fn unhandled_event_is_quarantined_with_the_reason() {
     )
     .unwrap();
     let _host = fixture.start();
-    fixture.wait("the host is up", || {
-        fixture.path("buckets/In").exists() && fixture.path("host.db").exists()
-    });
     for topic in ["acme.nil", "acme.other"] {
         fixture.answer(&["send", "--store", "sqlite:host.db", "--topic", topic, "x"]);
     }
@@ -186,9 +182,6 @@ fn broken_router_does_not_fall_back_to_another_script() {
     let fixture = Fixture::new();
     fs::write(fixture.path("scripts/router.lua"), "function on_route(").unwrap();
     let _host = fixture.start();
-    fixture.wait("the host is up", || {
-        fixture.path("buckets/In").exists() && fixture.path("host.db").exists()
-    });
     fixture.answer(&["send", "--store", "sqlite:host.db", "--topic", "acme.x", "x"]);
     fixture.wait("it is quarantined", || {
         let list = fixture.answer(&["quarantine", "list", "--store", "sqlite:host.db"]);
@@ -208,9 +201,6 @@ fn request_to_an_unavailable_partner_uses_no_attempt() {
     let http = "queue = true\nhttp = { allow = [\"127.0.0.1\"], private = true }";
     fs::write(fixture.path("host.toml"), text.replace("queue = true", http)).unwrap();
     let _host = fixture.start();
-    fixture.wait("the host is up", || {
-        fixture.path("buckets/In").exists() && fixture.path("host.db").exists()
-    });
     fixture.answer(&["send", "--store", "sqlite:host.db", "--topic", "acme.x", "x"]);
     fixture.wait("the partner is missed", || fixture.log().contains("its events are postponed"));
     std::thread::sleep(Duration::from_secs(2));
@@ -233,9 +223,6 @@ fn failing_script_is_retried_then_quarantined_with_its_line() {
     )
     .unwrap();
     let _host = fixture.start();
-    fixture.wait("the host is up", || {
-        fixture.path("buckets/In").exists() && fixture.path("host.db").exists()
-    });
     fixture.answer(&["send", "--store", "sqlite:host.db", "--topic", "acme.x", "--id", "m-1", "x"]);
     fixture.wait("it is tried", || fixture.log().contains("INFO script: tried"));
     let begun = Instant::now();
@@ -259,7 +246,6 @@ fn objects_added_during_downtime_raise_one_event_each() {
     )
     .unwrap();
     let host = fixture.start();
-    fixture.wait("the host is up", || fixture.path("buckets/Acks").exists());
     fixture.partner("b", "one", "{}");
     fixture.wait("it is an event", || fixture.log().contains("object b/one.json"));
     drop(host);

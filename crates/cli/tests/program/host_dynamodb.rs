@@ -2,6 +2,7 @@
 //! files.
 
 use std::fs;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -54,13 +55,17 @@ impl Fixture {
 
     fn start(&self) -> Host {
         let log = fs::OpenOptions::new().create(true).append(true).open(self.path("log")).unwrap();
-        let host = self
+        let mut host = self
             .sendoff(&["host", "--config", "host.toml"])
-            .stdout(Stdio::null())
+            .stdout(Stdio::piped())
             .stderr(log)
             .spawn()
             .unwrap();
-        Host(host)
+        // It prints nothing until it has started.
+        let started = host.stdout.as_mut().unwrap().read_exact(&mut [0]);
+        let host = Host(host);
+        assert!(started.is_ok(), "{}", self.log());
+        host
     }
 
     fn log(&self) -> String {
@@ -111,7 +116,6 @@ impl Drop for Host {
 fn example_scripts_on_dynamodb_survive_a_kill() {
     let fixture = Fixture::new();
     let mut host = fixture.start();
-    fixture.wait("the host is up", || fixture.path("buckets/In").exists());
     let names: Vec<String> = (0..6).map(|n| format!("d{n}")).collect();
     fixture.order("batch-1", &names);
     for (n, name) in names.iter().enumerate() {
@@ -142,7 +146,6 @@ fn unhandled_event_can_be_listed_and_discarded() {
     fs::write(fixture.path("scripts/router.lua"), "function on_route() return 'nobody' end")
         .unwrap();
     let _host = fixture.start();
-    fixture.wait("the host is up", || fixture.path("buckets/In").exists());
     fixture.answer(&["send", "--store", &fixture.url, "--topic", "acme.x", "--id", "m-1", "x"]);
     let list = || fixture.answer(&["quarantine", "list", "--store", &fixture.url]);
     fixture.wait("it is quarantined", || list().contains("no script nobody"));

@@ -6,14 +6,13 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use sendoff_core::step::{Item, ItemQuery, ItemWrite, PAGE_MAX, Step, StepStore};
+use sendoff_core::step::{ItemQuery, PAGE_MAX, StepStore};
 use sendoff_core::store::Place;
 use sendoff_core::{Message, PublishError, Result};
 use tokio::time::{Instant, timeout};
-use uuid::Uuid;
 
 use super::outages::postponed;
-use super::seen::HOST;
+use super::records::{self, HOST};
 use crate::draft::PutOrder;
 
 /// A last put that has to wait longer than this is quarantined.
@@ -55,11 +54,9 @@ impl Receipts {
             return Err(self.explain_wait(message.source(), &order.id(missing)).await);
         }
         write.await?;
-        let version = Uuid::now_v7().simple().to_string();
-        let item = Item { key, value: "true".to_owned(), version };
-        let items = vec![ItemWrite::Put { item, lives: Some(RECEIPT_LIFETIME) }];
-        let step = Step { tenant: HOST.to_owned(), items, ..Step::default() };
-        self.store.commit(&step).await.map(drop).map_err(unavailable)
+        records::put(&*self.store, key, "true".to_owned(), RECEIPT_LIFETIME)
+            .await
+            .map_err(unavailable)
     }
 
     fn key(&self, id: &str) -> Vec<u8> {
@@ -67,7 +64,7 @@ impl Receipts {
     }
 
     async fn exists(&self, key: &[u8]) -> Result<bool> {
-        Ok(self.store.snapshot().await?.item(HOST, key).await?.is_some())
+        Ok(records::get(&*self.store, key).await?.is_some())
     }
 
     /// The index of the first earlier put that has no receipt.

@@ -12,6 +12,7 @@ mod last;
 mod library;
 mod outages;
 mod outgoing;
+mod records;
 mod replaced;
 mod requests;
 mod sample;

@@ -13,10 +13,9 @@ use sendoff_core::step::{Assumed, Item, ItemQuery, ItemWrite, PAGE_MAX, Step, St
 use sendoff_core::{Error, ErrorKind, Message, Result};
 use uuid::Uuid;
 
+use super::records::{self, HOST};
 use crate::bucket::Fingerprint;
 
-/// The tenant name of the host's own items. No real tenant can have it.
-pub(super) const HOST: &str = "";
 /// The most recent tags retained per object. Interrupted writes add to the list.
 const TAGS_MAX: usize = 8;
 /// Attempts for a commit that conflicts.
@@ -143,11 +142,8 @@ impl Seen {
         key: &str,
         tag: &str,
     ) -> Result<()> {
-        let version = Uuid::now_v7().simple().to_string();
-        let item = Item { key: put_name(tenant, bucket, key), value: tag.to_owned(), version };
-        let items = vec![ItemWrite::Put { item, lives: Some(PUT_LIFETIME) }];
-        let step = Step { tenant: HOST.to_owned(), items, ..Step::default() };
-        self.store.commit(&step).await.map(drop)
+        records::put(&*self.store, put_name(tenant, bucket, key), tag.to_owned(), PUT_LIFETIME)
+            .await
     }
 
     /// What else a delete of `version` may remove: the same upload after its times were set, and

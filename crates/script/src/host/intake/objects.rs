@@ -8,14 +8,13 @@
 use std::time::Duration;
 
 use sendoff_core::consumer::{HandlerError, StepError};
-use sendoff_core::step::{Item, ItemWrite, Step, StepStore};
+use sendoff_core::step::StepStore;
 use sendoff_core::{ErrorKind, Message};
-use uuid::Uuid;
 
 use super::notification::{Write, writes};
 use crate::bucket::{ObjectState, S3, check_key};
 use crate::event::ObjectEvent;
-use crate::host::seen::HOST;
+use crate::host::records;
 use crate::host::watch::object_event;
 
 /// How long the first write of a version is remembered: as long as SQS keeps its repeats by default.
@@ -98,13 +97,11 @@ async fn is_first_write(
     let prefix = format!("{version} ");
     let value =
         format!("{prefix}{}", write.escape_default().take(WRITE_CHARS_MAX).collect::<String>());
-    let stored = steps.snapshot().await?.item(HOST, &key).await?;
-    if let Some(first) = stored.filter(|item| item.value.starts_with(&prefix)) {
-        return Ok(first.value == value);
+    let stored = records::get(steps, &key).await?;
+    if let Some(first) = stored.filter(|stored| stored.starts_with(&prefix)) {
+        return Ok(first == value);
     }
-    let item = Item { key, value, version: Uuid::now_v7().simple().to_string() };
-    let items = vec![ItemWrite::Put { item, lives: Some(WRITE_LIFETIME) }];
-    steps.commit(&Step { tenant: HOST.to_owned(), items, ..Step::default() }).await.map(|_| true)
+    records::put(steps, key, value, WRITE_LIFETIME).await.map(|()| true)
 }
 
 /// An object and its key without the prefix, if it exists and scripts can see it.

@@ -9,18 +9,16 @@ use std::time::Duration;
 
 use sendoff_core::publisher::PublishClass;
 use sendoff_core::relay::Backoff;
-use sendoff_core::step::{Item, ItemWrite, LIVES_DEFAULT, Step, StepStore};
+use sendoff_core::step::{ItemWrite, LIVES_DEFAULT, Step, StepStore};
 use sendoff_core::{Error, ErrorKind, Limits, Message, PublishError};
-use uuid::Uuid;
 
 use super::status;
 use crate::host::outages::postponed;
 use crate::host::outgoing::HttpResponse;
+use crate::host::records::{self, HOST};
 use crate::request::{Reply, Response, StoredRequest};
 use crate::topic;
 
-/// The tenant name of the host's own items.
-const HOST: &str = "";
 const BACKOFF: Backoff = Backoff { first: Duration::from_secs(1), max: Duration::from_secs(300) };
 /// Maximum size of the response's headers as JSON. With the context, they must fit in one header.
 const HEADERS_BYTES_MAX: usize = 32 << 10;
@@ -46,9 +44,8 @@ pub(super) async fn attempts(
     store: &dyn StepStore,
     request: &Message,
 ) -> Result<u32, PublishError> {
-    let mut snapshot = store.snapshot().await.map_err(store_error)?;
-    let item = snapshot.item(HOST, &counter(request)).await.map_err(store_error)?;
-    Ok(item.and_then(|item| item.value.parse().ok()).unwrap_or(0))
+    let count = records::get(store, &counter(request)).await.map_err(store_error)?;
+    Ok(count.and_then(|count| count.parse().ok()).unwrap_or(0))
 }
 
 /// Sends the reply script the outcome of attempt `number`, or postpones the request.
@@ -138,10 +135,7 @@ async fn postpone(
     number: u32,
     error: &PublishError,
 ) -> PublishError {
-    let version = Uuid::now_v7().simple().to_string();
-    let item = Item { key: counter(request), value: number.to_string(), version };
-    let items = vec![ItemWrite::Put { item, lives: Some(LIVES_DEFAULT) }];
-    let counted = store.commit(&Step { tenant: HOST.to_owned(), items, ..Step::default() }).await;
+    let counted = records::put(store, counter(request), number.to_string(), LIVES_DEFAULT).await;
     if let Err(error) = counted {
         return store_error(error);
     }
