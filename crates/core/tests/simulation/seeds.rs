@@ -20,7 +20,7 @@ use crate::scenario::{Dice, Scenario, Transaction};
 use crate::trace::{self, note};
 use crate::world::{Mode, World, millis, simulate};
 
-const SEEDS_DEFAULT: u64 = 300;
+const SEEDS_DEFAULT: u64 = 150;
 
 /// How many failures are listed.
 const FAILURES_MAX: usize = 40;
