@@ -5,7 +5,6 @@ use std::rc::Rc;
 
 use mlua::{Lua, LuaString};
 
-use crate::failure::HostError;
 use crate::value::Halt;
 use crate::vm::Guard;
 
@@ -41,12 +40,7 @@ impl<'a> Meter<'a> {
             let _lifted = LiftedLimit { lua, bytes: lua.set_memory_limit(0)? };
             work(&meter).and_then(|value| meter.check_memory().map(|()| value))
         };
-        result.map_err(|halt| match halt {
-            Halt::Host(error) if !error.code.is_limit() => {
-                HostError::new(error.code, format!("{function}: {}", error.message)).into()
-            }
-            other => other,
-        })
+        result.map_err(|halt| halt.within(function))
     }
 
     /// Counts a step of work on `bytes`. The VM's interrupt does not fire in host code.

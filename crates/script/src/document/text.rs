@@ -1,6 +1,5 @@
 //! What CSV and XML share: errors, line numbers, the size limit, and Luau values as text.
 
-use std::fmt::Display;
 use std::ops::Deref;
 
 use mlua::{BorrowedStr, Table, Value};
@@ -16,16 +15,6 @@ pub(super) fn invalid(message: impl Into<String>) -> Halt {
 
 pub(super) fn too_large(message: impl Into<String>) -> Halt {
     HostError::new(Code::TooLarge, message).into()
-}
-
-/// Puts a place, such as a line, before an error about a document.
-pub(super) fn within(place: impl Display, halt: Halt) -> Halt {
-    match halt {
-        Halt::Host(error) if !error.code.is_limit() => {
-            HostError::new(error.code, format!("{place}: {}", error.message)).into()
-        }
-        other => other,
-    }
 }
 
 pub(super) fn check_size(bytes: usize) -> Result<(), Halt> {
@@ -58,7 +47,7 @@ impl<'a> Lines<'a> {
 
     /// Puts the line of `offset` before an error.
     pub(super) fn error(&mut self, offset: usize, halt: Halt) -> Halt {
-        within(format_args!("line {}", self.at(offset)), halt)
+        halt.within(format_args!("line {}", self.at(offset)))
     }
 }
 

@@ -163,8 +163,7 @@ fn parse<T: DeserializeOwned>(event: Option<&Json>) -> Option<T> {
 
 /// A string is the body itself, and any other value is its JSON text.
 fn body(value: Option<&Json>) -> Bytes {
-    let text = value.map_or("", Json::as_str);
-    serde_json::from_str::<String>(text).unwrap_or_else(|_| text.to_owned()).into()
+    value.map(Json::to_text).unwrap_or_default().into()
 }
 
 impl SampleMessage {

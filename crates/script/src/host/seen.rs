@@ -171,8 +171,8 @@ impl Seen {
     ) -> Result<bool> {
         let fingerprint = |version: &str| version.split(' ').find_map(Fingerprint::parse);
         let Some(found) = fingerprint(version) else { return Ok(false) };
-        let seen = self.store.snapshot().await?.item(HOST, name).await?;
-        let upload = seen.and_then(|item| fingerprint(&deletable(&item.value, tag)?));
+        let seen = records::get(&*self.store, name).await?;
+        let upload = seen.and_then(|tags| fingerprint(&deletable(&tags, tag)?));
         Ok(upload.is_some_and(|upload| upload.is_same_upload(&found)))
     }
 

@@ -16,9 +16,12 @@ impl Arguments {
         self.values.get(position).cloned().unwrap_or(Value::Nil)
     }
 
+    pub(crate) fn invalid(&self, what: &str) -> Halt {
+        HostError::invalid(format!("{}: {what}", self.function)).into()
+    }
+
     pub(crate) fn wrong(&self, what: &str, expected: &str, is: &Value) -> Halt {
-        let (function, is) = (self.function, is.type_name());
-        HostError::invalid(format!("{function}: {what} must be {expected}, got {is}")).into()
+        self.invalid(&format!("{what} must be {expected}, got {}", is.type_name()))
     }
 
     /// Reads a string or a buffer as bytes.

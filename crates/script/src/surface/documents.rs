@@ -4,7 +4,6 @@ use mlua::{Lua, LuaString, Table, Value};
 
 use super::{Arguments, Binder, Fields};
 use crate::document::{Charset, Meter, csv, xml};
-use crate::failure::HostError;
 use crate::value::Halt;
 
 const CSV_DECODE: &[&str] = &[
@@ -100,7 +99,7 @@ fn csv_reading(arguments: &Arguments) -> Result<csv::Reading, Halt> {
         trim: options.flag("trim")?.unwrap_or(false),
     };
     if !reading.required.is_empty() && (!reading.header || reading.columns.is_some()) {
-        return Err(refuse(arguments, "required needs the names from the file's header"));
+        return Err(arguments.invalid("required needs the names from the file's header"));
     }
     Ok(reading)
 }
@@ -110,7 +109,7 @@ fn csv_writing(arguments: &Arguments) -> Result<csv::Writing, Halt> {
     let columns = names(arguments, &options, "columns")?;
     let header = options.flag("header")?;
     if header == Some(true) && columns.is_none() {
-        return Err(refuse(arguments, "a header needs the columns option"));
+        return Err(arguments.invalid("a header needs the columns option"));
     }
     Ok(csv::Writing {
         charset: writable_charset(arguments, &options)?,
@@ -119,7 +118,7 @@ fn csv_writing(arguments: &Arguments) -> Result<csv::Writing, Halt> {
         lf: match options.text("line_ending")?.as_deref() {
             None | Some("\r\n") => false,
             Some("\n") => true,
-            Some(_) => return Err(refuse(arguments, r#"line_ending must be "\r\n" or "\n""#)),
+            Some(_) => return Err(arguments.invalid(r#"line_ending must be "\r\n" or "\n""#)),
         },
         header: header.unwrap_or(true),
         columns,
@@ -129,7 +128,7 @@ fn csv_writing(arguments: &Arguments) -> Result<csv::Writing, Halt> {
 
 fn xml_writing(arguments: &Arguments) -> Result<xml::Writing, Halt> {
     let options = arguments.options(1, XML_ENCODE)?;
-    let wrong = || refuse(arguments, "doctype must be a table with system and optionally public");
+    let wrong = || arguments.invalid("doctype must be a table with system and optionally public");
     let doctype = match options.value("doctype")? {
         Value::Nil => None,
         Value::Table(table) => {
@@ -149,19 +148,19 @@ fn xml_writing(arguments: &Arguments) -> Result<xml::Writing, Halt> {
 
 fn charset(arguments: &Arguments, options: &Fields) -> Result<Option<Charset>, Halt> {
     let what = "encoding must be a name such as utf-8, utf-16, iso-8859-1 or windows-1252";
-    let named = |label: String| Charset::named(&label).ok_or_else(|| refuse(arguments, what));
+    let named = |label: String| Charset::named(&label).ok_or_else(|| arguments.invalid(what));
     options.text("encoding")?.map(named).transpose()
 }
 
 fn writable_charset(arguments: &Arguments, options: &Fields) -> Result<Charset, Halt> {
     let what = "only UTF-8, UTF-16 and single-byte encodings can be written";
     let charset = charset(arguments, options)?.unwrap_or_default();
-    if charset.is_writable() { Ok(charset) } else { Err(refuse(arguments, what)) }
+    if charset.is_writable() { Ok(charset) } else { Err(arguments.invalid(what)) }
 }
 
 fn delimiter(arguments: &Arguments, options: &Fields) -> Result<Option<u8>, Halt> {
     let what = "delimiter must be one ASCII character other than a quote or a line ending";
-    let parse = |text: String| csv::delimiter(&text).ok_or_else(|| refuse(arguments, what));
+    let parse = |text: String| csv::delimiter(&text).ok_or_else(|| arguments.invalid(what));
     options.text("delimiter")?.map(parse).transpose()
 }
 
@@ -172,7 +171,7 @@ fn names(
 ) -> Result<Option<Vec<LuaString>>, Halt> {
     let wrong = || {
         let max = csv::COLUMNS_MAX;
-        refuse(arguments, &format!("{option} must be an array of 1 to {max} column names"))
+        arguments.invalid(&format!("{option} must be an array of 1 to {max} column names"))
     };
     let names = match options.value(option)? {
         Value::Nil => return Ok(None),
@@ -191,8 +190,4 @@ fn table(arguments: &Arguments, position: usize, what: &str) -> Result<Table, Ha
         Value::Table(table) => Ok(table),
         other => Err(arguments.wrong(what, "a table", &other)),
     }
-}
-
-fn refuse(arguments: &Arguments, what: &str) -> Halt {
-    HostError::invalid(format!("{}: {what}", arguments.function)).into()
 }

@@ -9,7 +9,6 @@ use mlua::Value;
 use sendoff_core::time::Timestamp;
 
 use super::{Arguments, Binder};
-use crate::failure::HostError;
 use crate::value::Halt;
 
 /// Maximum length of a date, a pattern or a zone.
@@ -31,7 +30,7 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
             Value::Nil => (draft.clock.now(), false),
             _ => time_argument(arguments, f64::trunc)?,
         };
-        format(at, None, None).map_err(|what| refuse(arguments, &what))
+        format(at, None, None).map_err(|what| arguments.invalid(&what))
     })?;
     binder.function("time.parse", |_, _, arguments| {
         let text = arguments.text(0, "the text")?;
@@ -39,21 +38,17 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
         let (format, zone) = (options.text("format")?, options.text("zone")?);
         let rule = options.text("ambiguous")?;
         let at = parse(text.trim(), format.as_deref(), zone.as_deref(), rule.as_deref());
-        at.map_err(|what| refuse(arguments, &what))
+        at.map_err(|what| arguments.invalid(&what))
     })?;
     binder.function("time.format", |_, _, arguments| {
         if arguments.value(0).as_f64().is_some_and(f64::is_nan) {
-            return Err(refuse(arguments, "the time must be a number of seconds, not NaN"));
+            return Err(arguments.invalid("the time must be a number of seconds, not NaN"));
         }
         let at = time_argument(arguments, f64::round)?;
         let options = arguments.options(1, &["format", "zone"])?;
         format(at, options.text("format")?.as_deref(), options.text("zone")?.as_deref())
-            .map_err(|what| refuse(arguments, &what))
+            .map_err(|what| arguments.invalid(&what))
     })
-}
-
-fn refuse(arguments: &Arguments, what: &str) -> Halt {
-    HostError::invalid(format!("{}: {what}", arguments.function)).into()
 }
 
 /// Converts to fractional Unix seconds.
@@ -80,10 +75,8 @@ fn time_argument(arguments: &Arguments, round: fn(f64) -> f64) -> Result<(Timest
     at.filter(|_| given < seconds(Timestamp::MAX) + 3.0 * 86_400.0)
         .map(|at| (at, is_moved))
         .ok_or_else(|| {
-            refuse(
-                arguments,
-                &format!("{OUT_OF_RANGE}; give a number of seconds, not milliseconds"),
-            )
+            arguments
+                .invalid(&format!("{OUT_OF_RANGE}; give a number of seconds, not milliseconds"))
         })
 }
 

@@ -1,9 +1,9 @@
 //! Converts between Luau values and JSON.
 //!
 //! `nil` and `native.json.null` are null, and a table is either an array or an object. Strings are
-//! UTF-8 and may contain NUL. NaN, infinities, functions and similar values are rejected, and integers above 2^53 are
-//! rejected rather than rounded. Both directions are bounded in depth and size, and decoded values
-//! count against the VM's memory.
+//! UTF-8 and may contain NUL. NaN, infinities, functions and similar values are rejected, and integers
+//! above 2^53 are rejected rather than rounded. Both directions are bounded in depth and size, and
+//! decoded values count against the VM's memory.
 
 mod decode;
 mod encode;
@@ -14,6 +14,7 @@ pub(crate) use decode::decode;
 pub(crate) use encode::{encode, encode_lossy};
 pub(crate) use nulls::{Nulls, null_fields};
 
+use std::fmt::Display;
 use std::rc::Rc;
 
 use mlua::{Lua, LuaOptions, StdLib, Table};
@@ -38,6 +39,18 @@ pub(crate) enum Halt {
     Host(HostError),
     /// The VM itself failed.
     Vm(mlua::Error),
+}
+
+impl Halt {
+    /// Puts a place, such as a function or a line, before the message of an error other than a limit.
+    pub(crate) fn within(self, place: impl Display) -> Self {
+        match self {
+            Self::Host(error) if !error.code.is_limit() => {
+                HostError::new(error.code, format!("{place}: {}", error.message)).into()
+            }
+            other => other,
+        }
+    }
 }
 
 impl From<HostError> for Halt {

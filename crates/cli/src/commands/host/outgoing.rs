@@ -18,7 +18,8 @@ pub(super) struct Http {
 impl Outgoing for Http {
     /// Reached only in a build without `send`.
     async fn post(&self, _: &str, _: bool, _: &Message) -> Result<(), PublishError> {
-        Err(PublishError::permanent("this build cannot send requests without the feature webhook"))
+        let error = crate::exit::not_built("sending a script's request", "webhook");
+        Err(PublishError::permanent(error.to_string()))
     }
 
     #[cfg(feature = "webhook")]

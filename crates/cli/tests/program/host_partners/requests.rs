@@ -1,4 +1,4 @@
-//! What a partner receives, and what the reply script is told.
+//! The requests that a partner receives, and the responses that reply scripts get.
 
 use std::process::Command;
 

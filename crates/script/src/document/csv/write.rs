@@ -7,7 +7,7 @@ use sendoff_core::text::BYTE_ORDER_MARK;
 use super::scan::COLUMNS_MAX;
 use crate::document::charset::Charset;
 use crate::document::meter::Meter;
-use crate::document::text::{Text, array_length, check_size, invalid, position, too_large, within};
+use crate::document::text::{Text, array_length, check_size, invalid, position, too_large};
 use crate::value::{Halt, Nulls};
 
 /// The `csv` crate searches the rest of a quoted field each time its buffer fills.
@@ -43,11 +43,11 @@ pub(crate) fn write(meter: &Meter<'_>, rows: &Table, options: &Writing) -> Resul
     let columns = options.columns.as_deref();
     if let Some(columns) = columns.filter(|_| options.header) {
         let names = columns.iter().map(|name| Ok(Value::String(name.clone())));
-        writer.record(names).map_err(|halt| within("the header", halt))?;
+        writer.record(names).map_err(|halt| halt.within("the header"))?;
     }
     for number in 1..=array_length(meter, rows, "the rows")? {
         let written = writer.row(&rows.raw_get(number)?, columns);
-        written.map_err(|halt| within(format_args!("row {number}"), halt))?;
+        written.map_err(|halt| halt.within(format_args!("row {number}")))?;
     }
     let bytes = writer.csv.into_inner().map_err(unwritable)?;
     check_size(bytes.len())?;
@@ -94,7 +94,7 @@ impl Writer<'_> {
 
     fn record(&mut self, values: impl Iterator<Item = mlua::Result<Value>>) -> Result<(), Halt> {
         for (column, value) in (1..).zip(values) {
-            self.field(&value?).map_err(|halt| within(format_args!("column {column}"), halt))?;
+            self.field(&value?).map_err(|halt| halt.within(format_args!("column {column}")))?;
         }
         self.make_room(0)?;
         self.csv.write_record(None::<&[u8]>).map_err(unwritable)

@@ -8,7 +8,7 @@ use sendoff_core::text::BYTE_ORDER_MARK;
 use super::rules::{self, Scope};
 use crate::document::charset::Charset;
 use crate::document::meter::Meter;
-use crate::document::text::{Output, Text, array_length, invalid, within};
+use crate::document::text::{Output, Text, array_length, invalid};
 use crate::value::Halt;
 
 const FIELDS: [&str; 7] = ["name", "namespace", "prefix", "attributes", "text", "children", "line"];
@@ -45,7 +45,7 @@ pub(crate) fn write(meter: &Meter<'_>, root: &Table, options: &Writing) -> Resul
         return Err(match writer.open.len() {
             0 => halt,
             depth => {
-                within(format!("in {}", writer.open[depth.saturating_sub(4)..].join("/")), halt)
+                halt.within(format!("in {}", writer.open[depth.saturating_sub(4)..].join("/")))
             }
         });
     }
@@ -67,7 +67,7 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn element(&mut self, element: &Table, indent: Option<&str>) -> Result<(), Halt> {
         let depth = self.open.len();
-        rules::check_depth(depth).map_err(|halt| within("an element may contain itself", halt))?;
+        rules::check_depth(depth).map_err(|halt| halt.within("an element may contain itself"))?;
         let outer_scope = self.scope.0.len();
         let preserves_space = self.start_tag(element)?;
         let text = self.field(element, "text")?.filter(|text| !text.is_empty());
@@ -115,7 +115,7 @@ impl Writer<'_> {
     }
 
     fn field(&self, element: &Table, name: &str) -> Result<Option<Text>, Halt> {
-        Text::of(self.meter, &element.raw_get(name)?).map_err(|halt| within(name, halt))
+        Text::of(self.meter, &element.raw_get(name)?).map_err(|halt| halt.within(name))
     }
 
     /// Writes a start tag up to its `>`, and returns whether it has `xml:space="preserve"`.
@@ -158,7 +158,7 @@ impl Writer<'_> {
             rules::check_attribute_count(count)?;
             let (key, value) = pair?;
             let text =
-                |value| Text::of(self.meter, value).map_err(|halt| within("attributes", halt));
+                |value| Text::of(self.meter, value).map_err(|halt| halt.within("attributes"));
             all.extend(text(&key)?.zip(text(&value)?));
         }
         all.sort_unstable_by(|(one, _), (other, _)| one[..].cmp(&other[..]));

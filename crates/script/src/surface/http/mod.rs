@@ -42,13 +42,9 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
 
 /// Starts an invalid request's error with the function's name.
 fn named(function: &str, halt: Halt) -> Halt {
-    match halt {
-        Halt::Host(HostError { code, message })
-            if !code.is_limit() && !message.starts_with(function) =>
-        {
-            HostError::new(code, format!("{function}: {message}")).into()
-        }
-        other => other,
+    match &halt {
+        Halt::Host(error) if error.message.starts_with(function) => halt,
+        _ => halt.within(function),
     }
 }
 
