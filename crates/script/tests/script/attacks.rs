@@ -296,6 +296,11 @@ pub(crate) const ATTACKS: &[Attack] = &[
         ends: &[Code::CpuLimit, Code::OutputLimit],
     },
     Attack {
+        name: "a flood of prints",
+        body: "while true do print('x') end",
+        ends: &[Code::CpuLimit, Code::OutputLimit],
+    },
+    Attack {
         name: "a flood of host calls",
         body: "while true do native.time.now() end",
         ends: &[Code::CpuLimit, Code::OutputLimit],
