@@ -106,9 +106,10 @@ async fn no_relay_transaction_is_open_while_the_gate_is_held() {
     let target = MemoryPublisher::new();
     target.always(On::Any, Act::Delay(Duration::from_millis(2)));
     let gate = RelayGate::new();
+    // An idle session shows `xact_start` while the server applies cache invalidations in it.
     let open_ones = "SELECT string_agg(concat(state, ': ', query), '; ') FROM pg_stat_activity \
          WHERE datname = current_database() AND pid <> pg_backend_pid() \
-           AND xact_start IS NOT NULL AND backend_type = 'client backend'";
+           AND xact_start IS NOT NULL AND state <> 'idle' AND backend_type = 'client backend'";
     let hold = async |rounds: u32| {
         for _ in 0..rounds {
             let held = gate.exclusive().await;

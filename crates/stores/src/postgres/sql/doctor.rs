@@ -70,7 +70,8 @@ pub(in crate::postgres) const EXAMINE_TRANSACTIONS: &str = "SELECT 'pid ' || a.p
             extract(epoch FROM now() - a.xact_start)::bigint \
           FROM pg_catalog.pg_stat_activity a \
          WHERE a.xact_start < now() - $1::bigint * interval '1 microsecond' \
-           AND a.backend_type = 'client backend' AND a.pid <> pg_backend_pid() \
+           AND a.state IS DISTINCT FROM 'idle' AND a.backend_type = 'client backend' \
+           AND a.pid <> pg_backend_pid() \
         UNION ALL SELECT 'the prepared transaction ' || p.gid, extract(epoch FROM now() - p.prepared)::bigint \
           FROM pg_catalog.pg_prepared_xacts p \
          WHERE p.prepared < now() - $1 * interval '1 microsecond' \
