@@ -35,7 +35,8 @@ fn every_kind_of_violation_is_detected() {
     assert_eq!((code, &fine["ok"]), (0, &Value::from(true)), "{fine}");
 
     let unknown = a.replacen("\"id\":\"", "\"id\":\"x", 1);
-    let altered = a.replace("ada", "eve");
+    // The bare name also occurs in some hexadecimal ids.
+    let altered = a.replace("\"ada\"", "\"eve\"");
     for (broken, delivered) in [
         ("lost", vec![a, b, d]),
         ("unknown", vec![a, b, c, d, &unknown]),

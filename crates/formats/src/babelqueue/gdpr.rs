@@ -15,7 +15,7 @@
 //! let mut data = Json::parse(br#"{"email":"ada@example.org","order_id":1042}"#)?;
 //! let clear = data.clone();
 //! protect(&schema, &mut data, &cipher)?;
-//! assert!(!data.to_string().contains("ada"));
+//! assert!(!data.to_string().contains("ada@"));
 //! unprotect(&schema, &mut data, &cipher)?;
 //! assert_eq!(data, clear);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
