@@ -139,6 +139,16 @@ pub async fn a_leased_message_is_in_flight_until_it_is_handed_over<S: OutboxSubj
     owner.lease(LONG).await?;
     assert_eq!(owner.drain().await?, ["3", "4"]);
     assert_eq!(fixture.store.admin().quarantined(0, 9).await?[0].reason, QUARANTINED_BY_OPERATOR);
+
+    // The relay quarantines it first. The request must not outlive the action.
+    fixture.send_keyed("other", &["5"]).await?;
+    let row = owner.row("5").await?;
+    assert_eq!(fixture.act(Quarantine, "5").await?, InFlight);
+    owner.settle(&row, quarantined()).await?;
+    assert_eq!(fixture.act(Quarantine, "5").await?, Unchanged);
+    fixture.store.admin().requeue(&Which::All).await?;
+    let requests = owner.store.outbox().action_requests().await?;
+    assert!(requests.iter().all(|request| request.mark.is_none()), "{requests:?}");
     Ok(())
 }
 

@@ -240,7 +240,10 @@ impl MemoryTransaction {
             let mut state = self.shared.lock();
             state.commit(rows);
             for seq in &self.cancelled {
-                state.remove(*seq);
+                // This store has no row locks, so the row may have become a blocker meanwhile.
+                if let Some(key) = state.remove(*seq).and_then(|row| row.plain.key) {
+                    state.promote(&key, now);
+                }
             }
             state.commit_admissions(admitted, now);
         }

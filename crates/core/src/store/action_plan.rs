@@ -85,6 +85,8 @@ impl ActionPlan {
             MessageAction::Retry => return self.retry(row),
             MessageAction::Cancel if place != Place::DueLater => return ActionOutcome::NotDelayed,
             MessageAction::Quarantine if place == Place::Quarantined => {
+                // A request from while it was in flight would park it after a requeue.
+                self.notices.push(seq);
                 return ActionOutcome::Unchanged;
             }
             MessageAction::Quarantine => &mut self.quarantine,

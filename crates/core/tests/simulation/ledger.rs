@@ -42,6 +42,8 @@ pub(crate) struct Sent {
     lane: Lane,
     pub(crate) seq: i64,
     pub(crate) publishes: u32,
+    /// An operator has ended its backoff.
+    pub(crate) is_hastened: bool,
     /// The relays that are waiting for the broker's answer.
     pub(crate) senders: Vec<usize>,
     /// An operator or sender was told that it will not be published.
@@ -102,6 +104,7 @@ impl Ledger {
             committed: None,
             claim: None,
             publishes: 0,
+            is_hastened: false,
             senders: Vec::new(),
             is_withdrawn: false,
             seq,

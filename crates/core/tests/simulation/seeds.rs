@@ -18,7 +18,7 @@ use crate::link::CALL_TIMEOUT;
 use crate::pipe::transfer_time;
 use crate::scenario::{Dice, Scenario, Transaction};
 use crate::trace::{self, note};
-use crate::world::{Mode, World, millis, simulate};
+use crate::world::{Mode, World, millis, seconds, simulate};
 
 const SEEDS_DEFAULT: u64 = 150;
 
@@ -64,7 +64,7 @@ async fn send(world: &World, Transaction { at, open_for, commits, drafts }: Tran
 
 async fn check_drain(world: &Arc<World>, scenario: &Scenario) {
     // A call may have to time out, a lease expire, a lane change hands and a retry fall due.
-    let recovery = CALL_TIMEOUT + scenario.lease * 4;
+    let recovery = CALL_TIMEOUT + scenario.lease * 4 + hastened_backoff(world);
     let (start, bound) = (Instant::now(), recovery + work(world) * 3);
     note!("the faults have ended; {bound:?} to drain");
     while world.drained(scenario.lease / 2).await.is_none() {
@@ -77,6 +77,16 @@ async fn check_drain(world: &Arc<World>, scenario: &Scenario) {
         // A rejection can be settled after its fault has ended.
         world.requeue_all().await;
     }
+}
+
+/// An operator's retries count as attempts, and a row-lock relay's backoff doubles with each, up to
+/// a minute whatever the lease.
+fn hastened_backoff(world: &World) -> Duration {
+    let Mode::RowLocks(settings, _) = &world.setup.mode else { return Duration::ZERO };
+    let ledger = world.ledger();
+    let pending = ledger.pending.iter().map(|id| &ledger.messages[*id]);
+    let attempts = pending.filter(|sent| sent.is_hastened).map(|sent| sent.publishes).max();
+    attempts.map_or(Duration::ZERO, |count| (settings.poll * (1 << count.min(16))).min(seconds(60)))
 }
 
 /// The time that one relay needs for the pending messages if nothing goes wrong.
@@ -153,5 +163,13 @@ fn a_seed_replays_exactly() {
     let hash = |seed| hasher.hash_one(run(seed, true));
     for seed in variable("SENDOFF_SIMULATION_SEED").map_or(1..=20, |seed| seed..=seed) {
         assert_eq!(hash(seed), hash(seed), "seed {seed}");
+    }
+}
+
+/// Each needs a rare coincidence of an action and a fetch or settlement.
+#[test]
+fn rare_races_with_operators_keep_the_guarantees() {
+    for seed in [929, 8_045, 12_319, 28_953, 44_962] {
+        assert_eq!(first_violation(seed), None, "seed {seed}");
     }
 }

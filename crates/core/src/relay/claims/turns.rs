@@ -170,7 +170,8 @@ impl Turns {
                 entry.reason = Reason::Failed(Retry { at: now, failures: 0 });
             }
         }
-        self.targets.values_mut().for_each(|retry| retry.at = now);
+        // Otherwise each early retry would double the delay after it.
+        self.targets.values_mut().for_each(|retry| *retry = Retry { at: now, failures: 0 });
         self.retries.1 = now;
     }
 

@@ -56,7 +56,7 @@ impl Engine {
         let reached: BTreeMap<Lane, i64> = ends.filter(|_| by_lane).copied().collect();
         let mut late = BTreeSet::new();
         for row in rows {
-            if self.may_join(&row, &response, &reached) {
+            if self.may_join(&row, (&response, number), &reached) {
                 let (lane, seq, is_ready) = (row.lane, row.seq, !row.waiting);
                 let is_behind =
                     by_lane && self.lanes.get(lane).is_some_and(|owned| seq < owned.position);

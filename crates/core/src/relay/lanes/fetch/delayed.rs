@@ -14,7 +14,7 @@ pub(crate) struct Join {
     key: Option<Arc<str>>,
     /// The last seq that must go first.
     behind: i64,
-    /// The number of fetches started when it was deferred.
+    /// The number of fetches started when it was deferred, or the fetch that released it.
     fetches: u64,
 }
 
@@ -28,11 +28,15 @@ impl Engine {
     pub(crate) fn may_join(
         &mut self,
         row: &Row,
-        response: &FetchResult,
+        (response, fetch): (&FetchResult, u64),
         reached: &BTreeMap<Lane, i64>,
     ) -> bool {
         let is_blocker = row.waiting && row.blocker && self.reading() == Reading::Lanes;
         if !(is_blocker || falls_due(row)) || row.key.is_none() || self.is_strict() {
+            return true;
+        }
+        // The row was handed over while this fetch ran. A position would hide it after a requeue.
+        if self.window.is_known(row.seq, fetch) {
             return true;
         }
         let Some(owned) = self.lanes.get(row.lane) else { return false };
@@ -48,6 +52,13 @@ impl Engine {
         }
         let horizon = response.horizon.map_or(i64::MAX, |horizon| horizon.seq);
         let behind = if is_blocker { row.seq - 1 } else { horizon };
+        if let Some(join) = self.joins.get_mut(&row.seq).filter(|join| join.key.is_some())
+            && join.behind == 0
+            && owned.was_rewound_since(join.fetches)
+        {
+            // The rows that released it were dropped, and an operator may have removed their blocker.
+            (join.behind, join.fetches) = (row.seq - 1, self.fetches.started);
+        }
         let behind = self.joins.get(&row.seq).map_or(behind, |join| join.behind);
         // Untracked rows hide other waiting rows, so they must not wait for a stream or a capped lane.
         let is_tracked = self.joins.len() < JOINS_MAX / 2 || self.joins.contains_key(&row.seq);
@@ -105,7 +116,7 @@ impl Engine {
                 is_whole || reached.get(&join.lane).is_some_and(|seq| *seq >= join.behind);
             let streams = |key: &Arc<str>| self.window.streamed_to(key).is_some();
             if is_read && number > join.fetches && !join.key.as_ref().is_some_and(streams) {
-                join.behind = 0;
+                (join.behind, join.fetches) = (0, number);
             }
         }
     }

@@ -50,6 +50,13 @@ pub(crate) struct OwnedLane {
     pub(crate) fresh: bool,
 }
 
+impl OwnedLane {
+    /// Whether rows that fetch `number` returned may have to be read again.
+    pub(crate) fn was_rewound_since(&self, number: u64) -> bool {
+        number <= self.advance_after
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Lanes {
     owned: BTreeMap<Lane, OwnedLane>,

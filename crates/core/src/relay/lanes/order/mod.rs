@@ -94,17 +94,19 @@ impl Window {
         self.entries.get(&seq)
     }
 
+    /// Whether the row is buffered, or was settled after `fetch` started.
+    pub(crate) fn is_known(&self, seq: i64, fetch: u64) -> bool {
+        let is_outdated = |state| matches!(state, State::Settled(number) if fetch > number);
+        self.entries.get(&seq).is_some_and(|entry| !is_outdated(entry.state))
+    }
+
     /// Adds a fetched row.
     pub(crate) fn offer(&mut self, offer: Offer) -> Offered {
-        match self.entries.get(&offer.seq).map(|entry| entry.state) {
-            // The fetch started after the row was settled, so this is a retry.
-            Some(State::Settled(number)) if offer.fetch > number => {
-                self.entries.remove(&offer.seq);
-                self.settled -= 1;
-            }
-            Some(_) => return Offered::Known,
-            None => {}
+        if self.is_known(offer.seq, offer.fetch) {
+            return Offered::Known;
         }
+        // The fetch started after the row was settled, so this is a retry.
+        self.settled -= usize::from(self.entries.remove(&offer.seq).is_some());
         self.versions += 1;
         let decided = offer.message.is_none();
         // Whatever else blocks a key also closes its stream.

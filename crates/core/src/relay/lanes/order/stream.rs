@@ -123,6 +123,13 @@ impl Window {
         next.is_some_and(|entry| entry.source != Source::Fetch)
     }
 
+    /// Whether the row held others back, and no stream follows it with the key's next row.
+    pub(crate) fn ended_stream(&self, seq: i64) -> bool {
+        let entry = self.entries.get(&seq).filter(|entry| entry.holds_others());
+        let key = entry.and_then(|entry| entry.key.as_deref());
+        key.is_some_and(|key| !self.streams.open.contains_key(key) && !self.continues_stream(key))
+    }
+
     /// Continues or starts a stream after the confirmed row `seq`. Returns `false` if the key's
     /// held rows must be released instead.
     pub(super) fn stream_after(&mut self, key: &Arc<str>, seq: i64) -> bool {

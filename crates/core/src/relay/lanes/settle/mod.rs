@@ -268,6 +268,9 @@ impl Engine {
                         self.lanes.release_above(decision.lane, decision.seq, started);
                         self.fetches.want();
                         self.fetches.waiting_in(now, Duration::ZERO);
+                    } else if self.window.ended_stream(decision.seq) {
+                        // The store has promoted the key's next row.
+                        self.fetches.waiting_in(now, Duration::ZERO);
                     }
                 }
                 // The row stays ready for the next owner, which may be this relay.
