@@ -10,6 +10,7 @@ use super::json::Json;
 use super::outcome::Outcome;
 use crate::text::{self, FILE_BYTES_MAX};
 
+const FAILURES: [&str; 4] = ["error", "failed", "failure", "rejected"];
 const FIELDS: [&str; 5] = ["ok", "error", "errors", "result", "run"];
 
 /// Reads the outcome that an acknowledgement file reports, for a [`super::KeySource`].
@@ -83,9 +84,25 @@ fn suggests_failure(ascii: &str) -> bool {
         || ascii.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
     words().zip(words().skip(1)).any(|pair| match pair {
         ("ok" | "success", value) => value == "false",
-        ("status", value) => ["error", "failed", "failure", "rejected"].contains(&value),
+        ("status", value) => FAILURES.contains(&value),
         _ => false,
-    })
+    }) || is_xml_rejection(ascii)
+}
+
+/// Finds a SOAP fault, or a status element with a failure in an attribute, as in cXML.
+fn is_xml_rejection(ascii: &str) -> bool {
+    let is_failure = |value: &str| {
+        FAILURES.contains(&value)
+            || value.parse::<u16>().is_ok_and(|code| (400..600).contains(&code))
+    };
+    let mut tags = ascii.split('<').filter_map(|rest| Some(rest.split_once('>')?.0));
+    ascii.trim_start().starts_with('<')
+        && tags.any(|tag| {
+            let name = tag.split_whitespace().next().unwrap_or_default();
+            let mut values = tag.split(['"', '\'']).skip(1).step_by(2);
+            name.rsplit(':').next() == Some("fault")
+                || name.ends_with("status") && values.any(is_failure)
+        })
 }
 
 /// Collects the [`FIELDS`] of an object, in any letter case, and ignores the others.
@@ -148,6 +165,8 @@ mod tests {
             (br#"{"error":"no"}"#, "failure"),
             (br#"{"status":"Rejected"}"#, "failure"),
             (b"ok: False", "failure"),
+            (br#"<R><Status code="500" text="Oops"/></R>"#, "failure"),
+            (b"<s:Body><s:Fault></s:Fault></s:Body>", "failure"),
             (br#"{"ok":true,"result":1e999}"#, "64-bit float"),
             (huge.as_bytes(), "limit"),
         ] {
@@ -161,7 +180,8 @@ mod tests {
 
     #[test]
     fn a_receipt_is_a_success() {
-        for file in [&b""[..], b"ok\n", b"%PDF\xff\0", br#"{"status":"ok","errors":[]}"#] {
+        let xml = br#"<R n="500"><Status code="200" text="OK"/></R>"#;
+        for file in [&b""[..], b"ok\n", b"%PDF\xff\0", br#"{"status":"ok","errors":[]}"#, xml] {
             assert_eq!(read(file).unwrap(), Outcome::ok());
         }
     }

@@ -16,8 +16,6 @@ pub(crate) const PROBE_SCHEME: &str = "bucket:";
 const KEYS_PER_LISTING: usize = 1_000;
 /// Objects that are read at once, and acknowledged together.
 const CONCURRENT_READS: usize = 32;
-/// How much of an answer is searched for a rejection in XML.
-const XML_BYTES_MAX: usize = 64 << 10;
 
 /// The key source for the `probe` option of scripts. Give it to the host's store with
 /// `with_key_source`. A barrier can reach only the buckets of its own tenant.
@@ -107,31 +105,10 @@ impl KeyPages for Listing {
     }
 }
 
-/// Finds a SOAP fault, or a status element with a failure in an attribute, as in cXML.
-fn is_xml_rejection(data: &[u8]) -> bool {
-    let ascii = data.iter().take(XML_BYTES_MAX).filter(|byte| (1..0x80).contains(*byte));
-    let text: String = ascii.map(|byte| char::from(byte.to_ascii_lowercase())).collect();
-    let is_failure = |value: &str| {
-        ["error", "failed", "failure", "rejected"].contains(&value)
-            || value.parse::<u16>().is_ok_and(|code| (400..600).contains(&code))
-    };
-    let mut tags = text.split('<').filter_map(|rest| Some(rest.split_once('>')?.0));
-    text.trim_start().starts_with('<')
-        && tags.any(|tag| {
-            let name = tag.split_whitespace().next().unwrap_or_default();
-            let mut values = tag.split(['"', '\'']).skip(1).step_by(2);
-            name.rsplit(':').next() == Some("fault")
-                || name.ends_with("status") && values.any(is_failure)
-        })
-}
-
 /// Returns `None` if the object was deleted since it was listed.
 async fn answer(bucket: Arc<dyn Bucket>, key: String, member: MemberName) -> Option<Ack> {
     let outcome = match bucket.get(&key).await {
         Ok(None) => return None,
-        Ok(Some(data)) if is_xml_rejection(&data) => {
-            Err("it seems to report a failure; read XML answers with barrier.reconcile".to_owned())
-        }
         Ok(Some(data)) => read_answer_file(&data[..]).map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     };
