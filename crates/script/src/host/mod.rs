@@ -67,6 +67,8 @@ use requests::Requests;
 use seen::Seen;
 use watch::{Uploads, Watch};
 
+/// The source of object events.
+const OBJECT_SOURCE: &str = "host.buckets";
 /// Maximum events in memory, across all tenants.
 const EVENTS_MAX: usize = 12_000;
 /// Lower and upper bounds on one tenant's share of the events in memory.
@@ -131,7 +133,7 @@ pub struct Host {
     outbox: Arc<dyn OutboxStore>,
     has_capacity: channel::Sender<bool>,
     arrivals: Arc<tokio::sync::Notify>,
-    quarantined: Arc<tokio::sync::Notify>,
+    triggers: Arc<superseded::Triggers>,
 }
 
 impl fmt::Debug for Host {
@@ -199,7 +201,7 @@ impl Host {
         let (turns, processors) = schedulers(settings);
         let (mut handlers, mut watches, mut schedules) = (BTreeMap::new(), Vec::new(), Vec::new());
         let (script_time, time_max) = time_limits(&residents)?;
-        let wake = Wake::new();
+        let (wake, triggers) = (Wake::new(), Arc::default());
         for Resident { tenant, scripts, watched, schedules: times } in residents {
             let (name, tenant) = (tenant.name().to_owned(), Arc::new(tenant));
             let mut uploads_by_bucket = BTreeMap::new();
@@ -207,7 +209,8 @@ impl Host {
                 let seen = Arc::clone(&seen);
                 let uploads = Uploads::new(folder.path());
                 uploads_by_bucket.insert(bucket.clone(), uploads.clone());
-                watches.push(Watch { tenant: name.clone(), name: bucket, folder, uploads, seen });
+                let (tenant, wake, triggers) = (name.clone(), wake.clone(), Arc::clone(&triggers));
+                watches.push(Watch { tenant, name: bucket, folder, uploads, seen, wake, triggers });
             }
             let library = Library::open(&name, &scripts)?;
             for (script, cron) in times {
@@ -238,11 +241,10 @@ impl Host {
             }
         }
         let routes = dispatcher::routes(&handlers, time_max, outbox.reads_roots())?;
-        let quarantined = Arc::default();
         let relay = Relay::routed(Arc::clone(&outbox), routes)
             .settings(relay_settings(settings, time_max, handlers.len()))
             .wake(wake.clone())
-            .report(superseded::notifying(&quarantined, report))
+            .report(superseded::notifying(&triggers, report))
             .build()?;
         let (intakes, has_capacity) = (Vec::new(), channel::Sender::new(true));
         Ok(Self {
@@ -258,7 +260,7 @@ impl Host {
             outbox,
             has_capacity,
             arrivals: Arc::default(),
-            quarantined,
+            triggers,
         })
     }
 
@@ -281,6 +283,7 @@ impl Host {
             wake: self.wake.clone(),
             has_capacity: self.has_capacity.subscribe(),
             arrivals: Arc::clone(&self.arrivals),
+            triggers: Arc::clone(&self.triggers),
         };
         let subscription = intake.subscription;
         let consumer = Consumer::new(&intake.name, subscription, inbox, Arc::new(step), settings)?;
@@ -332,7 +335,7 @@ impl Host {
         self.seen.load().await?;
         let mut background = JoinSet::new();
         for watch in self.watches {
-            background.spawn(watch.run(self.wake.clone()));
+            background.spawn(watch.run());
         }
         if !self.schedules.is_empty() {
             background.spawn(schedule::run(
@@ -343,7 +346,7 @@ impl Host {
         }
         background.spawn(refresh(self.handlers.values().cloned().collect()));
         let steps = Arc::clone(&self.steps);
-        background.spawn(superseded::run(steps, self.quarantined, self.wake.clone()));
+        background.spawn(superseded::run(steps, self.triggers, self.wake.clone()));
         background.spawn(sweep(self.steps));
         let (mut intakes, stopping) = (JoinSet::new(), channel::Sender::new(false));
         if !self.intakes.is_empty() {

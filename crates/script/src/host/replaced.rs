@@ -10,10 +10,10 @@ use sendoff_core::store::{MessageFilter, OutboxAdmin};
 use sendoff_core::time::Clock;
 use sendoff_core::{ErrorKind, Message, PublishError, Result};
 
+use super::OBJECT_SOURCE;
 use super::handler::Handler;
 use super::outages::postponed;
 use super::seen;
-use super::watch::SOURCE;
 use crate::draft::{Expected, Found, tag_of};
 use crate::event::{Event, ObjectEvent};
 
@@ -97,7 +97,7 @@ impl Handler {
 async fn find_later_event(admin: &dyn OutboxAdmin, message: &Message) -> Result<bool> {
     let Some(key) = message.key() else { return Ok(false) };
     let mut filter = MessageFilter::default();
-    (filter.source, filter.key) = (Some(SOURCE.to_owned()), Some(key.to_owned()));
+    (filter.source, filter.key) = (Some(OBJECT_SOURCE.to_owned()), Some(key.to_owned()));
     // An earlier event that was just handled may still be listed.
     let (mut own, mut newest) = (None, None);
     for _ in 0..PAGES_MAX {

@@ -13,45 +13,75 @@ use sendoff_core::{Result, Wake};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::watch::SOURCE;
+use super::OBJECT_SOURCE;
 
-/// The interval while object events are quarantined, and its minimum as a multiple of the time that
-/// a check takes.
+/// The shortest interval, and its minimum as a multiple of the time that a check takes.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const CHECK_COST_FACTOR: u32 = 10;
-/// The interval otherwise, for events that another host quarantined before it stopped.
+/// The longest interval. It covers what other hosts quarantine or see uploaded.
 const IDLE_CHECK_EVERY: Duration = Duration::from_secs(60);
 const PAGE_ROWS: u32 = 1_000;
 /// Pages read per check, of quarantined and of held messages.
 const PAGES_MAX: usize = 100;
 
-/// Wraps the relay's report callback, to notify `quarantined` of each quarantined message.
+/// What makes a check worthwhile. On DynamoDB each one is a billed scan.
+#[derive(Debug, Default)]
+pub(super) struct Triggers {
+    quarantined: Notify,
+    uploaded: Notify,
+}
+
+impl Triggers {
+    /// An object event has been committed.
+    pub(super) fn uploaded(&self) {
+        self.uploaded.notify_one();
+    }
+
+    /// Uploads matter only if `has_quarantined` events.
+    async fn fired(&self, has_quarantined: bool) {
+        tokio::select! {
+            () = self.quarantined.notified() => {}
+            () = self.uploaded.notified(), if has_quarantined => {}
+        }
+    }
+}
+
+/// Wraps the relay's report callback, to notify `triggers` of each quarantined message.
 pub(super) fn notifying<F: Fn(&Report)>(
-    quarantined: &Arc<Notify>,
+    triggers: &Arc<Triggers>,
     report: F,
 ) -> impl Fn(&Report) + use<F> {
-    let quarantined = Arc::clone(quarantined);
+    let triggers = Arc::clone(triggers);
     move |event| {
         if matches!(event, Report::Quarantined { .. }) {
-            quarantined.notify_one();
+            triggers.quarantined.notify_one();
         }
         report(event);
     }
 }
 
 /// Runs until the task is dropped.
-pub(super) async fn run(steps: Arc<dyn StepStore>, quarantined: Arc<Notify>, wake: Wake) {
-    let Some(admin) = steps.outbox_admin() else { return };
+pub(super) async fn run(steps: Arc<dyn StepStore>, triggers: Arc<Triggers>, wake: Wake) {
+    if let Some(admin) = steps.outbox_admin() {
+        repeat(&triggers, || check(admin, &wake)).await;
+    }
+}
+
+/// Checks after each trigger, and again with backoff, since the relay holds a new event only later.
+async fn repeat<F: Future<Output = Result<bool>>>(triggers: &Triggers, check: impl Fn() -> F) {
+    let mut backoff = CHECK_EVERY;
     loop {
         let begun = Instant::now();
-        let remain = check(admin, &wake).await.unwrap_or_else(|error| {
+        let remain = check().await.unwrap_or_else(|error| {
             tracing::debug!(%error, "failed to look for superseded events; will retry");
             true
         });
         let pause = CHECK_EVERY.max(CHECK_COST_FACTOR * begun.elapsed());
-        if !remain {
-            let _ = timeout(IDLE_CHECK_EVERY, quarantined.notified()).await;
-        }
+        let wait = if remain { backoff } else { IDLE_CHECK_EVERY };
+        backoff = match timeout(wait, triggers.fired(remain)).await {
+            Ok(()) => CHECK_EVERY,
+            Err(_) => IDLE_CHECK_EVERY.min(backoff * 2),
+        };
         sleep(pause).await;
     }
 }
@@ -83,7 +113,7 @@ async fn quarantined_events(admin: &dyn OutboxAdmin) -> Result<Vec<QuarantinedMe
         let page = admin.quarantined(after, PAGE_ROWS).await?;
         let is_last = page.len() < PAGE_ROWS as usize;
         after = page.last().map_or(after, |last| last.seq);
-        events.extend(page.into_iter().filter(|message| message.source == SOURCE));
+        events.extend(page.into_iter().filter(|message| message.source == OBJECT_SOURCE));
         if is_last {
             break;
         }
@@ -95,7 +125,7 @@ async fn quarantined_events(admin: &dyn OutboxAdmin) -> Result<Vec<QuarantinedMe
 async fn held_events(admin: &dyn OutboxAdmin) -> Result<HashMap<String, i64>> {
     let mut filter = MessageFilter::default();
     filter.state = Some(Place::Held);
-    filter.source = Some(SOURCE.to_owned());
+    filter.source = Some(OBJECT_SOURCE.to_owned());
     filter.rows_max = PAGE_ROWS;
     let mut held = HashMap::new();
     for _ in 0..PAGES_MAX {
@@ -110,4 +140,33 @@ async fn held_events(admin: &dyn OutboxAdmin) -> Result<HashMap<String, i64>> {
         filter.continue_after(next);
     }
     Ok(held)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn checks_back_off_until_an_upload_may_replace_a_quarantined_event() {
+        for remain in [true, false] {
+            let (triggers, checks) = (Triggers::default(), Cell::new(0));
+            let check = || {
+                checks.set(checks.get() + 1);
+                std::future::ready(Ok(remain))
+            };
+            let observe = async {
+                sleep(Duration::from_secs(630)).await;
+                assert!(checks.replace(0) < 20);
+                triggers.uploaded();
+                sleep(Duration::from_secs(4)).await;
+                assert_eq!(checks.get(), if remain { 2 } else { 0 });
+            };
+            tokio::select! {
+                () = repeat(&triggers, check) => unreachable!(),
+                () = observe => {}
+            }
+        }
+    }
 }

@@ -25,6 +25,8 @@ use sendoff_core::store::OutboxStore;
 use sendoff_core::{Consumer, Error, ErrorKind, Message, Wake};
 use tokio::sync::{Notify, watch};
 
+use super::OBJECT_SOURCE;
+use super::superseded::Triggers;
 pub use external::ExternalQueue;
 #[cfg(feature = "s3")]
 pub use objects::Notified;
@@ -98,6 +100,7 @@ pub(super) struct IntakeStep {
     pub(super) wake: Wake,
     pub(super) has_capacity: watch::Receiver<bool>,
     pub(super) arrivals: Arc<Notify>,
+    pub(super) triggers: Arc<Triggers>,
 }
 
 impl fmt::Debug for IntakeStep {
@@ -117,6 +120,7 @@ impl Step for IntakeStep {
         // The consumer extends the acknowledgement deadline meanwhile. This fails only at shutdown.
         let _ = self.has_capacity.clone().wait_for(|has_capacity| *has_capacity).await;
         let messages = self.kind.messages(&*self.steps, delivered).await?;
+        let has_upload = messages.iter().any(|message| message.source() == OBJECT_SOURCE);
         let handled = step::Handled {
             consumer: consumer.as_str().to_owned(),
             source: delivered.source().to_owned(),
@@ -131,6 +135,9 @@ impl Step for IntakeStep {
         match ended {
             Ok(StepEnd::Committed) => {
                 self.wake.wake();
+                if has_upload {
+                    self.triggers.uploaded();
+                }
                 Ok(Handled::First)
             }
             Ok(StepEnd::Repeated) => Ok(Handled::Repeat),

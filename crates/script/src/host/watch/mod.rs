@@ -12,10 +12,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use sendoff_core::{Error, ErrorKind, Message, Result};
+use sendoff_core::{Error, ErrorKind, Message, Result, Wake};
 use sha2::{Digest, Sha256};
 
+use super::OBJECT_SOURCE;
 use super::seen::{Seen, name};
+use super::superseded::Triggers;
 use crate::bucket::{Bucket, Folder, Object};
 use crate::event::ObjectEvent;
 use crate::topic;
@@ -23,8 +25,6 @@ pub(super) use closed::Uploads;
 use closed::{Closed, Upload};
 
 const SCANNING: &str = "scanning a bucket";
-/// The source of the events.
-pub(super) const SOURCE: &str = "host.buckets";
 /// The interval between full scans.
 pub(super) const SCAN_EVERY: Duration = Duration::from_secs(2);
 
@@ -36,19 +36,21 @@ pub(super) struct Watch {
     pub(super) folder: Folder,
     pub(super) uploads: Uploads,
     pub(super) seen: Arc<Seen>,
+    pub(super) wake: Wake,
+    pub(super) triggers: Arc<Triggers>,
 }
 
 impl Watch {
     /// Watches until the task is dropped.
-    pub(super) async fn run(self, committed: sendoff_core::Wake) {
+    pub(super) async fn run(self) {
         let mut closed = Closed::new(&self.uploads, self.folder.quiet);
         let mut next = Instant::now();
         loop {
             let notified = closed.complete_keys().filter(|_| Instant::now() < next);
             let result = match notified {
-                Some(keys) => self.check_keys(&mut closed, keys, &committed).await,
+                Some(keys) => self.check_keys(&mut closed, keys).await,
                 None => {
-                    let result = self.scan_folder(&mut closed, &committed).await;
+                    let result = self.scan_folder(&mut closed).await;
                     next = Instant::now() + SCAN_EVERY;
                     result
                 }
@@ -61,12 +63,12 @@ impl Watch {
     }
 
     /// Scans the whole bucket.
-    async fn scan_folder(&self, closed: &mut Closed, committed: &sendoff_core::Wake) -> Result<()> {
+    async fn scan_folder(&self, closed: &mut Closed) -> Result<()> {
         let generation = self.seen.begin_scan();
         let scan = self.folder.blocking(SCANNING, |folder| folder.scan("", None)).await?;
         closed.expire_writers();
         for object in &scan.objects {
-            self.note(object, closed, committed).await?;
+            self.note(object, closed).await?;
         }
         let bucket = name(&self.tenant, &self.name, "");
         let listed: HashSet<_> = scan.objects.iter().map(|object| object.key.as_bytes()).collect();
@@ -82,16 +84,11 @@ impl Watch {
     }
 
     /// Checks only the given keys.
-    async fn check_keys(
-        &self,
-        closed: &mut Closed,
-        keys: Vec<String>,
-        committed: &sendoff_core::Wake,
-    ) -> Result<()> {
+    async fn check_keys(&self, closed: &mut Closed, keys: Vec<String>) -> Result<()> {
         for key in keys {
             let cloned = key.clone();
             match self.folder.blocking(SCANNING, move |folder| Ok(folder.object(&cloned))).await? {
-                Some(object) => self.note(&object, closed, committed).await?,
+                Some(object) => self.note(&object, closed).await?,
                 None => closed.forget(&key),
             }
         }
@@ -99,12 +96,7 @@ impl Watch {
     }
 
     /// Raises the event of an object that is new and complete. Fails only if the store does.
-    async fn note(
-        &self,
-        object: &Object,
-        closed: &mut Closed,
-        committed: &sendoff_core::Wake,
-    ) -> Result<()> {
+    async fn note(&self, object: &Object, closed: &mut Closed) -> Result<()> {
         let name = name(&self.tenant, &self.name, &object.key);
         if self.seen.is_known(&name, &object.tag) || self.folder.is_temporary(object) {
             closed.forget(&object.key);
@@ -128,7 +120,8 @@ impl Watch {
             (Err(error), _) | (_, Err(error)) => return skip(&error),
         };
         self.seen.note(&name, &object.tag, &fingerprint, rewritten, event).await?;
-        committed.wake();
+        self.wake.wake();
+        self.triggers.uploaded();
         Ok(())
     }
 
@@ -154,7 +147,7 @@ pub(super) fn object_event(tenant: &str, event: &ObjectEvent, write: &str) -> Re
     hash.update(b"\0");
     hash.update(write);
     let id: String = hash.finalize().iter().take(16).map(|byte| format!("{byte:02x}")).collect();
-    Message::builder(SOURCE, topic::object(tenant))
+    Message::builder(OBJECT_SOURCE, topic::object(tenant))
         .id(id)
         .key(format!("{tenant}/{bucket}/{key}"))
         .header("content-type", "application/json")
