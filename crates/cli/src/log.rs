@@ -150,7 +150,11 @@ pub(crate) fn stall(report: &Report) {
             blocker_pid = stall.blocker.as_ref().and_then(|blocker| blocker.pid),
             "delivery has stalled"
         ),
-        Report::Resumed => tracing::info!(event = "resumed", "the stall has ended"),
+        Report::Resumed => tracing::info!(
+            event = "resumed",
+            advice = "single messages may still fail; see `sendoff messages list --state retrying`",
+            "the stall has ended"
+        ),
         _ => {}
     }
 }
