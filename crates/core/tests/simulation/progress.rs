@@ -334,15 +334,20 @@ fn a_message_that_an_operator_gave_up_on_is_published_in_order() {
 
 #[test]
 fn retries_by_an_operator_do_not_lengthen_the_wait_for_a_throttled_target() {
-    with_relay(setup(row_locks(), WEBHOOK), async |world| {
-        world.brokers[0].faults.lock().unwrap().push(BrokerFault::Throttles);
-        world.send(spread("k", 1)).await;
-        for _ in 0..10 {
-            sleep(seconds(2)).await;
-            insist(world, MessageAction::Retry, vec![0], seconds(1)).await;
-        }
-        sleep(seconds(2)).await;
-        world.brokers[0].faults.lock().unwrap().clear();
-        assert_drains(world, seconds(10)).await;
-    });
+    for hold in [Hold::Key, Hold::All] {
+        with_relay(
+            setup(Mode::RowLocks(RowLockSettings::default(), hold), WEBHOOK),
+            async |world| {
+                world.brokers[0].faults.lock().unwrap().push(BrokerFault::Throttles);
+                world.send(spread("k", 1)).await;
+                for _ in 0..10 {
+                    sleep(seconds(2)).await;
+                    insist(world, MessageAction::Retry, vec![0], seconds(1)).await;
+                }
+                sleep(seconds(2)).await;
+                world.brokers[0].faults.lock().unwrap().clear();
+                assert_drains(world, seconds(10)).await;
+            },
+        );
+    }
 }

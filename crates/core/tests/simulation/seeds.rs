@@ -166,10 +166,10 @@ fn a_seed_replays_exactly() {
     }
 }
 
-/// Each needs a rare coincidence of an action and a fetch or settlement.
+/// Each needs a rare coincidence of a fetch and an action or settlement.
 #[test]
-fn rare_races_with_operators_keep_the_guarantees() {
-    for seed in [929, 8_045, 12_319, 28_953, 44_962] {
+fn rare_races_keep_the_guarantees() {
+    for seed in [929, 8_045, 12_319, 28_953, 44_962, 101_071, 106_675, 140_306] {
         assert_eq!(first_violation(seed), None, "seed {seed}");
     }
 }

@@ -329,7 +329,11 @@ impl Scheduler<'_> {
             () = stop.asked() => false,
             () = woken, if matches!(end, PassEnd::Empty) => true,
             () = tokio::time::sleep(delay) => false,
-            () = self.requests.arrived(parts, self.cycle), if is_backing_off => false,
+            () = self.requests.arrived(parts, self.cycle), if is_backing_off => {
+                // Otherwise each early retry would double the delay after it.
+                self.batches_postponed = 0;
+                false
+            }
         }
     }
 }

@@ -32,11 +32,13 @@ impl Engine {
         reached: &BTreeMap<Lane, i64>,
     ) -> bool {
         let is_blocker = row.waiting && row.blocker && self.reading() == Reading::Lanes;
-        if !(is_blocker || falls_due(row)) || row.key.is_none() || self.is_strict() {
-            return true;
-        }
-        // The row was handed over while this fetch ran. A position would hide it after a requeue.
-        if self.window.is_known(row.seq, fetch) {
+        let has_position = (is_blocker || falls_due(row)) && row.key.is_some() && !self.is_strict();
+        // A known row was handed over while this fetch ran.
+        if !has_position || self.window.is_known(row.seq, fetch) {
+            // A position left from an earlier fetch would hide the row when it next waits.
+            if row.waiting {
+                self.joins.remove(&row.seq);
+            }
             return true;
         }
         let Some(owned) = self.lanes.get(row.lane) else { return false };
@@ -52,11 +54,12 @@ impl Engine {
         }
         let horizon = response.horizon.map_or(i64::MAX, |horizon| horizon.seq);
         let behind = if is_blocker { row.seq - 1 } else { horizon };
-        if let Some(join) = self.joins.get_mut(&row.seq).filter(|join| join.key.is_some())
+        if let Some(join) = self.joins.get_mut(&row.seq)
             && join.behind == 0
             && owned.was_rewound_since(join.fetches)
+            && owned.position < row.seq - 1
         {
-            // The rows that released it were dropped, and an operator may have removed their blocker.
+            // The rows that it waited for were dropped, and nothing may be blocking them.
             (join.behind, join.fetches) = (row.seq - 1, self.fetches.started);
         }
         let behind = self.joins.get(&row.seq).map_or(behind, |join| join.behind);

@@ -4,6 +4,7 @@
 mod rejected;
 
 use std::collections::{HashSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -159,13 +160,13 @@ impl Engine {
         now: Instant,
     ) {
         let batch = results.into_iter().zip(reports);
-        let batch = batch.map(|(decision, report)| Decided { decision, report });
+        let batch: Vec<_> = batch.map(|(decision, report)| Decided { decision, report }).collect();
         self.settles.running = false;
         self.settles.releasing = false;
         match result {
             Err(error) if matches!(error.kind(), ErrorKind::Locked | ErrorKind::Invalid) => {
                 self.settles.failures = 0;
-                self.on_rejected(batch.collect(), error, now);
+                self.on_rejected(batch, error, now);
             }
             Err(error) => {
                 self.settles.failures += 1;
@@ -182,11 +183,7 @@ impl Engine {
                 }
                 // The write may have succeeded. Lower the floors now, or the next renewal would
                 // store floors above the released rows.
-                let batch: Vec<Decided> = batch.collect();
-                let results = batch.iter().map(|decided| &decided.decision);
-                for decision in results.filter(|decision| releases(decision)) {
-                    self.lanes.release_above(decision.lane, decision.seq, self.fetches.started);
-                }
+                self.lower_floors(&batch);
                 // Retry in the same order, ahead of newer results.
                 for decided in batch.into_iter().rev() {
                     self.decisions.push_front(decided);
@@ -246,26 +243,33 @@ impl Engine {
         }
     }
 
-    fn record(
-        &mut self,
-        batch: impl ExactSizeIterator<Item = Decided>,
-        settled: &Settled,
-        now: Instant,
-    ) {
+    /// Makes fetches find the rows that the batch releases, and returns their keys. They start above
+    /// the key's first row in the batch, since a stream may have passed a late commit.
+    fn lower_floors(&mut self, batch: &[Decided]) -> HashSet<Arc<str>> {
+        let results = || batch.iter().map(|decided| &decided.decision);
+        let keys: HashSet<_> =
+            results().filter(|one| releases(one)).filter_map(|one| one.key.clone()).collect();
+        for one in results() {
+            if releases(one) || one.key.as_ref().is_some_and(|key| keys.contains(key)) {
+                self.lanes.release_above(one.lane, one.seq, self.fetches.started);
+            }
+        }
+        keys
+    }
+
+    fn record(&mut self, batch: Vec<Decided>, settled: &Settled, now: Instant) {
         let started = self.fetches.started;
         self.roots.settled += batch.len();
-        let mut released = HashSet::new();
+        // Ignore `settled.released`: an earlier attempt whose response was lost may have released
+        // the rows.
+        let released = self.lower_floors(&batch);
         for Decided { decision, report } in batch {
             self.forget(&decision, report.as_deref());
             let fenced = !settled.fenced.is_empty() && settled.fenced.contains(&decision.seq);
             match &decision.outcome {
                 Outcome::Published { releases } => {
                     self.parts.progress.settled(1);
-                    // Ignore `settled.released`: an earlier attempt whose response was lost may
-                    // have released the rows.
                     if *releases {
-                        released.extend(decision.key.clone());
-                        self.lanes.release_above(decision.lane, decision.seq, started);
                         self.fetches.want();
                         self.fetches.waiting_in(now, Duration::ZERO);
                     } else if self.window.ended_stream(decision.seq) {
