@@ -1,15 +1,14 @@
-//! Classifies HTTP response statuses and parses `Retry-After`.
+//! Classifies HTTP response statuses.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use hyper::StatusCode;
 use sendoff_core::PublishError;
-use sendoff_core::publisher::PublishClass;
+use sendoff_core::publisher::{PublishClass, parse_retry_after};
 use sendoff_core::time::Timestamp;
 
-/// Bounds on the delay that a receiver can request.
-const WAIT_MIN: Duration = Duration::from_secs(1);
-const WAIT_MAX: Duration = Duration::from_secs(3_600);
+/// The delay after a 429 that requests none.
+const DEFAULT_WAIT: Duration = Duration::from_secs(1);
 
 /// What a response status means for the publish.
 #[derive(Debug, PartialEq, Eq)]
@@ -61,7 +60,7 @@ pub(super) fn read(
         404 | 405 | 421 => target_failure("correct the address"),
         426 => target_failure("the receiver does not accept HTTP/1.1; correct the address"),
         408 | 425 => failed(),
-        429 => throttled(asked.unwrap_or(WAIT_MIN)),
+        429 => throttled(asked.unwrap_or(DEFAULT_WAIT)),
         410 => target_failure(
             "the endpoint no longer exists; pause or remove the target, or correct its address",
         ),
@@ -99,72 +98,17 @@ pub(super) fn named(status: StatusCode) -> String {
     }
 }
 
-/// Parses seconds or any of the three HTTP date formats, clamped to between 1 s and 1 h.
-fn parse_retry_after(text: &str, now: Timestamp) -> Option<Duration> {
-    let text = text.trim();
-    let asked = if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
-        // A number that overflows counts as the maximum delay.
-        Duration::from_secs(text.parse().unwrap_or(u64::MAX))
-    } else {
-        let date = httpdate::parse_http_date(text).ok()?;
-        let now = Duration::from_secs(u64::try_from(now.as_second()).unwrap_or(0));
-        date.duration_since(UNIX_EPOCH).ok()?.saturating_sub(now)
-    };
-    Some(asked.clamp(WAIT_MIN, WAIT_MAX))
-}
-
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use hyper::StatusCode;
-    use proptest::prelude::*;
     use sendoff_core::publisher::PublishClass;
     use sendoff_core::time::{Clock, Timestamp};
 
-    use super::{Disposition, parse_retry_after, read};
+    use super::{Disposition, read};
 
     fn now() -> Timestamp {
         // 2030-01-01T00:00:00Z.
         Clock::manual().now()
-    }
-
-    #[test]
-    fn retry_after_is_read_in_every_form_and_kept_within_bounds() {
-        for (text, seconds) in [
-            ("2", Some(2)),
-            (" 2 ", Some(2)),
-            ("0", Some(1)),
-            ("86400", Some(3_600)),
-            ("99999999999999999999999", Some(3_600)),
-            ("Tue, 01 Jan 2030 00:01:00 GMT", Some(60)),
-            ("Tuesday, 01-Jan-30 00:01:00 GMT", Some(60)),
-            ("Tue Jan  1 00:01:00 2030", Some(60)),
-            ("Mon, 31 Dec 2029 23:00:00 GMT", Some(1)),
-            ("Sat, 01 Jan 2050 00:00:00 GMT", Some(3_600)),
-            ("", None),
-            ("-1", None),
-            ("1.5", None),
-            ("soon", None),
-            ("+2", None),
-            ("2s", None),
-        ] {
-            let wait = parse_retry_after(text, now());
-            assert_eq!(wait, seconds.map(Duration::from_secs), "{text:?}");
-        }
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig::with_cases(4_000))]
-
-        #[test]
-        fn any_retry_after_is_a_bounded_wait_or_none(
-            text in "\\PC{0,40}|[0-9]{1,30}|[A-Z][a-z]{2}, [0-9]{2} [A-Z][a-z]{2} [0-9]{4} [0-9:]{8} GMT",
-        ) {
-            if let Some(wait) = parse_retry_after(&text, now()) {
-                prop_assert!((1..=3_600).contains(&wait.as_secs()), "{:?}", wait);
-            }
-        }
     }
 
     #[test]

@@ -4,6 +4,7 @@ mod batch;
 pub(crate) mod failure;
 mod permanent;
 mod queue_delay;
+mod retry_after;
 mod run;
 
 use std::fmt;
@@ -13,6 +14,7 @@ use std::time::Duration;
 pub use batch::{Answers, PublishBatch};
 pub use permanent::{Permanent, is_permanent, permanent};
 pub use queue_delay::QueueDelay;
+pub use retry_after::parse_retry_after;
 pub use run::{RunLimits, RunResult};
 
 crate::compat::aliases!(publisher);

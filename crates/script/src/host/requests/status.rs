@@ -1,15 +1,15 @@
 //! What a response's status means for a request.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use sendoff_core::PublishError;
-use sendoff_core::publisher::PublishClass;
+use sendoff_core::publisher::{PublishClass, parse_retry_after};
 use sendoff_core::time::Clock;
 
 use crate::host::outgoing::{Flaw, HttpResponse};
 
-/// Bounds on the delay that a partner can ask for, in seconds.
-const WAIT_S: (f64, f64) = (1.0, 3_600.0);
+/// The delay after a 429 that requests none.
+const DEFAULT_WAIT: Duration = Duration::from_secs(1);
 
 pub(super) fn is_success(status: u16) -> bool {
     (200..=299).contains(&status)
@@ -18,10 +18,11 @@ pub(super) fn is_success(status: u16) -> bool {
 /// Classifies a response that is not a success. Only a temporary failure is retried.
 pub(super) fn failure(label: &str, response: &HttpResponse) -> PublishError {
     let status = response.status;
-    let asked = response.headers.get("retry-after").and_then(|text| retry_after(text));
+    let retry_after = response.headers.get("retry-after");
+    let asked = retry_after.and_then(|text| parse_retry_after(text, Clock::system().now()));
     let class = match (status, asked) {
         (429 | 503, Some(wait)) => PublishClass::Throttled { wait },
-        (429, None) => PublishClass::Throttled { wait: Duration::from_secs_f64(WAIT_S.0) },
+        (429, None) => PublishClass::Throttled { wait: DEFAULT_WAIT },
         (408 | 425 | 500..=599, _) => PublishClass::Failed,
         (413, _) => PublishClass::TooLarge,
         _ => PublishClass::Permanent,
@@ -61,30 +62,4 @@ pub(super) fn check(label: &str, response: &HttpResponse) -> Result<(), PublishE
         }
         _ => error,
     })
-}
-
-/// Parses seconds, which may have a fraction, or an HTTP date.
-fn retry_after(text: &str) -> Option<Duration> {
-    let seconds = text.trim().parse::<f64>().ok().filter(|seconds| seconds.is_finite());
-    let seconds = seconds.or_else(|| {
-        let date = httpdate::parse_http_date(text.trim()).ok()?.duration_since(UNIX_EPOCH).ok()?;
-        Some(date.as_secs_f64() - Clock::system().now().as_duration().as_secs_f64())
-    })?;
-    Some(Duration::from_secs_f64(seconds.clamp(WAIT_S.0, WAIT_S.1)))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn retry_after_is_read_and_bounded() {
-        for (text, seconds) in [
-            ("4.5", Some(4.5)),
-            ("0", Some(1.0)),
-            ("1e30", Some(3_600.0)),
-            ("Fri, 01 Jan 2100 00:00:00 GMT", Some(3_600.0)),
-            ("NaN", None),
-        ] {
-            assert_eq!(super::retry_after(text).map(|wait| wait.as_secs_f64()), seconds, "{text}");
-        }
-    }
 }
