@@ -16,6 +16,7 @@ use sendoff_stores::dynamodb::{DynamoDbOptions, DynamoDbStore};
 use sendoff_stores::postgres::{PostgresOptions, PostgresStore};
 use sendoff_stores::sqlite::{SqliteOptions, SqliteStore};
 
+use crate::script::amazon::Aws;
 use crate::script::fixture;
 use crate::script::harness::{Dirs, Running, item, send, until, watched};
 
@@ -116,7 +117,7 @@ async fn a_corrected_upload_replaces_a_quarantined_one(dirs: &Dirs, store: &impl
     assert!(left.contains(&"acme/In/other") && !left.contains(&"acme/In/stock"), "{left:?}");
 }
 
-async fn a_probe_finds_answers_in_its_own_tenants_bucket(dirs: &Dirs, store: &impl Store) {
+async fn a_probe_finds_answers(out: &dyn Bucket, store: &impl Store) {
     for (key, answer) in [
         ("yes", ""),
         ("no", r#"{"ok":false,"error":422}"#),
@@ -125,11 +126,15 @@ async fn a_probe_finds_answers_in_its_own_tenants_bucket(dirs: &Dirs, store: &im
         ("soap", "<s:Body><s:Fault></s:Fault></s:Body>"),
         ("fine", r#"<R n="500"><Status code="200" text="OK"/></R>"#),
     ] {
-        dirs.folder("Out").put(&format!("acks/{key}"), answer.as_bytes()).await.unwrap();
+        out.put(&format!("acks/{key}"), answer.as_bytes()).await.unwrap();
     }
     send(store, "acme.probe", ["probe".to_owned()]).await;
     until("the deadline", async || item(store, "acme", "ended").await.is_some()).await;
     assert_eq!(item(store, "acme", "ended").await.unwrap(), r#"[2,"422",4]"#);
+}
+
+async fn a_probe_reads_only_its_own_tenants_bucket(dirs: &Dirs, store: &impl Store) {
+    a_probe_finds_answers(&dirs.folder("Out"), store).await;
     // Earlier versions stored whatever a script passed.
     let outside = format!("folder:{}/", dirs.path("Out/acks").display());
     for (tenant, probe) in [("beta", "bucket:Out/acks/"), ("acme", outside.as_str())] {
@@ -153,7 +158,7 @@ async fn batches_finish(dirs: &Dirs, store: impl Store) {
     tokio::join!(
         Box::pin(markers),
         Box::pin(a_corrected_upload_replaces_a_quarantined_one(dirs, &*store)),
-        Box::pin(a_probe_finds_answers_in_its_own_tenants_bucket(dirs, &*store)),
+        Box::pin(a_probe_reads_only_its_own_tenants_bucket(dirs, &*store)),
     );
     host.end().await;
 }
@@ -179,6 +184,33 @@ async fn batches_finish_on_dynamodb() {
     options.credentials = Some(Credentials::new("local", "local", None, None, "tests"));
     let store = DynamoDbStore::new(&options).with_key_source(keys(&dirs));
     Box::pin(batches_finish(&dirs, store)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn markers_and_probes_work_on_s3() {
+    let (dirs, docs_aws, out_aws) = (Dirs::new(), Aws::new().await, Aws::new().await);
+    // The documents' bucket does not exist yet.
+    let docs = Arc::new(docs_aws.open("", "host"));
+    let out = Arc::new(out_aws.bucket("partner/", "host").await);
+    let mut resident = resident(&dirs);
+    resident.tenant.buckets.insert("Docs".to_owned(), docs.clone());
+    resident.tenant.buckets.insert("Out".to_owned(), out.clone());
+    let mut keys = BucketKeys::default();
+    keys.add("acme", &resident.tenant.buckets);
+    let store = Arc::new(sqlite(&dirs).with_key_source(Arc::new(keys)));
+    store.migrate().await.unwrap();
+    let host = Running::begin(&store, vec![resident], &HostSettings::default());
+
+    let marker = async {
+        send(&*store, "acme.send", ["1".to_owned()]).await;
+        fails(&*store, "Out/1/READY", "waiting for the put").await;
+        assert!(out.get("1/READY").await.unwrap().is_none());
+        docs_aws.bucket("", "host").await;
+        until("the marker appears", async || out.get("1/READY").await.unwrap().is_some()).await;
+        assert_eq!(docs.list("1/", None, 10).await.unwrap().len(), 2);
+    };
+    tokio::join!(Box::pin(marker), Box::pin(a_probe_finds_answers(&*out, &*store)));
+    host.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
