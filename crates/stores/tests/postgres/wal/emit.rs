@@ -11,7 +11,6 @@ use tokio_postgres::error::SqlState;
 
 use super::{Shop, TABLE, TIMEOUT, config, failures};
 use crate::postgres::fixture::{connect, open};
-use crate::postgres::senders::emit_by_every_driver;
 
 /// `object_not_in_prerequisite_state`
 const NO_SLOT: &str = "55000";
@@ -37,6 +36,24 @@ impl Shop {
             self.client.batch_execute(&format!("SELECT sendoff.{call}")).await.expect_err(call);
         error.code().unwrap().code().to_owned()
     }
+}
+
+#[cfg(all(
+    feature = "deadpool-postgres-0_14",
+    feature = "diesel-async-0_9",
+    feature = "sea-orm-2",
+    feature = "sqlx-0_9-postgres"
+))]
+#[tokio::test]
+async fn every_driver_emits_in_order() {
+    let shop = Shop::with(config(), "").await;
+    assert_eq!(shop.init_emit(WalInit::default()).await, "");
+    let sent = crate::postgres::senders::emit_by_every_driver(&shop.url).await;
+    assert_eq!(shop.value("count(*) FROM sendoff.outbox").await, "0");
+    shop.drain_emitted().await;
+    let delivered = shop.target.deliveries();
+    let ids: Vec<_> = delivered.iter().map(|one| one.message.id()).collect();
+    assert_eq!(ids, sent);
 }
 
 #[tokio::test]
@@ -66,7 +83,6 @@ async fn committed_messages_arrive_as_send_json_sends_them() {
            SELECT sendoff.emit('$sendoff.barrier', id => 'reserved'); COMMIT"#,
     )
     .await;
-    let by_drivers = emit_by_every_driver(&shop.url).await;
     assert_eq!(shop.value("count(*) FROM sendoff.outbox").await, "4");
     shop.drain_emitted().await;
 
@@ -82,7 +98,7 @@ async fn committed_messages_arrive_as_send_json_sends_them() {
     assert_eq!(find("bytes").body().as_ref(), b"\n\0\xff");
     let in_order = delivered.iter().filter(|message| message.key() == Some("k"));
     let in_order: Vec<_> = in_order.map(|message| message.id()).collect();
-    assert_eq!(in_order.join(" "), format!("first bytes {}", by_drivers.join(" ")));
+    assert_eq!(in_order, ["first", "bytes"]);
     let quarantined = "string_agg(concat_ws(' ', id, source, topic), ', ' ORDER BY id) \
         FROM sendoff.outbox WHERE quarantine_reason = 'undecodable'";
     let expected = "emitted shop u, reserved sql undecodable, sent shop u";
