@@ -7,7 +7,7 @@ use sendoff_repo_checks::{Tree, Violations};
 /// Each crate, the workspace crates it may depend on, and the additional ones its tests may use.
 ///
 /// `conformance` is for tests: nothing that users run may depend on it.
-const CRATES: [(&str, &[&str], &[&str]); 17] = [
+const CRATES: [(&str, &[&str], &[&str]); 18] = [
     ("crates/core", &[], &[]),
     ("crates/amazon", &["core"], &["conformance"]),
     ("crates/stores", &["core", "amazon"], &["conformance"]),
@@ -33,6 +33,7 @@ const CRATES: [(&str, &[&str], &[&str]); 17] = [
     ("examples", &["sendoff"], &["conformance", "core"]),
     ("fuzz", &["core", "stores", "brokers", "formats", "script"], &[]),
     ("fuzz/libfuzzer", &["fuzz"], &[]),
+    ("crates/repo-checks/luau-types", &[], &[]),
 ];
 
 /// Dependencies forbidden in core: database, broker, web and command-line libraries.
