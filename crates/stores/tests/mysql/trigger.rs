@@ -40,7 +40,9 @@ async fn the_trigger_of_version_3_is_repaired_while_senders_run() {
     let is_done = Cell::new(false);
     let send = async |sender: u8| {
         for n in (0..100_000).take_while(|_| !is_done.get()) {
-            assert!(is_refused(&database, "first").await);
+            let repeated = database.run(&format!("{INSERT} ('first', 'shop', 't')")).await;
+            let error = repeated.expect_err("a duplicate was accepted");
+            assert_eq!(error.kind(), ErrorKind::Duplicate, "{error:?}");
             database.run(&format!("{INSERT} ('{sender}-{n}', 'shop', 't')")).await.unwrap();
         }
     };

@@ -28,14 +28,16 @@ pub(in crate::mysql) fn create(has_stand_in: bool) -> String {
 }
 
 /// It runs after the trigger, if there is one, and accepts the key that was recorded for this row.
+///
+/// The upsert locks the key exclusively. After a failed insert, the `SELECT` would have to upgrade a
+/// shared lock, and two senders of the same duplicate would deadlock. The last insert raises 1062.
 pub(in crate::mysql) fn create_stand_in() -> String {
     format!(
         "CREATE TRIGGER {STAND_IN} AFTER INSERT ON sendoff_outbox FOR EACH ROW BEGIN
-            DECLARE CONTINUE HANDLER FOR 1062
-                IF NOT EXISTS (SELECT 1 FROM sendoff_message_key WHERE id = NEW.id
-                    AND source = NEW.source AND seq = NEW.seq AND sent_at = NEW.created_at)
-                THEN RESIGNAL; END IF;
-            {RECORD_KEY};
+            {RECORD_KEY} ON DUPLICATE KEY UPDATE seq = seq;
+            IF NOT EXISTS (SELECT 1 FROM sendoff_message_key WHERE id = NEW.id
+                AND source = NEW.source AND seq = NEW.seq AND sent_at = NEW.created_at)
+            THEN {RECORD_KEY}; END IF;
         END"
     )
 }
