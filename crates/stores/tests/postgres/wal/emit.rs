@@ -48,12 +48,13 @@ impl Shop {
 async fn every_driver_emits_in_order() {
     let shop = Shop::with(config(), "").await;
     assert_eq!(shop.init_emit(WalInit::default()).await, "");
+    shop.client.batch_execute("SELECT sendoff.emit('t', 'k', id => 'first')").await.unwrap();
     let sent = crate::postgres::senders::emit_by_every_driver(&shop.url).await;
     assert_eq!(shop.value("count(*) FROM sendoff.outbox").await, "0");
     shop.drain_emitted().await;
     let delivered = shop.target.deliveries();
     let ids: Vec<_> = delivered.iter().map(|one| one.message.id()).collect();
-    assert_eq!(ids, sent);
+    assert_eq!(ids.join(" "), format!("first {}", sent.join(" ")));
 }
 
 #[tokio::test]
