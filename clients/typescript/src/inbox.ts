@@ -37,7 +37,7 @@ export function bind(dialect: Dialect, key: InboxKey): Value[] {
 }
 
 /** Returns whether the record is new. */
-export function* record(dialect: Dialect, key: InboxKey): Operation<boolean> {
+function* record(dialect: Dialect, key: InboxKey): Operation<boolean> {
   const values = bind(dialect, key);
   const insert = "INSERT INTO sendoff_inbox (consumer, source, id) VALUES (?, ?, ?)";
   if (dialect === "mysql") {
@@ -51,6 +51,18 @@ export function* record(dialect: Dialect, key: InboxKey): Operation<boolean> {
   }
   const sql = `${insert} ON CONFLICT (consumer, source, id) DO NOTHING RETURNING 1 AS admitted`;
   return (yield* query(sql, values)).length === 1;
+}
+
+/** Records one consumer's messages, on PostgreSQL in one statement. Returns whether each record is new. */
+export function* recordAll(dialect: Dialect, keys: InboxKey[]): Operation<boolean[]> {
+  const admitted: boolean[] = [];
+  if (dialect !== "postgres" || keys.length === 1) {
+    for (const key of keys) admitted.push(yield* record(dialect, key));
+    return admitted;
+  }
+  const sql = `SELECT ${qualified(dialect, "inbox_admit")}(k ->> 0, k ->> 1, k ->> 2)::text AS admitted
+    FROM json_array_elements(?::text::json) AS k`;
+  return (yield* query(sql, [JSON.stringify(keys)])).map((row) => row["admitted"] === "true");
 }
 
 let admissions = 0;

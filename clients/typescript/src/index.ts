@@ -10,3 +10,4 @@ export type { Message } from "./message.js";
 export { cancel, send } from "./outbox.js";
 export { migrate, schema } from "./schema.js";
 export { type RequestHeaders, verify, type VerifyOptions } from "./webhook.js";
+export { type DrainOptions, type HandlerContext, type SubscribeOptions, Worker, type WorkerOptions } from "./worker/index.js";

@@ -1,23 +1,15 @@
 // Helpers for an application's tests.
 
 import type { Connection, Returned } from "./connection.js";
-import { type Delivery, withJson } from "./delivery.js";
-import type { Dialect, Row } from "./drivers/driver.js";
+import type { Dialect } from "./drivers/driver.js";
 import { buildMessage, type Message } from "./message.js";
-import { execute, qualified, query, readBytes, readText, run } from "./operation.js";
+import { execute, qualified, run } from "./operation.js";
 import { parseSecrets, sign, webhookId } from "./signature.js";
+import { readOutbox, type SentMessage } from "./stored.js";
 import { checkOptions } from "./validate.js";
 import type { VerifyOptions } from "./webhook.js";
 
-export interface SentMessage extends Delivery {
-  readonly dueAt: Date | null;
-}
-
-const SELECTED: Record<Dialect, string> = {
-  postgres: "key, headers::text, floor(extract(epoch FROM due_at) * 1000)::text AS due",
-  mysql: "`key`, headers, CAST(due_at DIV 1000 AS CHAR) AS due",
-  sqlite: "key, headers, CAST(due_at / 1000 AS TEXT) AS due",
-};
+export type { SentMessage };
 
 const TABLES = ["outbox", "message_key", "inbox", "inbox_claim", "inbox_quarantine", "barrier_evidence", "barrier_member"];
 const MORE_TABLES: Record<Dialect, string[]> = {
@@ -30,26 +22,8 @@ const MORE_TABLES: Record<Dialect, string[]> = {
 export function sent<C extends Connection>(connection: C, filter: { topic?: string } = {}): Returned<C, SentMessage[]> {
   return run(connection, function* (dialect) {
     checkOptions("the filter", filter, ["topic"]);
-    const rows = yield* query(
-      `SELECT id, source, topic, body, ${SELECTED[dialect]} FROM ${qualified(dialect, "outbox")} ORDER BY seq`,
-    );
-    return rows
-      .map(readMessage)
-      .filter(({ topic }) => !topic.startsWith("$sendoff.") && topic === (filter.topic ?? topic));
-  });
-}
-
-function readMessage({ id, source, topic, key, headers, body, due }: Row): SentMessage {
-  // A row that was inserted with SQL can have numbers, booleans and nulls as headers.
-  const stored = Object.entries(JSON.parse(readText(headers) ?? "{}") as Row).filter(([, value]) => value !== null);
-  return withJson({
-    id: readBytes(id).toString(),
-    source: readBytes(source).toString(),
-    topic: readBytes(topic).toString(),
-    key: readText(key),
-    headers: Object.fromEntries(stored.map(([name, value]) => [name, String(value)])),
-    body: readBytes(body),
-    dueAt: due === null ? null : new Date(Number(readText(due))),
+    const messages = yield* readOutbox(dialect);
+    return messages.filter(({ topic }) => !topic.startsWith("$sendoff.") && topic === (filter.topic ?? topic));
   });
 }
 

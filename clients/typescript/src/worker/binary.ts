@@ -1,0 +1,41 @@
+// Finds the `sendoff` binary and checks that it has the worker protocol.
+
+import { execFile } from "node:child_process";
+import { createRequire } from "node:module";
+import { resolve } from "node:path";
+import { promisify } from "node:util";
+import { SendoffError } from "../errors.js";
+
+const VERSION_MIN = "0.1.3";
+const ADVICE = `install sendoff-cli ${VERSION_MIN} or later, or set SENDOFF_BINARY`;
+
+export async function findBinary(given: string | undefined): Promise<string> {
+  const binary = given ?? (process.env["SENDOFF_BINARY"] || packaged() || "sendoff");
+  const name = JSON.stringify(binary);
+  const { stdout } = await promisify(execFile)(binary, ["--version"], { timeout: 30_000 }).catch((error: { code: unknown }) => {
+    const what = error.code === "ENOENT" ? "was not found" : `cannot be run (${String(error.code)})`;
+    throw new SendoffError("binary", `the program ${name} ${what}; ${ADVICE}`);
+  });
+  const version = /^sendoff (\d+\.\d+\.\d+)/.exec(stdout)?.[1];
+  if (!version || version.localeCompare(VERSION_MIN, "en", { numeric: true }) < 0) {
+    throw new SendoffError("binary", `the program ${name} is ${version ? `version ${version}` : "not Sendoff"}; ${ADVICE}`);
+  }
+  return binary;
+}
+
+/** Looks from the application's files, because a bundle does not know where this module was. */
+function packaged(): string | undefined {
+  const name = `sendoff-cli-${process.platform}-${process.arch}/sendoff`;
+  for (const from of [resolve(process.argv[1] ?? "package.json"), resolve("package.json")]) {
+    const find = createRequire(from).resolve;
+    // pnpm and Yarn show a package only to those that depend on it.
+    for (const attempt of [() => find(name), () => createRequire(find("sendoff-cli/package.json")).resolve(name)]) {
+      try {
+        return attempt();
+      } catch {
+        // Try the next place.
+      }
+    }
+  }
+  return undefined;
+}

@@ -1,0 +1,139 @@
+// Runs subscribers on what is in the outbox without a relay, for an application's tests.
+
+import { applyOnce } from "../apply.js";
+import type { Connection } from "../connection.js";
+import { driverFor } from "../drivers/detect.js";
+import type { Dialect, Driver } from "../drivers/driver.js";
+import { invalid, SendoffError } from "../errors.js";
+import { bindText, execute, type Operation, qualified, query, readText, run } from "../operation.js";
+import { readOutbox, type SentMessage } from "../stored.js";
+import { type Subscriber, takes } from "./subscriber.js";
+
+const ROUNDS_MAX = 1000;
+
+/** The database's clock, in the unit of `due_at`. */
+const NOW: Record<Dialect, string> = {
+  postgres: "clock_timestamp()",
+  mysql: "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))",
+  sqlite: "round((julianday('now') - 2440587.5) * 86400000) * 1000",
+};
+
+export interface Drain {
+  connection: Connection;
+  subscribers: Subscriber[];
+  advanceMs: number;
+  /** Has the binary apply the barrier commands and deadlines of MySQL and SQLite. */
+  runTasks(): Promise<void>;
+}
+
+/** Returns the number of handler calls. */
+export async function drain({ connection, subscribers, advanceMs, runTasks }: Drain): Promise<number> {
+  const driver = driverFor(connection);
+  const isPool = Boolean(driver.transaction) && driver.inTransaction() !== true;
+  const isNested = !isPool && driver.inTransaction() !== false;
+  const transactions = isPool ? driver : withTransactions(connection, driver, isNested);
+  const perform = async <T>(start: (dialect: Dialect) => Operation<T>): Promise<T> => run(connection, start) as T | Promise<T>;
+  let calls = 0;
+
+  async function handle(message: SentMessage): Promise<boolean> {
+    const { topic } = message;
+    const taking = subscribers.filter((one) => takes(one, topic) && !/^(\$sendoff|_subscriber)\./.test(topic));
+    for (const { name, work } of taking) {
+      await applyOnce(transactions, {
+        consumer: name,
+        deliveries: [message],
+        work(tx, delivery) {
+          calls++;
+          return work(tx, delivery, { signal: new AbortController().signal });
+        },
+      });
+    }
+    if (taking.length > 0) await perform((dialect) => remove(dialect, message));
+    return taking.length > 0;
+  }
+
+  /** Returns whether anything happened. */
+  async function round(): Promise<boolean> {
+    const due = await perform((dialect) => readOutbox(dialect, `quarantined_at IS NULL AND (due_at IS NULL OR due_at <= ${NOW[dialect]})`));
+    const tasks = due.filter(({ topic }) => topic.startsWith("$sendoff."));
+    let isBusy = false;
+    if (driver.dialect === "postgres") {
+      for (const task of tasks) isBusy = (await perform(() => closeBarrier(task))) || isBusy;
+    } else if (tasks.length > 0) {
+      if (isNested) throw invalid("on MySQL and SQLite, barriers need committed data; drain outside a transaction");
+      await runTasks();
+      isBusy = true;
+    }
+    for (const message of due) isBusy = (await handle(message)) || isBusy;
+    return isBusy;
+  }
+
+  for (let rounds = 0, leftMs = advanceMs; rounds < ROUNDS_MAX; rounds++) {
+    if (await round()) continue;
+    if (leftMs === 0) return calls;
+    // One due time after another, so that a deadline does not overtake an earlier delay.
+    leftMs -= await perform((dialect) => advance(dialect, leftMs));
+  }
+  throw new SendoffError("endless", `the outbox is not empty after ${ROUNDS_MAX} rounds; handlers may be sending in a loop`);
+}
+
+/** Makes transactions on a single connection, as savepoints if it is in the test's own. */
+function withTransactions(connection: Connection, driver: Driver, isNested: boolean): Driver {
+  if (driver.sync) return { ...driver, inTransaction: () => false };
+  const savepoint = "SAVEPOINT sendoff_drain";
+  const [begin, commit, rollback] = isNested ? [savepoint, `RELEASE ${savepoint}`, `ROLLBACK TO ${savepoint}`] : ["BEGIN", "COMMIT", "ROLLBACK"];
+  const control = async (sql: string): Promise<unknown> =>
+    driver.alwaysPrepares && driver.dialect === "mysql" ? undefined : driver.execute({ sql, values: [], returnsRows: false });
+  return {
+    ...driver,
+    async transaction<T>(work: (tx: object) => Promise<T>): Promise<T> {
+      await control(begin);
+      try {
+        const result = await work(connection);
+        await control(commit);
+        return result;
+      } catch (error) {
+        await control(rollback).catch(() => {});
+        throw error;
+      }
+    },
+  };
+}
+
+function* remove(dialect: Dialect, { id, source }: SentMessage): Operation<void> {
+  const values = [id, source].map((text) => bindText(dialect, text));
+  yield* execute(`DELETE FROM ${qualified(dialect, "outbox")} WHERE id = ? AND source = ?`, values);
+}
+
+/** Moves due times and deadlines back until the next one has come, by at most `maxMs`. Returns the amount. */
+function* advance(dialect: Dialect, maxMs: number): Operation<number> {
+  const isPostgres = dialect === "postgres";
+  const [outbox, gap] = [qualified(dialect, "outbox"), `min(due_at) - ${NOW[dialect]}`];
+  const micros = isPostgres ? `(extract(epoch FROM ${gap}) * 1000000)::text` : `CAST(${gap} AS CHAR)`;
+  const [next] = yield* query(`SELECT ${micros} AS gap FROM ${outbox} WHERE due_at > ${NOW[dialect]}`);
+  const ms = Math.min(maxMs, Math.max(1, Math.ceil(Number(readText(next?.["gap"] ?? null) ?? Infinity) / 1000)));
+  const amount = isPostgres ? `interval '${ms} milliseconds'` : `${ms}000`;
+  yield* execute(`UPDATE ${outbox} SET due_at = due_at - ${amount} WHERE due_at > ${NOW[dialect]}`);
+  yield* execute(`UPDATE ${qualified(dialect, "barrier")} SET deadline_at = deadline_at - ${amount} WHERE deadline_at IS NOT NULL`);
+  return ms;
+}
+
+/** Ends a PostgreSQL barrier at its deadline or first failure. Returns false for other tasks. */
+function* closeBarrier(message: SentMessage): Operation<boolean> {
+  if (message.topic !== "$sendoff.barrier") return false;
+  const { tenant = "", barrier, incarnation, epoch, act } = message.json<Record<string, string | number>>();
+  if (act !== "deadline" && act !== "first_failure") return false;
+  function* call(name: string, parameters: string, values: unknown[] = []): Operation<string | null> {
+    const sql = `SELECT ${qualified("postgres", name)}(${parameters})::text AS answer`;
+    return readText((yield* query(sql, values.map(String)))[0]?.["answer"] ?? null);
+  }
+  const answer = yield* call("barrier_due", "?::text, ?::text, ?::text, ?::text::int, ?::text", [tenant, barrier, incarnation, epoch, act]);
+  const { no, stands } = JSON.parse(answer ?? "{}") as { no?: number; stands?: string | null };
+  const which = `${Number(no)}, ${Number(epoch)}`;
+  if (stands && (yield* call("barrier_close", `${which}, '${act}'`)) === "true") {
+    yield* call("barrier_give_up", `${which}, '', 2147483647`);
+    yield* call("barrier_closed", which);
+  }
+  yield* remove("postgres", message);
+  return true;
+}

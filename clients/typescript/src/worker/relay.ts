@@ -1,0 +1,95 @@
+// One `sendoff worker` process, and the protocol of docs/reference/worker-protocol.md.
+
+import { type ChildProcessByStdio, spawn } from "node:child_process";
+import { createInterface } from "node:readline";
+import type { Readable, Writable } from "node:stream";
+import { type Delivery, withJson } from "../delivery.js";
+import { SendoffError } from "../errors.js";
+
+export interface Program {
+  binary: string;
+  env: NodeJS.ProcessEnv;
+}
+
+export interface Result {
+  outcome: "applied" | "failed" | "rejected" | "unavailable";
+  error?: string;
+  stack?: string;
+}
+
+export type Deliver = (subscriber: string, deliveries: Delivery[]) => Promise<Result>;
+
+type Line =
+  | { type: "ready" }
+  | { type: "error"; error: string }
+  | { type: "deliver"; id: number; subscriber: string; messages: (Omit<Delivery, "body" | "json"> & { body: string })[] };
+
+const START_MS = 30_000;
+const EXIT_MS = 15_000;
+
+export class Relay {
+  /** Rejects if the process ends first. */
+  readonly ready: Promise<void>;
+  /** Resolves once the process has ended, with an error unless it ended normally. */
+  readonly ended: Promise<SendoffError | undefined>;
+  readonly #child: ChildProcessByStdio<Writable, Readable, null>;
+  #error: string | undefined;
+
+  constructor({ binary, env }: Program, options: string[], deliver?: Deliver) {
+    // Detached, so that Ctrl-C or a kill of the process group leaves it time to release its lanes.
+    const child = spawn(binary, ["worker", ...options], { env, detached: true, stdio: ["pipe", "pipe", "inherit"] });
+    this.#child = child;
+    // `ended` reports a broken pipe.
+    child.stdin.on("error", () => {});
+    child.on("error", (error) => (this.#error ??= error.message));
+    this.ended = new Promise((resolve) => {
+      child.on("close", (code, signal) => {
+        resolve(code === 0 ? undefined : new SendoffError("relay", this.#error ?? `the relay ended with ${signal ?? `code ${code}`}`));
+      });
+    });
+    this.ready = new Promise((resolve, reject) => {
+      const timer = setTimeout(() => {
+        this.#error = `the relay did not reach the database within ${START_MS / 1000} s; see its log`;
+        child.kill("SIGKILL");
+      }, START_MS);
+      void this.ended.then((error) => {
+        clearTimeout(timer);
+        reject(error ?? new SendoffError("relay", "the relay was stopped before it was ready"));
+      });
+      createInterface({ input: child.stdout }).on("line", (text) => {
+        const line = parse(text);
+        if (line?.type === "error") this.#error = line.error;
+        if (line?.type === "ready") resolve(clearTimeout(timer));
+        if (line?.type === "deliver") {
+          const deliveries = line.messages.map((message) => withJson({ ...message, body: Buffer.from(message.body, "base64") }));
+          void deliver?.(line.subscriber, deliveries).then((result) => this.send({ type: "result", id: line.id, ...result }));
+        }
+      });
+    });
+    this.ready.catch(() => {});
+  }
+
+  send(line: object): void {
+    this.#child.stdin.write(`${JSON.stringify(line)}\n`);
+  }
+
+  /** Gives running deliveries this long to be answered. */
+  async stop(timeoutMs: number): Promise<void> {
+    this.send({ type: "stop" });
+    const timers = [
+      setTimeout(() => this.#child.stdin.end(), timeoutMs),
+      setTimeout(() => this.#child.kill("SIGKILL"), timeoutMs + EXIT_MS),
+    ];
+    await this.ended;
+    timers.forEach(clearTimeout);
+  }
+}
+
+/** The last line of a killed relay may be incomplete. */
+function parse(text: string): Line | undefined {
+  try {
+    return JSON.parse(text) as Line;
+  } catch {
+    return undefined;
+  }
+}
