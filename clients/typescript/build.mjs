@@ -12,6 +12,12 @@ execSync(`npm exec --yes --no-dry-run --no-global --package typescript@${typescr
   stdio: ["ignore", 2, 2],
 });
 
+// An ES module bundle has no `require`, and Node.js before 20.16 has no `getBuiltinModule`.
+for (const name of readdirSync("dist", { recursive: true }).filter((file) => file.endsWith(".js"))) {
+  const code = readFileSync(`dist/${name}`, "utf8");
+  writeFileSync(`dist/${name}`, code.replace(/require\(("node:[^"]+")\)/g, "(process.getBuiltinModule?.($1) ?? $&)"));
+}
+
 // A module survives bundling, unlike files that are read at run time.
 const migrations = {};
 for (const dialect of ["postgres", "mysql", "sqlite"]) {

@@ -4,7 +4,7 @@ import { applyOnce, checkWork, poolDriver, type Work } from "./apply.js";
 import type { Connection, SyncConnection, TransactionOf } from "./connection.js";
 import type { Delivery } from "./delivery.js";
 import { InvalidDelivery, Reject } from "./errors.js";
-import { fetchHandler, type FetchHandler, nodeHandler, type NodeHandler, type Receive } from "./http.js";
+import { type Answer, fetchHandler, type FetchHandler, nodeHandler, type NodeHandler, type Receive } from "./http.js";
 import { parseSecrets } from "./signature.js";
 import { checkName, checkOptions } from "./validate.js";
 import { verify, type VerifyOptions } from "./webhook.js";
@@ -41,21 +41,22 @@ export function handler<D extends Connection>(
   const driver = poolDriver(database);
   checkWork(driver, work);
 
-  const receive: Receive = async (headers, body) => {
+  const answer: Answer = async (headers, body) => {
     let delivery: Delivery;
     try {
       delivery = verify(headers, body, options);
     } catch (error) {
-      if (error instanceof InvalidDelivery) return error.code === "signature" ? 401 : 400;
+      if (error instanceof InvalidDelivery) return { status: error.code === "signature" ? 401 : 400 };
       throw error;
     }
     try {
       await applyOnce(driver, { consumer, deliveries: [delivery], work: work as Work });
     } catch (error) {
-      if (error instanceof Reject) return 422;
+      if (error instanceof Reject) return { status: 422, reason: error.message };
       throw error;
     }
-    return 204;
+    return { status: 204 };
   };
-  return Object.assign(receive, { node: nodeHandler(receive), fetch: fetchHandler(receive) });
+  const receive: Receive = async (headers, body) => (await answer(headers, body)).status;
+  return Object.assign(receive, { node: nodeHandler(answer), fetch: fetchHandler(answer) });
 }

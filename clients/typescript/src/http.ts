@@ -7,21 +7,25 @@ import { settings } from "./settings.js";
 import type { RequestHeaders } from "./webhook.js";
 
 export type Receive = (headers: RequestHeaders, body: Uint8Array | string) => Promise<number>;
+export type Answer = (...request: Parameters<Receive>) => Promise<{ status: number; reason?: string }>;
 export type FetchHandler = (request: Request) => Promise<Response>;
 export type NodeHandler = (request: IncomingMessage, response: ServerResponse, next?: (error: unknown) => void) => void;
 
-export function fetchHandler(receive: Receive): FetchHandler {
+const TEXT = { "content-type": "text/plain; charset=utf-8" };
+
+export function fetchHandler(answer: Answer): FetchHandler {
   return async (request) => {
     const body = await readBody(request.body ?? []);
-    return new Response(null, { status: body ? await receive(request.headers, body) : 413 });
+    const { status, reason } = body ? await answer(request.headers, body) : { status: 413 };
+    return new Response(reason, { status, headers: reason ? TEXT : {} });
   };
 }
 
-export function nodeHandler(receive: Receive): NodeHandler {
+export function nodeHandler(answer: Answer): NodeHandler {
   async function respond(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const body = await rawBody(request);
-    const status = body ? await receive(request.headers, body) : 413;
-    response.writeHead(status).end();
+    const { status, reason } = body ? await answer(request.headers, body) : { status: 413 };
+    response.writeHead(status, reason ? TEXT : {}).end(reason);
   }
 
   return (request, response, next) => {

@@ -100,12 +100,17 @@ function buildBody(message: Message): Buffer {
     throw invalid("json is undefined; leave the property out to send an empty body");
   }
   if (json !== undefined && body !== undefined) throw invalid("give either json or body, not both");
-  const given = json === undefined ? (body ?? "") : toJson("json", json);
+  const given = json === undefined ? (body ?? "") : encode(json);
   if (typeof given !== "string" && !types.isUint8Array(given)) {
     throw invalid("the body must be a string or a Uint8Array; use json for other values");
   }
   checkSize("the body", Buffer.byteLength(given), settings.bodyBytesMax);
   return Buffer.from(typeof given === "string" ? checkUnicode("the body", given) : given);
+}
+
+function encode(json: unknown): string {
+  const { jsonEncoder } = settings;
+  return jsonEncoder ? checkUnicode("the result of jsonEncoder", jsonEncoder(json)) : toJson("json", json);
 }
 
 function buildDueAt({ dueAt = null, delayMs }: Message): Date | null {

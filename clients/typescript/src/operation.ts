@@ -27,7 +27,14 @@ export function write<C extends Connection, T>(tx: C, start: (dialect: Dialect) 
     let step = operation.next();
     while (!step.done) {
       if (driver.inTransaction() === false) throw transactionEnded();
-      step = operation.next(yield { ...step.value, needsTransaction: true });
+      let result: Result;
+      try {
+        result = yield { needsTransaction: true, ...step.value };
+      } catch (error) {
+        step = operation.throw(error);
+        continue;
+      }
+      step = operation.next(result);
     }
     return step.value;
   });
@@ -54,8 +61,8 @@ async function runAsync<T>(driver: AsyncDriver, operation: Operation<T>): Promis
     step = await driver.execute(step.value).then(
       (result) => operation.next(result),
       (error: unknown) => {
-        // mysql2 attaches the statement with its values, and so the payload.
-        if (error instanceof Error) Reflect.deleteProperty(error, "sql");
+        // mysql2 and PGlite attach the statement's values, and so the payload.
+        if (error instanceof Error) for (const name of ["sql", "params"]) Reflect.deleteProperty(error, name);
         return operation.throw(error);
       },
     );

@@ -10,9 +10,11 @@ export interface Settings {
   schema: string;
   /** The largest body that is sent or received. Default 16 MiB. */
   bodyBytesMax: number;
+  /** Turns a message's `json` into text. The default refuses values that `JSON.stringify` would lose. */
+  jsonEncoder?: ((value: unknown) => string) | undefined;
 }
 
-export const settings: Settings = { source: "app", schema: "sendoff", bodyBytesMax: 16 << 20 };
+export const settings: Settings = { source: "app", schema: "sendoff", bodyBytesMax: 16 << 20, jsonEncoder: undefined };
 
 /** Changes the given settings for the whole process. */
 export function configure(changes: Partial<Settings>): void {
@@ -21,5 +23,7 @@ export function configure(changes: Partial<Settings>): void {
   checkName("the source", source);
   checkNonEmpty("the schema", schema, 63);
   if (!Number.isSafeInteger(bodyBytesMax) || bodyBytesMax < 0) throw invalid("bodyBytesMax must be a whole number");
-  Object.assign(settings, { source, schema, bodyBytesMax });
+  const { jsonEncoder } = { ...settings, ...changes };
+  if (jsonEncoder !== undefined && typeof jsonEncoder !== "function") throw invalid("jsonEncoder must be a function");
+  Object.assign(settings, { source, schema, bodyBytesMax, jsonEncoder });
 }

@@ -36,7 +36,8 @@ export function reset<C extends Connection>(connection: C): Returned<C, void> {
 
 /** Returns the headers and body of a signed request that delivers the message, to pass to a handler. */
 export function delivery(message: Message, options: VerifyOptions = {}): [headers: Record<string, string>, body: Buffer] {
-  const { id, source, topic, key, headers, body } = buildMessage(message);
+  // What `sent` returns has a method `json`, which a copy leaves out.
+  const { id, source, topic, key, headers, body } = buildMessage(typeof message?.json === "function" ? { ...message } : message);
   const fields = Object.entries({ "sendoff-id": id, "sendoff-source": source, "sendoff-topic": topic });
   if (key !== null) fields.push(["sendoff-key", key]);
   for (const [name, value] of Object.entries(headers)) {

@@ -7,7 +7,7 @@ import { BarrierRefused } from "../errors.js";
 import { buildMessage } from "../message.js";
 import { type Operation, qualified, query, write } from "../operation.js";
 import { insert } from "../outbox.js";
-import type { Identifier } from "../validate.js";
+import { type Identifier, toJson } from "../validate.js";
 import {
   ACK_OPTIONS,
   type AckOptions,
@@ -103,7 +103,9 @@ function change(dialect: Dialect, action: string, id: Identifier, scope: Scope, 
 }
 
 function* enqueue(dialect: Dialect, action: string, { id }: Address, fields: Fields): Operation<undefined> {
-  const message = buildMessage({ topic: action, key: `barrier:${id}`, json: fields });
+  // The relay reads this body, so it must not pass through the application's encoder.
+  const headers = { "content-type": "application/json" };
+  const message = buildMessage({ topic: action, key: `barrier:${id}`, headers, body: toJson("json", fields) });
   yield* insert(dialect, { ...message, topic: `$sendoff.barrier.${action}` });
 }
 

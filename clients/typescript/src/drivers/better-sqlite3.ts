@@ -1,10 +1,12 @@
+// Also serves bun:sqlite, which has nearly the same interface.
+
 import { deferCommits } from "./commits.js";
 import type { Row, SyncDriver, Value } from "./driver.js";
 
 export interface BetterSqlite3 {
   inTransaction: boolean;
   exec(sql: string): unknown;
-  prepare(sql: string): { reader: boolean; all(values: Value[]): Row[]; run(values: Value[]): unknown };
+  prepare(sql: string): { reader?: boolean; columnNames?: string[]; all(values: Value[]): Row[]; run(values: Value[]): unknown };
   transaction<T>(work: () => T): { immediate(): T };
 }
 
@@ -15,7 +17,7 @@ export function betterSqlite3(db: BetterSqlite3): SyncDriver {
     inTransaction: () => db.inTransaction,
     execute({ sql, values }) {
       const statement = db.prepare(sql);
-      if (statement.reader) return { rows: statement.all(values) };
+      if (statement.reader ?? statement.columnNames?.length) return { rows: statement.all(values) };
       statement.run(values);
       return { rows: [] };
     },

@@ -14,7 +14,7 @@ export interface Statement {
   values: Value[];
   returnsRows: boolean;
   /** It must not run if the transaction ends first, as it does when a ROLLBACK is ahead in the driver's queue. */
-  needsTransaction?: true;
+  needsTransaction?: boolean;
 }
 
 export interface Result {
@@ -29,6 +29,8 @@ interface Common {
   inTransaction(): boolean | undefined;
   /** Set if it prepares every statement, which MySQL does not allow for CREATE TRIGGER or SAVEPOINT. */
   alwaysPrepares?: true;
+  /** The most connections that a pool opens, if that can be seen. */
+  poolSize?: number | undefined;
 }
 
 export interface SyncDriver extends Common {
@@ -60,7 +62,7 @@ export function mysqlResult(result: unknown): Result {
 }
 
 /**
- * Runs a PostgreSQL SELECT of one row, without a WHERE clause, only inside a transaction. The setting lasts until its
+ * Runs a PostgreSQL SELECT that has rows and no WHERE clause, only inside a transaction. The setting lasts until its
  * transaction ends. Both statements are queued at once, so that a later COMMIT does not overtake them.
  */
 export async function guarded(execute: AsyncDriver["execute"], statement: Statement): Promise<Result> {

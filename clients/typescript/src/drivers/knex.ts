@@ -1,7 +1,7 @@
 import { type AsyncDriver, type Dialect, mysqlResult, type Result, type Row, type Value } from "./driver.js";
 
 export interface Knex {
-  client: { dialect: string };
+  client: { dialect: string; pool?: { max?: number } };
   isTransaction?: boolean;
   isCompleted?(): boolean;
   raw(sql: string, values?: Value[]): Promise<unknown>;
@@ -17,6 +17,7 @@ export function knex(db: Knex): AsyncDriver | undefined {
     sync: false,
     dialect,
     inTransaction: () => db.isTransaction === true && !db.isCompleted?.(),
+    poolSize: db.client.pool?.max,
     async execute({ sql, values }) {
       let result: unknown;
       try {

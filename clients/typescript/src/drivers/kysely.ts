@@ -17,6 +17,7 @@ export function kysely(db: Kysely): AsyncDriver | undefined {
     sync: false,
     dialect,
     inTransaction: () => db.isTransaction,
+    poolSize: dialect === "sqlite" ? 1 : undefined,
     async execute(statement) {
       const sql = nativeSql(dialect, statement);
       const { rows, numAffectedRows } = await plain.executeQuery({

@@ -9,6 +9,7 @@ interface Core {
   /** Recorded since mysql2 3.25. */
   serverStatus?: number;
   query(sql: string, callback: Callback): unknown;
+  unprepare(query: object): unknown;
   execute(query: object, values: Value[], callback: Callback): { start(...values: unknown[]): unknown; onResult: Callback };
 }
 
@@ -19,11 +20,13 @@ export interface Mysql2Connection {
 }
 
 export interface Mysql2Pool extends Mysql2Connection {
+  pool: { config?: { connectionLimit?: number } };
   getConnection(): Promise<Mysql2Connection & { release(): void; destroy(): void }>;
 }
 
 const IN_TRANSACTION = 1;
 const AUTOCOMMIT = 2;
+const CACHED_VALUES_MAX = 70;
 
 function isOpen(status: number | undefined): boolean | undefined {
   return status === undefined ? undefined : (status & IN_TRANSACTION) !== 0 || (status & AUTOCOMMIT) === 0;
@@ -51,14 +54,19 @@ export function mysql2Connection(client: Mysql2Connection): AsyncDriver {
     dialect: "mysql",
     inTransaction: () => !ended.has(client) && isOpen(client.connection?.serverStatus),
     async execute(statement) {
-      if (statement.needsTransaction && client.connection?.serverStatus !== undefined) {
-        return mysqlResult(await executeIfOpen(client.connection, statement));
-      }
       const { sql, values, returnsRows } = statement;
-      // MySQL cannot prepare CREATE TRIGGER.
-      const plain = values.length === 0 && !returnsRows;
-      const [result] = await (plain ? client.query(sql) : client.execute({ sql, rowsAsArray: false }, values));
-      return mysqlResult(result);
+      try {
+        if (statement.needsTransaction && client.connection?.serverStatus !== undefined) {
+          return mysqlResult(await executeIfOpen(client.connection, statement));
+        }
+        // MySQL cannot prepare CREATE TRIGGER.
+        const plain = values.length === 0 && !returnsRows;
+        const [result] = await (plain ? client.query(sql) : client.execute({ sql, rowsAsArray: false }, values));
+        return mysqlResult(result);
+      } finally {
+        // Each size of batch is another prepared statement, and the server limits their number.
+        if (values.length > CACHED_VALUES_MAX) client.connection?.unprepare({ sql, rowsAsArray: false });
+      }
     },
   };
 }
@@ -67,6 +75,8 @@ export function mysql2Pool(pool: Mysql2Pool): AsyncDriver {
   return {
     ...mysql2Connection(pool),
     inTransaction: () => false,
+    // Zero means no limit.
+    poolSize: pool.pool.config?.connectionLimit || undefined,
     async transaction(work) {
       const connection = await pool.getConnection();
       return pooledTransaction("mysql", connection, work, (broken) => (broken ? connection.destroy() : connection.release()));

@@ -11,6 +11,7 @@ export interface PgClient {
 }
 
 export interface PgPool extends PgClient {
+  options?: { max?: number };
   connect(): Promise<PgClient & NodeJS.EventEmitter & { release(broken: boolean): void }>;
 }
 
@@ -41,6 +42,7 @@ export function pgPool(pool: PgPool): AsyncDriver {
   return {
     ...pgClient(pool),
     inTransaction: () => false,
+    poolSize: pool.options?.max,
     async transaction(work) {
       const client = await pool.connect();
       // Without a listener, losing the connection would end the process. The next query reports the loss.

@@ -5,6 +5,7 @@ export interface PostgresJs {
   begin?<T>(work: (tx: object) => Promise<T>): Promise<T>;
   /** Only a transaction has this. A reserved connection has neither. */
   savepoint?: unknown;
+  options?: { max?: number };
 }
 
 export function postgresJs(sql: PostgresJs): AsyncDriver {
@@ -16,6 +17,7 @@ export function postgresJs(sql: PostgresJs): AsyncDriver {
     dialect: "postgres",
     inTransaction: () => (sql.savepoint ? true : sql.begin ? false : undefined),
     execute: (statement) => (statement.needsTransaction ? guarded(execute, statement) : execute(statement)),
+    poolSize: sql.options?.max,
     transaction: sql.savepoint ? undefined : sql.begin?.bind(sql),
   };
 }

@@ -1,0 +1,34 @@
+// The public way to support another database library.
+
+import { invalid } from "../errors.js";
+import { type AsyncDriver, type Dialect, guarded, nativeSql, type Result, type Statement } from "./driver.js";
+
+/** Stands for a pool if it has `transaction`, and otherwise for one transaction. */
+export interface Adapter<Tx extends object = object> {
+  dialect: Dialect;
+  /** Runs `sql` with `values`. Placeholders are `$1`, `$2` on PostgreSQL and `?` elsewhere. */
+  execute(statement: Statement): Promise<Result>;
+  /** Begins, calls `work` with a connection or adapter for the transaction, and commits, or rolls back if it throws. */
+  transaction?: (<T>(work: (tx: Tx) => Promise<T>) => Promise<T>) | undefined;
+  /** The most connections that the pool opens. */
+  poolSize?: number | undefined;
+  /** Whether the transaction is still open. If that is unknown, PostgreSQL is asked, and elsewhere it is assumed. */
+  inTransaction?(): boolean | undefined;
+}
+
+export function adapted(adapter: Adapter): AsyncDriver {
+  const { dialect, poolSize } = adapter;
+  if (!["postgres", "mysql", "sqlite"].includes(dialect)) throw invalid("the database must be postgres, mysql or sqlite");
+  const inTransaction = (): boolean | undefined => (adapter.transaction ? false : adapter.inTransaction?.());
+  const execute: AsyncDriver["execute"] = async (statement) =>
+    adapter.execute({ ...statement, sql: nativeSql(dialect, statement) });
+  return {
+    sync: false,
+    dialect,
+    poolSize,
+    inTransaction,
+    execute: (statement) =>
+      statement.needsTransaction && dialect === "postgres" && !inTransaction() ? guarded(execute, statement) : execute(statement),
+    transaction: adapter.transaction?.bind(adapter),
+  };
+}

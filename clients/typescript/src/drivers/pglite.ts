@@ -1,0 +1,32 @@
+import type { Adapter } from "./adapter.js";
+import { ended, type Result, type Value } from "./driver.js";
+
+export interface PGliteTransaction {
+  closed: boolean;
+  query(sql: string, values: Value[]): Promise<Result>;
+}
+
+export interface PGlite extends PGliteTransaction {
+  ready: boolean;
+  isInTransaction(): boolean;
+  transaction<T>(work: (tx: object) => Promise<T>): Promise<T>;
+}
+
+export function pgliteTransaction(tx: PGliteTransaction): Adapter {
+  return {
+    dialect: "postgres",
+    execute: ({ sql, values }) => tx.query(sql, values),
+    // A transaction whose function threw is not marked as closed.
+    inTransaction: () => (tx.closed || ended.has(tx) ? false : undefined),
+  };
+}
+
+export function pglite(db: PGlite): Adapter {
+  // After a BEGIN, the database stands for that transaction.
+  if (db.ready && db.isInTransaction()) return pgliteTransaction(db);
+  return {
+    ...pgliteTransaction(db),
+    transaction: (work) => db.transaction((tx) => work(tx).finally(() => ended.add(tx))),
+    poolSize: 1,
+  };
+}
