@@ -123,6 +123,8 @@ def npm_platform(binary: Binary, files: Path, stage: Path, out: Path) -> None:
     for name in ("sendoff", *LICENCE_FILES):
         copy(files / name, stage / name, executable=name == "sendoff")
     fields: dict[str, object] = {"name": f"sendoff-cli-{sys.platform}-{cpu}", "os": [sys.platform], "cpu": [cpu]}
+    # Yarn would otherwise be free to keep the binary in a zip file.
+    fields["preferUnplugged"] = True
     if binary.glibc:
         fields["libc"] = ["glibc"]
     npm_pack(binary, fields, stage, out)

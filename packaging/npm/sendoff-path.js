@@ -1,8 +1,8 @@
-// Prints the path of this platform's binary.
+// Exports the path of this platform's binary.
 const name = `sendoff-cli-${process.platform}-${process.arch}`;
 try {
-  console.log(require.resolve(`${name}/sendoff`));
+  module.exports = require.resolve(`${name}/sendoff`);
 } catch {
   console.error(`sendoff: the package ${name} is missing; install its .tgz file beside sendoff-cli`);
-  process.exitCode = 1;
+  process.exit(1);
 }
