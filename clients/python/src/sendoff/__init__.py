@@ -8,6 +8,7 @@ from ._message import Message
 from ._schema import schema
 from ._settings import configure
 from ._webhook import verify
+from ._worker.blocking import Worker
 
 __all__ = [
     "BarrierRefused",
@@ -17,6 +18,7 @@ __all__ = [
     "NotInTransaction",
     "Reject",
     "SendoffError",
+    "Worker",
     "admit",
     "aio",
     "barrier",
@@ -26,10 +28,14 @@ __all__ = [
     "migrate",
     "schema",
     "send",
+    "send_all",
+    "send_once",
     "verify",
 ]
 
 send = blocking(_outbox.send)
+send_all = blocking(_outbox.send_all)
+send_once = blocking(_outbox.send_once)
 cancel = blocking(_outbox.cancel)
 admit = blocking(_inbox.admit)
 migrate = blocking(_schema.migrate)

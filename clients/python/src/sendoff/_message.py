@@ -75,7 +75,9 @@ def build(
     if json is not UNSET:
         if body is not None:
             raise InvalidInput("give json or body, not both")
-        body = _values.to_json("body", json)
+        body = settings.json_encoder(json)
+        if not isinstance(body, str | bytes):
+            raise InvalidInput(f"json_encoder must return str or bytes, not {type(body).__name__}")
         if "content-type" not in names:
             headers["content-type"] = "application/json"
     if "traceparent" not in names:

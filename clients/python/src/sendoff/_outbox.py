@@ -1,16 +1,19 @@
 """Sends and cancels in the caller's transaction."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime, timedelta
+from itertools import chain
 from typing import Any
 
 from . import _values
-from ._drivers import Database, writable
+from ._drivers import Database, Row, mysql_code, writable
+from ._errors import InvalidInput
 from ._message import UNSET, Message, build
 from ._settings import settings
 from ._values import EPOCH, MICROSECOND, Identifier
 
-_NOW = {
+NOW = {
+    "postgres": "clock_timestamp()",
     "mysql": "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))",
     "sqlite": "round((julianday('now') - 2440587.5) * 86400000) * 1000",
 }
@@ -20,6 +23,13 @@ _HAS_NO_TRIGGER = (
     "SELECT 1 FROM information_schema.statistics WHERE table_schema = DATABASE() "
     "AND table_name = 'sendoff_outbox' AND index_name = 'sendoff_unique_id'"
 )
+_DEFAULTS = {"json": UNSET, **dict.fromkeys(("key", "body", "headers", "id", "source", "due_at", "delay"))}
+# SQLite and asyncpg take 32,766 parameters, and a row has 7.
+_ROWS_MAX = 32766 // 7
+# MariaDB's packets have 16 MiB by default and PostgreSQL's 1 GiB, and encoding makes a body longer.
+_STATEMENT_BYTES_MAX = {"mysql": 10 << 20, "postgres": 256 << 20, "sqlite": 256 << 20}
+_MYSQL_DUPLICATE = 1062
+_DUPLICATE = {"postgres": "message_key_pkey", "sqlite": "sendoff_message_key.id"}
 
 
 async def send(
@@ -47,26 +57,97 @@ async def send(
     return message.id
 
 
-async def insert(db: Database, message: Message) -> None:
-    due_at: str | int | None
+async def send_all(connection: Any, /, messages: Iterable[Mapping[str, Any]]) -> list[str]:
+    """Sends messages in order with one statement, and returns their ids. Each is a mapping of `send`'s arguments."""
+    built = [_build(arguments) for arguments in messages]
+    await insert(await writable(connection), *built)
+    return [message.id for message in built]
+
+
+def _build(arguments: Mapping[str, Any]) -> Message:
+    if not isinstance(arguments, Mapping) or "topic" not in arguments:
+        raise InvalidInput("each message must be a mapping with a topic")
+    if unknown := arguments.keys() - {"topic", *_DEFAULTS}:
+        raise InvalidInput(f"a message has no option {unknown.pop()!r}")
+    options = {**_DEFAULTS, **arguments}
+    options["due_at"] = _values.due_time(options["due_at"], options.pop("delay"))
+    return build(**options)
+
+
+async def send_once(
+    connection: Any,
+    /,
+    topic: str,
+    *,
+    id: Identifier,
+    key: Identifier | None = None,
+    json: Any = UNSET,
+    body: bytes | str | None = None,
+    headers: Mapping[str, str] | None = None,
+    source: str | None = None,
+    due_at: datetime | None = None,
+    delay: timedelta | None = None,
+) -> bool:
+    """Like `send`, but returns false if the source has already used this id. The transaction stays usable."""
+    id, due_at = _values.name("id", id), _values.due_time(due_at, delay)
+    message = build(topic, key=key, json=json, body=body, headers=headers, id=id, source=source, due_at=due_at)
+    db = await writable(connection)
+    # The other databases undo only the statement that failed.
+    needs_savepoint = db.dialect == "postgres"
+    if needs_savepoint:
+        await db.execute("SAVEPOINT sendoff_once")
+    try:
+        await insert(db, message)
+        if needs_savepoint:
+            await db.execute("RELEASE sendoff_once")
+    except Exception as error:
+        if not _is_duplicate(db, error):
+            raise
+        if needs_savepoint:
+            await db.execute("ROLLBACK TO sendoff_once")
+            await db.execute("RELEASE sendoff_once")
+        return False
+    return True
+
+
+def _is_duplicate(db: Database, error: Exception) -> bool:
+    if db.dialect == "mysql":
+        return mysql_code(error) == _MYSQL_DUPLICATE
+    # Every driver and language names the constraint. Later lines may quote the message.
+    return _DUPLICATE[db.dialect] in str(error).partition("\n")[0]
+
+
+async def insert(db: Database, *messages: Message) -> None:
     if db.dialect == "postgres":
         # Text parameters bypass any JSON or time codec that the application has registered.
-        key, values = "key", "CAST(CAST(? AS text) AS jsonb), ?, CAST(CAST(? AS text) AS timestamptz)"
-        due_at = message.due_at.isoformat() if message.due_at else None
+        key, marks = "key", "(?, ?, ?, ?, CAST(CAST(? AS text) AS jsonb), ?, CAST(CAST(? AS text) AS timestamptz))"
     else:
-        key, values = "`key`", "?, ?, ?"
-        due_at = (message.due_at - EPOCH) // MICROSECOND if message.due_at else None
-    await db.execute(
-        f"INSERT INTO {db.name('outbox')} (id, source, topic, {key}, headers, body, due_at) "
-        f"VALUES (?, ?, ?, ?, {values})",
-        message.id,
-        message.source,
-        message.topic,
-        message.key,
-        _values.to_json("headers", message.headers),
-        message.body,
-        due_at,
-    )
+        key, marks = "`key`", "(?, ?, ?, ?, ?, ?, ?)"
+    start = f"INSERT INTO {db.name('outbox')} (id, source, topic, {key}, headers, body, due_at) VALUES "
+    for rows in _statements(db, [_row(db, message) for message in messages]):
+        await db.execute(start + ", ".join([marks] * len(rows)), *chain.from_iterable(rows))
+
+
+def _row(db: Database, message: Message) -> Row:
+    due_at: str | int | None = None
+    if message.due_at:
+        due_at = message.due_at.isoformat() if db.dialect == "postgres" else (message.due_at - EPOCH) // MICROSECOND
+    headers = _values.to_json("headers", message.headers)
+    return message.id, message.source, message.topic, message.key, headers, message.body, due_at
+
+
+def _statements(db: Database, rows: list[Row]) -> Iterator[list[Row]]:
+    group: list[Row] = []
+    total = 0
+    for row in rows:
+        size = sum(len(v.encode() if isinstance(v, str) else v) for v in row if isinstance(v, str | bytes))
+        if group and (len(group) == _ROWS_MAX or total + size > _STATEMENT_BYTES_MAX[db.dialect]):
+            yield group
+            group, total = [], 0
+        group.append(row)
+        total += size
+    if group:
+        yield group
 
 
 async def cancel(connection: Any, /, id: Identifier, *, source: str | None = None) -> bool:
@@ -79,7 +160,7 @@ async def cancel(connection: Any, /, id: Identifier, *, source: str | None = Non
     if db.dialect == "postgres":
         [(cancelled,)] = await db.query(f"SELECT {db.name('cancel')}(CAST(? AS text), CAST(? AS text))", *name)
         return bool(cancelled)
-    is_delayed = f"due_at > {_NOW[db.dialect]} AND substr(topic, 1, 9) <> '$sendoff.'"
+    is_delayed = f"due_at > {NOW[db.dialect]} AND substr(topic, 1, 9) <> '$sendoff.'"
     if db.dialect == "sqlite":
         deleted = await db.execute(f"DELETE FROM sendoff_outbox WHERE {_BY_KEY} AND {is_delayed}", *name, *name)
         return bool(deleted == 1)

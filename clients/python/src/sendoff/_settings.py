@@ -1,9 +1,14 @@
 """Process-wide settings."""
 
-from dataclasses import dataclass
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
 
 from . import _values
 from ._errors import InvalidInput
+
+JsonEncoder = Callable[[Any], str | bytes]
 
 
 @dataclass
@@ -11,13 +16,20 @@ class Settings:
     source: str = "app"
     schema: str = "sendoff"
     body_bytes_max: int = 16 << 20
+    json_encoder: JsonEncoder = field(default_factory=lambda: partial(_values.to_json, "body"))
 
 
 settings = Settings()
 
 
-def configure(*, source: str | None = None, schema: str | None = None, body_bytes_max: int | None = None) -> None:
-    """Sets the default source of messages, the PostgreSQL schema or the size limit of bodies."""
+def configure(
+    *,
+    source: str | None = None,
+    schema: str | None = None,
+    body_bytes_max: int | None = None,
+    json_encoder: JsonEncoder | None = None,
+) -> None:
+    """Sets the default source of messages, the PostgreSQL schema, the size limit of bodies or the encoder of `json`."""
     if source is not None:
         settings.source = _values.name("source", source)
     if schema is not None:
@@ -29,3 +41,7 @@ def configure(*, source: str | None = None, schema: str | None = None, body_byte
         if not isinstance(body_bytes_max, int) or body_bytes_max < 0:
             raise InvalidInput("body_bytes_max must be a number of bytes")
         settings.body_bytes_max = body_bytes_max
+    if json_encoder is not None:
+        if not callable(json_encoder):
+            raise InvalidInput("json_encoder must be a function from a value to str or bytes")
+        settings.json_encoder = json_encoder

@@ -3,7 +3,7 @@
 import json
 from typing import Any
 
-from ._drivers import database, decode
+from ._drivers import Database, database, decode
 from ._message import Message
 from ._values import EPOCH, MICROSECOND, RESERVED_PREFIX
 
@@ -14,14 +14,20 @@ _MORE_TABLES = {"postgres": [], "mysql": ["blocker", "barrier_lock", "barrier_st
 
 async def sent(connection: Any, /, topic: str | None = None) -> list[Message]:
     """Returns the messages in the outbox in send order, optionally of one topic. No relay should be running."""
-    db = await database(connection)
+    messages = (await outbox(await database(connection))).values()
+    return [one for one in messages if topic in (None, one.topic) and not one.topic.startswith(RESERVED_PREFIX)]
+
+
+async def outbox(db: Database, condition: str = "1 = 1") -> dict[int, Message]:
+    """The rows by their seq, in that order."""
     if db.dialect == "postgres":
         rest = "key, CAST(headers AS text), body, CAST(extract(epoch FROM due_at) * 1000000 AS bigint)"
     else:
         rest = "`key`, headers, body, due_at"
-    rows = await db.query(f"SELECT id, source, topic, {rest} FROM {db.name('outbox')} ORDER BY seq")
-    messages = [_message(*row) for row in rows]
-    return [one for one in messages if topic in (None, one.topic) and not one.topic.startswith(RESERVED_PREFIX)]
+    rows = await db.query(
+        f"SELECT seq, id, source, topic, {rest} FROM {db.name('outbox')} WHERE {condition} ORDER BY seq"
+    )
+    return {seq: _message(*row) for seq, *row in rows}
 
 
 def _message(id: Any, source: Any, topic: Any, key: Any, headers: Any, body: Any, due_at: int | None) -> Message:

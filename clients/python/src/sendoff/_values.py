@@ -82,6 +82,12 @@ def duration(what: str, value: object) -> timedelta:
     return value
 
 
+def count(what: str, value: object, most: int) -> int:
+    if type(value) is not int or not 1 <= value <= most:
+        raise InvalidInput(f"{what} must be a whole number from 1 to {most}")
+    return value
+
+
 def due_time(due_at: datetime | None, delay: timedelta | None) -> datetime | None:
     """Returns the due time in UTC."""
     if due_at is not None and delay is not None:

@@ -2,8 +2,9 @@
 
 from .._handler import async_handler as handler
 from .._inbox import admit
-from .._outbox import cancel, send
+from .._outbox import cancel, send, send_all, send_once
 from .._schema import migrate
+from .._worker.aio import Worker
 from . import barrier
 
-__all__ = ["admit", "barrier", "cancel", "handler", "migrate", "send"]
+__all__ = ["Worker", "admit", "barrier", "cancel", "handler", "migrate", "send", "send_all", "send_once"]

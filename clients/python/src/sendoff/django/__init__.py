@@ -1,4 +1,4 @@
-"""A Django view for deliveries. In INSTALLED_APPS, this also makes `manage.py migrate` migrate Sendoff's tables."""
+"""Django's worker, and a view for webhooks. In INSTALLED_APPS, it makes `manage.py migrate` migrate Sendoff's tables."""
 
 from collections.abc import Callable
 from contextlib import nullcontext
@@ -8,20 +8,22 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from django.http import HttpRequest, HttpResponse, HttpResponseNotAllowed
 
 from .. import _handler
+from .._once import Apply
 from .._webhook import Secrets
+from ._worker import Worker
 
-__all__ = ["handler"]
+__all__ = ["Worker", "handler", "worker"]
 
 View = Callable[[HttpRequest], HttpResponse]
 
+worker = Worker()
 
-def handler(
-    consumer: str, *, using: str = DEFAULT_DB_ALIAS, secrets: Secrets | None = None
-) -> Callable[[_handler.Apply], View]:
+
+def handler(consumer: str, *, using: str = DEFAULT_DB_ALIAS, secrets: Secrets | None = None) -> Callable[[Apply], View]:
     """Turns `apply(connection, message)` into a view that applies each delivery once, in `transaction.atomic`."""
 
-    def wrap(apply: _handler.Apply) -> View:
-        handle = _handler.handler(consumer, lambda: nullcontext(connections[using]), secrets=secrets)(apply)
+    def wrap(apply: Apply) -> View:
+        respond = _handler.responder(consumer, lambda: nullcontext(connections[using]), apply, secrets)
 
         def view(request: HttpRequest) -> HttpResponse:
             if request.method != "POST":
@@ -31,7 +33,8 @@ def handler(
             except RequestDataTooBig:
                 # Django's own 400 would have the sender retry forever.
                 return HttpResponse(status=413)
-            return HttpResponse(status=handle(request.headers, body))
+            status, reason = respond(request.headers, body)
+            return HttpResponse(reason.encode(errors="replace"), "text/plain; charset=utf-8", status)
 
         # The signature authenticates the request.
         vars(view).update(csrf_exempt=True, login_required=False)

@@ -1,0 +1,74 @@
+"""The worker for asynchronous connections."""
+
+import asyncio
+import signal
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any
+
+from .. import _values
+from .._once import entering_async
+from . import binary
+from .base import STOP_TIMEOUT, BaseWorker
+from .drain import drain
+from .tasks import Tasks
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+
+_SIGNALS = (signal.SIGINT, signal.SIGTERM)
+
+
+class Worker(BaseWorker):
+    """Runs subscribers as tasks of the event loop that starts it, with the relay as a child process."""
+
+    async def start(self) -> None:
+        """Returns once the subscribers are registered."""
+        program = await asyncio.to_thread(binary.find, self.binary)
+        self._check_stopped()
+        limits = self._limits()
+        self._tasks = Tasks(entering_async(self._connect), limits)
+        self._stopped = asyncio.Event()
+        self._relay = self._new_relay(program, limits, self._tasks.deliver)
+        try:
+            await asyncio.to_thread(self._relay.start)
+        except BaseException:
+            await self.stop(timedelta(0))
+            raise
+
+    async def stop(self, timeout: timedelta = STOP_TIMEOUT) -> None:
+        """Waits so long for running handlers, and then cancels them. Their messages are delivered again."""
+        seconds = _values.duration("timeout", timeout).total_seconds()
+        if (relay := self._relay) is None or relay.is_inherited:
+            return
+        try:
+            await asyncio.to_thread(relay.stop, seconds)
+        finally:
+            self._relay = None
+            self._stopped.set()
+            await self._tasks.close()
+
+    async def run(self) -> None:
+        """Starts the worker, and stops it at SIGINT or SIGTERM. Call it from the main thread."""
+        loop = asyncio.get_running_loop()
+        async with self:
+            try:
+                for number in _SIGNALS:
+                    loop.add_signal_handler(number, self._stopped.set)
+                await self._stopped.wait()
+            finally:
+                for number in _SIGNALS:
+                    loop.remove_signal_handler(number)
+
+    async def drain(self, connection: Any, /, *, advance: timedelta | None = None) -> int:
+        """The asynchronous version of `sendoff.Worker.drain`."""
+        return await drain(
+            connection, self._subscribers, advance, lambda store: asyncio.to_thread(self._run_tasks, store)
+        )
+
+    async def __aenter__(self) -> "Self":
+        await self.start()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.stop()

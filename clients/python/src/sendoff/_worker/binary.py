@@ -1,0 +1,56 @@
+"""Finds the `sendoff` binary, and prepares its environment."""
+
+import os
+import re
+import shutil
+import subprocess
+import sysconfig
+from collections.abc import Mapping
+
+from .._errors import SendoffError
+
+Path = str | os.PathLike[str]
+
+_VERSION_MIN = (0, 1, 3)
+_VERSION_SECONDS_MAX = 10
+_ADVICE = "install the sendoff-cli package of this client's version, or set SENDOFF_BINARY"
+
+
+def find(given: Path | None) -> str:
+    named = os.fspath(given or os.environ.get("SENDOFF_BINARY", ""))
+    if named:
+        path = shutil.which(named)
+    else:
+        # A service often runs a virtual environment's Python without having it on the PATH.
+        path = shutil.which("sendoff", path=sysconfig.get_path("scripts")) or shutil.which("sendoff")
+    if path is None:
+        raise SendoffError(f"cannot find the program {named or 'sendoff'}; {_ADVICE}", "binary")
+    try:
+        printed = subprocess.check_output([path, "--version"], stdin=subprocess.DEVNULL, timeout=_VERSION_SECONDS_MAX)
+    except (OSError, subprocess.SubprocessError) as error:
+        raise SendoffError(f"cannot run {path} ({error}); {_ADVICE}", "binary") from None
+    version = re.match(rb"sendoff (\d+)\.(\d+)\.(\d+)", printed)
+    if version is None or tuple(map(int, version.groups())) < _VERSION_MIN:
+        raise SendoffError(f"{path} is not sendoff {'.'.join(map(str, _VERSION_MIN))} or later; {_ADVICE}", "binary")
+    return os.path.abspath(path)
+
+
+def environment(variables: Mapping[str, Path | None]) -> dict[str, str]:
+    """The store's URL may hold a password, and other users can read a command line."""
+    merged = {**os.environ, **{name: os.fspath(value) for name, value in variables.items() if value}}
+    if merged.get("SENDOFF_STORE"):
+        merged["SENDOFF_STORE"] = _without_driver(merged["SENDOFF_STORE"])
+    elif not merged.get("SENDOFF_CONFIG") and not os.path.exists("sendoff.toml"):
+        raise SendoffError("the worker needs the database's URL; pass store or set SENDOFF_STORE", "no_store")
+    return merged
+
+
+def _without_driver(url: str) -> str:
+    """Converts a URL of SQLAlchemy's."""
+    url = re.sub(r"^(\w+)\+\w+://", r"\1://", url)
+    if not url.startswith("sqlite:///"):
+        return url
+    # After three slashes, SQLAlchemy reads a relative path and the binary an absolute one.
+    path = url.removeprefix("sqlite:///").partition("?")[0]
+    is_absolute = not os.path.exists(path) and os.path.exists(f"/{path}")
+    return "sqlite:" + os.path.abspath(f"/{path}" if is_absolute else path)

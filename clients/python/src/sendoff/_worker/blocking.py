@@ -1,0 +1,98 @@
+"""The worker for synchronous connections."""
+
+import inspect
+import os
+import queue
+import signal
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any
+
+from .. import _values
+from .._drivers import check_synchronous, run
+from .._errors import InvalidInput
+from .._once import Apply, entering
+from . import binary
+from .base import STOP_TIMEOUT, BaseWorker
+from .drain import drain
+from .threads import Threads
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+
+class Worker(BaseWorker):
+    """Runs subscribers on threads of this process, with the relay as its child."""
+
+    def start(self) -> None:
+        """Returns once the subscribers are registered."""
+        self._check_stopped()
+        limits, program = self._limits(), binary.find(self.binary)
+        shortest_timeout = min((subscriber.timeout for subscriber in self._subscribers), default=60)
+        self._threads = Threads(entering(self._connect, "sendoff.aio.Worker"), limits, shortest_timeout, self._clean_up)
+        self._stopped: queue.SimpleQueue[None] = queue.SimpleQueue()
+        self._relay = self._new_relay(program, limits, self._threads.deliver)
+        try:
+            self._relay.start()
+        except BaseException:
+            self.stop(timedelta(0))
+            raise
+
+    def stop(self, timeout: timedelta = STOP_TIMEOUT) -> None:
+        """Waits so long for running handlers, and then rolls them back. Their messages are delivered again."""
+        seconds = _values.duration("timeout", timeout).total_seconds()
+        if (relay := self._relay) is None or relay.is_inherited:
+            return
+        try:
+            relay.stop(seconds)
+        finally:
+            self._threads.close()
+            self._relay = None
+            self._stopped.put(None)
+
+    def run(self) -> None:
+        """Starts the worker, and stops it at SIGINT or SIGTERM. Call it from the main thread."""
+        pid = os.getpid()
+
+        def on_signal(number: int, _: object) -> None:
+            # A second signal acts as usual, and so does the first in a process that a handler has forked.
+            restore()
+            if os.getpid() != pid:
+                signal.raise_signal(number)
+            # Unlike an event, this queue may be used in a signal handler.
+            self._stopped.put(None)
+
+        def restore() -> None:
+            for number, handler in before.items():
+                signal.signal(number, handler)
+
+        before = {number: signal.getsignal(number) or signal.SIG_DFL for number in (signal.SIGINT, signal.SIGTERM)}
+        with self:
+            try:
+                for number in before:
+                    signal.signal(number, on_signal)
+                self._stopped.get()
+            finally:
+                restore()
+
+    def drain(self, connection: Any, /, *, advance: timedelta | None = None) -> int:
+        """For tests: runs the subscribers on this connection until no due message is left for them, without a relay.
+
+        `advance` first brings delays and deadlines forward. Returns the number of calls, or raises a handler's error.
+        """
+        check_synchronous(connection)
+        return run(drain(connection, self._subscribers, advance, self._run_tasks))
+
+    def __enter__(self) -> "Self":
+        self.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    def _check_handler(self, handler: Apply) -> None:
+        super()._check_handler(handler)
+        if inspect.iscoroutinefunction(handler):
+            raise InvalidInput("the handler is asynchronous; use sendoff.aio.Worker")
+
+    def _clean_up(self) -> None:
+        """Runs on each of the worker's threads before it ends."""

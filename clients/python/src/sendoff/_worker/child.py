@@ -1,0 +1,79 @@
+"""One relay process, and the pipes to it."""
+
+import io
+import json
+import os
+import subprocess
+import threading
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+GRACE_SECONDS = 10
+
+_pipes: set[Any] = set()
+# A fork must not come between the creation of a pipe and its entry in `_pipes`.
+_forking = threading.RLock()
+
+
+def _after_fork() -> None:
+    # The relay would not see its input close while a forked process has it open.
+    while _pipes:
+        _pipes.pop().close()
+    global _forking
+    _forking = threading.RLock()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(
+        before=lambda: _forking.acquire(), after_in_parent=lambda: _forking.release(), after_in_child=_after_fork
+    )
+
+
+class Child:
+    def __init__(self, command: Sequence[str], environment: Mapping[str, str]) -> None:
+        pipe = subprocess.PIPE
+        with _forking:
+            # Without buffers there are no locks, which a forked process could inherit in a locked state.
+            self.process: Any = subprocess.Popen(
+                command, bufsize=0, stdin=pipe, stdout=pipe, env=environment, start_new_session=True
+            )
+            _pipes.update((self.process.stdin, self.process.stdout))
+        os.set_blocking(self.process.stdin.fileno(), False)
+        self._writing = threading.Lock()
+
+    def lines(self) -> Iterator[dict[str, Any]]:
+        for line in io.BufferedReader(self.process.stdout):
+            # A relay that is killed can leave half a line.
+            if line.endswith(b"\n"):
+                yield json.loads(line)
+
+    def send(self, fields: Mapping[str, object]) -> None:
+        """Does nothing if the relay is gone, and kills one that has stopped reading."""
+        if self.process.stdin.closed:
+            return
+        rest = json.dumps(fields, ensure_ascii=False).encode(errors="replace") + b"\n"
+        deadline = time.monotonic() + GRACE_SECONDS
+        with self._writing, suppress(OSError, ValueError):
+            while rest := rest[self.process.stdin.write(rest) or 0 :]:
+                if time.monotonic() > deadline:
+                    self.process.kill()
+                    return
+                time.sleep(0.01)
+
+    def end(self) -> int:
+        """Closes the relay's input, and returns its exit status."""
+        with self._writing, _forking:
+            self.process.stdin.close()
+            _pipes.discard(self.process.stdin)
+        try:
+            return int(self.process.wait(GRACE_SECONDS))
+        except subprocess.TimeoutExpired:
+            self.process.kill()
+            return int(self.process.wait())
+
+    def close_output(self) -> None:
+        with _forking:
+            self.process.stdout.close()
+            _pipes.discard(self.process.stdout)

@@ -1,0 +1,147 @@
+"""Runs subscribers on a test's connection, without a relay."""
+
+import json
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from dataclasses import replace
+from datetime import timedelta
+from typing import Any
+
+from .. import _values
+from .._drivers import Database, database, decode, resolve
+from .._errors import InvalidInput, SendoffError
+from .._message import Message
+from .._once import Attempt
+from .._outbox import NOW
+from .._testing import outbox
+from .._values import MICROSECOND, RESERVED_PREFIX
+from .nesting import is_inside_transaction, savepoint
+from .subscriber import Subscriber
+
+# Applies barrier commands in the given store, or else in the worker's.
+RunTasks = Callable[[str | None], object]
+
+_ROUNDS_MAX = 1000
+_CALLS_MAX = 100_000
+_COPY_PREFIX = "_subscriber."
+
+
+async def drain(
+    connection: Any, subscribers: Sequence[Subscriber], advance: timedelta | None, run_tasks: RunTasks
+) -> int:
+    if advance is not None and _values.duration("advance", advance) < timedelta(0):
+        raise InvalidInput("advance must not be negative")
+    state = _Drain(connection, await is_inside_transaction(connection), run_tasks)
+    if advance:
+        # On MySQL and SQLite, a barrier has no deadline until its creation is applied.
+        await state.run_barrier_tasks(await state.due())
+        await state.advance(advance // MICROSECOND)
+    for _ in range(_ROUNDS_MAX):
+        due = await state.due()
+        progressed = await state.run_barrier_tasks(due)
+        for seq, message in due.items():
+            if not message.topic.startswith((RESERVED_PREFIX, _COPY_PREFIX)):
+                progressed |= await state.handle(seq, message, subscribers)
+        if not progressed:
+            return state.calls
+        if state.calls > _CALLS_MAX:
+            break
+    raise SendoffError(f"the outbox is not empty after {state.calls} calls; do handlers send in a loop?", "endless")
+
+
+class _Drain(Attempt):
+    def __init__(self, connection: Any, is_nested: bool, run_tasks: RunTasks) -> None:
+        self.calls = 0
+        self._connection = connection
+        self._is_nested = is_nested
+        self._run_tasks = run_tasks
+        self._applied: set[int] = set()
+
+    def transaction(self, db: Database) -> AbstractAsyncContextManager[None]:
+        return savepoint(db) if self._is_nested else db.transaction()
+
+    def calling(self) -> None:
+        self.calls += 1
+
+    @asynccontextmanager
+    async def _step(self) -> AsyncIterator[Database]:
+        db = await database(self._connection)
+        self._dialect = db.dialect
+        async with self.transaction(db):
+            yield db
+
+    async def due(self) -> dict[int, Message]:
+        async with self._step() as db:
+            return await outbox(db, f"quarantined_at IS NULL AND (due_at IS NULL OR due_at <= {NOW[db.dialect]})")
+
+    async def advance(self, microseconds: int) -> None:
+        async with self._step() as db:
+            amount = f"interval '{microseconds} microseconds'" if db.dialect == "postgres" else microseconds
+            for table, column in [("outbox", "due_at"), ("barrier", "deadline_at")]:
+                await db.execute(
+                    f"UPDATE {db.name(table)} SET {column} = {column} - {amount} WHERE {column} IS NOT NULL"
+                )
+
+    async def handle(self, seq: int, message: Message, subscribers: Sequence[Subscriber]) -> bool:
+        async def enter(_: AsyncExitStack) -> Any:
+            return self._connection
+
+        matching = [subscriber for subscriber in subscribers if subscriber.matches(message.topic)]
+        for subscriber in matching:
+            await subscriber.apply_once(enter, [replace(message, due_at=None)], self)
+        if matching:
+            async with self._step() as db:
+                await _delete(db, seq)
+        return bool(matching)
+
+    async def run_barrier_tasks(self, due: dict[int, Message]) -> bool:
+        tasks = {seq: message for seq, message in due.items() if message.topic.startswith(RESERVED_PREFIX)}
+        if not tasks:
+            return False
+        if self._dialect == "postgres":
+            async with self._step() as db:
+                return True in [await _close_barrier(db, seq, message) for seq, message in tasks.items()]
+        if self._is_nested:
+            raise SendoffError(
+                "on MySQL and SQLite, barriers need committed data; commit before drain, or use TransactionTestCase",
+                "uncommitted",
+            )
+        if tasks.keys() <= self._applied:
+            raise SendoffError("barrier commands were not applied; is the worker's store this database?", "relay")
+        self._applied = set(tasks)
+        await resolve(self._run_tasks(await self._sqlite_store() if self._dialect == "sqlite" else None))
+        return True
+
+    async def _sqlite_store(self) -> str:
+        async with self._step() as db:
+            path = decode((await db.query("PRAGMA database_list"))[0][2])
+        if not path:
+            raise SendoffError("barriers need a SQLite database in a file, not in memory", "uncommitted")
+        return f"sqlite:{path}"
+
+
+async def _delete(db: Database, seq: int) -> None:
+    await db.execute(f"DELETE FROM {db.name('outbox')} WHERE seq = {int(seq)}")
+
+
+async def _close_barrier(db: Database, seq: int, message: Message) -> bool:
+    """Does what PostgreSQL's relay does at a deadline or a first failure. Returns whether the task is done."""
+    task = json.loads(message.body) if message.topic == f"{RESERVED_PREFIX}barrier" else {}
+    if task.get("act") not in ("deadline", "first_failure"):
+        return False
+
+    async def call(function: str, arguments: str, *values: object) -> Any:
+        [(result,)] = await db.query(f"SELECT {db.name(f'barrier_{function}')}({arguments})", *values)
+        return result
+
+    text, epoch = "CAST(? AS text)", int(task["epoch"])
+    names = (task.get("tenant", ""), task["barrier"], task["incarnation"], task["act"])
+    due = json.loads(await call("due", f"{text}, {text}, {text}, {epoch}, {text}", *names))
+    if due.get("stands"):
+        barrier = f"{int(due['no'])}, {epoch}"
+        if await call("close", f"{barrier}, {text}", task["act"]):
+            await call("give_up", f"{barrier}, '', {2**31 - 1}")
+            if not await call("closed", barrier):
+                return False
+    await _delete(db, seq)
+    return True

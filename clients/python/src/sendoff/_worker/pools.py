@@ -1,0 +1,56 @@
+"""Finds out how to take a connection from a pool, and how many the worker may take."""
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from .. import _values
+from .._errors import InvalidInput
+
+_CONCURRENCY_DEFAULT_MAX = 8
+_CONCURRENCY_WITHOUT_POOL = 4
+_ABANDONED_MAX = 8
+
+
+class Limits(NamedTuple):
+    concurrency: int
+    # Handlers that timed out and have not returned. Each keeps its place in the pool.
+    abandoned: int
+
+
+def connector(connect: Any) -> Callable[[], Any]:
+    methods = (getattr(connect, name, None) for name in ("connection", "acquire", "connect"))
+    found: Callable[[], Any] | None = next(filter(callable, (connect, *methods)), None)
+    # sqlite3's connections are callable.
+    if found is None or hasattr(connect, "cursor"):
+        raise InvalidInput(
+            f"expected a pool, an engine or a function that opens a connection, not {type(connect).__name__}"
+        )
+    return found
+
+
+def size(connect: Any) -> int | None:
+    """The most connections of the pool behind `connect`, if it has a limit that can be seen."""
+    owner = getattr(connect, "__self__", connect)
+    owner = getattr(owner, "session_factory", owner)
+    owner = getattr(owner, "kw", {}).get("bind", owner)
+    pool = getattr(owner, "pool", None)
+    if pool is not None and hasattr(pool, "_max_overflow"):
+        return pool.size() + pool._max_overflow if pool._max_overflow >= 0 else None
+    if hasattr(owner, "get_max_size"):
+        return int(owner.get_max_size())
+    return getattr(owner, "max_size", None) or getattr(owner, "maxsize", None)
+
+
+def limits(concurrency: int | None, pool_size: int | None, is_sqlite: bool) -> Limits:
+    if concurrency is None:
+        half = max(1, min(pool_size // 2, _CONCURRENCY_DEFAULT_MAX)) if pool_size else _CONCURRENCY_WITHOUT_POOL
+        concurrency = 1 if is_sqlite else half
+    else:
+        _values.count("concurrency", concurrency, 1000)
+        if pool_size and concurrency >= pool_size and not (is_sqlite and concurrency == 1):
+            raise InvalidInput(
+                f"the concurrency is {concurrency}, but must be below the pool's size of {pool_size}, "
+                "or handlers could take every connection"
+            )
+    spare = pool_size - concurrency - 1 if pool_size else _ABANDONED_MAX
+    return Limits(concurrency, max(1, min(spare, _ABANDONED_MAX)))

@@ -1,0 +1,122 @@
+"""Keeps a relay running."""
+
+import atexit
+import logging
+import os
+import queue
+import threading
+import time
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+from .._errors import SendoffError
+from .child import GRACE_SECONDS, Child
+from .delivery import Delivery
+from .subscriber import Subscriber
+
+_log = logging.getLogger("sendoff")
+
+START_SECONDS_MAX = 30
+_RESTART_SECONDS_FIRST = 0.2
+_RESTART_SECONDS_MAX = 10
+
+
+class Relay:
+    """Calls `deliver` on a thread of its own."""
+
+    def __init__(
+        self,
+        binary: str,
+        environment: Mapping[str, str],
+        concurrency: int,
+        subscribers: Sequence[Subscriber],
+        deliver: Callable[[Delivery], None],
+    ) -> None:
+        self._spawn = lambda: Child([binary, "worker"], environment)
+        self._subscribers = {subscriber.name: subscriber for subscriber in subscribers}
+        registrations = [subscriber.registration for subscriber in subscribers]
+        self._greeting = {"type": "start", "protocol": 1, "concurrency": concurrency, "subscribers": registrations}
+        self._deliver = deliver
+        self._pid = os.getpid()
+        self._child: Child | None = None
+        self._spawning = threading.Lock()
+        self._stopping = threading.Event()
+        self._was_ready = False
+        # Gets None when the first relay is ready, or else the reason why not.
+        self._started: queue.SimpleQueue[str | None] = queue.SimpleQueue()
+        self._thread = threading.Thread(target=self._supervise, name="sendoff-relay", daemon=True)
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this process is a fork of the one that runs the relay."""
+        return self._pid != os.getpid()
+
+    def start(self) -> None:
+        self._thread.start()
+        # Without `stop`, the relay would take the application's exit for a crash.
+        atexit.register(self.stop)
+        try:
+            failure = self._started.get(timeout=START_SECONDS_MAX)
+        except queue.Empty:
+            failure = f"it was not ready after {START_SECONDS_MAX} s; is the database reachable?"
+        if failure is not None:
+            raise SendoffError(f"the relay did not start: {failure}", "relay")
+
+    def stop(self, seconds: float = 0) -> None:
+        """Waits so long for the answers to running deliveries."""
+        if self.is_inherited:
+            return
+        with self._spawning:
+            self._stopping.set()
+        if self._child is not None:
+            self._child.send({"type": "stop"})
+            try:
+                self._thread.join(seconds)
+            finally:
+                self._child.end()
+            self._thread.join(GRACE_SECONDS)
+        atexit.unregister(self.stop)
+
+    def _supervise(self) -> None:
+        delay = _RESTART_SECONDS_FIRST
+        while True:
+            began = time.monotonic()
+            try:
+                failure = self._run()
+            except Exception as error:  # noqa: BLE001
+                failure = f"{type(error).__name__}: {error}"
+            if not self._was_ready or self._stopping.is_set():
+                self._started.put(failure)
+                return
+            if time.monotonic() - began > _RESTART_SECONDS_MAX:
+                delay = _RESTART_SECONDS_FIRST
+            _log.error("the relay ended (%s); starting another in %.1f s", failure, delay)
+            self._stopping.wait(delay)
+            delay = min(delay * 2, _RESTART_SECONDS_MAX)
+
+    def _run(self) -> str:
+        """Runs one relay, and returns why it ended."""
+        with self._spawning:
+            if self._stopping.is_set():
+                return "the worker was stopped"
+            child = self._child = self._spawn()
+            child.send(self._greeting)
+        failure = None
+        try:
+            for line in child.lines():
+                failure = self._receive(child, line) or failure
+        finally:
+            status = child.end()
+            child.close_output()
+        return failure or f"exit status {status}; see its log on standard error"
+
+    def _receive(self, child: Child, line: dict[str, Any]) -> str | None:
+        match line.get("type"):
+            case "deliver":
+                self._deliver(Delivery(self._subscribers[line["subscriber"]], line, child.send))
+            case "ready" if not self._was_ready:
+                self._was_ready = True
+                self._started.put(None)
+            case "error":
+                return str(line["error"])
+        return None

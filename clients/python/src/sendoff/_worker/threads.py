@@ -1,0 +1,115 @@
+"""Runs deliveries on threads. They are daemons, so that a handler that hangs cannot keep the application alive."""
+
+import logging
+import queue
+import sys
+import threading
+import time
+import traceback
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from .._drivers import run
+from .._guard import Enter
+from .delivery import Delivery, summary
+from .pools import Limits
+from .session import Session
+
+_log = logging.getLogger("sendoff")
+
+
+@dataclass
+class _Job:
+    session: Session = field(default_factory=Session)
+    thread_id: int = 0
+    ender: threading.Thread | None = None
+
+
+class Threads:
+    def __init__(self, enter: Enter, limits: Limits, shortest_timeout: float, clean_up: Callable[[], None]) -> None:
+        self._enter = enter
+        self._limits = limits
+        self._shortest_timeout = shortest_timeout
+        self._clean_up = clean_up
+        self._lock = threading.Lock()
+        self._jobs: dict[Delivery, _Job] = {}
+        # There is a thread for each job, so nothing waits here for long.
+        self._queue: queue.SimpleQueue[tuple[Delivery, _Job] | None] = queue.SimpleQueue()
+        self._threads: list[threading.Thread] = []
+        self._closed = threading.Event()
+        self._spawn(self._watch)
+
+    def deliver(self, delivery: Delivery) -> None:
+        with self._lock:
+            if self._closed.is_set() or delivery.is_refused(self._jobs, self._limits):
+                return
+            if len(self._threads) <= len(self._jobs):
+                self._threads.append(self._spawn(self._work))
+            job = self._jobs[delivery] = _Job()
+            delivery.watch = job.session.watch
+            self._queue.put((delivery, job))
+
+    def close(self) -> None:
+        """Abandons the handlers that are still running."""
+        with self._lock:
+            self._closed.set()
+            for delivery, job in self._jobs.items():
+                if not delivery.abandoned:
+                    delivery.abandoned = True
+                    self._end(job)
+            busy = {job.thread_id for job in self._jobs.values()}
+            enders = [job.ender for job in self._jobs.values() if job.ender]
+        for _ in self._threads:
+            self._queue.put(None)
+        deadline = time.monotonic() + 1
+        for thread in enders + [thread for thread in self._threads if thread.ident not in busy]:
+            thread.join(max(0, deadline - time.monotonic()))
+
+    def _spawn(self, target: Callable[[], None]) -> threading.Thread:
+        def main() -> None:
+            try:
+                target()
+            finally:
+                self._clean_up()
+
+        thread = threading.Thread(target=main, name="sendoff-worker", daemon=True)
+        thread.start()
+        return thread
+
+    def _work(self) -> None:
+        while taken := self._queue.get():
+            delivery, job = taken
+            job.thread_id = threading.get_ident()
+            error = run(delivery.apply(self._enter))
+            with self._lock:
+                ender = job.ender
+                if ender is None:
+                    # Before the answer, so that the next delivery finds this thread free.
+                    del self._jobs[delivery]
+            delivery.finish(error)
+            if ender is not None:
+                ender.join()
+                with self._lock:
+                    del self._jobs[delivery]
+
+    def _watch(self) -> None:
+        # A delivery that arrives during the wait cannot expire before it ends.
+        wait = self._shortest_timeout
+        while not self._closed.wait(max(wait, 0.01)):
+            with self._lock:
+                for delivery, job in self._jobs.items():
+                    frame = sys._current_frames().get(job.thread_id)
+                    if delivery.expire(traceback.walk_stack(frame) if frame else ()):
+                        self._end(job)
+                left = [delivery.deadline - time.monotonic() for delivery in self._jobs if not delivery.abandoned]
+            wait = min([self._shortest_timeout, *left])
+
+    def _end(self, job: _Job) -> None:
+        def end() -> None:
+            try:
+                run(job.session.end(self._enter))
+            except Exception as error:  # noqa: BLE001
+                _log.error("an abandoned handler cannot commit, but keeps its locks for now: %s", summary(error))
+
+        # Waiting for a connection must not delay other timeouts.
+        job.ender = self._spawn(end)
