@@ -32,6 +32,7 @@ mod target;
 mod terminal;
 #[cfg(feature = "postgres")]
 mod wal;
+mod worker;
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -59,6 +60,10 @@ fn main() -> ExitCode {
     let format = if arguments.global.json { Format::Json } else { Format::Text };
     let exit = match run(&arguments, flags, format) {
         Ok(exit) => exit,
+        Err(Failure::Error { exit, error }) if matches!(arguments.command, Command::Worker(_)) => {
+            worker::report_to_parent(&error);
+            exit
+        }
         Err(failure) => {
             terminal::clear();
             format.report_failure(&failure)
@@ -178,6 +183,10 @@ async fn dispatch(
             Box::pin(commands::relay::dry_run::run(configuration, relay.limit, format)).await
         }
         Command::Relay(relay) => commands::relay::run(configuration, relay, format).await,
+        Command::Worker(worker) => Box::pin(commands::worker::run(configuration, worker)).await,
+        Command::Subscribers { command } => {
+            commands::subscribers::run(configuration, command, format).await
+        }
         Command::Status(status) => commands::status::run(configuration, status, format).await,
         Command::Show(show) => Box::pin(commands::show::run(configuration, show, format)).await,
         Command::Messages { command } => {
@@ -206,11 +215,6 @@ async fn dispatch(
         }
         Command::Completions { shell } => commands::completions::run(*shell),
         Command::Man { folder } => commands::man::run(folder),
-        Command::Import { command: ImportCommand::Debezium(connector) } => {
-            commands::import::debezium::run(connector, format)
-        }
-        Command::Import { command: ImportCommand::Table(table) } => {
-            Box::pin(commands::import::table::run(configuration, table, format)).await
-        }
+        Command::Import { command } => commands::import::run(configuration, command, format).await,
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sendoff::publisher::Publisher;
-use sendoff::relay::Routes;
+use sendoff::relay::{Routes, RoutesBuilder};
 use sendoff::{Error, ErrorKind, Subscriber, TargetDriver, target_drivers};
 
 use crate::configuration::{Configuration, FILE_DEFAULT, Origin, settings};
@@ -50,30 +50,41 @@ impl Targets {
     }
 
     fn routed(configuration: &Configuration) -> Result<Self, Failure> {
-        let table = configuration.routes();
-        let mut routes = Routes::builder();
-        let mut shown = Vec::new();
-        let mut to_stdout = 0;
-        for target in &table.targets {
-            let own = configuration.of_target(target);
-            let url = own.text(&settings::TO).unwrap_or_default();
-            let (publisher, address) = open(&own, url).map_err(|error| {
-                unusable(error.subject(format!("{}, target `{}`", target.origin, target.name)))
-            })?;
-            to_stdout += usize::from(is_stdout(url));
-            shown.push(format!("{} ({address})", target.name));
-            routes = routes.target_with(&target.name, publisher, configuration.policy_of(target)?);
-        }
-        for rule in &table.routes {
-            routes = routes.rule(rule.topics.clone(), &rule.target);
-        }
+        let routes = add_routes(configuration, Routes::builder(), |target| target)?.build()?;
+        let shown = routes.targets().map(|(name, address)| format!("{name} ({address})"));
+        let to_stdout = routes.targets().filter(|(_, address)| is_stdout(address)).count();
         Ok(Self {
-            routes: routes.build()?,
-            shown: shown.join(", "),
+            shown: shown.collect::<Vec<_>>().join(", "),
             is_stdout: to_stdout > 0,
-            only_stdout: to_stdout == table.targets.len(),
+            only_stdout: to_stdout == routes.targets().count(),
+            routes,
         })
     }
+}
+
+/// Opens the targets of the file's routes, and adds them and their rules.
+///
+/// # Errors
+/// As for [`Targets::open`].
+pub(crate) fn add_routes(
+    configuration: &Configuration,
+    mut routes: RoutesBuilder,
+    wrap: impl Fn(Arc<dyn Publisher>) -> Arc<dyn Publisher>,
+) -> Result<RoutesBuilder, Failure> {
+    let table = configuration.routes();
+    for target in &table.targets {
+        let own = configuration.of_target(target);
+        let url = own.text(&settings::TO).unwrap_or_default();
+        let (publisher, _) = open(&own, url).map_err(|error| {
+            unusable(error.subject(format!("{}, target `{}`", target.origin, target.name)))
+        })?;
+        routes =
+            routes.target_with(&target.name, wrap(publisher), configuration.policy_of(target)?);
+    }
+    for rule in &table.routes {
+        routes = routes.rule(rule.topics.clone(), &rule.target);
+    }
+    Ok(routes)
 }
 
 fn open(configuration: &Configuration, url: &str) -> Result<(Arc<dyn Publisher>, String), Error> {
@@ -98,7 +109,7 @@ fn unusable(error: Error) -> Failure {
     }
 }
 
-fn is_stdout(url: &str) -> bool {
+pub(crate) fn is_stdout(url: &str) -> bool {
     url.starts_with("stdout:")
 }
 

@@ -25,6 +25,8 @@ pub struct WebhookExtras {
     pub(super) proxy: Option<WebhookAddress>,
     /// The relay's publish timeout was set explicitly, even if to its default.
     pub(super) keeps_relay_timeout: bool,
+    /// The number of concurrent requests follows the receiver's pace.
+    pub(super) is_paced: bool,
 }
 
 impl WebhookExtras {

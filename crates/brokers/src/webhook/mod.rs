@@ -69,6 +69,7 @@ mod driver;
 mod extras;
 mod headers;
 mod network;
+mod pace;
 mod pool;
 mod publisher;
 mod redirect;

@@ -29,6 +29,7 @@ use crate::webhook::deadline::Deadline;
 use crate::webhook::extras::WebhookExtras;
 use crate::webhook::headers::{render, webhook_id};
 use crate::webhook::network::Private;
+use crate::webhook::pace::Pace;
 use crate::webhook::pool::Pool;
 use crate::webhook::redirect::{self, Redirects};
 use crate::webhook::refusals::Refusals;
@@ -49,6 +50,7 @@ pub struct WebhookPublisher {
     redirect_tls: Option<TlsConnector>,
     /// Limits concurrent publishes.
     permits: Semaphore,
+    pace: Pace,
     pool: Pool,
     refusals: Mutex<Refusals>,
     deadline: Deadline,
@@ -115,6 +117,7 @@ impl WebhookPublisher {
             tls: connector(address.url().scheme() == "https", extras.client_certificate.clone())?,
             redirect_tls: connector(options.redirects == Redirects::Follow, None)?,
             permits: Semaphore::new(options.in_flight_max),
+            pace: Pace::default(),
             pool: Pool::default(),
             refusals: Mutex::default(),
             deadline: Deadline::new(options.answer_timeout),
@@ -332,7 +335,9 @@ impl Publisher for WebhookPublisher {
     }
 
     fn limits(&self) -> PublisherLimits {
-        PublisherLimits { in_flight_max: self.options.in_flight_max, ..PublisherLimits::default() }
+        let paced = if self.extras.is_paced { self.pace.limit() } else { usize::MAX };
+        let in_flight_max = self.options.in_flight_max.min(paced);
+        PublisherLimits { in_flight_max, ..PublisherLimits::default() }
     }
 
     fn default_timeout(&self) -> Option<Duration> {
@@ -348,6 +353,7 @@ impl Publisher for WebhookPublisher {
         let headers =
             self.sign(render(message, self.extras.content_type.as_ref())?, &id, message.body())?;
         let timeout = self.options.answer_timeout;
+        let _request = self.pace.begin();
         let posting = self.deadline.run(Box::pin(self.post(&id, &headers, message.body())));
         self.unless_closed(async {
             posting.await.unwrap_or_else(|| {

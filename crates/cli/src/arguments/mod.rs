@@ -94,6 +94,13 @@ pub(crate) enum Command {
     Send(SendArguments),
     /// Publish committed messages to a target
     Relay(RelayArguments),
+    /// Relay to the subscribers of the parent process; a client's Worker starts this
+    Worker(WorkerArguments),
+    /// List or remove the subscribers of workers
+    Subscribers {
+        #[command(subcommand)]
+        command: SubscribersCommand,
+    },
     /// Post a broker's messages to your application, in key order
     Consume,
     /// Count pending, held, quarantined and published messages
@@ -194,6 +201,26 @@ pub(crate) struct RelayArguments {
     #[arg(long, value_name = "N", default_value_t = 5, requires = "dry_run")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=100))]
     pub(crate) limit: u32,
+}
+
+/// `sendoff worker`.
+#[derive(Debug, Args)]
+pub(crate) struct WorkerArguments {
+    /// Only apply the barrier commands and deadlines that are due, and exit; for tests
+    #[arg(long)]
+    pub(crate) run_tasks: bool,
+}
+
+/// `sendoff subscribers`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum SubscribersCommand {
+    /// List the subscribers and their topics
+    List,
+    /// Stop copying messages for a subscriber that no worker runs any more
+    Remove {
+        /// The subscriber's name
+        name: String,
+    },
 }
 
 /// `sendoff up`.

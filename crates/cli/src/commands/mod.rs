@@ -26,6 +26,8 @@ pub(crate) mod send;
 pub(crate) mod serve;
 pub(crate) mod show;
 pub(crate) mod status;
+pub(crate) mod subscribers;
 pub(crate) mod tail;
 #[cfg(feature = "postgres")]
 pub(crate) mod wal;
+pub(crate) mod worker;

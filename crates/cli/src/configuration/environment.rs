@@ -14,7 +14,7 @@ pub(super) struct Environment {
 }
 
 /// Variables that Sendoff reads but that are not settings.
-const OTHERS: [&str; 2] = ["SENDOFF_CONFIG", "SENDOFF_HOST_TOKENS"];
+const OTHERS: [&str; 3] = ["SENDOFF_BINARY", "SENDOFF_CONFIG", "SENDOFF_HOST_TOKENS"];
 /// The prefix of the test suite's variables.
 const TESTS: &str = "SENDOFF_TEST_";
 

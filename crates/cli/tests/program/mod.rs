@@ -70,3 +70,4 @@ mod verify;
 mod views;
 mod wal;
 mod webhook;
+mod worker;

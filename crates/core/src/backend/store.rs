@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::barrier::BarrierAdmin;
 use crate::consumer::ConsumerStore;
 use crate::error::{Error, ErrorKind, Result};
-use crate::step::StepStore;
+use crate::step::{ItemAdmin, StepStore};
 use crate::store::{
     ClaimStore, Doctor, OutboxAdmin, OutboxStore, PauseAdmin, RetentionAdmin, SchemaState,
     TailAdmin,
@@ -36,6 +36,7 @@ pub struct Store {
     tail: Option<Arc<dyn TailAdmin>>,
     row_locks: Option<Arc<dyn ClaimStore>>,
     scripts: Option<Arc<dyn StepStore>>,
+    items: Option<Arc<dyn ItemAdmin>>,
     doctor: Option<Arc<dyn Doctor>>,
 }
 
@@ -59,6 +60,7 @@ impl Store {
             tail: None,
             row_locks: None,
             scripts: None,
+            items: None,
             doctor: None,
         }
     }
@@ -121,6 +123,12 @@ impl Store {
     #[must_use]
     pub fn with_scripts(self, scripts: Arc<dyn StepStore>) -> Self {
         Self { scripts: Some(scripts), ..self }
+    }
+
+    /// Declares support for items outside scripts, which workers need.
+    #[must_use]
+    pub fn with_items(self, items: Arc<dyn ItemAdmin>) -> Self {
+        Self { items: Some(items), ..self }
     }
 
     /// Declares support for diagnostics.
@@ -201,6 +209,14 @@ impl Store {
     /// [`ErrorKind::Invalid`] if the store lacks this capability.
     pub fn scripts(&self) -> Result<Arc<dyn StepStore>> {
         self.scripts.clone().ok_or_else(|| self.unsupported("scripts"))
+    }
+
+    /// The API for items outside scripts.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Invalid`] if the store lacks this capability.
+    pub fn items(&self) -> Result<Arc<dyn ItemAdmin>> {
+        self.items.clone().ok_or_else(|| self.unsupported("workers"))
     }
 
     /// The API for diagnostics.

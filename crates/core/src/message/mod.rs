@@ -28,6 +28,22 @@ use crate::time::Timestamp;
 /// The topic prefix reserved for Sendoff's internal tasks.
 pub const RESERVED_PREFIX: &str = "$sendoff.";
 
+/// A worker copies a message for each subscriber. This prefix, the subscriber's name and a dot come
+/// before the copy's source, topic and key.
+pub const SUBSCRIBER_PREFIX: &str = "_subscriber.";
+
+/// Splits the source, topic or key of a subscriber's copy into the subscriber and the rest.
+///
+/// ```
+/// use sendoff_core::message::split_subscriber;
+/// assert_eq!(split_subscriber("_subscriber.email.orders.paid"), Some(("email", "orders.paid")));
+/// assert_eq!(split_subscriber("orders.paid"), None);
+/// ```
+#[must_use]
+pub fn split_subscriber(name: &str) -> Option<(&str, &str)> {
+    name.strip_prefix(SUBSCRIBER_PREFIX)?.split_once('.')
+}
+
 /// A message: id, source, topic, optional key, headers, body and optional due time.
 ///
 /// Source and id together identify the message in every delivery. The body is opaque bytes.

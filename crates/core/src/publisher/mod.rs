@@ -69,6 +69,12 @@ pub trait Publisher: fmt::Debug + Send + Sync + 'static {
         None
     }
 
+    /// Whether [`Self::default_timeout`] applies even if the relay's timeout was changed, because
+    /// the publisher enforces limits of its own. The default is `false`.
+    fn keeps_default_timeout(&self) -> bool {
+        false
+    }
+
     /// The topic, subject or stream that the message is published to, for display. The default is
     /// the message's topic.
     fn destination(&self, message: &Message) -> String {

@@ -15,7 +15,8 @@ pub(super) const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The publisher's own timeout, unless the relay's was changed from its default.
 pub(super) fn timeout_for(publisher: &dyn Publisher, configured: Duration) -> Duration {
-    let own = publisher.default_timeout().filter(|_| configured == PUBLISH_TIMEOUT);
+    let applies = configured == PUBLISH_TIMEOUT || publisher.keeps_default_timeout();
+    let own = publisher.default_timeout().filter(|_| applies);
     own.map_or(configured, |own| own.clamp(PUBLISH_TIMEOUT, Duration::from_secs(3_600)))
 }
 

@@ -19,7 +19,7 @@ use crate::store::clean_error;
 pub const TARGET_DEFAULT: &str = "default";
 
 /// Maximum targets per relay. Each gets a share of its memory.
-pub const TARGETS_MAX: usize = 64;
+pub const TARGETS_MAX: usize = 256;
 
 /// Where messages go: named targets, and the rules that pick one of them.
 ///
@@ -337,6 +337,6 @@ mod tests {
         let many = (0..=TARGETS_MAX)
             .fold(Routes::builder(), |routes, n| routes.target(format!("t{n}"), publisher()));
         let error = many.rule(topics(">"), "t0").build().unwrap_err().to_string();
-        assert!(error.contains("65 targets"), "{error}");
+        assert!(error.contains("257 targets"), "{error}");
     }
 }

@@ -9,6 +9,7 @@
 //! the commit compares it with the barrier's actual result.
 
 mod item;
+mod item_admin;
 mod operation;
 mod port;
 
@@ -16,6 +17,7 @@ pub use item::{
     Item, ItemQuery, ItemWrite, KEY_BYTES_MAX, LIVES_DEFAULT, LIVES_MAX, PAGE_BYTES_MAX, PAGE_MAX,
     VALUE_BYTES_MAX,
 };
+pub use item_admin::ItemAdmin;
 pub use operation::{BarrierAnswer, BarrierOperation};
 pub use port::{
     Assumed, BarrierSnapshot, Conflict, Handled, Step, StepEnd, StepSnapshot, StepStore,

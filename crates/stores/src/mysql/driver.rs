@@ -44,6 +44,7 @@ impl Driver for MySqlDriver {
             .with_pauses(store.clone())
             .with_tail(store.clone())
             .with_row_locks(store.clone())
+            .with_items(store.clone())
             .with_doctor(store))
     }
 }

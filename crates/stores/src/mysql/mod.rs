@@ -33,6 +33,7 @@ mod fields;
 mod history;
 mod holds;
 mod inbox;
+mod items;
 mod lease;
 mod listing;
 mod login;

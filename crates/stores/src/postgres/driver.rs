@@ -53,7 +53,8 @@ impl Driver for PostgresDriver {
         if let Some(keys) = StoreContext::of(options).key_source {
             store = store.with_key_source(keys);
         }
-        Ok(Store::full(Arc::new(store)))
+        let store = Arc::new(store);
+        Ok(Store::full(store.clone()).with_items(store))
     }
 }
 

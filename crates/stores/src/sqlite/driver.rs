@@ -35,7 +35,8 @@ impl Driver for SqliteDriver {
         if let Some(keys) = StoreContext::of(options).key_source {
             store = store.with_key_source(keys);
         }
-        Ok(Store::full(Arc::new(store)))
+        let store = Arc::new(store);
+        Ok(Store::full(store.clone()).with_items(store))
     }
 }
 

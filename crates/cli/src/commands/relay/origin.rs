@@ -16,6 +16,7 @@ use crate::log::QUARANTINE;
 use crate::stall;
 use crate::store::{Store, unread_emitted};
 use crate::target::Targets;
+use crate::worker;
 
 pub(super) enum Origin {
     Store(Box<Store>),
@@ -105,7 +106,10 @@ impl Origin {
     /// Checks that the schema or table is usable by a relay.
     pub(super) async fn check(&self) -> Result<(), Error> {
         match self {
-            Self::Store(store) => store.check_schema().await,
+            Self::Store(store) => {
+                store.check_schema().await?;
+                worker::refuse_if_subscribed(store).await
+            }
             Self::Table(table) => table.backend.check_table().await,
         }
     }

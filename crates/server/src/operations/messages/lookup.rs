@@ -3,6 +3,7 @@
 use sendoff_core::Result;
 use sendoff_core::backend::Store;
 use sendoff_core::inbox::QuarantinedDelivery;
+use sendoff_core::message::split_subscriber;
 use sendoff_core::store::{
     ListedMessage, MessageDetails, MessageFilter, MessageStatus, OutboxAdmin, PauseStatus, Place,
     RetainedMessage, RetainedQuery, Stall, WaitsFor,
@@ -141,6 +142,9 @@ fn explained(details: &MessageDetails, pauses: &[PauseStatus], conditions: &Cond
             (name.clone(), masked_header(&message.topic, name, value))
         };
         message.headers = Some(details.headers.iter().map(masked).collect());
+    }
+    // A subscriber's response is a stack trace, which has no payload.
+    if message.headers.is_some() || split_subscriber(&message.source).is_some() {
         message.response.clone_from(&details.response);
     }
     message

@@ -57,7 +57,8 @@ pub struct Message {
     pub failures: Vec<Attempt>,
     /// Its headers, with credentials masked. Only for those who may see bodies.
     pub headers: Option<BTreeMap<String, String>>,
-    /// The start of the receiver's last response. Only for those who may see bodies.
+    /// The start of the receiver's last response, for those who may see bodies, or of a subscriber's
+    /// stack trace.
     pub response: Option<String>,
     /// The first 16 KiB. Only for operators, and only if the server shows bodies.
     #[serde(rename = "body_base64", serialize_with = "base64")]

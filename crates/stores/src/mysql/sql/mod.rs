@@ -15,6 +15,7 @@ pub(super) mod fetch;
 pub(super) mod health;
 pub(super) mod holds;
 pub(super) mod inbox;
+pub(super) mod items;
 pub(super) mod lease;
 pub(super) mod pause;
 pub(super) mod schema;

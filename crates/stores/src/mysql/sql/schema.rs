@@ -14,6 +14,7 @@ pub(in crate::mysql) const MIGRATIONS: &[&str] = &[
     include_str!("../migrations/0005_actions.sql"),
     include_str!("../migrations/0006_progress.sql"),
     include_str!("../migrations/0007_lease.sql"),
+    include_str!("../migrations/0008_items.sql"),
 ];
 
 pub(in crate::mysql) const VERSION_TABLE: &str =

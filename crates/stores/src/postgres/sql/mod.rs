@@ -334,7 +334,7 @@ pub(super) use stall::{
     STALL_ACCESS, STALL_LOCKS, STALL_PROGRESS, STALL_SCHEMA, STALL_SETTINGS, lock_timeout,
 };
 pub(super) use step::{
-    BEGIN_SNAPSHOT, ITEM, ITEMS, ITEMS_DELETE, ITEMS_PUT, ITEMS_SWEEP, item_lock,
+    BEGIN_SNAPSHOT, ITEM, ITEMS, ITEMS_ALL, ITEMS_DELETE, ITEMS_PUT, ITEMS_SWEEP, item_lock,
 };
 pub(super) use tail::{BODIES, RECENT};
 

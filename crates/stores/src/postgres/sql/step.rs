@@ -40,6 +40,12 @@ pub(in crate::postgres) const ITEMS: &str = concat!(
       WHERE p.before < $6::bigint ORDER BY p.key"
 );
 
+pub(in crate::postgres) const ITEMS_ALL: &str = concat!(
+    "SELECT i.key, i.value FROM sendoff.item i WHERE i.tenant = $1::text AND ",
+    item_is_live!(),
+    " ORDER BY i.key"
+);
+
 /// Upserts items. $5 is each item's TTL in microseconds, or null. Keys must be distinct.
 pub(in crate::postgres) const ITEMS_PUT: &str = "\
     INSERT INTO sendoff.item (tenant, key, value, version, expires_at) \

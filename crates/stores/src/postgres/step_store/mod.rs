@@ -5,6 +5,7 @@
 //! do their own locking.
 
 mod commit;
+mod items;
 mod snapshot;
 
 use async_trait::async_trait;

@@ -4,6 +4,7 @@
 //! The commit is one short transaction on the store's writer, so its checks and writes are atomic.
 
 mod commit;
+mod items;
 mod snapshot;
 
 use async_trait::async_trait;

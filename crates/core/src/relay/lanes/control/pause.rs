@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::Result;
-use crate::message::{Message, TopicPattern};
+use crate::message::{Message, TopicPattern, split_subscriber};
 use crate::relay::lanes::{Engine, Event, STORE_BACKOFF};
 use crate::relay::route::Routes;
 use crate::store::{
@@ -86,12 +86,17 @@ impl Matcher {
         if self.pauses.is_empty() || message.is_reserved() {
             return None;
         }
-        let by_key = message.key().and_then(|key| self.keys.get(key));
-        let mut topics = self.topics.iter();
+        let by_key = message.key().and_then(|key| names(key).find_map(|key| self.keys.get(key)));
+        let by_topic = |topic| self.topics.iter().find(|(of, _)| of.matches(topic));
         by_key
-            .or_else(|| topics.find_map(|(of, mark)| of.matches(message.topic()).then_some(mark)))
+            .or_else(|| names(message.topic()).find_map(by_topic).map(|(_, mark)| mark))
             .or_else(|| self.targets.get(&target?))
     }
+}
+
+/// A pause of a topic or key also applies to subscribers' copies.
+fn names(name: &str) -> impl Iterator<Item = &str> {
+    std::iter::once(name).chain(split_subscriber(name).map(|(_, original)| original))
 }
 
 /// Rows that were handed over stay parked for as long as their request lasts.

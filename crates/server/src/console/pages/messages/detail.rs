@@ -1,6 +1,7 @@
 //! Everything that is known under one id.
 
 use maud::{Markup, html};
+use sendoff_core::message::split_subscriber;
 use sendoff_core::store::{ListedMessage, Place};
 use sendoff_core::text::escape;
 
@@ -49,6 +50,7 @@ fn of_outbox(context: &Context, message: &Message) -> Markup {
         a href=(context.url("/messages", &behind)) { (capped(message.held, ListedMessage::HELD_MAX)) }
     };
     let facts = facts([
+        ("Subscriber", split_subscriber(&message.source).map(|(subscriber, _)| name(subscriber))),
         ("Topic", is_known.then(|| filter_link(context, "topic", Some(&message.topic)))),
         ("Key", message.key.as_deref().map(|key| filter_link(context, "key", Some(key)))),
         ("Source", Some(name(&message.source))),
@@ -136,13 +138,15 @@ fn failures(message: &Message) -> Markup {
     }
 }
 
-/// What only operators who may see bodies get.
+/// Except for a stack trace, only operators who may see bodies get this.
 fn contents(context: &Context, message: &Message) -> Markup {
     let text = |text: &str| html! { pre { @for line in text.lines() { (escape(line)) "\n" } } };
     let hidden = "Hidden. Operators see them if `admin.bodies` is `operators`.";
+    let is_copy = split_subscriber(&message.source).is_some();
+    let heading = if is_copy { "Start of the stack trace" } else { "Start of the last response" };
     html! {
         @if let Some(response) = &message.response {
-            div.part { h3 { "Start of the last response" } (text(response)) }
+            div.part { h3 { (heading) } (text(response)) }
         }
         @if let Some(headers) = message.headers.as_ref().filter(|headers| !headers.is_empty()) {
             div.part {

@@ -1,0 +1,186 @@
+//! The lines exchanged with the parent process, as in `docs/reference/worker-protocol.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{BufRead, Read, Write};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use sendoff::message::TopicPattern;
+use sendoff::{Error, Message, PublishError, Result};
+use serde::{Deserialize, Serialize};
+
+const VERSION: u32 = 1;
+const LINE_BYTES_MAX: u64 = 1 << 20;
+const OPERATION: &str = "reading from the application";
+
+#[derive(Debug, Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+pub(super) enum Incoming {
+    Start(serde_json::Value),
+    Result(Answer),
+    Stop,
+    #[serde(other)]
+    Unknown,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct Start {
+    pub(super) concurrency: usize,
+    pub(super) subscribers: Vec<Subscription>,
+}
+
+#[derive(Debug, Clone, Deserialize)]
+pub(super) struct Subscription {
+    pub(super) name: String,
+    pub(super) topics: Vec<String>,
+    pub(super) timeout_ms: u64,
+    pub(super) attempts_max: Option<u32>,
+    batch_max: Option<usize>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Answer {
+    pub(super) id: u64,
+    pub(super) outcome: Outcome,
+    error: Option<String>,
+    stack: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Outcome {
+    Applied,
+    Failed,
+    Rejected,
+    Unavailable,
+}
+
+#[derive(Serialize)]
+#[serde(tag = "type", rename_all = "snake_case")]
+pub(super) enum Outgoing<'a> {
+    Ready,
+    Deliver { id: u64, subscriber: &'a str, messages: Vec<Delivered<'a>> },
+    Error { error: String },
+}
+
+#[derive(Serialize)]
+pub(super) struct Delivered<'a> {
+    id: &'a str,
+    source: &'a str,
+    topic: &'a str,
+    key: Option<&'a str>,
+    headers: BTreeMap<&'a str, &'a str>,
+    body: String,
+}
+
+impl<'a> Delivered<'a> {
+    pub(super) fn of(message: &'a Message) -> Self {
+        Self {
+            id: message.id(),
+            source: message.source(),
+            topic: message.topic(),
+            key: message.key(),
+            headers: message.headers().iter().collect(),
+            body: STANDARD.encode(message.body()),
+        }
+    }
+}
+
+impl Outgoing<'_> {
+    pub(super) fn line(&self) -> Vec<u8> {
+        // These types have no map key or value that JSON could refuse.
+        let mut line = serde_json::to_vec(self).unwrap_or_default();
+        line.push(b'\n');
+        line
+    }
+}
+
+impl Answer {
+    pub(super) fn result(&self) -> Result<(), PublishError> {
+        let error = self.error.as_deref().unwrap_or("the handler failed");
+        let failure = match self.outcome {
+            Outcome::Applied => return Ok(()),
+            Outcome::Failed => PublishError::failed(error),
+            Outcome::Rejected => PublishError::permanent(error),
+            Outcome::Unavailable => return Err(PublishError::unreachable(error)),
+        };
+        Err(failure.with_response(self.stack.as_deref().unwrap_or_default().as_bytes()))
+    }
+}
+
+impl Subscription {
+    pub(super) fn batch_max(&self) -> usize {
+        self.batch_max.unwrap_or(1)
+    }
+
+    pub(super) fn patterns(&self) -> Result<Vec<TopicPattern>> {
+        self.topics.iter().map(|pattern| pattern.parse()).collect()
+    }
+
+    fn check(&self) -> Result<()> {
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+        let what = if !(1..=64).contains(&self.name.len()) || !self.name.chars().all(is_plain) {
+            "a subscriber's name must be 1 to 64 ASCII letters, digits, `-` and `_`"
+        } else if self.patterns()?.is_empty() {
+            "a subscriber needs a topic"
+        } else if !(1..=1_800_000).contains(&self.timeout_ms) {
+            "timeout_ms must be between 1 ms and 30 minutes"
+        } else if !(1..=100).contains(&self.batch_max()) {
+            "batch_max must be between 1 and 100"
+        } else {
+            return Ok(());
+        };
+        Err(Error::invalid(OPERATION, what).subject(format!("subscriber {:?}", self.name)))
+    }
+}
+
+/// Blocks until the next line. Returns `None` at the end of the input.
+pub(super) fn read() -> Result<Option<Incoming>> {
+    let mut line = Vec::new();
+    let read = std::io::stdin().lock().take(LINE_BYTES_MAX + 1).read_until(b'\n', &mut line);
+    if read.is_ok_and(|bytes| bytes as u64 > LINE_BYTES_MAX) {
+        return Err(Error::invalid(OPERATION, "a line is longer than 1 MiB"));
+    }
+    // A parent that was killed may leave half a line.
+    if !line.ends_with(b"\n") {
+        return Ok(None);
+    }
+    // The parser's own text could quote the line.
+    serde_json::from_slice(&line).map(Some).map_err(|error| {
+        Error::invalid(OPERATION, format!("a line is malformed at column {}", error.column()))
+    })
+}
+
+/// Blocks until the first line, and checks it.
+pub(crate) fn read_start() -> Result<Start> {
+    let refuse = |what: String| Error::invalid(OPERATION, what);
+    let Some(Incoming::Start(start)) = read()? else {
+        return Err(refuse("the first line must have the type `start`".to_owned()));
+    };
+    if start["protocol"] != VERSION {
+        let (asked, own) = (&start["protocol"], env!("CARGO_PKG_VERSION"));
+        return Err(refuse(format!("it needs protocol {asked}, and sendoff {own} has {VERSION}"))
+            .advice("install the same version of the client and of sendoff-cli"));
+    }
+    let start = Start::deserialize(start).map_err(|error| refuse(error.to_string()))?;
+    start.subscribers.iter().try_for_each(Subscription::check)?;
+    let names: BTreeSet<&str> = start.subscribers.iter().map(|one| one.name.as_str()).collect();
+    if names.is_empty() || names.len() < start.subscribers.len() {
+        return Err(refuse("a worker needs subscribers, each with its own name".to_owned()));
+    }
+    if !(1..=1_000).contains(&start.concurrency) {
+        return Err(refuse("concurrency must be between 1 and 1,000".to_owned()));
+    }
+    Ok(start)
+}
+
+pub(super) fn write(line: &[u8]) -> std::io::Result<()> {
+    std::io::stdout().lock().write_all(line)
+}
+
+/// Tells the application why the relay ends, so that it can raise that as its own error.
+pub(crate) fn report_to_parent(error: &Error) {
+    let error = sendoff::text::escape(&error.to_string()).to_string();
+    // There is no one to tell if the application is gone.
+    let _ = write(&Outgoing::Error { error }.line());
+}

@@ -1,0 +1,153 @@
+//! `sendoff worker`, with the test as its application. The clients' tests cover the rest.
+
+use std::io::Write;
+use std::process::ChildStdin;
+use std::time::Duration;
+
+use sendoff::backend::Options;
+use serde_json::{Value, json};
+
+use crate::program::folder::{Folder, Process, until};
+use crate::program::http::text;
+use crate::program::monitoring::listening_port;
+use crate::program::stores::on_each;
+
+fn start(changes: &Value) -> Value {
+    let mut billing = json!({ "name": "billing", "topics": ["orders.>"], "timeout_ms": 60_000 });
+    for (name, value) in changes.as_object().unwrap() {
+        billing[name] = value.clone();
+    }
+    json!({ "type": "start", "protocol": 1, "concurrency": 1, "subscribers": [billing] })
+}
+
+struct Application {
+    relay: Process,
+    input: ChildStdin,
+    lines_read: usize,
+}
+
+impl Application {
+    fn start(folder: &Folder) -> Self {
+        let mut command = folder.command(&["worker", "--log-format", "json"]);
+        command.env("SENDOFF_RELAY_LISTEN", "127.0.0.1:0");
+        let (relay, input) = Process::spawn_with_input(command);
+        let mut application = Self { relay, input, lines_read: 0 };
+        application.write(&start(&json!({})));
+        assert_eq!(application.read()["type"], "ready");
+        application
+    }
+
+    fn write(&mut self, line: &Value) {
+        writeln!(self.input, "{line}").unwrap();
+    }
+
+    fn read(&mut self) -> Value {
+        until("the relay writes a line", || self.relay.out().lines().count() > self.lines_read);
+        self.lines_read += 1;
+        serde_json::from_str(self.relay.out().lines().nth(self.lines_read - 1).unwrap()).unwrap()
+    }
+
+    /// Answers the next delivery, and returns its message's id.
+    fn answer(&mut self, outcome: &str) -> Value {
+        let delivery = self.read();
+        self.write(&json!({
+            "type": "result", "id": delivery["id"], "outcome": outcome,
+            "error": "no <amount>", "stack": "at <charge>",
+        }));
+        delivery["messages"][0]["id"].clone()
+    }
+}
+
+fn run(folder: &Folder, line: &str) -> Value {
+    folder.run(&line.split(' ').chain(["--json"]).collect::<Vec<_>>()).ok().json()
+}
+
+#[test]
+fn the_console_shows_the_subscriber_and_its_error_and_stack_as_text() {
+    on_each(|folder| {
+        let mut application = Application::start(folder);
+        run(folder, "send --topic orders.placed --id a secret");
+        assert_eq!(application.answer("rejected"), "a");
+        until("it is quarantined", || run(folder, "status")["quarantined"] == 1);
+        let page = text(listening_port(&application.relay), "/console/messages?id=a");
+        for shown in ["Subscriber", "billing", "no &lt;amount&gt;", "at &lt;charge&gt;"] {
+            assert!(page.contains(shown), "{shown}: {page}");
+        }
+        assert!(!page.contains("secret"));
+        run(folder, "messages retry a --yes");
+        assert_eq!(application.answer("applied"), "a");
+    });
+}
+
+#[test]
+fn a_pause_stops_the_copies_that_exist_already() {
+    for scope in ["--topic orders.*", "--key k", "--target billing"] {
+        let folder = Folder::with_store();
+        let mut application = Application::start(&folder);
+        run(&folder, "send --topic orders.placed --key k --id a x");
+        assert_eq!(application.answer("rejected"), "a");
+        until("it is quarantined", || run(&folder, "status")["quarantined"] == 1);
+        application.write(&json!({ "type": "stop" }));
+        application.relay.wait().ok();
+
+        run(&folder, &format!("pause {scope}"));
+        run(&folder, "messages retry a --yes");
+        let mut application = Application::start(&folder);
+        until("the copy is paused", || run(&folder, "status")["paused"] == 1);
+        run(&folder, &format!("resume {scope}"));
+        assert_eq!(application.answer("applied"), "a");
+    }
+}
+
+#[test]
+fn a_bad_start_gets_one_error_line() {
+    let folder = Folder::with_store();
+    let mut newer = start(&json!({}));
+    newer["protocol"] = 2.into();
+    for (line, expected) in [
+        ("{\"secret\n".to_owned(), "malformed"),
+        (json!({ "type": "stop" }).to_string(), "the first line"),
+        (newer.to_string(), "protocol 2"),
+        (start(&json!({ "name": "a.b" })).to_string(), "name must be"),
+        (start(&json!({ "topics": [] })).to_string(), "needs a topic"),
+        (start(&json!({ "batch_max": 101 })).to_string(), "batch_max"),
+        (start(&json!({ "timeout_ms": 0 })).to_string(), "timeout_ms"),
+    ] {
+        let output = folder.feed(&["worker"], format!("{line}\n").as_bytes());
+        let error = output.json()["error"].to_string();
+        assert!(output.code != 0 && error.contains(expected), "{line}: {output:?}");
+        assert!(!error.contains("secret"));
+    }
+}
+
+#[test]
+fn items_are_replaced_deleted_and_expired_within_their_tenant() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    on_each(|folder| {
+        let mut url = folder.store();
+        if let Some(file) = url.strip_prefix("sqlite:") {
+            url = format!("sqlite:{}", folder.path(file).display());
+        }
+        runtime.block_on(async {
+            let store = sendoff::store_drivers().open(&url, &Options::default()).unwrap();
+            let items = store.items().unwrap();
+            let (brief, long) = (Some(Duration::from_millis(1)), Some(Duration::from_secs(600)));
+            for (tenant, key, value, ttl) in [
+                ("t", "b", "1", brief),
+                ("t", "b", "\"it's \\\\ é\"", None),
+                ("t", "B", "3", long),
+                ("t", "expired", "4", brief),
+                ("t", "deleted", "5", None),
+                ("T", "deleted", "6", None),
+            ] {
+                items.put_item(tenant, key, value, ttl).await.unwrap();
+            }
+            items.delete_item("t", "deleted").await.unwrap();
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            let listed = json!(items.list_items("t").await.unwrap());
+            assert_eq!(listed, json!([["B", "3"], ["b", "\"it's \\\\ é\""]]));
+            assert_eq!(items.delete_expired_items(10).await.unwrap(), 1);
+            assert_eq!(json!(items.list_items("T").await.unwrap()), json!([["deleted", "6"]]));
+        });
+    });
+}

@@ -1,0 +1,46 @@
+//! Reads and writes items outside a step.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use sendoff_core::Result;
+use sendoff_core::step::{ItemAdmin, StepStore};
+use sendoff_core::time::whole_micros;
+use tokio_postgres::Row;
+
+use crate::postgres::sql;
+use crate::postgres::store::PostgresStore;
+
+#[async_trait]
+impl ItemAdmin for PostgresStore {
+    async fn list_items(&self, tenant: &str) -> Result<Vec<(String, String)>> {
+        let rows = self.steps.read("reading items", sql::ITEMS_ALL, &[&tenant]).await?;
+        let item = |row: &Row| (String::from_utf8_lossy(row.get(0)).into_owned(), row.get(1));
+        Ok(rows.iter().map(item).collect())
+    }
+
+    async fn put_item(
+        &self,
+        tenant: &str,
+        key: &str,
+        value: &str,
+        ttl: Option<Duration>,
+    ) -> Result<()> {
+        let ttl = ttl.map(|ttl| i64::try_from(whole_micros(ttl)).unwrap_or(i64::MAX));
+        let (keys, values, versions, ttls) =
+            (vec![key.as_bytes()], vec![value], vec![""], vec![ttl]);
+        self.steps
+            .read("writing an item", sql::ITEMS_PUT, &[&tenant, &keys, &values, &versions, &ttls])
+            .await
+            .map(drop)
+    }
+
+    async fn delete_item(&self, tenant: &str, key: &str) -> Result<()> {
+        let keys = vec![key.as_bytes()];
+        self.steps.read("deleting an item", sql::ITEMS_DELETE, &[&tenant, &keys]).await.map(drop)
+    }
+
+    async fn delete_expired_items(&self, rows_max: u32) -> Result<u64> {
+        self.sweep_items(rows_max).await
+    }
+}
