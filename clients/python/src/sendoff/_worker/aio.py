@@ -22,13 +22,14 @@ _SIGNALS = (signal.SIGINT, signal.SIGTERM)
 class Worker(BaseWorker):
     """Runs subscribers as tasks of the event loop that starts it, with the relay as a child process."""
 
+    _stopped: asyncio.Event | None = None
+
     async def start(self) -> None:
         """Returns once the subscribers are registered."""
         program = await asyncio.to_thread(binary.find, self.binary)
         self._check_stopped()
         limits = self._limits()
         self._tasks = Tasks(entering_async(self._connect), limits)
-        self._stopped = asyncio.Event()
         self._relay = self._new_relay(program, limits, self._tasks.deliver)
         try:
             await asyncio.to_thread(self._relay.start)
@@ -42,23 +43,36 @@ class Worker(BaseWorker):
         if (relay := self._relay) is None or relay.is_inherited:
             return
         try:
-            await asyncio.to_thread(relay.stop, seconds)
+            await asyncio.to_thread(relay.finish, seconds)
         finally:
             self._relay = None
-            self._stopped.set()
-            await self._tasks.close()
+            if self._stopped:
+                self._stopped.set()
+            try:
+                await self._tasks.close()
+            finally:
+                await asyncio.to_thread(relay.stop)
 
     async def run(self) -> None:
         """Starts the worker, and stops it at SIGINT or SIGTERM. Call it from the main thread."""
+        self._check_stopped()
         loop = asyncio.get_running_loop()
-        async with self:
-            try:
-                for number in _SIGNALS:
-                    loop.add_signal_handler(number, self._stopped.set)
-                await self._stopped.wait()
-            finally:
-                for number in _SIGNALS:
-                    loop.remove_signal_handler(number)
+        stopped = self._stopped = asyncio.Event()
+
+        def release() -> None:
+            # A second signal acts as usual.
+            for number in _SIGNALS:
+                loop.remove_signal_handler(number)
+            stopped.set()
+
+        try:
+            # Deliveries can begin before `start` returns.
+            for number in _SIGNALS:
+                loop.add_signal_handler(number, release)
+            async with self:
+                await stopped.wait()
+        finally:
+            release()
 
     async def drain(self, connection: Any, /, *, advance: timedelta | None = None) -> int:
         """The asynchronous version of `sendoff.Worker.drain`."""

@@ -1,5 +1,6 @@
 """The worker for synchronous connections."""
 
+import atexit
 import inspect
 import os
 import queue
@@ -23,19 +24,21 @@ if TYPE_CHECKING:
 class Worker(BaseWorker):
     """Runs subscribers on threads of this process, with the relay as its child."""
 
+    _stopped: queue.SimpleQueue[None] | None = None
+
     def start(self) -> None:
         """Returns once the subscribers are registered."""
         self._check_stopped()
         limits, program = self._limits(), binary.find(self.binary)
         shortest_timeout = min((subscriber.timeout for subscriber in self._subscribers), default=60)
         self._threads = Threads(entering(self._connect, "sendoff.aio.Worker"), limits, shortest_timeout, self._clean_up)
-        self._stopped: queue.SimpleQueue[None] = queue.SimpleQueue()
         self._relay = self._new_relay(program, limits, self._threads.deliver)
         try:
             self._relay.start()
         except BaseException:
             self.stop(timedelta(0))
             raise
+        atexit.register(self.stop, timedelta(0))
 
     def stop(self, timeout: timedelta = STOP_TIMEOUT) -> None:
         """Waits so long for running handlers, and then rolls them back. Their messages are delivered again."""
@@ -43,41 +46,47 @@ class Worker(BaseWorker):
         if (relay := self._relay) is None or relay.is_inherited:
             return
         try:
-            relay.stop(seconds)
+            relay.finish(seconds)
         finally:
             self._threads.close()
+            relay.stop()
+            atexit.unregister(self.stop)
             self._relay = None
-            self._stopped.put(None)
+            if self._stopped:
+                self._stopped.put(None)
 
     def run(self) -> None:
         """Starts the worker, and stops it at SIGINT or SIGTERM. Call it from the main thread."""
+        self._check_stopped()
         pid = os.getpid()
+        # Unlike an event, this queue may be used in a signal handler.
+        stopped = self._stopped = queue.SimpleQueue[None]()
 
         def on_signal(number: int, _: object) -> None:
             # A second signal acts as usual, and so does the first in a process that a handler has forked.
             restore()
             if os.getpid() != pid:
                 signal.raise_signal(number)
-            # Unlike an event, this queue may be used in a signal handler.
-            self._stopped.put(None)
+            stopped.put(None)
 
         def restore() -> None:
             for number, handler in before.items():
                 signal.signal(number, handler)
 
         before = {number: signal.getsignal(number) or signal.SIG_DFL for number in (signal.SIGINT, signal.SIGTERM)}
-        with self:
-            try:
-                for number in before:
-                    signal.signal(number, on_signal)
-                self._stopped.get()
-            finally:
-                restore()
+        try:
+            # Deliveries can begin before `start` returns.
+            for number in before:
+                signal.signal(number, on_signal)
+            with self:
+                stopped.get()
+        finally:
+            restore()
 
     def drain(self, connection: Any, /, *, advance: timedelta | None = None) -> int:
         """For tests: runs the subscribers on this connection until no due message is left for them, without a relay.
 
-        `advance` first brings delays and deadlines forward. Returns the number of calls, or raises a handler's error.
+        `advance` lets that much time pass for delays and deadlines. Returns the number of calls.
         """
         check_synchronous(connection)
         return run(drain(connection, self._subscribers, advance, self._run_tasks))

@@ -32,11 +32,13 @@ if hasattr(os, "register_at_fork"):
 
 
 class Child:
+    process: Any
+
     def __init__(self, command: Sequence[str], environment: Mapping[str, str]) -> None:
         pipe = subprocess.PIPE
         with _forking:
             # Without buffers there are no locks, which a forked process could inherit in a locked state.
-            self.process: Any = subprocess.Popen(
+            self.process = subprocess.Popen(
                 command, bufsize=0, stdin=pipe, stdout=pipe, env=environment, start_new_session=True
             )
             _pipes.update((self.process.stdin, self.process.stdout))

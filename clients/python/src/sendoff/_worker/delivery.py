@@ -90,7 +90,7 @@ class Delivery(Attempt):
 
     def finish(self, error: BaseException | None) -> None:
         if not self.abandoned:
-            self._answer(error, reversed(list(traceback.walk_tb(error and error.__traceback__))))
+            self._answer(error, reversed(list(traceback.walk_tb(None if error is None else error.__traceback__))))
 
     def _answer(self, error: BaseException | None, frames: Frames) -> None:
         with self._lock:

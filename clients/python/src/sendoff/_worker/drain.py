@@ -29,23 +29,22 @@ _COPY_PREFIX = "_subscriber."
 async def drain(
     connection: Any, subscribers: Sequence[Subscriber], advance: timedelta | None, run_tasks: RunTasks
 ) -> int:
-    if advance is not None and _values.duration("advance", advance) < timedelta(0):
+    left = 0 if advance is None else _values.duration("advance", advance) // MICROSECOND
+    if left < 0:
         raise InvalidInput("advance must not be negative")
     state = _Drain(connection, await is_inside_transaction(connection), run_tasks)
-    if advance:
-        # On MySQL and SQLite, a barrier has no deadline until its creation is applied.
-        await state.run_barrier_tasks(await state.due())
-        await state.advance(advance // MICROSECOND)
-    for _ in range(_ROUNDS_MAX):
-        due = await state.due()
-        progressed = await state.run_barrier_tasks(due)
-        for seq, message in due.items():
-            if not message.topic.startswith((RESERVED_PREFIX, _COPY_PREFIX)):
-                progressed |= await state.handle(seq, message, subscribers)
-        if not progressed:
+    rounds = 0
+    while rounds < _ROUNDS_MAX and state.calls <= _CALLS_MAX:
+        # Before the round, or a message that comes due just after it would be in neither.
+        step = left and await state.until_next_due(left)
+        if await state.round(subscribers):
+            rounds += 1
+        elif not left:
             return state.calls
-        if state.calls > _CALLS_MAX:
-            break
+        else:
+            # One due time after another, so that a deadline does not overtake an earlier delay.
+            await state.advance(step)
+            left, rounds = left - step, 0
     raise SendoffError(f"the outbox is not empty after {state.calls} calls; do handlers send in a loop?", "endless")
 
 
@@ -70,19 +69,33 @@ class _Drain(Attempt):
         async with self.transaction(db):
             yield db
 
-    async def due(self) -> dict[int, Message]:
+    async def round(self, subscribers: Sequence[Subscriber]) -> bool:
+        """Handles what is due, and returns whether anything happened."""
         async with self._step() as db:
-            return await outbox(db, f"quarantined_at IS NULL AND (due_at IS NULL OR due_at <= {NOW[db.dialect]})")
+            due = await outbox(db, f"quarantined_at IS NULL AND (due_at IS NULL OR due_at <= {NOW[db.dialect]})")
+        progressed = await self._run_barrier_tasks(due)
+        for seq, message in due.items():
+            if not message.topic.startswith((RESERVED_PREFIX, _COPY_PREFIX)):
+                progressed |= await self._handle(seq, message, subscribers)
+        return progressed
+
+    async def until_next_due(self, microseconds_max: int) -> int:
+        async with self._step() as db:
+            gap = f"min(due_at) - {NOW[db.dialect]}"
+            if db.dialect == "postgres":
+                gap = f"CAST(extract(epoch FROM {gap}) * 1000000 AS bigint)"
+            [(found,)] = await db.query(f"SELECT {gap} FROM {db.name('outbox')} WHERE due_at > {NOW[db.dialect]}")
+        return microseconds_max if found is None else min(microseconds_max, max(1, int(found)))
 
     async def advance(self, microseconds: int) -> None:
         async with self._step() as db:
             amount = f"interval '{microseconds} microseconds'" if db.dialect == "postgres" else microseconds
             for table, column in [("outbox", "due_at"), ("barrier", "deadline_at")]:
                 await db.execute(
-                    f"UPDATE {db.name(table)} SET {column} = {column} - {amount} WHERE {column} IS NOT NULL"
+                    f"UPDATE {db.name(table)} SET {column} = {column} - {amount} WHERE {column} > {NOW[db.dialect]}"
                 )
 
-    async def handle(self, seq: int, message: Message, subscribers: Sequence[Subscriber]) -> bool:
+    async def _handle(self, seq: int, message: Message, subscribers: Sequence[Subscriber]) -> bool:
         async def enter(_: AsyncExitStack) -> Any:
             return self._connection
 
@@ -94,7 +107,7 @@ class _Drain(Attempt):
                 await _delete(db, seq)
         return bool(matching)
 
-    async def run_barrier_tasks(self, due: dict[int, Message]) -> bool:
+    async def _run_barrier_tasks(self, due: dict[int, Message]) -> bool:
         tasks = {seq: message for seq, message in due.items() if message.topic.startswith(RESERVED_PREFIX)}
         if not tasks:
             return False

@@ -7,6 +7,7 @@ import queue
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from .._errors import SendoffError
@@ -32,7 +33,7 @@ class Relay:
         subscribers: Sequence[Subscriber],
         deliver: Callable[[Delivery], None],
     ) -> None:
-        self._spawn = lambda: Child([binary, "worker"], environment)
+        self._spawn = partial(Child, [binary, "worker"], environment)
         self._subscribers = {subscriber.name: subscriber for subscriber in subscribers}
         registrations = [subscriber.registration for subscriber in subscribers]
         self._greeting = {"type": "start", "protocol": 1, "concurrency": concurrency, "subscribers": registrations}
@@ -62,18 +63,23 @@ class Relay:
         if failure is not None:
             raise SendoffError(f"the relay did not start: {failure}", "relay")
 
-    def stop(self, seconds: float = 0) -> None:
-        """Waits so long for the answers to running deliveries."""
-        if self.is_inherited:
-            return
+    def finish(self, seconds: float) -> None:
+        """Asks for no more deliveries, and waits so long for the answers to running ones."""
         with self._spawning:
+            if self._stopping.is_set():
+                return
             self._stopping.set()
         if self._child is not None:
             self._child.send({"type": "stop"})
-            try:
-                self._thread.join(seconds)
-            finally:
-                self._child.end()
+            self._thread.join(seconds)
+
+    def stop(self) -> None:
+        """Roll back running handlers first: on SQLite, the relay needs their lock to release its lanes."""
+        if self.is_inherited:
+            return
+        self.finish(0)
+        if self._child is not None:
+            self._child.end()
             self._thread.join(GRACE_SECONDS)
         atexit.unregister(self.stop)
 
