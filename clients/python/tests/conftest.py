@@ -16,6 +16,7 @@ import sendoff
 import sendoff.testing
 
 os.environ["SENDOFF_WEBHOOK_SECRETS"] = "whsec_" + "eHh4" * 8
+os.environ["SENDOFF_BINARY"] = os.environ["SENDOFF_TEST_BINARY"]
 django.conf.settings.configure(USE_TZ=True)
 django.setup()
 
@@ -30,6 +31,17 @@ class Store:
         with closing(self.connection.cursor()) as cursor:
             cursor.execute(sql)
             return [tuple(row) for row in cursor.fetchall()] if cursor.description else []
+
+    def prepare(self):
+        self.run("migrate")
+        self.query("CREATE TABLE effects (n integer)")
+        return self
+
+    def table(self, name):
+        return f"sendoff.{name}" if self.dialect == "postgres" else f"sendoff_{name}"
+
+    def effects(self):
+        return sorted(n for (n,) in self.query("SELECT n FROM effects"))
 
     def command(self, *arguments):
         return [os.environ["SENDOFF_TEST_BINARY"], *arguments, "--store", self.url]
@@ -75,8 +87,7 @@ def stores(tmp_path_factory):
         folder = tmp_path_factory.mktemp("stores")
         made = {name: stack.enter_context(empty_store(name, folder)) for name in ("postgres", "mysql", "sqlite")}
         for store in made.values():
-            store.run("migrate")
-            store.query("CREATE TABLE effects (n integer)")
+            store.prepare()
         yield made
 
 

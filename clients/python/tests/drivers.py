@@ -20,6 +20,11 @@ _loop = asyncio.new_event_loop()
 threading.Thread(target=_loop.run_forever, daemon=True).start()
 
 
+def slow(test):
+    """Leaves a test to the full run."""
+    return test if FULL else None
+
+
 async def resolve(value):
     return await value if inspect.isawaitable(value) else value
 
@@ -77,6 +82,7 @@ class DbApi:
                 return module.connect(**address(url), autocommit=autocommit, **options)
             case "sqlite3" | "aiosqlite":
                 options = {"autocommit": autocommit} if self.mode else {"isolation_level": None if autocommit else ""}
+                options["check_same_thread"] = False
                 return module.connect(urlsplit(url).path, timeout=PATIENCE_SECONDS, **options)
             case "aiomysql":
                 return module.connect(**address(url, "db"), autocommit=autocommit)
@@ -175,6 +181,17 @@ def handler(driver, url, apply, autocommit=False):
     wrapped = apply if driver.is_async else lambda *arguments: sendoff._drivers.run(apply(*arguments))
     handle = driver.module.handler("billing", connect)(wrapped)
     return lambda *request: wait(handle(*request))
+
+
+def subscribe(worker, name, topics, apply, **options):
+    """Subscribes the coroutine function `apply` to either kind of worker."""
+    is_async = isinstance(worker, sendoff.aio.Worker)
+    wrapped = apply if is_async else lambda *arguments: sendoff._drivers.run(apply(*arguments))
+    worker.subscribe(name, topics, wrapped, **options)
+
+
+async def add_effect(driver, connection, n):
+    await resolve(driver.execute(connection, f"INSERT INTO effects VALUES ({n})"))
 
 
 def plain_connection(url):

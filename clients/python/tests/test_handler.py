@@ -180,6 +180,9 @@ def test_the_django_view(connection):
 
     request = delivery("t", json=1)
     assert [post(*request), post(*request), post(*delivery("t", body="not JSON"))] == [204, 204, 422]
+    headers, body = delivery("t", body="not JSON")
+    rejected = view(RequestFactory().post("/", body, "text/plain", headers=headers))
+    assert (rejected.content, rejected["content-type"]) == (b"the body is not JSON", "text/plain; charset=utf-8")
     assert view(RequestFactory().get("/")).status_code == 405
     with override_settings(DATA_UPLOAD_MAX_MEMORY_SIZE=1):
         assert post(*delivery("t", json=22)) == 413

@@ -1,136 +1,111 @@
-"""Runs the example shop and a relay, and kills both."""
+"""Runs the example shop, and kills each of its two processes."""
 
 import json
 import os
-import socket
+import shutil
+import signal
 import subprocess
 import sys
-import threading
-import time
 from collections import Counter
-from http.client import HTTPConnection, HTTPException
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import drivers
 import pytest
+from processes import command_line, eventually, free_port, post, relays, running
 
 EXAMPLE = Path(__file__).parents[1] / "example"
-BATCHES, ITEMS = 4, 5
+MANAGE = [sys.executable, EXAMPLE / "manage.py"]
+ITEMS = 40
+DIALECTS = ["postgres", "mysql", "sqlite"]
 
 
-class Program:
-    def __init__(self, command, **variables):
-        self.lock = threading.Lock()
-        self.start = lambda: subprocess.Popen(command, env=os.environ | variables)
-        self.process, self.kills = self.start(), 0
+class Shop:
+    def __init__(self, store):
+        self.store, self.port, self.batches = store, free_port(), 0
+        self.variables = {"DATABASE_URL": store.url, "DJANGO_SETTINGS_MODULE": "shop.settings"}
+        assert self.manage("migrate", "--run-syncdb") == 0
 
-    def __enter__(self):
-        return self
+    def manage(self, *arguments):
+        return subprocess.call([*MANAGE, *arguments], env=os.environ | self.variables, timeout=drivers.PATIENCE_SECONDS)
 
-    def __exit__(self, *_):
-        with self.lock:
-            self.start = lambda: self.process
-        self.restart()
+    def serve(self):
+        return running([*MANAGE, "runserver", "--noreload", str(self.port)], self.variables)
 
-    def restart(self):
-        with self.lock:
-            self.process.kill()
-            self.process.wait()
-            self.process = self.start()
-            self.kills += 1
+    def order(self):
+        """Returns once the first of the batch's orders is invoiced."""
+        form = json.dumps({"address": f"{self.batches} Quay Street", "items": ["tent"] * ITEMS})
+        eventually(lambda: post(self.port, f"/batches/{self.batches}", form) in (200, 201))
+        invoiced = "SELECT 1 FROM shop_invoice i JOIN shop_order o ON o.id = i.order_id WHERE o.batch_id"
+        eventually(lambda: self.store.query(f"{invoiced} = '{self.batches}'"))
+        self.batches += 1
 
-
-def post(port, path, headers, body):
-    """Returns the status, or 502 if the shop is down."""
-    connection = HTTPConnection("127.0.0.1", port, timeout=drivers.PATIENCE_SECONDS)
-    try:
-        connection.request("POST", path, body, headers)
-        return connection.getresponse().status
-    except (OSError, HTTPException):
-        return 502
-    finally:
-        connection.close()
-
-
-class Proxy(BaseHTTPRequestHandler):
-    """Kills at the worst moment: after the shop has committed, and before the relay has heard of it."""
-
-    def do_POST(self):
-        server = self.server
-        body = self.rfile.read(int(self.headers["content-length"]))
-        status = post(server.shop_port, self.path, dict(self.headers), body)
-        if status == 204:
-            with server.lock:
-                server.accepted.append(self.headers["webhook-id"])
-                nth = len(server.accepted)
-            if victim := server.victims.pop(nth, None) or server.victims.pop(self.headers["sendoff-topic"], None):
-                victim.restart()
-                return
-        self.send_response(status)
-        self.end_headers()
+    def check_every_effect_is_applied_once(self):
+        query = self.store.query
+        eventually(lambda: not query(f"SELECT 1 FROM {self.store.table('outbox')}"))
+        orders = dict(query("SELECT id, batch_id FROM shop_order"))
+        invoices = dict(query("SELECT id, order_id FROM shop_invoice"))
+        assert len(orders) == self.batches * ITEMS
+        assert Counter(invoices.values()) == dict.fromkeys(orders, 1)
+        shipments = sorted(query("SELECT batch_id, address, invoices FROM shop_shipment"))
+        assert [row[:2] for row in shipments] == [(str(batch), f"{batch} Quay Street") for batch in range(self.batches)]
+        for batch, _, listed in shipments:
+            listed = json.loads(listed) if isinstance(listed, str) else listed
+            assert sorted(listed) == sorted(id for id, order in invoices.items() if orders[order] == batch)
 
 
-def eventually(condition):
-    deadline = time.monotonic() + drivers.PATIENCE_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
-
-
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
-
-
-@pytest.mark.parametrize("dialect", ["postgres", "mysql", "sqlite"] if drivers.FULL else ["postgres"])
+@pytest.mark.parametrize("dialect", DIALECTS if drivers.FULL else ["postgres"])
 def test_every_effect_is_applied_once_despite_kills(dialect, new_store):
-    store, port = new_store(dialect), free_port()
-    manage = [sys.executable, EXAMPLE / "manage.py"]
-    subprocess.run([*manage, "migrate", "--run-syncdb"], env=os.environ | {"DATABASE_URL": store.url}, check=True)
-    outbox = "sendoff.outbox" if dialect == "postgres" else "sendoff_outbox"
-
-    with (
-        ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as proxy,
-        Program([*manage, "runserver", "--noreload", str(port)], DATABASE_URL=store.url) as shop,
-        Program(
-            store.command("relay", "--to", f"http://127.0.0.1:{proxy.server_port}/messages"),
-            SENDOFF_RELAY_LEASE="3s",
-            SENDOFF_RELAY_PUBLISH_TIMEOUT="2s",
-            SENDOFF_WEBHOOK_IN_FLIGHT="4",
-        ) as relay,
-    ):
-        victims = {3: shop, 9: relay, "batches.done": shop}
-        vars(proxy).update(shop_port=port, lock=threading.Lock(), accepted=[], victims=victims)
-        threading.Thread(target=proxy.serve_forever, daemon=True).start()
-        try:
-            for batch in range(BATCHES):
-                form = json.dumps({"address": f"{batch} Quay Street", "items": ["tent"] * ITEMS})
-                eventually(lambda: post(port, f"/batches/{batch}", {}, form) in (200, 201))  # noqa: B023
-            eventually(lambda: len(set(proxy.accepted)) == BATCHES * (ITEMS + 1))
-            eventually(lambda: not store.query(f"SELECT 1 FROM {outbox}"))
-        finally:
-            proxy.shutdown()
-        assert (shop.kills, relay.kills) == (2, 1)
-
-    assert len(proxy.accepted) >= len(set(proxy.accepted)) + 3, "each kill causes a redelivery"
-    orders = dict(store.query("SELECT id, batch_id FROM shop_order"))
-    invoices = dict(store.query("SELECT id, order_id FROM shop_invoice"))
-    assert len(orders) == BATCHES * ITEMS
-    assert Counter(invoices.values()) == dict.fromkeys(orders, 1)
-    shipments = sorted(store.query("SELECT batch_id, address, invoices FROM shop_shipment"))
-    assert [row[:2] for row in shipments] == [(str(batch), f"{batch} Quay Street") for batch in range(BATCHES)]
-    for batch, _, listed in shipments:
-        listed = json.loads(listed) if isinstance(listed, str) else listed
-        assert sorted(listed) == sorted(id for id, order in invoices.items() if orders[order] == batch)
+    shop = Shop(new_store(dialect))
+    with shop.serve() as app:
+        [relay] = eventually(lambda: relays(app.pid))
+        shop.order()
+        os.kill(relay, signal.SIGKILL)
+        [relay] = eventually(lambda: set(relays(app.pid)) - {relay})
+        shop.order()
+        app.kill()
+        eventually(lambda: not command_line(relay))
+    with shop.serve():
+        shop.order()
+        shop.check_every_effect_is_applied_once()
 
 
-def test_the_shops_own_test_passes_on_an_in_memory_database():
-    command = [sys.executable, EXAMPLE / "manage.py", "test", "shop.tests.ShopTest"]
-    subprocess.run(command, env=os.environ | {"DATABASE_URL": "sqlite::memory:"}, check=True)
+@pytest.mark.parametrize("dialect", DIALECTS if drivers.FULL else ["sqlite"])
+def test_the_shops_own_test_passes(dialect, new_store):
+    variables = {"DATABASE_URL": new_store(dialect).url}
+    subprocess.run([*MANAGE, "test", "shop.tests.ShopTest"], env=os.environ | variables, check=True)
 
 
-def test_the_shop_has_at_most_15_lines_of_glue():
-    files = [file for file in EXAMPLE.rglob("*.py") if file.name != "tests.py"]
-    lines = [line for file in files for line in file.read_text().splitlines()]
-    assert 0 < sum("sendoff" in line or "message." in line or "receive" in line for line in lines) <= 15
+def test_the_shop_has_at_most_15_lines_about_messaging():
+    files = [file for file in (EXAMPLE / "shop").glob("*.py") if file.name != "tests.py"]
+    lines = [line for file in files for line in file.read_text().splitlines() if "import" not in line]
+    assert 0 < sum(any(word in line for word in ("sendoff", "worker.", "message.", "barrier.")) for line in lines) <= 15
+
+
+if drivers.FULL:
+
+    @pytest.mark.parametrize("preload", [False, True], ids=["plain", "preload"])
+    def test_under_gunicorn(new_store, preload):
+        shop = Shop(new_store("postgres"))
+        command = [sys.executable, "-m", "gunicorn", "shop.wsgi", "--no-control-socket", "--workers=2"]
+        command += [f"--bind=127.0.0.1:{shop.port}", *["--preload"] * preload]
+        with running(command, shop.variables, cwd=EXAMPLE) as server:
+            shop.order()
+            eventually(lambda: len(relays(server.pid)) == (1 if preload else 2))
+            os.kill(relays(server.pid)[0], signal.SIGKILL)
+            shop.order()
+            server.send_signal(signal.SIGHUP)
+            shop.order()
+            shop.check_every_effect_is_applied_once()
+            started = relays(server.pid)
+            server.terminate()
+            assert server.wait(drivers.PATIENCE_SECONDS) == 0
+            eventually(lambda: not any(map(command_line, started)))
+
+    def test_under_the_reloader(new_store, tmp_path):
+        shop, copy = Shop(new_store("sqlite")), shutil.copytree(EXAMPLE, tmp_path / "example")
+        with running([sys.executable, copy / "manage.py", "runserver", str(shop.port)], shop.variables) as server:
+            shop.order()
+            [first] = relays(server.pid)
+            eventually(lambda: (copy / "shop/subscribers.py").touch() or not command_line(first))
+            shop.order()
+            shop.check_every_effect_is_applied_once()

@@ -1,4 +1,4 @@
-"""DATABASE_URL names a PostgreSQL, MySQL or SQLite database, as it does for the relay."""
+"""DATABASE_URL names a PostgreSQL, MySQL or SQLite database."""
 
 import os
 from urllib.parse import unquote, urlsplit
@@ -6,9 +6,8 @@ from urllib.parse import unquote, urlsplit
 _url = urlsplit(os.environ["DATABASE_URL"])
 _database: dict[str, object]
 if _url.scheme == "sqlite":
-    # A transaction that starts with a read could not wait for the relay's writes.
-    _options = {"transaction_mode": "IMMEDIATE", "timeout": 30}
-    _database = {"ENGINE": "django.db.backends.sqlite3", "NAME": _url.path, "OPTIONS": _options}
+    # Barriers need a file, and the default for tests is in memory.
+    _database = {"ENGINE": "django.db.backends.sqlite3", "NAME": _url.path, "TEST": {"NAME": f"{_url.path}.test"}}
 else:
     _database = {
         "ENGINE": "django.db.backends." + ("mysql" if _url.scheme == "mysql" else "postgresql"),
@@ -23,6 +22,7 @@ DATABASES = {"default": _database}
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 INSTALLED_APPS = ["sendoff.django", "shop"]
 ROOT_URLCONF = "shop.views"
+WSGI_APPLICATION = "shop.wsgi.application"
 ALLOWED_HOSTS = ["127.0.0.1", "localhost"]
 DEBUG = True
 SECRET_KEY = "only an example"

@@ -1,20 +1,19 @@
 """How an application tests its messaging. Run with `manage.py test shop`."""
 
-from django.db import connection
-from django.test import TestCase
+from django.test import TransactionTestCase
 
-from sendoff.testing import delivery, sent
+from sendoff.django import worker
 
-from .models import Invoice
+from .models import Invoice, Shipment
 
 
-class ShopTest(TestCase):
-    def test_an_order_is_invoiced_once(self) -> None:
-        self.client.post("/batches/monday", {"address": "1 Quay Street", "items": ["tent"]}, "application/json")
-        [placed] = sent(connection, "orders.placed")
+# On MySQL and SQLite, barriers need committed data. On PostgreSQL, a TestCase would do.
+class ShopTest(TransactionTestCase):
+    def test_a_batch_is_invoiced_and_shipped(self) -> None:
+        form = {"address": "1 Quay Street", "items": ["tent", "boat"]}
+        self.client.post("/batches/monday", form, "application/json")
 
-        headers, body = delivery(placed.topic, body=placed.body)
-        for _ in range(2):
-            response = self.client.post("/messages", body, "application/json", headers=headers)
-            self.assertEqual(response.status_code, 204)
-        self.assertEqual(Invoice.objects.count(), 1)
+        self.assertEqual(worker.drain(), 3)
+        shipment = Shipment.objects.get()
+        self.assertEqual(shipment.address, "1 Quay Street")
+        self.assertCountEqual(shipment.invoices, Invoice.objects.values_list("pk", flat=True))

@@ -1,15 +1,14 @@
-"""Takes orders, and handles the messages that follow from them."""
+"""Takes orders."""
 
 import json
-from typing import Any
 
 from django.db import connection, transaction
 from django.http import HttpRequest, HttpResponse
 from django.urls import path
 
-import sendoff.django
+import sendoff
 
-from .models import Batch, Invoice, Order, Shipment
+from .models import Batch, Order
 
 
 def place_batch(request: HttpRequest, name: str) -> HttpResponse:
@@ -24,16 +23,4 @@ def place_batch(request: HttpRequest, name: str) -> HttpResponse:
     return HttpResponse(status=201 if is_new else 200)
 
 
-@sendoff.django.handler("shop")
-def receive(connection: Any, message: sendoff.Message) -> None:
-    event = message.json()
-    if message.topic == "orders.placed":
-        invoice = Invoice.objects.create(order_id=event["order"])
-        sendoff.barrier.ack(connection, event["batch"], event["order"], result=invoice.pk)
-    elif message.topic == "batches.done":
-        address = sendoff.barrier.state(connection, event["barrier"])
-        invoices = [member.result for member in sendoff.barrier.results(connection, event["barrier"])]
-        Shipment.objects.create(batch_id=event["barrier"], address=address, invoices=invoices)
-
-
-urlpatterns = [path("batches/<name>", place_batch), path("messages", receive)]
+urlpatterns = [path("batches/<name>", place_batch)]

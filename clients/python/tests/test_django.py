@@ -1,0 +1,80 @@
+"""A new Django project, as `startproject` configures it."""
+
+import pkgutil
+import subprocess
+import sys
+from importlib.resources import files
+
+import drivers
+from django.db import connections, transaction
+from processes import eventually, running
+
+import sendoff
+import sendoff.django.migrations
+
+SETTINGS = """
+SECRET_KEY = "test"
+DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": %r}}
+INSTALLED_APPS = ["sendoff.django", "app"]
+"""
+SUBSCRIBERS = """
+from django.db import transaction
+from sendoff.django import worker
+
+@worker.subscribe("s", "t")
+def apply(connection, message):
+    transaction.on_commit(lambda: print(connection.transaction_mode, connection.in_atomic_block, flush=True))
+"""
+
+
+def test_migrate_check_and_the_worker_command(new_store, tmp_path):
+    store = new_store("sqlite")
+    (tmp_path / "conf.py").write_text(SETTINGS % store.url.removeprefix("sqlite:"))
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app/subscribers.py").write_text(SUBSCRIBERS)
+
+    def manage(*arguments, **options):
+        command = [sys.executable, "-m", "django", *arguments]
+        return running(command, {"DJANGO_SETTINGS_MODULE": "conf"}, cwd=tmp_path, **options)
+
+    for arguments, status in [(["migrate", "--check"], 1), (["migrate"], 0), (["migrate", "--check"], 0)]:
+        with manage(*arguments) as process:
+            assert process.wait(drivers.PATIENCE_SECONDS) == status
+    store.query("INSERT INTO sendoff_outbox (id, source, topic) VALUES ('1', 'test', 't')")
+    with manage("sendoff_worker", "--concurrency=1", stdout=subprocess.PIPE) as process:
+        eventually(lambda: not store.query("SELECT 1 FROM sendoff_outbox"))
+        process.terminate()
+        assert (process.communicate(timeout=drivers.PATIENCE_SECONDS)[0], process.returncode) == (
+            b"IMMEDIATE False\n",
+            0,
+        )
+
+
+def test_the_last_migration_names_the_current_schema():
+    def version(dialect):
+        return max(int(file.name[:-4]) for file in (files("sendoff") / "sql" / dialect).iterdir() if file.is_file())
+
+    last = max(module.name for module in pkgutil.iter_modules(sendoff.django.migrations.__path__))
+    expected = "_".join(f"{dialect}_{version(dialect)}" for dialect in ("postgres", "mysql", "sqlite"))
+    assert last[5:] == expected, "add an empty migration that depends on the last one"
+
+
+@drivers.slow
+def test_the_worker_replaces_a_stale_connection(new_store):
+    store = new_store("postgres").prepare()
+    connection = drivers.Django("django", "postgres").connect(store.url)
+    connections.settings[connection.alias].update(CONN_MAX_AGE=None, CONN_HEALTH_CHECKS=True)
+    worker, sessions = sendoff.django.Worker(connection.alias, concurrency=1), []
+
+    @worker.subscribe("stale", "stale", attempts_max=1)
+    def apply(connection, message):
+        sessions.append(connection.connection.info.backend_pid)
+
+    with worker:
+        for _ in range(2):
+            with transaction.atomic(connection.alias):
+                sendoff.send(connection, "stale")
+            eventually(lambda: not store.query("SELECT 1 FROM sendoff.outbox"))
+            store.query(f"SELECT pg_terminate_backend({sessions[-1]}, 60000)")
+    connection.close()
+    assert len(set(sessions)) == 2

@@ -1,0 +1,152 @@
+"""The worker lives and dies with its application."""
+
+import os
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import drivers
+import pytest
+from drivers import PATIENCE_SECONDS
+from processes import command_line, eventually, free_port, post, relays, running
+
+import sendoff
+
+PROGRAM = """
+import asyncio, os, signal, sqlite3, sys, time, sendoff
+path = os.environ["SENDOFF_STORE"].removeprefix("sqlite:")
+worker = sendoff.Worker(lambda: sqlite3.connect(path, timeout=60, check_same_thread=False))
+"""
+
+
+@pytest.fixture
+def store(new_store):
+    store = new_store("sqlite").prepare()
+    store.query("BEGIN")
+    sendoff.send(store.connection, "t")
+    store.query("COMMIT")
+    return store
+
+
+def program(store, text):
+    command = [sys.executable, "-uc", PROGRAM + text]
+    return running(command, {"SENDOFF_STORE": store.url}, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, *[signal.SIGINT] * drivers.FULL], ids=lambda number: number.name)
+def test_run_finishes_its_handlers_at_a_signal(store, number):
+    text = """
+@worker.subscribe("s", "t")
+def apply(db, message):
+    print("entered")
+    input()
+    db.execute("INSERT INTO effects VALUES (1)")
+worker.run()
+"""
+    with program(store, text) as app:
+        assert app.stdout.readline() == "entered\n"
+        os.killpg(app.pid, number)
+        app.communicate("go\n", PATIENCE_SECONDS)
+    assert (app.returncode, store.effects(), sendoff.testing.sent(store.connection)) == (0, [1], [])
+
+
+def test_an_asynchronous_run_ends_at_a_signal(store):
+    text = """
+worker = sendoff.aio.Worker(lambda: sqlite3.connect(path, timeout=60))
+worker.subscribe("s", "t", lambda *_: os.kill(os.getpid(), signal.SIGTERM))
+asyncio.run(worker.run())
+"""
+    with program(store, text) as app:
+        assert app.wait(PATIENCE_SECONDS) == 0
+    assert sendoff.testing.sent(store.connection) == []
+
+
+def test_an_exit_without_stop_does_not_wait_for_a_handler(store):
+    text = """
+worker.subscribe("s", "t", lambda *_: (print("entered"), time.sleep(1000)))
+worker.start()
+input()
+"""
+    with program(store, text) as app:
+        assert app.stdout.readline() == "entered\n"
+        [relay] = relays(app.pid)
+        app.communicate("exit\n", PATIENCE_SECONDS)
+    assert (app.returncode, command_line(relay)) == (0, [])
+    assert not store.query("SELECT 1 FROM sendoff_lane WHERE owner IS NOT NULL")
+
+
+@drivers.slow
+def test_a_fork_does_not_run_the_worker_or_keep_its_relay_and_can_start_its_own(new_store):
+    store = new_store("postgres").prepare()
+    text = """
+import psycopg
+worker = sendoff.Worker(lambda: psycopg.connect(path))
+worker.subscribe("s", "t", lambda db, _: db.execute(f"INSERT INTO effects VALUES ({os.getpid()})"))
+worker.start()
+if not os.fork():
+    worker.stop()
+    sys.exit()
+os.wait()
+if os.fork():
+    time.sleep(1000)
+pipes = [fd for fd in range(3, 100) if os.path.exists(f"/proc/self/fd/{fd}")]
+print(os.getpid(), worker.running, pipes)
+input()
+worker.run()
+"""
+    with program(store, text) as app:
+        fork, *state = app.stdout.readline().split()
+        assert state == ["False", "[]"]
+        [relay] = relays(app.pid)
+        app.kill()
+        eventually(lambda: not command_line(relay))
+        print("start", file=app.stdin, flush=True)
+        store.query("SELECT sendoff.send_json('t', '1')")
+        assert eventually(store.effects) == [int(fork)]
+
+
+@pytest.mark.parametrize("victims", ["application", *["both"] * drivers.FULL])
+def test_a_message_that_kills_the_process_is_quarantined_alone(new_store, victims):
+    store = new_store("postgres").prepare()
+    store.query("SELECT sendoff.send_json('t', body => to_jsonb(n)) FROM generate_series(0, 3) n")
+    text = f"""
+import psycopg
+worker = sendoff.Worker(lambda: psycopg.connect(path))
+@worker.subscribe("s", "t")
+def apply(db, message):
+    db.execute("INSERT INTO effects VALUES (%s)", [message.json()])
+    if message.json() == 1:
+        if {victims == "both"}:
+            worker._relay._child.process.kill()
+        os.kill(os.getpid(), signal.SIGKILL)
+    time.sleep(0.1)
+worker.run()
+"""
+
+    def is_settled():
+        return store.query("SELECT body, quarantined_at IS NOT NULL FROM sendoff.outbox") == [(b"1", True)]
+
+    for _ in range(10):
+        with program(store, text) as app:
+            eventually(lambda: app.poll() is not None or is_settled())
+            if is_settled():
+                break
+    assert (is_settled(), store.effects()) == (True, [0, 2, 3])
+
+
+if drivers.FULL:
+
+    @pytest.mark.parametrize("scheme", ["postgresql+asyncpg", "mysql+aiomysql", "sqlite+aiosqlite"])
+    def test_fastapi_under_uvicorn(new_store, scheme):
+        store, port = new_store(scheme.partition("+")[0].replace("postgresql", "postgres")).prepare(), free_port()
+        store.query("CREATE TABLE invoices (item varchar(10))")
+        url = scheme + (":///" if store.dialect == "sqlite" else ":") + store.url.partition(":")[2]
+        command = [sys.executable, "-m", "uvicorn", "fastapi_app:app", "--port", str(port), "--workers", "2"]
+        with running(command, {"DATABASE_URL": url}, cwd=Path(__file__).parents[1] / "example") as server:
+            eventually(lambda: len(relays(server.pid)) == 2 and post(port, "/orders/tent") == 201)
+            assert eventually(lambda: store.query("SELECT item FROM invoices")) == [("tent",)]
+            started = relays(server.pid)
+            server.terminate()
+            server.wait(PATIENCE_SECONDS)
+            assert not any(map(command_line, started))
