@@ -35,7 +35,7 @@ export async function pooledTransaction<T>(
 }
 
 /** Returns a handle that cannot commit or release the connection, and refuses queries once it is in `ended`. */
-function lend(dialect: Dialect, connection: Pooled): object {
+export function lend(dialect: Dialect, connection: Pooled): object {
   const replace = deferCommits(dialect);
   const tx: object = new Proxy(connection, {
     get(target, name) {

@@ -4,6 +4,7 @@ import { applyOnce } from "../apply.js";
 import type { Connection } from "../connection.js";
 import { driverFor } from "../drivers/detect.js";
 import type { Dialect, Driver } from "../drivers/driver.js";
+import { lend } from "../drivers/pooled.js";
 import { invalid, SendoffError } from "../errors.js";
 import { bindText, execute, type Operation, qualified, query, readText, run } from "../operation.js";
 import { readOutbox, type SentMessage } from "../stored.js";
@@ -84,12 +85,14 @@ function withTransactions(connection: Connection, driver: Driver, isNested: bool
   const [begin, commit, rollback] = isNested ? [savepoint, `RELEASE ${savepoint}`, `ROLLBACK TO ${savepoint}`] : ["BEGIN", "COMMIT", "ROLLBACK"];
   const control = async (sql: string): Promise<unknown> =>
     driver.alwaysPrepares && driver.dialect === "mysql" ? undefined : driver.execute({ sql, values: [], returnsRows: false });
+  // As in a worker, a handler's commit on a connection of pg or mysql2 only sets a savepoint.
+  const isPlain = "escapeLiteral" in connection || ("beginTransaction" in connection && !("promise" in connection));
   return {
     ...driver,
     async transaction<T>(work: (tx: object) => Promise<T>): Promise<T> {
       await control(begin);
       try {
-        const result = await work(connection);
+        const result = await work(isPlain ? lend(driver.dialect, connection as never) : connection);
         await control(commit);
         return result;
       } catch (error) {

@@ -1,0 +1,82 @@
+// Runs subscribers without a relay, as an application's tests do.
+
+import assert from "node:assert/strict";
+import { describe, test } from "node:test";
+import { barrier, type Connection, type Delivery, migrate, send, Worker } from "sendoff";
+import { drivers } from "./drivers.ts";
+import { count, isFull } from "./support.ts";
+import { orders, shop } from "./worker-support.ts";
+
+const more = isFull ? (await import("./more-drivers.ts")).drivers : [];
+const DEADLINE = { continueWith: "done", deadlineMs: 60_000, onDeadline: "continue" } as const;
+
+for (const driver of [...drivers, ...more]) {
+  describe(`${driver.name} on ${driver.dialect}`, () => {
+    test("it runs until nothing is left, and throws a handler's error", async (t) => {
+      const { worker, record, send: sendNow, applied, db, outbox } = await shop(t, driver);
+      let isBroken = true;
+      const draining = worker()
+        .subscribe("billing", "orders.*", record("billing", ({ id }, tx) => send(tx, { topic: "billed", id: `b-${id}` })))
+        .subscribe("email", "billed", record("email", () => assert.ok(!isBroken, "broken")));
+      await sendNow(...orders(0, 2), { topic: "unwanted" });
+      await assert.rejects(draining.drain(), /broken/);
+      assert.deepEqual(await applied("email"), []);
+      isBroken = false;
+      assert.equal(await draining.drain(), 2);
+      assert.deepEqual([await applied("billing"), await applied("email")], [["m0", "m1"], ["b-m0", "b-m1"]]);
+      assert.equal(await count(db, outbox), 1);
+    });
+
+    test("time passes in order, so a delayed answer comes before its barrier's deadline", async (t) => {
+      const { worker, client, record, send: sendNow } = await shop(t, driver);
+      const done: string[] = [];
+      const draining = worker()
+        .subscribe("answer", "answer", record("answer", (_, tx) => barrier.ack(tx, "answered", "a")))
+        .subscribe("done", "done", record("done", (message) => done.push(message.json<{ reason: string }>().reason)));
+      for (const id of ["answered", "late"]) await client.transaction((tx) => barrier.create(tx, id, ["a"], DEADLINE));
+      await sendNow({ topic: "answer", delayMs: 50_000 });
+      assert.equal(await draining.drain(), 0);
+      assert.equal(await draining.drain(client.pool, { advanceMs: 70_000 }), 3);
+      assert.deepEqual(done, ["all", "deadline"]);
+    });
+
+    test("it works inside a transaction that is rolled back", async (t) => {
+      const { worker, client, record, db, outbox } = await shop(t, driver);
+      const commit = (_: Delivery, tx: Connection) => client.commits?.[0](tx);
+      const draining = worker().subscribe("billing", "orders.*", record("billing", commit));
+      async function within(tx: Connection): Promise<void> {
+        await send(tx, { topic: "orders.placed" });
+        assert.equal(await draining.drain(tx), 1);
+        throw new Error("roll back");
+      }
+      if (client.sync) {
+        client.execute(client.pool, "BEGIN");
+        await assert.rejects(within(client.pool).finally(() => client.execute(client.pool, "ROLLBACK")), /roll back/);
+      } else {
+        await assert.rejects(client.transaction(within) as Promise<void>, /roll back/);
+      }
+      assert.deepEqual([await count(db, "effects"), await count(db, outbox)], [0, 0]);
+    });
+  });
+}
+
+test("handlers that send in a loop are reported", async (t) => {
+  const { worker, send: sendNow } = await shop(t, drivers[2]);
+  await sendNow({ topic: "again" });
+  await assert.rejects(worker().subscribe("s", "again", (tx) => void send(tx, { topic: "again" })).drain(), { code: "endless" });
+});
+
+test("a barrier completes on PGlite, inside a transaction", { skip: !isFull && "runs in ./test full" }, async (t) => {
+  const { PGlite } = await import("@electric-sql/pglite");
+  const db = await PGlite.create();
+  t.after(() => db.close());
+  await migrate(db);
+  const worker = new Worker(db).subscribe("answer", "answer", (tx) => barrier.ack(tx, "b", "a")).subscribe("done", "done", () => {});
+  await db.transaction(async (tx) => {
+    await barrier.create(tx, "b", ["a"], DEADLINE);
+    await send(tx, { topic: "answer" });
+    assert.equal(await worker.drain(tx), 2);
+    await tx.rollback();
+  });
+  assert.equal(await worker.drain(), 0);
+});

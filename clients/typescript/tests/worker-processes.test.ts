@@ -1,0 +1,111 @@
+// Workers in processes that are killed, replaced and replicated.
+
+import assert from "node:assert/strict";
+import { type ChildProcess, spawn } from "node:child_process";
+import { once } from "node:events";
+import { describe, test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { drivers } from "./drivers.ts";
+import { count, isFull, until } from "./support.ts";
+import { orders, shop } from "./worker-support.ts";
+
+const APPLICATION = fileURLToPath(new URL("worker-app.ts", import.meta.url));
+
+type Shop = Awaited<ReturnType<typeof shop>>;
+
+async function end(child: ChildProcess, signal: NodeJS.Signals): Promise<void> {
+  if (child.kill(signal)) await once(child, "close");
+}
+
+function launch({ db, stops }: Shop, names: string[], env = {}): ChildProcess {
+  // The relay inherits standard error, so `close` comes once both have ended.
+  const child = spawn(process.execPath, ["--no-warnings", APPLICATION, db.url, ...names], { env: { ...process.env, ...env } });
+  child.stderr.pipe(process.stderr);
+  stops.push(() => end(child, "SIGKILL"));
+  return child;
+}
+
+async function start(...given: Parameters<typeof launch>): Promise<ChildProcess & { relay: number }> {
+  const child = launch(...given);
+  const [pid] = await once(child.stdout!, "data", { signal: AbortSignal.timeout(120_000) });
+  return Object.assign(child, { relay: Number(String(pid)) });
+}
+
+for (const driver of isFull ? drivers : drivers.slice(0, 1)) {
+  describe(driver.dialect, { concurrency: true }, () => {
+    test("kills of either process lose and repeat nothing, and the relay ends with its parent", async (t) => {
+      const state = await shop(t, driver);
+      const { db, send, left, json, checkOnce } = state;
+      const progress = async (effects: number) => until("it makes progress", async () => (await count(db, "effects")) >= effects);
+      let application = await start(state, ["a", "b"]);
+      await send(...orders(0, 200));
+      await progress(20);
+      await end(application, "SIGKILL");
+      assert.equal((await json("status")).lanes_leased, 0);
+
+      await send(...orders(200, 400));
+      application = await start(state, ["a", "b"]);
+      await progress(410);
+      process.kill(application.relay, "SIGKILL");
+      await left(0);
+      await checkOnce("a", 400);
+      await checkOnce("b", 400);
+    });
+
+    test("a message that kills both processes is quarantined, alone", async (t) => {
+      const state = await shop(t, driver);
+      const { db, outbox, send, left, json, checkOnce } = state;
+      await send(...orders(0, 20), { topic: "orders.fatal", id: "fatal", key: "fatal" }, ...orders(20, 40));
+      let [starts, application] = [1, launch(state, ["a"])];
+      await until("it is quarantined", async () => {
+        if (application.signalCode) [starts, application] = [starts + 1, launch(state, ["a"])];
+        return (await count(db, `${outbox} WHERE quarantined_at IS NOT NULL`)) > 0;
+      });
+      await left(1);
+      await checkOnce("a", 40);
+      assert.ok(starts <= 6, `${starts} starts`);
+      const [message] = (await json("messages", "list", "--state", "quarantined")).messages;
+      assert.deepEqual([message.id, message.last_error], ["fatal", "the process died 2 times while it handled this message and no other"]);
+    });
+
+    test("a rolling deploy that adds one subscriber and removes another loses nothing", async (t) => {
+      const state = await shop(t, driver);
+      const { db, outbox, send, left, json, applied, checkOnce } = state;
+      const old = await start(state, ["kept", "removed"]);
+      const next = await start(state, ["kept", "added"]);
+      await send(...orders(0, 100));
+      await left(0, "topic NOT LIKE '_subscriber.added.%' AND topic NOT LIKE '_subscriber.removed.%'");
+      await end(old, "SIGTERM");
+      assert.equal(old.exitCode, 0);
+      await send(...orders(100, 120));
+      await left(0, "topic NOT LIKE '_subscriber.removed.%'");
+      await checkOnce("kept", 120);
+      await checkOnce("added", 120);
+      assert.equal((await applied("removed")).length + (await count(db, outbox)), 120);
+
+      // The deploy is rolled back.
+      await end(next, "SIGTERM");
+      await start(state, ["kept", "removed"]);
+      await left(0);
+      await checkOnce("removed", 120);
+      await json("subscribers", "remove", "added");
+      await send(...orders(120, 121));
+      await left(0);
+      await checkOnce("kept", 121);
+    });
+  });
+}
+
+test("the replicas of a cluster share the work", async (t) => {
+  const state = await shop(t, drivers[0]);
+  const { db, send, left } = state;
+  await start(state, ["a"], { REPLICAS: "2" });
+  let sent = 0;
+  await until("both have handled messages", async () => {
+    // Replicas share lanes, so it takes many keys.
+    await send(...orders(sent, (sent += 10)).map((message) => ({ ...message, key: message.id })));
+    return (await count(db, "(SELECT DISTINCT pid FROM effects) AS pids")) === 2;
+  });
+  await left(0);
+  assert.equal(await count(db, "effects"), sent);
+});

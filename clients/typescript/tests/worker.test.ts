@@ -1,0 +1,155 @@
+// A worker in the test's own process.
+
+import assert from "node:assert/strict";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { describe, test, type TestContext } from "node:test";
+import { setTimeout } from "node:timers/promises";
+import pg from "pg";
+import { barrier, type Connection, Reject, Worker } from "sendoff";
+import { drivers } from "./drivers.ts";
+import { cli, count, isFull, until } from "./support.ts";
+import { lastRelay, orders, shop } from "./worker-support.ts";
+
+const more = isFull ? (await import("./more-drivers.ts")).drivers : [];
+const [postgres, mysql] = drivers;
+
+function folder(t: TestContext): string {
+  const path = mkdtempSync(join(tmpdir(), "sendoff-"));
+  t.after(() => rmSync(path, { recursive: true }));
+  return path;
+}
+
+for (const driver of [...drivers, ...more]) {
+  test(`${driver.name} on ${driver.dialect}: a failure delays only its subscriber's later messages of that key`, async (t) => {
+    const { worker, record, send, applied, left, json, checkOnce } = await shop(t, driver);
+    let isBroken = true;
+    function charge({ id }: { id: string }): void {
+      if (isBroken && id === "m3") throw new TypeError("no amount\nsecret");
+      if (isBroken && id === "m4") throw new Reject("no customer");
+    }
+    await worker()
+      .subscribe("billing", "orders.>", record("billing", charge), { attemptsMax: 2, batchMax: 10 })
+      .subscribe("email", ["orders.placed", "other"], record("email"))
+      .start();
+    await send(...orders(0, 30));
+    await left(2, "quarantined_at IS NOT NULL");
+    await left(6);
+    await checkOnce("email", 30);
+    assert.equal((await applied("billing")).length, 24);
+
+    const [failed] = (await json("show", "m3", "--source", "_subscriber.billing.app")).messages;
+    assert.deepEqual([failed.attempts, failed.last_error], [2, "TypeError: no amount"]);
+    assert.match(failed.response, /^at charge /);
+    const [rejected] = (await json("show", "m4", "--source", "_subscriber.billing.app")).messages;
+    assert.deepEqual([rejected.attempts, rejected.last_error], [1, "Reject: no customer"]);
+
+    isBroken = false;
+    await json("messages", "retry", "--state", "quarantined", "--yes");
+    await left(0);
+    await checkOnce("billing", 30);
+    await checkOnce("email", 30);
+  });
+}
+
+for (const driver of drivers) {
+  describe(driver.dialect, () => {
+    test("delays and barriers' deadlines work, and the relay is restarted if it dies", async (t) => {
+      const { worker, client, record, send, applied, errors } = await shop(t, driver);
+      await worker().subscribe("all", ">", record("all")).start();
+      await send({ topic: "later", id: "later", delayMs: 300 });
+      await client.transaction((tx) => barrier.create(tx, "b", ["a"], { continueWith: "done", deadlineMs: 1000, onDeadline: "continue" }));
+      lastRelay().kill("SIGKILL");
+      await until("both are handled", async () => (await applied("all")).length === 2);
+      assert.match(String(errors), /SIGKILL; starting it again/);
+    });
+
+    test("a topic without a subscriber blocks no key, and waits for its subscriber", async (t) => {
+      const { worker, record, send, applied, left } = await shop(t, driver);
+      const old = worker().subscribe("billing", "orders.>", record("billing"));
+      await old.start();
+      await send({ topic: "users.added", id: "u", key: "k" }, { topic: "orders.placed", id: "o", key: "k" });
+      await left(1);
+      assert.deepEqual(await applied("billing"), ["o"]);
+      await old.stop();
+      await worker().subscribe("billing", "orders.>", record("billing")).subscribe("crm", "users.*", record("crm")).start();
+      await left(0);
+      assert.deepEqual(await applied("crm"), ["u"]);
+    });
+  });
+}
+
+for (const [driver, sleep] of [[postgres, "SELECT pg_sleep(600)"], [mysql, "SELECT SLEEP(600)"]] as const) {
+  test(`${driver.dialect}: a handler that hangs is rolled back, and cannot write later`, async (t) => {
+    const { worker, client, record, send, applied, left, errors } = await shop(t, driver);
+    const seen = new Set<string>();
+    let stale: Connection | undefined;
+    const hangOnce = record("slow", ({ id }, tx) => {
+      if (seen.has(id)) return undefined;
+      seen.add(id);
+      stale = tx;
+      return id === "m0" ? client.execute(tx, sleep) : new Promise(() => {});
+    });
+    await worker().subscribe("slow", ">", hangOnce, { timeoutMs: 1000 }).start();
+    await send(...orders(0, 2));
+    await left(0);
+    assert.deepEqual((await applied("slow")).sort(), ["m0", "m1"]);
+    assert.match(String(errors[0]), /timed out after 1000 ms/);
+    assert.throws(() => client.execute(stale!, "DELETE FROM effects"), { code: "no_transaction" });
+  });
+}
+
+test("a slow subscriber leaves transactions for the others, and all stay below the pool's size", async (t) => {
+  const { worker, record, send, applied, left } = await shop(t, postgres);
+  const gate = Promise.withResolvers<void>();
+  let waiting = 0;
+  await worker()
+    .subscribe("slow", "orders.>", record("slow", () => (waiting++, gate.promise)))
+    .subscribe("quick", "other", record("quick"))
+    .start();
+  await send(...orders(0, 30));
+  await until("the slow one has all that it may", () => waiting >= 4);
+  await send({ topic: "other" });
+  await until("the quick one has run", async () => (await applied("quick")).length === 1);
+  assert.equal(waiting, 4);
+  gate.resolve();
+  await left(0);
+  assert.throws(() => new Worker(new pg.Pool({ max: 4 }), { concurrency: 4 }), /below the pool's size, 4/);
+});
+
+test("stop waits for running handlers, but only up to its limit", async (t) => {
+  const { worker, record, send, applied, db, outbox, json } = await shop(t, postgres);
+  let begun = 0;
+  const running = worker().subscribe("s", ">", record("s", ({ id }) => (begun++, id === "m0" ? setTimeout(200) : new Promise(() => {}))));
+  await running.start();
+  await send(...orders(0, 2));
+  await until("both run", () => begun === 2);
+  await running.stop({ timeoutMs: 2000 });
+  assert.deepEqual(await applied("s"), ["m0"]);
+  assert.equal(await count(db, `${outbox} WHERE attempts = 0`), 1);
+  assert.equal((await json("status")).lanes_leased, 0);
+});
+
+test("other topics go to the worker's target, and relays that would disagree are refused", async (t) => {
+  const { worker, record, send, applied, left, db } = await shop(t, postgres);
+  const file = join(folder(t), "out.jsonl");
+  await worker({ to: `file:${file}` }).subscribe("billing", "orders.>", record("billing")).start();
+  await send({ topic: "orders.placed", id: "o" }, { topic: "users.added", id: "u" });
+  await left(0);
+  assert.deepEqual(await applied("billing"), ["o"]);
+  assert.equal(JSON.parse(readFileSync(file, "utf8")).id, "u");
+
+  await assert.rejects(worker().subscribe("billing", "orders.>", record("billing")).start(), /disagree/);
+  await assert.rejects(cli("relay", "--once", "--store", db.url, "--to", "stdout:"), /it has subscribers \(billing\)/);
+});
+
+test("a missing or old binary, or a missing store, gives one clear error", async (t) => {
+  const { worker } = await shop(t, postgres);
+  const old = join(folder(t), "sendoff");
+  writeFileSync(old, "#!/bin/sh\necho sendoff 0.1.2\n", { mode: 0o755 });
+  const start = (options: object) => worker(options).subscribe("s", ">", () => {}).start();
+  await assert.rejects(start({ binary: `${old}-absent` }), { code: "binary", message: /was not found; install sendoff-cli/ });
+  await assert.rejects(start({ binary: old }), { code: "binary", message: /is version 0\.1\.2; install/ });
+  await assert.rejects(start({ store: undefined }), { code: "relay", message: /no store is configured/ });
+});
