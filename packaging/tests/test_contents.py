@@ -62,6 +62,18 @@ def test_the_client_libraries_load_beside_the_command(wheel: Path, npm: Path) ->
     run("node", "--input-type", "module", "--eval", "import { send } from 'sendoff'", cwd=npm.parents[2])
 
 
+def test_a_worker_finds_the_binary_of_the_npm_package(npm: Path, tmp_path: Path) -> None:
+    """The PATH has no `sendoff`, and the working directory is outside the project."""
+    app = npm.parents[2] / "app.mjs"
+    app.write_text("""import { Worker } from "sendoff";
+        const idle = { dialect: "sqlite", execute() {}, transaction() {} };
+        const worker = new Worker(idle, { store: "sqlite:shop.db" }).subscribe("billing", "t", () => {});
+        await worker.start();
+        await worker.stop();""")
+    run(npm, "migrate", "--store", "sqlite:shop.db")
+    assert 'mode="worker"' in run("node", app, cwd=tmp_path)
+
+
 def test_a_global_npm_launcher_names_its_missing_package_then_finds_it(tmp_path: Path) -> None:
     install = (*NPM_INSTALL, "--global", "--prefix", tmp_path)
     run(*install, package("sendoff-cli-[0-9]*.tgz"))

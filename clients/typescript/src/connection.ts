@@ -35,10 +35,10 @@ export type TransactionOf<D> =
   : D extends { transactionProvider(): () => Promise<infer T> } ? T
   // Kysely
   : D extends { transaction(): { execute(work: (tx: infer T) => never): unknown } } ? T
-  // Drizzle, PGlite
-  : D extends { transaction(work: (tx: infer T) => never): unknown } ? T
   // Postgres.js, Bun.SQL
   : D extends { begin(options: never, work: (tx: infer T) => never): unknown } ? T
+  // Drizzle, PGlite
+  : D extends { transaction(work: (tx: infer T) => never): unknown } ? T
   // mysql2, with callbacks or promises
   : D extends { promise(): infer P } ? TransactionOf<P>
   : D extends { getConnection(): Promise<infer T> } ? T

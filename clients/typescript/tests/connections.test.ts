@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 import mysql from "mysql2/promise";
 import pg from "pg";
-import { admit, barrier, configure, handler, migrate, send } from "sendoff";
+import { admit, barrier, configure, handler, migrate, send, sendAll } from "sendoff";
 import { delivery, sent } from "sendoff/testing";
 import { cli, count, isFull, type Scratch, scratch } from "./support.ts";
 
@@ -150,6 +150,42 @@ for (const dialect of ["postgres", "mysql"] as const) {
     assert.doesNotMatch(await cli("migrate", "--store", db.url), /migrated from/);
   });
 }
+
+test("a JSON encoder writes messages, but not barrier commands", async (t) => {
+  const db = await scratch("mysql");
+  const connection = await mysql.createConnection(db.url);
+  t.after(() => (configure({ jsonEncoder: undefined }), connection.end().then(db.drop)));
+  await migrate(connection);
+  await connection.beginTransaction();
+  configure({ jsonEncoder: () => undefined as never });
+  await assert.rejects(send(connection, { topic: "t", json: 1 }), /jsonEncoder must be a string/);
+  configure({ jsonEncoder: (value) => `{"text":"${value}"}` });
+  configure({ source: "app" });
+  await send(connection, { topic: "t", json: 1n });
+  await barrier.create(connection, "b", ["a"], { state: [1] });
+  await connection.commit();
+  assert.deepEqual((await sent(connection))[0].json(), { text: "1" });
+  await cli("relay", "--store", db.url, "--to", "stdout:", "--once");
+  assert.deepEqual(await barrier.state(connection, "b"), [1]);
+});
+
+test("a batch is one statement on mysql2, which does not stay prepared", async (t) => {
+  const db = await scratch("mysql");
+  const connection = await mysql.createConnection(db.url);
+  t.after(() => connection.end().then(db.drop));
+  await migrate(connection);
+  await connection.beginTransaction();
+  const batch = Array.from({ length: 50 }, () => ({ topic: "t" }));
+  async function counters(): Promise<number[]> {
+    const [rows] = await connection.query<mysql.RowDataPacket[]>("SHOW SESSION STATUS LIKE 'Com_stmt_%'");
+    return ["execute", "close"].map((name) => Number(rows.find((row) => row["Variable_name"] === `Com_stmt_${name}`)?.["Value"]));
+  }
+  const [executed, closed] = await counters();
+  await sendAll(connection, batch);
+  assert.deepEqual(await counters(), [executed + 1, closed + 1]);
+  await Promise.all([sendAll(connection, batch), sendAll(connection, batch), sendAll(connection, batch)]);
+  assert.equal((await sent(connection)).length, 200);
+});
 
 test("mysql2 needs BEGIN, or autocommit turned off", async (t) => {
   const db = await scratch("mysql");

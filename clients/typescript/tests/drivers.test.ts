@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { after, before, beforeEach, describe, test } from "node:test";
 import { inspect } from "node:util";
 import { Worker } from "node:worker_threads";
-import { admit, barrier, cancel, type Connection, handler, migrate, Reject, SendoffError, send } from "sendoff";
+import { admit, barrier, cancel, type Connection, handler, migrate, Reject, SendoffError, send, sendAll, sendOnce } from "sendoff";
 import { delivery, reset, sent } from "sendoff/testing";
 import { type Client, type Driver, drivers } from "./drivers.ts";
 import { cli, count, isFull, type Scratch, scratch, sqlitePath, until } from "./support.ts";
@@ -34,7 +34,12 @@ async function startRival(data: object): Promise<{ exited: Promise<void> }> {
   return { exited };
 }
 
-for (const driver of isFull ? [...drivers, ...(await import("./more-drivers.ts")).drivers] : drivers) {
+async function chosen(): Promise<Driver[]> {
+  if (process.versions["bun"]) return (await import("./bun-drivers.ts")).drivers;
+  return isFull ? [...drivers, ...(await import("./more-drivers.ts")).drivers] : drivers;
+}
+
+for (const driver of await chosen()) {
   describe(`${driver.name} on ${driver.dialect}`, () => suite(driver));
 }
 
@@ -125,6 +130,68 @@ function suite({ name, dialect, open }: Driver): void {
     ]);
   });
 
+  test("a batch is stored in order, as single sends would store it", async () => {
+    const messages = [
+      { id: 2, source: AWKWARD, topic: AWKWARD, key: AWKWARD, headers: { a: AWKWARD }, json: AWKWARD },
+      { id: 1, topic: "t", body: new Uint8Array([0, 255, 92]), dueAt: new Date("2400-02-29T12:00:00.001Z") },
+      { id: 3, topic: "t" },
+    ];
+    await transaction(...messages.map((one): Step => (tx) => send(tx, one)));
+    const expected = await sent(client.pool);
+    await reset(client.pool);
+    assert.deepEqual(await transaction((tx) => sendAll(tx, messages), (tx) => sendAll(tx, [])), [["2", "1", "3"], []]);
+    assert.deepEqual(await sent(client.pool), expected);
+    await reset(client.pool);
+    assert.deepEqual(await transaction(...messages.map((one): Step => (tx) => sendOnce(tx, one))), [true, true, true]);
+    assert.deepEqual(await sent(client.pool), expected);
+  });
+
+  test("a batch may exceed the limits of one statement", async () => {
+    const large = dialect === "mysql" ? Array.from({ length: 6 }, () => ({ topic: "t", body: Buffer.alloc(3 << 20) })) : [];
+    const [ids] = await transaction((tx) => sendAll(tx, [...Array.from({ length: 4700 }, () => ({ topic: "t" })), ...large]));
+    const rows = await db.query(`SELECT id FROM sendoff${dialect === "postgres" ? "." : "_"}outbox ORDER BY seq`);
+    assert.equal(rows.length, 4700 + large.length);
+    assert.deepEqual(rows.map(({ id }) => String(id)), ids);
+  });
+
+  test("a batch with an invalid message sends nothing", async () => {
+    await transaction((tx) => {
+      const batch = (): unknown => sendAll(tx, [{ topic: "t" }, { topic: "" }]);
+      return client.sync ? assert.throws(batch, { code: "invalid" }) : assert.rejects(async () => batch(), { code: "invalid" });
+    });
+    assert.deepEqual(await sent(client.pool), []);
+  });
+
+  test("sendOnce skips an id that was sent, even after its delivery, and the transaction goes on", async () => {
+    const ids = (...list: number[]) => list.map((id): Step => (tx) => sendOnce(tx, { topic: "t", id }));
+    await transaction((tx) => send(tx, { topic: "t", id: 1 }));
+    await relay();
+    const other: Step = (tx) => sendOnce(tx, { topic: "t", id: 1, source: "other" });
+    assert.deepEqual((await transaction(effect, ...ids(1, 2, 2), other)).slice(1), [false, true, false, true]);
+    const together: Step = (tx) => Promise.all(ids(3, 2, 4, 1).map((step) => step(tx)));
+    if (!client.sync) assert.deepEqual(await transaction(together), [[true, false, true, false]]);
+    assert.deepEqual((await sent(client.pool)).map(({ id }) => id), client.sync ? ["2", "1"] : ["2", "1", "3", "4"]);
+    assert.equal(await count(db, "effects"), 1);
+    await assert.rejects(transaction((tx) => sendOnce(tx, { topic: "t" } as never)), /needs the message's id/);
+  });
+
+  if (dialect !== "sqlite") {
+    test("sendOnce waits for a concurrent one, and sends only if that rolls back", async () => {
+      for (const commits of [true, false]) {
+        const step: Step = (tx) => sendOnce(tx, { topic: "t", id: String(commits) });
+        let second: Promise<unknown[]> | undefined;
+        const overlap: Step = () => {
+          second = transaction(step, effect);
+          return until("the second waits", async () => (await count(db, WAITING[dialect])) > 0);
+        };
+        await (commits ? transaction(step, overlap) : assert.rejects(transaction(step, overlap, fail), /on purpose/));
+        assert.equal((await second)?.[0], !commits);
+      }
+      assert.deepEqual((await sent(client.pool)).map(({ id }) => id), ["true", "false"]);
+      assert.equal(await count(db, "effects"), 2);
+    });
+  }
+
   test("a due time is stored exactly, and only due messages are published", async () => {
     const times = [new Date("2400-02-29T12:00:00.001Z"), new Date("9999-12-30T22:00:00.999Z"), new Date(-1)];
     await transaction(...times.map((dueAt, id): Step => (tx) => send(tx, { topic: "t", id, dueAt })));
@@ -177,6 +244,8 @@ function suite({ name, dialect, open }: Driver): void {
     test("a write that follows another branch's failure is not committed", async () => {
       const writes: Step[] = [
         (tx) => send(tx, { topic: "t" }),
+        (tx) => sendAll(tx, [{ topic: "t" }, { topic: "t" }]),
+        (tx) => sendOnce(tx, { topic: "t", id: 1 }),
         (tx) => admit(tx, "test", "shop", "1"),
         (tx) => barrier.create(tx, "b", ["a"]),
       ];
@@ -233,6 +302,8 @@ function suite({ name, dialect, open }: Driver): void {
   test("writes outside a transaction are refused", async () => {
     const writes: Step[] = [
       (tx) => send(tx, { topic: "t" }),
+      (tx) => sendAll(tx, [{ topic: "t" }]),
+      (tx) => sendOnce(tx, { topic: "t", id: 1 }),
       (tx) => admit(tx, "test", "shop", "1"),
       (tx) => barrier.create(tx, "b", ["a"]),
       (tx) => barrier.ack(tx, "b", "a"),
@@ -342,6 +413,8 @@ function suite({ name, dialect, open }: Driver): void {
       return;
     }
     await assert.rejects(receiver(effect, commit, fail)(...request));
+    // Bun notices the commit, and refuses further statements.
+    if (name === "Bun.SQL" && dialect === "sqlite") return assert.match(log.mock.calls[0].arguments[0], /retry will repeat/);
     for (let round = 0; round < 2; round++) assert.equal(await receiver(commit, effect)(...request), 204);
     assert.equal(await count(db, "effects"), 2);
     const reports = log.mock.calls.map((call) => /retry will repeat|a crash there/.exec(call.arguments[0])?.[0]);

@@ -3,8 +3,8 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import Sqlite from "better-sqlite3";
-import { configure, type Delivery, type Handler, handler, migrate, send } from "sendoff";
-import { delivery } from "sendoff/testing";
+import { configure, type Delivery, type Handler, handler, migrate, Reject, send } from "sendoff";
+import { delivery, sent } from "sendoff/testing";
 import { cli, isFull, newSecret, scratch, serve, sqlitePath } from "./support.ts";
 
 function recorder(work: (message: Delivery) => unknown = () => {}): { hook: Handler; applied: Delivery[] } {
@@ -42,6 +42,29 @@ test("a message from the relay is decoded as it was sent", async (t) => {
   assert.deepEqual(applied, [message]);
 });
 
+test("the relay stores the reason for a rejection", async (t) => {
+  const store = await scratch("sqlite");
+  const db = new Sqlite(sqlitePath(store.url));
+  t.after(() => (db.close(), store.drop()));
+  migrate(db);
+  db.transaction(() => send(db, { topic: "t", id: "order-1" }))();
+  const { hook } = recorder(() => {
+    throw new Reject("Zoë has no tax number");
+  });
+  await assert.rejects(cli("relay", "--store", store.url, "--to", await serve(t, hook.node), "--once"), { code: 3 });
+  assert.match(await cli("show", "order-1", "--bodies", "--store", store.url), /Zoë has no tax number/);
+});
+
+test("a sent message can be delivered in a test", async () => {
+  const db = new Sqlite(":memory:");
+  migrate(db);
+  db.transaction(() => send(db, { topic: "t", key: "k", json: { order: 1 } }))();
+  const [message] = sent(db);
+  const { hook, applied } = recorder();
+  assert.equal(await hook(...delivery(message)), 204);
+  assert.deepEqual({ ...applied[0], dueAt: null }, message);
+});
+
 const servers: Record<string, (t: TestContext, hook: Handler) => Promise<(init: RequestInit) => Promise<Response>>> = {
   async "node:http"(t, hook) {
     const url = await serve(t, hook.node);
@@ -61,7 +84,8 @@ for (const [name, start] of Object.entries(servers)) {
     assert.equal(await status(post(delivery({ topic: "t", json: 1 }, { secrets: [newSecret()] }))), 401);
     assert.equal(await status(post([headers, Buffer.from("{}")])), 401);
     assert.equal(await status(post([{ ...headers, "sendoff-id": "other" }, body])), 400);
-    assert.equal(await status(post(delivery({ topic: "t", body: "not JSON" }))), 422);
+    const rejected = await request(post(delivery({ topic: "t", body: "not JSON" })));
+    assert.deepEqual([rejected.status, await rejected.text()], [422, "the body is not JSON"]);
     assert.equal(await status(post([headers, body])), 204);
     assert.equal(await status(post([headers, body])), 204);
     assert.deepEqual(applied.map((message) => message.json()), [{ order: 1 }]);

@@ -14,6 +14,9 @@ import * as kysely from "kysely";
 import mysql from "mysql2";
 import pg from "pg";
 import postgres from "postgres";
+import type { Adapter } from "sendoff";
+import { Sequelize } from "sequelize";
+import { DataSource, type DataSourceOptions } from "typeorm";
 import { type Client, client, type Driver, openMysql2, openPg } from "./drivers.ts";
 import { PrismaClient as PrismaMysql } from "./generated/mysql/client.ts";
 import { PrismaClient as PrismaPostgres } from "./generated/postgresql/client.ts";
@@ -51,7 +54,50 @@ function openPrisma(db: PrismaPostgres): Client {
   });
 }
 
+async function openTypeOrm(options: DataSourceOptions): Promise<Client> {
+  const db = await new DataSource(options).initialize();
+  return client(db, {
+    transaction: (work) => db.transaction(async (tx) => work(tx)),
+    execute: (tx, sql) => tx.query(sql),
+    close: () => db.destroy(),
+  });
+}
+
+function openSequelize(url: string): Client {
+  const db = new Sequelize(url, { logging: false });
+  return client(db, {
+    transaction: (work) => db.transaction(async (tx) => work(tx)),
+    execute: (transaction, sql) => db.query(sql, { transaction }),
+    close: () => db.close(),
+  });
+}
+
+/** The adapter of the reference page. */
+function openAdapter(url: string): Client {
+  const sql = postgres(url, { onnotice() {} });
+  const adapt = (db: postgres.ISql): Adapter => ({
+    dialect: "postgres",
+    execute: async ({ sql: text, values }) => ({ rows: await db.unsafe(text, values) }),
+  });
+  const pool: Adapter<Adapter & { own: postgres.ISql }> = {
+    ...adapt(sql),
+    transaction: async (work) => (await sql.begin(async (own) => ({ result: await work({ ...adapt(own), own }) }))).result,
+    poolSize: 10,
+  };
+  return client(pool, {
+    transaction: (work) => pool.transaction!(async (tx) => work(tx)),
+    execute: (tx, text) => tx.own.unsafe(text),
+    close: () => sql.end(),
+  });
+}
+
 export const drivers: Driver[] = [
+  { name: "An adapter", dialect: "postgres", open: openAdapter },
+  { name: "TypeORM", dialect: "postgres", open: (url) => openTypeOrm({ type: "postgres", url }) },
+  { name: "TypeORM", dialect: "mysql", open: (url) => openTypeOrm({ type: "mysql", url }) },
+  { name: "TypeORM", dialect: "sqlite", open: (url) => openTypeOrm({ type: "better-sqlite3", database: sqlitePath(url) }) },
+  { name: "Sequelize", dialect: "postgres", open: openSequelize },
+  { name: "Sequelize", dialect: "mysql", open: openSequelize },
   { name: "pg in pipeline mode", dialect: "postgres", open: (url) => openPg({ connectionString: url, pipeline: true }) },
   {
     name: "mysql2 with pipelining",

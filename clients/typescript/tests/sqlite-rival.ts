@@ -1,11 +1,11 @@
 // A thread that handles a delivery or migrates, and commits only after the test has begun to do the same.
 
 import { parentPort, workerData } from "node:worker_threads";
-import Sqlite from "better-sqlite3";
 import { handler, migrate } from "sendoff";
+import { openSqlite } from "./sqlite.ts";
 
 const { path, request, flag } = workerData;
-const db = new Sqlite(path);
+const db = openSqlite(path);
 
 function hold(): void {
   parentPort?.postMessage("locked");

@@ -12,10 +12,10 @@ import { join } from "node:path";
 import type { TestContext } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { promisify } from "node:util";
-import Sqlite from "better-sqlite3";
 import mysql from "mysql2/promise";
 import pg from "pg";
 import type { Dialect } from "sendoff";
+import { openSqlite } from "./sqlite.ts";
 
 function variable(name: string): string {
   const value = process.env[name];
@@ -76,13 +76,14 @@ export function sqlitePath(url: string): string {
 export async function scratch(dialect: Dialect): Promise<Scratch> {
   if (dialect === "sqlite") {
     const folder = mkdtempSync(join(tmpdir(), "sendoff-"));
-    const db = new Sqlite(join(folder, "test.db"));
-    db.pragma("journal_mode = WAL");
+    const path = join(folder, "test.db");
+    const db = openSqlite(path);
+    db.exec("PRAGMA journal_mode = WAL");
     return {
-      url: `sqlite:${db.name}`,
+      url: `sqlite:${path}`,
       async query(sql) {
         const statement = db.prepare<[], Record<string, unknown>>(sql);
-        if (statement.reader) return statement.all();
+        if (statement.reader ?? true) return statement.all();
         statement.run();
         return [];
       },
