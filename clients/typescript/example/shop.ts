@@ -1,4 +1,5 @@
 // A shop that invoices each order of a batch, and ships the batch once all are invoiced.
+// Run it with `DATABASE_URL=postgres://... node shop.ts`, and post a batch to /batches.
 
 import { createServer, type IncomingMessage } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -12,7 +13,8 @@ interface Batch {
   items: string[];
 }
 
-const pool = new Pool({ connectionString: process.env["DATABASE_URL"] });
+const store = process.env["DATABASE_URL"];
+const pool = new Pool({ connectionString: store });
 pool.on("error", console.error);
 
 // Invoices and shipments have no unique constraints: only the inbox prevents duplicates.
@@ -32,9 +34,7 @@ async function placeBatch({ batch, address, items }: Batch): Promise<void> {
       const insert = "INSERT INTO orders (batch, item) SELECT $1, unnest($2::text[]) RETURNING id";
       const orders: number[] = (await tx.query(insert, [batch, items])).rows.map((row) => row.id);
       await sendoff.barrier.create(tx, batch, orders, { continueWith: "batches.done", state: address });
-      for (const order of orders) {
-        await sendoff.send(tx, { topic: "orders.placed", key: order, json: { batch, order } });
-      }
+      await sendoff.sendAll(tx, orders.map((order) => ({ topic: "orders.placed", key: order, json: { batch, order } })));
     }
     await tx.query("COMMIT");
   } catch (error) {
@@ -45,18 +45,22 @@ async function placeBatch({ batch, address, items }: Batch): Promise<void> {
   }
 }
 
-const hook = sendoff.handler(pool, { consumer: "shop" }, async (tx, delivery) => {
-  if (delivery.topic === "orders.placed") {
-    const { batch, order } = delivery.json<{ batch: string; order: number }>();
-    await tx.query("INSERT INTO invoices VALUES ($1)", [order]);
-    await sendoff.barrier.ack(tx, batch, order);
-  } else if (delivery.topic === "batches.done") {
-    const batch = delivery.json<{ barrier: string }>().barrier;
-    const address = await sendoff.barrier.state(tx, batch);
-    const results = await sendoff.barrier.results(tx, batch);
-    await tx.query("INSERT INTO shipments VALUES ($1, $2, $3)", [batch, address, results.length]);
-  }
+const worker = new sendoff.Worker(pool, { store });
+
+worker.subscribe("billing", "orders.placed", async (tx, message) => {
+  const { batch, order } = message.json<{ batch: string; order: number }>();
+  await tx.query("INSERT INTO invoices VALUES ($1)", [order]);
+  await sendoff.barrier.ack(tx, batch, order);
 });
+
+worker.subscribe("shipping", "batches.done", async (tx, message) => {
+  const batch = message.json<{ barrier: string }>().barrier;
+  const address = await sendoff.barrier.state(tx, batch);
+  const results = await sendoff.barrier.results(tx, batch);
+  await tx.query("INSERT INTO shipments VALUES ($1, $2, $3)", [batch, address, results.length]);
+});
+
+await worker.start();
 
 async function postBatch(request: IncomingMessage): Promise<number> {
   try {
@@ -69,9 +73,12 @@ async function postBatch(request: IncomingMessage): Promise<number> {
 }
 
 const server = createServer(async (request, response) => {
-  if (request.url === "/hook") return hook.node(request, response);
   response.writeHead(request.url === "/batches" ? await postBatch(request) : 404).end();
 });
 server.listen(Number(process.env["PORT"] ?? 8000), "127.0.0.1", () => {
   console.log(`http://127.0.0.1:${(server.address() as AddressInfo).port}`);
 });
+
+for (const signal of ["SIGINT", "SIGTERM"]) {
+  process.once(signal, () => server.close(() => worker.stop().then(() => pool.end())));
+}
