@@ -33,7 +33,7 @@ def record(driver):
     return lambda connection, message: add_effect(driver, connection, message.json())
 
 
-def test_it_runs_until_nothing_that_matches_is_due(driver, connection, store, worker, record):
+def test_it_runs_until_nothing_that_matches_is_due(driver, connection, idle, store, worker, record):
     async def forward(connection, message):
         await resolve(driver.module.send(connection, "invoices", json=message.json() * 10))
 
@@ -50,13 +50,13 @@ def test_it_runs_until_nothing_that_matches_is_due(driver, connection, store, wo
         f"UPDATE {store.table('outbox')} SET quarantined_at = {when}, quarantine_reason = 'rejected' WHERE topic = 'orders.bad'"
     )
 
-    assert (wait(worker.drain(connection)), store.effects()) == (5, [1, 10, 20])
-    assert [wait(worker.drain(connection, advance=HOUR)) for _ in range(2)] == [0, 1]
+    assert (wait(worker.drain(idle)), store.effects()) == (5, [1, 10, 20])
+    assert [wait(worker.drain(idle, advance=HOUR)) for _ in range(2)] == [0, 1]
     assert (store.effects(), [message.topic for message in sent(store.connection)]) == ([1, 3, 10, 20], left)
 
 
 @pytest.mark.parametrize("inside", [False, True], ids=["outside", "inside"])
-def test_an_error_is_raised_and_leaves_the_message(driver, connection, store, worker, record, inside):
+def test_an_error_is_raised_and_leaves_the_message(driver, connection, idle, store, worker, record, inside):
     failures = [ZeroDivisionError]
 
     async def fail_once(connection, message):
@@ -66,7 +66,7 @@ def test_an_error_is_raised_and_leaves_the_message(driver, connection, store, wo
         if failures:
             raise failures.pop()
 
-    def drain_twice():
+    def drain_twice(connection):
         with pytest.raises(ZeroDivisionError):
             wait(worker.drain(connection))
         assert wait(worker.drain(connection)) == 1
@@ -77,9 +77,9 @@ def test_an_error_is_raised_and_leaves_the_message(driver, connection, store, wo
     with driver.transaction(connection):
         driver.api.send(connection, "t", json=1)
         if inside:
-            drain_twice()
+            drain_twice(connection)
     if not inside:
-        drain_twice()
+        drain_twice(idle)
     assert (store.effects(), sent(store.connection)) == ([1, 2], [])
 
 

@@ -106,7 +106,8 @@ worker.run()
         assert eventually(store.effects) == [int(fork)]
 
 
-@pytest.mark.parametrize("victims", ["application", *["both"] * drivers.FULL])
+@drivers.slow
+@pytest.mark.parametrize("victims", ["application", "both"])
 def test_a_message_that_kills_the_process_is_quarantined_alone(new_store, victims):
     store = new_store("postgres").prepare()
     store.query("SELECT sendoff.send_json('t', body => to_jsonb(n)) FROM generate_series(0, 3) n")
