@@ -9,6 +9,9 @@ import { settings } from "./settings.js";
 
 export type Operation<T> = Generator<Statement, T, Result>;
 
+/** Called after each `write`, so that running workers can wake their relays. */
+export const writeListeners = new Set<() => void>();
+
 /** Runs an operation on any connection. */
 export function run<C extends Connection, T>(connection: C, start: (dialect: Dialect) => Operation<T>): Returned<C, T> {
   const driver = driverFor(connection);
@@ -36,6 +39,7 @@ export function write<C extends Connection, T>(tx: C, start: (dialect: Dialect) 
       }
       step = operation.next(result);
     }
+    for (const listener of writeListeners) listener();
     return step.value;
   });
 }

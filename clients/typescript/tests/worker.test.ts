@@ -9,7 +9,7 @@ import { setTimeout } from "node:timers/promises";
 import pg from "pg";
 import { barrier, type Connection, Reject, Worker } from "sendoff";
 import { drivers } from "./drivers.ts";
-import { cli, count, isFull, until } from "./support.ts";
+import { binary, cli, count, isFull, until } from "./support.ts";
 import { lastRelay, orders, shop } from "./worker-support.ts";
 
 const more = isFull ? (await import("./more-drivers.ts")).drivers : [];
@@ -118,6 +118,16 @@ test("a slow subscriber leaves transactions for the others, and all stay below t
   assert.throws(() => new Worker(new pg.Pool({ max: 4 }), { concurrency: 4 }), /below the pool's size, 4/);
 });
 
+test("a send wakes the relay", async (t) => {
+  const { worker, record, send, left } = await shop(t, postgres);
+  const config = join(folder(t), "sendoff.toml");
+  writeFileSync(config, 'relay.poll = "10m"');
+  await worker({ config }).subscribe("s", ">", record("s")).start();
+  await setTimeout(500);
+  await send(...orders(0, 1));
+  await left(0);
+});
+
 test("stop waits for running handlers, but only up to its limit", async (t) => {
   const { worker, record, send, applied, db, outbox, json } = await shop(t, postgres);
   let begun = 0;
@@ -142,6 +152,25 @@ test("other topics go to the worker's target, and relays that would disagree are
 
   await assert.rejects(worker().subscribe("billing", "orders.>", record("billing")).start(), /disagree/);
   await assert.rejects(cli("relay", "--once", "--store", db.url, "--to", "stdout:"), /it has subscribers \(billing\)/);
+});
+
+test("a worker runs with the roles that the manual names, and a relay's role cannot join it", async (t) => {
+  const { db, record, send, applied, left, json, stops } = await shop(t, postgres);
+  const [host, consumer, relay] = ["host", "consumer", "relay"].map((role) => `${new URL(db.url).pathname.slice(1)}_${role}`);
+  await json("roles", "--apply", "--host", host, "--consumer", consumer, "--relay", relay);
+  for (const role of [host, consumer, relay]) await db.query(`ALTER ROLE ${role} LOGIN PASSWORD '${role}'`);
+  await db.query(`GRANT ALL ON effects, effects_n_seq TO ${consumer}`);
+  const as = (role: string) => Object.assign(new URL(db.url), { username: role, password: role }).href;
+  const pool = new pg.Pool({ connectionString: as(consumer) });
+  const errors: unknown[] = [];
+  const worker = new Worker<Connection>(pool, { store: as(host), binary, onError: (error) => errors.push(error) });
+  const roles = [host, consumer, relay].join();
+  stops.push(() => worker.stop().then(() => pool.end()).then(() => db.query(`DROP OWNED BY ${roles}; DROP ROLE ${roles}`)));
+  await worker.subscribe("billing", ">", record("billing", () => assert.ok(errors.length > 0))).start();
+  await send(...orders(0, 1));
+  await left(0);
+  assert.deepEqual(await applied("billing"), ["m0"]);
+  await assert.rejects(cli("relay", "--once", "--store", as(relay), "--to", "stdout:"), /a worker is running on it/);
 });
 
 test("a missing or old binary, or a missing store, gives one clear error", async (t) => {

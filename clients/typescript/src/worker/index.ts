@@ -6,6 +6,7 @@ import type { Connection, SyncConnection, TransactionOf } from "../connection.js
 import type { Delivery } from "../delivery.js";
 import type { Driver } from "../drivers/driver.js";
 import { invalid, SendoffError } from "../errors.js";
+import { writeListeners } from "../operation.js";
 import { settings } from "../settings.js";
 import { checkOptions } from "../validate.js";
 import { attempt } from "./attempt.js";
@@ -144,6 +145,8 @@ export class Worker<D extends Connection = Connection> {
       { name, topics, attempts_max: attemptsMax, timeout_ms: timeoutMs, batch_max: batchMax }
     ));
     relay.send({ type: "start", protocol: 1, concurrency: this.#concurrency, subscribers });
+    writeListeners.add(relay.hint);
+    void relay.ended.then(() => writeListeners.delete(relay.hint));
     return (run.relay = relay);
   }
 

@@ -34,6 +34,7 @@ export class Relay {
   readonly ended: Promise<SendoffError | undefined>;
   readonly #child: ChildProcessByStdio<Writable, Readable, null>;
   #error: string | undefined;
+  #hintedAt = 0;
 
   constructor({ binary, env }: Program, options: string[], deliver?: Deliver) {
     // Detached, so that Ctrl-C or a kill of the process group leaves it time to release its lanes.
@@ -72,6 +73,13 @@ export class Relay {
   send(line: object): void {
     this.#child.stdin.write(`${JSON.stringify(line)}\n`);
   }
+
+  /** Has the relay look for a message that is about to commit. */
+  readonly hint = (): void => {
+    if (performance.now() - this.#hintedAt < 1 || this.#child.stdin.writableNeedDrain) return;
+    this.#hintedAt = performance.now();
+    this.send({ type: "sent" });
+  };
 
   /** Gives running deliveries this long to be answered. */
   async stop(timeoutMs: number): Promise<void> {

@@ -52,6 +52,7 @@ pub(crate) async fn run(
         wake: Wake::new(),
     };
     tokio::spawn(supervise(Arc::clone(&parts.dispatcher), Stop::listen()?, parent));
+    tokio::spawn(worker::wake_after_sends(Arc::clone(&parts.dispatcher), parts.wake.clone()));
     let routes = worker::routes(configuration, &store, &start, &parts)?;
     let relay = Relay::routed(store.outbox(), routes.clone()).settings(relay_settings);
     let relay = relay.wake(parts.wake.clone()).report(log::reports("worker:", log::QUARANTINE));

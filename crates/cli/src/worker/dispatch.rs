@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use sendoff::publisher::PublishClass;
 use sendoff::{Message, PublishError};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 use super::protocol::{self, Answer, Delivered, Incoming, Outcome, Outgoing, Start, Subscription};
 
@@ -30,6 +30,7 @@ pub(crate) enum Phase {
 pub(crate) struct Dispatcher {
     state: Mutex<State>,
     phase: watch::Sender<Phase>,
+    sent: Notify,
     concurrency: usize,
     /// Holds at most `concurrency` deliveries.
     output: mpsc::Sender<Vec<u8>>,
@@ -85,6 +86,7 @@ impl Dispatcher {
         let dispatcher = Arc::new(Self {
             state: Mutex::new(State { queues, running: HashMap::new(), last_id: 0 }),
             phase: watch::Sender::new(Phase::Running),
+            sent: Notify::new(),
             concurrency: start.concurrency,
             output,
         });
@@ -98,6 +100,7 @@ impl Dispatcher {
         loop {
             match protocol::read() {
                 Ok(Some(Incoming::Result(answer))) => self.answered(&answer),
+                Ok(Some(Incoming::Sent)) => self.sent.notify_one(),
                 Ok(Some(Incoming::Stop)) => self.stop(),
                 Ok(Some(Incoming::Start(_) | Incoming::Unknown)) => {}
                 Ok(None) => return self.close(),
@@ -121,6 +124,11 @@ impl Dispatcher {
     pub(crate) async fn reaches(&self, is_reached: impl Fn(Phase) -> bool) {
         // This cannot fail while `self` holds the sender.
         let _ = self.phase.subscribe().wait_for(|phase| is_reached(*phase)).await;
+    }
+
+    /// Waits until the application says that it has sent a message.
+    pub(super) async fn sent(&self) {
+        self.sent.notified().await;
     }
 
     /// Waits until the application has answered for the message.

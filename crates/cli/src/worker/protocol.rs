@@ -18,6 +18,7 @@ const OPERATION: &str = "reading from the application";
 pub(super) enum Incoming {
     Start(serde_json::Value),
     Result(Answer),
+    Sent,
     Stop,
     #[serde(other)]
     Unknown,

@@ -135,13 +135,23 @@ impl Registration {
 
 /// Refuses a relay that is not a worker's on an outbox that has subscribers.
 pub(crate) async fn refuse_if_subscribed(store: &Store) -> Result<()> {
-    // A store without workers, or a role that may not read items, must keep working.
     let Ok(registry) = Registry::of(store) else { return Ok(()) };
-    let names: Vec<String> = registry.load().await.unwrap_or_default().into_keys().collect();
-    if names.is_empty() {
-        return Ok(());
-    }
-    let what = format!("it has subscribers ({}), which only a worker serves", names.join(", "));
+    let what = match registry.load().await {
+        Ok(subscribers) if subscribers.is_empty() => return Ok(()),
+        Ok(subscribers) => {
+            let names = Vec::from_iter(subscribers.into_keys()).join(", ");
+            format!("it has subscribers ({names}), which only a worker serves")
+        }
+        // The relay's role may not read items, but it sees the workers that are running.
+        Err(_) => {
+            let relays = store.admin().activity().await.ok().and_then(|activity| activity.relays);
+            let mut targets = relays.into_iter().flatten().filter_map(|relay| relay.target);
+            if !targets.any(|target| target.contains(" (worker:")) {
+                return Ok(());
+            }
+            "a worker is running on it".to_owned()
+        }
+    };
     Err(Error::invalid("sharing the outbox", what).advice(
         "give this target to the workers with their option `to`, or run `sendoff subscribers remove NAME`",
     ))
