@@ -18,6 +18,7 @@ export interface Figures {
 const [BACKLOG, KEYS, SENDERS] = [6000, 1000, 8];
 const [name, url, samples] = process.argv.slice(2);
 const pool = new pg.Pool({ connectionString: url, max: 10 });
+pool.on("error", console.error).on("connect", (client) => client.on("error", console.error));
 let child: ChildProcess | undefined;
 subscribe("child_process", (event) => (child = (event as { process: ChildProcess }).process));
 const side = await SIDES[name](pool, url);

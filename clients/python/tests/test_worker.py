@@ -5,6 +5,7 @@ import os
 import signal
 import sqlite3
 import threading
+import time
 from contextlib import ExitStack, closing, suppress
 from datetime import timedelta
 
@@ -101,6 +102,19 @@ def test_subscribers_apply_once_in_order_and_fail_alone(driver, store, worker, c
     errors = "\n".join(quarantined(store))
     assert "Reject: no address" in errors and "ValueError: no template" in errors and "secret" not in errors
     assert "KeyError: 3" in caplog.text
+
+
+@among(drivers.PLAIN[0])
+def test_a_send_wakes_the_relay(driver, store, worker, monkeypatch):
+    async def apply(connection, message):
+        await add_effect(driver, connection, 1)
+
+    monkeypatch.setenv("SENDOFF_RELAY_POLL", "10m")
+    subscribe(worker, "s", "t", apply)
+    wait(worker.start())
+    time.sleep(0.5)
+    send(store, {"topic": "t"})
+    eventually(lambda: store.effects() == [1])
 
 
 @each_driver_or(drivers.PLAIN[0])

@@ -9,7 +9,7 @@ from dataclasses import dataclass, fields
 from datetime import timedelta
 from typing import Any, Literal, TypeVar
 
-from . import _outcome, _values
+from . import _hints, _outcome, _values
 from ._drivers import Database, writable
 from ._errors import BarrierRefused, InvalidInput
 from ._message import Message, new_id
@@ -198,6 +198,7 @@ async def _call(db: Database, reply: type[Reply], function: str, id: Identifier,
     result = json.loads(text)
     if "refused" in result:
         raise BarrierRefused(f"barrier {arguments['id']!r}: {result['detail']}", result["refused"])
+    _hints.announce()
     return reply(**{field.name: result[field.name] for field in fields(reply)})
 
 

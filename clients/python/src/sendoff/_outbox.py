@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 from itertools import chain
 from typing import Any
 
-from . import _values
+from . import _hints, _values
 from ._drivers import Database, Row, mysql_code, writable
 from ._errors import InvalidInput
 from ._message import UNSET, Message, build
@@ -126,6 +126,7 @@ async def insert(db: Database, *messages: Message) -> None:
     start = f"INSERT INTO {db.name('outbox')} (id, source, topic, {key}, headers, body, due_at) VALUES "
     for rows in _statements(db, [_row(db, message) for message in messages]):
         await db.execute(start + ", ".join([marks] * len(rows)), *chain.from_iterable(rows))
+    _hints.announce()
 
 
 def _row(db: Database, message: Message) -> Row:

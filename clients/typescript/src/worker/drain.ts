@@ -11,6 +11,7 @@ import { readOutbox, type SentMessage } from "../stored.js";
 import { type Subscriber, takes } from "./subscriber.js";
 
 const ROUNDS_MAX = 1000;
+const CALLS_MAX = 100_000;
 
 /** The database's clock, in the unit of `due_at`. */
 const NOW: Record<Dialect, string> = {
@@ -69,13 +70,16 @@ export async function drain({ connection, subscribers, advanceMs, runTasks }: Dr
     return isBusy;
   }
 
-  for (let rounds = 0, leftMs = advanceMs; rounds < ROUNDS_MAX; rounds++) {
+  for (let rounds = 0, leftMs = advanceMs; rounds < ROUNDS_MAX && calls < CALLS_MAX; rounds++) {
+    // Before the round, or a message that comes due just after it would be in neither.
+    const stepMs = leftMs && Math.min(leftMs, await perform(untilNextDue));
     if (await round()) continue;
     if (leftMs === 0) return calls;
     // One due time after another, so that a deadline does not overtake an earlier delay.
-    leftMs -= await perform((dialect) => advance(dialect, leftMs));
+    await perform((dialect) => advance(dialect, stepMs));
+    [leftMs, rounds] = [leftMs - stepMs, 0];
   }
-  throw new SendoffError("endless", `the outbox is not empty after ${ROUNDS_MAX} rounds; handlers may be sending in a loop`);
+  throw new SendoffError("endless", `the outbox is not empty after ${calls} calls; handlers may be sending in a loop`);
 }
 
 /** Makes transactions on a single connection, as savepoints if it is in the test's own. */
@@ -108,17 +112,20 @@ function* remove(dialect: Dialect, { id, source }: SentMessage): Operation<void>
   yield* execute(`DELETE FROM ${qualified(dialect, "outbox")} WHERE id = ? AND source = ?`, values);
 }
 
-/** Moves due times and deadlines back until the next one has come, by at most `maxMs`. Returns the amount. */
-function* advance(dialect: Dialect, maxMs: number): Operation<number> {
-  const isPostgres = dialect === "postgres";
+/** Returns milliseconds. */
+function* untilNextDue(dialect: Dialect): Operation<number> {
   const [outbox, gap] = [qualified(dialect, "outbox"), `min(due_at) - ${NOW[dialect]}`];
-  const micros = isPostgres ? `(extract(epoch FROM ${gap}) * 1000000)::text` : `CAST(${gap} AS CHAR)`;
+  const micros = dialect === "postgres" ? `(extract(epoch FROM ${gap}) * 1000000)::text` : `CAST(${gap} AS CHAR)`;
   const [next] = yield* query(`SELECT ${micros} AS gap FROM ${outbox} WHERE due_at > ${NOW[dialect]}`);
-  const ms = Math.min(maxMs, Math.max(1, Math.ceil(Number(readText(next?.["gap"] ?? null) ?? Infinity) / 1000)));
-  const amount = isPostgres ? `interval '${ms} milliseconds'` : `${ms}000`;
-  yield* execute(`UPDATE ${outbox} SET due_at = due_at - ${amount} WHERE due_at > ${NOW[dialect]}`);
-  yield* execute(`UPDATE ${qualified(dialect, "barrier")} SET deadline_at = deadline_at - ${amount} WHERE deadline_at IS NOT NULL`);
-  return ms;
+  return Math.max(1, Math.ceil(Number(readText(next?.["gap"] ?? null) ?? Infinity) / 1000));
+}
+
+/** Brings due times and deadlines forward. */
+function* advance(dialect: Dialect, ms: number): Operation<void> {
+  const amount = dialect === "postgres" ? `interval '${ms} milliseconds'` : `${ms}000`;
+  for (const [table, column] of [["outbox", "due_at"], ["barrier", "deadline_at"]] as const) {
+    yield* execute(`UPDATE ${qualified(dialect, table)} SET ${column} = ${column} - ${amount} WHERE ${column} > ${NOW[dialect]}`);
+  }
 }
 
 /** Ends a PostgreSQL barrier at its deadline or first failure. Returns false for other tasks. */

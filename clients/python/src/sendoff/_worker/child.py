@@ -44,6 +44,7 @@ class Child:
             _pipes.update((self.process.stdin, self.process.stdout))
         os.set_blocking(self.process.stdin.fileno(), False)
         self._writing = threading.Lock()
+        self._hinted_at = 0.0
 
     def lines(self) -> Iterator[dict[str, Any]]:
         for line in io.BufferedReader(self.process.stdout):
@@ -63,6 +64,18 @@ class Child:
                     self.process.kill()
                     return
                 time.sleep(0.01)
+
+    def hint(self) -> None:
+        """Has the relay look for a message that is about to commit. It never waits."""
+        if time.monotonic() - self._hinted_at < 0.001 or not self._writing.acquire(blocking=False):
+            return
+        try:
+            self._hinted_at = time.monotonic()
+            # A pipe takes so short a line whole or not at all.
+            with suppress(OSError, ValueError):
+                self.process.stdin.write(b'{"type":"sent"}\n')
+        finally:
+            self._writing.release()
 
     def end(self) -> int:
         """Closes the relay's input, and returns its exit status."""

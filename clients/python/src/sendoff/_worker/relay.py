@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from .. import _hints
 from .._errors import SendoffError
 from .child import GRACE_SECONDS, Child
 from .delivery import Delivery
@@ -108,10 +109,12 @@ class Relay:
             child = self._child = self._spawn()
             child.send(self._greeting)
         failure = None
+        _hints.listeners.add(child.hint)
         try:
             for line in child.lines():
                 failure = self._receive(child, line) or failure
         finally:
+            _hints.listeners.discard(child.hint)
             status = child.end()
             child.close_output()
         return failure or f"exit status {status}; see its log on standard error"
