@@ -67,7 +67,7 @@ export function buildMessage(message: Message): ValidMessage {
 }
 
 /** Returns a version 7 UUID. */
-export function newId(): string {
+function newId(): string {
   const time = Date.now().toString(16).padStart(12, "0");
   return `${time.slice(0, 8)}-${time.slice(8)}-7${randomUUID().slice(15)}`;
 }

@@ -23,6 +23,7 @@ export interface QueryRunner {
   isTransactionActive: boolean;
   isReleased: boolean;
   connect(): Promise<unknown>;
+  query(sql: string): Promise<unknown>;
   release(): Promise<void>;
 }
 
@@ -65,8 +66,15 @@ const turns = new WeakMap<DataSource, Promise<unknown>>();
 /** On SQLite TypeORM has one connection, and would make a concurrent transaction a savepoint of the first. */
 function inTurn<T>(db: DataSource, work: (tx: object) => Promise<T>): Promise<T> {
   const result = Promise.resolve(turns.get(db)).then(() => {
-    if (!db.createQueryRunner().isTransactionActive) return db.transaction(work);
-    throw invalid("the connection is in another transaction, so this one could not commit");
+    const runner = db.createQueryRunner();
+    if (runner.isTransactionActive) throw invalid("the connection is in another transaction, so this one could not commit");
+    return db.transaction((tx) =>
+      work(tx).catch(async (error: unknown) => {
+        // If its ROLLBACK finds no transaction, TypeORM believes for good that one is open. This begins one if necessary.
+        await runner.query("SAVEPOINT sendoff_rollback");
+        throw error;
+      }),
+    );
   });
   turns.set(db, result.catch(() => {}));
   return result;
