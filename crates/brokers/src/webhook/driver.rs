@@ -28,8 +28,9 @@ const PRIVATE: Setting =
         .help(
             "When to allow private IP addresses; `target` allows them for the configured host only",
         );
-const IN_FLIGHT: Setting = Setting::new("webhook.in_flight", Kind::Count)
-    .help("Concurrent requests, one connection each; by default 8 to 64, by the receiver's pace");
+const IN_FLIGHT: Setting = Setting::new("webhook.in_flight", Kind::Count).default("64").help(
+    "Maximum concurrent requests, one connection each; unless set, a slow receiver gets fewer",
+);
 const CONNECT_TIMEOUT: Setting = Setting::new("webhook.connect_timeout", Kind::Duration)
     .default("2s")
     .help("Timeout for connecting, including TLS");
@@ -119,8 +120,8 @@ fn check(add: AddExtra, text: &str) -> Result<(), String> {
 
 fn extras(options: &Options) -> Result<WebhookExtras> {
     let keeps_relay_timeout = options.text(&RELAY_TIMEOUT).is_some();
-    let is_paced =
-        options.text(&IN_FLIGHT).is_none() && options.extension::<WebhookOptions>().is_none();
+    let is_limit_set = options.text(&Setting::new(IN_FLIGHT.key, IN_FLIGHT.kind)).is_some();
+    let is_paced = !is_limit_set && options.extension::<WebhookOptions>().is_none();
     let mut extras = WebhookExtras { keeps_relay_timeout, is_paced, ..WebhookExtras::default() };
     let settings: [(Setting, AddExtra); 4] = [
         (BEARER_TOKEN, WebhookExtras::bearer_token),
@@ -156,10 +157,7 @@ fn webhook_options(options: &Options) -> Result<WebhookOptions> {
             Some("always") => Private::Always,
             _ => Private::Target,
         },
-        in_flight_max: match options.text(&IN_FLIGHT) {
-            Some(_) => options.count(&IN_FLIGHT)?,
-            None => WebhookOptions::default().in_flight_max,
-        },
+        in_flight_max: options.count(&IN_FLIGHT)?,
         connect_timeout: options.duration(&CONNECT_TIMEOUT)?,
         answer_timeout: options.duration(&ANSWER_TIMEOUT)?,
         ..WebhookOptions::default()

@@ -39,6 +39,15 @@ pub(crate) fn text_with(port: u16, path: &str, headers: &str) -> String {
     body
 }
 
+/// Logs in to the console, and returns the session's header line.
+pub(crate) fn log_in(port: u16, token: &str) -> String {
+    let form = "content-type: application/x-www-form-urlencoded\r\n";
+    let body = format!("token={token}");
+    let (head, _) = exchange(port, "POST", "/console/login", form, body.as_bytes());
+    let (session, _) = head.split_once("set-cookie: ").unwrap().1.split_once(';').unwrap();
+    format!("cookie: {session}\r\n")
+}
+
 /// Sends one request with extra headers that each end in CRLF.
 pub(crate) fn request_with(
     port: u16,

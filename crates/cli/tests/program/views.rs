@@ -89,11 +89,8 @@ impl<'a> Views<'a> {
     }
 
     fn page(&self, path: &str) -> String {
-        let form = "content-type: application/x-www-form-urlencoded\r\n";
-        let token = format!("token=admin-{TOKEN}");
-        let (head, _) = http::exchange(self.port, "POST", "/console/login", form, token.as_bytes());
-        let (session, _) = head.split_once("set-cookie: ").unwrap().1.split_once(';').unwrap();
-        http::text_with(self.port, &format!("/console{path}"), &format!("cookie: {session}\r\n"))
+        let session = http::log_in(self.port, &format!("admin-{TOKEN}"));
+        http::text_with(self.port, &format!("/console{path}"), &session)
     }
 
     fn agree(&self, expected: &Expected) {

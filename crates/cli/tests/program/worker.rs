@@ -8,9 +8,11 @@ use sendoff::backend::Options;
 use serde_json::{Value, json};
 
 use crate::program::folder::{Folder, Process, until};
-use crate::program::http::text;
+use crate::program::http::{log_in, text_with};
 use crate::program::monitoring::listening_port;
 use crate::program::stores::on_each;
+
+const TOKEN: &str = "a-read-only-token-of-the-tests";
 
 fn start(changes: &Value) -> Value {
     let mut billing = json!({ "name": "billing", "topics": ["orders.>"], "timeout_ms": 60_000 });
@@ -30,6 +32,7 @@ impl Application {
     fn start(folder: &Folder) -> Self {
         let mut command = folder.command(&["worker", "--log-format", "json"]);
         command.env("SENDOFF_RELAY_LISTEN", "127.0.0.1:0");
+        command.env("SENDOFF_ADMIN_READ_TOKENS", format!("on-call:{TOKEN}"));
         let (relay, input) = Process::spawn_with_input(command);
         let mut application = Self { relay, input, lines_read: 0 };
         application.write(&start(&json!({})));
@@ -69,7 +72,8 @@ fn the_console_shows_the_subscriber_and_its_error_and_stack_as_text() {
         run(folder, "send --topic orders.placed --id a secret");
         assert_eq!(application.answer("rejected"), "a");
         until("it is quarantined", || run(folder, "status")["quarantined"] == 1);
-        let page = text(listening_port(&application.relay), "/console/messages?id=a");
+        let port = listening_port(&application.relay);
+        let page = text_with(port, "/console/messages?id=a", &log_in(port, TOKEN));
         for shown in ["Subscriber", "billing", "no &lt;amount&gt;", "at &lt;charge&gt;"] {
             assert!(page.contains(shown), "{shown}: {page}");
         }

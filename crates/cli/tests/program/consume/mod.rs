@@ -185,11 +185,7 @@ fn an_outage_uses_no_attempts_and_shows_in_the_metrics_and_console() {
     let has = |line: &str| http::text(port, "/metrics").contains(line);
     assert!(has("sendoff_consumer_handler_down{consumer=\"billing\"} 1\n"));
     assert_eq!(http::request(port, "GET", "/health/ready", b"").0, 200);
-    let form = "content-type: application/x-www-form-urlencoded\r\n";
-    let (head, _) =
-        http::exchange(port, "POST", "/console/login", form, format!("token={TOKEN}").as_bytes());
-    let session = head.split("set-cookie: ").nth(1).unwrap().split(';').next().unwrap();
-    let overview = http::text_with(port, "/console", &format!("cookie: {session}\r\n"));
+    let overview = http::text_with(port, "/console", &http::log_in(port, TOKEN));
     assert!(overview.contains("The handler is unavailable"), "{overview}");
 
     is_up.store(true, Ordering::SeqCst);
