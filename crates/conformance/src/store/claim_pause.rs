@@ -6,7 +6,7 @@ use sendoff_core::memory::PlainRow;
 use sendoff_core::store::{ClaimRequest, ClaimStore, Content, PauseScope, RelayId};
 use sendoff_core::{Message, Result};
 
-use super::fixture::{Fixture, LONG, SOURCE, plain};
+use super::fixture::{Fixture, LONG, SOURCE, message, plain};
 use crate::outbox::OutboxSubject;
 
 /// The target name used in claims.
@@ -113,6 +113,43 @@ pub async fn no_pause_blocks_an_internal_task<S: OutboxSubject>() -> Result<()> 
     }
     fixture.store.pauses()?.pause(&topic("$sendoff.>")?, "").await?;
     assert_eq!(claimed(&store).await?, ["task", "message"], "it holds nobody");
+    Ok(())
+}
+
+/// A store that has a low watermark moves it past delayed rows, but not past a row that later
+/// messages must follow.
+pub async fn the_low_watermark_stays_below_paused_and_uncommitted_rows<S: OutboxSubject>()
+-> Result<()> {
+    let fixture = Fixture::<S>::new().await?;
+    let opened = fixture.subject.open().await?;
+    let store = opened.row_locks()?;
+    opened.pauses()?.pause(&PauseScope::key("k")?, "").await?;
+    let later = fixture.time_in(LONG).await?;
+    fixture.send(&[message("delayed").due_at(later).build()?]).await?;
+    let mut open = fixture.subject.begin().await?;
+    open.send(&[message("paused").key("k").build()?]).await?;
+    let last = [message("last").due_at(later).build()?];
+    let mut while_open = None;
+    if S::facts().one_writer {
+        open.send(&last).await?;
+    } else {
+        fixture.send(&last).await?;
+        while_open = store.low_watermark(0, fixture.reference("last").await?.seq).await?;
+    }
+    open.commit().await?;
+    let paused = fixture.reference("paused").await?.seq;
+    let last = fixture.reference("last").await?.seq;
+    assert!(while_open < Some(paused), "it passed an uncommitted row");
+    for (after, expected) in [(paused, last), (0, paused - 1)] {
+        let reaches = || async {
+            Ok(store
+                .low_watermark(after, last)
+                .await?
+                .is_none_or(|seq| seq == expected)
+                .then_some(()))
+        };
+        fixture.eventually("the low watermark is just below the next due row", reaches).await?;
+    }
     Ok(())
 }
 

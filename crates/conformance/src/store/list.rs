@@ -4,7 +4,7 @@ use crate::cases::check;
 
 /// The number of cases in the suite. A case that is written but not listed fails every store's
 /// run.
-pub const CASES: usize = 203;
+pub const CASES: usize = 205;
 
 /// The source files, used to count the cases written.
 const SOURCES: [&str; 25] = [
@@ -150,6 +150,8 @@ macro_rules! store_suite {
                 repeated_fetches_return_each_roots_rows_in_order
                 #[needs(FairFetch)]
                 what_falls_due_joins_behind_what_its_root_sent_before
+                #[needs(FairFetch)]
+                a_retry_waits_only_for_earlier_rows_of_its_root
             }
             lease {
                 the_only_relay_gets_every_lane
@@ -268,6 +270,8 @@ macro_rules! store_suite {
             claim_pause {
                 #[needs(RowLocks, Pauses)]
                 what_is_paused_is_not_claimed
+                #[needs(RowLocks, Pauses)]
+                the_low_watermark_stays_below_paused_and_uncommitted_rows
                 #[needs(RowLocks, Pauses)]
                 no_pause_blocks_an_internal_task
             }

@@ -9,7 +9,7 @@ use sendoff_core::store::{FetchRequest, Outcome, Place, Reading, Share};
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Message, Result};
 
-use super::fixture::{Fixture, LONG, Owner, SOURCE, id_of, ids_of, published, quarantined};
+use super::fixture::{Fixture, LONG, Owner, SOURCE, id_of, ids_of, published, quarantined, retry};
 use crate::capability::by_holds;
 use crate::outbox::OutboxSubject;
 
@@ -169,6 +169,22 @@ pub async fn what_falls_due_joins_behind_what_its_root_sent_before<S: OutboxSubj
         // All earlier rows now fit, and it does not wait for later ones.
         let enough = owner.store.outbox().look(&fetch_request(&owner, 5)).await?;
         assert!(enough.truncated && ids_of(&enough.rows).iter().any(|id| id == "a90"));
+    }
+    Ok(())
+}
+
+/// A row can be retried before earlier rows of its key were read, as when an operator requeues it.
+pub async fn a_retry_waits_only_for_earlier_rows_of_its_root<S: OutboxSubject>() -> Result<()> {
+    let fixture = Fixture::<S>::new().await?;
+    let message = |n| of("a", n).key(if n < 4 { "k" } else { "other" }).build();
+    fixture.send(&(0..6).map(message).collect::<Result<Vec<_>>>()?).await?;
+    let owner = fixture.owner().await?;
+    owner.settle(&owner.row("a03").await?, retry(Duration::ZERO)).await?;
+    fixture.subject.pass(Duration::from_millis(20)).await;
+    let store = owner.store.outbox();
+    for (share, is_returned) in [(2, !store.reads_roots()), (3, true)] {
+        let ids = ids_of(&store.look(&fetch_request(&owner, share)).await?.rows);
+        assert_eq!(ids.iter().any(|id| id == "a03"), is_returned, "{ids:?}");
     }
     Ok(())
 }

@@ -77,6 +77,15 @@ impl ClaimStore for MemoryStore {
         Ok(Some(Box::new(MemoryClaim { shared, number, target, rows })))
     }
 
+    async fn low_watermark(&self, after: i64, up_to: i64) -> Result<Option<i64>> {
+        let now = self.shared.now();
+        let state = self.shared.lock();
+        state.need_schema(OPERATION)?;
+        let mut rows = state.rows.range(after.saturating_add(1)..);
+        let first = rows.find(|(_, row)| is_due(row, now)).map(|(seq, _)| seq - 1);
+        Ok(Some(state.running.xids.values().copied().chain(first).fold(up_to, i64::min)))
+    }
+
     async fn has_pauses(&self) -> Result<bool> {
         let state = self.shared.lock();
         state.need_schema(OPERATION)?;
@@ -141,6 +150,10 @@ impl Claimed for MemoryClaim {
     }
 }
 
+fn is_due(row: &Stored, now: Timestamp) -> bool {
+    row.quarantine.is_none() && row.plain.due_at.is_none_or(|due| due <= now)
+}
+
 impl State {
     /// Returns a relay with an unexpired lane lease, if any.
     fn lanes_owner(&self, now: Timestamp) -> Option<&str> {
@@ -161,12 +174,9 @@ impl State {
         excluded: &Excluded,
         now: Timestamp,
     ) -> Vec<ClaimedRow> {
-        let is_due = |row: &Stored| {
-            row.quarantine.is_none() && row.plain.due_at.is_none_or(|due| due <= now)
-        };
         let mut kept_back = PauseFilter::by(&self.pauses, &request.target_name);
         if kept_back.has_topics() {
-            for row in self.rows.values().filter(|row| is_due(row)) {
+            for row in self.rows.values().filter(|row| is_due(row, now)) {
                 if let Some(key) = row.key() {
                     kept_back.waits(&row.plain.topic, key);
                 }
@@ -179,7 +189,7 @@ impl State {
             let is_locked = lock.is_some_and(|claim| self.claims.contains_key(claim))
                 || self.cancelling.contains_key(&row.seq);
             let is_skipped = is_locked || excluded.covers(row.seq, row.key());
-            if !is_due(row) || is_skipped || kept_back.keeps(&row.plain.topic, row.key()) {
+            if !is_due(row, now) || is_skipped || kept_back.keeps(&row.plain.topic, row.key()) {
                 continue;
             }
             bytes = bytes.saturating_add(row.size_bytes());

@@ -10,21 +10,25 @@ use crate::lane::Lane;
 use crate::store::{FetchResult, Share};
 use crate::time::Timestamp;
 
-/// For each root, the earliest creation time among the rows that a fetch omitted.
+/// For each root, the earliest creation time and lowest seq among the omitted ready rows.
 #[derive(Default)]
-struct Omitted<'a>(HashMap<&'a str, Timestamp>);
+struct Omitted<'a>(HashMap<&'a str, (Timestamp, i64)>);
 
 impl<'a> Omitted<'a> {
     fn leave(&mut self, row: &'a Stored) {
-        let first = self.0.entry(root_of(row)).or_insert(row.created_at);
-        *first = row.created_at.min(*first);
+        if matches!(row.index(), RowIndex::Ready) {
+            let (created_at, seq) = self.0.entry(root_of(row)).or_insert((row.created_at, row.seq));
+            (*created_at, *seq) = (row.created_at.min(*created_at), row.seq.min(*seq));
+        }
     }
 
-    /// Whether the row may be returned. A newly due row must not overtake rows sent before then.
+    /// Whether a waiting row may be returned. It must not overtake rows sent before it or, if it is
+    /// newly due, before then.
     fn joins(&self, row: &Stored) -> bool {
-        row.retry_at.is_some()
-            || row.key().is_none()
-            || self.0.get(root_of(row)).is_none_or(|left| *left > row.due_since())
+        row.key().is_none()
+            || self.0.get(root_of(row)).is_none_or(|(created_at, seq)| {
+                *seq > row.seq && (row.retry_at.is_some() || *created_at > row.due_since())
+            })
     }
 }
 

@@ -160,6 +160,11 @@ impl MemoryStore {
         self.shared.lock().released_max = rows;
     }
 
+    /// Sets the last seq allocated, like PostgreSQL's `setval`. No row may have a higher one.
+    pub fn set_last_seq(&self, seq: i64) {
+        self.shared.lock().seq_last = seq;
+    }
+
     /// Backdates every deduplication entry by `by`, so that it reaches the horizon sooner.
     pub fn age_pairs(&self, by: Duration) {
         for pair in self.shared.lock().pairs.values_mut() {

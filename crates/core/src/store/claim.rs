@@ -55,6 +55,17 @@ pub trait ClaimStore: fmt::Debug + Send + Sync + 'static {
         self.claim(request).await
     }
 
+    /// The highest seq, at most `up_to`, at which claims can start instead of at `after`. No row in
+    /// between is due, even if it is paused or locked, and none can still commit there.
+    ///
+    /// With `None`, the default, a `RowLockRelay` starts every claim at 0.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn low_watermark(&self, _after: i64, _up_to: i64) -> Result<Option<i64>> {
+        Ok(None)
+    }
+
     /// Rows per claim for a `RowLockRelay` that is given no settings.
     fn default_batch(&self) -> usize {
         1

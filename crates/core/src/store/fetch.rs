@@ -56,8 +56,9 @@ pub enum Reading {
     /// first rows of every root are returned, starting with the roots the relay has fewest of.
     ///
     /// Within a root, rows keep their order and ready rows precede waiting ones; roots are
-    /// unordered. A newly due row is withheld while ready rows of its root created before its due
-    /// time are left out. A root with more due rows of either kind than its share sets
+    /// unordered. A waiting row with a key is withheld while ready rows of its root are left out
+    /// that have a lower seq or, if it is newly due, were created before its due time.
+    /// A root with more due rows of either kind than its share sets
     /// [`FetchResult::truncated`], and no horizon is returned.
     ///
     /// Requires [`super::OutboxStore::reads_roots`].

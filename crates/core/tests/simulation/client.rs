@@ -8,10 +8,11 @@ use sendoff_core::publisher::{
 };
 use sendoff_core::{Message, PublishError, Publisher};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::broker::{BrokerModel, request};
 use crate::process::Process;
+use crate::reach::Mechanism;
 use crate::trace::note;
 use crate::world::millis;
 
@@ -35,12 +36,23 @@ fn id_of(message: &Message) -> usize {
     message.id().parse().unwrap()
 }
 
-async fn write(process: &Process, target: usize, ids: Vec<usize>) -> RunResult {
+/// The relay has been waiting for the result `since` then.
+async fn write(process: &Process, target: usize, ids: Vec<usize>, since: Instant) -> RunResult {
     let Process { world, number, .. } = process;
     note!("r{number} publishes {ids:?}");
     ids.iter().for_each(|id| world.ledger().publishing(*number, *id));
     let _unanswered = Unanswered(process, ids.clone());
-    request(world, target, ids).await
+    Mechanism::OrderedRun.count_if(ids.len() > 1);
+    let tenures: Vec<_> = ids.iter().map(|id| world.ledger().tenure(*id)).collect();
+    let timeout = since + world.setup.publish_timeout();
+    let deadline = process.leased_until.lock().unwrap().map_or(timeout, |until| until.min(timeout));
+    let result = request(world, target, ids.clone()).await;
+    process.awake().await;
+    // A relay may have given up on a later answer.
+    if Instant::now() + millis(2) < deadline {
+        world.ledger().answered(&ids, &tenures, &result);
+    }
+    result
 }
 
 /// Messages whose request a relay is still waiting for.
@@ -79,7 +91,10 @@ impl Publisher for Client {
     }
 
     async fn publish(&self, message: &Message) -> Result<(), PublishError> {
-        write(&self.process, self.target, vec![id_of(message)]).await.error.map_or(Ok(()), Err)
+        write(&self.process, self.target, vec![id_of(message)], Instant::now())
+            .await
+            .error
+            .map_or(Ok(()), Err)
     }
 
     fn hand_over(&self, batch: PublishBatch) -> Result<(), PublishBatch> {
@@ -88,6 +103,7 @@ impl Publisher for Client {
         }
         let mut batched = self.batched.lock().unwrap();
         while batched.try_join_next().is_some() {}
+        let since = Instant::now();
         for (number, message) in batch.messages {
             let (process, target) = (Arc::clone(&self.process), self.target);
             let answers = Arc::clone(&batch.answers);
@@ -98,8 +114,7 @@ impl Publisher for Client {
                 sleep(millis(1)).await;
                 process.awake().await;
                 if answers.may_leave() {
-                    let result = write(&process, target, vec![id_of(&message)]).await;
-                    process.awake().await;
+                    let result = write(&process, target, vec![id_of(&message)], since).await;
                     answers.answer(number, result.error.map_or(Ok(()), Err));
                 } else {
                     answers.not_sent(number);
@@ -115,7 +130,13 @@ impl Publisher for Client {
     }
 
     async fn publish_run(&self, messages: &[Arc<Message>]) -> RunResult {
-        write(&self.process, self.target, messages.iter().map(|one| id_of(one)).collect()).await
+        write(
+            &self.process,
+            self.target,
+            messages.iter().map(|one| id_of(one)).collect(),
+            Instant::now(),
+        )
+        .await
     }
 
     async fn reset(&self) {

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use sendoff_core::store::{OutboxAdmin, PauseAdmin, PauseScope, Which};
 use tokio::time::sleep;
 
@@ -22,6 +23,8 @@ pub(crate) enum Fault {
     Stop(usize),
     Freeze(usize),
     Link(usize, LinkFault),
+    /// The database crashes, and is down for all relays.
+    Crash,
     /// Afterwards an operator requeues whatever is in quarantine.
     Broker(usize, BrokerFault),
     Pause(PauseScope),
@@ -32,7 +35,7 @@ pub(crate) enum Fault {
 impl Fault {
     pub(crate) fn excuses_duplicates(&self) -> bool {
         match self {
-            Self::Kill(_) | Self::Freeze(_) | Self::Link(..) => true,
+            Self::Kill(_) | Self::Freeze(_) | Self::Link(..) | Self::Crash => true,
             Self::Broker(_, fault) => {
                 matches!(fault, BrokerFault::Silent | BrokerFault::LosesConfirmations)
             }
@@ -80,6 +83,13 @@ impl Fleet {
             Fault::Link(place, fault) => {
                 let Some(process) = relay(place) else { return };
                 list_for(&process.faults, *fault, lasts).await;
+            }
+            Fault::Crash => {
+                world.crash();
+                let relays: Vec<_> =
+                    self.places.lock().unwrap().iter().flatten().cloned().collect();
+                join_all(relays.iter().map(|one| list_for(&one.faults, LinkFault::Down, lasts)))
+                    .await;
             }
             Fault::Broker(target, fault) => {
                 list_for(&world.brokers[*target].faults, *fault, lasts).await;

@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sendoff_core::lane::{LANES_DEFAULT, Lane};
-use sendoff_core::publisher::{PublishClass, PublishError};
-use sendoff_core::store::{LeaseGrant, Outcome, PublishResult, Settled};
+use sendoff_core::publisher::{PublishClass, PublishError, RunResult};
+use sendoff_core::store::{
+    ClaimResult, LeaseGrant, Mark, Outcome, Pause, PauseScope, PublishResult, QuarantineReason,
+    Settled,
+};
 use tokio::time::Instant;
 
 /// Which first deliveries must be in send order.
@@ -13,6 +16,8 @@ use tokio::time::Instant;
 pub(crate) enum Order {
     None,
     Key,
+    /// Per key, among the messages of one topic root.
+    KeyInRoot,
     Total,
 }
 
@@ -54,6 +59,46 @@ pub(crate) struct Sent {
     committed: Option<usize>,
     /// The relay that claimed it last, and until when.
     claim: Option<(usize, Instant)>,
+    /// The tenure in which a relay was told that the broker has it.
+    confirmed_in: Option<Tenure>,
+    /// Publishes whose answer was clearly no fault of the message.
+    blameless: u32,
+    /// A broker has rejected it for good.
+    is_rejected: bool,
+}
+
+impl Sent {
+    /// The most attempts that a relay may have counted.
+    fn failures_max(&self) -> u32 {
+        self.publishes - self.blameless
+    }
+}
+
+/// One unbroken lease or claim. Within it, a relay has no reason to forget a confirmation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tenure {
+    Lease { epoch: i64 },
+    Claim { until: Instant },
+}
+
+/// An active pause that a relay has read.
+#[derive(Debug)]
+struct ReadPause {
+    relay: usize,
+    scope: PauseScope,
+    /// The number of commits when it was read again, by when the relay had acted on the first read.
+    applies_from: Option<usize>,
+}
+
+impl ReadPause {
+    fn stops(&self, sent: &Sent) -> bool {
+        let matches = match &self.scope {
+            PauseScope::Key(key) => sent.draft.key.as_ref() == Some(key),
+            PauseScope::Topic(pattern) => pattern.matches(sent.draft.topic),
+            PauseScope::Target(_) => false,
+        };
+        matches && self.applies_from.is_some_and(|from| sent.committed >= Some(from))
+    }
 }
 
 #[derive(Debug)]
@@ -76,6 +121,7 @@ pub(crate) struct Ledger {
     /// For each order, the messages that later ones must not overtake, by commit.
     undelivered: BTreeMap<String, BTreeMap<usize, usize>>,
     owners: BTreeMap<Lane, Owner>,
+    pauses: Vec<ReadPause>,
 }
 
 impl Ledger {
@@ -90,6 +136,7 @@ impl Ledger {
             commits: 0,
             undelivered: BTreeMap::new(),
             owners: BTreeMap::new(),
+            pauses: Vec::new(),
         }
     }
 
@@ -103,6 +150,9 @@ impl Ledger {
             inserted: self.commits,
             committed: None,
             claim: None,
+            confirmed_in: None,
+            blameless: 0,
+            is_rejected: false,
             publishes: 0,
             is_hastened: false,
             senders: Vec::new(),
@@ -126,6 +176,10 @@ impl Ledger {
         match self.rules.order {
             Order::None => None,
             Order::Key => self.messages[id].draft.key.clone(),
+            Order::KeyInRoot => {
+                let Draft { topic, key, .. } = &self.messages[id].draft;
+                key.as_ref().map(|key| format!("{topic} {key}"))
+            }
             Order::Total => Some(String::new()),
         }
     }
@@ -167,7 +221,9 @@ impl Ledger {
     pub(crate) fn publishing(&mut self, relay: usize, id: usize) {
         self.messages[id].publishes += 1;
         let Rules { passes_quarantined, attempts_max, .. } = self.rules;
-        if passes_quarantined && Some(self.messages[id].publishes) == attempts_max {
+        if passes_quarantined
+            && attempts_max.is_some_and(|max| self.messages[id].failures_max() >= max)
+        {
             // This may be its last attempt.
             self.leave_order(id);
         }
@@ -177,7 +233,63 @@ impl Ledger {
         if self.messages[id].is_withdrawn {
             self.violations.push(format!("action: r{relay} published m{id} after its removal"));
         }
+        if self.messages[id].confirmed_in.is_some_and(|tenure| Some(tenure) == self.tenure(id)) {
+            self.violations
+                .push(format!("duplicate: r{relay} published m{id} after its confirmation"));
+        }
+        if self.pauses.iter().any(|pause| pause.relay == relay && pause.stops(&self.messages[id])) {
+            self.violations.push(format!("pause: r{relay} published m{id}"));
+        }
         self.messages[id].senders.push(relay);
+    }
+
+    /// A relay got the answer to a request in time. It had sent each message in the given tenure.
+    pub(crate) fn answered(
+        &mut self,
+        ids: &[usize],
+        tenures: &[Option<Tenure>],
+        result: &RunResult,
+    ) {
+        use PublishClass::{Postponed, Throttled, Unreachable};
+        let is_outage = result.error.as_ref().is_some_and(|error| {
+            matches!(error.class(), Unreachable | Throttled { .. } | Postponed { .. })
+                && !error.is_ambiguous()
+        });
+        for (index, (id, tenure)) in ids.iter().zip(tenures).enumerate() {
+            let sent = &mut self.messages[*id];
+            sent.blameless += u32::from(is_outage || index != result.confirmed);
+            if index < result.confirmed {
+                sent.confirmed_in = *tenure;
+            }
+        }
+    }
+
+    pub(crate) fn tenure(&self, id: usize) -> Option<Tenure> {
+        let sent = &self.messages[id];
+        let lease = self.owners.get(&sent.lane).map(|owner| Tenure::Lease { epoch: owner.epoch });
+        lease.or(sent.claim.map(|(_, until)| Tenure::Claim { until }))
+    }
+
+    pub(crate) fn read_pauses(&mut self, relay: usize, active: &[Pause]) {
+        self.pauses.retain(|read| active.iter().any(|pause| pause.scope == read.scope));
+        for Pause { scope, .. } in active {
+            match self.pauses.iter_mut().find(|read| read.relay == relay && read.scope == *scope) {
+                Some(read) => read.applies_from = read.applies_from.or(Some(self.commits)),
+                None => {
+                    self.pauses.push(ReadPause { relay, scope: scope.clone(), applies_from: None })
+                }
+            }
+        }
+    }
+
+    /// The relay may not have received its first read of a pause.
+    pub(crate) fn call_failed(&mut self, relay: usize) {
+        self.pauses.retain(|read| read.relay != relay || read.applies_from.is_some());
+    }
+
+    pub(crate) fn last_committed_seq(&self) -> i64 {
+        let committed = self.messages.iter().filter(|sent| sent.committed.is_some());
+        committed.map(|sent| sent.seq).max().unwrap_or(0)
     }
 
     /// The relay whose lease or claim covers the message.
@@ -225,10 +337,42 @@ impl Ledger {
             } else if is_stale && !settled.fenced.contains(&result.seq) {
                 self.violations.push(format!("fencing: r{relay} wrote {result:?}"));
             }
+            match result.outcome {
+                Outcome::Retry { attempts, .. } => self.check_attempts(result.seq, attempts),
+                Outcome::Quarantined { reason, .. } => self.check_quarantine(result.seq, reason),
+                _ => {}
+            }
         }
     }
 
-    pub(crate) fn deleted(&mut self, seq: i64) {
+    pub(crate) fn marked(&mut self, marks: &[Mark]) {
+        for mark in marks {
+            match mark.verdict {
+                ClaimResult::Published => self.deleted(mark.seq),
+                ClaimResult::Failed { counts, .. } => self.check_attempts(mark.seq, counts.into()),
+                ClaimResult::Quarantined { reason, .. } => self.check_quarantine(mark.seq, reason),
+            }
+        }
+    }
+
+    fn check_attempts(&mut self, seq: i64, counted: u32) {
+        let id = self.ids[&seq];
+        let failures = self.messages[id].failures_max();
+        if counted > failures {
+            self.violations.push(format!("attempts: m{id} has {counted} for {failures} failures"));
+        }
+    }
+
+    fn check_quarantine(&mut self, seq: i64, reason: QuarantineReason) {
+        let id = self.ids[&seq];
+        match (reason, self.rules.attempts_max) {
+            (QuarantineReason::Attempts, Some(max)) => self.check_attempts(seq, max),
+            (QuarantineReason::Permanent, _) if self.messages[id].is_rejected => {}
+            _ => self.violations.push(format!("quarantine: m{id} did not deserve {reason:?}")),
+        }
+    }
+
+    fn deleted(&mut self, seq: i64) {
         let id = self.ids[&seq];
         if self.pending.remove(&id) && self.messages[id].delivered_at.is_none() {
             self.violations.push(format!("loss: m{id} was deleted before it was delivered"));
@@ -243,6 +387,7 @@ impl Ledger {
 
     /// The broker rejected a message. A relay may move on before it has recorded a quarantine.
     pub(crate) fn rejected(&mut self, id: usize, error: &PublishError) {
+        self.messages[id].is_rejected |= error.class() == PublishClass::Permanent;
         if error.class() == PublishClass::Permanent && self.rules.passes_quarantined {
             self.leave_order(id);
         }

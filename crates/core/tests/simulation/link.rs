@@ -89,6 +89,7 @@ impl Link {
         self.process.awake().await;
         let result = result.unwrap_or_else(|_| Err(failure(ErrorKind::Timeout, "no response")));
         if let Err(error) = &result {
+            self.process.world.ledger().call_failed(self.process.number);
             self.note(format_args!("fails a call ({call:?}): {error}"));
         }
         result

@@ -1,6 +1,6 @@
 //! Deterministic simulation: real relays run in virtual time against a model database and broker.
 //!
-//! `seeds` runs random scenarios, and `progress` runs named ones. Both read these variables:
+//! `seeds` runs random scenarios, and `order` and `progress` scripted ones. They read these variables:
 //!
 //! - `SENDOFF_SIMULATION_SEEDS`: how many seeds to run.
 //! - `SENDOFF_SIMULATION_SEED`: the only seed to run.
@@ -13,10 +13,13 @@ mod faults;
 mod ledger;
 mod link;
 mod operator;
+mod order;
 mod pipe;
 mod process;
 mod progress;
+mod reach;
 mod scenario;
+mod scripted;
 mod seeds;
 mod store;
 mod trace;

@@ -24,6 +24,8 @@ pub(crate) struct Process {
     pub(crate) world: Arc<World>,
     pub(crate) number: usize,
     pub(crate) faults: Mutex<Vec<LinkFault>>,
+    /// When its lease ends, as far as it knows.
+    pub(crate) leased_until: Mutex<Option<Instant>>,
     /// While it is frozen, the tasks to wake afterwards.
     frozen: Mutex<Option<Vec<Waker>>>,
     stop: Notify,
@@ -38,6 +40,7 @@ impl Process {
             world: Arc::clone(world),
             number,
             faults: Mutex::default(),
+            leased_until: Mutex::default(),
             frozen: Mutex::default(),
             stop: Notify::new(),
             kill: Notify::new(),

@@ -77,7 +77,7 @@ impl Dice {
         };
         let targets = self.pick(&[1, 1, 2]);
         let brokers = (0..targets).map(|_| self.broker(lease)).collect();
-        let setup = Setup { mode, order, link: self.link(lease), brokers };
+        let setup = Setup { mode, order, link: self.link(lease), seq_gap: 0, brokers };
         let traffic = Traffic {
             transactions: self.0.usize(5..40),
             burst: self.pick(&[1, 8, 8, 30]),
@@ -94,6 +94,20 @@ impl Dice {
             .filter(|(_, _, fault)| !(is_gentle && fault.excuses_duplicates()))
             .collect();
         Scenario { setup, lease, relays, traffic, faults }
+    }
+
+    /// Makes a small scenario run the code of large and unusual ones.
+    pub(crate) fn vary(&mut self, Scenario { setup, faults, lease, .. }: &mut Scenario) {
+        setup.seq_gap = self.pick(&[0, 50, 500, 10_000]);
+        if self.percent(10) {
+            faults.push((self.up_to(*lease * 3), millis(200) + self.up_to(*lease), Fault::Crash));
+        }
+        if let (Mode::Lanes(settings), Order::Key) = (&mut setup.mode, setup.order)
+            && self.percent(10)
+        {
+            settings.root_rows_max = Some(self.pick(&[4, 64]));
+            setup.order = Order::KeyInRoot;
+        }
     }
 
     fn lanes(&mut self, lease: Duration) -> Mode {

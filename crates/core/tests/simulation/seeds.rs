@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::panic::catch_unwind;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{join_all, join3};
@@ -16,11 +16,15 @@ use crate::broker::Broker;
 use crate::faults::Fleet;
 use crate::link::CALL_TIMEOUT;
 use crate::pipe::transfer_time;
+use crate::reach;
 use crate::scenario::{Dice, Scenario, Transaction};
 use crate::trace::{self, note};
 use crate::world::{Mode, World, millis, seconds, simulate};
 
 const SEEDS_DEFAULT: u64 = 150;
+
+/// Each needs a rare coincidence of a fetch and an action or settlement, and so is not varied.
+const RARE_RACES: [u64; 8] = [929, 8_045, 12_319, 28_953, 44_962, 101_071, 106_675, 140_306];
 
 /// How many failures are listed.
 const FAILURES_MAX: usize = 40;
@@ -32,10 +36,14 @@ fn variable(name: &str) -> Option<u64> {
 /// Returns the run's violations, and its trace if it `records`.
 fn run(seed: u64, records: bool) -> (Vec<String>, Vec<String>) {
     let mut dice = Dice::new(seed);
-    let scenario = dice.scenario();
+    let mut scenario = dice.scenario();
     let transactions = dice.transactions(&scenario);
     let interventions = dice.interventions(&scenario);
+    if !RARE_RACES.contains(&seed) {
+        dice.vary(&mut scenario);
+    }
     simulate(seed, scenario.setup.clone(), records, async |world| {
+        note!("{scenario:?}");
         let fleet = Fleet::start(world, scenario.relays);
         let faults = scenario.faults.iter().map(async |(at, lasts, fault)| {
             sleep(*at).await;
@@ -56,9 +64,12 @@ fn run(seed: u64, records: bool) -> (Vec<String>, Vec<String>) {
 async fn send(world: &World, Transaction { at, open_for, commits, drafts }: Transaction) {
     sleep(at).await;
     let (transaction, ids) = world.insert(drafts).await;
-    sleep(open_for).await;
-    if commits {
-        world.commit(transaction, ids).await;
+    tokio::select! {
+        biased;
+        () = world.crashed.notified() => {}
+        () = sleep(open_for) => if commits {
+            world.commit(transaction, ids).await;
+        }
     }
 }
 
@@ -135,26 +146,30 @@ fn random_scenarios_keep_the_guarantees_and_drain() {
         None => 1..=variable("SENDOFF_SIMULATION_SEEDS").unwrap_or(SEEDS_DEFAULT),
     };
     let next = AtomicU64::new(*seeds.start());
+    let reached = Mutex::new(Vec::new());
     let work = || -> Vec<(u64, String)> {
-        std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed))
+        let failures = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed))
             .take_while(|seed| seeds.contains(seed))
             .filter_map(|seed| Some((seed, first_violation(seed)?)))
             .inspect(|(seed, violation)| println!("seed {seed}: {violation}"))
             .take(FAILURES_MAX)
-            .collect()
+            .collect();
+        reached.lock().unwrap().push(reach::take());
+        failures
     };
     // A short run shares the machine with other tests.
-    let is_long = seeds.end() - seeds.start() >= 10_000;
+    let is_long = seeds.end() - seeds.start() >= 1_000;
     let threads = if is_long { std::thread::available_parallelism().unwrap().get() } else { 1 };
     let failures: BTreeMap<u64, String> = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
         workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
     });
-    let Some(first) = failures.keys().next() else { return };
-    panic!(
-        "replay with SENDOFF_SIMULATION_SEED={first} SENDOFF_SIMULATION_TRACE=1\n{:?}",
-        Dice::new(*first).scenario()
-    );
+    if let Some(first) = failures.keys().next() {
+        panic!("replay with SENDOFF_SIMULATION_SEED={first} SENDOFF_SIMULATION_TRACE=1");
+    }
+    if seeds.end() - seeds.start() + 1 >= SEEDS_DEFAULT {
+        reach::assert_all(&reached.into_inner().unwrap());
+    }
 }
 
 #[test]
@@ -166,10 +181,9 @@ fn a_seed_replays_exactly() {
     }
 }
 
-/// Each needs a rare coincidence of a fetch and an action or settlement.
 #[test]
 fn rare_races_keep_the_guarantees() {
-    for seed in [929, 8_045, 12_319, 28_953, 44_962, 101_071, 106_675, 140_306] {
+    for seed in RARE_RACES {
         assert_eq!(first_violation(seed), None, "seed {seed}");
     }
 }

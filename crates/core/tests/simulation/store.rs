@@ -5,13 +5,15 @@ use std::fmt;
 use async_trait::async_trait;
 use sendoff_core::Result;
 use sendoff_core::store::{
-    ActionRequest, Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow, Content,
-    Excluded, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant, LeaseRequest, Mark,
-    Marked, OpenSender, OutboxStore, PublishFailure, PublishResult, RelayId, ResumeRequest,
-    ResumeResult, Row, Settled,
+    ActionRequest, Backlog, ClaimRequest, ClaimStore, Claimed, ClaimedRow, Content, Excluded,
+    FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant, LeaseRequest, Mark, Marked,
+    OpenSender, OutboxStore, Outcome, PublishFailure, PublishResult, Reading, RelayId,
+    ResumeRequest, ResumeResult, Row, Settled,
 };
+use tokio::time::Instant;
 
 use crate::link::{Call, Cost, Link};
+use crate::reach::Mechanism;
 
 fn read_cost<'a>(rows: impl ExactSizeIterator<Item = &'a Content>) -> Cost {
     Cost { rows: rows.len(), bytes: rows.map(Content::size_bytes).sum() }
@@ -41,6 +43,7 @@ impl Link {
     ) -> Result<FetchResult> {
         let statement = async {
             let result = rows.await?;
+            Mechanism::TruncatedFetch.count_if(result.truncated);
             self.note(format_args!("{verb}{}", Seqs(&result.rows)));
             let cost = read_cost(result.rows.iter().map(|row| &row.content));
             Ok((result, cost))
@@ -58,15 +61,25 @@ impl OutboxStore for Link {
     async fn lease(&self, request: &LeaseRequest) -> Result<LeaseGrant> {
         let statement = async {
             let grant = self.store.lease(request).await?;
+            Mechanism::ReleasedLane.count_if(!request.release.is_empty());
             self.process.world.ledger().leased(self.process.number, &grant, request.ttl);
             self.note(format_args!("leases {} lanes ({:?})", grant.lanes.len(), request.ask));
             Ok((grant, Cost::default()))
         };
-        self.call(Call::Lease, statement).await
+        let until = Instant::now() + request.ttl;
+        let grant = self.call(Call::Lease, statement).await?;
+        *self.process.leased_until.lock().unwrap() = Some(until);
+        Ok(grant)
     }
 
     async fn look(&self, request: &FetchRequest) -> Result<FetchResult> {
-        self.fetch("fetches", self.store.look(request)).await
+        let afters = || request.lanes.iter().map(|lane| lane.after);
+        Mechanism::FetchAboveFloor.count_if(afters().all(|after| after > 0));
+        Mechanism::CappedLane.count_if(afters().any(|after| after == i64::MAX));
+        Mechanism::TotalOrder.count_if(request.reading == Reading::Line);
+        Mechanism::TopicRoots.count_if(matches!(request.reading, Reading::Roots(_)));
+        let verb = if request.background { "rescans" } else { "fetches" };
+        self.fetch(verb, self.store.look(request)).await
     }
 
     async fn open_senders(&self, ranges: &[(LaneCursor, i64)]) -> Result<Option<Vec<OpenSender>>> {
@@ -74,7 +87,11 @@ impl OutboxStore for Link {
     }
 
     async fn still_open(&self, ids: &[u64]) -> Result<Vec<u64>> {
-        self.ask(self.store.still_open(ids)).await
+        let open = self.ask(self.store.still_open(ids)).await?;
+        self.note(format_args!("finds {open:?} of the senders {ids:?} open"));
+        Mechanism::WatchedSender.count_if(!open.is_empty());
+        Mechanism::EndedSender.count_if(open.len() < ids.len());
+        Ok(open)
     }
 
     fn reads_held(&self) -> bool {
@@ -82,6 +99,7 @@ impl OutboxStore for Link {
     }
 
     async fn fetch_held(&self, request: &HeldRequest) -> Result<FetchResult> {
+        Mechanism::Stream.count_if(true);
         self.fetch("streams", self.store.fetch_held(request)).await
     }
 
@@ -95,7 +113,13 @@ impl OutboxStore for Link {
             self.process.world.ledger().settled(self.process.number, results, &settled);
             for PublishResult { seq, outcome, .. } in results {
                 self.note(format_args!("settles seq {seq}: {outcome:?}"));
+                Mechanism::Retry.count_if(matches!(outcome, Outcome::Retry { .. }));
+                Mechanism::Quarantine.count_if(matches!(outcome, Outcome::Quarantined { .. }));
+                Mechanism::Held.count_if(*outcome == Outcome::Held);
+                Mechanism::Parked.count_if(matches!(outcome, Outcome::Parked { .. }));
             }
+            Mechanism::Released.count_if(settled.released > 0);
+            Mechanism::Fenced.count_if(!settled.fenced.is_empty());
             self.note(format_args!("has {settled:?}"));
             let cost = write_cost(results.len() + usize::try_from(settled.released).unwrap());
             Ok((settled, cost))
@@ -108,7 +132,9 @@ impl OutboxStore for Link {
     }
 
     async fn action_requests(&self) -> Result<Vec<ActionRequest>> {
-        self.ask(OutboxStore::action_requests(&self.store)).await
+        let requests = self.ask(OutboxStore::action_requests(&self.store)).await?;
+        Mechanism::Handover.count_if(requests.iter().any(|request| request.mark.is_some()));
+        Ok(requests)
     }
 
     async fn backlog(&self, count_max: u32) -> Result<Backlog> {
@@ -129,6 +155,8 @@ impl OutboxStore for Link {
     async fn tend(&self, request: &ResumeRequest) -> Result<ResumeResult> {
         let statement = async {
             let result = self.store.tend(request).await?;
+            self.process.world.ledger().read_pauses(self.process.number, &result.pauses);
+            Mechanism::Resumed.count_if(result.recalled > 0);
             if result.recalled > 0 {
                 self.note(format_args!("resumes {} rows", result.recalled));
             }
@@ -155,6 +183,8 @@ impl ClaimStore for Link {
         excluded: &Excluded,
     ) -> Result<Option<Box<dyn Claimed + 'a>>> {
         let statement = async {
+            Mechanism::ClaimAboveFloor.count_if(request.after > 0);
+            Mechanism::SkippedKey.count_if(!excluded.keys.is_empty());
             let claimed = self.store.claim_except(request, excluded).await?;
             let rows = claimed.as_ref().map_or(&[][..], |claimed| claimed.rows());
             for row in rows {
@@ -166,6 +196,10 @@ impl ClaimStore for Link {
         };
         let claimed = self.call(Call::Fetch, statement).await?;
         Ok(claimed.map(|claimed| Box::new(Claim { link: self, claimed }) as _))
+    }
+
+    async fn low_watermark(&self, after: i64, up_to: i64) -> Result<Option<i64>> {
+        self.ask(self.store.low_watermark(after, up_to)).await
     }
 
     async fn has_pauses(&self) -> Result<bool> {
@@ -205,10 +239,7 @@ impl Claimed for Claim<'_> {
         let statement = async {
             let marked = claimed.mark(marks).await?;
             link.note(format_args!("marks {marks:?}: {marked:?}"));
-            let mut ledger = link.process.world.ledger();
-            for mark in marks.iter().filter(|mark| mark.verdict == ClaimResult::Published) {
-                ledger.deleted(mark.seq);
-            }
+            link.process.world.ledger().marked(marks);
             Ok((marked, write_cost(marks.len())))
         };
         link.call(Call::Settle, statement).await

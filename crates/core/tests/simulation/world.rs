@@ -9,6 +9,7 @@ use sendoff_core::memory::{MemoryStore, MemoryTransaction, PlainRow};
 use sendoff_core::relay::{Hold, RelaySettings, RowLockSettings};
 use sendoff_core::store::{OutboxAdmin, Which};
 use sendoff_core::time::Clock;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::broker::{Broker, BrokerModel};
@@ -40,11 +41,20 @@ pub(crate) struct Setup {
     pub(crate) mode: Mode,
     pub(crate) order: Order,
     pub(crate) link: LinkModel,
+    /// The seqs skipped after each message, as if other traffic had passed.
+    pub(crate) seq_gap: i64,
     /// The second one, if any, gets the topic `b`.
     pub(crate) brokers: Vec<BrokerModel>,
 }
 
 impl Setup {
+    pub(crate) fn publish_timeout(&self) -> Duration {
+        match &self.mode {
+            Mode::Lanes(settings) => settings.publish_timeout,
+            Mode::RowLocks(settings, _) => settings.publish_timeout,
+        }
+    }
+
     fn rules(&self) -> Rules {
         let (passes_quarantined, attempts_max) = match &self.mode {
             Mode::Lanes(settings) => (settings.hold == Hold::All, settings.attempts_max),
@@ -60,6 +70,8 @@ pub(crate) struct World {
     pub(crate) clock: Clock,
     pub(crate) store: MemoryStore,
     pub(crate) brokers: Vec<Broker>,
+    /// Tells open transactions that the database has crashed.
+    pub(crate) crashed: Notify,
     ledger: Mutex<Ledger>,
 }
 
@@ -80,6 +92,7 @@ pub(crate) fn simulate<T>(
             store: MemoryStore::with_clock(clock.clone()),
             brokers: setup.brokers.iter().map(Broker::new).collect(),
             ledger: Mutex::new(Ledger::new(setup.rules())),
+            crashed: Notify::new(),
             clock,
             setup,
         };
@@ -115,6 +128,7 @@ impl World {
                 due_at: draft.delay.map(|delay| self.clock.now() + delay),
             };
             let seq = transaction.insert(row).await.unwrap();
+            self.store.set_last_seq(seq + self.setup.seq_gap);
             note!("insert m{id} at seq {seq}: {draft:?}");
             self.ledger().inserted(seq, draft);
         }
@@ -131,6 +145,12 @@ impl World {
         let (transaction, ids) = self.insert(drafts.collect()).await;
         self.commit(transaction, ids.clone()).await;
         ids
+    }
+
+    /// Rolls back the open transactions, and reissues the seqs above the last committed one.
+    pub(crate) fn crash(&self) {
+        self.crashed.notify_waiters();
+        self.store.set_last_seq(self.ledger().last_committed_seq());
     }
 
     pub(crate) async fn requeue_all(&self) {

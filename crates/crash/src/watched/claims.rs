@@ -64,6 +64,10 @@ impl ClaimStore for WatchedClaims {
         Ok(Some(Box::new(WatchedClaim { inner, marks: Arc::clone(&self.marks) })))
     }
 
+    async fn low_watermark(&self, after: i64, up_to: i64) -> Result<Option<i64>> {
+        self.inner.low_watermark(after, up_to).await
+    }
+
     async fn news(&self) -> Result<()> {
         self.inner.news().await
     }

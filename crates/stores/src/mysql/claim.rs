@@ -64,6 +64,14 @@ impl ClaimStore for MySqlStore {
         Ok(Some(Box::new(MySqlClaim { connection, rows })))
     }
 
+    async fn low_watermark(&self, after: i64, up_to: i64) -> Result<Option<i64>> {
+        let mut connection = self.claims.get(CLAIMING).await?;
+        let [committed, _, all] =
+            last(connection.batch(sql::claim::first_due(after, up_to)).await?);
+        let first = committed.integers().into_iter().chain(all.integers()).min();
+        Ok(Some(first.map_or(up_to, |seq| seq - 1)))
+    }
+
     async fn has_pauses(&self) -> Result<bool> {
         let mut connection = self.fetches.get(CLAIMING).await?;
         Ok(!connection.rows(sql::pause::PAUSES.to_owned()).await?.is_empty())

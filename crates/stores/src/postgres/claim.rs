@@ -66,7 +66,7 @@ impl ClaimStore for PostgresStore {
         excluded: &Excluded,
     ) -> Result<Option<Box<dyn Claimed + 'a>>> {
         let claim = || self.claims.bounded(CLAIMING, claim(self, request, excluded));
-        let mut answer = claim().await?;
+        let mut answer = claim().await.inspect_err(|_| self.fetch_state.senders.forget())?;
         if matches!(answer, Answer::Lapsed) {
             self.claims.bounded(CLAIMING, fence_lapsed(&self.claims, request)).await?;
             answer = claim().await?;
@@ -75,6 +75,14 @@ impl ClaimStore for PostgresStore {
             Answer::Rows(claim) => Some(claim),
             Answer::Nothing | Answer::Lapsed => None,
         })
+    }
+
+    async fn low_watermark(&self, after: i64, up_to: i64) -> Result<Option<i64>> {
+        let senders = &self.fetch_state.senders;
+        self.claims.bounded(CLAIMING, senders.refresh(&self.claims)).await?;
+        let up_to = up_to.min(senders.ended_up_to());
+        let first = self.claims.read(CLAIMING, sql::FIRST_DUE, &[&after, &up_to]).await?;
+        Ok(Some(first.first().map_or(up_to, |row| row.get::<_, i64>(0) - 1)))
     }
 
     async fn has_pauses(&self) -> Result<bool> {

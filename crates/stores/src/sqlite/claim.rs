@@ -77,6 +77,16 @@ impl ClaimStore for SqliteStore {
         Ok(Some(Box::new(SqliteClaim { store: self, relay: request.relay.clone(), epoch, rows })))
     }
 
+    async fn low_watermark(&self, after: i64, up_to: i64) -> Result<Option<i64>> {
+        // With one writer at a time, nothing commits late.
+        let read = move |tx: &Connection| -> Result<Option<i64>, Failure> {
+            let mut first = tx.prepare_cached(sql::claim::FIRST_DUE)?;
+            Ok(first.query_row((after, up_to, Session::now(tx)?), |row| row.get(0)).optional()?)
+        };
+        let first = self.fetches.run(CLAIMING, move |session| session.read(read)).await?;
+        Ok(Some(first.map_or(up_to, |seq| seq - 1)))
+    }
+
     async fn has_pauses(&self) -> Result<bool> {
         self.fetches
             .run(CLAIMING, |session| session.read(|tx| Ok(!pause::pauses(tx)?.is_empty())))

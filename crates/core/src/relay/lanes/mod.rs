@@ -120,6 +120,9 @@ pub(crate) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
         engine.advance_drain(now);
         engine.release_gate_if_idle(&mut holder, now);
         engine.run_stages(now);
+        if cfg!(debug_assertions) {
+            engine.window.assert_invariants();
+        }
         if engine.has_stopped(now) {
             break;
         }

@@ -1,5 +1,8 @@
 //! Claims, for row-lock mode.
 
+use std::fmt::Display;
+
+use super::fetch::read_twice;
 use super::pause::PAUSES;
 use super::{BY_SEQ, NOW, list};
 
@@ -20,7 +23,7 @@ pub(in crate::mysql) fn fence_expired() -> String {
     )
 }
 
-fn is_claimable(now: i64) -> String {
+fn is_claimable(now: impl Display) -> String {
     format!("quarantined_at IS NULL AND (due_at IS NULL OR due_at <= {now})")
 }
 
@@ -32,6 +35,12 @@ pub(in crate::mysql) fn candidates(after: i64, now: i64, limit: usize) -> String
           ORDER BY seq LIMIT {limit}",
         is_claimable(now)
     )
+}
+
+/// The first due row in the range: among committed rows, and then among all.
+pub(in crate::mysql) fn first_due(after: i64, up_to: i64) -> String {
+    let range = format!("seq > {after} AND seq <= {up_to}");
+    read_twice(&format!("{BY_SEQ} WHERE {range} AND {} ORDER BY seq", is_claimable(NOW)), 1)
 }
 
 /// Locks the first of these rows that are free, and returns their seqs and sizes.

@@ -62,7 +62,7 @@ impl Senders {
     }
 
     /// Takes a new sample if one is due.
-    pub(super) async fn refresh(&self, pool: &Pool) -> Result<()> {
+    pub(in crate::postgres) async fn refresh(&self, pool: &Pool) -> Result<()> {
         let previous = self.lock().clone();
         if previous.as_ref().is_some_and(|sample| Instant::now() < sample.expires) {
             return Ok(());
@@ -89,7 +89,7 @@ impl Senders {
     }
 
     /// The highest seq up to which every sender has ended.
-    pub(super) fn ended_up_to(&self) -> i64 {
+    pub(in crate::postgres) fn ended_up_to(&self) -> i64 {
         let lowest = |sample: &Arc<Sample>| {
             sample.open.iter().map(|sender| sender.after).fold(sample.last_seq, i64::min)
         };

@@ -80,6 +80,11 @@ pub(in crate::postgres) const CLAIM: &str = concat!(
       WHERE r.fits"
 );
 
+/// The seq of the first due row above $1, up to $2.
+pub(in crate::postgres) const FIRST_DUE: &str = "SELECT o.seq FROM sendoff.outbox o \
+     WHERE o.seq > $1::bigint AND o.seq <= $2::bigint AND o.quarantined_at IS NULL \
+       AND (o.due_at IS NULL OR o.due_at <= now()) ORDER BY o.seq LIMIT 1";
+
 /// Revokes expired leases and bumps their epochs, which fences the former owners. It needs the lease
 /// lock, because a renewal may write only the heartbeat.
 pub(in crate::postgres) const FENCE_LAPSED: &str = concat!(

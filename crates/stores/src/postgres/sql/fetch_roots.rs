@@ -64,7 +64,7 @@ macro_rules! first_rows {
         concat!(
             "SELECT r.root, ",
             $waiting,
-            " AS waiting, p.seq, p.n, p.made_at, p.joins_at, \
+            " AS waiting, p.seq, p.n, p.made_at, p.has_key, p.joins_at, \
                     p.place = $9::bigint OR p.n > $6::bigint \
                     OR (p.n > 1 AND p.bytes > $7::bigint) AS over \
                FROM roots r CROSS JOIN LATERAL ( \
@@ -74,7 +74,8 @@ macro_rules! first_rows {
                           SELECT o.seq, ",
             due!(),
             " AS at, o.lane, o.created_at AS made_at, \
-                                 CASE WHEN o.key IS NOT NULL AND o.retry_at IS NULL \
+                                 o.key IS NOT NULL AS has_key, \
+                                 CASE WHEN o.retry_at IS NULL \
                                       THEN greatest(o.due_at, o.created_at) END AS joins_at, \
                                  octet_length(o.body) + pg_column_size(o.headers) AS weight \
                             FROM sendoff.outbox o \
@@ -166,8 +167,8 @@ pub(in crate::postgres) const FETCH_ROOTS_READY: &str = concat!(
 /// $5 byte limit, $6 rows and $7 bytes per root, $8 whether to read ready rows, $9 scan limit per
 /// root, $10 whether to read waiting rows.
 ///
-/// Ready rows come first. A row that becomes due is ordered after rows sent before then, and is not
-/// returned while any of those in its root are omitted.
+/// Ready rows come first. A row that becomes due is ordered after rows sent before then, and a retry
+/// after lower seqs. Neither is returned while any of those in its root are omitted.
 pub(in crate::postgres) const FETCH_ROOTS: &str = concat!(
     roots!(),
     ", found AS MATERIALIZED ( ",
@@ -178,12 +179,13 @@ pub(in crate::postgres) const FETCH_ROOTS: &str = concat!(
         concat!("$10::boolean AND ", due!(), " > '-infinity' AND ", due!(), " <= now()")
     ),
     " ), behind AS MATERIALIZED ( \
-        SELECT f.root, min(f.made_at) AS made_at FROM found f WHERE f.over AND NOT f.waiting \
-         GROUP BY f.root \
+        SELECT f.root, min(f.made_at) AS made_at, min(f.seq) AS seq FROM found f \
+         WHERE f.over AND NOT f.waiting GROUP BY f.root \
      ), chosen AS MATERIALIZED ( \
         SELECT f.seq, f.n FROM found f \
          WHERE NOT f.over AND f.seq NOT IN (SELECT k FROM unnest($3::bigint[]) AS k) \
-           AND NOT EXISTS (SELECT 1 FROM behind b WHERE b.root = f.root AND b.made_at <= f.joins_at) \
+           AND NOT EXISTS (SELECT 1 FROM behind b WHERE b.root = f.root AND f.waiting AND f.has_key \
+                              AND (b.seq < f.seq OR b.made_at <= f.joins_at)) \
          ORDER BY f.waiting, f.n, f.seq LIMIT $4::bigint \
      ) ",
     headers!(next_due!("$3")),

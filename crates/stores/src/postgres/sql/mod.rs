@@ -284,7 +284,7 @@ pub(super) use admin::{COUNT_STUCK, DISCARD, FIND, HOLDERS, QUARANTINED, REQUEUE
 pub(super) use backlog::BACKLOG;
 pub(super) use barrier::*;
 pub(super) use browse::{ACTIVITY, BY_INDEX, QUARANTINE_GROUPS};
-pub(super) use claim::{CLAIM, CLAIM_MARK, FENCE_LAPSED, claim_setup};
+pub(super) use claim::{CLAIM, CLAIM_MARK, FENCE_LAPSED, FIRST_DUE, claim_setup};
 pub(super) use counts::{STATS, STATS_CAPPED};
 pub(super) use doctor::{
     EXAMINE_PROBLEM_IDS, EXAMINE_PUBLISHERS, EXAMINE_RELAYS, EXAMINE_RIGHTS, EXAMINE_SERVER,

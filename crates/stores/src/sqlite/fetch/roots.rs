@@ -15,13 +15,19 @@ struct Name(Vec<u8>);
 
 struct Root {
     name: Name,
-    /// The creation time of its first omitted row. Rows that fall due later queue behind that one.
-    left: Option<i64>,
+    /// The earliest creation time and the lowest seq among its omitted rows.
+    left: Option<(i64, i64)>,
 }
 
 impl Root {
-    fn leave(&mut self, made_at: i64) {
-        self.left = Some(self.left.map_or(made_at, |left| left.min(made_at)));
+    fn leave(&mut self, made_at: i64, seq: i64) {
+        let (first_at, first_seq) = self.left.unwrap_or((made_at, seq));
+        self.left = Some((first_at.min(made_at), first_seq.min(seq)));
+    }
+
+    /// Whether a waiting row with a key must follow an omitted row.
+    fn withholds(&self, seq: i64, joins_at: Option<i64>) -> bool {
+        self.left.is_some_and(|(first_at, first_seq)| first_seq < seq || Some(first_at) <= joins_at)
     }
 }
 
@@ -102,7 +108,7 @@ impl Collector<'_> {
                 }
                 if is_full {
                     result.truncated = true;
-                    roots[root].leave(made_at);
+                    roots[root].leave(made_at, seq);
                 }
             }
         }
@@ -127,16 +133,15 @@ impl Collector<'_> {
     ) -> Result<bool, Failure> {
         let (mut place, mut bytes) = (0, 0_usize);
         while let Some(row) = rows.next()? {
-            let (made_at, joins_at): (i64, Option<i64>) = (row.get(2)?, row.get(3)?);
-            if joins_at.is_some_and(|joins_at| root.left.is_some_and(|left| left <= joins_at)) {
+            let (seq, made_at, has_key) = (row.get(0)?, row.get(2)?, row.get(4)?);
+            if has_key && root.withholds(seq, row.get(3)?) {
                 continue;
             }
             bytes = bytes.saturating_add(row.get(1)?);
             if place == share.rows_max || (place > 0 && bytes > share.bytes_max) {
-                root.leave(made_at);
+                root.leave(made_at, seq);
                 return Ok(true);
             }
-            let seq = row.get(0)?;
             if !self.known.contains(&seq) {
                 found.push(Found { place, seq, root: number, made_at });
             }

@@ -8,6 +8,11 @@ pub(in crate::sqlite) const CLAIMABLE: &str = concat!(
         AND (due_at IS NULL OR due_at <= ?3) ORDER BY seq"
 );
 
+/// The seq of the first row above ?1, up to ?2, that is due at ?3.
+pub(in crate::sqlite) const FIRST_DUE: &str = "SELECT seq FROM sendoff_outbox
+    WHERE seq > ?1 AND seq <= ?2 AND quarantined_at IS NULL AND (due_at IS NULL OR due_at <= ?3)
+    ORDER BY seq LIMIT 1";
+
 /// The topics and keys of due rows.
 pub(in crate::sqlite) const DUE_KEYS: &str = "SELECT topic, key FROM sendoff_outbox
     WHERE key IS NOT NULL AND quarantined_at IS NULL AND (due_at IS NULL OR due_at <= ?1)";

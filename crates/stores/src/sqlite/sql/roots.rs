@@ -46,7 +46,7 @@ pub(in crate::sqlite) const ROOT_NEXT: &str = concat!(
 
 /// Ready rows of the root `?1` above seq `?2`, with their size and creation time.
 pub(in crate::sqlite) const ROOT_READY: &str = concat!(
-    "SELECT seq, octet_length(headers) + octet_length(body), created_at, NULL
+    "SELECT seq, octet_length(headers) + octet_length(body), created_at, NULL, 0
        FROM sendoff_outbox INDEXED BY sendoff_outbox_roots WHERE ",
     is_fetchable!(),
     " AND ",
@@ -56,11 +56,11 @@ pub(in crate::sqlite) const ROOT_READY: &str = concat!(
     " = -9223372036854775807 AND seq > ?2 ORDER BY seq"
 );
 
-/// Like [`ROOT_READY`], for waiting rows due by `?2`. For a keyed row on its first attempt, the
-/// last column is when it joins its key's order.
+/// Like [`ROOT_READY`], for waiting rows due by `?2`. The last columns are when a row on its first
+/// attempt joins its key's order, and whether it has a key.
 pub(in crate::sqlite) const ROOT_WAITING: &str = concat!(
     "SELECT seq, octet_length(headers) + octet_length(body), created_at,
-            CASE WHEN key IS NOT NULL AND retry_at IS NULL THEN max(due_at, created_at) END
+            CASE WHEN retry_at IS NULL THEN max(due_at, created_at) END, key IS NOT NULL
        FROM sendoff_outbox INDEXED BY sendoff_outbox_roots WHERE ",
     is_fetchable!(),
     " AND ",

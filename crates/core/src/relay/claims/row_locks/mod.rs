@@ -3,6 +3,7 @@
 //! The oldest row goes first, and a failure holds back later rows. Unlike the lane relay it
 //! keeps a transaction open while publishing, but needs no lease tables.
 
+mod floor;
 mod housekeeping;
 mod pass;
 mod requests;

@@ -9,6 +9,7 @@ use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use super::Parts;
+use super::floor::Floor;
 use super::housekeeping::Housekeeping;
 use super::requests::Requests;
 use crate::backoff::Backoff;
@@ -24,8 +25,6 @@ use crate::relay::report::{RelayCounters, Report};
 use crate::relay::stall::Watchdog;
 use crate::store::ClaimedRow;
 
-/// Claims start this many seqs before the last claim, to find late commits without a full scan.
-const OVERLAP: i64 = 8_192;
 /// Full scans run at most this often, and use at most 1/20 of the time.
 const FULL_EVERY: Duration = Duration::from_secs(1);
 const FULL_SHARE: u32 = 20;
@@ -49,8 +48,7 @@ struct Scheduler<'a> {
     cycle: &'a Cycle,
     housekeeping: Housekeeping,
     requests: Requests,
-    /// The first row of the last claim that skipped no key. Any row from there on may still be pending.
-    position: i64,
+    floor: Floor,
     /// Rows for the next claim. It restarts at one after a failure and then doubles, so that a row
     /// that cannot be locked or marked neither blocks nor duplicates the rows before it for long.
     rows_max: usize,
@@ -86,7 +84,7 @@ pub(super) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
         cycle: &cycle,
         housekeeping: Housekeeping::new(now),
         requests: Requests::new(now),
-        position: 0,
+        floor: Floor::default(),
         rows_max: parts.settings.batch,
         next_full: now,
         marks_failed: 0,
@@ -133,6 +131,8 @@ impl Scheduler<'_> {
             };
             self.housekeeping.count_backlog(self.parts, stop).await;
             stop.while_claiming(self.requests.follow(self.parts, self.cycle)).await;
+            let Parts { store, settings, .. } = self.parts;
+            stop.while_claiming(self.floor.raise(store.as_ref(), settings.publish_timeout)).await;
             if let Break(end) = self.batch(stop).await {
                 return end;
             }
@@ -142,9 +142,8 @@ impl Scheduler<'_> {
     async fn batch(&mut self, stop: &mut Stop<'_>) -> ControlFlow<PassEnd> {
         let started = Instant::now();
         let is_full = started >= self.next_full;
-        let after = if is_full { 0 } else { (self.position - OVERLAP).max(0) };
+        let after = if is_full { 0 } else { self.floor.seq() };
         let rows_max = std::mem::replace(&mut self.rows_max, 1);
-        let may_skip = lock(&self.cycle.pacing).skips_rows();
         let rows_max = match &lock(&self.cycle.pacing).turns {
             Some(turns) => turns.limit(rows_max),
             None => rows_max,
@@ -176,8 +175,7 @@ impl Scheduler<'_> {
             self.rows_max = if was_slow { rows_max } else { self.parts.settings.batch };
             return self.on_empty(is_full, stop).await;
         };
-        let first = claimed.rows().first().map_or(self.position, |row| row.seq);
-        self.position = if may_skip { first.min(self.position) } else { first };
+        self.floor.claimed(claimed.rows());
         let grown = self.grown(rows_max, claimed.rows());
         match self.cycle.process(claimed, (started, rows_max), stop).await {
             Ok(batch) => {
@@ -278,7 +276,7 @@ impl Scheduler<'_> {
         PassEnd::Failed(None)
     }
 
-    fn claim_failed(&self, error: Error, started: Instant, stop: &Stop<'_>) -> PassEnd {
+    fn claim_failed(&mut self, error: Error, started: Instant, stop: &Stop<'_>) -> PassEnd {
         if let Some(turns) = &mut lock(&self.cycle.pacing).turns {
             turns.failed(started.elapsed());
         }
@@ -292,7 +290,11 @@ impl Scheduler<'_> {
         PassEnd::Failed(Some(MARK_BACKOFF.wait_with_jitter(self.marks_failed)))
     }
 
-    fn store_failed(&self, error: Error, stop: &Stop<'_>) -> PassEnd {
+    fn store_failed(&mut self, error: Error, stop: &Stop<'_>) -> PassEnd {
+        // After a failover, seqs may have gone back. Starting over would not help a slow scan.
+        if error.kind() != ErrorKind::Timeout {
+            self.floor = Floor::default();
+        }
         // Failures during shutdown do not affect readiness.
         if !stop.is_asked() {
             self.parts.readiness.set(false);

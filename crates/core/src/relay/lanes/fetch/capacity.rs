@@ -4,16 +4,17 @@ use tokio::time::Instant;
 
 use crate::lane::Lane;
 use crate::relay::lanes::Engine;
+use crate::store::Reading;
 
 /// Minimum rows requested per lane.
 pub(super) const LANE_ROWS_MIN: usize = 16;
 
 impl Engine {
-    /// Maximum queued rows per lane, so that a hot lane cannot fill the window. A single lane or
-    /// strict order may use all of it.
+    /// Maximum queued rows per lane, so that a hot lane cannot fill the window. It does not apply
+    /// to a single lane, or where the store decides the order.
     pub(crate) fn lane_cap(&self) -> usize {
         let window = self.parts.settings.window_rows;
-        if self.lanes.len() <= 1 || self.is_strict() {
+        if self.lanes.len() <= 1 || self.reading() != Reading::Lanes {
             window
         } else {
             (window / 8).max(LANE_ROWS_MIN)

@@ -10,7 +10,7 @@ use crate::error::Result;
 use crate::relay::lanes::order::{Refill, Source};
 use crate::relay::lanes::{Engine, Event, STORE_BACKOFF};
 use crate::relay::report::Report;
-use crate::store::{Content, FetchResult, HeldRequest, Row};
+use crate::store::{Content, FetchResult, HeldRequest, Reading, Row};
 
 /// One refill of all streams is at most this part of the window. Two can be buffered.
 const WINDOW_PART: usize = 8;
@@ -84,9 +84,12 @@ impl Engine {
         if !self.lanes.serves(refill.cursor.lane, refill.epoch) {
             return self.window.close_stream(refill);
         }
+        // Fetches by root may have left earlier rows of this key unread in another root.
+        let by_root = matches!(self.reading(), Reading::Roots(_));
         for row in rows {
             let is_blocker = matches!(row.content, Content::Blocked);
             if self.window.has_passed(refill, row.seq)
+                || (by_root && self.window.changes_root(refill, &row.content))
                 || (is_blocker && !self.window.has_fetched(refill, row.seq))
             {
                 // The key continues from its first blocker, which is fetched as a waiting row.

@@ -388,7 +388,7 @@ impl Engine {
             }
         }
         let checked = done.result.is_ok().then(|| self.fetches.senders.checked(&done.check, now));
-        let ended = checked.flatten().inspect(|seq| self.lanes.reread_above(*seq));
+        let ended = checked.flatten();
         let skipped = |seq| done.from.iter().any(|(.., after)| seq < *after && *after < i64::MAX);
         match done.result {
             Ok(_) if ended.is_some_and(skipped) => self.fetches.want_head(now),
@@ -433,6 +433,8 @@ impl Engine {
                 self.schedule_quick_poll(now, took);
             }
         }
+        // Last, because a sender may have ended after this very fetch had read its range.
+        ended.inspect(|seq| self.lanes.reread_above(*seq));
         self.window.fetches_ended(self.fetches.ended());
     }
 }

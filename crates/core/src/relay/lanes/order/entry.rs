@@ -89,6 +89,10 @@ impl LaneCounts {
         self.0.get(&lane).copied().unwrap_or(0)
     }
 
+    pub(super) fn total(&self) -> usize {
+        self.0.values().sum()
+    }
+
     pub(super) fn add(&mut self, entry: &Entry) {
         *self.0.entry(entry.lane).or_default() += usize::from(entry.source == Source::Fetch);
     }

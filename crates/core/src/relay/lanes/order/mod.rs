@@ -7,6 +7,7 @@
 mod entry;
 mod evict;
 mod holds;
+mod invariants;
 mod key;
 mod park;
 mod query;
@@ -230,6 +231,7 @@ impl Window {
         let mut releases = holds_others;
         let key = entry.key.clone();
         let id = entry.message.as_ref().map(|message| message.id().into());
+        let head = entry.message.as_ref().filter(|_| holds_others).cloned();
         let mut evicted = Vec::new();
         if entry.state == State::InFlight
             && let Some(order) = self.finish(seq)
@@ -240,7 +242,7 @@ impl Window {
             } else if self.continues_stream(&order) {
                 releases = false;
             } else {
-                releases = !self.stream_after(&order, seq);
+                releases = !head.is_some_and(|head| self.stream_after(&order, seq, &head));
                 // In strict order the held rows may precede any queued row.
                 let above = if self.global_key.is_some() { seq } else { i64::MAX };
                 evicted = self.hold_key(seq, &order, above);

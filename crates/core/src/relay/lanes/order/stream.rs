@@ -16,7 +16,8 @@ use tokio::time::Instant;
 use super::Window;
 use super::entry::{Source, State};
 use crate::lane::Lane;
-use crate::store::KeyCursor;
+use crate::message::Message;
+use crate::store::{Content, KeyCursor};
 
 /// Further keys have their rows released instead.
 const STREAMS_MAX: usize = 512;
@@ -46,6 +47,8 @@ struct Stream {
     id: u64,
     lane: Lane,
     epoch: i64,
+    /// The topic root of its first row.
+    root: Box<str>,
     /// The last seq buffered.
     after: i64,
     /// The lowest row that the running refill may miss, because it is not held yet.
@@ -62,6 +65,10 @@ pub(crate) struct Refill {
     id: u64,
     pub(crate) epoch: i64,
     pub(crate) cursor: KeyCursor,
+}
+
+fn root_of(message: &Message) -> &str {
+    message.topic().split('.').next().unwrap_or_default()
 }
 
 impl Streams {
@@ -132,7 +139,7 @@ impl Window {
 
     /// Continues or starts a stream after the confirmed row `seq`. Returns `false` if the key's
     /// held rows must be released instead.
-    pub(super) fn stream_after(&mut self, key: &Arc<str>, seq: i64) -> bool {
+    pub(super) fn stream_after(&mut self, key: &Arc<str>, seq: i64, head: &Message) -> bool {
         let Some(entry) = self.entries.get(&seq) else { return false };
         let streams = &mut self.streams;
         if let Some(stream) = streams.open.get_mut(key) {
@@ -156,6 +163,7 @@ impl Window {
             id: streams.opened,
             lane: entry.lane,
             epoch: entry.epoch,
+            root: root_of(head).into(),
             after: seq,
             stop: i64::MAX,
             refill_rows: REFILL_ROWS_MIN,
@@ -213,6 +221,12 @@ impl Window {
     /// Whether the stream has passed a row that it never read, such as a parked late commit.
     pub(crate) fn has_passed(&mut self, refill: &Refill, seq: i64) -> bool {
         refill.cursor.after == 0 && self.stream_of(refill).is_some_and(|one| seq < one.after)
+    }
+
+    /// Whether the row is in another topic root than the stream's first.
+    pub(crate) fn changes_root(&mut self, refill: &Refill, content: &Content) -> bool {
+        let Content::Message(message) = content else { return false };
+        self.stream_of(refill).is_some_and(|one| *one.root != *root_of(message))
     }
 
     /// Whether a row is buffered, or was published while the refill ran.
