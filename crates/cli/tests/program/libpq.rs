@@ -178,7 +178,7 @@ fn tls_settings_are_as_strong_as_in_psql() {
         refused         | postgres:// | PGSSLMODE=verify-full
         TLSv1.3         | postgres:// | PGSSLMODE=verify-full;PGSSLROOTCERT=ca.crt
         refused         | sslmode=verify-ca | SSL_CERT_FILE=ca.crt
-        refused         | sslmode=verify-ca sslrootcert=system | SSL_CERT_FILE=ca.crt
+        refused         | sslmode=verify-ca sslrootcert=system host=other.test | SSL_CERT_FILE=ca.crt
         refused         | sslmode=require | HOME=bad
         CN=certified    | sslmode=verify-full user=certified | HOME=good
         CN=certified    | user=certified | PGSSLCERT=client.crt;PGSSLKEY=client.key
@@ -192,6 +192,16 @@ fn tls_settings_are_as_strong_as_in_psql() {
         refused         | sslcert=stranger.crt sslkey=stranger.key
         plaintext       | sslcert=stranger.crt sslkey=stranger.key ssl_max_protocol_version=TLSv1.2
         TLS             | sslrootcert=ca.crt sslcrl=pass",
+    );
+}
+
+#[test]
+fn a_weak_mode_with_the_systems_roots_gets_a_warning_because_a_release_accepted_it() {
+    let clients = Clients::new(certificates::few());
+    let (_, output) = clients.sendoff("sslmode=require sslrootcert=system", "SSL_CERT_FILE=ca.crt");
+    assert!(
+        output.err.contains("<<postg") && output.err.contains("using verify-full"),
+        "{output:?}"
     );
 }
 

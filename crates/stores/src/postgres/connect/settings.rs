@@ -312,7 +312,6 @@ mod tests {
             ("sslmode=VERIFY-FULL", "verify-full"),
             ("sslmode=", "verify-full"),
             ("sslmode=verify-ca&sslrootcert=", "sslrootcert"),
-            ("sslmode=require&sslrootcert=system", "verify-full"),
             ("sslmode=require&sslcert=/c", "sslcert"),
             ("sslnegotiation=direct", "sslmode=require"),
             ("sslcertmode=require", "sslcertmode"),

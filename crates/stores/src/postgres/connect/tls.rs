@@ -40,6 +40,13 @@ pub(super) enum Mode {
     VerifyFull,
 }
 
+macro_rules! warn_once {
+    ($($event:tt)*) => {{
+        static WARNING: Once = Once::new();
+        WARNING.call_once(|| tracing::warn!($($event)*));
+    }};
+}
+
 const MODES: [(&str, Mode); 6] = [
     ("disable", Mode::Disable),
     ("allow", Mode::Allow),
@@ -61,11 +68,11 @@ impl Tls {
     pub(super) fn read(given: &Parameters, tcp: bool) -> Result<Self> {
         let system = given.text("sslrootcert") == Some("system");
         let default = if system { Mode::VerifyFull } else { Mode::Prefer };
-        let mode = given.choice("sslmode", &MODES)?.unwrap_or(default);
+        let mut mode = given.choice("sslmode", &MODES)?.unwrap_or(default);
         if system && mode != Mode::VerifyFull {
-            return Err(given
-                .invalid("sslmode", "is too weak for sslrootcert=system")
-                .advice("use sslmode=verify-full: anyone can get a publicly trusted certificate"));
+            // Anyone can get a publicly trusted certificate, so the name must be checked too.
+            warn_once!("this sslmode is too weak for sslrootcert=system; using verify-full");
+            mode = Mode::VerifyFull;
         }
         let direct = given.choice("sslnegotiation", &[("postgres", false), ("direct", true)])?;
         if direct == Some(true) && mode < Mode::Require {
@@ -119,28 +126,19 @@ impl Tls {
 /// Earlier releases accepted all of these.
 fn warn_where_libpq_refuses(settings: &Settings, asks_for_system: bool, ignores_roots: bool) {
     if ignores_roots {
-        static WARNING: Once = Once::new();
-        WARNING.call_once(|| {
-            tracing::warn!("this sslmode ignores the root certificate file; use verify-full");
-        });
+        warn_once!("this sslmode ignores the root certificate file; use verify-full");
     }
     if settings.system_roots && !asks_for_system {
-        static WARNING: Once = Once::new();
-        WARNING.call_once(|| {
-            tracing::warn!(
-                "there is no root certificate file, so the system's roots are trusted; set \
+        warn_once!(
+            "there is no root certificate file, so the system's roots are trusted; set \
                  sslrootcert to the server's CA, or to `system`"
-            );
-        });
+        );
     }
     #[cfg(unix)]
     if let (Some(_), Some(key)) = (&settings.certificate, &settings.key)
         && key.metadata().is_ok_and(|file| std::os::unix::fs::MetadataExt::mode(&file) & 0o037 != 0)
     {
-        static WARNING: Once = Once::new();
-        WARNING.call_once(|| {
-            tracing::warn!(file = %key.display(), "other users have access to sslkey; use chmod 600");
-        });
+        warn_once!(file = %key.display(), "other users have access to sslkey; use chmod 600");
     }
 }
 
