@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::queues::{KeyQueues, Position};
 use crate::publisher::{PublishClass, PublishError};
 use crate::relay::suspects::{ALONE_LOSSES_MAX, Failure, Suspects, Verdict};
-use crate::relay::{Backoff, is_unknown};
+use crate::relay::{Backoff, is_unanswered};
 
 /// Bounds the entries of messages that never return. Forgetting one only delays its blame.
 const FAILING_MAX: usize = 50_000;
@@ -78,7 +78,7 @@ impl Receiver {
         let error = &if is_plain { error.clone().ambiguous() } else { error.clone() };
         let failure = Failure { error, started_at, alone, is_up: !self.is_down() };
         let mut verdict = self.suspects.failed(position, failure, now);
-        if !(is_unknown(error) || error.is_ambiguous()) {
+        if !(is_unanswered(error) || error.is_ambiguous()) {
             verdict = Verdict::Outage;
         }
         match verdict {
@@ -87,7 +87,7 @@ impl Receiver {
                 failing.alone_losses = 0;
                 failing.retry_at = Some(now + backoff.wait_with_jitter(strikes));
             }
-            Verdict::Outage if is_unknown(error) => {
+            Verdict::Outage if is_unanswered(error) => {
                 self.state = State::Crashed;
                 failing.alone_losses = failing.alone_losses.saturating_add(u32::from(alone));
                 let is_poison = alone && failing.alone_losses >= ALONE_LOSSES_MAX;

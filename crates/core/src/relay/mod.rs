@@ -46,7 +46,7 @@ pub use policy::{Hold, Override, Policies, Policy, PolicyChange};
 pub use receive::Receiver;
 pub use report::{Alert, Progress, Readiness, RelayCounters, Report, ReportHook};
 pub use route::{Routes, RoutesBuilder, TARGET_DEFAULT, TARGETS_MAX};
-pub(crate) use run::is_unknown;
+pub(crate) use run::is_unanswered;
 pub use settings::RelaySettings;
 pub use stall::StallDetector;
 pub use timings::{Distribution, Timings};

@@ -36,7 +36,7 @@ impl RunLength {
         took: Duration,
         timeout: Duration,
     ) {
-        self.0 = if result.error.as_ref().is_some_and(is_unknown) {
+        self.0 = if result.error.as_ref().is_some_and(is_unanswered) {
             1
         } else if result.confirmed < len {
             self.0.min(RUN_FIRST)
@@ -93,8 +93,8 @@ pub(super) async fn publish_run(
     }
 }
 
-/// Whether the target may have stored what it did not confirm.
-pub(crate) fn is_unknown(error: &PublishError) -> bool {
+/// Whether no response came, so that the target may have stored the message.
+pub(crate) fn is_unanswered(error: &PublishError) -> bool {
     matches!(error.class(), PublishClass::Lost | PublishClass::TimedOut)
 }
 

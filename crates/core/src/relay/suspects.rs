@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
-use super::run::is_unknown;
+use super::run::is_unanswered;
 use crate::publisher::{PublishClass, PublishError};
 
 /// Beyond this many messages the history starts over, which costs each one another probe.
@@ -142,7 +142,7 @@ impl<K: Copy + Eq + Hash> Suspects<K> {
         let Failure { error, started_at, alone, is_up } = failure;
         let is_rejected = error.is_ambiguous();
         let hangs = error.class() == PublishClass::TimedOut && self.others_went(started_at, now);
-        let is_lost = is_unknown(error) && !hangs;
+        let is_lost = is_unanswered(error) && !hangs;
         let is_unreachable = error.class() == PublishClass::Unreachable && !is_rejected;
         // A target that is still restarting after another message's crash proves nothing.
         let is_sole_cause = is_lost && alone && is_up && self.has_recovered();

@@ -277,3 +277,17 @@ fn retries_by_an_operator_do_not_lengthen_the_wait_for_a_throttled_target() {
         );
     }
 }
+
+#[test]
+fn one_slow_claim_does_not_delay_a_message_that_falls_due_later() {
+    simulate(1, Setup { seq_gap: 10_000, ..setup(row_locks(), STREAM) }, false, async |world| {
+        let delayed = Draft { delay: Some(seconds(30)), ..draft("delayed") };
+        world.send(std::iter::once(delayed).chain(spread("k", 3))).await;
+        let relay = Process::start(world, 0);
+        sleep(millis(1)).await;
+        relay.freeze();
+        sleep(seconds(20)).await;
+        relay.thaw();
+        assert_drains(world, seconds(15)).await;
+    });
+}

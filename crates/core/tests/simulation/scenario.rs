@@ -14,7 +14,7 @@ use crate::operator::Intervention;
 use crate::world::{Mode, Setup, millis, seconds};
 
 /// The body size of every message.
-const BYTES: usize = 2_000;
+pub(crate) const BYTES: usize = 2_000;
 
 #[derive(Debug)]
 pub(crate) struct Scenario {

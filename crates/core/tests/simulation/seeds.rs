@@ -17,7 +17,7 @@ use crate::faults::Fleet;
 use crate::link::CALL_TIMEOUT;
 use crate::pipe::transfer_time;
 use crate::reach;
-use crate::scenario::{Dice, Scenario, Transaction};
+use crate::scenario::{BYTES, Dice, Scenario, Transaction};
 use crate::trace::{self, note};
 use crate::world::{Mode, World, millis, seconds, simulate};
 
@@ -109,7 +109,12 @@ fn work(world: &World) -> Duration {
         bytes += draft.bytes;
     }
     let at_once = match &setup.mode {
-        Mode::Lanes(settings) if settings.hold != Hold::All => settings.in_flight_max,
+        Mode::Lanes(settings) if settings.hold != Hold::All => {
+            // A topic root's share is also limited to a sixteenth of the window's bytes.
+            let share =
+                settings.root_rows_max.map(|rows| rows.min(settings.window_bytes / 16 / BYTES));
+            settings.in_flight_max.min(share.unwrap_or(usize::MAX))
+        }
         _ => 1,
     };
     let at_once = setup.brokers.iter().map(|broker| broker.slots).fold(at_once, usize::min);

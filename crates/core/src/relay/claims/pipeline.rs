@@ -22,7 +22,7 @@ use crate::message::Message;
 use crate::publisher::{PublishClass, PublishError, RunResult};
 use crate::relay::policy::Hold;
 use crate::relay::report::Progress;
-use crate::relay::run::{RUN_MIN, RunLength, is_unknown, publish_run, run_len};
+use crate::relay::run::{RUN_MIN, RunLength, is_unanswered, publish_run, run_len};
 use crate::relay::timings::Timings;
 use crate::store::{ActionRequest, Age, ClaimedRow};
 
@@ -263,7 +263,7 @@ impl<'a> Pipeline<'a> {
 
     /// The result of `row`, the first of the `unconfirmed` messages of a publish.
     fn failure(&self, row: &ClaimedRow, unconfirmed: &[Arc<Message>], error: PublishError) -> End {
-        if unconfirmed.len() == 1 || !is_unknown(&error) {
+        if unconfirmed.len() == 1 || !is_unanswered(&error) {
             return self.delivery.failed(row, &unconfirmed[0], error);
         }
         // Any of them may be the cause, so none is charged an attempt.
@@ -281,7 +281,7 @@ impl<'a> Pipeline<'a> {
         {
             // Report an outage once per claim, not once per key.
             if state.down.contains(&target) {
-                self.progress.unknown(u64::from(is_unknown(error)));
+                self.progress.unknown(u64::from(is_unanswered(error)));
                 return false;
             }
             state.down.push(target);

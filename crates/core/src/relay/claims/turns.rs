@@ -16,7 +16,7 @@ use super::retry::{self, concerns_target};
 use super::sequences::sequences;
 use crate::message::Message;
 use crate::relay::policy::Hold;
-use crate::relay::run::is_unknown;
+use crate::relay::run::is_unanswered;
 use crate::store::{ActionRequest, Claimed, ClaimedRow, Content, Excluded};
 
 /// The limit on skipped keys, and on rows skipped by name. Every claim sends them to the database.
@@ -335,7 +335,7 @@ impl Turns {
         let now = Instant::now();
         let (at, next_retries) = match self.target_retry(one.target) {
             // The message may be the cause, so other keys try the target first.
-            Some(at) if is_unknown(error) => (at + self.poll * 2, at + self.poll * 2),
+            Some(at) if is_unanswered(error) => (at + self.poll * 2, at + self.poll * 2),
             _ if concerns_target(message, error) => return None,
             _ => (now + retry::delay(message, error, failures, self.poll), now + self.poll),
         };

@@ -53,6 +53,8 @@ struct Scheduler<'a> {
     /// that cannot be locked or marked neither blocks nor duplicates the rows before it for long.
     rows_max: usize,
     next_full: Instant,
+    /// The duration of the last full scan.
+    full_took: Duration,
     /// Consecutive failures to write marks.
     marks_failed: u32,
     /// When a claim was last slow.
@@ -87,6 +89,7 @@ pub(super) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
         floor: Floor::default(),
         rows_max: parts.settings.batch,
         next_full: now,
+        full_took: Duration::ZERO,
         marks_failed: 0,
         slow_at: None,
         batches_postponed: 0,
@@ -167,7 +170,10 @@ impl Scheduler<'_> {
         self.claim_took = started.elapsed();
         self.parts.progress.looks(1);
         if is_full {
-            self.next_full = Instant::now() + FULL_EVERY.max(self.claim_took * FULL_SHARE);
+            // One slow scan may be a lock or a frozen process, and must not delay due rows for minutes.
+            let usual =
+                std::mem::replace(&mut self.full_took, self.claim_took).min(self.claim_took);
+            self.next_full = Instant::now() + FULL_EVERY.max(usual * FULL_SHARE);
         }
         let Some(claimed) = claimed else {
             // Other relays may have locked the rows, so an empty claim says nothing about the link.

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::publisher::{PublishClass, PublishError};
 use crate::relay::lanes::Engine;
-use crate::relay::run::is_unknown;
+use crate::relay::run::is_unanswered;
 use crate::relay::suspects::Verdict;
 
 /// How long a message is postponed to free space in a crowded window.
@@ -31,7 +31,7 @@ pub(super) struct Ambiguous {
 impl Engine {
     pub(super) fn on_ambiguous(&mut self, failure: Ambiguous, now: Instant) {
         let Ambiguous { sink, seq, error, verdict, alone } = failure;
-        let unknown = is_unknown(&error);
+        let unknown = is_unanswered(&error);
         let asked = match error.class() {
             PublishClass::Throttled { wait } => Some(wait),
             _ => None,

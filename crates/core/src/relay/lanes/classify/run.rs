@@ -5,7 +5,7 @@ use tokio::time::Instant;
 use crate::publisher::{PublishClass, RunResult};
 use crate::relay::lanes::Engine;
 use crate::relay::lanes::publish::run::Run;
-use crate::relay::run::is_unknown;
+use crate::relay::run::is_unanswered;
 
 impl Engine {
     pub(crate) fn on_run(&mut self, run: Run, result: RunResult, now: Instant) {
@@ -18,7 +18,7 @@ impl Engine {
             return;
         }
         self.sinks[sink].failures.ended(seqs[0]);
-        let unknown = result.error.as_ref().is_some_and(is_unknown);
+        let unknown = result.error.as_ref().is_some_and(is_unanswered);
         self.window.end_run(&seqs, result.confirmed, unknown);
         let (confirmed, rest) = seqs.split_at(result.confirmed);
         for seq in confirmed {
