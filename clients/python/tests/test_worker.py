@@ -159,13 +159,55 @@ def test_abandoned_threads_are_bounded_and_leave_room_for_others(driver, store, 
     subscribe(worker, "other", "b", lambda connection, _: add_effect(driver, connection, 1))
     worker.concurrency = 2
     with worker:
-        send(store, {"topic": "a"})
+        send(store, *[{"topic": "a"}] * 12)
         eventually(lambda: "too many handlers" in caplog.text)
         send(store, {"topic": "b"})
         eventually(store.effects)
         assert len(calls) <= 9
         release.set()
         eventually(lambda: is_empty(store))
+
+
+@drivers.slow
+@among(drivers.PLAIN[0])
+@pytest.mark.parametrize(("pool_size", "hangs"), [(4, 1), (20, 2)])
+def test_a_message_that_always_hangs_is_quarantined_and_stops_no_other(driver, store, pool_size, hangs):
+    release, calls = threading.Event(), []
+
+    def connect():
+        return closing(driver.connect(store.url))
+
+    def apply(connection, message):
+        calls.append(message.id)
+        if message.id == "bad":
+            release.wait(PATIENCE_SECONDS)
+
+    connect.max_size = pool_size
+    worker = sendoff.Worker(connect, store=store.url)
+    worker.subscribe("s", "t", apply, timeout=timedelta(seconds=1), attempts_max=4)
+    with worker:
+        send(store, {"topic": "t", "id": "bad"})
+        eventually(lambda: store.query("SELECT 1 FROM sendoff.outbox WHERE quarantined_at IS NOT NULL"))
+        send(store, {"topic": "t", "id": "good"})
+        eventually(lambda: "good" in calls)
+        assert calls.count("bad") == hangs
+        release.set()
+
+
+@among(drivers.PLAIN[0], *[drivers.PLAIN[1], ASYNC] * drivers.FULL)
+def test_a_connection_that_is_lost_during_a_handler_costs_no_attempt(driver, store, worker):
+    kills = ["KILL CONNECTION_ID()" if driver.dialect == "mysql" else "SELECT pg_terminate_backend(pg_backend_pid())"]
+
+    async def apply(connection, message):
+        await add_effect(driver, connection, 1)
+        if kills:
+            await drivers.resolve(driver.execute(connection, kills.pop()))
+
+    subscribe(worker, "once", "t", apply, attempts_max=1)
+    wait(worker.start())
+    send(store, {"topic": "t"})
+    eventually(lambda: is_empty(store))
+    assert store.effects() == [1]
 
 
 @drivers.slow

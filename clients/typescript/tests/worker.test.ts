@@ -128,6 +128,47 @@ test("a send wakes the relay", async (t) => {
   await left(0);
 });
 
+for (const [driver, kill] of [[postgres, "SELECT pg_terminate_backend(pg_backend_pid())"], [mysql, "KILL CONNECTION_ID()"]] as const) {
+  test(`${driver.dialect}: a connection that is lost during a handler costs no attempt`, async (t) => {
+    const { worker, client, record, send, applied, left } = await shop(t, driver);
+    let calls = 0;
+    await worker().subscribe("s", ">", record("s", (_, tx) => calls++ || client.execute(tx, kill)), { attemptsMax: 1 }).start();
+    await send(...orders(0, 1));
+    await left(0);
+    assert.deepEqual([calls, await applied("s")], [2, ["m0"]]);
+  });
+}
+
+test("the pool can be closed after a stop that interrupted a query", async (t) => {
+  const { send, db } = await shop(t, postgres);
+  const pool = new pg.Pool({ connectionString: db.url });
+  const sleeping = () => count(db, "pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'");
+  const worker = new Worker(pool, { store: db.url, binary, onError() {} });
+  await worker.subscribe("s", ">", (tx) => tx.query("SELECT pg_sleep(60)")).start();
+  await send(...orders(0, 1));
+  await until("the query runs", async () => (await sleeping()) === 1);
+  await worker.stop({ timeoutMs: 0 });
+  const closed = pool.end();
+  assert.equal(await sleeping(), 0);
+  await closed;
+});
+
+test("the stored error has the reason, whatever is thrown", async (t) => {
+  const { worker, send, left, db, outbox } = await shop(t, postgres);
+  const cases: [unknown, string][] = [
+    [{ status: 402, message: "declined" }, "declined"],
+    [null, "a value of type null was thrown"],
+    [new Error("\nInvalid call\nsecret"), "Error: Invalid call"],
+    [new TypeError("fetch failed", { cause: new AggregateError([new Error("refused")]) }), "TypeError: fetch failed; caused by AggregateError; caused by Error: refused"],
+    [{ get message() { throw new Error("secret"); } }, "the handler threw a value that cannot be read"],
+  ];
+  await worker().subscribe("s", ">", (_, { id }) => Promise.reject(cases[Number(id.slice(1))]![0]), { attemptsMax: 1 }).start();
+  await send(...orders(0, cases.length));
+  await left(cases.length, "quarantined_at IS NOT NULL");
+  const rows = await db.query(`SELECT last_error FROM ${outbox} WHERE quarantined_at IS NOT NULL ORDER BY id`);
+  assert.deepEqual(rows.map((row) => row["last_error"]), cases.map(([, text]) => text));
+});
+
 test("stop waits for running handlers, but only up to its limit", async (t) => {
   const { worker, record, send, applied, db, outbox, json } = await shop(t, postgres);
   let begun = 0;

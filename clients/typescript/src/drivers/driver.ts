@@ -76,3 +76,6 @@ export async function guarded(execute: AsyncDriver["execute"], statement: Statem
 
 /** Handles of transactions that the library began and has ended. Their connections may serve other transactions now. */
 export const ended = new WeakSet<object>();
+
+/** Handles of transactions whose rollback found the connection lost. */
+export const disconnected = new WeakSet<object>();

@@ -2,7 +2,7 @@
 
 import { transactionEnded } from "../errors.js";
 import { deferCommits } from "./commits.js";
-import { type Dialect, ended } from "./driver.js";
+import { type Dialect, disconnected, ended } from "./driver.js";
 
 interface Pooled {
   query(...values: unknown[]): Promise<unknown>;
@@ -19,18 +19,17 @@ export async function pooledTransaction<T>(
   work: (tx: object) => Promise<T>,
   release: (broken: boolean) => void,
 ): Promise<T> {
-  let broken = false;
+  const tx = lend(dialect, connection);
   try {
     await connection.query("BEGIN");
-    const tx = lend(dialect, connection);
     const result = await work(tx).finally(() => ended.add(tx));
     await connection.query("COMMIT");
     return result;
   } catch (error) {
-    await connection.query("ROLLBACK").catch(() => (broken = true));
+    await connection.query("ROLLBACK").catch(() => disconnected.add(tx));
     throw error;
   } finally {
-    release(broken);
+    release(disconnected.has(tx));
   }
 }
 

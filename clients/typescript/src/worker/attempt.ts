@@ -4,11 +4,14 @@ import { applyOnce } from "../apply.js";
 import type { Connection } from "../connection.js";
 import type { Delivery } from "../delivery.js";
 import { driverFor } from "../drivers/detect.js";
-import type { Dialect, Driver } from "../drivers/driver.js";
+import { type Dialect, disconnected, type Driver } from "../drivers/driver.js";
 import { Reject, SendoffError, transactionEnded } from "../errors.js";
 import { execute, type Operation, query, readText, run } from "../operation.js";
+import { describe } from "./describe.js";
 import type { Result } from "./relay.js";
 import type { Subscriber } from "./subscriber.js";
+
+const CLEANUP_MS = 3000;
 
 export interface Outcome extends Result {
   cause?: unknown;
@@ -26,8 +29,10 @@ export async function attempt(
   const timer = setTimeout(() => controller.abort(new SendoffError("timeout", `timed out after ${timeoutMs} ms`)), timeoutMs);
   const aborted = new Promise<never>((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
   let hasBegun = false;
+  let transaction: object | undefined;
 
   async function supervise(tx: object, body: (tx: object) => Promise<void>): Promise<void> {
+    transaction = tx;
     signal.throwIfAborted();
     const session = await run(tx as Connection, identify);
     let isOpen = true;
@@ -42,23 +47,46 @@ export async function attempt(
     }
   }
 
+  async function outcomeOf(cause: unknown): Promise<Result["outcome"]> {
+    if (cause instanceof Reject) return "rejected";
+    if (!hasBegun) return "unavailable";
+    if (signal.aborted) return "failed";
+    // Most libraries hide a lost connection, so ask whether the database is still there.
+    const isLost = (transaction && disconnected.has(transaction)) || (await briefly(isUnreachable(database)));
+    return isLost ? "disconnected" : "failed";
+  }
+
+  const applied = applyOnce(driver, {
+    consumer: name,
+    deliveries,
+    supervise,
+    work(tx, delivery) {
+      hasBegun = true;
+      return work(tx, delivery, { signal });
+    },
+  });
   try {
-    const applied = applyOnce(driver, {
-      consumer: name,
-      deliveries,
-      supervise,
-      work(tx, delivery) {
-        hasBegun = true;
-        return work(tx, delivery, { signal });
-      },
-    });
     await Promise.race([applied, aborted]);
     return { outcome: "applied" };
   } catch (cause) {
-    return { outcome: cause instanceof Reject ? "rejected" : hasBegun ? "failed" : "unavailable", cause, ...describe(cause) };
+    clearTimeout(timer);
+    // The rollback needs the pool, which the application closes after a stop.
+    await briefly(applied.catch(() => {}));
+    return { outcome: await outcomeOf(cause), cause, ...describe(cause) };
   } finally {
     clearTimeout(timer);
   }
+}
+
+/** Resolves without a value if the promise takes too long. */
+function briefly<T>(promise: Promise<T>): Promise<T | undefined> {
+  let timer: NodeJS.Timeout;
+  const late = new Promise<undefined>((resolve) => (timer = setTimeout(() => resolve(undefined), CLEANUP_MS)));
+  return Promise.race([promise, late]).finally(() => clearTimeout(timer));
+}
+
+function isUnreachable(database: Connection): Promise<boolean> {
+  return Promise.resolve(run<Connection, unknown>(database, identify)).then(() => false, () => true);
 }
 
 /** Returns the number by which another session can cancel this one's statement. */
@@ -90,14 +118,4 @@ function fence(tx: object, isOpen: () => boolean): object {
       return typeof value === "function" && name !== "constructor" ? new Proxy(value, calls) : value;
     },
   });
-}
-
-/** Drivers put a statement's values on later lines of the message, so only the first is the error. */
-function describe(cause: unknown): Pick<Result, "error" | "stack"> {
-  const isError = cause instanceof Error;
-  const text = isError ? `${cause.name}: ${cause.message}` : typeof cause === "string" ? cause : `a ${typeof cause} was thrown`;
-  const frames = (isError ? String(cause.stack) : "").split("\n").filter((line) => /^\s+at /.test(line));
-  // A lone surrogate is not valid in the protocol.
-  const clean = (value: string): string => Buffer.from(value.slice(0, 1024)).toString();
-  return { error: clean(text.split("\n", 1)[0]!), stack: clean(frames.map((line) => line.trim()).join("\n")) };
 }

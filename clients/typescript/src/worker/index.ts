@@ -55,7 +55,7 @@ export class Worker<D extends Connection = Connection> {
   readonly #options: WorkerOptions;
   readonly #concurrency: number;
   readonly #subscribers = new Map<string, Subscriber>();
-  readonly #attempts = new Set<AbortController>();
+  readonly #attempts = new Map<AbortController, Promise<unknown>>();
   #run: Run | undefined;
 
   constructor(database: D, options: WorkerOptions = {}) {
@@ -109,7 +109,8 @@ export class Worker<D extends Connection = Connection> {
     run.stopping.abort();
     await run.relay?.stop(timeoutMs);
     await run.ended;
-    for (const controller of this.#attempts) controller.abort(new SendoffError("stopped", "the worker has stopped"));
+    for (const controller of this.#attempts.keys()) controller.abort(new SendoffError("stopped", "the worker has stopped"));
+    await Promise.all(this.#attempts.values());
     if (this.#run === run) this.#run = undefined;
   }
 
@@ -168,8 +169,9 @@ export class Worker<D extends Connection = Connection> {
     // A relay that was restarted does not know of its predecessor's deliveries.
     if (this.#attempts.size >= this.#concurrency) return { outcome: "unavailable", error: "earlier handlers are still running" };
     const controller = new AbortController();
-    this.#attempts.add(controller);
-    const { cause, ...result } = await attempt(this.#database, this.#subscribers.get(name)!, deliveries, controller);
+    const running = attempt(this.#database, this.#subscribers.get(name)!, deliveries, controller);
+    this.#attempts.set(controller, running);
+    const { cause, ...result } = await running;
     this.#attempts.delete(controller);
     // The messages of a failed batch come again, one at a time.
     if (result.outcome !== "applied" && deliveries.length === 1) this.#report(cause, { subscriber: name, message: deliveries[0]! });

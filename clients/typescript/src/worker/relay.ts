@@ -12,7 +12,7 @@ export interface Program {
 }
 
 export interface Result {
-  outcome: "applied" | "failed" | "rejected" | "unavailable";
+  outcome: "applied" | "failed" | "rejected" | "unavailable" | "disconnected";
   error?: string;
   stack?: string;
 }

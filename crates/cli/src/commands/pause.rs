@@ -11,6 +11,7 @@ use crate::configuration::Configuration;
 use crate::exit::{CommandResult, Exit};
 use crate::output::{Format, counted, grouped, shown, table};
 use crate::store::Store;
+use crate::worker::Registry;
 
 pub(crate) async fn pause(
     configuration: &Configuration,
@@ -20,9 +21,9 @@ pub(crate) async fn pause(
     let PauseArguments { topic, key, target, reason, .. } = arguments;
     let scope = scope(topic.as_deref(), key.as_deref(), target.as_deref())?;
     warn_of_polled_table(configuration).await;
-    warn_if_unknown(configuration, &scope);
     let store = Store::open(configuration, false)?;
     store.check_schema().await?;
+    warn_if_unknown(configuration, &store, &scope).await;
     let begun =
         store.pauses()?.pause(&scope, reason).await.map_err(|error| store.explain(error))?;
     let words = match (begun, reason.is_empty()) {
@@ -101,7 +102,7 @@ async fn warn_of_polled_table(configuration: &Configuration) {
 
 /// Warns of a likely mistake without rejecting it: a topic may contain a literal `*`, and the relay
 /// may define the target in another configuration file.
-fn warn_if_unknown(configuration: &Configuration, scope: &PauseScope) {
+async fn warn_if_unknown(configuration: &Configuration, store: &Store, scope: &PauseScope) {
     let mut tokens = scope.name().split('.');
     if matches!(scope, PauseScope::Topic(_))
         && tokens.any(|token| token.len() > 1 && token.contains(['*', '>']))
@@ -113,10 +114,13 @@ fn warn_if_unknown(configuration: &Configuration, scope: &PauseScope) {
     }
     let PauseScope::Target(name) = scope else { return };
     let targets = &configuration.routes().targets;
-    let known: Vec<&str> = match targets.is_empty() {
+    let mut known: Vec<&str> = match targets.is_empty() {
         true => vec![TARGET_DEFAULT],
         false => targets.iter().map(|target| target.name.as_str()).collect(),
     };
+    // Not every store has subscribers, and not every role may read them.
+    let subscribers = async { Registry::of(store)?.load().await }.await.unwrap_or_default();
+    known.extend(subscribers.keys().map(String::as_str));
     if !known.contains(&name.as_ref()) {
         tracing::warn!(
             "no target of this configuration is named {}; it has {}. The pause applies to any relay with such a target",

@@ -1,5 +1,6 @@
 //! `sendoff show ID`: a message's state, what it is waiting for, and what to do about it.
 
+use sendoff::message::split_subscriber;
 use sendoff::server::operations::inbox::InboxMessage;
 use sendoff::server::operations::messages::{self, Conditions, Message};
 use sendoff::store::{ListedMessage, MessageStatus, Place, RetainedMessage};
@@ -159,7 +160,8 @@ fn text(message: &Message, store: &Store) -> String {
     for (name, value) in message.headers.iter().flatten() {
         field("header", Some(&format!("{name}={value}")));
     }
-    field("response", message.response.as_deref());
+    let is_copy = split_subscriber(&message.source).is_some();
+    field(if is_copy { "stack" } else { "response" }, message.response.as_deref());
     field("content", message.body.as_deref().map(String::from_utf8_lossy).as_deref());
     field("next", next(message, store).as_deref());
     text

@@ -173,7 +173,7 @@ impl Dispatcher {
         let queue = &mut state.queues[queue];
         queue.running -= 1;
         let splits =
-            jobs.len() > 1 && matches!(answer.outcome, Outcome::Failed | Outcome::Rejected);
+            jobs.len() > 1 && !matches!(answer.outcome, Outcome::Applied | Outcome::Unavailable);
         for job in jobs.into_iter().rev() {
             if splits {
                 queue.jobs.push_front(Job { is_single: true, ..job });

@@ -6,6 +6,7 @@ use std::io::{BufRead, Read, Write};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use sendoff::message::TopicPattern;
+use sendoff::publisher::PublishClass;
 use sendoff::{Error, Message, PublishError, Result};
 use serde::{Deserialize, Serialize};
 
@@ -54,6 +55,7 @@ pub(super) enum Outcome {
     Failed,
     Rejected,
     Unavailable,
+    Disconnected,
 }
 
 #[derive(Serialize)]
@@ -103,6 +105,8 @@ impl Answer {
             Outcome::Applied => return Ok(()),
             Outcome::Failed => PublishError::failed(error),
             Outcome::Rejected => PublishError::permanent(error),
+            // An outage, unless this message keeps causing it.
+            Outcome::Disconnected => PublishError::new(PublishClass::Lost, error),
             Outcome::Unavailable => return Err(PublishError::unreachable(error)),
         };
         Err(failure.with_response(self.stack.as_deref().unwrap_or_default().as_bytes()))

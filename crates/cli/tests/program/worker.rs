@@ -94,7 +94,8 @@ fn a_pause_stops_the_copies_that_exist_already() {
         application.write(&json!({ "type": "stop" }));
         application.relay.wait().ok();
 
-        run(&folder, &format!("pause {scope}"));
+        let pause: Vec<_> = ["pause"].into_iter().chain(scope.split(' ')).collect();
+        assert_eq!(folder.run(&pause).ok().err, "");
         run(&folder, "messages retry a --yes");
         let mut application = Application::start(&folder);
         until("the copy is paused", || run(&folder, "status")["paused"] == 1);

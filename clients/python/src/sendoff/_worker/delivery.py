@@ -10,7 +10,7 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcon
 from types import FrameType
 from typing import Any
 
-from .._drivers import Database
+from .._drivers import Database, database
 from .._errors import Reject
 from .._guard import Enter
 from .._message import Message
@@ -25,6 +25,7 @@ _log = logging.getLogger("sendoff")
 # The relay waits 30 s beyond the timeout.
 _COMMIT_SECONDS = 10
 _TEXT_MAX = 1024
+_HANGS_PER_MESSAGE = 2
 
 
 class Delivery(Attempt):
@@ -43,15 +44,21 @@ class Delivery(Attempt):
         ]
         self._send = send
         self._lock = threading.Lock()
-        self._called = False
+        # The outcome that an error would have now.
+        self._failure = "unavailable"
         self._answered = False
 
     def is_refused(self, running: Collection["Delivery"], limits: Limits) -> bool:
-        """Answers if too many handlers hang. The limit for one subscriber leaves room for the others."""
-        own = sum(other.abandoned and other.subscriber is self.subscriber for other in running)
-        if own <= limits.abandoned and len(running) < limits.concurrency + limits.abandoned:
+        """Answers if too many handlers hang. One message leaves room for others, and so does one subscriber."""
+        own = [other for other in running if other.abandoned and other.subscriber is self.subscriber]
+        repeats = sum(message in other._messages for other in own for message in self._messages)
+        if repeats >= _HANGS_PER_MESSAGE or (repeats and len(own) >= limits.abandoned):
+            self._failure, reason = "failed", "an earlier attempt has timed out and not returned"
+        elif len(own) > limits.abandoned or len(running) >= limits.concurrency + limits.abandoned:
+            reason = "too many handlers have timed out and not returned; restart the process"
+        else:
             return False
-        self._answer(TimeoutError("too many handlers have timed out and not returned"), ())
+        self._answer(TimeoutError(reason), ())
         return True
 
     async def apply(self, enter: Enter) -> BaseException | None:
@@ -63,17 +70,22 @@ class Delivery(Attempt):
 
     @asynccontextmanager
     async def transaction(self, db: Database) -> AsyncIterator[None]:
-        async with db.transaction(), self.watch(db):
-            self._check()
-            yield
-            with self._lock:
+        try:
+            async with db.transaction(), self.watch(db):
                 self._check()
-                # A commit cannot be called back, so wait for its outcome.
-                self.deadline += _COMMIT_SECONDS
+                yield
+                with self._lock:
+                    self._check()
+                    # A commit cannot be called back, so wait for its outcome.
+                    self.deadline += _COMMIT_SECONDS
+        except Exception:
+            if self._failure == "failed" and not self.abandoned and await _is_disconnected(db):
+                self._failure = "disconnected"
+            raise
 
     def calling(self) -> None:
         self._check()
-        self._called = True
+        self._failure = "failed"
 
     def _check(self) -> None:
         if self.abandoned:
@@ -100,7 +112,7 @@ class Delivery(Attempt):
         if error is None:
             self._send({"type": "result", "id": self._id, "outcome": "applied"})
             return
-        outcome = "unavailable" if not self._called else "rejected" if isinstance(error, Reject) else "failed"
+        outcome = "rejected" if isinstance(error, Reject) else self._failure
         stack = "\n".join(f"{frame.f_code.co_filename}:{line} in {frame.f_code.co_name}" for frame, line in frames)
         first = self._messages[0]
         _log.log(
@@ -113,9 +125,22 @@ class Delivery(Attempt):
         self._send({"type": "result", "id": self._id, "outcome": outcome, **details})
 
 
+async def _is_disconnected(db: Database) -> bool:
+    if db.dialect == "sqlite":
+        return False
+    try:
+        # After a rollback, a SQLAlchemy session is bound to another connection.
+        db = await database(db.connection)
+        async with db.transaction():
+            await db.query("SELECT 1")
+    except Exception:  # noqa: BLE001
+        return True
+    return False
+
+
 def summary(error: BaseException) -> str:
     """Only the first line: drivers put a statement's parameters on later ones."""
     # There may be no text, or `__str__` may fail.
     with suppress(Exception):
-        return f"{type(error).__name__}: {str(error).splitlines()[0]}"[:_TEXT_MAX]
+        return f"{type(error).__name__}: {str(error).lstrip().splitlines()[0]}"[:_TEXT_MAX]
     return type(error).__name__

@@ -9,7 +9,7 @@ from urllib.parse import quote, urlencode
 from django.db import DEFAULT_DB_ALIAS, close_old_connections, connections, reset_queries
 from django.utils.module_loading import autodiscover_modules
 
-from .._errors import InvalidInput
+from .._errors import InvalidInput, SendoffError
 from .._worker import blocking
 
 # The OPTIONS that say where and how to connect. The others are for the driver or for Django.
@@ -28,7 +28,11 @@ class Worker(blocking.Worker):
 
     def start(self) -> None:
         autodiscover_modules("subscribers")
-        super().start()
+        try:
+            super().start()
+        except SendoffError as error:
+            error.args = (str(error).replace("`sendoff migrate`", "`manage.py migrate`"),)
+            raise
 
     def drain(self, connection: Any = None, /, *, advance: timedelta | None = None) -> int:
         autodiscover_modules("subscribers")
