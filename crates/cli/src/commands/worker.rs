@@ -45,14 +45,14 @@ pub(crate) async fn run(
     }
     let relay_settings = relay_settings(configuration)?;
     let start = tokio::task::block_in_place(worker::read_start)?;
+    let wake = Wake::new();
     let parts = Parts {
-        dispatcher: Dispatcher::start(&start),
+        dispatcher: Dispatcher::start(&start, wake.clone()),
         crashes: Crashes::new(store.items()?),
         registry: Registry::of(&store)?,
-        wake: Wake::new(),
+        wake,
     };
     tokio::spawn(supervise(Arc::clone(&parts.dispatcher), Stop::listen()?, parent));
-    tokio::spawn(worker::wake_after_sends(Arc::clone(&parts.dispatcher), parts.wake.clone()));
     let routes = worker::routes(configuration, &store, &start, &parts)?;
     let relay = Relay::routed(store.outbox(), routes.clone()).settings(relay_settings);
     let relay = relay.wake(parts.wake.clone()).report(log::reports("worker:", log::QUARANTINE));

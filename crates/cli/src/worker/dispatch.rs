@@ -5,9 +5,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use sendoff::publisher::PublishClass;
-use sendoff::{Message, PublishError};
-use tokio::sync::{Notify, oneshot, watch};
+use sendoff::{Message, PublishError, Wake};
+use tokio::sync::{oneshot, watch};
 
+use super::hints;
 use super::protocol::{self, Answer, Delivered, Incoming, Outcome, Outgoing, Start, Subscription};
 
 /// How long after its timeout a delivery may go unanswered.
@@ -30,7 +31,6 @@ pub(crate) enum Phase {
 pub(crate) struct Dispatcher {
     state: Mutex<State>,
     phase: watch::Sender<Phase>,
-    sent: Notify,
     concurrency: usize,
     /// Holds at most `concurrency` deliveries.
     output: mpsc::Sender<Vec<u8>>,
@@ -74,7 +74,7 @@ fn interrupted() -> PublishError {
 
 impl Dispatcher {
     /// Takes over standard input and output. Both have threads, because their calls block.
-    pub(crate) fn start(start: &Start) -> Arc<Self> {
+    pub(crate) fn start(start: &Start, wake: Wake) -> Arc<Self> {
         let queue = |subscription: &Subscription| Queue {
             subscription: subscription.clone(),
             jobs: VecDeque::new(),
@@ -86,21 +86,21 @@ impl Dispatcher {
         let dispatcher = Arc::new(Self {
             state: Mutex::new(State { queues, running: HashMap::new(), last_id: 0 }),
             phase: watch::Sender::new(Phase::Running),
-            sent: Notify::new(),
             concurrency: start.concurrency,
             output,
         });
         std::thread::spawn(move || lines.iter().try_for_each(|line| protocol::write(&line)));
         let reader = Arc::clone(&dispatcher);
-        std::thread::spawn(move || reader.read());
+        std::thread::spawn(move || reader.read(&hints::spawn(wake)));
         dispatcher
     }
 
-    fn read(&self) {
+    fn read(&self, hints: &mpsc::SyncSender<()>) {
         loop {
             match protocol::read() {
                 Ok(Some(Incoming::Result(answer))) => self.answered(&answer),
-                Ok(Some(Incoming::Sent)) => self.sent.notify_one(),
+                // One waiting hint is enough.
+                Ok(Some(Incoming::Sent)) => hints.try_send(()).unwrap_or_default(),
                 Ok(Some(Incoming::Stop)) => self.stop(),
                 Ok(Some(Incoming::Start(_) | Incoming::Unknown)) => {}
                 Ok(None) => return self.close(),
@@ -124,11 +124,6 @@ impl Dispatcher {
     pub(crate) async fn reaches(&self, is_reached: impl Fn(Phase) -> bool) {
         // This cannot fail while `self` holds the sender.
         let _ = self.phase.subscribe().wait_for(|phase| is_reached(*phase)).await;
-    }
-
-    /// Waits until the application says that it has sent a message.
-    pub(super) async fn sent(&self) {
-        self.sent.notified().await;
     }
 
     /// Waits until the application has answered for the message.

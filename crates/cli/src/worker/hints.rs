@@ -1,31 +1,35 @@
 //! Turns the application's hints that it has sent a message into wake-ups.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::mpsc::{Receiver, RecvError, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
 
 use sendoff::Wake;
-use tokio::time::{Instant, sleep, timeout};
-
-use super::dispatch::Dispatcher;
 
 /// From then on, the relay's own polls are as quick.
 const WAKE_FOR: Duration = Duration::from_millis(200);
-/// The timer rounds this up to its next millisecond.
-const FIRST_DELAY: Duration = Duration::from_micros(300);
+/// About what a commit takes. Tokio's timers would add a millisecond, so this has a thread.
+const DELAY_MIN: Duration = Duration::from_micros(700);
+
+/// Returns where to send the hints.
+pub(super) fn spawn(wake: Wake) -> SyncSender<()> {
+    let (sender, hints) = sync_channel(1);
+    std::thread::spawn(move || wake_after(&hints, &wake));
+    sender
+}
 
 /// A client cannot see the commit that follows a send, so this wakes at growing intervals.
-pub(crate) async fn wake_after_sends(dispatcher: Arc<Dispatcher>, wake: Wake) {
-    dispatcher.sent().await;
+fn wake_after(hints: &Receiver<()>, wake: &Wake) -> Result<(), RecvError> {
+    hints.recv()?;
     loop {
         let since = Instant::now();
-        sleep(FIRST_DELAY).await;
-        loop {
-            wake.wake();
-            let delay = since.elapsed() / 2;
-            let delay = if since.elapsed() < WAKE_FOR { delay } else { Duration::MAX };
-            if timeout(delay, dispatcher.sent()).await.is_ok() {
+        std::thread::sleep(DELAY_MIN);
+        wake.wake();
+        while let Err(error) = hints.recv_timeout(DELAY_MIN.max(since.elapsed() / 2)) {
+            if since.elapsed() >= WAKE_FOR || error == RecvTimeoutError::Disconnected {
+                hints.recv()?;
                 break;
             }
+            wake.wake();
         }
     }
 }

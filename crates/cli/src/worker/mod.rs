@@ -21,7 +21,6 @@ pub(crate) use copy::topics_of;
 pub(crate) use crashes::Crashes;
 pub(crate) use dispatch::{Dispatcher, Phase};
 pub(crate) use fan_out::requeue_unsubscribed;
-pub(crate) use hints::wake_after_sends;
 pub(crate) use protocol::{read_start, report_to_parent};
 pub(crate) use registry::{Registration, Registry, refuse_if_subscribed};
 pub(crate) use routes::{Parts, has_targets, routes};

@@ -11,7 +11,7 @@ use sendoff_core::{Message, Result};
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
-use super::insert::{Destination, insert_all};
+use super::insert::{Destination, insert_all, insert_one};
 use super::pool::Checkout;
 use super::statement::{Prepared, Whole};
 use super::store::PostgresStore;
@@ -36,8 +36,11 @@ impl OutboxAdmin for PostgresStore {
         let sent = async {
             let mut checkout = self.admin.checkout(OPERATION).await?;
             let notify = sql::notify(checkout.schema());
-            if let Err(error) = send_all(&mut checkout, messages).await {
-                return Err(checkout.failed(error));
+            match messages {
+                [message] => send_one(&mut checkout, message).await?,
+                _ => send_all(&mut checkout, messages)
+                    .await
+                    .map_err(|error| checkout.failed(error))?,
             }
             self.connector.warn_of_weak_commits();
             // Notify after the commit, as the waker does. A lost wake-up does not fail the send.
@@ -181,6 +184,17 @@ impl PostgresStore {
         };
         self.admin.bounded(operation, read).await
     }
+}
+
+/// One round trip, because a worker's handlers wait for it.
+async fn send_one(checkout: &mut Checkout<'_>, message: &Message) -> Result<()> {
+    let prepared = match checkout.statement(sql::INSERT_SQL).await? {
+        Prepared::Named(statement) => Some(statement),
+        Prepared::Whole(_) => None,
+    };
+    let to = Destination::Outbox(checkout.schema());
+    let insert = insert_one(checkout.client(), to, prepared.as_ref(), message);
+    checkout.autocommit(insert).await.map_err(|error| checkout.failed(error))
 }
 
 async fn send_all(
