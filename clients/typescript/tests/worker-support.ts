@@ -22,7 +22,7 @@ export async function shop(t: TestContext, driver: Driver) {
     await client.close();
     await db.drop();
   });
-  await migrate(client.pool);
+  await (driver.name === "Prisma" && driver.dialect === "mysql" ? cli("migrate", "--store", db.url) : migrate(client.pool));
   await db.query(`CREATE TABLE effects (n ${SERIAL[driver.dialect]}, subscriber text, id text, k text, pid integer)`);
   const errors: unknown[] = [];
   const json = async (...words: string[]) => JSON.parse(await cli(...words, "--store", db.url, "--json"));

@@ -35,7 +35,7 @@ export function knex(db: Knex): AsyncDriver | undefined {
 }
 
 /** Knex commits by calling this method once `work` has resolved. Its `rollback` ends everything, so it needs no savepoint. */
-function withoutCommit<T>(tx: { commit: unknown }, work: (tx: object) => Promise<T>): Promise<T> {
+export function withoutCommit<T>(tx: { commit: unknown }, work: (tx: object) => Promise<T>): Promise<T> {
   const { commit } = tx;
   tx.commit = async () => {};
   return work(tx).finally(() => (tx.commit = commit));

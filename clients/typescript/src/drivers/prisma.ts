@@ -1,3 +1,4 @@
+import { setImmediate } from "node:timers/promises";
 import { type AsyncDriver, type Dialect, nativeSql, type Row, type Value } from "./driver.js";
 
 export interface Prisma {
@@ -22,6 +23,8 @@ export function prisma(db: Prisma): AsyncDriver | undefined {
     alwaysPrepares: true,
     async execute(statement) {
       const sql = nativeSql(dialect, statement);
+      // Prisma batches the statements of one tick. If one fails, it skips the rest and reports them as successful.
+      await setImmediate();
       if (statement.returnsRows) return { rows: await db.$queryRawUnsafe(sql, ...statement.values) };
       return { rows: [], affectedRows: await db.$executeRawUnsafe(sql, ...statement.values) };
     },

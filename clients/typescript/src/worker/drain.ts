@@ -4,6 +4,7 @@ import { applyOnce } from "../apply.js";
 import type { Connection } from "../connection.js";
 import { driverFor } from "../drivers/detect.js";
 import type { Dialect, Driver } from "../drivers/driver.js";
+import { withoutCommit } from "../drivers/knex.js";
 import { lend } from "../drivers/pooled.js";
 import { invalid, SendoffError } from "../errors.js";
 import { bindText, execute, type Operation, qualified, query, readText, run } from "../operation.js";
@@ -89,14 +90,12 @@ function withTransactions(connection: Connection, driver: Driver, isNested: bool
   const [begin, commit, rollback] = isNested ? [savepoint, `RELEASE ${savepoint}`, `ROLLBACK TO ${savepoint}`] : ["BEGIN", "COMMIT", "ROLLBACK"];
   const control = async (sql: string): Promise<unknown> =>
     driver.alwaysPrepares && driver.dialect === "mysql" ? undefined : driver.execute({ sql, values: [], returnsRows: false });
-  // As in a worker, a handler's commit on a connection of pg or mysql2 only sets a savepoint.
-  const isPlain = "escapeLiteral" in connection || ("beginTransaction" in connection && !("promise" in connection));
   return {
     ...driver,
     async transaction<T>(work: (tx: object) => Promise<T>): Promise<T> {
       await control(begin);
       try {
-        const result = await work(isPlain ? lend(driver.dialect, connection as never) : connection);
+        const result = await deferringCommits(driver.dialect, connection, work);
         await control(commit);
         return result;
       } catch (error) {
@@ -105,6 +104,13 @@ function withTransactions(connection: Connection, driver: Driver, isNested: bool
       }
     },
   };
+}
+
+/** As in a worker, a handler's commit does not end a transaction of Knex, pg or mysql2. */
+function deferringCommits<T>(dialect: Dialect, connection: object, work: (tx: object) => Promise<T>): Promise<T> {
+  if ("isCompleted" in connection && "commit" in connection) return withoutCommit(connection, work);
+  const isPlain = "escapeLiteral" in connection || ("beginTransaction" in connection && !("promise" in connection));
+  return work(isPlain ? lend(dialect, connection as never) : connection);
 }
 
 function* remove(dialect: Dialect, { id, source }: SentMessage): Operation<void> {
