@@ -173,11 +173,14 @@ async fn a_file_stream_gets_every_long_batch_but_one_short_batch_at_a_time() {
     let runs: Vec<_> = (0..).zip(lens).map(|(key, len)| run(&format!("{key}"), len)).collect();
     assert_eq!(join_all(runs.iter().map(|run| confirmed(&publisher, run))).await, lens);
     let stream = server.context().await.get_stream("SUITE").await.unwrap();
-    let mut batched = Vec::new();
-    // The stream holds one earlier message; the runs begin in the order in which they were polled.
-    for sequence in [2, 6, 7, 8, 208] {
-        let stored = stream.get_raw_message(sequence).await.unwrap();
-        batched.push(stored.headers.get("Nats-Batch-Id").is_some());
+    let mut batched = [false; 5];
+    // The stream holds one earlier message. Runs without a batch interleave with the others.
+    for sequence in (2..).take(lens.iter().sum()) {
+        let headers = stream.get_raw_message(sequence).await.unwrap().headers;
+        let id = headers.get("Sendoff-Id").unwrap().as_str();
+        if let Some(index) = runs.iter().position(|run| run[0].id() == id) {
+            batched[index] = headers.get("Nats-Batch-Id").is_some();
+        }
     }
     assert_eq!(batched, [true, false, false, true, true]);
 }
