@@ -3,11 +3,11 @@
 import type { Connection, SyncConnection } from "./connection.js";
 import type { Delivery } from "./delivery.js";
 import { driverFor } from "./drivers/detect.js";
-import type { AsyncDriver, Dialect, Driver } from "./drivers/driver.js";
+import type { AsyncDriver, Dialect, Driver, Row } from "./drivers/driver.js";
 import { invalid } from "./errors.js";
-import { endedEarly, Guard } from "./guard.js";
+import { endedEarly, FORBID_COMMIT, Guard } from "./guard.js";
 import { type InboxKey, recordAll, sweep } from "./inbox.js";
-import { type Operation, run } from "./operation.js";
+import { type Operation, query, readText, run } from "./operation.js";
 
 export type Work = (tx: object, delivery: Delivery) => unknown;
 
@@ -16,7 +16,7 @@ export interface Attempt {
   deliveries: Delivery[];
   work: Work;
   /** Runs everything between the begin and the commit of an asynchronous transaction. It may throw to abandon that. */
-  supervise?: (tx: object, body: (tx: object) => Promise<void>) => Promise<void>;
+  supervise?: (tx: object, session: number | null, body: (tx: object) => Promise<void>) => Promise<void>;
 }
 
 /** Messages that are admitted together and share a guard. */
@@ -26,6 +26,7 @@ interface Group {
   guard: Guard;
 }
 
+const POSTGRES_SESSION = "SELECT pg_backend_pid()::text AS session";
 const MUST_BE_SYNC = "this driver's transactions cannot wait, so the handler must not be async or return a promise";
 
 /** Returns the driver of something that can begin transactions. */
@@ -55,8 +56,13 @@ export async function applyOnce(driver: Driver, { consumer, deliveries, work, su
     return { deliveries: some, keys, guard: new Guard(driver, keys[0]!) };
   });
   let current: Group | undefined;
-  async function body(tx: object): Promise<void> {
-    for (current of groups) await applyAsync(tx as Connection, current, work);
+  async function applyAll(tx: object, opened?: Row): Promise<true> {
+    async function body(handle: object): Promise<void> {
+      for (current of groups) await applyAsync(handle as Connection, current, work, opened !== undefined);
+    }
+    if (supervise) await supervise(tx, opened ? sessionOf(opened) : await run(tx as Connection, identify), body);
+    else await body(tx);
+    return true;
   }
 
   try {
@@ -66,8 +72,9 @@ export async function applyOnce(driver: Driver, { consumer, deliveries, work, su
       });
       return;
     }
+    const opening = driver.dialect === "postgres" ? `${FORBID_COMMIT}; ${POSTGRES_SESSION}` : undefined;
     // Knex resolves, without a value, if the handler calls `rollback()`.
-    if (!(await transaction((tx) => (supervise ? supervise(tx, body) : body(tx)).then(() => true)))) throw endedEarly();
+    if (!(await transaction(applyAll, opening))) throw endedEarly();
   } catch (error) {
     const guard = current?.guard;
     try {
@@ -79,9 +86,21 @@ export async function applyOnce(driver: Driver, { consumer, deliveries, work, su
   }
 }
 
+/** Returns the number by which another session can cancel this one's statement. */
+export function* identify(dialect: Dialect): Operation<number | null> {
+  if (dialect === "sqlite") return null;
+  const [row] = yield* query(dialect === "postgres" ? POSTGRES_SESSION : "SELECT CAST(CONNECTION_ID() AS CHAR) AS session");
+  return sessionOf(row);
+}
+
+function sessionOf(row: Row | undefined): number {
+  return Number(readText(row?.["session"]));
+}
+
 function applySync(tx: SyncConnection, group: Group, work: Work): void {
   const [delivery] = run(tx, (dialect) => admit(dialect, group));
   if (!delivery) return;
+  run(tx, () => group.guard.start());
   try {
     checkSyncResult(work(tx, delivery));
   } catch (error) {
@@ -91,10 +110,13 @@ function applySync(tx: SyncConnection, group: Group, work: Work): void {
   run(tx, () => group.guard.finish());
 }
 
-async function applyAsync(tx: Connection, group: Group, work: Work): Promise<void> {
+async function applyAsync(tx: Connection, group: Group, work: Work, isGuarded: boolean): Promise<void> {
   const { guard } = group;
   const admitted = await run(tx, (dialect) => admit(dialect, group));
-  if (admitted.length === 0) return;
+  if (!isGuarded) {
+    if (admitted.length === 0) return;
+    await run(tx, () => guard.start());
+  }
   try {
     for (const delivery of admitted) refuseGenerator(await work(tx, delivery));
   } catch (error) {
@@ -107,9 +129,8 @@ async function applyAsync(tx: Connection, group: Group, work: Work): Promise<voi
 }
 
 /** Returns the deliveries that are new. */
-function* admit(dialect: Dialect, { deliveries, keys, guard }: Group): Operation<Delivery[]> {
+function* admit(dialect: Dialect, { deliveries, keys }: Group): Operation<Delivery[]> {
   const isNew = yield* recordAll(dialect, keys);
-  if (isNew.includes(true)) yield* guard.start();
   return deliveries.filter((_, index) => isNew[index]);
 }
 

@@ -6,7 +6,7 @@ import { bind, type InboxKey, WHERE_KEY } from "./inbox.js";
 import { execute, type Operation, query, readText } from "./operation.js";
 
 /** PostgreSQL runs a held cursor's query at COMMIT. This one fails, which turns that COMMIT into a rollback. */
-const FORBID_COMMIT = `DECLARE sendoff_handler CURSOR WITH HOLD FOR
+export const FORBID_COMMIT = `DECLARE sendoff_handler CURSOR WITH HOLD FOR
   SELECT current_setting('a Sendoff handler must not run COMMIT, so its transaction was rolled back')`;
 const SAVEPOINT = "SAVEPOINT sendoff_handler";
 

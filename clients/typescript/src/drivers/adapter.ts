@@ -29,6 +29,6 @@ export function adapted(adapter: Adapter): AsyncDriver {
     inTransaction,
     execute: (statement) =>
       statement.needsTransaction && dialect === "postgres" && !inTransaction() ? guarded(execute, statement) : execute(statement),
-    transaction: adapter.transaction?.bind(adapter),
+    transaction: adapter.transaction && ((work) => adapter.transaction!((tx) => work(tx))),
   };
 }

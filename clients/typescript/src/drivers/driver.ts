@@ -42,8 +42,11 @@ export interface SyncDriver extends Common {
 export interface AsyncDriver extends Common {
   sync: false;
   execute(statement: Statement): Promise<Result>;
-  /** Only pools have this: concurrent transactions cannot share a connection. */
-  transaction?: (<T>(work: (tx: object) => Promise<T>) => Promise<T>) | undefined;
+  /**
+   * Only pools have this: concurrent transactions cannot share a connection. A driver that can send the statements of
+   * `opening` along with its BEGIN passes their last row to `work`. Others ignore them.
+   */
+  transaction?: (<T>(work: (tx: object, opened?: Row) => Promise<T>, opening?: string) => Promise<T>) | undefined;
 }
 
 export type Driver = SyncDriver | AsyncDriver;

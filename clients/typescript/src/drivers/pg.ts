@@ -43,14 +43,15 @@ export function pgPool(pool: PgPool): AsyncDriver {
     ...pgClient(pool),
     inTransaction: () => false,
     poolSize: pool.options?.max,
-    async transaction(work) {
+    async transaction(work, opening) {
       const client = await pool.connect();
       // Without a listener, losing the connection would end the process. The next query reports the loss.
       client.on("error", ignore);
-      return pooledTransaction("postgres", client, work, (broken) => {
+      const release = (broken: boolean): void => {
         client.release(broken);
         client.off("error", ignore);
-      });
+      };
+      return pooledTransaction("postgres", client, work, release, opening);
     },
   };
 }

@@ -2,7 +2,7 @@
 
 import { transactionEnded } from "../errors.js";
 import { deferCommits } from "./commits.js";
-import { type Dialect, disconnected, ended } from "./driver.js";
+import { type Dialect, disconnected, ended, type Result, type Row } from "./driver.js";
 
 interface Pooled {
   query(...values: unknown[]): Promise<unknown>;
@@ -16,13 +16,15 @@ const STATEMENTS = new Map<unknown, string>([["beginTransaction", "BEGIN"], ["co
 export async function pooledTransaction<T>(
   dialect: Dialect,
   connection: Pooled,
-  work: (tx: object) => Promise<T>,
+  work: (tx: object, opened?: Row) => Promise<T>,
   release: (broken: boolean) => void,
+  opening?: string,
 ): Promise<T> {
   const tx = lend(dialect, connection);
   try {
-    await connection.query("BEGIN");
-    const result = await work(tx).finally(() => ended.add(tx));
+    const begun = await connection.query(opening ? `BEGIN; ${opening}` : "BEGIN");
+    const opened = opening ? [begun as Result | Result[]].flat().at(-1)?.rows[0] : undefined;
+    const result = await work(tx, opened).finally(() => ended.add(tx));
     await connection.query("COMMIT");
     return result;
   } catch (error) {

@@ -18,6 +18,6 @@ export function postgresJs(sql: PostgresJs): AsyncDriver {
     inTransaction: () => (sql.savepoint ? true : sql.begin ? false : undefined),
     execute: (statement) => (statement.needsTransaction ? guarded(execute, statement) : execute(statement)),
     poolSize: sql.options?.max,
-    transaction: sql.savepoint ? undefined : sql.begin?.bind(sql),
+    transaction: sql.savepoint ? undefined : sql.begin && ((work) => sql.begin!(work)),
   };
 }

@@ -1,12 +1,12 @@
 // Runs one delivery of the relay, and abandons it at its timeout.
 
-import { applyOnce } from "../apply.js";
+import { applyOnce, identify } from "../apply.js";
 import type { Connection } from "../connection.js";
 import type { Delivery } from "../delivery.js";
 import { driverFor } from "../drivers/detect.js";
-import { type Dialect, disconnected, type Driver } from "../drivers/driver.js";
+import { disconnected, type Driver } from "../drivers/driver.js";
 import { Reject, SendoffError, transactionEnded } from "../errors.js";
-import { execute, type Operation, query, readText, run } from "../operation.js";
+import { execute, query, run } from "../operation.js";
 import { describe } from "./describe.js";
 import type { Result } from "./relay.js";
 import type { Subscriber } from "./subscriber.js";
@@ -31,10 +31,9 @@ export async function attempt(
   let hasBegun = false;
   let transaction: object | undefined;
 
-  async function supervise(tx: object, body: (tx: object) => Promise<void>): Promise<void> {
+  async function supervise(tx: object, session: number | null, body: (tx: object) => Promise<void>): Promise<void> {
     transaction = tx;
     signal.throwIfAborted();
-    const session = await run(tx as Connection, identify);
     let isOpen = true;
     try {
       await Promise.race([body(fence(tx, () => isOpen && !signal.aborted)), aborted]);
@@ -87,14 +86,6 @@ function briefly<T>(promise: Promise<T>): Promise<T | undefined> {
 
 function isUnreachable(database: Connection): Promise<boolean> {
   return Promise.resolve(run<Connection, unknown>(database, identify)).then(() => false, () => true);
-}
-
-/** Returns the number by which another session can cancel this one's statement. */
-function* identify(dialect: Dialect): Operation<number | null> {
-  if (dialect === "sqlite") return null;
-  const id = dialect === "postgres" ? "pg_backend_pid()::text" : "CAST(CONNECTION_ID() AS CHAR)";
-  const [row] = yield* query(`SELECT ${id} AS session`);
-  return Number(readText(row?.["session"]));
 }
 
 async function cancel(database: Connection, { dialect }: Driver, session: number): Promise<void> {
