@@ -1,5 +1,6 @@
 //! The locked state and clock behind all handles and transactions.
 
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -13,6 +14,8 @@ use crate::time::{Clock, Timestamp};
 pub(super) struct Shared {
     pub(super) state: Mutex<State>,
     pub(super) clock: Clock,
+    /// How far the store's time is ahead of the clock, in microseconds.
+    pub(super) offset: AtomicI64,
     /// Notified when a transaction ends.
     pub(super) ended: Notify,
     /// Held by one transaction at a time.
@@ -27,7 +30,8 @@ impl Shared {
     }
 
     pub(super) fn now(&self) -> Timestamp {
-        micros(self.clock.now())
+        let (now, offset) = (self.clock.now(), self.offset.load(Ordering::Relaxed));
+        Timestamp::from_microsecond(now.as_microsecond().saturating_add(offset)).unwrap_or(now)
     }
 }
 

@@ -92,6 +92,7 @@ impl MemoryStore {
             shared: Arc::new(Shared {
                 state: Mutex::new(State::new(LANES_DEFAULT, schema)),
                 clock,
+                offset: 0.into(),
                 ended: Notify::new(),
                 barriers: Arc::default(),
             }),
@@ -163,6 +164,12 @@ impl MemoryStore {
     /// Sets the last seq allocated, like PostgreSQL's `setval`. No row may have a higher one.
     pub fn set_last_seq(&self, seq: i64) {
         self.shared.lock().seq_last = seq;
+    }
+
+    /// Steps the store's clock to `now`, as a time server might. It runs on from there.
+    pub fn set_time(&self, now: Timestamp) {
+        let offset = now.as_microsecond() - self.shared.clock.now().as_microsecond();
+        self.shared.offset.store(offset, Ordering::Relaxed);
     }
 
     /// Backdates every deduplication entry by `by`, so that it reaches the horizon sooner.

@@ -41,12 +41,14 @@ async fn write(process: &Process, target: usize, ids: Vec<usize>, since: Instant
     let Process { world, number, .. } = process;
     note!("r{number} publishes {ids:?}");
     ids.iter().for_each(|id| world.ledger().publishing(*number, *id));
-    let _unanswered = Unanswered(process, ids.clone());
     Mechanism::OrderedRun.count_if(ids.len() > 1);
     let tenures: Vec<_> = ids.iter().map(|id| world.ledger().tenure(*id)).collect();
     let timeout = since + world.setup.publish_timeout();
-    let deadline = process.leased_until.lock().unwrap().map_or(timeout, |until| until.min(timeout));
+    let until = process.leased_until.lock().unwrap().map(|until| until.min(timeout));
+    let deadline = until.unwrap_or(timeout);
+    let mut waiting = Waiting { process, ids: ids.clone(), until };
     let result = request(world, target, ids.clone()).await;
+    waiting.until = None;
     process.awake().await;
     // A relay may have given up on a later answer.
     if Instant::now() + millis(2) < deadline {
@@ -56,14 +58,27 @@ async fn write(process: &Process, target: usize, ids: Vec<usize>, since: Instant
 }
 
 /// Messages whose request a relay is still waiting for.
-struct Unanswered<'a>(&'a Process, Vec<usize>);
+struct Waiting<'a> {
+    process: &'a Process,
+    ids: Vec<usize>,
+    /// When a lane relay may give up, unless the answer has come.
+    until: Option<Instant>,
+}
 
-impl Drop for Unanswered<'_> {
+impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        let mut ledger = self.0.world.ledger();
-        for id in &self.1 {
+        let Process { world, number, cut_off_at, .. } = self.process;
+        let (mut ledger, now) = (world.ledger(), Instant::now());
+        if self.until.is_some_and(|until| now + millis(2) < until)
+            && *cut_off_at.lock().unwrap() != Some(now)
+        {
+            ledger
+                .violations
+                .push(format!("duplicate: r{number} gave up on m{} early", self.ids[0]));
+        }
+        for id in &self.ids {
             let senders = &mut ledger.messages[*id].senders;
-            let place = senders.iter().position(|relay| *relay == self.0.number).unwrap();
+            let place = senders.iter().position(|relay| relay == number).unwrap();
             senders.remove(place);
         }
     }
@@ -140,6 +155,7 @@ impl Publisher for Client {
     }
 
     async fn reset(&self) {
+        self.process.cut_off();
         self.batched.lock().unwrap().abort_all();
     }
 }

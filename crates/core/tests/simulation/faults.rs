@@ -25,6 +25,8 @@ pub(crate) enum Fault {
     Link(usize, LinkFault),
     /// The database crashes, and is down for all relays.
     Crash,
+    /// The database's clock is set back by the fault's duration.
+    ClockStep,
     /// Afterwards an operator requeues whatever is in quarantine.
     Broker(usize, BrokerFault),
     Pause(PauseScope),
@@ -39,7 +41,7 @@ impl Fault {
             Self::Broker(_, fault) => {
                 matches!(fault, BrokerFault::Silent | BrokerFault::LosesConfirmations)
             }
-            Self::Stop(_) | Self::Pause(_) | Self::Discard(..) => false,
+            Self::Stop(_) | Self::Pause(_) | Self::Discard(..) | Self::ClockStep => false,
         }
     }
 }
@@ -90,6 +92,10 @@ impl Fleet {
                     self.places.lock().unwrap().iter().flatten().cloned().collect();
                 join_all(relays.iter().map(|one| list_for(&one.faults, LinkFault::Down, lasts)))
                     .await;
+            }
+            Fault::ClockStep => {
+                world.store.set_time(world.clock.now() - lasts);
+                sleep(lasts).await;
             }
             Fault::Broker(target, fault) => {
                 list_for(&world.brokers[*target].faults, *fault, lasts).await;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use sendoff_core::lane::{LANES_DEFAULT, Lane};
 use sendoff_core::publisher::{PublishClass, PublishError, RunResult};
 use sendoff_core::store::{
-    ClaimResult, LeaseGrant, Mark, Outcome, Pause, PauseScope, PublishResult, QuarantineReason,
-    Settled,
+    ClaimResult, LeaseGrant, LeaseRequest, Mark, Outcome, Pause, PauseScope, PublishResult,
+    QuarantineReason, Settled,
 };
 use tokio::time::Instant;
 
@@ -57,6 +57,8 @@ pub(crate) struct Sent {
     inserted: usize,
     /// The number of commits before its own.
     committed: Option<usize>,
+    /// Like `committed`, but for when it began to hold later messages back.
+    ordered: Option<usize>,
     /// The relay that claimed it last, and until when.
     claim: Option<(usize, Instant)>,
     /// The tenure in which a relay was told that the broker has it.
@@ -149,6 +151,7 @@ impl Ledger {
             delivered_at: None,
             inserted: self.commits,
             committed: None,
+            ordered: None,
             claim: None,
             confirmed_in: None,
             blameless: 0,
@@ -165,11 +168,19 @@ impl Ledger {
     pub(crate) fn committed(&mut self, id: usize) {
         self.messages[id].committed = Some(self.commits);
         self.pending.insert(id);
-        // A delayed message holds nothing back until a relay has seen that it is due.
-        if let Some(order) = self.order_of(id).filter(|_| self.messages[id].draft.delay.is_none()) {
-            self.undelivered.entry(order).or_default().insert(self.commits, id);
+        // A delayed message holds nothing back until a failure of it is stored.
+        if self.messages[id].draft.delay.is_none() {
+            self.join_order(id);
         }
         self.commits += 1;
+    }
+
+    fn join_order(&mut self, id: usize) {
+        if let Some(order) = self.order_of(id).filter(|_| self.messages[id].ordered.is_none()) {
+            self.messages[id].ordered = Some(self.commits);
+            self.undelivered.entry(order).or_default().insert(self.commits, id);
+            self.commits += 1;
+        }
     }
 
     fn order_of(&self, id: usize) -> Option<String> {
@@ -186,8 +197,9 @@ impl Ledger {
 
     /// Lets later messages go ahead. Returns one that should have gone before this one.
     fn leave_order(&mut self, id: usize) -> Option<usize> {
+        let place = self.messages[id].ordered.replace(usize::MAX);
         let waiting = self.undelivered.get_mut(&self.order_of(id)?)?;
-        waiting.remove(&self.messages[id].committed?);
+        place.and_then(|place| waiting.remove(&place));
         waiting.range(..self.messages[id].inserted).next().map(|(_, earlier)| *earlier)
     }
 
@@ -205,12 +217,39 @@ impl Ledger {
         }
     }
 
-    pub(crate) fn leased(&mut self, relay: usize, grant: &LeaseGrant, ttl: Duration) {
+    pub(crate) fn leased(&mut self, relay: usize, request: &LeaseRequest, grant: &LeaseGrant) {
+        if !request.release.is_empty() {
+            let is_released =
+                |id: &usize| request.release.iter().any(|one| one.lane == self.messages[*id].lane);
+            self.gave_up(
+                relay,
+                &self.pending.iter().copied().filter(is_released).collect::<Vec<_>>(),
+            );
+        }
         self.owners.retain(|_, owner| owner.relay != relay);
         for lease in &grant.lanes {
-            let owner = Owner { relay, epoch: lease.epoch, until: Instant::now() + ttl };
+            let owner = Owner { relay, epoch: lease.epoch, until: Instant::now() + request.ttl };
             self.owners.insert(lease.lane, owner);
         }
+    }
+
+    /// A relay has let go of these messages by choice, which must not cause a duplicate.
+    fn gave_up(&mut self, relay: usize, ids: &[usize]) {
+        let is_unsettled = |id: &&usize| {
+            self.holder(**id) == Some(relay) && self.pending.contains(id) && self.is_confirmed(**id)
+        };
+        if let Some(id) = ids.iter().find(is_unsettled) {
+            self.violations.push(format!("duplicate: r{relay} gave up m{id} without settling it"));
+        }
+    }
+
+    fn is_confirmed(&self, id: usize) -> bool {
+        self.messages[id].confirmed_in.is_some_and(|tenure| Some(tenure) == self.tenure(id))
+    }
+
+    /// A lock kept the row from being settled, so a relay that leaves may drop its result.
+    pub(crate) fn locked(&mut self, seq: i64) {
+        self.messages[self.ids[&seq]].confirmed_in = None;
     }
 
     pub(crate) fn claimed(&mut self, relay: usize, seq: i64, lasts: Duration) {
@@ -233,7 +272,7 @@ impl Ledger {
         if self.messages[id].is_withdrawn {
             self.violations.push(format!("action: r{relay} published m{id} after its removal"));
         }
-        if self.messages[id].confirmed_in.is_some_and(|tenure| Some(tenure) == self.tenure(id)) {
+        if self.is_confirmed(id) {
             self.violations
                 .push(format!("duplicate: r{relay} published m{id} after its confirmation"));
         }
@@ -338,14 +377,19 @@ impl Ledger {
                 self.violations.push(format!("fencing: r{relay} wrote {result:?}"));
             }
             match result.outcome {
-                Outcome::Retry { attempts, .. } => self.check_attempts(result.seq, attempts),
+                Outcome::Retry { attempts, holds, .. } => {
+                    self.check_attempts(result.seq, attempts);
+                    if holds && !settled.fenced.contains(&result.seq) {
+                        self.join_order(self.ids[&result.seq]);
+                    }
+                }
                 Outcome::Quarantined { reason, .. } => self.check_quarantine(result.seq, reason),
                 _ => {}
             }
         }
     }
 
-    pub(crate) fn marked(&mut self, marks: &[Mark]) {
+    pub(crate) fn marked(&mut self, relay: usize, claimed: &[i64], marks: &[Mark]) {
         for mark in marks {
             match mark.verdict {
                 ClaimResult::Published => self.deleted(mark.seq),
@@ -353,6 +397,7 @@ impl Ledger {
                 ClaimResult::Quarantined { reason, .. } => self.check_quarantine(mark.seq, reason),
             }
         }
+        self.gave_up(relay, &claimed.iter().map(|seq| self.ids[seq]).collect::<Vec<_>>());
     }
 
     fn check_attempts(&mut self, seq: i64, counted: u32) {

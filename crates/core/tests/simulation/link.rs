@@ -48,6 +48,8 @@ pub(crate) enum LinkFault {
     /// Some responses take up to this much longer.
     Lags(Duration),
     NoConnectionFor(Call),
+    /// Another transaction has locked every row whose seq is a multiple of this.
+    LocksRows(i64),
 }
 
 /// The work of one call.
@@ -144,6 +146,6 @@ impl Link {
     }
 }
 
-fn failure(kind: ErrorKind, detail: &str) -> Error {
+pub(crate) fn failure(kind: ErrorKind, detail: &str) -> Error {
     Error::new(kind, "calling the database").detail(detail)
 }

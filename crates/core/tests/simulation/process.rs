@@ -26,6 +26,8 @@ pub(crate) struct Process {
     pub(crate) faults: Mutex<Vec<LinkFault>>,
     /// When its lease ends, as far as it knows.
     pub(crate) leased_until: Mutex<Option<Instant>>,
+    /// When it last dropped its requests to a broker, by a reset or by ending.
+    pub(crate) cut_off_at: Mutex<Option<Instant>>,
     /// While it is frozen, the tasks to wake afterwards.
     frozen: Mutex<Option<Vec<Waker>>>,
     stop: Notify,
@@ -41,6 +43,7 @@ impl Process {
             number,
             faults: Mutex::default(),
             leased_until: Mutex::default(),
+            cut_off_at: Mutex::default(),
             frozen: Mutex::default(),
             stop: Notify::new(),
             kill: Notify::new(),
@@ -70,6 +73,7 @@ impl Process {
             }
         }
         note!("r{} has ended", self.number);
+        self.cut_off();
         self.ended.notify_one();
     }
 
@@ -109,6 +113,10 @@ impl Process {
     /// Waits while the process is frozen.
     pub(crate) async fn awake(&self) {
         poll_fn(|context| self.poll_awake(context)).await;
+    }
+
+    pub(crate) fn cut_off(&self) {
+        *self.cut_off_at.lock().unwrap() = Some(Instant::now());
     }
 
     pub(crate) fn freeze(&self) {

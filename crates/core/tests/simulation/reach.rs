@@ -14,7 +14,7 @@ macro_rules! mechanisms {
 }
 
 mechanisms! {
-    ReleasedLane Fenced
+    ReleasedLane Fenced LockedRow
     FetchAboveFloor CappedLane TruncatedFetch TotalOrder TopicRoots WatchedSender EndedSender Stream
     OrderedRun Retry Quarantine Held Released Parked Resumed Handover
     ClaimAboveFloor SkippedKey

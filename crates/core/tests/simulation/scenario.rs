@@ -67,9 +67,12 @@ impl Dice {
 
     pub(crate) fn scenario(&mut self) -> Scenario {
         let lease = self.pick(&[seconds(1), seconds(2), seconds(2), seconds(10)]);
-        let relays = self.pick(&[1, 2, 2, 3]);
         let mode = if self.percent(15) { self.row_locks(lease) } else { self.lanes(lease) };
+        // Row locks keep order only with one relay.
+        let is_alone = matches!(mode, Mode::RowLocks(..)) && self.percent(60);
+        let relays = if is_alone { 1 } else { self.pick(&[1, 2, 2, 3]) };
         let order = match &mode {
+            Mode::Lanes(RelaySettings { root_rows_max: Some(_), .. }) => Order::KeyInRoot,
             Mode::Lanes(RelaySettings { hold: Hold::All, .. }) => Order::Total,
             Mode::Lanes(RelaySettings { hold: Hold::None, .. }) => Order::None,
             Mode::RowLocks(..) if relays > 1 => Order::None,
@@ -77,7 +80,9 @@ impl Dice {
         };
         let targets = self.pick(&[1, 1, 2]);
         let brokers = (0..targets).map(|_| self.broker(lease)).collect();
-        let setup = Setup { mode, order, link: self.link(lease), seq_gap: 0, brokers };
+        // Gaps make a small scenario run the code of a backlog.
+        let seq_gap = self.pick(&[0, 50, 500, 10_000]);
+        let mut setup = Setup { mode, order, link: self.link(lease), seq_gap, brokers };
         let traffic = Traffic {
             transactions: self.0.usize(5..40),
             burst: self.pick(&[1, 8, 8, 30]),
@@ -87,33 +92,30 @@ impl Dice {
             late: self.pick(&[0, 10, 40]),
         };
         let is_gentle = self.percent(35);
-        let faults = (0..self.0.usize(..10))
+        let mut faults: Vec<_> = (0..self.0.usize(..10))
             .map(|_| {
                 (self.up_to(lease * 2), self.up_to(lease * 2), self.fault(relays, targets, lease))
             })
             .filter(|(_, _, fault)| !(is_gentle && fault.excuses_duplicates()))
             .collect();
-        Scenario { setup, lease, relays, traffic, faults }
-    }
-
-    /// Makes a small scenario run the code of large and unusual ones.
-    pub(crate) fn vary(&mut self, Scenario { setup, faults, lease, .. }: &mut Scenario) {
-        setup.seq_gap = self.pick(&[0, 50, 500, 10_000]);
-        if self.percent(10) {
-            faults.push((self.up_to(*lease * 3), millis(200) + self.up_to(*lease), Fault::Crash));
+        for fault in [Fault::Crash, Fault::ClockStep] {
+            if self.percent(10) {
+                faults.push((self.up_to(lease * 3), millis(200) + self.up_to(lease), fault));
+            }
         }
-        if let (Mode::Lanes(settings), Order::Key) = (&mut setup.mode, setup.order)
-            && self.percent(10)
+        let has_pause = faults.iter().any(|(.., fault)| matches!(fault, Fault::Pause(_)));
+        if matches!(setup.mode, Mode::RowLocks(_, Hold::All)) && relays + targets == 2 && !has_pause
         {
-            settings.root_rows_max = Some(self.pick(&[4, 64]));
-            setup.order = Order::KeyInRoot;
+            setup.order = Order::Total;
         }
+        Scenario { setup, lease, relays, traffic, faults }
     }
 
     fn lanes(&mut self, lease: Duration) -> Mode {
         let default = RelaySettings::default();
         let usual = (default.in_flight_max, default.window_rows);
         let (in_flight_max, window_rows) = self.pick(&[(2, 8), (8, 16), (16, 64), usual, usual]);
+        let hold = if self.percent(80) { Hold::Key } else { self.pick(&[Hold::All, Hold::None]) };
         Mode::Lanes(RelaySettings {
             lease,
             publish_timeout: lease / self.pick(&[2, 2, 4]),
@@ -124,7 +126,8 @@ impl Dice {
             settle_rows_max: self.pick(&[3, default.settle_rows_max]),
             backoff: Backoff { first: lease / 50, max: lease },
             attempts_max: self.pick(&[None, None, Some(3)]),
-            hold: if self.percent(80) { Hold::Key } else { self.pick(&[Hold::All, Hold::None]) },
+            hold,
+            root_rows_max: (hold == Hold::Key && self.percent(10)).then(|| self.pick(&[4, 64])),
             drain: self.pick(&[Duration::ZERO, lease / 4]),
             ..default
         })
@@ -182,6 +185,7 @@ impl Dice {
             LinkFault::Lags(lease / 4),
             LinkFault::Lags(lease * 2),
             LinkFault::NoConnectionFor(starved),
+            LinkFault::LocksRows(7),
         ]);
         let broker = self.pick(&[
             BrokerFault::Down,
@@ -221,6 +225,12 @@ impl Dice {
     /// Each with its start.
     pub(crate) fn interventions(&mut self, scenario: &Scenario) -> Vec<(Duration, Intervention)> {
         use MessageAction::{Cancel, Discard, Quarantine, Retry};
+        // A documented limit: after the step, a message in flight can seem not due and be removed.
+        let steps_back =
+            scenario.faults.iter().any(|(.., fault)| matches!(fault, Fault::ClockStep));
+        if steps_back && scenario.traffic.delayed > 0 {
+            return Vec::new();
+        }
         let (lease, count) = (scenario.lease, self.pick(&[0, 0, 4, 16]));
         let intervention = |_| {
             let act = Intervention::Act {

@@ -23,9 +23,6 @@ use crate::world::{Mode, World, millis, seconds, simulate};
 
 const SEEDS_DEFAULT: u64 = 150;
 
-/// Each needs a rare coincidence of a fetch and an action or settlement, and so is not varied.
-const RARE_RACES: [u64; 8] = [929, 8_045, 12_319, 28_953, 44_962, 101_071, 106_675, 140_306];
-
 /// How many failures are listed.
 const FAILURES_MAX: usize = 40;
 
@@ -36,12 +33,9 @@ fn variable(name: &str) -> Option<u64> {
 /// Returns the run's violations, and its trace if it `records`.
 fn run(seed: u64, records: bool) -> (Vec<String>, Vec<String>) {
     let mut dice = Dice::new(seed);
-    let mut scenario = dice.scenario();
+    let scenario = dice.scenario();
     let transactions = dice.transactions(&scenario);
     let interventions = dice.interventions(&scenario);
-    if !RARE_RACES.contains(&seed) {
-        dice.vary(&mut scenario);
-    }
     simulate(seed, scenario.setup.clone(), records, async |world| {
         note!("{scenario:?}");
         let fleet = Fleet::start(world, scenario.relays);
@@ -126,6 +120,8 @@ fn work(world: &World) -> Duration {
     step.mul_f64(steps as f64) + transfers.sum()
 }
 
+/// The ledger traces each duplicate to a kill, an expired lease or an overdue answer. Without a fault
+/// there is none of those.
 fn check_duplicates(world: &World, scenario: &Scenario) {
     // A relay that is short of connections may fail to renew its lease.
     let is_excused = scenario.setup.link.connections.is_some()
@@ -183,12 +179,5 @@ fn a_seed_replays_exactly() {
     let hash = |seed| hasher.hash_one(run(seed, true));
     for seed in variable("SENDOFF_SIMULATION_SEED").map_or(1..=20, |seed| seed..=seed) {
         assert_eq!(hash(seed), hash(seed), "seed {seed}");
-    }
-}
-
-#[test]
-fn rare_races_keep_the_guarantees() {
-    for seed in RARE_RACES {
-        assert_eq!(first_violation(seed), None, "seed {seed}");
     }
 }

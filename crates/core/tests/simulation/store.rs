@@ -3,16 +3,16 @@
 use std::fmt;
 
 use async_trait::async_trait;
-use sendoff_core::Result;
 use sendoff_core::store::{
     ActionRequest, Backlog, ClaimRequest, ClaimStore, Claimed, ClaimedRow, Content, Excluded,
     FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant, LeaseRequest, Mark, Marked,
     OpenSender, OutboxStore, Outcome, PublishFailure, PublishResult, Reading, RelayId,
     ResumeRequest, ResumeResult, Row, Settled,
 };
+use sendoff_core::{ErrorKind, Result};
 use tokio::time::Instant;
 
-use crate::link::{Call, Cost, Link};
+use crate::link::{Call, Cost, Link, LinkFault, failure};
 use crate::reach::Mechanism;
 
 fn read_cost<'a>(rows: impl ExactSizeIterator<Item = &'a Content>) -> Cost {
@@ -36,6 +36,12 @@ impl fmt::Display for Seqs<'_> {
 }
 
 impl Link {
+    fn is_locked(&self, seq: i64) -> bool {
+        let locks =
+            |fault: &LinkFault| matches!(fault, LinkFault::LocksRows(nth) if seq % nth == 0);
+        self.process.faults.lock().unwrap().iter().any(locks)
+    }
+
     async fn fetch(
         &self,
         verb: &str,
@@ -62,7 +68,7 @@ impl OutboxStore for Link {
         let statement = async {
             let grant = self.store.lease(request).await?;
             Mechanism::ReleasedLane.count_if(!request.release.is_empty());
-            self.process.world.ledger().leased(self.process.number, &grant, request.ttl);
+            self.process.world.ledger().leased(self.process.number, request, &grant);
             self.note(format_args!("leases {} lanes ({:?})", grant.lanes.len(), request.ask));
             Ok((grant, Cost::default()))
         };
@@ -109,6 +115,11 @@ impl OutboxStore for Link {
 
     async fn settle(&self, relay: &RelayId, results: &[PublishResult]) -> Result<Settled> {
         let statement = async {
+            if let Some(result) = results.iter().find(|result| self.is_locked(result.seq)) {
+                Mechanism::LockedRow.count_if(true);
+                self.process.world.ledger().locked(result.seq);
+                return Err(failure(ErrorKind::Locked, "a row is locked"));
+            }
             let settled = self.store.settle(relay, results).await?;
             self.process.world.ledger().settled(self.process.number, results, &settled);
             for PublishResult { seq, outcome, .. } in results {
@@ -237,9 +248,10 @@ impl Claimed for Claim<'_> {
     async fn mark(self: Box<Self>, marks: &[Mark]) -> Result<Marked> {
         let Self { link, claimed } = *self;
         let statement = async {
+            let seqs: Vec<i64> = claimed.rows().iter().map(|row| row.seq).collect();
             let marked = claimed.mark(marks).await?;
             link.note(format_args!("marks {marks:?}: {marked:?}"));
-            link.process.world.ledger().marked(marks);
+            link.process.world.ledger().marked(link.process.number, &seqs, marks);
             Ok((marked, write_cost(marks.len())))
         };
         link.call(Call::Settle, statement).await
