@@ -14,7 +14,7 @@ use super::run::is_unanswered;
 use crate::publisher::{PublishClass, PublishError};
 
 /// Beyond this many messages the history starts over, which costs each one another probe.
-const REMEMBERED_MAX: usize = 200_000;
+pub(crate) const REMEMBERED_MAX: usize = 200_000;
 
 /// From this many strikes, a rejection or a missing response may count as an attempt.
 const STRIKES_TO_BLAME: u32 = 2;

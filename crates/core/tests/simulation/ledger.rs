@@ -116,6 +116,8 @@ pub(crate) struct Ledger {
     pub(crate) messages: Vec<Sent>,
     /// Committed messages that are still in the outbox.
     pub(crate) pending: BTreeSet<usize>,
+    /// Messages that an operator has asked a relay for.
+    pub(crate) requested: BTreeSet<usize>,
     pub(crate) duplicates: Vec<usize>,
     pub(crate) violations: Vec<String>,
     ids: BTreeMap<i64, usize>,
@@ -132,6 +134,7 @@ impl Ledger {
             rules,
             messages: Vec::new(),
             pending: BTreeSet::new(),
+            requested: BTreeSet::new(),
             duplicates: Vec::new(),
             violations: Vec::new(),
             ids: BTreeMap::new(),

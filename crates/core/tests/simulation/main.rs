@@ -1,6 +1,6 @@
 //! Deterministic simulation: real relays run in virtual time against a model database and broker.
 //!
-//! `seeds` runs random scenarios, and `order` and `progress` scripted ones. They read these variables:
+//! `seeds` runs random scenarios, and `order`, `races` and `progress` scripted ones. They read these variables:
 //!
 //! - `SENDOFF_SIMULATION_SEEDS`: how many seeds to run.
 //! - `SENDOFF_SIMULATION_SEED`: the only seed to run.
@@ -17,6 +17,7 @@ mod order;
 mod pipe;
 mod process;
 mod progress;
+mod races;
 mod reach;
 mod scenario;
 mod scripted;

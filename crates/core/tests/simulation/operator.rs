@@ -73,6 +73,7 @@ pub(crate) async fn act(world: &World, action: MessageAction, ids: &[usize]) -> 
             _ => {}
         }
     }
+    ledger.requested.extend(&in_flight);
     in_flight
 }
 

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 use futures_util::FutureExt;
 use sendoff_core::Relay;
-use sendoff_core::relay::{Report, Routes, RowLockRelay};
+use sendoff_core::relay::{RelayCounters, Report, Routes, RowLockRelay};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -85,12 +85,32 @@ impl Process {
             Mode::Lanes(settings) => {
                 let relay = Relay::routed(store, routes).settings(settings).report(report);
                 let relay = relay.clock(self.world.clock.clone()).build().unwrap();
-                Box::pin(relay.run(self.stop.notified()).map(drop))
+                let progress = relay.progress();
+                let mut running = Box::pin(relay.run(self.stop.notified()));
+                Box::pin(poll_fn(move |context| {
+                    self.check_memory(&progress.tally());
+                    running.poll_unpin(context).map(drop)
+                }))
             }
             Mode::RowLocks(settings, hold) => {
                 let relay = RowLockRelay::routed(store, routes).settings(settings).report(report);
                 Box::pin(relay.hold(hold).build().unwrap().run(self.stop.notified()).map(drop))
             }
+        }
+    }
+
+    /// A read returns its first row whatever the limits, and an operator's request takes a row.
+    fn check_memory(&self, used: &RelayCounters) {
+        let Mode::Lanes(settings) = &self.world.setup.mode else { return };
+        let mut ledger = self.world.ledger();
+        let (rows, bytes) = (used.window_rows, used.window_bytes);
+        let message = ledger.messages.first().map_or(0, |first| first.draft.bytes);
+        // The window also counts each message's names, which a store's limit does not.
+        let bytes_max = (settings.window_bytes + message) as u64 + rows * 32;
+        if rows > (settings.window_rows + 1 + ledger.requested.len()) as u64 || bytes > bytes_max {
+            ledger
+                .violations
+                .push(format!("memory: r{} has {rows} rows of {bytes} bytes", self.number));
         }
     }
 

@@ -291,3 +291,29 @@ fn one_slow_claim_does_not_delay_a_message_that_falls_due_later() {
         assert_drains(world, seconds(15)).await;
     });
 }
+
+#[test]
+fn a_slow_link_with_two_connections_leaves_one_for_the_lease() {
+    let (lease, publish_timeout) = (seconds(1), millis(250));
+    let settings = RelaySettings { lease, publish_timeout, ..RelaySettings::default() };
+    let link = LinkModel { bandwidth: Some(200_000), connections: Some(2), ..LINK };
+    with_relay(Setup { link, ..setup(Mode::Lanes(settings), WEBHOOK) }, async |world| {
+        Process::start(world, 1);
+        world.send(spread("k", 120).map(|one| Draft { bytes: 2_000, ..one })).await;
+        assert_drains(world, seconds(10)).await;
+    });
+}
+
+#[test]
+fn parked_rows_return_at_the_pace_of_their_target_and_not_of_the_polls() {
+    let settings =
+        RelaySettings { window_rows: 16, in_flight_max: 8, poll: seconds(2), ..Default::default() };
+    let brokers = vec![WEBHOOK, STREAM];
+    with_relay(Setup { brokers, ..setup(Mode::Lanes(settings), WEBHOOK) }, async |world| {
+        break_broker(world, BrokerFault::Down);
+        world.send(spread("k", 200)).await;
+        sleep(seconds(5)).await;
+        world.brokers[0].faults.lock().unwrap().clear();
+        assert_drains(world, seconds(20)).await;
+    });
+}

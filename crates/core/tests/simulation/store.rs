@@ -84,7 +84,7 @@ impl OutboxStore for Link {
         Mechanism::CappedLane.count_if(afters().any(|after| after == i64::MAX));
         Mechanism::TotalOrder.count_if(request.reading == Reading::Line);
         Mechanism::TopicRoots.count_if(matches!(request.reading, Reading::Roots(_)));
-        let verb = if request.background { "rescans" } else { "fetches" };
+        let verb = if request.background { "scans" } else { "fetches" };
         self.fetch(verb, self.store.look(request)).await
     }
 

@@ -3,11 +3,7 @@
 
 mod alerts;
 mod backoff;
-mod breaker;
 mod holds;
-mod lanes;
 mod overlap;
 mod retries;
 mod settings;
-mod strict_order;
-mod window;

@@ -1,71 +1,67 @@
 //! Counts the backlog periodically when alerts are configured.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::error::Result;
 use crate::lane::Lane;
-use crate::relay::alerts::{AlertSettings, Alerts};
-use crate::relay::lanes::{Engine, Event};
+use crate::relay::Parts;
+use crate::relay::alerts::Alerts;
+use crate::relay::lanes::watermark::Lanes;
 use crate::store::Backlog;
 
 /// Counting may use at most 1/50 of the time.
 const SHARE: u32 = 50;
 
-pub(crate) struct Counts {
-    running: bool,
-    next: Instant,
-    every: Duration,
+pub(crate) struct Counter {
+    parts: Arc<Parts>,
+    /// `None` while a count runs.
+    next: Option<Instant>,
     alerts: Alerts,
 }
 
-impl Counts {
-    pub(crate) fn new(now: Instant, settings: &AlertSettings) -> Self {
-        Self { running: false, next: now, every: settings.every, alerts: Alerts::default() }
+pub(crate) struct Counted {
+    result: Result<Backlog>,
+    took: Duration,
+}
+
+impl Counter {
+    pub(crate) fn new(parts: &Arc<Parts>) -> Self {
+        Self { parts: Arc::clone(parts), next: Some(Instant::now()), alerts: Alerts::default() }
+    }
+
+    /// The owner of the first lane counts for all relays. So does a relay with an unresolved alert.
+    pub(crate) fn deadline(&self, lanes: &Lanes) -> Option<Instant> {
+        let counts = self.alerts.any() || lanes.get(Lane(0)).is_some();
+        self.next.filter(|_| counts && self.parts.settings.alerts.any())
+    }
+
+    pub(crate) fn begin(
+        &mut self,
+        lanes: &Lanes,
+        now: Instant,
+    ) -> Option<impl Future<Output = Counted> + use<>> {
+        self.deadline(lanes).filter(|at| *at <= now)?;
+        self.next = None;
+        let count_max = self.parts.settings.alerts.count_max().unwrap_or(1);
+        let store = Arc::clone(&self.parts.store);
+        Some(async move { Counted { result: store.backlog(count_max).await, took: now.elapsed() } })
     }
 
     /// The running count finished or was abandoned.
     pub(crate) fn call_ended(&mut self, now: Instant) {
-        self.running = false;
-        self.next = now + self.every;
-    }
-}
-
-impl Engine {
-    pub(crate) fn count_deadline(&self) -> Option<Instant> {
-        self.counts_backlog().then_some(self.counts.next)
+        self.next = Some(now + self.parts.settings.alerts.every);
     }
 
-    /// The owner of the first lane counts for all relays. So does a relay with an unresolved alert.
-    fn counts_backlog(&self) -> bool {
-        self.parts.settings.alerts.any()
-            && !self.counts.running
-            && self.stop_by.is_none()
-            && (self.counts.alerts.any() || self.lanes.get(Lane(0)).is_some())
-    }
-
-    pub(crate) fn begin_count(&mut self, now: Instant) {
-        if !self.counts_backlog() || now < self.counts.next {
-            return;
-        }
-        self.counts.running = true;
-        let count_max = self.parts.settings.alerts.count_max().unwrap_or(1);
-        let store = self.parts.store.clone();
-        self.tasks.spawn(async move {
-            let started = Instant::now();
-            let result = store.backlog(count_max).await;
-            Event::Counted(started.elapsed(), result)
-        });
-    }
-
-    pub(crate) fn on_counted(&mut self, took: Duration, result: Result<Backlog>, now: Instant) {
-        self.counts.call_ended(now);
-        self.counts.next = self.counts.next.max(now + took * SHARE);
+    pub(crate) fn counted(&mut self, Counted { result, took }: Counted, now: Instant) {
+        self.call_ended(now);
+        self.next = self.next.max(Some(now + took * SHARE));
         match result {
             Ok(backlog) => {
-                for report in self.counts.alerts.check(&self.parts.settings.alerts, &backlog) {
-                    self.report(&report);
+                for report in self.alerts.check(&self.parts.settings.alerts, &backlog) {
+                    self.parts.emit(&report);
                 }
             }
             // Readiness depends on fetches and settlements only.

@@ -1,15 +1,16 @@
 //! Holds the gate while there is work in progress, and yields it on request.
 
-use std::future::{Future, pending};
-use std::pin::Pin;
+use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::time::Instant;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::time::sleep;
 
 use crate::error::Result;
-use crate::relay::gate::{Gate, GateHold, ask};
-use crate::relay::lanes::Engine;
-use crate::relay::report::Report;
+use crate::relay::Parts;
+use crate::relay::gate::{GateHold, ask};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum GateState {
@@ -21,96 +22,47 @@ pub(crate) enum GateState {
     Closed,
 }
 
-pub(crate) enum GateEvent {
-    Admitted(Result<GateHold>),
-    Wanted,
-}
-
-type Wait = Pin<Box<dyn Future<Output = GateEvent> + Send>>;
-
-/// Owns the shared hold and the future of the next gate event.
-pub(crate) struct Holder {
-    gate: Option<Arc<dyn Gate>>,
+pub(crate) struct GateKeeper {
+    parts: Arc<Parts>,
+    state: GateState,
     hold: Option<GateHold>,
-    wait: Option<Wait>,
+    /// Yields a hold, or `None` when the gate is wanted.
+    wait: BoxFuture<'static, Result<Option<GateHold>>>,
 }
 
-impl Holder {
-    pub(crate) fn new(gate: Option<Arc<dyn Gate>>) -> Self {
-        let mut holder = Self { gate, hold: None, wait: None };
-        holder.ask_at(Instant::now());
-        holder
+impl GateKeeper {
+    pub(crate) fn new(parts: &Arc<Parts>) -> Self {
+        let (parts, wait) = (Arc::clone(parts), pending().boxed());
+        let mut keeper = Self { parts, state: GateState::Open, hold: None, wait };
+        keeper.release();
+        keeper
     }
 
-    fn ask_at(&mut self, at: Instant) {
-        self.wait = self.gate.clone().map(|gate| -> Wait {
-            Box::pin(async move {
-                tokio::time::sleep_until(at).await;
-                GateEvent::Admitted(ask(gate.as_ref()).await)
-            })
-        });
+    pub(crate) fn state(&self) -> GateState {
+        self.state
     }
 
-    fn watch(&mut self) {
-        self.wait = self.gate.clone().map(|gate| -> Wait {
-            Box::pin(async move {
-                gate.wanted().await;
-                GateEvent::Wanted
-            })
-        });
+    /// Releases the gate, and queues for it again.
+    pub(crate) fn release(&mut self) {
+        self.ask_after(Duration::ZERO);
     }
 
-    /// Waits for the next event. Cancel safe.
-    pub(crate) async fn event(&mut self) -> GateEvent {
-        let event = match &mut self.wait {
-            Some(wait) => wait.await,
-            None => pending().await,
-        };
-        self.wait = None;
-        event
-    }
-}
-
-impl Engine {
-    pub(crate) fn initial_gate_state(gate: Option<&Arc<dyn Gate>>) -> GateState {
-        if gate.is_some() { GateState::Closed } else { GateState::Open }
+    fn ask_after(&mut self, delay: Duration) {
+        let Some(gate) = self.parts.gate.clone() else { return };
+        (self.state, self.hold) = (GateState::Closed, None);
+        self.wait = sleep(delay).then(async move |()| ask(gate.as_ref()).await.map(Some)).boxed();
     }
 
-    pub(crate) fn on_gate(&mut self, holder: &mut Holder, event: GateEvent, now: Instant) {
-        match event {
-            GateEvent::Admitted(Ok(hold)) => {
-                holder.hold = Some(hold);
-                holder.watch();
-                self.gate = GateState::Open;
-                self.fetches.want();
-            }
-            GateEvent::Admitted(Err(error)) => {
-                self.report(&Report::GateFailed(error));
-                self.fail_drain();
-                holder.ask_at(now + self.parts.settings.poll);
-            }
-            GateEvent::Wanted => {
-                self.gate = GateState::Closing;
-                self.evict_queued(true, |_| true);
-            }
+    /// Waits for the state to change, or for the gate to fail. Cancel safe.
+    pub(crate) async fn changed(&mut self) -> Result<()> {
+        let hold =
+            (&mut self.wait).await.inspect_err(|_| self.ask_after(self.parts.settings.poll))?;
+        if let Some((hold, gate)) = hold.zip(self.parts.gate.clone()) {
+            (self.state, self.hold) = (GateState::Open, Some(hold));
+            self.wait = async move { gate.wanted().await }.map(|()| Ok(None)).boxed();
+        } else {
+            (self.state, self.wait) = (GateState::Closing, pending().boxed());
         }
-    }
-
-    /// Releases the gate once nothing is in flight or unsettled, then queues for it again.
-    pub(crate) fn release_gate_if_idle(&mut self, holder: &mut Holder, now: Instant) {
-        if self.gate != GateState::Closing {
-            return;
-        }
-        // A running fetch may have added rows since.
-        self.evict_queued(true, |_| true);
-        let is_idle = self.tasks.is_empty()
-            && self.started.is_empty()
-            && self.window.in_flight() == 0
-            && self.is_settled();
-        if is_idle {
-            self.gate = GateState::Closed;
-            holder.hold = None;
-            holder.ask_at(now);
-        }
+        Ok(())
     }
 }

@@ -1,8 +1,9 @@
-//! Concerns that span the stages: alerts, busy keys, shutdown, the gate and pauses.
+//! The jobs that run beside the stages.
 
-pub(crate) mod backlog;
-pub(crate) mod busy;
-pub(crate) mod drain;
-pub(crate) mod gate;
-pub(crate) mod handover;
-pub(crate) mod pause;
+pub(super) mod backlog;
+pub(super) mod gate;
+pub(super) mod handover;
+pub(super) mod listener;
+pub(super) mod pause;
+pub(super) mod shutdown;
+pub(super) mod sweep;

@@ -10,10 +10,13 @@ use tokio::time::Instant;
 
 use crate::error::Result;
 use crate::message::{Message, TopicPattern, split_subscriber};
-use crate::relay::lanes::{Engine, Event, STORE_BACKOFF};
+use crate::relay::Parts;
+use crate::relay::lanes::config::STORE_BACKOFF;
+use crate::relay::lanes::order::Window;
+use crate::relay::lanes::sink::Room;
 use crate::relay::route::Routes;
 use crate::store::{
-    ActionRequest, OutboxStore, Outcome, ParkedFor, Pause, PauseScope, ResumeRequest, ResumeResult,
+    ActionRequest, OutboxStore, ParkedFor, Pause, PauseScope, ResumeRequest, ResumeResult,
     TargetCapacity,
 };
 
@@ -27,31 +30,21 @@ const RESUME_EVERY: Duration = Duration::from_millis(20);
 const RESUME_ROWS_MAX: usize = 5_000;
 
 pub(crate) struct Pauses {
-    running: bool,
-    pub(crate) failures: u32,
+    parts: Arc<Parts>,
+    is_running: bool,
+    failures: u32,
     next: Instant,
-    /// The last fetch was an idle poll that found nothing.
-    pub(crate) is_confirmed: bool,
-    /// The pauses have been read at least once.
-    pub(crate) loaded: bool,
-    matcher: Matcher,
+    resumed_at: Option<Instant>,
+    /// The last read was an idle poll that found nothing.
+    is_confirmed: bool,
+    /// `None` until the pauses have been read.
+    matcher: Option<Matcher>,
 }
 
-impl Pauses {
-    pub(crate) fn new(now: Instant) -> Self {
-        Self {
-            running: false,
-            failures: 0,
-            next: now,
-            is_confirmed: false,
-            loaded: false,
-            matcher: Matcher::default(),
-        }
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.matcher.pauses.is_empty()
-    }
+pub(crate) struct Refreshed {
+    pauses: Vec<Pause>,
+    pub(crate) resumed: u64,
+    pub(crate) requests: Vec<ActionRequest>,
 }
 
 /// Pauses indexed for matching.
@@ -100,110 +93,105 @@ fn names(name: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Rows that were handed over stay parked for as long as their request lasts.
-async fn refresh(
-    store: &dyn OutboxStore,
-    mut request: ResumeRequest,
-) -> Result<(ResumeResult, Vec<ActionRequest>)> {
+async fn refresh(store: Arc<dyn OutboxStore>, mut request: ResumeRequest) -> Result<Refreshed> {
     let requests = store.action_requests().await?;
     let marks: BTreeSet<&str> = requests.iter().filter_map(|one| one.mark.as_deref()).collect();
     for mark in marks {
         request.targets.push(TargetCapacity { mark: mark.to_owned(), rows_max: 0 });
     }
-    Ok((store.tend(&request).await?, requests))
+    let ResumeResult { pauses, recalled } = store.tend(&request).await?;
+    Ok(Refreshed { pauses, resumed: recalled, requests })
 }
 
-impl Engine {
+impl Pauses {
+    pub(crate) fn new(parts: &Arc<Parts>, start: Instant) -> Self {
+        Self {
+            parts: Arc::clone(parts),
+            is_running: false,
+            failures: 0,
+            next: start,
+            resumed_at: None,
+            is_confirmed: false,
+            matcher: None,
+        }
+    }
+
+    pub(crate) fn is_loaded(&self) -> bool {
+        self.matcher.is_some()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.matcher.as_ref().is_none_or(|matcher| matcher.pauses.is_empty())
+    }
+
+    pub(crate) fn is_failing(&self) -> bool {
+        self.failures > 0
+    }
+
     /// When the next refresh is due.
-    pub(crate) fn pause_deadline(&self, now: Instant) -> Option<Instant> {
-        let may_wait = self.pauses.is_confirmed && self.is_idle(now);
-        let at = if may_wait { self.pauses.next + POLL_GRACE } else { self.pauses.next };
-        (!self.pauses.running && self.stop_by.is_none()).then_some(at)
+    pub(crate) fn deadline(&self, is_idle: bool) -> Option<Instant> {
+        let at = if self.is_confirmed && is_idle { self.next + POLL_GRACE } else { self.next };
+        (!self.is_running).then_some(at)
     }
 
-    pub(crate) fn begin_pause_refresh(&mut self, now: Instant) {
-        if self.pause_deadline(now).is_none_or(|at| now < at) {
-            return;
-        }
-        (self.pauses.running, self.pauses.is_confirmed) = (true, false);
-        let request = ResumeRequest {
-            relay: self.parts.id.clone(),
-            targets: self.capacities(now),
-            rows_max: RESUME_ROWS_MAX,
-        };
-        let store = self.parts.store.clone();
-        self.tasks.spawn(async move { Event::Pauses(refresh(store.as_ref(), request).await) });
-    }
-
-    pub(crate) fn on_pauses_refreshed(
+    pub(crate) fn begin(
         &mut self,
-        result: Result<(ResumeResult, Vec<ActionRequest>)>,
+        room: Room<'_>,
+        is_idle: bool,
         now: Instant,
-    ) {
-        self.pauses.running = false;
-        match result {
-            Err(error) => {
-                self.pauses.failures += 1;
-                self.pauses.next = now + STORE_BACKOFF.wait_with_jitter(self.pauses.failures);
-                self.work_failed(error, now);
-            }
-            Ok((ResumeResult { pauses, recalled }, requests)) => {
-                self.pauses.failures = 0;
-                self.store_succeeded();
-                self.pauses.loaded = true;
-                self.pauses.next = now + self.poll_interval().min(REFRESH_EVERY_MAX);
-                if recalled > 0 {
-                    self.pauses.next = now + RESUME_EVERY;
-                    self.fetches.waiting_in(now, Duration::ZERO);
-                }
-                if pauses != self.pauses.matcher.pauses {
-                    self.pauses.matcher = Matcher::new(pauses, &self.parts.routes);
-                    self.park_paused();
-                }
-                self.on_requests(requests, now);
-            }
-        }
+    ) -> Option<impl Future<Output = Result<Refreshed>> + use<>> {
+        self.deadline(is_idle).filter(|at| *at <= now)?;
+        (self.is_running, self.is_confirmed) = (true, false);
+        let (relay, targets) = (self.parts.id.clone(), room.capacities());
+        let request = ResumeRequest { relay, targets, rows_max: RESUME_ROWS_MAX };
+        Some(refresh(Arc::clone(&self.parts.store), request))
     }
 
-    /// An idle poll found no pause, parked row or request, so a refresh would find nothing.
-    /// There is no jitter here, so that the next poll comes first.
-    pub(crate) fn confirm_no_pauses(&mut self, now: Instant) {
-        if self.pauses.is_empty() && self.pauses.failures == 0 {
-            self.pauses.next = now + self.parts.settings.poll.min(REFRESH_EVERY_MAX);
-            self.pauses.is_confirmed = true;
+    /// Parks the newly paused rows, and passes the result on.
+    pub(crate) fn refreshed(
+        &mut self,
+        result: Result<Refreshed>,
+        window: &mut Window,
+        now: Instant,
+    ) -> Result<Refreshed> {
+        self.is_running = false;
+        let refreshed = result.inspect_err(|_| {
+            self.failures += 1;
+            self.next = now + STORE_BACKOFF.wait_with_jitter(self.failures);
+        })?;
+        self.failures = 0;
+        self.resumed_at = (refreshed.resumed > 0).then_some(now).or(self.resumed_at);
+        // More rows may be waiting for room, so slow down gradually.
+        let quiet = self.resumed_at.map_or(Duration::MAX, |at| RESUME_EVERY.max(now - at));
+        self.next = now + quiet.min(self.parts.poll_interval()).min(REFRESH_EVERY_MAX);
+        if self.matcher.as_ref().is_none_or(|matcher| matcher.pauses != refreshed.pauses) {
+            self.matcher = Some(Matcher::new(refreshed.pauses.clone(), &self.parts.routes));
+            self.park(&window.parkable(|_, _| true), window);
+        }
+        Ok(refreshed)
+    }
+
+    /// An idle poll finds no pause, parked row or request, so a refresh would find nothing. There
+    /// is no jitter here, so that the next poll comes first.
+    pub(crate) fn polled(&mut self, was_idle: bool, now: Instant) {
+        self.is_confirmed = was_idle && self.is_empty() && !self.is_failing();
+        if self.is_confirmed {
+            self.next = now + self.parts.settings.poll.min(REFRESH_EVERY_MAX);
         }
     }
 
     /// The mark of the pause that applies to the message, if any.
-    pub(crate) fn paused(&self, message: &Message, target: Option<usize>) -> Option<Arc<str>> {
-        self.pauses.matcher.mark_of(message, target).cloned()
+    pub(crate) fn mark_of(&self, message: &Message, target: Option<usize>) -> Option<Arc<str>> {
+        self.matcher.as_ref()?.mark_of(message, target).cloned()
     }
 
-    /// Parks newly paused rows, except those in flight or with an unknown outcome.
-    fn park_paused(&mut self) {
-        let matcher = &self.pauses.matcher;
-        if matcher.pauses.is_empty() {
-            return;
-        }
-        let queued = self
-            .window
-            .queued_of(|target, message| matcher.mark_of(message, Some(target)).is_some());
-        for seq in queued {
-            self.park_if_paused(seq);
-        }
-    }
-
-    pub(crate) fn park_if_paused(&mut self, seq: i64) {
-        let entry = self.window.get(seq).filter(|entry| entry.is_parkable());
-        let mark = entry.and_then(|entry| self.paused(entry.message.as_ref()?, Some(entry.sink)));
-        if let Some(mark) = mark {
-            self.park_queued(seq, mark);
-        }
-    }
-
-    pub(crate) fn park_queued(&mut self, seq: i64, mark: Arc<str>) {
-        self.decide(seq, Outcome::Parked { mark }, None);
-        for lane in self.window.parked(seq) {
-            self.lanes.rewind_for_key(lane, self.fetches.started);
+    /// Parks those of the rows that are paused, unless they are in flight or their outcome is unknown.
+    pub(crate) fn park(&self, seqs: &[i64], window: &mut Window) {
+        for &seq in seqs {
+            let entry = window.get(seq).filter(|entry| entry.is_parkable());
+            let mark =
+                entry.and_then(|entry| self.mark_of(entry.message.as_ref()?, Some(entry.sink)));
+            mark.into_iter().for_each(|mark| window.park(seq, mark));
         }
     }
 }

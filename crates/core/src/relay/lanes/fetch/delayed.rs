@@ -4,125 +4,163 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use crate::lane::Lane;
-use crate::relay::lanes::Engine;
-use crate::store::{Content, FetchResult, Reading, Row};
-
-/// The position of a row that fell due while its lane or its key had a backlog.
-pub(crate) struct Join {
-    pub(crate) lane: Lane,
-    /// For a delayed row, the key whose stream must pass that position.
-    key: Option<Arc<str>>,
-    /// The last seq that must go first.
-    behind: i64,
-    /// The number of fetches started when it was deferred, or the fetch that released it.
-    fetches: u64,
-}
+use crate::relay::lanes::order::{Rewind, Window};
+use crate::relay::lanes::watermark::{Fetched, Lanes, OwnedLane};
+use crate::store::{Content, Reading, Row};
 
 /// Maximum deferred rows tracked. Others get a position later.
 const JOINS_MAX: usize = 10_000;
 
-impl Engine {
-    /// Whether the row may be buffered yet. A delayed row goes after everything sent to its lane
-    /// before it was first seen to be due. A blocker goes after the lane's earlier rows, since it
-    /// may have been parked before them. `reached` has the last ready row fetched from each lane.
-    pub(crate) fn may_join(
+/// By seq, the rows that fell due while their lane or key had a backlog.
+#[derive(Default)]
+pub(super) struct Joins(BTreeMap<i64, Join>);
+
+struct Join {
+    lane: Lane,
+    /// For a delayed row, the key whose stream must pass its place.
+    key: Option<Arc<str>>,
+    place: Place,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    /// Rows up to this seq must go first.
+    Behind(i64),
+    /// Those rows have been read.
+    Reached,
+    /// They were read, but may have been evicted since.
+    Rewound,
+}
+
+/// How much of each lane a fetch has read.
+pub(super) struct Coverage<'a> {
+    pub(super) fetched: &'a Fetched<'a>,
+    pub(super) reading: Reading,
+    pub(super) capped: &'a [Lane],
+}
+
+impl Coverage<'_> {
+    fn is_whole(&self, lane: Lane) -> bool {
+        !self.fetched.response.is_cut(lane) && !self.capped.contains(&lane)
+    }
+
+    fn reached(&self, lane: Lane) -> i64 {
+        self.fetched.reached.get(&lane).filter(|_| self.fetched.by_lane).copied().unwrap_or(0)
+    }
+}
+
+impl Joins {
+    /// Whether the row may be buffered yet. If not, it is deferred.
+    pub(super) fn may_join(
         &mut self,
         row: &Row,
-        (response, fetch): (&FetchResult, u64),
-        reached: &BTreeMap<Lane, i64>,
+        lane: &OwnedLane,
+        window: &Window,
+        read: &Coverage<'_>,
     ) -> bool {
-        let is_blocker = row.waiting && row.blocker && self.reading() == Reading::Lanes;
-        let has_position = (is_blocker || falls_due(row)) && row.key.is_some() && !self.is_strict();
-        // A known row was handed over while this fetch ran.
-        if !has_position || self.window.is_known(row.seq, fetch) {
-            // A position left from an earlier fetch would hide the row when it next waits.
-            if row.waiting {
-                self.joins.remove(&row.seq);
-            }
+        if !row.waiting {
             return true;
         }
-        let Some(owned) = self.lanes.get(row.lane) else { return false };
-        let key = row.key.clone().filter(|_| !is_blocker);
-        let streamed = self.streamed_to(key.as_deref());
-        if streamed.is_none() && !response.is_cut(row.lane) && !self.is_capped(row.lane) {
-            self.joins.remove(&row.seq);
-            return true;
-        }
-        if response.horizon.is_none() && matches!(self.reading(), Reading::Roots(_)) {
-            // In this mode the store returns only rows that may join.
-            return true;
-        }
-        let horizon = response.horizon.map_or(i64::MAX, |horizon| horizon.seq);
-        let behind = if is_blocker { row.seq - 1 } else { horizon };
-        if let Some(join) = self.joins.get_mut(&row.seq)
-            && join.behind == 0
-            && owned.was_rewound_since(join.fetches)
-            && owned.position < row.seq - 1
-        {
-            // The rows that it waited for were dropped, and nothing may be blocking them.
-            (join.behind, join.fetches) = (row.seq - 1, self.fetches.started);
-        }
-        let behind = self.joins.get(&row.seq).map_or(behind, |join| join.behind);
-        // Untracked rows hide other waiting rows, so they must not wait for a stream or a capped lane.
-        let is_tracked = self.joins.len() < JOINS_MAX / 2 || self.joins.contains_key(&row.seq);
-        // Only this fetch shows that no late commit precedes a blocker.
-        let position = if is_blocker && is_tracked { 0 } else { owned.position };
-        let read = reached.get(&row.lane).map_or(position, |seq| position.max(*seq));
-        if streamed.filter(|_| is_tracked).unwrap_or(read) >= behind
-            || (!is_tracked && !response.is_cut(row.lane) && !self.is_capped(row.lane))
-        {
-            self.joins.remove(&row.seq);
-            return true;
-        }
-        if self.joins.len() < JOINS_MAX {
-            let join = Join { lane: row.lane, key, behind, fetches: self.fetches.started };
-            self.joins.entry(row.seq).or_insert(join);
+        let known = self.0.remove(&row.seq).map(|join| join.place);
+        let Some(join) = self.join_of(row, known, lane, window, read) else { return true };
+        if self.0.len() < JOINS_MAX {
+            self.0.insert(row.seq, join);
         }
         false
     }
 
-    /// Drops the positions of these keys' delayed rows, which must follow the rows just released.
-    pub(crate) fn rejoin(&mut self, released: &HashSet<Arc<str>>) {
-        if !released.is_empty() {
-            self.joins
-                .retain(|_, join| join.key.as_ref().is_none_or(|key| !released.contains(key)));
+    /// A delayed row goes after everything sent to its lane before it was first seen to be due. A
+    /// blocker goes after the lane's earlier rows, since it may have been parked before them.
+    fn join_of(
+        &self,
+        row: &Row,
+        known: Option<Place>,
+        lane: &OwnedLane,
+        window: &Window,
+        read: &Coverage<'_>,
+    ) -> Option<Join> {
+        let horizon = read.fetched.response.horizon;
+        let has_place = match read.reading {
+            Reading::Lanes => row.blocker || falls_due(row),
+            // A truncated fetch returns only rows that may join.
+            Reading::Roots(_) => falls_due(row) && horizon.is_some(),
+            Reading::Line => false,
+        };
+        // A row in the window was handed over while this fetch ran.
+        if !has_place || row.key.is_none() || window.get(row.seq).is_some() {
+            return None;
         }
+        let behind = match known {
+            Some(Place::Behind(seq)) => seq,
+            // Nothing may be blocking the evicted rows.
+            Some(Place::Rewound) if lane.position < row.seq - 1 => row.seq - 1,
+            Some(Place::Reached | Place::Rewound) => return None,
+            None if row.blocker => row.seq - 1,
+            None => horizon.map_or(i64::MAX, |horizon| horizon.seq),
+        };
+        // Untracked rows hide other waiting rows, so they must not wait for a stream or a capped lane.
+        let is_tracked = known.is_some() || self.0.len() < JOINS_MAX / 2;
+        let key = row.key.clone().filter(|_| !row.blocker);
+        let passed = match streamed_to(key.as_deref(), window).filter(|_| is_tracked) {
+            Some(seq) => seq,
+            None if read.is_whole(row.lane) => return None,
+            // Only this fetch shows that no late commit precedes a blocker.
+            None if row.blocker && is_tracked => read.reached(row.lane),
+            None => read.reached(row.lane).max(lane.position),
+        };
+        (passed < behind).then_some(Join { lane: row.lane, key, place: Place::Behind(behind) })
     }
 
-    fn streamed_to(&self, key: Option<&str>) -> Option<i64> {
-        self.window.streamed_to(key?)
-    }
-
-    /// Deferred rows. Fetches exclude them so that they do not hide rows that fell due later.
-    pub(crate) fn deferred(&self) -> impl Iterator<Item = i64> {
-        self.joins.iter().filter_map(|(seq, join)| {
-            let owned = self.lanes.get(join.lane)?;
-            let position = self.streamed_to(join.key.as_deref()).unwrap_or(owned.position);
-            let awaits_fetch = join.key.is_none() && join.behind > 0 && self.is_capped(join.lane);
-            (position < join.behind || awaits_fetch).then_some(*seq)
+    /// The rows that fetches exclude, so that they do not hide rows that fell due later.
+    pub(super) fn deferred(
+        &self,
+        lanes: &Lanes,
+        window: &Window,
+        capped: &[Lane],
+    ) -> impl Iterator<Item = i64> {
+        self.0.iter().filter_map(|(seq, Join { lane, key, place })| {
+            let (Place::Behind(behind), owned) = (*place, lanes.get(*lane)?) else { return None };
+            let position = streamed_to(key.as_deref(), window).unwrap_or(owned.position);
+            (position < behind || (key.is_none() && capped.contains(lane))).then_some(*seq)
         })
     }
 
-    /// Releases rows deferred before fetch `number` in the lanes that it read far enough.
-    pub(crate) fn release_deferred(
-        &mut self,
-        response: &FetchResult,
-        (lanes, reached): (&BTreeMap<Lane, i64>, &BTreeMap<Lane, i64>),
-        number: u64,
-    ) {
-        let capped = &self.fetches.capped;
-        for join in self.joins.values_mut() {
-            let is_whole = lanes.contains_key(&join.lane)
-                && !response.is_cut(join.lane)
-                && !capped.contains(&join.lane);
-            let is_read =
-                is_whole || reached.get(&join.lane).is_some_and(|seq| *seq >= join.behind);
-            let streams = |key: &Arc<str>| self.window.streamed_to(key).is_some();
-            if is_read && number > join.fetches && !join.key.as_ref().is_some_and(streams) {
-                (join.behind, join.fetches) = (0, number);
+    /// Releases the rows in the lanes that a fetch has read far enough.
+    pub(super) fn release(&mut self, lanes: &Lanes, window: &Window, read: &Coverage<'_>) {
+        self.0.retain(|seq, Join { lane, key, place }| {
+            let Some(owned) = lanes.get(*lane) else { return false };
+            let behind = if let Place::Behind(behind) = *place { behind } else { seq - 1 };
+            let is_read = read.is_whole(*lane) || read.reached(*lane) >= behind;
+            if is_read && lanes.accepts(*lane) && streamed_to(key.as_deref(), window).is_none() {
+                *place = if owned.rewound.is_some() { Place::Rewound } else { Place::Reached };
+            }
+            true
+        });
+    }
+
+    pub(super) fn rewound(&mut self, lanes: &BTreeMap<Lane, Rewind>) {
+        for join in self.0.values_mut().take_while(|_| !lanes.is_empty()) {
+            if join.place == Place::Reached && lanes.contains_key(&join.lane) {
+                join.place = Place::Rewound;
             }
         }
     }
+
+    /// Drops the places of these keys' delayed rows, which must follow the rows just released.
+    pub(super) fn rejoin(&mut self, released: &HashSet<Arc<str>>) {
+        if !released.is_empty() {
+            self.0.retain(|_, join| join.key.as_ref().is_none_or(|key| !released.contains(key)));
+        }
+    }
+
+    /// A place that outlived its wait would hide the row when it next waits.
+    pub(super) fn forget(&mut self, seq: i64) {
+        self.0.remove(&seq);
+    }
+}
+
+fn streamed_to(key: Option<&str>, window: &Window) -> Option<i64> {
+    window.streamed_to(key?)
 }
 
 /// Whether the row was fetched for its due time. A retried row keeps its original position.

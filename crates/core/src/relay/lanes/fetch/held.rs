@@ -1,4 +1,4 @@
-//! Refills the streams (`order::stream`) from their keys' held rows, one call at a time.
+//! Refills the streams (`order::stream`) from their keys' held rows.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,100 +6,99 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::route::Router;
+use super::size::FetchSize;
 use crate::error::Result;
-use crate::relay::lanes::order::{Refill, Source};
-use crate::relay::lanes::{Engine, Event, STORE_BACKOFF};
-use crate::relay::report::Report;
-use crate::store::{Content, FetchResult, HeldRequest, Reading, Row};
+use crate::relay::Parts;
+use crate::relay::lanes::order::{Refill, Source, Window};
+use crate::relay::lanes::sink::{Room, Sink};
+use crate::relay::lanes::watermark::Lanes;
+use crate::store::{Content, FetchResult, HeldRequest, Row};
 
 /// One refill of all streams is at most this part of the window. Two can be buffered.
 const WINDOW_PART: usize = 8;
 
 /// A finished call.
-pub(crate) struct Refilled {
+pub(super) struct Refilled {
     refills: Vec<Refill>,
     bytes_max: usize,
     took: Duration,
     result: Result<FetchResult>,
 }
 
-impl Engine {
-    pub(super) fn begin_refill(&mut self, now: Instant) {
-        if self.fetches.refilling || !self.has_capacity(4, now) {
-            return;
-        }
-        let settings = &self.parts.settings;
-        let part = WINDOW_PART * self.targets();
-        let limits = (settings.window_rows / part, settings.window_bytes / part);
-        let limits = self.fetches.size.limit(limits);
-        let lanes = &self.lanes;
-        let refills = self.window.refills(limits, |lane, epoch| lanes.serves(lane, epoch), now);
-        if refills.is_empty() {
-            return;
-        }
-        let bytes_max = limits.1.min(settings.window_bytes - self.bytes_taken()).max(1);
-        let keys = refills.iter().map(|refill| refill.cursor.clone()).collect();
-        let request = HeldRequest::new(keys, bytes_max);
-        self.fetches.refilling = true;
-        self.fetches.reserved += bytes_max;
-        self.parts.progress.looks(1);
-        let store = self.parts.store.clone();
-        self.tasks.spawn(async move {
-            let result = store.fetch_held(&request).await;
-            Event::Refilled(Refilled { refills, bytes_max, took: now.elapsed(), result })
-        });
+pub(super) fn begin(
+    parts: &Parts,
+    (lanes, window, sinks): (&Lanes, &mut Window, &[Sink]),
+    size: &FetchSize,
+    now: Instant,
+) -> Option<impl Future<Output = Refilled> + use<>> {
+    let (part, room) = (WINDOW_PART * parts.targets(), Room::new(parts, window, sinks, now));
+    let (rows, bytes) =
+        size.limit((parts.settings.window_rows / part, parts.settings.window_bytes / part));
+    let (free_rows, bytes_max) = (room.free_rows(), bytes.min(room.free_bytes()).max(1));
+    let refills =
+        window.refills((rows, bytes), free_rows, |lane, epoch| lanes.serves(lane, epoch), now);
+    if refills.is_empty() {
+        return None;
     }
+    parts.progress.looks(1);
+    let keys = refills.iter().map(|refill| refill.cursor.clone()).collect();
+    let (store, request) = (Arc::clone(&parts.store), HeldRequest::new(keys, bytes_max));
+    Some(async move {
+        let result = store.fetch_held(&request).await;
+        Refilled { refills, bytes_max, took: now.elapsed(), result }
+    })
+}
 
-    pub(crate) fn on_refilled(&mut self, done: Refilled, now: Instant) {
-        self.fetches.refilling = false;
-        self.fetches.reserved -= done.bytes_max;
-        self.fetches.size.observe(done.result.as_ref(), done.bytes_max, done.took, now);
-        let response = match done.result {
-            Ok(response) => response,
-            Err(error) => {
-                // Ordinary fetches continue the keys, and decide whether the store is failing.
-                done.refills.iter().for_each(|refill| self.window.close_stream(refill));
-                self.fetches.not_before = now + STORE_BACKOFF.first;
-                self.parts.progress.store_failures(1);
-                return self.report(&Report::StoreFailed(error));
-            }
-        };
-        self.parts.progress.read(response.rows.len() as u64);
-        self.fetches.read_at = now;
+impl Refilled {
+    /// Returns whether a stream was interrupted.
+    pub(super) fn buffer(
+        self,
+        parts: &Parts,
+        (lanes, window): (&Lanes, &mut Window),
+        router: &Router<'_>,
+        size: &mut FetchSize,
+        now: Instant,
+    ) -> Result<bool> {
+        size.observe(self.result.as_ref(), self.bytes_max, self.took, now);
+        let close_all = |_: &_| self.refills.iter().for_each(|refill| window.close_stream(refill));
+        let response = self.result.inspect_err(close_all)?;
+        parts.progress.read(response.rows.len() as u64);
         let mut by_key: HashMap<Option<Arc<str>>, Vec<Row>> = HashMap::new();
         for row in response.rows {
             by_key.entry(row.key.clone()).or_default().push(row);
         }
-        for refill in &done.refills {
+        let mut is_any_interrupted = false;
+        for refill in &self.refills {
             let rows = by_key.remove(&Some(Arc::clone(&refill.cursor.key))).unwrap_or_default();
             let is_last = !response.truncated && rows.len() < refill.cursor.rows_max;
-            self.buffer_refill(refill, rows, now);
-            if is_last {
-                self.window.close_stream(refill);
+            let continues = lanes.serves(refill.cursor.lane, refill.epoch)
+                && rows.into_iter().all(|row| stream(parts, refill, row, window, router));
+            is_any_interrupted |= !continues;
+            if is_last || !continues {
+                window.close_stream(refill);
             }
         }
+        Ok(is_any_interrupted)
     }
+}
 
-    fn buffer_refill(&mut self, refill: &Refill, rows: Vec<Row>, now: Instant) {
-        if !self.lanes.serves(refill.cursor.lane, refill.epoch) {
-            return self.window.close_stream(refill);
-        }
+/// Buffers the row, or returns `false` if the stream must end before it.
+fn stream(
+    parts: &Parts,
+    refill: &Refill,
+    row: Row,
+    window: &mut Window,
+    router: &Router<'_>,
+) -> bool {
+    let is_blocker = matches!(row.content, Content::Blocked);
+    let must_end = window.has_passed(refill, row.seq)
         // Fetches by root may have left earlier rows of this key unread in another root.
-        let by_root = matches!(self.reading(), Reading::Roots(_));
-        for row in rows {
-            let is_blocker = matches!(row.content, Content::Blocked);
-            if self.window.has_passed(refill, row.seq)
-                || (by_root && self.window.changes_root(refill, &row.content))
-                || (is_blocker && !self.window.has_fetched(refill, row.seq))
-            {
-                // The key continues from its first blocker, which is fetched as a waiting row.
-                self.fetches.waiting_in(now, Duration::ZERO);
-                return self.window.close_stream(refill);
-            }
-            if self.window.stream_to(refill, row.seq, row.content.size_bytes()) {
-                let row = Row { blocker: false, waiting: true, ..row };
-                self.buffer_row(row, self.fetches.started, Source::Stream);
-            }
-        }
+        || (!parts.reads_by_lane() && window.changes_root(refill, &row.content))
+        || (is_blocker && !window.has_fetched(refill, row.seq));
+    if !must_end && window.stream_to(refill, row.seq, row.content.size_bytes()) {
+        let row = Row { blocker: false, waiting: true, ..row };
+        router.offer(row, refill.epoch, Source::Stream, window);
     }
+    !must_end
 }

@@ -1,440 +1,446 @@
 //! Stage 2, fetch: decides when to read rows and from which sequence number.
 //!
-//! Two fetches can run at once:
+//! One read at a time adds rows to the window: a *fetch* of the lanes, or a *refill* of the streams
+//! (`held`). Rows that are settled during a read stay in the window until it has ended, so it cannot
+//! bring them back or pass them.
 //!
-//! - The *head fetch* reads new messages. It starts at the lane's floor (low watermark), so it sees
-//!   late commits at once. With a backlog it starts shortly before the read position instead: a
-//!   key's earlier message may have committed just before the later one was sent.
-//! - The *rescan* finds the remaining late commits. It starts at the floor during a backlog. Every
-//!   few seconds, and after acquiring lanes, it starts at 0 (a *full scan*).
+//! A fetch starts at the lane's floor (low watermark), so it sees late commits at once. With a
+//! backlog it starts shortly before the read position instead: a key's earlier message may have
+//! committed just before the later one was sent. The `scan` checks the range below that.
 
-mod buffer;
-mod capacity;
-pub(crate) mod delayed;
-pub(crate) mod held;
+mod call;
+mod delayed;
+mod held;
 mod poll;
-pub(crate) mod roots;
+mod route;
+mod scan;
 mod senders;
 mod size;
-pub(crate) mod watermark;
 
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
-use self::capacity::LANE_ROWS_MIN;
-use self::senders::{Check, Senders};
+use self::call::{Call, Completed};
+use self::delayed::{Coverage, Joins};
+use self::held::Refilled;
+use self::poll::Schedule;
+pub(super) use self::route::Router;
+use self::scan::Scans;
+use self::senders::Senders;
 use self::size::FetchSize;
-use self::watermark::OwnedLane;
-use super::{Engine, Event, STORE_BACKOFF};
+use super::config::{Fill, LANE_ROWS_MIN, STORE_BACKOFF};
+use super::control::shutdown::Phase;
+use super::order::{Offered, Rewind, Source, Window};
+use super::sink::{Room, Sink};
+use super::watermark::{Fetched, Lanes, NO_READY_ROWS};
 use crate::error::Result;
 use crate::lane::Lane;
-use crate::relay::Load;
-use crate::relay::pace::Pace;
-use crate::store::{FetchRequest, FetchResult, LaneCursor, Reading};
+use crate::relay::Parts;
+use crate::relay::report::Report;
+use crate::store::{FetchResult, LaneCursor, Reading};
 
-/// The head fetch starts at the floors while no position is further ahead than this.
-const FROM_FLOOR_SEQS: i64 = 8_192;
-/// Minimum intervals between rescans and between full scans.
-const RESCAN_EVERY: Duration = Duration::from_millis(100);
-const FULL_EVERY: Duration = Duration::from_secs(3);
-/// Rescans may use at most 1/20 of the time.
-const RESCAN_SHARE: u32 = 20;
-const RESCAN_ROWS_MAX: usize = 1_024;
+pub(super) struct Fetcher {
+    parts: Arc<Parts>,
+    schedule: Schedule,
+    scans: Scans,
+    size: FetchSize,
+    senders: Senders,
+    joins: Joins,
+    /// A fetch or refill is running.
+    is_reading: bool,
+    /// The last of those was a refill. They take turns.
+    has_refilled: bool,
+    /// The window has refused rows: fetch again after a settlement.
+    was_refused: bool,
+    /// The rows settled since a fetch left out part of a topic root.
+    settled_of_roots: Option<usize>,
+    /// Lanes that the last fetch skipped because they have too many queued rows.
+    capped: Vec<Lane>,
+    /// How many lanes the last fetch skipped or could not read to their end.
+    backlogged: usize,
+    failures: u32,
+    not_before: Instant,
+}
 
-/// Stride between the first lanes of consecutive fetches. Prime, so that every lane gets a turn.
-const LANE_STRIDE: u64 = 10_007;
+/// A finished call.
+pub(super) struct Read(Box<Ended>);
+
+enum Ended {
+    /// `is_last` if it read everything, with an empty window, during a drain.
+    Fetch {
+        done: Completed,
+        is_last: bool,
+        was_woken: bool,
+    },
+    Refill(Refilled),
+    Scan(Completed),
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Slot {
-    Head,
-    Rescan,
+pub(super) enum Found {
+    /// The store has no work, pause or request.
+    Idle,
+    /// A drain has nothing left to publish.
+    Drained,
+    Other,
 }
 
-pub(crate) struct Fetches {
-    /// Fetches started so far, which is also the latest one's number.
-    pub(crate) started: u64,
-    head: Option<u64>,
-    rescan: Option<u64>,
-    refilling: bool,
-    size: FetchSize,
-    wanted: bool,
-    /// A wake-up arrived since the last head fetch started.
-    woken: bool,
-    pace: Pace,
-    load: Load,
-    /// How long new messages and results gather, after the last head fetch. Zero with a backlog.
-    pub(crate) linger: Duration,
-    /// Wake-ups and quick polls wait for this.
-    gather_until: Instant,
-    /// When a fetch last returned rows.
-    found_at: Option<Instant>,
-    /// Rows were refused because their key had just failed: fetch again once that is settled.
-    pub(crate) refused: bool,
-    pub(crate) failures: u32,
-    not_before: Instant,
-    next_poll: Instant,
-    next_waiting: Instant,
-    next_rescan: Instant,
-    next_full: Instant,
-    /// The last full scan was quick enough for the store's idle check.
-    is_full_quick: bool,
-    /// When the fetch now being buffered finished.
-    pub(crate) read_at: Instant,
-    /// Window bytes reserved for running fetches.
-    reserved: usize,
-    /// Lanes the last head fetch skipped because they have too many queued rows.
-    pub(crate) capped: Vec<Lane>,
-    /// How many lanes the last head fetch skipped or could not read to their end.
-    backlogged: usize,
-    senders: Senders,
-}
-
-/// A finished fetch.
-pub(crate) struct Completed {
-    slot: Slot,
-    number: u64,
-    full: bool,
-    woken: bool,
-    /// Lane, epoch and starting seq.
-    from: Vec<(Lane, i64, i64)>,
-    rows_max: usize,
-    bytes_max: usize,
-    /// Start and end on the boot clock.
-    at: (Duration, Duration),
-    started: Instant,
-    ended: Instant,
-    check: Box<Check>,
-    /// `None` if the store was idle.
-    result: Result<Option<FetchResult>>,
-}
-
-impl Fetches {
-    pub(crate) fn new(now: Instant) -> Self {
+impl Fetcher {
+    pub(super) fn new(parts: &Arc<Parts>, start: Instant) -> Self {
         Self {
-            started: 0,
-            head: None,
-            rescan: None,
-            refilling: false,
+            parts: Arc::clone(parts),
+            schedule: Schedule::new(parts, start),
+            scans: Scans::new(start),
             size: FetchSize::default(),
-            wanted: true,
-            woken: false,
-            pace: Pace::default(),
-            load: Load::default(),
-            linger: Duration::ZERO,
-            gather_until: now,
-            found_at: None,
-            refused: false,
-            failures: 0,
-            not_before: now,
-            next_poll: now,
-            next_waiting: now,
-            next_rescan: now,
-            next_full: now + FULL_EVERY,
-            is_full_quick: false,
-            read_at: now,
-            reserved: 0,
+            senders: Senders::default(),
+            joins: Joins::default(),
+            is_reading: false,
+            has_refilled: false,
+            was_refused: false,
+            settled_of_roots: None,
             capped: Vec::new(),
             backlogged: 0,
-            senders: Senders::default(),
+            failures: 0,
+            not_before: start,
         }
     }
 
-    pub(crate) fn want(&mut self) {
-        self.wanted = true;
+    pub(super) fn wake(&mut self) {
+        self.schedule.wake();
     }
 
-    /// Requests an immediate fetch of ready and waiting rows.
-    pub(crate) fn want_head(&mut self, now: Instant) {
-        self.wanted = true;
-        (self.next_poll, self.next_waiting) = (now, now);
+    pub(super) fn want(&mut self) {
+        self.schedule.want();
     }
 
-    /// Requests an immediate full scan.
-    pub(crate) fn want_full(&mut self, now: Instant) {
-        self.next_full = now;
+    /// A waiting row falls due at this time.
+    pub(super) fn want_waiting(&mut self, at: Instant) {
+        self.schedule.want_waiting(at);
     }
 
-    pub(crate) fn want_if_refused(&mut self) {
-        self.wanted |= std::mem::take(&mut self.refused);
+    /// How long new messages and results gather.
+    pub(super) fn linger(&self) -> Duration {
+        self.schedule.linger()
     }
 
-    /// All fetches up to this number have finished.
-    pub(crate) fn ended(&self) -> u64 {
-        match (self.head, self.rescan) {
-            (Some(one), Some(other)) => one.min(other) - 1,
-            (Some(one), None) | (None, Some(one)) => one - 1,
-            (None, None) => self.started,
+    pub(super) fn is_failing(&self) -> bool {
+        self.failures > 0
+    }
+
+    /// Whether the next poll is expected to find nothing.
+    pub(super) fn is_idle(&self, window: &Window, now: Instant) -> bool {
+        window.rows() == 0 && self.schedule.is_quiet_for(self.parts.settings.poll, now)
+    }
+
+    /// Whether a full lane or topic root leaves rows unread.
+    pub(super) fn is_skipping_rows(&self) -> bool {
+        !self.capped.is_empty() || self.settled_of_roots.is_some()
+    }
+
+    /// The row was parked without being fetched.
+    pub(super) fn forget(&mut self, seq: i64) {
+        self.joins.forget(seq);
+    }
+
+    /// A settlement wrote `rows` results, and released the held rows of these keys.
+    pub(super) fn settled(&mut self, rows: usize, released: &HashSet<Arc<str>>) {
+        self.settled_of_roots = self.settled_of_roots.map(|settled| settled + rows);
+        self.joins.rejoin(released);
+    }
+
+    /// Applies the window's evictions and, between reads, its settlements.
+    pub(super) fn catch_up(&mut self, lanes: &mut Lanes, window: &mut Window) {
+        let mut rewinds = window.take_rewinds();
+        if self.parts.is_strict() && rewinds.values().any(|rewind| *rewind == Rewind::Lane) {
+            // The rows of any lane may belong after the evicted ones.
+            rewinds = lanes.iter().map(|(lane, _)| (lane, Rewind::Lane)).collect();
+        }
+        self.joins.rewound(&rewinds);
+        rewinds.into_iter().for_each(|(lane, rewind)| lanes.rewind(lane, rewind));
+        if !self.is_reading && window.drop_settled() && std::mem::take(&mut self.was_refused) {
+            self.want();
         }
     }
 
-    pub(crate) fn waiting_in(&mut self, now: Instant, after: Duration) {
-        self.next_waiting = self.next_waiting.min(now + after);
-    }
-}
-
-impl Engine {
-    /// When the next fetch is due. With a full window there is no deadline: a finished publish
-    /// wakes the loop.
-    pub(crate) fn fetch_deadline(&self, now: Instant) -> Option<Instant> {
-        let fetches = &self.fetches;
-        if !self.may_fetch() || !self.has_capacity(4, now) {
-            return None;
-        }
-        let head = fetches.next_head().max(fetches.not_before);
-        let head = (fetches.head.is_none() && self.has_capacity(3, now)).then_some(head);
-        let rescan = fetches.rescan.is_none().then_some(fetches.next_full.max(fetches.not_before));
-        head.into_iter().chain(rescan).min()
+    /// With a full window there is no deadline: a finished publish wakes the loop.
+    pub(super) fn deadline(&self, lanes: &Lanes, room: Room<'_>) -> Option<Instant> {
+        let due = self.fetch_due(lanes, room).into_iter().chain(self.scans.deadline()).min()?;
+        room.is_below(Fill::Full).then(|| due.max(self.not_before))
     }
 
-    fn may_fetch(&self) -> bool {
-        self.stop_by.is_none()
-            && self.pauses.loaded
-            && self.lanes.len() > 0
-            // A failing fetch is retried regardless, to learn when the lanes can be served again.
-            && (self.parts.clock.since_boot() < self.leases.valid_until || self.leases.lapsing)
+    fn fetch_due(&self, lanes: &Lanes, room: Room<'_>) -> Option<Instant> {
+        let cap = self.parts.lane_cap(lanes.len());
+        let is_uncapped = self.capped.iter().any(|lane| room.window.queued_in(*lane) <= cap / 2);
+        (!self.is_reading).then(|| self.schedule.due(is_uncapped, room))
     }
 
-    pub(crate) fn begin_fetches(&mut self, now: Instant) {
-        if now < self.fetches.not_before || !self.may_fetch() {
-            return;
+    /// Starts the calls that are due. [`Fetcher::catch_up`] must come first.
+    pub(super) fn begin(
+        &mut self,
+        (lanes, window, sinks): (&mut Lanes, &mut Window, &[Sink]),
+        phase: Phase,
+        has_pauses: bool,
+        now: Instant,
+    ) -> Vec<BoxFuture<'static, Read>> {
+        let parts = Arc::clone(&self.parts);
+        let room = Room::new(&parts, window, sinks, now);
+        if now < self.not_before || !room.is_below(Fill::Full) {
+            return Vec::new();
         }
-        self.begin_refill(now);
-        self.begin_head_fetch(now);
-        self.begin_rescan(now);
+        let is_last = phase == Phase::Draining && window.rows() == 0;
+        if is_last || self.has_root_run_low(window) {
+            self.want();
+            self.want_waiting(now);
+        }
+        let from_floors = self.starts_at_floors(lanes);
+        let is_idle = from_floors && !has_pauses && self.is_idle(window, now);
+        let is_long_idle = is_idle && self.schedule.is_quiet_for(scan::IDLE_AFTER, now);
+        let scan = self.scans.begin(&parts, lanes, room, from_floors, is_long_idle);
+        let scan = scan.map(|call| call.limited(&self.size).run().map(Ended::Scan).boxed());
+        let is_due = self.fetch_due(lanes, room).is_some_and(|at| at <= now);
+        let mut read = None;
+        if is_due && self.has_refilled {
+            read = self.begin_fetch(lanes, room, is_idle, is_last);
+        }
+        if read.is_none() && !self.is_reading {
+            let refill = held::begin(&parts, (lanes, window, sinks), &self.size, now);
+            read = refill.map(|call| call.map(Ended::Refill).boxed());
+            self.has_refilled = read.is_some();
+        }
+        if is_due && read.is_none() {
+            read = self.begin_fetch(lanes, Room::new(&parts, window, sinks, now), is_idle, is_last);
+        }
+        self.is_reading |= read.is_some();
+        read.into_iter()
+            .chain(scan)
+            .map(|call| call.map(|ended| Read(ended.into())).boxed())
+            .collect()
     }
 
-    fn begin_head_fetch(&mut self, now: Instant) {
-        let uncapped = |lane: &Lane| self.window.queued_in(*lane) <= self.lane_cap() / 2;
-        let wanted = self.fetches.wanted
-            || now >= self.fetches.next_head()
-            || self.fetches.capped.iter().any(uncapped);
-        if self.fetches.head.is_some() || !wanted || !self.has_capacity(3, now) {
-            return;
-        }
-        let from_floor = self.starts_at_floor();
-        let cap = self.lane_cap();
-        let (mut from, capped): (Vec<_>, Vec<_>) = self
-            .lanes
-            .iter()
-            .filter(|(_, owned)| !owned.vacating)
-            .map(|(lane, owned)| {
-                let after = if from_floor { owned.floor } else { self.lanes.overlap(owned) };
-                // A stored floor is wrong if the sequence was reset, so verify it first.
-                (lane, owned.epoch, if owned.fresh { 0 } else { after })
-            })
-            .partition(|(lane, _, _)| self.window.queued_in(*lane) < cap);
-        self.fetches.capped = capped.iter().map(|(lane, _, _)| *lane).collect();
-        let idle_within = (from_floor && self.is_idle(now) && self.pauses.is_empty())
-            .then_some(self.parts.settings.poll);
-        self.fetches.wanted = false;
-        let rows_max = (self.parts.settings.window_rows - self.window.rows())
-            .min(self.rows_that_shares_allow(now));
-        let waiting = now >= self.fetches.next_waiting;
-        self.fetches.next_poll = now + self.poll_interval();
-        if waiting {
-            self.fetches.next_waiting = self.fetches.next_poll;
-            // Capped lanes still fetch their waiting rows.
-            from.extend(capped.into_iter().map(|(lane, epoch, _)| (lane, epoch, i64::MAX)));
-        }
-        if from_floor {
-            self.fetches.next_rescan = now + RESCAN_EVERY;
-        }
-        // Wake-ups and quick polls skip the horizon, for latency. Regular polls advance the floors.
-        let is_quick = from_floor && !waiting;
-        let waiting = waiting && self.waiting_rows_max() > 0;
-        let rows_max = if waiting { rows_max.min(self.waiting_rows_max()) } else { rows_max };
-        let request = FetchRequest {
-            ready: true,
-            waiting,
-            glance: is_quick,
-            rows_max,
-            ..FetchRequest::default()
-        };
-        let check = if from_floor {
-            Check::default()
-        } else {
-            self.fetches
-                .senders
-                .check(self.lanes.overdue(&from, self.parts.clock.since_boot()), now)
-        };
-        self.begin_fetch(Slot::Head, from, request, check, idle_within);
-        self.fetches.woken = false;
+    /// The other modes always do, because late commits must go first.
+    fn starts_at_floors(&self, lanes: &Lanes) -> bool {
+        !(self.parts.reads_by_lane() && lanes.is_far_from_floors())
     }
 
-    fn starts_at_floor(&self) -> bool {
-        // The other modes always do, because late commits must go first.
-        self.reading() != Reading::Lanes
-            || self.lanes.iter().all(|(_, owned)| owned.position - owned.floor <= FROM_FLOOR_SEQS)
-    }
-
-    fn begin_rescan(&mut self, now: Instant) {
-        // Above the head fetch's cap, to find keys behind a hot one without filling the window.
-        let cap = self.lane_cap().saturating_mul(3);
-        let is_read =
-            |lane: Lane, owned: &OwnedLane| !owned.vacating && self.window.queued_in(lane) < cap;
-        let fresh = self.lanes.iter().any(|(lane, owned)| owned.fresh && is_read(lane, owned));
-        let full = fresh || now >= self.fetches.next_full;
-        // An idle poll from the floors covers the same range.
-        let due = now >= self.fetches.next_rescan && !(self.is_idle(now) && self.starts_at_floor());
-        if self.fetches.rescan.is_some() || !(full || due) || !self.has_capacity(4, now) {
-            return;
-        }
-        self.fetches.next_rescan = now + RESCAN_EVERY;
-        if full {
-            self.fetches.next_full = now + FULL_EVERY;
-        }
-        let from = self
-            .lanes
-            .iter()
-            .filter(|(lane, owned)| is_read(*lane, owned))
-            .map(|(lane, owned)| (lane, owned.epoch, if full { 0 } else { owned.floor }))
-            .collect();
-        let rows_max =
-            RESCAN_ROWS_MAX.min(self.parts.settings.window_rows.saturating_sub(self.window.rows()));
-        let request =
-            FetchRequest { ready: true, background: true, rows_max, ..FetchRequest::default() };
-        let idle_within = (!fresh && self.is_long_idle(now)).then_some(Duration::ZERO);
-        self.begin_fetch(Slot::Rescan, from, request, Check::default(), idle_within);
+    /// The store returns only the first rows of each topic root. More are fetched once a quarter of
+    /// a share is settled. Large messages hit its byte limit before its row limit.
+    fn has_root_run_low(&mut self, window: &Window) -> bool {
+        let share = self.parts.settings.root_rows_max.unwrap_or(0).min(window.rows());
+        self.settled_of_roots.take_if(|settled| *settled >= share.div_ceil(4).max(1)).is_some()
     }
 
     fn begin_fetch(
         &mut self,
-        slot: Slot,
-        mut from: Vec<(Lane, i64, i64)>,
-        mut request: FetchRequest,
-        mut check: Check,
-        idle_within: Option<Duration>,
-    ) {
-        if from.is_empty() || request.rows_max == 0 {
-            return;
+        lanes: &mut Lanes,
+        room: Room<'_>,
+        is_idle: bool,
+        is_last: bool,
+    ) -> Option<BoxFuture<'static, Ended>> {
+        let (from_floors, cap) = (self.starts_at_floors(lanes), self.parts.lane_cap(lanes.len()));
+        let poll = self.schedule.begin(room.now);
+        let mut from = Vec::new();
+        self.capped.clear();
+        for (lane, owned) in lanes.served() {
+            let after = if from_floors { owned.floor } else { lanes.overlap(owned) };
+            if room.window.queued_in(lane) < cap {
+                // A stored floor is wrong if the sequence was reset, so verify it first.
+                from.push(LaneCursor {
+                    lane,
+                    after: if owned.fresh || is_last { 0 } else { after },
+                });
+            } else {
+                self.capped.push(lane);
+                from.extend(poll.is_regular.then_some(LaneCursor { lane, after: NO_READY_ROWS }));
+            }
         }
-        self.fetches.started += 1;
-        let number = self.fetches.started;
-        // Rotate the lanes so that the row limit does not always starve the same ones.
-        let first = number.wrapping_mul(LANE_STRIDE) % from.len() as u64;
-        from.rotate_left(usize::try_from(first).unwrap_or(0));
-        *match slot {
-            Slot::Head => &mut self.fetches.head,
-            Slot::Rescan => &mut self.fetches.rescan,
-        } = Some(number);
-        let free = self.parts.settings.window_bytes.saturating_sub(self.bytes_taken());
-        // Split the free bytes so that neither fetch starves the other.
-        let quarter = (free / 4).max(1);
-        let bytes_max = if slot == Slot::Rescan { quarter } else { quarter * 3 };
+        let mut call = Call::new(&self.parts, self.parts.reading(), from, lanes, room.window)?;
+        if !from_floors {
+            let overdue = lanes.overdue(&call.request.lanes, self.parts.clock.since_boot());
+            call.check = self.senders.check(overdue, room.now);
+        }
+        call.idle_within = is_idle.then_some(self.parts.settings.poll);
+        let (request, of_each_kind) = (&mut call.request, room.free_rows_of_each_kind());
+        request.known.extend(self.joins.deferred(lanes, room.window, &self.capped));
+        // Wake-ups and quick polls skip the horizon, for latency. Regular polls advance the floors.
+        request.glance = from_floors && !poll.is_regular;
+        request.waiting = poll.is_regular && of_each_kind > 0;
+        let rows_max = if request.waiting { of_each_kind } else { room.free_rows() };
         (request.rows_max, request.bytes_max) =
-            self.fetches.size.limit((request.rows_max, bytes_max));
+            self.size.limit((rows_max, Fill::ThreeQuarters.of(room.free_bytes())));
         // An even share would starve the ordered runs of a few hot lanes.
-        let hot =
-            self.lane_cap().checked_div(self.fetches.backlogged).filter(|_| slot == Slot::Head);
-        let hot = hot.unwrap_or(0).min(request.rows_max);
-        request.lane_rows_max = (request.rows_max / from.len()).max(hot).max(LANE_ROWS_MIN);
-        self.fetches.reserved += request.bytes_max;
-        // Other modes, and stores without horizons, may return rows below `after`.
-        let is_exact = self.reading() == Reading::Lanes && self.lanes.has_horizons();
-        let after =
-            |(lane, _, after): &(Lane, i64, i64)| (*lane, if is_exact { *after } else { 0 });
-        request.known = self.window.known(&from.iter().map(after).collect());
-        request.known.extend(self.deferred());
-        request.known.extend(self.settles.rejected.skipped().map(|(_, seq)| seq));
-        request.reading = self.reading();
-        request.lanes =
-            from.iter().map(|(lane, _, after)| LaneCursor { lane: *lane, after: *after }).collect();
-        let FetchRequest { rows_max, bytes_max, .. } = request;
-        let woken = self.fetches.woken;
-        let full = from.iter().all(|(_, _, after)| *after == 0);
-        let store = self.parts.store.clone();
-        let clock = self.parts.clock.clone();
-        let started_at = clock.since_boot();
-        self.parts.progress.looks(1);
-        self.tasks.spawn(async move {
-            let started = Instant::now();
-            let result = poll::fetch(store.as_ref(), &request, &mut check, idle_within).await;
-            let ended = Instant::now();
-            let at = (started_at, clock.since_boot());
-            Event::Fetched(Completed {
-                slot,
-                number,
-                full,
-                woken,
-                from,
-                rows_max,
-                bytes_max,
-                at,
-                started,
-                ended,
-                check: Box::new(check),
-                result,
-            })
-        });
+        let hot = cap.checked_div(self.backlogged).unwrap_or(0).min(request.rows_max);
+        request.lane_rows_max =
+            (request.rows_max / request.lanes.len()).max(hot).max(LANE_ROWS_MIN);
+        lanes.begin_fetch();
+        self.has_refilled = false;
+        let was_woken = poll.was_woken;
+        Some(call.run().map(move |done| Ended::Fetch { done, is_last, was_woken }).boxed())
     }
 
-    pub(crate) fn on_fetched(&mut self, done: Completed, now: Instant) {
-        self.fetches.reserved -= done.bytes_max;
-        *match done.slot {
-            Slot::Head => &mut self.fetches.head,
-            Slot::Rescan => &mut self.fetches.rescan,
-        } = None;
-        let took = done.ended.saturating_duration_since(done.started);
-        if let Some(result) = done.result.as_ref().map(Option::as_ref).transpose() {
-            self.fetches.size.observe(result, done.bytes_max, took, now);
-        }
-        if done.slot == Slot::Rescan {
-            let pause = took * RESCAN_SHARE;
-            self.fetches.next_rescan = now + pause.max(RESCAN_EVERY);
-            if done.full {
-                self.fetches.next_full = now + pause.max(FULL_EVERY);
-                self.fetches.is_full_quick = pause <= FULL_EVERY;
+    pub(super) fn ended(
+        &mut self,
+        Read(ended): Read,
+        (lanes, window): (&mut Lanes, &mut Window),
+        router: &Router<'_>,
+        now: Instant,
+    ) -> Result<Found> {
+        self.catch_up(lanes, window);
+        let is_scan = matches!(*ended, Ended::Scan(_));
+        let found = match *ended {
+            Ended::Scan(done) => self.scanned(done, lanes, window, now),
+            Ended::Refill(done) => {
+                self.refilled(done, (lanes, window), router, now);
+                Ok(Found::Other)
             }
-        }
-        let checked = done.result.is_ok().then(|| self.fetches.senders.checked(&done.check, now));
-        let ended = checked.flatten();
-        let skipped = |seq| done.from.iter().any(|(.., after)| seq < *after && *after < i64::MAX);
-        match done.result {
-            Ok(_) if ended.is_some_and(skipped) => self.fetches.want_head(now),
-            Err(error) => {
-                self.fetches.failures += 1;
-                self.lanes.assume_crash();
-                self.fetches.wanted = true;
-                self.fetches.not_before =
-                    now + STORE_BACKOFF.wait_with_jitter(self.fetches.failures);
-                self.work_failed(error, now);
-            }
-            Ok(None) => {
-                self.confirm_no_pauses(now);
-                self.schedule_quick_poll(now, took);
-            }
-            Ok(Some(response)) => {
-                (self.fetches.failures, self.pauses.is_confirmed) = (0, false);
-                self.store_succeeded();
-                let has_more = response.truncated && !self.waits_for_roots();
-                if let Some(after) = response.next_due_in {
-                    self.fetches.waiting_in(now, after);
-                }
-                self.fetches.read_at = done.ended;
-                if done.slot == Slot::Head {
-                    let cut = done.from.iter().filter(|(lane, ..)| response.is_cut(*lane));
-                    self.fetches.backlogged = cut.count() + self.fetches.capped.len();
-                    self.fetches.gather(&response, done.rows_max, done.started);
-                }
-                let found = response.truncated || !response.rows.is_empty();
-                self.drain_fetched(done.number, done.slot == Slot::Head, done.full, found);
-                self.fetches.found_at = found.then_some(now).or(self.fetches.found_at);
+            Ended::Fetch { done, is_last, was_woken } => {
+                let (newest, took) = (lanes.newest(), done.took());
+                let found = self.fetched(done, (lanes, window), router, now);
                 // Rows that are read again, as during an outage, must not keep the polls quick.
-                let (newest, rows) = (self.lanes.newest(), self.window.rows());
-                self.buffer_rows(response, done.number, &done.from, &done.check.ranges, done.at);
-                // The same rows would be refused again until their key is settled.
-                let was_refused = self.fetches.refused && self.window.rows() <= rows;
-                self.fetches.wanted |=
-                    has_more && !(was_refused && self.settles.rejected.is_empty());
-                if self.lanes.newest() > newest && !done.woken {
-                    self.fetches.pace.found(now);
-                }
-                self.schedule_quick_poll(now, took);
+                self.schedule.adapt(lanes.newest() > newest && !was_woken, took, now);
+                found.map(
+                    |found| if found == Found::Drained && !is_last { Found::Other } else { found },
+                )
             }
+        };
+        self.is_reading &= is_scan;
+        found.inspect_err(|_| {
+            self.failures += 1;
+            self.not_before = now + STORE_BACKOFF.wait_with_jitter(self.failures);
+            self.want();
+            lanes.assume_crash();
+        })
+    }
+
+    fn scanned(
+        &mut self,
+        done: Completed,
+        lanes: &mut Lanes,
+        window: &mut Window,
+        now: Instant,
+    ) -> Result<Found> {
+        self.scans.ended(done.took(), now);
+        let Some(response) = done.result? else { return Ok(Found::Idle) };
+        self.failures = 0;
+        for lane in lanes.scanned(&done.request.lanes, &response, &done.on_boot_clock) {
+            window.rewind(lane, Rewind::Lane);
+        }
+        if !response.rows.is_empty() {
+            self.want();
+        }
+        Ok(Found::Other)
+    }
+
+    fn refilled(
+        &mut self,
+        done: Refilled,
+        tables: (&Lanes, &mut Window),
+        router: &Router<'_>,
+        now: Instant,
+    ) {
+        match done.buffer(&self.parts, tables, router, &mut self.size, now) {
+            // The key continues from its first blocker, which is fetched as a waiting row.
+            Ok(true) => self.want_waiting(now),
+            Ok(false) => {}
+            // Fetches continue the keys, and decide whether the store is failing.
+            Err(error) => {
+                self.not_before = now + STORE_BACKOFF.first;
+                self.parts.progress.store_failures(1);
+                self.parts.emit(&Report::StoreFailed(error));
+            }
+        }
+    }
+
+    fn fetched(
+        &mut self,
+        mut done: Completed,
+        (lanes, window): (&mut Lanes, &mut Window),
+        router: &Router<'_>,
+        now: Instant,
+    ) -> Result<Found> {
+        let Some(result) = std::mem::replace(&mut done.result, Ok(None)).transpose() else {
+            return Ok(Found::Idle);
+        };
+        self.size.observe(result.as_ref(), done.request.bytes_max, done.took(), now);
+        let response = result?;
+        self.failures = 0;
+        let is_empty = response.rows.is_empty() && !response.truncated;
+        let (from, ended) = (&mut done.request.lanes, self.senders.checked(&done.check, now));
+        let skipped = |seq| from.iter().any(|lane| seq < lane.after && lane.after != NO_READY_ROWS);
+        let missed_a_sender = ended.is_some_and(skipped);
+        let cut = from.iter().filter(|from| response.is_cut(from.lane));
+        self.backlogged = cut.count() + self.capped.len();
+        from.retain(|from| lanes.accepts(from.lane));
+        if missed_a_sender {
+            self.want();
+            self.want_waiting(now);
+        } else if lanes.has_wrong_floors(from, &response) {
+            tracing::warn!(
+                event = "sequence_rewound",
+                "sequence numbers went backwards, as after a restore; rescanning the outbox"
+            );
+            lanes.clear_floors();
+            lanes.iter().for_each(|(lane, _)| window.rewind(lane, Rewind::Lane));
+            self.want();
+        } else {
+            self.schedule.fetched(&done, &response, self.backlogged > 0, now);
+            self.buffer(&done, response, (lanes, window), router);
         }
         // Last, because a sender may have ended after this very fetch had read its range.
-        ended.inspect(|seq| self.lanes.reread_above(*seq));
-        self.window.fetches_ended(self.fetches.ended());
+        ended.inspect(|seq| lanes.reread_above(*seq));
+        Ok(if is_empty { Found::Drained } else { Found::Other })
+    }
+
+    /// Adds a fetch's rows to the window, and advances the lanes.
+    fn buffer(
+        &mut self,
+        done: &Completed,
+        mut response: FetchResult,
+        (lanes, window): (&mut Lanes, &mut Window),
+        router: &Router<'_>,
+    ) {
+        let (from, reading) = (&done.request.lanes, done.request.reading);
+        let mut rows = std::mem::take(&mut response.rows);
+        rows.retain(|row| lanes.accepts(row.lane));
+        self.parts.progress.read(rows.len() as u64);
+        let mut reached = BTreeMap::new();
+        for row in rows.iter().filter(|row| !row.waiting) {
+            let last = reached.entry(row.lane).or_insert(row.seq);
+            *last = row.seq.max(*last);
+        }
+        let fetched = Fetched {
+            from,
+            reached: &reached,
+            response: &response,
+            by_lane: reading == Reading::Lanes,
+            watched: &done.check.ranges,
+            during: done.on_boot_clock.clone(),
+        };
+        let coverage = Coverage { fetched: &fetched, reading, capped: &self.capped };
+        let mut has_advanced = false;
+        for row in rows {
+            let Some(owned) = lanes.get(row.lane) else { continue };
+            if self.joins.may_join(&row, owned, window, &coverage) {
+                match router.offer(row, owned.epoch, Source::Fetch, window) {
+                    Offered::Taken => has_advanced = true,
+                    Offered::Skipped => (has_advanced, self.was_refused) = (true, true),
+                    Offered::Refused => self.was_refused = true,
+                    Offered::Known => {}
+                }
+            }
+        }
+        self.joins.release(lanes, window, &coverage);
+        self.catch_up(lanes, window);
+        lanes.fetched(&fetched, &window.lowest());
+        if response.truncated && matches!(reading, Reading::Roots(_)) {
+            self.settled_of_roots.get_or_insert(window.settled_rows());
+        } else if response.truncated && (has_advanced || !self.was_refused) {
+            // Otherwise the same rows would be refused again until their key is settled.
+            self.want();
+        }
     }
 }

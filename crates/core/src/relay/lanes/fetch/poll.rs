@@ -1,92 +1,131 @@
-//! Schedules head fetches: batched under load, quick while messages flow, and a single cheap check
-//! when idle.
+//! Schedules fetches: batched under load, quick while messages flow, and regular when idle.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::senders::Check;
-use super::{FULL_EVERY, Fetches};
-use crate::error::Result;
-use crate::relay::lanes::Engine;
-use crate::store::{FetchRequest, FetchResult, OutboxStore};
+use super::call::Completed;
+use crate::relay::lanes::config::Fill;
+use crate::relay::lanes::sink::Room;
+use crate::relay::pace::Pace;
+use crate::relay::{Load, Parts};
+use crate::store::FetchResult;
 
 /// A fetch of this many rows gains nothing from more.
 const BATCH_ROWS: usize = 500;
+/// How long a fetch waits for a quarter of the window to be free.
+const TOP_UP_AFTER: Duration = Duration::from_millis(100);
 
-/// Runs a fetch, unless `idle_within` is set and the store has no work within that time.
-pub(super) async fn fetch(
-    store: &dyn OutboxStore,
-    request: &FetchRequest,
-    check: &mut Check,
-    idle_within: Option<Duration>,
-) -> Result<Option<FetchResult>> {
-    if let Some(within) = idle_within
-        && store.is_idle(&request.lanes, within).await?
-    {
-        return Ok(None);
-    }
-    check.before_fetch(store).await?;
-    let response = store.look(request).await?;
-    check.after_fetch(store).await?;
-    Ok(Some(response))
+pub(super) struct Schedule {
+    parts: Arc<Parts>,
+    is_wanted: bool,
+    /// A wake-up arrived since the last fetch started.
+    is_woken: bool,
+    pace: Pace,
+    load: Load,
+    /// Zero with a backlog.
+    linger: Duration,
+    /// Wake-ups and quick polls wait for this.
+    gather_until: Instant,
+    /// When a fetch last returned rows.
+    found_at: Option<Instant>,
+    next_poll: Instant,
+    next_waiting: Instant,
+    next_top_up: Instant,
 }
 
-impl Fetches {
-    pub(crate) fn wake(&mut self) {
-        self.woken = true;
-    }
+/// Why a fetch starts.
+pub(super) struct Poll {
+    /// The poll interval has passed, or a waiting row is due.
+    pub(super) is_regular: bool,
+    pub(super) was_woken: bool,
+}
 
-    /// When the next poll or wake-up is due.
-    pub(super) fn next_head(&self) -> Instant {
-        let poll = self.next_poll.min(self.next_waiting);
-        if self.woken { poll.min(self.gather_until) } else { poll }
-    }
-
-    /// Records a head fetch that began at `started`, and sets how long the next one gathers.
-    pub(super) fn gather(&mut self, response: &FetchResult, rows_max: usize, started: Instant) {
-        let rows = response.rows.len();
-        self.load.record(rows, started);
-        // A store that wakes the relay for the rest may fill only part of the request.
-        let is_behind = self.backlogged > 0 || rows >= BATCH_ROWS.min(rows_max / 4);
-        self.linger = if is_behind { Duration::ZERO } else { self.load.linger(started) };
-        if rows > 0 {
-            self.gather_until = started + self.linger;
+impl Schedule {
+    pub(super) fn new(parts: &Arc<Parts>, now: Instant) -> Self {
+        Self {
+            parts: Arc::clone(parts),
+            is_wanted: true,
+            is_woken: false,
+            pace: Pace::default(),
+            load: Load::default(),
+            linger: Duration::ZERO,
+            gather_until: now,
+            found_at: None,
+            next_poll: now,
+            next_waiting: now,
+            next_top_up: now,
         }
     }
-}
 
-impl Engine {
-    /// Jittered so that relays do not poll in step.
-    pub(crate) fn poll_interval(&self) -> Duration {
-        self.parts.settings.poll.mul_f64(0.97 + 0.03 * fastrand::f64())
+    pub(super) fn wake(&mut self) {
+        self.is_woken = true;
     }
 
-    /// Whether the next poll is expected to find nothing.
-    pub(crate) fn is_idle(&self, now: Instant) -> bool {
-        let poll = self.parts.settings.poll;
-        !(self.fetches.wanted || self.fetches.woken)
-            && self.window.rows() == 0
-            && self.fetches.found_at.is_none_or(|at| now >= at + poll)
+    pub(super) fn want(&mut self) {
+        self.is_wanted = true;
     }
 
-    /// Whether the idle check can stand in for a full scan. The scans since the last message have
-    /// advanced the floors, which the check does not.
-    pub(super) fn is_long_idle(&self, now: Instant) -> bool {
-        self.is_idle(now)
-            && self.starts_at_floor()
-            && self.fetches.is_full_quick
-            && self.drain.is_none()
-            && self.pauses.is_empty()
-            && self.fetches.found_at.is_none_or(|at| now >= at + 3 * FULL_EVERY)
+    pub(super) fn want_waiting(&mut self, at: Instant) {
+        self.next_waiting = self.next_waiting.min(at);
     }
 
-    /// Brings the next poll forward if messages arrived recently.
-    pub(super) fn schedule_quick_poll(&mut self, now: Instant, took: Duration) {
+    pub(super) fn linger(&self) -> Duration {
+        self.linger
+    }
+
+    pub(super) fn is_quiet_for(&self, time: Duration, now: Instant) -> bool {
+        !(self.is_wanted || self.is_woken) && self.found_at.is_none_or(|at| now >= at + time)
+    }
+
+    pub(super) fn due(&self, is_wanted: bool, room: Room<'_>) -> Instant {
+        let due = match self.next_poll.min(self.next_waiting) {
+            _ if is_wanted || self.is_wanted => room.now,
+            poll if self.is_woken => poll.min(self.gather_until),
+            poll => poll,
+        };
+        if room.is_below(Fill::ThreeQuarters) { due } else { due.max(self.next_top_up) }
+    }
+
+    pub(super) fn begin(&mut self, now: Instant) -> Poll {
+        let is_regular = now >= self.next_waiting;
+        self.is_wanted = false;
+        self.next_poll = now + self.parts.poll_interval();
+        if is_regular {
+            self.next_waiting = self.next_poll;
+        }
+        Poll { is_regular, was_woken: std::mem::take(&mut self.is_woken) }
+    }
+
+    /// Records a fetch's result, and sets how long the next one gathers.
+    pub(super) fn fetched(
+        &mut self,
+        done: &Completed,
+        response: &FetchResult,
+        is_cut: bool,
+        now: Instant,
+    ) {
+        let (rows, started) = (response.rows.len(), done.during.start);
+        self.load.record(rows, started);
+        // A store that wakes the relay for the rest may fill only part of the request.
+        let is_behind = is_cut || rows >= BATCH_ROWS.min(done.request.rows_max / 4);
+        self.linger = if is_behind { Duration::ZERO } else { self.load.linger(started) };
+        if rows > 0 || response.truncated {
+            (self.gather_until, self.found_at) = (started + self.linger, Some(now));
+        }
+        response.next_due_in.inspect(|after| self.want_waiting(now + *after));
+    }
+
+    /// Brings the next poll forward if messages have recently arrived without a wake-up.
+    pub(super) fn adapt(&mut self, found_new: bool, took: Duration, now: Instant) {
+        self.next_top_up = now + TOP_UP_AFTER;
+        if found_new {
+            self.pace.found(now);
+        }
         if self.parts.store.allows_quick_polls() {
-            let delay = self.fetches.pace.delay(now, took, self.parts.settings.poll);
-            let at = self.fetches.gather_until.max(now + delay);
-            self.fetches.next_poll = self.fetches.next_poll.min(at);
+            let delay = self.pace.delay(now, took, self.parts.settings.poll);
+            self.next_poll = self.next_poll.min(self.gather_until.max(now + delay));
         }
     }
 }

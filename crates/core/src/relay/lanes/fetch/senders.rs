@@ -1,4 +1,4 @@
-//! Lets the head fetch skip past long transactions without breaking key order.
+//! Lets fetches skip past long transactions without breaking key order.
 //!
 //! Reading from an open sender's seq every time would cost more the longer it stays open. So the
 //! store lists the open senders before a range is read for the last time, and every fetch that
@@ -19,7 +19,7 @@ const WATCHED_MAX: usize = 4_096;
 /// The wait after the store could not list the senders.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The open senders that head fetches skip.
+/// The open senders that fetches skip.
 #[derive(Debug, Default)]
 pub(super) struct Senders {
     /// By sender id, a seq below all of that sender's rows.

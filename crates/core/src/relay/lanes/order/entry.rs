@@ -1,6 +1,6 @@
 //! Per-row and per-key state of the window.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use tokio::time::Instant;
@@ -29,9 +29,9 @@ pub(crate) struct Entry {
     /// Distinguishes this entry from an earlier one with the same seq that a queue may still list.
     pub(super) version: u64,
     /// It was fetched without a message, so it is being held, parked or quarantined.
-    pub(super) is_deferred: bool,
+    pub(super) is_unsent: bool,
     /// Its result blocks its key.
-    pub(super) holds: bool,
+    pub(super) blocks: bool,
     /// The number of unknown outcomes, and the time of the last.
     pub(crate) unknown: u32,
     pub(super) unknown_at: Option<Instant>,
@@ -61,22 +61,9 @@ impl Entry {
         self.state == State::Queued
     }
 
-    pub(crate) fn is_settled(&self) -> bool {
-        matches!(self.state, State::Settled(_))
-    }
-
     /// Excludes unknown outcomes, which may have been delivered.
     pub(crate) fn is_parkable(&self) -> bool {
         self.state == State::Queued && self.unknown == 0
-    }
-
-    /// Drops the message once its result is decided. Returns its size.
-    pub(super) fn finish(&mut self) -> usize {
-        self.state = State::Decided;
-        self.message = None;
-        self.unknown = 0;
-        self.unknown_at = None;
-        std::mem::take(&mut self.size)
     }
 }
 
@@ -104,17 +91,14 @@ impl LaneCounts {
     }
 }
 
-/// The data needed to settle a confirmed message.
-#[derive(Debug)]
-pub(crate) struct Confirmed {
-    pub(crate) lane: Lane,
-    pub(crate) epoch: i64,
-    pub(crate) key: Option<Arc<str>>,
-    pub(crate) id: Option<Box<str>>,
-    /// It was the blocker of its key's held rows.
-    pub(crate) releases: bool,
-    /// The lanes of later rows that were evicted.
-    pub(crate) evicted: Vec<Lane>,
+/// Whether it is known that the target did not store a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Answered {
+    Yes,
+    /// `alone` if nothing else was in flight.
+    No {
+        alone: bool,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -123,16 +107,13 @@ pub(super) enum State {
     InFlight,
     /// Its result is decided but not yet stored.
     Decided,
-    /// Its result is stored. Fetches up to this number may still return the old row.
-    Settled(u64),
+    /// Its result is stored, but a running read may still return the old row.
+    Settled,
 }
 
 /// A fetched row.
 #[derive(Debug)]
 pub(crate) struct Offer {
-    /// The fetch that returned it, and the number of fetches started so far.
-    pub(crate) fetch: u64,
-    pub(crate) fetches_started: u64,
     pub(crate) seq: i64,
     pub(crate) lane: Lane,
     pub(crate) epoch: i64,
@@ -153,8 +134,10 @@ pub(crate) enum Offered {
     Taken,
     /// Already in the window.
     Known,
-    /// Its key has just failed or been held. Fetch it again once that is settled.
+    /// Its key has an unsettled result. Fetch it again once that is settled.
     Refused,
+    /// Refused, and left out of fetches until then.
+    Skipped,
 }
 
 /// The queue of one key, or of all rows in strict order.
@@ -165,9 +148,10 @@ pub(super) struct Key {
     /// The rows after it, except those in flight in its run.
     pub(super) queue: VecDeque<i64>,
     /// Rows with an unsettled result that blocks the key.
-    pub(super) holding: u32,
-    /// Fetches up to this number may return a later row without an earlier one.
-    pub(super) refuses_up_to: u64,
+    pub(super) blocking: u32,
+    /// Rows that are about to be marked as held. Their blocker can vanish first, as when an operator
+    /// discards it. The store then returns later rows unblocked, and fetches skip these.
+    pub(super) held: BTreeSet<i64>,
     /// Rows that have left the head.
     pub(super) advanced: u64,
 }
@@ -175,9 +159,17 @@ pub(super) struct Key {
 impl Key {
     /// Whether the state can be dropped.
     pub(super) fn is_idle(&self) -> bool {
-        self.active.is_none()
-            && self.queue.is_empty()
-            && self.holding == 0
-            && self.refuses_up_to == 0
+        self.active.is_none() && self.queue.is_empty() && self.blocking == 0 && self.held.is_empty()
+    }
+
+    pub(super) fn rows(&self) -> impl Iterator<Item = i64> {
+        self.active.into_iter().chain(self.queue.iter().copied())
+    }
+
+    pub(super) fn refuses(&self, offer: &Offer) -> bool {
+        let overtakes = self.held.first().is_some_and(|held| *held < offer.seq);
+        // Whatever else blocks a key also closes its stream.
+        offer.source == Source::Fetch
+            && (self.blocking > 0 || (overtakes && offer.message.is_some()))
     }
 }

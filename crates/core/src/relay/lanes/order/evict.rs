@@ -1,62 +1,70 @@
-//! Evicts queued rows. They remain in the store and are fetched again.
+//! Evicts queued rows. They remain in the store, and their lanes are rewound to fetch them again.
+
+use std::collections::BTreeMap;
 
 use super::Window;
-use super::entry::State;
+use super::entry::{Entry, State};
 use crate::lane::Lane;
 
+/// Which rows of a lane must be read again. A running fetch may have skipped them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Rewind {
+    /// Those of a blocked key. The fetch stays usable, because that key refuses its rows.
+    Key,
+    /// Any. The fetch's rows of this lane are discarded.
+    Lane,
+}
+
 impl Window {
-    /// Evicts the queued rows of the lanes selected by `of` and returns the affected lanes.
-    /// `keep_unknown` spares rows with an unknown outcome, which pin their lane.
-    pub(crate) fn evict_queued(
-        &mut self,
-        keep_unknown: bool,
-        of: impl Fn(Lane) -> bool,
-    ) -> Vec<Lane> {
-        let seqs: Vec<i64> = self
-            .entries
-            .iter()
-            .filter(|(_, entry)| entry.state == State::Queued && of(entry.lane))
-            .filter(|(_, entry)| !keep_unknown || entry.unknown == 0)
-            .map(|(seq, _)| *seq)
-            .collect();
-        let mut lanes: Vec<Lane> = seqs.into_iter().filter_map(|seq| self.evict(seq)).collect();
-        lanes.sort_unstable();
-        lanes.dedup();
+    pub(crate) fn rewind(&mut self, lane: Lane, rewind: Rewind) {
+        let known = self.rewinds.entry(lane).or_insert(rewind);
+        *known = rewind.max(*known);
+    }
+
+    pub(crate) fn take_rewinds(&mut self) -> BTreeMap<Lane, Rewind> {
+        std::mem::take(&mut self.rewinds)
+    }
+
+    /// Evicts the queued rows of the selected lanes.
+    pub(crate) fn evict_queued(&mut self, of: impl Fn(Lane) -> bool) {
+        self.evict_all(|entry| of(entry.lane));
+    }
+
+    /// Like [`Window::evict_queued`], but spares rows with an unknown outcome, which pin their lane.
+    pub(crate) fn evict_unsent(&mut self, of: impl Fn(Lane) -> bool) {
+        self.evict_all(|entry| entry.unknown == 0 && of(entry.lane));
+    }
+
+    fn evict_all(&mut self, of: impl Fn(&Entry) -> bool) {
+        let chosen = self.entries.iter().filter(|(_, entry)| entry.is_queued() && of(entry));
+        for seq in chosen.map(|(seq, _)| *seq).collect::<Vec<_>>() {
+            self.evict(seq);
+        }
         let entries = &self.entries;
         for queue in &mut self.queues {
             queue.retain(|seq, version| {
                 entries.get(&seq).is_some_and(|entry| entry.version == version)
             });
         }
-        lanes
     }
 
     /// Evicts one queued row and advances its key.
-    pub(crate) fn evict(&mut self, seq: i64) -> Option<Lane> {
-        let order = self.order(self.entries.get(&seq)?.key.as_ref());
-        let lane = self.evict_entry(seq)?;
-        if let Some(order) = order
-            && let Some(state) = self.keys.get_mut(&order)
-        {
-            match state.queue.iter().position(|queued| *queued == seq) {
-                Some(behind) => drop(state.queue.remove(behind)),
-                None => self.advance_key(&order),
-            }
-        }
-        Some(lane)
+    pub(crate) fn evict(&mut self, seq: i64) {
+        self.evict_row(seq, Rewind::Lane);
     }
 
-    /// Evicts a queued row without updating its key.
-    pub(super) fn evict_entry(&mut self, seq: i64) -> Option<Lane> {
-        let entry = self.entries.get(&seq).filter(|entry| entry.state == State::Queued)?;
-        let (lane, size) = (entry.lane, entry.size);
-        self.bytes -= size;
-        self.queues[entry.sink].removed(size);
-        self.queued.remove(entry);
-        if let Some(key) = entry.key.as_ref().filter(|_| entry.holds_others()) {
-            self.streams.close(key);
+    pub(super) fn evict_row(&mut self, seq: i64, rewind: Rewind) {
+        let is_queued = self.entries.get(&seq).is_some_and(|entry| entry.state == State::Queued);
+        let Some(entry) = is_queued.then(|| self.entries.remove(&seq)).flatten() else { return };
+        self.bytes -= entry.size;
+        self.queues[entry.sink].removed(entry.size);
+        self.queued.remove(&entry);
+        self.rewind(entry.lane, rewind);
+        if let Some(order) = self.order(entry.key.as_ref()) {
+            if entry.holds_others() {
+                self.streams.close(&order);
+            }
+            self.leave_key(seq, &order);
         }
-        self.entries.remove(&seq);
-        Some(lane)
     }
 }

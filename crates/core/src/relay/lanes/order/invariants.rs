@@ -13,6 +13,7 @@ impl Window {
             return;
         }
         let (mut queued, mut fetched, mut in_flight, mut settled, mut bytes) = (0, 0, 0, 0, 0);
+        let mut reported = 0;
         for (seq, entry) in &self.entries {
             bytes += entry.size;
             match entry.state {
@@ -22,16 +23,22 @@ impl Window {
                     assert!(self.has_turn(*seq, entry), "row {seq} is in no queue");
                 }
                 State::InFlight => in_flight += 1,
-                State::Decided => {}
-                State::Settled(_) => settled += 1,
+                State::Decided => reported += entry.size,
+                State::Settled => settled += 1,
             }
         }
-        assert_eq!((self.in_flight, self.settled, self.bytes), (in_flight, settled, bytes));
+        assert_eq!((self.settled.len(), self.bytes), (settled, bytes));
         assert_eq!(self.queued.total(), fetched);
         let sinks = self.queues.iter().fold((0, 0, 0), |(rows, in_flight, bytes), queue| {
             (rows + queue.rows, in_flight + queue.in_flight, bytes + queue.bytes)
         });
-        assert_eq!(sinks, (queued + in_flight, in_flight, bytes));
+        assert_eq!(sinks, (queued + in_flight, in_flight, bytes - reported));
+        let blocking: u32 = self.keys.values().map(|key| key.blocking).sum();
+        assert_eq!(blocking as usize, self.entries.values().filter(|entry| entry.blocks).count());
+        for key in self.keys.values() {
+            let mut rows = key.rows().chain(key.held.iter().copied());
+            assert!(!key.is_idle() && rows.all(|seq| self.entries.contains_key(&seq)), "{key:?}");
+        }
     }
 
     /// Whether the row waits behind its key's head, or else in one of its sink's queues.

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::Window;
 use super::entry::State;
-use crate::lane::Lane;
 
 impl Window {
     /// A window that publishes all rows in seq order.
@@ -63,19 +62,27 @@ impl Window {
         true
     }
 
-    /// Blocks the key and evicts its rows above `above`. Returns their lanes.
-    pub(super) fn hold_key(&mut self, seq: i64, order: &Arc<str>, above: i64) -> Vec<Lane> {
-        if let Some(entry) = self.entries.get_mut(&seq) {
-            entry.holds = true;
+    /// Takes the row out of its key's order, if it has a place there.
+    pub(super) fn leave_key(&mut self, seq: i64, order: &Arc<str>) {
+        let Some(key) = self.keys.get_mut(order) else { return };
+        if key.active == Some(seq) {
+            self.advance_key(order);
+        } else if let Some(place) = key.queue.iter().position(|queued| *queued == seq) {
+            key.queue.remove(place);
         }
-        let state = self.keys.entry(Arc::clone(order)).or_default();
-        state.holding += 1;
-        let mut behind: Vec<i64> =
-            state.queue.iter().copied().filter(|queued| *queued > above).collect();
-        if self.global_key.is_some() {
-            // Include the head; `evict` skips it if it is in flight.
-            behind.extend(state.active.filter(|first| *first > above));
+    }
+
+    pub(super) fn advance_key(&mut self, order: &Arc<str>) {
+        let Some(key) = self.keys.get_mut(order) else { return };
+        key.active = key.queue.pop_front();
+        key.advanced += 1;
+        if let Some(next) = key.active {
+            // The rows of a run are in flight already.
+            if let Some(entry) = self.entries.get(&next).filter(|entry| entry.is_queued()) {
+                self.queues[entry.sink].ready.push_back((next, entry.version));
+            }
+        } else if key.is_idle() {
+            self.keys.remove(order);
         }
-        behind.into_iter().filter_map(|queued| self.evict(queued)).collect()
     }
 }

@@ -8,32 +8,36 @@ use tokio::time::Instant;
 use super::Window;
 use super::entry::{Entry, State};
 use crate::lane::Lane;
+use crate::message::Message;
 
 impl Window {
-    /// Seqs to exclude from a fetch that starts above `afters`. A new fetch already sees settled
-    /// rows correctly.
+    /// Seqs to exclude from a fetch that starts above `afters`.
     pub(crate) fn known(&self, afters: &FxHashMap<Lane, i64>) -> Vec<i64> {
-        let is_met = |seq: i64, entry: &Entry| {
-            entry.waiting || afters.get(&entry.lane).is_some_and(|after| seq > *after)
-        };
-        let entries = self.entries.iter();
-        entries
-            .filter(|(_, entry)| !matches!(entry.state, State::Settled(_)))
-            .filter(|(seq, entry)| is_met(**seq, entry))
-            .map(|(seq, _)| *seq)
-            .collect()
+        let met = self.entries.iter().filter(|(seq, entry)| {
+            entry.waiting || afters.get(&entry.lane).is_some_and(|after| *seq > after)
+        });
+        met.map(|(seq, _)| *seq).chain(self.skipped.rows().map(|(seq, _)| seq)).collect()
     }
 
-    /// The lowest unsettled ready seq of each lane.
+    /// The lowest ready seq of each lane that fetches exclude.
     pub(crate) fn lowest(&self) -> FxHashMap<Lane, i64> {
+        let ready = self.entries.iter().filter(|(_, entry)| !entry.waiting);
         let mut lowest = FxHashMap::default();
-        for (seq, entry) in &self.entries {
-            if !entry.waiting && !matches!(entry.state, State::Settled(_)) {
-                let low = lowest.entry(entry.lane).or_insert(*seq);
-                *low = (*low).min(*seq);
-            }
+        for (seq, lane) in ready.map(|(seq, entry)| (*seq, entry.lane)).chain(self.skipped.rows()) {
+            let low = lowest.entry(lane).or_insert(seq);
+            *low = seq.min(*low);
         }
         lowest
+    }
+
+    /// The parkable rows that `of` selects by sink and message, in seq order.
+    pub(crate) fn parkable(&self, of: impl Fn(usize, &Message) -> bool) -> Vec<i64> {
+        let chosen = self.entries.iter().filter(|(_, entry)| {
+            entry.is_parkable() && entry.message.as_ref().is_some_and(|one| of(entry.sink, one))
+        });
+        let mut seqs: Vec<i64> = chosen.map(|(seq, _)| *seq).collect();
+        seqs.sort_unstable();
+        seqs
     }
 
     /// The keys with at least `rows_min` fetched rows behind their head: key, head, and a counter
@@ -49,9 +53,9 @@ impl Window {
         .filter(|(_, head, _)| !head.holds_others())
     }
 
-    /// Whether the row's result blocks its key until it is settled.
-    pub(crate) fn blocks_key(&self, seq: i64) -> bool {
-        self.entries.get(&seq).is_some_and(|entry| entry.holds)
+    /// The rows that were settled during the running read.
+    pub(crate) fn settled_rows(&self) -> usize {
+        self.settled.len()
     }
 
     /// The sink's queued and in-flight rows.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Window;
-use super::entry::State;
+use super::entry::{Answered, State};
 use crate::message::Message;
 
 impl Window {
@@ -38,7 +38,6 @@ impl Window {
             let entry = self.entries.get_mut(&seq)?;
             let message = entry.message.clone()?;
             entry.state = State::InFlight;
-            self.in_flight += 1;
             self.queues[entry.sink].in_flight += 1;
             self.queued.remove(entry);
             Some((seq, message))
@@ -48,10 +47,10 @@ impl Window {
 
     /// Returns a finished run to its key. The confirmed rows and the next stay in flight, to become
     /// the head in turn and get their results. The rest are queued again.
-    pub(crate) fn end_run(&mut self, seqs: &[i64], confirmed: usize, unknown: bool) {
-        let (answered, rest) = seqs.split_at(seqs.len().min(confirmed + 1));
+    pub(crate) fn end_run(&mut self, seqs: &[i64], confirmed: usize, answered: Answered) {
+        let (ahead, rest) = seqs.split_at(seqs.len().min(confirmed + 1));
         for seq in rest {
-            self.mark_queued(*seq, unknown, false);
+            self.mark_queued(*seq, answered);
         }
         let Some(key) = self.order_of(seqs[0]).and_then(|order| self.keys.get_mut(&order)) else {
             return;
@@ -61,7 +60,7 @@ impl Window {
             // Late commits may have been queued during the run.
             key.queue.make_contiguous().sort_unstable();
         }
-        answered[1..].iter().rev().for_each(|seq| key.queue.push_front(*seq));
+        ahead[1..].iter().rev().for_each(|seq| key.queue.push_front(*seq));
     }
 
     /// Keeps the rows out of further runs.

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Window;
-use super::entry::{Source, State};
+use super::entry::Source;
 use crate::lane::Lane;
 use crate::message::Message;
 use crate::store::{Content, KeyCursor};
@@ -108,10 +108,6 @@ impl Window {
         self
     }
 
-    pub(crate) fn has_streams_enabled(&self) -> bool {
-        self.streams.enabled
-    }
-
     /// Makes a busy key's next blocker start a stream.
     pub(crate) fn expect_stream(&mut self, key: &Arc<str>) {
         self.streams.expect(key, Some(Instant::now() + STARTS_WITHIN));
@@ -154,7 +150,7 @@ impl Window {
         };
         // A store promotes the next row if there are too many to release.
         streams.expect(key, None);
-        let is_blocked = self.keys.get(key).is_some_and(|state| state.holding > 0);
+        let is_blocked = self.keys.get(key).is_some_and(|state| state.blocking > 0);
         if !is_long || is_blocked || streams.open.len() >= STREAMS_MAX {
             return false;
         }
@@ -175,10 +171,11 @@ impl Window {
     }
 
     /// The requests of the streams that are running low. They share `rows_max` and `bytes_max`
-    /// equally. Streams in lanes that are not `owned` are closed.
+    /// equally, and take no more than `free_rows`. Streams in lanes that are not `owned` are closed.
     pub(crate) fn refills(
         &mut self,
         (rows_max, bytes_max): (usize, usize),
+        mut free_rows: usize,
         owned: impl Fn(Lane, i64) -> bool,
         now: Instant,
     ) -> Vec<Refill> {
@@ -188,7 +185,7 @@ impl Window {
         for (key, stream) in &mut self.streams.open {
             let share = (rows_max.min(bytes_max / stream.row_bytes) / streams).max(1);
             let queued = self.keys.get(key).map_or(0, |state| state.queue.len());
-            if queued >= stream.refill_rows.min(share) {
+            if free_rows == 0 || queued >= stream.refill_rows.min(share) {
                 continue;
             }
             // The first refill checks that no row is held or blocking below the stream's start.
@@ -200,13 +197,14 @@ impl Window {
             };
             stream.stop = i64::MAX;
             stream.refill_rows = rows.max(REFILL_ROWS_MIN).min(share);
-            let cursor = KeyCursor::new(stream.lane, Arc::clone(key), after, stream.refill_rows);
+            let rows = stream.refill_rows.min(free_rows);
+            free_rows -= rows;
+            let cursor = KeyCursor::new(stream.lane, Arc::clone(key), after, rows);
             refills.push(Refill { id: stream.id, epoch: stream.epoch, cursor });
         }
         if !refills.is_empty() {
             for (seq, entry) in &self.entries {
-                let is_pending = entry.is_deferred && entry.state == State::Decided;
-                if let Some(key) = entry.key.as_ref().filter(|_| is_pending) {
+                if let Some(key) = entry.key.as_ref().filter(|_| entry.is_unsent) {
                     self.streams.stop_before(key, *seq);
                 }
             }

@@ -8,17 +8,17 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::term::Term;
+use super::call::{Finished, Published};
 use super::trace::PublishSpan;
 use crate::publisher::{Answers, PublishError};
-use crate::time::Clock;
+use crate::relay::lanes::term::Term;
 
 /// A ticket and its result; `None` if the message was not sent.
 type Reply = (u64, Option<Result<(), PublishError>>);
 
 /// The relay's result queue. Publishers write to it through [`Batch`].
 #[derive(Debug, Default)]
-pub(crate) struct Replies {
+struct Replies {
     results: Mutex<Vec<Reply>>,
     /// Signalled when the queue becomes non-empty.
     any: Notify,
@@ -41,29 +41,18 @@ impl Replies {
             self.any.notify_one();
         }
     }
-
-    /// Waits for results. May wake spuriously.
-    pub(crate) async fn arrived(&self) {
-        self.any.notified().await;
-    }
-
-    /// Swaps the queued results with an empty buffer.
-    fn take(&self, into: &mut Vec<Reply>) {
-        std::mem::swap(&mut *self.lock(), into);
-    }
 }
 
 /// The publisher's handle for one batch.
 #[derive(Debug)]
-pub(crate) struct Batch {
+pub(super) struct Batch {
     replies: Arc<Replies>,
-    clock: Clock,
     term: Term,
 }
 
 impl Answers for Batch {
     fn may_leave(&self) -> bool {
-        !self.replies.closed.load(Ordering::Acquire) && !self.term.left(&self.clock).is_zero()
+        !self.replies.closed.load(Ordering::Acquire) && !self.term.has_ended()
     }
 
     fn answer(&self, ticket: u64, result: Result<(), PublishError>) {
@@ -77,21 +66,29 @@ impl Answers for Batch {
 
 /// A publish awaiting its result.
 #[derive(Debug)]
-pub(crate) struct Pending {
-    pub(crate) seq: i64,
-    pub(crate) started_at: Instant,
-    pub(crate) span: PublishSpan,
+pub(super) struct Pending {
+    pub(super) sink: usize,
+    pub(super) seq: i64,
+    pub(super) started_at: Instant,
+    pub(super) span: PublishSpan,
     /// The earlier of `timeout_at` and the term's end, as last seen.
-    pub(crate) deadline: Instant,
-    pub(crate) timeout_at: Instant,
-    pub(crate) term: Term,
+    pub(super) deadline: Instant,
+    pub(super) timeout_at: Instant,
+    pub(super) term: Term,
+}
+
+impl Pending {
+    pub(super) fn finish(self, result: Option<Result<(), PublishError>>) -> Finished {
+        let Self { sink, seq, started_at, span, .. } = self;
+        span.end(result.as_ref());
+        Finished { sink, started_at, published: Published::One { seq, result } }
+    }
 }
 
 /// Pending publishes, in one queue per sink because timeouts differ. Tickets are never reused.
 #[derive(Debug, Default)]
-pub(crate) struct InFlight {
+pub(super) struct InFlight {
     replies: Arc<Replies>,
-    taken: Vec<Reply>,
     queues: Vec<Queue>,
 }
 
@@ -134,18 +131,19 @@ impl Drop for InFlight {
 }
 
 impl InFlight {
-    pub(crate) fn replies(&self) -> Arc<Replies> {
-        Arc::clone(&self.replies)
+    /// Waits for results. May wake spuriously.
+    pub(super) async fn answered(&self) {
+        self.replies.any.notified().await;
     }
 
     /// The handle for a batch submitted now.
-    pub(crate) fn batch(&self, clock: &Clock, term: &Term) -> Arc<Batch> {
-        let (replies, clock) = (Arc::clone(&self.replies), clock.clone());
-        Arc::new(Batch { replies, clock, term: term.clone() })
+    pub(super) fn batch(&self, term: &Term) -> Arc<Batch> {
+        Arc::new(Batch { replies: Arc::clone(&self.replies), term: term.clone() })
     }
 
     /// Assigns a ticket. Deadlines within a sink must not decrease.
-    pub(crate) fn begin(&mut self, sink: usize, pending: Pending) -> u64 {
+    pub(super) fn begin(&mut self, pending: Pending) -> u64 {
+        let sink = pending.sink;
         while self.queues.len() <= sink {
             let first = (self.queues.len() as u64) << COUNT_BITS;
             self.queues.push(Queue { first, pending: VecDeque::new() });
@@ -157,52 +155,37 @@ impl InFlight {
     }
 
     /// Completes a publish; `None` if it was already complete.
-    pub(crate) fn end(&mut self, ticket: u64) -> Option<Pending> {
+    pub(super) fn end(&mut self, ticket: u64) -> Option<Pending> {
         let sink = usize::try_from(ticket >> COUNT_BITS).ok()?;
         self.queues.get_mut(sink)?.end(ticket)
     }
 
-    /// Takes the queued results. Return the buffer with [`InFlight::done`].
-    pub(crate) fn answers(&mut self) -> Vec<Reply> {
-        let mut taken = std::mem::take(&mut self.taken);
-        self.replies.take(&mut taken);
-        taken
-    }
-
-    /// Keeps the buffer for reuse.
-    pub(crate) fn done(&mut self, mut taken: Vec<Reply>) {
-        taken.clear();
-        self.taken = taken;
+    /// Completes the publishes that have results.
+    pub(super) fn collect(&mut self, finished: &mut VecDeque<Finished>) {
+        let replies = std::mem::take(&mut *self.replies.lock());
+        let finish = |(ticket, result)| Some(self.end(ticket)?.finish(result));
+        finished.extend(replies.into_iter().filter_map(finish));
     }
 
     /// The earliest deadline.
-    pub(crate) fn deadline(&self) -> Option<Instant> {
+    pub(super) fn deadline(&self) -> Option<Instant> {
         self.queues.iter().filter_map(Queue::deadline).min()
     }
 
     /// Removes one publish that has timed out or outlasted its term. `waited` extends the timeout,
     /// given the sink and the start.
-    pub(crate) fn overdue(
+    pub(super) fn overdue(
         &mut self,
         now: Instant,
-        clock: &Clock,
         waited: impl Fn(usize, Instant) -> Duration,
     ) -> Option<Pending> {
         self.queues.iter_mut().enumerate().find_map(|(sink, queue)| {
             let front =
                 queue.pending.front_mut()?.as_mut().filter(|front| front.deadline <= now)?;
             let timeout_at = front.timeout_at + waited(sink, front.started_at);
-            front.deadline = timeout_at.min(now + front.term.left(clock));
+            front.deadline = timeout_at.min(now + front.term.left());
             if front.deadline <= now { queue.end(queue.first) } else { None }
         })
-    }
-
-    /// Drops all pending publishes. Their results are ignored.
-    pub(crate) fn evict(&mut self) {
-        for queue in &mut self.queues {
-            queue.first = queue.next_ticket();
-            queue.pending.clear();
-        }
     }
 }
 
@@ -210,23 +193,24 @@ impl InFlight {
 mod tests {
     use super::*;
     use crate::message::Message;
+    use crate::time::Clock;
 
     const SECOND: Duration = Duration::from_secs(1);
 
     fn of(seq: i64, deadline: Instant) -> Pending {
         let message = Message::builder("test", "t").build().unwrap();
         let (_, span) = PublishSpan::begin(Arc::new(message), "test:");
-        let term = Term::default();
-        Pending { seq, started_at: deadline, span, deadline, timeout_at: deadline, term }
+        let term = Term::new(&Clock::manual());
+        Pending { sink: 0, seq, started_at: deadline, span, deadline, timeout_at: deadline, term }
     }
 
     fn overdue(pending: &mut InFlight, now: Instant) -> Option<i64> {
-        pending.overdue(now, &Clock::manual(), |_, _| Duration::ZERO).map(|one| one.seq)
+        pending.overdue(now, |_, _| Duration::ZERO).map(|one| one.seq)
     }
 
     fn term(valid_until: Duration, clock: &Clock) -> Term {
-        let mut term = Term::default();
-        term.renewed(valid_until, true, clock);
+        let mut term = Term::new(clock);
+        term.renewed(valid_until, true);
         term
     }
 
@@ -234,16 +218,13 @@ mod tests {
     fn an_answer_counts_once_and_only_under_its_own_ticket() {
         let now = Instant::now();
         let mut pending = InFlight::default();
-        let tickets: Vec<u64> =
-            (1..=3).map(|seq| pending.begin(0, of(seq, now + SECOND))).collect();
+        let tickets: Vec<u64> = (1..=3).map(|seq| pending.begin(of(seq, now + SECOND))).collect();
         assert_eq!(pending.end(tickets[1]).map(|one| one.seq), Some(2));
         assert!(pending.end(tickets[1]).is_none(), "it has ended");
         assert_eq!(pending.end(tickets[0]).map(|one| one.seq), Some(1));
         assert!(pending.end(tickets[0]).is_none(), "it has ended, and is no longer here");
         assert!(pending.end(tickets[2] + 1).is_none(), "it has not begun");
-        pending.evict();
-        assert!(pending.end(tickets[2]).is_none(), "it was forgotten");
-        let next = pending.begin(0, of(4, now + SECOND));
+        let next = pending.begin(of(4, now + SECOND));
         assert!(next > tickets[2], "no ticket is given twice");
         assert_eq!(pending.end(next).map(|one| one.seq), Some(4));
     }
@@ -252,9 +233,9 @@ mod tests {
     fn overdue_publishes_are_returned_in_order() {
         let now = Instant::now();
         let mut pending = InFlight::default();
-        let first = pending.begin(0, of(1, now + SECOND));
-        pending.begin(0, of(2, now + SECOND));
-        pending.begin(0, of(3, now + 2 * SECOND));
+        let first = pending.begin(of(1, now + SECOND));
+        pending.begin(of(2, now + SECOND));
+        pending.begin(of(3, now + 2 * SECOND));
         pending.end(first);
         assert_eq!(pending.deadline(), Some(now + SECOND));
         assert!(overdue(&mut pending, now).is_none());
@@ -267,8 +248,8 @@ mod tests {
     fn a_long_timeout_does_not_hide_another_targets_overdue_publishes() {
         let now = Instant::now();
         let mut pending = InFlight::default();
-        let patient = pending.begin(2, of(1, now + 9 * SECOND));
-        let hasty = pending.begin(0, of(2, now + SECOND));
+        let patient = pending.begin(Pending { sink: 2, ..of(1, now + 9 * SECOND) });
+        let hasty = pending.begin(of(2, now + SECOND));
         assert_ne!(patient, hasty);
         assert_eq!(pending.deadline(), Some(now + SECOND));
         assert_eq!(overdue(&mut pending, now + SECOND), Some(2));
@@ -284,7 +265,7 @@ mod tests {
         let clock = Clock::manual();
         let pending = InFlight::default();
         let (short, long) = (term(SECOND, &clock), term(9 * SECOND, &clock));
-        let (short, long) = (pending.batch(&clock, &short), pending.batch(&clock, &long));
+        let (short, long) = (pending.batch(&short), pending.batch(&long));
         assert!(short.may_leave() && long.may_leave());
         clock.advance(SECOND);
         assert!(!short.may_leave() && long.may_leave());
@@ -296,15 +277,13 @@ mod tests {
     async fn results_notify_the_relay_and_are_drained() {
         let clock = Clock::manual();
         let mut pending = InFlight::default();
-        let batch = pending.batch(&clock, &term(SECOND, &clock));
-        batch.answer(7, Ok(()));
-        batch.not_sent(8);
-        pending.replies().arrived().await;
-        let results = pending.answers();
-        assert_eq!(results, [(7, Some(Ok(()))), (8, None)]);
-        pending.done(results);
-        batch.not_sent(9);
-        pending.replies().arrived().await;
-        assert_eq!(pending.answers(), [(9, None)]);
+        let batch = pending.batch(&term(SECOND, &clock));
+        for seq in [7, 8] {
+            batch.not_sent(pending.begin(of(seq, Instant::now())));
+            pending.answered().await;
+            let mut finished = VecDeque::new();
+            pending.collect(&mut finished);
+            assert_eq!(Vec::from_iter(finished.iter().map(Finished::unconfirmed)), [[seq]]);
+        }
     }
 }

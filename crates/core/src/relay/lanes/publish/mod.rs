@@ -1,275 +1,287 @@
 //! Stage 4, publish: sends messages in ordered runs or batches where the publisher supports them,
 //! otherwise one by one.
 
-pub(crate) mod breaker;
+mod busy;
+mod call;
 mod congestion;
-mod failures;
 mod in_flight;
-mod rejecting;
-pub(crate) mod run;
-pub(crate) mod sink;
-mod term;
 mod trace;
+mod turns;
 
-use std::panic::AssertUnwindSafe;
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::Instant;
 
+use self::busy::BusyKeys;
+use self::call::{Call, reset};
+pub(super) use self::call::{Finished, Published};
+use self::congestion::Congestion;
 use self::in_flight::{InFlight, Pending};
-use self::term::Term;
 use self::trace::PublishSpan;
-use super::Engine;
+use self::turns::Turns;
+use super::order::Window;
+use super::sink::breaker::Allows;
+use super::sink::{Room, Sink};
+use super::term::Term;
+use super::watermark::Lanes;
 use crate::message::Message;
-use crate::publisher::{PublishBatch, PublishError, Publisher, QueueDelay};
-use crate::relay::run::timed_out;
-use crate::store::OutboxStore;
-use crate::time::Clock;
+use crate::publisher::{PublishBatch, PublishClass, PublishError};
+use crate::relay::Parts;
+use crate::relay::run::{RUN_MIN, RunLength, run_len, timed_out};
 
-#[derive(Debug, Default)]
-pub(crate) struct Publishing {
-    /// Incremented when the engine restarts, so that older results are ignored.
-    pub(crate) generation: u64,
-    pub(crate) in_flight: InFlight,
-    pub(crate) term: Term,
+/// Maximum single results collected per loop iteration.
+const RESULTS_AT_ONCE: usize = 256;
+
+pub(super) struct Publishing {
+    parts: Arc<Parts>,
+    /// By sink.
+    flows: Vec<Flow>,
+    busy: BusyKeys,
+    batched: InFlight,
+    calls: FuturesUnordered<BoxFuture<'static, Finished>>,
+    /// Each returns its sink.
+    resets: FuturesUnordered<BoxFuture<'static, usize>>,
+    finished: VecDeque<Finished>,
+}
+
+/// How much one sink is sent, and in which order.
+#[derive(Default)]
+struct Flow {
+    congestion: Congestion,
+    run_length: RunLength,
+    turns: Turns,
+    is_resetting: bool,
 }
 
 impl Publishing {
-    pub(crate) fn restart(&mut self) {
-        self.generation += 1;
-        self.in_flight.evict();
-        self.term = Term::default();
-    }
-}
-
-pub(crate) enum To {
-    Target(Arc<dyn Publisher>),
-    /// The store runs internal tasks.
-    Store(Arc<dyn OutboxStore>),
-}
-
-/// A single publish or internal task, polled by the loop. Unboxed, since there may be one per
-/// message.
-pub(crate) struct Single {
-    to: To,
-    seq: i64,
-    message: Arc<Message>,
-    timeout: Duration,
-    term: Term,
-    queue_delay: QueueDelay,
-    clock: Clock,
-    generation: u64,
-    started_at: Instant,
-    span: PublishSpan,
-}
-
-impl Single {
-    pub(crate) async fn publish(self) -> Finished {
-        let Self { to, seq, message, timeout, term, queue_delay, clock, started_at, .. } = self;
-        // Check the lease again: the process may have been suspended since.
-        let result = if term.left(&clock).is_zero() {
-            None
-        } else {
-            // A panic fails this message only.
-            let publish = AssertUnwindSafe(async {
-                match to {
-                    To::Target(publisher) => publisher.publish(&message).await,
-                    To::Store(store) => store.attend(&message).await,
-                }
-            })
-            .catch_unwind();
-            let first_polled = Instant::now();
-            let timeout_at = || first_polled + timeout + queue_delay.of(started_at);
-            Some(match term.run(&clock, timeout_at, publish).await {
-                Ok(Ok(result)) => result,
-                Ok(Err(_)) => Err(PublishError::failed("the publisher panicked")),
-                Err(waited) => Err(timed_out(waited)),
-            })
-        };
-        let Self { generation, span, .. } = self;
-        Finished { seq, generation, started_at, span, result }
-    }
-}
-
-/// A finished publish.
-pub(crate) struct Finished {
-    pub(crate) seq: i64,
-    /// The engine generation that started it.
-    pub(crate) generation: u64,
-    pub(crate) started_at: Instant,
-    pub(crate) span: PublishSpan,
-    /// `None` if the lease expired before it was sent.
-    pub(crate) result: Option<Result<(), PublishError>>,
-}
-
-impl Pending {
-    fn ended(self, generation: u64, result: Option<Result<(), PublishError>>) -> Finished {
-        let Self { seq, started_at, span, .. } = self;
-        Finished { seq, generation, started_at, span, result }
-    }
-}
-
-impl Engine {
-    pub(crate) fn begin_publishes(&mut self, now: Instant) {
-        if self.stop_by.is_some() {
-            return;
-        }
-        if self.is_strict() && !self.leases.whole {
-            return;
-        }
-        for sink in 0..self.sinks.len() {
-            self.begin_publishes_through(sink, now);
+    pub(super) fn new(parts: &Arc<Parts>, now: Instant) -> Self {
+        Self {
+            parts: Arc::clone(parts),
+            flows: (0..=parts.targets()).map(|_| Flow::default()).collect(),
+            busy: BusyKeys::new(now),
+            batched: InFlight::default(),
+            calls: FuturesUnordered::new(),
+            resets: FuturesUnordered::new(),
+            finished: VecDeque::new(),
         }
     }
 
-    fn begin_publishes_through(&mut self, sink: usize, now: Instant) {
-        if self.sinks[sink].resetting {
-            return;
-        }
-        let Some(in_flight_max) = self.in_flight_max(sink, now) else {
-            return;
-        };
-        if self.window.in_flight_of(sink) >= in_flight_max || !self.window.has_next(sink) {
-            return;
-        }
-        // The process may have been suspended. Each publish checks again just before sending.
-        let left = self.leases.valid_until.saturating_sub(self.parts.clock.since_boot());
-        if left.is_zero() {
-            self.check_expired();
-            return;
-        }
-        self.choose_probes(sink);
-        let timeout = self.timeout_of(sink);
-        let deadline = now + timeout.min(left);
-        let mut messages = Vec::new();
-        while self.window.in_flight_of(sink) < in_flight_max
-            && self.select_next(sink, in_flight_max, now)
-        {
-            let Some((seq, message)) = self.window.next(sink) else {
-                break;
-            };
-            if self.hold_if_busy(seq) || self.begin_run(sink, (seq, &message), in_flight_max, now) {
+    /// When the first batched publish times out.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        self.batched.deadline()
+    }
+
+    pub(super) fn is_resetting(&self) -> bool {
+        !self.resets.is_empty()
+    }
+
+    /// Starts as many publishes as each sink has capacity for.
+    pub(super) fn begin(
+        &mut self,
+        (lanes, window, sinks): (&Lanes, &mut Window, &mut [Sink]),
+        term: &Term,
+        now: Instant,
+    ) {
+        self.busy.watch(&self.parts, lanes, sinks, Room::new(&self.parts, window, sinks, now));
+        for sink in sinks {
+            let Some(in_flight_max) = self.in_flight_max(sink, now) else { continue };
+            if window.in_flight_of(sink.index()) >= in_flight_max || !window.has_next(sink.index())
+            {
                 continue;
             }
-            let (message, span) = PublishSpan::begin(message, self.address_of(sink));
-            let (timeout_at, term) = (now + timeout, self.publishing.term.clone());
-            let pending = Pending { seq, started_at: now, span, deadline, timeout_at, term };
-            let ticket = self.publishing.in_flight.begin(sink, pending);
-            self.parts.progress.begun(1);
-            // Batched deadlines must not decrease, so a topic with its own timeout goes singly.
-            let policy = self.parts.policies.policy_at(message.topic(), Some(sink));
-            if policy.publish_timeout != timeout {
-                self.begin_publish(sink, ticket, message);
-            } else {
-                messages.push((ticket, message));
+            // Another relay may own the rows by now. Each publish checks again just before sending.
+            if term.has_ended() {
+                return window.evict_queued(|_| true);
             }
+            sink.choose_probes(window);
+            self.begin_through(sink, window, in_flight_max, term, now);
         }
-        self.publish_batch(sink, messages);
     }
 
-    fn publish_batch(&mut self, sink: usize, messages: Vec<(u64, Arc<Message>)>) {
-        if messages.is_empty() {
-            return;
-        }
-        let Some(target) = self.parts.routes.list().get(sink) else {
-            for (ticket, message) in messages {
-                self.begin_publish(sink, ticket, message);
-            }
-            return;
+    /// `None` while the sink takes nothing. A publisher whose `limits` panics counts as down.
+    fn in_flight_max(&self, sink: &mut Sink, now: Instant) -> Option<usize> {
+        let flow = &self.flows[sink.index()];
+        let fits = match sink.breaker().allows(now) {
+            _ if flow.is_resetting => return None,
+            Allows::NoneBefore(_) => return None,
+            Allows::One => usize::MAX,
+            Allows::All => flow.congestion.in_flight_max(now),
         };
+        let Some(limits) = sink.limits() else {
+            let error = "the publisher panicked when asked for its limits";
+            sink.went_down(&PublishError::unreachable(error), now);
+            return None;
+        };
+        Some(self.parts.settings.in_flight_max.min(limits.in_flight_max).min(fits).max(1))
+    }
+
+    fn begin_through(
+        &mut self,
+        sink: &mut Sink,
+        window: &mut Window,
+        in_flight_max: usize,
+        term: &Term,
+        now: Instant,
+    ) {
+        let (index, timeout) = (sink.index(), sink.timeout());
+        let (timeout_at, deadline) = (now + timeout, now + timeout.min(term.left()));
+        let queue_delay = self.flows[index].congestion.queue_delay.clone();
+        let call = Call { sink: index, started_at: now, timeout, term: term.clone(), queue_delay };
+        let mut batch = Vec::new();
+        while window.in_flight_of(index) < in_flight_max
+            && self.flows[index].turns.select(sink, window, in_flight_max, now)
+            && let Some((seq, message)) = window.next(index)
+        {
+            if self.busy.hold(seq, window) {
+                self.flows[index].turns.ended(seq);
+            } else if let Some(len) = self.run_len_at(sink, seq, window, in_flight_max) {
+                self.parts.progress.begun(len as u64);
+                let rows =
+                    std::iter::once((seq, message)).chain(window.begin_followers(seq, len - 1));
+                self.calls.extend(sink.publisher().map(|to| call.clone().run(to, rows).boxed()));
+            } else {
+                self.parts.progress.begun(1);
+                let (message, span) = PublishSpan::begin(message, sink.address());
+                // Batched deadlines must not decrease, so a topic with its own timeout goes singly.
+                let own = sink.timeout_of(message.topic());
+                if own == timeout {
+                    let term = term.clone();
+                    let pending = Pending {
+                        sink: index,
+                        seq,
+                        started_at: now,
+                        span,
+                        deadline,
+                        timeout_at,
+                        term,
+                    };
+                    batch.push((self.batched.begin(pending), message));
+                } else {
+                    let call = Call { timeout: own, ..call.clone() };
+                    self.calls
+                        .push(call.single(Arc::clone(&self.parts), seq, message, span).boxed());
+                }
+            }
+        }
+        if !batch.is_empty() {
+            self.publish_batch(sink, batch, &call);
+        }
+    }
+
+    /// A run uses only the capacity that other keys leave unused.
+    fn run_len_at(
+        &self,
+        sink: &Sink,
+        head: i64,
+        window: &Window,
+        in_flight_max: usize,
+    ) -> Option<usize> {
+        // Ready keys share the free capacity, and a run leaves a quarter for keys that come later.
+        let free = in_flight_max - window.in_flight_of(sink.index()) + 1;
+        let len_max = (free / (window.ready_of(sink.index()) + 1))
+            .min(in_flight_max - in_flight_max / 4)
+            .min(self.flows[sink.index()].run_length.get());
+        // Probes and retries go singly.
+        if len_max < RUN_MIN || sink.breaker().is_open() || sink.suspects().contains(head) {
+            return None;
+        }
+        let (candidates, timeout) = (window.run_candidates(head, RUN_MIN)?, sink.timeout());
+        let members =
+            candidates.take(len_max).take_while(|one| sink.timeout_of(one.topic()) == timeout);
+        run_len(sink.publisher()?.as_ref(), members)
+    }
+
+    fn publish_batch(&mut self, sink: &Sink, messages: Vec<(u64, Arc<Message>)>, call: &Call) {
         let tickets: Vec<u64> = messages.iter().map(|(ticket, _)| *ticket).collect();
-        let answers = self.publishing.in_flight.batch(&self.parts.clock, &self.publishing.term);
-        let batch = PublishBatch { messages, answers };
-        let publisher = Arc::clone(&target.publisher);
-        match std::panic::catch_unwind(AssertUnwindSafe(|| publisher.hand_over(batch))) {
+        let batch = PublishBatch { messages, answers: self.batched.batch(&call.term) };
+        let taken = match sink.publisher() {
+            Some(publisher) => catch_unwind(AssertUnwindSafe(|| publisher.hand_over(batch))),
+            None => Ok(Err(batch)),
+        };
+        match taken {
             Ok(Ok(())) => {}
-            Ok(Err(PublishBatch { messages, .. })) => {
-                for (ticket, message) in messages {
-                    self.begin_publish(sink, ticket, message);
+            Ok(Err(declined)) => {
+                for (ticket, message) in declined.messages {
+                    let Some(Pending { seq, span, .. }) = self.batched.end(ticket) else {
+                        continue;
+                    };
+                    let parts = Arc::clone(&self.parts);
+                    self.calls.push(call.clone().single(parts, seq, message, span).boxed());
                 }
             }
             Err(_) => {
-                for ticket in tickets {
-                    let panicked = PublishError::failed("the publisher panicked");
-                    self.on_batch_result(ticket, Some(Err(panicked)), Instant::now());
-                }
+                let panicked = || Some(Err(PublishError::failed("the publisher panicked")));
+                let pending = tickets.into_iter().filter_map(|ticket| self.batched.end(ticket));
+                self.finished.extend(pending.map(|pending| pending.finish(panicked())));
             }
         }
     }
 
-    /// Starts a single publish or internal task.
-    fn begin_publish(&mut self, sink: usize, ticket: u64, message: Arc<Message>) {
-        let Some(pending) = self.publishing.in_flight.end(ticket) else {
+    /// Drives the publishes until one has finished or a reset has ended. Cancel safe.
+    pub(super) async fn progressed(&mut self) {
+        if !self.finished.is_empty() {
             return;
-        };
-        let Pending { seq, started_at, span, term, .. } = pending;
-        let policy = self.parts.policies.policy_at(message.topic(), Some(sink));
-        self.started.push(Single {
-            to: self.to(sink),
-            seq,
-            timeout: policy.publish_timeout,
-            message,
-            term,
-            queue_delay: self.sinks[sink].congestion.queue_delay.clone(),
-            clock: self.parts.clock.clone(),
-            generation: self.publishing.generation,
-            started_at,
-            span,
-        });
-    }
-
-    fn to(&self, sink: usize) -> To {
-        let target = self.parts.routes.list().get(sink).map(|target| &target.publisher);
-        match target.or(self.parts.tasks.as_ref()) {
-            Some(publisher) => To::Target(Arc::clone(publisher)),
-            None => To::Store(Arc::clone(&self.parts.store)),
+        }
+        tokio::select! {
+            biased;
+            Some(sink) = self.resets.next() => self.flows[sink].is_resetting = false,
+            () = self.batched.answered() => self.batched.collect(&mut self.finished),
+            Some(first) = self.calls.next() => {
+                let more = std::iter::from_fn(|| self.calls.next().now_or_never().flatten());
+                self.finished.extend(std::iter::once(first).chain(more.take(RESULTS_AT_ONCE)));
+            }
         }
     }
 
-    /// Handles the results of batched publishes.
-    pub(crate) fn on_batch_results(&mut self) {
-        let mut answers = self.publishing.in_flight.answers();
-        let now = Instant::now();
-        for (ticket, result) in answers.drain(..) {
-            self.on_batch_result(ticket, result, now);
-        }
-        self.publishing.in_flight.done(answers);
-    }
-
-    fn on_batch_result(
+    /// The next publish that has a result or is overdue. Its rows are still in flight.
+    pub(super) fn next_finished(
         &mut self,
-        ticket: u64,
-        result: Option<Result<(), PublishError>>,
+        window: &Window,
+        sinks: &[Sink],
         now: Instant,
-    ) {
-        if let Some(pending) = self.publishing.in_flight.end(ticket) {
-            self.on_published(pending.ended(self.publishing.generation, result), now);
+    ) -> Option<Finished> {
+        if self.finished.is_empty() && self.deadline()? <= now {
+            // A result that arrived in time counts even if the loop was slow to read it.
+            self.batched.collect(&mut self.finished);
         }
+        let finished = self.finished.pop_front().or_else(|| {
+            let queued = |sink: usize, since| self.flows[sink].congestion.queue_delay.of(since);
+            let pending = self.batched.overdue(now, queued)?;
+            let waited = pending.deadline - pending.started_at;
+            Some(pending.finish(Some(Err(timed_out(waited)))))
+        })?;
+        self.adapt(&finished, &sinks[finished.sink], window.in_flight_of(finished.sink), now);
+        Some(finished)
     }
 
-    /// Times out batched publishes.
-    pub(crate) fn end_overdue(&mut self, now: Instant) {
-        if self.publishing.in_flight.deadline().is_none_or(|deadline| now < deadline) {
-            return;
+    /// Fits the sink's flow to a result.
+    fn adapt(&mut self, finished: &Finished, sink: &Sink, in_flight: usize, now: Instant) {
+        let (flow, started_at, timeout) =
+            (&mut self.flows[sink.index()], finished.started_at, sink.timeout());
+        flow.turns.ended(finished.seqs()[0]);
+        if finished.unconfirmed().len() < finished.seqs().len() {
+            flow.run_length.after_confirmation(now - started_at, timeout);
+            flow.congestion.confirmed((started_at, now), in_flight - 1, timeout);
         }
-        // A result that arrived in time counts even if the loop was slow to read it.
-        self.on_batch_results();
-        while let Some(pending) =
-            self.publishing.in_flight.overdue(now, &self.parts.clock, |sink, started_at| {
-                self.sinks[sink].congestion.queue_delay.of(started_at)
-            })
+        let is_late = finished.error().is_some_and(|error| error.class() == PublishClass::TimedOut);
+        if let Published::Run { seqs, result } = &finished.published {
+            flow.run_length.after_run(seqs.len(), result, now - started_at, timeout);
+        } else if is_late
+            && !sink.suspects().others_went(started_at, now)
+            && !sink.breaker().is_open()
         {
-            let waited = pending.deadline.saturating_duration_since(pending.started_at);
-            let result = Some(Err(timed_out(waited)));
-            self.on_published(pending.ended(self.publishing.generation, result), now);
+            flow.congestion.timed_out(in_flight, now);
         }
-    }
-
-    /// The next sink or publish deadline.
-    pub(crate) fn publishing_deadline(&self, now: Instant) -> Option<Instant> {
-        let sinks = self.sinks_deadline(now);
-        sinks.into_iter().chain(self.publishing.in_flight.deadline()).min()
+        // Data still buffered in the client must not be sent later.
+        if let Some(publisher) = sink.publisher().filter(|_| is_late && !flow.is_resetting) {
+            flow.is_resetting = true;
+            let index = sink.index();
+            self.resets.push(reset(Arc::clone(publisher), timeout).map(move |()| index).boxed());
+        }
     }
 }

@@ -10,13 +10,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use self::rejected::Rejected;
-use super::classify::decision::{Decided, PendingReport, releases};
-use super::control::gate::GateState;
-use super::order::{Entry, Window};
-use super::{Engine, Event, STORE_BACKOFF};
+use super::config::STORE_BACKOFF;
+use super::order::{Decided, Entry, Rewind, Window};
+use super::watermark::Lanes;
 use crate::error::{Error, ErrorKind, Result, Retry};
+use crate::relay::Parts;
 use crate::relay::report::Report;
-use crate::store::{Outcome, PublishFailure, PublishResult, Settled};
+use crate::store::{Outcome, PublishResult, Settled};
 
 /// The least wait for a batch to fill. Unsettled messages are delivered again after a crash.
 const LINGER: Duration = Duration::from_millis(3);
@@ -33,51 +33,47 @@ const LOCK_WAIT_SHORT: Duration = Duration::from_millis(10);
 const HALVINGS_MAX: u32 = 8;
 const QUICK: Duration = Duration::from_secs(1);
 
-pub(crate) struct Settles {
-    pub(crate) running: bool,
-    /// The running settlement releases held rows and lowers their lanes' floors.
-    pub(crate) releasing: bool,
-    pub(crate) failures: u32,
-    /// Bytes of the messages in reports that await settlement.
-    pub(crate) report_bytes: usize,
-    pub(crate) rejected: Rejected,
-    /// Failed publishes that the next batch adds to their rows' histories.
-    pub(crate) history: Vec<PublishFailure>,
+pub(super) struct Settler {
+    parts: Arc<Parts>,
+    queue: VecDeque<Decided>,
+    /// Since when the queue has been gathering results.
+    since: Instant,
+    rejected: Rejected,
+    is_running: bool,
+    /// The running settlement releases held rows.
+    is_lowering_floors: bool,
     /// The latest batch came from `rejected`. Those alternate with new results.
-    retrying: bool,
+    is_retrying: bool,
+    failures: u32,
     /// How often the batch size is halved, after timeouts.
     halvings: u32,
-    started_at: Instant,
     not_before: Instant,
-    first_decided: Option<Instant>,
 }
 
-impl Settles {
-    pub(crate) fn new(now: Instant) -> Self {
-        Self {
-            running: false,
-            releasing: false,
-            failures: 0,
-            report_bytes: 0,
-            rejected: Rejected::default(),
-            history: Vec::new(),
-            retrying: false,
-            halvings: 0,
-            started_at: now,
-            not_before: now,
-            first_decided: None,
-        }
-    }
+/// A finished call.
+pub(super) struct Settlement {
+    batch: Vec<Decided>,
+    took: Duration,
+    result: Result<Settled>,
+}
 
-    pub(crate) fn decided(&mut self) {
-        self.first_decided.get_or_insert_with(Instant::now);
-    }
+/// What a settlement means for fetches.
+pub(super) struct Written {
+    pub(super) rows: usize,
+    /// The keys whose held rows it released.
+    pub(super) released: HashSet<Arc<str>>,
+    /// When it makes the first row due.
+    pub(super) due_at: Option<Instant>,
+}
+
+fn releases(result: &PublishResult) -> bool {
+    result.outcome == Outcome::Published { releases: true }
 }
 
 /// How many results, up to `max`, can be written together. A row is held only if its key has a
 /// blocker, so holds are not mixed with publishes that replace one.
 fn batch_len(queue: &VecDeque<Decided>, max: usize, window: &Window) -> usize {
-    let results = || queue.iter().take(max).map(|one| &one.decision);
+    let results = || queue.iter().take(max).map(|one| &one.result);
     let Some(hold) = results().position(|one| one.outcome == Outcome::Held) else {
         return max.min(queue.len());
     };
@@ -88,221 +84,221 @@ fn batch_len(queue: &VecDeque<Decided>, max: usize, window: &Window) -> usize {
     replaces.map_or(max.min(queue.len()), |replaces| replaces.max(hold))
 }
 
-impl Engine {
-    pub(crate) fn is_settled(&self) -> bool {
-        self.decisions.is_empty() && self.settles.rejected.is_empty() && !self.settles.running
-    }
-
-    /// When the waiting results have gathered for long enough.
-    fn gathered_at(&self) -> Option<Instant> {
-        self.settles.first_decided.map(|first| first + LINGER.max(self.fetches.linger))
-    }
-
-    pub(crate) fn settle_deadline(&self, now: Instant) -> Option<Instant> {
-        let gathered = self.gathered_at().filter(|_| !self.decisions.is_empty());
-        let due = gathered.into_iter().chain(self.settles.rejected.due(now)).min()?;
-        (!self.settles.running).then(|| due.max(self.settles.not_before))
-    }
-
-    pub(crate) fn begin_settle(&mut self, now: Instant) {
-        if self.settles.running || now < self.settles.not_before {
-            return;
+impl Settler {
+    pub(super) fn new(parts: &Arc<Parts>, now: Instant) -> Self {
+        Self {
+            parts: Arc::clone(parts),
+            queue: VecDeque::new(),
+            since: now,
+            rejected: Rejected::default(),
+            is_running: false,
+            is_lowering_floors: false,
+            is_retrying: false,
+            failures: 0,
+            halvings: 0,
+            not_before: now,
         }
-        let rows_max = (self.parts.settings.settle_rows_max >> self.settles.halvings).max(1);
-        let gathered = self.gathered_at().is_none_or(|at| now >= at);
-        let has_new = !self.decisions.is_empty()
-            && (self.decisions.len() >= rows_max || gathered || self.stop_by.is_some());
-        let rejected = &mut self.settles.rejected;
-        let lock_wait = if rejected.is_empty() { LOCK_WAIT } else { LOCK_WAIT_SHORT };
-        let retrying =
-            rejected.due(now).is_some_and(|due| due <= now) && !(has_new && self.settles.retrying);
-        let (queue, count) = match (retrying, has_new) {
-            (true, _) => rejected.next_batch(),
-            (false, true) => (&mut self.decisions, rows_max),
-            (false, false) => return,
-        };
-        let count = batch_len(queue, count.min(rows_max), &self.window);
-        let releasing = queue.iter().take(count).any(|one| releases(&one.decision));
-        if releasing && self.leases.running {
-            // The running renewal would write back the old floors.
-            self.settles.not_before = now + LINGER;
-            return;
-        }
-        let (results, reports): (Vec<PublishResult>, Vec<PendingReport>) =
-            queue.drain(..count).map(|one| (one.decision, one.report)).unzip();
-        self.settles.retrying = retrying;
-        self.settles.running = true;
-        self.settles.started_at = now;
-        self.settles.releasing = releasing;
-        if !retrying {
-            self.settles.first_decided = (!self.decisions.is_empty()).then_some(now);
-        }
-        let store = self.parts.store.clone();
-        let relay = self.parts.id.clone();
-        self.parts.progress.settlements(1);
-        let history = std::mem::take(&mut self.settles.history);
-        self.tasks.spawn(async move {
-            if !history.is_empty()
-                && let Err(error) = store.record_failures(&history).await
-            {
-                tracing::warn!(%error, "failed to record the history of failed attempts");
-            }
-            let result = store.try_settle(&relay, &results, lock_wait).await;
-            Event::Settled(results, reports, result)
-        });
     }
 
-    pub(crate) fn on_settled(
+    pub(super) fn is_idle(&self) -> bool {
+        self.queue.is_empty() && self.rejected.is_empty() && !self.is_running
+    }
+
+    pub(super) fn is_failing(&self) -> bool {
+        self.failures > 0
+    }
+
+    /// A renewal must not overlap such a settlement: it would write back the old floors.
+    pub(super) fn is_lowering_floors(&self) -> bool {
+        self.is_lowering_floors
+    }
+
+    fn rows_max(&self) -> usize {
+        (self.parts.settings.settle_rows_max >> self.halvings).max(1)
+    }
+
+    /// When the new results have gathered for long enough. Without a `linger` they do not wait.
+    fn gathered_at(&self, linger: Option<Duration>) -> Option<Instant> {
+        let linger = linger.filter(|_| self.queue.len() < self.rows_max());
+        self.queue
+            .front()
+            .map(|_| self.since + linger.map_or(Duration::ZERO, |one| one.max(LINGER)))
+    }
+
+    pub(super) fn deadline(&self, linger: Option<Duration>, now: Instant) -> Option<Instant> {
+        let due = self.gathered_at(linger).into_iter().chain(self.rejected.due(now)).min()?;
+        (!self.is_running).then(|| due.max(self.not_before))
+    }
+
+    /// Takes the window's new results, and starts a batch if one is due.
+    pub(super) fn begin(
         &mut self,
-        results: Vec<PublishResult>,
-        reports: Vec<PendingReport>,
-        result: Result<Settled>,
+        window: &mut Window,
+        linger: Option<Duration>,
+        is_renewing: bool,
         now: Instant,
-    ) {
-        let batch = results.into_iter().zip(reports);
-        let batch: Vec<_> = batch.map(|(decision, report)| Decided { decision, report }).collect();
-        self.settles.running = false;
-        self.settles.releasing = false;
+    ) -> Option<impl Future<Output = Settlement> + use<>> {
+        if self.queue.is_empty() {
+            self.since = now;
+        }
+        self.queue.extend(window.take_decided());
+        self.deadline(linger, now).filter(|at| *at <= now)?;
+        let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
+        let retries = is_due(self.rejected.due(now))
+            && !(self.is_retrying && is_due(self.gathered_at(linger)));
+        let lock_wait = if self.rejected.is_empty() { LOCK_WAIT } else { LOCK_WAIT_SHORT };
+        let rows_max = self.rows_max();
+        let (queue, count) =
+            if retries { self.rejected.next_batch() } else { (&mut self.queue, rows_max) };
+        let count = batch_len(queue, count.min(rows_max), window);
+        let lowers_floors = queue.iter().take(count).any(|one| releases(&one.result));
+        if lowers_floors && is_renewing {
+            self.not_before = now + LINGER;
+            return None;
+        }
+        let batch = queue.drain(..count).collect();
+        (self.is_running, self.is_retrying, self.is_lowering_floors) =
+            (true, retries, lowers_floors);
+        if !retries {
+            self.since = now;
+        }
+        self.parts.progress.settlements(1);
+        Some(write(Arc::clone(&self.parts), batch, lock_wait))
+    }
+
+    /// `None` if the store works, but the batch has to be tried again. A relay that `is_leaving`
+    /// gives up on rows that stay locked.
+    pub(super) fn ended(
+        &mut self,
+        Settlement { batch, took, result }: Settlement,
+        (lanes, window): (&mut Lanes, &mut Window),
+        is_leaving: bool,
+        now: Instant,
+    ) -> Result<Option<Written>> {
+        (self.is_running, self.is_lowering_floors) = (false, false);
         match result {
+            Ok(settled) => {
+                self.failures = 0;
+                self.halvings = self.halvings.saturating_sub((took < QUICK).into());
+                if self.is_retrying {
+                    self.rejected.accepted(batch.len());
+                }
+                // Ignore `settled.released`: an attempt whose response was lost may have done that.
+                let (rows, released) = (batch.len(), lower_floors(&batch, lanes, window));
+                let due_at = self.record(batch, settled, window).map(|after| now + after);
+                Ok(Some(Written { rows, released, due_at }))
+            }
             Err(error) if matches!(error.kind(), ErrorKind::Locked | ErrorKind::Invalid) => {
-                self.settles.failures = 0;
-                self.on_rejected(batch, error, now);
+                self.failures = 0;
+                batch.iter().for_each(|decided| window.rejected(&decided.result));
+                if self.rejected.push(batch, now) {
+                    self.parts.emit(&Report::Waiting(error));
+                }
+                // Dropping a result is as safe as a crash: the row is fetched and published again.
+                let is_given_up =
+                    |lane| is_leaving || lanes.get(lane).is_none_or(|owned| owned.vacating);
+                for Decided { result, .. } in self.rejected.abandon(now, is_given_up) {
+                    self.rejected.forget(result.seq);
+                    window.settled(result.seq);
+                    window.rewind(result.lane, Rewind::Key);
+                }
+                Ok(None)
             }
             Err(error) => {
-                self.settles.failures += 1;
-                self.lanes.assume_crash();
-                if error.kind() == ErrorKind::Timeout {
-                    self.settles.halvings = (self.settles.halvings + 2).min(HALVINGS_MAX);
-                }
-                let at_once =
-                    error.retry() == Retry::Now && self.settles.failures <= CONFLICTS_AT_ONCE;
-                if !at_once {
-                    self.settles.not_before =
-                        now + STORE_BACKOFF.wait_with_jitter(self.settles.failures);
-                    self.work_failed(error, now);
-                }
+                lanes.assume_crash();
                 // The write may have succeeded. Lower the floors now, or the next renewal would
                 // store floors above the released rows.
-                self.lower_floors(&batch);
-                // Retry in the same order, ahead of newer results.
-                for decided in batch.into_iter().rev() {
-                    self.decisions.push_front(decided);
-                }
-                self.settles.first_decided = Some(now);
-            }
-            Ok(settled) => {
-                self.settles.failures = 0;
-                self.store_succeeded();
-                if now < self.settles.started_at + QUICK {
-                    self.settles.halvings = self.settles.halvings.saturating_sub(1);
-                }
-                if self.settles.retrying {
-                    self.settles.rejected.accepted(batch.len());
-                }
-                self.parts.progress.set_duplicates(self.parts.routes.duplicates());
-                self.record(batch, &settled, now);
-                self.window.fetches_ended(self.fetches.ended());
+                lower_floors(&batch, lanes, window);
+                self.failed(batch, error, now).map(|()| None)
             }
         }
     }
 
-    /// The store works, but a row of the batch is locked or violates a constraint.
-    fn on_rejected(&mut self, batch: Vec<Decided>, error: Error, now: Instant) {
-        let started = self.fetches.started;
-        for Decided { decision, .. } in &batch {
-            // Releasing the key would miss a row that is not marked as held yet.
-            if decision.outcome == Outcome::Held && !self.window.blocks_key(decision.seq) {
-                for lane in self.window.refused(decision.seq) {
-                    self.lanes.rewind_for_key(lane, started);
-                }
-            }
-            if let Some(key) =
-                decision.key.as_ref().filter(|_| self.window.blocks_key(decision.seq))
-            {
-                self.settles.rejected.block(key, decision.seq);
-            }
+    /// Retries in the same order, ahead of newer results.
+    fn failed(&mut self, batch: Vec<Decided>, error: Error, now: Instant) -> Result<()> {
+        batch.into_iter().rev().for_each(|decided| self.queue.push_front(decided));
+        self.since = now;
+        self.failures += 1;
+        if error.kind() == ErrorKind::Timeout {
+            self.halvings = (self.halvings + 2).min(HALVINGS_MAX);
         }
-        if self.settles.rejected.push(batch, now) {
-            self.report(&Report::Waiting(error));
+        if error.retry() == Retry::Now && self.failures <= CONFLICTS_AT_ONCE {
+            return Ok(());
         }
-        // Dropping a result is as safe as a crash: the row is fetched and published again.
-        let is_leaving = self.stop_by.is_some() || self.gate != GateState::Open;
-        let is_given_up =
-            |lane| is_leaving || self.lanes.get(lane).is_none_or(|owned| owned.vacating);
-        for Decided { decision, report } in self.settles.rejected.abandon(now, is_given_up) {
-            self.forget(&decision, report.as_deref());
-            self.window.dismissed(decision.seq, started);
-            self.lanes.rewind_for_key(decision.lane, started);
-        }
+        self.not_before = now + STORE_BACKOFF.wait_with_jitter(self.failures);
+        Err(error)
     }
 
-    fn forget(&mut self, decision: &PublishResult, report: Option<&Report>) {
-        self.settles.report_bytes -= report.map_or(0, Report::message_bytes);
-        if self.settles.rejected.forget(decision.seq, decision.key.as_deref()) {
-            self.lanes.rewind_for_key(decision.lane, self.fetches.started);
-        }
-    }
-
-    /// Makes fetches find the rows that the batch releases, and returns their keys. They start above
-    /// the key's first row in the batch, since a stream may have passed a late commit.
-    fn lower_floors(&mut self, batch: &[Decided]) -> HashSet<Arc<str>> {
-        let results = || batch.iter().map(|decided| &decided.decision);
-        let keys: HashSet<_> =
-            results().filter(|one| releases(one)).filter_map(|one| one.key.clone()).collect();
-        for one in results() {
-            if releases(one) || one.key.as_ref().is_some_and(|key| keys.contains(key)) {
-                self.lanes.release_above(one.lane, one.seq, self.fetches.started);
-            }
-        }
-        keys
-    }
-
-    fn record(&mut self, batch: Vec<Decided>, settled: &Settled, now: Instant) {
-        let started = self.fetches.started;
-        self.roots.settled += batch.len();
-        // Ignore `settled.released`: an earlier attempt whose response was lost may have released
-        // the rows.
-        let released = self.lower_floors(&batch);
-        for Decided { decision, report } in batch {
-            self.forget(&decision, report.as_deref());
-            let fenced = !settled.fenced.is_empty() && settled.fenced.contains(&decision.seq);
-            match &decision.outcome {
+    /// Counts and reports stored results. Returns how soon they make a row due.
+    fn record(
+        &mut self,
+        batch: Vec<Decided>,
+        settled: Settled,
+        window: &mut Window,
+    ) -> Option<Duration> {
+        let progress = &self.parts.progress;
+        progress.set_duplicates(self.parts.routes.duplicates());
+        let mut due_in = None;
+        for Decided { result: PublishResult { seq, lane, outcome, .. }, report, .. } in batch {
+            let is_fenced = settled.fenced.contains(&seq);
+            match outcome {
                 Outcome::Published { releases } => {
-                    self.parts.progress.settled(1);
-                    if *releases {
-                        self.fetches.want();
-                        self.fetches.waiting_in(now, Duration::ZERO);
-                    } else if self.window.ended_stream(decision.seq) {
-                        // The store has promoted the key's next row.
-                        self.fetches.waiting_in(now, Duration::ZERO);
+                    progress.settled(1);
+                    // The store has released the key's rows, or promoted the next one.
+                    if releases || window.ended_stream(seq) {
+                        due_in = Some(Duration::ZERO);
                     }
                 }
                 // The row stays ready for the next owner, which may be this relay.
-                _ if fenced => self.lanes.rewind_for_key(decision.lane, started),
-                Outcome::Retry { after, .. } => self.fetches.waiting_in(now, *after),
-                Outcome::Quarantined { .. } => self.parts.progress.quarantined(1),
-                Outcome::Parked { .. } => self.parts.progress.parked(1),
+                _ if is_fenced => window.rewind(lane, Rewind::Key),
+                Outcome::Retry { after, .. } => due_in = Some(after.min(due_in.unwrap_or(after))),
+                Outcome::Quarantined { .. } => progress.quarantined(1),
+                Outcome::Parked { .. } => progress.parked(1),
                 Outcome::Held => {
-                    self.parts.progress.held(1);
+                    progress.held(1);
                     // The row stays ready if its blocker has gone in the meantime.
-                    self.lanes.rewind_for_key(decision.lane, started);
+                    window.rewind(lane, Rewind::Key);
                 }
             }
-            if fenced || decision.outcome == Outcome::Held {
-                self.window.dismissed(decision.seq, started);
-            } else {
-                self.window.settled(decision.seq, started);
-            }
-            if let Some(report) = report.filter(|_| !fenced) {
-                self.report(&report);
-            }
+            self.rejected.forget(seq);
+            window.settled(seq);
+            report.filter(|_| !is_fenced).inspect(|report| self.parts.emit(report));
         }
-        self.rejoin(&released);
-        // A key that was blocked until now may have refused rows.
-        self.fetches.want_if_refused();
         if !settled.fenced.is_empty() {
-            self.parts.progress.fenced(settled.fenced.len() as u64);
-            self.report(&Report::Fenced { seqs: settled.fenced.clone() });
+            progress.fenced(settled.fenced.len() as u64);
+            self.parts.emit(&Report::Fenced { seqs: settled.fenced });
+        }
+        due_in
+    }
+}
+
+async fn write(parts: Arc<Parts>, mut batch: Vec<Decided>, lock_wait: Duration) -> Settlement {
+    let started = Instant::now();
+    let history: Vec<_> = batch.iter_mut().filter_map(|one| Some(*one.failure.take()?)).collect();
+    if !history.is_empty()
+        && let Err(error) = parts.store.record_failures(&history).await
+    {
+        tracing::warn!(%error, "failed to record the history of failed attempts");
+    }
+    let (results, reports): (Vec<_>, Vec<_>) =
+        batch.into_iter().map(|one| (one.result, one.report)).unzip();
+    let result = parts.store.try_settle(&parts.id, &results, lock_wait).await;
+    let batch = results.into_iter().zip(reports);
+    let batch = batch.map(|(result, report)| Decided { result, report, failure: None }).collect();
+    Settlement { batch, took: started.elapsed(), result }
+}
+
+/// Makes fetches find the rows that the batch releases, and returns their keys. They start above
+/// the key's first row in the batch, since a stream may have passed a late commit.
+fn lower_floors(batch: &[Decided], lanes: &mut Lanes, window: &mut Window) -> HashSet<Arc<str>> {
+    let results = || batch.iter().map(|decided| &decided.result);
+    let keys: HashSet<_> =
+        results().filter(|one| releases(one)).filter_map(|one| one.key.clone()).collect();
+    for one in results() {
+        if releases(one) || one.key.as_ref().is_some_and(|key| keys.contains(key)) {
+            lanes.lower_floor(one.lane, one.seq);
+            window.rewind(one.lane, Rewind::Key);
         }
     }
+    keys
 }

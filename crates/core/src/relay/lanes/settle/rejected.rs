@@ -4,24 +4,21 @@
 //! intervals. Later results may overtake it: this is safe because a result that blocks its key
 //! keeps doing so in the window until it is settled.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::sync::Arc;
+use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::lane::Lane;
-use crate::relay::lanes::classify::decision::Decided;
+use crate::relay::lanes::order::Decided;
 
 /// The interval between failed retries of stuck rows, however many there are.
 const RETRY_EVERY: Duration = Duration::from_millis(500);
 /// A row that is stuck for this long is reported, and no longer delays a handover or a stop.
 const GRACE: Duration = Duration::from_secs(2);
-/// The limit on rows that fetches skip. Beyond it, a stuck key delays its lane.
-const SKIPPED_MAX: usize = 16_384;
 
 #[derive(Default)]
-pub(crate) struct Rejected {
+pub(super) struct Rejected {
     /// Rejected as part of a batch. Most of them are fine.
     suspects: VecDeque<Decided>,
     stuck: VecDeque<Decided>,
@@ -31,15 +28,10 @@ pub(crate) struct Rejected {
     rows: usize,
     next_retry: Option<Instant>,
     reported: bool,
-    /// Keys blocked by a rejected result, with its seq.
-    keys: HashMap<Arc<str>, i64>,
-    /// Later rows of those keys, with their lane and the seq they wait for. Fetches skip them to
-    /// reach the lane's other keys.
-    skipped: BTreeMap<i64, (Lane, i64)>,
 }
 
 impl Rejected {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.suspects.is_empty() && self.stuck.is_empty()
     }
 
@@ -72,7 +64,7 @@ impl Rejected {
             }
             return false;
         };
-        let since = *self.since.entry(only.decision.seq).or_insert(now);
+        let since = *self.since.entry(only.result.seq).or_insert(now);
         self.stuck.extend(batch);
         self.next_retry = Some(now + RETRY_EVERY);
         now - since >= GRACE && !std::mem::replace(&mut self.reported, true)
@@ -81,43 +73,20 @@ impl Rejected {
     /// Removes the long-stuck results of the selected lanes.
     pub(super) fn abandon(&mut self, now: Instant, of: impl Fn(Lane) -> bool) -> VecDeque<Decided> {
         let is_over = |one: &Decided| {
-            of(one.decision.lane)
-                && self.since.get(&one.decision.seq).is_some_and(|since| now - *since >= GRACE)
+            of(one.result.lane)
+                && self.since.get(&one.result.seq).is_some_and(|since| now - *since >= GRACE)
         };
         let (abandoned, stuck) = std::mem::take(&mut self.stuck).into_iter().partition(is_over);
         self.stuck = stuck;
         abandoned
     }
 
-    /// Records that the result of `seq` blocks `key`.
-    pub(super) fn block(&mut self, key: &Arc<str>, seq: i64) {
-        self.keys.entry(Arc::clone(key)).or_insert(seq);
-    }
-
-    /// Hides a fetched row from later fetches if a rejected result blocks its key.
-    pub(crate) fn skip_if_blocked(&mut self, seq: i64, lane: Lane, key: Option<&str>) {
-        if let Some(blocker) = key.and_then(|key| self.keys.get(key))
-            && self.skipped.len() < SKIPPED_MAX
-        {
-            self.skipped.insert(seq, (lane, *blocker));
-        }
-    }
-
-    /// The hidden rows, which floors must not pass.
-    pub(crate) fn skipped(&self) -> impl Iterator<Item = (Lane, i64)> {
-        self.skipped.iter().map(|(seq, (lane, _))| (*lane, *seq))
-    }
-
-    /// Forgets a settled or abandoned row. Returns whether it blocked its key.
-    pub(super) fn forget(&mut self, seq: i64, key: Option<&str>) -> bool {
+    /// Forgets a settled or abandoned row.
+    pub(super) fn forget(&mut self, seq: i64) {
         if !self.since.is_empty() && self.since.remove(&seq).is_some() {
             // The same transaction probably held the other stuck rows.
             self.next_retry = None;
             self.reported &= !self.since.is_empty();
         }
-        let Some(key) = key.filter(|key| self.keys.get(*key) == Some(&seq)) else { return false };
-        self.keys.remove(key);
-        self.skipped.retain(|_, (_, blocker)| *blocker != seq);
-        true
     }
 }

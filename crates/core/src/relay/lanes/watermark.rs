@@ -7,11 +7,13 @@
 //! It also never passes the highest committed seq seen. After a crash PostgreSQL can reissue seqs
 //! that no commit had made durable.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
 use rustc_hash::FxHashMap;
 
+use super::order::Rewind;
 use crate::lane::Lane;
 use crate::store::{FetchResult, Horizon, LaneCursor, LaneLease, Row};
 
@@ -19,7 +21,7 @@ use crate::store::{FetchResult, Horizon, LaneCursor, LaneLease, Row};
 /// between allocating its seq and writing its row. The full scan covers longer stalls.
 const MARGIN: Duration = Duration::from_secs(1);
 
-/// During a backlog, the head fetch overlaps enough to cover transactions of this duration. Longer
+/// During a backlog, a fetch overlaps enough to cover transactions of this duration. Longer
 /// ones are watched as open senders.
 const LATE: Duration = Duration::from_secs(1);
 
@@ -32,6 +34,12 @@ const OVERLAP_SEQS: i64 = 256;
 /// Horizons kept before the history is thinned.
 const HORIZONS_MAX: usize = 64;
 
+/// Fetches start at the floors while no position is further ahead than this.
+const FROM_FLOOR_SEQS: i64 = 8_192;
+
+/// The start of a fetch that reads only a lane's waiting rows.
+pub(super) const NO_READY_ROWS: i64 = i64::MAX;
+
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct OwnedLane {
     pub(crate) epoch: i64,
@@ -40,21 +48,34 @@ pub(crate) struct OwnedLane {
     pub(crate) position: i64,
     /// Everything up to this seq has been read, or belongs to a watched sender.
     complete: i64,
-    /// Fetches up to this number must not advance the floor: a row was evicted while they ran.
-    advance_after: u64,
-    /// Fetches up to this number are discarded: they may have skipped evicted rows.
-    stale_up_to: u64,
+    /// Set since the last fetch began, which therefore advances nothing.
+    pub(crate) rewound: Option<Rewind>,
+    scan: Option<ScanStart>,
     /// Being released: nothing new is fetched or published.
     pub(crate) vacating: bool,
-    /// Not fully scanned since it was acquired.
+    /// Not read from 0 since it was acquired.
     pub(crate) fresh: bool,
 }
 
 impl OwnedLane {
-    /// Whether rows that fetch `number` returned may have to be read again.
-    pub(crate) fn was_rewound_since(&self, number: u64) -> bool {
-        number <= self.advance_after
+    fn raise_floor(&mut self, seq: i64) {
+        self.floor = self.floor.max(seq);
+        self.position = self.position.max(self.floor);
     }
+}
+
+/// The highest floor that does not pass the row.
+fn below(seq: Option<&i64>) -> i64 {
+    seq.map_or(i64::MAX, |seq| seq - 1)
+}
+
+/// A lane as it was when the running scan began.
+#[derive(Debug, Clone, Copy)]
+struct ScanStart {
+    /// Fetches had passed this seq.
+    passed: i64,
+    /// Below the rows that the scan does not show: those in the window, and those released since.
+    floor_max: i64,
 }
 
 #[derive(Debug, Default)]
@@ -86,19 +107,17 @@ impl Snapshot {
 /// A finished fetch, for [`Lanes::fetched`].
 #[derive(Debug)]
 pub(crate) struct Fetched<'a> {
-    pub(crate) number: u64,
-    /// The starting seq of each lane.
-    pub(crate) from: &'a [(Lane, i64)],
-    /// The ready rows returned.
-    pub(crate) places: &'a [(Lane, i64)],
+    pub(crate) from: &'a [LaneCursor],
+    /// The highest ready row returned from each lane.
+    pub(crate) reached: &'a BTreeMap<Lane, i64>,
     /// Truncation and horizon.
     pub(crate) response: &'a FetchResult,
-    /// Lanes with new rows below the read position: late commits.
-    pub(crate) late: &'a BTreeSet<Lane>,
+    /// Each lane was read in seq order.
+    pub(crate) by_lane: bool,
     /// The ranges whose open senders are watched.
     pub(crate) watched: &'a [(LaneCursor, i64)],
-    /// Start and end on the boot clock.
-    pub(crate) at: (Duration, Duration),
+    /// On the boot clock.
+    pub(crate) during: Range<Duration>,
 }
 
 impl Lanes {
@@ -134,8 +153,8 @@ impl Lanes {
                     floor: held.floor,
                     position: held.floor,
                     complete: i64::MIN,
-                    advance_after: 0,
-                    stale_up_to: 0,
+                    rewound: Some(Rewind::Lane),
+                    scan: None,
                     vacating: false,
                     fresh: true,
                 }
@@ -154,146 +173,145 @@ impl Lanes {
         }
     }
 
+    /// The lanes that are not being released.
+    pub(crate) fn served(&self) -> impl Iterator<Item = (Lane, &OwnedLane)> {
+        self.iter().filter(|(_, owned)| !owned.vacating)
+    }
+
+    pub(crate) fn serves(&self, lane: Lane, epoch: i64) -> bool {
+        self.get(lane).is_some_and(|owned| owned.epoch == epoch && !owned.vacating)
+    }
+
     /// The leases to send with a renewal.
-    pub(crate) fn leases(&self) -> Vec<LaneLease> {
-        self.iter()
-            .map(|(lane, owned)| LaneLease { lane, epoch: owned.epoch, floor: owned.floor })
-            .collect()
+    pub(crate) fn leases(&self) -> impl Iterator<Item = LaneLease> {
+        self.iter().map(|(lane, owned)| LaneLease { lane, epoch: owned.epoch, floor: owned.floor })
     }
 
-    /// Rewinds the lane to its floor after one key's rows were evicted. Running fetches stay
-    /// usable, because the key itself refuses their rows.
-    pub(crate) fn rewind_for_key(&mut self, lane: Lane, fetches_started: u64) {
+    pub(crate) fn assert_invariants(&self) {
+        assert!(self.owned.values().all(|owned| owned.floor <= owned.position));
+        assert!(self.horizons.len() <= HORIZONS_MAX);
+        assert!(self.horizons.back().is_none_or(|last| last.horizon.seq <= self.seen));
+    }
+
+    pub(crate) fn rewind(&mut self, lane: Lane, rewind: Rewind) {
         if let Some(owned) = self.owned.get_mut(&lane) {
-            owned.advance_after = fetches_started;
-            owned.position = owned.floor;
+            (owned.position, owned.rewound) = (owned.floor, owned.rewound.max(Some(rewind)));
         }
     }
 
-    /// Rewinds the lane to its floor and discards running fetches, which may skip evicted rows.
-    pub(crate) fn rewind(&mut self, lane: Lane, fetches_started: u64) {
-        self.rewind_for_key(lane, fetches_started);
+    /// Rows above `seq` have become ready. The lane must also be rewound.
+    pub(crate) fn lower_floor(&mut self, lane: Lane, seq: i64) {
         if let Some(owned) = self.owned.get_mut(&lane) {
-            owned.stale_up_to = fetches_started;
-        }
-    }
-
-    /// [`Lanes::rewind`] for every lane.
-    pub(crate) fn rewind_all(&mut self, fetches_started: u64) {
-        for owned in self.owned.values_mut() {
-            owned.advance_after = fetches_started;
-            owned.stale_up_to = fetches_started;
-            owned.position = owned.floor;
+            owned.floor = owned.floor.min(seq);
+            owned.scan.iter_mut().for_each(|scan| scan.floor_max = scan.floor_max.min(seq));
         }
     }
 
     /// Whether a fetch shows that the sequence went back: it is below a floor, or a newly acquired
     /// lane has a ready row there. Later messages of that row's key would overtake it.
-    pub(crate) fn has_wrong_floors(&self, from: &[(Lane, i64)], response: &FetchResult) -> bool {
-        let last = response.horizon.map_or(i64::MAX, |horizon| horizon.seq.max(0));
-        from.iter().any(|(lane, after)| {
-            let Some(owned) = self.get(*lane) else { return false };
-            let is_below = |row: &Row| row.lane == *lane && !row.waiting && row.seq <= owned.floor;
-            // A capped lane was not read, and its floor may have advanced since the horizon was
-            // taken.
-            let is_ahead = *after != i64::MAX && owned.floor.min(*after) > last;
-            is_ahead || (owned.fresh && owned.floor > 0 && response.rows.iter().any(is_below))
+    pub(crate) fn has_wrong_floors(&self, from: &[LaneCursor], response: &FetchResult) -> bool {
+        from.iter().any(|&LaneCursor { lane, after }| {
+            let Some(owned) = self.get(lane) else { return false };
+            let is_below = |row: &Row| row.lane == lane && !row.waiting && row.seq <= owned.floor;
+            // The floor may have advanced since the horizon was taken.
+            let is_ahead = |horizon: Horizon| owned.floor.min(after) > horizon.seq.max(0);
+            (after != NO_READY_ROWS && response.horizon.is_some_and(is_ahead))
+                || (owned.fresh && owned.floor > 0 && response.rows.iter().any(is_below))
         })
     }
 
-    /// Forgets everything learned about sequence numbers, and discards running fetches.
-    pub(crate) fn clear_floors(&mut self, fetches_started: u64) {
+    /// Forgets everything learned about sequence numbers. Every lane must also be rewound.
+    pub(crate) fn clear_floors(&mut self) {
         self.horizons.clear();
         self.seen = 0;
         for owned in self.owned.values_mut() {
-            (owned.floor, owned.complete) = (0, i64::MIN);
+            (owned.floor, owned.complete, owned.scan) = (0, i64::MIN, None);
         }
-        self.rewind_all(fetches_started);
     }
 
-    /// Whether the lane is owned at this epoch and not being released.
-    pub(crate) fn serves(&self, lane: Lane, epoch: i64) -> bool {
-        self.accepts(lane, epoch, u64::MAX)
+    /// Whether reading from the floors would pass over too many old rows.
+    pub(crate) fn is_far_from_floors(&self) -> bool {
+        self.owned.values().any(|owned| owned.position - owned.floor > FROM_FLOOR_SEQS)
     }
 
-    /// Whether fetch `number` is still valid for the lane.
-    pub(crate) fn accepts(&self, lane: Lane, epoch: i64, number: u64) -> bool {
-        self.owned.get(&lane).is_some_and(|owned| {
-            owned.epoch == epoch && !owned.vacating && number > owned.stale_up_to
-        })
+    pub(crate) fn begin_fetch(&mut self) {
+        self.owned.values_mut().for_each(|owned| owned.rewound = None);
     }
 
-    /// Rows above `seq` became ready again.
-    pub(crate) fn release_above(&mut self, lane: Lane, seq: i64, fetches_started: u64) {
-        if let Some(owned) = self.owned.get_mut(&lane) {
-            owned.floor = owned.floor.min(seq);
-        }
-        self.rewind_for_key(lane, fetches_started);
+    /// Whether the running fetch is still valid for the lane.
+    pub(crate) fn accepts(&self, lane: Lane) -> bool {
+        self.get(lane).is_some_and(|owned| !owned.vacating && owned.rewound != Some(Rewind::Lane))
     }
 
-    /// Advances positions and floors. `lowest` has each lane's lowest buffered ready seq, and
-    /// `started` is the latest fetch number.
-    pub(crate) fn fetched(
-        &mut self,
-        fetched: &Fetched<'_>,
-        lowest: &FxHashMap<Lane, i64>,
-        started: u64,
-    ) {
-        let mut last: BTreeMap<Lane, i64> = BTreeMap::new();
-        for (lane, seq) in fetched.places {
-            let seen = last.entry(*lane).or_insert(i64::MIN);
-            *seen = (*seen).max(*seq);
-            self.seen = self.seen.max(*seq);
-        }
-        let horizon = fetched.response.horizon;
-        let complete = horizon.and_then(|horizon| self.complete_seq(fetched.at.0, horizon));
-        let safe = horizon.and_then(|horizon| self.safe_seq(fetched.at, horizon));
-        for (lane, after) in fetched.from {
-            let Some(owned) = self.owned.get_mut(lane) else {
+    /// Advances positions and floors. `lowest` has each lane's lowest buffered ready seq.
+    pub(crate) fn fetched(&mut self, fetched: &Fetched<'_>, lowest: &FxHashMap<Lane, i64>) {
+        let Fetched { reached, response, during, .. } = fetched;
+        self.seen = reached.values().copied().fold(self.seen, i64::max);
+        let complete = response.horizon.and_then(|now| self.complete_seq(during.start, now));
+        let safe = response.horizon.and_then(|now| self.safe_seq(during, now));
+        for &LaneCursor { lane, after } in fetched.from {
+            let Some(owned) = self.owned.get_mut(&lane) else { continue };
+            owned.fresh &= after != 0;
+            if owned.rewound.is_some() {
                 continue;
-            };
-            if *after == 0 {
-                owned.fresh = false;
             }
-            // A fetch that overlapped an eviction must not undo the rewind.
-            if fetched.number > owned.advance_after
-                && let Some(seen) = last.get(lane)
-            {
-                let is_late = fetched.late.contains(lane) && *seen < owned.position;
-                if is_late && fetched.response.is_cut(*lane) {
-                    // The rest of a large late commit must precede newer rows, so continue from
-                    // here.
-                    owned.position = *seen;
-                    owned.stale_up_to = started;
-                } else {
-                    owned.position = owned.position.max(*seen);
-                }
-            }
-            if fetched.number <= owned.advance_after {
-                continue;
+            let (last, is_cut) = (reached.get(&lane).copied(), response.is_cut(lane));
+            if let Some(last) = last {
+                // The rest of a large late commit must precede newer rows, so this can go back.
+                let least = if is_cut && fetched.by_lane { owned.floor } else { owned.position };
+                owned.position = last.max(least);
             }
             // A truncated fetch covers the lane only up to its last row.
-            let covered = match (fetched.response.is_cut(*lane), last.get(lane)) {
-                (false, _) => i64::MAX,
-                (true, Some(seen)) => *seen,
-                (true, None) => *after,
-            };
-            let watched = fetched.watched.iter().find(|(from, _)| from.lane == *lane);
+            let covered = if is_cut { last.unwrap_or(after) } else { i64::MAX };
+            let watched = fetched.watched.iter().find(|(from, _)| from.lane == lane);
             let complete = complete.max(watched.map(|(_, up_to)| *up_to));
-            if let Some(complete) = complete.filter(|_| *after <= owned.position) {
+            if let Some(complete) = complete.filter(|_| after <= owned.position) {
                 owned.complete = owned.complete.max(complete.min(covered));
             }
-            let Some(safe) = safe else { continue };
-            if *after > owned.floor {
-                continue;
+            if let Some(safe) = safe.filter(|_| after <= owned.floor) {
+                owned.raise_floor(safe.min(covered).min(below(lowest.get(&lane))));
             }
-            let remembered = lowest.get(lane).map_or(i64::MAX, |seq| seq - 1);
-            owned.floor = owned.floor.max(safe.min(covered).min(remembered));
-            owned.position = owned.position.max(owned.floor);
         }
     }
 
-    /// Where the head fetch starts during a backlog: below anything that may have committed late.
+    /// `from_floors` tells where fetches start.
+    pub(crate) fn begin_scan(&mut self, lowest: &FxHashMap<Lane, i64>, from_floors: bool) {
+        let passed =
+            |owned: &OwnedLane| if from_floors { owned.floor } else { self.overlap(owned) };
+        let passed: Vec<i64> = self.owned.values().map(passed).collect();
+        for ((lane, owned), passed) in self.owned.iter_mut().zip(passed) {
+            owned.scan = Some(ScanStart { passed, floor_max: below(lowest.get(lane)) });
+        }
+    }
+
+    /// Moves each floor to just below the lane's first row, as far as that is safe. Returns the lanes
+    /// in which fetches have missed a row.
+    pub(crate) fn scanned(
+        &mut self,
+        from: &[LaneCursor],
+        response: &FetchResult,
+        during: &Range<Duration>,
+    ) -> Vec<Lane> {
+        let safe = response.horizon.and_then(|now| self.safe_seq(during, now));
+        let mut missed = Vec::new();
+        for &LaneCursor { lane, after } in from {
+            let Some(owned) = self.owned.get_mut(&lane) else { continue };
+            let Some(ScanStart { passed, floor_max }) = owned.scan.take() else { continue };
+            let ready = response.rows.iter().filter(|row| row.lane == lane && !row.waiting);
+            let first = ready.map(|row| &row.seq).min();
+            if first.is_some_and(|first| *first <= passed) {
+                owned.floor = owned.floor.min(below(first));
+                missed.push(lane);
+            } else if let Some(safe) = safe.filter(|_| after <= owned.floor)
+                && (first.is_some() || !response.is_cut(lane))
+            {
+                owned.raise_floor(safe.min(below(first)).min(floor_max));
+            }
+        }
+        missed
+    }
+
+    /// Where a fetch starts during a backlog: below anything that may have committed late.
     pub(crate) fn overlap(&self, owned: &OwnedLane) -> i64 {
         let complete = if self.has_horizons() {
             owned.complete
@@ -304,13 +322,9 @@ impl Lanes {
     }
 
     /// The ranges that a fetch at `at` reads again only for transactions longer than [`LATE`].
-    pub(crate) fn overdue(
-        &self,
-        from: &[(Lane, i64, i64)],
-        at: Duration,
-    ) -> Vec<(LaneCursor, i64)> {
+    pub(crate) fn overdue(&self, from: &[LaneCursor], at: Duration) -> Vec<(LaneCursor, i64)> {
         let old = self.horizons.iter().rfind(|seen| at.saturating_sub(seen.at) >= LATE);
-        let range = |&(lane, _, after): &(Lane, i64, i64)| {
+        let range = |&LaneCursor { lane, after }: &LaneCursor| {
             let up_to = old?.allocated.min(self.get(lane)?.position);
             (after < up_to).then_some((LaneCursor { lane, after }, up_to))
         };
@@ -356,10 +370,11 @@ impl Lanes {
 
     /// The highest seq up to which a fetch with horizon `now` has seen every row there will ever
     /// be. Records `now` for later fetches.
-    fn safe_seq(&mut self, (at, ended): (Duration, Duration), now: Horizon) -> Option<i64> {
+    fn safe_seq(&mut self, during: &Range<Duration>, now: Horizon) -> Option<i64> {
         let allocated = now.seq;
         let now = Horizon { seq: now.seq.min(self.seen), ..now };
-        let over = self.horizons.iter().rposition(|seen| seen.is_over(MARGIN, at, now.oldest));
+        let over =
+            self.horizons.iter().rposition(|seen| seen.is_over(MARGIN, during.start, now.oldest));
         let safe = over.map(|last| {
             self.horizons.drain(..last);
             self.horizons[0].horizon.seq
@@ -373,7 +388,7 @@ impl Lanes {
                     keep
                 });
             }
-            self.horizons.push_back(Snapshot { at: ended, horizon: now, allocated });
+            self.horizons.push_back(Snapshot { at: during.end, horizon: now, allocated });
         }
         safe
     }

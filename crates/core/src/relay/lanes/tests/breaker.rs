@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::relay::lanes::publish::breaker::{Allows, Breaker};
+use crate::relay::lanes::sink::breaker::{Allows, Breaker};
 
 #[test]
 fn a_wave_of_failures_is_one_failure() {

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop_oneof, proptest};
 
+use super::retry;
 use crate::lane::Lane;
 use crate::message::Message;
-use crate::relay::lanes::order::{Offer, Offered, Window};
+use crate::relay::lanes::order::{Answered, Offer, Offered, Window};
+use crate::store::Outcome;
 
-fn offer(seq: i64, key: Option<&str>, fetch: u64) -> Offer {
+fn offer(seq: i64, key: Option<&str>) -> Offer {
     let message = Message::builder("test", "t").body("body").build().expect("valid");
     Offer {
-        fetch,
-        fetches_started: 0,
         seq,
         lane: Lane(u16::try_from(seq % 3).expect("small")),
         epoch: 1,
@@ -34,34 +34,34 @@ fn next(window: &mut Window) -> Option<i64> {
 #[test]
 fn strict_order_has_one_message_in_flight() {
     let mut window = Window::strict(1);
-    window.offer(offer(1, Some("a"), 1));
-    window.offer(offer(2, None, 1));
-    window.offer(offer(3, Some("b"), 1));
+    window.offer(offer(1, Some("a")));
+    window.offer(offer(2, None));
+    window.offer(offer(3, Some("b")));
     for seq in 1..=3 {
         assert_eq!(next(&mut window), Some(seq));
         assert_eq!(next(&mut window), None);
-        assert!(window.confirmed(seq).is_some());
+        window.confirm(seq);
     }
 }
 
 #[test]
 fn a_row_that_committed_late_goes_before_what_has_not_begun() {
     let mut window = Window::strict(1);
-    window.offer(offer(5, None, 1));
-    window.offer(offer(7, None, 1));
-    window.offer(offer(2, Some("a"), 2));
+    window.offer(offer(5, None));
+    window.offer(offer(7, None));
+    window.offer(offer(2, Some("a")));
     assert_eq!(next(&mut window), Some(2), "5 was first in line and had not begun");
-    window.offer(offer(1, None, 3));
-    window.confirmed(2);
+    window.offer(offer(1, None));
+    window.confirm(2);
     assert_eq!(next(&mut window), Some(1));
-    window.confirmed(1);
+    window.confirm(1);
     assert_eq!(next(&mut window), Some(5));
-    window.requeue(5, true, true);
-    window.offer(offer(4, None, 4));
+    window.requeue(5, Answered::No { alone: true });
+    window.offer(offer(4, None));
     assert_eq!(next(&mut window), Some(4));
-    window.confirmed(4);
+    window.confirm(4);
     assert_eq!(next(&mut window), Some(5));
-    window.confirmed(5);
+    window.confirm(5);
     assert_eq!(next(&mut window), Some(7));
 }
 
@@ -69,25 +69,28 @@ fn a_row_that_committed_late_goes_before_what_has_not_begun() {
 fn strict_order_evicts_all_rows_until_a_failure_is_settled() {
     let mut window = Window::strict(1);
     for seq in 1..=4 {
-        window.offer(offer(seq, None, 1));
+        window.offer(offer(seq, None));
     }
     assert_eq!(next(&mut window), Some(1));
-    assert_eq!(window.failed(1).len(), 3, "they are read again, from three lanes");
-    assert_eq!(window.offer(offer(2, None, 2)), Offered::Refused);
-    window.settled(1, 7);
-    assert_eq!(window.offer(offer(2, Some("x"), 7)), Offered::Refused, "fetch 7 may be older");
-    assert_eq!(window.offer(offer(1, None, 7)), Offered::Known);
-    assert_eq!(window.offer(offer(1, None, 8)), Offered::Taken);
+    retry(&mut window, 1, true);
+    assert_eq!(window.take_rewinds().len(), 3, "they are read again, from three lanes");
+    assert_eq!(window.offer(offer(2, None)), Offered::Refused);
+    window.settled(1);
+    assert_eq!(window.offer(offer(2, Some("x"))), Offered::Refused, "a running read may be older");
+    assert_eq!(window.offer(offer(1, None)), Offered::Known);
+    window.drop_settled();
+    assert_eq!(window.offer(offer(1, None)), Offered::Taken);
 }
 
 #[test]
 fn strict_order_lets_nothing_pass_held_rows() {
     let mut window = Window::strict(1);
-    window.offer(Offer { blocker: true, waiting: true, ..offer(1, Some("k"), 1) });
-    window.offer(offer(9, None, 1));
+    window.offer(Offer { blocker: true, waiting: true, ..offer(1, Some("k")) });
+    window.offer(offer(9, None));
     assert_eq!(next(&mut window), Some(1));
-    let confirmed = window.confirmed(1).expect("it was there");
-    assert_eq!((confirmed.releases, confirmed.evicted.len()), (true, 1));
+    window.confirm(1);
+    let outcome = window.take_decided().next().map(|decided| decided.result.outcome);
+    assert_eq!((outcome, window.rows()), (Some(Outcome::Published { releases: true }), 1));
     assert_eq!(next(&mut window), None, "2 may be held, and is let go by the settlement");
 }
 
@@ -95,18 +98,18 @@ fn strict_order_lets_nothing_pass_held_rows() {
 fn a_non_holding_failure_releases_its_key() {
     let mut window = Window::new(1);
     for seq in 1..=3 {
-        window.offer(offer(seq, Some("k"), 1));
+        window.offer(offer(seq, Some("k")));
     }
     assert_eq!(next(&mut window), Some(1));
     assert_eq!(next(&mut window), None);
-    window.passed(1);
+    retry(&mut window, 1, false);
     assert_eq!(next(&mut window), Some(2));
-    window.settled(1, 1);
-    window.fetches_ended(1);
-    assert_eq!(window.offer(offer(1, Some("k"), 2)), Offered::Taken, "it comes again, behind");
-    window.confirmed(2);
+    window.settled(1);
+    window.drop_settled();
+    assert_eq!(window.offer(offer(1, Some("k"))), Offered::Taken, "it comes again, behind");
+    window.confirm(2);
     assert_eq!(next(&mut window), Some(3));
-    window.confirmed(3);
+    window.confirm(3);
     assert_eq!(next(&mut window), Some(1));
 }
 
@@ -154,7 +157,7 @@ proptest! {
                     };
                     top = top.max(seq);
                     if !gone.contains(&seq) && flying != Some(seq)
-                        && window.offer(offer(seq, Some(["a", "b"][usize::from(seq % 2 == 0)]), 1)) == Offered::Taken
+                        && window.offer(offer(seq, Some(["a", "b"][usize::from(seq % 2 == 0)]))) == Offered::Taken
                     {
                         waiting.insert(seq);
                     }
@@ -172,20 +175,20 @@ proptest! {
                 Event::Confirm | Event::Pass => {
                     if let Some(seq) = flying.take() {
                         match event {
-                            Event::Pass => window.passed(seq),
-                            _ => assert!(window.confirmed(seq).is_some()),
+                            Event::Pass => retry(&mut window, seq, false),
+                            _ => window.confirm(seq),
                         }
                         gone.insert(seq);
                     }
                 }
                 Event::Back(unknown) => {
                     if let Some(seq) = flying.take() {
-                        window.requeue(seq, unknown, true);
+                        window.requeue(seq, if unknown { Answered::No { alone: true } } else { Answered::Yes });
                         waiting.insert(seq);
                     }
                 }
                 Event::Forget => {
-                    window.evict_queued(false, |lane| lane == Lane(0));
+                    window.evict_queued(|lane| lane == Lane(0));
                     waiting.retain(|seq| seq % 3 != 0);
                 }
             }

@@ -9,8 +9,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::relay::lanes::Engine;
-use crate::store::{Outcome, Reading};
+use crate::relay::Parts;
+use crate::relay::lanes::config::Fill;
+use crate::relay::lanes::order::Window;
+use crate::relay::lanes::sink::{Room, Sink};
+use crate::relay::lanes::watermark::Lanes;
+use crate::store::Outcome;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// Keys that together publish this many rows a second drain about as fast as they could be held.
@@ -24,7 +28,7 @@ const BUSY_ROWS_MIN: usize = 4;
 /// Shown as the blocker's last error.
 const REASON: &str = "not a failure: the key's backlog is held so that other keys can go first";
 
-pub(crate) struct BusyKeys {
+pub(super) struct BusyKeys {
     checked_at: Instant,
     /// The busy keys of the last check, with the rows that each had published.
     seen: HashMap<Arc<str>, u64>,
@@ -35,63 +39,59 @@ pub(crate) struct BusyKeys {
 }
 
 impl BusyKeys {
-    pub(crate) fn new(now: Instant) -> Self {
+    pub(super) fn new(now: Instant) -> Self {
         Self { checked_at: now, seen: HashMap::new(), slow_checks: 0, chosen: HashSet::new() }
     }
-}
 
-impl Engine {
     /// Chooses the keys that have kept rows unread since the last check. It needs no deadline,
     /// because it matters only when such a key publishes, which wakes the loop.
-    pub(crate) fn watch_busy_keys(&mut self, now: Instant) {
-        let elapsed = now - self.busy.checked_at;
+    pub(super) fn watch(&mut self, parts: &Parts, lanes: &Lanes, sinks: &[Sink], room: Room<'_>) {
+        let Room { window, now, .. } = room;
+        let elapsed = now - self.checked_at;
         if elapsed < CHECK_EVERY {
             return;
         }
-        self.busy.checked_at = now;
-        let before = std::mem::take(&mut self.busy.seen);
-        let slow_checks = std::mem::take(&mut self.busy.slow_checks);
-        self.busy.chosen.clear();
-        if !self.window.has_streams_enabled() || self.reading() != Reading::Lanes {
+        self.checked_at = now;
+        let before = std::mem::take(&mut self.seen);
+        let slow_checks = std::mem::take(&mut self.slow_checks);
+        self.chosen.clear();
+        let is_full = !room.is_below(Fill::ThreeQuarters) || window.bytes() >= room.free_bytes();
+        let cap = parts.lane_cap(lanes.len());
+        if !parts.can_hold_backlog() || (!is_full && window.rows() < cap) {
             return;
         }
-        let (is_full, cap) = (self.is_window_full(now), self.lane_cap());
-        if !is_full && self.window.rows() < cap {
-            return;
-        }
-        let rows_min = (self.window.rows() / BUSY_PART).max(BUSY_ROWS_MIN);
-        let keys = self.window.long_queues(rows_min).filter(|(_, head, _)| {
-            (is_full || self.window.queued_in(head.lane) >= cap)
-                && !self.sinks[head.sink].breaker.is_open()
+        let rows_min = (window.rows() / BUSY_PART).max(BUSY_ROWS_MIN);
+        let keys = window.long_queues(rows_min).filter(|(_, head, _)| {
+            (is_full || window.queued_in(head.lane) >= cap) && !sinks[head.sink].breaker().is_open()
         });
-        self.busy.seen = keys.map(|(key, _, published)| (Arc::clone(key), published)).collect();
-        let still = self.busy.seen.iter().filter_map(|(key, published)| {
+        self.seen = keys.map(|(key, _, published)| (Arc::clone(key), published)).collect();
+        let still = self.seen.iter().filter_map(|(key, published)| {
             Some((key, published.saturating_sub(*before.get(key)?)))
         });
         let published: u64 = still.clone().map(|(_, published)| published).sum();
         let is_slow = u128::from(published) * 1_000 < FAST_ROWS_PER_SECOND * elapsed.as_millis();
         if is_slow && still.clone().next().is_some() {
-            self.busy.slow_checks = slow_checks.saturating_add(u32::from(published > 0));
+            self.slow_checks = slow_checks.saturating_add(u32::from(published > 0));
         }
-        if self.busy.slow_checks >= SLOW_CHECKS_MIN {
-            self.busy.chosen = still.map(|(key, _)| Arc::clone(key)).collect();
+        if self.slow_checks >= SLOW_CHECKS_MIN {
+            self.chosen = still.map(|(key, _)| Arc::clone(key)).collect();
         }
     }
 
     /// Makes a row that was about to be published its key's blocker, if the key was chosen. All
     /// earlier rows are confirmed by then, so none can be overtaken. Returns whether it did.
-    pub(crate) fn hold_if_busy(&mut self, seq: i64) -> bool {
-        if self.busy.chosen.is_empty() {
+    pub(super) fn hold(&mut self, seq: i64, window: &mut Window) -> bool {
+        if self.chosen.is_empty() {
             return false;
         }
         // Delayed rows are ordered by their due times, which a stream would ignore.
-        let entry = self.window.get(seq).filter(|entry| {
+        let entry = window.get(seq).filter(|entry| {
             let is_delayed = entry.message.as_ref().is_some_and(|one| one.due_at().is_some());
             !is_delayed && !entry.holds_others() && entry.unknown == 0
         });
-        let Some((attempts, sink, key)) = entry.and_then(|entry| {
-            Some((entry.attempts, entry.sink, self.busy.chosen.take(entry.key.as_ref()?)?))
-        }) else {
+        let Some((attempts, key)) =
+            entry.and_then(|entry| Some((entry.attempts, self.chosen.take(entry.key.as_ref()?)?)))
+        else {
             return false;
         };
         tracing::info!(
@@ -99,15 +99,10 @@ impl Engine {
             seq,
             "holding a key's backlog so that others can go first"
         );
-        self.sinks[sink].failures.ended(seq);
-        self.window.expect_stream(&key);
+        window.expect_stream(&key);
         let error = REASON.to_owned();
-        self.decide(
-            seq,
-            Outcome::Retry { after: Duration::ZERO, error, attempts, holds: true },
-            None,
-        );
-        self.block_or_advance_key(seq, true);
+        let outcome = Outcome::Retry { after: Duration::ZERO, error, attempts, holds: true };
+        window.decide(seq, outcome.into());
         true
     }
 }

@@ -5,19 +5,15 @@ use std::sync::Arc;
 
 use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop_oneof, proptest};
 
+use super::retry;
 use crate::lane::Lane;
 use crate::message::Message;
-use crate::relay::lanes::order::{Offer, Offered, Window};
+use crate::relay::lanes::order::{Answered, Offer, Offered, Rewind, Window};
+use crate::store::Outcome;
 
 fn offer(seq: i64, key: Option<&str>) -> Offer {
-    offer_of_fetch(seq, key, u64::MAX)
-}
-
-fn offer_of_fetch(seq: i64, key: Option<&str>, fetch: u64) -> Offer {
     let message = Message::builder("test", "t").body(vec![0; 10]).build().expect("valid");
     Offer {
-        fetch,
-        fetches_started: 0,
         seq,
         lane: Lane(0),
         epoch: 1,
@@ -30,10 +26,6 @@ fn offer_of_fetch(seq: i64, key: Option<&str>, fetch: u64) -> Offer {
         due: None,
         message: Some(Arc::new(message)),
     }
-}
-
-fn known(window: &Window) -> Vec<i64> {
-    window.known(&std::iter::once((Lane(0), 0)).collect())
 }
 
 #[test]
@@ -50,23 +42,22 @@ fn one_message_of_a_key_is_in_flight_at_a_time_and_in_order() {
         "a message without a key waits for none"
     );
     assert!(window.next(0).is_none());
-    window.confirmed(1);
+    window.confirm(1);
     assert_eq!(window.next(0).map(|(seq, _)| seq), Some(2));
 }
 
 #[test]
 fn a_row_that_is_about_to_be_held_is_not_overtaken_if_its_blocker_vanishes() {
     let mut window = Window::new(1);
-    window.offer(Offer { message: None, ..offer_of_fetch(5, Some("k"), 1) });
-    window.blocked(5);
-    assert_eq!(window.offer(offer_of_fetch(6, Some("k"), 2)), Offered::Refused);
-    assert_eq!(window.offer(offer_of_fetch(4, Some("k"), 2)), Offered::Taken);
-    window.dismissed(5, 3);
-    assert_eq!(window.offer(offer_of_fetch(6, Some("k"), 3)), Offered::Refused, "3 skipped 5");
-    assert_eq!(window.offer(offer_of_fetch(5, Some("k"), 4)), Offered::Taken);
-    assert_eq!(window.offer(offer_of_fetch(6, Some("k"), 4)), Offered::Taken);
-    window.fetches_ended(3);
-    assert_eq!(window.settled_rows(), 0);
+    window.offer(Offer { message: None, ..offer(5, Some("k")) });
+    window.decide(5, Outcome::Held.into());
+    assert_eq!(window.offer(offer(6, Some("k"))), Offered::Refused);
+    assert_eq!(window.offer(offer(4, Some("k"))), Offered::Taken);
+    window.settled(5);
+    assert_eq!(window.offer(offer(6, Some("k"))), Offered::Refused, "the read skipped 5");
+    window.drop_settled();
+    assert_eq!(window.offer(offer(5, Some("k"))), Offered::Taken);
+    assert_eq!(window.offer(offer(6, Some("k"))), Offered::Taken);
 }
 
 #[test]
@@ -75,12 +66,14 @@ fn a_failed_key_is_refused_until_settled_and_older_fetches_end() {
     window.offer(offer(1, Some("k")));
     window.offer(offer(2, Some("k")));
     let _ = window.next(0);
-    assert_eq!(window.failed(1), vec![Lane(0)], "the follower is forgotten");
+    retry(&mut window, 1, true);
+    assert_eq!(window.take_rewinds(), [(Lane(0), Rewind::Key)].into(), "2 is evicted");
     assert_eq!(window.offer(offer(2, Some("k"))), Offered::Refused);
-    window.settled(1, 7);
-    let refused = window.offer(offer_of_fetch(2, Some("k"), 7));
-    assert_eq!(refused, Offered::Refused, "fetch 7 may still show it free");
-    assert_eq!(window.offer(offer_of_fetch(2, Some("k"), 8)), Offered::Taken);
+    window.settled(1);
+    let refused = window.offer(offer(2, Some("k")));
+    assert_eq!(refused, Offered::Refused, "a running read may still show it free");
+    window.drop_settled();
+    assert_eq!(window.offer(offer(2, Some("k"))), Offered::Taken);
 }
 
 #[test]
@@ -88,12 +81,13 @@ fn what_a_blocker_held_goes_before_anything_later() {
     let mut window = Window::new(1);
     window.offer(Offer { blocker: true, waiting: true, ..offer(1, Some("k")) });
     let _ = window.next(0);
-    window.confirmed(1);
+    window.confirm(1);
     // Rows 2 and 3 are held in the store. Row 4 was sent while they were being released.
-    assert_eq!(window.offer(offer_of_fetch(4, Some("k"), 5)), Offered::Refused);
-    window.settled(1, 6);
-    assert_eq!(window.offer(offer_of_fetch(4, Some("k"), 6)), Offered::Refused);
-    assert_eq!(window.offer(offer_of_fetch(2, Some("k"), 7)), Offered::Taken);
+    assert_eq!(window.offer(offer(4, Some("k"))), Offered::Refused);
+    window.settled(1);
+    assert_eq!(window.offer(offer(4, Some("k"))), Offered::Refused);
+    window.drop_settled();
+    assert_eq!(window.offer(offer(2, Some("k"))), Offered::Taken);
 }
 
 #[test]
@@ -103,11 +97,12 @@ fn a_parked_message_holds_only_later_messages() {
         window.offer(Offer { sink, ..offer(seq, Some("k")) });
     }
     assert_eq!(window.next(0).map(|(seq, _)| seq), Some(1));
-    assert_eq!(window.parked(3), vec![Lane(0)], "4 is forgotten");
-    window.confirmed(1);
+    window.park(3, "mark".into());
+    assert!(window.get(4).is_none());
+    window.confirm(1);
     assert!(window.next(0).is_none(), "2 leaves through the other outlet");
     assert_eq!(window.next(1).map(|(seq, _)| seq), Some(2));
-    window.confirmed(2);
+    window.confirm(2);
     assert!(window.next(0).is_none() && window.next(1).is_none());
     assert_eq!(window.offer(offer(4, Some("k"))), Offered::Refused);
     assert_eq!((window.rows_of(0), window.rows_of(1)), (0, 0));
@@ -120,13 +115,13 @@ fn an_isolated_publish_blocks_no_other_queue() {
     window.offer(offer(2, None));
     for _ in 0..2 {
         assert_eq!(window.next(0).map(|(seq, _)| seq), Some(1));
-        window.requeue(1, true, true);
+        window.requeue(1, Answered::No { alone: true });
     }
     window.offer(Offer { sink: 1, ..offer(3, None) });
     assert_eq!(window.next(1).map(|(seq, _)| seq), Some(3));
     assert_eq!(window.next(0).map(|(seq, _)| seq), Some(1), "alone in its own queue");
     assert!(window.next(0).is_none());
-    window.confirmed(3);
+    window.confirm(3);
     window.offer(Offer { sink: 1, ..offer(4, None) });
     assert_eq!(window.next(1).map(|(seq, _)| seq), Some(4));
 }
@@ -136,11 +131,11 @@ fn a_settled_row_stays_known_to_earlier_fetches() {
     let mut window = Window::new(1);
     window.offer(offer(1, None));
     let _ = window.next(0);
-    window.confirmed(1);
-    window.settled(1, 3);
+    window.confirm(1);
+    window.settled(1);
     assert_eq!(window.rows(), 0);
-    assert_eq!(window.offer(offer_of_fetch(1, None, 3)), Offered::Known);
-    window.fetches_ended(3);
+    assert_eq!(window.offer(offer(1, None)), Offered::Known);
+    window.drop_settled();
     assert_eq!(window.offer(offer(1, None)), Offered::Taken, "and not for ever");
 }
 
@@ -151,47 +146,23 @@ fn two_unknown_outcomes_isolate_a_message() {
     window.offer(offer(2, None));
     for _ in 0..2 {
         assert_eq!(window.next(0).map(|(seq, _)| seq), Some(1));
-        window.requeue(1, true, true);
+        window.requeue(1, Answered::No { alone: true });
     }
     assert_eq!(window.next(0).map(|(seq, _)| seq), Some(1));
     assert!(window.next(0).is_none(), "nothing flies beside it");
-    window.confirmed(1);
+    window.confirm(1);
     assert_eq!(window.next(0).map(|(seq, _)| seq), Some(2));
-}
-
-#[test]
-fn a_failed_row_is_accepted_by_the_first_fetch_after_settling() {
-    let mut window = Window::new(1);
-    window.offer(offer(1, Some("k")));
-    let _ = window.next(0);
-    window.failed(1);
-    window.settled(1, 7);
-    assert!(known(&window).is_empty(), "a new fetch shows it as it is");
-    assert_eq!(window.offer(offer_of_fetch(1, Some("k"), 7)), Offered::Known, "as it was");
-    assert_eq!(window.offer(offer_of_fetch(1, Some("k"), 8)), Offered::Taken);
-    window.fetches_ended(8);
-    assert_eq!((window.rows(), window.settled_rows()), (1, 0), "fetch 5 may run for minutes");
 }
 
 #[test]
 fn a_stale_queue_entry_starts_no_second_message_of_a_key() {
     let mut window = Window::new(1);
     window.offer(offer(5, Some("k")));
-    assert!(window.evict(5).is_some(), "its lane is lost, and the queue still names it");
+    window.evict(5);
     window.offer(offer(7, Some("k")));
     window.offer(offer(5, Some("k")));
     assert_eq!(window.next(0).map(|(seq, _)| seq), Some(7));
     assert!(window.next(0).is_none(), "5 waits behind 7 now");
-}
-
-#[test]
-fn a_result_that_changed_nothing_is_forgotten_at_once() {
-    let mut window = Window::new(1);
-    window.offer(Offer { message: None, ..offer(2, Some("k")) });
-    window.dismissed(2, 9);
-    assert!(known(&window).is_empty(), "the next fetch has to find it");
-    window.fetches_ended(9);
-    assert_eq!((window.rows(), window.settled_rows()), (0, 0));
 }
 
 #[derive(Debug, Clone)]
@@ -228,7 +199,6 @@ struct Watcher {
     in_flight: BTreeSet<i64>,
     decided: BTreeMap<i64, bool>,
     first_sent: HashMap<String, i64>,
-    settled: u64,
 }
 
 impl Watcher {
@@ -282,55 +252,55 @@ proptest! {
                     }
                 }
                 Event::Park(n) => {
-                    let queued = window.queued_of(|_, _| true);
+                    let queued = window.parkable(|_, _| true);
                     if let Some(seq) = Watcher::pick(queued.into_iter(), n) {
                         watcher.decided.insert(seq, true);
-                        window.parked(seq);
+                        window.park(seq, "mark".into());
                     }
                 }
                 Event::Confirm(n) => {
                     if let Some(seq) = Watcher::pick(watcher.in_flight.iter().copied(), n) {
                         watcher.in_flight.remove(&seq);
                         watcher.decided.insert(seq, false);
-                        window.confirmed(seq);
+                        window.confirm(seq);
                     }
                 }
                 Event::Fail(n) => {
                     if let Some(seq) = Watcher::pick(watcher.in_flight.iter().copied(), n) {
                         watcher.in_flight.remove(&seq);
                         watcher.decided.insert(seq, true);
-                        window.failed(seq);
+                        retry(&mut window, seq, true);
                     }
                 }
                 Event::Back(n, unknown) => {
                     if let Some(seq) = Watcher::pick(watcher.in_flight.iter().copied(), n) {
                         let alone = watcher.in_flight.len() == 1;
                         watcher.in_flight.remove(&seq);
-                        window.requeue(seq, unknown, alone);
+                        window.requeue(seq, if unknown { Answered::No { alone } } else { Answered::Yes });
                     }
                 }
                 Event::Settle(n) => {
                     if let Some(seq) = Watcher::pick(watcher.decided.keys().copied(), n) {
                         watcher.decided.remove(&seq);
-                        watcher.settled += 1;
-                        window.settled(seq, watcher.settled);
+                        window.settled(seq);
                     }
                 }
-                Event::FetchesEnd => window.fetches_ended(watcher.settled),
-                Event::Forget => drop(window.evict_queued(false, |_| true)),
+                Event::FetchesEnd => _ = window.drop_settled(),
+                Event::Forget => window.evict_queued(|_| true),
             }
+            window.assert_invariants();
             assert_eq!(window.in_flight(), watcher.in_flight.len());
         }
         // In every case, once everything is settled the window is empty and its counts are zero.
-        window.evict_queued(false, |_| true);
+        window.evict_queued(|_| true);
         for seq in std::mem::take(&mut watcher.in_flight) {
-            window.confirmed(seq);
+            window.confirm(seq);
             watcher.decided.insert(seq, false);
         }
         for seq in watcher.decided.keys() {
-            window.settled(*seq, watcher.settled + 1);
+            window.settled(*seq);
         }
-        window.fetches_ended(watcher.settled + 1);
+        window.drop_settled();
         assert_eq!((window.rows(), window.bytes(), window.in_flight()), (0, 0, 0));
         assert_eq!(window.queued_in(Lane(0)), 0);
         for sink in 0..2 {

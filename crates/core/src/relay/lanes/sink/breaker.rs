@@ -62,6 +62,10 @@ impl Breaker {
         self.0.as_ref().filter(|open| !open.throttled).map(|open| open.until)
     }
 
+    pub(crate) fn opened_at(&self) -> Option<Instant> {
+        self.0.as_ref().map(|open| open.since)
+    }
+
     pub(crate) fn is_open(&self) -> bool {
         self.0.is_some()
     }

@@ -1,0 +1,402 @@
+//! The event loop. It owns all state, so nothing needs a lock. Store calls run as separate tasks,
+//! at most one of each kind, which keeps row decoding off the loop.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+
+use super::classify::Classifier;
+use super::config::STORE_BACKOFF;
+use super::control::backlog::{Counted, Counter};
+use super::control::gate::{GateKeeper, GateState};
+use super::control::handover::Handovers;
+use super::control::listener;
+use super::control::pause::{Pauses, Refreshed};
+use super::control::shutdown::{Phase, Shutdown};
+use super::control::sweep::Sweeper;
+use super::fetch::{Fetcher, Found, Read, Router};
+use super::lease::{Leased, Leases};
+use super::order::Window;
+use super::publish::Publishing;
+use super::settle::{Settlement, Settler};
+use super::sink::{Room, Sink};
+use super::watermark::Lanes;
+use crate::error::{Error, ErrorKind, Result};
+use crate::relay::Parts;
+use crate::relay::report::{RelayCounters, Report};
+use crate::relay::stall::Watchdog;
+
+/// Timeout for releasing the lanes at shutdown.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A finished store call.
+enum Event {
+    Leased(Leased),
+    Read(Read),
+    Settled(Settlement),
+    Refreshed(Result<Refreshed>),
+    Counted(Counted),
+    Swept(Result<u64>),
+}
+
+/// What outlasts a restart of the [`Engine`].
+struct Lasting {
+    /// One per target in route order, then one for the store's internal tasks.
+    sinks: Vec<Sink>,
+    counter: Counter,
+    gate: GateKeeper,
+    shutdown: Shutdown,
+}
+
+struct Engine {
+    parts: Arc<Parts>,
+    calls: JoinSet<Event>,
+    lanes: Lanes,
+    leases: Leases,
+    fetcher: Fetcher,
+    window: Window,
+    publishing: Publishing,
+    classifier: Classifier,
+    settler: Settler,
+    pauses: Pauses,
+    handovers: Handovers,
+    sweeper: Sweeper,
+    lasting: Lasting,
+}
+
+/// Runs until `stop` completes and all work is settled or cancelled.
+pub(crate) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send) -> RelayCounters {
+    let readiness = parts.readiness.clone();
+    let _receiving = readiness.receiving();
+    let _watchdog = Watchdog::spawn(
+        parts.detector(),
+        &mut parts.report,
+        parts.progress.clone(),
+        parts.readiness.clone(),
+        parts.gate.clone(),
+    );
+    let parts = Arc::new(parts);
+    let listener = listener::spawn(&parts);
+    let lasting = Lasting {
+        sinks: Sink::all(&parts),
+        counter: Counter::new(&parts),
+        gate: GateKeeper::new(&parts),
+        shutdown: Shutdown::new(&parts),
+    };
+    let mut engine = Engine::new(&parts, lasting, Instant::now());
+    let mut stop = pin!(stop.fuse());
+    while let Some(deadline) = engine.advance(Instant::now()) {
+        tokio::select! {
+            biased;
+            () = &mut stop => engine.lasting.shutdown.begin(&mut engine.window),
+            changed = engine.lasting.gate.changed() => engine.on_gate(changed),
+            Some(ended) = engine.calls.join_next() => match ended {
+                Ok(event) => engine.on_event(event, Instant::now()),
+                Err(error) => engine = engine.restart(&error),
+            },
+            () = engine.publishing.progressed() => {}
+            () = parts.wake.woken(), if engine.phase() != Phase::Stopping => engine.fetcher.wake(),
+            () = sleep_until(deadline) => {}
+        }
+    }
+    drop(listener);
+    // No store calls without the gate: let the leases expire.
+    if engine.lasting.gate.state() != GateState::Closed {
+        engine.leave().await;
+    }
+    // The remaining publishes are cancelled.
+    parts.progress.unknown(engine.window.in_flight() as u64);
+    parts.progress.are_in_flight(0);
+    parts.progress.tally()
+}
+
+impl Engine {
+    fn new(parts: &Arc<Parts>, lasting: Lasting, start: Instant) -> Self {
+        let window = match lasting.sinks.len() {
+            sinks if parts.is_strict() => Window::strict(sinks),
+            sinks => Window::new(sinks).with_streams(parts.store.reads_held()),
+        };
+        Self {
+            parts: Arc::clone(parts),
+            calls: JoinSet::new(),
+            lanes: Lanes::default(),
+            leases: Leases::new(parts, start),
+            fetcher: Fetcher::new(parts, start),
+            window,
+            publishing: Publishing::new(parts, start),
+            classifier: Classifier::new(parts),
+            settler: Settler::new(parts, start),
+            pauses: Pauses::new(parts, start),
+            handovers: Handovers::default(),
+            sweeper: Sweeper::new(parts, start),
+            lasting,
+        }
+    }
+
+    /// A store call panicked. Starts again from the store's state, as after a crash.
+    fn restart(mut self, error: &JoinError) -> Self {
+        self.store_failed(
+            Error::new(ErrorKind::Unexpected, "calling the store")
+                .subject(self.parts.store.address())
+                .detail(format!("the call was aborted: {error}")),
+        );
+        let now = Instant::now();
+        self.lasting.counter.call_ended(now);
+        Self::new(&self.parts, self.lasting, now + STORE_BACKOFF.first)
+    }
+
+    fn phase(&self) -> Phase {
+        self.lasting.shutdown.phase()
+    }
+
+    /// Runs every stage once. Returns when to do so again at the latest, or `None` once stopped.
+    fn advance(&mut self, now: Instant) -> Option<Instant> {
+        self.classify(now);
+        self.wind_down(now);
+        let is_open = self.lasting.gate.state() == GateState::Open;
+        let is_stopping = self.phase() == Phase::Stopping;
+        let is_working = is_open && !is_stopping;
+        // Renew first: some settlements block a renewal, and under load they run back to back.
+        let lease = (is_open && !self.settler.is_lowering_floors()).then(|| self.lease(now));
+        let publish = is_working.then(|| self.publish(now));
+        let settle = self.settle(now);
+        self.fetcher.catch_up(&mut self.lanes, &mut self.window);
+        let control = is_working.then(|| self.control(now));
+        let may_fetch = is_working && self.pauses.is_loaded() && self.leases.may_fetch();
+        let fetch = may_fetch.then(|| self.fetch(now));
+        self.observe();
+        let stop = self.lasting.shutdown.deadline();
+        if is_stopping && (self.is_settled() || stop <= Some(now)) {
+            return None;
+        }
+        let stages = [lease, publish, control, fetch].map(Option::flatten);
+        let deadlines = stages.into_iter().chain([settle, stop, self.publishing.deadline()]);
+        Some(deadlines.flatten().fold(now + Duration::from_secs(60), Instant::min))
+    }
+
+    fn classify(&mut self, now: Instant) {
+        let (phase, window, sinks) = (self.phase(), &mut self.window, &mut self.lasting.sinks);
+        while let Some(finished) = self.publishing.next_finished(window, sinks, now) {
+            let sink = &mut sinks[finished.sink];
+            self.classifier.classify(&finished, (&self.lanes, window, sink), phase, now);
+            // A pause that began during the publish skipped these rows.
+            self.pauses.park(finished.unconfirmed(), window);
+        }
+    }
+
+    /// Ends a drain that cannot go on, and yields the gate once the work is done.
+    fn wind_down(&mut self, now: Instant) {
+        if self.phase() == Phase::Draining {
+            let is_over = self.fetcher.is_failing()
+                || self.settler.is_failing()
+                || self.leases.is_failing()
+                || self.lasting.sinks.iter().any(|sink| sink.breaker().is_open())
+                || (self.leases.is_standing_by() && self.window.rows() == 0);
+            if is_over || self.lasting.shutdown.is_drain_spent(now) {
+                self.lasting.shutdown.end_drain(&mut self.window);
+            }
+        }
+        if self.lasting.gate.state() == GateState::Closing {
+            self.window.evict_unsent(|_| true);
+            if self.calls.is_empty() && !self.publishing.is_resetting() && self.is_settled() {
+                self.lasting.gate.release();
+            }
+        }
+    }
+
+    fn lease(&mut self, now: Instant) -> Option<Instant> {
+        let phase = self.phase();
+        let call = self.leases.begin(&self.lanes, &mut self.window, phase, now);
+        self.spawn(call, Event::Leased);
+        self.leases.deadline()
+    }
+
+    fn publish(&mut self, now: Instant) -> Option<Instant> {
+        let (window, sinks) = (&mut self.window, &mut self.lasting.sinks);
+        // Until its reset has ended, a client may still send a message that timed out.
+        if !self.publishing.is_resetting() {
+            self.handovers.park(&self.lanes, window, |seq| self.fetcher.forget(seq));
+        }
+        for sink in sinks.iter_mut() {
+            sink.keep_to_share(window, self.fetcher.is_skipping_rows(), now);
+        }
+        if let Some(term) = self.leases.term() {
+            self.publishing.begin((&self.lanes, window, sinks), term, now);
+        }
+        sinks.iter().filter_map(|sink| sink.deadline(now)).min()
+    }
+
+    fn settle(&mut self, now: Instant) -> Option<Instant> {
+        let linger = (self.phase() != Phase::Stopping).then(|| self.fetcher.linger());
+        let call = self.settler.begin(&mut self.window, linger, self.leases.is_renewing(), now);
+        self.spawn(call, Event::Settled);
+        self.settler.deadline(linger, now)
+    }
+
+    fn control(&mut self, now: Instant) -> Option<Instant> {
+        let is_idle = self.fetcher.is_idle(&self.window, now);
+        let room = Room::new(&self.parts, &self.window, &self.lasting.sinks, now);
+        let refresh = self.pauses.begin(room, is_idle, now);
+        self.spawn(refresh, Event::Refreshed);
+        let sweep = self.sweeper.begin(&self.lanes, now);
+        self.spawn(sweep, Event::Swept);
+        let count = self.lasting.counter.begin(&self.lanes, now);
+        self.spawn(count, Event::Counted);
+        self.pauses
+            .deadline(is_idle)
+            .into_iter()
+            .chain(self.lasting.counter.deadline(&self.lanes))
+            .min()
+    }
+
+    fn fetch(&mut self, now: Instant) -> Option<Instant> {
+        let (phase, sinks) = (self.phase(), &self.lasting.sinks);
+        let tables = (&mut self.lanes, &mut self.window, sinks.as_slice());
+        for call in self.fetcher.begin(tables, phase, !self.pauses.is_empty(), now) {
+            self.calls.spawn(call.map(Event::Read));
+        }
+        self.fetcher.deadline(&self.lanes, Room::new(&self.parts, &self.window, sinks, now))
+    }
+
+    fn spawn<T: 'static>(
+        &mut self,
+        call: Option<impl Future<Output = T> + Send + 'static>,
+        event: fn(T) -> Event,
+    ) {
+        if let Some(call) = call {
+            self.calls.spawn(call.map(event));
+        }
+    }
+
+    fn observe(&self) {
+        let (window, progress) = (&self.window, &self.parts.progress);
+        if cfg!(debug_assertions) {
+            window.assert_invariants();
+            self.lanes.assert_invariants();
+        }
+        let down = self.lasting.sinks.iter().filter(|sink| sink.breaker().is_open());
+        progress.targets_are_down(down.count() as u64);
+        let [rows, bytes, in_flight, lanes] =
+            [window.rows(), window.bytes(), window.in_flight(), self.lanes.len()].map(|n| n as u64);
+        progress.gauge(rows, bytes, in_flight, lanes);
+    }
+
+    fn is_settled(&self) -> bool {
+        self.window.in_flight() == 0 && !self.window.has_decided() && self.settler.is_idle()
+    }
+
+    fn on_gate(&mut self, changed: Result<()>) {
+        self.fetcher.want();
+        if let Err(error) = changed {
+            self.parts.emit(&Report::GateFailed(error));
+            self.lasting.shutdown.end_drain(&mut self.window);
+        }
+    }
+
+    fn on_event(&mut self, event: Event, now: Instant) {
+        let worked = match event {
+            Event::Read(read) => self.on_read(read, now),
+            Event::Settled(settlement) => self.on_settled(settlement, now),
+            Event::Refreshed(result) => self.on_refreshed(result, now),
+            Event::Leased(leased) => return self.on_leased(leased, now),
+            Event::Counted(counted) => return self.lasting.counter.counted(counted, now),
+            Event::Swept(result) => return self.sweeper.swept(&result, now),
+        };
+        if let Err(error) = worked {
+            self.leases.work_failed(&error, now);
+            self.store_failed(error);
+        }
+    }
+
+    fn on_leased(&mut self, leased: Leased, now: Instant) {
+        let phase = self.phase();
+        match self.leases.leased(leased, (&mut self.lanes, &mut self.window), phase, now) {
+            Ok(gained) => {
+                self.store_succeeded();
+                if gained > 0 {
+                    self.fetcher.want();
+                }
+            }
+            Err(error) => self.store_failed(error),
+        }
+    }
+
+    fn on_read(&mut self, read: Read, now: Instant) -> Result<()> {
+        let router = Router::new(&self.parts, &self.lasting.sinks, &self.pauses, now);
+        let found = self.fetcher.ended(read, (&mut self.lanes, &mut self.window), &router, now)?;
+        self.pauses.polled(found == Found::Idle, now);
+        if found == Found::Drained {
+            self.lasting.shutdown.end_drain(&mut self.window);
+        }
+        self.store_succeeded();
+        Ok(())
+    }
+
+    fn on_settled(&mut self, settlement: Settlement, now: Instant) -> Result<()> {
+        let is_leaving =
+            self.phase() == Phase::Stopping || self.lasting.gate.state() != GateState::Open;
+        let tables = (&mut self.lanes, &mut self.window);
+        if let Some(written) = self.settler.ended(settlement, tables, is_leaving, now)? {
+            self.fetcher.settled(written.rows, &written.released);
+            written.due_at.inspect(|at| self.fetcher.want_waiting(*at));
+            self.store_succeeded();
+        }
+        Ok(())
+    }
+
+    fn on_refreshed(&mut self, result: Result<Refreshed>, now: Instant) -> Result<()> {
+        let Refreshed { resumed, requests, .. } =
+            self.pauses.refreshed(result, &mut self.window, now)?;
+        let has_notices =
+            self.handovers.update(requests, &self.window, &mut self.lasting.sinks, now);
+        if has_notices || resumed > 0 {
+            self.fetcher.want_waiting(now);
+        }
+        self.store_succeeded();
+        Ok(())
+    }
+
+    fn store_failed(&self, error: Error) {
+        // Failures during shutdown do not affect readiness.
+        if self.phase() == Phase::Running {
+            self.parts.readiness.set(false);
+        }
+        self.parts.progress.store_failures(1);
+        self.parts.emit(&Report::StoreFailed(error));
+    }
+
+    /// Marks the relay ready unless another kind of store call is failing.
+    fn store_succeeded(&mut self) {
+        if !(self.fetcher.is_failing() || self.settler.is_failing() || self.pauses.is_failing()) {
+            self.leases.work_succeeded();
+            if !self.leases.is_failing() {
+                self.parts.readiness.set(true);
+            }
+        }
+    }
+
+    /// Completes a graceful stop by releasing the lanes.
+    async fn leave(&mut self) {
+        let deadline = Instant::now() + LEAVE_TIMEOUT;
+        // A running call may be acquiring lanes, which would otherwise stay leased after the stop.
+        let renewed = async {
+            while self.leases.is_renewing()
+                && let Some(ended) = self.calls.join_next().await
+            {
+                if let Ok(Event::Leased(leased)) = ended {
+                    self.on_leased(leased, Instant::now());
+                }
+            }
+        };
+        timeout(LEAVE_TIMEOUT / 2, renewed).await.ok();
+        self.calls.shutdown().await;
+        let request = self.leases.last_request(&self.lanes, &self.window, Instant::now());
+        if !matches!(timeout_at(deadline, self.parts.store.lease(&request)).await, Ok(Ok(_))) {
+            tracing::warn!("failed to release the lanes; their leases will expire");
+        }
+    }
+}

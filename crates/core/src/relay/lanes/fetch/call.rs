@@ -1,0 +1,88 @@
+//! The store calls of one fetch or scan.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::senders::Check;
+use super::size::FetchSize;
+use crate::error::Result;
+use crate::relay::Parts;
+use crate::relay::lanes::order::Window;
+use crate::relay::lanes::watermark::Lanes;
+use crate::store::{FetchRequest, FetchResult, LaneCursor, Reading};
+
+pub(super) struct Call {
+    parts: Arc<Parts>,
+    pub(super) request: FetchRequest,
+    pub(super) check: Check,
+    /// If set, nothing is read unless the store has work within this time.
+    pub(super) idle_within: Option<Duration>,
+}
+
+pub(super) struct Completed {
+    pub(super) request: FetchRequest,
+    pub(super) check: Check,
+    pub(super) during: Range<Instant>,
+    pub(super) on_boot_clock: Range<Duration>,
+    /// `None` if the store was idle.
+    pub(super) result: Result<Option<FetchResult>>,
+}
+
+impl Completed {
+    pub(super) fn took(&self) -> Duration {
+        self.during.end - self.during.start
+    }
+}
+
+impl Call {
+    /// A read of the ready rows that the window lacks. The caller sets its limits.
+    pub(super) fn new(
+        parts: &Arc<Parts>,
+        reading: Reading,
+        mut from: Vec<LaneCursor>,
+        lanes: &Lanes,
+        window: &Window,
+    ) -> Option<Self> {
+        // Otherwise the row limit would always starve the same lanes.
+        let first = fastrand::choice(0..from.len())?;
+        from.rotate_left(first);
+        // Other modes, and stores without horizons, may return rows below `after`.
+        let is_exact = reading == Reading::Lanes && lanes.has_horizons();
+        let afters = from.iter().map(|from| (from.lane, if is_exact { from.after } else { 0 }));
+        let known = window.known(&afters.collect());
+        let request =
+            FetchRequest { reading, lanes: from, ready: true, known, ..Default::default() };
+        parts.progress.looks(1);
+        Some(Self { parts: Arc::clone(parts), request, check: Check::default(), idle_within: None })
+    }
+
+    pub(super) fn limited(mut self, size: &FetchSize) -> Self {
+        let FetchRequest { rows_max, bytes_max, .. } = &mut self.request;
+        (*rows_max, *bytes_max) = size.limit((*rows_max, *bytes_max));
+        self
+    }
+
+    pub(super) async fn run(mut self) -> Completed {
+        let (started, since_boot) = (Instant::now(), self.parts.clock.since_boot());
+        let result = self.read().await;
+        let during = started..Instant::now();
+        let on_boot_clock = since_boot..self.parts.clock.since_boot();
+        Completed { request: self.request, check: self.check, during, on_boot_clock, result }
+    }
+
+    async fn read(&mut self) -> Result<Option<FetchResult>> {
+        let store = self.parts.store.as_ref();
+        if let Some(within) = self.idle_within
+            && store.is_idle(&self.request.lanes, within).await?
+        {
+            return Ok(None);
+        }
+        self.check.before_fetch(store).await?;
+        let response = store.look(&self.request).await?;
+        self.check.after_fetch(store).await?;
+        Ok(Some(response))
+    }
+}

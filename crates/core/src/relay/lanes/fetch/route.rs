@@ -1,0 +1,128 @@
+//! Routes fetched rows, checks them against their target and offers them to the window.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use crate::message::Message;
+use crate::publisher::PublishError;
+use crate::relay::Parts;
+use crate::relay::lanes::control::pause::Pauses;
+use crate::relay::lanes::order::{Offer, Offered, Source, Window};
+use crate::relay::lanes::retry::{self, Penalty};
+use crate::relay::lanes::sink::Sink;
+use crate::store::{Content, Outcome, QuarantineReason, Row};
+
+pub(crate) struct Router<'a> {
+    parts: &'a Parts,
+    sinks: &'a [Sink],
+    pauses: &'a Pauses,
+    now: Instant,
+}
+
+/// Why a fetched row is not published.
+enum Obstacle {
+    /// It is held or parked.
+    Waits(Outcome),
+    Undecodable(String),
+    Unfit(Arc<Message>, Penalty, PublishError),
+}
+
+impl<'a> Router<'a> {
+    pub(crate) fn new(
+        parts: &'a Parts,
+        sinks: &'a [Sink],
+        pauses: &'a Pauses,
+        now: Instant,
+    ) -> Self {
+        Self { parts, sinks, pauses, now }
+    }
+
+    pub(super) fn offer(
+        &self,
+        row: Row,
+        epoch: i64,
+        source: Source,
+        window: &mut Window,
+    ) -> Offered {
+        let Row { seq, lane, key, attempts, blocker, waiting, age, content } = row;
+        let (sink, message, obstacle) = match content {
+            Content::Message(message) => match self.sink_of(&message, seq, waiting, window) {
+                Ok(sink) => (sink, Some(message), None),
+                Err(obstacle) => (0, None, Some(obstacle)),
+            },
+            Content::Undecodable(detail) => (0, None, Some(Obstacle::Undecodable(detail))),
+            Content::Blocked => (0, None, Some(Obstacle::Waits(Outcome::Held))),
+        };
+        let due = self.now.checked_sub(age.so_far).map(|at| (at, age.from));
+        let offer =
+            Offer { seq, lane, epoch, key, sink, attempts, blocker, source, waiting, due, message };
+        let offered = window.offer(offer);
+        match obstacle {
+            _ if offered != Offered::Taken => {}
+            Some(obstacle) => self.decide(seq, obstacle, window),
+            None if self.sinks[sink].suspects().contains(seq) => window.demote(sink, seq),
+            None => {}
+        }
+        offered
+    }
+
+    fn decide(&self, seq: i64, obstacle: Obstacle, window: &mut Window) {
+        let Some(entry) = window.get(seq) else { return };
+        let decision = match obstacle {
+            Obstacle::Waits(outcome) => outcome.into(),
+            Obstacle::Undecodable(detail) => retry::undecodable(self.parts, (seq, entry), &detail),
+            Obstacle::Unfit(message, penalty, error) => {
+                penalty.decide(self.parts, (seq, entry), &message, &error)
+            }
+        };
+        window.decide(seq, decision);
+    }
+
+    fn sink_of(
+        &self,
+        message: &Arc<Message>,
+        seq: i64,
+        waiting: bool,
+        window: &Window,
+    ) -> Result<usize, Obstacle> {
+        if message.is_reserved() {
+            return Ok(self.parts.targets());
+        }
+        let parked = |mark| Err(Obstacle::Waits(Outcome::Parked { mark }));
+        let unfit = |penalty, error| Err(Obstacle::Unfit(Arc::clone(message), penalty, error));
+        let target = self.parts.routes.place_of(message.topic());
+        if let Some(mark) = self.pauses.mark_of(message, target) {
+            return parked(mark);
+        }
+        let Some(sink) = target.map(|target| &self.sinks[target]) else {
+            let error = format!("no route matches the topic {}", message.topic());
+            return unfit(
+                Penalty::Quarantine(QuarantineReason::NoRoute),
+                PublishError::permanent(error),
+            );
+        };
+        match catch_unwind(AssertUnwindSafe(|| check(sink, message))) {
+            Ok(Ok(())) if sink.can_buffer(window, seq, waiting, self.now) => Ok(sink.index()),
+            Ok(Ok(())) => parked(sink.mark_of(seq)),
+            // A failed check is permanent, whatever its class.
+            Ok(Err(error)) => unfit(Penalty::permanent(&error), error),
+            Err(_) => {
+                let error = "the publisher panicked while checking the message";
+                unfit(Penalty::Attempt, PublishError::failed(error))
+            }
+        }
+    }
+}
+
+/// Whether the target can ever accept the message.
+fn check(sink: &Sink, message: &Message) -> Result<(), PublishError> {
+    let size = message.body().len();
+    // Without limits, leave the size check to the publish.
+    if let Some(max) = sink.limits().map(|limits| limits.body_bytes_max).filter(|max| size > *max) {
+        let error = format!("the body has {size} bytes, the target's limit is {max}");
+        return Err(PublishError::too_large(error));
+    }
+    sink.publisher().map_or(Ok(()), |publisher| publisher.check(message))
+}

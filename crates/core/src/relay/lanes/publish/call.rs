@@ -1,0 +1,143 @@
+//! Calls a publisher within the timeout and the lease.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::time::Instant;
+
+use super::trace::PublishSpan;
+use crate::message::Message;
+use crate::publisher::{PublishError, Publisher, QueueDelay, RunResult};
+use crate::relay::Parts;
+use crate::relay::lanes::term::Term;
+use crate::relay::run::{publish_run, timed_out};
+
+pub(crate) struct Finished {
+    pub(crate) sink: usize,
+    pub(crate) started_at: Instant,
+    pub(crate) published: Published,
+}
+
+pub(crate) enum Published {
+    /// There is no result if the lease expired before the message was sent.
+    One {
+        seq: i64,
+        result: Option<Result<(), PublishError>>,
+    },
+    Run {
+        seqs: Vec<i64>,
+        result: RunResult,
+    },
+}
+
+impl Finished {
+    pub(super) fn seqs(&self) -> &[i64] {
+        match &self.published {
+            Published::One { seq, .. } => std::slice::from_ref(seq),
+            Published::Run { seqs, .. } => seqs,
+        }
+    }
+
+    pub(crate) fn unconfirmed(&self) -> &[i64] {
+        match &self.published {
+            Published::One { result: Some(Ok(())), .. } => &[],
+            Published::One { .. } => self.seqs(),
+            Published::Run { seqs, result } => &seqs[result.confirmed..],
+        }
+    }
+
+    pub(super) fn error(&self) -> Option<&PublishError> {
+        match &self.published {
+            Published::One { result, .. } => result.as_ref()?.as_ref().err(),
+            Published::Run { result, .. } => result.error.as_ref(),
+        }
+    }
+}
+
+#[derive(Clone)]
+pub(super) struct Call {
+    pub(super) sink: usize,
+    pub(super) started_at: Instant,
+    pub(super) timeout: Duration,
+    pub(super) term: Term,
+    pub(super) queue_delay: QueueDelay,
+}
+
+impl Call {
+    /// Publishes one message, or runs an internal task.
+    pub(super) async fn single(
+        self,
+        parts: Arc<Parts>,
+        seq: i64,
+        message: Arc<Message>,
+        span: PublishSpan,
+    ) -> Finished {
+        let target = parts.routes.list().get(self.sink).map(|target| &target.publisher);
+        let publish = AssertUnwindSafe(async {
+            match target.or(parts.tasks.as_ref()) {
+                Some(publisher) => publisher.publish(&message).await,
+                None => parts.store.attend(&message).await,
+            }
+        });
+        // A panic fails this message only.
+        let result = self.bounded(publish.catch_unwind()).await.map(|ended| {
+            ended?.unwrap_or_else(|_| Err(PublishError::failed("the publisher panicked")))
+        });
+        span.end(result.as_ref());
+        self.finish(Published::One { seq, result })
+    }
+
+    /// Publishes an ordered run.
+    pub(super) fn run<R: Iterator<Item = (i64, Arc<Message>)>>(
+        self,
+        publisher: &Arc<dyn Publisher>,
+        rows: R,
+    ) -> impl Future<Output = Finished> + use<R> {
+        let traced =
+            rows.map(|(seq, message)| (seq, PublishSpan::begin(message, publisher.address())));
+        let (seqs, (messages, spans)): (_, (Vec<_>, Vec<_>)) = traced.unzip();
+        let publisher = Arc::clone(publisher);
+        async move {
+            let result =
+                match self.bounded(publish_run(&*publisher, &messages, Duration::MAX)).await {
+                    Some(ended) => ended.unwrap_or_else(|error| RunResult::failed(0, error)),
+                    None => RunResult::declined(),
+                };
+            let failure = result.error.clone().map(Err);
+            for (index, span) in spans.into_iter().enumerate() {
+                span.end(if index < result.confirmed { Some(&Ok(())) } else { failure.as_ref() });
+            }
+            self.finish(Published::Run { seqs, result })
+        }
+    }
+
+    /// `None` if the lease has expired, as it may have while the process was suspended.
+    async fn bounded<T>(
+        &self,
+        publish: impl Future<Output = T>,
+    ) -> Option<Result<T, PublishError>> {
+        if self.term.has_ended() {
+            return None;
+        }
+        let first_polled = Instant::now();
+        let timeout_at = || first_polled + self.timeout + self.queue_delay.of(self.started_at);
+        Some(self.term.run(timeout_at, publish).await.map_err(timed_out))
+    }
+
+    fn finish(self, published: Published) -> Finished {
+        Finished { sink: self.sink, started_at: self.started_at, published }
+    }
+}
+
+/// Bounded by the publish timeout, because publishing waits for it.
+pub(super) async fn reset(publisher: Arc<dyn Publisher>, timeout: Duration) {
+    let reset = AssertUnwindSafe(async { publisher.reset().await }).catch_unwind();
+    let trouble = match tokio::time::timeout(timeout, reset).await {
+        Ok(Ok(())) => return,
+        Ok(Err(_)) => "it panicked",
+        Err(_) => "it took too long",
+    };
+    tracing::warn!(trouble, "failed to reset the target's connection");
+}

@@ -1,0 +1,168 @@
+//! What each stage promises to the others.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, advance};
+
+use super::retry;
+use super::rig::Rig;
+use crate::publisher::{PublishClass, PublishError};
+use crate::relay::RelaySettings;
+use crate::relay::lanes::classify::Classifier;
+use crate::relay::lanes::control::shutdown::Phase;
+use crate::relay::lanes::fetch::Found;
+use crate::relay::lanes::publish::{Finished, Published, Publishing};
+use crate::store::Outcome;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+async fn rig(keys: &[&str]) -> Rig {
+    Rig::with(keys, RelaySettings::default()).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn lease_shares_lanes_and_keeps_one_until_it_is_settled() {
+    let mut first = rig(&["k"]).await;
+    let mut second = Rig::new(&first.store, RelaySettings::default());
+    second.renew().await;
+    assert!(second.leases.is_standing_by() && !second.leases.may_fetch());
+    assert_eq!(first.next(), Some(1));
+    first.lanes.vacate(first.window.get(1).unwrap().lane);
+    first.renew().await;
+    first.window.confirm(1);
+    first.renew().await;
+    assert_eq!(first.lanes.len(), 33);
+    first.settle().await;
+    first.renew().await;
+    second.renew().await;
+    assert_eq!((first.lanes.len(), second.lanes.len()), (32, 32));
+}
+
+#[tokio::test(start_paused = true)]
+async fn fetch_refuses_a_row_that_it_read_before_its_keys_failure_was_settled() {
+    let mut rig = rig(&["k"]).await;
+    assert_eq!(rig.next(), Some(1));
+    rig.send(&["k", "other"]).await;
+    let reads = rig.read(Phase::Running).await;
+    assert!(rig.read(Phase::Running).await.is_empty(), "one read at a time");
+    retry(&mut rig.window, 1, true);
+    rig.settle().await;
+    rig.buffer(reads);
+    assert_eq!((rig.next(), rig.next()), (Some(3), None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn fetch_discards_a_lane_that_was_evicted_during_the_read() {
+    let mut rig = rig(&["k"]).await;
+    rig.send(&["k"]).await;
+    let reads = rig.read(Phase::Running).await;
+    rig.window.evict(1);
+    rig.buffer(reads);
+    assert_eq!(rig.next(), None);
+    rig.fetch().await;
+    assert_eq!(rig.next(), Some(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn fetch_returns_to_a_row_that_a_scan_found_below_the_floor() {
+    let mut rig = rig(&[]).await;
+    rig.store.set_last_seq(100);
+    rig.send(&["k"]).await;
+    for _ in 0..2 {
+        advance(SECOND).await;
+        rig.fetch().await;
+    }
+    rig.store.set_last_seq(6);
+    rig.send(&["stalled"]).await;
+    rig.store.set_last_seq(101);
+    advance(SECOND).await;
+    rig.fetch().await;
+    assert!(rig.window.get(7).is_none(), "the scan buffers nothing");
+    rig.fetch().await;
+    assert!(rig.window.get(7).is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn fetch_ends_a_drain_only_if_it_began_with_an_empty_window() {
+    let mut rig = rig(&["k"]).await;
+    let reads = rig.read(Phase::Draining).await;
+    assert_eq!(rig.next(), Some(1));
+    rig.window.confirm(1);
+    rig.settle().await;
+    assert_eq!(rig.buffer(reads), [Found::Other]);
+    let reads = rig.read(Phase::Draining).await;
+    assert_eq!(rig.buffer(reads), [Found::Drained]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn publish_keeps_to_its_limit_and_sends_nothing_after_the_lease() {
+    let settings = RelaySettings { in_flight_max: 2, ..RelaySettings::default() };
+    let Rig { parts, lanes, mut window, mut sinks, leases, .. } =
+        Rig::with(&["a", "b", "c"], settings).await;
+    let mut publishing = Publishing::new(&parts, Instant::now());
+    publishing.begin((&lanes, &mut window, &mut sinks), leases.term().unwrap(), Instant::now());
+    assert_eq!(window.in_flight(), 2);
+    advance(parts.settings.lease).await;
+    publishing.progressed().await;
+    let finished = publishing.next_finished(&window, &sinks, Instant::now()).unwrap();
+    assert!(matches!(finished.published, Published::One { result: None, .. }));
+}
+
+#[tokio::test(start_paused = true)]
+async fn classify_charges_a_failure_to_the_message_or_the_target() {
+    use PublishClass::{Failed, Lost, Permanent, Postponed, Throttled, TimedOut, Unreachable};
+    let mut charges = Vec::new();
+    let wait = SECOND;
+    for class in
+        [Permanent, Failed, Postponed { wait }, Unreachable, Throttled { wait }, Lost, TimedOut]
+    {
+        let Rig { parts, lanes, mut window, mut sinks, .. } = rig(&["k"]).await;
+        let (seq, now) = (window.next(0).unwrap().0, Instant::now());
+        let published = Published::One { seq, result: Some(Err(PublishError::new(class, "no"))) };
+        let (finished, sink) = (Finished { sink: 0, started_at: now, published }, &mut sinks[0]);
+        Classifier::new(&parts).classify(
+            &finished,
+            (&lanes, &mut window, sink),
+            Phase::Running,
+            now,
+        );
+        let outcome = window.take_decided().next().map(|decided| decided.result.outcome);
+        charges.push(match (outcome, sink.breaker().is_open()) {
+            (Some(Outcome::Quarantined { holds: true, .. }), false) => "quarantine",
+            (Some(Outcome::Retry { attempts: 1, holds: true, .. }), false) => "attempt",
+            (Some(Outcome::Retry { attempts: 0, after: SECOND, .. }), false) => "wait",
+            (None, true) => "outage",
+            other => panic!("{class:?}: {other:?}"),
+        });
+    }
+    assert_eq!(charges, ["quarantine", "attempt", "wait", "outage", "outage", "outage", "outage"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn settle_lingers_until_a_batch_is_full() {
+    let settings = RelaySettings { settle_rows_max: 2, ..RelaySettings::default() };
+    let mut rig = Rig::with(&["k", "k"], settings).await;
+    for is_full in [false, true] {
+        let seq = rig.next().unwrap();
+        rig.window.confirm(seq);
+        let call = rig.settler.begin(&mut rig.window, Some(SECOND), false, Instant::now());
+        assert_eq!(call.is_some(), is_full);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn settle_lowers_the_floor_for_released_rows_but_not_during_a_renewal() {
+    let mut rig = rig(&["k", "k"]).await;
+    let lane = rig.window.get(1).unwrap().lane;
+    assert_eq!(rig.next(), Some(1));
+    retry(&mut rig.window, 1, true);
+    assert_eq!(rig.settle().await.due_at, Some(Instant::now()));
+    advance(SECOND).await;
+    rig.fetch().await;
+    assert_eq!((rig.next(), rig.lanes.get(lane).unwrap().floor), (Some(1), 2));
+    rig.window.confirm(1);
+    assert!(rig.settler.begin(&mut rig.window, None, true, Instant::now()).is_none());
+    advance(SECOND).await;
+    assert!(rig.settle().await.released.contains("k"));
+    assert_eq!(rig.lanes.get(lane).unwrap().floor, 1);
+}
