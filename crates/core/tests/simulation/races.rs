@@ -14,7 +14,7 @@ use crate::process::Process;
 use crate::scripted::{LINK, WEBHOOK, assert_drains, break_broker, draft, setup, window};
 use crate::world::{Setup, World, millis, seconds, simulate};
 
-fn at_every_offset(up_to_ms: u64, script: impl AsyncFn(&World, Duration)) {
+fn at_every_offset(up_to_ms: u64, script: impl AsyncFn(&World, Duration) + Copy) {
     for step in 0..40 {
         let link = LinkModel { latency: millis(100), ..LINK };
         simulate(step, Setup { link, ..setup(window(48), WEBHOOK) }, false, async |world| {
