@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sendoff::mysql::{MySqlOptions, MySqlStore};
-use sendoff::postgres::{PostgresOptions, PostgresStore};
+use sendoff::postgres::{PostgresOptions, PostgresStore, WalOptions, WalStore};
 use sendoff::relay::{Backoff, Hold, RelayCounters, RelaySettings, RowLockRelay, RowLockSettings};
 use sendoff::sqlite::{SqliteOptions, SqliteStore};
 use sendoff::store::{ClaimStore, OutboxStore};
@@ -47,6 +47,9 @@ pub struct RelayArguments {
     /// `postgres://...`, `mysql://...` or `sqlite:PATH`.
     #[arg(long)]
     pub store: String,
+    /// Whether to read the slot of emitted messages.
+    #[arg(long, action = clap::ArgAction::Set, default_value_t = false)]
+    pub wal: bool,
     /// The target's URL.
     #[arg(long)]
     pub to: String,
@@ -83,7 +86,7 @@ pub struct RelayArguments {
 pub async fn run(arguments: RelayArguments) -> io::Result<RelayCounters> {
     let mut term = signal(SignalKind::terminate())?;
     let marks = Arc::new(Marks::create(&arguments.marks)?);
-    let (store, claims) = open_store(&arguments.store)?;
+    let (store, claims) = open_store(&arguments.store, arguments.wal)?;
     let lease = Duration::from_millis(arguments.lease_ms);
     let publish_timeout = lease.mul_f64(0.6);
     let publisher = Arc::new(WatchedPublisher::new(
@@ -149,7 +152,7 @@ fn harness_gone() -> tokio::sync::oneshot::Receiver<()> {
 /// The store interfaces for lane relays and row-lock relays.
 type Sides = (Arc<dyn OutboxStore>, Arc<dyn ClaimStore>);
 
-fn open_store(url: &str) -> io::Result<Sides> {
+fn open_store(url: &str, wal: bool) -> io::Result<Sides> {
     let operation = "opening the store";
     if let Some(path) = url.strip_prefix("sqlite:") {
         let store = SqliteStore::open(path.as_ref(), SqliteOptions::default());
@@ -161,7 +164,12 @@ fn open_store(url: &str) -> io::Result<Sides> {
         let store = Arc::new(store.map_err(|error| failed(operation, error))?);
         return Ok((store.clone(), store));
     }
-    let store = PostgresStore::new(url, PostgresOptions::default());
-    let store = Arc::new(store.map_err(|error| failed(operation, error))?);
+    let open = || PostgresStore::new(url, PostgresOptions::default());
+    let store = Arc::new(open().map_err(|error| failed(operation, error))?);
+    if wal {
+        let slot =
+            open().and_then(|outbox| WalStore::without_layout(outbox, WalOptions::default()));
+        return Ok((Arc::new(slot.map_err(|error| failed(operation, error))?), store));
+    }
     Ok((store.clone(), store))
 }

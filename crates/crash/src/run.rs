@@ -157,6 +157,7 @@ impl<'a> Run<'a> {
         let env = Environment::start(settings.store, settings.to, breakable, dedup)?;
         let arguments = [
             ("--store", env.store_url()),
+            ("--wal", (settings.store == StoreKind::PostgresWal).to_string()),
             ("--to", env.target_url()),
             ("--healed", healed(&env)),
             ("--lease-ms", settings.lease_ms.to_string()),
@@ -260,6 +261,7 @@ impl<'a> Run<'a> {
         let admin = self.env.admin();
         let begun = Instant::now();
         loop {
+            let is_read = self.env.has_read_slot(begun);
             let stats = self.env.block_on(async {
                 let stats = admin.stats().await?;
                 if stats.quarantined > 0 {
@@ -269,7 +271,7 @@ impl<'a> Run<'a> {
             });
             self.relays.check_alive()?;
             match stats {
-                Ok(left) if left.pending + left.held + left.quarantined == 0 => break,
+                Ok(left) if is_read && left.pending + left.held + left.quarantined == 0 => break,
                 left if begun.elapsed() > Duration::from_secs(self.settings.patience) => {
                     let text: Vec<String> =
                         self.relays.live.iter().map(|r| r.last_output()).collect();
@@ -343,13 +345,16 @@ impl<'a> Run<'a> {
     /// Finds the messages that were in flight during a fault, a timeout or a lease expiry.
     fn explain(&mut self) -> io::Result<Explained> {
         let mut explained = Explained::default();
+        // A slot's messages are settled by the next checkpoint, which comes well within a lease.
+        let is_wal = self.settings.store == StoreKind::PostgresWal;
+        let unsaved_ns = if is_wal { self.settings.lease_ms * 500_000 } else { 0 };
         for (relay, log) in self.relays.logs() {
             log.counts(u64::MAX)?;
             for span in log.spans() {
                 let struck = self.injections.iter().any(|injection| {
                     injection.relay.is_none_or(|struck| struck == relay)
                         && span.from <= injection.to
-                        && span.to >= injection.from
+                        && span.to.saturating_add(unsaved_ns) >= injection.from
                 });
                 if struck {
                     explained.by_fault.insert(span.id);

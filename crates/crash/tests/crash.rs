@@ -51,6 +51,12 @@ fn nothing_is_lost_overtaken_or_made_up_between_postgres_and_jetstream() {
 }
 
 #[test]
+fn emitted_messages_survive_every_fault_in_wal_mode() {
+    let outcome = survives(20, "--store postgres-wal --lease-ms 2000 --relays 1,2 --rate 200");
+    assert_eq!(outcome.landed.len(), Fault::value_variants().len(), "{outcome}");
+}
+
+#[test]
 fn nothing_is_lost_overtaken_or_made_up_between_mysql_and_jetstream() {
     let outcome =
         survives(scaled(10, 90), "--store mysql --lease-ms 600 --relays 1,2,4 --rate 300");

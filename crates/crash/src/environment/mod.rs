@@ -11,7 +11,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use sendoff::store::OutboxAdmin;
 use sendoff_conformance::servers::{MySql, Postgres};
@@ -28,6 +28,8 @@ use store::Store;
 pub enum StoreKind {
     /// A private PostgreSQL.
     Postgres,
+    /// A private PostgreSQL, to which most messages are emitted, with relays in WAL mode.
+    PostgresWal,
     /// A private MariaDB, or the MySQL in `SENDOFF_TEST_MYSQL_SERVER`.
     Mysql,
     /// An SQLite file.
@@ -79,7 +81,8 @@ impl Environment {
         dedup_window: Duration,
     ) -> io::Result<Self> {
         let open = async |folder: &Path| match store {
-            StoreKind::Postgres => Store::postgres().await,
+            StoreKind::Postgres => Store::postgres(false).await,
+            StoreKind::PostgresWal => Store::postgres(true).await,
             StoreKind::Mysql => Store::mysql().await,
             StoreKind::Sqlite => Store::sqlite(folder).await,
         };
@@ -142,6 +145,12 @@ impl Environment {
     #[must_use]
     pub fn admin(&self) -> Arc<dyn OutboxAdmin> {
         self.store.admin()
+    }
+
+    /// Whether the relays are done with the slot's messages, if any, from before `since`.
+    #[must_use]
+    pub fn has_read_slot(&self, since: Instant) -> bool {
+        self.block_on(self.store.has_read_slot(since))
     }
 
     /// A temporary folder for the processes' logs and marks.

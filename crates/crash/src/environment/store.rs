@@ -3,15 +3,15 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mysql_async::prelude::{FromRow, Queryable};
 use rusqlite::Connection;
 use sendoff::mysql::{MySqlOptions, MySqlStore};
-use sendoff::postgres::{PostgresOptions, PostgresStore};
+use sendoff::postgres::{PostgresOptions, PostgresStore, WalInit, WalOptions, WalStore};
 use sendoff::sqlite::{SqliteOptions, SqliteStore};
 use sendoff::store::OutboxAdmin;
-use sendoff_conformance::servers::{MySql, Postgres, mysql_execute};
+use sendoff_conformance::servers::{MySql, Postgres, PostgresConfig, mysql_execute};
 use tokio_postgres::NoTls;
 use tokio_postgres::types::ToSql;
 use uuid::Uuid;
@@ -53,15 +53,17 @@ pub(super) struct Store {
 }
 
 enum Kind {
-    Postgres { server: Box<Postgres>, url: String },
+    Postgres { server: Box<Postgres>, url: String, slot: Option<Box<WalStore>> },
     // `server` is `None` for a cluster, which the test owns.
     MySql { server: Option<Box<MySql>>, url: String },
     Sqlite { path: PathBuf },
 }
 
 impl Store {
-    pub(super) async fn postgres() -> io::Result<Self> {
-        let server = Postgres::start()?;
+    pub(super) async fn postgres(emits: bool) -> io::Result<Self> {
+        let settings =
+            Vec::from_iter(emits.then(|| ("wal_level".to_owned(), "logical".to_owned())));
+        let server = Postgres::start_with(PostgresConfig { settings, ..Default::default() })?;
         let url = server.create_database("shop")?;
         let admin = PostgresStore::new(&url, PostgresOptions::default())
             .map_err(|error| failed("opening the store", error))?;
@@ -70,8 +72,10 @@ impl Store {
             "shop",
             &format!("{POSTGRES_TABLES} {} {}", insert_keys(), fence_audit::IN_POSTGRES),
         )?;
+        let slot = if emits { Some(Box::pin(create_slot(&url)).await) } else { None };
+        let slot = slot.transpose().map_err(|error| failed("creating the slot", error))?;
         Ok(Self {
-            kind: Kind::Postgres { server: Box::new(server), url },
+            kind: Kind::Postgres { server: Box::new(server), url, slot },
             admin: Arc::new(admin),
             seen: 0,
         })
@@ -121,6 +125,7 @@ impl Store {
 
     pub(super) fn database(&self) -> Database {
         match &self.kind {
+            Kind::Postgres { url, slot: Some(_), .. } => Database::PostgresWal(url.clone()),
             Kind::Postgres { url, .. } => Database::Postgres(url.clone()),
             Kind::MySql { url, .. } => Database::MySql(url.clone()),
             Kind::Sqlite { path } => Database::Sqlite(path.clone()),
@@ -129,6 +134,13 @@ impl Store {
 
     pub(super) fn admin(&self) -> Arc<dyn OutboxAdmin> {
         self.admin.clone()
+    }
+
+    pub(super) async fn has_read_slot(&self, since: Instant) -> bool {
+        let Kind::Postgres { slot: Some(slot), .. } = &self.kind else { return true };
+        let elapsed = since.elapsed();
+        let status = slot.outbox().emit_slot().await.ok().flatten();
+        status.is_some_and(|status| Duration::from_millis(status.lag_ms) < elapsed)
     }
 
     pub(super) async fn committed(&mut self) -> io::Result<Vec<Committed>> {
@@ -187,7 +199,7 @@ impl Store {
     }
 
     pub(super) fn replace(&mut self, new: Postgres) -> io::Result<Postgres> {
-        let Kind::Postgres { server, url } = &mut self.kind else {
+        let Kind::Postgres { server, url, .. } = &mut self.kind else {
             return Err(io::Error::other("the store is not PostgreSQL"));
         };
         *url = url.replace(&format!(":{}/", server.port()), &format!(":{}/", new.port()));
@@ -219,6 +231,13 @@ impl Store {
         std::thread::sleep(down);
         server.restart()
     }
+}
+
+async fn create_slot(url: &str) -> sendoff::Result<Box<WalStore>> {
+    let outbox = PostgresStore::new(url, PostgresOptions::default())?;
+    let store = Box::new(WalStore::without_layout(outbox, WalOptions::default())?);
+    store.init(WalInit::default()).await?;
+    store.verify().await.map(|()| store)
 }
 
 fn insert_keys() -> String {

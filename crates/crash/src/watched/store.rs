@@ -80,7 +80,9 @@ impl OutboxStore for WatchedStore {
     }
 
     async fn look(&self, request: &FetchRequest) -> Result<FetchResult> {
-        Ok(self.mark_read(self.inner.look(request).await?))
+        let fetched = self.inner.look(request).await?;
+        // The relay does not keep a scan's rows.
+        Ok(if request.background { fetched } else { self.mark_read(fetched) })
     }
 
     async fn open_senders(&self, ranges: &[(LaneCursor, i64)]) -> Result<Option<Vec<OpenSender>>> {

@@ -23,6 +23,8 @@ pub use plan::{KEYS, key_name};
 pub enum Database {
     /// A PostgreSQL database, by its URL.
     Postgres(String),
+    /// The same, but messages are emitted.
+    PostgresWal(String),
     /// A MySQL or MariaDB database, by its URL.
     MySql(String),
     /// An SQLite file.
@@ -94,7 +96,9 @@ impl Writers {
                 };
                 std::thread::Builder::new().name(format!("writer-{writer}")).spawn(move || {
                     match &task.database {
-                        Database::Postgres(url) => postgres::write(&task, url),
+                        Database::Postgres(url) | Database::PostgresWal(url) => {
+                            postgres::write(&task, url)
+                        }
                         Database::MySql(url) => mysql::write(&task, url),
                         Database::Sqlite(path) => sqlite::write(&task, path),
                     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use sendoff::{Message, Outbox};
 use tokio_postgres::{Client, NoTls, Transaction};
 
-use super::Task;
 use super::plan::{Placing, Plan, Step};
+use super::{Database, Task};
 use crate::failed;
 use crate::order::SOURCE;
 
@@ -16,6 +16,7 @@ const PLACE_OF_KEY: &str = "WITH version AS (UPDATE key_version SET n = n + 1 WH
      INSERT INTO orders (id, key, version, seed, length) SELECT $1, $2, n, $3, $4 FROM version";
 const PLACE: &str =
     "INSERT INTO orders (id, key, version, seed, length) VALUES ($1, $2, 0, $3, $4)";
+const EMIT: &str = "SELECT sendoff.emit_bytes($1, $2, $3, source => $4, id => $5)";
 const TAKE_SEQ: &str = "SELECT nextval(pg_get_serial_sequence('sendoff.outbox', 'seq'))";
 const USE_SEQ: &str = "INSERT INTO sendoff.outbox (seq, id, source, topic, headers, body) \
      OVERRIDING SYSTEM VALUE VALUES ($1, $2, $3, $4, $5::text::jsonb, $6)";
@@ -24,7 +25,7 @@ const USE_SEQ: &str = "INSERT INTO sendoff.outbox (seq, id, source, topic, heade
 pub(super) fn write(task: &Task, url: &str) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let outbox = Outbox::new(SOURCE);
+        let emits = matches!(task.database, Database::PostgresWal(_));
         let mut random = fastrand::Rng::with_seed(task.seed);
         let mut client: Option<Client> = None;
         while !task.shared.stopping() {
@@ -33,7 +34,7 @@ pub(super) fn write(task: &Task, url: &str) -> io::Result<()> {
                 continue;
             };
             let plan = Plan::random(&mut random, task.keys);
-            let written = transact(connected, &outbox, &plan).await;
+            let written = transact(connected, emits, &plan).await;
             match written {
                 Ok(()) if plan.commits => {}
                 Ok(()) => {
@@ -81,7 +82,7 @@ fn describe(error: &tokio_postgres::Error) -> String {
 
 async fn transact(
     client: &mut Client,
-    outbox: &Outbox,
+    emits: bool,
     plan: &Plan,
 ) -> Result<(), tokio_postgres::Error> {
     let mut transaction = client.transaction().await?;
@@ -90,10 +91,10 @@ async fn transact(
     }
     for step in &plan.steps {
         match step.savepoint {
-            None => take(&mut transaction, outbox, step).await?,
+            None => take(&mut transaction, emits, step).await?,
             Some(kept) => {
                 let mut savepoint = transaction.savepoint("step").await?;
-                take(&mut savepoint, outbox, step).await?;
+                take(&mut savepoint, emits, step).await?;
                 if kept {
                     savepoint.commit().await?;
                 } else {
@@ -108,13 +109,23 @@ async fn transact(
 
 async fn take(
     transaction: &mut Transaction<'_>,
-    outbox: &Outbox,
+    emits: bool,
     step: &Step,
 ) -> Result<(), tokio_postgres::Error> {
     for placing in &step.placings {
         place(transaction, placing).await?;
     }
     let messages: Vec<Message> = step.placings.iter().filter_map(message).collect();
+    if emits {
+        for one in &messages {
+            let body = one.body().as_ref();
+            transaction
+                .execute(EMIT, &[&one.topic(), &one.key(), &body, &SOURCE, &one.id()])
+                .await?;
+        }
+        return Ok(());
+    }
+    let outbox = Outbox::new(SOURCE);
     match messages.as_slice() {
         [message] => outbox.send(transaction, message).await,
         several => outbox.send_all(transaction, several).await,
