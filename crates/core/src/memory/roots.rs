@@ -33,7 +33,7 @@ impl<'a> Omitted<'a> {
 }
 
 fn root_of(row: &Stored) -> &str {
-    row.plain.topic.split('.').next().unwrap_or_default()
+    crate::message::root_of(&row.plain.topic)
 }
 
 impl State {

@@ -32,6 +32,11 @@ pub const RESERVED_PREFIX: &str = "$sendoff.";
 /// before the copy's source, topic and key.
 pub const SUBSCRIBER_PREFIX: &str = "_subscriber.";
 
+/// The part of a topic before its first dot.
+pub(crate) fn root_of(topic: &str) -> &str {
+    topic.split('.').next().unwrap_or_default()
+}
+
 /// Splits the source, topic or key of a subscriber's copy into the subscriber and the rest.
 ///
 /// ```

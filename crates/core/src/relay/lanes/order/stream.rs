@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::Window;
 use super::entry::Source;
 use crate::lane::Lane;
-use crate::message::Message;
+use crate::message::{Message, root_of};
 use crate::store::{Content, KeyCursor};
 
 /// Further keys have their rows released instead.
@@ -65,10 +65,6 @@ pub(crate) struct Refill {
     id: u64,
     pub(crate) epoch: i64,
     pub(crate) cursor: KeyCursor,
-}
-
-fn root_of(message: &Message) -> &str {
-    message.topic().split('.').next().unwrap_or_default()
 }
 
 impl Streams {
@@ -159,7 +155,7 @@ impl Window {
             id: streams.opened,
             lane: entry.lane,
             epoch: entry.epoch,
-            root: root_of(head).into(),
+            root: root_of(head.topic()).into(),
             after: seq,
             stop: i64::MAX,
             refill_rows: REFILL_ROWS_MIN,
@@ -224,7 +220,7 @@ impl Window {
     /// Whether the row is in another topic root than the stream's first.
     pub(crate) fn changes_root(&mut self, refill: &Refill, content: &Content) -> bool {
         let Content::Message(message) = content else { return false };
-        self.stream_of(refill).is_some_and(|one| *one.root != *root_of(message))
+        self.stream_of(refill).is_some_and(|one| *one.root != *root_of(message.topic()))
     }
 
     /// Whether a row is buffered, or was published while the refill ran.

@@ -6,12 +6,14 @@ use tokio::time::{Instant, advance};
 
 use super::retry;
 use super::rig::Rig;
+use super::window::offer;
 use crate::publisher::{PublishClass, PublishError};
-use crate::relay::RelaySettings;
 use crate::relay::lanes::classify::Classifier;
 use crate::relay::lanes::control::shutdown::Phase;
 use crate::relay::lanes::fetch::Found;
+use crate::relay::lanes::order::{Offer, Offered, Source};
 use crate::relay::lanes::publish::{Finished, Published, Publishing};
+use crate::relay::{Hold, RelaySettings};
 use crate::store::Outcome;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -61,6 +63,41 @@ async fn fetch_discards_a_lane_that_was_evicted_during_the_read() {
     assert_eq!(rig.next(), None);
     rig.fetch().await;
     assert_eq!(rig.next(), Some(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn fetch_discards_every_lane_after_an_eviction_in_strict_order() {
+    let mut rig = Rig::with(&["k"], RelaySettings { hold: Hold::All, ..Default::default() }).await;
+    rig.send(&["other"]).await;
+    let reads = rig.read(Phase::Running).await;
+    rig.window.evict(1);
+    rig.buffer(reads);
+    assert_eq!(rig.next(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn fetch_defers_a_blocker_again_if_the_rows_before_it_are_evicted() {
+    // A lane is read 16 rows at a time.
+    let settings = RelaySettings { window_rows: 128, in_flight_max: 8, ..Default::default() };
+    let mut rig = Rig::with(&["k"; 30], settings).await;
+    let lane = rig.window.get(1).unwrap().lane;
+    rig.window.offer(Offer {
+        lane,
+        source: Source::Request,
+        message: None,
+        ..offer(30, Some("k"))
+    });
+    retry(&mut rig.window, 30, true);
+    rig.settle().await;
+    advance(SECOND).await;
+    rig.fetch().await;
+    assert_eq!(rig.next(), Some(1));
+    rig.fetch().await;
+    assert_eq!(rig.window.rows(), 29);
+    rig.window.evict_queued(|_| true);
+    advance(SECOND).await;
+    rig.fetch().await;
+    assert!(rig.window.get(29).is_none() && rig.window.get(30).is_none());
 }
 
 #[tokio::test(start_paused = true)]
@@ -165,4 +202,38 @@ async fn settle_lowers_the_floor_for_released_rows_but_not_during_a_renewal() {
     advance(SECOND).await;
     assert!(rig.settle().await.released.contains("k"));
     assert_eq!(rig.lanes.get(lane).unwrap().floor, 1);
+}
+
+/// Row 1 is its key's blocker and in flight, and row 2 is about to be held behind it.
+async fn blocker_and_hold() -> Rig {
+    let mut rig = rig(&["k"]).await;
+    assert_eq!(rig.next(), Some(1));
+    retry(&mut rig.window, 1, true);
+    rig.settle().await;
+    rig.send(&["k"]).await;
+    advance(SECOND).await;
+    rig.fetch().await;
+    assert_eq!(rig.next(), Some(1));
+    rig
+}
+
+#[tokio::test(start_paused = true)]
+async fn settle_writes_a_hold_apart_from_its_blockers_publish_and_rewinds_the_lane() {
+    let mut rig = blocker_and_hold().await;
+    let lane = rig.window.get(2).unwrap().lane;
+    rig.window.confirm(1);
+    assert_eq!(rig.settle().await.rows, 1);
+    assert!(rig.lanes.get(lane).unwrap().position < 2, "the row may have stayed ready");
+}
+
+#[tokio::test(start_paused = true)]
+async fn order_blocks_a_key_whose_hold_the_store_has_rejected() {
+    let Rig { mut window, .. } = blocker_and_hold().await;
+    let hold = window.take_decided().next().unwrap().result;
+    window.rejected(&hold);
+    let blocked = || Offer { message: None, ..offer(3, Some("k")) };
+    assert_eq!(window.offer(blocked()), Offered::Skipped);
+    window.settled(hold.seq);
+    window.drop_settled();
+    assert_eq!(window.offer(blocked()), Offered::Taken);
 }

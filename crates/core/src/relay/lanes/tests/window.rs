@@ -11,7 +11,7 @@ use crate::message::Message;
 use crate::relay::lanes::order::{Answered, Offer, Offered, Rewind, Window};
 use crate::store::Outcome;
 
-fn offer(seq: i64, key: Option<&str>) -> Offer {
+pub(super) fn offer(seq: i64, key: Option<&str>) -> Offer {
     let message = Message::builder("test", "t").body(vec![0; 10]).build().expect("valid");
     Offer {
         seq,

@@ -1,0 +1,181 @@
+//! Applies a finished call to the window, the lanes and the schedule.
+
+use std::collections::BTreeMap;
+
+use tokio::time::Instant;
+
+use super::call::Completed;
+use super::delayed::Coverage;
+use super::held::Refilled;
+use super::{Ended, Fetcher, Found, Read, Router};
+use crate::error::Result;
+use crate::relay::lanes::config::STORE_BACKOFF;
+use crate::relay::lanes::order::{Offered, Rewind, Source, Window};
+use crate::relay::lanes::watermark::{Fetched, Lanes, NO_READY_ROWS};
+use crate::relay::report::Report;
+use crate::store::{FetchResult, Reading};
+
+impl Fetcher {
+    pub(crate) fn ended(
+        &mut self,
+        Read(ended): Read,
+        (lanes, window): (&mut Lanes, &mut Window),
+        router: &Router<'_>,
+        now: Instant,
+    ) -> Result<Found> {
+        self.catch_up(lanes, window);
+        let is_scan = matches!(*ended, Ended::Scan(_));
+        let found = match *ended {
+            Ended::Scan(done) => self.scanned(done, lanes, window, now),
+            Ended::Refill(done) => {
+                self.refilled(done, (lanes, window), router, now);
+                Ok(Found::Other)
+            }
+            Ended::Fetch { done, is_last, was_woken } => {
+                let (newest, took) = (lanes.newest(), done.took());
+                let found = self.fetched(done, (lanes, window), router, now);
+                // Rows that are read again, as during an outage, must not keep the polls quick.
+                self.schedule.adapt(lanes.newest() > newest && !was_woken, took, now);
+                found.map(
+                    |found| if found == Found::Drained && !is_last { Found::Other } else { found },
+                )
+            }
+        };
+        self.is_reading &= is_scan;
+        found.inspect_err(|_| {
+            self.failures += 1;
+            self.not_before = now + STORE_BACKOFF.wait_with_jitter(self.failures);
+            self.want();
+            lanes.assume_crash();
+        })
+    }
+
+    fn scanned(
+        &mut self,
+        done: Completed,
+        lanes: &mut Lanes,
+        window: &mut Window,
+        now: Instant,
+    ) -> Result<Found> {
+        self.scans.ended(done.took(), now);
+        let Some(response) = done.result? else { return Ok(Found::Idle) };
+        self.failures = 0;
+        for lane in lanes.scanned(&done.request.lanes, &response, &done.on_boot_clock) {
+            window.rewind(lane, Rewind::Lane);
+        }
+        if !response.rows.is_empty() {
+            self.want();
+        }
+        Ok(Found::Other)
+    }
+
+    fn refilled(
+        &mut self,
+        done: Refilled,
+        tables: (&Lanes, &mut Window),
+        router: &Router<'_>,
+        now: Instant,
+    ) {
+        match done.buffer(&self.parts, tables, router, &mut self.size, now) {
+            // The key continues from its first blocker, which is fetched as a waiting row.
+            Ok(true) => self.want_waiting(now),
+            Ok(false) => {}
+            // Fetches continue the keys, and decide whether the store is failing.
+            Err(error) => {
+                self.not_before = now + STORE_BACKOFF.first;
+                self.parts.progress.store_failures(1);
+                self.parts.emit(&Report::StoreFailed(error));
+            }
+        }
+    }
+
+    fn fetched(
+        &mut self,
+        mut done: Completed,
+        (lanes, window): (&mut Lanes, &mut Window),
+        router: &Router<'_>,
+        now: Instant,
+    ) -> Result<Found> {
+        let Some(result) = std::mem::replace(&mut done.result, Ok(None)).transpose() else {
+            return Ok(Found::Idle);
+        };
+        self.size.observe(result.as_ref(), done.request.bytes_max, done.took(), now);
+        let response = result?;
+        self.failures = 0;
+        let is_empty = response.rows.is_empty() && !response.truncated;
+        let (from, ended) = (&mut done.request.lanes, self.senders.checked(&done.check, now));
+        let skipped = |seq| from.iter().any(|lane| seq < lane.after && lane.after != NO_READY_ROWS);
+        let missed_a_sender = ended.is_some_and(skipped);
+        let cut = from.iter().filter(|from| response.is_cut(from.lane));
+        self.backlogged = cut.count() + self.capped.len();
+        from.retain(|from| lanes.accepts(from.lane));
+        if missed_a_sender {
+            self.want();
+            self.want_waiting(now);
+        } else if lanes.has_wrong_floors(from, &response) {
+            tracing::warn!(
+                event = "sequence_rewound",
+                "sequence numbers went backwards, as after a restore; rescanning the outbox"
+            );
+            lanes.clear_floors();
+            lanes.iter().for_each(|(lane, _)| window.rewind(lane, Rewind::Lane));
+            self.want();
+            self.want_waiting(now);
+        } else {
+            self.schedule.fetched(&done, &response, self.backlogged > 0, now);
+            self.buffer(&done, response, (lanes, window), router);
+        }
+        // Last, because a sender may have ended after this very fetch had read its range.
+        ended.inspect(|seq| lanes.reread_above(*seq));
+        Ok(if is_empty { Found::Drained } else { Found::Other })
+    }
+
+    /// Adds a fetch's rows to the window, and advances the lanes.
+    fn buffer(
+        &mut self,
+        done: &Completed,
+        mut response: FetchResult,
+        (lanes, window): (&mut Lanes, &mut Window),
+        router: &Router<'_>,
+    ) {
+        let (from, reading) = (&done.request.lanes, done.request.reading);
+        let mut rows = std::mem::take(&mut response.rows);
+        rows.retain(|row| lanes.accepts(row.lane));
+        self.parts.progress.read(rows.len() as u64);
+        let mut reached = BTreeMap::new();
+        for row in rows.iter().filter(|row| !row.waiting) {
+            let last = reached.entry(row.lane).or_insert(row.seq);
+            *last = row.seq.max(*last);
+        }
+        let fetched = Fetched {
+            from,
+            reached: &reached,
+            response: &response,
+            by_lane: reading == Reading::Lanes,
+            watched: &done.check.ranges,
+            during: done.on_boot_clock.clone(),
+        };
+        let coverage = Coverage { fetched: &fetched, reading, capped: &self.capped };
+        let mut has_advanced = false;
+        for row in rows {
+            let Some(owned) = lanes.get(row.lane) else { continue };
+            if self.joins.may_join(&row, owned, window, &coverage) {
+                match router.offer(row, owned.epoch, Source::Fetch, window) {
+                    Offered::Taken => has_advanced = true,
+                    Offered::Skipped => (has_advanced, self.was_refused) = (true, true),
+                    Offered::Refused => self.was_refused = true,
+                    Offered::Known => {}
+                }
+            }
+        }
+        self.joins.release(lanes, window, &coverage);
+        self.catch_up(lanes, window);
+        lanes.fetched(&fetched, &window.lowest());
+        if response.truncated && matches!(reading, Reading::Roots(_)) {
+            self.settled_of_roots.get_or_insert(window.settled_rows());
+        } else if response.truncated && (has_advanced || !self.was_refused) {
+            // Otherwise the same rows would be refused again until their key is settled.
+            self.want();
+        }
+    }
+}
