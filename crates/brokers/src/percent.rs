@@ -2,16 +2,11 @@
 
 use std::borrow::Cow;
 
+use percent_encoding::{percent_decode_str, percent_encode_byte};
+
 /// Appends a character as percent-encoded UTF-8.
 pub(crate) fn push(text: &mut String, character: char) {
-    const DIGITS: [char; 16] =
-        ['0', '1', '2', '3', '4', '5', '6', '7', '8', '9', 'A', 'B', 'C', 'D', 'E', 'F'];
-    let mut utf8 = [0; 4];
-    for byte in character.encode_utf8(&mut utf8).bytes() {
-        text.push('%');
-        text.push(DIGITS[usize::from(byte >> 4)]);
-        text.push(DIGITS[usize::from(byte & 15)]);
-    }
+    text.extend(character.encode_utf8(&mut [0; 4]).bytes().map(percent_encode_byte));
 }
 
 /// Encodes the characters for which `needs` returns true.
@@ -32,24 +27,8 @@ pub(crate) fn encode(text: &str, needs: impl Fn(char) -> bool) -> Cow<'_, str> {
 
 /// Reverses [`encode`]. Returns `None` for a malformed escape or invalid UTF-8.
 pub(crate) fn decode(text: &str) -> Option<Cow<'_, str>> {
-    if !text.contains('%') {
-        return Some(Cow::Borrowed(text));
-    }
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        if byte == b'%' {
-            let (high, low) = (digit(rest.next()?)?, digit(rest.next()?)?);
-            bytes.push(high << 4 | low);
-        } else {
-            bytes.push(byte);
-        }
-    }
-    String::from_utf8(bytes).ok().map(Cow::Owned)
-}
-
-fn digit(byte: u8) -> Option<u8> {
-    char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok())
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    text.split('%').skip(1).all(is_escape).then(|| percent_decode_str(text).decode_utf8().ok())?
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ pub(crate) fn random() -> Result<[u8; 32]> {
 
 /// Returns [`random`] bytes in hexadecimal.
 pub(crate) fn random_text() -> Result<String> {
-    Ok(random()?.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(random()?))
 }
 
 /// Reads the secret in a file. If there is none, generates it in a file that only its owner can

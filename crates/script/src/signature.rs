@@ -266,7 +266,7 @@ impl Signature {
             Algorithm::Sha512 => mac::<Hmac<Sha512>>(&key, parts),
         }?;
         Ok(match self.scheme.encoding {
-            Encoding::Hex => digest.iter().map(|byte| format!("{byte:02x}")).collect(),
+            Encoding::Hex => hex::encode(digest),
             Encoding::Base64 => BASE64_STANDARD.encode(digest),
         })
     }

@@ -45,5 +45,5 @@ pub(crate) fn random() -> Result<String> {
     getrandom::fill(&mut bytes).map_err(|error| {
         Error::new(ErrorKind::Unexpected, "generating random bytes").detail(error.to_string())
     })?;
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(bytes))
 }

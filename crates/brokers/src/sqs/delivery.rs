@@ -221,7 +221,7 @@ fn name_of(text: &str) -> String {
     if (1..=NAME_MAX).contains(&text.len()) && text.chars().all(|c| c.is_ascii_graphic()) {
         return text.to_owned();
     }
-    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(text))
 }
 
 #[cfg(test)]

@@ -89,7 +89,7 @@ pub(super) fn render_with(
             request.add(&lower, value)?;
             names.push(name);
         } else {
-            request.add(&format!("{OTHER}{}", hexadecimal(name)), value)?;
+            request.add(&format!("{OTHER}{}", hex::encode(name)), value)?;
         }
     }
     if !names.is_empty() {
@@ -153,21 +153,8 @@ fn encode_value(value: &str) -> Cow<'_, str> {
     Cow::Owned(encoded)
 }
 
-fn hexadecimal(text: &str) -> String {
-    text.bytes().map(|byte| format!("{byte:02x}")).collect()
-}
-
 fn from_hexadecimal(text: &str) -> Option<String> {
-    let digits: Vec<char> = text.chars().collect();
-    let digit = |c: char| c.to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-    let bytes: Option<Vec<u8>> = digits
-        .chunks(2)
-        .map(|pair| match pair {
-            [high, low] => Some(digit(*high)? << 4 | digit(*low)?),
-            _ => None,
-        })
-        .collect();
-    String::from_utf8(bytes?).ok()
+    String::from_utf8(hex::decode(text).ok()?).ok()
 }
 
 /// Decodes a webhook request into the message that was sent. Does not verify the signature.

@@ -130,7 +130,7 @@ pub(super) fn digest<'a>(names: impl Iterator<Item = &'a MemberName>) -> String 
         hash.update(format!("{} ", name.0.len()).as_bytes());
         hash.update(&name.0);
     }
-    hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(hash.finalize())
 }
 
 impl fmt::Display for MemberName {

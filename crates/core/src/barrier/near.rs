@@ -93,22 +93,8 @@ fn appearance(name: &[u8]) -> String {
 }
 
 fn percent_decoded(name: &[u8], plus_is_space: bool) -> Vec<u8> {
-    let digit = |byte: Option<&u8>| byte.and_then(|byte| char::from(*byte).to_digit(16));
-    let mut decoded = Vec::with_capacity(name.len());
-    let mut at = 0;
-    while let Some(byte) = name.get(at) {
-        match (byte, digit(name.get(at + 1)), digit(name.get(at + 2))) {
-            (b'%', Some(high), Some(low)) => {
-                decoded.push(u8::try_from(high * 16 + low).unwrap_or(b'%'));
-                at += 3;
-                continue;
-            }
-            (b'+', _, _) if plus_is_space => decoded.push(b' '),
-            _ => decoded.push(*byte),
-        }
-        at += 1;
-    }
-    decoded
+    let spaced = name.iter().map(|byte| if plus_is_space && *byte == b'+' { b' ' } else { *byte });
+    percent_encoding::percent_decode(&spaced.collect::<Vec<_>>()).collect()
 }
 
 #[cfg(test)]

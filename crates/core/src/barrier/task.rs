@@ -97,12 +97,7 @@ pub fn continuation_id(id: &BarrierId, incarnation: &str, epoch: u32, reason: &s
         hash.update(part.as_bytes());
         hash.update(b"\n");
     }
-    let digest = hash.finalize();
-    let mut text = String::from("barrier-");
-    for byte in &digest[..16] {
-        text.push_str(&format!("{byte:02x}"));
-    }
-    text
+    format!("barrier-{}", hex::encode(&hash.finalize()[..16]))
 }
 
 fn encode(value: &impl Serialize) -> Result<Vec<u8>> {

@@ -22,7 +22,7 @@ pub(super) fn apply(message: &Message) -> Result<Message> {
         hash.update([0]);
     }
     hash.update(message.body());
-    let hash: String = hash.finalize().iter().take(16).map(|byte| format!("{byte:02x}")).collect();
+    let hash = hex::encode(&hash.finalize()[..16]);
     let start = &id[..id.floor_char_boundary(Limits::NAME_BYTES_MAX - 1 - hash.len())];
     let headers = headers.iter().chain([(ORIGINAL_ID, id)]).collect();
     replace(message, &format!("{start}~{hash}"), headers)

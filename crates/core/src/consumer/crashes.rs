@@ -175,6 +175,6 @@ fn marker_id(work: &Work) -> String {
     hash.update(source.len().to_be_bytes());
     hash.update(source);
     hash.update(id);
-    let hash: String = hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
+    let hash = hex::encode(hash.finalize());
     format!("{MARKER_PREFIX}.{hash}")
 }

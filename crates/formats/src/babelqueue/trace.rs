@@ -30,7 +30,7 @@ impl fmt::Display for Parent {
     /// Formats it as a `traceparent` value.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let flags = u8::from(self.sampled);
-        write!(f, "00-{}-{}-{flags:02x}", hex(&self.trace_id), hex(&self.span_id))
+        write!(f, "00-{}-{}-{flags:02x}", hex::encode(self.trace_id), hex::encode(self.span_id))
     }
 }
 
@@ -137,14 +137,6 @@ fn first<const N: usize>(digest: &[u8]) -> [u8; N] {
         *byte = *from;
     }
     id
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(digit).collect()
-}
-
-fn digit(value: u8) -> char {
-    char::from_digit(u32::from(value), 16).unwrap_or('0')
 }
 
 /// Parses two lowercase hex digits.

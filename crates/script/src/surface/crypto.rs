@@ -43,6 +43,6 @@ fn written(
     if options.flag("raw")? == Some(true) {
         return Ok(lua.create_string(digest)?);
     }
-    let digits: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits = hex::encode(digest);
     Ok(lua.create_string(digits)?)
 }

@@ -123,7 +123,7 @@ fn list_digest(plan: &Plan) -> String {
         hash.update(format!("\n{}\n{} ", member.group, member.name.as_bytes().len()));
         hash.update(&member.name);
     }
-    hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(hash.finalize())
 }
 
 /// Returns the parent's expiry time, or a refusal unless the parent is waiting for this member.

@@ -42,10 +42,9 @@ impl Binary {
     }
 
     pub(super) fn encode(self, bytes: Cow<'_, [u8]>) -> Value<'_> {
-        let digit = |nibble: u8| char::from(b"0123456789abcdef"[usize::from(nibble & 15)]);
         Value::from(match self {
             Self::Bytes => return Value::Bytes(bytes),
-            Self::Hex => bytes.iter().flat_map(|byte| [byte >> 4, *byte].map(digit)).collect(),
+            Self::Hex => hex::encode(bytes),
             Self::Base64 => BASE64_STANDARD.encode(bytes),
             Self::Base64Url => BASE64_URL_SAFE.encode(bytes),
         })

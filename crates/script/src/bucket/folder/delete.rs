@@ -70,7 +70,7 @@ fn restore(path: &Path) -> io::Result<()> {
 /// Returns a hidden name that is stable across attempts and within the file name length limit.
 fn hidden_name(path: &Path) -> PathBuf {
     let hash = Sha256::digest(path.file_name().unwrap_or_default().as_encoded_bytes());
-    let hash: String = hash.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
+    let hash = hex::encode(&hash[..16]);
     path.with_file_name(format!(".sendoff-{hash}.deleting"))
 }
 

@@ -89,7 +89,7 @@ impl S3 {
 
     fn location_hash(&self, key: &str) -> String {
         let hash = Sha256::digest(format!("{}{key}", self.address));
-        hash.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(hash)
     }
 
     /// Returns an object's current metadata, or `None` if it does not exist.

@@ -146,7 +146,7 @@ pub(super) fn object_event(tenant: &str, event: &ObjectEvent, write: &str) -> Re
     hash.update(name(tenant, bucket, key));
     hash.update(b"\0");
     hash.update(write);
-    let id: String = hash.finalize().iter().take(16).map(|byte| format!("{byte:02x}")).collect();
+    let id = hex::encode(&hash.finalize()[..16]);
     Message::builder(OBJECT_SOURCE, topic::object(tenant))
         .id(id)
         .key(format!("{tenant}/{bucket}/{key}"))

@@ -108,9 +108,7 @@ pub(super) struct Literal<T>(pub(super) T);
 
 impl<T: AsRef<[u8]>> fmt::Display for Literal<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let digit = |half: u8| char::from(b"0123456789abcdef"[usize::from(half)]);
-        let digits = self.0.as_ref().iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]);
-        write!(f, "x'{}'", digits.collect::<String>())
+        write!(f, "x'{}'", hex::encode(&self.0))
     }
 }
 

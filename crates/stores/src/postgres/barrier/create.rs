@@ -4,7 +4,7 @@ use sendoff_core::barrier::{Answer, Created, OnDeadline, Plan, Policy};
 use sendoff_core::time::whole_micros;
 use serde::{Deserialize, Serialize};
 
-use super::{Call, Executor, Param, call, hex, refusal};
+use super::{Call, Executor, Param, call, refusal};
 use crate::postgres::sql;
 
 /// The settings stored with the member names.
@@ -63,7 +63,7 @@ fn creation(plan: &Plan) -> Call<'_> {
         deadline_us: plan.deadline().map(whole_micros),
         on_deadline: plan.on_deadline(),
         parent: plan.parent().map(|parent| parent.id.as_str()),
-        parent_member: plan.parent().map(|parent| hex(parent.member.as_bytes())),
+        parent_member: plan.parent().map(|parent| hex::encode(parent.member.as_bytes())),
         probe: plan.probe().and_then(|probe| serde_json::to_string(probe).ok()),
     };
     // Only strings, booleans and numbers, so encoding cannot fail.

@@ -135,34 +135,11 @@ fn refusal(word: Option<String>, detail: Option<String>, id: &BarrierId) -> Opti
     }
 }
 
-fn hex(bytes: &[u8]) -> String {
-    const DIGITS: [u8; 16] = *b"0123456789abcdef";
-    let digit = |nibble: u8| char::from(DIGITS[usize::from(nibble & 15)]);
-    bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(*byte)]).collect()
-}
-
-/// Decodes the output of [`hex`] or `encode(.., 'hex')`. Stops at the first invalid digit.
+/// Decodes the output of `encode(.., 'hex')`.
 fn unhex(text: &str) -> Vec<u8> {
-    let digit = |digit: u8| char::from(digit).to_digit(16).and_then(|d| u8::try_from(d).ok());
-    text.as_bytes()
-        .chunks_exact(2)
-        .map_while(|pair| Some(digit(pair[0])? << 4 | digit(pair[1])?))
-        .collect()
+    hex::decode(text).unwrap_or_default()
 }
 
 fn time(micros: i64) -> Timestamp {
     Timestamp::from_microsecond(micros).unwrap_or(Timestamp::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::{hex, unhex};
-
-    #[test]
-    fn hex_round_trips() {
-        let all: Vec<u8> = (0..=255).collect();
-        assert_eq!(unhex(&hex(&all)), all);
-        assert_eq!(hex(b"\x0f\xf0"), "0ff0");
-        assert!(unhex("zz").is_empty());
-    }
 }

@@ -51,7 +51,7 @@ $migration$"
 }
 
 fn record(version: u32, text: &str) -> String {
-    let checksum: String = Md5::digest(text).iter().map(|byte| format!("{byte:02x}")).collect();
+    let checksum = hex::encode(Md5::digest(text));
     let row = if version < RECORDS_USABLE_FROM {
         format!("(version, checksum) VALUES ({version}, '{checksum}')")
     } else {
