@@ -317,3 +317,36 @@ fn parked_rows_return_at_the_pace_of_their_target_and_not_of_the_polls() {
         assert_drains(world, seconds(20)).await;
     });
 }
+
+#[test]
+fn a_stream_speeds_up_on_a_link_with_high_latency() {
+    let link = LinkModel { latency: millis(300), ..LINK };
+    with_relay(Setup { link, ..setup(lanes(), STREAM) }, async |world| {
+        world.store.pause(&PauseScope::key("k").unwrap(), "").await.unwrap();
+        world.send(std::iter::repeat_n(draft("k"), 2_000)).await;
+        sleep(seconds(10)).await;
+        world.store.resume(None).await.unwrap();
+        assert_drains(world, seconds(20)).await;
+    });
+}
+
+#[test]
+fn a_drain_fetches_at_once_although_a_publish_is_in_flight() {
+    let settings = RelaySettings { poll: seconds(60), drain: millis(200), ..Default::default() };
+    let slow = setup(Mode::Lanes(settings), BrokerModel { latency: seconds(4), ..WEBHOOK });
+    simulate(
+        1,
+        Setup { link: LinkModel { notifies: false, ..LINK }, ..slow },
+        false,
+        async |world| {
+            world.send(spread("first", 1)).await;
+            let relay = Process::start(world, 0);
+            sleep(seconds(1)).await;
+            world.send(spread("second", 1)).await;
+            let stopping = tokio::spawn(async move { relay.stop().await });
+            sleep(millis(10)).await;
+            assert_eq!(world.brokers[0].requests(), 2);
+            stopping.await.unwrap();
+        },
+    );
+}

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use sendoff_core::Result;
@@ -100,8 +101,9 @@ pub(super) async fn fetch(store: &MySqlStore, request: &FetchRequest) -> Result<
 
     let mut connection = store.fetches.get("reading the outbox").await?;
     let mut open = vec![sql::open(is_global, store.fetches.timeout, store.fetches.lock_wait())];
+    let by_lane = request.background || store.has_quiet_lane.swap(false, Relaxed);
     // From 0, a scan would not know where the rows start.
-    let scans = !request.background && !ready.is_empty() && ready.iter().all(|lane| lane.after > 0);
+    let scans = !by_lane && !ready.is_empty() && ready.iter().all(|lane| lane.after > 0);
     open.push(if scans { sql::scan(ready, &request.known, rows_max + 1) } else { SKIP.to_owned() });
     open.push(if request.waiting || is_global {
         sql::waiting(&request.lanes, is_global, rows_max + known.len() + 1)
@@ -121,6 +123,7 @@ pub(super) async fn fetch(store: &MySqlStore, request: &FetchRequest) -> Result<
     if !listing.suffices(rows_max, lane_rows_max) {
         listing.read_lanes(&mut connection, lane_rows_max.min(rows_max)).await?;
     }
+    store.has_quiet_lane.fetch_or(request.background && listing.has_quiet_lane(), Relaxed);
     let due = due.rows.iter().map(|row| Entry::read(row, true));
     let due: Vec<Entry> = due.filter(|entry| !known.contains(&entry.seq)).collect();
 

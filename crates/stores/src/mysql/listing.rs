@@ -1,8 +1,9 @@
 //! Lists the rows that a fetch may return, without loading them.
 //!
 //! One scan in seq order is several times cheaper than a query for each lane, so it comes first.
-//! Lanes are read separately if a few of them crowd the scan, and by background fetches, so that a
-//! quiet lane does not wait for the others' backlog.
+//! Lanes are read separately if a few of them crowd the scan, and by background fetches. If one of
+//! those finds a quiet lane, the next fetch reads them separately too, so that it does not wait for
+//! the others' backlog.
 //!
 //! Auto-increment values commit out of order, and the server does not say which transactions are
 //! running. A dirty read stands in for that: a ready row that it sees and the snapshot does not may
@@ -16,6 +17,8 @@ use sendoff_core::store::LaneCursor;
 use super::connection::Connection;
 use super::executor::Row;
 use super::sql::fetch as sql;
+
+const QUIET_SEQS: i64 = 5_000;
 
 /// A row that was listed.
 #[derive(Debug, Clone, Copy)]
@@ -74,6 +77,12 @@ impl<'a> Listing<'a> {
     pub(super) fn suffices(&self, rows_max: usize, lane_rows_max: usize) -> bool {
         let usable: usize = self.lanes.iter().map(|l| l.entries.len().min(lane_rows_max)).sum();
         usable > rows_max / 3 || self.lanes.iter().all(|list| list.is_complete)
+    }
+
+    /// Whether a lane's first row is more than about one fetch away from another's.
+    pub(super) fn has_quiet_lane(&self) -> bool {
+        let firsts = self.lanes.iter().filter_map(|list| Some(list.entries.first()?.seq));
+        firsts.clone().min().zip(firsts.max()).is_some_and(|(min, max)| max - min > QUIET_SEQS)
     }
 
     fn origins(&self) -> Vec<LaneCursor> {

@@ -1,6 +1,6 @@
 //! The store's handle: its connections, and the state that it keeps between calls.
 
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -29,6 +29,8 @@ pub struct MySqlStore {
     pub(super) blocker_cursor: Cursor,
     pub(super) keys: Option<Arc<dyn KeySource>>,
     pub(super) barrier_cursor: AtomicI64,
+    /// The next fetch reads each lane separately.
+    pub(super) has_quiet_lane: AtomicBool,
 }
 
 impl MySqlStore {
@@ -67,6 +69,7 @@ impl MySqlStore {
             blocker_cursor: Cursor::default(),
             keys: None,
             barrier_cursor: AtomicI64::new(0),
+            has_quiet_lane: AtomicBool::new(false),
         })
     }
 

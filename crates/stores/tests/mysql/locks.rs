@@ -264,3 +264,19 @@ async fn locked_rows_and_tables_are_reported() {
     locker.query_drop("UNLOCK TABLES").await.unwrap();
     assert_eq!(outbox.settle(&relay.id, &results).await.unwrap().published, 1);
 }
+
+#[tokio::test]
+async fn a_quiet_lane_that_a_scan_found_does_not_wait_for_the_backlog() {
+    for (gap, is_fetched) in [(4_000, false), (6_000, true)] {
+        let database = Database::migrated().await.unwrap();
+        let relay = TestRelay::start(&database).await;
+        relay.send(&Vec::from_iter((0..200).map(|id| keyed(&id.to_string(), "busy")))).await;
+        database.run(&format!("ALTER TABLE sendoff_outbox AUTO_INCREMENT = {gap}")).await.unwrap();
+        relay.send(&[keyed("quiet", "quiet")]).await;
+        let request = FetchRequest { rows_max: 30, lane_rows_max: 20, ..relay.request(1) };
+        let scan = FetchRequest { background: true, lane_rows_max: 1, ..request.clone() };
+        assert_eq!(relay.store.outbox().look(&scan).await.unwrap().rows.len(), 2);
+        let fetched = relay.store.outbox().look(&request).await.unwrap();
+        assert_eq!(fetched.rows.iter().any(|row| row.seq >= gap), is_fetched);
+    }
+}

@@ -69,7 +69,9 @@ impl Parts {
     /// Maximum queued rows in each of `lanes`, so that a hot lane cannot fill the window.
     pub(super) fn lane_cap(&self, lanes: usize) -> usize {
         let window = self.settings.window_rows;
-        if lanes > 1 && self.reads_by_lane() { (window / 8).max(LANE_ROWS_MIN) } else { window }
+        // Without streams, only reading further finds the keys behind a hot one.
+        let part = if self.store.reads_held() { 8 } else { 4 };
+        if lanes > 1 && self.reads_by_lane() { (window / part).max(LANE_ROWS_MIN) } else { window }
     }
 
     /// Jittered so that relays do not poll in step.

@@ -92,7 +92,10 @@ pub(crate) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
     while let Some(deadline) = engine.advance(Instant::now()) {
         tokio::select! {
             biased;
-            () = &mut stop => engine.lasting.shutdown.begin(&mut engine.window),
+            () = &mut stop => {
+                engine.lasting.shutdown.begin(&mut engine.window);
+                engine.fetcher.want_waiting(Instant::now());
+            }
             changed = engine.lasting.gate.changed() => engine.on_gate(changed),
             Some(ended) = engine.calls.join_next() => match ended {
                 Ok(event) => engine.on_event(event, Instant::now()),

@@ -14,7 +14,7 @@ use crate::store::FetchResult;
 
 /// A fetch of this many rows gains nothing from more.
 const BATCH_ROWS: usize = 500;
-/// How long a fetch waits for a quarter of the window to be free.
+/// How long a fetch waits for a quarter of the window to be free. After a slow one it waits longer.
 const TOP_UP_AFTER: Duration = Duration::from_millis(100);
 
 pub(super) struct Schedule {
@@ -119,7 +119,7 @@ impl Schedule {
 
     /// Brings the next poll forward if messages have recently arrived without a wake-up.
     pub(super) fn adapt(&mut self, found_new: bool, took: Duration, now: Instant) {
-        self.next_top_up = now + TOP_UP_AFTER;
+        self.next_top_up = now + (took * 20).clamp(TOP_UP_AFTER, TOP_UP_AFTER * 10);
         if found_new {
             self.pace.found(now);
         }

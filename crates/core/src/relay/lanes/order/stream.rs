@@ -186,8 +186,10 @@ impl Window {
             }
             // The first refill checks that no row is held or blocking below the stream's start.
             let after = if stream.refilled_at.is_none() { 0 } else { stream.after };
+            let is_dry = self.keys.get(key).is_none_or(|state| state.active.is_none());
             let rows = match stream.refilled_at.replace(now).map(|at| now - at) {
-                Some(lasted) if lasted < REFILL_EVERY / 4 => stream.refill_rows * 2,
+                // A key that has run dry was waiting for the store, however long that took.
+                Some(lasted) if lasted < REFILL_EVERY / 4 || is_dry => stream.refill_rows * 2,
                 Some(lasted) if lasted > REFILL_EVERY => stream.refill_rows / 2,
                 _ => stream.refill_rows,
             };
