@@ -166,11 +166,12 @@ impl Engine {
         // Renew first: some settlements block a renewal, and under load they run back to back.
         let lease = (is_open && !self.settler.is_lowering_floors()).then(|| self.lease(now));
         let publish = is_working.then(|| self.publish(now));
-        let settle = self.settle(now);
         self.fetcher.catch_up(&mut self.lanes, &mut self.window);
         let control = is_working.then(|| self.control(now));
         let may_fetch = is_working && self.pauses.is_loaded() && self.leases.may_fetch();
         let fetch = may_fetch.then(|| self.fetch(now));
+        self.settler.add(self.window.take_decided(may_fetch && self.fetcher.is_reading()), now);
+        let settle = self.settle(now);
         self.observe();
         let stop = self.lasting.shutdown.deadline();
         if is_stopping && (self.is_settled() || stop <= Some(now)) {
@@ -235,7 +236,7 @@ impl Engine {
 
     fn settle(&mut self, now: Instant) -> Option<Instant> {
         let linger = (self.phase() != Phase::Stopping).then(|| self.fetcher.linger());
-        let call = self.settler.begin(&mut self.window, linger, self.leases.is_renewing(), now);
+        let call = self.settler.begin(&self.window, linger, self.leases.is_renewing(), now);
         self.spawn(call, Event::Settled);
         self.settler.deadline(linger, now)
     }

@@ -127,6 +127,10 @@ impl Fetcher {
         self.schedule.linger()
     }
 
+    pub(super) fn is_reading(&self) -> bool {
+        self.is_reading
+    }
+
     pub(super) fn is_failing(&self) -> bool {
         self.failures > 0
     }

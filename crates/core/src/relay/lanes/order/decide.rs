@@ -140,8 +140,12 @@ impl Window {
     }
 
     /// The new results, in the order in which they must be stored.
-    pub(crate) fn take_decided(&mut self) -> impl Iterator<Item = Decided> {
-        self.decided.drain(..)
+    ///
+    /// While `is_reading`, a stream's last row waits for the refill. Settling it would make the next
+    /// row the key's blocker, which a refill cannot load.
+    pub(crate) fn take_decided(&mut self, is_reading: bool) -> impl Iterator<Item = Decided> {
+        let streams = &self.streams;
+        self.decided.extract_if(.., move |one| !(is_reading && streams.ends_at(&one.result)))
     }
 
     /// The store has rejected the result, so later ones may be settled first.

@@ -17,7 +17,7 @@ use super::Window;
 use super::entry::Source;
 use crate::lane::Lane;
 use crate::message::{Message, root_of};
-use crate::store::{Content, KeyCursor};
+use crate::store::{Content, KeyCursor, Outcome, PublishResult};
 
 /// Further keys have their rows released instead.
 const STREAMS_MAX: usize = 512;
@@ -70,6 +70,12 @@ pub(crate) struct Refill {
 impl Streams {
     pub(super) fn close(&mut self, key: &str) {
         self.open.remove(key);
+    }
+
+    /// Whether this confirms the last row that an open stream has read.
+    pub(super) fn ends_at(&self, PublishResult { seq, key, outcome, .. }: &PublishResult) -> bool {
+        let stream = key.as_ref().and_then(|key| self.open.get(key));
+        matches!(outcome, Outcome::Published { .. }) && stream.is_some_and(|one| one.after == *seq)
     }
 
     /// Keeps the key's stream from passing a row that is about to be held.

@@ -130,18 +130,21 @@ impl Settler {
         (!self.is_running).then(|| due.max(self.not_before))
     }
 
-    /// Takes the window's new results, and starts a batch if one is due.
+    pub(super) fn add(&mut self, results: impl Iterator<Item = Decided>, now: Instant) {
+        if self.queue.is_empty() {
+            self.since = now;
+        }
+        self.queue.extend(results);
+    }
+
+    /// Starts a batch if one is due.
     pub(super) fn begin(
         &mut self,
-        window: &mut Window,
+        window: &Window,
         linger: Option<Duration>,
         is_renewing: bool,
         now: Instant,
     ) -> Option<impl Future<Output = Settlement> + use<>> {
-        if self.queue.is_empty() {
-            self.since = now;
-        }
-        self.queue.extend(window.take_decided());
         self.deadline(linger, now).filter(|at| *at <= now)?;
         let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
         let retries = is_due(self.rejected.due(now))

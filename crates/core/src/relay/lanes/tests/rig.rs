@@ -97,7 +97,8 @@ impl Rig {
 
     pub(super) async fn settle(&mut self) -> Written {
         let now = Instant::now();
-        let settlement = self.settler.begin(&mut self.window, None, false, now).unwrap().await;
+        self.settler.add(self.window.take_decided(false), now);
+        let settlement = self.settler.begin(&self.window, None, false, now).unwrap().await;
         let written =
             self.settler.ended(settlement, (&mut self.lanes, &mut self.window), false, now);
         self.fetcher.catch_up(&mut self.lanes, &mut self.window);

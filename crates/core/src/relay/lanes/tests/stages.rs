@@ -163,7 +163,7 @@ async fn classify_charges_a_failure_to_the_message_or_the_target() {
             Phase::Running,
             now,
         );
-        let outcome = window.take_decided().next().map(|decided| decided.result.outcome);
+        let outcome = window.take_decided(false).next().map(|decided| decided.result.outcome);
         charges.push(match (outcome, sink.breaker().is_open()) {
             (Some(Outcome::Quarantined { holds: true, .. }), false) => "quarantine",
             (Some(Outcome::Retry { attempts: 1, holds: true, .. }), false) => "attempt",
@@ -182,7 +182,8 @@ async fn settle_lingers_until_a_batch_is_full() {
     for is_full in [false, true] {
         let seq = rig.next().unwrap();
         rig.window.confirm(seq);
-        let call = rig.settler.begin(&mut rig.window, Some(SECOND), false, Instant::now());
+        rig.settler.add(rig.window.take_decided(false), Instant::now());
+        let call = rig.settler.begin(&rig.window, Some(SECOND), false, Instant::now());
         assert_eq!(call.is_some(), is_full);
     }
 }
@@ -198,7 +199,8 @@ async fn settle_lowers_the_floor_for_released_rows_but_not_during_a_renewal() {
     rig.fetch().await;
     assert_eq!((rig.next(), rig.lanes.get(lane).unwrap().floor), (Some(1), 2));
     rig.window.confirm(1);
-    assert!(rig.settler.begin(&mut rig.window, None, true, Instant::now()).is_none());
+    rig.settler.add(rig.window.take_decided(false), Instant::now());
+    assert!(rig.settler.begin(&rig.window, None, true, Instant::now()).is_none());
     advance(SECOND).await;
     assert!(rig.settle().await.released.contains("k"));
     assert_eq!(rig.lanes.get(lane).unwrap().floor, 1);
@@ -229,7 +231,7 @@ async fn settle_writes_a_hold_apart_from_its_blockers_publish_and_rewinds_the_la
 #[tokio::test(start_paused = true)]
 async fn order_blocks_a_key_whose_hold_the_store_has_rejected() {
     let Rig { mut window, .. } = blocker_and_hold().await;
-    let hold = window.take_decided().next().unwrap().result;
+    let hold = window.take_decided(false).next().unwrap().result;
     window.rejected(&hold);
     let blocked = || Offer { message: None, ..offer(3, Some("k")) };
     assert_eq!(window.offer(blocked()), Offered::Skipped);

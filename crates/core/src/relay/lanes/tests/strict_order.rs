@@ -89,7 +89,7 @@ fn strict_order_lets_nothing_pass_held_rows() {
     window.offer(offer(9, None));
     assert_eq!(next(&mut window), Some(1));
     window.confirm(1);
-    let outcome = window.take_decided().next().map(|decided| decided.result.outcome);
+    let outcome = window.take_decided(false).next().map(|decided| decided.result.outcome);
     assert_eq!((outcome, window.rows()), (Some(Outcome::Published { releases: true }), 1));
     assert_eq!(next(&mut window), None, "2 may be held, and is let go by the settlement");
 }
