@@ -37,6 +37,9 @@ const HORIZONS_MAX: usize = 64;
 /// Fetches start at the floors while no position is further ahead than this.
 const FROM_FLOOR_SEQS: i64 = 8_192;
 
+/// Prime, so that every lane gets a turn.
+const LANE_STRIDE: usize = 10_007;
+
 /// The start of a fetch that reads only a lane's waiting rows.
 pub(super) const NO_READY_ROWS: i64 = i64::MAX;
 
@@ -84,6 +87,7 @@ pub(crate) struct Lanes {
     horizons: VecDeque<Snapshot>,
     /// The highest seq fetched from any lane.
     seen: i64,
+    turn: usize,
 }
 
 /// The running transactions at the time of a fetch.
@@ -232,6 +236,12 @@ impl Lanes {
     /// Whether reading from the floors would pass over too many old rows.
     pub(crate) fn is_far_from_floors(&self) -> bool {
         self.owned.values().any(|owned| owned.position - owned.floor > FROM_FLOOR_SEQS)
+    }
+
+    /// Where in the list of lanes a read starts, so that its row limit does not starve any of them.
+    pub(crate) fn next_turn(&mut self) -> usize {
+        self.turn = self.turn.wrapping_add(LANE_STRIDE);
+        self.turn
     }
 
     pub(crate) fn begin_fetch(&mut self) {

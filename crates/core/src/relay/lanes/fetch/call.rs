@@ -43,11 +43,10 @@ impl Call {
         parts: &Arc<Parts>,
         reading: Reading,
         mut from: Vec<LaneCursor>,
-        lanes: &Lanes,
+        lanes: &mut Lanes,
         window: &Window,
     ) -> Option<Self> {
-        // Otherwise the row limit would always starve the same lanes.
-        let first = fastrand::choice(0..from.len())?;
+        let first = lanes.next_turn().checked_rem(from.len())?;
         from.rotate_left(first);
         // Other modes, and stores without horizons, may return rows below `after`.
         let is_exact = reading == Reading::Lanes && lanes.has_horizons();

@@ -49,7 +49,8 @@ impl<'a> Room<'a> {
 
     /// The row limit of a fetch that returns as many waiting rows as ready ones.
     pub(crate) fn free_rows_of_each_kind(self) -> usize {
-        let half = self.free_rows().div_ceil(2);
+        let in_window = self.settings.window_rows.saturating_sub(self.window.rows());
+        let half = self.free_rows().min(in_window.div_ceil(2));
         self.sinks[0].waiting_rows_max(self.window).map_or(half, |rows| rows.min(half))
     }
 
