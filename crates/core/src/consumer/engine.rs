@@ -11,7 +11,6 @@ use super::background::Background;
 use super::outage::Outage;
 use super::port::{Delivery, Receipt};
 use super::queues::{KeyQueues, Position};
-use super::receiver::requested_pause;
 use super::responder::Responder;
 use super::retries::Retries;
 use super::step::Handled;
@@ -360,7 +359,8 @@ impl Engine {
                 self.queues.put_back(position);
             }
             End::Unpublished(text, error) => {
-                self.postpone(position, was_retry, &text, requested_pause(&error));
+                let pause = error.class().requested_delay().unwrap_or_default();
+                self.postpone(position, was_retry, &text, pause);
             }
             End::Postponed(error, pause) => self.postpone(position, was_retry, &error, pause),
         }

@@ -1,13 +1,12 @@
 //! Applies the relay's [rule for suspects](Suspects) to a handler that publishes its messages.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use tokio::time::Instant;
 
 use super::queues::{KeyQueues, Position};
 use crate::publisher::{PublishClass, PublishError};
-use crate::relay::suspects::{ALONE_LOSSES_MAX, Failure, Suspects, Verdict};
+use crate::relay::suspects::{Failure, Suspects, Verdict};
 use crate::relay::{Backoff, is_unanswered};
 
 /// Bounds the entries of messages that never return. Forgetting one only delays its blame.
@@ -34,8 +33,6 @@ enum State {
 #[derive(Default)]
 struct Failing {
     was_unreachable: bool,
-    /// Missing responses since its last strike, with nothing else in flight.
-    alone_losses: u32,
     retry_at: Option<Instant>,
 }
 
@@ -78,24 +75,16 @@ impl Receiver {
         let error = &if is_plain { error.clone().ambiguous() } else { error.clone() };
         let failure = Failure { error, started_at, alone, is_up: !self.is_down() };
         let mut verdict = self.suspects.failed(position, failure, now);
-        if !(is_unanswered(error) || error.is_ambiguous()) {
+        if verdict == Verdict::Unproven || !(is_unanswered(error) || error.is_ambiguous()) {
             verdict = Verdict::Outage;
         }
         match verdict {
             Verdict::Attempt => return verdict,
             Verdict::Strike(strikes) => {
-                failing.alone_losses = 0;
-                failing.retry_at = Some(now + backoff.wait_with_jitter(strikes));
+                failing.retry_at = Some(now + backoff.wait_with_jitter(strikes))
             }
-            Verdict::Outage if is_unanswered(error) => {
-                self.state = State::Crashed;
-                failing.alone_losses = failing.alone_losses.saturating_add(u32::from(alone));
-                let is_poison = alone && failing.alone_losses >= ALONE_LOSSES_MAX;
-                if is_poison && self.suspects.blames(error, now) {
-                    return Verdict::Attempt;
-                }
-            }
-            Verdict::Outage => self.state = self.state.max(State::Down),
+            _ if is_unanswered(error) => self.state = State::Crashed,
+            _ => self.state = self.state.max(State::Down),
         }
         if self.failing.len() >= FAILING_MAX {
             self.failing.clear();
@@ -122,15 +111,5 @@ impl Receiver {
 
     pub(super) fn isolates(&mut self, position: Position, now: Instant) -> bool {
         self.suspects.isolates(position, now)
-    }
-}
-
-/// The pause that the receiver asked for.
-pub(super) fn requested_pause(error: &PublishError) -> Duration {
-    match error.class() {
-        PublishClass::Throttled { wait } | PublishClass::Postponed { wait } => {
-            wait.min(super::step::PAUSE_MAX)
-        }
-        _ => Duration::ZERO,
     }
 }

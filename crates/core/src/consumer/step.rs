@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use crate::error::{Error, ErrorKind};
 use crate::inbox::ConsumerName;
 use crate::message::Message;
-use crate::publisher::{Permanent, PublishError, is_permanent};
+use crate::publisher::{Permanent, PublishClass, PublishError, is_permanent};
 
 /// Handles a message in one transaction: begins it, admits the message, runs the handler unless the
 /// message is a duplicate, and commits. Each driver builds one from its pool and a handler.
@@ -107,7 +107,10 @@ impl HandlerError {
     /// during `pause`, which is for a service that asks for one; it is capped at an hour.
     #[must_use]
     pub fn unavailable(cause: impl Into<Box<dyn StdError + Send + Sync>>, pause: Duration) -> Self {
-        Self(Box::new(Unavailable { cause: cause.into(), pause: pause.min(PAUSE_MAX) }))
+        Self(Box::new(Unavailable {
+            cause: cause.into(),
+            pause: pause.min(PublishClass::DELAY_MAX),
+        }))
     }
 
     /// The handler failed to pass the message to a [`Publisher`](crate::Publisher). The consumer
@@ -177,8 +180,6 @@ impl fmt::Debug for HandlerError {
         fmt::Debug::fmt(&self.0, f)
     }
 }
-
-pub(super) const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug)]
 struct Unavailable {

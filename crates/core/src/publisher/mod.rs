@@ -196,6 +196,18 @@ pub enum PublishClass {
     TimedOut,
 }
 
+impl PublishClass {
+    /// The limit on a delay that a target asks for.
+    pub(crate) const DELAY_MAX: Duration = Duration::from_secs(3_600);
+
+    pub(crate) fn requested_delay(self) -> Option<Duration> {
+        match self {
+            Self::Throttled { wait } | Self::Postponed { wait } => Some(wait.min(Self::DELAY_MAX)),
+            _ => None,
+        }
+    }
+}
+
 /// A failed publish. Equality compares class and detail.
 #[derive(Debug, Clone)]
 pub struct PublishError {

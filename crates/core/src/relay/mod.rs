@@ -10,12 +10,16 @@
 //! `docs/explanation/relay.md` describes the protocol.
 
 mod alerts;
+mod bounds;
 mod claims;
 mod gate;
+mod guard;
 mod lanes;
+mod limit;
 mod load;
 mod once;
 mod pace;
+mod periodic;
 mod policy;
 mod receive;
 mod report;
@@ -37,6 +41,8 @@ use std::sync::Arc;
 
 pub use crate::backoff::Backoff;
 pub use alerts::{AlertSettings, COUNT_BOUND_MAX};
+#[doc(hidden)]
+pub use bounds::set_bounds_ceiling;
 pub use claims::batch::{BatchRelay, BatchSettings, DRAIN_PASSES_MAX, Flushed};
 pub use claims::row_locks::{RowLockBuilder, RowLockRelay, RowLockSettings};
 pub use gate::{Gate, GateExclusive, GateHold, RelayGate};

@@ -1,6 +1,6 @@
 //! Decides whether a failure is an outage of the target or the message's fault.
 //!
-//! The lane relay and the consumer share this rule. A failure is an outage until the target accepts
+//! Every relay and the consumer share this rule. A failure is an outage until the target accepts
 //! another message. Each further failure after such an acceptance is a *strike*. A missing response
 //! needs more proof than a rejection, because a crash also takes down the messages beside its cause.
 
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::run::is_unanswered;
 use crate::publisher::{PublishClass, PublishError};
+use crate::relay::bounds::bound;
 
 /// Beyond this many messages the history starts over, which costs each one another probe.
 pub(crate) const REMEMBERED_MAX: usize = 200_000;
@@ -21,7 +22,7 @@ const STRIKES_TO_BLAME: u32 = 2;
 
 /// A message that was the only one in flight during this many missing responses may be
 /// [blamed](Suspects::blames) for them without any strike.
-pub(crate) const ALONE_LOSSES_MAX: u32 = 3;
+const ALONE_LOSSES_MAX: u32 = 3;
 
 /// While a target confirms nothing, the interval between blamed messages doubles within these
 /// bounds.
@@ -52,6 +53,8 @@ pub(crate) struct Failure<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verdict {
     Outage,
+    /// It keeps getting no response, but so might any message. Others should go first.
+    Unproven,
     /// Probably the message's fault. It backs off by this number of strikes, and uses no attempt.
     Strike(u32),
     Attempt,
@@ -63,6 +66,8 @@ struct Suspect {
     strikes: u32,
     /// It got no response, and another message may have been the cause.
     is_lost: bool,
+    /// Missing responses since its last strike or attempt, with nothing else in flight.
+    alone_losses: u32,
 }
 
 /// Which messages have got no response since the last confirmation.
@@ -76,6 +81,7 @@ enum Losses<K> {
 /// One target's failing messages.
 #[derive(Debug)]
 pub(crate) struct Suspects<K> {
+    is_in_order: bool,
     messages: FxHashMap<K, Suspect>,
     confirmed_at: Option<Instant>,
     /// The latest start of a confirmed publish.
@@ -94,6 +100,7 @@ pub(crate) struct Suspects<K> {
 impl<K> Default for Suspects<K> {
     fn default() -> Self {
         Self {
+            is_in_order: false,
             messages: FxHashMap::default(),
             confirmed_at: None,
             up_at: None,
@@ -107,8 +114,14 @@ impl<K> Default for Suspects<K> {
 }
 
 impl<K: Copy + Eq + Hash> Suspects<K> {
+    /// For a relay that cannot put other messages first, and so cannot wait for a comparison.
+    pub(crate) fn in_order() -> Self {
+        Self { is_in_order: true, ..Self::default() }
+    }
+
+    /// Whether untried messages should go before this one.
     pub(crate) fn contains(&self, key: K) -> bool {
-        self.messages.contains_key(&key)
+        !self.is_in_order && self.messages.contains_key(&key)
     }
 
     pub(crate) fn forget(&mut self, key: K) {
@@ -137,10 +150,10 @@ impl<K: Copy + Eq + Hash> Suspects<K> {
         self.confirmed_at >= Some(started_at + now.saturating_duration_since(started_at) / 2)
     }
 
-    /// Records a failure and judges it. The caller obeys a class that is clear by itself.
+    /// Records a failure and judges it. The caller also obeys a delay that the target asks for.
     pub(crate) fn failed(&mut self, key: K, failure: Failure<'_>, now: Instant) -> Verdict {
         let Failure { error, started_at, alone, is_up } = failure;
-        let is_rejected = error.is_ambiguous();
+        let is_rejected = error.is_ambiguous() && error.class().requested_delay().is_none();
         let hangs = error.class() == PublishClass::TimedOut && self.others_went(started_at, now);
         let is_lost = is_unanswered(error) && !hangs;
         let is_unreachable = error.class() == PublishClass::Unreachable && !is_rejected;
@@ -161,23 +174,31 @@ impl<K: Copy + Eq + Hash> Suspects<K> {
         if is_lost || self.isolated.is_some_and(|(one, _)| one == key) {
             self.end_isolation(now);
         }
-        if self.messages.len() >= REMEMBERED_MAX {
+        if self.messages.len() >= bound(REMEMBERED_MAX) {
             self.messages.clear();
         }
-        let suspect =
-            self.messages.entry(key).or_insert(Suspect { failed_at: now, strikes: 0, is_lost });
+        let first = Suspect { failed_at: now, strikes: 0, is_lost, alone_losses: 0 };
+        let suspect = self.messages.entry(key).or_insert(first);
         // One strike is evidence enough for further rejections, so attempts run out without traffic.
         let is_strike =
             self.up_at > Some(suspect.failed_at) || (is_rejected && is_up && suspect.strikes > 0);
         suspect.failed_at = now;
         suspect.strikes = suspect.strikes.saturating_add(u32::from(is_strike));
         suspect.is_lost = is_lost || (suspect.is_lost && is_unreachable);
-        match suspect.strikes {
-            _ if hangs => Verdict::Attempt,
-            _ if !is_strike => Verdict::Outage,
-            STRIKES_TO_BLAME.. if is_rejected || is_sole_cause => Verdict::Attempt,
-            strikes => Verdict::Strike(strikes),
-        }
+        suspect.alone_losses = suspect.alone_losses.saturating_add(u32::from(is_lost && alone));
+        let Suspect { strikes, alone_losses, .. } = *suspect;
+        let is_clear = error.class() == PublishClass::Failed && (!is_rejected || self.is_in_order);
+        let is_poison = is_lost && alone && alone_losses >= ALONE_LOSSES_MAX;
+        let verdict = match strikes {
+            _ if is_clear || hangs => Verdict::Attempt,
+            STRIKES_TO_BLAME.. if is_strike && (is_rejected || is_sole_cause) => Verdict::Attempt,
+            _ if is_strike => Verdict::Strike(strikes),
+            _ if is_poison && (self.is_in_order || self.blames(error, now)) => Verdict::Attempt,
+            _ if is_poison && alone_losses % ALONE_LOSSES_MAX == 0 => return Verdict::Unproven,
+            _ => return Verdict::Outage,
+        };
+        self.messages.entry(key).and_modify(|suspect| suspect.alone_losses = 0);
+        verdict
     }
 
     /// Which of `count` waiting retries goes next. If they took turns while the receiver crashes and
@@ -204,7 +225,7 @@ impl<K: Copy + Eq + Hash> Suspects<K> {
 
     /// Whether [`ALONE_LOSSES_MAX`] missing responses count as an attempt. An outage looks the same,
     /// so this backs off: a long outage costs few attempts, yet a poison message is still detected.
-    pub(crate) fn blames(&mut self, error: &PublishError, now: Instant) -> bool {
+    fn blames(&mut self, error: &PublishError, now: Instant) -> bool {
         let is_gateway = error.has_response();
         let is_outage = match self.losses {
             Losses::None => is_gateway,

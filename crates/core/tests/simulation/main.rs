@@ -3,7 +3,7 @@
 //! `seeds` runs random scenarios, and `order`, `races` and `progress` scripted ones. They read these variables:
 //!
 //! - `SENDOFF_SIMULATION_SEEDS`: how many seeds to run.
-//! - `SENDOFF_SIMULATION_SEED`: the only seed to run.
+//! - `SENDOFF_SIMULATION_SEED`: the first seed, and by default the only one.
 //! - `SENDOFF_SIMULATION_TRACE`: if set, print every event.
 #![cfg(test)]
 

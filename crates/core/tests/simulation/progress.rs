@@ -350,3 +350,23 @@ fn a_drain_fetches_at_once_although_a_publish_is_in_flight() {
         },
     );
 }
+
+#[test]
+fn both_kinds_of_relay_blame_a_rejected_message_only_while_others_are_accepted() {
+    let attempts_max = Some(2);
+    let lanes = Mode::Lanes(RelaySettings { attempts_max, ..Default::default() });
+    let row_locks = RowLockSettings { attempts_max, batch: 10, ..Default::default() };
+    for mode in [lanes, Mode::RowLocks(row_locks, Hold::Key)] {
+        for (rejected, quarantined) in [("gone", 2), ("", 0)] {
+            with_relay(setup(mode.clone(), WEBHOOK), async |world| {
+                break_broker(world, BrokerFault::NotFound(rejected));
+                world.send(spread("gone", 2)).await;
+                for _ in 0..40 {
+                    world.send(spread("healthy", 1)).await;
+                    sleep(seconds(1)).await;
+                }
+                assert_eq!(world.store.stats().await.unwrap().quarantined, quarantined, "{mode:?}");
+            });
+        }
+    }
+}

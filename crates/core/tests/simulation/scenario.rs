@@ -82,7 +82,8 @@ impl Dice {
         let brokers = (0..targets).map(|_| self.broker(lease)).collect();
         // Gaps make a small scenario run the code of a backlog.
         let seq_gap = self.pick(&[0, 50, 500, 10_000]);
-        let mut setup = Setup { mode, order, link: self.link(lease), seq_gap, brokers };
+        let bounds = self.pick(&[2, 16, usize::MAX, usize::MAX]);
+        let mut setup = Setup { mode, order, link: self.link(lease), seq_gap, bounds, brokers };
         let traffic = Traffic {
             transactions: self.0.usize(5..40),
             burst: self.pick(&[1, 8, 8, 30]),
@@ -185,7 +186,6 @@ impl Dice {
             LinkFault::Lags(lease / 4),
             LinkFault::Lags(lease * 2),
             LinkFault::NoConnectionFor(starved),
-            LinkFault::LocksRows(7),
         ]);
         let broker = self.pick(&[
             BrokerFault::Down,
@@ -199,7 +199,7 @@ impl Dice {
         ]);
         let key = PauseScope::Key(self.pick(&["k0", "k1"]).to_owned());
         let topic = PauseScope::Topic(self.pick(&["a", "b"]).parse().unwrap());
-        match self.0.u8(..13) {
+        match self.0.u8(..14) {
             0 => Fault::Kill(relay),
             1 => Fault::Stop(relay),
             2 | 3 => Fault::Freeze(relay),
@@ -207,6 +207,7 @@ impl Dice {
             6 => Fault::Pause(key),
             7 => Fault::Pause(topic),
             8 => Fault::Discard(target, keys),
+            9 => Fault::Link(relay, LinkFault::LocksRows(7)),
             _ => Fault::Broker(target, broker),
         }
     }

@@ -48,7 +48,14 @@ pub(crate) fn row_locks() -> Mode {
 }
 
 pub(crate) fn setup(mode: Mode, broker: BrokerModel) -> Setup {
-    Setup { mode, order: Order::Key, link: LINK, seq_gap: 0, brokers: vec![broker] }
+    Setup {
+        mode,
+        order: Order::Key,
+        link: LINK,
+        seq_gap: 0,
+        bounds: usize::MAX,
+        brokers: vec![broker],
+    }
 }
 
 pub(crate) fn draft(key: impl Into<String>) -> Draft {

@@ -142,10 +142,9 @@ fn first_violation(seed: u64) -> Option<String> {
 
 #[test]
 fn random_scenarios_keep_the_guarantees_and_drain() {
-    let seeds = match variable("SENDOFF_SIMULATION_SEED") {
-        Some(seed) => seed..=seed,
-        None => 1..=variable("SENDOFF_SIMULATION_SEEDS").unwrap_or(SEEDS_DEFAULT),
-    };
+    let first = variable("SENDOFF_SIMULATION_SEED");
+    let count = variable("SENDOFF_SIMULATION_SEEDS").unwrap_or(first.map_or(SEEDS_DEFAULT, |_| 1));
+    let seeds = first.unwrap_or(1)..=first.unwrap_or(1) + count - 1;
     let next = AtomicU64::new(*seeds.start());
     let reached = Mutex::new(Vec::new());
     let work = || -> Vec<(u64, String)> {
@@ -159,7 +158,7 @@ fn random_scenarios_keep_the_guarantees_and_drain() {
         failures
     };
     // A short run shares the machine with other tests.
-    let is_long = seeds.end() - seeds.start() >= 1_000;
+    let is_long = count > 1_000;
     let threads = if is_long { std::thread::available_parallelism().unwrap().get() } else { 1 };
     let failures: BTreeMap<u64, String> = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
@@ -168,7 +167,7 @@ fn random_scenarios_keep_the_guarantees_and_drain() {
     if let Some(first) = failures.keys().next() {
         panic!("replay with SENDOFF_SIMULATION_SEED={first} SENDOFF_SIMULATION_TRACE=1");
     }
-    if seeds.end() - seeds.start() + 1 >= SEEDS_DEFAULT {
+    if count >= SEEDS_DEFAULT {
         reach::assert_all(&reached.into_inner().unwrap());
     }
 }

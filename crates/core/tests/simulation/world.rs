@@ -43,6 +43,8 @@ pub(crate) struct Setup {
     pub(crate) link: LinkModel,
     /// The seqs skipped after each message, as if other traffic had passed.
     pub(crate) seq_gap: i64,
+    /// Replaces every higher size threshold in the relay.
+    pub(crate) bounds: usize,
     /// The second one, if any, gets the topic `b`.
     pub(crate) brokers: Vec<BrokerModel>,
 }
@@ -84,6 +86,7 @@ pub(crate) fn simulate<T>(
 ) -> T {
     // The relay draws its jitter from this generator too.
     fastrand::seed(seed);
+    sendoff_core::relay::set_bounds_ceiling(setup.bounds);
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_time().start_paused(true).build().unwrap().block_on(async {
         trace::begin(records);

@@ -164,6 +164,7 @@ impl BatchRelay {
             timeout,
             attempts_max: settings.attempts_max,
             attempts: Attempts::default(),
+            suspects: Default::default(),
             mode: Mode::Batch,
         };
         let cycle = Cycle {
@@ -245,7 +246,7 @@ impl BatchRelay {
             return Ok((Flushed::default(), None));
         };
         let batch =
-            self.cycle.process(claimed, (started, self.settings.batch), &mut Stop::never()).await;
+            self.cycle.process(claimed, started, self.settings.batch, &mut Stop::never()).await;
         let batch = batch.map_err(Aborted::into_error)?;
         if let Some(error) = batch.rejected {
             self.cycle.report(&Report::StoreFailed(error));

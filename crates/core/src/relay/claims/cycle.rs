@@ -15,12 +15,11 @@ use super::stop::Stop;
 use super::turns::{Round, Turns};
 use crate::error::{Error, ErrorKind, Result};
 use crate::publisher::{PublishClass, PublishError};
+use crate::relay::periodic::CHORE_TIMEOUT;
 use crate::relay::policy::Hold;
 use crate::relay::report::{Progress, Readiness, Report, ReportHook, emit};
 use crate::relay::timings::Timings;
 use crate::store::{ClaimRequest, Claimed, ClaimedRow, Content, Mark, Marked, RelayId};
-
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Cycle {
     pub(super) id: RelayId,
@@ -101,7 +100,8 @@ impl Cycle {
     pub(super) async fn process(
         &self,
         mut claimed: Box<dyn Claimed + '_>,
-        (started, rows_max): (Instant, usize),
+        started: Instant,
+        rows_max: usize,
         stop: &mut Stop<'_>,
     ) -> Result<Summary, Aborted> {
         let (took, timeout) = (started.elapsed(), self.delivery.timeout);
@@ -111,7 +111,7 @@ impl Cycle {
         }
         self.progress.read(claimed.rows().len() as u64);
         let pipeline =
-            Pipeline::new(&self.delivery, &self.pacing, (&self.progress, &self.timings), started);
+            Pipeline::new(&self.delivery, &self.pacing, &self.progress, &self.timings, started);
         let delivered = pipeline.publish(claimed.rows(), stop).await;
         let expires = started + timeout * 2;
         if self.delivery.mode == Mode::RowLocks && Instant::now() >= expires {
@@ -226,7 +226,7 @@ impl Cycle {
     /// the last claim expired.
     pub(super) async fn leave(&self) {
         let leave = self.delivery.store.leave(&self.id);
-        if !matches!(tokio::time::timeout(LEAVE_TIMEOUT, leave).await, Ok(Ok(()))) {
+        if !matches!(tokio::time::timeout(CHORE_TIMEOUT, leave).await, Ok(Ok(()))) {
             tracing::warn!("failed to deregister the relay; its claims will expire");
         }
     }

@@ -6,7 +6,6 @@
 mod attempts;
 pub(super) mod batch;
 mod cycle;
-mod in_flight;
 mod pipeline;
 mod publish;
 mod retry;

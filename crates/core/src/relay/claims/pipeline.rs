@@ -4,15 +4,13 @@
 //! each target's in-flight limit. Each advances by ordered runs if it can, otherwise row by row.
 
 use std::collections::HashMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use super::in_flight::InFlightLimit;
 use super::publish::{Delivered, Delivery, End, Mode};
 use super::retry::concerns_target;
 use super::sequences::sequences;
@@ -20,6 +18,8 @@ use super::stop::Stop;
 use super::turns::{Turns, is_heavy, turn_length};
 use crate::message::Message;
 use crate::publisher::{PublishClass, PublishError, RunResult};
+use crate::relay::guard;
+use crate::relay::limit::Limit;
 use crate::relay::policy::Hold;
 use crate::relay::report::Progress;
 use crate::relay::run::{RUN_MIN, RunLength, is_unanswered, publish_run, run_len};
@@ -30,12 +30,15 @@ use crate::store::{ActionRequest, Age, ClaimedRow};
 /// which waits for the claim.
 const STARTS_FOR_MAX: Duration = Duration::from_millis(2_500);
 
+/// A claim cannot wait for late confirmations, so it starts low and raises its limit as they come.
+const IN_FLIGHT_FIRST: usize = 64;
+
 /// State that carries over from one claim to the next.
 #[derive(Default)]
 pub(super) struct Pacing {
     run_lengths: HashMap<usize, RunLength>,
     /// By target. Only per-key order has these limits and turns.
-    in_flight: Vec<InFlightLimit>,
+    in_flight: Vec<Limit>,
     pub(super) turns: Option<Turns>,
     /// The rows that operators want to remove. Claims skip them and their keys.
     pub(super) handovers: Vec<ActionRequest>,
@@ -43,7 +46,7 @@ pub(super) struct Pacing {
 
 impl Pacing {
     pub(super) fn by_key(targets: usize, poll: Duration) -> Self {
-        let in_flight = (0..targets).map(|_| InFlightLimit::default()).collect();
+        let in_flight = (0..targets).map(|_| Limit::starting_at(IN_FLIGHT_FIRST)).collect();
         Self { in_flight, turns: Some(Turns::new(poll)), ..Self::default() }
     }
 
@@ -65,9 +68,41 @@ pub(super) struct Pipeline<'a> {
     /// When the claim was requested, and when it arrived.
     started: Instant,
     claimed_at: Instant,
-    /// Each target's in-flight limit and its permits.
-    capacity: Vec<(usize, Semaphore)>,
+    /// By target.
+    capacity: Vec<Capacity>,
     state: Mutex<State>,
+}
+
+struct Capacity {
+    limit: usize,
+    permits: Semaphore,
+    usage: Mutex<Usage>,
+}
+
+/// How a target coped with this claim.
+#[derive(Default)]
+struct Usage {
+    in_flight_peak: usize,
+    slowest_confirmation: Option<Duration>,
+    has_timed_out: bool,
+}
+
+impl Capacity {
+    async fn acquire(&self, messages: usize) -> Option<SemaphorePermit<'_>> {
+        let permits = self.permits.acquire_many(u32::try_from(messages).ok()?).await.ok();
+        let peak = &mut lock(&self.usage).in_flight_peak;
+        *peak = (self.limit - self.permits.available_permits()).max(*peak);
+        permits
+    }
+
+    fn adapt(&self, limit: &mut Limit, timeout: Duration) {
+        let usage = lock(&self.usage);
+        if usage.has_timed_out && usage.in_flight_peak > 1 {
+            limit.timed_out(usage.in_flight_peak);
+        } else if let Some(took) = usage.slowest_confirmation {
+            limit.raise(usage.in_flight_peak, took, timeout / 2);
+        }
+    }
 }
 
 #[derive(Default)]
@@ -83,18 +118,15 @@ impl<'a> Pipeline<'a> {
     pub(super) fn new(
         delivery: &'a Delivery,
         pacing: &'a Mutex<Pacing>,
-        (progress, timings): (&'a Progress, &'a Timings),
+        progress: &'a Progress,
+        timings: &'a Timings,
         started: Instant,
     ) -> Self {
         let capacity = delivery.routes.list().iter().enumerate().map(|(place, target)| {
-            let limit = catch_unwind(AssertUnwindSafe(|| target.publisher.limits().in_flight_max));
-            let fitting =
-                lock(pacing).in_flight.get_mut(place).map(|one| one.next(delivery.timeout));
-            let limit = limit
-                .unwrap_or(1)
-                .min(fitting.unwrap_or(usize::MAX))
-                .clamp(1, usize::from(u16::MAX));
-            (limit, Semaphore::new(limit))
+            let limit = guard::limits(&*target.publisher).map_or(1, |limits| limits.in_flight_max);
+            let fitting = lock(pacing).in_flight.get(place).map_or(usize::MAX, Limit::get);
+            let limit = limit.min(fitting).clamp(1, usize::from(u16::MAX));
+            Capacity { limit, permits: Semaphore::new(limit), usage: Mutex::default() }
         });
         let (capacity, claimed_at) = (capacity.collect(), Instant::now());
         Self {
@@ -121,6 +153,9 @@ impl<'a> Pipeline<'a> {
             self.progress.unknown(lock(&self.state).in_flight);
             self.progress.are_in_flight(0);
             join_all((0..self.capacity.len()).map(|target| self.delivery.reset(target))).await;
+        }
+        for (capacity, limit) in self.capacity.iter().zip(&mut lock(self.pacing).in_flight) {
+            capacity.adapt(limit, self.delivery.timeout);
         }
         std::mem::take(&mut lock(&self.state).delivered)
     }
@@ -166,11 +201,12 @@ impl<'a> Pipeline<'a> {
         }
         let len_max = lock(self.pacing).run_lengths.entry(target).or_default().get();
         let mut run = Vec::new();
-        let candidates = rows.iter().take(len_max.min(self.capacity[target].0)).map_while(|row| {
-            let (message, to) = self.delivery.route(row).ok()?;
-            run.push(Arc::clone(message));
-            (to == Some(target)).then_some(message)
-        });
+        let candidates =
+            rows.iter().take(len_max.min(self.capacity[target].limit)).map_while(|row| {
+                let (message, to) = self.delivery.route(row).ok()?;
+                run.push(Arc::clone(message));
+                (to == Some(target)).then_some(message)
+            });
         let len = run_len(&*self.delivery.routes.list()[target].publisher, candidates)?;
         run.truncate(len);
         Some(run)
@@ -185,9 +221,7 @@ impl<'a> Pipeline<'a> {
     ) -> Option<RunResult> {
         let (len, timeout) = (messages.len(), self.delivery.timeout);
         let _permits = match target {
-            Some(target) => {
-                self.capacity[target].1.acquire_many(u32::try_from(len).ok()?).await.ok()
-            }
+            Some(target) => self.capacity[target].acquire(len).await,
             None => None,
         };
         let now = Instant::now();
@@ -204,6 +238,7 @@ impl<'a> Pipeline<'a> {
         let took = now.elapsed();
         self.end(len, &rows[..result.confirmed], took);
         let Some(target) = target else { return Some(result) };
+        self.delivery.confirmed(target, &messages[..result.confirmed], now);
         if let Some(length) = lock(self.pacing).run_lengths.get_mut(&target) {
             match (len, result.confirmed) {
                 (1, 0) => {}
@@ -211,11 +246,13 @@ impl<'a> Pipeline<'a> {
                 _ => length.after_run(len, &result, took, timeout),
             }
         }
-        let timed_out = result.error.as_ref().is_some_and(|e| e.class() == PublishClass::TimedOut);
-        if let Some(limit) = lock(self.pacing).in_flight.get_mut(target) {
-            limit.ended(len, result.confirmed, timed_out, took);
+        let usage = &self.capacity[target].usage;
+        if result.confirmed > 0 {
+            let slowest = &mut lock(usage).slowest_confirmation;
+            *slowest = Some(took).max(*slowest);
         }
-        if timed_out {
+        if result.error.as_ref().is_some_and(|error| error.class() == PublishClass::TimedOut) {
+            lock(usage).has_timed_out = true;
             self.delivery.reset(target).await;
         }
         Some(result)
@@ -229,7 +266,7 @@ impl<'a> Pipeline<'a> {
         now: Instant,
     ) -> Option<Duration> {
         let (used, timeout) = (now - self.started, self.delivery.timeout);
-        let (mut state, mut pacing) = (lock(&self.state), lock(self.pacing));
+        let (mut state, pacing) = (lock(&self.state), lock(self.pacing));
         let is_long =
             self.delivery.mode == Mode::RowLocks && now - self.claimed_at > STARTS_FOR_MAX;
         if (state.has_begun && (used > timeout / 2 || is_long))
@@ -237,9 +274,6 @@ impl<'a> Pipeline<'a> {
             || pacing.turns.as_ref().is_some_and(|turns| turns.withholds(&messages[0], target))
         {
             return None;
-        }
-        if let Some(limit) = target.and_then(|target| pacing.in_flight.get_mut(target)) {
-            limit.begun(messages.len());
         }
         state.has_begun = true;
         state.in_flight += messages.len() as u64;

@@ -1,19 +1,23 @@
 //! Checks and publishes one claimed row, and classifies the result.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::hash::BuildHasher;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use futures_util::FutureExt;
+use rustc_hash::FxBuildHasher;
+use tokio::time::Instant;
 
 use super::attempts::{self, Attempts};
 use crate::error::{Error, ErrorKind};
 use crate::message::Message;
-use crate::publisher::{PublishClass, PublishError};
+use crate::publisher::PublishError;
+use crate::relay::guard;
 use crate::relay::policy::Hold;
 use crate::relay::report::Report;
 use crate::relay::route::Routes;
-use crate::relay::run::timed_out;
+use crate::relay::run::{is_unanswered, timed_out};
+use crate::relay::suspects::{self, Suspects, Verdict};
 use crate::store::{
     ClaimResult, ClaimStore, ClaimedRow, Content, Mark, PublishFailure, QuarantineReason,
     clean_error,
@@ -26,18 +30,6 @@ pub(super) enum Mode {
     Batch,
 }
 
-impl Mode {
-    /// Whether a retryable failure uses up an attempt.
-    fn counts(self, class: PublishClass) -> bool {
-        match class {
-            PublishClass::Failed => true,
-            // These may be an outage, which a continuous relay would charge to each row in turn.
-            PublishClass::Lost | PublishClass::TimedOut => self == Self::Batch,
-            _ => false,
-        }
-    }
-}
-
 /// Publishes claimed rows.
 pub(super) struct Delivery {
     pub(super) mode: Mode,
@@ -48,6 +40,8 @@ pub(super) struct Delivery {
     pub(super) timeout: Duration,
     pub(super) attempts_max: Option<u32>,
     pub(super) attempts: Attempts,
+    /// By target, from its first failure on.
+    pub(super) suspects: Mutex<HashMap<Option<usize>, Suspects<u64>>>,
 }
 
 /// The publish result of a row.
@@ -150,9 +144,9 @@ impl Delivery {
                 error: Failure::Publish(PublishError::permanent(error)),
             }));
         };
-        match self.refusal(target, message) {
-            Some(error) => Err(Box::new(self.failed(row, message, error))),
-            None => Ok((message, Some(target))),
+        match guard::check(&*self.routes.list()[target].publisher, message) {
+            Err(error) => Err(Box::new(self.failed(row, message, error))),
+            Ok(()) => Ok((message, Some(target))),
         }
     }
 
@@ -199,6 +193,27 @@ impl Delivery {
         }
     }
 
+    pub(super) fn confirmed(&self, target: usize, messages: &[Arc<Message>], started_at: Instant) {
+        let mut all = self.suspects.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(suspects) = all.get_mut(&Some(target)) {
+            let now = Instant::now();
+            messages.iter().for_each(|one| suspects.confirmed(identity(one), started_at, now));
+        }
+    }
+
+    /// Whether a retryable failure uses up an attempt.
+    fn counts(&self, message: &Message, error: &PublishError) -> bool {
+        // Only isolating the message would show that it is the cause, and no claim does that.
+        if is_unanswered(error) {
+            return self.mode == Mode::Batch;
+        }
+        let (now, target) = (Instant::now(), self.routes.place_of(message.topic()));
+        let failure = suspects::Failure { error, started_at: now, alone: false, is_up: false };
+        let mut all = self.suspects.lock().unwrap_or_else(PoisonError::into_inner);
+        let suspects = all.entry(target).or_insert_with(Suspects::in_order);
+        suspects.failed(identity(message), failure, now) == Verdict::Attempt
+    }
+
     /// Decides between a retry and quarantine.
     pub(super) fn failed(&self, row: &ClaimedRow, message: &Message, error: PublishError) -> End {
         let message = Message::clone(message);
@@ -206,7 +221,7 @@ impl Delivery {
             let (message, error) = (Some(message), Failure::Publish(error));
             return End::Quarantined { message, reason, error };
         }
-        let counts = self.mode.counts(error.class());
+        let counts = self.counts(&message, &error);
         let attempts = self.attempts_of(row).0.saturating_add(1);
         if counts && self.attempts_max.is_some_and(|max| attempts >= max) {
             let reason = QuarantineReason::Attempts;
@@ -222,51 +237,24 @@ impl Delivery {
         message: &Message,
         time: Duration,
     ) -> Result<(), PublishError> {
-        // A panic fails this message only.
-        let publish = AssertUnwindSafe(async {
+        let publish = guard::publish(async {
             match target {
                 Some(target) => self.routes.list()[target].publisher.publish(message).await,
                 None => self.store.attend(message).await,
             }
         });
-        match tokio::time::timeout(time, publish.catch_unwind()).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err(panicked()),
-            Err(_) => Err(timed_out(time)),
-        }
+        tokio::time::timeout(time, publish).await.unwrap_or_else(|_| Err(timed_out(time)))
     }
 
-    /// Resets the connection so that buffered data is not sent later.
     pub(super) async fn reset(&self, target: usize) {
-        let reset = AssertUnwindSafe(self.routes.list()[target].publisher.reset()).catch_unwind();
         // Kept short, because the rows are still claimed.
-        if !matches!(tokio::time::timeout(self.timeout / 4, reset).await, Ok(Ok(()))) {
-            tracing::warn!("failed to reset the target's connection");
-        }
-    }
-
-    /// Checks before publishing whether the target can accept the message.
-    fn refusal(&self, target: usize, message: &Message) -> Option<PublishError> {
-        let publisher = &self.routes.list()[target].publisher;
-        let ask = || {
-            let (max, size) = (publisher.limits().body_bytes_max, message.body().len());
-            if size > max {
-                let error = format!("the body has {size} bytes, the target's limit is {max}");
-                return Some(PublishError::too_large(error));
-            }
-            let refused = publisher.check(message).err()?;
-            // A failed check is permanent, whatever its class.
-            Some(match refused.quarantine_reason() {
-                Some(_) => refused,
-                None => PublishError::permanent(refused.detail()),
-            })
-        };
-        catch_unwind(AssertUnwindSafe(ask)).unwrap_or_else(|_| Some(panicked()))
+        guard::reset(&*self.routes.list()[target].publisher, self.timeout / 4).await;
     }
 }
 
-fn panicked() -> PublishError {
-    PublishError::failed("the publisher panicked")
+/// An external table's rows have no lasting seq.
+fn identity(message: &Message) -> u64 {
+    FxBuildHasher.hash_one((message.source(), message.id()))
 }
 
 fn undecodable(detail: &str) -> Box<End> {

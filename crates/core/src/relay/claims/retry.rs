@@ -6,8 +6,6 @@ use crate::backoff::Backoff;
 use crate::message::Message;
 use crate::publisher::{PublishClass, PublishError};
 
-/// The limit on a delay requested by the target.
-const REQUESTED_DELAY_MAX: Duration = Duration::from_secs(3_600);
 const DELAY_MAX: Duration = Duration::from_secs(60);
 /// The longest delay during an outage, and the shortest after a rejection that may be one.
 const OUTAGE_DELAY: Duration = Duration::from_secs(5);
@@ -28,21 +26,11 @@ pub(super) fn delay(
     poll: Duration,
 ) -> Duration {
     let backoff = doubled(poll, failures);
-    match requested(error.class()) {
+    match error.class().requested_delay() {
         Some(wait) => wait.max(backoff),
         None if concerns_target(message, error) => backoff.min(OUTAGE_DELAY.max(poll)),
         None if error.class() == PublishClass::Unreachable => backoff.max(OUTAGE_DELAY),
         None => backoff,
-    }
-}
-
-/// The delay that the target asked for.
-pub(super) fn requested(class: PublishClass) -> Option<Duration> {
-    match class {
-        PublishClass::Throttled { wait } | PublishClass::Postponed { wait } => {
-            Some(wait.min(REQUESTED_DELAY_MAX))
-        }
-        _ => None,
     }
 }
 

@@ -15,6 +15,7 @@ use super::publish::{Delivered, Delivery, End};
 use super::retry::{self, concerns_target};
 use super::sequences::sequences;
 use crate::message::Message;
+use crate::relay::bounds::bound;
 use crate::relay::policy::Hold;
 use crate::relay::run::is_unanswered;
 use crate::store::{ActionRequest, Claimed, ClaimedRow, Content, Excluded};
@@ -129,7 +130,7 @@ impl Turns {
             targets: HashMap::new(),
             phase: Phase::Turn { until: now },
             retries: (RETRIES_MIN, now),
-            names_left: SKIPPED_MAX,
+            names_left: bound(SKIPPED_MAX),
         }
     }
 
@@ -139,7 +140,7 @@ impl Turns {
 
     /// The next claim's size. Keys that cannot be remembered are retried by every claim.
     pub(super) fn limit(&self, rows_max: usize) -> usize {
-        if self.entries.len() < SKIPPED_MAX { rows_max } else { rows_max.min(RETRIES_MIN) }
+        if self.entries.len() < bound(SKIPPED_MAX) { rows_max } else { rows_max.min(RETRIES_MIN) }
     }
 
     /// Whether the current claim must leave this message pending.
@@ -188,7 +189,7 @@ impl Turns {
             }
         }
         let names = self.entries.values().map(|entry| entry.rows.len()).sum();
-        self.names_left = SKIPPED_MAX.saturating_sub(names);
+        self.names_left = bound(SKIPPED_MAX).saturating_sub(names);
         excluded
     }
 
@@ -355,7 +356,7 @@ impl Turns {
     ) -> bool {
         let (finished, left) = outcome.rows.split_at(outcome.finished);
         let names = left.iter().filter_map(|row| claimed.row_name(row.seq));
-        let has_room = self.entries.len() < SKIPPED_MAX;
+        let has_room = self.entries.len() < bound(SKIPPED_MAX);
         match (self.entries.get_mut(sequence), reason) {
             // The store returned these rows although their key was excluded.
             (Some(entry), _) if !entry.is_admitted => {

@@ -15,11 +15,12 @@ use super::order::{Answered, Window};
 use super::publish::{Finished, Published};
 use super::retry::Penalty;
 use super::sink::Sink;
+use super::tables::Tables;
 use super::watermark::Lanes;
 use crate::publisher::{PublishClass, PublishError, RunResult};
 use crate::relay::Parts;
 use crate::relay::run::is_unanswered;
-use crate::relay::suspects::{ALONE_LOSSES_MAX, Failure, REMEMBERED_MAX, Verdict};
+use crate::relay::suspects::{Failure, REMEMBERED_MAX, Verdict};
 use crate::store::{Outcome, PublishFailure};
 
 /// How long a suspect message is postponed so that others can go first.
@@ -63,12 +64,13 @@ impl Classifier {
     pub(super) fn classify(
         &mut self,
         finished: &Finished,
-        (lanes, window, sink): (&Lanes, &mut Window, &mut Sink),
+        Tables { lanes, window, sinks }: &mut Tables,
         phase: Phase,
         now: Instant,
     ) {
         let (parts, started_at) = (&*self.parts, finished.started_at);
         let postponements = &mut self.postponements[finished.sink];
+        let sink = &mut sinks[finished.sink];
         let mut case = Case { parts, postponements, lanes, window, sink, phase, started_at, now };
         match &finished.published {
             Published::One { seq, result: Some(Ok(())) } => case.confirmed(*seq),
@@ -93,7 +95,7 @@ impl Case<'_> {
 
     fn run_ended(&mut self, seqs: &[i64], result: &RunResult) {
         let is_lost = result.error.as_ref().is_some_and(is_unanswered);
-        let answered = if is_lost { Answered::No { alone: false } } else { Answered::Yes };
+        let answered = if is_lost { Answered::No } else { Answered::Yes };
         self.window.end_run(seqs, result.confirmed, answered);
         let (confirmed, rest) = seqs.split_at(result.confirmed);
         confirmed.iter().for_each(|seq| self.confirmed(*seq));
@@ -115,8 +117,7 @@ impl Case<'_> {
 
     fn failed(&mut self, seq: i64, error: &PublishError) {
         self.parts.progress.unknown(error.is_outcome_unknown().into());
-        let alone = self.window.in_flight_of(self.sink.index()) == 1;
-        if let Some(penalty) = self.judge(seq, error, alone) {
+        if let Some(penalty) = self.judge(seq, error) {
             return self.penalise(seq, penalty, error);
         }
         let must_leave =
@@ -124,10 +125,7 @@ impl Case<'_> {
         if must_leave && self.parts.targets() == 1 {
             return self.penalise(seq, Penalty::Postpone(WAIT_CROWDED), error);
         }
-        self.requeue(
-            seq,
-            if is_unanswered(error) { Answered::No { alone } } else { Answered::Yes },
-        );
+        self.requeue(seq, if is_unanswered(error) { Answered::No } else { Answered::Yes });
         if must_leave {
             self.window.park(seq, self.sink.mark_of(seq));
         } else if !self.parts.is_strict() {
@@ -136,35 +134,25 @@ impl Case<'_> {
     }
 
     /// `None` for an outage.
-    fn judge(&mut self, seq: i64, error: &PublishError, alone: bool) -> Option<Penalty> {
-        if error.quarantine_reason().is_some() {
-            return Some(Penalty::permanent(error));
+    fn judge(&mut self, seq: i64, error: &PublishError) -> Option<Penalty> {
+        if let Some(reason) = error.quarantine_reason() {
+            return Some(Penalty::Quarantine(reason));
         }
         let Self { started_at, now, .. } = *self;
-        let is_poison = alone && self.window.get(seq)?.alone_losses + 1 >= ALONE_LOSSES_MAX;
+        let alone = self.window.in_flight_of(self.sink.index()) == 1;
         let failure = Failure { error, started_at, alone, is_up: !self.sink.breaker().is_open() };
-        // In strict order no other message can go first, or be tried for comparison.
-        let (is_strict, suspects) = (self.parts.is_strict(), self.sink.suspects_mut());
-        let verdict = if is_strict { Verdict::Outage } else { suspects.failed(seq, failure, now) };
-        Some(match error.class() {
-            PublishClass::Failed if is_strict || !error.is_ambiguous() => Penalty::Attempt,
-            PublishClass::Postponed { wait } => self.back_off(seq, wait, error),
-            PublishClass::TimedOut if suspects.others_went(started_at, now) => Penalty::Attempt,
-            PublishClass::Lost | PublishClass::TimedOut if is_poison => {
-                let is_blamed = is_strict || suspects.blames(error, now);
-                if is_blamed { Penalty::Attempt } else { Penalty::Postpone(WAIT_BLAMED) }
+        match (error.class(), self.sink.suspects_mut().failed(seq, failure, now)) {
+            (PublishClass::Postponed { wait }, _) => Some(self.back_off(seq, wait, error)),
+            (_, Verdict::Unproven) => Some(Penalty::Postpone(WAIT_BLAMED)),
+            (_, Verdict::Attempt) if self.parts.is_strict() || !error.is_ambiguous() => {
+                Some(Penalty::Attempt)
             }
-            _ if is_unanswered(error) && verdict == Verdict::Attempt => Penalty::Attempt,
-            _ => return self.judge_ambiguous(seq, error, verdict),
-        })
+            (_, verdict) => self.maybe_down(seq, error, verdict),
+        }
     }
 
-    fn judge_ambiguous(
-        &mut self,
-        seq: i64,
-        error: &PublishError,
-        verdict: Verdict,
-    ) -> Option<Penalty> {
+    /// Opens the circuit breaker or keeps it open, unless the target has just shown that it is up.
+    fn maybe_down(&mut self, seq: i64, error: &PublishError, verdict: Verdict) -> Option<Penalty> {
         // A rate limiter also accepts some messages and not others, and must still be obeyed.
         let is_throttled = matches!(error.class(), PublishClass::Throttled { .. });
         let is_outage = verdict == Verdict::Outage || is_throttled || self.phase == Phase::Stopping;
@@ -213,7 +201,7 @@ impl Case<'_> {
     fn penalise(&mut self, seq: i64, penalty: Penalty, error: &PublishError) {
         let Some(entry) = self.window.get(seq) else { return };
         let Some(message) = &entry.message else { return };
-        let mut decision = penalty.decide(self.parts, (seq, entry), message, error);
+        let mut decision = penalty.decide(self.parts, seq, entry, message, error);
         // A retry stores its own count of attempts.
         let is_last = matches!(decision.outcome, Outcome::Quarantined { .. });
         let attempts = entry.attempts.saturating_add(is_last.into());

@@ -18,20 +18,17 @@ use super::control::listener;
 use super::control::pause::{Pauses, Refreshed};
 use super::control::shutdown::{Phase, Shutdown};
 use super::control::sweep::Sweeper;
-use super::fetch::{Fetcher, Found, Read, Router};
+use super::fetch::{Fetcher, Found, Read};
 use super::lease::{Leased, Leases};
-use super::order::Window;
 use super::publish::Publishing;
 use super::settle::{Settlement, Settler};
-use super::sink::{Room, Sink};
-use super::watermark::Lanes;
+use super::sink::Sink;
+use super::tables::Tables;
 use crate::error::{Error, ErrorKind, Result};
 use crate::relay::Parts;
+use crate::relay::periodic::CHORE_TIMEOUT;
 use crate::relay::report::{RelayCounters, Report};
 use crate::relay::stall::Watchdog;
-
-/// Timeout for releasing the lanes at shutdown.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A finished store call.
 enum Event {
@@ -43,10 +40,8 @@ enum Event {
     Swept(Result<u64>),
 }
 
-/// What outlasts a restart of the [`Engine`].
+/// What outlasts a restart of the [`Engine`], besides the sinks.
 struct Lasting {
-    /// One per target in route order, then one for the store's internal tasks.
-    sinks: Vec<Sink>,
     counter: Counter,
     gate: GateKeeper,
     shutdown: Shutdown,
@@ -55,10 +50,9 @@ struct Lasting {
 struct Engine {
     parts: Arc<Parts>,
     calls: JoinSet<Event>,
-    lanes: Lanes,
+    tables: Tables,
     leases: Leases,
     fetcher: Fetcher,
-    window: Window,
     publishing: Publishing,
     classifier: Classifier,
     settler: Settler,
@@ -82,18 +76,17 @@ pub(crate) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
     let parts = Arc::new(parts);
     let listener = listener::spawn(&parts);
     let lasting = Lasting {
-        sinks: Sink::all(&parts),
         counter: Counter::new(&parts),
         gate: GateKeeper::new(&parts),
         shutdown: Shutdown::new(&parts),
     };
-    let mut engine = Engine::new(&parts, lasting, Instant::now());
+    let mut engine = Engine::new(&parts, Sink::all(&parts), lasting, Instant::now());
     let mut stop = pin!(stop.fuse());
     while let Some(deadline) = engine.advance(Instant::now()) {
         tokio::select! {
             biased;
             () = &mut stop => {
-                engine.lasting.shutdown.begin(&mut engine.window);
+                engine.lasting.shutdown.begin(&mut engine.tables.window);
                 engine.fetcher.want_waiting(Instant::now());
             }
             changed = engine.lasting.gate.changed() => engine.on_gate(changed),
@@ -112,24 +105,19 @@ pub(crate) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
         engine.leave().await;
     }
     // The remaining publishes are cancelled.
-    parts.progress.unknown(engine.window.in_flight() as u64);
+    parts.progress.unknown(engine.tables.window.in_flight() as u64);
     parts.progress.are_in_flight(0);
     parts.progress.tally()
 }
 
 impl Engine {
-    fn new(parts: &Arc<Parts>, lasting: Lasting, start: Instant) -> Self {
-        let window = match lasting.sinks.len() {
-            sinks if parts.is_strict() => Window::strict(sinks),
-            sinks => Window::new(sinks).with_streams(parts.store.reads_held()),
-        };
+    fn new(parts: &Arc<Parts>, sinks: Vec<Sink>, lasting: Lasting, start: Instant) -> Self {
         Self {
             parts: Arc::clone(parts),
             calls: JoinSet::new(),
-            lanes: Lanes::default(),
+            tables: Tables::new(parts, sinks),
             leases: Leases::new(parts, start),
             fetcher: Fetcher::new(parts, start),
-            window,
             publishing: Publishing::new(parts, start),
             classifier: Classifier::new(parts),
             settler: Settler::new(parts, start),
@@ -148,8 +136,8 @@ impl Engine {
                 .detail(format!("the call was aborted: {error}")),
         );
         let now = Instant::now();
-        self.lasting.counter.call_ended(now);
-        Self::new(&self.parts, self.lasting, now + STORE_BACKOFF.first)
+        self.lasting.counter.call_ended();
+        Self::new(&self.parts, self.tables.sinks, self.lasting, now + STORE_BACKOFF.first)
     }
 
     fn phase(&self) -> Phase {
@@ -166,11 +154,12 @@ impl Engine {
         // Renew first: some settlements block a renewal, and under load they run back to back.
         let lease = (is_open && !self.settler.is_lowering_floors()).then(|| self.lease(now));
         let publish = is_working.then(|| self.publish(now));
-        self.fetcher.catch_up(&mut self.lanes, &mut self.window);
+        self.fetcher.catch_up(&mut self.tables);
         let control = is_working.then(|| self.control(now));
         let may_fetch = is_working && self.pauses.is_loaded() && self.leases.may_fetch();
         let fetch = may_fetch.then(|| self.fetch(now));
-        self.settler.add(self.window.take_decided(may_fetch && self.fetcher.is_reading()), now);
+        self.settler
+            .add(self.tables.window.take_decided(may_fetch && self.fetcher.is_reading()), now);
         let settle = self.settle(now);
         self.observe();
         let stop = self.lasting.shutdown.deadline();
@@ -183,12 +172,11 @@ impl Engine {
     }
 
     fn classify(&mut self, now: Instant) {
-        let (phase, window, sinks) = (self.phase(), &mut self.window, &mut self.lasting.sinks);
-        while let Some(finished) = self.publishing.next_finished(window, sinks, now) {
-            let sink = &mut sinks[finished.sink];
-            self.classifier.classify(&finished, (&self.lanes, window, sink), phase, now);
+        let (phase, tables) = (self.phase(), &mut self.tables);
+        while let Some(finished) = self.publishing.next_finished(tables, now) {
+            self.classifier.classify(&finished, tables, phase, now);
             // A pause that began during the publish skipped these rows.
-            self.pauses.park(finished.unconfirmed(), window);
+            self.pauses.park(finished.unconfirmed(), &mut tables.window);
         }
     }
 
@@ -198,14 +186,14 @@ impl Engine {
             let is_over = self.fetcher.is_failing()
                 || self.settler.is_failing()
                 || self.leases.is_failing()
-                || self.lasting.sinks.iter().any(|sink| sink.breaker().is_open())
-                || (self.leases.is_standing_by() && self.window.rows() == 0);
+                || self.tables.sinks.iter().any(|sink| sink.breaker().is_open())
+                || (self.leases.is_standing_by() && self.tables.window.rows() == 0);
             if is_over || self.lasting.shutdown.is_drain_spent(now) {
-                self.lasting.shutdown.end_drain(&mut self.window);
+                self.lasting.shutdown.end_drain(&mut self.tables.window);
             }
         }
         if self.lasting.gate.state() == GateState::Closing {
-            self.window.evict_unsent(|_| true);
+            self.tables.window.evict_unsent(|_| true);
             if self.calls.is_empty() && !self.publishing.is_resetting() && self.is_settled() {
                 self.lasting.gate.release();
             }
@@ -214,56 +202,55 @@ impl Engine {
 
     fn lease(&mut self, now: Instant) -> Option<Instant> {
         let phase = self.phase();
-        let call = self.leases.begin(&self.lanes, &mut self.window, phase, now);
+        let call = self.leases.begin(&mut self.tables, phase, now);
         self.spawn(call, Event::Leased);
         self.leases.deadline()
     }
 
     fn publish(&mut self, now: Instant) -> Option<Instant> {
-        let (window, sinks) = (&mut self.window, &mut self.lasting.sinks);
+        let tables = &mut self.tables;
         // Until its reset has ended, a client may still send a message that timed out.
         if !self.publishing.is_resetting() {
-            self.handovers.park(&self.lanes, window, |seq| self.fetcher.forget(seq));
+            self.handovers.park(tables, |seq| self.fetcher.forget(seq));
         }
-        for sink in sinks.iter_mut() {
-            sink.keep_to_share(window, self.fetcher.is_skipping_rows(), now);
+        for sink in &mut tables.sinks {
+            sink.keep_to_share(&mut tables.window, self.fetcher.is_skipping_rows(), now);
         }
         if let Some(term) = self.leases.term() {
-            self.publishing.begin((&self.lanes, window, sinks), term, now);
+            self.publishing.begin(tables, term, now);
         }
-        sinks.iter().filter_map(|sink| sink.deadline(now)).min()
+        tables.sinks.iter().filter_map(|sink| sink.deadline(now)).min()
     }
 
     fn settle(&mut self, now: Instant) -> Option<Instant> {
         let linger = (self.phase() != Phase::Stopping).then(|| self.fetcher.linger());
-        let call = self.settler.begin(&self.window, linger, self.leases.is_renewing(), now);
+        let call = self.settler.begin(&self.tables.window, linger, self.leases.is_renewing(), now);
         self.spawn(call, Event::Settled);
         self.settler.deadline(linger, now)
     }
 
     fn control(&mut self, now: Instant) -> Option<Instant> {
-        let is_idle = self.fetcher.is_idle(&self.window, now);
-        let room = Room::new(&self.parts, &self.window, &self.lasting.sinks, now);
+        let is_idle = self.fetcher.is_idle(&self.tables.window, now);
+        let room = self.tables.room(&self.parts, now);
         let refresh = self.pauses.begin(room, is_idle, now);
         self.spawn(refresh, Event::Refreshed);
-        let sweep = self.sweeper.begin(&self.lanes, now);
+        let sweep = self.sweeper.begin(&self.tables.lanes, now);
         self.spawn(sweep, Event::Swept);
-        let count = self.lasting.counter.begin(&self.lanes, now);
+        let count = self.lasting.counter.begin(&self.tables.lanes, now);
         self.spawn(count, Event::Counted);
         self.pauses
             .deadline(is_idle)
             .into_iter()
-            .chain(self.lasting.counter.deadline(&self.lanes))
+            .chain(self.lasting.counter.deadline(&self.tables.lanes))
             .min()
     }
 
     fn fetch(&mut self, now: Instant) -> Option<Instant> {
-        let (phase, sinks) = (self.phase(), &self.lasting.sinks);
-        let tables = (&mut self.lanes, &mut self.window, sinks.as_slice());
-        for call in self.fetcher.begin(tables, phase, !self.pauses.is_empty(), now) {
+        let (phase, has_pauses) = (self.phase(), !self.pauses.is_empty());
+        for call in self.fetcher.begin(&mut self.tables, phase, has_pauses, now) {
             self.calls.spawn(call.map(Event::Read));
         }
-        self.fetcher.deadline(&self.lanes, Room::new(&self.parts, &self.window, sinks, now))
+        self.fetcher.deadline(&self.tables, now)
     }
 
     fn spawn<T: 'static>(
@@ -277,27 +264,30 @@ impl Engine {
     }
 
     fn observe(&self) {
-        let (window, progress) = (&self.window, &self.parts.progress);
+        let (window, progress) = (&self.tables.window, &self.parts.progress);
         if cfg!(debug_assertions) {
             window.assert_invariants();
-            self.lanes.assert_invariants();
+            self.tables.lanes.assert_invariants();
         }
-        let down = self.lasting.sinks.iter().filter(|sink| sink.breaker().is_open());
+        let down = self.tables.sinks.iter().filter(|sink| sink.breaker().is_open());
         progress.targets_are_down(down.count() as u64);
         let [rows, bytes, in_flight, lanes] =
-            [window.rows(), window.bytes(), window.in_flight(), self.lanes.len()].map(|n| n as u64);
+            [window.rows(), window.bytes(), window.in_flight(), self.tables.lanes.len()]
+                .map(|n| n as u64);
         progress.gauge(rows, bytes, in_flight, lanes);
     }
 
     fn is_settled(&self) -> bool {
-        self.window.in_flight() == 0 && !self.window.has_decided() && self.settler.is_idle()
+        self.tables.window.in_flight() == 0
+            && !self.tables.window.has_decided()
+            && self.settler.is_idle()
     }
 
     fn on_gate(&mut self, changed: Result<()>) {
         self.fetcher.want();
         if let Err(error) = changed {
             self.parts.emit(&Report::GateFailed(error));
-            self.lasting.shutdown.end_drain(&mut self.window);
+            self.lasting.shutdown.end_drain(&mut self.tables.window);
         }
     }
 
@@ -318,7 +308,7 @@ impl Engine {
 
     fn on_leased(&mut self, leased: Leased, now: Instant) {
         let phase = self.phase();
-        match self.leases.leased(leased, (&mut self.lanes, &mut self.window), phase, now) {
+        match self.leases.leased(leased, &mut self.tables, phase, now) {
             Ok(gained) => {
                 self.store_succeeded();
                 if gained > 0 {
@@ -330,11 +320,10 @@ impl Engine {
     }
 
     fn on_read(&mut self, read: Read, now: Instant) -> Result<()> {
-        let router = Router::new(&self.parts, &self.lasting.sinks, &self.pauses, now);
-        let found = self.fetcher.ended(read, (&mut self.lanes, &mut self.window), &router, now)?;
+        let found = self.fetcher.ended(read, &mut self.tables, &self.pauses, now)?;
         self.pauses.polled(found == Found::Idle, now);
         if found == Found::Drained {
-            self.lasting.shutdown.end_drain(&mut self.window);
+            self.lasting.shutdown.end_drain(&mut self.tables.window);
         }
         self.store_succeeded();
         Ok(())
@@ -343,8 +332,7 @@ impl Engine {
     fn on_settled(&mut self, settlement: Settlement, now: Instant) -> Result<()> {
         let is_leaving =
             self.phase() == Phase::Stopping || self.lasting.gate.state() != GateState::Open;
-        let tables = (&mut self.lanes, &mut self.window);
-        if let Some(written) = self.settler.ended(settlement, tables, is_leaving, now)? {
+        if let Some(written) = self.settler.ended(settlement, &mut self.tables, is_leaving, now)? {
             self.fetcher.settled(written.rows, &written.released);
             written.due_at.inspect(|at| self.fetcher.want_waiting(*at));
             self.store_succeeded();
@@ -354,9 +342,8 @@ impl Engine {
 
     fn on_refreshed(&mut self, result: Result<Refreshed>, now: Instant) -> Result<()> {
         let Refreshed { resumed, requests, .. } =
-            self.pauses.refreshed(result, &mut self.window, now)?;
-        let has_notices =
-            self.handovers.update(requests, &self.window, &mut self.lasting.sinks, now);
+            self.pauses.refreshed(result, &mut self.tables.window, now)?;
+        let has_notices = self.handovers.update(requests, &mut self.tables, now);
         if has_notices || resumed > 0 {
             self.fetcher.want_waiting(now);
         }
@@ -385,7 +372,7 @@ impl Engine {
 
     /// Completes a graceful stop by releasing the lanes.
     async fn leave(&mut self) {
-        let deadline = Instant::now() + LEAVE_TIMEOUT;
+        let deadline = Instant::now() + CHORE_TIMEOUT;
         // A running call may be acquiring lanes, which would otherwise stay leased after the stop.
         let renewed = async {
             while self.leases.is_renewing()
@@ -396,9 +383,9 @@ impl Engine {
                 }
             }
         };
-        timeout(LEAVE_TIMEOUT / 2, renewed).await.ok();
+        timeout(CHORE_TIMEOUT / 2, renewed).await.ok();
         self.calls.shutdown().await;
-        let request = self.leases.last_request(&self.lanes, &self.window, Instant::now());
+        let request = self.leases.last_request(&self.tables, Instant::now());
         if !matches!(timeout_at(deadline, self.parts.store.lease(&request)).await, Ok(Ok(_))) {
             tracing::warn!("failed to release the lanes; their leases will expire");
         }

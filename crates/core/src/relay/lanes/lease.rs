@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::config::STORE_BACKOFF;
 use super::control::shutdown::Phase;
 use super::order::Window;
+use super::tables::Tables;
 use super::term::Term;
 use super::watermark::Lanes;
 use crate::error::{Error, ErrorKind, Result};
@@ -95,8 +96,7 @@ impl Leases {
     /// Starts a renewal if one is due, or if a vacated lane can be released.
     pub(super) fn begin(
         &mut self,
-        lanes: &Lanes,
-        window: &mut Window,
+        Tables { lanes, window, .. }: &mut Tables,
         phase: Phase,
         now: Instant,
     ) -> Option<impl Future<Output = Leased> + use<>> {
@@ -129,8 +129,7 @@ impl Leases {
     /// Releases every drained lane.
     pub(super) fn last_request(
         &self,
-        lanes: &Lanes,
-        window: &Window,
+        Tables { lanes, window, .. }: &Tables,
         now: Instant,
     ) -> LeaseRequest {
         self.request(Ask::Leave, lanes, |lane| self.is_drained(lane, window, now))
@@ -190,7 +189,7 @@ impl Leases {
     pub(super) fn leased(
         &mut self,
         Leased { request, asked_at, result }: Leased,
-        (lanes, window): (&mut Lanes, &mut Window),
+        Tables { lanes, window, .. }: &mut Tables,
         phase: Phase,
         now: Instant,
     ) -> Result<usize> {

@@ -7,7 +7,7 @@
 //! 5. `classify` turns each result into a success, retry or quarantine.
 //! 6. `settle` writes the results in batches.
 //!
-//! A stage keeps its own state, and borrows what it needs of three tables: the rows (`order`), the
+//! A stage keeps its own state, and borrows what it needs of three `tables`: the rows (`order`), the
 //! owned lanes (`watermark`) and the targets' health (`sink`). `control` has the jobs that run
 //! beside the stages.
 //!
@@ -33,6 +33,7 @@ mod publish;
 mod retry;
 mod settle;
 mod sink;
+mod tables;
 mod term;
 mod watermark;
 

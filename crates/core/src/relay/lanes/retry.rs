@@ -21,15 +21,11 @@ pub(super) enum Penalty {
 }
 
 impl Penalty {
-    /// For an error that no retry can fix.
-    pub(super) fn permanent(error: &PublishError) -> Self {
-        Self::Quarantine(error.quarantine_reason().unwrap_or(QuarantineReason::Permanent))
-    }
-
     pub(super) fn decide(
         self,
         parts: &Parts,
-        (seq, entry): (i64, &Entry),
+        seq: i64,
+        entry: &Entry,
         message: &Message,
         error: &PublishError,
     ) -> Decision {
@@ -58,7 +54,7 @@ impl Penalty {
     }
 }
 
-pub(super) fn undecodable(parts: &Parts, (seq, entry): (i64, &Entry), detail: &str) -> Decision {
+pub(super) fn undecodable(parts: &Parts, seq: i64, entry: &Entry, detail: &str) -> Decision {
     let cause = Error::new(ErrorKind::Corrupt, "decoding a message").detail(detail);
     let holds = holds(parts.policies.base(), entry);
     quarantine(seq, None, QuarantineReason::Undecodable, holds, detail, cause)

@@ -15,6 +15,7 @@ use rustc_hash::FxHashMap;
 
 use super::order::Rewind;
 use crate::lane::Lane;
+use crate::relay::bounds::bound;
 use crate::store::{FetchResult, Horizon, LaneCursor, LaneLease, Row};
 
 /// Minimum age of a seq before the floor may pass it. Some stores cannot see a transaction
@@ -36,9 +37,6 @@ const HORIZONS_MAX: usize = 64;
 
 /// Fetches start at the floors while no position is further ahead than this.
 const FROM_FLOOR_SEQS: i64 = 8_192;
-
-/// Prime, so that every lane gets a turn.
-const LANE_STRIDE: usize = 10_007;
 
 /// The start of a fetch that reads only a lane's waiting rows.
 pub(super) const NO_READY_ROWS: i64 = i64::MAX;
@@ -87,7 +85,6 @@ pub(crate) struct Lanes {
     horizons: VecDeque<Snapshot>,
     /// The highest seq fetched from any lane.
     seen: i64,
-    turn: usize,
 }
 
 /// The running transactions at the time of a fetch.
@@ -193,7 +190,7 @@ impl Lanes {
 
     pub(crate) fn assert_invariants(&self) {
         assert!(self.owned.values().all(|owned| owned.floor <= owned.position));
-        assert!(self.horizons.len() <= HORIZONS_MAX);
+        assert!(self.horizons.len() <= bound(HORIZONS_MAX));
         assert!(self.horizons.back().is_none_or(|last| last.horizon.seq <= self.seen));
     }
 
@@ -236,12 +233,6 @@ impl Lanes {
     /// Whether reading from the floors would pass over too many old rows.
     pub(crate) fn is_far_from_floors(&self) -> bool {
         self.owned.values().any(|owned| owned.position - owned.floor > FROM_FLOOR_SEQS)
-    }
-
-    /// Where in the list of lanes a read starts, so that its row limit does not starve any of them.
-    pub(crate) fn next_turn(&mut self) -> usize {
-        self.turn = self.turn.wrapping_add(LANE_STRIDE);
-        self.turn
     }
 
     pub(crate) fn begin_fetch(&mut self) {
@@ -391,7 +382,7 @@ impl Lanes {
         });
         // For an unchanged seq keep the first horizon, which completes soonest.
         if self.horizons.back().is_none_or(|last| last.horizon.seq < now.seq) {
-            if self.horizons.len() >= HORIZONS_MAX {
+            if self.horizons.len() >= bound(HORIZONS_MAX) {
                 let mut keep = false;
                 self.horizons.retain(|_| {
                     keep = !keep;

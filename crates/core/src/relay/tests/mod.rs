@@ -4,6 +4,7 @@
 mod alerts;
 mod backoff;
 mod holds;
+mod limit;
 mod overlap;
 mod retries;
 mod settings;

@@ -1,41 +1,37 @@
 //! Periodic work between claims: backlog alerts and sweeps. Failures do not affect readiness.
 
-use std::time::Duration;
-
 use tokio::time::{Instant, timeout};
 
 use super::Parts;
 use crate::relay::alerts::Alerts;
 use crate::relay::claims::stop::Stop;
 use crate::relay::gate;
+use crate::relay::periodic::{CHORE_TIMEOUT, Periodic};
 use crate::relay::report::emit;
-use crate::relay::sweep::{SWEEP_EVERY, SWEEP_ROWS};
-
-/// Counting may use at most 1/50 of the time.
-const COUNT_SHARE: u32 = 50;
-const TIMEOUT: Duration = Duration::from_secs(5);
+use crate::relay::sweep::{SWEEP_ROWS, SweepSchedule};
 
 pub(super) struct Housekeeping {
-    next_count: Instant,
-    next_sweep: Instant,
+    counts: Periodic,
+    sweeps: SweepSchedule,
     alerts: Alerts,
 }
 
 impl Housekeeping {
-    pub(super) fn new(now: Instant) -> Self {
-        Self { next_count: now, next_sweep: now + SWEEP_EVERY / 6, alerts: Alerts::default() }
+    pub(super) fn new(parts: &Parts, now: Instant) -> Self {
+        let counts = Periodic::new(parts.settings.alerts.every, now);
+        Self { counts, sweeps: SweepSchedule::new(now), alerts: Alerts::default() }
     }
 
     /// Counts the backlog when due and reports alerts. The caller holds the gate.
     pub(super) async fn count_backlog(&mut self, parts: &Parts, stop: &mut Stop<'_>) {
         let settings = &parts.settings.alerts;
-        if !settings.any() || Instant::now() < self.next_count || stop.is_asked() {
+        if !settings.any() || Instant::now() < self.counts.due || stop.is_asked() {
             return;
         }
         let started = Instant::now();
         let count = parts.store.backlog(settings.count_max().unwrap_or(1));
-        let counted = stop.while_claiming(timeout(TIMEOUT, count)).await;
-        self.next_count = Instant::now() + settings.every.max(started.elapsed() * COUNT_SHARE);
+        let counted = stop.while_claiming(timeout(CHORE_TIMEOUT, count)).await;
+        self.counts.ended(started.elapsed(), Instant::now());
         match counted {
             Some(Ok(Ok(backlog))) => {
                 for report in self.alerts.check(settings, &backlog) {
@@ -51,7 +47,7 @@ impl Housekeeping {
     }
 
     pub(super) fn is_sweep_due(&self) -> bool {
-        Instant::now() >= self.next_sweep
+        self.sweeps.is_due(Instant::now())
     }
 
     /// Deletes expired rows when due, holding the gate.
@@ -60,7 +56,7 @@ impl Housekeeping {
             return;
         }
         let now = Instant::now();
-        self.next_sweep = now + SWEEP_EVERY;
+        self.sweeps.begin(now);
         let _hold = match &parts.gate {
             None => None,
             Some(gate) => match stop.while_claiming(gate::ask(gate.as_ref())).await {
@@ -69,13 +65,9 @@ impl Housekeeping {
                 Some(Err(_)) | None => return,
             },
         };
-        match stop.while_claiming(timeout(TIMEOUT, parts.store.sweep(SWEEP_ROWS))).await {
-            // A full sweep may have left more.
-            Some(Ok(Ok(swept))) if swept >= u64::from(SWEEP_ROWS) => self.next_sweep = now,
-            Some(Ok(Err(error))) => {
-                tracing::warn!(%error, "failed to sweep the outbox; will retry")
-            }
-            Some(_) | None => {}
+        let sweep = timeout(CHORE_TIMEOUT, parts.store.sweep(SWEEP_ROWS));
+        if let Some(Ok(result)) = stop.while_claiming(sweep).await {
+            self.sweeps.swept(&result, now);
         }
     }
 }

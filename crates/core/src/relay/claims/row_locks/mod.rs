@@ -249,6 +249,7 @@ impl Parts {
             timeout: self.settings.publish_timeout,
             attempts_max: self.settings.attempts_max,
             attempts: Attempts::default(),
+            suspects: Default::default(),
         };
         let pacing = match self.hold {
             Hold::Key => Pacing::by_key(self.routes.list().len(), self.settings.poll),

@@ -19,19 +19,18 @@ use crate::relay::claims::pipeline::lock;
 use crate::relay::claims::retry;
 use crate::relay::claims::stop::Stop;
 use crate::relay::gate;
+use crate::relay::limit::Limit;
 use crate::relay::pace::Pace;
+use crate::relay::periodic::Periodic;
 use crate::relay::policy::Hold;
 use crate::relay::report::{RelayCounters, Report};
 use crate::relay::stall::Watchdog;
 use crate::store::ClaimedRow;
 
-/// Full scans run at most this often, and use at most 1/20 of the time.
+/// The least interval between claims from 0.
 const FULL_EVERY: Duration = Duration::from_secs(1);
-const FULL_SHARE: u32 = 20;
 /// The delay between passes while sweeps have more to delete.
 const SWEEP_AGAIN: Duration = Duration::from_millis(20);
-/// How long a slow claim keeps claims from returning to their full size at once.
-const SLOW_FOR: Duration = Duration::from_secs(600);
 const MARK_BACKOFF: Backoff =
     Backoff { first: Duration::from_millis(200), max: Duration::from_secs(30) };
 
@@ -52,13 +51,11 @@ struct Scheduler<'a> {
     /// Rows for the next claim. It restarts at one after a failure and then doubles, so that a row
     /// that cannot be locked or marked neither blocks nor duplicates the rows before it for long.
     rows_max: usize,
-    next_full: Instant,
-    /// The duration of the last full scan.
-    full_took: Duration,
+    /// Keeps a claim from arriving too late to start its publishes.
+    rows_in_time: Limit,
+    full_scans: Periodic,
     /// Consecutive failures to write marks.
     marks_failed: u32,
-    /// When a claim was last slow.
-    slow_at: Option<Instant>,
     /// Consecutive batches that the target asked to retry later, without a confirmation.
     batches_postponed: u32,
     reported_waiting: bool,
@@ -84,14 +81,13 @@ pub(super) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
     let mut scheduler = Scheduler {
         parts: &parts,
         cycle: &cycle,
-        housekeeping: Housekeeping::new(now),
+        housekeeping: Housekeeping::new(&parts, now),
         requests: Requests::new(now),
         floor: Floor::default(),
         rows_max: parts.settings.batch,
-        next_full: now,
-        full_took: Duration::ZERO,
+        rows_in_time: Limit::default(),
+        full_scans: Periodic::new(FULL_EVERY, now),
         marks_failed: 0,
-        slow_at: None,
         batches_postponed: 0,
         reported_waiting: false,
         pace: Pace::default(),
@@ -107,7 +103,7 @@ pub(super) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send)
     }
     if parts.settings.drain > Duration::ZERO {
         stop.drain(parts.settings.drain);
-        scheduler.next_full = Instant::now();
+        scheduler.full_scans.due = Instant::now();
         scheduler.pass(&mut stop).await;
     }
     // No store calls without the gate: if it is taken, let the registration expire.
@@ -144,17 +140,14 @@ impl Scheduler<'_> {
 
     async fn batch(&mut self, stop: &mut Stop<'_>) -> ControlFlow<PassEnd> {
         let started = Instant::now();
-        let is_full = started >= self.next_full;
+        let is_full = started >= self.full_scans.due;
         let after = if is_full { 0 } else { self.floor.seq() };
-        let rows_max = std::mem::replace(&mut self.rows_max, 1);
+        let rows_max = std::mem::replace(&mut self.rows_max, 1).min(self.rows_in_time.get());
         let rows_max = match &lock(&self.cycle.pacing).turns {
             Some(turns) => turns.limit(rows_max),
             None => rows_max,
         };
         let claimed = stop.while_claiming(self.cycle.claim(after, rows_max)).await;
-        if started.elapsed() > self.parts.settings.publish_timeout / 6 {
-            self.slow_at = Some(Instant::now());
-        }
         let claimed = match claimed {
             None => {
                 self.rows_max = rows_max;
@@ -163,27 +156,29 @@ impl Scheduler<'_> {
             Some(Err(error)) if error.kind() == ErrorKind::Locked => {
                 return Break(self.locked_out(error));
             }
-            Some(Err(error)) => return Break(self.claim_failed(error, started, stop)),
+            Some(Err(error)) => {
+                if error.kind() == ErrorKind::Timeout {
+                    self.rows_in_time.timed_out(rows_max);
+                }
+                return Break(self.claim_failed(error, started, stop));
+            }
             Some(Ok(claimed)) => claimed,
         };
         self.reported_waiting = false;
         self.claim_took = started.elapsed();
         self.parts.progress.looks(1);
         if is_full {
-            // One slow scan may be a lock or a frozen process, and must not delay due rows for minutes.
-            let usual =
-                std::mem::replace(&mut self.full_took, self.claim_took).min(self.claim_took);
-            self.next_full = Instant::now() + FULL_EVERY.max(usual * FULL_SHARE);
+            self.full_scans.ended(self.claim_took, Instant::now());
         }
         let Some(claimed) = claimed else {
-            // Other relays may have locked the rows, so an empty claim says nothing about the link.
-            let was_slow = self.slow_at.is_some_and(|at| at.elapsed() < SLOW_FOR);
-            self.rows_max = if was_slow { rows_max } else { self.parts.settings.batch };
+            self.rows_max = self.parts.settings.batch;
             return self.on_empty(is_full, stop).await;
         };
         self.floor.claimed(claimed.rows());
+        let budget = self.parts.settings.publish_timeout / 3;
+        self.rows_in_time.fit(claimed.rows().len(), self.claim_took, budget);
         let grown = self.grown(rows_max, claimed.rows());
-        match self.cycle.process(claimed, (started, rows_max), stop).await {
+        match self.cycle.process(claimed, started, rows_max, stop).await {
             Ok(batch) => {
                 self.requests.has_failed &= batch.confirmed == 0;
                 self.requests.has_failed |= !batch.retries.is_empty();
@@ -200,21 +195,12 @@ impl Scheduler<'_> {
         }
     }
 
-    /// The next claim's size. Rows beyond the byte limit would be read and locked for nothing, and
-    /// so would a claim that arrives too late to start its publishes.
+    /// The next claim's size. Rows beyond the byte limit would be read and locked for nothing.
     fn grown(&self, rows_max: usize, rows: &[ClaimedRow]) -> usize {
         let settings = &self.parts.settings;
         let average = size_bytes(rows) / rows.len().max(1);
         let fitting = settings.batch_bytes / average.max(1);
-        let grown = (rows_max.min(fitting).max(1) * 2).min(settings.batch);
-        let (took, timeout) = (self.claim_took, settings.publish_timeout);
-        if took <= timeout / 6 {
-            return grown;
-        }
-        let in_time = rows.len() as u128 * (timeout / 3).as_nanos() / took.as_nanos();
-        // The delay may not depend on the size, so a claim that was early enough still grows.
-        let least = if took <= timeout * 2 / 5 { rows.len() + 1 } else { 1 };
-        usize::try_from(in_time).unwrap_or(grown).max(least).min(grown)
+        (rows_max.min(fitting).max(1) * 2).min(settings.batch)
     }
 
     async fn on_empty(&mut self, is_full: bool, stop: &mut Stop<'_>) -> ControlFlow<PassEnd> {
@@ -233,7 +219,7 @@ impl Scheduler<'_> {
         }
         if stop.is_draining() && !is_full {
             // Only a full scan proves that the drain is complete.
-            self.next_full = Instant::now();
+            self.full_scans.due = Instant::now();
             return Continue(());
         }
         self.requests.has_failed = false;
@@ -243,7 +229,7 @@ impl Scheduler<'_> {
     fn on_marked(&mut self, batch: Summary, stop: &Stop<'_>) -> ControlFlow<PassEnd> {
         let by_key = self.parts.hold == Hold::Key;
         let before = if batch.confirmed > 0 { 0 } else { self.batches_postponed };
-        let is_postponed = batch.retries.iter().any(|one| retry::requested(one.class).is_some());
+        let is_postponed = batch.retries.iter().any(|one| one.class.requested_delay().is_some());
         self.batches_postponed = before.saturating_add(u32::from(is_postponed));
         if batch.settled > 0 && !self.woken {
             self.pace.found(Instant::now());
@@ -266,7 +252,7 @@ impl Scheduler<'_> {
     /// another quarantined.
     fn retry_delay(&self, retry: &Retry) -> Option<Duration> {
         let settings = &self.parts.settings;
-        if let Some(wait) = retry::requested(retry.class) {
+        if let Some(wait) = retry.class.requested_delay() {
             return Some(wait.max(retry::doubled(settings.poll, self.batches_postponed)));
         }
         (retry.counts && settings.attempts_max.is_some())

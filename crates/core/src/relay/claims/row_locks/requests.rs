@@ -10,12 +10,12 @@ use super::Parts;
 use crate::relay::claims::cycle::Cycle;
 use crate::relay::claims::pipeline::lock;
 use crate::relay::gate;
+use crate::relay::periodic::CHORE_TIMEOUT;
 use crate::store::ActionRequest;
 use crate::time::Timestamp;
 
 /// The longest interval between reads, whatever the poll interval.
 const READ_EVERY_MAX: Duration = Duration::from_secs(1);
-const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Requests {
     next_read: Instant,
@@ -58,7 +58,7 @@ impl Requests {
 
     /// Returns whether there is a new request.
     async fn read(&mut self, parts: &Parts, cycle: &Cycle) -> bool {
-        let read = timeout(TIMEOUT, parts.store.action_requests()).await;
+        let read = timeout(CHORE_TIMEOUT, parts.store.action_requests()).await;
         self.next_read = Instant::now() + parts.settings.poll.min(READ_EVERY_MAX);
         // Claims report a store that fails.
         let Ok(Ok(mut requests)) = read else { return false };

@@ -7,9 +7,8 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use crate::relay::lanes::order::{Offer, Source, Window};
-use crate::relay::lanes::sink::Sink;
-use crate::relay::lanes::watermark::Lanes;
+use crate::relay::lanes::order::{Offer, Source};
+use crate::relay::lanes::tables::Tables;
 use crate::store::ActionRequest;
 use crate::time::Timestamp;
 
@@ -25,8 +24,7 @@ impl Handovers {
     pub(crate) fn update(
         &mut self,
         requests: Vec<ActionRequest>,
-        window: &Window,
-        sinks: &mut [Sink],
+        Tables { window, sinks, .. }: &mut Tables,
         now: Instant,
     ) -> bool {
         let mut has_notices = false;
@@ -42,7 +40,8 @@ impl Handovers {
     }
 
     /// Parks the requested rows, unless they are in flight or have a result. Tells `parked` of each.
-    pub(crate) fn park(&mut self, lanes: &Lanes, window: &mut Window, mut parked: impl FnMut(i64)) {
+    pub(crate) fn park(&mut self, tables: &mut Tables, mut parked: impl FnMut(i64)) {
+        let Tables { lanes, window, .. } = tables;
         self.pending.retain(|&ActionRequest { seq, lane, ref key, ref mark, .. }| {
             let Some((owned, mark)) = lanes.get(lane).zip(mark.as_ref()) else { return true };
             if window.get(seq).is_some_and(|entry| !entry.is_queued()) {

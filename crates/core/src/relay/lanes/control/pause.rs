@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use crate::error::Result;
 use crate::message::{Message, TopicPattern, split_subscriber};
 use crate::relay::Parts;
+use crate::relay::bounds::bound;
 use crate::relay::lanes::config::STORE_BACKOFF;
 use crate::relay::lanes::order::Window;
 use crate::relay::lanes::sink::Room;
@@ -143,7 +144,7 @@ impl Pauses {
         self.deadline(is_idle).filter(|at| *at <= now)?;
         (self.is_running, self.is_confirmed) = (true, false);
         let (relay, targets) = (self.parts.id.clone(), room.capacities());
-        let request = ResumeRequest { relay, targets, rows_max: RESUME_ROWS_MAX };
+        let request = ResumeRequest { relay, targets, rows_max: bound(RESUME_ROWS_MAX) };
         Some(refresh(Arc::clone(&self.parts.store), request))
     }
 

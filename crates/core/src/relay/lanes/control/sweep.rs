@@ -8,18 +8,22 @@ use crate::error::Result;
 use crate::lane::Lane;
 use crate::relay::Parts;
 use crate::relay::lanes::watermark::Lanes;
-use crate::relay::sweep::{SWEEP_EVERY, SWEEP_ROWS};
+use crate::relay::sweep::{SWEEP_ROWS, SweepSchedule};
 use crate::store::OutboxStore;
 
 pub(crate) struct Sweeper {
     store: Arc<dyn OutboxStore>,
     is_running: bool,
-    next: Instant,
+    schedule: SweepSchedule,
 }
 
 impl Sweeper {
     pub(crate) fn new(parts: &Parts, now: Instant) -> Self {
-        Self { store: Arc::clone(&parts.store), is_running: false, next: now + SWEEP_EVERY / 6 }
+        Self {
+            store: Arc::clone(&parts.store),
+            is_running: false,
+            schedule: SweepSchedule::new(now),
+        }
     }
 
     pub(crate) fn begin(
@@ -27,10 +31,10 @@ impl Sweeper {
         lanes: &Lanes,
         now: Instant,
     ) -> Option<impl Future<Output = Result<u64>> + use<>> {
-        if self.is_running || now < self.next {
+        if self.is_running || !self.schedule.is_due(now) {
             return None;
         }
-        self.next = now + SWEEP_EVERY;
+        self.schedule.begin(now);
         self.is_running = lanes.get(Lane(0)).is_some_and(|owned| !owned.vacating);
         let store = Arc::clone(&self.store);
         self.is_running.then_some(async move { store.sweep(SWEEP_ROWS).await })
@@ -38,12 +42,6 @@ impl Sweeper {
 
     pub(crate) fn swept(&mut self, result: &Result<u64>, now: Instant) {
         self.is_running = false;
-        match result {
-            // A full sweep may have left more.
-            Ok(swept) if *swept >= u64::from(SWEEP_ROWS) => self.next = now,
-            Ok(_) => {}
-            // A failed sweep does not affect readiness.
-            Err(error) => tracing::warn!(%error, "failed to sweep the outbox; will retry"),
-        }
+        self.schedule.swept(result, now);
     }
 }

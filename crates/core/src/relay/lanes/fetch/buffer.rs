@@ -7,11 +7,14 @@ use tokio::time::Instant;
 use super::call::Completed;
 use super::delayed::Coverage;
 use super::held::Refilled;
-use super::{Ended, Fetcher, Found, Read, Router};
+use super::route::Router;
+use super::{Ended, Fetcher, Found, Read};
 use crate::error::Result;
 use crate::relay::lanes::config::STORE_BACKOFF;
-use crate::relay::lanes::order::{Offered, Rewind, Source, Window};
-use crate::relay::lanes::watermark::{Fetched, Lanes, NO_READY_ROWS};
+use crate::relay::lanes::control::pause::Pauses;
+use crate::relay::lanes::order::{Offered, Rewind, Source};
+use crate::relay::lanes::tables::Tables;
+use crate::relay::lanes::watermark::{Fetched, NO_READY_ROWS};
 use crate::relay::report::Report;
 use crate::store::{FetchResult, Reading};
 
@@ -19,26 +22,24 @@ impl Fetcher {
     pub(crate) fn ended(
         &mut self,
         Read(ended): Read,
-        (lanes, window): (&mut Lanes, &mut Window),
-        router: &Router<'_>,
+        tables: &mut Tables,
+        pauses: &Pauses,
         now: Instant,
     ) -> Result<Found> {
-        self.catch_up(lanes, window);
+        self.catch_up(tables);
         let is_scan = matches!(*ended, Ended::Scan(_));
         let found = match *ended {
-            Ended::Scan(done) => self.scanned(done, lanes, window, now),
+            Ended::Scan(done) => self.scanned(done, tables, now),
             Ended::Refill(done) => {
-                self.refilled(done, (lanes, window), router, now);
+                self.refilled(done, tables, pauses, now);
                 Ok(Found::Other)
             }
             Ended::Fetch { done, is_last, was_woken } => {
-                let (newest, took) = (lanes.newest(), done.took());
-                let found = self.fetched(done, (lanes, window), router, now);
+                let (newest, took) = (tables.lanes.newest(), done.took());
+                let found = self.fetched(done, is_last, tables, pauses, now);
                 // Rows that are read again, as during an outage, must not keep the polls quick.
-                self.schedule.adapt(lanes.newest() > newest && !was_woken, took, now);
-                found.map(
-                    |found| if found == Found::Drained && !is_last { Found::Other } else { found },
-                )
+                self.schedule.adapt(tables.lanes.newest() > newest && !was_woken, took, now);
+                found
             }
         };
         self.is_reading &= is_scan;
@@ -46,15 +47,14 @@ impl Fetcher {
             self.failures += 1;
             self.not_before = now + STORE_BACKOFF.wait_with_jitter(self.failures);
             self.want();
-            lanes.assume_crash();
+            tables.lanes.assume_crash();
         })
     }
 
     fn scanned(
         &mut self,
         done: Completed,
-        lanes: &mut Lanes,
-        window: &mut Window,
+        Tables { lanes, window, .. }: &mut Tables,
         now: Instant,
     ) -> Result<Found> {
         self.scans.ended(done.took(), now);
@@ -69,14 +69,10 @@ impl Fetcher {
         Ok(Found::Other)
     }
 
-    fn refilled(
-        &mut self,
-        done: Refilled,
-        tables: (&Lanes, &mut Window),
-        router: &Router<'_>,
-        now: Instant,
-    ) {
-        match done.buffer(&self.parts, tables, router, &mut self.size, now) {
+    fn refilled(&mut self, done: Refilled, tables: &mut Tables, pauses: &Pauses, now: Instant) {
+        let Tables { lanes, window, sinks } = tables;
+        let router = Router::new(&self.parts, sinks, pauses, now);
+        match done.buffer(&self.parts, lanes, window, &router, &mut self.size) {
             // The key continues from its first blocker, which is fetched as a waiting row.
             Ok(true) => self.want_waiting(now),
             Ok(false) => {}
@@ -92,14 +88,15 @@ impl Fetcher {
     fn fetched(
         &mut self,
         mut done: Completed,
-        (lanes, window): (&mut Lanes, &mut Window),
-        router: &Router<'_>,
+        is_last: bool,
+        tables: &mut Tables,
+        pauses: &Pauses,
         now: Instant,
     ) -> Result<Found> {
         let Some(result) = std::mem::replace(&mut done.result, Ok(None)).transpose() else {
             return Ok(Found::Idle);
         };
-        self.size.observe(result.as_ref(), done.request.bytes_max, done.took(), now);
+        self.size.observe(result.as_ref(), done.request.bytes_max, done.took());
         let response = result?;
         self.failures = 0;
         let is_empty = response.rows.is_empty() && !response.truncated;
@@ -108,6 +105,7 @@ impl Fetcher {
         let missed_a_sender = ended.is_some_and(skipped);
         let cut = from.iter().filter(|from| response.is_cut(from.lane));
         self.backlogged = cut.count() + self.capped.len();
+        let Tables { lanes, window, .. } = tables;
         from.retain(|from| lanes.accepts(from.lane));
         if missed_a_sender {
             self.want();
@@ -123,11 +121,11 @@ impl Fetcher {
             self.want_waiting(now);
         } else {
             self.schedule.fetched(&done, &response, self.backlogged > 0, now);
-            self.buffer(&done, response, (lanes, window), router);
+            self.buffer(&done, response, tables, pauses, now);
         }
         // Last, because a sender may have ended after this very fetch had read its range.
-        ended.inspect(|seq| lanes.reread_above(*seq));
-        Ok(if is_empty { Found::Drained } else { Found::Other })
+        ended.inspect(|seq| tables.lanes.reread_above(*seq));
+        Ok(if is_empty && is_last { Found::Drained } else { Found::Other })
     }
 
     /// Adds a fetch's rows to the window, and advances the lanes.
@@ -135,9 +133,12 @@ impl Fetcher {
         &mut self,
         done: &Completed,
         mut response: FetchResult,
-        (lanes, window): (&mut Lanes, &mut Window),
-        router: &Router<'_>,
+        tables: &mut Tables,
+        pauses: &Pauses,
+        now: Instant,
     ) {
+        let Tables { lanes, window, sinks } = tables;
+        let router = Router::new(&self.parts, sinks, pauses, now);
         let (from, reading) = (&done.request.lanes, done.request.reading);
         let mut rows = std::mem::take(&mut response.rows);
         rows.retain(|row| lanes.accepts(row.lane));
@@ -169,10 +170,10 @@ impl Fetcher {
             }
         }
         self.joins.release(lanes, window, &coverage);
-        self.catch_up(lanes, window);
-        lanes.fetched(&fetched, &window.lowest());
+        self.catch_up(tables);
+        tables.lanes.fetched(&fetched, &tables.window.lowest());
         if response.truncated && matches!(reading, Reading::Roots(_)) {
-            self.settled_of_roots.get_or_insert(window.settled_rows());
+            self.settled_of_roots.get_or_insert(tables.window.settled_rows());
         } else if response.truncated && (has_advanced || !self.was_refused) {
             // Otherwise the same rows would be refused again until their key is settled.
             self.want();

@@ -10,9 +10,11 @@ use super::senders::Check;
 use super::size::FetchSize;
 use crate::error::Result;
 use crate::relay::Parts;
-use crate::relay::lanes::order::Window;
-use crate::relay::lanes::watermark::Lanes;
+use crate::relay::lanes::tables::Tables;
 use crate::store::{FetchRequest, FetchResult, LaneCursor, Reading};
+
+/// Prime, so that every lane gets a turn.
+const LANE_STRIDE: usize = 10_007;
 
 pub(super) struct Call {
     parts: Arc<Parts>,
@@ -43,10 +45,12 @@ impl Call {
         parts: &Arc<Parts>,
         reading: Reading,
         mut from: Vec<LaneCursor>,
-        lanes: &mut Lanes,
-        window: &Window,
+        turn: &mut usize,
+        Tables { lanes, window, .. }: &Tables,
     ) -> Option<Self> {
-        let first = lanes.next_turn().checked_rem(from.len())?;
+        // Each lane comes first in turn, so that the row limit starves none.
+        *turn = turn.wrapping_add(LANE_STRIDE);
+        let first = turn.checked_rem(from.len())?;
         from.rotate_left(first);
         // Other modes, and stores without horizons, may return rows below `after`.
         let is_exact = reading == Reading::Lanes && lanes.has_horizons();
@@ -59,8 +63,8 @@ impl Call {
     }
 
     pub(super) fn limited(mut self, size: &FetchSize) -> Self {
-        let FetchRequest { rows_max, bytes_max, .. } = &mut self.request;
-        (*rows_max, *bytes_max) = size.limit((*rows_max, *bytes_max));
+        self.request.rows_max = self.request.rows_max.min(size.rows());
+        self.request.bytes_max = self.request.bytes_max.min(size.bytes());
         self
     }
 

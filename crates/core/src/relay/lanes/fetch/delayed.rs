@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use crate::lane::Lane;
+use crate::relay::bounds::bound;
 use crate::relay::lanes::order::{Rewind, Window};
 use crate::relay::lanes::watermark::{Fetched, Lanes, OwnedLane};
 use crate::store::{Content, Reading, Row};
@@ -63,7 +64,7 @@ impl Joins {
         }
         let known = self.0.remove(&row.seq).map(|join| join.place);
         let Some(join) = self.join_of(row, known, lane, window, read) else { return true };
-        if self.0.len() < JOINS_MAX {
+        if self.0.len() < bound(JOINS_MAX) {
             self.0.insert(row.seq, join);
         }
         false
@@ -99,7 +100,7 @@ impl Joins {
             None => horizon.map_or(i64::MAX, |horizon| horizon.seq),
         };
         // Untracked rows hide other waiting rows, so they must not wait for a stream or a capped lane.
-        let is_tracked = known.is_some() || self.0.len() < JOINS_MAX / 2;
+        let is_tracked = known.is_some() || self.0.len() < bound(JOINS_MAX) / 2;
         let key = row.key.clone().filter(|_| !row.blocker);
         let passed = match streamed_to(key.as_deref(), window).filter(|_| is_tracked) {
             Some(seq) => seq,

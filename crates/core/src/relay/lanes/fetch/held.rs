@@ -11,7 +11,8 @@ use super::size::FetchSize;
 use crate::error::Result;
 use crate::relay::Parts;
 use crate::relay::lanes::order::{Refill, Source, Window};
-use crate::relay::lanes::sink::{Room, Sink};
+use crate::relay::lanes::sink::Room;
+use crate::relay::lanes::tables::Tables;
 use crate::relay::lanes::watermark::Lanes;
 use crate::store::{Content, FetchResult, HeldRequest, Row};
 
@@ -28,16 +29,16 @@ pub(super) struct Refilled {
 
 pub(super) fn begin(
     parts: &Parts,
-    (lanes, window, sinks): (&Lanes, &mut Window, &[Sink]),
+    Tables { lanes, window, sinks }: &mut Tables,
     size: &FetchSize,
     now: Instant,
 ) -> Option<impl Future<Output = Refilled> + use<>> {
     let (part, room) = (WINDOW_PART * parts.targets(), Room::new(parts, window, sinks, now));
-    let (rows, bytes) =
-        size.limit((parts.settings.window_rows / part, parts.settings.window_bytes / part));
+    let rows = size.rows().min(parts.settings.window_rows / part);
+    let bytes = size.bytes().min(parts.settings.window_bytes / part);
     let (free_rows, bytes_max) = (room.free_rows(), bytes.min(room.free_bytes()).max(1));
     let refills =
-        window.refills((rows, bytes), free_rows, |lane, epoch| lanes.serves(lane, epoch), now);
+        window.refills(rows, bytes, free_rows, |lane, epoch| lanes.serves(lane, epoch), now);
     if refills.is_empty() {
         return None;
     }
@@ -55,12 +56,12 @@ impl Refilled {
     pub(super) fn buffer(
         self,
         parts: &Parts,
-        (lanes, window): (&Lanes, &mut Window),
+        lanes: &Lanes,
+        window: &mut Window,
         router: &Router<'_>,
         size: &mut FetchSize,
-        now: Instant,
     ) -> Result<bool> {
-        size.observe(self.result.as_ref(), self.bytes_max, self.took, now);
+        size.observe(self.result.as_ref(), self.bytes_max, self.took);
         let close_all = |_: &_| self.refills.iter().for_each(|refill| window.close_stream(refill));
         let response = self.result.inspect_err(close_all)?;
         parts.progress.read(response.rows.len() as u64);

@@ -30,14 +30,14 @@ use self::call::{Call, Completed};
 use self::delayed::Joins;
 use self::held::Refilled;
 use self::poll::Schedule;
-pub(super) use self::route::Router;
 use self::scan::Scans;
 use self::senders::Senders;
 use self::size::FetchSize;
 use super::config::{Fill, LANE_ROWS_MIN};
 use super::control::shutdown::Phase;
 use super::order::{Rewind, Window};
-use super::sink::{Room, Sink};
+use super::sink::Room;
+use super::tables::Tables;
 use super::watermark::{Lanes, NO_READY_ROWS};
 use crate::lane::Lane;
 use crate::relay::Parts;
@@ -62,6 +62,7 @@ pub(super) struct Fetcher {
     capped: Vec<Lane>,
     /// How many lanes the last fetch skipped or could not read to their end.
     backlogged: usize,
+    turn: usize,
     failures: u32,
     not_before: Instant,
 }
@@ -104,6 +105,7 @@ impl Fetcher {
             settled_of_roots: None,
             capped: Vec::new(),
             backlogged: 0,
+            turn: 0,
             failures: 0,
             not_before: start,
         }
@@ -157,7 +159,7 @@ impl Fetcher {
     }
 
     /// Applies the window's evictions and, between reads, its settlements.
-    pub(super) fn catch_up(&mut self, lanes: &mut Lanes, window: &mut Window) {
+    pub(super) fn catch_up(&mut self, Tables { lanes, window, .. }: &mut Tables) {
         let mut rewinds = window.take_rewinds();
         if self.parts.is_strict() && rewinds.values().any(|rewind| *rewind == Rewind::Lane) {
             // The rows of any lane may belong after the evicted ones.
@@ -171,8 +173,10 @@ impl Fetcher {
     }
 
     /// With a full window there is no deadline: a finished publish wakes the loop.
-    pub(super) fn deadline(&self, lanes: &Lanes, room: Room<'_>) -> Option<Instant> {
-        let due = self.fetch_due(lanes, room).into_iter().chain(self.scans.deadline()).min()?;
+    pub(super) fn deadline(&self, tables: &Tables, now: Instant) -> Option<Instant> {
+        let room = tables.room(&self.parts, now);
+        let due =
+            self.fetch_due(&tables.lanes, room).into_iter().chain(self.scans.deadline()).min()?;
         room.is_below(Fill::Full).then(|| due.max(self.not_before))
     }
 
@@ -185,13 +189,13 @@ impl Fetcher {
     /// Starts the calls that are due. [`Fetcher::catch_up`] must come first.
     pub(super) fn begin(
         &mut self,
-        (lanes, window, sinks): (&mut Lanes, &mut Window, &[Sink]),
+        tables: &mut Tables,
         phase: Phase,
         has_pauses: bool,
         now: Instant,
     ) -> Vec<BoxFuture<'static, Read>> {
         let parts = Arc::clone(&self.parts);
-        let room = Room::new(&parts, window, sinks, now);
+        let (Tables { lanes, window, .. }, room) = (&*tables, tables.room(&parts, now));
         if now < self.not_before || !room.is_below(Fill::Full) {
             return Vec::new();
         }
@@ -203,20 +207,20 @@ impl Fetcher {
         let from_floors = self.starts_at_floors(lanes);
         let is_idle = from_floors && !has_pauses && self.is_idle(window, now);
         let is_long_idle = is_idle && self.schedule.is_quiet_for(scan::IDLE_AFTER, now);
-        let scan = self.scans.begin(&parts, lanes, room, from_floors, is_long_idle);
-        let scan = scan.map(|call| call.limited(&self.size).run().map(Ended::Scan).boxed());
         let is_due = self.fetch_due(lanes, room).is_some_and(|at| at <= now);
+        let scan = self.scans.begin(&parts, tables, from_floors, is_long_idle, now);
+        let scan = scan.map(|call| call.limited(&self.size).run().map(Ended::Scan).boxed());
         let mut read = None;
         if is_due && self.has_refilled {
-            read = self.begin_fetch(lanes, room, is_idle, is_last);
+            read = self.begin_fetch(tables, is_idle, is_last, now);
         }
         if read.is_none() && !self.is_reading {
-            let refill = held::begin(&parts, (lanes, window, sinks), &self.size, now);
+            let refill = held::begin(&parts, tables, &self.size, now);
             read = refill.map(|call| call.map(Ended::Refill).boxed());
             self.has_refilled = read.is_some();
         }
         if is_due && read.is_none() {
-            read = self.begin_fetch(lanes, Room::new(&parts, window, sinks, now), is_idle, is_last);
+            read = self.begin_fetch(tables, is_idle, is_last, now);
         }
         self.is_reading |= read.is_some();
         read.into_iter()
@@ -239,13 +243,14 @@ impl Fetcher {
 
     fn begin_fetch(
         &mut self,
-        lanes: &mut Lanes,
-        room: Room<'_>,
+        tables: &mut Tables,
         is_idle: bool,
         is_last: bool,
+        now: Instant,
     ) -> Option<BoxFuture<'static, Ended>> {
+        let (lanes, room) = (&tables.lanes, tables.room(&self.parts, now));
         let (from_floors, cap) = (self.starts_at_floors(lanes), self.parts.lane_cap(lanes.len()));
-        let poll = self.schedule.begin(room.now);
+        let poll = self.schedule.begin(now);
         let mut from = Vec::new();
         self.capped.clear();
         for (lane, owned) in lanes.served() {
@@ -261,10 +266,10 @@ impl Fetcher {
                 from.extend(poll.is_regular.then_some(LaneCursor { lane, after: NO_READY_ROWS }));
             }
         }
-        let mut call = Call::new(&self.parts, self.parts.reading(), from, lanes, room.window)?;
+        let mut call = Call::new(&self.parts, self.parts.reading(), from, &mut self.turn, tables)?;
         if !from_floors {
             let overdue = lanes.overdue(&call.request.lanes, self.parts.clock.since_boot());
-            call.check = self.senders.check(overdue, room.now);
+            call.check = self.senders.check(overdue, now);
         }
         call.idle_within = is_idle.then_some(self.parts.settings.poll);
         let (request, of_each_kind) = (&mut call.request, room.free_rows_of_each_kind());
@@ -273,13 +278,13 @@ impl Fetcher {
         request.glance = from_floors && !poll.is_regular;
         request.waiting = poll.is_regular && of_each_kind > 0;
         let rows_max = if request.waiting { of_each_kind } else { room.free_rows() };
-        (request.rows_max, request.bytes_max) =
-            self.size.limit((rows_max, Fill::ThreeQuarters.of(room.free_bytes())));
+        request.rows_max = self.size.rows().min(rows_max);
+        request.bytes_max = self.size.bytes().min(Fill::ThreeQuarters.of(room.free_bytes()));
         // An even share would starve the ordered runs of a few hot lanes.
         let hot = cap.checked_div(self.backlogged).unwrap_or(0).min(request.rows_max);
         request.lane_rows_max =
             (request.rows_max / request.lanes.len()).max(hot).max(LANE_ROWS_MIN);
-        lanes.begin_fetch();
+        tables.lanes.begin_fetch();
         self.has_refilled = false;
         let was_woken = poll.was_woken;
         Some(call.run().map(move |done| Ended::Fetch { done, is_last, was_woken }).boxed())

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::call::Completed;
+use crate::relay::bounds::bound;
 use crate::relay::lanes::config::Fill;
 use crate::relay::lanes::sink::Room;
 use crate::relay::pace::Pace;
@@ -109,7 +110,7 @@ impl Schedule {
         let (rows, started) = (response.rows.len(), done.during.start);
         self.load.record(rows, started);
         // A store that wakes the relay for the rest may fill only part of the request.
-        let is_behind = is_cut || rows >= BATCH_ROWS.min(done.request.rows_max / 4);
+        let is_behind = is_cut || rows >= bound(BATCH_ROWS).min(done.request.rows_max / 4);
         self.linger = if is_behind { Duration::ZERO } else { self.load.linger(started) };
         if rows > 0 || response.truncated {
             (self.gather_until, self.found_at) = (started + self.linger, Some(now));

@@ -1,20 +1,19 @@
 //! Routes fetched rows, checks them against their target and offers them to the window.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use tokio::time::Instant;
 
 use crate::message::Message;
 use crate::publisher::PublishError;
-use crate::relay::Parts;
 use crate::relay::lanes::control::pause::Pauses;
 use crate::relay::lanes::order::{Offer, Offered, Source, Window};
 use crate::relay::lanes::retry::{self, Penalty};
 use crate::relay::lanes::sink::Sink;
+use crate::relay::{Parts, guard};
 use crate::store::{Content, Outcome, QuarantineReason, Row};
 
-pub(crate) struct Router<'a> {
+pub(super) struct Router<'a> {
     parts: &'a Parts,
     sinks: &'a [Sink],
     pauses: &'a Pauses,
@@ -30,7 +29,7 @@ enum Obstacle {
 }
 
 impl<'a> Router<'a> {
-    pub(crate) fn new(
+    pub(super) fn new(
         parts: &'a Parts,
         sinks: &'a [Sink],
         pauses: &'a Pauses,
@@ -72,9 +71,9 @@ impl<'a> Router<'a> {
         let Some(entry) = window.get(seq) else { return };
         let decision = match obstacle {
             Obstacle::Waits(outcome) => outcome.into(),
-            Obstacle::Undecodable(detail) => retry::undecodable(self.parts, (seq, entry), &detail),
+            Obstacle::Undecodable(detail) => retry::undecodable(self.parts, seq, entry, &detail),
             Obstacle::Unfit(message, penalty, error) => {
-                penalty.decide(self.parts, (seq, entry), &message, &error)
+                penalty.decide(self.parts, seq, entry, &message, &error)
             }
         };
         window.decide(seq, decision);
@@ -103,26 +102,13 @@ impl<'a> Router<'a> {
                 PublishError::permanent(error),
             );
         };
-        match catch_unwind(AssertUnwindSafe(|| check(sink, message))) {
-            Ok(Ok(())) if sink.can_buffer(window, seq, waiting, self.now) => Ok(sink.index()),
-            Ok(Ok(())) => parked(sink.mark_of(seq)),
-            // A failed check is permanent, whatever its class.
-            Ok(Err(error)) => unfit(Penalty::permanent(&error), error),
-            Err(_) => {
-                let error = "the publisher panicked while checking the message";
-                unfit(Penalty::Attempt, PublishError::failed(error))
-            }
+        match sink.publisher().map_or(Ok(()), |publisher| guard::check(&**publisher, message)) {
+            Ok(()) if sink.can_buffer(window, seq, waiting, self.now) => Ok(sink.index()),
+            Ok(()) => parked(sink.mark_of(seq)),
+            Err(error) => unfit(
+                error.quarantine_reason().map_or(Penalty::Attempt, Penalty::Quarantine),
+                error,
+            ),
         }
     }
-}
-
-/// Whether the target can ever accept the message.
-fn check(sink: &Sink, message: &Message) -> Result<(), PublishError> {
-    let size = message.body().len();
-    // Without limits, leave the size check to the publish.
-    if let Some(max) = sink.limits().map(|limits| limits.body_bytes_max).filter(|max| size > *max) {
-        let error = format!("the body has {size} bytes, the target's limit is {max}");
-        return Err(PublishError::too_large(error));
-    }
-    sink.publisher().map_or(Ok(()), |publisher| publisher.check(message))
 }

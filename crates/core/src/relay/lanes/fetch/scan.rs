@@ -11,23 +11,21 @@ use tokio::time::Instant;
 use super::call::Call;
 use crate::relay::Parts;
 use crate::relay::lanes::config::{Fill, LANE_ROWS_MIN};
-use crate::relay::lanes::sink::Room;
-use crate::relay::lanes::watermark::Lanes;
+use crate::relay::lanes::tables::Tables;
+use crate::relay::periodic::Periodic;
 use crate::store::{LaneCursor, Reading};
 
 /// Minimum intervals between scans and between full scans.
 const EVERY: Duration = Duration::from_millis(100);
 const FULL_EVERY: Duration = Duration::from_secs(3);
-/// Scans may use about 1/20 of the time.
-const SHARE: u32 = 20;
 /// This long after the last message the floors are up to date, so the store's idle check will do.
 pub(super) const IDLE_AFTER: Duration = FULL_EVERY.saturating_mul(3);
 
 pub(super) struct Scans {
     running: Option<Start>,
-    next: Instant,
-    next_full: Instant,
-    full_took: Duration,
+    any: Periodic,
+    full: Periodic,
+    turn: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -38,51 +36,49 @@ enum Start {
 
 impl Scans {
     pub(super) fn new(now: Instant) -> Self {
-        Self { running: None, next: now, next_full: now + FULL_EVERY, full_took: Duration::ZERO }
+        let full = Periodic::new(FULL_EVERY, now + FULL_EVERY);
+        Self { running: None, any: Periodic::new(EVERY, now), full, turn: 0 }
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.running.is_none().then_some(self.next_full)
+        self.running.is_none().then_some(self.full.due)
     }
 
     /// `from_floors` tells where fetches start.
     pub(super) fn begin(
         &mut self,
         parts: &Arc<Parts>,
-        lanes: &mut Lanes,
-        room: Room<'_>,
+        tables: &mut Tables,
         from_floors: bool,
         is_long_idle: bool,
+        now: Instant,
     ) -> Option<Call> {
-        let start = if room.now >= self.deadline()? {
-            self.next_full = room.now + FULL_EVERY;
+        let start = if now >= self.deadline()? {
+            self.full.due = now + FULL_EVERY;
             Start::Zero
         } else {
-            (!from_floors && room.now >= self.next).then_some(Start::Floors)?
+            (!from_floors && now >= self.any.due).then_some(Start::Floors)?
         };
-        let from = lanes.served().filter(|(_, owned)| !owned.fresh).map(|(lane, owned)| {
+        let from = tables.lanes.served().filter(|(_, owned)| !owned.fresh).map(|(lane, owned)| {
             LaneCursor { lane, after: if start == Start::Zero { 0 } else { owned.floor } }
         });
-        let mut call = Call::new(parts, Reading::Lanes, from.collect(), lanes, room.window)?;
+        let mut call = Call::new(parts, Reading::Lanes, from.collect(), &mut self.turn, tables)?;
         let request = &mut call.request;
         (request.background, request.lane_rows_max) = (true, 1);
         // A store may take a result that reaches the row limit for truncated.
         request.rows_max = request.lanes.len() * LANE_ROWS_MIN;
-        request.bytes_max = Fill::Quarter.of(room.free_bytes());
+        request.bytes_max = Fill::Quarter.of(tables.room(parts, now).free_bytes());
         // The idle check has no connection of its own, so it must be quick.
-        let is_quick = self.full_took * SHARE <= FULL_EVERY;
-        call.idle_within = (is_long_idle && is_quick).then_some(Duration::ZERO);
-        lanes.begin_scan(&room.window.lowest(), from_floors);
+        call.idle_within = (is_long_idle && !self.full.is_slow()).then_some(Duration::ZERO);
+        tables.lanes.begin_scan(&tables.window.lowest(), from_floors);
         self.running = Some(start);
         Some(call)
     }
 
     pub(super) fn ended(&mut self, took: Duration, now: Instant) {
-        self.next = now + EVERY.max(took * SHARE);
+        self.any.ended(took, now);
         if self.running.take() == Some(Start::Zero) {
-            // One slow scan may have been a freeze of this process.
-            let usual = took.min(std::mem::replace(&mut self.full_took, took));
-            self.next_full = now + FULL_EVERY.max(usual * SHARE);
+            self.full.ended(took, now);
         }
     }
 }

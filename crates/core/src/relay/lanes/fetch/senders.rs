@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::Result;
+use crate::relay::bounds::bound;
 use crate::store::{LaneCursor, OpenSender, OutboxStore};
 
 /// With this many senders being watched, no further range is skipped.
@@ -40,7 +41,7 @@ pub(super) struct Check {
 
 impl Senders {
     pub(super) fn check(&self, mut ranges: Vec<(LaneCursor, i64)>, now: Instant) -> Check {
-        if self.watched.len() >= WATCHED_MAX || self.not_before.is_some_and(|at| now < at) {
+        if self.watched.len() >= bound(WATCHED_MAX) || self.not_before.is_some_and(|at| now < at) {
             ranges.clear();
         }
         Check { ranges, ended: self.watched.keys().copied().collect(), ..Check::default() }

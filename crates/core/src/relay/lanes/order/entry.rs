@@ -35,8 +35,6 @@ pub(crate) struct Entry {
     /// The number of unknown outcomes, and the time of the last.
     pub(crate) unknown: u32,
     pub(super) unknown_at: Option<Instant>,
-    /// Unknown outcomes while it was the only message in flight.
-    pub(crate) alone_losses: u32,
     /// It was in a run that the publisher declined, so it joins no other.
     pub(super) declined: bool,
 }
@@ -95,10 +93,7 @@ impl LaneCounts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Answered {
     Yes,
-    /// `alone` if nothing else was in flight.
-    No {
-        alone: bool,
-    },
+    No,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -137,7 +137,6 @@ impl Window {
             blocks: false,
             unknown: 0,
             unknown_at: None,
-            alone_losses: 0,
             declined: false,
         };
         self.bytes += size;
@@ -216,10 +215,9 @@ impl Window {
         let queue = &mut self.queues[entry.sink];
         queue.completed(seq);
         self.queued.add(entry);
-        if let Answered::No { alone } = answered {
+        if answered == Answered::No {
             entry.unknown += 1;
             entry.unknown_at = Some(Instant::now());
-            entry.alone_losses += u32::from(alone);
         }
         Some(entry)
     }

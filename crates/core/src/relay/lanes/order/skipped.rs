@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use crate::lane::Lane;
+use crate::relay::bounds::bound;
 
 /// Beyond this many rows, a stuck key delays its lane.
 const ROWS_MAX: usize = 16_384;
@@ -30,7 +31,7 @@ impl Skipped {
     /// Returns whether the refused row is skipped from now on.
     pub(super) fn skip(&mut self, key: Option<&str>, seq: i64, lane: Lane) -> bool {
         let Some(&waits_for) = key.and_then(|key| self.keys.get(key)) else { return false };
-        self.rows.len() < ROWS_MAX
+        self.rows.len() < bound(ROWS_MAX)
             && self.rows.insert(seq, SkippedRow { lane, waits_for }).is_none()
     }
 

@@ -17,6 +17,7 @@ use super::Window;
 use super::entry::Source;
 use crate::lane::Lane;
 use crate::message::{Message, root_of};
+use crate::relay::bounds::bound;
 use crate::store::{Content, KeyCursor, Outcome, PublishResult};
 
 /// Further keys have their rows released instead.
@@ -88,7 +89,7 @@ impl Streams {
     }
 
     fn expect(&mut self, key: &Arc<str>, streams_until: Option<Instant>) {
-        if self.expected.len() >= EXPECTED_MAX {
+        if self.expected.len() >= bound(EXPECTED_MAX) {
             self.expected.clear();
         }
         if self.enabled {
@@ -153,7 +154,7 @@ impl Window {
         // A store promotes the next row if there are too many to release.
         streams.expect(key, None);
         let is_blocked = self.keys.get(key).is_some_and(|state| state.blocking > 0);
-        if !is_long || is_blocked || streams.open.len() >= STREAMS_MAX {
+        if !is_long || is_blocked || streams.open.len() >= bound(STREAMS_MAX) {
             return false;
         }
         streams.opened += 1;
@@ -176,7 +177,8 @@ impl Window {
     /// equally, and take no more than `free_rows`. Streams in lanes that are not `owned` are closed.
     pub(crate) fn refills(
         &mut self,
-        (rows_max, bytes_max): (usize, usize),
+        rows_max: usize,
+        bytes_max: usize,
         mut free_rows: usize,
         owned: impl Fn(Lane, i64) -> bool,
         now: Instant,

@@ -12,8 +12,7 @@ use tokio::time::Instant;
 use crate::relay::Parts;
 use crate::relay::lanes::config::Fill;
 use crate::relay::lanes::order::Window;
-use crate::relay::lanes::sink::{Room, Sink};
-use crate::relay::lanes::watermark::Lanes;
+use crate::relay::lanes::tables::Tables;
 use crate::store::Outcome;
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -45,8 +44,8 @@ impl BusyKeys {
 
     /// Chooses the keys that have kept rows unread since the last check. It needs no deadline,
     /// because it matters only when such a key publishes, which wakes the loop.
-    pub(super) fn watch(&mut self, parts: &Parts, lanes: &Lanes, sinks: &[Sink], room: Room<'_>) {
-        let Room { window, now, .. } = room;
+    pub(super) fn watch(&mut self, parts: &Parts, tables: &Tables, now: Instant) {
+        let (Tables { lanes, window, sinks }, room) = (tables, tables.room(parts, now));
         let elapsed = now - self.checked_at;
         if elapsed < CHECK_EVERY {
             return;

@@ -1,18 +1,16 @@
 //! Calls a publisher within the timeout and the lease.
 
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use super::trace::PublishSpan;
 use crate::message::Message;
 use crate::publisher::{PublishError, Publisher, QueueDelay, RunResult};
-use crate::relay::Parts;
 use crate::relay::lanes::term::Term;
 use crate::relay::run::{publish_run, timed_out};
+use crate::relay::{Parts, guard};
 
 pub(crate) struct Finished {
     pub(crate) sink: usize,
@@ -75,16 +73,13 @@ impl Call {
         span: PublishSpan,
     ) -> Finished {
         let target = parts.routes.list().get(self.sink).map(|target| &target.publisher);
-        let publish = AssertUnwindSafe(async {
+        let publish = guard::publish(async {
             match target.or(parts.tasks.as_ref()) {
                 Some(publisher) => publisher.publish(&message).await,
                 None => parts.store.attend(&message).await,
             }
         });
-        // A panic fails this message only.
-        let result = self.bounded(publish.catch_unwind()).await.map(|ended| {
-            ended?.unwrap_or_else(|_| Err(PublishError::failed("the publisher panicked")))
-        });
+        let result = self.bounded(publish).await.map(|ended| ended?);
         span.end(result.as_ref());
         self.finish(Published::One { seq, result })
     }
@@ -129,15 +124,4 @@ impl Call {
     fn finish(self, published: Published) -> Finished {
         Finished { sink: self.sink, started_at: self.started_at, published }
     }
-}
-
-/// Bounded by the publish timeout, because publishing waits for it.
-pub(super) async fn reset(publisher: Arc<dyn Publisher>, timeout: Duration) {
-    let reset = AssertUnwindSafe(async { publisher.reset().await }).catch_unwind();
-    let trouble = match tokio::time::timeout(timeout, reset).await {
-        Ok(Ok(())) => return,
-        Ok(Err(_)) => "it panicked",
-        Err(_) => "it took too long",
-    };
-    tracing::warn!(trouble, "failed to reset the target's connection");
 }

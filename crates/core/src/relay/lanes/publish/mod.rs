@@ -3,7 +3,6 @@
 
 mod busy;
 mod call;
-mod congestion;
 mod in_flight;
 mod trace;
 mod turns;
@@ -18,21 +17,21 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::Instant;
 
 use self::busy::BusyKeys;
-use self::call::{Call, reset};
+use self::call::Call;
 pub(super) use self::call::{Finished, Published};
-use self::congestion::Congestion;
 use self::in_flight::{InFlight, Pending};
 use self::trace::PublishSpan;
 use self::turns::Turns;
 use super::order::Window;
+use super::sink::Sink;
 use super::sink::breaker::Allows;
-use super::sink::{Room, Sink};
+use super::tables::Tables;
 use super::term::Term;
-use super::watermark::Lanes;
 use crate::message::Message;
-use crate::publisher::{PublishBatch, PublishClass, PublishError};
-use crate::relay::Parts;
+use crate::publisher::{PublishBatch, PublishClass, PublishError, QueueDelay};
+use crate::relay::limit::Limit;
 use crate::relay::run::{RUN_MIN, RunLength, run_len, timed_out};
+use crate::relay::{Parts, guard};
 
 /// Maximum single results collected per loop iteration.
 const RESULTS_AT_ONCE: usize = 256;
@@ -52,7 +51,9 @@ pub(super) struct Publishing {
 /// How much one sink is sent, and in which order.
 #[derive(Default)]
 struct Flow {
-    congestion: Congestion,
+    /// For publishes that share a link, and so time out together.
+    in_flight: Limit,
+    queue_delay: QueueDelay,
     run_length: RunLength,
     turns: Turns,
     is_resetting: bool,
@@ -81,13 +82,9 @@ impl Publishing {
     }
 
     /// Starts as many publishes as each sink has capacity for.
-    pub(super) fn begin(
-        &mut self,
-        (lanes, window, sinks): (&Lanes, &mut Window, &mut [Sink]),
-        term: &Term,
-        now: Instant,
-    ) {
-        self.busy.watch(&self.parts, lanes, sinks, Room::new(&self.parts, window, sinks, now));
+    pub(super) fn begin(&mut self, tables: &mut Tables, term: &Term, now: Instant) {
+        self.busy.watch(&self.parts, tables, now);
+        let Tables { window, sinks, .. } = tables;
         for sink in sinks {
             let Some(in_flight_max) = self.in_flight_max(sink, now) else { continue };
             if window.in_flight_of(sink.index()) >= in_flight_max || !window.has_next(sink.index())
@@ -110,7 +107,7 @@ impl Publishing {
             _ if flow.is_resetting => return None,
             Allows::NoneBefore(_) => return None,
             Allows::One => usize::MAX,
-            Allows::All => flow.congestion.in_flight_max(now),
+            Allows::All => flow.in_flight.get(),
         };
         let Some(limits) = sink.limits() else {
             let error = "the publisher panicked when asked for its limits";
@@ -130,7 +127,7 @@ impl Publishing {
     ) {
         let (index, timeout) = (sink.index(), sink.timeout());
         let (timeout_at, deadline) = (now + timeout, now + timeout.min(term.left()));
-        let queue_delay = self.flows[index].congestion.queue_delay.clone();
+        let queue_delay = self.flows[index].queue_delay.clone();
         let call = Call { sink: index, started_at: now, timeout, term: term.clone(), queue_delay };
         let mut batch = Vec::new();
         while window.in_flight_of(index) < in_flight_max
@@ -215,7 +212,7 @@ impl Publishing {
                 }
             }
             Err(_) => {
-                let panicked = || Some(Err(PublishError::failed("the publisher panicked")));
+                let panicked = || Some(Err(guard::panicked()));
                 let pending = tickets.into_iter().filter_map(|ticket| self.batched.end(ticket));
                 self.finished.extend(pending.map(|pending| pending.finish(panicked())));
             }
@@ -241,8 +238,7 @@ impl Publishing {
     /// The next publish that has a result or is overdue. Its rows are still in flight.
     pub(super) fn next_finished(
         &mut self,
-        window: &Window,
-        sinks: &[Sink],
+        Tables { window, sinks, .. }: &Tables,
         now: Instant,
     ) -> Option<Finished> {
         if self.finished.is_empty() && self.deadline()? <= now {
@@ -250,7 +246,7 @@ impl Publishing {
             self.batched.collect(&mut self.finished);
         }
         let finished = self.finished.pop_front().or_else(|| {
-            let queued = |sink: usize, since| self.flows[sink].congestion.queue_delay.of(since);
+            let queued = |sink: usize, since| self.flows[sink].queue_delay.of(since);
             let pending = self.batched.overdue(now, queued)?;
             let waited = pending.deadline - pending.started_at;
             Some(pending.finish(Some(Err(timed_out(waited)))))
@@ -266,7 +262,8 @@ impl Publishing {
         flow.turns.ended(finished.seqs()[0]);
         if finished.unconfirmed().len() < finished.seqs().len() {
             flow.run_length.after_confirmation(now - started_at, timeout);
-            flow.congestion.confirmed((started_at, now), in_flight - 1, timeout);
+            flow.queue_delay.confirmed(started_at, now, timeout);
+            flow.in_flight.raise(in_flight, now - started_at, timeout / 2);
         }
         let is_late = finished.error().is_some_and(|error| error.class() == PublishClass::TimedOut);
         if let Published::Run { seqs, result } = &finished.published {
@@ -275,13 +272,13 @@ impl Publishing {
             && !sink.suspects().others_went(started_at, now)
             && !sink.breaker().is_open()
         {
-            flow.congestion.timed_out(in_flight, now);
+            flow.in_flight.timed_out(in_flight);
         }
-        // Data still buffered in the client must not be sent later.
         if let Some(publisher) = sink.publisher().filter(|_| is_late && !flow.is_resetting) {
             flow.is_resetting = true;
-            let index = sink.index();
-            self.resets.push(reset(Arc::clone(publisher), timeout).map(move |()| index).boxed());
+            let (index, publisher) = (sink.index(), Arc::clone(publisher));
+            let reset = async move { guard::reset(&*publisher, timeout).await };
+            self.resets.push(reset.map(move |()| index).boxed());
         }
     }
 }

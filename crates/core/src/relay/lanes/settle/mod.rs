@@ -12,9 +12,11 @@ use tokio::time::Instant;
 use self::rejected::Rejected;
 use super::config::STORE_BACKOFF;
 use super::order::{Decided, Entry, Rewind, Window};
+use super::tables::Tables;
 use super::watermark::Lanes;
 use crate::error::{Error, ErrorKind, Result, Retry};
 use crate::relay::Parts;
+use crate::relay::limit::{Limit, STORE_BUDGET};
 use crate::relay::report::Report;
 use crate::store::{Outcome, PublishResult, Settled};
 
@@ -29,10 +31,6 @@ const LOCK_WAIT: Duration = Duration::from_millis(500);
 /// The same while rows are known to be locked, when each wait delays the other results.
 const LOCK_WAIT_SHORT: Duration = Duration::from_millis(10);
 
-/// Batches shrink after a timeout, and grow back while they take less than [`QUICK`].
-const HALVINGS_MAX: u32 = 8;
-const QUICK: Duration = Duration::from_secs(1);
-
 pub(super) struct Settler {
     parts: Arc<Parts>,
     queue: VecDeque<Decided>,
@@ -45,8 +43,7 @@ pub(super) struct Settler {
     /// The latest batch came from `rejected`. Those alternate with new results.
     is_retrying: bool,
     failures: u32,
-    /// How often the batch size is halved, after timeouts.
-    halvings: u32,
+    rows: Limit,
     not_before: Instant,
 }
 
@@ -95,7 +92,7 @@ impl Settler {
             is_lowering_floors: false,
             is_retrying: false,
             failures: 0,
-            halvings: 0,
+            rows: Limit::default(),
             not_before: now,
         }
     }
@@ -114,7 +111,7 @@ impl Settler {
     }
 
     fn rows_max(&self) -> usize {
-        (self.parts.settings.settle_rows_max >> self.halvings).max(1)
+        self.parts.settings.settle_rows_max.min(self.rows.get())
     }
 
     /// When the new results have gathered for long enough. Without a `linger` they do not wait.
@@ -174,7 +171,7 @@ impl Settler {
     pub(super) fn ended(
         &mut self,
         Settlement { batch, took, result }: Settlement,
-        (lanes, window): (&mut Lanes, &mut Window),
+        Tables { lanes, window, .. }: &mut Tables,
         is_leaving: bool,
         now: Instant,
     ) -> Result<Option<Written>> {
@@ -182,7 +179,7 @@ impl Settler {
         match result {
             Ok(settled) => {
                 self.failures = 0;
-                self.halvings = self.halvings.saturating_sub((took < QUICK).into());
+                self.rows.raise(batch.len(), took, STORE_BUDGET);
                 if self.is_retrying {
                     self.rejected.accepted(batch.len());
                 }
@@ -223,7 +220,7 @@ impl Settler {
         self.since = now;
         self.failures += 1;
         if error.kind() == ErrorKind::Timeout {
-            self.halvings = (self.halvings + 2).min(HALVINGS_MAX);
+            self.rows.timed_out(self.rows_max());
         }
         if error.retry() == Retry::Now && self.failures <= CONFLICTS_AT_ONCE {
             return Ok(());

@@ -16,10 +16,6 @@ const WAITS: Backoff = Backoff { first: Duration::from_millis(50), max: Duration
 /// past a message that breaks the connection for those beside it.
 const PROBES: [usize; 4] = [1, 8, 64, 256];
 
-/// Bounds on a delay requested by the target.
-const ASKED_MIN: Duration = Duration::from_millis(10);
-const ASKED_MAX: Duration = Duration::from_secs(3_600);
-
 #[derive(Debug, Default)]
 pub(crate) struct Breaker(Option<Open>);
 
@@ -73,7 +69,6 @@ impl Breaker {
     /// Records a target failure and returns whether the breaker just opened. Failures during the
     /// delay extend it only if the target asks for longer.
     pub(crate) fn failed(&mut self, now: Instant, asked: Option<Duration>, jitter: f64) -> bool {
-        let asked = asked.map(|wait| wait.clamp(ASKED_MIN, ASKED_MAX));
         let failures = match &mut self.0 {
             Some(open) if now < open.until => {
                 open.until = open.until.max(now + asked.unwrap_or_default());

@@ -6,7 +6,6 @@ mod rejecting;
 mod room;
 mod share;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,10 +14,10 @@ use tokio::time::Instant;
 use self::breaker::{Allows, Breaker};
 use self::rejecting::Rejections;
 pub(super) use self::room::Room;
-use crate::publisher::{PublishClass, PublishError, Publisher, PublisherLimits};
-use crate::relay::Parts;
+use crate::publisher::{PublishError, Publisher, PublisherLimits};
 use crate::relay::report::Report;
 use crate::relay::suspects::Suspects;
+use crate::relay::{Parts, guard};
 
 /// How long a target may be down, full or without a confirmation before the relay acts on that.
 const GRACE: Duration = Duration::from_secs(1);
@@ -45,7 +44,7 @@ impl Sink {
             index,
             breaker: Breaker::default(),
             rejections: Rejections::default(),
-            suspects: Suspects::default(),
+            suspects: if parts.is_strict() { Suspects::in_order() } else { Suspects::default() },
             full_since: None,
             is_emptied: false,
             has_unread: false,
@@ -76,8 +75,8 @@ impl Sink {
 
     /// `None` if the publisher panicked.
     pub(crate) fn limits(&self) -> Option<PublisherLimits> {
-        let limits = || self.publisher().map(|publisher| publisher.limits()).unwrap_or_default();
-        catch_unwind(AssertUnwindSafe(limits)).ok()
+        self.publisher()
+            .map_or_else(|| Some(PublisherLimits::default()), |one| guard::limits(&**one))
     }
 
     /// The publish timeout of topics without an override.
@@ -114,11 +113,7 @@ impl Sink {
     }
 
     pub(crate) fn went_down(&mut self, error: &PublishError, now: Instant) {
-        let asked = match error.class() {
-            PublishClass::Throttled { wait } => Some(wait),
-            _ => None,
-        };
-        if self.breaker.failed(now, asked, fastrand::f64()) {
+        if self.breaker.failed(now, error.class().requested_delay(), fastrand::f64()) {
             let target = self.shown();
             self.parts.progress.set_outage(&target, Some(error));
             self.parts.emit(&Report::TargetDown { target, error: error.clone() });

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::share::PROBE_ROWS;
 use super::{GRACE, Sink};
 use crate::message::Message;
+use crate::relay::bounds::bound;
 use crate::relay::lanes::config::Fill;
 use crate::relay::lanes::order::Window;
 
@@ -52,7 +53,7 @@ impl Rejections {
 impl Sink {
     pub(crate) fn topic_failed(&mut self, topic: &str, is_rejected: bool) {
         let Rejections { topics, answers, .. } = &mut self.rejections;
-        if topics.len() >= TOPICS_MAX {
+        if topics.len() >= bound(TOPICS_MAX) {
             topics.clear();
         }
         if !topics.contains(topic) {

@@ -39,8 +39,11 @@ impl<'a> Room<'a> {
 
     pub(crate) fn free_rows(self) -> usize {
         let free = |sink: &Sink| sink.share_rows().saturating_sub(self.window.rows_of(sink.index));
-        let in_window = self.settings.window_rows.saturating_sub(self.window.rows());
-        self.waited_for().map(free).fold(in_window, usize::min)
+        self.waited_for().map(free).fold(self.free_in_window(), usize::min)
+    }
+
+    fn free_in_window(self) -> usize {
+        self.settings.window_rows.saturating_sub(self.window.rows())
     }
 
     pub(crate) fn free_bytes(self) -> usize {
@@ -49,8 +52,7 @@ impl<'a> Room<'a> {
 
     /// The row limit of a fetch that returns as many waiting rows as ready ones.
     pub(crate) fn free_rows_of_each_kind(self) -> usize {
-        let in_window = self.settings.window_rows.saturating_sub(self.window.rows());
-        let half = self.free_rows().min(in_window.div_ceil(2));
+        let half = self.free_rows().min(self.free_in_window().div_ceil(2));
         self.sinks[0].waiting_rows_max(self.window).map_or(half, |rows| rows.min(half))
     }
 

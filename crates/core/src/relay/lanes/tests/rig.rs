@@ -8,12 +8,12 @@ use crate::memory::{MemoryPublisher, MemoryStore};
 use crate::message::Message;
 use crate::relay::lanes::control::pause::Pauses;
 use crate::relay::lanes::control::shutdown::Phase;
-use crate::relay::lanes::fetch::{Fetcher, Found, Read, Router};
+use crate::relay::lanes::fetch::{Fetcher, Found, Read};
 use crate::relay::lanes::lease::Leases;
 use crate::relay::lanes::order::Window;
 use crate::relay::lanes::settle::{Settler, Written};
 use crate::relay::lanes::sink::Sink;
-use crate::relay::lanes::watermark::Lanes;
+use crate::relay::lanes::tables::Tables;
 use crate::relay::{Parts, Relay, RelaySettings};
 use crate::store::OutboxAdmin;
 use crate::time::Clock;
@@ -21,9 +21,7 @@ use crate::time::Clock;
 pub(super) struct Rig {
     pub(super) parts: Arc<Parts>,
     pub(super) store: MemoryStore,
-    pub(super) lanes: Lanes,
-    pub(super) window: Window,
-    pub(super) sinks: Vec<Sink>,
+    pub(super) tables: Tables,
     pub(super) leases: Leases,
     pub(super) fetcher: Fetcher,
     pub(super) settler: Settler,
@@ -36,9 +34,7 @@ impl Rig {
         let now = Instant::now();
         Self {
             store: store.another(),
-            lanes: Lanes::default(),
-            window: Window::new(2),
-            sinks: Sink::all(&parts),
+            tables: Tables { window: Window::new(2), ..Tables::new(&parts, Sink::all(&parts)) },
             leases: Leases::new(&parts, now),
             fetcher: Fetcher::new(&parts, now),
             settler: Settler::new(&parts, now),
@@ -64,15 +60,15 @@ impl Rig {
 
     pub(super) async fn renew(&mut self) {
         let (phase, now) = (Phase::Running, self.leases.deadline().unwrap());
-        let leased = self.leases.begin(&self.lanes, &mut self.window, phase, now).unwrap().await;
-        self.leases.leased(leased, (&mut self.lanes, &mut self.window), phase, now).unwrap();
+        let leased = self.leases.begin(&mut self.tables, phase, now).unwrap().await;
+        self.leases.leased(leased, &mut self.tables, phase, now).unwrap();
     }
 
     /// Runs a fetch, and a scan if one is due, without buffering anything.
     pub(super) async fn read(&mut self, phase: Phase) -> Vec<Read> {
-        self.fetcher.catch_up(&mut self.lanes, &mut self.window);
+        self.fetcher.catch_up(&mut self.tables);
         self.fetcher.want();
-        let tables = (&mut self.lanes, &mut self.window, self.sinks.as_slice());
+        let tables = &mut self.tables;
         futures_util::future::join_all(self.fetcher.begin(tables, phase, false, Instant::now()))
             .await
     }
@@ -80,9 +76,7 @@ impl Rig {
     pub(super) fn buffer(&mut self, reads: Vec<Read>) -> Vec<Found> {
         let now = Instant::now();
         let pauses = Pauses::new(&self.parts, now);
-        let router = Router::new(&self.parts, &self.sinks, &pauses, now);
-        let end =
-            |read| self.fetcher.ended(read, (&mut self.lanes, &mut self.window), &router, now);
+        let end = |read| self.fetcher.ended(read, &mut self.tables, &pauses, now);
         reads.into_iter().map(end).map(Result::unwrap).collect()
     }
 
@@ -92,16 +86,15 @@ impl Rig {
     }
 
     pub(super) fn next(&mut self) -> Option<i64> {
-        self.window.next(0).map(|(seq, _)| seq)
+        self.tables.window.next(0).map(|(seq, _)| seq)
     }
 
     pub(super) async fn settle(&mut self) -> Written {
         let now = Instant::now();
-        self.settler.add(self.window.take_decided(false), now);
-        let settlement = self.settler.begin(&self.window, None, false, now).unwrap().await;
-        let written =
-            self.settler.ended(settlement, (&mut self.lanes, &mut self.window), false, now);
-        self.fetcher.catch_up(&mut self.lanes, &mut self.window);
+        self.settler.add(self.tables.window.take_decided(false), now);
+        let settlement = self.settler.begin(&self.tables.window, None, false, now).unwrap().await;
+        let written = self.settler.ended(settlement, &mut self.tables, false, now);
+        self.fetcher.catch_up(&mut self.tables);
         written.unwrap().unwrap()
     }
 }

@@ -56,7 +56,7 @@ fn a_row_that_committed_late_goes_before_what_has_not_begun() {
     assert_eq!(next(&mut window), Some(1));
     window.confirm(1);
     assert_eq!(next(&mut window), Some(5));
-    window.requeue(5, Answered::No { alone: true });
+    window.requeue(5, Answered::No);
     window.offer(offer(4, None));
     assert_eq!(next(&mut window), Some(4));
     window.confirm(4);
@@ -183,7 +183,7 @@ proptest! {
                 }
                 Event::Back(unknown) => {
                     if let Some(seq) = flying.take() {
-                        window.requeue(seq, if unknown { Answered::No { alone: true } } else { Answered::Yes });
+                        window.requeue(seq, if unknown { Answered::No } else { Answered::Yes });
                         waiting.insert(seq);
                     }
                 }

@@ -115,7 +115,7 @@ fn an_isolated_publish_blocks_no_other_queue() {
     window.offer(offer(2, None));
     for _ in 0..2 {
         assert_eq!(window.next(0).map(|(seq, _)| seq), Some(1));
-        window.requeue(1, Answered::No { alone: true });
+        window.requeue(1, Answered::No);
     }
     window.offer(Offer { sink: 1, ..offer(3, None) });
     assert_eq!(window.next(1).map(|(seq, _)| seq), Some(3));
@@ -146,7 +146,7 @@ fn two_unknown_outcomes_isolate_a_message() {
     window.offer(offer(2, None));
     for _ in 0..2 {
         assert_eq!(window.next(0).map(|(seq, _)| seq), Some(1));
-        window.requeue(1, Answered::No { alone: true });
+        window.requeue(1, Answered::No);
     }
     assert_eq!(window.next(0).map(|(seq, _)| seq), Some(1));
     assert!(window.next(0).is_none(), "nothing flies beside it");
@@ -274,9 +274,8 @@ proptest! {
                 }
                 Event::Back(n, unknown) => {
                     if let Some(seq) = Watcher::pick(watcher.in_flight.iter().copied(), n) {
-                        let alone = watcher.in_flight.len() == 1;
                         watcher.in_flight.remove(&seq);
-                        window.requeue(seq, if unknown { Answered::No { alone } } else { Answered::Yes });
+                        window.requeue(seq, if unknown { Answered::No } else { Answered::Yes });
                     }
                 }
                 Event::Settle(n) => {
