@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use sendoff::backend::{self, Setting};
 use sendoff::file::FolderKeys;
+#[cfg(feature = "postgres")]
+use sendoff::postgres::PostgresStore;
 pub(crate) use sendoff::server::operations::display::quoted;
 use sendoff::server::operations::pauses;
 use sendoff::store::{Finding, PauseStatus, SlotStatus};
@@ -157,10 +159,26 @@ pub(crate) async fn unread_emitted(
 ) -> Option<Finding> {
     #[cfg(feature = "postgres")]
     if slots.iter().any(|slot| !slot.active) {
-        return Box::pin(crate::wal::unread_emit_slot(configuration)).await;
+        return Box::pin(unread_emit_slot(configuration)).await;
     }
     let _ = (configuration, slots);
     None
+}
+
+/// Warns if nothing reads the emitted messages, and a relay with this configuration would not.
+#[cfg(feature = "postgres")]
+pub(crate) async fn unread_emit_slot(configuration: &Configuration) -> Option<Finding> {
+    if configuration.is_wal() && configuration.named_layout().ok()?.is_none() {
+        return None;
+    }
+    let url = named(configuration).ok()?;
+    let outbox = PostgresStore::from_options(url, &configuration.options()).ok()?;
+    let slot = outbox.emit_slot().await.ok()?.filter(|slot| !slot.active)?.slot;
+    Some(Finding::warning(
+        "emit-relay",
+        format!("emitted messages need a WAL relay, and none reads slot {slot}"),
+        format!("run `sendoff relay --mode wal --slot {slot}` without a layout"),
+    ))
 }
 
 pub(crate) fn is_postgres(url: &str) -> bool {

@@ -49,21 +49,6 @@ pub(crate) fn open(configuration: &Configuration) -> Result<WalStore, Error> {
     WalStore::new(outbox, &layout, layout::rows(configuration, &layout)?, options)
 }
 
-/// Warns if nothing reads the emitted messages, and a relay with this configuration would not.
-pub(crate) async fn unread_emit_slot(configuration: &Configuration) -> Option<Finding> {
-    if configuration.is_wal() && configuration.named_layout().ok()?.is_none() {
-        return None;
-    }
-    let url = store::named(configuration).ok()?;
-    let outbox = PostgresStore::from_options(url, &configuration.options()).ok()?;
-    let slot = outbox.emit_slot().await.ok()?.filter(|slot| !slot.active)?.slot;
-    Some(Finding::warning(
-        "emit-relay",
-        format!("emitted messages need a WAL relay, and none reads slot {slot}"),
-        format!("run `sendoff relay --mode wal --slot {slot}` without a layout"),
-    ))
-}
-
 /// Adds to `doctor`'s findings: the setup in WAL mode, and the slots' lag beside an external table.
 pub(crate) async fn examine(
     configuration: &Configuration,
@@ -75,7 +60,7 @@ pub(crate) async fn examine(
         findings.extend(slots.iter().map(|slot| slot.finding(limits)));
     }
     if findings.iter().any(|finding| finding.check == "wal-slot") {
-        findings.extend(unread_emit_slot(configuration).await);
+        findings.extend(store::unread_emit_slot(configuration).await);
     }
     if !configuration.is_wal() {
         return Ok(());

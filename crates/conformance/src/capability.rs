@@ -50,6 +50,11 @@ pub enum Capability {
     NestedDeadlines,
 }
 
+pub(crate) fn undeclared(capability: Capability) -> Error {
+    Error::invalid("running a case", format!("the subject does not implement {capability:?}"))
+        .advice("implement it, or list it after `without:` in the suite macro")
+}
+
 tokio::task_local! {
     static MISSING: &'static [Capability];
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
+use sendoff_core::Result;
 use sendoff_core::backend::Store;
 use sendoff_core::lane::Lane;
 use sendoff_core::memory::PlainRow;
 use sendoff_core::time::Timestamp;
-use sendoff_core::{Error, Result};
 
-use crate::capability::Capability;
+use crate::capability::{Capability, undeclared};
 use crate::cases::Case;
 use crate::store::subject::{Facts, OpenTransaction, Subject};
 
@@ -83,11 +83,6 @@ pub trait OutboxSubject: Send + Sync + 'static {
     async fn set_schema_version(&self, _version: u32, _usable_from: Option<u32>) -> Result<()> {
         Err(undeclared(Capability::SchemaVersions))
     }
-}
-
-pub(crate) fn undeclared(capability: Capability) -> Error {
-    Error::invalid("running a case", format!("the subject does not implement {capability:?}"))
-        .advice("implement it, or list it after `without:` in the suite macro")
 }
 
 #[async_trait]

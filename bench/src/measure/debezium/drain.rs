@@ -3,8 +3,8 @@
 //! The backlog is written once. Every turn reads it from a slot that was created beforehand.
 
 use super::clients::{KEYS, NOTE_BYTES};
-use super::pipeline::{Kind, Pipeline, Sample, Tuning};
-use super::report::{Figures, Report};
+use super::pipeline::{Figures, Kind, Pipeline, Sample, Tuning};
+use super::report::Report;
 use super::rig::{PUBLICATION, Rig};
 use super::{rotated, rounds};
 use crate::failure::{During, Result};

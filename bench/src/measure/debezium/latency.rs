@@ -7,8 +7,8 @@ use rdkafka::Message;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 
 use super::clients::{Clients, Pace};
-use super::pipeline::{Kind, Pipeline, Tuning};
-use super::report::{Figures, Report};
+use super::pipeline::{Figures, Kind, Pipeline, Tuning};
+use super::report::Report;
 use super::rig::{Rig, TIMEOUT};
 use super::{rotated, rounds};
 use crate::failure::{During, Failure, Result};

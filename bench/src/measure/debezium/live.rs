@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::clients::{Clients, Pace};
-use super::pipeline::{Kind, Pipeline, Sample, Tuning};
-use super::report::{Figures, Report};
+use super::pipeline::{Figures, Kind, Pipeline, Sample, Tuning};
+use super::report::Report;
 use super::rig::Rig;
 use super::{rotated, rounds};
 use crate::failure::Result;

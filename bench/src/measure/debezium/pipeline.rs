@@ -1,5 +1,6 @@
 //! One relay or connector with its own slot and topic: how it is configured, run and observed.
 
+use std::collections::BTreeMap;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,6 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
-use super::report::Figures;
 use super::rig::{PARTITIONS, Rig, TIMEOUT, output, signal};
 use crate::failure::{During, Failure, Result};
 use crate::statistics::to_f64;
@@ -49,6 +49,9 @@ pub(super) enum Tuning {
     Throughput,
     Latency,
 }
+
+/// The figures of one turn, by their names in JSON.
+pub(super) type Figures = BTreeMap<&'static str, f64>;
 
 /// The counters at one moment.
 #[derive(Debug, Clone, Copy)]

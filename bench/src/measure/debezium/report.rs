@@ -6,13 +6,10 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, json};
 
-use super::pipeline::Kind;
+use super::pipeline::{Figures, Kind};
 use crate::measure::{Answer, log_progress};
 use crate::statistics::{median, ratio, tenth};
 use crate::table::{Table, thousands};
-
-/// The figures of one turn, by their names in JSON.
-pub(super) type Figures = BTreeMap<&'static str, f64>;
 
 /// The work, Sendoff's kind, the figure, and the bound on its ratio to Debezium's: a minimum for a
 /// rate, and otherwise a maximum.

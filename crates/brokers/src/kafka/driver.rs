@@ -12,7 +12,7 @@ use sendoff_core::{Publisher, Result};
 
 use super::address::{Address, EXAMPLE};
 use super::consume;
-use super::creation::CREATE_TOPICS;
+use super::creation_rule::CREATE_TOPICS;
 use super::doctor::examine;
 use super::login::CLIENT_SECRET;
 use super::publisher::KafkaPublisher;

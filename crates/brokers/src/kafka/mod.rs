@@ -22,6 +22,7 @@ mod batch;
 mod client;
 mod consume;
 mod creation;
+mod creation_rule;
 mod diagnosis;
 mod doctor;
 mod driver;

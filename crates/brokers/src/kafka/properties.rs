@@ -10,7 +10,7 @@ use rdkafka::ClientConfig;
 use rdkafka::config::RDKafkaLogLevel;
 use sendoff_core::backend::Options;
 
-use super::creation::{CREATE_TOPICS, Rule};
+use super::creation_rule::{CREATE_TOPICS, Rule};
 use super::login::{OAUTHBEARER, Source, TokenAdmin, Tokens};
 use crate::broker_url::{BrokerUrl, TlsFiles};
 

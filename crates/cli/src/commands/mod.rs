@@ -16,6 +16,7 @@ pub(crate) mod migrate;
 pub(crate) mod pause;
 pub(crate) mod quarantine;
 mod quarantine_change;
+mod quarantine_target;
 mod quarantine_view;
 pub(crate) mod relay;
 pub(crate) mod resend;

@@ -9,13 +9,14 @@ use serde_json::{Value, json};
 use crate::arguments::{ListArguments, QuarantineCommand, ShowArguments};
 use crate::commands::inbox;
 use crate::commands::quarantine_change::{discard, requeue};
+use crate::commands::quarantine_target::{Quarantine, not_for_tables, row_not_quarantined};
 use crate::commands::quarantine_view::QuarantineView;
 use crate::commands::show::{find_rows, print_rows};
 use crate::configuration::Configuration;
 use crate::exit::{CommandResult, Exit, Failure};
 use crate::layout::Table;
 use crate::output::{Format, cell, counted, grouped, shown, table};
-use crate::store::{Store, quoted};
+use crate::store::Store;
 
 pub(crate) async fn run(
     configuration: &Configuration,
@@ -50,14 +51,6 @@ pub(crate) async fn run(
         QuarantineCommand::Requeue(which) => requeue(quarantine, which, format).await,
         QuarantineCommand::Discard { which, yes } => discard(quarantine, which, *yes, format).await,
     }
-}
-
-#[derive(Clone, Copy)]
-pub(super) enum Quarantine<'a> {
-    Outbox(&'a Store),
-    /// Not read through `OutboxAdmin`, whose messages lack the JSON fields of a `TableRow`.
-    Table(&'a Table),
-    Inbox(&'a Store),
 }
 
 /// One page of `quarantine list`.
@@ -199,17 +192,4 @@ fn text(message: &QuarantinedMessage) -> String {
         more: Some(("holds", format!("{} of its key", counted(message.holds, "later message")))),
     };
     view.text()
-}
-
-pub(super) fn not_for_tables(flag: &str) -> Error {
-    let detail = format!("{flag} does not apply to an external table");
-    Error::invalid("reading the command line", detail)
-}
-
-pub(super) fn row_not_quarantined(table: &Table, id: &str) -> Error {
-    not_quarantined(id).subject(&table.shown).advice(format!(
-        "`sendoff show {} --layout {}` says where it is, unless published rows are deleted",
-        quoted(&shown(id)),
-        table.layout.name()
-    ))
 }

@@ -7,7 +7,7 @@ use sendoff::store::{MessageAction, RepairResult, Which};
 use sendoff::{Error, ErrorKind, TableId, TableQuery};
 use serde_json::json;
 
-use super::quarantine::{Quarantine, not_for_tables, row_not_quarantined};
+use super::quarantine_target::{Quarantine, not_for_tables, row_not_quarantined};
 use super::{inbox, messages};
 use crate::arguments::ResolveArguments;
 use crate::confirm::{CONFIRMING, SHOWN_MAX, ask, has_terminal};

@@ -124,7 +124,7 @@ pub trait OpenTransaction: Send {
 
     /// Cancels a delayed message. Required for [`Capability::Actions`](crate::Capability::Actions).
     async fn cancel(&mut self, _source: &str, _id: &str) -> Result<bool> {
-        Err(crate::outbox::undeclared(crate::Capability::Actions))
+        Err(crate::capability::undeclared(crate::Capability::Actions))
     }
 
     /// Sets a savepoint.

@@ -4,7 +4,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use sendoff_core::store::clean_error;
 use sendoff_core::time::Clock;
 
-use super::envelope::LANG;
+use super::lang::LANG;
 use crate::json::{Json, Object};
 
 /// Why a message was dead-lettered.

@@ -20,6 +20,7 @@ mod envelope;
 pub mod gate;
 pub mod gdpr;
 pub mod idempotency;
+mod lang;
 pub mod outbox;
 pub mod payload;
 pub mod redrive;
@@ -31,6 +32,6 @@ mod whitespace;
 
 pub use dead_letter::{DeadLetter, Reason, dead_letter_queue};
 pub use envelope::{
-    DEFAULT_QUEUE, Envelope, EnvelopeError, ForbiddenKey, LANG, PolyglotMessage, Refusal,
-    SCHEMA_VERSION,
+    DEFAULT_QUEUE, Envelope, EnvelopeError, ForbiddenKey, PolyglotMessage, Refusal, SCHEMA_VERSION,
 };
+pub use lang::LANG;

@@ -1,6 +1,5 @@
-//! Typed event kinds, and the events that a command raises.
+//! Typed event kinds.
 
-use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
@@ -8,7 +7,7 @@ use serde::Serialize;
 
 use super::attributes::is_kind;
 use super::invalid::{EventError, Fault};
-use super::recorder::EventQueue;
+use super::recorder::{EventQueue, Raised};
 use crate::json::Json;
 
 /// A kind of event whose data is a `T`, in JSON.
@@ -63,21 +62,4 @@ impl<T: Serialize> EventKind<T> {
             Err(error) => queue.fail(&self.name, error),
         }
     }
-}
-
-/// An event that a command raised. The recorder adds its id, source and time.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Raised {
-    /// `type`.
-    pub kind: String,
-    /// The entity that the event is about.
-    pub subject: Option<String>,
-    /// The media type of the data.
-    pub data_content_type: Option<String>,
-    /// The URI of the data's schema.
-    pub data_schema: Option<String>,
-    /// The data.
-    pub data: Bytes,
-    /// Extension attributes.
-    pub extensions: BTreeMap<String, String>,
 }

@@ -18,8 +18,8 @@ pub mod structured;
 
 pub use attributes::Event;
 pub use invalid::{EventError, Fault};
-pub use kind::{EventKind, Raised};
-pub use recorder::{EventQueue, RecordError, Recorder};
+pub use kind::EventKind;
+pub use recorder::{EventQueue, Raised, RecordError, Recorder};
 pub use rows::EventRows;
 pub use sendoff_core::publisher::{Permanent, is_permanent, permanent};
 pub use sink::{OutboxSink, Sink, SinkError};

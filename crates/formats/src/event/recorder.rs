@@ -1,16 +1,34 @@
 //! The recorder, which runs a command and writes the events that it raises.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
+use bytes::Bytes;
 use sendoff_core::outbox::{BlockingTransaction, Transaction};
 use sendoff_core::time::Clock;
 use sendoff_core::{Error, Result};
 use uuid::Uuid;
 
 use super::Event;
-use super::kind::Raised;
 use super::sink::{OutboxSink, Sink, SinkError};
 use crate::json::SerializeError;
+
+/// An event that a command raised. The recorder adds its id, source and time.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Raised {
+    /// `type`.
+    pub kind: String,
+    /// The entity that the event is about.
+    pub subject: Option<String>,
+    /// The media type of the data.
+    pub data_content_type: Option<String>,
+    /// The URI of the data's schema.
+    pub data_schema: Option<String>,
+    /// The data.
+    pub data: Bytes,
+    /// Extension attributes.
+    pub extensions: BTreeMap<String, String>,
+}
 
 /// The events that a command has raised so far.
 #[derive(Debug, Default)]

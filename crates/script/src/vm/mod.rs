@@ -3,6 +3,7 @@
 //! [`Program`] is a compiled script with its [`Modules`], [`Guard`] enforces the limits, and
 //! [`Machine`] is the VM with the globals that scripts see.
 
+mod compiler;
 mod describe;
 mod guard;
 mod machine;

@@ -8,8 +8,8 @@ use std::time::SystemTime;
 
 use sendoff_core::{Error, text};
 
-use super::modules::{Compiled, FOLDER, Modules, PATH_BYTES_MAX, check_total, is_module};
-use super::program::compile_module;
+use super::compiler::{Compiled, compile_module};
+use super::modules::{FOLDER, Modules, PATH_BYTES_MAX, check_total, is_module};
 use crate::failure::{Code, HostError};
 
 /// Maximum files and folders examined in one scan, whether they are modules or not.

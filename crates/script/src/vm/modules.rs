@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use super::program::compile_module;
+use super::compiler::{Compiled, compile_module};
 use crate::failure::{Code, HostError};
 
 /// The subfolder that holds modules. Scripts are never looked up in it, and modules nowhere else:
@@ -17,9 +17,6 @@ const MODULES_MAX: usize = 256;
 const TOTAL_BYTES_MAX: u64 = 8 << 20;
 /// What may follow a module's name in its file's path.
 const ENDINGS: [&str; 4] = [".luau", ".lua", "/init.luau", "/init.lua"];
-
-/// Bytecode, or the error that `require` raises.
-pub(super) type Compiled = Result<Arc<[u8]>, HostError>;
 
 /// An immutable set of modules that a script can `require`; see [`Program::with_modules`].
 ///

@@ -24,7 +24,7 @@ impl Envelope {
         self.set_meta("id", id.into())
     }
 
-    /// Sets the language, which defaults to [`super::LANG`].
+    /// Sets the language, which defaults to [`LANG`](crate::babelqueue::LANG).
     #[must_use]
     pub fn with_lang(self, lang: &str) -> Self {
         self.set_meta("lang", lang.into())

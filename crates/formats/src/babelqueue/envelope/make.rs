@@ -3,7 +3,8 @@
 use sendoff_core::time::Clock;
 use uuid::Uuid;
 
-use super::{DEFAULT_QUEUE, Envelope, EnvelopeError, LANG, SCHEMA_VERSION};
+use super::{DEFAULT_QUEUE, Envelope, EnvelopeError, SCHEMA_VERSION};
+use crate::babelqueue::lang::LANG;
 use crate::babelqueue::whitespace::{is_blank, trim};
 use crate::json::{Json, Object, SerializeError};
 

@@ -23,10 +23,6 @@ pub const SCHEMA_VERSION: i64 = 1;
 /// The queue of a message that names none.
 pub const DEFAULT_QUEUE: &str = "default";
 
-/// The `meta.lang` of envelopes created by this crate. The producer schema lists only the languages
-/// of the published SDKs, but consumers accept any.
-pub const LANG: &str = "rust";
-
 /// Keys of the envelope, in the order in which they are written.
 const KEYS: [&str; 6] = ["job", "trace_id", "data", "meta", "attempts", "dead_letter"];
 

@@ -63,6 +63,18 @@ pub(super) fn options(object: &Value) -> Result<BTreeMap<String, String>, String
     options.iter().filter_map(option).collect()
 }
 
+/// Adds the scalars within a value, with their paths as names. A null key names its parent.
+pub(super) fn flatten(path: &str, value: &Value, all: &mut BTreeMap<String, String>) {
+    match value {
+        Value::Null | Value::Array(_) => {}
+        Value::String(text) => drop(all.insert(path.to_owned(), text.trim().to_owned())),
+        Value::Object(members) => members.iter().for_each(|(name, member)| {
+            flatten(format!("{path}.{name}").trim_end_matches('.'), member, all);
+        }),
+        other => drop(all.insert(path.to_owned(), other.to_string())),
+    }
+}
+
 pub(super) fn java(text: &str) -> Result<BTreeMap<String, String>, String> {
     let continues = |line: &str| (line.len() - line.trim_end_matches('\\').len()) % 2 == 1;
     let mut options = BTreeMap::new();

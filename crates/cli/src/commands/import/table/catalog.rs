@@ -6,8 +6,9 @@ use sendoff::store::{Cell, ExternalRow};
 use sendoff::{Error, ErrorKind, ValueKind};
 
 use super::checks::{allowed_values, without_backslashes};
+use super::column::Column;
 use super::dialect::{Dialect, setting_name};
-use super::survey::{Column, Index, Neighbor, Survey};
+use super::survey::{Index, Neighbor, Survey};
 use super::{OPERATION, open};
 use crate::configuration::Configuration;
 use crate::exit::{Exit, Failure};

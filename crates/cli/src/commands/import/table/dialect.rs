@@ -2,7 +2,7 @@
 
 use sendoff::ValueKind;
 
-use super::survey::Column;
+use super::column::Column;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {

@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
+use super::column::Column;
 use super::dialect::setting_name;
 use super::names::Names;
-use super::survey::{Column, Survey};
+use super::survey::Survey;
 
 #[derive(Debug, Default)]
 pub(super) struct Proposal {
@@ -221,5 +222,9 @@ impl<'a> Draft<'a> {
 
     pub(super) fn add_column(&self, definition: &str) -> String {
         format!("ALTER TABLE {} ADD COLUMN {definition};", self.table())
+    }
+
+    pub(super) fn add_mark(&self) -> String {
+        self.add_column(&format!("published_at {} NULL", self.survey.dialect.time_type()))
     }
 }

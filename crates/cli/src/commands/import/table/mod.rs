@@ -5,6 +5,7 @@
 
 mod catalog;
 mod checks;
+mod column;
 mod dead;
 mod dialect;
 mod draft;

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use super::{ELSEWHERE, Found, resources};
+use super::{ELSEWHERE, Found, ReadText, resources};
 
 /// Bounds a chain of `extends`, which may be a cycle.
 const EXTENDS_MAX: usize = 8;
@@ -23,7 +23,7 @@ pub(super) fn project(documents: &[Value]) -> Option<Value> {
     })
 }
 
-pub(super) fn search(project: &Value, found: &mut Found, depth: usize) -> Result<(), String> {
+pub(super) fn search(project: &Value, found: &mut Found, read: ReadText<'_>) -> Result<(), String> {
     for service in services(project) {
         let service = extended(project, service);
         // Such a service is only there to be extended.
@@ -31,7 +31,7 @@ pub(super) fn search(project: &Value, found: &mut Found, depth: usize) -> Result
             continue;
         }
         let (connectors, workers) = (found.connectors.len(), found.workers.len());
-        resources::search(&service, None, found, depth)?;
+        resources::search(&service, None, found, read)?;
         if let Some(setting) =
             ["env_file", "extends"].into_iter().find(|it| service.get(it).is_some())
         {
@@ -45,7 +45,7 @@ pub(super) fn search(project: &Value, found: &mut Found, depth: usize) -> Result
     // Extension fields are fragments, which count only where a service uses them.
     let others = project.as_object().into_iter().flatten();
     let mut others = others.filter(|(name, _)| *name != "services" && !name.starts_with("x-"));
-    others.try_for_each(|(_, value)| resources::search(value, None, found, depth))
+    others.try_for_each(|(_, value)| resources::search(value, None, found, read))
 }
 
 fn services(project: &Value) -> impl Iterator<Item = &Value> {

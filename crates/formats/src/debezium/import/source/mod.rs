@@ -21,6 +21,9 @@ struct Found {
     workers: Vec<Properties>,
 }
 
+/// Searches text that is nested in a document.
+type ReadText<'a> = &'a dyn Fn(&str, &mut Found) -> Result<(), String>;
+
 /// The option in which a connector names its worker.
 const WORKER: &str = "strimzi.io/cluster";
 

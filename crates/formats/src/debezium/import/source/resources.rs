@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::{Found, WORKER, WRITTEN, server, text};
-use crate::debezium::import::properties::{Properties, java, options};
+use super::{Found, ReadText, WORKER, WRITTEN, server};
+use crate::debezium::import::properties::{Properties, flatten, java, options};
 
 const JSON_CONVERTER: &str = "org.apache.kafka.connect.json.JsonConverter";
 
@@ -14,7 +14,7 @@ pub(super) fn search(
     value: &Value,
     name: Option<&str>,
     found: &mut Found,
-    depth: usize,
+    read: ReadText<'_>,
 ) -> Result<(), String> {
     let name = value["name"].as_str().or(value["metadata"]["name"].as_str()).or(name);
     let (spec, is_connector) = (&value["spec"], value.get("connector.class").is_some());
@@ -41,7 +41,7 @@ pub(super) fn search(
             let variables = variables(value);
             found.workers.extend(container_worker(&variables, false)?);
             let Some(connector) = server::of_options(&variables) else {
-                return descend(value, name, found, depth);
+                return descend(value, name, found, read);
             };
             connector
         }
@@ -55,18 +55,16 @@ fn descend(
     value: &Value,
     name: Option<&str>,
     found: &mut Found,
-    depth: usize,
+    read: ReadText<'_>,
 ) -> Result<(), String> {
     match value {
-        Value::Array(items) => items.iter().try_for_each(|it| search(it, name, found, depth)),
-        Value::Object(members) => {
-            members.values().try_for_each(|it| search(it, name, found, depth))
-        }
+        Value::Array(items) => items.iter().try_for_each(|it| search(it, name, found, read)),
+        Value::Object(members) => members.values().try_for_each(|it| search(it, name, found, read)),
         // A file in a ConfigMap, or a command.
         Value::String(inner)
             if inner.contains("connector.class") && inner.contains(['\n', '{']) =>
         {
-            text::read(inner, found, depth + 1)
+            read(inner, found)
         }
         _ => Ok(()),
     }
@@ -91,18 +89,6 @@ fn variables(value: &Value) -> BTreeMap<String, String> {
         }
     }
     all
-}
-
-/// Adds the scalars within a value, with their paths as names. A null key names its parent.
-pub(super) fn flatten(path: &str, value: &Value, all: &mut BTreeMap<String, String>) {
-    match value {
-        Value::Null | Value::Array(_) => {}
-        Value::String(text) => drop(all.insert(path.to_owned(), text.trim().to_owned())),
-        Value::Object(members) => members.iter().for_each(|(name, member)| {
-            flatten(format!("{path}.{name}").trim_end_matches('.'), member, all);
-        }),
-        other => drop(all.insert(path.to_owned(), other.to_string())),
-    }
 }
 
 fn json_converters() -> BTreeMap<String, String> {

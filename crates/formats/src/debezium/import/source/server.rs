@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::WRITTEN;
-use super::resources::flatten;
+use crate::debezium::import::properties::flatten;
 
 type Options = BTreeMap<String, String>;
 

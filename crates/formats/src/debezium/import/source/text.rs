@@ -29,14 +29,15 @@ pub(super) fn find(text: &str) -> Result<Found, String> {
     }
 }
 
-pub(super) fn read(text: &str, found: &mut Found, depth: usize) -> Result<(), String> {
+fn read(text: &str, found: &mut Found, depth: usize) -> Result<(), String> {
     let has = |pattern| regex(pattern).map(|regex| regex.is_match(text));
     if depth > DEPTH_MAX {
         return Ok(());
     }
+    let nested = |text: &str, found: &mut Found| read(text, found, depth + 1);
     let yaml = yaml::documents(text);
     if let Some(project) = yaml.as_deref().ok().and_then(compose::project) {
-        return compose::search(&project, found, depth);
+        return compose::search(&project, found, &nested);
     }
     let is_ksql = has(r"(?im)^[^#\n]*\bCREATE\s+SOURCE\s+CONNECTOR\b")?;
     let has_json = has(r#"(?m)^[^#\n]*"connector\.class\\?"\s*:"#)?;
@@ -48,7 +49,7 @@ pub(super) fn read(text: &str, found: &mut Found, depth: usize) -> Result<(), St
     } else if has(r"(?m)^\s*```")? {
         for block in text.split("```").skip(1).step_by(2) {
             // Most blocks are something else.
-            drop(read(block.split_once('\n').map_or("", |(_, code)| code), found, depth + 1));
+            drop(nested(block.split_once('\n').map_or("", |(_, code)| code), found));
         }
         Vec::new()
     } else if !is_other && has(r"(?m)^(?:---\s*|[\w.-]+:\s*(?:#.*)?|(?:apiVersion|kind): .*)$")? {
@@ -73,7 +74,7 @@ pub(super) fn read(text: &str, found: &mut Found, depth: usize) -> Result<(), St
     } else {
         yaml?
     };
-    documents.iter().try_for_each(|document| resources::search(document, None, found, depth))
+    documents.iter().try_for_each(|document| resources::search(document, None, found, &nested))
 }
 
 /// Also accepts what people and templates add: comment lines, trailing commas and bare variables.

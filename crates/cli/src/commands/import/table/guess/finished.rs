@@ -3,9 +3,9 @@
 use sendoff::ValueKind;
 
 use super::super::checks::excludes;
+use super::super::column::{Column, day};
 use super::super::draft::{DeadRows, Draft};
 use super::super::names;
-use super::super::survey::{Column, day};
 use super::marks::Marks;
 use super::status::{Status, unset};
 use super::{is_time, words};

@@ -2,10 +2,10 @@
 
 use sendoff::{TimeFormat, ValueKind};
 
+use super::super::column::Column;
 use super::super::dialect::{Dialect, setting_name};
 use super::super::draft::{Choice, Draft, Refusal};
 use super::super::names;
-use super::super::survey::Column;
 use super::status::{self, Status};
 use super::{VALUES_SHOWN, is_text, is_time, progress};
 
@@ -81,10 +81,6 @@ fn may_be_lease(draft: &Draft<'_>, time: &Column) -> bool {
     names::MAYBE_LEASE.has(&time.name) && !is_common && !draft.named(names::DUE, is_time).is_empty()
 }
 
-pub(super) fn add_mark(draft: &Draft<'_>) -> String {
-    draft.add_column(&format!("published_at {} NULL", draft.survey.dialect.time_type()))
-}
-
 fn warn_of_deletes(draft: &mut Draft<'_>) {
     let text = match draft.value("filter") {
         Some(_) => "The relay will publish and then delete every row that passes the filter.",
@@ -111,7 +107,7 @@ fn ask_for_mark(draft: &mut Draft<'_>, likely: &[&Column]) {
     }
     if likely.is_empty() {
         let meaning = "add a column, set it on the rows that were already sent, and import again";
-        choices.push(Choice::sql(add_mark(draft), meaning));
+        choices.push(Choice::sql(draft.add_mark(), meaning));
     }
     if likely.len() < 2 {
         let meaning = "your application removes rows once they are sent, so every row is pending";

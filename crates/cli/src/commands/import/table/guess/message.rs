@@ -3,10 +3,10 @@
 use sendoff::ValueKind;
 use serde_json::{Map, Value};
 
+use super::super::column::Column;
 use super::super::dialect::Dialect;
 use super::super::draft::{Draft, Refusal};
 use super::super::names::{self, Names, squashed};
-use super::super::survey::Column;
 use super::{is_text, is_time};
 
 const KEY_WHY: &str = "Messages with the same key keep their order on the broker.";

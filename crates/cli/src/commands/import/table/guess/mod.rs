@@ -15,10 +15,11 @@ use std::collections::BTreeMap;
 
 use sendoff::{Layout, TimeFormat, ValueKind};
 
+use super::column::{Column, is_blank};
 use super::dialect::setting_name;
 use super::draft::{Draft, Proposal, Refusal};
 use super::names::suggests_time;
-use super::survey::{Column, Survey, is_blank};
+use super::survey::Survey;
 
 /// The most values of one column that a question lists.
 const VALUES_SHOWN: usize = 8;

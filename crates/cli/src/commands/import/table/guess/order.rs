@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use sendoff::ValueKind;
 
+use super::super::column::{Column, day};
 use super::super::dialect::{Dialect, setting_name};
 use super::super::draft::{Choice, Draft};
 use super::super::names;
-use super::super::survey::{Column, day};
 use super::marks::Marks;
 use super::status::Status;
 use super::{is_text, is_time};

@@ -1,8 +1,9 @@
 //! Recognizes a table whose readers record their progress in another one.
 
+use super::super::column::Column;
 use super::super::draft::{Draft, Refusal};
 use super::super::names::{self, squashed};
-use super::super::survey::{Column, Neighbor, Survey};
+use super::super::survey::{Neighbor, Survey};
 
 /// A column of another table that says how far this one has been read.
 struct Tracker<'a> {
@@ -29,7 +30,7 @@ pub(super) fn guess(draft: &mut Draft<'_>) -> Result<(), Refusal> {
         ),
         format!(
             "add a mark with `{}`, set it on the rows that were delivered, and import again",
-            super::marks::add_mark(draft)
+            draft.add_mark()
         ),
     ))
 }

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use sendoff::ValueKind;
 
 use super::super::checks::{allowed_values, excludes};
+use super::super::column::{Column, day};
 use super::super::draft::{Choice, Draft};
 use super::super::names::{self, Names};
-use super::super::survey::{Column, day};
 use super::words::{self, listed, seen};
 use super::{is_text, is_time};
 

@@ -2,10 +2,11 @@
 
 use sendoff::ValueKind;
 
+use super::super::column::Column;
 use super::super::dialect::Dialect;
 use super::super::draft::{Proposal, Refusal};
 use super::super::print;
-use super::super::survey::{Column, Index, Neighbor, Survey};
+use super::super::survey::{Index, Neighbor, Survey};
 
 /// Parses `name type [null] [key] [unique] [serial] [=DEFAULT] [<LABEL|LABEL>] [: VALUE | VALUE]`
 /// for each column, separated by semicolons. `-` is a NULL.

@@ -2,9 +2,9 @@
 
 use std::cmp::Reverse;
 
+use super::super::column::Column;
 use super::super::draft::{Choice, Draft};
 use super::super::names;
-use super::super::survey::Column;
 use super::VALUES_SHOWN;
 use crate::output::counted;
 
