@@ -1,7 +1,10 @@
 //! Actions on unpublished messages, cancelling in a transaction, and the history of failures.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use sendoff_core::memory::{Act, MemoryPublisher, On};
+use sendoff_core::relay::RowLockRelay;
 use sendoff_core::store::ActionOutcome::{
     Done, Gone, Held, InFlight, Internal, NotDelayed, Paused, Unchanged, Unsupported,
 };
@@ -150,6 +153,32 @@ pub async fn a_leased_message_is_in_flight_until_it_is_handed_over<S: OutboxSubj
     let requests = owner.store.outbox().action_requests().await?;
     assert!(requests.iter().all(|request| request.mark.is_none()), "{requests:?}");
     Ok(())
+}
+
+/// A row-lock relay skips a requested message and its key. In total order, other keys wait too.
+pub async fn in_total_order_no_claim_passes_a_requested_message<S: OutboxSubject>() -> Result<()> {
+    let fixture = Fixture::<S>::new().await?;
+    fixture.send_keyed("k", &["1", "2"]).await?;
+    fixture.send_keyed("other", &["3"]).await?;
+    let owner = fixture.owner().await?;
+    assert_eq!(fixture.act(Discard, "1").await?, InFlight);
+    leave(&owner).await?;
+    let target = MemoryPublisher::new();
+    target.always(On::Id("1".to_owned()), Act::Refuse(PublishError::failed("500")));
+    let store = fixture.subject.open().await?.row_locks()?;
+    let relay = RowLockRelay::builder(store, Arc::new(target.clone())).build()?;
+    let (progress, mut result) = (relay.progress(), Ok(()));
+    let operator = async {
+        let claims = || async { Ok((progress.tally().looks > 3).then_some(())) };
+        fixture.eventually("the relay claims again", claims).await?;
+        let discard = || async { Ok((fixture.act(Discard, "1").await? == Done).then_some(())) };
+        fixture.eventually("it is discarded", discard).await?;
+        let arrived = || async { Ok((target.ids().len() == 2).then_some(())) };
+        fixture.eventually("the others arrive", arrived).await
+    };
+    Box::pin(relay.run(async { result = operator.await })).await;
+    assert_eq!(target.ids(), ["2", "3"]);
+    result
 }
 
 /// A requeue restores what an operator's quarantine took: the due time and the key's order.

@@ -297,6 +297,8 @@ macro_rules! store_suite {
                 an_action_reaches_the_quarantine_on_every_store
                 #[needs(Actions, StoredHolds)]
                 a_leased_message_is_in_flight_until_it_is_handed_over
+                #[needs(Actions, RowLocks)]
+                in_total_order_no_claim_passes_a_requested_message
                 #[needs(Actions)]
                 a_requeue_undoes_an_operators_quarantine
                 #[needs(Actions, Pauses, PlainInserts, Transactions)]

@@ -195,9 +195,16 @@ pub struct Excluded {
     pub rows: BTreeSet<String>,
     /// Keys whose rows the store should skip too. If it cannot, the relay names those rows.
     pub keys: BTreeSet<String>,
+    pub(crate) is_total_order: bool,
 }
 
 impl Excluded {
+    /// Whether no row may be published, because in total order it could overtake a skipped one.
+    #[must_use]
+    pub fn is_everything(&self) -> bool {
+        self.is_total_order && !self.rows.is_empty()
+    }
+
     /// Whether to skip a row, in a store that names rows by their seqs in decimal.
     #[must_use]
     pub fn covers(&self, seq: i64, key: Option<&str>) -> bool {

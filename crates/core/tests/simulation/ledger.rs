@@ -361,6 +361,14 @@ impl Ledger {
         }
     }
 
+    /// A row-lock relay backs off by key, so a retry also ends the wait of the key's other messages.
+    pub(crate) fn hastened(&mut self, id: usize) {
+        let key = self.messages[id].draft.key.clone();
+        for (other, sent) in self.messages.iter_mut().enumerate() {
+            sent.is_hastened |= other == id || (key.is_some() && sent.draft.key == key);
+        }
+    }
+
     pub(crate) fn retried(&mut self, id: usize, was_delayed: bool) {
         self.messages[id].is_withdrawn = false;
         if was_delayed {

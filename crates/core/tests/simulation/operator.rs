@@ -63,7 +63,7 @@ pub(crate) async fn act(world: &World, action: MessageAction, ids: &[usize]) -> 
         match (outcome, action) {
             (ActionOutcome::InFlight, _) => in_flight.push(id),
             (ActionOutcome::Done, MessageAction::Retry) => {
-                ledger.messages[id].is_hastened = true;
+                ledger.hastened(id);
                 ledger.retried(id, place == Some(Place::DueLater));
             }
             (ActionOutcome::Done, _) => ledger.withdrawn(id, action != MessageAction::Quarantine),

@@ -179,6 +179,9 @@ fn read_rows(
     mut excluded: Excluded,
 ) -> Result<Vec<ClaimedRow>, Failure> {
     excluded.add_handovers(&action::hand_over(session, &request.relay)?);
+    if excluded.is_everything() {
+        return Ok(Vec::new());
+    }
     let mut rows = fetch::claimable(session, request, &excluded)?;
     let delayed = rows.iter().filter(|row| match &row.content {
         Content::Message(message) => message.due_at().is_some(),

@@ -83,17 +83,22 @@ impl Cycle {
         rows_max: usize,
     ) -> Result<Option<Box<dyn Claimed + '_>>> {
         let mut excluded = lock(&self.pacing).turns.as_mut().map(Turns::plan).unwrap_or_default();
+        excluded.is_total_order = self.delivery.hold == Hold::All;
         excluded.add_handovers(&lock(&self.pacing).handovers);
         let request = ClaimRequest {
             relay: self.id.clone(),
             target: Some(self.delivery.routes.shown_all()),
             target_name: self.target_name.clone(),
             after,
-            rows_max,
+            rows_max: if excluded.is_everything() { 1 } else { rows_max },
             bytes_max: self.bytes_max,
             lasts: self.delivery.timeout * 2,
         };
-        self.delivery.store.claim_except(&request, &excluded).await
+        // Always asked, because a store without row locks hands rows over during a claim.
+        match self.delivery.store.claim_except(&request, &excluded).await? {
+            Some(claimed) if excluded.is_everything() => self.release(claimed).await.map(|()| None),
+            claimed => Ok(claimed),
+        }
     }
 
     /// Publishes and marks a claim that was requested at `started` with room for `rows_max` rows.
