@@ -2,7 +2,7 @@
 //!
 //! A lane is a number from 0 to `lanes - 1`: the first four bytes, big-endian, of the MD5 of the
 //! key's UTF-8 bytes (or the id's, if there is no key), modulo the number of lanes. MD5 is used for
-//! distribution, not security. A generated column computes the lane, so a plain INSERT can omit it.
+//! distribution, not security. The database computes the lane, so a plain INSERT can omit it.
 //! The MySQL store uses CRC-32, since MySQL 9.6 has no `MD5()`.
 
 use std::fmt;
@@ -18,7 +18,7 @@ pub struct Lane(pub u16);
 
 impl Lane {
     /// Returns the lane for a message's key (or its id, if it has no key) in a store with `lanes`
-    /// lanes. The databases compute the same value in a generated column.
+    /// lanes. The databases compute the same value.
     ///
     /// ```
     /// use sendoff_core::lane::Lane;

@@ -1,13 +1,13 @@
 //! The migrations, and the objects that they create.
 
 /// The version that this program needs.
-pub(super) const VERSION: u32 = 11;
+pub(super) const VERSION: u32 = 12;
 
-/// The oldest schema version whose programs can use [`VERSION`]. Later migrations are additive.
+/// The oldest schema version whose programs can use [`VERSION`].
 pub(super) const USABLE_FROM: u32 = 2;
 
 /// Every migration is idempotent.
-pub(super) const MIGRATIONS: [(u32, &str); 11] = [
+pub(super) const MIGRATIONS: [(u32, &str); 12] = [
     (1, include_str!("migrations/0001_outbox.sql")),
     (
         2,
@@ -66,6 +66,14 @@ pub(super) const MIGRATIONS: [(u32, &str); 11] = [
             include_str!("migrations/0011_barrier_input.sql"),
             include_str!("migrations/0011_lease.sql"),
             include_str!("migrations/0011_lookup.sql"),
+        ),
+    ),
+    (
+        12,
+        concat!(
+            include_str!("migrations/0012_send.sql"),
+            include_str!("migrations/0012_emit.sql"),
+            include_str!("migrations/0012_check.sql"),
         ),
     ),
 ];
@@ -143,6 +151,7 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "emit",
     "emit_bytes",
     "record_keys",
+    "check_message",
     "barrier_message_id",
     "barrier_lacking",
     "barrier_watches",
@@ -206,7 +215,7 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "resend",
 ];
 
-pub(super) const TRIGGERS: &[&str] = &["outbox_record_keys"];
+pub(super) const TRIGGERS: &[&str] = &["outbox_record_keys", "zz_outbox_check"];
 
 /// Returns whether this program can use a schema with this `version` and `usable_from`.
 pub(super) fn usable(version: u32, usable_from: u32) -> bool {

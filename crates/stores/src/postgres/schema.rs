@@ -51,7 +51,7 @@ pub(super) async fn migrate(pool: &Pool, address: &str) -> Result<Schema> {
             }
             Ok(schema) => break schema,
             Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
-                tracing::info!("the migration is blocked by a sender's transaction; retrying");
+                tracing::info!("the migration is blocked by another transaction; retrying");
                 tokio::time::sleep(RETRY_DELAY).await;
             }
             // A pending migration may depend on an object that has been dropped.

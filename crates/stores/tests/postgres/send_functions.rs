@@ -1,6 +1,7 @@
-//! `send_json` and `send_text`.
+//! The send functions, and the trigger that checks every message and sets its lane.
 
 use sendoff_core::Message;
+use sendoff_core::lane::{LANES_DEFAULT, Lane};
 use sendoff_core::store::OutboxAdmin;
 
 use crate::postgres::fixture::{Owner, connect, content, migrated};
@@ -71,9 +72,90 @@ async fn all_send_functions_have_the_same_arguments_and_error_codes() {
         assert_eq!(client.execute(stored, &[&name]).await.unwrap(), 1, "{name}");
         assert_eq!(code(&call).await, "23505");
         assert_eq!(code(&format!("{name}('')")).await, "23514");
-        assert_eq!(code(&format!("{name}('t', body => NULL)")).await, "23502");
+        assert_eq!(code(&format!("{name}(NULL)")).await, "23502");
     }
     assert_eq!(code("send_json('t', body => '{')").await, "22P02");
     assert_eq!(code("send_json('t', headers => '[]')").await, "22023");
     assert_eq!(store.stats().await.unwrap().pending, 3);
+}
+
+#[tokio::test]
+async fn null_for_an_optional_argument_means_its_default() {
+    let both = |name| {
+        format!(
+            "SELECT sendoff.{name}('t'), sendoff.{name}('t', NULL, NULL, NULL, NULL, NULL, NULL);"
+        )
+    };
+    let sent = sent_by(&["send", "send_text", "send_json"].map(both).concat()).await;
+    assert_eq!(sent.len(), 6);
+    for pair in sent.chunks(2) {
+        let [omitted, null] = [&pair[0], &pair[1]]
+            .map(|one| (one.source(), one.key(), one.headers(), one.body(), one.id().len()));
+        assert_eq!(omitted, null);
+    }
+}
+
+#[tokio::test]
+async fn every_write_is_checked_and_its_error_names_the_column() {
+    let (_store, url) = migrated().await;
+    let client = connect(&url).await;
+    let fault = async |statement: String| {
+        let result = client.batch_execute(&format!("BEGIN; {statement}")).await;
+        client.batch_execute("ROLLBACK").await.unwrap();
+        let error = result.err()?;
+        let error = error.as_db_error().unwrap();
+        assert_eq!((error.schema(), error.table()), (Some("sendoff"), Some("outbox")));
+        let name = if error.code().code() == "23502" { error.column() } else { error.constraint() };
+        Some(format!("{} {}", error.code().code(), name.unwrap()))
+    };
+    client.batch_execute("SELECT sendoff.send('t')").await.unwrap();
+    let columns = [("id", 255), ("source", 255), ("topic", 255), ("key", 1_024)];
+    for role in ["origin", "replica"] {
+        client.batch_execute(&format!("SET session_replication_role = {role}")).await.unwrap();
+        for (column, max) in columns {
+            let (length, is_required) = (format!("23514 outbox_{column}_bytes"), column != "key");
+            for (value, expected) in [
+                (format!("repeat('x', {max})"), None),
+                (format!("repeat('x', {max} - 1) || 'é'"), Some(length.clone())),
+                ("''".to_owned(), is_required.then_some(length)),
+                ("NULL".to_owned(), is_required.then(|| format!("23502 {column}"))),
+            ] {
+                let row = columns.map(|(one, _)| match one {
+                    _ if one == column => value.as_str(),
+                    "key" => "NULL",
+                    _ => "'x'",
+                });
+                let row = row.join(", ");
+                let insert =
+                    format!("INSERT INTO sendoff.outbox (id, source, topic, key) VALUES ({row})");
+                assert_eq!(fault(insert).await, expected, "{role} {row}");
+                let update = format!("UPDATE sendoff.outbox SET {column} = {value}");
+                assert_eq!(fault(update).await, expected, "{role} {column} = {value}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_lane_follows_the_key_however_a_row_is_written() {
+    let (_store, url) = migrated().await;
+    let client = connect(&url).await;
+    let writes = "SELECT sendoff.send('t', nullif(n % 50, 0) || 'é') FROM generate_series(1, 200) n;
+        UPDATE sendoff.outbox SET key = 'changed' WHERE seq = 1;
+        UPDATE sendoff.outbox SET lane = 99 WHERE seq = 2;
+        INSERT INTO sendoff.outbox (id, source, topic, lane) VALUES ('given', 's', 't', 99);
+        CREATE FUNCTION tenant() RETURNS trigger LANGUAGE plpgsql AS
+            $$ BEGIN NEW.key := 'tenant'; RETURN NEW; END $$;
+        CREATE TRIGGER tenant BEFORE INSERT ON sendoff.outbox FOR EACH ROW EXECUTE FUNCTION tenant();
+        SELECT sendoff.send('t', 'k');
+        SET session_replication_role = replica;
+        COPY sendoff.outbox (id, source, topic) FROM PROGRAM 'echo copied,s,t' (FORMAT csv)";
+    client.batch_execute(writes).await.unwrap();
+    let rows =
+        client.query("SELECT coalesce(key, id), lane FROM sendoff.outbox", &[]).await.unwrap();
+    assert_eq!(rows.len(), 203);
+    for row in rows {
+        let (name, lane): (&str, i16) = (row.get(0), row.get(1));
+        assert_eq!(i32::from(lane), i32::from(Lane::of(name, LANES_DEFAULT).0), "{name}");
+    }
 }

@@ -123,6 +123,7 @@ async fn a_run_refuses_a_database_that_would_hide_or_reorder_messages() {
             "ALTER TABLE sendoff.outbox ENABLE REPLICA TRIGGER outbox_record_keys",
             StallCause::Schema,
         ),
+        ("DROP TRIGGER zz_outbox_check ON sendoff.outbox", StallCause::Schema),
         ("DELETE FROM sendoff.lane WHERE lane > 9", StallCause::Schema),
     ] {
         let (store, url) = migrated().await;

@@ -35,7 +35,7 @@ async fn number(client: &Client, query: &str) -> i64 {
 }
 
 #[tokio::test]
-async fn the_upgrade_neither_locks_nor_rewrites_a_backlog_that_is_being_written() {
+async fn the_upgrade_gives_way_to_senders_and_rewrites_no_backlog() {
     let (url, client) = released_schema().await;
     let backlog = i64::try_from(scaled(20_000_usize, 1_000_000)).unwrap();
     let fill = "INSERT INTO sendoff.outbox (id, source, topic) \
@@ -43,7 +43,7 @@ async fn the_upgrade_neither_locks_nor_rewrites_a_backlog_that_is_being_written(
     client.execute(fill, &[&backlog]).await.unwrap();
     let file = "SELECT pg_relation_filenode('sendoff.outbox')::bigint";
     let file_before = number(&client, file).await;
-    // Any lock that blocks senders would wait for this transaction.
+    // The migration has to wait for this transaction, and the other senders queue behind it.
     client.batch_execute("BEGIN; SELECT sendoff.send('t')").await.unwrap();
 
     let (store, migrated) = (open(&url), Cell::new(false));
@@ -61,7 +61,17 @@ async fn the_upgrade_neither_locks_nor_rewrites_a_backlog_that_is_being_written(
     let migrate = async {
         let writers = "SELECT count(*) FROM sendoff.message_key WHERE id = '0'";
         while number(&client, writers).await < 2 {}
-        assert_eq!(store.migrate().await.unwrap().state, SchemaState::Current);
+        let commit_once_others_have_sent = async {
+            let waits = "SELECT count(*) FROM pg_locks JOIN pg_database d ON d.oid = database \
+                          WHERE datname = current_database() AND mode = 'AccessExclusiveLock' AND NOT granted";
+            while number(&client, waits).await == 0 {}
+            let last = "SELECT max(seq) FROM sendoff.outbox";
+            let before = number(&client, last).await;
+            while number(&client, last).await < before + 10 {}
+            client.batch_execute("COMMIT").await.unwrap();
+        };
+        let (schema, ()) = tokio::join!(store.migrate(), commit_once_others_have_sent);
+        assert_eq!(schema.unwrap().state, SchemaState::Current);
         migrated.set(true);
     };
     let insert = write("INSERT INTO sendoff.outbox (id, source, topic) VALUES ($1, 'insert', 't')");
@@ -69,7 +79,6 @@ async fn the_upgrade_neither_locks_nor_rewrites_a_backlog_that_is_being_written(
     let all = Box::pin(async { tokio::join!(insert, call, migrate) });
     let (inserted, called, ()) = tokio::time::timeout(TIMEOUT, all).await.unwrap();
 
-    client.batch_execute("COMMIT").await.unwrap();
     assert_eq!(number(&client, file).await, file_before);
     for table in ["outbox", "message_key"] {
         let rows = number(&client, &format!("SELECT count(*) FROM sendoff.{table}")).await;

@@ -109,11 +109,12 @@ pub(in crate::postgres) const STALL_SCHEMA: &str = concat!(
             format('run ALTER SEQUENCE %s CACHE 1 INCREMENT 1 NO CYCLE', name) \
        FROM s WHERE seqcache <> 1 OR seqincrement < 0 OR seqcycle \
      UNION ALL \
-     SELECT 'schema', true, \
-            'the trigger outbox_record_keys is disabled or missing, so duplicate ids are accepted', NULL \
-       FROM s WHERE NOT EXISTS ( \
+     SELECT 'schema', true, format('the trigger %s is disabled or missing, so %s', n.name, n.effect), NULL \
+       FROM s, (VALUES ('outbox_record_keys', 'duplicate ids are accepted'), \
+                       ('zz_outbox_check', 'every send fails')) AS n (name, effect) \
+      WHERE NOT EXISTS ( \
             SELECT 1 FROM pg_catalog.pg_trigger t \
-             WHERE t.tgrelid = outbox AND t.tgname = 'outbox_record_keys' AND t.tgenabled IN ('O', 'A')) \
+             WHERE t.tgrelid = outbox AND t.tgname = n.name AND t.tgenabled IN ('O', 'A')) \
      UNION ALL \
      SELECT 'schema', true, format('only %s of 64 lanes exist, so some messages are never fetched', count(*)), \
             'run INSERT INTO sendoff.lane (lane) SELECT generate_series(0, 63) ON CONFLICT DO NOTHING' \

@@ -63,6 +63,8 @@ async fn committed_messages_arrive_as_send_json_sends_them() {
     assert_eq!(shop.init_emit(WalInit::default()).await, "");
     let arguments = [
         "",
+        ", key => NULL, body => NULL, headers => NULL, source => NULL, due_at => NULL",
+        ", key => repeat('k', 1024), source => repeat('s', 255)",
         r#", body => '"a\nb é"', source => 'a "shop"', key => E'\\\n'"#,
         r#", body => 'null', headers => '{"Content-Type": "text/x", "n": 1, "none": null}'"#,
     ];
@@ -84,7 +86,7 @@ async fn committed_messages_arrive_as_send_json_sends_them() {
            SELECT sendoff.emit('$sendoff.barrier', id => 'reserved'); COMMIT"#,
     )
     .await;
-    assert_eq!(shop.value("count(*) FROM sendoff.outbox").await, "4");
+    assert_eq!(shop.value("count(*) FROM sendoff.outbox").await, "6");
     shop.drain_emitted().await;
 
     let delivered: Vec<_> = shop.target.deliveries().into_iter().map(|one| one.message).collect();
@@ -110,17 +112,55 @@ async fn committed_messages_arrive_as_send_json_sends_them() {
         "''",
         "repeat('é', 128)",
         "'t', key => repeat('k', 1025)",
-        "'t', body => NULL",
-        "'t', headers => NULL",
         "'t', headers => '[]'",
         "'t', source => ''",
-        "'t', id => NULL",
         "'t', id => repeat('i', 256)",
     ] {
         let expected = shop.refusal(&format!("send_json({arguments})")).await;
         assert_eq!(shop.refusal(&format!("emit({arguments})")).await, expected, "{arguments}");
     }
     assert_eq!(shop.refusal("emit('t', due_at => now())").await, "22023");
+}
+
+/// Puts a failing twin ahead of each built-in function, operator and type that a send might use.
+const SHADOWS: &str = r"CREATE SCHEMA shadow;
+DO $do$ DECLARE one record; code text; BEGIN
+    SELECT string_agg(prosrc, ' ') INTO code FROM pg_proc
+     WHERE pronamespace = 'sendoff'::regnamespace AND proname ~ '^(send|emit|record_keys|check_message)';
+    FOR one IN SELECT p.proname, p.prorettype::regtype AS result, oidvectortypes(p.proargtypes) AS arguments,
+                      o.oprname, o.oprleft::regtype, o.oprright::regtype
+                 FROM pg_proc p LEFT JOIN pg_operator o ON o.oprcode = p.oid AND o.oprleft <> 0
+                WHERE p.pronamespace = 'pg_catalog'::regnamespace
+                  AND (strpos(code, p.proname || '(') > 0 OR strpos(code, o.oprname) > 0)
+    LOOP BEGIN
+        EXECUTE format('CREATE OR REPLACE FUNCTION shadow.%I(%s) RETURNS %s LANGUAGE plpgsql AS %L',
+                       one.proname, one.arguments, one.result, 'BEGIN RAISE ''shadowed''; END');
+        CONTINUE WHEN one.oprname IS NULL;
+        EXECUTE format('CREATE OPERATOR shadow.%s (FUNCTION = shadow.%I, LEFTARG = %s, RIGHTARG = %s)',
+                       one.oprname, one.proname, one.oprleft, one.oprright);
+    EXCEPTION WHEN feature_not_supported THEN END; END LOOP;
+    FOR one IN SELECT typname FROM pg_type WHERE strpos(code, typname) > 0 UNION SELECT 'sent' LOOP
+        EXECUTE format('CREATE TABLE shadow.%I ()', one.typname);
+    END LOOP;
+END $do$;
+SET search_path = shadow, pg_catalog";
+
+#[tokio::test]
+async fn no_send_or_emit_trusts_the_search_path() {
+    let shop = Shop::with(config(), "").await;
+    assert_eq!(shop.init_emit(WalInit::default()).await, "");
+    // A row that was once locked takes emit through its check for an old snapshot.
+    shop.sql("SELECT FROM sendoff.emit_slot FOR UPDATE").await;
+    shop.sql(SHADOWS).await;
+    assert_eq!(shop.refusal("send('a' || 'b')").await, "P0001");
+    for name in ["send", "send_text", "send_json", "emit", "emit_bytes"] {
+        for rest in ["", ", NULL, NULL, NULL, NULL, NULL", r#", 'k', '1', '{"a": "b"}'"#] {
+            shop.sql(&format!("SELECT sendoff.{name}('t'{rest})")).await;
+        }
+        assert_eq!(shop.refusal(&format!("{name}('', 'k')")).await, "23514");
+    }
+    shop.drain_emitted().await;
+    assert_eq!(shop.target.deliveries().len(), 15);
 }
 
 #[tokio::test]
