@@ -405,7 +405,6 @@ pub(super) fn relay_settings(timeout: Duration) -> Vec<(&'static str, String)> {
     settings.extend(
         [
             ("plan_cache_mode", "force_generic_plan"),
-            ("jit", "off"),
             ("max_parallel_workers_per_gather", "0"),
             ("enable_seqscan", "off"),
             ("enable_bitmapscan", "off"),
@@ -438,5 +437,7 @@ fn bounds(timeout: Duration, idle: Duration) -> Vec<(&'static str, String)> {
         ("search_path", "pg_catalog, pg_temp".to_owned()),
         ("client_min_messages", "warning".to_owned()),
         ("standard_conforming_strings", "on".to_owned()),
+        // Small tables without statistics look costly, and compiling then takes far longer than the query.
+        ("jit", "off".to_owned()),
     ]
 }
