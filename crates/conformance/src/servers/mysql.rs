@@ -15,6 +15,7 @@ use super::mysql_client::mysql_execute;
 use super::port::free_port;
 use super::process::{Process, run};
 use super::program::Account;
+use super::template::create_data;
 
 /// Small buffers, since many of these servers run side by side.
 const DEFAULTS: [&str; 3] =
@@ -104,7 +105,13 @@ impl MySql {
             command.arg("--initialize-insecure");
         }
         command.args(DEFAULTS).args(own);
-        run(command, "initializing a private MySQL")?;
+        let initialize = || run(command, "initializing a private MySQL").map(drop);
+        // MySQL's data includes the server's UUID, which must be unique.
+        if is_mariadb {
+            create_data(&server.program, &server.folder.path().join("data"), initialize)?;
+        } else {
+            initialize()?;
+        }
         Ok(server)
     }
 

@@ -5,7 +5,6 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,6 +14,7 @@ use super::folder::Folder;
 use super::port::free_port;
 use super::process::{Process, TIMEOUT, pause_pid, run, signal_pid};
 use super::program::{Account, postgres_folder};
+use super::template::create_data;
 
 /// A private PostgreSQL cluster on a loopback port, with the superuser `postgres` and no password.
 /// Dropping it stops it and removes its data.
@@ -65,7 +65,8 @@ impl Postgres {
         let programs = postgres_folder()?;
         let account = Account::for_postgres()?;
         let folder = Folder::new(&account)?;
-        copy_new_cluster(&programs, account, &folder.path().join("data"))?;
+        let initialize = || initdb(&programs, account, folder.path());
+        create_data(&programs, &folder.path().join("data"), initialize)?;
         for (name, text) in &config.files {
             let path = folder.path().join("data").join(name);
             fs::write(&path, text)?;
@@ -289,28 +290,13 @@ fn children(pid: u32) -> io::Result<Vec<u32>> {
     Ok(list.split_whitespace().filter_map(|child| child.parse().ok()).collect())
 }
 
-/// Copies a template cluster, created once per process. Copying is five times faster than `initdb`.
-fn copy_new_cluster(programs: &Path, account: Account, to: &Path) -> io::Result<()> {
-    static NEW_CLUSTER: Mutex<Option<Folder>> = Mutex::new(None);
-    let mut made = NEW_CLUSTER.lock().unwrap_or_else(PoisonError::into_inner);
-    if made.is_none() {
-        let folder = Folder::new(&account)?;
-        let mut initdb = account.command(&programs.join("initdb"));
-        initdb
-            .args(["--auth=trust", "--username=postgres", "--encoding=UTF8"])
-            .args(["--no-locale", "--no-sync", "--no-instructions"])
-            .arg("-D")
-            .arg(folder.path().join("data"))
-            .current_dir(folder.path());
-        run(initdb, "making a private PostgreSQL cluster")?;
-        *made = Some(folder);
-    }
-    let Some(folder) = made.as_ref() else {
-        return Err(io::Error::other("the new cluster is gone"));
-    };
-    let mut copy = Command::new("cp");
-    copy.arg("-a").arg(folder.path().join("data")).arg(to);
-    run(copy, "copying a private PostgreSQL cluster").map(drop)
+fn initdb(programs: &Path, account: Account, folder: &Path) -> io::Result<()> {
+    let mut initdb = account.command(&programs.join("initdb"));
+    initdb
+        .args(["--auth=trust", "--username=postgres", "--encoding=UTF8"])
+        .args(["--no-locale", "--no-sync", "--no-instructions", "--pgdata=data"])
+        .current_dir(folder);
+    run(initdb, "making a private PostgreSQL cluster").map(drop)
 }
 
 /// `CREATE DATABASE` with the name quoted.
