@@ -22,19 +22,15 @@ pub struct Cron {
 impl Cron {
     /// Whether the expression matches `minute`, counted from the Unix epoch.
     pub(super) fn matches(&self, minute: i64) -> bool {
-        let day = minute.div_euclid(1_440);
-        let of_day = minute.rem_euclid(1_440);
-        let (month, day_of_month) = date(day);
-        let weekday = (day + 4).rem_euclid(7);
-        let has = |set: u64, number: i64| {
-            u32::try_from(number).is_ok_and(|number| number < 64 && set >> number & 1 == 1)
-        };
-        let by_day = has(self.days, day_of_month);
-        let by_weekday = has(self.weekdays, weekday);
+        let Ok(at) = Timestamp::from_second(minute * 60) else { return false };
+        let at = jiff::tz::Offset::UTC.to_datetime(at);
+        let has = |set: u64, number: i8| set >> number & 1 == 1;
+        let by_day = has(self.days, at.day());
+        let by_weekday = has(self.weekdays, at.weekday().to_sunday_zero_offset());
         let right_day = if self.either_day { by_day || by_weekday } else { by_day && by_weekday };
-        has(self.minutes, of_day % 60)
-            && has(self.hours, of_day / 60)
-            && has(self.months, month)
+        has(self.minutes, at.minute())
+            && has(self.hours, at.hour())
+            && has(self.months, at.month())
             && right_day
     }
 
@@ -49,17 +45,6 @@ impl Cron {
 /// Returns the minutes since the Unix epoch.
 pub(super) fn minute(at: Timestamp) -> i64 {
     at.as_second().div_euclid(60)
-}
-
-/// Converts days since the Unix epoch to the Gregorian month and day of the month.
-fn date(day: i64) -> (i64, i64) {
-    let shifted = day + 719_468;
-    let of_era = shifted.rem_euclid(146_097);
-    let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month + 2) / 5 + 1;
-    (if month < 10 { month + 3 } else { month - 9 }, day)
 }
 
 impl FromStr for Cron {
