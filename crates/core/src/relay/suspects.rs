@@ -193,7 +193,7 @@ impl<K: Copy + Eq + Hash> Suspects<K> {
             _ if is_clear || hangs => Verdict::Attempt,
             STRIKES_TO_BLAME.. if is_strike && (is_rejected || is_sole_cause) => Verdict::Attempt,
             _ if is_strike => Verdict::Strike(strikes),
-            _ if is_poison && (self.is_in_order || self.blames(error, now)) => Verdict::Attempt,
+            _ if is_poison && self.blames(error, now) => Verdict::Attempt,
             _ if is_poison && alone_losses % ALONE_LOSSES_MAX == 0 => return Verdict::Unproven,
             _ => return Verdict::Outage,
         };

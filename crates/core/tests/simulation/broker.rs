@@ -134,10 +134,15 @@ pub(crate) async fn request(world: &Arc<World>, target: usize, ids: Vec<usize>) 
     let broker = &world.brokers[target];
     broker.requests.fetch_add(1, Ordering::Relaxed);
     let bytes = ids.iter().map(|id| world.ledger().messages[*id].draft.bytes).sum();
-    if let (Bandwidth::Shared(_), Some(pipe)) = (broker.model.bandwidth, &broker.pipe) {
-        pipe.share(bytes).await;
-    }
     let (world, one_way) = (Arc::clone(world), jittered(broker.model.latency) / 2);
+    if let (Bandwidth::Shared(_), Some(pipe)) = (broker.model.bandwidth, &broker.pipe) {
+        // The whole round trip comes first, so that a request is either given up or answered.
+        sleep(one_way * 2).await;
+        pipe.share(bytes).await;
+        let Some(result) = broker.store(&world, &ids) else { return std::future::pending().await };
+        broker.answers.fetch_add(1, Ordering::Relaxed);
+        return result;
+    }
     // A task of its own, because a request that has left cannot be called back.
     let served = tokio::spawn(async move {
         let broker = &world.brokers[target];

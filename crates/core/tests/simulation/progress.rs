@@ -370,3 +370,28 @@ fn both_kinds_of_relay_blame_a_rejected_message_only_while_others_are_accepted()
         }
     }
 }
+
+#[test]
+fn in_total_order_a_silent_target_uses_up_attempts_slowly() {
+    let settings = RelaySettings { hold: Hold::All, attempts_max: Some(3), ..Default::default() };
+    with_relay(setup(Mode::Lanes(settings), WEBHOOK), async |world| {
+        break_broker(world, BrokerFault::Silent);
+        world.send(spread("k", 20)).await;
+        sleep(seconds(900)).await;
+        assert_eq!(world.store.stats().await.unwrap().quarantined, 2);
+    });
+}
+
+#[test]
+fn a_row_lock_relay_counts_no_attempt_of_a_key_that_it_cannot_remember() {
+    let settings = RowLockSettings { attempts_max: Some(8), batch: 10, ..Default::default() };
+    let setup = Setup { bounds: 2, ..setup(Mode::RowLocks(settings, Hold::Key), STREAM) };
+    with_relay(setup, async |world| {
+        break_broker(world, BrokerFault::Fails("k"));
+        world.send(spread("k", 5)).await;
+        for (wait, quarantined) in [(10, 0), (120, 5)] {
+            sleep(seconds(wait)).await;
+            assert_eq!(world.store.stats().await.unwrap().quarantined, quarantined);
+        }
+    });
+}

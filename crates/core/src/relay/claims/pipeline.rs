@@ -297,12 +297,17 @@ impl<'a> Pipeline<'a> {
 
     /// The result of `row`, the first of the `unconfirmed` messages of a publish.
     fn failure(&self, row: &ClaimedRow, unconfirmed: &[Arc<Message>], error: PublishError) -> End {
-        if unconfirmed.len() == 1 || !is_unanswered(&error) {
-            return self.delivery.failed(row, &unconfirmed[0], error);
+        let message = &unconfirmed[0];
+        // Without a backoff, its attempts would run out at once.
+        let backs_off =
+            lock(self.pacing).turns.as_ref().is_none_or(|all| all.can_back_off(message));
+        if unconfirmed.len() > 1 && is_unanswered(&error) {
+            // Any of them may be the cause, so none is charged an attempt.
+            self.progress.unknown(unconfirmed.len() as u64 - 1);
+        } else if backs_off || error.quarantine_reason().is_some() {
+            return self.delivery.failed(row, message, error);
         }
-        // Any of them may be the cause, so none is charged an attempt.
-        self.progress.unknown(unconfirmed.len() as u64 - 1);
-        End::Failed { message: Message::clone(&unconfirmed[0]), error, counts: false }
+        End::Failed { message: Message::clone(message), error, counts: false }
     }
 
     /// Returns whether the row's sequence continues.

@@ -143,6 +143,11 @@ impl Turns {
         if self.entries.len() < bound(SKIPPED_MAX) { rows_max } else { rows_max.min(RETRIES_MIN) }
     }
 
+    /// Whether there is room to remember a failure of this message.
+    pub(super) fn can_back_off(&self, message: &Message) -> bool {
+        self.entries.len() < bound(SKIPPED_MAX) || self.entries.contains_key(&Sequence::of(message))
+    }
+
     /// Whether the current claim must leave this message pending.
     pub(super) fn withholds(&self, message: &Message, target: Option<usize>) -> bool {
         let is_skipped =
