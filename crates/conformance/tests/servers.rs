@@ -132,6 +132,7 @@ fn program(arguments: &[&str]) -> Child {
         .env(sendoff_conformance::servers::RABBITMQ, "")
         // Avoids starting a JVM in each of these tests.
         .env(sendoff_conformance::servers::KAFKA_FOLDER, "unused")
+        .env_remove("SENDOFF_TEST_TEMPLATES")
         .args(arguments)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -49,6 +49,11 @@ impl PostgresStore {
         if !is_usable {
             return Ok(());
         }
+        for row in &self.read(OPERATION, sql::EXAMINE_TRIGGER, &[]).await? {
+            let found = "sends fail with session_replication_role = replica";
+            let next = format!("run as the table's owner: {}", row.get::<_, &str>(0));
+            findings.push(Finding::warning("trigger", found, next));
+        }
         findings.push(self.examine_sequences().await?);
         let age = i64::try_from(whole_micros(limits.old_transaction)).unwrap_or(i64::MAX);
         findings

@@ -51,7 +51,9 @@ pub(super) async fn migrate(pool: &Pool, address: &str) -> Result<Schema> {
             }
             Ok(schema) => break schema,
             Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
-                tracing::info!("the migration is blocked by another transaction; retrying");
+                tracing::info!(
+                    "the migration is blocked by a backup or a long transaction; retrying"
+                );
                 tokio::time::sleep(RETRY_DELAY).await;
             }
             // A pending migration may depend on an object that has been dropped.
@@ -91,8 +93,6 @@ async fn migrate_on(
     let name = checkout.schema().clone();
     let transaction = checkout.transaction().await?;
     transaction.batch_execute(&sql::migration_lock(&name)).await?;
-    // Senders queue behind a statement that is waiting for the table lock.
-    transaction.batch_execute("SET LOCAL lock_timeout = '500ms'").await?;
     // Read under the lock, after any concurrent migration has finished.
     let before = read(transaction.client(), &name).await?;
     // A newer schema cannot be repaired, because its migrations are unknown here.
@@ -100,6 +100,10 @@ async fn migrate_on(
         transaction.rollback().await?;
         return Ok(before);
     }
+    // The claims of several row-lock relays may always overlap. This holds back new ones, but no sender.
+    transaction.batch_execute(&sql::lease_lock(&name)).await?;
+    // Senders queue behind a statement that is waiting for the table lock.
+    transaction.batch_execute("SET LOCAL lock_timeout = '500ms'").await?;
     for (version, text) in MIGRATIONS {
         if scope == Scope::Pending && version <= before.version {
             continue;

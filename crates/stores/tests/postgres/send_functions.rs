@@ -2,7 +2,7 @@
 
 use sendoff_core::Message;
 use sendoff_core::lane::{LANES_DEFAULT, Lane};
-use sendoff_core::store::OutboxAdmin;
+use sendoff_core::store::{Doctor, OutboxAdmin};
 
 use crate::postgres::fixture::{Owner, connect, content, migrated};
 
@@ -158,4 +158,17 @@ async fn the_lane_follows_the_key_however_a_row_is_written() {
         let (name, lane): (&str, i16) = (row.get(0), row.get(1));
         assert_eq!(i32::from(lane), i32::from(Lane::of(name, LANES_DEFAULT).0), "{name}");
     }
+}
+
+#[tokio::test]
+async fn doctor_notices_a_trigger_that_a_restore_has_reset() {
+    let (store, url) = migrated().await;
+    let client = connect(&url).await;
+    let advice = async || {
+        let findings = store.examine(&Default::default()).await;
+        findings.into_iter().find(|finding| finding.check == "trigger")?.next
+    };
+    client.batch_execute("ALTER TABLE sendoff.outbox ENABLE TRIGGER ALL").await.unwrap();
+    client.batch_execute(advice().await.unwrap().split_once(": ").unwrap().1).await.unwrap();
+    assert_eq!(advice().await, None);
 }

@@ -90,6 +90,30 @@ async fn the_upgrade_gives_way_to_senders_and_rewrites_no_backlog() {
 }
 
 #[tokio::test]
+async fn claims_that_always_overlap_do_not_starve_the_upgrade() {
+    let (url, _) = released_schema().await;
+    let relay = async |delay: f32| {
+        let client = connect(&url).await;
+        client.batch_execute(&format!("SELECT pg_sleep({delay})")).await.unwrap();
+        let claim = "SELECT pg_advisory_xact_lock_shared(7236834120711234150); \
+                     SELECT FROM sendoff.outbox FOR UPDATE; SELECT pg_sleep(2)";
+        for _ in 0..15 {
+            client.batch_execute(claim).await.unwrap();
+        }
+    };
+    let migrate = async {
+        connect(&url).await.batch_execute("SELECT pg_sleep(1.5)").await.unwrap();
+        open(&url).migrate().await.unwrap()
+    };
+    tokio::select! {
+        () = Box::pin(relay(0.0)) => panic!("starved"),
+        () = Box::pin(relay(0.7)) => panic!("starved"),
+        () = Box::pin(relay(1.4)) => panic!("starved"),
+        schema = Box::pin(migrate) => assert_eq!(schema.state, SchemaState::Current),
+    }
+}
+
+#[tokio::test]
 async fn the_new_functions_inherit_the_grants_of_send() {
     let (url, client) = released_schema().await;
     let role = format!("\"Writer {}\"", url.rsplit_once('/').unwrap().1);

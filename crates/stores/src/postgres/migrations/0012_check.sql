@@ -47,7 +47,7 @@ DECLARE
 BEGIN
     FOR grantee IN
         SELECT a.grantee FROM pg_catalog.pg_proc p, aclexplode(p.proacl) AS a
-         WHERE p.oid = to_regproc('sendoff.record_keys') AND a.grantee <> 0
+         WHERE p.pronamespace = to_regnamespace('sendoff') AND p.proname = 'record_keys' AND a.grantee <> 0
     LOOP
         EXECUTE format('GRANT EXECUTE ON FUNCTION sendoff.check_message TO %s', grantee);
     END LOOP;

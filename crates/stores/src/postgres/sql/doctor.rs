@@ -133,3 +133,9 @@ pub(in crate::postgres) const EXAMINE_PUBLISHERS: &str = "WITH emit AS ( \
             string_agg(e.oid::regprocedure::text, ', ' ORDER BY e.oid), \
             (SELECT count(*) FROM other), ARRAY(SELECT name FROM other ORDER BY name LIMIT 10) \
        FROM emit e HAVING count(*) > 0";
+
+/// The statement that repairs the outbox's row trigger, if `ENABLE TRIGGER ALL` has reset it.
+pub(in crate::postgres) const EXAMINE_TRIGGER: &str = "SELECT \
+        format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', t.tgrelid::regclass, t.tgname) \
+      FROM pg_catalog.pg_trigger t \
+     WHERE t.tgrelid = to_regclass('sendoff.outbox') AND t.tgname = 'zz_outbox_check' AND t.tgenabled = 'O'";

@@ -11,9 +11,15 @@ use crate::postgres::sql;
 
 /// The version that added the column `usable_from`.
 const RECORDS_USABLE_FROM: u32 = 3;
+/// From this version on, the block first waits for row-lock relays. Earlier blocks are released.
+const WAITS_FOR_CLAIMS: u32 = 12;
 
 pub(in crate::postgres) fn block(name: &SchemaName, version: u32, text: &str) -> String {
     let lock = sql::migration_lock(name).replacen("SELECT", "PERFORM", 1);
+    let mut claims = String::new();
+    if version >= WAITS_FOR_CLAIMS {
+        claims = sql::lease_lock(name).replacen("SELECT", "PERFORM", 1) + ";\n";
+    }
     let (private, record) = (sql::PRIVATE, record(version, text));
     format!(
         "DO $migration$
@@ -34,7 +40,7 @@ END IF;
 
 -- Senders queue behind a statement that waits for a table lock, so wait briefly and try again.
 FOR lock_attempt IN 1..60 LOOP BEGIN
-PERFORM set_config('lock_timeout', '500ms', true);
+{claims}PERFORM set_config('lock_timeout', '500ms', true);
 
 {text}
 {private};

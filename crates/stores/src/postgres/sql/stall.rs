@@ -110,8 +110,8 @@ pub(in crate::postgres) const STALL_SCHEMA: &str = concat!(
        FROM s WHERE seqcache <> 1 OR seqincrement < 0 OR seqcycle \
      UNION ALL \
      SELECT 'schema', true, format('the trigger %s is disabled or missing, so %s', n.name, n.effect), NULL \
-       FROM s, (VALUES ('outbox_record_keys', 'duplicate ids are accepted'), \
-                       ('zz_outbox_check', 'every send fails')) AS n (name, effect) \
+       FROM s, (VALUES ('zz_outbox_check', 'every send fails'), \
+                       ('outbox_record_keys', 'duplicate ids are accepted')) AS n (name, effect) \
       WHERE NOT EXISTS ( \
             SELECT 1 FROM pg_catalog.pg_trigger t \
              WHERE t.tgrelid = outbox AND t.tgname = n.name AND t.tgenabled IN ('O', 'A')) \
