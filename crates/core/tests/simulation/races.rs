@@ -3,21 +3,26 @@
 use std::iter::{once, repeat_n};
 use std::time::Duration;
 
+use sendoff_core::relay::RelaySettings;
 use sendoff_core::store::{MessageAction, PauseAdmin, PauseScope};
 use tokio::time::sleep;
 
 use crate::broker::BrokerFault;
-use crate::ledger::Draft;
+use crate::ledger::{Draft, Order};
 use crate::link::LinkModel;
 use crate::operator::{act, insist};
 use crate::process::Process;
 use crate::scripted::{LINK, WEBHOOK, assert_drains, break_broker, draft, setup, window};
-use crate::world::{Setup, World, millis, seconds, simulate};
+use crate::world::{Mode, Setup, World, millis, seconds, simulate};
 
 fn at_every_offset(up_to_ms: u64, script: impl AsyncFn(&World, Duration) + Copy) {
+    at_every_offset_in(&setup(window(48), WEBHOOK), up_to_ms, script);
+}
+
+fn at_every_offset_in(setup: &Setup, up_to_ms: u64, script: impl AsyncFn(&World, Duration) + Copy) {
     for step in 0..40 {
         let link = LinkModel { latency: millis(100), ..LINK };
-        simulate(step, Setup { link, ..setup(window(48), WEBHOOK) }, false, async |world| {
+        simulate(step, Setup { link, ..setup.clone() }, false, async |world| {
             Process::start(world, 0);
             script(world, millis(up_to_ms * step / 40)).await;
             assert_drains(world, seconds(20)).await;
@@ -77,5 +82,26 @@ fn a_late_commit_arrives_while_its_key_is_streamed_or_released() {
         sleep(offset).await;
         world.commit(late, ids).await;
         world.send(repeat_n(draft("k"), 2)).await;
+    });
+}
+
+/// Each topic root has room for one row.
+fn by_root() -> Setup {
+    let (window_rows, in_flight_max, root_rows_max) = (48, 16, Some(1));
+    let settings =
+        RelaySettings { window_rows, in_flight_max, root_rows_max, ..Default::default() };
+    Setup { order: Order::KeyInRoot, ..setup(Mode::Lanes(settings), WEBHOOK) }
+}
+
+#[test]
+fn a_delayed_message_that_waited_for_a_stream_does_not_fill_its_root() {
+    at_every_offset_in(&by_root(), 2_000, async |world, offset| {
+        world.store.pause(&PauseScope::key("k").unwrap(), "").await.unwrap();
+        let other_root = Draft { topic: "b", ..draft("k") };
+        world.send(repeat_n(other_root, 24).chain(repeat_n(draft("k"), 8))).await;
+        sleep(seconds(10)).await;
+        world.store.resume(None).await.unwrap();
+        sleep(offset).await;
+        world.send([delayed(1), delayed(400)].into_iter()).await;
     });
 }

@@ -42,6 +42,7 @@ mod idle;
 ))]
 mod inbox;
 mod known_failures;
+mod late_commits;
 mod notifications;
 mod old_relay;
 mod old_snapshot;

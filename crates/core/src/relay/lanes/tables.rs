@@ -18,7 +18,9 @@ impl Tables {
     pub(super) fn new(parts: &Parts, sinks: Vec<Sink>) -> Self {
         let window = match sinks.len() {
             sinks if parts.is_strict() => Window::strict(sinks),
-            sinks => Window::new(sinks).with_streams(parts.store.reads_held()),
+            sinks => {
+                Window::new(sinks).with_streams(parts.store.reads_held(), !parts.reads_by_lane())
+            }
         };
         Self { lanes: Lanes::default(), window, sinks }
     }

@@ -118,10 +118,13 @@ impl Joins {
         lanes: &Lanes,
         window: &Window,
         capped: &[Lane],
+        by_lane: bool,
     ) -> impl Iterator<Item = i64> {
-        self.0.iter().filter_map(|(seq, Join { lane, key, place })| {
+        self.0.iter().filter_map(move |(seq, Join { lane, key, place })| {
             let (Place::Behind(behind), owned) = (*place, lanes.get(*lane)?) else { return None };
-            let position = streamed_to(key.as_deref(), window).unwrap_or(owned.position);
+            // An excluded row still uses its topic root's share, so there it waits only for a stream.
+            let position =
+                streamed_to(key.as_deref(), window).or(by_lane.then_some(owned.position))?;
             (position < behind || (key.is_none() && capped.contains(lane))).then_some(*seq)
         })
     }

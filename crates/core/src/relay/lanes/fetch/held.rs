@@ -74,7 +74,7 @@ impl Refilled {
             let rows = by_key.remove(&Some(Arc::clone(&refill.cursor.key))).unwrap_or_default();
             let is_last = !response.truncated && rows.len() < refill.cursor.rows_max;
             let continues = lanes.serves(refill.cursor.lane, refill.epoch)
-                && rows.into_iter().all(|row| stream(parts, refill, row, window, router));
+                && rows.into_iter().all(|row| stream(refill, row, window, router));
             is_any_interrupted |= !continues;
             if is_last || !continues {
                 window.close_stream(refill);
@@ -85,17 +85,10 @@ impl Refilled {
 }
 
 /// Buffers the row, or returns `false` if the stream must end before it.
-fn stream(
-    parts: &Parts,
-    refill: &Refill,
-    row: Row,
-    window: &mut Window,
-    router: &Router<'_>,
-) -> bool {
+fn stream(refill: &Refill, row: Row, window: &mut Window, router: &Router<'_>) -> bool {
     let is_blocker = matches!(row.content, Content::Blocked);
     let must_end = window.has_passed(refill, row.seq)
-        // Fetches by root may have left earlier rows of this key unread in another root.
-        || (!parts.reads_by_lane() && window.changes_root(refill, &row.content))
+        || window.changes_root(refill, &row.content)
         || (is_blocker && !window.has_fetched(refill, row.seq));
     if !must_end && window.stream_to(refill, row.seq, row.content.size_bytes()) {
         let row = Row { blocker: false, waiting: true, ..row };

@@ -273,7 +273,8 @@ impl Fetcher {
         }
         call.idle_within = is_idle.then_some(self.parts.settings.poll);
         let (request, of_each_kind) = (&mut call.request, room.free_rows_of_each_kind());
-        request.known.extend(self.joins.deferred(lanes, room.window, &self.capped));
+        let by_lane = self.parts.reads_by_lane();
+        request.known.extend(self.joins.deferred(lanes, room.window, &self.capped, by_lane));
         // Wake-ups and quick polls skip the horizon, for latency. Regular polls advance the floors.
         request.glance = from_floors && !poll.is_regular;
         request.waiting = poll.is_regular && of_each_kind > 0;

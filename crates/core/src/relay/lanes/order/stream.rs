@@ -35,6 +35,8 @@ const REFILL_ROWS_MIN: usize = 4;
 pub(super) struct Streams {
     /// Whether streams are used at all.
     pub(super) enabled: bool,
+    /// Fetches go by topic root, so a key's row may be published while earlier ones are unread.
+    by_root: bool,
     open: BTreeMap<Arc<str>, Stream>,
     /// Keys whose next blocker, if it has not failed, heads a long queue. A busy key counts as
     /// streaming already, until the given time.
@@ -106,7 +108,8 @@ impl Streams {
 }
 
 impl Window {
-    pub(crate) fn with_streams(mut self, enabled: bool) -> Self {
+    pub(crate) fn with_streams(mut self, enabled: bool, by_root: bool) -> Self {
+        self.streams.by_root = by_root;
         self.streams.enabled = enabled && self.global_key.is_none();
         self
     }
@@ -154,7 +157,9 @@ impl Window {
         // A store promotes the next row if there are too many to release.
         streams.expect(key, None);
         let is_blocked = self.keys.get(key).is_some_and(|state| state.blocking > 0);
-        if !is_long || is_blocked || streams.open.len() >= bound(STREAMS_MAX) {
+        // A delayed row may have been held for a later one, with unread rows between the two.
+        let may_skip = streams.by_root && head.due_at().is_some();
+        if !is_long || may_skip || is_blocked || streams.open.len() >= bound(STREAMS_MAX) {
             return false;
         }
         streams.opened += 1;
@@ -227,10 +232,11 @@ impl Window {
         refill.cursor.after == 0 && self.stream_of(refill).is_some_and(|one| seq < one.after)
     }
 
-    /// Whether the row is in another topic root than the stream's first.
+    /// Whether the row is in another topic root than the stream's first, where unread rows may precede it.
     pub(crate) fn changes_root(&mut self, refill: &Refill, content: &Content) -> bool {
         let Content::Message(message) = content else { return false };
-        self.stream_of(refill).is_some_and(|one| *one.root != *root_of(message.topic()))
+        self.streams.by_root
+            && self.stream_of(refill).is_some_and(|one| *one.root != *root_of(message.topic()))
     }
 
     /// Whether a row is buffered, or was published while the refill ran.

@@ -7,14 +7,16 @@ use tokio::time::{Instant, advance};
 use super::retry;
 use super::rig::Rig;
 use super::window::offer;
+use crate::message::Message;
 use crate::publisher::{PublishClass, PublishError};
 use crate::relay::lanes::classify::Classifier;
 use crate::relay::lanes::control::shutdown::Phase;
 use crate::relay::lanes::fetch::Found;
-use crate::relay::lanes::order::{Offer, Offered, Source};
+use crate::relay::lanes::order::{Offer, Offered, Source, Window};
 use crate::relay::lanes::publish::{Finished, Published, Publishing};
 use crate::relay::{Hold, RelaySettings};
 use crate::store::Outcome;
+use crate::time::Timestamp;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -233,4 +235,19 @@ async fn order_blocks_a_key_whose_hold_the_store_has_rejected() {
     window.settled(hold.seq);
     window.drop_settled();
     assert_eq!(window.offer(blocked()), Offered::Taken);
+}
+
+#[test]
+fn order_starts_no_stream_at_a_delayed_row_if_fetches_go_by_root() {
+    for by_root in [false, true] {
+        let mut window = Window::new(1).with_streams(true, by_root);
+        window.expect_stream(&"k".into());
+        let message = Message::builder("test", "t").due_at(Timestamp::UNIX_EPOCH).build().unwrap();
+        let message = Some(message.into());
+        window.offer(Offer { message, blocker: true, waiting: true, ..offer(1, Some("k")) });
+        window.next(0).unwrap();
+        window.confirm(1);
+        let outcome = window.take_decided(false).next().unwrap().result.outcome;
+        assert_eq!(outcome, Outcome::Published { releases: by_root });
+    }
 }
