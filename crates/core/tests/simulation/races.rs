@@ -12,7 +12,7 @@ use crate::ledger::{Draft, Order};
 use crate::link::LinkModel;
 use crate::operator::{act, insist};
 use crate::process::Process;
-use crate::scripted::{LINK, WEBHOOK, assert_drains, break_broker, draft, setup, window};
+use crate::scripted::{LINK, STREAM, WEBHOOK, assert_drains, break_broker, draft, setup, window};
 use crate::world::{Mode, Setup, World, millis, seconds, simulate};
 
 fn at_every_offset(up_to_ms: u64, script: impl AsyncFn(&World, Duration) + Copy) {
@@ -90,15 +90,17 @@ fn by_root() -> Setup {
     let (window_rows, in_flight_max, root_rows_max) = (48, 16, Some(1));
     let settings =
         RelaySettings { window_rows, in_flight_max, root_rows_max, ..Default::default() };
-    Setup { order: Order::KeyInRoot, ..setup(Mode::Lanes(settings), WEBHOOK) }
+    Setup { order: Order::KeyInRoot, ..setup(Mode::Lanes(settings), STREAM) }
 }
 
 #[test]
 fn a_delayed_message_that_waited_for_a_stream_does_not_fill_its_root() {
-    at_every_offset_in(&by_root(), 2_000, async |world, offset| {
+    at_every_offset_in(&by_root(), 800, async |world, offset| {
         world.store.pause(&PauseScope::key("k").unwrap(), "").await.unwrap();
         let other_root = Draft { topic: "b", ..draft("k") };
-        world.send(repeat_n(other_root, 24).chain(repeat_n(draft("k"), 8))).await;
+        // With some lengths, the stream ends at the first row of a refill and releases nothing.
+        let length = fastrand::usize(20..26);
+        world.send(repeat_n(other_root, length).chain(repeat_n(draft("k"), 8))).await;
         sleep(seconds(10)).await;
         world.store.resume(None).await.unwrap();
         sleep(offset).await;

@@ -38,7 +38,15 @@ END
 $$;
 
 -- It names only a qualified table and the trigger's own transition table.
-ALTER FUNCTION sendoff.record_keys RESET search_path;
+CREATE OR REPLACE FUNCTION sendoff.record_keys() RETURNS trigger
+    LANGUAGE plpgsql SECURITY DEFINER
+AS $$
+BEGIN
+    INSERT INTO sendoff.message_key (id, source, seq) SELECT s.id, s.source, s.seq FROM sent s;
+    -- The result is ignored. Unlike NULL, a variable needs no expression.
+    RETURN NEW;
+END
+$$;
 
 -- A trigger needs no grant, but the doctor of an earlier release expects a relay to have it.
 DO $$
