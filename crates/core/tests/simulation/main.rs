@@ -1,6 +1,6 @@
 //! Deterministic simulation: real relays run in virtual time against a model database and broker.
 //!
-//! `seeds` runs random scenarios, and `order`, `races` and `progress` scripted ones. They read these variables:
+//! `seeds` runs random scenarios, and `order`, `races`, `progress` and `shares` scripted ones. They read these variables:
 //!
 //! - `SENDOFF_SIMULATION_SEEDS`: how many seeds to run.
 //! - `SENDOFF_SIMULATION_SEED`: the first seed, and by default the only one.
@@ -22,6 +22,7 @@ mod reach;
 mod scenario;
 mod scripted;
 mod seeds;
+mod shares;
 mod store;
 mod trace;
 mod world;

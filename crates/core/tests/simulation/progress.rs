@@ -395,3 +395,19 @@ fn a_row_lock_relay_counts_no_attempt_of_a_key_that_it_cannot_remember() {
         }
     });
 }
+
+#[test]
+fn a_stop_settles_its_confirmations_although_many_holds_are_ahead_of_them() {
+    let settings = RelaySettings { settle_rows_max: 1, ..Default::default() };
+    let link = LinkModel { latency: millis(200), ..LINK };
+    simulate(1, Setup { link, ..setup(Mode::Lanes(settings), WEBHOOK) }, false, async |world| {
+        world.store.pause(&PauseScope::key("k").unwrap(), "").await.unwrap();
+        world.send(std::iter::repeat_n(draft("k"), 500)).await;
+        let relay = Process::start(world, 0);
+        sleep(seconds(5)).await;
+        arrival(world, world.send(spread("other", 1)).await).await;
+        relay.stop().await;
+        let stats = world.store.stats().await.unwrap();
+        assert_eq!((stats.published, stats.lanes_leased), (1, 0));
+    });
+}

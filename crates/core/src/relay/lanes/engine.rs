@@ -160,6 +160,9 @@ impl Engine {
         let fetch = may_fetch.then(|| self.fetch(now));
         self.settler
             .add(self.tables.window.take_decided(may_fetch && self.fetcher.is_reading()), now);
+        if is_stopping {
+            self.settler.abandon_holds(&mut self.tables.window);
+        }
         let settle = self.settle(now);
         self.observe();
         let stop = self.lasting.shutdown.deadline();

@@ -134,6 +134,17 @@ impl Settler {
         self.queue.extend(results);
     }
 
+    /// Leaves the holds to the next owner, so that confirmations are settled before the stop's deadline.
+    pub(super) fn abandon_holds(&mut self, window: &mut Window) {
+        self.queue.retain(|Decided { result, .. }| {
+            let is_hold = result.outcome == Outcome::Held;
+            if is_hold {
+                abandon(result, window);
+            }
+            !is_hold
+        });
+    }
+
     /// Starts a batch if one is due.
     pub(super) fn begin(
         &mut self,
@@ -194,13 +205,11 @@ impl Settler {
                 if self.rejected.push(batch, now) {
                     self.parts.emit(&Report::Waiting(error));
                 }
-                // Dropping a result is as safe as a crash: the row is fetched and published again.
                 let is_given_up =
                     |lane| is_leaving || lanes.get(lane).is_none_or(|owned| owned.vacating);
                 for Decided { result, .. } in self.rejected.abandon(now, is_given_up) {
                     self.rejected.forget(result.seq);
-                    window.settled(result.seq);
-                    window.rewind(result.lane, Rewind::Key);
+                    abandon(&result, window);
                 }
                 Ok(None)
             }
@@ -270,6 +279,12 @@ impl Settler {
         }
         due_in
     }
+}
+
+/// As safe as a crash: the row is fetched again.
+fn abandon(result: &PublishResult, window: &mut Window) {
+    window.settled(result.seq);
+    window.rewind(result.lane, Rewind::Key);
 }
 
 async fn write(parts: Arc<Parts>, mut batch: Vec<Decided>, lock_wait: Duration) -> Settlement {
