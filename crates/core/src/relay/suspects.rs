@@ -230,8 +230,11 @@ impl<K: Copy + Eq + Hash> Suspects<K> {
         let is_outage = match self.losses {
             Losses::None => is_gateway,
             Losses::One { in_a_row, .. } => is_gateway && in_a_row < ALONE_LOSSES_MAX,
-            // A gateway answers like this for as long as the receiver is stopped.
-            Losses::Several { since } => is_gateway || now < since + RESTART_WITHIN,
+            // A gateway answers like this for as long as the receiver is stopped. In order, though,
+            // no confirmation would ever end the doubt.
+            Losses::Several { since } => {
+                (is_gateway && !self.is_in_order) || now < since + RESTART_WITHIN
+            }
         };
         if is_outage {
             return false;
@@ -278,6 +281,19 @@ mod tests {
         suspects.confirmed(0, started, started);
         assert!(suspects.blames(&lost(), started), "another message was confirmed");
         assert!(!suspects.blames(&lost(), started + BLAME_FIRST / 2));
+    }
+
+    #[test]
+    fn a_gateways_errors_for_a_second_message_count_only_in_order() {
+        let (error, started) = (lost().with_response(b"502"), Instant::now());
+        for (mut suspects, counts) in [(Suspects::default(), false), (Suspects::in_order(), true)] {
+            let is_counted = (0..60).any(|second| {
+                let now = started + SECOND * second;
+                let failure = Failure { error: &error, started_at: now, alone: true, is_up: false };
+                suspects.failed(second.min(1), failure, now) == Verdict::Attempt
+            });
+            assert_eq!(is_counted, counts);
+        }
     }
 
     #[test]

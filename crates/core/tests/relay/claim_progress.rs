@@ -334,3 +334,12 @@ async fn repeated_refusals_back_off_and_say_why() {
         assert!(world.time_until("bad", 10).await <= SECOND * 60);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_target_that_is_slow_at_any_load_keeps_its_concurrency() {
+    let mut world = World::new(4_096, SECOND * 3);
+    world.send("hang", 1, 1).await;
+    world.send("k", 3_000, 3_000).await;
+    world.start(Hold::Key, 1_000);
+    assert!(world.time_until("k", 3_000).await <= SECOND * 30);
+}

@@ -4,6 +4,7 @@
 //! each target's in-flight limit. Each advances by ordered runs if it can, otherwise row by row.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -83,8 +84,9 @@ struct Capacity {
 #[derive(Default)]
 struct Usage {
     in_flight_peak: usize,
-    slowest_confirmation: Option<Duration>,
-    has_timed_out: bool,
+    /// From the quickest confirmation to the slowest.
+    took: Option<Range<Duration>>,
+    timed_out: usize,
 }
 
 impl Capacity {
@@ -96,11 +98,18 @@ impl Capacity {
     }
 
     fn adapt(&self, limit: &mut Limit, timeout: Duration) {
-        let usage = lock(&self.usage);
-        if usage.has_timed_out && usage.in_flight_peak > 1 {
-            limit.timed_out(usage.in_flight_peak);
-        } else if let Some(took) = usage.slowest_confirmation {
-            limit.raise(usage.in_flight_peak, took, timeout / 2);
+        let Usage { in_flight_peak, took, timed_out } = std::mem::take(&mut *lock(&self.usage));
+        // A few timeouts may be their messages' fault.
+        if timed_out > in_flight_peak.div_ceil(8) {
+            limit.timed_out(in_flight_peak);
+        } else if let Some(took) = took {
+            // A claim starts with nothing in flight, so only the time beyond the quickest is queueing.
+            let (queued, budget) = (took.end - took.start, timeout.saturating_sub(took.start) / 2);
+            if timed_out > 0 {
+                limit.fit(in_flight_peak, queued, budget);
+            } else {
+                limit.raise(in_flight_peak, queued, budget);
+            }
         }
     }
 }
@@ -248,11 +257,12 @@ impl<'a> Pipeline<'a> {
         }
         let usage = &self.capacity[target].usage;
         if result.confirmed > 0 {
-            let slowest = &mut lock(usage).slowest_confirmation;
-            *slowest = Some(took).max(*slowest);
+            let mut usage = lock(usage);
+            let range = usage.took.get_or_insert(took..took);
+            *range = range.start.min(took)..range.end.max(took);
         }
         if result.error.as_ref().is_some_and(|error| error.class() == PublishClass::TimedOut) {
-            lock(usage).has_timed_out = true;
+            lock(usage).timed_out += len - result.confirmed;
             self.delivery.reset(target).await;
         }
         Some(result)

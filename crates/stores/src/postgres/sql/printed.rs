@@ -11,8 +11,8 @@ use crate::postgres::sql;
 
 /// The version that added the column `usable_from`.
 const RECORDS_USABLE_FROM: u32 = 3;
-/// From this version on, the block first waits for row-lock relays. Earlier blocks are released.
-const WAITS_FOR_CLAIMS: u32 = 12;
+/// From this version on, a block takes the lease lock before any table, as relays do. Earlier blocks are released.
+const WAITS_FOR_CLAIMS: u32 = 11;
 
 pub(in crate::postgres) fn block(name: &SchemaName, version: u32, text: &str) -> String {
     let lock = sql::migration_lock(name).replacen("SELECT", "PERFORM", 1);

@@ -32,8 +32,11 @@ impl FetchSize {
     ) {
         match result {
             Ok(FetchResult { rows, .. }) => {
-                let bytes = rows.iter().map(|row| row.content.size_bytes() + ROW_BYTES).sum();
-                self.0.fit(bytes, took, STORE_BUDGET);
+                let bytes: usize =
+                    rows.iter().map(|row| row.content.size_bytes() + ROW_BYTES).sum();
+                if bytes >= BYTES_MIN || took <= STORE_BUDGET {
+                    self.0.fit(bytes, took, STORE_BUDGET);
+                }
             }
             Err(error) if error.kind() == ErrorKind::Timeout => self.0.timed_out(bytes_max),
             Err(_) => {}
