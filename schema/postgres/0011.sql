@@ -17,6 +17,7 @@ END IF;
 
 -- Senders queue behind a statement that waits for a table lock, so wait briefly and try again.
 FOR lock_attempt IN 1..60 LOOP BEGIN
+PERFORM pg_advisory_xact_lock(7236834120711234150);
 PERFORM set_config('lock_timeout', '500ms', true);
 
 -- Barriers: a committed first failure decides the outcome, whenever the relay closes the barrier.

@@ -17,6 +17,7 @@ END IF;
 
 -- Senders queue behind a statement that waits for a table lock, so wait briefly and try again.
 FOR lock_attempt IN 1..60 LOOP BEGIN
+PERFORM pg_advisory_xact_lock(7236834120711234150);
 PERFORM set_config('lock_timeout', '500ms', true);
 
 -- NULL for an optional argument means its default.
@@ -226,7 +227,15 @@ END
 $$;
 
 -- It names only a qualified table and the trigger's own transition table.
-ALTER FUNCTION sendoff.record_keys RESET search_path;
+CREATE OR REPLACE FUNCTION sendoff.record_keys() RETURNS trigger
+    LANGUAGE plpgsql SECURITY DEFINER
+AS $$
+BEGIN
+    INSERT INTO sendoff.message_key (id, source, seq) SELECT s.id, s.source, s.seq FROM sent s;
+    -- The result is ignored. Unlike NULL, a variable needs no expression.
+    RETURN NEW;
+END
+$$;
 
 -- A trigger needs no grant, but the doctor of an earlier release expects a relay to have it.
 DO $$
@@ -235,7 +244,7 @@ DECLARE
 BEGIN
     FOR grantee IN
         SELECT a.grantee FROM pg_catalog.pg_proc p, aclexplode(p.proacl) AS a
-         WHERE p.oid = to_regproc('sendoff.record_keys') AND a.grantee <> 0
+         WHERE p.pronamespace = to_regnamespace('sendoff') AND p.proname = 'record_keys' AND a.grantee <> 0
     LOOP
         EXECUTE format('GRANT EXECUTE ON FUNCTION sendoff.check_message TO %s', grantee);
     END LOOP;
@@ -256,7 +265,7 @@ CREATE OR REPLACE TRIGGER zz_outbox_check BEFORE INSERT OR UPDATE OF id, source,
 ALTER TABLE sendoff.outbox ENABLE ALWAYS TRIGGER zz_outbox_check;
 
 DO $$ DECLARE f regprocedure; BEGIN FOR f IN SELECT p.oid FROM pg_catalog.pg_proc p WHERE p.pronamespace = to_regnamespace('sendoff') AND p.proname NOT IN ('send', 'send_json', 'send_text') AND pg_has_role(p.proowner, 'USAGE') LOOP EXECUTE format('REVOKE ALL ON FUNCTION %s FROM PUBLIC', f); END LOOP; REVOKE ALL ON SCHEMA sendoff FROM PUBLIC; END $$;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (12, '5cfa809b2b0f3446e7469cbcc013ad7a', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (12, 'e4ce07f843befec7501e5ba00402240d', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN
