@@ -31,6 +31,10 @@ impl OutboxStore for Racing {
             && let Some((sender, statements)) = senders.pop()
         {
             sender.batch_execute(statements).await.unwrap();
+            if !senders.is_empty() {
+                // Until its next sample, the store would list this sender again.
+                tokio::time::sleep(Duration::from_millis(600)).await;
+            }
         }
         self.store.still_open(ids).await
     }
