@@ -3,7 +3,7 @@
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use openssl::error::ErrorStack;
 use openssl::ssl::{self, Ssl};
@@ -126,7 +126,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.poll(|inner| inner.poll_write(cx, buf))
+        use io::ErrorKind::{BrokenPipe, ConnectionReset};
+        let written = ready!(self.poll(|inner| inner.poll_write(cx, buf)));
+        // A server that refuses our certificate may close before the first write. Its alert says why.
+        if written.as_ref().is_err_and(|error| matches!(error.kind(), BrokenPipe | ConnectionReset))
+            && let Err(alert) =
+                ready!(self.poll(|inner| inner.poll_peek(cx, &mut [0]).map_err(io::Error::other)))
+            && Rejected::find(&alert).is_some()
+        {
+            return Poll::Ready(Err(alert));
+        }
+        Poll::Ready(written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
