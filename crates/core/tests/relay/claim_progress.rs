@@ -343,3 +343,15 @@ async fn a_target_that_is_slow_at_any_load_keeps_its_concurrency() {
     world.start(Hold::Key, 1_000);
     assert!(world.time_until("k", 3_000).await <= SECOND * 30);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_long_queue_lowers_the_limit_before_anything_times_out() {
+    let mut world = World::new(4_096, MILLI);
+    *world.target.spacing.lock().expect("no panic") = MILLI * 100;
+    world.send("first", 40, 40).await;
+    let progress = world.start(Hold::Key, 1_000);
+    sleep(SECOND * 5).await;
+    world.send("k", 200, 200).await;
+    sleep(SECOND * 30).await;
+    assert_eq!((progress.tally().settled, progress.tally().unknown), (240, 0));
+}

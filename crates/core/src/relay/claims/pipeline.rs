@@ -105,11 +105,7 @@ impl Capacity {
         } else if let Some(took) = took {
             // A claim starts with nothing in flight, so only the time beyond the quickest is queueing.
             let (queued, budget) = (took.end - took.start, timeout.saturating_sub(took.start) / 2);
-            if timed_out > 0 {
-                limit.fit(in_flight_peak, queued, budget);
-            } else {
-                limit.raise(in_flight_peak, queued, budget);
-            }
+            limit.fit(in_flight_peak, queued, budget);
         }
     }
 }
