@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use sendoff::Result;
-use sendoff::server::{Admin, Api, Monitor, not_found};
+use sendoff::server::{Admin, Api, Monitor};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use crate::configuration::Configuration;
 use crate::http::{Bounds, listen, serve, warn_if_exposed};
+use crate::site;
 use crate::stop::Stop;
 
 /// A scrape may wait for the database, and idle browser connections must not crowd it out.
@@ -23,10 +25,16 @@ pub(crate) struct Server {
 impl Server {
     /// # Errors
     /// The address is invalid or cannot be bound.
-    pub(crate) async fn begin(address: &str, monitor: &Monitor, admin: Admin) -> Result<Self> {
+    pub(crate) async fn begin(
+        configuration: &Configuration,
+        address: &str,
+        monitor: &Monitor,
+        admin: Admin,
+    ) -> Result<Self> {
         let has_console = admin.is_enabled();
         let api = Api::new().monitor(monitor.clone()).public_metrics().admin(admin);
-        let routes = api.request_timeout(BOUNDS.request_timeout).router()?.fallback(not_found);
+        let routes = api.request_timeout(BOUNDS.request_timeout).router()?;
+        let routes = site::complete(routes, has_console, &configuration.options())?;
         let (listener, address) = listen(address).await?;
         let (stop, stopped) = Stop::manual();
         let task = tokio::spawn(serve(listener, routes, BOUNDS, stopped));

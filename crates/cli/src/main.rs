@@ -25,6 +25,7 @@ mod members;
 mod output;
 mod redact;
 mod secret;
+mod site;
 mod stall;
 mod stop;
 mod store;
@@ -199,6 +200,9 @@ async fn dispatch(
         Command::Inbox { command } => commands::inbox::run(configuration, command, format).await,
         Command::Resend(resend) => commands::resend::run(configuration, resend, format).await,
         Command::Doctor(doctor) => commands::doctor::run(configuration, doctor, format).await,
+        Command::Health { address } => {
+            commands::health::run(configuration, address.as_deref(), format).await
+        }
         Command::Quarantine { command } => {
             commands::quarantine::run(configuration, command, format).await
         }

@@ -20,6 +20,8 @@ pub mod dynamodb;
 mod external;
 #[cfg(feature = "mysql")]
 pub mod mysql;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod password;
 #[cfg(feature = "postgres")]
 pub mod postgres;
 mod printed;

@@ -14,7 +14,14 @@ groups:
         labels: { severity: critical }
         annotations: { summary: "No relay owns a lane" }
       - alert: OutboxStalled
-        expr: max by (cause) (sendoff_stalled{job="sendoff", cause!="paused"}) > 0
+        # In a quiet outbox, one failing message is a stall too. That is left to MessageKeepsFailing.
+        expr: >-
+          max by (cause) (sendoff_stalled{job="sendoff", cause!~"paused|publish"}) > 0
+          or max by (cause) (sendoff_stalled{job="sendoff", cause="publish"}) > 0 and on () (
+            sendoff_outbox_retrying_messages{job="sendoff"} > 1
+            or sendoff_outbox_due_messages{job="sendoff"} > 10
+            or sendoff_outbox_held_messages{job="sendoff"} > 10
+          )
         labels: { severity: critical }
         annotations: { summary: "Delivery has stalled: {{ $labels.cause }}" }
       - alert: OutboxTargetDown
@@ -22,6 +29,10 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations: { summary: "{{ $labels.target }} is unavailable" }
+      - alert: MessageKeepsFailing
+        expr: max(sendoff_stalled{job="sendoff", cause="publish"}) > 0
+        labels: { severity: warning }
+        annotations: { summary: "A message keeps failing, and no other has been published since" }
       - alert: OutboxLags
         expr: max(sendoff_outbox_oldest_due_age_seconds{job="sendoff"}) > 300
         for: 2m

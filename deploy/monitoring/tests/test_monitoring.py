@@ -34,7 +34,9 @@ ALERTS: dict[str, set[str]] = {
     "no_relay": {"NoRelayReady"},
     "standby": {"NoLaneOwner"},
     "target_down": {"OutboxTargetDown", "OutboxStalled", "OutboxLags"},
-    "failing": {"PublishesFail", "OutboxStalled", "OutboxLags"},
+    "failing": {"PublishesFail", "MessageKeepsFailing", "OutboxStalled", "OutboxLags"},
+    "one_failing": {"MessageKeepsFailing", "OutboxLags"},
+    "blocking": {"MessageKeepsFailing", "OutboxStalled", "OutboxLags"},
     "quarantine": {"OutboxQuarantine"},
     "inbox_quarantine": {"InboxQuarantine"},
     "hidden": {"OutboxHidesRows"},
@@ -58,7 +60,10 @@ def start_outboxes(stack: ExitStack, receiver: Receiver) -> dict[str, Outbox]:
         jobs[job].send("204", "--key", "ada")
     for key in "abc":
         jobs["failing"].send("500", "--key", key)
-    for job in ["idle", "paused", "target_down", "failing"]:
+    for job, behind in [("one_failing", 2), ("blocking", 11)]:
+        for status in ["500", *["204"] * behind]:
+            jobs[job].send(status, "--key", "ada")
+    for job in ["idle", "paused", "target_down", "failing", "one_failing", "blocking"]:
         jobs[job].backdate()
     jobs["quarantine"].send("422")
     jobs["inbox_quarantine"].sql(
@@ -73,6 +78,8 @@ def start_outboxes(stack: ExitStack, receiver: Receiver) -> dict[str, Outbox]:
     jobs["hidden"].relay("--layout", "babelqueue")
     jobs["healthy"].relay("--mode", "wal", "--slot", "healthy")
     jobs["failing"].relay("--backoff-max", "1s")
+    for job in ["one_failing", "one_failing", "blocking"]:
+        jobs[job].relay()
     jobs["standby"].relay(scraped=False)
     for job in ["idle", "idle", "paused", "standby", "target_down", "quarantine", "inbox_quarantine", "unread_slot"]:
         jobs[job].relay()

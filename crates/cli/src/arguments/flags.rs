@@ -11,7 +11,7 @@ fn accepted_by(subcommand: &str, leaf: Option<&str>) -> Vec<Setting> {
     let targets = || [vec![settings::TO], target_drivers().settings()].concat();
     let own = match subcommand {
         "import" if leaf == Some("table") => vec![settings::TO],
-        "up" | "verify" | "completions" | "man" | "import" => return Vec::new(),
+        "up" | "verify" | "completions" | "man" | "import" | "health" => return Vec::new(),
         // The store's URL is in the host's file.
         "host" => return store_drivers().settings(),
         "relay" => [&targets()[..], settings::LAYOUT, settings::RELAY, settings::WAL].concat(),

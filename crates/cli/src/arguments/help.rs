@@ -21,7 +21,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ),
     ("Run", &["relay", "worker", "consume", "serve", "host"]),
     ("Send and coordinate", &["send", "barrier"]),
-    ("Inspect", &["status", "show", "tail", "pauses", "doctor"]),
+    ("Inspect", &["status", "show", "tail", "pauses", "doctor", "health"]),
     ("Intervene", &["messages", "quarantine", "pause", "resume", "resend"]),
 ];
 

@@ -125,6 +125,12 @@ pub(crate) enum Command {
     Resend(Box<ResendArguments>),
     /// Check the store, settings and target, and suggest fixes
     Doctor(DoctorArguments),
+    /// Ask a running process whether it is ready; for container health checks
+    Health {
+        /// Where it listens [default: relay.listen, consume.listen or serve.listen, if set]
+        #[arg(value_name = "HOST:PORT")]
+        address: Option<String>,
+    },
     /// List, requeue or discard quarantined messages
     Quarantine {
         #[command(subcommand)]

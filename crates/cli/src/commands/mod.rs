@@ -6,6 +6,7 @@ pub(crate) mod completions;
 pub(crate) mod config;
 pub(crate) mod consume;
 pub(crate) mod doctor;
+pub(crate) mod health;
 #[cfg(feature = "script")]
 pub(crate) mod host;
 pub(crate) mod import;

@@ -54,9 +54,10 @@ pub(crate) async fn run(
     });
     let monitor = from.monitor();
     let server = match configuration.text(&settings::RELAY_LISTEN) {
-        Some(address) => {
-            Some(Server::begin(address, &monitor, from.admin(configuration, &target)?).await?)
-        }
+        Some(address) => Some(
+            Server::begin(configuration, address, &monitor, from.admin(configuration, &target)?)
+                .await?,
+        ),
         None => None,
     };
     let leaves_emitted = tokio::select! {

@@ -31,7 +31,7 @@ pub(crate) async fn run(
             .advice("for other stores, use file permissions or the provider's access policies")
             .into());
     }
-    PostgresStore::new(url, options)?.grant(&roles).await?;
+    PostgresStore::from_options(url, &configuration.options())?.grant(&roles).await?;
     let names: Vec<&str> = roles.names().collect();
     let text = format!("granted: {}", names.join(", "));
     format.answer(&json!({ "granted": names }), &text)?;

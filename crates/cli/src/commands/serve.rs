@@ -1,7 +1,7 @@
 //! `sendoff serve`: the barriers, admin API and console of one store.
 
 use sendoff::Error;
-use sendoff::server::{Api, Monitor, Signer, not_found};
+use sendoff::server::{Api, Monitor, Signer};
 use serde_json::json;
 
 use crate::admin;
@@ -9,6 +9,7 @@ use crate::configuration::{Configuration, FILE_DEFAULT, settings};
 use crate::exit::{CommandResult, Exit};
 use crate::http::{self, Bounds};
 use crate::output::Format;
+use crate::site;
 use crate::stall;
 use crate::stop::Stop;
 use crate::store::Store;
@@ -48,6 +49,7 @@ pub(crate) async fn run(configuration: &Configuration, format: Format) -> Comman
         api = api.signer(Signer::new(secrets)?);
     }
     let routes = api.request_timeout(bounds.request_timeout).router()?;
+    let routes = site::complete(routes, has_console, &configuration.options())?;
     let console =
         if has_console { format!("console    http://{address}/console\n") } else { String::new() };
     format.answer(
@@ -71,7 +73,7 @@ pub(crate) async fn run(configuration: &Configuration, format: Format) -> Comman
             if callbacks { "on" } else { "off: set SENDOFF_SERVE_CALLBACK_SECRET" },
         ),
     )?;
-    let server = http::serve(listener, routes.fallback(not_found), bounds, stop);
+    let server = http::serve(listener, routes, bounds, stop);
     stall::watch_during(detector, Some(&monitor), server).await;
     format.answer(&json!({ "event": "stopped" }), "stopped\n")?;
     Ok(Exit::Done)

@@ -152,7 +152,7 @@ async fn listen(
     let Some(address) = configuration.text(&settings::RELAY_LISTEN) else { return Ok(None) };
     let admin = admin::of_store(configuration, store)?;
     let admin = routes.targets().fold(admin, |admin, (name, address)| admin.target(name, address));
-    let server = Server::begin(address, monitor, admin).await;
+    let server = Server::begin(configuration, address, monitor, admin).await;
     let warn = |error: &Error| {
         tracing::warn!(event = "not_listening", %error, "running without the console and metrics");
     };

@@ -240,6 +240,8 @@ settings! { ADMIN:
         .help("Comma-separated NAME:TOKEN pairs with read-only access");
     ADMIN_BODIES = Setting::new("admin.bodies", Kind::Word(&["hidden", "operators"]))
         .default("hidden").help("Who may see message bodies");
+    ADMIN_BASE_PATH = Setting::new("admin.base_path", Kind::Text)
+        .default("/").help("Path prefix under which a proxy serves the console and the API, such as /sendoff");
 }
 
 settings! { LOG:

@@ -39,6 +39,7 @@ mod layout;
 mod layout_admin;
 mod layout_deletes;
 mod libpq;
+mod managed;
 mod messages;
 mod migrate_print;
 mod monitoring;

@@ -282,3 +282,57 @@ fn health_and_metrics_match_the_openapi_description() {
     let head = http::head(of_ready, "/metrics");
     assert!(head.contains(&format!("content-type: {}\r\n", kinds[0])), "{kinds:?} in {head}");
 }
+
+#[test]
+fn health_follows_the_readiness_of_the_configured_process() {
+    let folder = Folder::with_store();
+    assert!(folder.run(&["health", "--json"]).ok().json()["ready"].is_null());
+    let (relay, port) = relay(&folder, &[]);
+    let listen = format!("0.0.0.0:{port}");
+    let health = || folder.run_with(&["health"], &[("SENDOFF_RELAY_LISTEN", &listen)]);
+    until("it is ready", || health().out == "ready\n");
+    folder.run(&["health", &format!("localhost:{port}")]).ok();
+
+    folder.database().execute_batch("DROP TABLE sendoff_outbox; DROP TABLE sendoff_lane").unwrap();
+    until("it is not ready", || {
+        let output = health();
+        output.code == 1 && output.err.contains("not ready")
+    });
+    drop(relay);
+    assert_eq!(health().code, 1);
+}
+
+#[test]
+fn the_console_works_under_a_prefix_that_a_proxy_keeps_or_removes() {
+    const TOKEN: &str = "0123456789abcdef0123";
+    let folder = Folder::with_store();
+    let store = folder.read("sendoff.toml");
+    let configure = |base: &str| {
+        let admin = format!("[admin]\nread_tokens = 'ada:{TOKEN}'\nbase_path = '{base}'");
+        folder.write("sendoff.toml", format!("{store}\n{admin}"));
+    };
+    for (setting, base) in [("/", ""), ("tools/outbox/", "/tools/outbox"), ("/con", "/con")] {
+        configure(setting);
+        let (_relay, port) = relay(&folder, &[]);
+        let session = http::log_in(port, TOKEN);
+        for kept in ["", base] {
+            let location = format!("location: {base}/console");
+            assert!(http::head(port, &format!("{kept}/")).contains(&location));
+            assert!(http::head(port, &format!("{kept}/console")).contains(&location));
+            let page = http::text_with(port, &format!("{kept}/console/messages?key=a"), &session);
+            let links: Vec<_> = page.match_indices("=\"/").map(|(at, _)| &page[at + 2..]).collect();
+            assert!(links.len() > 5, "{page}");
+            assert!(links.iter().all(|to| to.starts_with(&format!("{base}/console"))), "{page}");
+        }
+        http::text(port, "/metrics");
+        if !base.is_empty() {
+            assert!(http::head(port, base).contains(" 307 "));
+            assert!(http::head(port, &format!("{base}/metrics")).contains(" 404 "));
+        }
+    }
+    for invalid in ["/console", "https://example.com/a", "/a/..", "/a b"] {
+        configure(invalid);
+        let refused = folder.run(&["relay", "--to", "stdout:", "--listen", "127.0.0.1:0"]);
+        assert!(refused.code == 2 && refused.err.contains("admin.base_path"), "{refused:?}");
+    }
+}

@@ -286,7 +286,7 @@ fn retrying() {
         Views::start(folder, "relay", &receiver()).agree(&Expected {
             counts: &[("due", 1), ("retrying", 1), ("held", 2)],
             cause: Some("publish"),
-            summary: "Delivery has stalled",
+            summary: "A message keeps failing",
             link: Some("/messages?id=first"),
             state: "retrying",
             checks: &["held", "retrying", "stall"],

@@ -90,6 +90,9 @@ impl Conditions {
         let lacks_relay = match self.stall.as_ref().map(|stall| (stall.cause, stall)) {
             Some((StallCause::NoRelay, _)) => true,
             None | Some((StallCause::Paused, _)) => self.lacks_relay && !self.is_flowing(),
+            Some((StallCause::Publish, stall)) if self.sample.retrying == Some(1) => {
+                return Some(Health::of_stall("A message keeps failing", stall));
+            }
             Some((_, stall)) => return Some(Health::of_stall("Delivery has stalled", stall)),
         };
         if let Some(gap) = &self.wal_gap {

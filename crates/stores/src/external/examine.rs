@@ -101,12 +101,12 @@ fn storage(layout: &Layout, description: &TableDescription) -> Option<Finding> {
         "unlogged" => Finding::failure(
             CHECK,
             format!("{name} is unlogged: a crash empties it"),
-            "run ALTER TABLE ... SET LOGGED",
+            "have its owner run ALTER TABLE ... SET LOGGED",
         ),
         engine => Finding::failure(
             CHECK,
             format!("{name} uses {engine}, so rows of rolled-back transactions may be published"),
-            "run ALTER TABLE ... ENGINE = InnoDB",
+            "have an administrator run ALTER TABLE ... ENGINE = InnoDB",
         ),
     })
 }

@@ -113,6 +113,18 @@ impl Address {
         if self.given.get(Name::Password).is_some() {
             return None;
         }
+        let completed = self.completed();
+        let adds = |name| completed.get(name) != self.given.get(name);
+        (adds(Name::User) || adds(Name::Password)).then(|| Login::new(&completed, &self.database))
+    }
+
+    pub(super) fn login_with(&self, password: &str) -> Result<Login> {
+        let mut completed = self.completed();
+        completed.set(Name::Password, password);
+        Login::new(&completed, &self.database)
+    }
+
+    fn completed(&self) -> Parameters {
         let (mut completed, file) = (self.given.clone(), read_option_file(&self.given));
         let users = self.given.get(Name::User).zip(file.get(Name::User));
         if users.is_none_or(|(ours, theirs)| ours == theirs) {
@@ -123,8 +135,7 @@ impl Address {
         if let Some(password) = variable("MYSQL_PWD") {
             completed.set_default(Name::Password, &password);
         }
-        let adds = |name| completed.get(name) != self.given.get(name);
-        (adds(Name::User) || adds(Name::Password)).then(|| Login::new(&completed, &self.database))
+        completed
     }
 }
 

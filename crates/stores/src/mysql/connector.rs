@@ -28,6 +28,7 @@ use super::options::MySqlOptions;
 use super::server::Server;
 use super::sql::server as sql;
 use crate::connections::{CONNECTIONS_MIN, Connections, Pooled};
+use crate::password::PasswordCommand;
 use crate::race::race;
 
 /// How long a call waits before each probe.
@@ -41,6 +42,7 @@ pub(super) struct Connector {
     pub(super) address: Address,
     pub(super) options: MySqlOptions,
     pub(super) connections: Arc<Connections<Session>>,
+    password_command: Option<PasswordCommand>,
     routes: Mutex<Routes>,
     /// Whether to try the URL's own login before the completed one.
     prefers_url: AtomicBool,
@@ -128,6 +130,7 @@ impl Connector {
             address,
             options: options.clone(),
             connections: Connections::new(options.connections_max.max(CONNECTIONS_MIN)),
+            password_command: options.password_command.as_deref().map(PasswordCommand::new),
             routes: Mutex::default(),
             probes: Arc::new(Semaphore::new(1)),
             kills: Semaphore::new(KILLS_MAX),
@@ -174,6 +177,7 @@ impl Connector {
 
     async fn try_kill(&self, origin: &Origin) -> Option<()> {
         let _permit = self.kills.acquire().await.ok()?;
+        self.refresh_password().await.ok()?;
         let mut conn = self.log_in("ending a statement", &origin.endpoint).await.ok()?;
         // On another server, or after a restart, the id belongs to someone else.
         let is_same = Server::read(&mut conn).await.ok()?.identity() == origin.server.identity();
@@ -197,7 +201,13 @@ impl Connector {
         });
     }
 
+    async fn refresh_password(&self) -> Result<()> {
+        let Some(command) = &self.password_command else { return Ok(()) };
+        command.refresh(self.address.as_str()).await
+    }
+
     async fn find(&self, search: &Search<'_>) -> Result<Session> {
+        self.refresh_password().await?;
         let mut hosts: Vec<&Host> = self.address.hosts.iter().collect();
         hosts.sort_by_key(|host| search.rank(|endpoint| endpoint.host == **host));
         let mut attempts = Vec::new();
@@ -286,6 +296,10 @@ impl Connector {
     /// The URL's own login remains an alternative, so that an option file cannot break a URL that
     /// works without it.
     async fn log_in(&self, operation: &'static str, endpoint: &Endpoint) -> Result<Conn> {
+        if let Some(command) = &self.password_command {
+            let login = self.address.login_with(&command.password())?;
+            return self.log_in_as(operation, endpoint, &login).await;
+        }
         let as_written = &self.address.login;
         let Some(completed) = self.address.completed_login() else {
             return self.log_in_as(operation, endpoint, as_written).await;

@@ -194,7 +194,11 @@ async fn engines(connection: &mut Connection) -> Result<Finding> {
         return Ok(Finding::ok("engine", "all tables use InnoDB"));
     }
     let found = format!("{} may not support transactions", tables.join(", "));
-    Ok(Finding::failure("engine", found, "run ALTER TABLE ... ENGINE = InnoDB"))
+    Ok(Finding::failure(
+        "engine",
+        found,
+        "have an administrator run ALTER TABLE ... ENGINE = InnoDB",
+    ))
 }
 
 async fn transactions(connection: &mut Connection, limits: &Limits) -> Result<Finding> {
@@ -210,6 +214,7 @@ async fn transactions(connection: &mut Connection, limits: &Limits) -> Result<Fi
         return Ok(Finding::ok(CHECK, "no old transaction is open"));
     }
     let ids: Vec<String> = rows.iter().map(|row| row.text(0)).collect();
-    let next = "end them with KILL: they keep deleted rows from being purged";
+    let next =
+        "have their users or an administrator end them: they keep deleted rows from being purged";
     Ok(Finding::warning(CHECK, format!("open on the connections {}", ids.join(", ")), next))
 }

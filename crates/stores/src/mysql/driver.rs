@@ -11,6 +11,7 @@ use super::{MySqlEngine, MySqlOptions, MySqlStore};
 use crate::Layout;
 use crate::connections::connections_max;
 use crate::driver::{ExternalTable, HORIZON, StoreContext, StoreDriver};
+use crate::password::PASSWORD_COMMAND;
 
 const TRIGGER: Setting = Setting::new("mysql.trigger", SettingKind::Word(&["on", "off"]))
     .help("Whether `migrate` installs the trigger that rejects duplicates of published messages");
@@ -29,7 +30,7 @@ impl Driver for MySqlDriver {
     }
 
     fn settings(&self) -> &'static [Setting] {
-        &[HORIZON, TRIGGER, CONNECTIONS]
+        &[HORIZON, PASSWORD_COMMAND, TRIGGER, CONNECTIONS]
     }
 
     fn open(&self, url: &str, options: &Options) -> Result<Store> {
@@ -72,7 +73,7 @@ impl StoreDriver for MySqlDriver {
 }
 
 impl MySqlOptions {
-    /// Reads the `mysql.*` settings and `horizon`.
+    /// Reads the `mysql.*` settings, `horizon` and `password_command`.
     ///
     /// # Errors
     /// A value cannot be parsed.
@@ -88,6 +89,7 @@ impl MySqlOptions {
             horizon: options.duration(&HORIZON)?,
             trigger,
             connections_max,
+            password_command: options.text(&PASSWORD_COMMAND).map(str::to_owned),
             ..Self::default()
         })
     }

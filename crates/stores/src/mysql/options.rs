@@ -24,6 +24,9 @@ pub struct MySqlOptions {
     /// The most connections. The store works with two, opens more while calls have to wait, and
     /// closes them when idle. Default 16; less than 2 counts as 2.
     pub connections_max: usize,
+    /// A shell command that prints the password for each new connection. It replaces any other
+    /// password.
+    pub password_command: Option<String>,
 }
 
 impl Default for MySqlOptions {
@@ -35,6 +38,7 @@ impl Default for MySqlOptions {
             horizon: Duration::from_secs(86_400),
             trigger: None,
             connections_max: CONNECTIONS_DEFAULT,
+            password_command: None,
         }
     }
 }

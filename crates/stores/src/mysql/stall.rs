@@ -56,6 +56,7 @@ async fn read(from: &mut Connection, check: &mut ProgressCheck, has_leases: bool
 
 fn locked(detail: &str, listed_in: &str) -> Stall {
     let mut stall = Stall::new(StallCause::Locked, detail);
-    stall.advice = format!("wait for it, or find it with {listed_in} and end it with KILL");
+    stall.advice =
+        format!("wait for it, or have an administrator find it with {listed_in} and end it");
     stall
 }

@@ -150,7 +150,7 @@ fn transactions(rows: &[Row]) -> Finding {
     Finding::warning(
         CHECK,
         format!("open: {}", descriptions.join("; ")),
-        "end them with pg_terminate_backend(pid), ROLLBACK PREPARED or \
+        "have their owners end them with pg_terminate_backend(pid), ROLLBACK PREPARED or \
          pg_drop_replication_slot(name): they prevent vacuum",
     )
 }
@@ -164,7 +164,7 @@ fn tables(row: &Row) -> [Finding; 3] {
         Finding::warning(
             "table-vacuum",
             format!("autovacuum is off for {}", off.join(", ")),
-            "run ALTER TABLE sendoff.TABLE RESET (autovacuum_enabled)",
+            "have the owner run ALTER TABLE sendoff.TABLE RESET (autovacuum_enabled)",
         )
     };
     let bloat = if bloated.is_empty() {
@@ -173,7 +173,7 @@ fn tables(row: &Row) -> [Finding; 3] {
         Finding::warning(
             "bloat",
             format!("many dead rows in {}", bloated.join(", ")),
-            "check for old transactions and disabled autovacuum, then VACUUM the table",
+            "check for old transactions and disabled autovacuum, then have the owner VACUUM the table",
         )
     };
     let found = format!("{} MiB, about {} message ids", bytes >> 20, pairs);

@@ -7,10 +7,12 @@ use sendoff_core::store::ReadRow;
 use sendoff_core::{Error, Result};
 
 use super::connect::is_key_value;
-use super::{Pooler, PostgresEngine, PostgresOptions, PostgresStore, SchemaName};
+use super::session::Connector;
+use super::{Pooler, PostgresEngine, PostgresOptions, PostgresStore, PostgresWaker, SchemaName};
 use crate::Layout;
 use crate::connections::connections_max;
 use crate::driver::{ExternalTable, HORIZON, READING_URL, StoreContext, StoreDriver};
+use crate::password::{PASSWORD_COMMAND, PasswordCommand};
 
 const LISTEN: Setting = Setting::new("postgres.listen", Kind::Word(&["on", "off"]))
     .default("on")
@@ -40,7 +42,7 @@ impl Driver for PostgresDriver {
     }
 
     fn settings(&self) -> &'static [Setting] {
-        &[HORIZON, LISTEN, SCHEMA, POOLER, CONNECTIONS]
+        &[HORIZON, PASSWORD_COMMAND, LISTEN, SCHEMA, POOLER, CONNECTIONS]
     }
 
     fn recognizes(&self, text: &str) -> bool {
@@ -82,19 +84,42 @@ impl StoreDriver for PostgresDriver {
         self.check(url)?;
         let engine =
             PostgresEngine::of_layout(url, PostgresOptions::from_options(options)?, layout, rows)?;
-        Ok(Arc::new(engine.with_connections_max(connections_max(options, &CONNECTIONS)?)))
+        configure(&engine.connector, options)?;
+        Ok(Arc::new(engine))
     }
 }
 
 impl PostgresStore {
-    /// Like [`PostgresStore::new`], with the `postgres.*` settings and `horizon`.
+    /// Like [`PostgresStore::new`], with the `postgres.*` settings, `horizon` and `password_command`.
     ///
     /// # Errors
     /// If the URL or a value is invalid.
     pub fn from_options(url: &str, options: &Options) -> Result<Self> {
         let store = Self::new(url, PostgresOptions::from_options(options)?)?;
-        Ok(store.with_connections_max(connections_max(options, &CONNECTIONS)?))
+        configure(&store.connector, options)?;
+        Ok(store)
     }
+}
+
+impl PostgresWaker {
+    /// Like [`PostgresWaker::new`], with the settings of [`PostgresStore::from_options`].
+    ///
+    /// # Errors
+    /// As for [`PostgresWaker::new`].
+    pub fn from_options(url: &str, options: &Options) -> Result<Self> {
+        let connector = Connector::new(url, PostgresOptions::from_options(options)?)?;
+        configure(&connector, options)?;
+        Self::start(connector)
+    }
+}
+
+/// Applies the settings that [`PostgresOptions`] has no field for.
+fn configure(connector: &Connector, options: &Options) -> Result<()> {
+    connector.connections.set_max(connections_max(options, &CONNECTIONS)?);
+    if let Some(command) = options.text(&PASSWORD_COMMAND) {
+        connector.settings.password_command.get_or_init(|| PasswordCommand::new(command));
+    }
+    Ok(())
 }
 
 impl PostgresOptions {

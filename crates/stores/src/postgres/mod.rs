@@ -34,6 +34,7 @@ mod options;
 mod pause;
 mod pool;
 mod printed;
+mod provider;
 mod relay;
 mod retention;
 mod roles;

@@ -6,6 +6,7 @@ use sendoff_core::time::{Clock, Timestamp};
 use tokio_postgres::Row;
 
 use super::pool::Pool;
+use super::provider::{Hosting, NEON};
 use super::session::Connector;
 use super::sql;
 use crate::server_checks::clock;
@@ -40,15 +41,21 @@ pub(super) async fn examine_server(pool: &Pool, connector: &Connector) -> Result
 fn server(row: &Row, before: Timestamp, after: Timestamp) -> Vec<Finding> {
     let text = |column: usize| row.get::<_, String>(column);
     let (version, encoding) = (text(0), text(1));
-    vec![
+    let hosting = Hosting::of(row);
+    let mut findings = vec![
         // Connecting already rejects an old server or an encoding that would alter text.
         Finding::ok("server", format!("PostgreSQL {version}, encoding {encoding}")),
         synchronous_commit(&text(2)),
-        switch("fsync", &text(3), "an OS crash can lose or corrupt data"),
-        switch("full-page-writes", &text(4), "an OS crash can corrupt pages"),
-        autovacuum(&text(5)),
-        clock(row.get(6), before, after),
-    ]
+    ];
+    // Neon's storage service makes commits durable, not the server's own disk.
+    if !hosting.is(NEON) {
+        findings.extend([
+            switch(&hosting, "fsync", &text(3), "an OS crash can lose or corrupt data"),
+            switch(&hosting, "full-page-writes", &text(4), "an OS crash can corrupt pages"),
+        ]);
+    }
+    findings.extend([autovacuum(&hosting, &text(5)), clock(row.get(6), before, after)]);
+    findings
 }
 
 fn synchronous_commit(value: &str) -> Finding {
@@ -63,22 +70,22 @@ fn synchronous_commit(value: &str) -> Finding {
     )
 }
 
-fn switch(check: &'static str, value: &str, impact: &str) -> Finding {
+fn switch(hosting: &Hosting, check: &'static str, value: &str, impact: &str) -> Finding {
     let setting = check.replace('-', "_");
     if value == "on" {
         return Finding::ok(check, format!("{setting} is on"));
     }
-    let next = format!("set {setting} = on in postgresql.conf and reload");
+    let next = hosting.set(&setting, "on");
     Finding::failure(check, format!("{setting} is {value}: {impact}"), next)
 }
 
-fn autovacuum(value: &str) -> Finding {
+fn autovacuum(hosting: &Hosting, value: &str) -> Finding {
     if value == "on" {
         return Finding::ok("autovacuum", "autovacuum is on");
     }
     Finding::warning(
         "autovacuum",
         "autovacuum is off: dead rows pile up in the outbox",
-        "set autovacuum = on in postgresql.conf and reload",
+        hosting.set("autovacuum", "on"),
     )
 }

@@ -47,12 +47,15 @@ impl PostgresWaker {
     /// [`sendoff_core::ErrorKind::Invalid`] if the URL or an option is invalid, or if called
     /// outside a tokio runtime.
     pub fn new(url: &str, options: PostgresOptions) -> Result<Self> {
-        let connector = Arc::new(Connector::new(url, options)?);
+        Self::start(Connector::new(url, options)?)
+    }
+
+    pub(super) fn start(connector: Connector) -> Result<Self> {
         let runtime = tokio::runtime::Handle::try_current().map_err(|_| {
             Error::invalid("creating a waker", "it must be created inside a tokio runtime")
         })?;
         let asked = Arc::new(Notify::new());
-        let task = runtime.spawn(keep_notifying(connector, Arc::clone(&asked)));
+        let task = runtime.spawn(keep_notifying(Arc::new(connector), Arc::clone(&asked)));
         Ok(Self(Arc::new(Inner { asked, task })))
     }
 

@@ -50,6 +50,6 @@ pub(crate) fn finding(behind: Vec<(&str, String)>) -> Finding {
     Finding::failure(
         CHECK,
         format!("numbers that are in use would be issued again by {}", names.join(", ")),
-        format!("stop the senders and run {}", repairs.join("; ")),
+        format!("as the tables' owner, stop the senders and run {}", repairs.join("; ")),
     )
 }

@@ -49,7 +49,15 @@ pub(crate) async fn run(configuration: &Configuration, format: Format) -> Comman
     let server = match configuration.text(&settings::CONSUME_LISTEN) {
         Some(address) => {
             let monitor = Monitor::consumer(&store, consumer.progress());
-            Some(Server::begin(address, &monitor, admin::of_store(configuration, &store)?).await?)
+            Some(
+                Server::begin(
+                    configuration,
+                    address,
+                    &monitor,
+                    admin::of_store(configuration, &store)?,
+                )
+                .await?,
+            )
         }
         None => None,
     };

@@ -96,10 +96,13 @@ async fn build(configuration: &Configuration, file: &HostFile) -> Result<(Host, 
 async fn host(configuration: &Configuration, file: &HostFile, format: Format) -> CommandResult {
     let (host, store) = build(configuration, file).await?;
     let tenants = file.tenant_count();
-    let admin = admin::with_access(Admin::new(&store), &file.options(configuration))?;
+    let options = file.options(configuration);
+    let admin = admin::with_access(Admin::new(&store), &options)?;
     let has_console = admin.is_enabled();
     let served = match file.listens() {
-        Some(wanted) => Some(BoundServer::listen(file, wanted, &host, &store, admin).await?),
+        Some(wanted) => {
+            Some(BoundServer::listen(file, wanted, &host, &store, admin, &options).await?)
+        }
         None => None,
     };
     let stop = Stop::listen()?;

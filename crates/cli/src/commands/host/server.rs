@@ -4,14 +4,15 @@ use std::net::SocketAddr;
 
 use axum::Router;
 use sendoff::Result;
-use sendoff::backend::Store;
+use sendoff::backend::{Options, Store};
 use sendoff::script::host::Host;
-use sendoff::server::{Admin, Api, Monitor, Tenants, not_found};
+use sendoff::server::{Admin, Api, Monitor, Tenants};
 use tokio::net::TcpListener;
 
 use super::file::HostFile;
 use super::listen::Listen;
 use crate::http::{self, Bounds};
+use crate::site;
 use crate::stop::Stop;
 
 /// A server that is bound but not yet serving.
@@ -33,8 +34,10 @@ impl BoundServer {
         host: &Host,
         store: &Store,
         admin: Admin,
+        options: &Options,
     ) -> Result<Self> {
-        let openers = file.tokens(wanted, admin.is_enabled())?;
+        let has_console = admin.is_enabled();
+        let openers = file.tokens(wanted, has_console)?;
         let (listener, address) = http::listen(&wanted.listen).await?;
         http::warn_if_exposed(address);
         let wall = file.wall_max();
@@ -49,7 +52,12 @@ impl BoundServer {
         let api = Api::new().tokens(openers.every).tenants(tenants).monitor(monitor);
         let api = api.admin(admin.tenants(host.tenant_stats())).wake(host.wake());
         let routes = api.request_timeout(bounds.request_timeout).router()?;
-        Ok(Self { listener, address, routes: routes.fallback(not_found), bounds })
+        Ok(Self {
+            listener,
+            address,
+            routes: site::complete(routes, has_console, options)?,
+            bounds,
+        })
     }
 
     /// Serves requests until stopped, then finishes those in progress.

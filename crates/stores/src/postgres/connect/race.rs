@@ -22,6 +22,9 @@ pub(crate) async fn find<T: Send>(
     last: Option<&Endpoint>,
     connect: &Connect<'_, T>,
 ) -> Result<T> {
+    if let Some(command) = settings.password_command.get() {
+        command.refresh(&settings.address).await?;
+    }
     let mut attempts = Vec::new();
     for host in ordered(settings, settings.hosts.clone(), last.map(|last| &last.host)) {
         attempts.push(try_host(settings, host, last, connect).boxed());

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::{Path, PathBuf};
-use std::sync::Once;
+use std::sync::{Once, OnceLock};
 use std::time::Duration;
 
 use sendoff_core::Result;
@@ -15,6 +15,7 @@ use super::socket::SocketSettings;
 use super::stream::AuthMethods;
 use super::tls::Tls;
 use super::{files, syntax};
+use crate::password::PasswordCommand;
 use crate::postgres::options::PostgresOptions;
 
 /// Everything needed to connect.
@@ -25,6 +26,8 @@ pub(crate) struct Settings {
     pub(crate) pgbouncer: bool,
     /// The limit for each address.
     pub(crate) timeout: Duration,
+    /// Replaces any other password.
+    pub(crate) password_command: OnceLock<PasswordCommand>,
     pub(super) hosts: Vec<Host>,
     pub(super) shuffle: bool,
     pub(super) socket: SocketSettings,
@@ -105,6 +108,7 @@ impl Settings {
             auth: AuthMethods::read(&given)?,
             wanted: wanted(&given, hosts.len())?,
             passfile: given.text("passfile").map(PathBuf::from).or(passfile),
+            password_command: OnceLock::new(),
             hosts,
             login,
         })
@@ -126,7 +130,9 @@ impl Settings {
     /// Rereads the password file, so that a password can be rotated without a restart.
     pub(super) fn login(&self, host: &Host) -> Config {
         let mut login = self.login.clone();
-        if login.get_password().is_none()
+        if let Some(command) = self.password_command.get() {
+            login.password(command.password());
+        } else if login.get_password().is_none()
             && let Some(file) = self.passfile.as_deref().and_then(read_passfile)
         {
             let name = if host.name == default_host() { "localhost" } else { &host.name };

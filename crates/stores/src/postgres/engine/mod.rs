@@ -64,7 +64,7 @@ use shape::Shape;
 /// ```
 pub struct PostgresEngine {
     address: String,
-    connector: Arc<Connector>,
+    pub(super) connector: Arc<Connector>,
     claims: Pool,
     admin: Pool,
     checks: Pool,

@@ -1,15 +1,28 @@
 //! SQL for the `doctor` checks.
 
+/// The columns that `Hosting::of` reads.
+macro_rules! hosting_columns {
+    () => {
+        "ARRAY(SELECT rolname::text FROM pg_catalog.pg_roles \
+                WHERE rolname ~ '^(neon|rds|alloydb|cloudsql|azure|supabase)') AS provider_roles, \
+         current_setting('is_superuser') = 'on' AS is_superuser"
+    };
+}
+pub(super) use hosting_columns;
+
 /// Version, encoding, durability settings, autovacuum, the server's clock in microseconds, and the
 /// reason if the server is read-only.
-pub(in crate::postgres) const EXAMINE_SERVER: &str = "SELECT current_setting('server_version'), \
+pub(in crate::postgres) const EXAMINE_SERVER: &str = concat!(
+    "SELECT current_setting('server_version'), \
         current_setting('server_encoding'), current_setting('synchronous_commit'), \
         current_setting('fsync'), current_setting('full_page_writes'), \
         current_setting('autovacuum'), \
         (extract(epoch FROM clock_timestamp()) * 1000000)::bigint, \
         CASE WHEN pg_is_in_recovery() THEN 'it is a standby' \
              WHEN current_setting('default_transaction_read_only') = 'on' \
-                 THEN 'default_transaction_read_only is on' END";
+                 THEN 'default_transaction_read_only is on' END, ",
+    hosting_columns!()
+);
 
 /// The privileges that the current role lacks for sending and for relaying, matching the roles'
 /// grants, whether it can read all tables, and whether it has an operator's grants but not a

@@ -106,7 +106,7 @@ pub(in crate::postgres) const STALL_SCHEMA: &str = concat!(
      UNION ALL \
      SELECT 'sequence', true, \
             format('the sequence %s caches, cycles or counts down, which breaks key order', name), \
-            format('run ALTER SEQUENCE %s CACHE 1 INCREMENT 1 NO CYCLE', name) \
+            format('have its owner run ALTER SEQUENCE %s CACHE 1 INCREMENT 1 NO CYCLE', name) \
        FROM s WHERE seqcache <> 1 OR seqincrement < 0 OR seqcycle \
      UNION ALL \
      SELECT 'schema', true, format('the trigger %s is disabled or missing, so %s', n.name, n.effect), NULL \
@@ -151,7 +151,7 @@ pub(in crate::postgres) const STALL_SCHEMA: &str = concat!(
 /// but still leaves a `RowShareLock` on the table. Sessions under our application name are
 /// row-lock relays. Query texts are left out because they may contain payloads.
 pub(in crate::postgres) const STALL_LOCKS: &str = "WITH l AS MATERIALIZED ( \
-        SELECT l.*, a.usename, a.application_name, a.state, a.xact_start, \
+        SELECT l.*, a.usesysid, a.usename, a.application_name, a.state, a.xact_start, \
                (a.application_name = current_setting('application_name') \
                 AND a.datname = current_database()) IS TRUE AS ours, \
                CASE WHEN l.database = (SELECT d.oid FROM pg_catalog.pg_database d \
@@ -186,8 +186,12 @@ pub(in crate::postgres) const STALL_LOCKS: &str = "WITH l AS MATERIALIZED ( \
                         nullif(f.application_name, ''), f.state, \
                         'open for ' || extract(epoch FROM now() - f.xact_start)::bigint || ' s')) \
             END || ' ' || f.what, \
-            CASE WHEN f.pid IS NULL THEN 'end it with COMMIT PREPARED or ROLLBACK PREPARED' \
-                 ELSE format('wait for it, or run SELECT pg_terminate_backend(%s)', f.pid) END, \
+            CASE WHEN f.pid IS NULL THEN 'have its owner end it with COMMIT PREPARED or ROLLBACK PREPARED' \
+                 WHEN current_setting('is_superuser') = 'on' OR EXISTS ( \
+                      SELECT FROM pg_catalog.pg_roles r WHERE r.oid = f.usesysid AND NOT r.rolsuper \
+                         AND (pg_has_role(r.oid, 'USAGE') OR pg_has_role('pg_signal_backend', 'USAGE'))) \
+                 THEN format('wait for it, or run SELECT pg_terminate_backend(%s)', f.pid) \
+                 ELSE 'wait for it, or have its user or an administrator end it' END, \
             f.pid, f.virtualtransaction, f.rank = 0 \
        FROM found f LEFT JOIN LATERAL ( \
             SELECT p.gid FROM l JOIN pg_catalog.pg_prepared_xacts p ON p.transaction = l.transactionid \

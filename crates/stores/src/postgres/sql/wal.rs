@@ -42,7 +42,6 @@ pub(in crate::postgres) const FACTS: &str = concat!(
             (current_setting('synchronized_standby_slots', true) = '' AND EXISTS ( \
                 SELECT FROM pg_replication_slots WHERE slot_type = 'physical')) IS TRUE AS outruns, \
             nullif(current_setting('idle_replication_slot_timeout', true), '0') AS idle_timeout, \
-            ARRAY(SELECT rolname::text FROM pg_roles WHERE rolname ~ '^(rds|alloydb|cloudsql|azure)') AS provider_roles, \
             quote_ident(current_user) AS role, quote_ident(current_database()) AS database, \
             EXISTS (SELECT FROM pg_roles r \
                      WHERE (r.rolname = current_user AND (r.rolsuper OR r.rolreplication)) \
@@ -71,6 +70,8 @@ pub(in crate::postgres) const FACTS: &str = concat!(
             (s.plugin = 'pgoutput' AND s.database = current_database() AND NOT s.two_phase \
                 AND NOT s.temporary) IS TRUE AS readable, \
             (to_jsonb(s) ->> 'failover')::boolean IS TRUE AS failover, ",
+    super::doctor::hosting_columns!(),
+    ", ",
     is_invalidated!(),
     " AS invalidated \
        FROM (SELECT) AS one \

@@ -28,7 +28,8 @@ impl Source {
             let found = format!("only roles that may insert into {table} can publish");
             return Ok(Some(Finding::ok(CHECK, found)));
         };
-        let table_id: Option<i64> = self.facts().await?.get("table_id");
+        let facts = self.facts().await?;
+        let table_id: Option<i64> = facts.get("table_id");
         let rows = self.outbox.read(OPERATION, sql::EXAMINE_PUBLISHERS, &[&table_id]).await?;
         let Some(row) = rows.first() else { return Ok(None) };
         let (is_public, functions): (bool, &str) = (row.get(0), row.get(1));
@@ -44,10 +45,12 @@ impl Source {
         if !is_public || others == 0 {
             return Ok(Some(Finding::ok(CHECK, found)));
         }
-        let next = format!(
-            "set wal.prefix = \"none\" to publish only inserts, or run as a superuser: \
-             REVOKE EXECUTE ON FUNCTION {functions} FROM PUBLIC"
-        );
+        let mut next = "set wal.prefix = \"none\" to publish only inserts".to_owned();
+        if facts.get("is_superuser") {
+            next += &format!(
+                ", or run as a superuser: REVOKE EXECUTE ON FUNCTION {functions} FROM PUBLIC"
+            );
+        }
         Ok(Some(Finding::warning(CHECK, found, next)))
     }
 }

@@ -51,7 +51,7 @@ pub(in crate::postgres) async fn privilege(
         Finding::failure(
             "emit-privilege",
             format!("every emit fails, because its owner {owner} may not write logical messages"),
-            format!("run as a superuser: GRANT EXECUTE ON FUNCTION {function} TO {owner};"),
+            format!("ask a superuser: GRANT EXECUTE ON FUNCTION {function} TO {owner};"),
         )
     }))
 }
@@ -140,6 +140,7 @@ impl Source {
     pub(super) async fn forgers(&self) -> Result<Option<Finding>> {
         const CHECK: &str = "wal-publishers";
         let rows = self.outbox.read(OPERATION, sql::FORGERS, &[]).await?;
+        let is_superuser: bool = self.facts().await?.get("is_superuser");
         Ok(rows.first().map(|row| {
             let (logins, functions): (Vec<&str>, &str) = (row.get(0), row.get(1));
             if logins.is_empty() {
@@ -149,6 +150,9 @@ impl Source {
                 "these logins can read emit_slot, and so emit without the emitter role: {}",
                 logins.join(", ")
             );
+            if !is_superuser {
+                return Finding::warning(CHECK, found, "have their SELECT on it revoked");
+            }
             let owner: &str = row.get(2);
             let next = format!(
                 "revoke their SELECT on it, or run as a superuser: \

@@ -3,52 +3,17 @@
 use sendoff_core::store::Finding;
 use tokio_postgres::Row;
 
+use crate::postgres::provider::{Hosting, NEON, RDS};
 use crate::postgres::sql::wal::Change;
 
 const CHECK: &str = "wal-settings";
 
-/// A managed service, which allows no `ALTER SYSTEM`.
-struct Provider {
-    /// A role that only this service has.
-    role: &'static str,
-    /// Where settings are changed.
-    place: &'static str,
-    /// The setting and value that stand for `wal_level = logical`.
-    logical: (&'static str, &'static str),
-}
-
-const RDS: &str = "rds_replication";
-const PROVIDERS: [Provider; 4] = [
-    Provider { role: RDS, place: "RDS parameter group", logical: ("rds.logical_replication", "1") },
-    Provider {
-        role: "alloydbsuperuser",
-        place: "AlloyDB database flags",
-        logical: ("alloydb.logical_decoding", "on"),
-    },
-    Provider {
-        role: "cloudsqlsuperuser",
-        place: "Cloud SQL database flags",
-        logical: ("cloudsql.logical_decoding", "on"),
-    },
-    Provider {
-        role: "azure_pg_admin",
-        place: "Azure server parameters",
-        logical: ("wal_level", "logical"),
-    },
-];
-
-fn provider(facts: &Row) -> Option<&'static Provider> {
-    let roles: Vec<&str> = facts.get("provider_roles");
-    PROVIDERS.iter().find(|provider| roles.contains(&provider.role))
-}
-
 fn needs_setting(facts: &Row, found: impl Into<String>, name: &str, value: &str) -> Finding {
-    let Some(Provider { place, logical, .. }) = provider(facts) else {
+    let hosting = Hosting::of(facts);
+    if hosting.is_superuser {
         return needs(CHECK, found, &Change::Setting(name, value));
-    };
-    let (name, value) = if name == "wal_level" { *logical } else { (name, value) };
-    let next = format!("set {name} to {value} in the {place}, then restart the instance");
-    Finding::failure(CHECK, found, next)
+    }
+    Finding::failure(CHECK, found, hosting.set(name, value) + ", then restart the server")
 }
 
 pub(super) fn server(facts: &Row, spill_bytes: u64) -> Finding {
@@ -61,6 +26,10 @@ pub(super) fn server(facts: &Row, spill_bytes: u64) -> Finding {
     } else if !is("has_slot") && slots >= facts.get::<_, i64>("slots_max") {
         let more = (slots + 10).to_string();
         needs_setting(facts, "no replication slot is free", "max_replication_slots", &more)
+    } else if Hosting::of(facts).is(NEON) {
+        let found =
+            "if no relay runs for about 40 hours, Neon drops the slot and messages are lost";
+        Finding::warning(CHECK, found, "keep a relay running, and alert when none is")
     } else if is("any_standby") {
         let found = "synchronous_standby_names has *, so commits could wait for the relay and hang";
         Finding::warning(CHECK, found, "list the standbys by name")
@@ -89,15 +58,22 @@ pub(super) fn role(facts: &Row) -> Finding {
     if facts.get("replicates") {
         return Finding::ok("wal-role", format!("{role} may replicate"));
     }
-    let change = match provider(facts) {
-        Some(provider) if provider.role == RDS => Change::Membership { role, group: RDS },
-        _ => Change::Replication { role },
-    };
-    needs("wal-role", format!("{role} may not replicate"), &change)
+    let (hosting, found) = (Hosting::of(facts), format!("{role} may not replicate"));
+    if hosting.is(NEON) {
+        Finding::failure("wal-role", found, "use a role created in Neon's console, CLI or API")
+    } else if hosting.is(RDS) {
+        needs("wal-role", found, &Change::Membership { role, group: RDS })
+    } else {
+        needs("wal-role", found, &Change::Replication { role })
+    }
 }
 
 pub(super) fn needs(check: &'static str, found: impl Into<String>, change: &Change<'_>) -> Finding {
     let restart =
         if matches!(change, Change::Setting(..)) { ", then restart PostgreSQL" } else { "" };
-    Finding::failure(check, found, format!("run as an administrator{restart}: {}", change.sql()))
+    Finding::failure(
+        check,
+        found,
+        format!("have an administrator run this{restart}: {}", change.sql()),
+    )
 }

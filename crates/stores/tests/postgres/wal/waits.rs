@@ -173,9 +173,11 @@ async fn advice_fits_the_managed_service() {
         Shop::with(PostgresConfig::default(), &format!("{TABLE}; CREATE ROLE app LOGIN")).await;
     shop.url = shop.url.replace("postgres@", "app@");
     for (role, setting, grant) in [
+        ("supabase_admin", "wal_level to logical in the Supabase", "ALTER ROLE app REPLICATION"),
         ("azure_pg_admin", "wal_level to logical in the Azure", "ALTER ROLE app REPLICATION"),
         ("cloudsqlsuperuser", "cloudsql.logical_decoding to on", "ALTER ROLE app REPLICATION"),
         ("rds_replication", "rds.logical_replication to 1", "GRANT rds_replication TO app"),
+        ("neon_superuser", "Logical Replication to on", "Neon's console"),
     ] {
         shop.sql(&format!("CREATE ROLE {role}")).await;
         assert!(shop.finding("wal-settings").await.next.unwrap().contains(setting), "{role}");
