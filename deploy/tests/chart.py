@@ -9,7 +9,7 @@ import yaml
 
 Manifest = dict[str, Any]
 
-CHART = Path(__file__).resolve().parent.parent / "sendoff"
+CHART = Path(__file__).resolve().parent.parent / "helm" / "sendoff"
 EXAMPLE = CHART.parent / "example.yaml"
 
 
