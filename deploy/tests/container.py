@@ -11,11 +11,14 @@ from pathlib import Path
 
 from chart import Manifest
 
+# The data of Secrets and ConfigMaps, by name.
 Secrets = dict[str, dict[str, str]]
 
 
 def environment(container: Manifest, secrets: Secrets) -> dict[str, str]:
     variables: dict[str, str] = {}
+    for source in container.get("envFrom", []):
+        variables |= secrets[source["secretRef"]["name"]]
     for variable in container["env"]:
         if "value" in variable:
             value = re.sub(r"\$\((\w+)\)", lambda found: variables.get(found[1], found[0]), variable["value"])
@@ -26,15 +29,22 @@ def environment(container: Manifest, secrets: Secrets) -> dict[str, str]:
     return variables
 
 
-def mounts(pod: Manifest, container: Manifest, folder: Path) -> list[str]:
+def mounts(pod: Manifest, container: Manifest, secrets: Secrets, folder: Path) -> list[str]:
     volumes = {volume["name"]: volume for volume in pod["spec"]["volumes"]}
     fields = {f"metadata.annotations['{key}']": value for key, value in pod["metadata"]["annotations"].items()}
     options = []
     for mount in container["volumeMounts"]:
         source = folder / mount["name"]
-        source.mkdir()
-        for item in volumes[mount["name"]]["downwardAPI"]["items"]:
-            (source / item["path"]).write_text(fields[item["fieldRef"]["fieldPath"]])
+        volume = volumes[mount["name"]]
+        if "configMap" in volume:
+            files = secrets[volume["configMap"]["name"]]
+        else:
+            files = {item["path"]: fields[item["fieldRef"]["fieldPath"]] for item in volume["downwardAPI"]["items"]}
+        # The kubelet presents each file as a link.
+        (source / "..data").mkdir(parents=True)
+        for name, text in files.items():
+            (source / "..data" / name).write_text(text)
+            (source / name).symlink_to(f"..data/{name}")
         options += ["--ro-bind", str(source), mount["mountPath"]]
     return options
 
@@ -57,7 +67,7 @@ class Container:
         command += ["--die-with-parent", "--info-fd", str(write), "--dev", "/dev", "--proc", "/proc"]
         for path in ["/usr", "/lib", "/lib64", "/etc/hosts", "/etc/ssl/certs"]:
             command += ["--ro-bind-try", path, path]
-        command += ["--ro-bind", binary, "/sendoff", *mounts(pod, container, folder), "--remount-ro", "/"]
+        command += ["--ro-bind", binary, "/sendoff", *mounts(pod, container, secrets, folder), "--remount-ro", "/"]
         command += ["--chdir", "/", "/sendoff", *container["args"]]
         with self._log.open("w") as log:
             self._process = subprocess.Popen(command, env=variables, stdout=log, stderr=log, pass_fds=[write])

@@ -1,9 +1,8 @@
-"""Runs the rendered job and relays against real databases."""
+"""Runs the rendered job and workloads against real servers."""
 
 import json
 import os
 import re
-import socket
 import tempfile
 import threading
 import time
@@ -17,7 +16,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
-from chart import Manifest, render, run
+from chart import WORKLOADS, Manifest, free_port, render, run
 from container import Container, Secrets
 
 TOKEN = "0123456789abcdef0123456789abcdef"
@@ -34,23 +33,18 @@ def mysql(statement: str) -> None:
     run("mariadb", "--no-defaults", *login, f"--password={MYSQL.password or ''}", "-e", statement)
 
 
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return int(server.getsockname()[1])
-
-
-class Relay(Container):
+class Pod(Container):
     def __init__(self, deployment: Manifest, secrets: Secrets) -> None:
         pod = deployment["spec"]["template"]
         self.grace_seconds: int = pod["spec"]["terminationGracePeriodSeconds"]
         (self._spec,) = pod["spec"]["containers"]
         super().__init__(pod, self._spec, secrets)
 
-    def get(self, port: str, path: str, token: str = "") -> tuple[int, str]:
-        """Requests a path on a named port. The status is 0 if nothing listens."""
+    def request(self, port: str, path: str, token: str = "", body: bytes | None = None) -> tuple[int, str]:
+        """Requests a path on a named port, with POST if there is a body. The status is 0 if nothing listens."""
         (number,) = (entry["containerPort"] for entry in self._spec["ports"] if entry["name"] == port)
         headers = {"Authorization": f"Bearer {token}"} if token else {}
-        request = urllib.request.Request(f"http://127.0.0.1:{number}{path}", headers=headers)
+        request = urllib.request.Request(f"http://127.0.0.1:{number}{path}", body, headers)
         try:
             with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=30) as response:
                 return response.status, response.read().decode()
@@ -60,13 +54,13 @@ class Relay(Container):
             return 0, ""
 
     def probe(self, name: str) -> int:
-        return self.get(**self._spec[f"{name}Probe"]["httpGet"])[0]
+        return self.request(**self._spec[f"{name}Probe"]["httpGet"])[0]
 
 
 class Pods(unittest.TestCase):
     def setUp(self) -> None:
         self.name = f"chart_{uuid.uuid4().hex}"
-        self.relays: list[Relay] = []
+        self.pods: list[Pod] = []
         self.received: list[bytes] = []
         received, ended = self.received, threading.Event()
 
@@ -84,7 +78,8 @@ class Pods(unittest.TestCase):
         threading.Thread(target=server.serve_forever).start()
         for cleanup in [server.server_close, server.shutdown, ended.set]:
             self.addCleanup(cleanup)
-        self.config = f'to = "http://127.0.0.1:{server.server_port}/"\n'
+        self.webhook = f"http://127.0.0.1:{server.server_port}/"
+        self.config = f'to = "{self.webhook}"\n'
 
         postgres(f"CREATE DATABASE {self.name}")
         self.addCleanup(postgres, f"DROP DATABASE {self.name} WITH (FORCE)")
@@ -103,24 +98,28 @@ class Pods(unittest.TestCase):
             self.assertEqual(container.wait(120), 0, container.log())
             self.assertNotIn("SENDOFF_", container.log())
 
-    def start_relay(self, **values: Any) -> Relay:
-        relay = Relay(self.render(**values)["Deployment"], self.secrets)
-        self.addCleanup(relay.remove)
-        self.relays.append(relay)
-        self.wait_until(lambda: relay.probe("readiness") == 200)
-        self.assertNotIn("SENDOFF_", relay.log())
-        return relay
+    def start(self, deployment: str, **values: Any) -> Pod:
+        pod = Pod(self.render(**values)[deployment], self.secrets)
+        self.addCleanup(pod.remove)
+        self.pods.append(pod)
+        self.wait_until(lambda: pod.probe("readiness") == 200)
+        self.assertEqual(pod.probe("liveness"), 200)
+        self.assertNotIn("SENDOFF_", pod.log())
+        return pod
 
-    def stop(self, relay: Relay) -> None:
-        self.relays.remove(relay)
-        relay.terminate()
-        self.assertEqual(relay.wait(relay.grace_seconds), 0, relay.log())
+    def start_relay(self, **values: Any) -> Pod:
+        return self.start("Deployment", **values)
+
+    def stop(self, pod: Pod) -> None:
+        self.pods.remove(pod)
+        pod.terminate()
+        self.assertEqual(pod.wait(pod.grace_seconds), 0, pod.log())
 
     def wait_until(self, condition: Callable[[], bool]) -> None:
         deadline = time.monotonic() + 90
         while not condition():
-            if time.monotonic() > deadline or not all(relay.is_running() for relay in self.relays):
-                self.fail("\n".join(relay.log() for relay in self.relays))
+            if time.monotonic() > deadline or not all(pod.is_running() for pod in self.pods):
+                self.fail("\n".join(pod.log() for pod in self.pods))
             time.sleep(0.1)
 
     def deliver(self, body: str) -> None:
@@ -186,9 +185,52 @@ class Pods(unittest.TestCase):
         self.migrate()
         relay = self.start_relay()
         port = self.render()["Service"]["spec"]["ports"][0]["targetPort"]
-        self.assertIn('type="password"', relay.get(port, "/console")[1])
-        self.assertEqual(relay.get(port, "/v1/status")[0], 401)
-        self.assertEqual(relay.get(port, "/v1/status", TOKEN)[0], 200)
+        self.assertIn('type="password"', relay.request(port, "/console")[1])
+        self.assertEqual(relay.request(port, "/v1/status")[0], 401)
+        self.assertEqual(relay.request(port, "/v1/status", TOKEN)[0], 200)
+
+    def test_the_console_works_under_a_prefix(self) -> None:
+        self.migrate()
+        relay = self.start_relay(env={"SENDOFF_ADMIN_BASE_PATH": "/sendoff"})
+        self.assertIn('"/sendoff/console', relay.request("http", "/sendoff")[1])
+        self.assertEqual(relay.request("http", "/sendoff/v1/status", TOKEN)[0], 200)
+        self.assertNotEqual(relay.request("http", "/sendoff/metrics")[0], 200)
+
+    def test_each_consumer_gets_the_message(self) -> None:
+        stream = f"{os.environ['SENDOFF_TEST_NATS_URL']}/{self.name}"
+        self.config = f'to = "{stream}?create=true"'
+        self.migrate()
+        run("sendoff", "send", "--store", self.store, "--topic", "orders.placed", "a tent")
+        relay = self.start_relay()
+        self.wait_until(lambda: "messages_settled_total 1" in relay.request("http", "/metrics")[1])
+        self.secrets["mail"] = {"SENDOFF_CONSUME_FROM": stream, "SENDOFF_CONSUME_TO": self.webhook}
+        consumers = {"billing": {"env": self.secrets["mail"]}, "mail": {"envFrom": [{"secretRef": {"name": "mail"}}]}}
+        pods = [self.start(f"Deployment-consume-{name}", consumers=consumers) for name in consumers]
+        self.wait_until(lambda: self.received == [b"a tent"] * 2)
+        # A rolling update waits for the standby to be ready.
+        pods.append(self.start("Deployment-consume-billing", consumers=consumers))
+        for pod in pods:
+            self.assertEqual(pod.request("http", "/metrics")[0], 200)
+            self.stop(pod)
+
+    def test_serve_creates_a_barrier_and_can_drop_the_console(self) -> None:
+        self.migrate()
+        token = self.secrets["sendoff"]["clients"] = TOKEN[::-1]
+        env = {"SENDOFF_SERVE_CALLBACK_SECRET": "s" * 32, "SENDOFF_ADMIN_OPERATOR_TOKENS": ""}
+        pod = self.start("Deployment-serve", serve=WORKLOADS["serve"] | {"env": env})
+        self.assertEqual(pod.request("http", "/v1/barriers", token, b'{"members": ["a"]}')[0], 201)
+        self.assertNotEqual(pod.request("http", "/v1/status", TOKEN)[0], 200)
+        self.stop(pod)
+
+    def test_hosts_migrate_and_run_a_script_from_a_config_map(self) -> None:
+        token = TOKEN[::-1]
+        self.secrets["scripts"] = {"password": POSTGRES.password or "", "clients": token}
+        self.secrets["acme-scripts"] = {"echo.lua": "function on_callback(ctx, request) return request.body end"}
+        address = f"{POSTGRES.username}@{POSTGRES.hostname}:{POSTGRES.port}/{self.name}"
+        host = WORKLOADS["host"] | {"config": WORKLOADS["host"]["config"].replace("scripts@db/scripts", address)}
+        for pod in [self.start("Deployment-host", host=host) for _ in range(2)]:
+            self.assertEqual(pod.request("http", "/v1/tenants/acme/callbacks/echo", token, b"hello"), (200, "hello"))
+            self.stop(pod)
 
     def test_alerts_use_real_metrics_of_their_own_release(self) -> None:
         self.migrate()
@@ -198,7 +240,7 @@ class Pods(unittest.TestCase):
         (endpoint,) = manifests["PodMonitor"]["spec"]["podMetricsEndpoints"]
         job = endpoint["relabelings"][0]["replacement"]
         rules = manifests["PrometheusRule"]["spec"]
-        metrics = relay.get(endpoint["port"], endpoint["path"])[1]
+        metrics = relay.request(endpoint["port"], endpoint["path"])[1]
         samples = re.findall(r"^(\w+)\{?(.*?)\}? (\S+)$", metrics, re.MULTILINE)
         used = set(re.findall(r"sendoff_\w+", json.dumps(rules)))
         self.assertLessEqual(used, set(re.findall(r"^# TYPE (\w+)", metrics, re.MULTILINE)))

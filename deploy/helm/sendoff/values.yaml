@@ -2,8 +2,20 @@ image:
   # An image built from deploy/Dockerfile. Both are required, except in a released chart.
   repository: ""
   tag: ""
+  # Replaces the tag: sha256:...
+  digest: ""
+  # Goes before the repository. If it is set, global.imageRegistry replaces it.
+  registry: ""
   pullPolicy: IfNotPresent
 
+# Choose these before the first install: they change names, and nameOverride also changes selectors.
+nameOverride: ""
+fullnameOverride: ""
+# For every object. Pods get the labels too.
+commonLabels: {}
+commonAnnotations: {}
+
+# Also accepted as replicaCount.
 replicas: 2
 
 # The text of sendoff.toml. Anyone who can list pods can read it, so keep passwords in `secrets`.
@@ -14,6 +26,25 @@ secrets: {}
 
 # Other variables. A value can include one of `secrets` as $(NAME).
 env: {}
+
+# Whole Secrets or ConfigMaps as variables, such as `- secretRef: { name: sendoff }`. `secrets` and `env` win.
+envFrom: []
+
+relay:
+  enabled: true
+
+# The other workloads inherit the top-level values and can override them: maps are merged, and the rest is replaced.
+# They do not inherit service, ingress or topologySpreadConstraints.
+# `sendoff consume`, by consumer name. Each needs SENDOFF_CONSUME_FROM and SENDOFF_CONSUME_TO.
+consumers: {}
+# `sendoff serve`. The barrier API needs SENDOFF_SERVE_TOKENS.
+serve:
+  enabled: false
+# `sendoff host`. It needs a token, such as SENDOFF_HOST_TOKENS, and an outbox that no relay reads.
+host:
+  enabled: false
+  # The text of host.toml, without [http].
+  config: ""
 
 migration:
   # Turn this off if your application's migrations create Sendoff's tables.
@@ -35,14 +66,32 @@ listen:
   address: 0.0.0.0
   port: 9464
 
-# Sets relay.cancel_after. The termination grace period is 20 seconds longer.
+service:
+  type: ClusterIP
+  # Also: port (listen.port by default), nodePort and sessionAffinity.
+  annotations: {}
+  labels: {}
+
+ingress:
+  enabled: false
+  className: ""
+  annotations: {}
+  # Such as `- { host: ops.example.com, paths: [{ path: /console }] }`. The path / would expose /metrics.
+  hosts: []
+  tls: []
+
+# Timings and thresholds, such as `periodSeconds: 30`.
+livenessProbe: {}
+readinessProbe: {}
+
+# Sets cancel_after of relays and consumers. The termination grace period is 20 seconds longer.
 cancelAfterSeconds: 10
 
 podDisruptionBudget:
   enabled: true
   maxUnavailable: 1
 
-# A PodMonitor and a PrometheusRule with alerts.yaml. They need the Prometheus Operator.
+# PodMonitors for relays and consumers, and a PrometheusRule with alerts.yaml. They need the Prometheus Operator.
 monitoring:
   enabled: false
   # The labels that your Prometheus selects them by, such as `release: kube-prometheus-stack`.
@@ -66,8 +115,16 @@ securityContext:
   capabilities:
     drop: [ALL]
 
-# Copied to the pods of both the relays and the job. The service account must already exist.
+serviceAccount:
+  # The migration hook then gets a temporary account, named like its job, with the same annotations.
+  create: false
+  name: ""
+  annotations: {}
+  automount: false
+# Replaces serviceAccount.name. In a workload, it names an existing account for that workload alone.
 serviceAccountName: ""
+
+# Copied to every pod, including the job's. imagePullSecrets defaults to global.imagePullSecrets.
 imagePullSecrets: []
 podAnnotations: {}
 podLabels: {}
