@@ -17,5 +17,6 @@ COPY --from=unpack /sendoff/LICENSE-* /usr/share/doc/sendoff/
 USER 10001
 RUN sendoff --version
 WORKDIR /var/lib/sendoff
+HEALTHCHECK --interval=10s --start-period=30s CMD ["sendoff", "health"]
 ENTRYPOINT ["sendoff"]
 CMD ["relay"]

@@ -304,12 +304,22 @@ need_actionlint() {
 
 missing_chart_packages() {
     has bwrap || echo bubblewrap
+    has wget || echo wget
     has promtool || echo prometheus
+}
+
+# This build reports no version, so the package's record is checked.
+need_compose() {
+    local folder=$SENDOFF_TEST_TOOLS/compose version=5.5.1
+    ! compgen -G "$folder/conda-meta/docker-compose-$version-*.json" >/dev/null || return 0
+    has micromamba || die "install micromamba, which provides Docker Compose"
+    install_with "Docker Compose $version" micromamba create -y -p "$folder" -c conda-forge "docker-compose=$version"
 }
 
 need_chart_tools() {
     local folder=$SENDOFF_TEST_TOOLS/helm version=4.2.0
     need_packages chart
+    need_compose
     need_python_tools chart kubernetes-validate==1.37.0
     [[ $("$folder/bin/helm" version --short 2>/dev/null) != *"$version"* ]] || return 0
     has micromamba || die "install micromamba, which provides Helm"
