@@ -1,0 +1,52 @@
+package sendoff;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.util.UUID;
+
+/** The input rules that all clients share. */
+final class Check {
+    static final int BODY_BYTES_MAX = 16 << 20;
+
+    private Check() {}
+
+    static void that(boolean holds, String otherwise) {
+        if (!holds) throw new SendoffException("invalid", otherwise);
+    }
+
+    static void size(String what, long size, int limit) {
+        if (size > limit) throw new SendoffException("too_large", "the " + what + " has more than " + limit + " bytes");
+    }
+
+    static byte[] utf8(String what, String text) {
+        that(text != null && UTF_8.newEncoder().canEncode(text), "the " + what + " is null or has an unpaired surrogate");
+        return text.getBytes(UTF_8);
+    }
+
+    /** Other types are refused because their toString() may differ between runs. */
+    static String text(String what, Object value, int bytesMax) {
+        that(value instanceof String || value instanceof UUID || value instanceof Long || value instanceof Integer,
+            "the " + what + " must be a String, UUID, Long or Integer");
+        String text = value.toString();
+        that(text.indexOf(0) < 0, "the " + what + " has a NUL");
+        size(what, utf8(what, text).length, bytesMax);
+        return text;
+    }
+
+    static String filled(String what, Object value) {
+        String text = text(what, value, 1024);
+        that(!text.isEmpty(), "the " + what + " is empty");
+        return text;
+    }
+
+    static String name(String what, Object value) {
+        String name = text(what, value, 255);
+        that(name.matches("\\P{Cc}+"), "the " + what + " is empty or has a control character");
+        return name;
+    }
+
+    static String topic(String topic) {
+        that(!name("topic", topic).startsWith("$sendoff."), "topics that begin with $sendoff. are reserved");
+        return topic;
+    }
+}

@@ -1,0 +1,55 @@
+package sendoff;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.sql.Connection;
+import java.sql.PreparedStatement;
+import java.sql.ResultSet;
+import java.sql.SQLException;
+import java.util.ArrayList;
+import java.util.List;
+import sendoff.Transactions.Call;
+import sendoff.Transactions.Work;
+
+/** Runs statements, in which {@code sendoff.} stands for the configured schema. */
+record Database(Connection connection, String schema, boolean isPostgres) {
+    static Database of(Connection connection, String schema) throws SQLException {
+        String product = connection.getMetaData().getDatabaseProductName();
+        Check.that(List.of("PostgreSQL", "MySQL", "MariaDB").contains(product), product + " is not supported");
+        return new Database(connection, schema, product.equals("PostgreSQL"));
+    }
+
+    static <T> T unchecked(Work<T, SQLException> work) {
+        try {
+            return work.run();
+        } catch (SQLException error) {
+            throw SendoffException.of(error);
+        }
+    }
+
+    /** MySQL's text columns are binary. */
+    static String text(ResultSet row, int column) throws SQLException {
+        return row.getObject(column) instanceof byte[] bytes ? new String(bytes, UTF_8) : row.getString(column);
+    }
+
+    int update(String sql, Object... values) throws SQLException {
+        return run(sql, values, PreparedStatement::executeUpdate);
+    }
+
+    <T> List<T> query(String sql, Call<ResultSet, T> read, Object... values) throws SQLException {
+        return run(sql, values, statement -> {
+            var found = new ArrayList<T>();
+            try (var rows = statement.executeQuery()) {
+                while (rows.next()) found.add(read.on(rows));
+            }
+            return found;
+        });
+    }
+
+    private <T> T run(String sql, Object[] values, Call<PreparedStatement, T> execute) throws SQLException {
+        try (var statement = connection.prepareStatement(sql.replace("sendoff.", '"' + schema + "\"."))) {
+            for (int index = 0; index < values.length; index++) statement.setObject(index + 1, values[index]);
+            return execute.on(statement);
+        }
+    }
+}

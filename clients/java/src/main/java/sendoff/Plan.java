@@ -1,0 +1,56 @@
+package sendoff;
+
+import java.time.Duration;
+import java.util.Map;
+import java.util.TreeMap;
+
+/** The options of a new barrier. Each method changes this plan and returns it. */
+public final class Plan {
+    private static final Duration DEADLINE_MAX = Duration.ofHours(167);
+    final Map<String, Object> options = new TreeMap<>();
+
+    /** The topic that gets a message when the barrier completes. */
+    public Plan continueWith(String topic) {
+        return set("continue_with", Check.topic(topic));
+    }
+
+    /** JSON for the continuation to read with {@link Barrier#status}. */
+    public Plan state(String json) {
+        Check.size("state", Check.utf8("state", json).length, 256 << 10);
+        return set("state", Json.parse(json));
+    }
+
+    /** Marks the barrier as overdue after this long, and keeps waiting. */
+    public Plan deadline(Duration wait) {
+        Check.that(wait.compareTo(Duration.ZERO) > 0 && wait.compareTo(DEADLINE_MAX) <= 0, "the deadline must be within 167 hours");
+        return set("deadline_s", wait.minusNanos(1).toSeconds() + 1);
+    }
+
+    /** Sets a deadline at which the barrier continues without its missing members. */
+    public Plan continueAfter(Duration wait) {
+        return deadline(wait).set("on_deadline", "continue");
+    }
+
+    public Plan atLeast(int members) {
+        Check.that(members > 0, "atLeast must be positive");
+        return set("at_least", members);
+    }
+
+    public Plan countingSuccessful() {
+        return set("counting", "successful");
+    }
+
+    public Plan firstFailureEnds() {
+        return set("first_failure_ends", true);
+    }
+
+    /** Lets the barrier grow. It cannot complete until it is sealed. */
+    public Plan unsealed() {
+        return set("sealed", false);
+    }
+
+    private Plan set(String name, Object value) {
+        options.put(name, value);
+        return this;
+    }
+}

@@ -1,0 +1,33 @@
+package sendoff;
+
+import java.sql.SQLException;
+
+/** Every error of this library. It never quotes a body or a secret. */
+public final class SendoffException extends RuntimeException {
+    private static final long serialVersionUID = 1;
+    private final String code;
+
+    public SendoffException(String code, String detail) {
+        super(code + ": " + detail);
+        this.code = code;
+    }
+
+    /** Throw this in a webhook's handler to have the message quarantined instead of retried. */
+    public static SendoffException reject(String reason) {
+        return new SendoffException("rejected", reason);
+    }
+
+    /** Stable, unlike the text. For {@code database}, the cause is an {@link SQLException}. */
+    public String code() {
+        return code;
+    }
+
+    static SendoffException of(SQLException error) {
+        // Servers quote values in data and constraint errors, and after the first line of any other.
+        String state = String.valueOf(error.getSQLState());
+        String text = state.matches("2[23].*") ? "a value was refused" : String.valueOf(error.getMessage()).split("\n", 2)[0];
+        var wrapped = new SendoffException("database", text + " (SQLSTATE " + state + ")");
+        wrapped.initCause(new SQLException(text, error.getSQLState(), error.getErrorCode()));
+        return wrapped;
+    }
+}

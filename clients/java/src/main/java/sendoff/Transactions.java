@@ -1,0 +1,28 @@
+package sendoff;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+
+/** Where {@link Sendoff} finds the application's transaction. */
+public interface Transactions {
+    @FunctionalInterface
+    interface Call<A, T> {
+        T on(A argument) throws SQLException;
+    }
+
+    @FunctionalInterface
+    interface Work<T, E extends Exception> {
+        T run() throws E;
+    }
+
+    <T> T read(Call<Connection, T> call) throws SQLException;
+
+    /** Throws {@code no_transaction} unless the call would commit with the application's writes. */
+    <T> T write(Call<Connection, T> call) throws SQLException;
+
+    /** Runs work in a transaction that cannot commit if the work throws. */
+    <T, E extends Exception> T atomically(Work<T, E> work) throws E;
+
+    /** Throws if the current transaction is known to commit after an exception. */
+    default void requireRollbackOnException() {}
+}

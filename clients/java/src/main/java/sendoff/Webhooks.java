@@ -1,0 +1,139 @@
+package sendoff;
+
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.IOException;
+import java.io.InputStream;
+import java.net.URLDecoder;
+import java.net.URLEncoder;
+import java.nio.ByteBuffer;
+import java.nio.charset.CharacterCodingException;
+import java.security.GeneralSecurityException;
+import java.security.MessageDigest;
+import java.time.Instant;
+import java.util.Arrays;
+import java.util.Base64;
+import java.util.HashMap;
+import java.util.HexFormat;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import javax.crypto.Mac;
+import javax.crypto.spec.SecretKeySpec;
+
+/** Verifies and decodes webhook requests, as specified in docs/reference/deliveries.md. Thread-safe. */
+public final class Webhooks {
+    private static final String ENCODED_NAME = "sendoff-header-";
+    private static final int TOLERANCE_SECONDS = 300;
+    private final List<SecretKeySpec> keys;
+
+    /** Takes the relay's secrets, separated by commas or whitespace. */
+    public Webhooks(String secrets) {
+        keys = words(secrets == null ? "" : secrets.replace(',', ' ')).stream().map(Webhooks::key).toList();
+        Check.that(!keys.isEmpty() && keys.size() <= 8, "there must be 1 to 8 webhook secrets");
+    }
+
+    /** Passes a verified request to the handler and returns the HTTP status. Exceptions other than a rejection propagate. */
+    public <E extends Exception> int receive(Map<String, List<String>> headers, InputStream body, Sendoff.Handler<E> handler)
+            throws E, IOException {
+        byte[] bytes = body.readNBytes(Check.BODY_BYTES_MAX + 1);
+        if (bytes.length > Check.BODY_BYTES_MAX) return 413;
+        Message message;
+        try {
+            message = verify(headers, bytes);
+        } catch (SendoffException error) {
+            return refuse(error.code().equals("signature") ? 401 : 400, "a request", error);
+        }
+        try {
+            handler.apply(message);
+            return 204;
+        } catch (SendoffException error) {
+            if (!error.code().equals("rejected")) throw error;
+            return refuse(422, message, error);
+        }
+    }
+
+    /** Returns the request's message, or throws {@code signature} or {@code corrupt}. A null body counts as empty. */
+    public Message verify(Map<String, List<String>> headers, byte[] body) {
+        return verify(headers, body == null ? new byte[0] : body, Instant.now().getEpochSecond());
+    }
+
+    Message verify(Map<String, List<String>> request, byte[] body, long now) {
+        var headers = new HashMap<String, String>();
+        request.forEach((name, values) -> headers.put(name.toLowerCase(Locale.ROOT), String.join(", ", values)));
+        String id = headers.getOrDefault("webhook-id", "");
+        String timestamp = headers.getOrDefault("webhook-timestamp", "");
+        var given = words(headers.get("webhook-signature"));
+        if (keys.stream().map(key -> sign(key, id + "." + timestamp + ".", body))
+                .noneMatch(expected -> given.stream().anyMatch(one -> MessageDigest.isEqual(expected, one.getBytes(UTF_8))))) {
+            throw new SendoffException("signature", "the request is not signed with any of the secrets");
+        }
+        if (!timestamp.matches("[0-9]{1,18}") || Math.abs(now - Long.parseLong(timestamp)) > TOLERANCE_SECONDS) {
+            throw new SendoffException("signature", "the timestamp is more than " + TOLERANCE_SECONDS + " s off; check the clocks");
+        }
+        Message message = decode(headers, body);
+        // Only webhook-id is signed. Without this check, a replay could get past the inbox under another id.
+        if (!id.equals(webhookId(message))) throw new SendoffException("corrupt", "webhook-id does not match the source and id");
+        return message;
+    }
+
+    private static int refuse(int status, Object what, SendoffException error) {
+        System.getLogger("sendoff").log(System.Logger.Level.WARNING, "refused " + what + ": " + error.getMessage());
+        return status;
+    }
+
+    private static SecretKeySpec key(String secret) {
+        boolean isBase64 = secret.matches("whsec_[A-Za-z0-9+/]+={0,2}") && secret.substring(6).length() % 4 == 0;
+        byte[] key = isBase64 ? Base64.getDecoder().decode(secret.substring(6)) : new byte[0];
+        Check.that(key.length >= 24 && key.length <= 64, "a webhook secret is not whsec_ followed by 24 to 64 bytes in Base64");
+        return new SecretKeySpec(key, "HmacSHA256");
+    }
+
+    private static byte[] sign(SecretKeySpec key, String prefix, byte[] body) {
+        try {
+            var mac = Mac.getInstance(key.getAlgorithm());
+            mac.init(key);
+            mac.update(prefix.getBytes(UTF_8));
+            return ("v1," + Base64.getEncoder().encodeToString(mac.doFinal(body))).getBytes(UTF_8);
+        } catch (GeneralSecurityException error) {
+            throw new IllegalStateException("every JDK supports HmacSHA256", error);
+        }
+    }
+
+    private static String webhookId(Message message) {
+        return URLEncoder.encode(message.source().replace("%", "%25").replace("/", "%2F") + "/" + message.id(), UTF_8)
+            .replace("+", "%20").replace("*", "%2A").replace(".", "%2E").replace("%7E", "~").replace("%2F", "/").replace("%3A", ":");
+    }
+
+    private static Message decode(Map<String, String> headers, byte[] body) {
+        try {
+            var own = new HashMap<String, String>();
+            for (String name : words(headers.get("sendoff-headers"))) own.put(name, read(headers, name.toLowerCase(Locale.ROOT)));
+            for (String name : headers.keySet()) {
+                if (!name.startsWith(ENCODED_NAME)) continue;
+                own.put(utf8(HexFormat.of().parseHex(name.substring(ENCODED_NAME.length()))), read(headers, name));
+            }
+            return new Message(read(headers, "sendoff-id"), read(headers, "sendoff-source"), read(headers, "sendoff-topic"),
+                headers.containsKey("sendoff-key") ? read(headers, "sendoff-key") : null, own, body, null);
+        } catch (CharacterCodingException | IllegalArgumentException error) {
+            throw new SendoffException("corrupt", "cannot decode a header");
+        }
+    }
+
+    private static String read(Map<String, String> headers, String name) throws CharacterCodingException {
+        String value = headers.get(name);
+        if (value == null || !value.matches("\\p{ASCII}*")) throw new SendoffException("corrupt", name + " is missing or not ASCII");
+        if (!words(headers.get("sendoff-encoded")).contains(name)) return value;
+        // Through Latin-1, because URLDecoder would replace malformed UTF-8.
+        return utf8(URLDecoder.decode(value.replace("+", "%2B"), ISO_8859_1).getBytes(ISO_8859_1));
+    }
+
+    private static String utf8(byte[] bytes) throws CharacterCodingException {
+        return UTF_8.newDecoder().decode(ByteBuffer.wrap(bytes)).toString();
+    }
+
+    private static List<String> words(String text) {
+        return text == null || text.isBlank() ? List.of() : Arrays.asList(text.strip().split("\\s+"));
+    }
+}

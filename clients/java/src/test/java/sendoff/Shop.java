@@ -1,0 +1,78 @@
+package sendoff;
+
+import jakarta.persistence.Entity;
+import jakarta.persistence.Id;
+import java.io.IOException;
+import java.io.InputStream;
+import java.util.concurrent.Callable;
+import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
+import org.springframework.http.ResponseEntity;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.transaction.annotation.Transactional;
+import org.springframework.transaction.event.TransactionPhase;
+import org.springframework.transaction.event.TransactionalEventListener;
+import org.springframework.util.MultiValueMap;
+import org.springframework.web.bind.annotation.PostMapping;
+import org.springframework.web.bind.annotation.RequestHeader;
+import org.springframework.web.bind.annotation.RestController;
+
+/** The application under test. The manual quotes it. */
+@EnableAutoConfiguration
+@RestController
+class Shop {
+    private final Sendoff sendoff;
+    private final Webhooks webhooks;
+    private final JdbcTemplate jdbc;
+
+    @Entity(name = "orders")
+    static class Order {
+        @Id
+        long id;
+        String item;
+    }
+
+    record Event(Runnable beforeCommit, Runnable afterCommit) {}
+
+    Shop(Sendoff sendoff, Webhooks webhooks, JdbcTemplate jdbc) {
+        this.sendoff = sendoff;
+        this.webhooks = webhooks;
+        this.jdbc = jdbc;
+    }
+
+    @Transactional
+    public void place(long order, String json) {
+        jdbc.update("INSERT INTO orders (id) VALUES (?)", order);
+        sendoff.send(Message.to("orders.placed").key(order).json(json));
+    }
+
+    @PostMapping("/messages")
+    public ResponseEntity<Void> receive(@RequestHeader MultiValueMap<String, String> headers, InputStream body) throws IOException {
+        int status = webhooks.receive(headers, body, message -> sendoff.handle("billing", message, this::bill));
+        return ResponseEntity.status(status).build();
+    }
+
+    void bill(Message message) {
+        jdbc.update("INSERT INTO invoices VALUES (?, ?)", message.topic(), message.body().length);
+        if (message.topic().equals("unwanted")) throw SendoffException.reject("unknown topic");
+    }
+
+    @Transactional
+    public <T> T transactional(Callable<T> work) throws Exception {
+        return work.call();
+    }
+
+    @Transactional(rollbackFor = Exception.class)
+    public <T> T rollingBack(Callable<T> work) throws Exception {
+        return work.call();
+    }
+
+    @TransactionalEventListener(phase = TransactionPhase.BEFORE_COMMIT)
+    public void before(Event event) {
+        event.beforeCommit.run();
+    }
+
+    @TransactionalEventListener
+    public void after(Event event) {
+        event.afterCommit.run();
+    }
+}

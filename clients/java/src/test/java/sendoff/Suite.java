@@ -1,0 +1,316 @@
+package sendoff;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assumptions.assumeTrue;
+import static sendoff.Database.text;
+import static sendoff.VectorsTest.refused;
+
+import jakarta.persistence.EntityManagerFactory;
+import java.io.IOException;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.Optional;
+import java.util.UUID;
+import java.util.concurrent.Callable;
+import java.util.concurrent.Executors;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.DynamicTest;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.TestFactory;
+import org.springframework.dao.DataAccessException;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.orm.jpa.SharedEntityManagerCreator;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.UnexpectedRollbackException;
+import org.springframework.transaction.annotation.Propagation;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+import org.springframework.transaction.support.TransactionTemplate;
+import sendoff.spring.SpringTransactions;
+
+/** What must hold on every database and transaction manager. */
+abstract class Suite extends Fixture {
+    Suite(String server, String driver, Manager manager, String tool) {
+        super(server, driver, manager, tool);
+    }
+
+    private static Message unique() {
+        return Message.to("t").source("shop").id(UUID.randomUUID());
+    }
+
+    private TransactionTemplate template(Propagation propagation) {
+        var template = new TransactionTemplate(context.getBean(PlatformTransactionManager.class));
+        template.setPropagationBehavior(propagation.value());
+        return template;
+    }
+
+    private void commit(Runnable work) {
+        template(Propagation.REQUIRED).executeWithoutResult(status -> work.run());
+    }
+
+    private void billAndFail(Message message) throws IOException {
+        shop.bill(message);
+        throw new IOException();
+    }
+
+    private void assertWritesAreRefused() {
+        refused("no_transaction", () -> sendoff.send(Message.to("t")));
+        refused("no_transaction", () -> sendoff.admit("billing", "shop", 1));
+        refused("no_transaction", () -> sendoff.barrier("b").seal());
+    }
+
+    private void assertAppliedOnceOnRetry(Message message) {
+        assertRows(0, "invoices");
+        assertTrue(sendoff.handle("billing", message, shop::bill));
+        assertFalse(sendoff.handle("billing", message, shop::bill));
+        assertRows(1, "invoices");
+    }
+
+    @Test
+    void theMigrationToolAppliedTheWholeSchema() throws Exception {
+        assertTrue(run(0, "migrate").contains("already"));
+    }
+
+    @Test
+    void aMessageSharesItsTransaction() {
+        template(Propagation.REQUIRED).executeWithoutResult(status -> {
+            shop.place(1, "{}");
+            template(Propagation.REQUIRES_NEW).executeWithoutResult(inner -> shop.place(2, "{}"));
+            shop.place(3, "{}");
+            status.setRollbackOnly();
+        });
+        assertRows(1, "orders", outbox, outbox + " o WHERE o.key = '2' AND source = 'shop'");
+    }
+
+    @Test
+    void writesNeedAWritableTransaction() {
+        assertWritesAreRefused();
+        template(Propagation.SUPPORTS).executeWithoutResult(status -> assertWritesAreRefused());
+        commit(() -> template(Propagation.NOT_SUPPORTED).executeWithoutResult(status -> assertWritesAreRefused()));
+        var readOnly = template(Propagation.REQUIRED);
+        readOnly.setReadOnly(true);
+        readOnly.executeWithoutResult(status -> commit(this::assertWritesAreRefused));
+    }
+
+    @Test
+    void anotherDatabasesTransactionIsRefused() {
+        var other = new DataSourceTransactionManager(admin.getDataSource());
+        new SpringTransactions(other);
+        Runnable elsewhere = () -> new TransactionTemplate(other).executeWithoutResult(status -> {
+            assertRows(0, outbox); // This binds a connection of our database to the thread.
+            assertWritesAreRefused();
+        });
+        elsewhere.run();
+        commit(elsewhere);
+    }
+
+    @Test
+    void listenersCanSendOnlyBeforeTheCommit() {
+        // Spring only logs a listener's failure, so count those that reach their end.
+        var finished = new ArrayList<SendoffException>();
+        Runnable late = () -> {
+            assertWritesAreRefused();
+            finished.add(refused("no_transaction", () -> sendoff.handle("billing", unique(), shop::bill)));
+        };
+        commit(() -> context.publishEvent(new Shop.Event(() -> sendoff.send(unique()), late)));
+        commit(() -> TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+            @Override
+            public void afterCommit() {
+                late.run();
+            }
+        }));
+        assertEquals(2, finished.size());
+        assertRows(1, outbox);
+    }
+
+    @Test
+    void jpaUpdatesPrecedeTheMessage() {
+        assumeTrue(manager == Manager.JPA);
+        var entities = SharedEntityManagerCreator.createSharedEntityManager(context.getBean(EntityManagerFactory.class));
+        jdbc.update("INSERT INTO orders VALUES (1, 'tent')");
+        // The trigger records what the order held when the message got its place in the outbox.
+        String copy = "INSERT INTO invoices SELECT item, 0 FROM orders";
+        if (isPostgres) jdbc.execute("CREATE FUNCTION spy() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN " + copy + "; RETURN NEW; END'");
+        jdbc.execute("CREATE TRIGGER spy AFTER INSERT ON " + outbox + " FOR EACH ROW " + (isPostgres ? "EXECUTE FUNCTION spy()" : copy));
+        commit(() -> {
+            entities.find(Shop.Order.class, 1L).item = "stove";
+            sendoff.send(Message.to("t").key(1L));
+        });
+        jdbc.execute("DROP TRIGGER spy" + (isPostgres ? " ON " + outbox : ""));
+        assertRows(1, "invoices WHERE topic = 'stove'");
+    }
+
+    @Test
+    void aRepeatedIdKeepsTheOtherWrites() {
+        var message = unique();
+        commit(() -> assertEquals(message.id(), sendoff.send(message)));
+        commit(() -> {
+            shop.bill(message);
+            refused("duplicate", () -> sendoff.send(message));
+            assertFalse(sendoff.sendOnce(message));
+        });
+        assertRows(1, "invoices", outbox);
+    }
+
+    @Test
+    void aCaughtDatabaseErrorFailsTheCommitAndQuotesNothing() {
+        jdbc.execute("ALTER TABLE " + outbox + " ADD CONSTRAINT picky CHECK (topic <> 'refused')");
+        assertThrows(UnexpectedRollbackException.class, () -> commit(() -> {
+            shop.place(1, "{}");
+            var error = refused("database", () -> sendoff.send(Message.to("refused").header("token", "hush")));
+            assertFalse((error + " " + error.getCause()).contains("hush"));
+        }));
+        assertRows(0, "orders", outbox);
+    }
+
+    @Test
+    void anyExceptionRollsTheHandlerBack() {
+        var message = unique();
+        Callable<Boolean> failing = () -> sendoff.handle("billing", message, this::billAndFail);
+        assertThrows(IOException.class, failing::call);
+        assertThrows(UnexpectedRollbackException.class, () -> shop.transactional(failing));
+        assertThrows(UnexpectedRollbackException.class, () -> commit(() -> assertThrows(IOException.class, failing::call)));
+        assertThrows(StackOverflowError.class, () -> sendoff.handle("billing", message, same -> {
+            throw new StackOverflowError();
+        }));
+        assertAppliedOnceOnRetry(message);
+    }
+
+    @Test
+    void admitRefusesATransactionThatCommitsOnCheckedExceptions() throws Exception {
+        Callable<Boolean> admit = () -> sendoff.admit("billing", "shop", 7L);
+        refused("invalid", () -> shop.transactional(admit));
+        assertTrue(shop.rollingBack(admit));
+        assertFalse(shop.rollingBack(admit));
+    }
+
+    @Test
+    void aHandlerThatLostItsTransactionFails() {
+        var message = unique();
+        // MySQL rolls back like this at a deadlock.
+        refused("no_transaction", () -> sendoff.handle("billing", message, same -> jdbc.execute("ROLLBACK")));
+        for (String sql : isPostgres ? List.of("SELECT 1 / 0", "COMMIT") : List.<String>of()) {
+            refused("no_transaction", () -> sendoff.handle("billing", message,
+                same -> assertThrows(DataAccessException.class, () -> jdbc.execute(sql))));
+        }
+        assertAppliedOnceOnRetry(message);
+    }
+
+    @Test
+    void concurrentDeliveriesAreAppliedOnce() throws Exception {
+        var message = unique();
+        Callable<Boolean> deliver = () -> sendoff.handle("billing", message, same -> {
+            shop.bill(same);
+            Thread.sleep(200);
+        });
+        var threads = Executors.newCachedThreadPool();
+        for (var delivery : threads.invokeAll(Collections.nCopies(4, deliver))) delivery.get();
+        threads.shutdown();
+        assertRows(1, "invoices");
+    }
+
+    @Test
+    void mySqlSweepsTheInbox() {
+        assumeTrue(!isPostgres);
+        jdbc.update("INSERT INTO sendoff_inbox (consumer, source, id, handled_at) VALUES ('sweep', 'shop', 'expired', 1)");
+        commit(() -> Stream.generate(UUID::randomUUID).limit(2000).forEach(id -> sendoff.admit("sweep", "shop", id)));
+        assertRows(2000, "sendoff_inbox WHERE consumer = 'sweep'");
+    }
+
+    @Test
+    void plainJdbc() throws Exception {
+        try (var connection = jdbc.getDataSource().getConnection()) {
+            var plain = Sendoff.on(connection, "shop");
+            var message = unique();
+            refused("no_transaction", () -> plain.send(message));
+            assertThrows(IOException.class, () -> plain.handle("billing", message, same -> {
+                plain.send(same);
+                throw new IOException();
+            }));
+            assertTrue(plain.handle("billing", message, plain::send));
+            assertTrue(connection.getAutoCommit());
+            connection.setAutoCommit(false);
+            plain.send(unique());
+            refused("duplicate", () -> plain.send(message));
+            assertRows(1, outbox);
+            connection.commit();
+            assertRows(2, outbox);
+        }
+    }
+
+    @Test
+    void theRelayDeliversAnyBody() throws Exception {
+        commit(() -> {
+            sendoff.send(Message.to("empty"));
+            sendoff.send(Message.to("binary").body(new byte[] {0, -1, -128}));
+            sendoff.send(Message.to("form").header("content-type", "application/x-www-form-urlencoded").body("a=%20".getBytes(UTF_8)));
+            sendoff.send(Message.to("unwanted"));
+        });
+        relay(3);
+        assertEquals(List.of(0, 3, 5), jdbc.queryForList("SELECT size FROM invoices ORDER BY size", Integer.class));
+        assertRows(1, outbox + " WHERE quarantined_at IS NOT NULL");
+    }
+
+    @Test
+    void aBarrierContinuesOnce() throws Exception {
+        var barrier = sendoff.barrier(UUID.randomUUID());
+        String odd = "pan 12\" \\ \ud83c\udfaa";
+        refused("not_found", barrier::results);
+        commit(() -> {
+            barrier.create(List.of(1L), new Plan().continueWith("done").state("[7]").continueAfter(Duration.ofHours(1)).unsealed());
+            barrier.grow(List.of(odd));
+            barrier.seal();
+            if (isPostgres) refused("unknown_member", () -> barrier.ack("stranger", Outcome.success()));
+            barrier.ack(1, new Outcome(true, null, "[8]"));
+            barrier.ack(odd, Outcome.failure(odd));
+            assertEquals(isPostgres ? Optional.of(new Barrier.Reply(true, true)) : Optional.empty(), barrier.ack(1, Outcome.success()));
+            sendoff.barrier(2).create(List.of(1, 2), new Plan().continueWith("done").atLeast(1).countingSuccessful().firstFailureEnds());
+            sendoff.barrier(2).cancel();
+        });
+        relay(0);
+        assertRows(1, "invoices WHERE topic = 'done'");
+        assertEquals("[7]", barrier.status().orElseThrow().stateValue());
+        assertEquals("cancelled", sendoff.barrier(2).status().orElseThrow().state());
+        assertEquals(List.of(new Barrier.Result("1", "ok", null, "[8]"), new Barrier.Result(odd, "failed", odd, null)), barrier.results());
+    }
+
+    /** Sends a message, reads one value of its row, and rolls back. */
+    private String stored(Message message, String expression) {
+        return template(Propagation.REQUIRED).execute(status -> {
+            status.setRollbackOnly();
+            sendoff.send(message);
+            return jdbc.queryForObject("SELECT " + expression + " FROM " + outbox + " o", (row, number) -> text(row, 1));
+        });
+    }
+
+    @TestFactory
+    Stream<DynamicTest> messageVectors() throws IOException {
+        return VectorsTest.each("messages", vector -> {
+            var message = VectorsTest.message(vector.get("message"), vector.at("/message/body").asText().getBytes(UTF_8));
+            if (message.body().length == Check.BODY_BYTES_MAX) {
+                message.checked(); // It exceeds MariaDB's default packet size.
+                return;
+            }
+            assertEquals(message.id() + message.source() + message.topic(), stored(message, "CONCAT(id, source, topic)"));
+            assertEquals(message.key(), stored(message, "o.key"));
+            assertEquals(message.text(), stored(message, "body"));
+            assertEquals(VectorsTest.JSON.valueToTree(message.headers()), VectorsTest.JSON.readTree(stored(message, "headers")));
+        });
+    }
+
+    @TestFactory
+    Stream<DynamicTest> timeVectors() throws IOException {
+        String microseconds = isPostgres ? "(extract(epoch FROM due_at) * 1000000)::bigint" : "due_at";
+        return VectorsTest.each("times", vector -> {
+            var message = unique().dueAt(Instant.parse(vector.get("time").asText()));
+            assertEquals(vector.path("microseconds").asText(), stored(message, microseconds));
+        }).filter(test -> test.getDisplayName().matches(".*T.*[Z+-].*")); // An Instant cannot lack a zone.
+    }
+}

@@ -1,0 +1,110 @@
+package sendoff;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.node.TextNode;
+import java.io.File;
+import java.io.IOException;
+import java.util.HashMap;
+import java.util.HexFormat;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.DynamicTest;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.TestFactory;
+import org.junit.jupiter.api.function.Executable;
+import org.junit.jupiter.api.function.ThrowingConsumer;
+
+/** The rules that all clients share. Messages and times need a database, so they are in {@link Suite}. */
+class VectorsTest {
+    static final ObjectMapper JSON = new ObjectMapper();
+
+    static JsonNode vectors(String group) throws IOException {
+        return expand(JSON.readTree(new File("../vectors.json")).get(group));
+    }
+
+    private static JsonNode expand(JsonNode node) {
+        if (node.has("repeat")) return new TextNode(node.get("repeat").asText().repeat(node.get("times").asInt()));
+        if (node.isArray()) node.forEach(VectorsTest::expand);
+        node.properties().forEach(field -> field.setValue(expand(field.getValue())));
+        return node;
+    }
+
+    static SendoffException refused(String code, Executable call) {
+        var error = assertThrows(SendoffException.class, call);
+        assertEquals(code, error.code(), error.getMessage());
+        return error;
+    }
+
+    static Stream<DynamicTest> each(String group, ThrowingConsumer<JsonNode> test) throws IOException {
+        return DynamicTest.stream(vectors(group).iterator(), vector -> vector.elements().next().asText(), vector -> {
+            if (vector.path("valid").asBoolean(!vector.has("error"))) test.accept(vector);
+            else refused(vector.path("error").asText("signature"), () -> test.accept(vector));
+        });
+    }
+
+    static Message message(JsonNode given, byte[] body) {
+        var headers = new HashMap<String, String>();
+        given.path("headers").forEachEntry((name, value) -> headers.put(name, value.asText()));
+        return new Message(given.get("id").asText(), given.get("source").asText(), given.get("topic").asText(),
+            given.path("key").textValue(), headers, body, null);
+    }
+
+    @TestFactory
+    Stream<DynamicTest> outcomes() throws IOException {
+        return each("outcomes", vector -> {
+            JsonNode given = vector.get("outcome");
+            String result = given.has("result") ? given.get("result").toPrettyString() : null;
+            var fields = new Outcome(given.get("ok").asBoolean(), given.path("error").textValue(), result).fields();
+            String error = (String) fields.getOrDefault("error", "");
+            assertEquals(vector.at("/stored/bytes").asInt(), error.getBytes(UTF_8).length);
+            assertTrue(error.endsWith(vector.at("/stored/ends").asText()));
+            assertEquals(vector.at("/stored/result").asBoolean(), fields.containsKey("result"));
+        });
+    }
+
+    @TestFactory
+    Stream<DynamicTest> secrets() throws IOException {
+        return each("secrets", vector -> new Webhooks(vector.get("text").asText()));
+    }
+
+    @TestFactory
+    Stream<DynamicTest> signatures() throws IOException {
+        return each("signatures", vector -> {
+            var headers = new HashMap<>(Map.of("sendoff-source", List.of("shop"), "sendoff-topic", List.of("t")));
+            headers.put("sendoff-id", List.of(vector.get("id").asText().replace("shop/", "")));
+            for (String name : List.of("id", "timestamp", "signature")) headers.put("webhook-" + name, List.of(vector.get(name).asText()));
+            byte[] body = HexFormat.of().parseHex(vector.get("body_hex").asText());
+            new Webhooks(vector.get("secrets").asText()).verify(headers, body, vector.get("now").asLong());
+        });
+    }
+
+    @TestFactory
+    Stream<DynamicTest> deliveries() throws IOException {
+        return each("deliveries", vector -> {
+            var headers = new HashMap<String, List<String>>();
+            vector.get("headers").forEachEntry((name, value) -> headers.put(name.toUpperCase(Locale.ROOT), List.of(value.asText())));
+            byte[] body = HexFormat.of().parseHex(vector.get("body_hex").asText());
+            var message = new Webhooks(vectors("secret").asText()).verify(headers, body, vectors("now").asLong());
+            assertEquals(message(vector.get("message"), body), message);
+        });
+    }
+
+    @Test
+    void badInputIsRefusedWithoutBeingQuoted() {
+        for (String json : List.of("", "1,\"ok\":false", "[1,]", "[,1]", "[1 2]", "{1:2}", "{\"a\"}", "[}", "[", "01", "hush")) {
+            assertFalse(refused("invalid", () -> new Plan().state(json)).getMessage().contains("hush"));
+        }
+        assertFalse(refused("invalid", () -> new Webhooks("whsec_hush")).getMessage().contains("hush"));
+        refused("invalid", () -> Message.to("t").key(new Object()));
+        refused("invalid", () -> Message.to("t").json("\ud800"));
+    }
+}
