@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
-	"database/sql"
 	"encoding/base64"
 	"io"
 	"log"
@@ -13,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
 )
 
 // isGenuine verifies a Standard Webhooks signature that is at most five minutes old.
@@ -34,7 +35,7 @@ func isGenuine(key []byte, header http.Header, body []byte) bool {
 	return false
 }
 
-func receive(db *sql.DB, key []byte, request *http.Request) int {
+func receive(db *pgxpool.Pool, key []byte, request *http.Request) int {
 	const bodyBytesMax = 1 << 20
 	body, err := io.ReadAll(io.LimitReader(request.Body, bodyBytesMax+1))
 	switch {
@@ -57,7 +58,7 @@ func receive(db *sql.DB, key []byte, request *http.Request) int {
 	return http.StatusInternalServerError
 }
 
-func serve(db *sql.DB, port string) error {
+func serve(db *pgxpool.Pool, port string) error {
 	key, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(os.Getenv("WEBHOOK_SECRET"), "whsec_"))
 	if err != nil || len(key) == 0 {
 		log.Fatal("set WEBHOOK_SECRET to the relay's secret")
@@ -70,11 +71,10 @@ func serve(db *sql.DB, port string) error {
 }
 
 func main() {
-	db, err := sql.Open("postgres", os.Getenv("DATABASE_URL"))
+	db, err := pgxpool.New(context.Background(), os.Getenv("DATABASE_URL"))
 	if err != nil {
 		log.Fatal(err)
 	}
-	db.SetMaxOpenConns(8)
 	switch arguments := os.Args[1:]; {
 	case len(arguments) >= 2 && arguments[0] == "send":
 		err = send(context.Background(), db, arguments[1], arguments[2:])

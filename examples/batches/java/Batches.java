@@ -1,23 +1,33 @@
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
+import java.time.Duration;
+import java.util.List;
+import sendoff.Message;
+import sendoff.Outcome;
+import sendoff.Plan;
+import sendoff.Sendoff;
+import sendoff.SendoffException;
 
 /** Sends a batch of documents, prints each once, and writes a report when all are done. */
 final class Batches {
+    private final Connection db;
+    private final Sendoff sendoff;
+
+    Batches(Connection db) {
+        this.db = db;
+        sendoff = Sendoff.on(db, "batches");
+    }
+
     /** Commits the batch, its barrier and one message per document, or nothing. */
-    static void send(Connection db, String batch, String[] documents) throws SQLException {
+    void send(String batch, List<String> documents) throws SQLException {
         db.setAutoCommit(false);
         try {
-            execute(db, "INSERT INTO batches VALUES (?)", batch);
-            execute(db, """
-                SELECT sendoff.barrier_check(sendoff.barrier_create(?, ?::text[],
-                    continue_with => 'batches.done', deadline => interval '1 hour', on_deadline => 'continue'))
-                """, batch, db.createArrayOf("text", documents));
+            update("INSERT INTO batches VALUES (?)", batch);
+            sendoff.barrier(batch).create(documents, new Plan().continueWith("batches.done").continueAfter(Duration.ofHours(1)));
             for (String document : documents) {
-                execute(db, """
-                    SELECT sendoff.send_json('documents.sent', key => ?,
-                        body => jsonb_build_object('batch', ?, 'document', ?))
-                    """, document, batch, document);
+                String body = json("jsonb_build_object('batch', ?, 'document', ?)", batch, document);
+                sendoff.send(Message.to("documents.sent").key(document).json(body));
             }
             db.commit();
         } finally {
@@ -25,54 +35,54 @@ final class Batches {
         }
     }
 
-    /** Applies a message once, however often it is delivered. */
-    static void handle(Connection db, String id, String topic, String body) throws SQLException {
-        db.setAutoCommit(false);
-        try (var admit = prepare(db, "SELECT sendoff.inbox_admit('batches', 'webhook', ?)", id);
-             var isNew = admit.executeQuery()) {
-            if (!isNew.next() || !isNew.getBoolean(1)) {
-                return;
-            }
-            switch (topic) {
-                case "documents.sent" -> {
-                    String batch = field(db, body, "batch"), document = field(db, body, "document");
-                    execute(db, "INSERT INTO printed VALUES (?, ?)", batch, document);
-                    execute(db, "SELECT sendoff.barrier_check(sendoff.barrier_ack(?, ?))", batch, document);
-                }
-                case "batches.done" -> {
-                    String batch = field(db, body, "barrier");
-                    execute(db, "INSERT INTO reports SELECT ?, member, status FROM sendoff.barrier_results(?)",
-                        batch, batch);
-                }
-                default -> throw new SQLException("unknown topic " + topic, "22000");
-            }
-            db.commit();
-        } finally {
-            db.rollback();
+    /** Applies a message once, and rejects it if no retry can help. */
+    void handle(Message message) throws SQLException {
+        try {
+            sendoff.handle("batches", message, this::apply);
+        } catch (SQLException error) {
+            if (String.valueOf(error.getSQLState()).matches("2[23]...")) throw SendoffException.reject("bad data");
+            throw error;
+        } catch (SendoffException error) {
+            throw error.code().matches("database|no_transaction|rejected") ? error : SendoffException.reject(error.getMessage());
         }
     }
 
-    /** Whether this is bad data, a violated constraint, a barrier's refusal or a missing barrier. */
-    static boolean isPermanent(SQLException error) {
-        return String.valueOf(error.getSQLState()).matches("2[23]...|SB000|P0002");
+    private void apply(Message message) throws SQLException {
+        switch (message.topic()) {
+            case "documents.sent" -> {
+                String batch = field(message, "batch"), document = field(message, "document");
+                update("INSERT INTO printed VALUES (?, ?)", batch, document);
+                sendoff.barrier(batch).ack(document, Outcome.success());
+            }
+            case "batches.done" -> {
+                String batch = field(message, "barrier");
+                for (var result : sendoff.barrier(batch).results()) {
+                    update("INSERT INTO reports VALUES (?, ?, ?)", batch, result.member(), result.status());
+                }
+            }
+            default -> throw SendoffException.reject("unknown topic");
+        }
     }
 
-    /** The JDK has no JSON parser, so PostgreSQL stands in for your own. */
-    private static String field(Connection db, String json, String name) throws SQLException {
-        try (var statement = prepare(db, "SELECT ?::jsonb ->> ?", json, name); var row = statement.executeQuery()) {
+    private String field(Message message, String name) throws SQLException {
+        return json("?::jsonb ->> ?", message.text(), name);
+    }
+
+    /** The JDK has no JSON library, so PostgreSQL stands in for your own. */
+    private String json(String expression, Object... values) throws SQLException {
+        try (var statement = prepare("SELECT " + expression, values); var row = statement.executeQuery()) {
             row.next();
             return row.getString(1);
         }
     }
 
-    /** Uses execute(), because executeUpdate() rejects a SELECT. */
-    private static void execute(Connection db, String sql, Object... values) throws SQLException {
-        try (var statement = prepare(db, sql, values)) {
-            statement.execute();
+    private void update(String sql, Object... values) throws SQLException {
+        try (var statement = prepare(sql, values)) {
+            statement.executeUpdate();
         }
     }
 
-    private static PreparedStatement prepare(Connection db, String sql, Object... values) throws SQLException {
+    private PreparedStatement prepare(String sql, Object... values) throws SQLException {
         var statement = db.prepareStatement(sql);
         for (int index = 0; index < values.length; index++) {
             statement.setObject(index + 1, values[index]);

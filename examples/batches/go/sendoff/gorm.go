@@ -1,0 +1,34 @@
+package sendoff
+
+import (
+	"errors"
+
+	"gorm.io/gorm"
+)
+
+// ErrNoTransaction means that the message would have committed alone.
+var ErrNoTransaction = errors.New("sendoff: pass the transaction's tx, not db")
+
+// SendGORM is Send for GORM, whose pools and transactions have the same type.
+func SendGORM(tx *gorm.DB, message Message) error {
+	if _, ok := tx.Statement.ConnPool.(gorm.TxCommitter); !ok {
+		return ErrNoTransaction
+	}
+	arguments, err := message.arguments()
+	if err = errors.Join(tx.Error, err); err == nil {
+		// tx.Raw would run nothing without Scan, and tx.Exec could log the body.
+		_, err = tx.Statement.ConnPool.ExecContext(tx.Statement.Context, sendSQL, arguments...)
+	}
+	return err
+}
+
+// HandleGORM is Handle for GORM.
+func HandleGORM(db *gorm.DB, consumer, source, id string, apply func(*gorm.DB) error) error {
+	return db.Transaction(func(tx *gorm.DB) error {
+		var isNew bool
+		if err := tx.Raw(admitSQL, consumer, source, id).Scan(&isNew).Error; err != nil || !isNew {
+			return err
+		}
+		return apply(tx)
+	})
+}
