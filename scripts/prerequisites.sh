@@ -71,7 +71,6 @@ missing_galera_packages() { [ -e /usr/lib/galera/libgalera_smm.so ] || echo gale
 
 missing_lint_packages() {
     has shellcheck || echo shellcheck
-    has go || echo golang-go
     has javac || echo default-jdk-headless
 }
 
@@ -105,7 +104,6 @@ missing_language_packages() {
     php -r 'exit((int) !extension_loaded("pdo_pgsql"));' 2>/dev/null || printf '%s\n' php-cli php-pgsql
     php -r 'exit((int) !extension_loaded("pdo_mysql"));' 2>/dev/null || echo php-mysql
     has npm || printf '%s\n' nodejs npm
-    has go || echo golang-go
     [ -d /usr/share/gocode/src/github.com/lib/pq ] || echo golang-github-lib-pq-dev
     has javac || echo default-jdk-headless
     [ -e /usr/share/java/postgresql.jar ] || echo libpostgresql-jdbc-java
@@ -167,18 +165,24 @@ need_babelqueue() {
     need_python_tools babelqueue babelqueue==1.24.0 confluent-kafka==2.16.2 pika==1.5.2 redis==8.2.1 cloudevents==2.2.0
 }
 
+# Debian's is too old for pgx and nats-server.
+need_go() {
+    local folder=$SENDOFF_TEST_TOOLS/go found
+    found=$(go env GOVERSION 2>/dev/null)
+    if at_least "${found:-go0}" go1.26; then return; fi
+    PATH=$folder/bin:$PATH
+    if [ -x "$folder/bin/go" ]; then return; fi
+    has micromamba || die "install Go 1.26 or later"
+    install_with "Go 1.26" micromamba create -y -p "$folder" -c conda-forge go-nocgo=1.26
+}
+
 # Neither Debian nor conda-forge has a current server, so build it from source (about a minute).
 need_current_nats() {
-    local folder=$SENDOFF_TEST_TOOLS/nats go=go found
+    local folder=$SENDOFF_TEST_TOOLS/nats
     [ "$("$folder/bin/nats-server" --version 2>/dev/null)" != "nats-server: v$nats_version" ] || return 0
-    found=$(go env GOVERSION 2>/dev/null)
-    if ! at_least "${found:-go0}" go1.26; then
-        has micromamba || die "install Go 1.26 or later, or set SENDOFF_TEST_NATS_SERVER to nats-server 2.14 or later"
-        install_with "Go 1.26" micromamba create -y -p "$scratch/go" -c conda-forge go-nocgo=1.26
-        go=$scratch/go/bin/go
-    fi
+    need_go
     install_with "nats-server $nats_version" env CGO_ENABLED=0 GOBIN="$folder/bin" \
-        "$go" install -ldflags='-s -w' "github.com/nats-io/nats-server/v2@v$nats_version"
+        go install -ldflags='-s -w' "github.com/nats-io/nats-server/v2@v$nats_version"
 }
 
 need_valkey() {
@@ -346,6 +350,7 @@ need_selene() {
 }
 
 need_linters() {
+    need_go
     need_selene
     need_actionlint
     need_playwright

@@ -4,12 +4,14 @@ import java.sql.SQLException;
 import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.ThreadLocalRandom;
-import sendoff.Transactions.Call;
 
 /** One message's row in the inbox. */
 final class Admission {
     private static final String ROW = "FROM sendoff_inbox WHERE consumer = ? AND source = ? AND id = ?";
     private final Object[] key;
+    private final String mark = "sendoff_" + UUID.randomUUID().toString().replace("-", "");
+    /** On MySQL, the time tells this row from that of a concurrent delivery. */
+    private long admittedAt;
 
     Admission(String consumer, String source, Object id) {
         key = new Object[] {Check.name("consumer", consumer), Check.text("source", source, 1024), Check.filled("id", id)};
@@ -24,24 +26,37 @@ final class Admission {
         return isNew;
     }
 
-    /** Returns a test of whether the transaction that admitted the message can still commit. */
-    Call<Database, Boolean> watch(Database db) throws SQLException {
-        if (!db.isPostgres()) {
-            // The time tells this row from that of a concurrent delivery.
-            var admitted = handledAt(db);
-            return later -> handledAt(later).equals(admitted);
+    /** Marks the transaction that admitted the message, so that its end does not go unnoticed. */
+    int watch(Database db) throws SQLException {
+        if (db.isPostgres()) {
+            // PostgreSQL runs a held cursor's query at COMMIT. This one fails, which turns an early COMMIT into a rollback.
+            return db.update("DECLARE " + mark + " CURSOR WITH HOLD FOR SELECT current_setting('a Sendoff handler must not commit')");
         }
-        // PostgreSQL runs a held cursor's query at COMMIT. This one fails, which turns an early COMMIT into a rollback.
-        String cursor = "\"sendoff " + UUID.randomUUID() + '"';
-        db.update("DECLARE " + cursor + " CURSOR WITH HOLD FOR SELECT current_setting('a Sendoff handler must not commit')");
-        return later -> {
-            try {
-                later.update("CLOSE " + cursor);
-                return true;
-            } catch (SQLException error) {
-                return false;
-            }
-        };
+        admittedAt = handledAt(db).get(0);
+        return db.update("SAVEPOINT " + mark);
+    }
+
+    /** Returns whether the admission can still commit. */
+    boolean isIntact(Database db) throws SQLException {
+        return db.isPostgres() ? succeeds(db, "CLOSE " + mark) : handledAt(db).contains(admittedAt);
+    }
+
+    /** On MySQL a failed handler may have committed the admission, as any DDL does. Its retry would then be skipped. */
+    boolean withdraw(Database db) throws SQLException {
+        if (db.isPostgres() || succeeds(db, "RELEASE SAVEPOINT " + mark)) return false;
+        db.connection().rollback();
+        db.update("DELETE " + ROW + " AND handled_at = ?", key[0], key[1], key[2], admittedAt);
+        db.connection().commit();
+        return true;
+    }
+
+    private static boolean succeeds(Database db, String sql) {
+        try {
+            db.update(sql);
+            return true;
+        } catch (SQLException error) {
+            return false;
+        }
     }
 
     private List<Long> handledAt(Database db) throws SQLException {

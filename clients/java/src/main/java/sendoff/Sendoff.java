@@ -76,9 +76,20 @@ public final class Sendoff {
         var admission = new Admission(consumer, message.source(), message.id());
         return transactions.atomically(() -> {
             if (!write(admission::admit)) return false;
-            var isIntact = write(admission::watch);
-            handler.apply(message);
-            if (!write(isIntact)) {
+            write(admission::watch);
+            boolean isIntact;
+            try {
+                handler.apply(message);
+                isIntact = write(admission::isIntact);
+            } catch (Throwable error) {
+                try {
+                    read(admission::withdraw);
+                } catch (RuntimeException second) {
+                    error.addSuppressed(second);
+                }
+                throw error;
+            }
+            if (!isIntact) {
                 throw new SendoffException("no_transaction", "the handler's transaction was rolled back; do not swallow database errors");
             }
             return true;

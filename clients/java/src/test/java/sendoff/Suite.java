@@ -204,6 +204,16 @@ abstract class Suite extends Fixture {
     }
 
     @Test
+    void aHandlerThatCommitsAndThenFailsIsRetried() {
+        var message = unique();
+        assertThrows(Exception.class, () -> sendoff.handle("billing", message, same -> {
+            jdbc.execute("COMMIT");
+            billAndFail(same);
+        }));
+        assertAppliedOnceOnRetry(message);
+    }
+
+    @Test
     void concurrentDeliveriesAreAppliedOnce() throws Exception {
         var message = unique();
         Callable<Boolean> deliver = () -> sendoff.handle("billing", message, same -> {

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.fasterxml.jackson.databind.DeserializationFeature;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.node.TextNode;
@@ -16,6 +17,7 @@ import java.util.HexFormat;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Random;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.DynamicTest;
 import org.junit.jupiter.api.Test;
@@ -96,6 +98,26 @@ class VectorsTest {
             var message = new Webhooks(vectors("secret").asText()).verify(headers, body, vectors("now").asLong());
             assertEquals(message(vector.get("message"), body), message);
         });
+    }
+
+    @Test
+    void theJsonParserAgreesWithJackson() throws IOException {
+        var strict = JSON.reader(DeserializationFeature.FAIL_ON_TRAILING_TOKENS);
+        var random = new Random(1);
+        String valid = "{\"a\\n\\u00e9\": [-1.5e+3, 0, true, null, {}],\t\"b\":\"\"}";
+        for (int round = 0; round < 5000; round++) {
+            var text = new StringBuilder(valid);
+            int at = random.nextInt(valid.length()), from = random.nextInt(valid.length() - 1);
+            text.replace(at, at + random.nextInt(3), valid.substring(from, from + random.nextInt(3)));
+            JsonNode expected;
+            try {
+                expected = strict.readTree(text.toString());
+            } catch (IOException malformed) {
+                refused("invalid", () -> Json.parse(text.toString()));
+                continue;
+            }
+            assertEquals(expected, strict.readTree(Json.parse(text.toString()).text()));
+        }
     }
 
     @Test
