@@ -200,9 +200,7 @@ async fn dispatch(
         Command::Inbox { command } => commands::inbox::run(configuration, command, format).await,
         Command::Resend(resend) => commands::resend::run(configuration, resend, format).await,
         Command::Doctor(doctor) => commands::doctor::run(configuration, doctor, format).await,
-        Command::Health { address } => {
-            commands::health::run(configuration, address.as_deref(), format).await
-        }
+        Command::Health(health) => commands::health::run(configuration, health, format).await,
         Command::Quarantine { command } => {
             commands::quarantine::run(configuration, command, format).await
         }

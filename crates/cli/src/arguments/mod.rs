@@ -126,11 +126,7 @@ pub(crate) enum Command {
     /// Check the store, settings and target, and suggest fixes
     Doctor(DoctorArguments),
     /// Ask a running process whether it is ready; for container health checks
-    Health {
-        /// Where it listens [default: relay.listen, consume.listen or serve.listen, if set]
-        #[arg(value_name = "HOST:PORT")]
-        address: Option<String>,
-    },
+    Health(HealthArguments),
     /// List, requeue or discard quarantined messages
     Quarantine {
         #[command(subcommand)]
@@ -257,6 +253,14 @@ pub(crate) struct StatusArguments {
     /// Repeat at this interval until interrupted
     #[arg(long, value_name = "INTERVAL", num_args = 0..=1, default_missing_value = "1s")]
     pub(crate) watch: Option<String>,
+}
+
+/// `sendoff health`.
+#[derive(Debug, Args)]
+pub(crate) struct HealthArguments {
+    /// Where it listens [default: relay.listen, consume.listen or serve.listen, if set]
+    #[arg(value_name = "HOST:PORT")]
+    pub(crate) address: Option<String>,
 }
 
 /// `sendoff show`.

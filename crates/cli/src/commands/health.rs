@@ -9,6 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::arguments::HealthArguments;
 use crate::configuration::{Configuration, settings};
 use crate::exit::{CommandResult, Exit};
 use crate::output::Format;
@@ -19,14 +20,16 @@ const TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(crate) async fn run(
     configuration: &Configuration,
-    address: Option<&str>,
+    arguments: &HealthArguments,
     format: Format,
 ) -> CommandResult {
     // Containers may share one configuration, and each runs one of its processes.
     let configured = [settings::RELAY_LISTEN, settings::CONSUME_LISTEN, settings::SERVE_LISTEN];
     let configured = configured.iter().filter_map(|one| Some(&*configuration.set(one)?.text));
     let mut failures = Vec::new();
-    for address in address.map_or_else(|| configured.collect(), |address| vec![address]) {
+    for address in
+        arguments.address.as_deref().map_or_else(|| configured.collect(), |one| vec![one])
+    {
         match timeout(TIMEOUT, probe(address)).await.unwrap_or_else(|late| Err(late.into())) {
             Ok(()) => {
                 format.answer(&json!({ "ready": true }), "ready")?;
