@@ -15,7 +15,7 @@ func SendGORM(tx *gorm.DB, message Message) error {
 		return ErrNoTransaction
 	}
 	arguments, err := message.arguments()
-	if err = errors.Join(tx.Error, err); err == nil {
+	if err = errors.Join(tx.Error, err); err == nil && !tx.DryRun {
 		// tx.Raw would run nothing without Scan, and tx.Exec could log the body.
 		_, err = tx.Statement.ConnPool.ExecContext(tx.Statement.Context, sendSQL, arguments...)
 	}

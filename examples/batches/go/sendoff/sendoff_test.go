@@ -61,6 +61,15 @@ func TestGORMNeedsTheTransaction(t *testing.T) {
 	expectSent(t, pool, "key IN (TABLE batches)")
 }
 
+func TestGORMDryRunSendsNothing(t *testing.T) {
+	pool, db := connect(t)
+	expect(t, db.Transaction(func(tx *gorm.DB) error {
+		expect(t, sendoff.SendGORM(tx.Session(&gorm.Session{DryRun: true}), sendoff.Message{Topic: "dry"}), nil)
+		return sendoff.SendGORM(tx, sendoff.Message{Topic: "real"})
+	}), nil)
+	expectSent(t, pool, "topic = 'real'")
+}
+
 func TestHandlersSendOnce(t *testing.T) {
 	pool, db := connect(t)
 	// Each handler ignores the error of its send, and returns the given one.
