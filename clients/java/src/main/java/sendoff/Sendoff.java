@@ -43,7 +43,7 @@ public final class Sendoff {
         return message.id();
     }
 
-    /** Like {@link #send}, but returns false for a repeated id. */
+    /** Like {@link #send}, but returns false for a repeated id. On PostgreSQL, an id of your own costs a savepoint. */
     public boolean sendOnce(Message message) {
         Check.that(message.checked().id() != null, "sendOnce needs a message with an id");
         return write(db -> {

@@ -90,6 +90,8 @@ abstract class Fixture {
     String run(int status, String... arguments) throws Exception {
         var command = new ProcessBuilder(arguments).redirectErrorStream(true);
         command.command().add(0, System.getenv("SENDOFF_TEST_BINARY"));
+        // A warning about a stray variable would end up in the printed schema.
+        command.environment().keySet().removeIf(name -> name.startsWith("SENDOFF_"));
         command.environment().put("SENDOFF_STORE", store.toString());
         command.environment().put("SENDOFF_WEBHOOK_SECRETS", VectorsTest.vectors("secret").asText());
         Process process = command.start();

@@ -6,6 +6,7 @@ import java.io.IOException;
 import java.io.InputStream;
 import java.util.concurrent.Callable;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
+import org.springframework.context.event.EventListener;
 import org.springframework.http.ResponseEntity;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.transaction.annotation.Transactional;
@@ -30,6 +31,8 @@ class Shop {
         long id;
         String item;
     }
+
+    record Plain(Runnable work) {}
 
     record Event(Runnable beforeCommit, Runnable afterCommit) {}
 
@@ -64,6 +67,11 @@ class Shop {
     @Transactional(rollbackFor = Exception.class)
     public <T> T rollingBack(Callable<T> work) throws Exception {
         return work.call();
+    }
+
+    @EventListener
+    public void on(Plain event) {
+        event.work.run();
     }
 
     @TransactionalEventListener(phase = TransactionPhase.BEFORE_COMMIT)

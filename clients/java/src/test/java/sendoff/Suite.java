@@ -16,6 +16,7 @@ import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.UUID;
 import java.util.concurrent.Callable;
@@ -24,6 +25,8 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.DynamicTest;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestFactory;
+import org.springframework.beans.factory.BeanCreationException;
+import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.dao.DataAccessException;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.orm.jpa.SharedEntityManagerCreator;
@@ -33,6 +36,7 @@ import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
+import sendoff.spring.SendoffAutoConfiguration;
 import sendoff.spring.SpringTransactions;
 
 /** What must hold on every database and transaction manager. */
@@ -109,6 +113,48 @@ abstract class Suite extends Fixture {
         });
         elsewhere.run();
         commit(elsewhere);
+    }
+
+    private void sendWith(Map<String, PlatformTransactionManager> managers) {
+        try (var beans = new AnnotationConfigApplicationContext()) {
+            managers.forEach((name, each) ->
+                beans.registerBean(name, PlatformTransactionManager.class, () -> each, bean -> bean.setPrimary(name.equals("primary"))));
+            beans.register(SendoffAutoConfiguration.class);
+            beans.refresh();
+            commit(() -> beans.getBean(Sendoff.class).send(unique()));
+        }
+    }
+
+    @Test
+    void theBeanUsesTheOnlyOrPrimaryDatabaseManager() {
+        var ours = context.getBean(PlatformTransactionManager.class);
+        var other = new DataSourceTransactionManager(admin.getDataSource());
+        sendWith(Map.of("ours", ours, "kafka", new BrokerManager()));
+        sendWith(Map.of("ours", ours, "primary", new BrokerManager()));
+        sendWith(Map.of("primary", ours, "other", other));
+        var error = assertThrows(BeanCreationException.class, () -> sendWith(Map.of("ours", ours, "other", other)));
+        assertTrue(error.getMessage().contains("found 2"));
+        assertRows(3, outbox);
+    }
+
+    @Test
+    void aBrokersTransactionMustNotBeTheInnermost() {
+        var kafka = new TransactionTemplate(new BrokerManager());
+        kafka.executeWithoutResult(status -> shop.place(1, "{}"));
+        commit(() -> {
+            var error = kafka.execute(status -> refused("no_transaction", () -> sendoff.send(unique())));
+            assertTrue(error.getMessage().contains("nested transaction"));
+            shop.place(2, "{}");
+        });
+        assertRows(2, "orders", outbox);
+    }
+
+    @Test
+    void theAdvisedListenerSendsForChainedEvents() {
+        Runnable send = () -> sendoff.send(unique());
+        assertTrue(refused("no_transaction", send::run).getMessage().contains("plain @EventListener"));
+        commit(() -> context.publishEvent(new Shop.Plain(() -> context.publishEvent(new Shop.Plain(send)))));
+        assertRows(1, outbox);
     }
 
     @Test

@@ -1,18 +1,20 @@
 package sendoff.spring;
 
+import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnSingleCandidate;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Lazy;
 import org.springframework.core.env.Environment;
 import org.springframework.transaction.PlatformTransactionManager;
 import sendoff.Sendoff;
+import sendoff.SendoffException;
 import sendoff.Webhooks;
 
-/** Provides {@link Sendoff} for the only or primary transaction manager, and {@link Webhooks} if there are secrets. */
+/** Provides {@link Sendoff} for the only or primary JDBC or JPA transaction manager, and {@link Webhooks} if there are secrets. */
 @AutoConfiguration(afterName = {
     "org.springframework.boot.autoconfigure.transaction.TransactionAutoConfiguration", // Boot 3
     "org.springframework.boot.transaction.autoconfigure.TransactionAutoConfiguration", // Boot 4
@@ -22,9 +24,9 @@ public class SendoffAutoConfiguration {
     @Bean
     @Lazy(false) // It has to see each transaction begin.
     @ConditionalOnMissingBean
-    @ConditionalOnSingleCandidate(PlatformTransactionManager.class)
-    Sendoff sendoff(PlatformTransactionManager manager, Environment settings) {
-        return new Sendoff(new SpringTransactions(manager),
+    @ConditionalOnBean(PlatformTransactionManager.class)
+    Sendoff sendoff(ObjectProvider<PlatformTransactionManager> managers, Environment settings) {
+        return new Sendoff(new SpringTransactions(choose(managers)),
             settings.getProperty("sendoff.source", "app"), settings.getProperty("sendoff.schema", "sendoff"));
     }
 
@@ -33,5 +35,14 @@ public class SendoffAutoConfiguration {
     @ConditionalOnProperty("sendoff.webhook.secrets")
     Webhooks sendoffWebhooks(Environment settings) {
         return new Webhooks(settings.getProperty("sendoff.webhook.secrets"));
+    }
+
+    private static PlatformTransactionManager choose(ObjectProvider<PlatformTransactionManager> managers) {
+        var primary = managers.getIfUnique();
+        if (SpringTransactions.dataSourceOf(primary) != null) return primary;
+        var usable = managers.stream().filter(each -> SpringTransactions.dataSourceOf(each) != null).toList();
+        if (usable.size() == 1) return usable.get(0);
+        throw new SendoffException("invalid", "Sendoff needs one JDBC or JPA transaction manager, but found " + usable.size()
+            + "; declare one as @Primary, or declare your own Sendoff bean");
     }
 }

@@ -27,6 +27,9 @@ public final class SpringTransactions implements Transactions {
     public SpringTransactions(PlatformTransactionManager manager) {
         this.manager = manager;
         dataSource = dataSourceOf(manager);
+        if (dataSource == null) {
+            throw new SendoffException("invalid", "Sendoff needs a JDBC or JPA transaction manager, not " + manager.getClass().getName());
+        }
         ((ConfigurableTransactionManager) manager).addListener(new TransactionExecutionListener() {
             @Override
             public void afterBegin(TransactionExecution transaction, Throwable failure) {
@@ -56,8 +59,9 @@ public final class SpringTransactions implements Transactions {
     @Override
     public <T> T write(Call<Connection, T> call) throws SQLException {
         if (!isWritable()) {
-            throw new SendoffException("no_transaction", "this needs an open read-write transaction of Sendoff's transaction manager;"
-                + " add @Transactional, or use BEFORE_COMMIT in a listener");
+            throw new SendoffException("no_transaction", "the innermost transaction must be open, read-write and on Sendoff's database;"
+                + " add @Transactional, use a plain @EventListener for events,"
+                + " or move this call out of another manager's nested transaction, such as Kafka's");
         }
         // JPA defers its updates. Their row locks must come first, or a key's messages could overtake each other.
         TransactionStatus joined = join();
@@ -107,11 +111,11 @@ public final class SpringTransactions implements Transactions {
             .stream().anyMatch(each -> each instanceof Writable mark && mark.owner == manager && mark.isOpen);
     }
 
-    private static DataSource dataSourceOf(PlatformTransactionManager manager) {
+    /** Returns null unless it is a JDBC or JPA manager. */
+    static DataSource dataSourceOf(PlatformTransactionManager manager) {
         if (manager instanceof DataSourceTransactionManager jdbc) return jdbc.getDataSource();
         boolean hasJpa = ClassUtils.isPresent("org.springframework.orm.jpa.JpaTransactionManager", null);
-        if (hasJpa && manager instanceof JpaTransactionManager jpa && jpa.getDataSource() != null) return jpa.getDataSource();
-        throw new SendoffException("invalid", "Sendoff needs a JDBC or JPA transaction manager, not " + manager.getClass().getName());
+        return hasJpa && manager instanceof JpaTransactionManager jpa ? jpa.getDataSource() : null;
     }
 
     /** Spring's isActualTransactionActive() is also true for another database's transaction, and after the commit. */
