@@ -103,6 +103,26 @@ class Manifests(unittest.TestCase):
         self.assertEqual({key for key in manifests if "-serve" in key}, {"Deployment-serve", "Service-serve"})
         self.assertEqual(manifests["Service-serve"]["spec"]["type"], "ClusterIP")
 
+    def test_the_values_of_helm_create_work(self) -> None:
+        with tempfile.TemporaryDirectory() as folder:
+            run("helm", "create", Path(folder, "stock"))
+            values = yaml.safe_load(Path(folder, "stock", "values.yaml").read_text()) | WORKLOADS
+        del values["image"]
+        before = render(**values)
+        self.assertEqual(pod_spec(before["Deployment"])["containers"], pod_spec(render()["Deployment"])["containers"])
+
+        values["autoscaling"]["enabled"] = values["httpRoute"]["enabled"] = True
+        values["readinessProbe"]["httpGet"] = {"path": "/health/live"}
+        manifests = render(**values)
+        self.assertEqual(manifests.keys() - before.keys(), {"HorizontalPodAutoscaler", "HTTPRoute"})
+        kubernetes_validate.validate(manifests["HorizontalPodAutoscaler"], "1.27", strict=True)
+        self.assertEqual(manifests["HorizontalPodAutoscaler"]["spec"]["metrics"][0]["resource"]["name"], "cpu")
+        self.assertNotIn("replicas", manifests["Deployment"]["spec"])
+        rule = values["httpRoute"]["rules"][0] | {"backendRefs": [{"name": "shop-sendoff", "port": 80}]}
+        self.assertEqual(manifests["HTTPRoute"]["spec"]["rules"], [rule])
+        probe = pod_spec(manifests["Deployment"])["containers"][0]["readinessProbe"]
+        self.assertEqual(probe["httpGet"], {"path": "/health/live", "port": "http"})
+
     def test_global_values_choose_the_registry_and_its_secret(self) -> None:
         values: Manifest = {"global": {"imageRegistry": "mirror", "imagePullSecrets": ["a", {"name": "b"}]}}
         for image, expected in [
@@ -170,6 +190,9 @@ class Manifests(unittest.TestCase):
             ({"host": {"enabled": True}}, "set host.config"),
             ({"host": {"enabled": True, "config": "[http]"}}, "the chart sets http.listen"),
             ({"ingress": {"enabled": True}}, "set ingress.hosts"),
+            ({"httpRoute": {"enabled": True}}, "set httpRoute.parentRefs"),
+            ({"httpRoute": {"enabled": True, "parentRefs": [{"name": "gateway"}]}}, "set httpRoute.rules"),
+            ({"autoscaling": {"enabled": True}}, "set autoscaling.maxReplicas"),
         ]
         for values, advice in cases:
             with self.assertRaisesRegex(CommandError, advice):

@@ -18,6 +18,11 @@ commonAnnotations: {}
 # Also accepted as replicaCount.
 replicas: 2
 
+# Replaces `replicas`. Takes maxReplicas, and optionally minReplicas, targetCPUUtilizationPercentage and
+# targetMemoryUtilizationPercentage.
+autoscaling:
+  enabled: false
+
 # The text of sendoff.toml. Anyone who can list pods can read it, so keep passwords in `secrets`.
 config: ""
 
@@ -34,7 +39,7 @@ relay:
   enabled: true
 
 # The other workloads inherit the top-level values and can override them: maps are merged, and the rest is replaced.
-# They do not inherit service, ingress or topologySpreadConstraints.
+# They do not inherit service, ingress, httpRoute, autoscaling or topologySpreadConstraints.
 # `sendoff consume`, by consumer name. Each needs SENDOFF_CONSUME_FROM and SENDOFF_CONSUME_TO.
 consumers: {}
 # `sendoff serve`. The barrier API needs SENDOFF_SERVE_TOKENS.
@@ -80,7 +85,16 @@ ingress:
   hosts: []
   tls: []
 
-# Timings and thresholds, such as `periodSeconds: 30`.
+# The Gateway API's alternative to an ingress.
+httpRoute:
+  enabled: false
+  annotations: {}
+  parentRefs: []
+  hostnames: []
+  # Such as `- matches: [{ path: { value: /console } }]`. The chart adds backendRefs.
+  rules: []
+
+# Timings, thresholds and httpGet, such as `periodSeconds: 30`. The path / stands for Sendoff's own health check.
 livenessProbe: {}
 readinessProbe: {}
 

@@ -50,6 +50,14 @@ annotations:
 {{- ternary .Values.replicaCount .Values.replicas (hasKey .Values "replicaCount") }}
 {{- end }}
 
+{{/* Takes a probe's values, its health check's path and its default timings. */}}
+{{- define "sendoff.probe" -}}
+{{- $probe := merge (index . 0 | default dict | deepCopy) (dict "httpGet" (dict "path" "/" "port" "http")) (index . 2) }}
+{{- /* `helm create` probes /, which says nothing about Sendoff's health. */}}
+{{- if eq $probe.httpGet.path "/" }}{{ $_ := set $probe.httpGet "path" (index . 1) }}{{ end }}
+{{- toYaml $probe }}
+{{- end }}
+
 {{- define "sendoff.address" -}}
 {{- printf "%s:%d" .address (int .port) | quote }}
 {{- end }}

@@ -10,7 +10,9 @@ kind: Deployment
 metadata:
   {{- include "sendoff.metadata" (list . dict) | nindent 2 }}
 spec:
+  {{- if not (.Values.autoscaling).enabled }}
   replicas: {{ include "sendoff.replicas" . }}
+  {{- end }}
   strategy:
     rollingUpdate:
       maxUnavailable: 0
@@ -50,11 +52,9 @@ spec:
             - name: http
               containerPort: {{ .Values.listen.port }}
           livenessProbe:
-            httpGet: { path: /health/live, port: http }
-            {{- merge (dict) (.Values.livenessProbe | default dict) (dict "timeoutSeconds" 5 "failureThreshold" 6) | toYaml | nindent 12 }}
+            {{- include "sendoff.probe" (list .Values.livenessProbe "/health/live" (dict "timeoutSeconds" 5 "failureThreshold" 6)) | nindent 12 }}
           readinessProbe:
-            httpGet: { path: /health/ready, port: http }
-            {{- merge (dict) (.Values.readinessProbe | default dict) (dict "timeoutSeconds" 5 "periodSeconds" 5) | toYaml | nindent 12 }}
+            {{- include "sendoff.probe" (list .Values.readinessProbe "/health/ready" (dict "timeoutSeconds" 5 "periodSeconds" 5)) | nindent 12 }}
 ---
 apiVersion: v1
 kind: Service
@@ -114,6 +114,41 @@ spec:
           {{- end }}
     {{- else }}
     {{- fail "set ingress.hosts" }}
+    {{- end }}
+{{- end }}
+{{- if (.Values.httpRoute).enabled }}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata:
+  {{- include "sendoff.metadata" (list . .Values.httpRoute) | nindent 2 }}
+spec:
+  parentRefs: {{ .Values.httpRoute.parentRefs | default "" | required "set httpRoute.parentRefs" | toJson }}
+  hostnames: {{ .Values.httpRoute.hostnames | default list | toJson }}
+  rules:
+    {{- $backend := dict "name" (include "sendoff.name" .) "port" ($service.port | default .Values.listen.port) }}
+    {{- range .Values.httpRoute.rules }}
+    - {{ merge (dict) . (dict "backendRefs" (list $backend)) | toJson }}
+    {{- else }}
+    {{- fail "set httpRoute.rules" }}
+    {{- end }}
+{{- end }}
+{{- if (.Values.autoscaling).enabled }}
+---
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata:
+  {{- include "sendoff.metadata" (list . dict) | nindent 2 }}
+spec:
+  scaleTargetRef: { apiVersion: apps/v1, kind: Deployment, name: {{ include "sendoff.name" . | quote }} }
+  minReplicas: {{ .Values.autoscaling.minReplicas | default 1 }}
+  maxReplicas: {{ required "set autoscaling.maxReplicas" .Values.autoscaling.maxReplicas }}
+  metrics:
+    {{- range $name := list "CPU" "Memory" }}
+    {{- with get $.Values.autoscaling (printf "target%sUtilizationPercentage" $name) }}
+    - type: Resource
+      resource: { name: {{ lower $name }}, target: { type: Utilization, averageUtilization: {{ . }} } }
+    {{- end }}
     {{- end }}
 {{- end }}
 {{- /* The metrics of `serve` and `host` need a token that also opens their API. */}}

@@ -15,7 +15,7 @@
 {{- end }}
 
 {{- range $component, $own := $others }}
-{{- $values := omit $.Values "replicaCount" "service" "ingress" "topologySpreadConstraints" | deepCopy }}
+{{- $values := omit $.Values "replicaCount" "service" "ingress" "httpRoute" "autoscaling" "topologySpreadConstraints" | deepCopy }}
 {{- $_ := set $values "replicas" (include "sendoff.replicas" $) }}
 {{- /* An inherited secret would otherwise hide the workload's own variable. */}}
 {{- range $name, $_ := $own.env }}
