@@ -61,7 +61,7 @@ pub(crate) fn reports(target: &str, quarantine: &str) -> impl Fn(&Report) + Send
 }
 
 /// The command that lists the quarantined messages of Sendoff's own outbox.
-pub(crate) const QUARANTINE: &str = "sendoff quarantine list";
+pub(crate) const QUARANTINE: &str = "sendoff messages list --state quarantined";
 
 fn log(report: &Report, target: &str, quarantine: &str) {
     match report {
@@ -196,7 +196,7 @@ fn advice(alert: Alert) -> &'static str {
     match alert {
         Alert::Held => "many messages are held: `sendoff status` names what they wait for",
         Alert::Quarantined => {
-            "messages are quarantined: see `sendoff quarantine list`, fix the cause, requeue"
+            "messages are quarantined: see `sendoff messages list --state quarantined`, fix the cause, requeue"
         }
         _ => "many messages are due: check whether the target is down or too slow, or add a relay",
     }

@@ -11,6 +11,7 @@
 
 mod admin;
 mod arguments;
+mod browser;
 mod commands;
 mod configuration;
 mod confirm;
@@ -21,6 +22,7 @@ mod http;
 mod layout;
 mod listen;
 mod log;
+mod loopback;
 mod members;
 mod output;
 mod redact;
@@ -31,6 +33,7 @@ mod stop;
 mod store;
 mod target;
 mod terminal;
+mod topic;
 #[cfg(feature = "postgres")]
 mod wal;
 mod worker;
@@ -211,6 +214,7 @@ async fn dispatch(
             commands::barrier::run(configuration, tenant, command, format).await
         }
         Command::Consume => Box::pin(commands::consume::run(configuration, format)).await,
+        Command::Console(console) => commands::console::run(configuration, console, format).await,
         Command::Serve => commands::serve::run(configuration, format).await,
         Command::Config { command: ConfigCommand::Show } => {
             commands::config::show(configuration, format)

@@ -1,7 +1,7 @@
 //! Prints results to standard output and errors to standard error, as text or JSON. Logs are in
 //! [`crate::log`].
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -134,6 +134,25 @@ fn line(mut to: impl Write, text: &str) -> io::Result<()> {
         to.write_all(b"\n")?;
     }
     to.flush()
+}
+
+/// The counts that follow a summary's first. Programs may read a pipe, so only a terminal is spared
+/// the zeros.
+pub(crate) fn more_counts(counts: &[(u64, &str)]) -> String {
+    more_counts_for(io::stdout().is_terminal(), grouped, counts)
+}
+
+/// As [`more_counts`], for a summary with its own stream or number format.
+pub(crate) fn more_counts_for(
+    is_terminal: bool,
+    number: fn(u64) -> String,
+    counts: &[(u64, &str)],
+) -> String {
+    let mut text = String::new();
+    for (count, what) in counts.iter().filter(|(count, _)| *count > 0 || !is_terminal) {
+        text.push_str(&format!(", {} {what}", number(*count)));
+    }
+    text
 }
 
 /// Optional text from outside, for a table.

@@ -19,7 +19,9 @@ fn accepted_by(subcommand: &str, leaf: Option<&str>) -> Vec<Setting> {
             [&targets()[..], settings::LAYOUT, &[settings::RELAY_MODE], settings::WAL].concat()
         }
         "wal" => [settings::LAYOUT, settings::WAL].concat(),
-        "migrate" | "status" | "show" | "messages" | "quarantine" => {
+        // These read only Sendoff's own outbox.
+        "messages" if matches!(leaf, Some("tail" | "resend")) => Vec::new(),
+        "migrate" | "status" | "console" | "show" | "messages" | "quarantine" => {
             [settings::LAYOUT, &[settings::RELAY_MODE]].concat()
         }
         "send" => vec![settings::SOURCE, settings::BODY_BYTES_MAX],

@@ -2,7 +2,8 @@
 
 use clap::Command;
 
-const GROUPS: [(&str, &[&str]); 6] = [
+/// The older forms of `messages` are left out, but keep their own help, completions and man pages.
+const GROUPS: [(&str, &[&str]); 5] = [
     ("Try the demo", &["up", "verify"]),
     (
         "Set up",
@@ -21,8 +22,10 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ),
     ("Run", &["relay", "worker", "consume", "serve", "host"]),
     ("Send and coordinate", &["send", "barrier"]),
-    ("Inspect", &["status", "show", "tail", "pauses", "doctor", "health"]),
-    ("Intervene", &["messages", "quarantine", "pause", "resume", "resend"]),
+    (
+        "Inspect and intervene",
+        &["status", "messages", "console", "pause", "resume", "pauses", "doctor", "health"],
+    ),
 ];
 
 /// Replaces the flat list of subcommands with the groups.
@@ -47,10 +50,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_subcommand_is_in_one_group() {
+    fn every_subcommand_is_in_one_group_or_an_older_form() {
         let root = crate::arguments::command();
         let mut all: Vec<&str> = root.get_subcommands().map(Command::get_name).collect();
         let mut grouped = GROUPS.map(|(_, names)| names).concat();
+        grouped.extend(["show", "tail", "resend", "quarantine"]);
         all.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(grouped, all);

@@ -2,10 +2,16 @@
 
 use clap::{ArgGroup, Args, Subcommand};
 
+use super::{
+    InboxArguments, ResendArguments, ResolveArguments, ShowMessageArguments, TailArguments,
+};
+
 const FILTERS: [&str; 5] = ["state", "topic", "key", "error", "reason"];
 const EXAMPLES: &str = "\
 Examples:
   sendoff messages list --state retrying --topic 'orders.*'
+  sendoff messages show order-7
+  sendoff messages requeue --all
   sendoff messages retry --error 503 --yes
   sendoff messages discard order-7
   sendoff messages cancel --key customer-7 --dry-run";
@@ -16,16 +22,37 @@ Examples:
 pub(crate) enum MessagesCommand {
     /// List messages by state, topic, key or error
     List(ListMessagesArguments),
+    /// Show a message's state and what it is waiting for
+    Show {
+        #[command(flatten)]
+        message: ShowMessageArguments,
+        /// Show its quarantine record: headers, reason, error and time, but no body
+        #[arg(long, conflicts_with = "bodies")]
+        quarantined: bool,
+        #[command(flatten)]
+        inbox: InboxArguments,
+    },
+    /// List recent messages, or follow new ones
+    Tail(TailArguments),
     /// Count unpublished messages by topic and state
     Count(FilterArguments),
     /// Publish waiting or quarantined messages now, in key order
     Retry(ChangeArguments),
+    /// Retry only quarantined messages, also those of a consumer or an external table
+    Requeue(ResolveArguments),
     /// Move messages to the quarantine; their keys continue without them
     Quarantine(ChangeArguments),
     /// Delete unpublished messages permanently; their keys continue without them
-    Discard(ChangeArguments),
+    Discard {
+        #[command(flatten)]
+        inbox: InboxArguments,
+        #[command(flatten)]
+        which: ChangeArguments,
+    },
     /// Delete delayed messages, unless they have become due
     Cancel(ChangeArguments),
+    /// Publish retained messages again with their original ids
+    Resend(ResendArguments),
 }
 
 /// Which messages.
@@ -56,12 +83,14 @@ pub(crate) struct FilterArguments {
 /// `sendoff messages list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListMessagesArguments {
+    #[command(flatten)]
+    pub(crate) inbox: InboxArguments,
     /// Continue after the cursor that the previous page printed
     #[arg(long, value_name = "CURSOR")]
     pub(crate) after: Option<String>,
-    /// At most this many messages
+    /// At most this many messages; up to 1,000 from Sendoff's outbox
     #[arg(long, value_name = "N", default_value_t = 50,
-          value_parser = clap::value_parser!(u32).range(1..=1_000))]
+          value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) limit: u32,
     #[command(flatten)]
     pub(crate) filter: FilterArguments,

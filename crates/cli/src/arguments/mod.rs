@@ -105,14 +105,16 @@ pub(crate) enum Command {
     Consume,
     /// Count pending, held, quarantined and published messages
     Status(StatusArguments),
-    /// Show a message's state and what it is waiting for
+    /// The older form of `messages show`
     Show(ShowMessageArguments),
-    /// List, count, retry, quarantine, discard or cancel messages
+    /// List, show, follow, retry, requeue, discard or resend messages
     Messages {
         #[command(subcommand)]
         command: Box<MessagesCommand>,
     },
-    /// List recent messages, or follow new ones
+    /// Open the web console on this machine
+    Console(ConsoleArguments),
+    /// The older form of `messages tail`
     Tail(TailArguments),
     /// Show or set how long published messages are retained
     Retention(RetentionArguments),
@@ -121,13 +123,13 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: InboxCommand,
     },
-    /// Publish retained messages again with their original ids
+    /// The older form of `messages resend`
     Resend(Box<ResendArguments>),
     /// Check the store, settings and target, and suggest fixes
     Doctor(DoctorArguments),
     /// Ask a running process whether it is ready; for container health checks
     Health(HealthArguments),
-    /// List, requeue or discard quarantined messages
+    /// The older form of `messages`, for quarantined messages only
     Quarantine {
         #[command(subcommand)]
         command: QuarantineCommand,
@@ -152,7 +154,7 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: BarrierCommand,
     },
-    /// Serve the barrier API over HTTP
+    /// Serve the barrier API, admin API and console over HTTP
     Serve,
     /// Run tenants' Luau scripts on events
     Host(HostArguments),
@@ -263,7 +265,18 @@ pub(crate) struct HealthArguments {
     pub(crate) address: Option<String>,
 }
 
-/// `sendoff show`.
+/// `sendoff console`.
+#[derive(Debug, Args)]
+pub(crate) struct ConsoleArguments {
+    /// HTTP port on 127.0.0.1, or the next free one; 0 picks any
+    #[arg(long, default_value_t = 8080)]
+    pub(crate) port: u16,
+    /// Print the link without starting a browser
+    #[arg(long)]
+    pub(crate) no_browser: bool,
+}
+
+/// `sendoff messages show`.
 #[derive(Debug, Args)]
 pub(crate) struct ShowMessageArguments {
     #[command(flatten)]
@@ -274,7 +287,7 @@ pub(crate) struct ShowMessageArguments {
 }
 
 /// Which message to show.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct ShowArguments {
     /// The message's id
     pub(crate) id: String,

@@ -47,7 +47,7 @@ pub(crate) struct ShowQuarantinedArguments {
 }
 
 /// Whose quarantine.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(crate) struct InboxArguments {
     /// Use the consumers' quarantine instead of the relay's
     #[arg(long, conflicts_with = "layout.name")]
@@ -57,8 +57,8 @@ pub(crate) struct InboxArguments {
     pub(crate) consumer: Option<String>,
 }
 
-/// `sendoff quarantine requeue` and `discard`.
-#[derive(Debug, Args)]
+/// `sendoff quarantine requeue` and `discard`, and `sendoff messages requeue`.
+#[derive(Debug, Clone, Args)]
 #[command(group = ArgGroup::new("which").required(true).args(["id", "all", "reason"]))]
 pub(crate) struct ResolveArguments {
     #[command(flatten)]

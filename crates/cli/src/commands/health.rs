@@ -52,8 +52,13 @@ async fn probe(address: &str) -> io::Result<()> {
     let address = match address.rsplit_once(':') {
         Some(("0.0.0.0", port)) => format!("127.0.0.1:{port}"),
         Some(("[::]", port)) => format!("[::1]:{port}"),
-        _ if address.contains('/') => return Err(io::Error::other("write it as HOST:PORT")),
-        _ => address.to_owned(),
+        Some((_, port)) if port.parse::<u16>().is_ok() && !address.contains('/') => {
+            address.to_owned()
+        }
+        _ => {
+            let port = address.parse::<u16>().unwrap_or(8080);
+            return Err(io::Error::other(format!("expected HOST:PORT, such as 127.0.0.1:{port}")));
+        }
     };
     let (mut stream, mut response) = (TcpStream::connect(address).await?, String::new());
     stream.write_all(b"GET /health/ready HTTP/1.0\r\n\r\n").await?;

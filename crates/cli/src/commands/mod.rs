@@ -2,8 +2,10 @@
 //! reports the result.
 
 pub(crate) mod barrier;
+mod change_view;
 pub(crate) mod completions;
 pub(crate) mod config;
+pub(crate) mod console;
 pub(crate) mod consume;
 pub(crate) mod doctor;
 pub(crate) mod health;

@@ -103,14 +103,8 @@ async fn warn_of_polled_table(configuration: &Configuration) {
 /// Warns of a likely mistake without rejecting it: a topic may contain a literal `*`, and the relay
 /// may define the target in another configuration file.
 async fn warn_if_unknown(configuration: &Configuration, store: &Store, scope: &PauseScope) {
-    let mut tokens = scope.name().split('.');
-    if matches!(scope, PauseScope::Topic(_))
-        && tokens.any(|token| token.len() > 1 && token.contains(['*', '>']))
-    {
-        tracing::warn!(
-            "in {} a wildcard inside a token matches literally; write orders.* or orders.>",
-            shown(scope.name())
-        );
+    if matches!(scope, PauseScope::Topic(_)) {
+        crate::topic::warn_of_literal_wildcard(Some(scope.name()));
     }
     let PauseScope::Target(name) = scope else { return };
     let targets = &configuration.routes().targets;

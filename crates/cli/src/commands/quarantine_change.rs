@@ -8,7 +8,7 @@ use sendoff::{Error, ErrorKind, TableId, TableQuery};
 use serde_json::json;
 
 use super::quarantine_target::{Quarantine, not_for_tables, row_not_quarantined};
-use super::{inbox, messages};
+use super::{change_view, inbox};
 use crate::arguments::ResolveArguments;
 use crate::confirm::{CONFIRMING, SHOWN_MAX, ask, has_terminal};
 use crate::exit::{CommandResult, Exit, Failure};
@@ -69,7 +69,7 @@ async fn discard_messages(
     let mut consent = Ok(());
     let confirm = |preview: &Changed| {
         if asks && preview.matched > 0 {
-            consent = messages::confirm(MessageAction::Discard, preview);
+            consent = change_view::confirm(MessageAction::Discard, preview);
         }
         consent.is_ok()
     };

@@ -22,7 +22,7 @@ pub(super) fn not_for_tables(flag: &str) -> Error {
 
 pub(super) fn row_not_quarantined(table: &Table, id: &str) -> Error {
     not_quarantined(id).subject(&table.shown).advice(format!(
-        "`sendoff show {} --layout {}` says where it is, unless published rows are deleted",
+        "`sendoff messages show {} --layout {}` says where it is, unless published rows are deleted",
         quoted(&shown(id)),
         table.layout.name()
     ))

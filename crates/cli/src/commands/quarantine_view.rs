@@ -52,7 +52,7 @@ impl QuarantineView<'_> {
         let mut flags = vec![("source", self.source)];
         flags.extend(self.consumer.map(|consumer| ("consumer", consumer)));
         let inbox = if self.consumer.is_some() { " --inbox" } else { "" };
-        let next = |action: &str| command(&format!("quarantine {action}{inbox}"), self.id, &flags);
+        let next = |action: &str| command(&format!("messages {action}{inbox}"), self.id, &flags);
         field("next", &format!("{} or {}", next("requeue"), next("discard")));
         text
     }

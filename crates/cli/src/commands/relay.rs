@@ -22,7 +22,8 @@ use crate::arguments::RelayArguments;
 use crate::configuration::{Configuration, parse_duration, settings};
 use crate::exit::{CommandResult, Exit, Failure};
 use crate::listen::Server;
-use crate::output::{Format, grouped, stdout_closed};
+use crate::log;
+use crate::output::{Format, grouped, more_counts_for, stdout_closed};
 use crate::stall;
 use crate::stop::Stop;
 use crate::store::until_reachable;
@@ -73,18 +74,18 @@ pub(crate) async fn run(
         once = arguments.once,
         "the relay starts"
     );
-    let has_terminal = !is_stdout || !std::io::stdout().is_terminal();
-    let progress = progress::Line::begin(has_terminal.then_some(&relay));
+    let progress = progress::Line::begin(&relay, is_stdout);
     let counters = relay.handle().progress;
+    let is_terminal = summary_is_on_terminal(is_stdout);
     let mut answer = if arguments.once {
         let once = relay.run_once(&from, enough).await;
         progress.end();
-        finished(&once.map_err(|error| from.explain(error))?, &from).await
+        finished(&once.map_err(|error| from.explain(error))?, &from, is_terminal).await
     } else {
         let run = relay.run_on_worker(enough);
         let totals = Box::pin(hidden::watch_during(configuration, &from, &monitor, run)).await;
         progress.end();
-        stopped(&totals)
+        stopped(&totals, is_terminal)
     };
     answer.add_duplicates(counters.duplicates());
     answer.add_unread_emitted(leaves_emitted && arguments.once);
@@ -107,6 +108,11 @@ pub(crate) async fn run(
         format.answer_on_stderr(&answer.value, &answer.text)?;
     }
     Ok(answer.exit)
+}
+
+/// If messages go to standard output, the summary goes to standard error, which may be a pipe.
+fn summary_is_on_terminal(is_stdout: bool) -> bool {
+    std::io::stdout().is_terminal() && (!is_stdout || std::io::stderr().is_terminal())
 }
 
 /// When `--max-wait` ends.
@@ -171,8 +177,10 @@ impl Answer {
     }
 }
 
-async fn finished(once: &Once, from: &Origin) -> Answer {
-    let mut answer = drained(once, &from.quarantine());
+async fn finished(once: &Once, from: &Origin, is_terminal: bool) -> Answer {
+    // Scripts may match the whole line, so in a pipe it keeps the older command.
+    let list = if is_terminal { log::QUARANTINE } else { "sendoff quarantine list" };
+    let mut answer = drained(once, &from.quarantine().replace(log::QUARANTINE, list), is_terminal);
     // A run that was told to stop does not wait for the database again.
     if let (Origin::Table(table), Some(_)) = (from, &once.stats)
         && let Some(hidden) = hidden::search_once(table).await
@@ -182,7 +190,7 @@ async fn finished(once: &Once, from: &Origin) -> Answer {
     answer
 }
 
-fn drained(once: &Once, quarantine: &str) -> Answer {
+fn drained(once: &Once, quarantine: &str, is_terminal: bool) -> Answer {
     let (exit, end, words) = match once.end {
         OnceEnd::Drained => (Exit::Done, "drained", "drained".to_owned()),
         OnceEnd::Quarantined => (
@@ -196,27 +204,30 @@ fn drained(once: &Once, quarantine: &str) -> Answer {
     };
     Answer {
         exit,
-        text: format!("{words}: {}", counts(&once.tally)),
+        text: format!("{words}: {}", counts(&once.tally, is_terminal)),
         value: json!({ "end": end, "tally": once.tally, "stats": once.stats }),
     }
 }
 
-fn stopped(counters: &RelayCounters) -> Answer {
+fn stopped(counters: &RelayCounters, is_terminal: bool) -> Answer {
     Answer {
         exit: Exit::Done,
-        text: format!("stopped: {}", counts(counters)),
+        text: format!("stopped: {}", counts(counters, is_terminal)),
         value: json!({ "end": "stopped", "tally": counters }),
     }
 }
 
 /// Formats the counters on one line.
-fn counts(counters: &RelayCounters) -> String {
+fn counts(counters: &RelayCounters, is_terminal: bool) -> String {
+    let more = [
+        (counters.failed, "failed and retried"),
+        (counters.unknown, "unknown"),
+        (counters.quarantined, "quarantined"),
+        (counters.fenced, "fenced"),
+    ];
     format!(
-        "{} published, {} failed and retried, {} unknown, {} quarantined, {} fenced",
+        "{} published{}",
         grouped(counters.settled),
-        grouped(counters.failed),
-        grouped(counters.unknown),
-        grouped(counters.quarantined),
-        grouped(counters.fenced)
+        more_counts_for(is_terminal, grouped, &more)
     )
 }

@@ -1,4 +1,4 @@
-//! `sendoff show ID`: a message's state, what it is waiting for, and what to do about it.
+//! `sendoff messages show ID`: a message's state, what it is waiting for, and what to do about it.
 
 use sendoff::message::split_subscriber;
 use sendoff::server::operations::inbox::InboxMessage;
@@ -122,7 +122,7 @@ fn row_text(row: &TableRow, table: &Table) -> String {
     if row.state == "quarantined" {
         let source = row.source.as_deref().map(|source| ("source", source));
         let flags = Vec::from_iter(source.into_iter().chain([("layout", table.layout.name())]));
-        let next = |action: &str| command(&format!("quarantine {action}"), &row.id, &flags);
+        let next = |action: &str| command(&format!("messages {action}"), &row.id, &flags);
         let next = format!("{} or {}", next("requeue"), next("discard"));
         field("next", Some(&next));
     }
@@ -181,7 +181,7 @@ fn next(message: &Message, store: &Store) -> Option<String> {
             .join(" or ")
     };
     Some(match (message.waiting_cause?, &message.held_behind) {
-        ("message", Some(id)) => command("show", id, &[]),
+        ("message", Some(id)) => command("messages show", id, &[]),
         ("pause", _) => "`sendoff pauses`, then `sendoff resume`".to_owned(),
         ("no_relay", _) => "start `sendoff relay`".to_owned(),
         ("target" | "stall", _) => "`sendoff doctor`".to_owned(),
@@ -200,7 +200,7 @@ fn retained_text(retained: &RetainedMessage) -> String {
     format!(
         "kept     {}\nsource   {}\ntopic    {}\nkey      {}\nbody     {}\n\
          place    published at {} to {target}, after {}\n\
-         next     `sendoff resend --id {} --yes` sends it again\n",
+         next     `sendoff messages resend --id {} --yes` sends it again\n",
         shown(&retained.id),
         shown(&retained.source),
         shown(&retained.topic),

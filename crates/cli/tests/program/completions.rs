@@ -47,6 +47,9 @@ fn help_and_version_succeed_and_an_unknown_command_fails() {
     let folder = Folder::new();
     let help = folder.run(&["--help"]).ok();
     assert!(help.out.contains("Exit codes:"), "{}", help.out);
+    let lists = |command| help.out.contains(&format!("\n  {command} "));
+    assert_eq!(["messages", "console"].map(lists), [true; 2]);
+    assert_eq!(["show", "tail", "resend", "quarantine"].map(lists), [false; 4]);
     assert!(folder.run(&["--version"]).ok().out.starts_with("sendoff "));
     assert_eq!(folder.run(&["relai"]).code, 2);
     let json = folder.run(&["relai", "--json"]);

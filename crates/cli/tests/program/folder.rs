@@ -57,6 +57,14 @@ impl Folder {
         folder
     }
 
+    /// The program on a pseudo-terminal. A shell reads `line`.
+    pub(crate) fn at_terminal(&self, line: &str) -> Command {
+        let mut script = Command::new("script");
+        script.args(["-qec", &format!("exec \"$PROGRAM\" {line}"), "/dev/null"]).env_clear();
+        script.env("PROGRAM", env!("CARGO_BIN_EXE_sendoff")).current_dir(self.path(""));
+        script
+    }
+
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }

@@ -307,10 +307,7 @@ pub(super) fn confirm(
     answer: &str,
     meanwhile: impl Fn(),
 ) -> RunOutput {
-    let mut script = Command::new("script");
-    script.args(["-qec", &format!("exec \"$PROGRAM\" {line}"), "/dev/null"]).env_clear();
-    script.env("PROGRAM", env!("CARGO_BIN_EXE_sendoff")).current_dir(folder.path(""));
-    let (process, mut keyboard) = Process::spawn_with_input(script);
+    let (process, mut keyboard) = Process::spawn_with_input(folder.at_terminal(line));
     until("it asks", || process.out().contains("would "));
     meanwhile();
     keyboard.write_all(answer.as_bytes()).unwrap();
@@ -346,7 +343,20 @@ fn published_messages_are_listed_and_resent_by_key() {
         assert_eq!(listed(folder, &format!("--state published --key ada --after {after}")), ["a"]);
         let shown = run(folder, "show c").ok().out;
         assert!(shown.contains("published at") && !shown.contains("discarded"), "{shown}");
-        run(folder, "resend --key ada --yes").ok();
+        for line in ["show c", "tail --json"] {
+            assert_eq!(run(folder, &format!("messages {line}")).ok().out, run(folder, line).out);
+        }
+        run(folder, "messages resend --key ada --yes").ok();
         assert_eq!(listed(folder, ""), ["a", "b"]);
     });
+}
+
+#[test]
+fn a_wildcard_inside_a_token_gets_a_hint() {
+    let folder = Folder::with_store();
+    for command in ["list", "count", "tail", "retry --dry-run", "resend --dry-run"] {
+        let log = |topic| run(&folder, &format!("messages {command} --topic {topic}")).err;
+        assert!(log("mail*").contains("matches literally"), "{command}");
+        assert!(!log("mail.*").contains("matches literally"), "{command}");
+    }
 }

@@ -17,6 +17,7 @@ mod clock_step;
 mod completions;
 mod configuration;
 mod console;
+mod console_command;
 mod consume;
 mod debezium;
 mod doctor;

@@ -286,6 +286,8 @@ fn health_and_metrics_match_the_openapi_description() {
 #[test]
 fn health_follows_the_readiness_of_the_configured_process() {
     let folder = Folder::with_store();
+    let bare = folder.run(&["health", "19493"]);
+    assert!(bare.code == 1 && bare.err.contains("expected HOST:PORT"), "{bare:?}");
     assert!(folder.run(&["health", "--json"]).ok().json()["ready"].is_null());
     let (relay, port) = relay(&folder, &[]);
     let listen = format!("0.0.0.0:{port}");

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::program::folder::Folder;
+use crate::program::folder::{Folder, Process};
 use crate::program::messages::confirm;
 
 /// A store with an undecodable row, a later one with its key, and one with another key.
@@ -84,10 +84,7 @@ fn all_selects_every_message_and_an_unknown_id_is_reported() {
     for command in ["show", "requeue", "discard"] {
         let output = folder.run(&["quarantine", command, "other", "--json"]);
         assert_eq!(output.code, 6, "{output:?}");
-        assert!(
-            output.error()["next"].as_str().unwrap().contains("sendoff show other"),
-            "{output:?}"
-        );
+        assert!(output.error()["next"].as_str().unwrap().contains(" show other`"), "{output:?}");
     }
     let none = folder.run(&["quarantine", "requeue", "--all", "--json"]).ok().json();
     assert_eq!(none["messages"], 0);
@@ -184,8 +181,8 @@ fn no_command_prints_a_credential_from_a_header() {
     }
 }
 
-#[test]
-fn discard_asks_only_at_a_terminal_and_logs_ids() {
+/// Each quarantine's flag, and an insert that lacks only the id.
+fn quarantines() -> [(&'static str, &'static str); 3] {
     let outbox = "sendoff_outbox (source, topic, quarantine_reason, quarantined_at, id)
                   VALUES ('s', 't', 'permanent', 1,";
     let inbox = "sendoff_inbox_quarantine
@@ -193,7 +190,12 @@ fn discard_asks_only_at_a_terminal_and_logs_ids() {
                  VALUES ('c', 's', 't', '{}', x'', 'permanent', 'no', 1, 1,";
     let table = "messaging_outbox (source, header, quarantined_at, id)
                  VALUES ('s', '{}', CURRENT_TIMESTAMP,";
-    for (flag, insert) in [("", outbox), ("--inbox", inbox), ("--layout=messaging", table)] {
+    [("", outbox), ("--inbox", inbox), ("--layout=messaging", table)]
+}
+
+#[test]
+fn discard_asks_only_at_a_terminal_and_logs_ids() {
+    for (flag, insert) in quarantines() {
         let folder = Folder::with_store();
         folder.run(&["migrate", "--layout", "messaging"]).ok();
         let add = |id: &str| folder.sql(&format!("INSERT INTO {insert} '{id}')"));
@@ -211,5 +213,66 @@ fn discard_asks_only_at_a_terminal_and_logs_ids() {
         add("scripted");
         let log = run(&discard).err;
         assert!(log.contains("messages_deleted") && log.contains("scripted"), "{flag}: {log}");
+    }
+}
+
+#[test]
+fn messages_reaches_every_quarantine_and_ignores_no_filter() {
+    let wal = ("--layout=debezium --mode=wal", quarantines()[0].1);
+    for (flag, insert) in quarantines().into_iter().chain([wal]) {
+        let folder = Folder::with_store();
+        folder.run(&["migrate", "--layout", "messaging"]).ok();
+        for id in ["first", "second", "third"] {
+            folder.sql(&format!("INSERT INTO {insert} '{id}')"));
+        }
+        let run =
+            |line: &str| folder.run(&Vec::from_iter(format!("{line} {flag}").split_whitespace()));
+        let is_left = |id| run("messages list --state quarantined").ok().out.contains(id);
+        assert!(
+            run("messages show first").ok().out.contains("`sendoff messages discard"),
+            "{flag}"
+        );
+        assert_eq!(
+            run("messages show first --quarantined").ok().out,
+            run("quarantine show first").out
+        );
+        assert_eq!(run("messages discard first").code, 2, "{flag}");
+        for none in [
+            "--topic=x",
+            "--key=x",
+            "--error=x",
+            "--source=x",
+            "--seq=9",
+            "--up-to=0",
+            "--reason=attempts",
+            "--consumer=x",
+        ] {
+            run(&format!("messages discard --state quarantined --yes {none}"));
+            assert!(is_left("first"), "{flag} {none}");
+        }
+        run("messages discard --state held --yes");
+        run("messages discard first --dry-run");
+        run("messages discard first --yes").ok();
+        assert!(!is_left("first") && is_left("second"), "{flag}");
+        assert_eq!(run("messages requeue second --json").ok().json()["messages"], 1, "{flag}");
+        confirm(&folder, &format!("messages discard --state quarantined {flag}"), "y\n", || {})
+            .ok();
+        assert!(!is_left("third"), "{flag}");
+    }
+}
+
+#[test]
+fn a_summary_omits_zero_counts_only_at_a_terminal() {
+    let brief = "(`sendoff messages list --state quarantined`): 1 published, 1 quarantined\r\n";
+    let full = "(`sendoff quarantine list`): 1 published, 0 failed and retried, 0 unknown, \
+                1 quarantined, 0 fenced\r\n";
+    for (to, summary) in
+        [("file:out", brief), ("file:out | cat", full), ("stdout: 2>&1 >/dev/tty | cat", full)]
+    {
+        let folder = with_an_odd_row();
+        let (relay, _keyboard) =
+            Process::spawn_with_input(folder.at_terminal(&format!("relay --once --to {to}")));
+        let output = relay.wait();
+        assert!(output.out.contains(summary), "{to}: {output:?}");
     }
 }

@@ -35,7 +35,7 @@ fn retained_message_is_shown_and_resent_with_its_id() {
         );
         assert!(retained["target"].as_str().unwrap().contains("out.jsonl"), "{retained}");
         let text = folder.run(&["show", "2"]).ok();
-        assert!(text.out.contains("sendoff resend --id 2 --yes"), "{text:?}");
+        assert!(text.out.contains("sendoff messages resend --id 2 --yes"), "{text:?}");
         assert!(!format!("{shown}{text:?}").contains("the body"), "{text:?}");
 
         let refused = folder.run(&["resend", "--from", "1h"]);

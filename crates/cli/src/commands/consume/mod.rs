@@ -20,7 +20,7 @@ use crate::admin;
 use crate::configuration::{Configuration, FILE_DEFAULT, settings};
 use crate::exit::{CommandResult, Exit};
 use crate::listen::Server;
-use crate::output::{Format, grouped};
+use crate::output::{Format, grouped, more_counts};
 use crate::stop::Stop;
 use crate::store::{Store, until_reachable};
 use crate::target::subscriber;
@@ -83,10 +83,9 @@ pub(crate) async fn run(configuration: &Configuration, format: Format) -> Comman
             "event": "stopped", "handled": handled, "retried": retried, "quarantined": quarantined,
         }),
         &format!(
-            "stopped: {} handled, {} failed and retried, {} quarantined",
+            "stopped: {} handled{}",
             grouped(handled),
-            grouped(retried),
-            grouped(quarantined),
+            more_counts(&[(retried, "failed and retried"), (quarantined, "quarantined")]),
         ),
     )?;
     Ok(Exit::Done)

@@ -12,6 +12,7 @@ mod server;
 mod tenant;
 mod test;
 
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ use crate::arguments::{HostArguments, HostCommand};
 use crate::configuration::Configuration;
 use crate::exit::{CommandResult, Exit};
 use crate::log;
-use crate::output::{Format, counted};
+use crate::output::{Format, counted, more_counts_for};
 use crate::stall;
 use crate::stop::Stop;
 use crate::store::Store;
@@ -128,14 +129,9 @@ async fn host(configuration: &Configuration, file: &HostFile, format: Format) ->
         // This ends with the last response, and every request has a timeout.
         let _ = server.await;
     }
-    format.answer(
-        &json!({ "event": "stopped", "tally": counters }),
-        &format!(
-            "stopped: {} handled, {} failed and retried, {} quarantined\n",
-            counted(counters.settled, "event"),
-            counters.failed,
-            counters.quarantined
-        ),
-    )?;
+    let more = [(counters.failed, "failed and retried"), (counters.quarantined, "quarantined")];
+    let more = more_counts_for(std::io::stdout().is_terminal(), |count| count.to_string(), &more);
+    let text = format!("stopped: {} handled{more}", counted(counters.settled, "event"));
+    format.answer(&json!({ "event": "stopped", "tally": counters }), &text)?;
     Ok(Exit::Done)
 }

@@ -6,12 +6,14 @@ use sendoff::store::{ActionOutcome, MessageAction, Place};
 use serde_json::json;
 
 use crate::arguments::ChangeArguments;
+use crate::commands::change_view::{confirm, text};
 use crate::configuration::parse_duration;
-use crate::confirm::{CONFIRMING, SHOWN_MAX, ask, has_terminal};
-use crate::exit::{CommandResult, Exit, Failure};
+use crate::confirm::{CONFIRMING, SHOWN_MAX, has_terminal};
+use crate::exit::{CommandResult, Exit};
 use crate::log;
-use crate::output::{Format, cell, grouped, table};
+use crate::output::Format;
 use crate::store::Store;
+use crate::topic;
 
 pub(super) async fn run(
     store: &Store,
@@ -22,6 +24,7 @@ pub(super) async fn run(
     let wait =
         parse_duration(&arguments.wait).map_err(|why| Error::invalid("reading --wait", why))?;
     let (admin, selection) = (store.admin(), selection(arguments));
+    topic::warn_of_literal_wildcard(selection.topic.as_deref());
     let deletes = matches!(action, MessageAction::Discard | MessageAction::Cancel);
     let asks = (deletes || !selection.is_explicit()) && !arguments.yes && !arguments.dry_run;
     if asks && !has_terminal() {
@@ -65,36 +68,6 @@ fn selection(arguments: &ChangeArguments) -> Selection {
         limit: Some(arguments.limit).filter(|limit| *limit != Selection::LIMIT_DEFAULT),
         dry_run: arguments.dry_run,
     }
-}
-
-pub(crate) fn confirm(action: MessageAction, preview: &Changed) -> Result<(), Failure> {
-    ask(&(text(action, preview, true) + messages::effect(action)))
-}
-
-/// The messages that would change or did not, and the summary.
-fn text(action: MessageAction, result: &Changed, dry_run: bool) -> String {
-    let row = |message: &Affected| {
-        let note = message.outcome.map(|outcome| messages::explain(outcome, message.state));
-        vec![
-            message.seq.to_string(),
-            message.id.clone(),
-            message.source.clone(),
-            message.state.to_string(),
-            message.topic.clone(),
-            cell(message.key.as_deref()),
-            cell(note.or(message.last_error.as_deref())),
-        ]
-    };
-    let listed = result.messages.iter().filter(|one| one.outcome != Some(ActionOutcome::Done));
-    let rows: Vec<_> = listed.take(SHOWN_MAX).map(row).collect();
-    let mut text = String::new();
-    if !rows.is_empty() {
-        text = table(&["seq", "id", "source", "state", "topic", "key", "note"], &rows);
-    }
-    if dry_run && result.matched > SHOWN_MAX as u64 {
-        text.push_str(&format!("and {} more\n", grouped(result.matched - SHOWN_MAX as u64)));
-    }
-    text + &result.summary(action, dry_run) + "\n"
 }
 
 /// How to confirm a dry run, or finish an action.

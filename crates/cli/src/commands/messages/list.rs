@@ -1,5 +1,6 @@
 //! `sendoff messages list` and `count`.
 
+use sendoff::Error;
 use sendoff::server::operations::messages::{self, Message, MessageQuery, SCAN_MAX};
 use sendoff::store::{MessageCounts, Place, Retention};
 use sendoff::time::Timestamp;
@@ -9,11 +10,13 @@ use crate::arguments::{FilterArguments, ListMessagesArguments};
 use crate::exit::{CommandResult, Exit};
 use crate::output::{Format, cell, grouped, table};
 use crate::store::Store;
+use crate::topic;
 
 /// How many rows of each state `count` reads.
 const COUNTED_MAX: u32 = 100_000;
 
 fn query(filter: &FilterArguments, scan: u32) -> MessageQuery {
+    topic::warn_of_literal_wildcard(filter.topic.as_deref());
     MessageQuery {
         source: filter.source.clone(),
         state: filter.state.clone(),
@@ -31,6 +34,11 @@ pub(super) async fn list(
     arguments: &ListMessagesArguments,
     format: Format,
 ) -> CommandResult {
+    // The flag allows more for an external table, which has no next page.
+    if arguments.limit > 1_000 {
+        let error = Error::invalid("reading --limit", "a page holds at most 1,000 messages");
+        return Err(error.advice("read the next page with --after").into());
+    }
     let (after, limit) = (arguments.after.clone(), Some(arguments.limit));
     let query = MessageQuery { after, limit, ..query(&arguments.filter, SCAN_MAX) };
     let page = messages::list(store, &query).await.map_err(|error| store.explain(error))?;
@@ -80,7 +88,7 @@ fn unpublished(messages: &[Message]) -> String {
     };
     let headings = ["seq", "id", "source", "state", "topic", "key", "attempts", "due", "error"];
     table(&headings, &messages.iter().map(row).collect::<Vec<_>>())
-        + "next: `sendoff show ID`, or `sendoff messages retry|quarantine|discard|cancel`\n"
+        + "next: `sendoff messages show ID`, or `sendoff messages retry|quarantine|discard|cancel`\n"
 }
 
 fn published(messages: &[Message]) -> String {
@@ -95,7 +103,7 @@ fn published(messages: &[Message]) -> String {
     };
     let headings = ["published", "id", "source", "topic", "key"];
     table(&headings, &messages.iter().map(row).collect::<Vec<_>>())
-        + "next: `sendoff resend` takes --id, --key and --topic\n"
+        + "next: `sendoff messages resend` takes --id, --key and --topic\n"
 }
 
 pub(super) async fn count(

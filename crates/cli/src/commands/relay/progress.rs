@@ -1,5 +1,6 @@
 //! The relay's progress line on a terminal, updated four times a second.
 
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use sendoff::relay::{Progress, Readiness, RelayCounters};
@@ -17,9 +18,10 @@ const EVERY: Duration = Duration::from_millis(250);
 pub(super) struct Line(Option<JoinHandle<()>>);
 
 impl Line {
-    /// Starts drawing. Pass `None` if the relay's messages go to the same terminal.
-    pub(super) fn begin(relay: Option<&Runner>) -> Self {
-        let handle = relay.filter(|_| terminal::is_there()).map(Runner::handle);
+    /// Starts drawing, unless the relay's messages go to the same terminal.
+    pub(super) fn begin(relay: &Runner, is_stdout: bool) -> Self {
+        let is_shared = is_stdout && std::io::stdout().is_terminal();
+        let handle = (terminal::is_there() && !is_shared).then(|| relay.handle());
         Self(handle.map(|handle| tokio::spawn(draw(handle.progress, handle.readiness))))
     }
 

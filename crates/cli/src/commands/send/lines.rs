@@ -97,8 +97,8 @@ fn with_progress(sent: u64, error: Error) -> Error {
 fn in_doubt(sent: u64, count: u64, error: Error) -> Failure {
     let (first, last) = (sent + 1, sent + count);
     let next = format!(
-        "the lines before line {first} are committed, and lines {first} to {last} may be: `sendoff tail` shows \
-         the last ones; continue after them"
+        "the lines before line {first} are committed, and lines {first} to {last} may be: \
+         `sendoff messages tail` shows the last ones; continue after them"
     );
     error.advice(next).into()
 }

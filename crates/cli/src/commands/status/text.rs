@@ -64,7 +64,7 @@ pub(super) fn counts(status: &Status) -> String {
     if let Some(count @ 1..) = *inbox_quarantined {
         let more = if count >= INBOX_COUNT_MAX.into() { "+" } else { "" };
         text.push_str(&format!(
-            "inbox        {}{more} quarantined  ATTENTION: `sendoff quarantine list --inbox` says why\n",
+            "inbox        {}{more} quarantined  ATTENTION: `sendoff messages list --inbox` says why\n",
             grouped(count)
         ));
     }
@@ -77,7 +77,10 @@ pub(super) fn counts(status: &Status) -> String {
 pub(super) fn quarantined(count: u64) -> String {
     match count {
         0 => "0".to_owned(),
-        count => format!("{}  ATTENTION: `sendoff quarantine list` says why", grouped(count)),
+        count => format!(
+            "{}  ATTENTION: `sendoff messages list --state quarantined` says why",
+            grouped(count)
+        ),
     }
 }
 

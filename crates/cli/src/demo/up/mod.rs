@@ -7,7 +7,6 @@ mod barriers;
 mod controls;
 mod failure_log;
 mod http;
-mod listen;
 mod load;
 mod metrics;
 mod partner;
@@ -33,7 +32,8 @@ use crate::configuration::Configuration;
 use crate::demo::shop::{DataFolder, Shop};
 use crate::exit::{CommandResult, Exit, Failure};
 use crate::log;
-use crate::output::{Format, counted, grouped};
+use crate::loopback;
+use crate::output::{Format, counted, grouped, more_counts};
 use crate::stop::Stop;
 use crate::store::quoted;
 
@@ -65,7 +65,7 @@ pub(crate) async fn run(
     let store = SqliteStore::open(&folder.database(), options)?;
     let store = Arc::new(store.with_key_source(Arc::new(FolderKeys)));
     store.migrate().await?;
-    let listener = listen::on(arguments.port).await?;
+    let listener = loopback::on(arguments.port).await?;
     let wake = Wake::new();
     let (shop, writer) = Shop::open(&folder.database(), wake.clone())?;
     let stop = Stop::listen()?;
@@ -279,16 +279,16 @@ impl Endpoint<'_> {
             0 => String::new(),
             count => format!(", {} paused (`sendoff pauses`)", grouped(count)),
         };
+        let delivered = format!("delivered ({} in this run)", grouped(counters.settled));
+        let more = more_counts(&[
+            (last.rolled_back_now, "rolled back on purpose"),
+            (last.delivered, &delivered),
+            (last.pending, "pending"),
+        ]);
         let text = format!(
-            "stopped: {} committed ({} in this run), {} rolled back on purpose, \
-             {} delivered ({} in this run), {} pending{paused}\n\
-             check with: sendoff verify{}\n",
+            "stopped: {} committed ({} in this run){more}{paused}\ncheck with: sendoff verify{}\n",
             counted(last.committed, "order"),
             grouped(last.committed_now),
-            grouped(last.rolled_back_now),
-            grouped(last.delivered),
-            grouped(counters.settled),
-            grouped(last.pending),
             self.data_flag(),
         );
         format.answer(&json!({ "event": "stopped", "figures": last, "relay": counters }), &text)

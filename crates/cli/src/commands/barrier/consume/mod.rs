@@ -18,7 +18,7 @@ use serde_json::json;
 use super::ack::OPERATION;
 use crate::configuration::{Configuration, FILE_DEFAULT, settings};
 use crate::exit::{CommandResult, Exit};
-use crate::output::{Format, counted, grouped};
+use crate::output::{Format, counted, grouped, more_counts};
 use crate::stop::Stop;
 use crate::target::subscriber;
 
@@ -76,10 +76,9 @@ pub(super) async fn run(
             "quarantined": counters.quarantined, "transactions": transactions,
         }),
         &format!(
-            "stopped: {} resolved, {} skipped, {} quarantined, in {}",
+            "stopped: {} resolved{}, in {}",
             grouped(counters.handled),
-            grouped(counters.repeats),
-            grouped(counters.quarantined),
+            more_counts(&[(counters.repeats, "skipped"), (counters.quarantined, "quarantined")]),
             counted(transactions, "transaction"),
         ),
     )?;

@@ -46,7 +46,7 @@ pub(super) async fn exclude(
     if total > old_rows {
         proposal.note(format!(
             "The table has {} with {condition}. Sendoff takes that for quarantine, so `relay --once` \
-             exits with 3 until you use `sendoff quarantine requeue` or `discard`, or set `filter`.",
+             exits with 3 until you use `sendoff messages requeue` or `discard`, or set `filter`.",
             counted(total - old_rows, "row")
         ));
     }

@@ -11,13 +11,13 @@ const TRIES: u16 = 100;
 
 /// A socket that listens on the loopback interface.
 #[derive(Debug)]
-pub(super) struct Listener {
-    pub(super) socket: TcpListener,
-    pub(super) port: u16,
+pub(crate) struct Listener {
+    pub(crate) socket: TcpListener,
+    pub(crate) port: u16,
 }
 
 /// Listens on `wanted`, or on the next free port if it is taken. 0 picks any port.
-pub(super) async fn on(wanted: u16) -> Result<Listener> {
+pub(crate) async fn on(wanted: u16) -> Result<Listener> {
     let failed = |error| {
         Error::new(ErrorKind::Unexpected, "listening for HTTP")
             .subject(format!("127.0.0.1:{wanted}"))
