@@ -9,13 +9,14 @@ use sendoff_core::{Error, ErrorKind, Result};
 use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 use tokio::sync::{Mutex, watch};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) const PASSWORD_COMMAND: Setting =
     Setting::new("password_command", SettingKind::Secret(|text| SettingKind::Text.check(text)))
         .help("Shell command that prints the PostgreSQL or MySQL password for each new connection");
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+const SLOW: Duration = Duration::from_secs(5);
 /// Connections that open together share one run, since vendors' tools take a second of CPU.
 const SHARED_FOR: Duration = Duration::from_secs(2);
 const OUTPUT_BYTES_MAX: u64 = 64 << 10;
@@ -55,7 +56,12 @@ impl PasswordCommand {
             Some((ended, result)) if ended.elapsed() < SHARED_FOR => result,
             // A task, so that a run that outlasts its caller still serves the retry.
             _ => tokio::spawn(async move {
+                let started = Instant::now();
                 let output = timeout(TIMEOUT, run(&this.command)).await;
+                if started.elapsed() > SLOW {
+                    let took = started.elapsed();
+                    tracing::warn!("password_command took {took:.0?}, so connections may time out");
+                }
                 let result = output
                     .unwrap_or_else(|_| Err(format!("it did not finish within {TIMEOUT:?}")))
                     .map(|password| drop(this.password.send_replace(password)));
@@ -80,7 +86,17 @@ async fn run(command: &str) -> Result<String, String> {
     let mut shell = Shell::start(command).map_err(failed)?;
     let mut output = Vec::new();
     if let Some(stdout) = shell.0.stdout.take() {
-        stdout.take(OUTPUT_BYTES_MAX + 1).read_to_end(&mut output).await.map_err(failed)?;
+        let mut stdout = stdout.take(OUTPUT_BYTES_MAX + 1);
+        // A daemon that the command has started may keep the pipe open.
+        let exited = async {
+            drop(shell.0.wait().await);
+            sleep(Duration::from_millis(500)).await;
+        };
+        tokio::select! {
+            biased;
+            read = stdout.read_to_end(&mut output) => _ = read.map_err(failed)?,
+            () = exited => {}
+        }
     }
     if output.len() as u64 > OUTPUT_BYTES_MAX {
         return Err(format!("it printed more than {OUTPUT_BYTES_MAX} bytes"));
@@ -140,6 +156,12 @@ mod tests {
             let error = PasswordCommand::new(command).refresh("db").await.unwrap_err().to_string();
             assert!(error.contains(reason) && !error.contains("s3cret"), "{error}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_daemon_that_keeps_the_pipe_open_is_not_awaited() {
+        let command = "while sleep 0.1 && echo; do :; done 2>&- & echo token";
+        assert_eq!(timeout(TIMEOUT, run(command)).await.unwrap().unwrap(), "token");
     }
 
     #[tokio::test]

@@ -164,7 +164,7 @@ fn tables(row: &Row) -> [Finding; 3] {
         Finding::warning(
             "table-vacuum",
             format!("autovacuum is off for {}", off.join(", ")),
-            "have the owner run ALTER TABLE sendoff.TABLE RESET (autovacuum_enabled)",
+            "have the owner run ALTER TABLE ... RESET (autovacuum_enabled) on each of them",
         )
     };
     let bloat = if bloated.is_empty() {

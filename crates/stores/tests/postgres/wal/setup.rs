@@ -30,7 +30,12 @@ async fn the_printed_statements_prepare_a_stock_server_with_tls_and_channel_bind
         let failures = failures(shop.store().init(WalInit::default()).await.unwrap());
         assert_eq!(failures.iter().map(|one| one.check).collect::<Vec<_>>(), expected);
         for failure in failures {
-            shop.sql(failure.next.unwrap().split_once(": ").unwrap().1).await;
+            let next = failure.next.unwrap();
+            // Only a superuser is offered `ALTER SYSTEM`.
+            match next.split_once(" in postgresql.conf") {
+                Some((set, _)) => shop.sql(&format!("ALTER SYSTEM {set}")).await,
+                None => shop.sql(next.split_once(": ").unwrap().1).await,
+            }
         }
         shop.server.stop().unwrap();
         shop.server.restart().unwrap();
