@@ -195,6 +195,23 @@ pub async fn a_requeue_undoes_an_operators_quarantine<S: OutboxSubject>() -> Res
     Ok(())
 }
 
+/// A message that a relay quarantined has been due, so a requeue does not delay it again.
+pub async fn a_requeue_keeps_the_order_after_the_clock_is_set_back<S: OutboxSubject>() -> Result<()>
+{
+    let fixture = Fixture::<S>::new().await?;
+    fixture.send(&[message("1").key("k").due_at(fixture.time_in(LONG).await?).build()?]).await?;
+    fixture.send_keyed("k", &["2"]).await?;
+    let owner = fixture.owner().await?;
+    // As if the relay had fetched the first message before the step.
+    let mut first = owner.result(&owner.row("2").await?, quarantined());
+    first.seq = fixture.find("1").await?.and_then(|status| status.seq).unwrap_or_default();
+    first.id = Some("1".into());
+    fixture.store.outbox().settle(&owner.id, &[first]).await?;
+    assert_eq!(fixture.store.admin().requeue(&Which::All).await?.messages, 1);
+    assert_eq!(owner.drain_holding().await?, ["1", "2"]);
+    Ok(())
+}
+
 /// A sender cancels only delayed messages, and only if it commits. While its transaction is open,
 /// no fetch returns them, even after their due time.
 pub async fn a_sender_cancels_in_its_transaction<S: OutboxSubject>() -> Result<()> {

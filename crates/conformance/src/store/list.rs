@@ -301,6 +301,8 @@ macro_rules! store_suite {
                 in_total_order_no_claim_passes_a_requested_message
                 #[needs(Actions)]
                 a_requeue_undoes_an_operators_quarantine
+                #[needs(Actions)]
+                a_requeue_keeps_the_order_after_the_clock_is_set_back
                 #[needs(Actions, Pauses, PlainInserts, Transactions)]
                 a_sender_cancels_in_its_transaction
                 #[needs(Actions)]

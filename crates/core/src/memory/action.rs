@@ -60,9 +60,11 @@ impl State {
     /// low watermark. A row that is not due yet is delayed again instead.
     pub(super) fn requeue(&mut self, seq: i64, now: Timestamp) {
         self.change(seq, |row| {
-            row.holds |= row.quarantine.take().is_some_and(|q| q.reason == QUARANTINED_BY_OPERATOR);
+            let by_operator =
+                row.quarantine.take().is_some_and(|q| q.reason == QUARANTINED_BY_OPERATOR);
+            row.holds |= by_operator;
             row.attempts = 0;
-            row.retry_at = row.plain.due_at.is_none_or(|due_at| due_at <= now).then_some(now);
+            row.retry_at = (!by_operator || row.plain.due_at <= Some(now)).then_some(now);
         });
     }
 

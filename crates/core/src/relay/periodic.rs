@@ -13,19 +13,22 @@ const SHARE: u32 = 20;
 #[derive(Debug)]
 pub(super) struct Periodic {
     every: Duration,
+    interval: Duration,
     pub(super) due: Instant,
     last_took: Duration,
 }
 
 impl Periodic {
     pub(super) fn new(every: Duration, due: Instant) -> Self {
-        Self { every, due, last_took: Duration::ZERO }
+        Self { every, interval: every, due, last_took: Duration::ZERO }
     }
 
     pub(super) fn ended(&mut self, took: Duration, now: Instant) {
         // One slow call may be a lock or a frozen process, and must not delay the next for minutes.
         let usual = took.min(std::mem::replace(&mut self.last_took, took));
-        self.due = now + self.every.max(usual * SHARE);
+        // Nor may a short slowdown of the database, so the interval grows in steps.
+        self.interval = (usual * SHARE).clamp(self.every, self.interval.saturating_mul(3));
+        self.due = now + self.interval;
     }
 
     pub(super) fn is_slow(&self) -> bool {

@@ -171,6 +171,29 @@ fn a_quota_causes_no_duplicates_with_row_locks() {
     assert_keeps_to_a_quota(row_locks());
 }
 
+#[test]
+fn the_first_claim_fits_a_quota_of_ten_messages_a_second() {
+    let broker = BrokerModel { bandwidth: Bandwidth::Quota(1_000), ..STREAM };
+    with_relay(setup(row_locks(), broker), async |world| {
+        world.send(spread("k", 200)).await;
+        assert_drains(world, seconds(45)).await;
+        assert_eq!(world.ledger().duplicates.len(), 0, "duplicates");
+    });
+}
+
+#[test]
+fn a_publish_that_is_queued_behind_rejected_ones_does_not_time_out() {
+    let broker = BrokerModel { bandwidth: Bandwidth::Quota(1_000), ..STREAM };
+    with_relay(setup(lanes(), broker), async |world| {
+        break_broker(world, BrokerFault::RejectsForGood("bad"));
+        world.send(spread("bad", 150)).await;
+        sleep(seconds(1)).await;
+        world.send(spread("k", 5)).await;
+        sleep(seconds(60)).await;
+        assert!(world.ledger().messages.iter().all(|sent| sent.publishes == 1));
+    });
+}
+
 fn assert_backs_off_from_a_full_queue(mode: Mode) {
     simulate(1, setup(mode, STREAM), true, async |world| {
         Process::start(world, 0);

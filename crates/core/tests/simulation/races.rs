@@ -94,11 +94,10 @@ fn by_root() -> Setup {
 }
 
 #[test]
-fn a_delayed_message_that_waited_for_a_stream_does_not_fill_its_root() {
+fn a_delayed_message_that_waited_for_a_held_backlog_does_not_fill_its_root() {
     at_every_offset_in(&by_root(), 800, async |world, offset| {
         world.store.pause(&PauseScope::key("k").unwrap(), "").await.unwrap();
         let other_root = Draft { topic: "b", ..draft("k") };
-        // With some lengths, the stream ends at the first row of a refill and releases nothing.
         let length = fastrand::usize(20..26);
         world.send(repeat_n(other_root, length).chain(repeat_n(draft("k"), 8))).await;
         sleep(seconds(10)).await;

@@ -5,6 +5,7 @@
 
 mod attempts;
 pub(super) mod batch;
+mod capacity;
 mod cycle;
 mod pipeline;
 mod publish;

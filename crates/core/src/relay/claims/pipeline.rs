@@ -4,14 +4,13 @@
 //! each target's in-flight limit. Each advances by ordered runs if it can, otherwise row by row.
 
 use std::collections::HashMap;
-use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
+use super::capacity::Capacity;
 use super::publish::{Delivered, Delivery, End, Mode};
 use super::retry::concerns_target;
 use super::sequences::sequences;
@@ -32,7 +31,7 @@ use crate::store::{ActionRequest, Age, ClaimedRow};
 const STARTS_FOR_MAX: Duration = Duration::from_millis(2_500);
 
 /// A claim cannot wait for late confirmations, so it starts low and raises its limit as they come.
-const IN_FLIGHT_FIRST: usize = 64;
+const IN_FLIGHT_FIRST: usize = 32;
 
 /// State that carries over from one claim to the next.
 #[derive(Default)]
@@ -74,42 +73,6 @@ pub(super) struct Pipeline<'a> {
     state: Mutex<State>,
 }
 
-struct Capacity {
-    limit: usize,
-    permits: Semaphore,
-    usage: Mutex<Usage>,
-}
-
-/// How a target coped with this claim.
-#[derive(Default)]
-struct Usage {
-    in_flight_peak: usize,
-    /// From the quickest confirmation to the slowest.
-    took: Option<Range<Duration>>,
-    timed_out: usize,
-}
-
-impl Capacity {
-    async fn acquire(&self, messages: usize) -> Option<SemaphorePermit<'_>> {
-        let permits = self.permits.acquire_many(u32::try_from(messages).ok()?).await.ok();
-        let peak = &mut lock(&self.usage).in_flight_peak;
-        *peak = (self.limit - self.permits.available_permits()).max(*peak);
-        permits
-    }
-
-    fn adapt(&self, limit: &mut Limit, timeout: Duration) {
-        let Usage { in_flight_peak, took, timed_out } = std::mem::take(&mut *lock(&self.usage));
-        // A few timeouts may be their messages' fault.
-        if timed_out > in_flight_peak.div_ceil(8) {
-            limit.timed_out(in_flight_peak);
-        } else if let Some(took) = took {
-            // A claim starts with nothing in flight, so only the time beyond the quickest is queueing.
-            let (queued, budget) = (took.end - took.start, timeout.saturating_sub(took.start) / 2);
-            limit.fit(in_flight_peak, queued, budget);
-        }
-    }
-}
-
 #[derive(Default)]
 struct State {
     has_begun: bool,
@@ -130,8 +93,7 @@ impl<'a> Pipeline<'a> {
         let capacity = delivery.routes.list().iter().enumerate().map(|(place, target)| {
             let limit = guard::limits(&*target.publisher).map_or(1, |limits| limits.in_flight_max);
             let fitting = lock(pacing).in_flight.get(place).map_or(usize::MAX, Limit::get);
-            let limit = limit.min(fitting).clamp(1, usize::from(u16::MAX));
-            Capacity { limit, permits: Semaphore::new(limit), usage: Mutex::default() }
+            Capacity::new(fitting, limit)
         });
         let (capacity, claimed_at) = (capacity.collect(), Instant::now());
         Self {
@@ -251,15 +213,14 @@ impl<'a> Pipeline<'a> {
                 _ => length.after_run(len, &result, took, timeout),
             }
         }
-        let usage = &self.capacity[target].usage;
         if result.confirmed > 0 {
-            let mut usage = lock(usage);
-            let range = usage.took.get_or_insert(took..took);
-            *range = range.start.min(took)..range.end.max(took);
+            self.capacity[target].confirmed(took);
         }
         if result.error.as_ref().is_some_and(|error| error.class() == PublishClass::TimedOut) {
-            lock(usage).timed_out += len - result.confirmed;
+            self.capacity[target].timed_out(len - result.confirmed);
             self.delivery.reset(target).await;
+        } else if self.claimed_at.elapsed() < timeout / 4 {
+            self.capacity[target].answered_early(result.confirmed.max(1));
         }
         Some(result)
     }

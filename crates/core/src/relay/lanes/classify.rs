@@ -74,6 +74,11 @@ impl Classifier {
         let mut case = Case { parts, postponements, lanes, window, sink, phase, started_at, now };
         match &finished.published {
             Published::One { seq, result: Some(Ok(())) } => case.confirmed(*seq),
+            // The target did not have its full time, so this says nothing about the message.
+            Published::One { seq, result: Some(Err(error)) } if finished.is_cut_short => {
+                case.lost(1, error);
+                case.requeue(*seq, Answered::No);
+            }
             Published::One { seq, result: Some(Err(error)) } => case.failed(*seq, error),
             Published::One { seq, result: None } => case.requeue(*seq, Answered::Yes),
             Published::Run { seqs, result } => case.run_ended(seqs, result),
@@ -106,13 +111,15 @@ impl Case<'_> {
         match &result.error {
             None => self.window.declined(rest),
             // Any of them may be the cause, so none is blamed until it fails by itself.
-            Some(error) if is_lost => {
-                self.parts.progress.unknown(rest.len() as u64);
-                self.sink.went_down(error, self.now);
-            }
+            Some(error) if is_lost => self.lost(rest.len(), error),
             Some(error) => return self.failed(next, error),
         }
         self.requeue(next, answered);
+    }
+
+    fn lost(&mut self, messages: usize, error: &PublishError) {
+        self.parts.progress.unknown(messages as u64);
+        self.sink.went_down(error, self.now);
     }
 
     fn failed(&mut self, seq: i64, error: &PublishError) {

@@ -18,9 +18,7 @@ impl Tables {
     pub(super) fn new(parts: &Parts, sinks: Vec<Sink>) -> Self {
         let window = match sinks.len() {
             sinks if parts.is_strict() => Window::strict(sinks),
-            sinks => {
-                Window::new(sinks).with_streams(parts.store.reads_held(), !parts.reads_by_lane())
-            }
+            sinks => Window::new(sinks).with_streams(parts.can_hold_backlog()),
         };
         Self { lanes: Lanes::default(), window, sinks }
     }

@@ -38,7 +38,7 @@ fn a_limit_follows_the_pace_in_bounded_steps() {
 fn only_a_call_that_stays_slow_is_made_less_often() {
     let now = Instant::now();
     let mut periodic = Periodic::new(SECOND * 3, now);
-    for (took, wait) in [(60, 3), (2, 40), (0, 3)] {
+    for (took, wait) in [(60, 3), (2, 9), (2, 27), (2, 40), (0, 3)] {
         periodic.ended(SECOND * took, now);
         assert_eq!((periodic.due - now, periodic.is_slow()), (SECOND * wait, took > 0));
     }

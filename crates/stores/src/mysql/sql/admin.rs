@@ -97,8 +97,8 @@ pub(in crate::mysql) fn quarantined(keys: Keys, which: &Which, after: i64, limit
 }
 
 /// A requeued row stays its key's blocker, and its retry time makes fetches find it.
-/// The last statement's count is the number requeued. A row that is not due yet is delayed again.
-/// One that an operator quarantined blocked nothing, and now keeps its key's order again.
+/// The last statement's count is the number requeued. A row that an operator quarantined blocked
+/// nothing: it keeps its key's order again, or is delayed again if it is not due yet.
 pub(in crate::mysql) fn requeue(seqs: &[i64]) -> String {
     let seqs = list(seqs);
     format!(
@@ -106,8 +106,8 @@ pub(in crate::mysql) fn requeue(seqs: &[i64]) -> String {
          INSERT IGNORE INTO sendoff_blocker (seq, key_hash) SELECT o.seq, {} FROM {BY_SEQ}
           WHERE o.seq IN ({seqs}) AND quarantine_reason = 'operator' AND COALESCE(due_at, 0) <= @now;
          UPDATE {BY_SEQ}
-            SET quarantined_at = NULL, quarantine_reason = NULL, attempts = 0,
-                retry_at = IF(due_at > @now, NULL, @now)
+            SET retry_at = IF(due_at > @now AND quarantine_reason = 'operator', NULL, @now),
+                quarantined_at = NULL, quarantine_reason = NULL, attempts = 0
           WHERE seq IN ({seqs}) AND quarantined_at IS NOT NULL",
         super::holds::KEY_HASH
     )

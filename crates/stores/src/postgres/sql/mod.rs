@@ -236,11 +236,12 @@ macro_rules! is_leased {
 }
 
 /// The assignments that requeue row `o`. With a retry time it blocks later rows of its key and is
-/// fetched regardless of the low watermark. A row that is not due yet is delayed again instead.
+/// fetched regardless of the low watermark. A row that an operator quarantined before it was due is
+/// delayed again instead. Any other has been due, even if the clock was set back since.
 macro_rules! requeued {
     () => {
         "quarantined_at = NULL, quarantine_reason = NULL, attempts = 0, \
-         retry_at = CASE WHEN o.due_at > now() THEN NULL ELSE now() END, \
+         retry_at = CASE WHEN o.due_at > now() AND o.quarantine_reason = 'operator' THEN NULL ELSE now() END, \
          holds = o.holds OR o.quarantine_reason IS NOT DISTINCT FROM 'operator'"
     };
 }

@@ -100,7 +100,7 @@ pub(in crate::sqlite) const CHOSEN_BY_ID: &str = chosen!(
 /// low watermark.
 pub(in crate::sqlite) const REQUEUE: &str = "UPDATE sendoff_outbox
     SET quarantined_at = NULL, quarantine_reason = NULL, attempts = 0,
-        retry_at = CASE WHEN due_at > ?2 THEN NULL ELSE ?2 END,
+        retry_at = CASE WHEN due_at > ?2 AND quarantine_reason = 'operator' THEN NULL ELSE ?2 END,
         holds = holds OR quarantine_reason IS 'operator'
     WHERE seq = ?1";
 

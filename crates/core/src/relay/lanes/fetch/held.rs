@@ -87,9 +87,8 @@ impl Refilled {
 /// Buffers the row, or returns `false` if the stream must end before it.
 fn stream(refill: &Refill, row: Row, window: &mut Window, router: &Router<'_>) -> bool {
     let is_blocker = matches!(row.content, Content::Blocked);
-    let must_end = window.has_passed(refill, row.seq)
-        || window.changes_root(refill, &row.content)
-        || (is_blocker && !window.has_fetched(refill, row.seq));
+    let must_end =
+        window.has_passed(refill, row.seq) || (is_blocker && !window.has_fetched(refill, row.seq));
     if !must_end && window.stream_to(refill, row.seq, row.content.size_bytes()) {
         let row = Row { blocker: false, waiting: true, ..row };
         router.offer(row, refill.epoch, Source::Stream, window);

@@ -43,18 +43,17 @@ impl Window {
         let (lane, epoch, key) = (entry.lane, entry.epoch, entry.key.clone());
         let mut releases = entry.holds_others();
         let id = entry.message.as_ref().map(|message| message.id().into());
-        let head = entry.message.as_ref().filter(|_| releases).cloned();
         if let Some(order) = self.finish(seq) {
             self.advance_key(&order);
-            match head {
-                None => self.streams.released(&order),
-                Some(_) if self.continues_stream(&order) => releases = false,
-                Some(head) => {
-                    releases = !self.stream_after(&order, seq, &head);
-                    // In strict order the held rows may precede any queued row.
-                    let is_strict = self.global_key.is_some();
-                    self.block_key(seq, &order, |_, queued| is_strict && queued > seq);
-                }
+            if !releases {
+                self.streams.released(&order);
+            } else if self.continues_stream(&order) {
+                releases = false;
+            } else {
+                releases = !self.stream_after(&order, seq);
+                // In strict order the held rows may precede any queued row.
+                let is_strict = self.global_key.is_some();
+                self.block_key(seq, &order, |_, queued| is_strict && queued > seq);
             }
         }
         let outcome = Outcome::Published { releases };

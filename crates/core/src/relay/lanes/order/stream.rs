@@ -5,7 +5,8 @@
 //! and another relay can continue.
 //!
 //! A stream sees only held rows, so it must not pass a row that is about to be held, such as a late
-//! commit. It closes instead, and its last row releases the key.
+//! commit. It closes instead, and its last row releases the key. That relies on lanes being read in
+//! seq order: fetches by topic root can leave unread rows between held ones, so they use no streams.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -16,9 +17,8 @@ use tokio::time::Instant;
 use super::Window;
 use super::entry::Source;
 use crate::lane::Lane;
-use crate::message::{Message, root_of};
 use crate::relay::bounds::bound;
-use crate::store::{Content, KeyCursor, Outcome, PublishResult};
+use crate::store::{KeyCursor, Outcome, PublishResult};
 
 /// Further keys have their rows released instead.
 const STREAMS_MAX: usize = 512;
@@ -35,8 +35,6 @@ const REFILL_ROWS_MIN: usize = 4;
 pub(super) struct Streams {
     /// Whether streams are used at all.
     pub(super) enabled: bool,
-    /// Fetches go by topic root, so a key's row may be published while earlier ones are unread.
-    by_root: bool,
     open: BTreeMap<Arc<str>, Stream>,
     /// Keys whose next blocker, if it has not failed, heads a long queue. A busy key counts as
     /// streaming already, until the given time.
@@ -50,8 +48,6 @@ struct Stream {
     id: u64,
     lane: Lane,
     epoch: i64,
-    /// The topic root of its first row.
-    root: Box<str>,
     /// The last seq buffered.
     after: i64,
     /// The lowest row that the running refill may miss, because it is not held yet.
@@ -108,9 +104,8 @@ impl Streams {
 }
 
 impl Window {
-    pub(crate) fn with_streams(mut self, enabled: bool, by_root: bool) -> Self {
-        self.streams.by_root = by_root;
-        self.streams.enabled = enabled && self.global_key.is_none();
+    pub(crate) fn with_streams(mut self, enabled: bool) -> Self {
+        self.streams.enabled = enabled;
         self
     }
 
@@ -141,7 +136,7 @@ impl Window {
 
     /// Continues or starts a stream after the confirmed row `seq`. Returns `false` if the key's
     /// held rows must be released instead.
-    pub(super) fn stream_after(&mut self, key: &Arc<str>, seq: i64, head: &Message) -> bool {
+    pub(super) fn stream_after(&mut self, key: &Arc<str>, seq: i64) -> bool {
         let Some(entry) = self.entries.get(&seq) else { return false };
         let streams = &mut self.streams;
         if let Some(stream) = streams.open.get_mut(key) {
@@ -157,9 +152,7 @@ impl Window {
         // A store promotes the next row if there are too many to release.
         streams.expect(key, None);
         let is_blocked = self.keys.get(key).is_some_and(|state| state.blocking > 0);
-        // A delayed row may have been held for a later one, with unread rows between the two.
-        let may_skip = streams.by_root && head.due_at().is_some();
-        if !is_long || may_skip || is_blocked || streams.open.len() >= bound(STREAMS_MAX) {
+        if !is_long || is_blocked || streams.open.len() >= bound(STREAMS_MAX) {
             return false;
         }
         streams.opened += 1;
@@ -167,7 +160,6 @@ impl Window {
             id: streams.opened,
             lane: entry.lane,
             epoch: entry.epoch,
-            root: root_of(head.topic()).into(),
             after: seq,
             stop: i64::MAX,
             refill_rows: REFILL_ROWS_MIN,
@@ -230,13 +222,6 @@ impl Window {
     /// Whether the stream has passed a row that it never read, such as a parked late commit.
     pub(crate) fn has_passed(&mut self, refill: &Refill, seq: i64) -> bool {
         refill.cursor.after == 0 && self.stream_of(refill).is_some_and(|one| seq < one.after)
-    }
-
-    /// Whether the row is in another topic root than the stream's first, where unread rows may precede it.
-    pub(crate) fn changes_root(&mut self, refill: &Refill, content: &Content) -> bool {
-        let Content::Message(message) = content else { return false };
-        self.streams.by_root
-            && self.stream_of(refill).is_some_and(|one| *one.root != *root_of(message.topic()))
     }
 
     /// Whether a row is buffered, or was published while the refill ran.

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::trace::PublishSpan;
 use crate::message::Message;
-use crate::publisher::{PublishError, Publisher, QueueDelay, RunResult};
+use crate::publisher::{PublishClass, PublishError, Publisher, QueueDelay, RunResult};
 use crate::relay::lanes::term::Term;
 use crate::relay::run::{publish_run, timed_out};
 use crate::relay::{Parts, guard};
@@ -15,6 +15,8 @@ use crate::relay::{Parts, guard};
 pub(crate) struct Finished {
     pub(crate) sink: usize,
     pub(crate) started_at: Instant,
+    /// It timed out because the lease ended.
+    pub(crate) is_cut_short: bool,
     pub(crate) published: Published,
 }
 
@@ -31,6 +33,23 @@ pub(crate) enum Published {
 }
 
 impl Finished {
+    pub(super) fn new(sink: usize, started_at: Instant, term: &Term, published: Published) -> Self {
+        let finished = Self { sink, started_at, is_cut_short: false, published };
+        Self { is_cut_short: finished.has_timed_out() && term.has_ended(), ..finished }
+    }
+
+    pub(super) fn has_timed_out(&self) -> bool {
+        self.error().is_some_and(|error| error.class() == PublishClass::TimedOut)
+    }
+
+    /// Whether the target confirmed or rejected a message.
+    pub(super) fn was_answered(&self) -> bool {
+        self.unconfirmed().len() < self.seqs().len()
+            || self.error().is_some_and(|error| {
+                matches!(error.class(), PublishClass::Failed | PublishClass::Permanent)
+            })
+    }
+
     pub(super) fn seqs(&self) -> &[i64] {
         match &self.published {
             Published::One { seq, .. } => std::slice::from_ref(seq),
@@ -46,7 +65,7 @@ impl Finished {
         }
     }
 
-    pub(super) fn error(&self) -> Option<&PublishError> {
+    fn error(&self) -> Option<&PublishError> {
         match &self.published {
             Published::One { result, .. } => result.as_ref()?.as_ref().err(),
             Published::Run { result, .. } => result.error.as_ref(),
@@ -122,6 +141,6 @@ impl Call {
     }
 
     fn finish(self, published: Published) -> Finished {
-        Finished { sink: self.sink, started_at: self.started_at, published }
+        Finished::new(self.sink, self.started_at, &self.term, published)
     }
 }

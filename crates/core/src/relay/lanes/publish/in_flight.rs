@@ -79,9 +79,9 @@ pub(super) struct Pending {
 
 impl Pending {
     pub(super) fn finish(self, result: Option<Result<(), PublishError>>) -> Finished {
-        let Self { sink, seq, started_at, span, .. } = self;
+        let Self { sink, seq, started_at, span, term, .. } = self;
         span.end(result.as_ref());
-        Finished { sink, started_at, published: Published::One { seq, result } }
+        Finished::new(sink, started_at, &term, Published::One { seq, result })
     }
 }
 

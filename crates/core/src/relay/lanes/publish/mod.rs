@@ -28,7 +28,7 @@ use super::sink::breaker::Allows;
 use super::tables::Tables;
 use super::term::Term;
 use crate::message::Message;
-use crate::publisher::{PublishBatch, PublishClass, PublishError, QueueDelay};
+use crate::publisher::{PublishBatch, PublishError, QueueDelay};
 use crate::relay::limit::Limit;
 use crate::relay::run::{RUN_MIN, RunLength, run_len, timed_out};
 use crate::relay::{Parts, guard};
@@ -262,10 +262,12 @@ impl Publishing {
         flow.turns.ended(finished.seqs()[0]);
         if finished.unconfirmed().len() < finished.seqs().len() {
             flow.run_length.after_confirmation(now - started_at, timeout);
-            flow.queue_delay.confirmed(started_at, now, timeout);
             flow.in_flight.raise(in_flight, now - started_at, timeout / 2);
         }
-        let is_late = finished.error().is_some_and(|error| error.class() == PublishClass::TimedOut);
+        if finished.was_answered() {
+            flow.queue_delay.confirmed(started_at, now, timeout);
+        }
+        let is_late = finished.has_timed_out();
         if let Published::Run { seqs, result } = &finished.published {
             flow.run_length.after_run(seqs.len(), result, now - started_at, timeout);
         } else if is_late

@@ -7,16 +7,15 @@ use tokio::time::{Instant, advance};
 use super::retry;
 use super::rig::Rig;
 use super::window::offer;
-use crate::message::Message;
 use crate::publisher::{PublishClass, PublishError};
 use crate::relay::lanes::classify::Classifier;
 use crate::relay::lanes::control::shutdown::Phase;
 use crate::relay::lanes::fetch::Found;
-use crate::relay::lanes::order::{Offer, Offered, Source, Window};
+use crate::relay::lanes::order::{Offer, Offered, Source};
 use crate::relay::lanes::publish::{Finished, Published, Publishing};
+use crate::relay::lanes::tables::Tables;
 use crate::relay::{Hold, RelaySettings};
 use crate::store::Outcome;
-use crate::time::Timestamp;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -157,7 +156,7 @@ async fn classify_charges_a_failure_to_the_message_or_the_target() {
         let Rig { parts, mut tables, .. } = rig(&["k"]).await;
         let (seq, now) = (tables.window.next(0).unwrap().0, Instant::now());
         let published = Published::One { seq, result: Some(Err(PublishError::new(class, "no"))) };
-        let finished = Finished { sink: 0, started_at: now, published };
+        let finished = Finished { sink: 0, started_at: now, is_cut_short: false, published };
         Classifier::new(&parts).classify(&finished, &mut tables, Phase::Running, now);
         let outcome =
             tables.window.take_decided(false).next().map(|decided| decided.result.outcome);
@@ -237,17 +236,30 @@ async fn order_blocks_a_key_whose_hold_the_store_has_rejected() {
     assert_eq!(window.offer(blocked()), Offered::Taken);
 }
 
-#[test]
-fn order_starts_no_stream_at_a_delayed_row_if_fetches_go_by_root() {
-    for by_root in [false, true] {
-        let mut window = Window::new(1).with_streams(true, by_root);
-        window.expect_stream(&"k".into());
-        let message = Message::builder("test", "t").due_at(Timestamp::UNIX_EPOCH).build().unwrap();
-        let message = Some(message.into());
-        window.offer(Offer { message, blocker: true, waiting: true, ..offer(1, Some("k")) });
+#[tokio::test(start_paused = true)]
+async fn order_starts_no_stream_if_fetches_go_by_root() {
+    for root_rows_max in [None, Some(4)] {
+        let rig = Rig::with(&[], RelaySettings { root_rows_max, ..Default::default() }).await;
+        let mut window = Tables::new(&rig.parts, rig.tables.sinks).window;
+        window.offer(Offer { blocker: true, ..offer(1, Some("k")) });
         window.next(0).unwrap();
         window.confirm(1);
         let outcome = window.take_decided(false).next().unwrap().result.outcome;
-        assert_eq!(outcome, Outcome::Published { releases: by_root });
+        assert_eq!(outcome, Outcome::Published { releases: root_rows_max.is_some() });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn classify_counts_no_attempt_for_a_publish_that_the_lease_cut_short() {
+    for is_cut_short in [false, true] {
+        let mut rig = rig(&["a", "b"]).await;
+        let (mut classifier, started_at) = (Classifier::new(&rig.parts), Instant::now());
+        for result in [Ok(()), Err(PublishError::new(PublishClass::TimedOut, "no response"))] {
+            let published = Published::One { seq: rig.next().unwrap(), result: Some(result) };
+            let finished = Finished { sink: 0, started_at, is_cut_short, published };
+            classifier.classify(&finished, &mut rig.tables, Phase::Running, started_at + SECOND);
+        }
+        let last = rig.tables.window.take_decided(false).last().unwrap().result.outcome;
+        assert_eq!(matches!(last, Outcome::Retry { attempts: 1, .. }), !is_cut_short, "{last:?}");
     }
 }
