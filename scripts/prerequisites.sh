@@ -101,10 +101,8 @@ missing_browser_packages() { has chromium || printf '%s\n' chromium fonts-inter;
 missing_node_packages() { has npm || printf '%s\n' nodejs npm; }
 
 missing_language_packages() {
-    php -r 'exit((int) !extension_loaded("pdo_pgsql"));' 2>/dev/null || printf '%s\n' php-cli php-pgsql
-    php -r 'exit((int) !extension_loaded("pdo_mysql"));' 2>/dev/null || echo php-mysql
+    php -r 'exit((int) !extension_loaded("pdo_mysql"));' 2>/dev/null || printf '%s\n' php-cli php-mysql
     has npm || printf '%s\n' nodejs npm
-    [ -d /usr/share/gocode/src/github.com/lib/pq ] || echo golang-github-lib-pq-dev
     has javac || echo default-jdk-headless
     [ -e /usr/share/java/postgresql.jar ] || echo libpostgresql-jdbc-java
     [ -e /usr/share/java/mariadb-java-client.jar ] || echo libmariadb-java

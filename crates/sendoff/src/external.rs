@@ -2,7 +2,6 @@
 //!
 //! A [`Layout`] describes the table, an [`Engine`] reads and marks its rows, and a
 //! [`RowLockRelay`](crate::relay::RowLockRelay) publishes them.
-//! `docs/how-to/relay-your-own-table.md` has an example.
 
 pub use sendoff_core::store::{
     Cell, ColumnKind, EnvelopeRecord, EnvelopeStore, ExternalColumn, ExternalRow, MessageRows,

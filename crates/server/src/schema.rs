@@ -45,7 +45,7 @@ pub(crate) fn members() -> OneOfBuilder {
     let names = || Ref::from_schema_name("Names");
     OneOfBuilder::new()
         .description(Some(
-            "A list of names, or one list per group. An empty list completes at once.",
+            "A list of names, or one list per group. A barrier that is created with an empty list completes at once.",
         ))
         .item(names())
         .item(ObjectBuilder::new().additional_properties(Some(names())))

@@ -68,7 +68,7 @@ fn inbox_quarantine_is_listed_shown_requeued_and_discarded() {
     assert_eq!(folder.run(&discard).ok().json()["messages"], 1);
     let gone = folder.run(&["quarantine", "show", "--inbox", "1", "--consumer", "billing"]);
     assert_eq!(gone.code, 6);
-    assert!(gone.err.contains(" list --inbox`"), "{gone:?}");
+    assert!(gone.err.contains("messages list --inbox`"), "{gone:?}");
     let odd = folder.run(&["quarantine", "list", "--consumer", "billing"]);
     assert_eq!(odd.code, 2, "a consumer has no place among the relay's: {odd:?}");
 }

@@ -84,7 +84,10 @@ fn all_selects_every_message_and_an_unknown_id_is_reported() {
     for command in ["show", "requeue", "discard"] {
         let output = folder.run(&["quarantine", command, "other", "--json"]);
         assert_eq!(output.code, 6, "{output:?}");
-        assert!(output.error()["next"].as_str().unwrap().contains(" show other`"), "{output:?}");
+        assert!(
+            output.error()["next"].as_str().unwrap().contains("messages show other`"),
+            "{output:?}"
+        );
     }
     let none = folder.run(&["quarantine", "requeue", "--all", "--json"]).ok().json();
     assert_eq!(none["messages"], 0);

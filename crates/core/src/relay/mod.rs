@@ -7,7 +7,7 @@
 //!   work on external tables. Both run the cycle in `claims`.
 //!
 //! Observe a relay through [`Report`], [`Readiness`], [`Progress`] and [`Timings`].
-//! `docs/explanation/relay.md` describes the protocol.
+//! `ARCHITECTURE.md` describes the protocol.
 
 mod alerts;
 mod bounds;

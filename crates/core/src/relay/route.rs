@@ -3,7 +3,7 @@
 //! The first rule whose pattern matches selects the target. An unmatched message is quarantined as
 //! `no_route`.
 //!
-//! `lanes/publish/sink.rs` handles unavailable targets.
+//! `lanes::sink` handles unavailable targets.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What operators' actions ask of relays. `docs/explanation/relay.md` describes the protocol.
+//! What operators' actions ask of relays. `ARCHITECTURE.md` describes the protocol.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -174,7 +174,7 @@ fn judge_counts(
                 describe(count, count >= count_max),
                 begin_with(&begin.quarantined)
             ),
-            "run `sendoff quarantine list`, fix the cause, then run `sendoff quarantine requeue`",
+            "run `sendoff messages list --state quarantined`, fix the cause, then run `sendoff messages requeue`",
         ),
     };
     let held = match stats.held {
@@ -186,7 +186,7 @@ fn judge_counts(
                 describe(count, count >= count_max),
                 begin_with(&begin.holding)
             ),
-            "run `sendoff show ID` to see what a message is waiting for",
+            "run `sendoff messages show ID` to see what a message is waiting for",
         ),
     };
     let due = describe(stats.due, is_due_capped);

@@ -90,7 +90,7 @@ use crate::publisher::PublishError;
 ///
 /// Every method must be safe to call concurrently and to cancel. All times use the database's
 /// clock. A *blocker* is a retrying or quarantined row that holds back later rows of its key.
-/// `docs/explanation/relay.md` describes the protocol.
+/// `ARCHITECTURE.md` describes the protocol.
 #[async_trait]
 pub trait OutboxStore: fmt::Debug + Send + Sync + 'static {
     /// The store's address for logs and errors, without credentials.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::MessageStatus;
 use crate::error::Result;
 
-/// The admin API behind `sendoff tail`. Its reads are bounded and never block a relay.
+/// The admin API behind `sendoff messages tail`. Its reads are bounded and never block a relay.
 #[async_trait]
 pub trait TailAdmin: fmt::Debug + Send + Sync + 'static {
     /// The last `rows_max` messages sent, in seq order. A published message has only its source, id

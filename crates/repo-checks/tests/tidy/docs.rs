@@ -99,32 +99,21 @@ fn every_page_of_the_docs_is_linked_from_another() {
     violations.check("no page of the documentation is an orphan");
 }
 
-/// Each table of contents, and the folder whose pages it must list, other than READMEs.
-const CONTENTS: [(&str, &str); 2] =
-    [("docs/README.md", "docs/"), ("docs/adr/README.md", "docs/adr/")];
-
 #[test]
-fn a_table_of_contents_names_every_page_once() {
+fn the_index_names_every_page_once() {
     let tree = Tree::read().unwrap();
     let mut violations = Violations::default();
-    for (contents, folder) in CONTENTS {
-        let text = tree.text(contents).unwrap_or_default();
-        let listed: Vec<String> =
-            text.lines().flat_map(links).map(|link| resolve(contents, link)).collect();
-        for page in tree.ending(".md").filter(|page| page.path.starts_with(folder)) {
-            let own = page.path.ends_with("README.md");
-            let decision = page.path.starts_with("docs/adr/") && folder != "docs/adr/";
-            let times = listed.iter().filter(|target| **target == page.path).count();
-            if !own && !decision && times != 1 {
-                let message = format!("it names {} {times} times", page.path);
-                violations.add(contents, 0, message);
-            }
-        }
-        if folder == "docs/adr/" && !listed.is_sorted() {
-            violations.add(contents, 0, "decisions must be listed in numeric order");
+    let index = "docs/README.md";
+    let text = tree.text(index).unwrap();
+    let listed: Vec<String> =
+        text.lines().flat_map(links).map(|link| resolve(index, link)).collect();
+    for page in tree.ending(".md").filter(|page| page.path.starts_with("docs/")) {
+        let times = listed.iter().filter(|target| **target == page.path).count();
+        if page.path != index && times != 1 {
+            violations.add(index, 0, format!("it names {} {times} times", page.path));
         }
     }
-    violations.check("a table of contents names every page, once");
+    violations.check("the index names every page, once");
 }
 
 #[test]

@@ -73,7 +73,7 @@ fn every_sql_name_follows_the_configured_schema() {
             }
         }
     }
-    violations.check("SQL names the schema as `sendoff.` and by nothing else (ADR 0018)");
+    violations.check("SQL names the schema as `sendoff.` and by nothing else");
 }
 
 #[test]
@@ -137,5 +137,5 @@ fn every_statement_is_rewritten_for_its_schema() {
             }
         }
     }
-    violations.check("every statement goes through SchemaName::sql (ADR 0018)");
+    violations.check("every statement goes through SchemaName::sql");
 }

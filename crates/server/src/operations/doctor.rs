@@ -23,7 +23,7 @@ pub async fn examine(store: &Store, limits: &Limits) -> Vec<Finding> {
         Finding::warning("retrying", messages_are(count, Some(COUNT_MAX), "retrying"), next)
     }));
     findings.extend(sample.inbox_quarantined.filter(|count| *count > 0).map(|count| {
-        let next = "run `sendoff quarantine list --inbox`, fix the cause, then requeue them";
+        let next = "run `sendoff messages list --inbox`, fix the cause, then requeue them";
         Finding::warning("inbox-quarantined", inbox_quarantine(count), next)
     }));
     findings.extend(pauses(store).await);

@@ -141,21 +141,21 @@ pub async fn resolve_deliveries(
     }
     Err(Error::invalid("requeueing a message", "it cannot be decoded, so it cannot be handled")
         .subject(shown(id))
-        .advice("inspect it with `sendoff quarantine show --inbox`, then discard it"))
+        .advice("inspect it with `sendoff messages show --inbox`, then discard it"))
 }
 
 pub fn no_such_delivery(id: &str) -> Error {
     Error::new(ErrorKind::NotFound, "reading the inbox's quarantine")
         .detail(format!("no consumer has quarantined message {}, or it was requeued", shown(id)))
-        .advice("`sendoff quarantine list --inbox` lists quarantined messages")
+        .advice("`sendoff messages list --inbox` lists quarantined messages")
 }
 
 pub fn not_quarantined(id: &str) -> Error {
     Error::new(ErrorKind::NotFound, "reading the quarantine")
         .detail(format!("message {} is not quarantined", shown(id)))
         .advice(format!(
-            "`sendoff show {}` says where it is; use `sendoff messages` for other states, and \
-             --inbox for a consumer's quarantine",
+            "`sendoff messages show {}` says where it is; use `sendoff messages retry` for other \
+             states, and --inbox for a consumer's quarantine",
             quoted(&shown(id))
         ))
 }

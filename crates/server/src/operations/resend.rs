@@ -41,7 +41,7 @@ pub fn not_retained(id: &str) -> Error {
     Error::new(ErrorKind::NotFound, "resending a message")
         .detail(format!("no message {} is retained", shown(id)))
         .advice(
-            "`sendoff show ID` says where it is; `sendoff retention` shows the retention period",
+            "`sendoff messages show ID` says where it is; `sendoff retention` shows the retention period",
         )
 }
 

@@ -23,6 +23,7 @@ struct Usage {
     in_flight_peak: usize,
     answered_early: usize,
     added: usize,
+    confirmed: usize,
     /// From the quickest confirmation to the slowest.
     took: Option<Range<Duration>>,
     timed_out: usize,
@@ -56,8 +57,9 @@ impl Capacity {
         }
     }
 
-    pub(super) fn confirmed(&self, took: Duration) {
+    pub(super) fn confirmed(&self, messages: usize, took: Duration) {
         let mut usage = self.usage();
+        usage.confirmed += messages;
         let range = usage.took.get_or_insert(took..took);
         *range = range.start.min(took)..range.end.max(took);
     }
@@ -67,14 +69,15 @@ impl Capacity {
     }
 
     pub(super) fn adapt(&self, limit: &mut Limit, timeout: Duration) {
-        let Usage { in_flight_peak, took, timed_out, .. } = std::mem::take(&mut *self.usage());
+        let Usage { in_flight_peak, confirmed, took, timed_out, .. } =
+            std::mem::take(&mut *self.usage());
         // A few timeouts may be their messages' fault.
         if timed_out > in_flight_peak.div_ceil(8) {
             limit.timed_out(in_flight_peak);
         } else if let Some(took) = took {
             // A claim starts with nothing in flight, so only the time beyond the quickest is queueing.
             let (queued, budget) = (took.end - took.start, timeout.saturating_sub(took.start) / 2);
-            limit.fit(in_flight_peak, queued, budget);
+            limit.fit(in_flight_peak.min(confirmed), queued, budget);
         }
     }
 }

@@ -214,7 +214,7 @@ impl<'a> Pipeline<'a> {
             }
         }
         if result.confirmed > 0 {
-            self.capacity[target].confirmed(took);
+            self.capacity[target].confirmed(result.confirmed, took);
         }
         if result.error.as_ref().is_some_and(|error| error.class() == PublishClass::TimedOut) {
             self.capacity[target].timed_out(len - result.confirmed);

@@ -31,7 +31,7 @@ pub(super) async fn propose(
         let page = context.service.messages(&context.user, query).await?;
         if page.next_after.is_some() {
             return Err(Failure::invalid(
-                "1,000 or more messages may match. Narrow the filter, or use `sendoff resend`.",
+                "1,000 or more messages may match. Narrow the filter, or use `sendoff messages resend`.",
             ));
         }
         messages.extend(page.messages.into_iter().rev());

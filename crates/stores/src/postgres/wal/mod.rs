@@ -1,5 +1,5 @@
-//! Relays an external table, or emitted messages, from logical replication. The ADR on WAL mode
-//! explains the design.
+//! Relays an external table, or emitted messages, from logical replication.
+//! `docs/contributing/decisions.md` explains the design.
 //!
 //! ```text
 //! connection ─► pgoutput ─► decode ─► queue ◄─ fetch, settle ─► store ◄─► relay

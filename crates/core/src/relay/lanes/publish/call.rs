@@ -46,7 +46,8 @@ impl Finished {
     pub(super) fn was_answered(&self) -> bool {
         self.unconfirmed().len() < self.seqs().len()
             || self.error().is_some_and(|error| {
-                matches!(error.class(), PublishClass::Failed | PublishClass::Permanent)
+                error.is_ambiguous()
+                    || matches!(error.class(), PublishClass::Failed | PublishClass::Permanent)
             })
     }
 
