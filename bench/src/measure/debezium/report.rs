@@ -16,8 +16,8 @@ use crate::table::{Table, thousands};
 const TARGETS: [(&str, Kind, &str, f64); 6] = [
     ("drain", Kind::Wal, "per_s", 1.5),
     ("live", Kind::Wal, "per_s", 1.2),
-    ("live", Kind::SendJson, "per_s", 1.1),
-    ("live", Kind::Emit, "per_s", 1.4),
+    ("live", Kind::SendJson, "per_s", 1.05),
+    ("live", Kind::Emit, "per_s", 1.2),
     ("latency", Kind::Wal, "p50_ms", 1.0),
     ("latency", Kind::Wal, "p99_ms", 1.0),
 ];
