@@ -94,7 +94,7 @@ async fn run(command: &str) -> Result<String, String> {
         };
         tokio::select! {
             biased;
-            read = stdout.read_to_end(&mut output) => _ = read.map_err(failed)?,
+            read = stdout.read_to_end(&mut output) => read.map(drop).map_err(failed)?,
             () = exited => {}
         }
     }
