@@ -84,6 +84,30 @@ fn the_console_shows_the_subscriber_and_its_error_and_stack_as_text() {
 }
 
 #[test]
+fn a_filter_that_misses_the_copies_hints_at_one_that_finds_them() {
+    let folder = Folder::with_store();
+    assert_eq!(folder.run(&["messages", "list", "--key", "2"]).ok().err, "");
+    let mut application = Application::start(&folder);
+    run(&folder, "send --topic orders.paid --key 2 --id a x");
+    application.answer("rejected");
+    until("only the copy is left", || {
+        let listed = run(&folder, "messages list");
+        listed["messages"][0]["state"] == "quarantined" && listed["messages"][1].is_null()
+    });
+    for command in ["list", "count", "retry --dry-run"] {
+        let with = |filter: &str| {
+            folder.run(&Vec::from_iter(format!("messages {command} {filter}").split(' '))).ok()
+        };
+        for filter in ["--topic orders.paid", "--key 2", "--topic orders.* --key 2"] {
+            let missed = with(filter);
+            assert!(!missed.out.contains("billing"), "{missed:?}");
+            let found = with(&missed.err.trim().split_once(", use ").unwrap().1.replace('\'', ""));
+            assert!(found.out.contains("billing") && found.err.is_empty(), "{found:?}");
+        }
+    }
+}
+
+#[test]
 fn a_pause_stops_the_copies_that_exist_already() {
     for scope in ["--topic orders.*", "--key k", "--target billing"] {
         let folder = Folder::with_store();

@@ -1,6 +1,7 @@
 //! `sendoff messages`: the one place to list, show and act on messages.
 
 mod change;
+mod copies;
 mod list;
 mod quarantined;
 
