@@ -48,6 +48,14 @@ fn parse(path: &Path, text: &str) -> Result<Contents> {
         // The parser's own Display quotes the line, which may hold a password.
         toml_error(OPERATION, &format!("it is not TOML: {}", error.message()), path, text, &error)
     })?;
+    if ["db", "tenant"].into_iter().all(|key| root.get_ref().contains_key(key)) {
+        return Err(Error::invalid(
+            OPERATION,
+            "this is a host's file, which only `sendoff host` reads",
+        )
+        .subject(path.display().to_string())
+        .advice("pass its db.url with --store, instead of --config"));
+    }
     let mut visitor = Visitor { reader: Reader { path, text }, contents: Contents::default() };
     visitor.table("", root.get_ref())?;
     visitor.contents.routes.check()?;
@@ -235,6 +243,12 @@ mod tests {
             let error = read_text(text).unwrap_err().to_string();
             assert!(error.contains(&format!("sendoff.toml:{line}")), "{error}");
         }
+    }
+
+    #[test]
+    fn a_hosts_file_is_recognized() {
+        let error = read_text("[db]\nurl = 'x'\n[tenant.shop]\n").unwrap_err().to_string();
+        assert!(error.contains("a host's file") && error.contains("--store"), "{error}");
     }
 
     #[test]
