@@ -89,3 +89,20 @@ fn mistakes_and_questions_print_no_file() {
         assert!(output.err.contains(expected), "{output:?}");
     }
 }
+
+#[test]
+fn a_json_body_sets_the_content_type_of_a_webhook() {
+    let database = Database::new(
+        "postgres",
+        "CREATE TABLE outbox (id serial PRIMARY KEY, topic text, payload jsonb, note text,
+           sent_at timestamptz)",
+    );
+    let is_json = |more: &[&str]| {
+        let toml = database.run(&[&["import", "table", "outbox"], more].concat()).ok().out;
+        database.folder.write("sendoff.toml", toml);
+        database.run(&["config", "show"]).ok().out.contains("application/json")
+    };
+    assert!(is_json(&["--to", "http://127.0.0.1:1/"]));
+    assert!(!is_json(&["--to", "http://127.0.0.1:1/", "--set", "body=note"]));
+    assert!(!is_json(&["--to", "stdout:"]));
+}

@@ -21,6 +21,8 @@ pub(super) struct Proposal {
     pub(super) unused: Vec<String>,
     pub(super) is_filter_given: bool,
     pub(super) dead: Option<DeadRows>,
+    /// The value of `webhook.content_type`.
+    pub(super) content_type: Option<&'static str>,
 }
 
 /// Conditions that find the rows which the old relay gave up on.

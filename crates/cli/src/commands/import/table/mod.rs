@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use sendoff::store::Finding;
 use sendoff::text::escape;
-use sendoff::{Error, Layout};
+use sendoff::{Error, Layout, ValueKind};
 use serde_json::json;
 
 use crate::arguments::ImportTableArguments;
@@ -60,9 +60,11 @@ pub(crate) async fn run(
     }
     try_out(configuration, &survey, &mut proposal).await?;
     let to = configuration.text(&settings::TO);
+    proposal.content_type = content_type(&survey, &proposal, to);
     let toml = print::toml(&survey, &proposal, store::named(configuration)?, to);
-    let layout: BTreeMap<_, _> =
+    let mut layout: BTreeMap<_, _> =
         proposal.values().map(|(key, value)| (format!("layout.{key}"), value)).collect();
+    layout.extend(proposal.content_type.map(|value| ("webhook.content_type".to_owned(), value)));
     let value = json!({
         "toml": toml, "settings": layout, "notes": proposal.notes, "index": proposal.index,
     });
@@ -75,6 +77,15 @@ pub(crate) async fn run(
     }
     format.answer(&value, &toml)?;
     Ok(Exit::Done)
+}
+
+/// The content type for a webhook, if the body is a JSON column.
+fn content_type(survey: &Survey, proposal: &Proposal, to: Option<&str>) -> Option<&'static str> {
+    let is_webhook = matches!(to?.split_once(':')?.0, "http" | "https");
+    let (_, body) = proposal.values().find(|(key, _)| *key == "body")?;
+    let name = body.trim_matches('"');
+    let column = survey.columns.iter().find(|column| column.name.eq_ignore_ascii_case(name))?;
+    (is_webhook && column.kind == ValueKind::Json).then_some("application/json")
 }
 
 /// Opens the store with these `[layout]` settings.

@@ -33,6 +33,9 @@ pub(super) fn toml(survey: &Survey, proposal: &Proposal, store: &str, to: Option
         Some(to) => url("to", to, "SENDOFF_TO"),
         None => "# Name the target here, or pass --to.\n# to = \"kafka://localhost:9092\"\n".into(),
     };
+    if let Some(content_type) = proposal.content_type {
+        text += &format!("\n[webhook]\ncontent_type = {}\n", string(content_type));
+    }
     text += "\n[layout]\n";
     let mut lines: Vec<_> = proposal.settings.iter().collect();
     lines.sort_by_key(|line| KEYS.split(' ').position(|key| key == line.key).unwrap_or(usize::MAX));
