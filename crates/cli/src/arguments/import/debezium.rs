@@ -15,6 +15,9 @@ pub(crate) struct ImportDebeziumArguments {
     /// Which of the file's connectors, or of a connector's routers, to import
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<String>,
+    /// The target, instead of the connector's brokers
+    #[arg(long, value_name = "URL")]
+    pub(crate) to: Option<String>,
     /// Give a variable its value, or set an option if the name has a dot
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     pub(crate) set: Vec<(String, String)>,

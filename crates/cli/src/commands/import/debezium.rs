@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use sendoff::debezium::Source;
+use sendoff::debezium::{Import, Source};
 use sendoff::text::{self, escape};
 use sendoff::{Error, ErrorKind, Result};
 use serde_json::json;
@@ -11,11 +11,12 @@ use serde_json::json;
 use crate::arguments::ImportDebeziumArguments;
 use crate::exit::{CommandResult, Exit};
 use crate::output::{Format, counted};
+use crate::redact::masked;
 
 const OPERATION: &str = "importing a Debezium connector";
 
 pub(crate) fn run(
-    ImportDebeziumArguments { file, worker, name, set }: &ImportDebeziumArguments,
+    ImportDebeziumArguments { file, worker, name, to, set }: &ImportDebeziumArguments,
     format: Format,
 ) -> CommandResult {
     let mut source = read(file, |text| Source::parse(text, name.as_deref()))?;
@@ -33,7 +34,10 @@ pub(crate) fn run(
         }
     }
     match import {
-        Ok(import) => {
+        Ok(mut import) => {
+            if let Some(to) = to {
+                replace_target(&mut import, to);
+            }
             let toml = import.to_toml();
             let settings = BTreeMap::from_iter(import.settings);
             let value = json!({
@@ -50,6 +54,18 @@ pub(crate) fn run(
             let detail = format!("cannot honour {}", counted(unsupported.len() as u64, "option"));
             Err(Error::invalid(OPERATION, detail).advice("see the list above").into())
         }
+    }
+}
+
+fn replace_target(import: &mut Import, to: &str) {
+    import.settings.retain(|(key, _)| *key != "to");
+    // These describe the connector's own target.
+    import.notes.retain(|note| {
+        !note.contains("`to` or SENDOFF_TO") && !note.starts_with("The URL has the worker's")
+    });
+    match masked(to) {
+        shown if shown == to => import.settings.push(("to", to.to_owned())),
+        shown => import.notes.push(format!("{shown} has a secret. Set it in SENDOFF_TO.")),
     }
 }
 

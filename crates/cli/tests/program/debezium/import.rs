@@ -113,3 +113,20 @@ fn set_takes_a_dotted_helm_value_and_warns_of_names_without_effect() {
     assert_eq!(named, ["TYPO", "Values.typo"]);
     assert!(!output.err.contains("hush"), "{output:?}");
 }
+
+#[test]
+fn to_replaces_the_connectors_target_and_its_secret_is_not_printed() {
+    for brokers in ["", "producer.override.bootstrap.servers=127.0.0.1:1\n"] {
+        let import = |to| {
+            let connector = format!("{CONNECTOR}{brokers}");
+            Folder::new()
+                .feed(&[&IMPORT[..], &["--to", to]].concat(), connector.as_bytes())
+                .ok()
+                .out
+        };
+        let toml = import("file:out");
+        assert!(toml.contains("\nto = \"file:out\"") && !toml.contains("kafka://"), "{toml}");
+        let toml = import("amqp://shop:hush@127.0.0.1/");
+        assert!(toml.contains("SENDOFF_TO") && !toml.contains("hush"), "{toml}");
+    }
+}
