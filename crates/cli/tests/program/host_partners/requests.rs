@@ -194,6 +194,7 @@ fn a_request_without_a_response_ends_in_its_reply_script() {
         assert_eq!(json!([response["ok"], response["status"]]), json!([false, null]));
         let error = response["error"].as_str().unwrap();
         if http == "private = false" {
+            assert!(error.contains(".http.private = true"), "{error}");
             assert!(
                 error.contains("its address is private") && partner.all("/hang").is_empty(),
                 "{error}"

@@ -176,7 +176,7 @@ impl Requests {
             timeout: deadline.saturating_duration_since(Instant::now()),
         };
         let sent = self.outgoing.send(&request).await;
-        let mut response = sent.map_err(|error| redactor.error(error))?;
+        let mut response = sent.map_err(|error| redactor.error(self.advise(error)))?;
         let bytes_max = response_bytes_max.unwrap_or(EXCERPT_BYTES_MAX);
         if response.truncated {
             response.flaw = Some(if response.body.len() >= bytes_max {
@@ -189,6 +189,15 @@ impl Requests {
         }
         decompress::decompress(&mut response, bytes_max);
         Ok((response, redactor))
+    }
+
+    /// Names the tenant's setting, which the HTTP client does not know.
+    fn advise(&self, error: PublishError) -> PublishError {
+        if !error.detail().contains("its address is private") {
+            return error;
+        }
+        let advice = format!("to allow it, set tenant.{}.http.private = true", self.tenant.name());
+        PublishError::new(error.class(), format!("{}; {advice}", error.detail()))
     }
 }
 
