@@ -1,5 +1,7 @@
 //! `sendoff quarantine requeue` and `discard`.
 
+use std::io::IsTerminal;
+
 use sendoff::inbox::DeliveryQuery;
 use sendoff::server::operations::messages::{Changed, Selection, log_deleted};
 use sendoff::server::operations::quarantine::{Resolution, resolve, resolve_listed, which};
@@ -196,7 +198,10 @@ fn report(
 ) -> CommandResult {
     let done = resolution.past_tense();
     let mut text = format!("{done} {}", counted(messages, "message"));
-    if let Quarantine::Outbox(_) = quarantine {
+    // Programs may read a pipe, so it keeps the zero.
+    if let Quarantine::Outbox(_) = quarantine
+        && (released > 0 || !std::io::stdout().is_terminal())
+    {
         text.push_str(&format!(", released {}", counted(released, "held one")));
     }
     format.answer(&json!({ "done": done, "messages": messages, "released": released }), &text)?;

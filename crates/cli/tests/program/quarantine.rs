@@ -278,4 +278,12 @@ fn a_summary_omits_zero_counts_only_at_a_terminal() {
         let output = relay.wait();
         assert!(output.out.contains(summary), "{to}: {output:?}");
     }
+    for (pipe, end) in [("", "0 messages\r\n"), ("| cat", "0 messages, released 0 held ones\r\n")] {
+        let folder = Folder::with_store();
+        let (requeue, _keyboard) = Process::spawn_with_input(
+            folder.at_terminal(&format!("messages requeue --all {pipe}")),
+        );
+        let output = requeue.wait();
+        assert!(output.out.contains(end), "{output:?}");
+    }
 }

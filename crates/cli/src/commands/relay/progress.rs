@@ -38,6 +38,7 @@ async fn draw(progress: Progress, readiness: Readiness) {
     let mut ticks = tokio::time::interval(EVERY);
     let mut before = (Instant::now(), 0_u64);
     let mut rate = 0.0;
+    let mut has_started = false;
     loop {
         ticks.tick().await;
         let counters = progress.tally();
@@ -48,18 +49,40 @@ async fn draw(progress: Progress, readiness: Readiness) {
             rate = f64::from(done) / seconds;
             before = (now, counters.settled);
         }
-        terminal::draw(&line(&counters, rate, readiness.is_ready()));
+        let state = state(readiness.is_ready(), counters.store_failures, &mut has_started);
+        terminal::draw(&line(&counters, rate, state));
     }
 }
 
-fn line(counters: &RelayCounters, rate: f64, ready: bool) -> String {
+fn state(is_ready: bool, store_failures: u64, has_started: &mut bool) -> &'static str {
+    *has_started |= is_ready || store_failures > 0;
+    match (is_ready, *has_started) {
+        (true, _) => "ready",
+        (false, true) => "NOT READY",
+        (false, false) => "starting",
+    }
+}
+
+fn line(counters: &RelayCounters, rate: f64, state: &str) -> String {
     format!(
-        "{}  published {}  {rate:.0}/s  in flight {}  in memory {}  failed {}  quarantined {}",
-        if ready { "ready" } else { "NOT READY" },
+        "{state}  published {}  {rate:.0}/s  in flight {}  in memory {}  failed {}  quarantined {}",
         grouped(counters.settled),
         grouped(counters.in_flight),
         grouped(counters.window_rows),
         grouped(counters.failed),
         grouped(counters.quarantined),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_relay_is_starting_until_it_is_ready_or_its_store_fails() {
+        let mut has_started = false;
+        let states = [false, true, false].map(|is_ready| state(is_ready, 0, &mut has_started));
+        assert_eq!(states, ["starting", "ready", "NOT READY"]);
+        assert_eq!(state(false, 1, &mut false), "NOT READY");
+    }
 }
