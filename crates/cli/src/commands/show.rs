@@ -31,6 +31,11 @@ pub(crate) async fn run(
             let advice = "check the id; published rows may have been deleted";
             return Err(not_found(&table.shown, arguments).advice(advice).into());
         }
+        if *bodies {
+            tracing::warn!(
+                "--bodies does not apply to a polled external table; read the row with SQL"
+            );
+        }
         return print_rows(&table, &rows, format);
     }
     let store = Store::open(configuration, false)?;

@@ -148,6 +148,14 @@ fn quarantine_depends_on_the_columns_of_the_layout() {
             (&"e-1".into(), &"no".into(), &4.into())
         );
         assert_eq!(fixture.ok(&["quarantine", "requeue", "e-1"])["messages"], 1);
+        fixture.execute("UPDATE outboxevent SET state = 'dead' WHERE id = 'e-1'");
+        let shown =
+            fixture.folder.run(&fixture.arguments(&["messages", "show", "e-1", "--bodies"]));
+        assert!(shown.ok().err.contains("--bodies does not apply"));
+        assert_eq!(fixture.refused(&["messages", "retry", "e-1", "--dry-run"]).0, 2);
+        assert_eq!(fixture.refused(&["messages", "retry", "--all", "--yes"]).0, 2);
+        assert_eq!(fixture.refused(&["messages", "retry", "e-2"]).0, 6);
+        assert_eq!(fixture.ok(&["messages", "retry", "e-1"])["messages"], 1);
         let show = fixture.ok(&["show", "e-1"]);
         let row = &show["messages"][0];
         assert_eq!((&row["state"], &row["attempts"]), (&"pending".into(), &0.into()), "{show}");

@@ -36,6 +36,14 @@ pub(super) fn translate(
         MessagesCommand::Discard { inbox, which } if applies(inbox, !which.all)? => {
             discard(inbox, which)?
         }
+        MessagesCommand::Retry(which)
+            if which.id.is_some() && configuration.layout()?.is_some() =>
+        {
+            QuarantineCommand::Requeue(selection(
+                &InboxArguments { inbox: false, consumer: None },
+                which,
+            )?)
+        }
         _ => return Ok(None),
     }))
 }
@@ -51,7 +59,17 @@ fn list(arguments: &ListMessagesArguments) -> Result<QuarantineCommand> {
 }
 
 fn discard(inbox: &InboxArguments, arguments: &ChangeArguments) -> Result<QuarantineCommand> {
-    let ChangeArguments { id, seq, up_to, after, limit, dry_run, yes, filter, all: _, wait: _ } =
+    let (which, yes) = (selection(inbox, arguments)?, arguments.yes);
+    if !yes && !has_terminal() {
+        return Err(
+            Error::invalid(CONFIRMING, "there is no terminal to ask at").advice("pass --yes")
+        );
+    }
+    Ok(QuarantineCommand::Discard { which, yes })
+}
+
+fn selection(inbox: &InboxArguments, arguments: &ChangeArguments) -> Result<ResolveArguments> {
+    let ChangeArguments { id, seq, up_to, after, limit, dry_run, yes: _, filter, all: _, wait: _ } =
         arguments;
     refuse_filters(inbox, filter)?;
     let flags = [
@@ -63,19 +81,13 @@ fn discard(inbox: &InboxArguments, arguments: &ChangeArguments) -> Result<Quaran
         ("--dry-run", *dry_run),
     ];
     refuse(inbox, &flags)?;
-    if !yes && !has_terminal() {
-        return Err(
-            Error::invalid(CONFIRMING, "there is no terminal to ask at").advice("pass --yes")
-        );
-    }
-    let which = ResolveArguments {
+    Ok(ResolveArguments {
         inbox: inbox.clone(),
         id: id.clone(),
         source: filter.source.clone(),
         all: id.is_none() && filter.reason.is_none(),
         reason: filter.reason.clone(),
-    };
-    Ok(QuarantineCommand::Discard { which, yes: *yes })
+    })
 }
 
 fn refuse_filters(inbox: &InboxArguments, filter: &FilterArguments) -> Result<()> {
