@@ -75,6 +75,9 @@ impl PostgresStore {
             findings.push(judge_versions(&versions, env!("CARGO_PKG_VERSION")));
             findings.push(unpartitioned(row.get(1)));
         }
+        findings.extend(
+            self.read(OPERATION, sql::EXAMINE_PUBLICATIONS, &[]).await?.iter().map(publication),
+        );
         for slot in slots::registered(&self.admin).await? {
             findings.push(slot.finding(limits));
             findings.extend(emit::privilege(&self.admin, &slot).await?);
@@ -187,6 +190,20 @@ fn tables(row: &Row) -> [Finding; 3] {
         )
     };
     [vacuum, bloat, keys]
+}
+
+fn publication(row: &Row) -> Finding {
+    let (name, owner): (&str, &str) = (row.get(0), row.get(1));
+    Finding::warning(
+        "kept-publication",
+        format!(
+            "a logical subscriber of the publication {name} stalls at each new partition of `kept`"
+        ),
+        format!(
+            "run as its owner, {owner}: ALTER PUBLICATION {name} SET (publish_via_partition_root); \
+             this applies to all its partitioned tables, so refresh its subscriptions with copy_data = false"
+        ),
+    )
 }
 
 fn unpartitioned(rows: i64) -> Finding {

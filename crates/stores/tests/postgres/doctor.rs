@@ -258,3 +258,33 @@ async fn lists_quarantined_and_blocking_messages_first() {
     assert_eq!(found("quarantined").as_deref(), Some("begin with broken"));
     assert_eq!(found("held").as_deref(), Some("begin with holds"));
 }
+
+#[tokio::test]
+async fn a_publication_of_future_kept_partitions_is_named() {
+    let (store, url) = migrated().await;
+    let client = connect(&url).await;
+    for (keeps, tables, warns) in [
+        (false, "ALL TABLES", false),
+        (true, "ALL TABLES", true),
+        (true, "TABLES IN SCHEMA sendoff", true),
+        (true, "TABLE sendoff.kept", true),
+        (true, "TABLES IN SCHEMA public", false),
+        (true, "TABLE sendoff.outbox, sendoff.kept_rest", false),
+    ] {
+        let sql = format!(
+            r#"UPDATE sendoff.retention SET keeps = {keeps};
+               DROP PUBLICATION IF EXISTS "Copy"; CREATE PUBLICATION "Copy" FOR {tables}"#
+        );
+        client.batch_execute(&sql).await.unwrap();
+        if warns {
+            let findings = examine(&store).await;
+            assert_found(&findings, "kept-publication", Grade::Warning, "Copy");
+            let next = named(&findings, "kept-publication").next.as_deref().unwrap();
+            client.batch_execute(next.split([':', ';']).nth(1).unwrap()).await.unwrap();
+        }
+        assert!(
+            examine(&store).await.iter().all(|one| one.check != "kept-publication"),
+            "{tables}"
+        );
+    }
+}

@@ -152,3 +152,16 @@ pub(in crate::postgres) const EXAMINE_TRIGGER: &str = "SELECT \
         format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', t.tgrelid::regclass, t.tgname) \
       FROM pg_catalog.pg_trigger t \
      WHERE t.tgrelid = to_regclass('sendoff.outbox') AND t.tgname = 'zz_outbox_check' AND t.tgenabled = 'O'";
+
+/// With retention on, the publications that will publish new partitions of `kept` under their own
+/// names, and their owners.
+pub(in crate::postgres) const EXAMINE_PUBLICATIONS: &str = "SELECT \
+        quote_ident(p.pubname), p.pubowner::regrole::text \
+      FROM pg_catalog.pg_publication p \
+     WHERE p.pubinsert AND NOT p.pubviaroot AND (SELECT r.keeps FROM sendoff.retention r) \
+       AND (p.puballtables \
+            OR p.oid IN (SELECT n.pnpubid FROM pg_catalog.pg_publication_namespace n \
+                          WHERE n.pnnspid = to_regnamespace('sendoff')) \
+            OR p.oid IN (SELECT r.prpubid FROM pg_catalog.pg_publication_rel r \
+                          WHERE r.prrelid = to_regclass('sendoff.kept'))) \
+     ORDER BY 1";
