@@ -139,7 +139,7 @@ async fn prepare(client: &Client, load: &Load) -> Result<()> {
     client
         .batch_execute(&format!(
             "TRUNCATE business, sendoff.outbox, sendoff.message_key; \
-             ALTER TABLE sendoff.outbox {switch} TRIGGER USER; CHECKPOINT"
+             ALTER TABLE sendoff.outbox {switch} TRIGGER outbox_record_keys; CHECKPOINT"
         ))
         .await
         .during("emptying the tables")
