@@ -204,7 +204,7 @@ pub async fn a_requeue_keeps_the_order_after_the_clock_is_set_back<S: OutboxSubj
     let owner = fixture.owner().await?;
     // As if the relay had fetched the first message before the step.
     let mut first = owner.result(&owner.row("2").await?, quarantined());
-    first.seq = fixture.find("1").await?.and_then(|status| status.seq).unwrap_or_default();
+    first.seq = fixture.reference("1").await?.seq;
     first.id = Some("1".into());
     fixture.store.outbox().settle(&owner.id, &[first]).await?;
     assert_eq!(fixture.store.admin().requeue(&Which::All).await?.messages, 1);

@@ -4,7 +4,7 @@ use crate::cases::check;
 
 /// The number of cases in the suite. A case that is written but not listed fails every store's
 /// run.
-pub const CASES: usize = 206;
+pub const CASES: usize = 207;
 
 /// The source files, used to count the cases written.
 const SOURCES: [&str; 25] = [
