@@ -52,7 +52,7 @@ impl Background {
         Self { task, lease_until, requeued, stop: Some(stop) }
     }
 
-    /// Releases the lease, so that a standby process can take over immediately.
+    /// Releases the lease, so that a standby process need not wait for it to expire.
     pub(super) async fn release(mut self, within: Duration) {
         drop(self.stop.take());
         let ended = tokio::time::timeout(within, &mut self.task).await;
