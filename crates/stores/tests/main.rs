@@ -4,6 +4,7 @@ mod babelqueue;
 mod dynamodb;
 #[cfg(feature = "postgres")]
 mod environment;
+mod handler_cases;
 mod mysql;
 #[cfg(feature = "sqlx-0_9-sqlite")]
 mod on_thread;

@@ -11,7 +11,7 @@ use mysql_async::prelude::Queryable;
 use sendoff_core::{Error, ErrorKind, Result};
 
 use super::connector::{Connector, Interrupt, Origin, Session};
-use super::error::{DriverPanic, code_of, from_driver};
+use super::error::{DriverPanic, from_driver};
 use super::executor::{Executor, Row, Value};
 use super::pool::Pool;
 use super::sql;
@@ -269,10 +269,6 @@ impl Executor for Connection {
 
     fn wrap(error: Error) -> Error {
         error
-    }
-
-    fn code(error: &Error) -> Option<u16> {
-        code_of(error)
     }
 }
 

@@ -34,9 +34,6 @@ pub(super) trait Executor: Send {
 
     /// Wraps one of our errors in the driver's.
     fn wrap(error: Error) -> Self::Error;
-
-    /// The server's error code.
-    fn code(error: &Self::Error) -> Option<u16>;
 }
 
 impl Executor for mysql_async::Transaction<'_> {
@@ -57,13 +54,6 @@ impl Executor for mysql_async::Transaction<'_> {
 
     fn wrap(error: Error) -> Self::Error {
         mysql_async::Error::Other(Box::new(error))
-    }
-
-    fn code(error: &Self::Error) -> Option<u16> {
-        match error {
-            mysql_async::Error::Server(error) => Some(error.code),
-            _ => None,
-        }
     }
 }
 

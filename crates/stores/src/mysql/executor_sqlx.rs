@@ -45,10 +45,6 @@ impl Executor for sqlx::Transaction<'_, MySql> {
     fn wrap(error: Error) -> Self::Error {
         sqlx::Error::Encode(Box::new(error))
     }
-
-    fn code(error: &Self::Error) -> Option<u16> {
-        code_of(error)
-    }
 }
 
 fn bind(sql: &str, values: Vec<Value>) -> sqlx::Result<Query<'static, MySql, MySqlArguments>> {

@@ -8,18 +8,18 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use mysql_async::TxOpts;
-use sendoff_core::consumer::{Handled, HandlerError, Handling, Step, StepError};
+use sendoff_core::consumer::{Handled, Handling, Step, StepError};
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::{Error, ErrorKind, Message};
 
 use super::error::kind_of;
 use super::executor::Executor;
+use super::fields::execute;
 use super::inbox::admit;
-use super::sql::inbox as sql;
+use crate::sql::inbox::guard::{Guard, RENAME, rolled_back};
+use crate::sql::value::Value;
 
 const HANDLING: &str = "handling a message";
-/// The server's code for a savepoint that does not exist.
-const NO_SAVEPOINT: u16 = 1305;
 
 /// Runs a consumer's handler in transactions of mysql_async. The handler borrows the transaction
 /// and must return the error of any statement that fails with a deadlock.
@@ -118,18 +118,15 @@ where
         if !admit(&mut transaction, consumer, source, id).await.map_err(failed)? {
             return P::end(transaction, false).await.map(|()| Handled::Repeat).map_err(failed);
         }
-        transaction.command(sql::BEFORE_HANDLER).await.map_err(failed)?;
+        let guard = Guard::new(consumer, message);
+        execute(&mut transaction, RENAME, guard.hide().map(Value::text)).await.map_err(failed)?;
         let handled = (self.handler)(&mut transaction, message).await;
         handled.map_err(|error| StepError::of_handler(error, HANDLING, outage::<P>))?;
         // COMMIT succeeds even if a deadlock has rolled the transaction back.
-        transaction.command(sql::AFTER_HANDLER).await.map_err(|error| {
-            if P::Transaction::code(&error) != Some(NO_SAVEPOINT) {
-                return failed(error);
-            }
-            StepError::Handler(HandlerError::retry(
-                "the transaction ended inside the handler, which ignored a deadlock or ran DDL",
-            ))
-        })?;
+        let restored = execute(&mut transaction, RENAME, guard.restore().map(Value::text)).await;
+        if restored.map_err(failed)? == 0 {
+            return Err(rolled_back());
+        }
         P::end(transaction, true).await.map(|()| Handled::First).map_err(failed)
     }
 }

@@ -22,7 +22,3 @@ pub(in crate::mysql) const DIALECT: Dialect = Dialect {
     sweep_claims: "DELETE FROM sendoff_inbox_claim
         WHERE at < ? AND (expires_at IS NULL OR expires_at <= ?) ORDER BY at LIMIT ?",
 };
-
-/// The savepoint disappears if the transaction ends while the handler runs.
-pub(in crate::mysql) const BEFORE_HANDLER: &str = "SAVEPOINT sendoff_handler";
-pub(in crate::mysql) const AFTER_HANDLER: &str = "RELEASE SAVEPOINT sendoff_handler";

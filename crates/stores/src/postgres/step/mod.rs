@@ -32,9 +32,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use sendoff_core::consumer::{Handled, Handling, Step, StepError};
+use sendoff_core::consumer::{Handled, HandlerError, Handling, Step, StepError};
 use sendoff_core::inbox::{ConsumerName, Inbox};
-use sendoff_core::{ErrorKind, Message};
+use sendoff_core::{Error, ErrorKind, Message};
 use tokio_postgres::Transaction;
 
 use super::error::{error_kind, from_driver};
@@ -106,9 +106,13 @@ where
             let mut transaction = self.schema.on(transaction);
             let first = Inbox::admit(&mut transaction, consumer, message).await.map_err(failed)?;
             if first {
-                let handled = (self.handler)(&mut transaction, message).await;
-                handled.map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
-                transaction.into_inner().commit().await.map_err(failed)?;
+                transaction.batch_execute(sql::FORBID_COMMIT).await.map_err(failed)?;
+                let apply = async {
+                    (self.handler)(&mut transaction, message).await?;
+                    transaction.batch_execute(sql::ALLOW_COMMIT).await.map_err(ended_early)?;
+                    Ok(transaction.into_inner().commit().await?)
+                };
+                apply.await.map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
                 Handled::First
             } else {
                 transaction.into_inner().rollback().await.map_err(failed)?;
@@ -118,6 +122,11 @@ where
         checkout.keep();
         Ok(handled)
     }
+}
+
+fn ended_early(cause: impl StdError + Send + Sync + 'static) -> HandlerError {
+    let what = "the transaction failed or ended inside the handler";
+    Error::invalid(OPERATION, what).advice("let database errors propagate").caused_by(cause).into()
 }
 
 /// Returns the kind of a tokio-postgres error that is caused by the database, not the message.

@@ -9,9 +9,10 @@ use sendoff_core::consumer::{Handled, Handling, Step, StepError};
 use sendoff_core::inbox::{ConsumerName, Inbox};
 use sendoff_core::{Error, ErrorKind, Message};
 
-use super::{OPERATION, outage};
+use super::{OPERATION, ended_early, outage};
 use crate::postgres::error::from_driver;
 use crate::postgres::schema_name::SchemaName;
+use crate::postgres::sql;
 use crate::postgres::within::Within;
 
 struct Steps<H> {
@@ -60,9 +61,13 @@ where
             transaction.into_inner().rollback().await.map_err(failed)?;
             return Ok(Handled::Repeat);
         }
-        let handled = (self.handler)(&mut transaction, message).await;
-        handled.map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
-        transaction.into_inner().commit().await.map_err(failed)?;
+        transaction.batch_execute(sql::FORBID_COMMIT).await.map_err(failed)?;
+        let apply = async {
+            (self.handler)(&mut transaction, message).await?;
+            transaction.batch_execute(sql::ALLOW_COMMIT).await.map_err(ended_early)?;
+            Ok(transaction.into_inner().commit().await?)
+        };
+        apply.await.map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
         Ok(Handled::First)
     }
 }

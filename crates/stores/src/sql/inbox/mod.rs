@@ -5,6 +5,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod claim;
+pub(crate) mod guard;
 
 pub(crate) use admin::impl_inbox_admin;
 pub(crate) use claim::impl_claim_admin;

@@ -31,11 +31,14 @@ use sendoff_core::inbox::{ConsumerName, Inbox};
 use sendoff_core::{Error, ErrorKind, Message};
 
 use super::error::kind_of;
+use crate::sql::inbox::guard::{Guard, RENAME, rolled_back};
 
 #[cfg(feature = "sqlx-0_9-sqlite")]
 pub use with_sqlx::steps_by_sqlx;
 
 const OPERATION: &str = "handling a message";
+/// Begins a transaction if the handler has ended its own, so that the driver has one to end.
+const REOPEN: &str = "SAVEPOINT sendoff_handler";
 /// How long a step waits for the write lock.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -131,13 +134,22 @@ where
         if !Inbox::admit_blocking(&transaction, consumer, message).map_err(failed)? {
             return Ok(Handled::Repeat);
         }
+        let guard = Guard::new(consumer, message);
+        let rename = |names: [&str; 4]| transaction.prepare_cached(RENAME)?.execute(names);
+        rename(guard.hide()).map_err(failed)?;
         (self.handler)(&transaction, message)
             .map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
         if !still.load(Ordering::SeqCst) {
             let late = HandlerError::retry("timed out; it was not committed");
             return Err(StepError::Handler(late));
         }
-        transaction.commit().map_err(failed)?;
+        transaction.execute_batch(REOPEN).map_err(failed)?;
+        if rename(guard.restore()).map_err(failed)? == 0 {
+            return Err(rolled_back());
+        }
+        transaction
+            .commit()
+            .map_err(|error| StepError::of_handler(error.into(), OPERATION, outage))?;
         Ok(Handled::First)
     }
 }

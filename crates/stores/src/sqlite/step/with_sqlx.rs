@@ -8,9 +8,10 @@ use async_trait::async_trait;
 use sendoff_core::consumer::{Handled, Handling, Step, StepError};
 use sendoff_core::inbox::{ConsumerName, Inbox};
 use sendoff_core::{Error, ErrorKind, Message};
-use sqlx::{Sqlite, SqlitePool, Transaction};
+use sqlx::{Executor, Sqlite, SqliteConnection, SqlitePool, Transaction};
 
-use super::OPERATION;
+use super::{OPERATION, REOPEN};
+use crate::sql::inbox::guard::{Guard, RENAME, rolled_back};
 
 /// Takes the write lock up front, since every step writes.
 const BEGIN: &str = "BEGIN IMMEDIATE";
@@ -85,9 +86,21 @@ where
             transaction.rollback().await.map_err(failed)?;
             return Ok(Handled::Repeat);
         }
+        let guard = Guard::new(consumer, message);
+        rename(&mut transaction, guard.hide()).await?;
         let handled = (self.handler)(&mut transaction, message).await;
+        transaction.execute(REOPEN).await.map_err(failed)?;
         handled.map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
-        transaction.commit().await.map_err(failed)?;
+        if rename(&mut transaction, guard.restore()).await? == 0 {
+            return Err(rolled_back());
+        }
+        let committed = transaction.commit().await;
+        committed.map_err(|error| StepError::of_handler(error.into(), OPERATION, outage))?;
         Ok(Handled::First)
     }
+}
+
+async fn rename(connection: &mut SqliteConnection, names: [&str; 4]) -> Result<u64, StepError> {
+    let query = names.into_iter().fold(sqlx::query(RENAME), sqlx::query::Query::bind);
+    Ok(query.execute(connection).await.map_err(failed)?.rows_affected())
 }
