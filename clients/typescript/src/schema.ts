@@ -48,22 +48,50 @@ function* upgradeInTransaction(dialect: Dialect): Operation<void> {
 /** `isOwn` says that the transaction was begun for this. The locks are those of `sendoff migrate`. */
 function* upgrade(dialect: Dialect, { isOwn }: { isOwn: boolean }): Operation<void> {
   if (dialect === "mysql") return yield* upgradeMysql();
-  if (dialect === "sqlite") {
-    try {
-      // A transaction that has read cannot wait for the write lock. This takes it, needs no table and changes no data.
-      yield* execute("PRAGMA incremental_vacuum(1)");
-    } catch (error) {
-      // A database that is up to date may be read-only or busy.
-      if ((yield* missing(dialect)).length > 0) throw error;
-    }
-  } else {
-    // At a stricter level, the work of a process that held the lock first would be invisible.
-    if (isOwn) yield* execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
-    yield* execute("SELECT pg_advisory_xact_lock(7236834120711234149)");
-    // Opening a relation makes the session forget that it did not find Sendoff's schema. An advisory lock does not.
-    yield* execute("SELECT 1 FROM pg_catalog.pg_tables LIMIT 0");
+  if (dialect === "postgres") return yield* upgradePostgres({ isOwn });
+  try {
+    // A transaction that has read cannot wait for the write lock. This takes it, needs no table and changes no data.
+    yield* execute("PRAGMA incremental_vacuum(1)");
+  } catch (error) {
+    // A database that is up to date may be read-only or busy.
+    if ((yield* missing(dialect)).length > 0) throw error;
   }
   yield* applyMissing(dialect);
+}
+
+function* upgradePostgres({ isOwn }: { isOwn: boolean }): Operation<void> {
+  // At a stricter level, the work of a process that held the lock first would be invisible.
+  if (isOwn) yield* execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+  const statements = yield* missing("postgres");
+  // The last statement repairs privileges, as after a restore.
+  yield* execute(statements.length > 0 ? postgresUpgrade(statements) : schema("postgres").at(-1)!);
+}
+
+/** Retries the versions together. One that retried alone would keep the locks of those before it. */
+function postgresUpgrade(statements: string[]): string {
+  const versions = statements
+    .join("\n")
+    .replaceAll("IF lock_attempt = 60 THEN RAISE; END IF;", "RAISE;")
+    // Up to version 12, this line also revokes on the application's objects. The last version covers Sendoff's.
+    .replaceAll(/^DO .* REVOKE ALL ON SCHEMA .*$/gm, "");
+  return `DO $upgrade$
+DECLARE
+    caller_strings text := current_setting('standard_conforming_strings');
+BEGIN
+    PERFORM pg_advisory_xact_lock(7236834120711234149);
+    -- Opening a relation makes the session forget that it did not find Sendoff's schema. An advisory lock does not.
+    PERFORM FROM pg_catalog.pg_tables LIMIT 0;
+    SET LOCAL standard_conforming_strings = on;
+    FOR attempt IN 1..60 LOOP BEGIN
+        PERFORM pg_advisory_xact_lock(7236834120711234150);
+        ${versions}
+        EXIT;
+    EXCEPTION WHEN lock_not_available THEN
+        IF attempt = 60 THEN RAISE; END IF;
+        PERFORM pg_sleep(1);
+    END; END LOOP;
+    PERFORM set_config('standard_conforming_strings', caller_strings, true);
+END $upgrade$`;
 }
 
 /** A transaction does not keep concurrent migrations apart here, because DDL commits it. */
@@ -96,15 +124,13 @@ function* missing(dialect: Dialect): Operation<string[]> {
 }
 
 function* version(dialect: Dialect): Operation<number> {
-  // PostgreSQL's statements check the version themselves, under a lock.
-  if (dialect === "postgres") return 0;
-  const tables = yield* query(
-    dialect === "mysql"
-      ? `SELECT 1 AS found FROM information_schema.tables
-          WHERE table_schema = DATABASE() AND table_name = 'sendoff_schema_version'`
-      : "SELECT 1 AS found FROM sqlite_master WHERE name = 'sendoff_schema_version'",
-  );
-  if (tables.length === 0) return 0;
-  const [row] = yield* query("SELECT max(version) AS version FROM sendoff_schema_version");
+  const table = dialect === "postgres" ? "sendoff.schema_version" : "sendoff_schema_version";
+  const exists = {
+    postgres: `SELECT 1 AS found WHERE to_regclass('${table}') IS NOT NULL`,
+    mysql: `SELECT 1 AS found FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = '${table}'`,
+    sqlite: `SELECT 1 AS found FROM sqlite_master WHERE name = '${table}'`,
+  };
+  if ((yield* query(exists[dialect])).length === 0) return 0;
+  const [row] = yield* query(`SELECT max(version) AS version FROM ${table}`);
   return Number(row?.["version"]);
 }

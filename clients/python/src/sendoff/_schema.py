@@ -1,5 +1,6 @@
 """Creates and upgrades Sendoff's tables."""
 
+import re
 from contextlib import suppress
 from importlib.resources import files
 from typing import Any, get_args
@@ -9,11 +10,24 @@ from ._errors import InvalidInput, SendoffError
 from ._settings import settings
 
 # The locks are those of `sendoff migrate`.
-_POSTGRES_LOCK = [
-    "SELECT pg_advisory_xact_lock(7236834120711234149)",
-    # Opening a relation makes the session forget that it did not find Sendoff's schema. An advisory lock does not.
-    "SELECT 1 FROM pg_catalog.pg_tables LIMIT 0",
-]
+_POSTGRES_UPGRADE = """DO $upgrade$
+DECLARE
+    caller_strings text := current_setting('standard_conforming_strings');
+BEGIN
+    PERFORM pg_advisory_xact_lock(7236834120711234149);
+    -- Opening a relation makes the session forget that it did not find Sendoff's schema. An advisory lock does not.
+    PERFORM FROM pg_catalog.pg_tables LIMIT 0;
+    SET LOCAL standard_conforming_strings = on;
+    FOR attempt IN 1..60 LOOP BEGIN
+        PERFORM pg_advisory_xact_lock(7236834120711234150);
+        {versions}
+        EXIT;
+    EXCEPTION WHEN lock_not_available THEN
+        IF attempt = 60 THEN RAISE; END IF;
+        PERFORM pg_sleep(1);
+    END; END LOOP;
+    PERFORM set_config('standard_conforming_strings', caller_strings, true);
+END $upgrade$"""
 _MYSQL_LOCK = "CONCAT('sendoff_migrate_', CRC32(COALESCE(DATABASE(), '')))"
 _MYSQL_LOCK_WAIT_SECONDS = 60
 # A transaction that has read cannot wait for the write lock. This takes it, needs no table and changes no data.
@@ -56,6 +70,9 @@ async def _migrate_postgres(db: Database) -> None:
     is_idle = getattr(getattr(db.connection, "info", None), "transaction_status", None) == 0
     statements = await _missing(db)
     if not statements:
+        if settings.schema == "sendoff":
+            # The last statement repairs privileges, as after a restore.
+            await db.execute(schema("postgres")[-1])
         return
     # At a stricter isolation level, the work of a process that held the lock first would be invisible.
     begins = not await db.in_transaction()
@@ -66,9 +83,7 @@ async def _migrate_postgres(db: Database) -> None:
         await resolve(db.connection.rollback())
         await db.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
     try:
-        # Each statement checks the version again.
-        for statement in _POSTGRES_LOCK + statements:
-            await db.execute(statement)
+        await db.execute(_postgres_upgrade(statements))
     except BaseException:
         if begins:
             with suppress(Exception):
@@ -76,6 +91,14 @@ async def _migrate_postgres(db: Database) -> None:
         raise
     if begins:
         await db.execute("COMMIT")
+
+
+def _postgres_upgrade(statements: list[str]) -> str:
+    """Retries the versions together. One that retried alone would keep the locks of those before it."""
+    versions = "\n".join(statements).replace("IF lock_attempt = 60 THEN RAISE; END IF;", "RAISE;")
+    # Up to version 12, this line also revokes on the application's objects. The last version covers Sendoff's.
+    versions = re.sub(r"(?m)^DO .* REVOKE ALL ON SCHEMA .*$", "", versions)
+    return _POSTGRES_UPGRADE.format(versions=versions)
 
 
 async def _migrate_mysql(db: Database, trigger: bool) -> None:

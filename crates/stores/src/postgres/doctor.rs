@@ -10,8 +10,10 @@ use sendoff_core::time::whole_micros;
 use sendoff_core::{ErrorKind, Result};
 use tokio_postgres::Row;
 
+use super::migrations::{RELATIONS, VERSION};
 use super::server::examine_server;
 use super::session::cell;
+use super::sql::ownership;
 use super::store::PostgresStore;
 use super::wal::{emit, slots};
 use super::{admin, sql};
@@ -37,7 +39,10 @@ impl Doctor for PostgresStore {
 impl PostgresStore {
     async fn examine_all(&self, limits: &Limits, findings: &mut Vec<Finding>) -> Result<()> {
         findings.extend(examine_server(&self.admin, &self.connector).await?);
-        for row in &self.read(OPERATION, sql::EXAMINE_RIGHTS, &[]).await? {
+        let functions = ownership::functions(VERSION);
+        let wide = self.read(OPERATION, ownership::TOO_WIDE, &[&RELATIONS, &functions]).await?;
+        findings.extend(too_wide(&wide));
+        for row in &self.read(OPERATION, sql::EXAMINE_RIGHTS, &[&RELATIONS, &functions]).await? {
             findings.extend(rights(row));
             if !row.get::<_, bool>(2) {
                 return Ok(());
@@ -49,16 +54,18 @@ impl PostgresStore {
         if !is_usable {
             return Ok(());
         }
-        for row in &self.read(OPERATION, sql::EXAMINE_TRIGGER, &[]).await? {
-            let found = "sends fail with session_replication_role = replica";
-            let next = format!("run as the table's owner: {}", row.get::<_, &str>(0));
-            findings.push(Finding::warning("trigger", found, next));
+        if !self.read(OPERATION, sql::EXAMINE_LOST_PARTITIONS, &[]).await?.is_empty() {
+            findings.push(Finding::warning(
+                "kept-restore",
+                "partitions of `kept` are missing, with any retained messages that they held",
+                "a data-only restore loads them only from a dump made with --load-via-partition-root",
+            ));
         }
         findings.push(self.examine_sequences().await?);
         let age = i64::try_from(whole_micros(limits.old_transaction)).unwrap_or(i64::MAX);
         findings
             .push(transactions(&self.read(OPERATION, sql::EXAMINE_TRANSACTIONS, &[&age]).await?));
-        for row in &self.read(OPERATION, sql::EXAMINE_TABLES, &[]).await? {
+        for row in &self.read(OPERATION, sql::EXAMINE_TABLES, &[&RELATIONS]).await? {
             findings.extend(tables(row));
         }
         let begin = self.read_by_index(OPERATION, sql::EXAMINE_PROBLEM_IDS, &[]).await?;
@@ -136,6 +143,23 @@ fn rights(row: &Row) -> [Finding; 2] {
              privileges with `sendoff roles --relay ROLE --apply`",
         ),
     ]
+}
+
+fn too_wide(rows: &[Row]) -> Option<Finding> {
+    let first = rows.first()?;
+    let (privilege, grantee): (&str, &str) = (first.get(0), first.get(1));
+    let more = match rows.len() {
+        1 => String::new(),
+        all => format!(", one of {all} privileges that are too wide"),
+    };
+    Some(Finding::warning(
+        "privileges-too-wide",
+        format!("{grantee} has {privilege}{more}"),
+        format!(
+            "run `sendoff migrate` as the owner. It keeps grants made by hand; to remove this one, \
+             run: REVOKE {privilege} FROM {grantee}"
+        ),
+    ))
 }
 
 fn transactions(rows: &[Row]) -> Finding {

@@ -410,8 +410,8 @@ fn decode(columns: &Columns, key: Option<&str>) -> std::result::Result<Message, 
 }
 
 fn lane_of(columns: &Columns) -> Lane {
-    let lane: i16 = columns.get(3);
-    Lane(u16::try_from(lane).unwrap_or(0))
+    let lane: Option<i16> = columns.get(3);
+    Lane(lane.and_then(|lane| u16::try_from(lane).ok()).unwrap_or(0))
 }
 
 pub(super) fn lane_number(lane: Lane) -> i16 {

@@ -1,13 +1,13 @@
 //! The migrations, and the objects that they create.
 
 /// The version that this program needs.
-pub(super) const VERSION: u32 = 12;
+pub(super) const VERSION: u32 = 13;
 
 /// The oldest schema version whose programs can use [`VERSION`].
 pub(super) const USABLE_FROM: u32 = 2;
 
 /// Every migration is idempotent.
-pub(super) const MIGRATIONS: [(u32, &str); 12] = [
+pub(super) const MIGRATIONS: [(u32, &str); 13] = [
     (1, include_str!("migrations/0001_outbox.sql")),
     (
         2,
@@ -76,6 +76,14 @@ pub(super) const MIGRATIONS: [(u32, &str); 12] = [
             include_str!("migrations/0012_check.sql"),
         ),
     ),
+    (
+        13,
+        concat!(
+            include_str!("migrations/0013_barrier.sql"),
+            include_str!("migrations/0013_restore.sql"),
+            include_str!("migrations/0013_lane.sql"),
+        ),
+    ),
 ];
 
 /// Tables, indexes and sequences in the schema `sendoff`.
@@ -92,6 +100,7 @@ pub(super) const RELATIONS: &[&str] = &[
     "outbox_held",
     "outbox_quarantine",
     "outbox_parked",
+    "outbox_lane_missing",
     "message_key",
     "message_key_sweep",
     "lane",
@@ -129,6 +138,7 @@ pub(super) const RELATIONS: &[&str] = &[
     "inbox_claim_pkey",
     "inbox_claim_at",
     "inbox_quarantine",
+    "inbox_quarantine_n_seq",
     "inbox_quarantine_pkey",
     "inbox_quarantine_message",
     "inbox_quarantine_requeued",
@@ -143,15 +153,16 @@ pub(super) const RELATIONS: &[&str] = &[
     "failure_check",
 ];
 
+/// A name covers all its overloads. One that an application might use too has its argument types.
 pub(super) const FUNCTIONS: &[&str] = &[
-    "send",
-    "send_json",
-    "send_text",
-    "cancel",
-    "emit",
-    "emit_bytes",
-    "record_keys",
-    "check_message",
+    "send(text, text, bytea, jsonb, text, text, timestamp with time zone)",
+    "send_json(text, text, jsonb, jsonb, text, text, timestamp with time zone)",
+    "send_text(text, text, text, jsonb, text, text, timestamp with time zone)",
+    "cancel(text, text)",
+    "emit(text, text, jsonb, jsonb, text, text, timestamp with time zone)",
+    "emit_bytes(text, text, bytea, jsonb, text, text, timestamp with time zone)",
+    "record_keys()",
+    "check_message()",
     "barrier_message_id",
     "barrier_lacking",
     "barrier_watches",
@@ -212,7 +223,11 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "inbox_admit",
     "inbox_prune",
     "keep_turn",
-    "resend",
+    "resend(timestamp with time zone[], bigint[])",
+    "replace_on_copy",
+    "lane_missing",
+    "lanes_assign",
+    "lanes_assign_at_commit",
 ];
 
 pub(super) const TRIGGERS: &[&str] = &["outbox_record_keys", "zz_outbox_check"];

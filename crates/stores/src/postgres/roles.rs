@@ -2,8 +2,9 @@
 
 use sendoff_core::{Error, ErrorKind, Result};
 
+use super::migrations::VERSION;
 use super::schema_name::{SchemaName, put, quoted_name};
-use super::sql;
+use super::sql::{self, ownership};
 use super::statement::Whole;
 use super::store::PostgresStore;
 
@@ -133,7 +134,8 @@ impl Roles {
     }
 
     /// Returns an idempotent `psql` script. It creates missing roles without login, revokes their
-    /// privileges in the schema, and grants those they need. A WAL relay keeps its further grants.
+    /// privileges on Sendoff's objects, and grants those they need. A WAL relay keeps its further
+    /// grants.
     #[must_use]
     pub fn grants(&self, schema: &SchemaName) -> String {
         format!("{};\n{}{};\n", sql::BEGIN, self.statements(schema), sql::COMMIT)
@@ -151,8 +153,11 @@ impl Roles {
         let indexer = hosts.map(|named| text(sql::ROOTS_INDEXER, "sendoff_host", named));
         let granted =
             self.0.iter().map(|named| text(named.role.grants(), named.role.usual_name(), named));
+        let restrict = ownership::restrict_functions(schema, VERSION);
+        let objects = ownership::with_names(sql::OUR_OBJECTS, VERSION);
+        let prelude = schema.sql_of(format!("{restrict};\n{objects}"));
         // All revocations precede all grants, because one name can serve several roles.
-        made.chain(indexer).chain(granted).collect()
+        indexer.chain([prelude]).chain(made).chain(granted).collect()
     }
 }
 

@@ -12,7 +12,7 @@ use super::error::error_kind;
 use super::migrations::{FUNCTIONS, MIGRATIONS, RELATIONS, TRIGGERS, USABLE_FROM, VERSION, usable};
 use super::pool::{Checkout, Pool};
 use super::schema_name::SchemaName;
-use super::sql;
+use super::sql::{self, ownership};
 use super::statement::Whole;
 use crate::schema::compare;
 
@@ -95,10 +95,19 @@ async fn migrate_on(
     transaction.batch_execute(&sql::migration_lock(&name)).await?;
     // Read under the lock, after any concurrent migration has finished.
     let before = read(transaction.client(), &name).await?;
+    let restrict = name.sql_of(ownership::restrict_functions(&name, VERSION));
+    if before.state == SchemaState::Current {
+        transaction.batch_execute(&restrict).await?;
+        transaction.commit().await?;
+        return Ok(before);
+    }
     // A newer schema cannot be repaired, because its migrations are unknown here.
     if before.state != SchemaState::Missing || before.version > VERSION {
         transaction.rollback().await?;
         return Ok(before);
+    }
+    if before.version == 0 {
+        transaction.batch_execute(&name.sql_of(ownership::require_free_names())).await?;
     }
     // The claims of several row-lock relays may always overlap. This holds back new ones, but no sender.
     transaction.batch_execute(&sql::lease_lock(&name)).await?;
@@ -112,7 +121,7 @@ async fn migrate_on(
         transaction.batch_execute(&name.sql(text)).await?;
         ask(transaction.client(), &name, sql::SCHEMA_RECORD, &[&number(version), &text]).await?;
     }
-    transaction.batch_execute(&name.sql(sql::PRIVATE)).await?;
+    transaction.batch_execute(&restrict).await?;
     let versions: [&(dyn ToSql + Sync); 2] = [&number(VERSION), &number(USABLE_FROM)];
     ask(transaction.client(), &name, sql::SCHEMA_USABLE, &versions).await?;
     let after = read(transaction.client(), &name).await?;

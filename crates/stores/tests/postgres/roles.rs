@@ -308,7 +308,10 @@ async fn a_fresh_schema_restricts_public_and_fixes_definer_search_paths() {
     )
     .await;
     public_grants.sort();
-    assert_eq!(public_grants, ["send EXECUTE", "send_json EXECUTE", "send_text EXECUTE"]);
+    assert_eq!(
+        public_grants,
+        ["replace_on_copy EXECUTE", "send EXECUTE", "send_json EXECUTE", "send_text EXECUTE"]
+    );
     let send_is_definers: bool = client
         .query_one(
             "SELECT bool_or(prosecdef) FROM pg_proc WHERE pronamespace = 'sendoff'::regnamespace \

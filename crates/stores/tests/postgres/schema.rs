@@ -25,7 +25,7 @@ async fn eight_migrations_at_once_make_one_schema() {
     let client = connect(&url).await;
     let applied: i64 =
         client.query_one("SELECT count(*) FROM sendoff.schema_version", &[]).await.unwrap().get(0);
-    assert_eq!(applied, 12);
+    assert_eq!(applied, 13);
 }
 
 #[tokio::test]
@@ -138,9 +138,9 @@ async fn failed_rows_still_block_after_an_upgrade_from_version_2() {
         .await
         .unwrap();
     let schema = store.schema().await.unwrap();
-    assert_eq!((schema.version, schema.needed, schema.state), (2, 12, SchemaState::Missing));
+    assert_eq!((schema.version, schema.needed, schema.state), (2, 13, SchemaState::Missing));
     let schema = store.migrate().await.unwrap();
-    assert_eq!((schema.version, schema.state), (12, SchemaState::Current));
+    assert_eq!((schema.version, schema.state), (13, SchemaState::Current));
     store.send_all(&[message("3", "k")]).await.unwrap();
     let rows = Owner::of(&store).await.rows(&store).await;
     assert!(matches!(rows[0].content, sendoff_core::store::Content::Blocked), "{rows:?}");
@@ -189,4 +189,20 @@ async fn a_waiting_migration_does_not_block_senders() {
     assert!(!migrating.is_finished(), "it waits for the old transaction");
     old.batch_execute("COMMIT").await.unwrap();
     migrating.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn no_function_depends_on_standard_conforming_strings() {
+    let (_store, url) = migrated().await;
+    let client = connect(&url).await;
+    client.batch_execute("SET standard_conforming_strings = off").await.unwrap();
+    let create = "SELECT sendoff.barrier_create($1, ARRAY['a']) ->> 'refused'";
+    for (id, refused) in [("x1f", None), ("a\u{85}", Some("invalid"))] {
+        let row = client.query_one(create, &[&id]).await.unwrap();
+        assert_eq!(row.get::<_, Option<&str>>(0), refused);
+    }
+    let exposed = r"SELECT string_agg(proname, ', ') FROM pg_proc WHERE pronamespace = 'sendoff'::regnamespace
+        AND strpos(regexp_replace(prosrc, $$\mE'[^']*'$$, '', 'g'), $$\$$) > 0
+        AND ('standard_conforming_strings=on' = ANY (proconfig)) IS NOT TRUE";
+    assert_eq!(client.query_one(exposed, &[]).await.unwrap().get::<_, Option<&str>>(0), None);
 }

@@ -2,9 +2,11 @@
 
 use sendoff_core::Message;
 use sendoff_core::lane::{LANES_DEFAULT, Lane};
-use sendoff_core::store::{Doctor, OutboxAdmin};
+use sendoff_core::memory::MemoryPublisher;
+use sendoff_core::store::OutboxAdmin;
 
-use crate::postgres::fixture::{Owner, connect, content, migrated};
+use crate::postgres::fixture::{Owner, connect, content, migrated, open};
+use crate::postgres::running::{drained, relay};
 
 /// Formatted as jsonb prints it.
 const JSON: &str = r#"{"v": "C:\\new\\table, 12\" pan, café 🎪"}"#;
@@ -161,14 +163,31 @@ async fn the_lane_follows_the_key_however_a_row_is_written() {
 }
 
 #[tokio::test]
-async fn doctor_notices_a_trigger_that_a_restore_has_reset() {
+async fn a_send_without_triggers_commits_with_its_lane_and_is_delivered_in_order() {
     let (store, url) = migrated().await;
-    let client = connect(&url).await;
-    let advice = async || {
-        let findings = store.examine(&Default::default()).await;
-        findings.into_iter().find(|finding| finding.check == "trigger")?.next
-    };
-    client.batch_execute("ALTER TABLE sendoff.outbox ENABLE TRIGGER ALL").await.unwrap();
-    client.batch_execute(advice().await.unwrap().split_once(": ").unwrap().1).await.unwrap();
-    assert_eq!(advice().await, None);
+    let (client, reader) = (connect(&url).await, connect(&url).await);
+    // The snapshot keeps the row versions without a lane, which REINDEX then meets.
+    reader.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await.unwrap();
+    let lane = Lane::of("k", LANES_DEFAULT).0;
+    let astray = format!("SELECT FROM sendoff.outbox WHERE lane IS DISTINCT FROM {lane}");
+    let send = "SELECT sendoff.send('t', 'k', id => count(*)::text) FROM sendoff.outbox";
+    for transaction in [
+        "{send}; ALTER TABLE sendoff.outbox DISABLE TRIGGER ALL; {send}",
+        "BEGIN; SAVEPOINT a; {send}; ROLLBACK TO a; {send}; SAVEPOINT b; {send}; ROLLBACK TO b; COMMIT",
+        "BEGIN ISOLATION LEVEL SERIALIZABLE; {send}; {send}; COMMIT; {send}",
+        "{send}; ALTER TABLE sendoff.outbox ENABLE TRIGGER ALL; {send}",
+        "SET session_replication_role = replica; {send}",
+        "REINDEX TABLE sendoff.outbox",
+    ] {
+        client.batch_execute(&transaction.replace("{send}", send)).await.unwrap();
+        assert_eq!(client.execute(&astray, &[]).await.unwrap(), 0, "{transaction}");
+    }
+    drop(reader);
+    let refused = client.batch_execute("SELECT sendoff.send('')").await.unwrap_err();
+    assert_eq!(refused.code().unwrap().code(), "23514");
+    let target = MemoryPublisher::new();
+    let running = relay(open(&url), &target);
+    drained(&store).await;
+    running.stop().await;
+    assert_eq!(target.ids(), ["0", "1", "2", "3", "4", "5", "6", "7", "8"]);
 }

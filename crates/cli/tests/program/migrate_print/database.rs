@@ -173,6 +173,16 @@ impl Database {
         assert!(again.out.contains("already"), "{again:?}");
     }
 
+    /// The findings of `doctor` that are not ok, from the checks whose names have this prefix.
+    pub(super) fn warnings(&self, prefix: &str) -> String {
+        let report = self.folder.run(&["doctor", "--json"]).json();
+        let findings = report["findings"].as_array().unwrap().iter();
+        findings
+            .filter(|it| it["grade"] != "ok" && it["check"].as_str().unwrap().starts_with(prefix))
+            .map(ToString::to_string)
+            .collect()
+    }
+
     /// Also compares `doctor`'s grades, some of which depend on the server's settings.
     pub(super) fn assert_works_like(&self, expected: &Self) {
         let grades = |database: &Self| -> Vec<String> {

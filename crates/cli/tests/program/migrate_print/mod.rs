@@ -1,8 +1,10 @@
 //! `migrate --print` and the `schema` folder, applied with each database's own client.
 
+mod data_only;
 mod database;
 mod mysql;
 mod postgres;
+mod privileges;
 mod tools;
 
 use std::process::Command;

@@ -15,9 +15,11 @@ fn another_schema_is_created_in_the_callers_transaction() {
         [(); 2].map(|()| Database::at(Kind::Postgres, fresh_database().unwrap(), &settings));
     expected.folder.run(&["migrate"]).ok();
     let printed = Kind::Postgres.print(&["--schema", name]);
-    let script =
-        format!("BEGIN; SET LOCAL lock_timeout = '7s';\n{printed}SHOW lock_timeout; COMMIT;");
-    assert_eq!(database.sql(&script), "7s\n");
+    let script = format!(
+        "SET standard_conforming_strings = off; BEGIN; SET LOCAL lock_timeout = '7s';
+         {printed}SHOW lock_timeout; SHOW standard_conforming_strings; COMMIT;"
+    );
+    assert_eq!(database.sql(&script), "7s\noff\n");
     assert_eq!(database.snapshot(), expected.snapshot());
     database.assert_works_like(&expected);
 }

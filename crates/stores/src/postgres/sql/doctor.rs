@@ -26,13 +26,15 @@ pub(in crate::postgres) const EXAMINE_SERVER: &str = concat!(
 
 /// The privileges that the current role lacks for sending and for relaying, matching the roles'
 /// grants, whether it can read all tables, and whether it has an operator's grants but not a
-/// relay's. Neither role needs tenants' items.
-pub(in crate::postgres) const EXAMINE_RIGHTS: &str = "WITH ours AS MATERIALIZED ( \
+/// relay's. Neither role needs tenants' items. $1 Sendoff's relations, $2 its functions.
+pub(in crate::postgres) const EXAMINE_RIGHTS: &str = concat!(
+    "WITH ours AS MATERIALIZED ( \
         SELECT n.oid FROM pg_catalog.pg_namespace n WHERE n.oid = to_regnamespace('sendoff') \
      ), relation AS MATERIALIZED ( \
         SELECT c.* FROM pg_catalog.pg_class c \
-         WHERE c.relnamespace IN (SELECT oid FROM ours) AND NOT c.relispartition \
-            AND c.relname <> 'item' \
+         WHERE ",
+    is_our_relation!("$1"),
+    " AND NOT c.relispartition AND c.relname <> 'item' \
      ), needed (relays, relname, p, columns) AS (VALUES \
         (false, 'outbox', 'INSERT', '{id,source,topic,key,headers,body,due_at}'::name[]), \
         (true, 'outbox', 'UPDATE', \
@@ -62,18 +64,21 @@ pub(in crate::postgres) const EXAMINE_RIGHTS: &str = "WITH ours AS MATERIALIZED 
              WHERE (c.relkind IN ('r', 'p') AND NOT has_table_privilege(c.oid, 'SELECT')) \
                 OR (c.relname = 'outbox_seq_seq' AND c.relkind = 'S' \
                     AND NOT has_sequence_privilege(c.oid, 'SELECT')) \
-            UNION ALL SELECT 'EXECUTE on sendoff.' || f.proname FROM pg_catalog.pg_proc f \
-             WHERE f.pronamespace IN (SELECT oid FROM ours) \
-               AND f.proname <> ALL ('{send,cancel,emit,emit_bytes,resend,barrier_create,barrier_insert,barrier_grow, \
+            UNION ALL SELECT 'EXECUTE on sendoff.' || p.proname FROM pg_catalog.pg_proc p WHERE ",
+    is_our_function!("$2"),
+    " AND p.proname NOT IN ('lane_missing', ",
+    owner_functions!(),
+    ") AND p.proname <> ALL ('{send,cancel,emit,emit_bytes,resend,barrier_create,barrier_insert,barrier_grow, \
                                        barrier_seal,barrier_cancel,barrier_reopen}'::name[]) \
-               AND NOT has_function_privilege(f.oid, 'EXECUTE')), \
+               AND NOT has_function_privilege(p.oid, 'EXECUTE')), \
         coalesce((SELECT has_schema_privilege(oid, 'USAGE') FROM ours), true) \
           AND NOT EXISTS (SELECT 1 FROM relation c WHERE c.relkind IN ('r', 'p') \
                              AND NOT has_table_privilege(c.oid, 'SELECT')), \
         (SELECT count(*) = 3 FROM relation c WHERE CASE c.relname \
             WHEN 'pause' THEN has_table_privilege(c.oid, 'INSERT') \
             WHEN 'outbox' THEN has_table_privilege(c.oid, 'DELETE') \
-            WHEN 'relay' THEN NOT has_table_privilege(c.oid, 'INSERT') END)";
+            WHEN 'relay' THEN NOT has_table_privilege(c.oid, 'INSERT') END)"
+);
 
 /// The oldest transactions that block vacuum: sessions and prepared transactions older than $1
 /// microseconds, and slots by xid age. The age of other users' sessions is visible only to roles
@@ -93,19 +98,25 @@ pub(in crate::postgres) const EXAMINE_TRANSACTIONS: &str = "SELECT 'pid ' || a.p
          ORDER BY 2 DESC LIMIT 5";
 
 /// Tables with autovacuum off, tables with mostly dead rows, and the size and estimated row count
-/// of `message_key`.
-pub(in crate::postgres) const EXAMINE_TABLES: &str = "SELECT ARRAY( \
+/// of `message_key`. $1 Sendoff's relations.
+pub(in crate::postgres) const EXAMINE_TABLES: &str = concat!(
+    "SELECT ARRAY( \
             SELECT c.relname::text FROM pg_catalog.pg_class c \
-             WHERE c.relnamespace = to_regnamespace('sendoff') AND c.relkind = 'r' \
+             WHERE ",
+    is_our_relation!("$1"),
+    " AND c.relkind = 'r' \
                AND 'autovacuum_enabled=false' = ANY (c.reloptions) ORDER BY 1), \
         ARRAY( \
             SELECT s.relname || ' (' || s.n_dead_tup || ' dead)' FROM pg_catalog.pg_stat_user_tables s \
               JOIN pg_catalog.pg_class c ON c.oid = s.relid \
-             WHERE c.relnamespace = to_regnamespace('sendoff') AND s.n_dead_tup > 100000 \
+             WHERE ",
+    is_our_relation!("$1"),
+    " AND s.n_dead_tup > 100000 \
                AND s.n_dead_tup > 2 * s.n_live_tup ORDER BY s.n_dead_tup DESC), \
         pg_total_relation_size(to_regclass('sendoff.message_key')), \
         (SELECT greatest(c.reltuples, 0)::bigint FROM pg_catalog.pg_class c \
-          WHERE c.oid = to_regclass('sendoff.message_key'))";
+          WHERE c.oid = to_regclass('sendoff.message_key'))"
+);
 
 /// Ids to investigate first, oldest first: quarantined messages, and blockers of held rows among
 /// the oldest 500 quarantined and 500 retrying rows.
@@ -147,11 +158,11 @@ pub(in crate::postgres) const EXAMINE_PUBLISHERS: &str = "WITH emit AS ( \
             (SELECT count(*) FROM other), ARRAY(SELECT name FROM other ORDER BY name LIMIT 10) \
        FROM emit e HAVING count(*) > 0";
 
-/// The statement that repairs the outbox's row trigger, if `ENABLE TRIGGER ALL` has reset it.
-pub(in crate::postgres) const EXAMINE_TRIGGER: &str = "SELECT \
-        format('ALTER TABLE %s ENABLE ALWAYS TRIGGER %I', t.tgrelid::regclass, t.tgname) \
-      FROM pg_catalog.pg_trigger t \
-     WHERE t.tgrelid = to_regclass('sendoff.outbox') AND t.tgname = 'zz_outbox_check' AND t.tgenabled = 'O'";
+/// One row if partitions of `kept` are registered, but neither they nor any of their rows exist.
+pub(in crate::postgres) const EXAMINE_LOST_PARTITIONS: &str = "SELECT 1 FROM sendoff.kept_partition p \
+     WHERE to_regclass('sendoff.' || p.name) IS NULL \
+    HAVING NOT bool_or(EXISTS (SELECT FROM sendoff.kept_rest k \
+                                WHERE k.published_at >= p.from_at AND k.published_at < p.to_at))";
 
 /// With retention on, the publications that will publish new partitions of `kept` under their own
 /// names, and their owners.

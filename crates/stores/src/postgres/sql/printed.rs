@@ -7,20 +7,51 @@ use md5::{Digest, Md5};
 
 use crate::postgres::migrations::USABLE_FROM;
 use crate::postgres::schema_name::SchemaName;
-use crate::postgres::sql;
+use crate::postgres::sql::{self, ownership};
 
 /// The version that added the column `usable_from`.
 const RECORDS_USABLE_FROM: u32 = 3;
 /// From this version on, a block takes the lease lock before any table, as relays do. Earlier blocks are released.
 const WAITS_FOR_CLAIMS: u32 = 11;
+/// For the default schema, earlier blocks are released files in `schema/`, and must not change.
+const SHARES_SCHEMA: u32 = 13;
+/// How those files revoke privileges. They take everything in the schema to be Sendoff's.
+const RELEASED_REVOKE: &str = "DO $$ DECLARE f regprocedure; BEGIN \
+    FOR f IN SELECT p.oid FROM pg_catalog.pg_proc p \
+              WHERE p.pronamespace = to_regnamespace('sendoff') \
+                AND p.proname NOT IN ('send', 'send_json', 'send_text') \
+                AND pg_has_role(p.proowner, 'USAGE') \
+    LOOP EXECUTE format('REVOKE ALL ON FUNCTION %s FROM PUBLIC', f); END LOOP; \
+    REVOKE ALL ON SCHEMA sendoff FROM PUBLIC; END $$";
 
-pub(in crate::postgres) fn block(name: &SchemaName, version: u32, text: &str) -> String {
+pub(in crate::postgres) fn statements(name: &SchemaName, version: u32, text: &str) -> Vec<String> {
+    let restrict = ownership::restrict_functions(name, version);
+    let body = if version < SHARES_SCHEMA && *name == SchemaName::default() {
+        format!("{text}\n{RELEASED_REVOKE}")
+    } else {
+        let check =
+            if version == 1 { ownership::require_free_names() + ";\n" } else { String::new() };
+        format!(
+            "DECLARE caller_strings text := current_setting('standard_conforming_strings'); BEGIN
+SET LOCAL standard_conforming_strings = on;
+{check}{text}
+{restrict};
+PERFORM set_config('standard_conforming_strings', caller_strings, true);
+END"
+        )
+    };
+    let mut statements = vec![block(name, version, &body, &record(version, text))];
+    // This also runs if the block skips itself. The clients rely on it being the last statement.
+    statements.extend((version >= SHARES_SCHEMA).then_some(restrict));
+    statements.into_iter().map(|statement| name.sql_of(statement)).collect()
+}
+
+fn block(name: &SchemaName, version: u32, body: &str, record: &str) -> String {
     let lock = sql::migration_lock(name).replacen("SELECT", "PERFORM", 1);
     let mut claims = String::new();
     if version >= WAITS_FOR_CLAIMS {
         claims = sql::lease_lock(name).replacen("SELECT", "PERFORM", 1) + ";\n";
     }
-    let (private, record) = (sql::PRIVATE, record(version, text));
     format!(
         "DO $migration$
 DECLARE
@@ -42,8 +73,7 @@ END IF;
 FOR lock_attempt IN 1..60 LOOP BEGIN
 {claims}PERFORM set_config('lock_timeout', '500ms', true);
 
-{text}
-{private};
+{body};
 {record};
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;

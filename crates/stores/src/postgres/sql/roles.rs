@@ -1,14 +1,19 @@
 //! Grants for each role. `sendoff_role` and the default role names are placeholders.
 
-/// After every migration: PUBLIC keeps only the send functions, which run with the caller's
-/// privileges.
-pub(in crate::postgres) const PRIVATE: &str = "DO $$ DECLARE f regprocedure; BEGIN \
-    FOR f IN SELECT p.oid FROM pg_catalog.pg_proc p \
-              WHERE p.pronamespace = to_regnamespace('sendoff') \
-                AND p.proname NOT IN ('send', 'send_json', 'send_text') \
-                AND pg_has_role(p.proowner, 'USAGE') \
-    LOOP EXECUTE format('REVOKE ALL ON FUNCTION %s FROM PUBLIC', f); END LOOP; \
-    REVOKE ALL ON SCHEMA sendoff FROM PUBLIC; END $$";
+/// Lists Sendoff's objects for the rest of the transaction, so that a script names them only once.
+pub(in crate::postgres) const OUR_OBJECTS: &str = concat!(
+    "DO $$ BEGIN
+    PERFORM set_config('grants.relations', array_agg(c.oid)::text, true) FROM pg_catalog.pg_class c
+      WHERE c.relkind IN ('r', 'p', 'S') AND ",
+    is_our_relation!("$relations"),
+    ";
+    PERFORM set_config('grants.functions', array_agg(p.oid)::text, true) FROM pg_catalog.pg_proc p
+      WHERE pg_has_role(p.proowner, 'USAGE') AND ",
+    is_our_function!("$functions"),
+    ";
+END $$;
+"
+);
 
 /// An owner of the schema or outbox whose privileges the current user lacks; whether the user can
 /// create roles; the user's name; which of the roles $1 are missing; and which are superusers or
@@ -25,65 +30,48 @@ pub(in crate::postgres) const ROLES_RIGHTS: &str = "SELECT \
       FROM pg_catalog.pg_namespace n JOIN pg_catalog.pg_class c ON c.relnamespace = n.oid \
      WHERE n.oid = to_regnamespace('sendoff') AND c.relname = 'outbox' AND c.relkind = 'r'";
 
-/// Creates the role if it is missing, and revokes its privileges in the schema: those on tables by
-/// `$tables`.
+/// Creates the role if it is missing, and revokes its privileges on Sendoff's objects.
 macro_rules! reset {
-    ($tables:literal) => {
-        concat!(
-            "DO $$ BEGIN
-    IF to_regrole('sendoff_role') IS NULL THEN CREATE ROLE sendoff_role NOLOGIN; END IF;
-END $$;
-",
-            $tables,
-            "
-REVOKE ALL ON ALL SEQUENCES IN SCHEMA sendoff FROM sendoff_role;
-REVOKE ALL ON ALL FUNCTIONS IN SCHEMA sendoff FROM sendoff_role;
-REVOKE ALL ON SCHEMA sendoff FROM sendoff_role;
+    () => {
+        "    IF to_regrole('sendoff_role') IS NULL THEN CREATE ROLE sendoff_role NOLOGIN; END IF;
+    EXECUTE format('REVOKE ALL ON %s FROM sendoff_role',
+                   array_to_string(current_setting('grants.relations')::regclass[], ', '));
+    EXECUTE format('REVOKE ALL ON FUNCTION %s FROM sendoff_role',
+                   array_to_string(current_setting('grants.functions')::regprocedure[], ', '));
 "
-        )
     };
 }
 
-pub(in crate::postgres) const RESET_ROLE: &str =
-    reset!("REVOKE ALL ON ALL TABLES IN SCHEMA sendoff FROM sendoff_role;");
+pub(in crate::postgres) const RESET_ROLE: &str = concat!("DO $$ BEGIN\n", reset!(), "END $$;\n");
 
 /// While a slot is set up, a relay that may write checkpoints keeps what WAL mode needs. Other
 /// relays do not get that, because it would let them send.
-pub(in crate::postgres) const RESET_RELAY: &str = reset!(
+pub(in crate::postgres) const RESET_RELAY: &str = concat!(
     "DO $$ DECLARE reads_wal boolean := EXISTS (SELECT FROM sendoff.wal_slot) AND EXISTS (
     SELECT FROM pg_catalog.pg_class c, aclexplode(c.relacl) AS a
      WHERE c.oid = to_regclass('sendoff.wal_slot') AND a.grantee = to_regrole('sendoff_role')
        AND a.privilege_type = 'UPDATE');
 BEGIN
-    REVOKE ALL ON ALL TABLES IN SCHEMA sendoff FROM sendoff_role;
-    IF reads_wal THEN
+",
+    reset!(),
+    "    IF reads_wal THEN
         GRANT INSERT ON sendoff.outbox TO sendoff_role;
         GRANT INSERT, UPDATE, DELETE ON sendoff.wal_slot, sendoff.emit_slot TO sendoff_role;
     END IF;
-END $$;"
+END $$;
+"
 );
-
-/// Sends, cancels delayed messages, and reads nothing.
-pub(in crate::postgres) const WRITER: &str = "\
-GRANT USAGE ON SCHEMA sendoff TO sendoff_writer;
-GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox TO sendoff_writer;
-GRANT EXECUTE ON FUNCTION sendoff.send, sendoff.send_json, sendoff.send_text, sendoff.cancel
-    TO sendoff_writer;
-";
-
-/// Emits, and reads nothing.
-pub(in crate::postgres) const EMITTER: &str = "\
-GRANT USAGE ON SCHEMA sendoff TO sendoff_emitter;
-GRANT EXECUTE ON FUNCTION sendoff.emit, sendoff.emit_bytes TO sendoff_emitter;
-";
 
 /// Grants the functions whose name is `$op` (`IN` or `NOT IN`) `$names`, with all their overloads.
 macro_rules! functions {
+    ($role:literal, except $names:literal) => {
+        functions!($role, "NOT IN", concat!("\n    ", owner_functions!(), ",\n    ", $names))
+    };
     ($role:literal, $op:literal, $names:expr) => {
         concat!(
             "DO $$ DECLARE f regprocedure; BEGIN
     FOR f IN SELECT p.oid FROM pg_catalog.pg_proc p
-              WHERE p.pronamespace = to_regnamespace('sendoff') AND p.proname ",
+              WHERE p.oid = ANY (current_setting('grants.functions')::oid[]) AND p.proname ",
             $op,
             " (",
             $names,
@@ -96,6 +84,25 @@ END $$;
         )
     };
 }
+
+/// Sends, cancels delayed messages, and reads nothing.
+pub(in crate::postgres) const WRITER: &str = concat!(
+    "\
+GRANT USAGE ON SCHEMA sendoff TO sendoff_writer;
+GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox TO sendoff_writer;
+",
+    functions!(
+        "sendoff_writer",
+        "IN",
+        "'send', 'send_json', 'send_text', 'cancel', 'lane_missing'"
+    )
+);
+
+/// Emits, and reads nothing.
+pub(in crate::postgres) const EMITTER: &str = concat!(
+    "GRANT USAGE ON SCHEMA sendoff TO sendoff_emitter;\n",
+    functions!("sendoff_emitter", "IN", "'emit', 'emit_bytes'")
+);
 
 macro_rules! acking {
     () => {
@@ -140,14 +147,13 @@ GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.inbox_claim, sendoff.inbox_quara
 GRANT EXECUTE ON FUNCTION sendoff.inbox_admit, sendoff.inbox_prune TO sendoff_consumer;
 ";
 
-/// Grants SELECT on every table except tenants' items, so that new ones are included.
+/// Grants SELECT on every table and sequence except tenants' items.
 macro_rules! tables_but_items {
     ($role:literal) => {
         concat!(
             "DO $$ DECLARE t regclass; BEGIN
     FOR t IN SELECT c.oid FROM pg_catalog.pg_class c
-              WHERE c.relnamespace = to_regnamespace('sendoff') AND c.relkind IN ('r', 'p')
-                AND c.relname <> 'item'
+              WHERE c.oid = ANY (current_setting('grants.relations')::oid[]) AND c.relname <> 'item'
     LOOP EXECUTE format('GRANT SELECT ON %s TO ",
             $role,
             "', t); END LOOP;
@@ -166,10 +172,7 @@ macro_rules! publishing {
             ";
 ",
             tables_but_items!($role),
-            "GRANT SELECT ON ALL SEQUENCES IN SCHEMA sendoff TO ",
-            $role,
-            ";
-GRANT INSERT, UPDATE, DELETE ON sendoff.relay, sendoff.tally, sendoff.failure TO ",
+            "GRANT INSERT, UPDATE, DELETE ON sendoff.relay, sendoff.tally, sendoff.failure TO ",
             $role,
             ";
 GRANT UPDATE ON sendoff.lane, sendoff.total TO ",
@@ -202,8 +205,7 @@ pub(in crate::postgres) const RELAY: &str = concat!(
     publishing!("sendoff_relay"),
     functions!(
         "sendoff_relay",
-        "NOT IN",
-        "'send', 'send_json', 'send_text', 'cancel', 'emit', 'emit_bytes', 'resend',
+        except "'send', 'send_json', 'send_text', 'cancel', 'emit', 'emit_bytes', 'resend',
     'barrier_create', 'barrier_insert', 'barrier_grow', 'barrier_seal', 'barrier_cancel', 'barrier_reopen'"
     )
 );
@@ -217,16 +219,16 @@ GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox T
 GRANT INSERT ON sendoff.inbox TO sendoff_host;
 GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.item TO sendoff_host;
 ",
-    functions!("sendoff_host", "NOT IN", "'emit', 'emit_bytes', 'resend'")
+    functions!("sendoff_host", except "'emit', 'emit_bytes', 'resend'")
 );
 
 /// Reads everything, acts on messages and repairs barriers. An action locks lanes, and revokes
 /// expired leases.
 pub(in crate::postgres) const OPERATOR: &str = concat!(
+    tables_but_items!("sendoff_operator"),
     "\
 GRANT USAGE ON SCHEMA sendoff TO sendoff_operator;
-GRANT SELECT ON ALL TABLES IN SCHEMA sendoff TO sendoff_operator;
-GRANT SELECT ON ALL SEQUENCES IN SCHEMA sendoff TO sendoff_operator;
+GRANT SELECT ON sendoff.item TO sendoff_operator;
 GRANT INSERT, UPDATE, DELETE ON sendoff.pause, sendoff.action_request TO sendoff_operator;
 GRANT UPDATE (owner, epoch, lease_until) ON sendoff.lane TO sendoff_operator;
 GRANT INSERT, UPDATE ON sendoff.retention, sendoff.inbox_retention TO sendoff_operator;
@@ -235,5 +237,5 @@ GRANT UPDATE, DELETE ON sendoff.inbox_quarantine TO sendoff_operator;
 GRANT UPDATE (held, holds, parked, attempts, retry_at, quarantined_at, quarantine_reason, last_error,
     due_at) ON sendoff.outbox TO sendoff_operator;
 ",
-    functions!("sendoff_operator", "NOT IN", "'send', 'send_json', 'send_text', 'cancel', 'emit', 'emit_bytes'")
+    functions!("sendoff_operator", except "'send', 'send_json', 'send_text', 'cancel', 'emit', 'emit_bytes'")
 );

@@ -34,8 +34,8 @@ pub(in crate::postgres) const SCHEMA_USABLE: &str =
 /// reports a sequence that caches values. $4 is the quoted schema name.
 pub(in crate::postgres) const SCHEMA_MISSING: &str = "SELECT $4::text || '.' || n FROM unnest($1::text[]) AS n \
       WHERE to_regclass($4 || '.' || n) IS NULL \
-     UNION ALL SELECT $4 || '.' || n || '()' FROM unnest($2::text[]) AS n \
-      WHERE NOT EXISTS (SELECT 1 FROM pg_catalog.pg_proc p WHERE p.proname = n \
+     UNION ALL SELECT $4 || '.' || split_part(n, '(', 1) || '()' FROM unnest($2::text[]) AS n \
+      WHERE NOT EXISTS (SELECT 1 FROM pg_catalog.pg_proc p WHERE p.proname = split_part(n, '(', 1) \
                            AND p.pronamespace = to_regnamespace($4)) \
      UNION ALL SELECT 'the trigger ' || n FROM unnest($3::text[]) AS n \
       WHERE NOT EXISTS (SELECT 1 FROM pg_catalog.pg_trigger t WHERE t.tgname = n \

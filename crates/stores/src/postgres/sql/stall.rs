@@ -18,25 +18,26 @@ pub(in crate::postgres) const STALL_SETTINGS: &str = "SET LOCAL statement_timeou
 pub(in crate::postgres) const STALL_PROGRESS: &str = concat!(
     "WITH head AS MATERIALIZED ( \
         SELECT o.* FROM sendoff.lane l CROSS JOIN LATERAL ( \
-            (SELECT r.created_at, r.due_at, r.locker, r.id, r.last_error FROM ( \
+            (SELECT r.created_at, r.due_at, r.locker, r.id, r.last_error, r.attempts FROM ( \
              SELECT o.*, o.xmax::text AS locker, generate_series(l.lane::int, l.lane::int) \
                FROM sendoff.outbox o \
               WHERE (o.lane, o.seq) > (l.lane, l.floor) AND o.lane <= l.lane AND ",
     is_ready!("o"),
     "         ORDER BY o.lane, o.seq LIMIT 1) AS r) \
             UNION ALL \
-            (SELECT o.created_at, o.due_at, o.xmax::text, o.id, o.last_error FROM sendoff.outbox o \
+            (SELECT o.created_at, o.due_at, o.xmax::text, o.id, o.last_error, o.attempts FROM sendoff.outbox o \
               WHERE o.lane = l.lane AND coalesce(o.retry_at, o.due_at) < 'infinity' AND ",
     is_waiting!("o"),
     "         ORDER BY coalesce(o.retry_at, o.due_at), o.seq LIMIT 4)) AS o \
          WHERE o.due_at IS NULL OR o.due_at <= now() \
         UNION ALL \
-        (SELECT o.created_at, o.due_at, o.xmax::text, o.id, NULL FROM sendoff.outbox o \
+        (SELECT o.created_at, o.due_at, o.xmax::text, o.id, NULL, 0 FROM sendoff.outbox o \
           WHERE o.parked IS NOT NULL AND o.parked >= 'target:' ORDER BY o.parked LIMIT 1) \
      ) \
      SELECT (extract(epoch FROM now() - min(greatest(due_at, created_at))) * 1000000)::bigint, \
             coalesce(array_agg(locker) FILTER (WHERE locker <> '0'), '{}'), \
-            min('message ' || id || ' keeps failing: ' || nullif(last_error, '')), \
+            min(CASE WHEN attempts > 0 THEN 'message ' || id || ' keeps failing: ' \
+                ELSE 'the target has not taken message ' || id || ': ' END || nullif(last_error, '')), \
             (coalesce((SELECT published FROM sendoff.total), 0) \
               + coalesce((SELECT sum(published) FROM sendoff.tally), 0))::bigint, \
             EXISTS (SELECT 1 FROM sendoff.lane l WHERE l.owner IS NOT NULL AND ",
@@ -110,11 +111,15 @@ pub(in crate::postgres) const STALL_SCHEMA: &str = concat!(
        FROM s WHERE seqcache <> 1 OR seqincrement < 0 OR seqcycle \
      UNION ALL \
      SELECT 'schema', true, format('the trigger %s is disabled or missing, so %s', n.name, n.effect), NULL \
-       FROM s, (VALUES ('zz_outbox_check', 'every send fails'), \
+       FROM s, (VALUES ('zz_outbox_check', 'sends are slow and updates unchecked'), \
                        ('outbox_record_keys', 'duplicate ids are accepted')) AS n (name, effect) \
       WHERE NOT EXISTS ( \
             SELECT 1 FROM pg_catalog.pg_trigger t \
              WHERE t.tgrelid = outbox AND t.tgname = n.name AND t.tgenabled IN ('O', 'A')) \
+     UNION ALL \
+     SELECT 'schema', true, 'a message that was sent with triggers disabled has no lane', \
+            'run UPDATE sendoff.outbox SET lane = 0, retry_at = CASE WHEN due_at IS NULL THEN now() END WHERE lane IS NULL' \
+      WHERE EXISTS (SELECT 1 FROM sendoff.outbox o WHERE o.lane IS NULL) \
      UNION ALL \
      SELECT 'schema', true, format('only %s of 64 lanes exist, so some messages are never fetched', count(*)), \
             'run INSERT INTO sendoff.lane (lane) SELECT generate_series(0, 63) ON CONFLICT DO NOTHING' \
