@@ -22,13 +22,17 @@ func SendGORM(tx *gorm.DB, message Message) error {
 	return err
 }
 
-// HandleGORM is Handle for GORM.
+// HandleGORM is Handle for GORM. It takes its context from db.
 func HandleGORM(db *gorm.DB, consumer, source, id string, apply func(*gorm.DB) error) error {
+	limit := limitMs(db.Statement.Context)
+	if _, isNested := db.Statement.ConnPool.(gorm.TxCommitter); isNested {
+		limit = 0 // The outer transaction may rightly outlast this context.
+	}
 	return db.Transaction(func(tx *gorm.DB) error {
-		var isNew bool
-		if err := tx.Raw(admitSQL, consumer, source, id).Scan(&isNew).Error; err != nil || !isNew {
+		var found admission
+		if err := tx.Raw(admitSQL, consumer, source, id, limit).Scan(&found).Error; err != nil || !found.IsNew {
 			return err
 		}
-		return apply(tx)
+		return found.guard(func(sql string) error { return tx.Exec(sql).Error }, func() error { return apply(tx) })
 	})
 }

@@ -5,6 +5,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"math"
 	"strings"
 	"time"
 
@@ -24,7 +26,18 @@ type Message struct {
 const (
 	sendSQL = `SELECT sendoff.send($1, key => NULLIF($2, ''), source => NULLIF($3, ''), id => NULLIF($4, ''),
 		headers => $5, body => $6, due_at => $7)`
-	admitSQL = `SELECT sendoff.inbox_admit($1, $2, $3::text)`
+	// Also counts the enclosing handlers, and has the server end an abandoned transaction after $4 ms, unless that is 0.
+	// Behind a proxy, it may never see the socket close. The application's stricter settings stay.
+	admitSQL = `SELECT sendoff.inbox_admit($1, $2, $3::text) AS is_new,
+			(SELECT count(*) FROM pg_cursors WHERE name LIKE 'sendoff_handler_%') AS depth,
+			count(set_config(name,
+				LEAST(NULLIF(extract(epoch FROM current_setting(name)::interval), 0) * 1000, ms)::integer::text, true))
+		FROM (VALUES ('statement_timeout', $4::integer), ('idle_in_transaction_session_timeout', $4::integer),
+			('client_connection_check_interval', CASE WHEN version() LIKE '%linux%' THEN 1000 END)) AS limits (name, ms)
+		WHERE ms > 0 AND current_setting(name, true) IS NOT NULL`
+	// PostgreSQL runs a held cursor's query at COMMIT. This one fails, which turns an early COMMIT into a rollback.
+	guardSQL   = `DECLARE sendoff_handler_%d CURSOR WITH HOLD FOR SELECT current_setting('a Sendoff handler must not commit')`
+	releaseSQL = `CLOSE sendoff_handler_%d`
 )
 
 func (m Message) arguments() (values []any, err error) {
@@ -58,13 +71,61 @@ func Send(ctx context.Context, tx pgx.Tx, message Message) error {
 	return err
 }
 
-// Handle applies a message once, however often it is delivered. An error or a panic rolls back.
+// Handle applies a message once, however often it is delivered. An error, a panic or the end of ctx rolls back.
+// So does a commit in apply.
 func Handle(ctx context.Context, db *pgxpool.Pool, consumer, source, id string, apply func(pgx.Tx) error) error {
-	return pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-		var isNew bool
-		if err := tx.QueryRow(ctx, admitSQL, consumer, source, id).Scan(&isNew); err != nil || !isNew {
-			return err
+	return db.AcquireFunc(ctx, func(conn *pgxpool.Conn) error {
+		// pgx watches ctx only during a statement, so a stuck handler would keep its locks.
+		socket := conn.Conn().PgConn().Conn()
+		stop := context.AfterFunc(ctx, func() { _ = socket.Close() })
+		defer func() {
+			if !stop() {
+				_ = conn.Conn().Close(ctx) // Keeps it out of the pool.
+			}
+		}()
+		err := pgx.BeginFunc(ctx, conn, func(tx pgx.Tx) error {
+			var found admission
+			row := tx.QueryRow(ctx, admitSQL, consumer, source, id, limitMs(ctx))
+			if err := row.Scan(&found.IsNew, &found.Depth, nil); err != nil || !found.IsNew {
+				return err
+			}
+			exec := func(sql string) error {
+				_, err := tx.Exec(ctx, sql)
+				return err
+			}
+			return found.guard(exec, func() error { return apply(tx) })
+		})
+		if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
+			return errors.Join(ctx.Err(), err)
 		}
-		return apply(tx)
+		return err
 	})
+}
+
+type admission struct {
+	IsNew bool
+	Depth int
+}
+
+// guard keeps the admission from committing until apply has succeeded.
+func (a admission) guard(exec func(sql string) error, apply func() error) error {
+	if err := exec(fmt.Sprintf(guardSQL, a.Depth)); err != nil {
+		return err
+	}
+	if err := apply(); err != nil {
+		return err
+	}
+	if err := exec(fmt.Sprintf(releaseSQL, a.Depth)); err != nil {
+		return fmt.Errorf("sendoff: the transaction ended or failed inside the handler: %w: %w", pgx.ErrTxCommitRollback, err)
+	}
+	return nil
+}
+
+// limitMs is a little beyond the deadline of ctx, or 0 if it has none.
+func limitMs(ctx context.Context) int64 {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return 0
+	}
+	return min(max(time.Until(deadline).Milliseconds(), 0)+1000, math.MaxInt32)
 }
