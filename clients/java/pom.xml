@@ -35,6 +35,15 @@
       <groupId>jakarta.persistence</groupId><artifactId>jakarta.persistence-api</artifactId><optional>true</optional>
     </dependency>
     <dependency>
+      <groupId>org.springframework</groupId><artifactId>spring-webmvc</artifactId><optional>true</optional>
+    </dependency>
+    <dependency>
+      <groupId>jakarta.servlet</groupId><artifactId>jakarta.servlet-api</artifactId><optional>true</optional>
+    </dependency>
+    <dependency>
+      <groupId>org.flywaydb</groupId><artifactId>flyway-core</artifactId><optional>true</optional>
+    </dependency>
+    <dependency>
       <groupId>org.springframework.boot</groupId><artifactId>spring-boot-starter-data-jpa</artifactId><scope>test</scope>
     </dependency>
     <dependency>
@@ -53,15 +62,55 @@
       <groupId>com.mysql</groupId><artifactId>mysql-connector-j</artifactId><scope>test</scope>
     </dependency>
     <dependency>
-      <groupId>org.flywaydb</groupId><artifactId>flyway-database-postgresql</artifactId><scope>test</scope>
-    </dependency>
-    <dependency>
       <groupId>org.flywaydb</groupId><artifactId>flyway-mysql</artifactId><scope>test</scope>
     </dependency>
     <dependency>
       <groupId>org.liquibase</groupId><artifactId>liquibase-core</artifactId><scope>test</scope>
     </dependency>
   </dependencies>
+  <profiles>
+    <profile>
+      <id>default</id>
+      <activation><activeByDefault>true</activeByDefault></activation>
+      <dependencies>
+        <dependency>
+          <groupId>org.flywaydb</groupId><artifactId>flyway-database-postgresql</artifactId><scope>test</scope>
+        </dependency>
+      </dependencies>
+    </profile>
+    <!-- The ends of the range in docs/how-to/use-java.md. The oldest drivers are those that this Spring Boot selects. -->
+    <profile>
+      <id>oldest</id>
+      <properties><spring-boot.version>3.2.0</spring-boot.version></properties>
+    </profile>
+    <profile>
+      <id>newest</id>
+      <properties><spring-boot.version>4.2.1</spring-boot.version></properties>
+      <dependencies>
+        <dependency>
+          <groupId>org.postgresql</groupId><artifactId>postgresql</artifactId><version>42.7.15</version><scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.mariadb.jdbc</groupId><artifactId>mariadb-java-client</artifactId><version>4.0.0</version><scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>com.mysql</groupId><artifactId>mysql-connector-j</artifactId><version>26.10.0</version><scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.flywaydb</groupId><artifactId>flyway-database-postgresql</artifactId><scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.springframework.boot</groupId><artifactId>spring-boot-flyway</artifactId><scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.springframework.boot</groupId><artifactId>spring-boot-liquibase</artifactId><scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>com.fasterxml.jackson.core</groupId><artifactId>jackson-databind</artifactId><scope>test</scope>
+        </dependency>
+      </dependencies>
+    </profile>
+  </profiles>
   <build>
     <plugins>
       <plugin><artifactId>maven-compiler-plugin</artifactId><version>3.14.0</version></plugin>

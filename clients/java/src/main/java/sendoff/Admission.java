@@ -1,17 +1,14 @@
 package sendoff;
 
 import java.sql.SQLException;
-import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.ThreadLocalRandom;
 
 /** One message's row in the inbox. */
 final class Admission {
-    private static final String ROW = "FROM sendoff_inbox WHERE consumer = ? AND source = ? AND id = ?";
+    private static final String ROW = " WHERE consumer = ? AND source = ? AND id = ?";
     private final Object[] key;
-    private final String mark = "sendoff_" + UUID.randomUUID().toString().replace("-", "");
-    /** On MySQL, the time tells this row from that of a concurrent delivery. */
-    private long admittedAt;
+    private final String placeholder = "_running." + UUID.randomUUID().toString().replace("-", "");
 
     Admission(String consumer, String source, Object id) {
         key = new Object[] {Check.name("consumer", consumer), Check.text("source", source, 1024), Check.filled("id", id)};
@@ -26,42 +23,18 @@ final class Admission {
         return isNew;
     }
 
-    /** Marks the transaction that admitted the message, so that its end does not go unnoticed. */
-    int watch(Database db) throws SQLException {
-        if (db.isPostgres()) {
-            // PostgreSQL runs a held cursor's query at COMMIT. This one fails, which turns an early COMMIT into a rollback.
-            return db.update("DECLARE " + mark + " CURSOR WITH HOLD FOR SELECT current_setting('a Sendoff handler must not commit')");
-        }
-        admittedAt = handledAt(db).get(0);
-        return db.update("SAVEPOINT " + mark);
+    /** MySQL cannot refuse an early commit, so the row has another name while the handler runs. Its real key stays locked. */
+    void hide(Database db) throws SQLException {
+        rename(db, key[0], placeholder);
     }
 
-    /** Returns whether the admission can still commit. */
-    boolean isIntact(Database db) throws SQLException {
-        return db.isPostgres() ? succeeds(db, "CLOSE " + mark) : handledAt(db).contains(admittedAt);
+    /** Returns false if the row was rolled back. */
+    boolean restore(Database db) throws SQLException {
+        return rename(db, placeholder, key[0]);
     }
 
-    /** On MySQL a failed handler may have committed the admission, as any DDL does. Its retry would then be skipped. */
-    boolean withdraw(Database db) throws SQLException {
-        if (db.isPostgres() || succeeds(db, "RELEASE SAVEPOINT " + mark)) return false;
-        db.connection().rollback();
-        db.update("DELETE " + ROW + " AND handled_at = ?", key[0], key[1], key[2], admittedAt);
-        db.connection().commit();
-        return true;
-    }
-
-    private static boolean succeeds(Database db, String sql) {
-        try {
-            db.update(sql);
-            return true;
-        } catch (SQLException error) {
-            return false;
-        }
-    }
-
-    private List<Long> handledAt(Database db) throws SQLException {
-        // A plain read would fix the transaction's snapshot before the handler takes its locks.
-        return db.query("SELECT handled_at " + ROW + " FOR UPDATE", row -> row.getLong(1), key);
+    private boolean rename(Database db, Object from, Object to) throws SQLException {
+        return db.update("UPDATE sendoff_inbox SET consumer = ?" + ROW, to, from, key[1], key[2]) == 1;
     }
 
     /** PostgreSQL deletes expired rows while admitting. Deleting by primary key avoids gap locks. */
@@ -70,6 +43,6 @@ final class Admission {
             SELECT consumer, source, id, handled_at FROM sendoff_inbox
             WHERE handled_at < TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) - (SELECT keep_for FROM sendoff_inbox_retention)
             ORDER BY handled_at LIMIT 200""", row -> new Object[] {row.getBytes(1), row.getBytes(2), row.getBytes(3), row.getLong(4)});
-        for (Object[] row : expired) db.update("DELETE " + ROW + " AND handled_at = ?", row);
+        for (Object[] row : expired) db.update("DELETE FROM sendoff_inbox" + ROW + " AND handled_at = ?", row);
     }
 }

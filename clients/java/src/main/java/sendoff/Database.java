@@ -12,11 +12,11 @@ import sendoff.Transactions.Call;
 import sendoff.Transactions.Work;
 
 /** Runs statements, in which {@code sendoff.} stands for the configured schema. */
-record Database(Connection connection, String schema, boolean isPostgres) {
-    static Database of(Connection connection, String schema) throws SQLException {
+record Database(Transactions transactions, Connection connection, String schema, boolean isPostgres) {
+    static Database of(Transactions transactions, Connection connection, String schema) throws SQLException {
         String product = connection.getMetaData().getDatabaseProductName();
         Check.that(List.of("PostgreSQL", "MySQL", "MariaDB").contains(product), product + " is not supported");
-        return new Database(connection, schema, product.equals("PostgreSQL"));
+        return new Database(transactions, connection, schema, product.equals("PostgreSQL"));
     }
 
     static <T> T unchecked(Work<T, SQLException> work) {
@@ -49,6 +49,8 @@ record Database(Connection connection, String schema, boolean isPostgres) {
     private <T> T run(String sql, Object[] values, Call<PreparedStatement, T> execute) throws SQLException {
         try (var statement = connection.prepareStatement(sql.replace("sendoff.", '"' + schema + "\"."))) {
             for (int index = 0; index < values.length; index++) statement.setObject(index + 1, values[index]);
+            int seconds = transactions.secondsLeft();
+            if (seconds > 0) statement.setQueryTimeout(seconds);
             return execute.on(statement);
         }
     }

@@ -18,37 +18,39 @@ record JdbcTransactions(Connection connection) implements Transactions {
 
     @Override
     public <T, E extends Exception> T atomically(Work<T, E> work) throws E {
-        try (var transaction = Open.begin(connection)) {
-            T result = work.run();
-            transaction.commit();
-            return result;
-        }
-    }
-
-    private record Open(Connection connection, boolean wasAutoCommit) implements AutoCloseable {
-        static Open begin(Connection connection) {
-            return Database.unchecked(() -> {
-                var open = new Open(connection, connection.getAutoCommit());
-                connection.setAutoCommit(false);
-                return open;
-            });
-        }
-
-        void commit() {
-            Database.unchecked(() -> {
-                connection.commit();
-                return null;
-            });
-        }
-
-        @Override
-        public void close() {
-            Database.unchecked(() -> {
+        boolean wasAutoCommit = Database.unchecked(connection::getAutoCommit);
+        run(() -> connection.setAutoCommit(false));
+        T result;
+        try {
+            result = work.run();
+            run(connection::commit);
+        } catch (Throwable error) {
+            try {
                 // In this order, because turning auto-commit on commits.
                 connection.rollback();
                 connection.setAutoCommit(wasAutoCommit);
-                return null;
-            });
+            } catch (SQLException second) {
+                error.addSuppressed(SendoffException.of(second));
+            }
+            throw error;
+        }
+        try {
+            connection.setAutoCommit(wasAutoCommit);
+        } catch (SQLException error) {
+            Sendoff.LOG.log(System.Logger.Level.ERROR, "the connection failed after the commit", SendoffException.of(error));
+        }
+        return result;
+    }
+
+    private interface Step {
+        void run() throws SQLException;
+    }
+
+    private static void run(Step step) {
+        try {
+            step.run();
+        } catch (SQLException error) {
+            throw SendoffException.of(error);
         }
     }
 }

@@ -9,6 +9,7 @@ import sendoff.Transactions.Call;
 
 /** The outbox, inbox and barriers, in the application's transaction. Spring Boot provides a thread-safe bean. */
 public final class Sendoff {
+    static final System.Logger LOG = System.getLogger("sendoff");
     private static final int MYSQL_DUPLICATE = 1062;
     private final Transactions transactions;
     private final String source;
@@ -48,16 +49,17 @@ public final class Sendoff {
         Check.that(message.checked().id() != null, "sendOnce needs a message with an id");
         return write(db -> {
             // After an error, PostgreSQL turns COMMIT into a rollback, and pgJDBC reports success.
-            var savepoint = db.isPostgres() ? db.connection().setSavepoint() : null;
+            // Not setSavepoint(), whose numbered names would flood the server's statement statistics.
+            if (db.isPostgres()) db.update("SAVEPOINT sendoff_send");
             boolean isNew = true;
             try {
                 insert(db, message);
             } catch (SQLException error) {
                 if (!isRepeatedId(db, error)) throw error;
-                if (savepoint != null) db.connection().rollback(savepoint);
+                if (db.isPostgres()) db.update("ROLLBACK TO SAVEPOINT sendoff_send");
                 isNew = false;
             }
-            if (savepoint != null) db.connection().releaseSavepoint(savepoint);
+            if (db.isPostgres()) db.update("RELEASE SAVEPOINT sendoff_send");
             return isNew;
         });
     }
@@ -76,23 +78,22 @@ public final class Sendoff {
         var admission = new Admission(consumer, message.source(), message.id());
         return transactions.atomically(() -> {
             if (!write(admission::admit)) return false;
-            write(admission::watch);
-            boolean isIntact;
-            try {
-                handler.apply(message);
-                isIntact = write(admission::isIntact);
-            } catch (Throwable error) {
+            try (var guard = new Guard(admission)) {
+                write(guard::begin);
                 try {
-                    read(admission::withdraw);
-                } catch (RuntimeException second) {
-                    error.addSuppressed(second);
+                    handler.apply(message);
+                } catch (Throwable error) {
+                    try {
+                        read(guard::release);
+                    } catch (RuntimeException second) {
+                        error.addSuppressed(second);
+                    }
+                    throw error;
                 }
-                throw error;
+                if (write(guard::finish)) return true;
             }
-            if (!isIntact) {
-                throw new SendoffException("no_transaction", "the handler's transaction was rolled back; do not swallow database errors");
-            }
-            return true;
+            throw new SendoffException("no_transaction",
+                "the handler's transaction was rolled back; do not commit, roll back or swallow database errors");
         });
     }
 
@@ -102,11 +103,19 @@ public final class Sendoff {
     }
 
     <T> T read(Call<Database, T> call) {
-        return Database.unchecked(() -> transactions.read(connection -> call.on(Database.of(connection, schema))));
+        return translated(() -> transactions.read(connection -> call.on(Database.of(transactions, connection, schema))));
     }
 
     <T> T write(Call<Database, T> call) {
-        return Database.unchecked(() -> transactions.write(connection -> call.on(Database.of(connection, schema))));
+        return translated(() -> transactions.write(connection -> call.on(Database.of(transactions, connection, schema))));
+    }
+
+    private <T> T translated(Transactions.Work<T, SQLException> work) {
+        try {
+            return work.run();
+        } catch (SQLException error) {
+            throw transactions.translate(SendoffException.of(error));
+        }
     }
 
     String insert(Database db, Message message) throws SQLException {

@@ -2,7 +2,7 @@ package sendoff;
 
 import java.sql.SQLException;
 
-/** Every error of this library. It never quotes a body or a secret. */
+/** Every error of this library, though Spring's retryable type wraps a conflict. It never quotes a body or a secret. */
 public final class SendoffException extends RuntimeException {
     private static final long serialVersionUID = 1;
     private final String code;

@@ -17,7 +17,7 @@ public interface Transactions {
 
     <T> T read(Call<Connection, T> call) throws SQLException;
 
-    /** Throws {@code no_transaction} unless the call would commit with the application's writes. */
+    /** Throws {@code no_transaction} unless the call would commit with the application's writes, or after them. */
     <T> T write(Call<Connection, T> call) throws SQLException;
 
     /** Runs work in a transaction that cannot commit if the work throws. */
@@ -25,4 +25,14 @@ public interface Transactions {
 
     /** Throws if the current transaction is known to commit after an exception. */
     default void requireRollbackOnException() {}
+
+    /** The time until the transaction's timeout, rounded up, or 0 if it has none. Throws if the timeout has passed. */
+    default int secondsLeft() {
+        return 0;
+    }
+
+    /** Returns the exception to throw for a {@code database} error. */
+    default RuntimeException translate(SendoffException error) {
+        return error;
+    }
 }

@@ -28,17 +28,36 @@ public final class Webhooks {
     private static final int TOLERANCE_SECONDS = 300;
     private final List<SecretKeySpec> keys;
 
+    /** Send the reason as the body, which the relay stores. It is null unless the handler rejected the message. */
+    public record Response(int status, String reason) {}
+
     /** Takes the relay's secrets, separated by commas or whitespace. */
     public Webhooks(String secrets) {
         keys = words(secrets == null ? "" : secrets.replace(',', ' ')).stream().map(Webhooks::key).toList();
         Check.that(!keys.isEmpty() && keys.size() <= 8, "there must be 1 to 8 webhook secrets");
     }
 
-    /** Passes a verified request to the handler and returns the HTTP status. Exceptions other than a rejection propagate. */
+    /** Passes a verified request to the handler. An exception other than a rejection is logged, and gives status 500. */
+    public Response respond(Map<String, List<String>> headers, InputStream body, Sendoff.Handler<?> handler) {
+        try {
+            return deliver(headers, body, handler);
+        } catch (Exception error) {
+            if (error instanceof InterruptedException) Thread.currentThread().interrupt();
+            Sendoff.LOG.log(System.Logger.Level.ERROR, "a delivery failed", error);
+            return new Response(500, null);
+        }
+    }
+
+    /** Like {@link #respond}, but returns only the status. Exceptions other than a rejection propagate. */
     public <E extends Exception> int receive(Map<String, List<String>> headers, InputStream body, Sendoff.Handler<E> handler)
             throws E, IOException {
+        return deliver(headers, body, handler).status();
+    }
+
+    private <E extends Exception> Response deliver(Map<String, List<String>> headers, InputStream body, Sendoff.Handler<E> handler)
+            throws E, IOException {
         byte[] bytes = body.readNBytes(Check.BODY_BYTES_MAX + 1);
-        if (bytes.length > Check.BODY_BYTES_MAX) return 413;
+        if (bytes.length > Check.BODY_BYTES_MAX) return new Response(413, null);
         Message message;
         try {
             message = verify(headers, bytes);
@@ -47,7 +66,7 @@ public final class Webhooks {
         }
         try {
             handler.apply(message);
-            return 204;
+            return new Response(204, null);
         } catch (SendoffException error) {
             if (!error.code().equals("rejected")) throw error;
             return refuse(422, message, error);
@@ -78,9 +97,9 @@ public final class Webhooks {
         return message;
     }
 
-    private static int refuse(int status, Object what, SendoffException error) {
-        System.getLogger("sendoff").log(System.Logger.Level.WARNING, "refused " + what + ": " + error.getMessage());
-        return status;
+    private static Response refuse(int status, Object what, SendoffException error) {
+        Sendoff.LOG.log(System.Logger.Level.WARNING, "refused " + what + ": " + error.getMessage());
+        return new Response(status, status == 422 ? error.getMessage().substring("rejected: ".length()) : null);
     }
 
     private static SecretKeySpec key(String secret) {

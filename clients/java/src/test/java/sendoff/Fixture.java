@@ -1,39 +1,50 @@
 package sendoff;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Instant;
+import java.util.Base64;
 import java.util.List;
+import java.util.Map;
+import java.util.function.BooleanSupplier;
+import javax.crypto.Mac;
+import javax.crypto.spec.SecretKeySpec;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.TestInstance;
 import org.junit.jupiter.api.io.TempDir;
-import org.springframework.boot.autoconfigure.orm.jpa.HibernateJpaAutoConfiguration;
 import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.transaction.support.TransactionSynchronization;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** Starts the shop on a new database, which its migration tool fills. */
 @TestInstance(TestInstance.Lifecycle.PER_CLASS)
 abstract class Fixture {
     enum Manager { JPA, JDBC }
 
+    private static final String HIBERNATE = "org.springframework.boot.autoconfigure.orm.jpa.HibernateJpaAutoConfiguration," // Boot 3
+        + "org.springframework.boot.hibernate.autoconfigure.HibernateJpaAutoConfiguration"; // Boot 4
     final Manager manager;
     final boolean isPostgres;
     final String outbox;
+    final String url;
+    final URI store;
     final JdbcTemplate admin;
     ConfigurableApplicationContext context;
     Sendoff sendoff;
     Shop shop;
     JdbcTemplate jdbc;
     private final String database = "java_" + System.nanoTime();
-    private final URI store;
-    private final String url;
     private final String tool;
 
     Fixture(String server, String driver, Manager manager, String tool) {
@@ -44,7 +55,8 @@ abstract class Fixture {
         var address = URI.create(System.getenv("SENDOFF_TEST_" + server + "_URL"));
         store = address.resolve("/" + database);
         url = "jdbc:" + driver + "://" + store.getHost() + ":" + store.getPort() + store.getPath() + "?user="
-            + store.getUserInfo().replaceFirst(":", "&password=") + (server.equals("PGBOUNCER") ? "&prepareThreshold=0" : "");
+            + store.getUserInfo().replaceFirst(":", "&password=") + (server.equals("PGBOUNCER") ? "&prepareThreshold=0" : "")
+            + (driver.equals("mariadb") ? "&sslMode=disable" : ""); // Version 4 requires TLS by default.
         admin = new JdbcTemplate(new DriverManagerDataSource(url.replace(store.getPath(), address.getPath())));
     }
 
@@ -54,12 +66,13 @@ abstract class Fixture {
         String schema = run(0, "migrate", "--print");
         Files.writeString(folder.resolve("V1__sendoff.sql"), schema);
         Files.writeString(Path.of(getClass().getResource("/changelog.yaml").toURI()).resolveSibling("sendoff.sql"), schema);
-        context = new SpringApplicationBuilder(Shop.class).run(
+        System.setProperty("liquibase.analytics.enabled", "false");
+        context = new SpringApplicationBuilder(Shop.class, ReleasedController.class).run(
             "--spring.datasource.url=" + url, "--sendoff.webhook.secrets=" + VectorsTest.vectors("secret").asText(),
             "--spring.flyway.enabled=" + tool.equals("flyway"), "--spring.flyway.locations=filesystem:" + folder,
             "--spring.liquibase.enabled=" + tool.equals("liquibase"), "--spring.liquibase.change-log=classpath:changelog.yaml",
-            "--spring.liquibase.analytics-enabled=false", "--spring.data.jpa.repositories.enabled=false",
-            "--spring.autoconfigure.exclude=" + (manager == Manager.JPA ? "" : HibernateJpaAutoConfiguration.class.getName()));
+            "--spring.data.jpa.repositories.enabled=false",
+            "--spring.autoconfigure.exclude=" + (manager == Manager.JPA ? "" : HIBERNATE));
         sendoff = context.getBean(Sendoff.class);
         shop = context.getBean(Shop.class);
         jdbc = context.getBean(JdbcTemplate.class);
@@ -83,8 +96,40 @@ abstract class Fixture {
     }
 
     void relay(int status) throws Exception {
-        String port = context.getEnvironment().getProperty("local.server.port");
-        run(status, "relay", "--once", "--max-wait", "60s", "--to", "http://127.0.0.1:" + port + "/messages");
+        run(status, "relay", "--once", "--max-wait", "60s", "--to", address("/messages"));
+    }
+
+    String address(String path) {
+        return "http://127.0.0.1:" + context.getEnvironment().getProperty("local.server.port") + path;
+    }
+
+    /** The headers of a delivery without a body, whose id is its topic. */
+    static Map<String, List<String>> signed(String topic) {
+        String now = String.valueOf(Instant.now().getEpochSecond());
+        byte[] signature = assertDoesNotThrow(() -> {
+            var mac = Mac.getInstance("HmacSHA256");
+            mac.init(new SecretKeySpec(Base64.getDecoder().decode(VectorsTest.vectors("secret").asText().substring(6)), "HmacSHA256"));
+            return mac.doFinal(("shop/" + topic + "." + now + ".").getBytes(UTF_8));
+        });
+        return Map.of("sendoff-source", List.of("shop"), "sendoff-id", List.of(topic), "sendoff-topic", List.of(topic),
+            "webhook-id", List.of("shop/" + topic), "webhook-timestamp", List.of(now),
+            "webhook-signature", List.of("v1," + Base64.getEncoder().encodeToString(signature)));
+    }
+
+    static void afterCommit(Runnable callback) {
+        TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+            @Override
+            public void afterCommit() {
+                callback.run();
+            }
+        });
+    }
+
+    static void await(BooleanSupplier condition) throws InterruptedException {
+        for (int round = 0; !condition.getAsBoolean(); round++) {
+            assertTrue(round < 600, "the condition never held");
+            Thread.sleep(100);
+        }
     }
 
     String run(int status, String... arguments) throws Exception {

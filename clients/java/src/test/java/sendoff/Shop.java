@@ -2,7 +2,6 @@ package sendoff;
 
 import jakarta.persistence.Entity;
 import jakarta.persistence.Id;
-import java.io.IOException;
 import java.io.InputStream;
 import java.util.concurrent.Callable;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
@@ -49,9 +48,9 @@ class Shop {
     }
 
     @PostMapping("/messages")
-    public ResponseEntity<Void> receive(@RequestHeader MultiValueMap<String, String> headers, InputStream body) throws IOException {
-        int status = webhooks.receive(headers, body, message -> sendoff.handle("billing", message, this::bill));
-        return ResponseEntity.status(status).build();
+    public ResponseEntity<String> receive(@RequestHeader MultiValueMap<String, String> headers, InputStream body) {
+        var response = webhooks.respond(headers, body, message -> sendoff.handle("billing", message, this::bill));
+        return ResponseEntity.status(response.status()).body(response.reason());
     }
 
     void bill(Message message) {

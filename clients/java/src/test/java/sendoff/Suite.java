@@ -1,40 +1,68 @@
 package sendoff;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.concurrent.TimeUnit.SECONDS;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTimeoutPreemptively;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static org.junit.jupiter.api.Assumptions.assumeTrue;
 import static sendoff.Database.text;
 import static sendoff.VectorsTest.refused;
 
+import com.zaxxer.hikari.HikariDataSource;
 import jakarta.persistence.EntityManagerFactory;
+import java.io.File;
 import java.io.IOException;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.sql.Connection;
+import java.sql.DriverManager;
+import java.sql.SQLException;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Collections;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.UUID;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executors;
+import java.util.concurrent.Phaser;
+import java.util.function.Consumer;
 import java.util.stream.Stream;
+import org.flywaydb.core.Flyway;
+import org.flywaydb.core.api.FlywayException;
 import org.junit.jupiter.api.DynamicTest;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestFactory;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.springframework.aop.MethodBeforeAdvice;
+import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.beans.factory.BeanCreationException;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
+import org.springframework.dao.ConcurrencyFailureException;
 import org.springframework.dao.DataAccessException;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.jdbc.datasource.DelegatingDataSource;
+import org.springframework.jdbc.datasource.DriverManagerDataSource;
 import org.springframework.orm.jpa.SharedEntityManagerCreator;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.annotation.Propagation;
-import org.springframework.transaction.support.TransactionSynchronization;
-import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
 import sendoff.spring.SendoffAutoConfiguration;
 import sendoff.spring.SpringTransactions;
@@ -158,21 +186,27 @@ abstract class Suite extends Fixture {
     }
 
     @Test
-    void listenersCanSendOnlyBeforeTheCommit() {
-        // Spring only logs a listener's failure, so count those that reach their end.
-        var finished = new ArrayList<SendoffException>();
+    void aSendAfterTheCommitIsKeptWithoutASecondConnection() {
         Runnable late = () -> {
-            assertWritesAreRefused();
-            finished.add(refused("no_transaction", () -> sendoff.handle("billing", unique(), shop::bill)));
+            // Spring only logs a listener's failure, so the assertions come before the sends that are counted.
+            refused("no_transaction", () -> sendoff.admit("billing", "shop", 1));
+            var pool = context.getBean(HikariDataSource.class).getHikariPoolMXBean();
+            assertEquals(1, sendoff.<Integer>write(db -> pool.getActiveConnections()));
+            sendoff.send(unique());
+            commit(() -> sendoff.send(unique()));
+            sendoff.handle("billing", unique(), shop::bill);
         };
         commit(() -> context.publishEvent(new Shop.Event(() -> sendoff.send(unique()), late)));
-        commit(() -> TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
-            @Override
-            public void afterCommit() {
-                late.run();
-            }
-        }));
-        assertEquals(2, finished.size());
+        commit(() -> afterCommit(late));
+        assertRows(5, outbox);
+        assertRows(2, "invoices");
+    }
+
+    @Test
+    void aSendAfterAReadOnlyTransactionIsKept() {
+        var readOnly = template(Propagation.REQUIRED);
+        readOnly.setReadOnly(true);
+        readOnly.executeWithoutResult(status -> context.publishEvent(new Shop.Event(() -> {}, () -> sendoff.send(unique()))));
         assertRows(1, outbox);
     }
 
@@ -249,14 +283,139 @@ abstract class Suite extends Fixture {
         assertAppliedOnceOnRetry(message);
     }
 
+    @TestFactory
+    List<DynamicTest> handlerCases() throws IOException {
+        var threads = Executors.newFixedThreadPool(5);
+        var tests = new ArrayList<DynamicTest>();
+        for (var spec : VectorsTest.JSON.readTree(new File("../handler-cases.json")).get("cases")) {
+            for (var access : HandlerCase.Access.values()) {
+                var each = new HandlerCase(this, access, spec);
+                if (!each.applies()) continue;
+                var running = threads.submit(each::run);
+                String name = access + " " + spec.get("name").asText();
+                tests.add(DynamicTest.dynamicTest(name, () -> assertDoesNotThrow(() -> running.get(), name)));
+            }
+        }
+        threads.shutdown();
+        return tests;
+    }
+
+    @ParameterizedTest
+    @CsvSource({"fine, 204", "reset, 500", "eof, 500", "caught, 500", "busy, 429", "unwanted, 422"})
+    void theReleasedControllerReportsSuccessOnlyAfterACommit(String topic, int status) throws Exception {
+        var request = HttpRequest.newBuilder(URI.create(address("/released"))).POST(HttpRequest.BodyPublishers.noBody());
+        signed(topic).forEach((name, values) -> request.header(name, values.get(0)));
+        assertEquals(status, HttpClient.newHttpClient().send(request.build(), HttpResponse.BodyHandlers.discarding()).statusCode());
+        assertRows(status == 204 ? 1 : 0, outbox);
+    }
+
     @Test
-    void aHandlerThatCommitsAndThenFailsIsRetried() {
+    void aSilentRollbackFailsTheHandler() {
         var message = unique();
-        assertThrows(Exception.class, () -> sendoff.handle("billing", message, same -> {
-            jdbc.execute("COMMIT");
-            billAndFail(same);
-        }));
+        assertThrows(UnexpectedRollbackException.class, () ->
+            template(Propagation.REQUIRED).execute(outer -> sendoff.handle("billing", message, same -> outer.setRollbackOnly())));
+        if (isPostgres) {
+            var event = new Shop.Event(() -> assertThrows(DataAccessException.class, () -> jdbc.execute("SELECT 1 / 0")), () -> {});
+            assertThrows(DataAccessException.class, () -> sendoff.handle("billing", message, same -> context.publishEvent(event)));
+        }
         assertAppliedOnceOnRetry(message);
+    }
+
+    @Test
+    void nestedHandlersUseAFixedSetOfStatements() {
+        var statements = new HashSet<String>();
+        var recording = new DelegatingDataSource(jdbc.getDataSource()) {
+            @Override
+            public Connection getConnection() throws SQLException {
+                var proxy = new ProxyFactory(super.getConnection());
+                proxy.addAdvice((MethodBeforeAdvice) (method, arguments, target) -> {
+                    assertFalse(method.getName().matches("setSavepoint|createStatement"));
+                    if (method.getName().equals("prepareStatement")) statements.add((String) arguments[0]);
+                });
+                return (Connection) proxy.getProxy();
+            }
+        };
+        var recorded = new Sendoff(new SpringTransactions(new DataSourceTransactionManager(recording)), "shop", "sendoff");
+        for (int round = 0; round < 20; round++) {
+            recorded.handle("billing", unique(), message -> recorded.handle("shipping", message, recorded::send));
+        }
+        assertRows(20, outbox);
+        assertTrue(statements.size() < 20, statements::toString);
+    }
+
+    @Test
+    void blockedStatementsEndAtTheTransactionsTimeout() throws SQLException {
+        var message = unique();
+        var hurried = template(Propagation.REQUIRED);
+        hurried.setTimeout(1);
+        try (var blocker = DriverManager.getConnection(url)) {
+            blocker.setAutoCommit(false);
+            for (var call : List.<Consumer<Sendoff>>of(on -> on.send(message), on -> on.admit("billing", "shop", message.id()))) {
+                call.accept(Sendoff.on(blocker, "shop"));
+                assertTimeoutPreemptively(Duration.ofSeconds(40), () ->
+                    assertThrows(RuntimeException.class, () -> hurried.executeWithoutResult(status -> call.accept(sendoff))));
+            }
+        }
+    }
+
+    @Test
+    void theServerLimitsAHandlerWithoutLooseningASetting() {
+        assumeTrue(isPostgres);
+        var limited = template(Propagation.REQUIRED);
+        limited.setTimeout(600);
+        String idle = "pg_settings WHERE name = 'idle_in_transaction_session_timeout' AND setting::int BETWEEN 500000 AND 602000";
+        limited.executeWithoutResult(status -> {
+            jdbc.execute("SET LOCAL statement_timeout = '1min'");
+            sendoff.handle("billing", unique(),
+                same -> assertRows(1, idle, "pg_settings WHERE name = 'statement_timeout' AND setting = '60000'"));
+        });
+        assertRows(0, idle);
+    }
+
+    @Test
+    void aDeadlockHasSpringsRetryableType() {
+        var bothHaveSent = new Phaser(2);
+        var messages = List.of(unique(), unique());
+        var senders = Stream.of(0, 1).map(first -> CompletableFuture.runAsync(() -> commit(() -> {
+            sendoff.send(messages.get(first));
+            bothHaveSent.arriveAndAwaitAdvance();
+            sendoff.send(messages.get(1 - first));
+        }), task -> new Thread(task).start())).toArray(CompletableFuture<?>[]::new);
+        var error = assertThrows(ExecutionException.class, () -> CompletableFuture.allOf(senders).get(60, SECONDS)).getCause();
+        assertInstanceOf(ConcurrencyFailureException.class, error);
+        assertEquals("database", ((SendoffException) error.getCause()).code());
+    }
+
+    @Test
+    void aSerializationFailureHasSpringsRetryableType() {
+        assumeTrue(isPostgres);
+        var message = unique();
+        assertThrows(ConcurrencyFailureException.class, () -> commit(() -> {
+            jdbc.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; SELECT 1");
+            template(Propagation.REQUIRES_NEW).execute(status -> sendoff.handle("billing", message, shop::bill));
+            sendoff.handle("billing", message, shop::bill);
+        }));
+    }
+
+    @Test
+    void flywayStartsAfterSendoffMigrateUnlessThatIsUnsafe(@TempDir Path folder) throws Exception {
+        assumeTrue(url.startsWith("jdbc:mariadb"));
+        String name = "java_" + System.nanoTime();
+        admin.execute("CREATE DATABASE " + name);
+        var database = new DriverManagerDataSource(url.replace(store.getPath(), "/" + name));
+        Callable<Integer> migrate = () -> {
+            var flyway = Flyway.configure().dataSource(database).locations("filesystem:" + folder).load();
+            return ((Flyway) context.getBeanFactory().initializeBean(flyway, "another")).migrate().migrationsExecuted;
+        };
+        run(0, "migrate", "--store", store.resolve("/" + name).toString());
+        Path script = Files.writeString(folder.resolve("V0__orders.sql"), "CREATE TABLE orders (id int)");
+        assertThrows(FlywayException.class, migrate::call);
+        Files.move(script, folder.resolve("V1__orders.sql"));
+        admin.execute("CREATE TABLE " + name + ".legacy (id int)");
+        assertThrows(FlywayException.class, migrate::call);
+        admin.execute("DROP TABLE " + name + ".legacy");
+        assertEquals(List.of(1, 0), List.of(migrate.call(), migrate.call()));
+        admin.execute("DROP DATABASE " + name);
     }
 
     @Test
@@ -312,6 +471,7 @@ abstract class Suite extends Fixture {
         relay(3);
         assertEquals(List.of(0, 3, 5), jdbc.queryForList("SELECT size FROM invoices ORDER BY size", Integer.class));
         assertRows(1, outbox + " WHERE quarantined_at IS NOT NULL");
+        assertRows(1, outbox.replace("outbox", "failure") + " WHERE last_response = 'unknown topic'");
     }
 
     @Test

@@ -55,7 +55,7 @@ class VectorsTest {
 
     static Message message(JsonNode given, byte[] body) {
         var headers = new HashMap<String, String>();
-        given.path("headers").forEachEntry((name, value) -> headers.put(name, value.asText()));
+        given.path("headers").properties().forEach(header -> headers.put(header.getKey(), header.getValue().asText()));
         return new Message(given.get("id").asText(), given.get("source").asText(), given.get("topic").asText(),
             given.path("key").textValue(), headers, body, null);
     }
@@ -93,7 +93,8 @@ class VectorsTest {
     Stream<DynamicTest> deliveries() throws IOException {
         return each("deliveries", vector -> {
             var headers = new HashMap<String, List<String>>();
-            vector.get("headers").forEachEntry((name, value) -> headers.put(name.toUpperCase(Locale.ROOT), List.of(value.asText())));
+            vector.get("headers").properties()
+                .forEach(header -> headers.put(header.getKey().toUpperCase(Locale.ROOT), List.of(header.getValue().asText())));
             byte[] body = HexFormat.of().parseHex(vector.get("body_hex").asText());
             var message = new Webhooks(vectors("secret").asText()).verify(headers, body, vectors("now").asLong());
             assertEquals(message(vector.get("message"), body), message);

@@ -7,6 +7,7 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Lazy;
 import org.springframework.core.env.Environment;
 import org.springframework.transaction.PlatformTransactionManager;
@@ -35,6 +36,24 @@ public class SendoffAutoConfiguration {
     @ConditionalOnProperty("sendoff.webhook.secrets")
     Webhooks sendoffWebhooks(Environment settings) {
         return new Webhooks(settings.getProperty("sendoff.webhook.secrets"));
+    }
+
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(name = {"org.springframework.web.servlet.DispatcherServlet", "jakarta.servlet.Servlet"})
+    static class WithMvc {
+        @Bean
+        FailedDeliveryResolver sendoffFailedDeliveryResolver() {
+            return new FailedDeliveryResolver();
+        }
+    }
+
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(name = "org.flywaydb.core.Flyway")
+    static class WithFlyway {
+        @Bean
+        static FlywayBaseline sendoffFlywayBaseline() {
+            return new FlywayBaseline();
+        }
     }
 
     private static PlatformTransactionManager choose(ObjectProvider<PlatformTransactionManager> managers) {

@@ -1,8 +1,18 @@
 package sendoff.spring;
 
+import static java.lang.System.Logger.Level.ERROR;
+import static java.lang.System.Logger.Level.WARNING;
+
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.Collections;
+import java.util.Set;
+import java.util.WeakHashMap;
+import java.util.concurrent.atomic.AtomicBoolean;
 import javax.sql.DataSource;
+import org.springframework.dao.CannotAcquireLockException;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.orm.jpa.JpaTransactionManager;
@@ -12,7 +22,9 @@ import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.TransactionExecutionListener;
 import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
+import org.springframework.transaction.support.DefaultTransactionDefinition;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.util.ClassUtils;
@@ -21,8 +33,13 @@ import sendoff.Transactions;
 
 /** Joins the transactions of one JDBC or JPA transaction manager. Create it once, before any of them begins. */
 public final class SpringTransactions implements Transactions {
+    private static final System.Logger LOG = System.getLogger("sendoff");
+    private static final int MARIADB_RECORD_CHANGED = 1020;
     private final PlatformTransactionManager manager;
     private final DataSource dataSource;
+    /** While its listeners run, Spring still presents a finished transaction as active, and lets others join it. */
+    private final Set<ConnectionHolder> finished = Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
+    private final AtomicBoolean hasWarned = new AtomicBoolean();
 
     public SpringTransactions(PlatformTransactionManager manager) {
         this.manager = manager;
@@ -33,10 +50,11 @@ public final class SpringTransactions implements Transactions {
         ((ConfigurableTransactionManager) manager).addListener(new TransactionExecutionListener() {
             @Override
             public void afterBegin(TransactionExecution transaction, Throwable failure) {
+                if (transaction.isNewTransaction()) finished.remove(holder());
                 if (failure == null && transaction.isNewTransaction() && !transaction.isReadOnly()
                         && TransactionSynchronizationManager.isSynchronizationActive()
                         && TransactionSynchronizationManager.hasResource(dataSource)) {
-                    TransactionSynchronizationManager.registerSynchronization(new Writable());
+                    TransactionSynchronizationManager.registerSynchronization(new Writable(transaction));
                 }
             }
         });
@@ -49,7 +67,7 @@ public final class SpringTransactions implements Transactions {
             return call.on(connection);
         } catch (SQLException error) {
             // If the caller catches this, the commit must fail: PostgreSQL would drop their writes, and MySQL the message.
-            if (isWritable()) rollBack(join());
+            if (writable() != null) rollBack(join());
             throw error;
         } finally {
             DataSourceUtils.releaseConnection(connection, dataSource);
@@ -58,11 +76,14 @@ public final class SpringTransactions implements Transactions {
 
     @Override
     public <T> T write(Call<Connection, T> call) throws SQLException {
-        if (!isWritable()) {
-            throw new SendoffException("no_transaction", "the innermost transaction must be open, read-write and on Sendoff's database;"
-                + " add @Transactional, use a plain @EventListener for events,"
-                + " or move this call out of another manager's nested transaction, such as Kafka's");
+        if (isAfterCompletion()) {
+            if (!hasWarned.getAndSet(true)) {
+                LOG.log(WARNING, "a send after its transaction commits separately, so a crash can lose it; use a plain @EventListener");
+            }
+            // Reuse the connection if possible: listeners that each wait for a second one can exhaust the pool.
+            return finished.contains(holder()) ? commitAlone(holder().getConnection(), call) : atomically(() -> write(call));
         }
+        requireWritable();
         // JPA defers its updates. Their row locks must come first, or a key's messages could overtake each other.
         TransactionStatus joined = join();
         joined.flush();
@@ -72,10 +93,21 @@ public final class SpringTransactions implements Transactions {
 
     @Override
     public <T, E extends Exception> T atomically(Work<T, E> work) throws E {
-        TransactionStatus transaction = join();
+        TransactionStatus transaction = isAfterCompletion()
+            ? manager.getTransaction(new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_REQUIRES_NEW)) : join();
+        Writable mark;
         T result;
         try {
+            mark = requireWritable();
+            boolean wasRollbackOnly = mark.outermost.isRollbackOnly();
             result = work.run();
+            // If the outermost transaction is the caller's, Spring may roll it back without an exception.
+            if (!wasRollbackOnly && mark.outermost.isRollbackOnly()) {
+                throw new UnexpectedRollbackException("the handler marked its transaction as rollback-only");
+            }
+            if (TransactionSynchronizationManager.getSynchronizations().size() > 1) {
+                TransactionSynchronizationManager.registerSynchronization(new AbortCheck(dataSource));
+            }
         } catch (Throwable error) {
             try {
                 rollBack(transaction);
@@ -84,7 +116,12 @@ public final class SpringTransactions implements Transactions {
             }
             throw error;
         }
-        manager.commit(transaction);
+        try {
+            manager.commit(transaction);
+        } catch (RuntimeException error) {
+            if (!mark.isCommitted) throw error;
+            LOG.log(ERROR, "the message was applied, but a callback failed after the commit and will not be retried", error);
+        }
         return result;
     }
 
@@ -93,6 +130,35 @@ public final class SpringTransactions implements Transactions {
         if (Annotation.commitsOnCheckedException()) {
             throw new SendoffException("invalid", "a checked exception would commit the admission and lose the message;"
                 + " use handle, or @Transactional(rollbackFor = Exception.class)");
+        }
+        requireWritable(); // Unlike a message, an admission must never commit alone.
+    }
+
+    @Override
+    public int secondsLeft() {
+        ConnectionHolder holder = holder();
+        return holder != null && holder.hasTimeout() && !finished.contains(holder) ? holder.getTimeToLiveInSeconds() : 0;
+    }
+
+    @Override
+    public RuntimeException translate(SendoffException error) {
+        boolean isConflict = error.getCause() instanceof SQLException cause
+            && (String.valueOf(cause.getSQLState()).matches("40001|40P01") || cause.getErrorCode() == MARIADB_RECORD_CHANGED);
+        return isConflict ? new CannotAcquireLockException(error.getMessage(), error) : error;
+    }
+
+    private static <T> T commitAlone(Connection connection, Call<Connection, T> call) throws SQLException {
+        boolean wasAutoCommit = connection.getAutoCommit();
+        connection.setAutoCommit(false);
+        try {
+            T result = call.on(connection);
+            connection.commit();
+            return result;
+        } catch (SQLException error) {
+            connection.rollback();
+            throw error;
+        } finally {
+            connection.setAutoCommit(wasAutoCommit);
         }
     }
 
@@ -106,9 +172,30 @@ public final class SpringTransactions implements Transactions {
         manager.rollback(transaction);
     }
 
-    private boolean isWritable() {
-        return TransactionSynchronizationManager.isSynchronizationActive() && TransactionSynchronizationManager.getSynchronizations()
-            .stream().anyMatch(each -> each instanceof Writable mark && mark.owner == manager && mark.isOpen);
+    private ConnectionHolder holder() {
+        return (ConnectionHolder) TransactionSynchronizationManager.getResource(dataSource);
+    }
+
+    /** The second condition finds the listeners of read-only transactions, and of other managers. */
+    private boolean isAfterCompletion() {
+        return finished.contains(holder()) || TransactionSynchronizationManager.isActualTransactionActive()
+            && !TransactionSynchronizationManager.isSynchronizationActive();
+    }
+
+    private Writable writable() {
+        if (!TransactionSynchronizationManager.isSynchronizationActive()) return null;
+        for (var each : TransactionSynchronizationManager.getSynchronizations()) {
+            if (each instanceof Writable mark && mark.owner == manager && mark.isOpen) return mark;
+        }
+        return null;
+    }
+
+    private Writable requireWritable() {
+        Writable mark = writable();
+        if (mark != null) return mark;
+        throw new SendoffException("no_transaction", "the innermost transaction must be open, read-write and on Sendoff's database;"
+            + " add @Transactional, use a plain @EventListener for events,"
+            + " or move this call out of another manager's nested transaction, such as Kafka's");
     }
 
     /** Returns null unless it is a JDBC or JPA manager. */
@@ -121,11 +208,42 @@ public final class SpringTransactions implements Transactions {
     /** Spring's isActualTransactionActive() is also true for another database's transaction, and after the commit. */
     private final class Writable implements TransactionSynchronization {
         private final PlatformTransactionManager owner = manager;
+        private final ConnectionHolder connection = holder();
+        private final TransactionExecution outermost;
         private boolean isOpen = true;
+        private boolean isCommitted;
+
+        Writable(TransactionExecution outermost) {
+            this.outermost = outermost;
+        }
+
+        @Override
+        public int getOrder() {
+            return HIGHEST_PRECEDENCE;
+        }
 
         @Override
         public void beforeCompletion() {
             isOpen = false;
+        }
+
+        @Override
+        public void afterCommit() {
+            isCommitted = true;
+            finished.add(connection);
+        }
+
+        @Override
+        public void afterCompletion(int status) {
+            if (status == STATUS_ROLLED_BACK) finished.add(connection);
+        }
+    }
+
+    /** If an earlier callback swallowed an error, PostgreSQL would turn the commit into a rollback, and pgJDBC report success. */
+    private record AbortCheck(DataSource dataSource) implements TransactionSynchronization {
+        @Override
+        public void beforeCommit(boolean isReadOnly) {
+            new JdbcTemplate(dataSource).execute("SELECT 1");
         }
     }
 
