@@ -92,9 +92,15 @@ impl<'a> Delivered<'a> {
 impl Outgoing<'_> {
     pub(super) fn line(&self) -> Vec<u8> {
         // These types have no map key or value that JSON could refuse.
-        let mut line = serde_json::to_vec(self).unwrap_or_default();
-        line.push(b'\n');
-        line
+        let mut line = serde_json::to_string(self).unwrap_or_default();
+        // JSON allows these, but some readers end a line at them, such as readline in Node.js 24.
+        if !line.is_ascii() {
+            for separator in ['\u{85}', '\u{2028}', '\u{2029}'] {
+                line = line.replace(separator, &format!("\\u{:04x}", u32::from(separator)));
+            }
+        }
+        line.push('\n');
+        line.into_bytes()
     }
 }
 
@@ -151,9 +157,25 @@ pub(super) fn read() -> Result<Option<Incoming>> {
         return Ok(None);
     }
     // The parser's own text could quote the line.
-    serde_json::from_slice(&line).map(Some).map_err(|error| {
+    serde_json::from_str(&well_formed(&line)).map(Some).map_err(|error| {
         Error::invalid(OPERATION, format!("a line is malformed at column {}", error.column()))
     })
+}
+
+/// Replaces invalid UTF-8 and lone surrogates, which a client makes when it truncates an error.
+fn well_formed(line: &[u8]) -> String {
+    let mut line = String::from_utf8_lossy(line).into_owned();
+    let mut from = 0;
+    while let Some(at) = line.get(from..).and_then(|rest| Some(from + rest.find('\\')?)) {
+        let unit = |at| u16::from_str_radix(line.get(at..at + 6)?.strip_prefix("\\u")?, 16).ok();
+        from = at + 2;
+        match (unit(at), unit(at + 6)) {
+            (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => from = at + 12,
+            (Some(0xd800..=0xdfff), _) => line.replace_range(from..at + 6, "fffd"),
+            _ => {}
+        }
+    }
+    line
 }
 
 /// Blocks until the first line, and checks it.

@@ -22,14 +22,14 @@ fn start(changes: &Value) -> Value {
     json!({ "type": "start", "protocol": 1, "concurrency": 1, "subscribers": [billing] })
 }
 
-struct Application {
+pub(crate) struct Application {
     relay: Process,
     input: ChildStdin,
     lines_read: usize,
 }
 
 impl Application {
-    fn start(folder: &Folder) -> Self {
+    pub(crate) fn start(folder: &Folder) -> Self {
         let mut command = folder.command(&["worker", "--log-format", "json"]);
         command.env("SENDOFF_RELAY_LISTEN", "127.0.0.1:0");
         command.env("SENDOFF_ADMIN_READ_TOKENS", format!("on-call:{TOKEN}"));
@@ -52,16 +52,21 @@ impl Application {
 
     /// Answers the next delivery, and returns its message's id.
     fn answer(&mut self, outcome: &str) -> Value {
+        self.handle(outcome)["id"].clone()
+    }
+
+    /// Answers the next delivery, and returns its message.
+    pub(crate) fn handle(&mut self, outcome: &str) -> Value {
         let delivery = self.read();
         self.write(&json!({
             "type": "result", "id": delivery["id"], "outcome": outcome,
             "error": "no <amount>", "stack": "at <charge>",
         }));
-        delivery["messages"][0]["id"].clone()
+        delivery["messages"][0].clone()
     }
 }
 
-fn run(folder: &Folder, line: &str) -> Value {
+pub(crate) fn run(folder: &Folder, line: &str) -> Value {
     folder.run(&line.split(' ').chain(["--json"]).collect::<Vec<_>>()).ok().json()
 }
 
@@ -80,6 +85,24 @@ fn the_console_shows_the_subscriber_and_its_error_and_stack_as_text() {
         assert!(!page.contains("secret"));
         run(folder, "messages retry a --yes");
         assert_eq!(application.answer("applied"), "a");
+    });
+}
+
+#[test]
+fn any_text_passes_the_pipes() {
+    on_each(|folder| {
+        let (mut application, key) = (Application::start(folder), "a\u{85}\u{2028}\u{2029}z");
+        run(folder, &format!("send --topic orders.placed --id a --key {key} x"));
+        let delivery = application.read();
+        assert_eq!(delivery["messages"][0]["key"], key);
+        assert!(application.relay.out().is_ascii());
+
+        let head = format!(r#"{{"type":"result","id":{},"outcome":"rejected","#, delivery["id"]);
+        let text = br#""stack":"\u0000\ud83d","error":"\u0000 \\ud83d \ud83d\ud83d\ude00\ude00"#;
+        application.input.write_all(&[head.as_bytes(), text, b"\xff\"}\n"].concat()).unwrap();
+        until("it is quarantined", || run(folder, "status")["quarantined"] == 1);
+        let shown = run(folder, "messages show a").to_string();
+        assert!(shown.contains("\\ud83d \u{fffd}\u{1f600}\u{fffd}\u{fffd}"), "{shown}");
     });
 }
 
