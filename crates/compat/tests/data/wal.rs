@@ -14,7 +14,7 @@ use super::{BEFORE_DUE, counts, drain, ids, restore};
 use crate::migrations::fixture;
 
 /// The releases that have WAL mode.
-const RELEASES: [&str; 2] = ["0.1.1", "0.1.2"];
+const RELEASES: [&str; 3] = ["0.1.1", "0.1.2", "0.1.3"];
 const PUBLISH: &str = "CREATE PUBLICATION sendoff FOR TABLE outboxevent \
     WITH (publish = 'insert', publish_via_partition_root = true)";
 const CREATE_SLOT: &str = "SELECT pg_create_logical_replication_slot('sendoff', 'pgoutput')";
@@ -72,11 +72,17 @@ async fn a_slot_continues_after_a_crash_left_it_behind_its_checkpoint() {
     }
 }
 
-/// The released `emit` functions write the messages, which are still in the slot at the upgrade.
 #[tokio::test]
-async fn messages_emitted_by_0_1_2_are_delivered() {
+async fn messages_emitted_by_a_release_are_delivered() {
+    for release in ["0.1.2", "0.1.3"] {
+        Box::pin(delivers_emitted(release)).await;
+    }
+}
+
+/// The released `emit` functions write the messages, which are still in the slot at the upgrade.
+async fn delivers_emitted(release: &str) {
     let server = server();
-    restore::load_postgres(&server.url(), "0.1.2", "emit.sql", BEFORE_DUE).await;
+    restore::load_postgres(&server.url(), release, "emit.sql", BEFORE_DUE).await;
     for sql in [
         "CREATE PUBLICATION sendoff WITH (publish = 'insert', publish_via_partition_root = true)",
         CREATE_SLOT,

@@ -1,6 +1,8 @@
-//! The subcommands, flags, settings and variables of 0.1.0 to 0.1.2 are still accepted.
+//! The subcommands, flags, settings and variables of 0.1.0 to 0.1.3 are still accepted.
 //!
 //! The lists come from those releases' `--help` and `config show`. Never remove an entry.
+
+mod copies;
 
 use serde_json::Value;
 
@@ -50,7 +52,7 @@ fn released_settings_keep_their_defaults() {
 #[test]
 fn released_settings_are_read_from_variables_and_from_the_file() {
     let all = ["default", "example"].map(settings).concat();
-    assert_eq!(all.len(), 137);
+    assert_eq!(all.len(), 139);
     // Set separately, because these exclude the default relay mode.
     let (row_locks, rest): (Vec<_>, Vec<_>) =
         all.into_iter().partition(|[key, ..]| key.starts_with("layout.") || *key == "relay.batch");
