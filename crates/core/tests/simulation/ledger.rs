@@ -65,6 +65,8 @@ pub(crate) struct Sent {
     confirmed_in: Option<Tenure>,
     /// Publishes whose answer was clearly no fault of the message.
     blameless: u32,
+    /// A broker's rejections that a row-lock relay may still count as attempts.
+    uncounted: u32,
     /// A broker has rejected it for good.
     is_rejected: bool,
 }
@@ -158,6 +160,7 @@ impl Ledger {
             claim: None,
             confirmed_in: None,
             blameless: 0,
+            uncounted: 0,
             is_rejected: false,
             publishes: 0,
             is_hastened: false,
@@ -292,11 +295,7 @@ impl Ledger {
         tenures: &[Option<Tenure>],
         result: &RunResult,
     ) {
-        use PublishClass::{Postponed, Throttled, Unreachable};
-        let is_outage = result.error.as_ref().is_some_and(|error| {
-            matches!(error.class(), Unreachable | Throttled { .. } | Postponed { .. })
-                && !error.is_ambiguous()
-        });
+        let is_outage = result.error.as_ref().is_some_and(is_outage);
         for (index, (id, tenure)) in ids.iter().zip(tenures).enumerate() {
             let sent = &mut self.messages[*id];
             sent.blameless += u32::from(is_outage || index != result.confirmed);
@@ -404,11 +403,24 @@ impl Ledger {
         for mark in marks {
             match mark.verdict {
                 ClaimResult::Published => self.deleted(mark.seq),
-                ClaimResult::Failed { counts, .. } => self.check_attempts(mark.seq, counts.into()),
-                ClaimResult::Quarantined { reason, .. } => self.check_quarantine(mark.seq, reason),
+                ClaimResult::Failed { counts: false, .. } => {}
+                ClaimResult::Failed { counts: true, .. } => self.count_rejection(mark.seq),
+                ClaimResult::Quarantined { reason, .. } => {
+                    self.count_rejection(mark.seq);
+                    self.check_quarantine(mark.seq, reason);
+                }
             }
         }
         self.gave_up(relay, &claimed.iter().map(|seq| self.ids[seq]).collect::<Vec<_>>());
+    }
+
+    /// A row-lock relay never counts a missing response.
+    fn count_rejection(&mut self, seq: i64) {
+        let id = self.ids[&seq];
+        match &mut self.messages[id].uncounted {
+            0 => self.violations.push(format!("attempts: m{id} used one without a rejection")),
+            uncounted => *uncounted -= 1,
+        }
     }
 
     fn check_attempts(&mut self, seq: i64, counted: u32) {
@@ -443,9 +455,16 @@ impl Ledger {
 
     /// The broker rejected a message. A relay may move on before it has recorded a quarantine.
     pub(crate) fn rejected(&mut self, id: usize, error: &PublishError) {
+        self.messages[id].uncounted += u32::from(!is_outage(error));
         self.messages[id].is_rejected |= error.class() == PublishClass::Permanent;
         if error.class() == PublishClass::Permanent && self.rules.passes_quarantined {
             self.leave_order(id);
         }
     }
+}
+
+fn is_outage(error: &PublishError) -> bool {
+    use PublishClass::{Postponed, Throttled, Unreachable};
+    matches!(error.class(), Unreachable | Throttled { .. } | Postponed { .. })
+        && !error.is_ambiguous()
 }

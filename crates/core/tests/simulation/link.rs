@@ -1,6 +1,7 @@
 //! A relay's connection to the database: what each call costs and how it can fail.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use sendoff_core::memory::MemoryStore;
@@ -64,6 +65,7 @@ pub(crate) struct Link {
     pub(crate) process: Arc<Process>,
     pub(crate) store: MemoryStore,
     pub(crate) model: LinkModel,
+    pub(crate) has_read_pauses: AtomicBool,
     connections: Semaphore,
     pipe: Option<Pipe>,
 }
@@ -74,6 +76,7 @@ impl Link {
         Self {
             process: Arc::clone(process),
             store: process.world.store.another(),
+            has_read_pauses: AtomicBool::new(false),
             connections: Semaphore::new(model.connections.unwrap_or(Semaphore::MAX_PERMITS)),
             pipe: model.bandwidth.map(Pipe::new),
             model,

@@ -21,7 +21,7 @@ use crate::scenario::{BYTES, Dice, Scenario, Transaction};
 use crate::trace::{self, note};
 use crate::world::{Mode, World, millis, seconds, simulate};
 
-const SEEDS_DEFAULT: u64 = 150;
+const SEEDS_DEFAULT: u64 = 1_000;
 
 /// How many failures are listed.
 const FAILURES_MAX: usize = 40;
@@ -158,7 +158,7 @@ fn random_scenarios_keep_the_guarantees_and_drain() {
         failures
     };
     // A short run shares the machine with other tests.
-    let is_long = count > 1_000;
+    let is_long = count > SEEDS_DEFAULT;
     let threads = if is_long { std::thread::available_parallelism().unwrap().get() } else { 1 };
     let failures: BTreeMap<u64, String> = std::thread::scope(|scope| {
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();

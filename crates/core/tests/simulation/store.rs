@@ -1,6 +1,7 @@
 //! The store interfaces over a [`Link`]. Each write is entered in the ledger as it takes effect.
 
 use std::fmt;
+use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use sendoff_core::store::{
@@ -47,6 +48,10 @@ impl Link {
         verb: &str,
         rows: impl Future<Output = Result<FetchResult>>,
     ) -> Result<FetchResult> {
+        if !self.has_read_pauses.load(Ordering::Relaxed) {
+            let violation = format!("pause: r{} fetched before reading them", self.process.number);
+            self.process.world.ledger().violations.push(violation);
+        }
         let statement = async {
             let result = rows.await?;
             Mechanism::TruncatedFetch.count_if(result.truncated);
@@ -174,7 +179,9 @@ impl OutboxStore for Link {
             let cost = write_cost(usize::try_from(result.recalled).unwrap());
             Ok((result, cost))
         };
-        self.call(Call::Other, statement).await
+        let result = self.call(Call::Other, statement).await?;
+        self.has_read_pauses.store(true, Ordering::Relaxed);
+        Ok(result)
     }
 }
 
