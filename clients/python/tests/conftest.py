@@ -20,7 +20,7 @@ os.environ["SENDOFF_BINARY"] = os.environ["SENDOFF_TEST_BINARY"]
 django.conf.settings.configure(USE_TZ=True)
 django.setup()
 
-collect_ignore = [] if drivers.FULL else ["test_sqlalchemy.py"]
+collect_ignore = [] if drivers.FULL else ["test_sqlalchemy.py", "test_outages.py", "test_forks.py"]
 
 
 class Store:

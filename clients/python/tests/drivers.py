@@ -3,10 +3,16 @@
 import asyncio
 import importlib
 import inspect
+import json
 import os
 import sqlite3
+import sys
 import threading
+from base64 import b64encode
 from contextlib import contextmanager, nullcontext
+from importlib.metadata import version
+from queue import SimpleQueue
+from types import SimpleNamespace
 from urllib.parse import unquote, urlsplit
 
 import sendoff
@@ -15,6 +21,7 @@ import sendoff.testing
 
 FULL = bool(os.environ.get("SENDOFF_TEST_FULL"))
 PATIENCE_SECONDS = 120
+SQLALCHEMY_1 = FULL and version("SQLAlchemy").startswith("1.")
 
 _loop = asyncio.new_event_loop()
 threading.Thread(target=_loop.run_forever, daemon=True).start()
@@ -23,6 +30,11 @@ threading.Thread(target=_loop.run_forever, daemon=True).start()
 def slow(test):
     """Leaves a test to the full run."""
     return test if FULL else None
+
+
+def with_sqlalchemy_2(test):
+    """Leaves a test to the run with the newest drivers."""
+    return None if SQLALCHEMY_1 else test
 
 
 async def resolve(value):
@@ -66,7 +78,7 @@ class DbApi:
         match self.package:
             case "psycopg":
                 kind = module.AsyncConnection if self.is_async else module.Connection
-                cursor = {"raw": module.RawCursor, "client": module.ClientCursor}.get(self.mode)
+                cursor = getattr(module, f"{self.mode.title()}Cursor") if self.mode in ("raw", "client") else None
                 return kind.connect(url, autocommit=autocommit, row_factory=module.rows.dict_row, cursor_factory=cursor)
             case "psycopg2":
                 extras = importlib.import_module("psycopg2.extras")
@@ -131,17 +143,22 @@ class SqlAlchemy(DbApi):
         super().__init__(f"sqlalchemy-{'session' if session else 'connection'}-{scheme}", dialect, is_async)
         self.scheme, self.session = scheme, session
 
+    def engine(self, url, **options):
+        from sqlalchemy import create_engine
+        from sqlalchemy.ext.asyncio import create_async_engine
+
+        url = self.scheme + (":///" if self.dialect == "sqlite" else ":") + url.partition(":")[2]
+        return (create_async_engine if self.is_async else create_engine)(url, **options)
+
     def connect(self, url, autocommit=False):
-        from sqlalchemy import NullPool, create_engine
-        from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+        from sqlalchemy.ext.asyncio import AsyncSession
         from sqlalchemy.orm import Session
+        from sqlalchemy.pool import NullPool
 
         options = {"isolation_level": "AUTOCOMMIT"} if autocommit else {}
-        rest = url.partition(":")[2]
         if self.dialect == "sqlite":
-            rest = f"///{rest}?timeout={PATIENCE_SECONDS}"
-        create = create_async_engine if self.is_async else create_engine
-        engine = create(f"{self.scheme}:{rest}", poolclass=NullPool, **options)
+            options["connect_args"] = {"timeout": PATIENCE_SECONDS}
+        engine = self.engine(url, poolclass=NullPool, future=True, **options)
         if self.session:
             return AsyncSession(engine) if self.is_async else Session(engine)
         return engine.connect()
@@ -194,6 +211,22 @@ async def add_effect(driver, connection, n):
     await resolve(driver.execute(connection, f"INSERT INTO effects VALUES ({n})"))
 
 
+def deliver_together(worker, subscriber, bodies):
+    """Delivers JSON bodies by their ids, and returns the outcome. Which ones the relay batches depends on timing."""
+    fields, answers = {"source": "app", "topic": "t", "key": None, "headers": {}}, SimpleQueue()
+    messages = [{"id": id, "body": b64encode(json.dumps(body).encode()), **fields} for id, body in bodies.items()]
+    line = {"type": "deliver", "id": 0, "subscriber": subscriber, "messages": messages}
+    worker._relay._receive(SimpleNamespace(send=answers.put), line)
+    return answers.get(timeout=PATIENCE_SECONDS)["outcome"]
+
+
+def after_commit(connection, callback):
+    if hasattr(connection, "on_commit"):
+        return connection.on_commit(callback)
+    session = getattr(connection, "sync_session", connection)
+    importlib.import_module("sqlalchemy.event").listen(session, "after_commit", lambda _: callback(), once=True)
+
+
 def plain_connection(url):
     """An autocommit connection, for setting up and checking."""
     if url.startswith("sqlite:"):
@@ -205,7 +238,6 @@ def plain_connection(url):
 
 PLAIN = [DbApi("psycopg", "postgres"), DbApi("pymysql", "mysql"), DbApi("sqlite3", "sqlite")]
 OTHERS = [
-    DbApi("psycopg-raw", "postgres"),
     DbApi("psycopg-client", "postgres"),
     DbApi("psycopg2", "postgres"),
     DbApi("pg8000", "postgres"),
@@ -214,19 +246,23 @@ OTHERS = [
     DbApi("psycopg-async", "postgres", is_async=True),
     DbApi("aiomysql", "mysql", is_async=True),
     DbApi("aiosqlite", "sqlite", is_async=True),
-    DbApi("sqlite3-autocommit-option", "sqlite"),
-    DbApi("aiosqlite-autocommit-option", "sqlite", is_async=True),
     Asyncpg("asyncpg", "postgres", is_async=True),
-    SqlAlchemy("postgresql+psycopg", "postgres"),
+    SqlAlchemy("postgresql+psycopg2" if SQLALCHEMY_1 else "postgresql+psycopg", "postgres"),
     SqlAlchemy("postgresql+psycopg2", "postgres", session=False),
     SqlAlchemy("mysql+pymysql", "mysql"),
     SqlAlchemy("sqlite", "sqlite"),
     SqlAlchemy("postgresql+asyncpg", "postgres", is_async=True),
-    SqlAlchemy("postgresql+psycopg_async", "postgres", is_async=True, session=False),
+    SqlAlchemy(
+        f"postgresql+{'asyncpg' if SQLALCHEMY_1 else 'psycopg_async'}", "postgres", is_async=True, session=False
+    ),
     SqlAlchemy("mysql+aiomysql", "mysql", is_async=True),
     SqlAlchemy("sqlite+aiosqlite", "sqlite", is_async=True),
     Django("django-postgres", "postgres"),
     Django("django-mysql", "mysql"),
     Django("django-sqlite", "sqlite"),
 ]
+if not version("psycopg").startswith("3.1."):
+    OTHERS += [DbApi("psycopg-raw", "postgres")]
+if sys.version_info >= (3, 12):
+    OTHERS += [DbApi("sqlite3-autocommit-option", "sqlite"), DbApi("aiosqlite-autocommit-option", "sqlite", True)]
 ALL = PLAIN + OTHERS if FULL else PLAIN

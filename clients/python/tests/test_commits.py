@@ -2,6 +2,7 @@
 
 import sqlite3
 from contextlib import closing, nullcontext, suppress
+from operator import attrgetter
 
 import drivers
 import psycopg
@@ -106,7 +107,7 @@ def test_a_commit_that_cannot_be_deferred_is_logged_and_loses_nothing(driver, st
     # Without a transaction, sqlite3 can raise an error of its own as it rolls back.
     with pytest.raises((ZeroDivisionError, sqlite3.OperationalError)):
         handler(driver, store, 1, commit, ZeroDivisionError, autocommit=autocommit)(*request)
-    assert "the retry will repeat" in caplog.text
+    assert "a retry would repeat" in caplog.text
     for steps in ((2, commit, 3), (4, commit, 5, "commit", 6)):
         caplog.clear()
         assert [handler(driver, store, *steps, autocommit=autocommit)(*request) for _ in range(2)] == [204, 204]
@@ -148,11 +149,35 @@ def test_a_with_block_is_deferred_and_the_connection_is_restored(driver, connect
     assert [message.topic for message in sent(store.connection)] == ["kept", "later"]
 
 
+@drivers.slow
+@only(lambda driver: driver.name == "psycopg2")
+@pytest.mark.parametrize("factory", ["extensions.connection", "extras.DictConnection"])
+def test_psycopg2s_functions_accept_the_connection_of_a_handler_that_commits(driver, store, factory):
+    import psycopg2.extras
+    from psycopg2 import extensions, sql
+
+    kind, text, seen = attrgetter(factory)(psycopg2), "é'\\\"", []
+
+    @sendoff.handler("billing", lambda: psycopg2.connect(store.url, connection_factory=kind))
+    def handle(connection, message):
+        if message.json():
+            extensions.register_type(extensions.new_type((23,), "MARKED", lambda n, _: f"#{n}"), connection)
+        with connection, connection.cursor() as cursor:
+            query = sql.SQL("SELECT {} AS {}, 1").format(sql.Literal(text), sql.Identifier(text))
+            cursor.execute(query.as_string(connection))
+            seen.append((isinstance(connection, kind), cursor.description[0].name, *cursor.fetchone()))
+            psycopg2.extras.execute_values(cursor, "INSERT INTO effects VALUES %s", [(1,)])
+        raise sendoff.Reject
+
+    assert [handle(*delivery("t", json=registers)) for registers in (True, False)] == [422, 422]
+    assert (seen, effects(store)) == ([(True, text, text, "#1"), (True, text, text, 1)], [])
+
+
 @only(lambda driver: driver.name == "psycopg")
 @modes
 def test_a_psycopg_pipeline(driver, connect, store, autocommit):
     connection, request = connect(autocommit), delivery("t")
-    connection.cursor_factory = psycopg.RawCursor
+    connection.cursor_factory = getattr(psycopg, "RawCursor", psycopg.Cursor)
 
     def deliver(sql):
         def apply(given, _):
@@ -197,3 +222,13 @@ def test_a_handler_commits_with_djangos_autocommit_setting_off(stores, dialect, 
         monkeypatch.setitem(connections[store.url].settings_dict, "AUTOCOMMIT", False)
         connections[store.url].close()
         assert (handler(driver, store, 1, "commit")(*delivery("t")), effects(store)) == (204, [1])
+
+
+@only(lambda driver: driver.name in ("psycopg2", "sqlite3"))
+def test_a_handler_that_constructs_a_cursor_and_catches_errors_loses_nothing(driver, store):
+    async def apply(connection, _):
+        with suppress(Exception):
+            type(connection.cursor())(connection).execute("INSERT INTO effects VALUES (1)")
+
+    handle = drivers.handler(driver, store.url, apply)
+    assert ([handle(*delivery("t")) for _ in range(2)], effects(store)) == ([204, 204], [1, 1])

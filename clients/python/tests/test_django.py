@@ -7,6 +7,7 @@ from importlib.resources import files
 
 import drivers
 from django.db import connections, transaction
+from django.utils import timezone, translation
 from processes import eventually, running
 
 import sendoff
@@ -78,3 +79,18 @@ def test_the_worker_replaces_a_stale_connection(new_store):
             store.query(f"SELECT pg_terminate_backend({sessions[-1]}, 60000)")
     connection.close()
     assert len(set(sessions)) == 2
+
+
+def test_a_handlers_time_zone_and_language_reach_no_other(new_store):
+    connection = drivers.Django("django", "sqlite").connect(new_store("sqlite").prepare().url)
+    worker, seen = sendoff.django.Worker(connection.alias), []
+
+    def look():
+        seen.append((timezone.get_current_timezone_name(), translation.get_language()))
+
+    worker.subscribe("s", "t", lambda *_: (look(), timezone.activate("Asia/Tokyo"), translation.activate("ja")))
+    with transaction.atomic(connection.alias):
+        sendoff.send_all(connection, [{"topic": "t"}] * 2)
+    worker.drain()
+    look()
+    assert seen == [("America/Chicago", "en-us")] * 3

@@ -1,10 +1,11 @@
 """The inbox and the handler wrapper, through each driver."""
 
 import asyncio
+import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 
 import drivers
 import pytest
@@ -12,6 +13,7 @@ from django.test import RequestFactory, override_settings
 
 import sendoff
 import sendoff.django
+from sendoff._worker.summary import summary
 from sendoff.testing import delivery
 
 
@@ -89,6 +91,52 @@ def test_a_lost_transaction_is_not_reported_as_success(driver, store, autocommit
         drivers.handler(driver, store.url, careless, autocommit)(*request)
     assert drivers.handler(driver, store.url, lambda connection, _: add_effect(driver, connection))(*request) == 204
     assert effects(store) == 1
+
+
+@pytest.mark.parametrize("driver", drivers.PLAIN[2:], ids=["sqlite3"])
+def test_only_the_commit_decides_the_answer(connection, store, caplog):
+    @contextmanager
+    def connect():
+        with suppress(KeyError):
+            yield connection
+        if effects(store):
+            raise OSError("cannot release")
+
+    with pytest.raises(KeyError):
+        sendoff.handler("billing", connect)(lambda *_: {}[0])(*delivery("t"))
+    handle = sendoff.handler("billing", connect)(lambda given, _: given.execute("INSERT INTO effects VALUES (1)"))
+    assert handle(*delivery("t")) == 204
+    assert "failed after its commit" in caplog.text and "cannot release" in caplog.text
+
+
+ASYNCHRONOUS = [one for one in drivers.ALL if one.is_async] or [drivers.DbApi("psycopg-async", "postgres", True)]
+
+
+@pytest.mark.parametrize("driver", ASYNCHRONOUS, ids=lambda driver: driver.name)
+def test_a_plain_function_must_not_drop_its_writes(driver, store):
+    def write(connection, _):
+        return driver.execute(connection, "INSERT INTO effects VALUES (1)")
+
+    async def returns_it(*given):
+        return write(*given)
+
+    for drops in (lambda *given: [write(*given)], lambda *given: write(*given) and write(*given)):
+        with pytest.raises(sendoff.InvalidInput, match="never awaited"):
+            drivers.handler(driver, store.url, drops)(*delivery("t"))
+    for apply in (write, returns_it, lambda *_: None):
+        assert drivers.handler(driver, store.url, apply)(*delivery("t")) == 204
+    assert effects(store) == 2
+
+
+def test_a_stored_error_has_no_values(driver, store):
+    store.query("CREATE TABLE IF NOT EXISTS people (name varchar(20) UNIQUE, age integer CHECK (age < 200))")
+    for rows in ("('it''s secret', 1), ('it''s secret', 2)", "('a', 'secret')", "('secret', 200)"):
+        insert = f"INSERT INTO people VALUES {rows}"
+        with pytest.raises(Exception, match="(?i)duplicate|integer|constraint") as raised:
+            drivers.handler(
+                driver, store.url, lambda given, _, sql=insert: drivers.resolve(driver.execute(given, sql))
+            )(*delivery("t"))
+        assert re.search("(?i)duplicate|integer|constraint", text := summary(raised.value)) and "secret" not in text
 
 
 def test_mysql_removes_expired_inbox_rows(stores, monkeypatch):

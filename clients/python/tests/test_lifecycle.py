@@ -62,9 +62,16 @@ asyncio.run(worker.run())
     assert sendoff.testing.sent(store.connection) == []
 
 
-def test_an_exit_without_stop_does_not_wait_for_a_handler(store):
-    text = """
-worker.subscribe("s", "t", lambda *_: (print("entered"), time.sleep(1000)))
+@pytest.mark.parametrize("hangs", [False, *[True] * drivers.FULL])
+def test_an_exit_without_stop_waits_for_a_handler_within_a_limit(store, hangs):
+    text = f"""
+import threading
+@worker.subscribe("s", "t")
+def apply(db, message):
+    print("entered")
+    threading.main_thread().join()
+    time.sleep({1000 if hangs else 0.2})
+    db.execute("INSERT INTO effects VALUES (1)")
 worker.start()
 input()
 """
@@ -72,7 +79,7 @@ input()
         assert app.stdout.readline() == "entered\n"
         [relay] = relays(app.pid)
         app.communicate("exit\n", PATIENCE_SECONDS)
-    assert (app.returncode, command_line(relay)) == (0, [])
+    assert (app.returncode, command_line(relay), store.effects()) == (0, [], [] if hangs else [1])
     assert not store.query("SELECT 1 FROM sendoff_lane WHERE owner IS NOT NULL")
 
 
@@ -138,6 +145,7 @@ worker.run()
 
 if drivers.FULL:
 
+    @drivers.with_sqlalchemy_2
     @pytest.mark.parametrize("scheme", ["postgresql+asyncpg", "mysql+aiomysql", "sqlite+aiosqlite"])
     def test_fastapi_under_uvicorn(new_store, scheme):
         store, port = new_store(scheme.partition("+")[0].replace("postgresql", "postgres")).prepare(), free_port()

@@ -31,6 +31,17 @@ class Shop:
     def serve(self):
         return running([*MANAGE, "runserver", "--noreload", str(self.port)], self.variables)
 
+    def gunicorn(self, *options, **variables):
+        command = [
+            sys.executable,
+            "-m",
+            "gunicorn",
+            "shop.wsgi",
+            "--no-control-socket",
+            f"--bind=127.0.0.1:{self.port}",
+        ]
+        return running([*command, *options], self.variables | variables, cwd=EXAMPLE)
+
     def order(self):
         """Returns once the first of the batch's orders is invoiced."""
         form = json.dumps({"address": f"{self.batches} Quay Street", "items": ["tent"] * ITEMS})
@@ -86,9 +97,7 @@ if drivers.FULL:
     @pytest.mark.parametrize("preload", [False, True], ids=["plain", "preload"])
     def test_under_gunicorn(new_store, preload):
         shop = Shop(new_store("postgres"))
-        command = [sys.executable, "-m", "gunicorn", "shop.wsgi", "--no-control-socket", "--workers=2"]
-        command += [f"--bind=127.0.0.1:{shop.port}", *["--preload"] * preload]
-        with running(command, shop.variables, cwd=EXAMPLE) as server:
+        with shop.gunicorn("--workers=2", *["--preload"] * preload) as server:
             shop.order()
             eventually(lambda: len(relays(server.pid)) == (1 if preload else 2))
             os.kill(relays(server.pid)[0], signal.SIGKILL)

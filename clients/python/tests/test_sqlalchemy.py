@@ -4,26 +4,24 @@ from contextlib import suppress
 
 import drivers
 import pytest
-from sqlalchemy import create_engine, event
+from sqlalchemy import Column, Integer, create_engine, event
 from sqlalchemy.exc import IntegrityError, PendingRollbackError
-from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scoped_session, sessionmaker
+from sqlalchemy.orm import Session, declarative_base, scoped_session, sessionmaker
 
 import sendoff
 from sendoff.testing import sent
 
-
-class Base(DeclarativeBase):
-    pass
+Base = declarative_base()
 
 
 class Order(Base):
     __tablename__ = "orders"
-    id: Mapped[int] = mapped_column(primary_key=True)
+    id = Column(Integer, primary_key=True)
 
 
 @pytest.fixture
 def sessions():
-    engine = create_engine("sqlite://")
+    engine = create_engine("sqlite://", future=True)
     with engine.begin() as connection:
         Base.metadata.create_all(connection)
         sendoff.migrate(connection)
@@ -154,3 +152,20 @@ def test_the_documented_sqlite_setting_keeps_a_savepoint_in_its_transaction(sess
             sendoff.send(session, "t")
         session.rollback()
         assert sent(session) == []
+
+
+if drivers.SQLALCHEMY_1:
+
+    @pytest.mark.parametrize("scheme", ["postgresql", "mysql", "sqlite"])
+    def test_what_commits_each_statement_needs_begin(new_store, scheme):
+        store = new_store(scheme.replace("postgresql", "postgres"))
+        engine = drivers.SqlAlchemy(scheme, store.dialect).engine(store.url)
+        with engine.connect() as connection, Session(engine, autocommit=True) as session:
+            sendoff.migrate(connection)
+            for given in (connection, session):
+                with pytest.raises(sendoff.NotInTransaction):
+                    sendoff.send(given, "lost")
+                with given.begin():
+                    sendoff.send(given, "kept")
+        engine.dispose()
+        assert [message.topic for message in sent(store.connection)] == ["kept", "kept"]

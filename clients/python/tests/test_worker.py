@@ -104,6 +104,36 @@ def test_subscribers_apply_once_in_order_and_fail_alone(driver, store, worker, c
     assert "KeyError: 3" in caplog.text
 
 
+@drivers.slow
+@among(*drivers.PLAIN)
+def test_any_text_passes_the_pipe(driver, store, worker):
+    text, seen = "a\u2028b\u2029c\U0001f600", []
+
+    @worker.subscribe("s", "t")
+    def apply(_, message):
+        seen.append((message.key, message.headers["h"], message.body))
+        raise sendoff.Reject(f"x\ud800\0y {text}")
+
+    with worker:
+        send(store, {"topic": "t", "key": text, "headers": {"h": text}, "body": bytes(range(256))})
+        [error] = eventually(lambda: quarantined(store))
+    assert seen == [(text, text, bytes(range(256)))] and "Reject: x?" in error
+
+
+@drivers.slow
+@among(*(one for one in drivers.ALL if isinstance(one, drivers.Django) or getattr(one, "session", False)))
+def test_a_failing_callback_drops_no_other_of_its_batch(driver, store, worker, caplog):
+    called = []
+
+    async def apply(connection, message):
+        drivers.after_commit(connection, lambda: called.append(2 // message.json()))
+
+    subscribe(worker, "s", "t", apply, batch_max=3)
+    wait(worker.start())
+    assert drivers.deliver_together(worker, "s", {str(n): n for n in range(3)}) == "applied"
+    assert called == [2, 1] and "failed after its commit" in caplog.text and "ended as" not in caplog.text
+
+
 @among(drivers.PLAIN[0])
 def test_a_send_wakes_the_relay(driver, store, worker, monkeypatch):
     async def apply(connection, message):
@@ -117,7 +147,7 @@ def test_a_send_wakes_the_relay(driver, store, worker, monkeypatch):
     eventually(lambda: store.effects() == [1])
 
 
-@each_driver_or(drivers.PLAIN[0])
+@among(drivers.PLAIN[0], *(one for one in drivers.ALL if one.mode == "autocommit-option"))
 def test_a_handler_that_hangs_loses_its_transaction_and_locks(driver, store, worker):
     release, resumed, hangs = threading.Event(), threading.Event(), [True]
 
@@ -317,6 +347,7 @@ def test_bad_subscriptions_are_refused():
 
 if drivers.FULL:
 
+    @drivers.with_sqlalchemy_2
     @among(drivers.PLAIN[0])
     @pytest.mark.parametrize("kind", ["psycopg", "engine", "sessionmaker", "asyncpg", "async_sessionmaker"])
     def test_handlers_take_half_of_a_pool(store, kind):

@@ -5,13 +5,14 @@ The methods are replaced on the object itself, so that helpers which reach it an
 """
 
 import inspect
-import re
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Any
 
+from . import _stand_in
 from ._drivers import Database, database, package_names, run, session_connection
 from ._errors import NotInTransaction
+from ._listeners import intercepted
 
 Step = Callable[..., Coroutine[Any, Any, Any]]
 
@@ -20,33 +21,34 @@ _SAVEPOINT = "SAVEPOINT sendoff_commit"
 _CHECK_CONSTRAINTS = ["SAVEPOINT sendoff_check", "SET CONSTRAINTS ALL IMMEDIATE", "ROLLBACK TO sendoff_check"]
 
 
-def is_proxy_refused(error: TypeError) -> bool:
-    """Whether a driver's C function, such as psycopg2's `quote_ident`, wanted the real connection."""
-    return re.search(r"argument.* must be (a connection|.*, not _Proxy)", str(error)) is not None
-
-
 @asynccontextmanager
-async def defer_commits(connection: Any, db: Database, may_proxy: bool) -> AsyncIterator[Any]:
+async def defer_commits(connection: Any, db: Database, may_stand_in: bool) -> AsyncIterator[Any]:
     """Yields the connection to give to the handler."""
     packages = package_names(db.connection)
-    needs_proxy = "sqlite3" in packages or "psycopg2" in packages
-    # asyncpg has no such methods, and its nested transactions are savepoints.
-    if "asyncpg" in packages or (needs_proxy and not may_proxy):
-        yield connection
-        return
     if "django" in packages:
         from django.db import connections
 
         # Django refuses `rollback` in an atomic block, so there is no need for a savepoint.
         with _replaced(connections[connection.alias], commit=_ignore, close=_ignore):
             yield connection
-        return
-    if needs_proxy:
-        connection = target = _Proxy(connection)
-    else:
+    elif "asyncpg" in packages:
+        # It has no such methods, and its nested transactions are savepoints.
+        yield connection
+    elif "sqlite3" not in packages and "psycopg2" not in packages:
         # SQLAlchemy's asynchronous objects call synchronous ones.
         target = getattr(db.connection, "sync_session", getattr(db.connection, "sync_connection", db.connection))
+        async with _deferring(db, target):
+            yield connection
+    elif may_stand_in:
+        with (_stand_in.for_sqlite3 if db.dialect == "sqlite" else _stand_in.for_psycopg2)(connection) as given:
+            async with _deferring(db, given):
+                yield given
+    else:
+        yield connection
 
+
+@asynccontextmanager
+async def _deferring(db: Database, target: Any) -> AsyncIterator[None]:
     async def call(step: Step) -> None:
         await (db.connection.run_sync(lambda _: run(step())) if hasattr(db.connection, "run_sync") else step())
 
@@ -54,7 +56,7 @@ async def defer_commits(connection: Any, db: Database, may_proxy: bool) -> Async
     await call(savepoint.set)
     try:
         with savepoint.methods_replaced():
-            yield connection
+            yield
         if savepoint.rolled_back and not savepoint.committed:
             raise NotInTransaction("the handler rolled back or closed, and did not commit; let errors propagate")
         await call(savepoint.finish)
@@ -102,7 +104,7 @@ class _Savepoint:
         try:
             await self.db.execute(f"RELEASE {_SAVEPOINT}")
         except Exception:
-            # On the others, a statement may have ended the transaction. `Guard` deals with that.
+            # On the others, a statement may have ended the transaction. The guard deals with that.
             if self.db.dialect == "postgres":
                 raise
         await self.db.execute(_SAVEPOINT)
@@ -112,8 +114,10 @@ class _Savepoint:
         await self.undo()
 
     async def begin(self) -> Any:
-        await self.commit()
-        return _Proxy(self.target)
+        # A connection of SQLAlchemy 1.4 has no `commit`, and its inner `begin` joins the transaction.
+        if hasattr(self.target, "commit"):
+            await self.commit()
+        return _Transaction(self)
 
     @contextmanager
     def methods_replaced(self) -> Iterator[None]:
@@ -144,14 +148,17 @@ class _SessionSavepoint(_Savepoint):
         self.target.flush()
         while (inner := self.target.get_nested_transaction()) not in (None, self.nested):
             inner.commit()
-        # `self.nested.commit()` would call the application's `after_commit` listeners too early.
-        for _, savepoint, *_ in set(self.nested._connections.values()):
-            try:
-                savepoint.commit()
-            except Exception:  # noqa: BLE001
-                # The transaction has failed or ended, which `Guard` deals with. This sends no SQL.
-                savepoint.rollback()
-        self.nested.close()
+        savepoint = self.bound.get_nested_transaction()
+        try:
+            # The application's listeners wait for the real commit.
+            with intercepted(self.target, "before_commit"), intercepted(self.target, "after_commit"):
+                self.nested.commit()
+        except Exception:
+            if savepoint is None or savepoint.is_active or self.bound.get_nested_transaction() is not savepoint:
+                raise
+            # The transaction has failed or ended, which the guard deals with. This sends no SQL.
+            savepoint.rollback()
+            self.nested.close()
 
     async def check(self) -> None:
         await session_connection(self.target)
@@ -169,8 +176,11 @@ class _SessionSavepoint(_Savepoint):
         self.target.expire_all()
         await self.set()
 
-    async def begin(self, nested: bool = False) -> Any:
-        return type(self.target).begin(self.target, nested=True) if nested else await super().begin()
+    async def begin(self, nested: bool = False, **options: Any) -> Any:
+        # SQLAlchemy 1.4 begins each flush with an option.
+        if nested or any(options.values()):
+            return type(self.target).begin(self.target, nested=nested, **options)
+        return await super().begin()
 
     @contextmanager
     def methods_replaced(self) -> Iterator[None]:
@@ -178,34 +188,20 @@ class _SessionSavepoint(_Savepoint):
             yield
 
 
-class _Proxy:
-    """Stands in for a connection whose methods cannot be replaced, and for the transaction that `begin` returns."""
+class _Transaction(_stand_in.Block):
+    """What SQLAlchemy's `begin` returns."""
 
-    def __init__(self, target: Any) -> None:
-        vars(self)["_target"] = target
+    def __init__(self, savepoint: _Savepoint) -> None:
+        self._savepoint = savepoint
 
-    @property  # type: ignore[misc]
-    def __class__(self) -> Any:
-        return self._target.__class__
+    def commit(self) -> None:
+        run(self._savepoint.commit())
+
+    def rollback(self) -> None:
+        run(self._savepoint.rollback())
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._target, name)
-
-    def __setattr__(self, name: str, value: object) -> None:
-        setattr(self._target, name, value)
-
-    def __enter__(self) -> Any:
-        return self
-
-    def __exit__(self, kind: object, *_: object) -> None:
-        if kind is not None:
-            self.rollback()
-            return
-        try:
-            self.commit()
-        except Exception:
-            self.rollback()
-            raise
+        return getattr(self._savepoint.target, name)
 
 
 async def _ignore() -> None:

@@ -13,6 +13,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppres
 from typing import Any, ClassVar, Concatenate, Literal, ParamSpec, TypeVar
 
 from ._errors import InvalidInput, NotInTransaction
+from ._listeners import intercepted
 from ._settings import settings
 
 Dialect = Literal["postgres", "mysql", "sqlite"]
@@ -22,7 +23,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 _DIALECTS: dict[str, Dialect] = {"postgresql": "postgres", "mysql": "mysql", "mariadb": "mysql", "sqlite": "sqlite"}
-_DB_API_PACKAGES: dict[str, Dialect] = {
+DB_API_PACKAGES: dict[str, Dialect] = {
     "psycopg": "postgres",
     "psycopg2": "postgres",
     "pg8000": "postgres",
@@ -90,6 +91,19 @@ class Database:
         self.connection = connection
         self.dialect = dialect
         self.writing = False
+        # Whether `transaction` has really committed. Inside a caller's transaction it may only release a savepoint.
+        self.committed = False
+        self.errors_after_commit: list[Exception] = []
+
+    @property
+    def driver(self) -> Any:
+        """The connection beneath any framework, or MySQL Connector's pool."""
+        return getattr(self.connection, "_cnx", self.connection)
+
+    @property
+    def is_released(self) -> bool:
+        """Whether the driver's connection may be in other use again."""
+        return self.committed
 
     def name(self, name: str) -> str:
         """The full name of one of Sendoff's tables or functions."""
@@ -186,13 +200,28 @@ class Database:
         explicit = await self._begin()
         try:
             yield
-            await resolve(self.execute("COMMIT") if explicit else self.connection.commit())
+            await resolve(self.execute("COMMIT") if explicit else self._commit())
+            self.committed |= explicit
         except BaseException:
             await self._before_rollback()
             # The first error says more than one about a broken connection.
             with suppress(Exception):
-                await resolve(self.execute("ROLLBACK") if explicit else self.connection.rollback())
+                await resolve(self.execute("ROLLBACK") if explicit else self._rollback())
             raise
+
+    async def _commit(self) -> None:
+        await resolve(self.connection.commit())
+        self.committed = True
+
+    async def _rollback(self) -> None:
+        await resolve(self.connection.rollback())
+
+    def _after_commit(self, callback: Callable[[], object]) -> None:
+        """A failure must not drop the later callbacks, which may belong to other messages."""
+        try:
+            callback()
+        except Exception as error:  # noqa: BLE001
+            self.errors_after_commit.append(error)
 
     async def _before_rollback(self) -> None:
         pass
@@ -248,10 +277,16 @@ class _Asyncpg(Database):
     async def transaction(self) -> AsyncIterator[None]:
         async with self.connection.transaction():
             yield
+        self.committed = not self.connection.is_in_transaction()
 
 
 class _Django(Database):
     advice = "use `with transaction.atomic()`"
+
+    @property
+    def driver(self) -> Any:
+        self.connection.ensure_connection()
+        return self.connection.connection
 
     def _placeholders(self, sql: str) -> str:
         return sql.replace("?", "%s")
@@ -259,29 +294,46 @@ class _Django(Database):
     async def in_transaction(self) -> bool:
         if self.dialect == "sqlite":
             # After some errors SQLite rolls back without Django knowing.
-            self.connection.ensure_connection()
-            return await self._driver_in_transaction(self.connection.connection)
+            return await self._driver_in_transaction(self.driver)
         return not self.connection.get_autocommit()
 
     @asynccontextmanager
     async def transaction(self) -> AsyncIterator[None]:
         from django.db.transaction import atomic
 
+        is_outermost = self.connection.get_autocommit()
         # With the setting AUTOCOMMIT off, even the outermost block is only a savepoint.
-        is_manual = not (self.connection.in_atomic_block or self.connection.get_autocommit())
+        is_manual = not (self.connection.in_atomic_block or is_outermost)
         async with super().transaction() if is_manual else nullcontext():
             with atomic(using=self.connection.alias):
+                if is_outermost:
+                    self.connection.on_commit(lambda: setattr(self, "committed", True))
                 yield
+                if is_outermost:
+                    self.connection.run_on_commit = [
+                        (savepoints, call if any(robust) else functools.partial(self._after_commit, call), *robust)
+                        for savepoints, call, *robust in self.connection.run_on_commit
+                    ]
 
 
 class _SqlAlchemy(Database):
     """`connection` is the caller's session or connection, and `bound` the connection that it uses."""
 
-    advice = "use an isolation level other than AUTOCOMMIT"
+    advice = "begin a transaction, with an isolation level other than AUTOCOMMIT"
 
     def __init__(self, connection: Any, bound: Any) -> None:
         super().__init__(connection, _dialect(bound.dialect.name))
         self.bound = bound
+        # In SQLAlchemy 1.4, these commit each statement that is outside `begin()`.
+        self._is_legacy = not hasattr(connection, "commit") or getattr(connection, "autocommit", False)
+
+    @property
+    def driver(self) -> Any:
+        return getattr(self.bound, "sync_connection", self.bound).connection.driver_connection
+
+    @property
+    def is_released(self) -> bool:
+        return self.committed or self.bound.closed
 
     @classmethod
     async def open(cls, connection: Any) -> Database:
@@ -306,6 +358,8 @@ class _SqlAlchemy(Database):
         return result.fetchall() if fetch else result.rowcount
 
     async def in_transaction(self) -> bool:
+        if self._is_legacy and not self.bound.in_transaction():
+            return False
         if not self.bound.in_transaction():
             await resolve(self.bound.begin())
         pooled = getattr(self.bound, "sync_connection", self.bound).connection
@@ -315,7 +369,28 @@ class _SqlAlchemy(Database):
         return await self._driver_in_transaction(pooled.driver_connection)
 
     async def _begin(self) -> bool:
+        self._owner = self.connection
+        if not hasattr(self.connection, "commit"):
+            self._owner = self.bound.get_transaction() or self.bound.begin()
         return False
+
+    async def _commit(self) -> None:
+        if self.connection is self.bound:
+            await resolve(self._owner.commit())
+            self.committed = True
+            return
+        session = getattr(self.connection, "sync_session", self.connection)
+
+        def after_commit(listeners: list[Any]) -> None:
+            self.committed = not self.bound.in_transaction()
+            for listener in listeners:
+                self._after_commit(functools.partial(listener, session))
+
+        with intercepted(session, "after_commit", after_commit):
+            await resolve(self.connection.commit())
+
+    async def _rollback(self) -> None:
+        await resolve(self._owner.rollback())
 
 
 async def session_connection(session: Any) -> Any:
@@ -354,11 +429,11 @@ async def database(connection: Any) -> Database:
             return await _SqlAlchemy.open(connection)
         if package == "asyncpg" and hasattr(connection, "is_in_transaction"):
             return _Asyncpg(connection, "postgres")
-        if package in _DB_API_PACKAGES and hasattr(connection, "cursor") and hasattr(connection, "commit"):
-            return (_Psycopg if package == "psycopg" else Database)(connection, _DB_API_PACKAGES[package])
+        if package in DB_API_PACKAGES and hasattr(connection, "cursor") and hasattr(connection, "commit"):
+            return (_Psycopg if package == "psycopg" else Database)(connection, DB_API_PACKAGES[package])
     raise InvalidInput(
         f"expected the connection or session of your transaction, not {type(connection).__name__}; "
-        f"Sendoff supports Django, SQLAlchemy, asyncpg and the connections of {', '.join(_DB_API_PACKAGES)}"
+        f"Sendoff supports Django, SQLAlchemy, asyncpg and the connections of {', '.join(DB_API_PACKAGES)}"
     )
 
 
@@ -369,9 +444,13 @@ async def writable(connection: Any) -> Database:
     return db
 
 
-def check_synchronous(connection: object) -> None:
+def is_asynchronous(connection: object) -> bool:
     is_asyncpg = hasattr(connection, "is_in_transaction")
-    if is_asyncpg or inspect.iscoroutinefunction(getattr(connection, "commit", None)):
+    return is_asyncpg or inspect.iscoroutinefunction(getattr(connection, "commit", None))
+
+
+def check_synchronous(connection: object) -> None:
+    if is_asynchronous(connection):
         raise InvalidInput("the connection is asynchronous; use the functions of sendoff.aio and await them")
 
 

@@ -5,10 +5,10 @@ import logging
 from collections.abc import Callable, Coroutine
 from typing import Any
 
+from ._calls import Apply, AsyncApply
 from ._drivers import run
 from ._errors import InvalidDelivery, InvalidInput, Reject
-from ._guard import Enter
-from ._once import Apply, AsyncApply, Attempt, Consumer, entering, entering_async
+from ._once import Attempt, Consumer, Enter, entering, entering_async
 from ._webhook import RequestHeaders, Secrets, parse_secrets, verify
 
 Handler = Callable[[RequestHeaders, bytes], int]

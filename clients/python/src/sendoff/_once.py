@@ -3,21 +3,22 @@
 import inspect
 import logging
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from typing import Any
 
 from . import _values
-from ._commits import defer_commits, is_proxy_refused
+from ._calls import Apply, call, check_runs
+from ._commits import defer_commits
 from ._drivers import Database, check_synchronous, database, resolve
 from ._errors import InvalidInput
-from ._guard import Enter, Guard
+from ._guard import guard
+from ._inbox import admit
 from ._message import Message
+from ._stand_in import Bypassed
 
-Apply = Callable[[Any, Message], object]
-AsyncApply = Callable[[Any, Message], Awaitable[object]]
+Enter = Callable[[AsyncExitStack], Awaitable[Any]]
 
 _log = logging.getLogger("sendoff")
-_NO_GENERATOR = "the handler must not be a generator, because its body would never run"
 
 
 def entering(connect: Callable[[], Any], instead: str) -> Enter:
@@ -54,44 +55,55 @@ class Attempt:
     def calling(self) -> None:
         """Runs before each call of the handler."""
 
+    def failed_after_commit(self, consumer: str, first: Message, error: BaseException) -> None:
+        _log.error(
+            "consumer %s: a delivery that begins with message %r from %r is applied, but failed after its commit; "
+            "that part does not run again",
+            *(consumer, first.id, first.source),
+            exc_info=error,
+        )
+
 
 class Consumer:
     """A handler, and its name in the inbox."""
 
     def __init__(self, name: str, apply: Apply) -> None:
         self.name = _values.name("consumer", name)
-        if inspect.isgeneratorfunction(apply) or inspect.isasyncgenfunction(apply):
-            raise InvalidInput(_NO_GENERATOR)
-        self._apply = apply
-        self._may_proxy = True
+        self._apply = check_runs(apply)
+        self._may_stand_in = True
 
     async def apply_once(self, enter: Enter, messages: Sequence[Message], attempt: Attempt) -> None:
-        try:
+        with suppress(Bypassed):
             return await self._try(enter, messages, attempt)
-        except TypeError as error:
-            if not is_proxy_refused(error):
-                raise
         _log.warning("consumer %s needs the real connection; its handler runs again, and must not commit", self.name)
-        self._may_proxy = False
+        self._may_stand_in = False
         await self._try(enter, messages, attempt)
 
     async def _try(self, enter: Enter, messages: Sequence[Message], attempt: Attempt) -> None:
-        guards = [Guard(self.name, message) for message in messages]
+        db = None
         try:
-            async with AsyncExitStack() as stack:
+            async with _Stack() as stack:
                 connection = await enter(stack)
                 db = await database(connection)
-                await stack.enter_async_context(attempt.transaction(db))
-                for message, guard in zip(messages, guards, strict=True):
-                    if not await guard.admit(db):
-                        continue
-                    async with guard.watch(db), defer_commits(connection, db, self._may_proxy) as given:
-                        attempt.calling()
-                        result = await resolve(self._apply(given, message))
-                        # A decorator can hide a generator function.
-                        if inspect.isgenerator(result) or inspect.isasyncgen(result):
-                            raise InvalidInput(_NO_GENERATOR)
-        except BaseException:
-            for guard in guards:
-                await guard.allow_retry(enter)
-            raise
+                async with attempt.transaction(db):
+                    for message in messages:
+                        await self._apply_if_new(connection, db, message, attempt)
+        except Exception as error:
+            if db is None or not db.committed:
+                raise
+            db.errors_after_commit.append(error)
+        for late in db.errors_after_commit:
+            attempt.failed_after_commit(self.name, messages[0], late)
+
+    async def _apply_if_new(self, connection: Any, db: Database, message: Message, attempt: Attempt) -> None:
+        if await admit(db.connection, self.name, message.source, message.id):
+            async with guard(db, self.name, message), defer_commits(connection, db, self._may_stand_in) as given:
+                attempt.calling()
+                await call(self._apply, given, message)
+
+
+class _Stack(AsyncExitStack):
+    """The application's context manager must not swallow a failure."""
+
+    async def __aexit__(self, *details: object) -> None:
+        await super().__aexit__(*details)  # type: ignore[arg-type]

@@ -1,7 +1,6 @@
 """The worker for asynchronous connections."""
 
 import asyncio
-import signal
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
@@ -10,13 +9,11 @@ from .._once import entering_async
 from . import binary
 from .base import STOP_TIMEOUT, BaseWorker
 from .drain import drain
+from .signals import on_signal
 from .tasks import Tasks
 
 if TYPE_CHECKING:
     from typing_extensions import Self
-
-
-_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 
 class Worker(BaseWorker):
@@ -25,7 +22,7 @@ class Worker(BaseWorker):
     _stopped: asyncio.Event | None = None
 
     async def start(self) -> None:
-        """Returns once the subscribers are registered."""
+        """Returns once the subscribers are registered, or after 10 s if the database is unreachable."""
         program = await asyncio.to_thread(binary.find, self.binary)
         self._check_stopped()
         limits = self._limits()
@@ -58,21 +55,10 @@ class Worker(BaseWorker):
         self._check_stopped()
         loop = asyncio.get_running_loop()
         stopped = self._stopped = asyncio.Event()
-
-        def release() -> None:
-            # A second signal acts as usual.
-            for number in _SIGNALS:
-                loop.remove_signal_handler(number)
-            stopped.set()
-
-        try:
-            # Deliveries can begin before `start` returns.
-            for number in _SIGNALS:
-                loop.add_signal_handler(number, release)
+        # Deliveries can begin before `start` returns.
+        with on_signal(lambda: loop.call_soon_threadsafe(stopped.set)):
             async with self:
                 await stopped.wait()
-        finally:
-            release()
 
     async def drain(self, connection: Any, /, *, advance: timedelta | None = None) -> int:
         """The asynchronous version of `sendoff.Worker.drain`."""

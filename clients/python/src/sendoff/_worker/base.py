@@ -6,18 +6,19 @@ from collections.abc import Callable, Iterable
 from datetime import timedelta
 from typing import Any, TypeVar, overload
 
+from .._calls import Apply, check_runs
 from .._errors import InvalidInput, SendoffError
-from .._once import Apply
 from .._settings import settings
 from . import binary as _binary
 from . import pools
 from .delivery import Delivery
-from .relay import START_SECONDS_MAX, Relay
+from .relay import Relay
 from .subscriber import Subscriber
 
 Function = TypeVar("Function", bound=Apply)
 
 STOP_TIMEOUT = timedelta(seconds=30)
+_TASKS_SECONDS_MAX = 30
 _HANDLER_TIMEOUT = timedelta(seconds=60)
 
 
@@ -89,15 +90,17 @@ class BaseWorker:
                 raise InvalidInput("the worker is running; subscribe before you start it")
             if any(other.name == name for other in self._subscribers):
                 raise InvalidInput(f"there is already a subscriber named {name}")
-            self._check_handler(handler)
-            self._subscribers.append(Subscriber(name, topics, handler, attempts_max, timeout, batch_max))
+            apply = self._adopt(handler)
+            self._subscribers.append(Subscriber(name, topics, apply, attempts_max, timeout, batch_max))
             return handler
 
         return add if handler is None else add(handler)
 
-    def _check_handler(self, handler: Apply) -> None:
+    def _adopt(self, handler: Apply) -> Apply:
+        """Checks a handler, and returns what to call."""
         if not callable(handler):
             raise InvalidInput(f"the handler must be a function, not {type(handler).__name__}")
+        return check_runs(handler)
 
     def _default_store(self) -> str | None:
         return None
@@ -130,10 +133,10 @@ class BaseWorker:
         command = [_binary.find(self.binary), "worker", "--run-tasks"]
         try:
             subprocess.check_output(
-                command, stdin=subprocess.DEVNULL, env=self._environment(store), timeout=START_SECONDS_MAX
+                command, stdin=subprocess.DEVNULL, env=self._environment(store), timeout=_TASKS_SECONDS_MAX
             )
         except subprocess.TimeoutExpired:
-            raise SendoffError(f"barrier commands were not applied within {START_SECONDS_MAX} s", "relay") from None
+            raise SendoffError(f"barrier commands were not applied within {_TASKS_SECONDS_MAX} s", "relay") from None
         except subprocess.CalledProcessError as failure:
             lines = [json.loads(line) for line in failure.output.splitlines() if line.startswith(b"{")]
             reason = next((line["error"] for line in lines if line.get("type") == "error"), "see standard error")

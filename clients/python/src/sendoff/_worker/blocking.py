@@ -2,23 +2,26 @@
 
 import atexit
 import inspect
-import os
 import queue
-import signal
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 from .. import _values
+from .._calls import Apply
 from .._drivers import check_synchronous, run
 from .._errors import InvalidInput
-from .._once import Apply, entering
+from .._once import entering
 from . import binary
 from .base import STOP_TIMEOUT, BaseWorker
 from .drain import drain
+from .signals import on_signal
 from .threads import Threads
 
 if TYPE_CHECKING:
     from typing_extensions import Self
+
+# gunicorn and Kubernetes kill a process 30 s after asking it to stop.
+_EXIT_TIMEOUT = timedelta(seconds=25)
 
 
 class Worker(BaseWorker):
@@ -27,7 +30,7 @@ class Worker(BaseWorker):
     _stopped: queue.SimpleQueue[None] | None = None
 
     def start(self) -> None:
-        """Returns once the subscribers are registered."""
+        """Returns once the subscribers are registered, or after 10 s if the database is unreachable."""
         self._check_stopped()
         limits, program = self._limits(), binary.find(self.binary)
         shortest_timeout = min((subscriber.timeout for subscriber in self._subscribers), default=60)
@@ -38,7 +41,7 @@ class Worker(BaseWorker):
         except BaseException:
             self.stop(timedelta(0))
             raise
-        atexit.register(self.stop, timedelta(0))
+        atexit.register(self.stop, _EXIT_TIMEOUT)
 
     def stop(self, timeout: timedelta = STOP_TIMEOUT) -> None:
         """Waits so long for running handlers, and then rolls them back. Their messages are delivered again."""
@@ -58,30 +61,11 @@ class Worker(BaseWorker):
     def run(self) -> None:
         """Starts the worker, and stops it at SIGINT or SIGTERM. Call it from the main thread."""
         self._check_stopped()
-        pid = os.getpid()
         # Unlike an event, this queue may be used in a signal handler.
         stopped = self._stopped = queue.SimpleQueue[None]()
-
-        def on_signal(number: int, _: object) -> None:
-            # A second signal acts as usual, and so does the first in a process that a handler has forked.
-            restore()
-            if os.getpid() != pid:
-                signal.raise_signal(number)
-            stopped.put(None)
-
-        def restore() -> None:
-            for number, handler in before.items():
-                signal.signal(number, handler)
-
-        before = {number: signal.getsignal(number) or signal.SIG_DFL for number in (signal.SIGINT, signal.SIGTERM)}
-        try:
-            # Deliveries can begin before `start` returns.
-            for number in before:
-                signal.signal(number, on_signal)
-            with self:
-                stopped.get()
-        finally:
-            restore()
+        # Deliveries can begin before `start` returns.
+        with on_signal(lambda: stopped.put(None)), self:
+            stopped.get()
 
     def drain(self, connection: Any, /, *, advance: timedelta | None = None) -> int:
         """For tests: runs the subscribers on this connection until no due message is left for them, without a relay.
@@ -98,10 +82,10 @@ class Worker(BaseWorker):
     def __exit__(self, *_: object) -> None:
         self.stop()
 
-    def _check_handler(self, handler: Apply) -> None:
-        super()._check_handler(handler)
+    def _adopt(self, handler: Apply) -> Apply:
         if inspect.iscoroutinefunction(handler):
             raise InvalidInput("the handler is asynchronous; use sendoff.aio.Worker")
+        return super()._adopt(handler)
 
     def _clean_up(self) -> None:
         """Runs on each of the worker's threads before it ends."""

@@ -10,25 +10,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
+from . import forks
+
 GRACE_SECONDS = 10
-
-_pipes: set[Any] = set()
-# A fork must not come between the creation of a pipe and its entry in `_pipes`.
-_forking = threading.RLock()
-
-
-def _after_fork() -> None:
-    # The relay would not see its input close while a forked process has it open.
-    while _pipes:
-        _pipes.pop().close()
-    global _forking
-    _forking = threading.RLock()
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(
-        before=lambda: _forking.acquire(), after_in_parent=lambda: _forking.release(), after_in_child=_after_fork
-    )
 
 
 class Child:
@@ -36,12 +20,12 @@ class Child:
 
     def __init__(self, command: Sequence[str], environment: Mapping[str, str]) -> None:
         pipe = subprocess.PIPE
-        with _forking:
+        with forks.lock:
             # Without buffers there are no locks, which a forked process could inherit in a locked state.
             self.process = subprocess.Popen(
                 command, bufsize=0, stdin=pipe, stdout=pipe, env=environment, start_new_session=True
             )
-            _pipes.update((self.process.stdin, self.process.stdout))
+            forks.pipes.update((self.process.stdin, self.process.stdout))
         os.set_blocking(self.process.stdin.fileno(), False)
         self._writing = threading.Lock()
         self._hinted_at = 0.0
@@ -79,9 +63,9 @@ class Child:
 
     def end(self) -> int:
         """Closes the relay's input, and returns its exit status."""
-        with self._writing, _forking:
+        with self._writing, forks.lock:
             self.process.stdin.close()
-            _pipes.discard(self.process.stdin)
+            forks.pipes.discard(self.process.stdin)
         try:
             return int(self.process.wait(GRACE_SECONDS))
         except subprocess.TimeoutExpired:
@@ -89,6 +73,6 @@ class Child:
             return int(self.process.wait())
 
     def close_output(self) -> None:
-        with _forking:
+        with forks.lock:
             self.process.stdout.close()
-            _pipes.discard(self.process.stdout)
+            forks.pipes.discard(self.process.stdout)

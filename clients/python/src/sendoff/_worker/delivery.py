@@ -6,17 +6,18 @@ import time
 import traceback
 from base64 import b64decode
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
+from contextlib import asynccontextmanager
 from types import FrameType
 from typing import Any
 
 from .._drivers import Database, database
 from .._errors import Reject
-from .._guard import Enter
 from .._message import Message
-from .._once import Attempt
-from .pools import Limits
+from .._once import Attempt, Enter
+from .pools import ABANDONED_MAX, Limits
+from .session import Session
 from .subscriber import Subscriber
+from .summary import TEXT_MAX, summary
 
 Frames = Iterable[tuple[FrameType, int]]
 
@@ -24,7 +25,6 @@ _log = logging.getLogger("sendoff")
 
 # The relay waits 30 s beyond the timeout.
 _COMMIT_SECONDS = 10
-_TEXT_MAX = 1024
 _HANGS_PER_MESSAGE = 2
 
 
@@ -36,7 +36,8 @@ class Delivery(Attempt):
         self.deadline = time.monotonic() + subscriber.timeout
         # Once this is set, the transaction cannot begin to commit.
         self.abandoned = False
-        self.watch: Callable[[Database], AbstractAsyncContextManager[None]] = lambda _: nullcontext()
+        self.session = Session()
+        self._db: Database | None = None
         self._id = line["id"]
         self._messages = [
             Message(one["id"], one["source"], one["topic"], one["key"], one["headers"], b64decode(one["body"]))
@@ -50,11 +51,13 @@ class Delivery(Attempt):
 
     def is_refused(self, running: Collection["Delivery"], limits: Limits) -> bool:
         """Answers if too many handlers hang. One message leaves room for others, and so does one subscriber."""
-        own = [other for other in running if other.abandoned and other.subscriber is self.subscriber]
+        hanging = [other for other in running if other.abandoned]
+        spare = limits.abandoned if any(other.session.keeps_place for other in hanging) else ABANDONED_MAX
+        own = [other for other in hanging if other.subscriber is self.subscriber]
         repeats = sum(message in other._messages for other in own for message in self._messages)
-        if repeats >= _HANGS_PER_MESSAGE or (repeats and len(own) >= limits.abandoned):
+        if repeats >= _HANGS_PER_MESSAGE or (repeats and len(own) >= spare):
             self._failure, reason = "failed", "an earlier attempt has timed out and not returned"
-        elif len(own) > limits.abandoned or len(running) >= limits.concurrency + limits.abandoned:
+        elif len(own) > spare or len(running) >= limits.concurrency + spare:
             reason = "too many handlers have timed out and not returned; restart the process"
         else:
             return False
@@ -70,14 +73,17 @@ class Delivery(Attempt):
 
     @asynccontextmanager
     async def transaction(self, db: Database) -> AsyncIterator[None]:
+        self._db = db
         try:
-            async with db.transaction(), self.watch(db):
+            with self.session.held(db):
                 self._check()
-                yield
-                with self._lock:
+                async with db.transaction(), self.session.limited(db, self.subscriber.timeout):
                     self._check()
-                    # A commit cannot be called back, so wait for its outcome.
-                    self.deadline += _COMMIT_SECONDS
+                    yield
+                    with self._lock:
+                        self._check()
+                        # A commit cannot be called back, so wait for its outcome.
+                        self.deadline += _COMMIT_SECONDS
         except Exception:
             if self._failure == "failed" and not self.abandoned and await _is_disconnected(db):
                 self._failure = "disconnected"
@@ -97,7 +103,22 @@ class Delivery(Attempt):
             if self.abandoned or self._answered or time.monotonic() < self.deadline:
                 return False
             self.abandoned = True
+        self.session.cut()
         self._answer(TimeoutError(f"the delivery did not finish within {self.subscriber.timeout:g} s"), frames)
+        return True
+
+    def abandon(self) -> bool:
+        """Gives up without an answer, because the worker stops. Returns false if it has already timed out."""
+        with self._lock:
+            if self.abandoned:
+                return False
+            self.abandoned = True
+        self.session.cut()
+        first = self._messages[0]
+        _log.warning(
+            "subscriber %s: the worker stops, and abandons a delivery that begins with message %r from %r",
+            *(self.subscriber.name, first.id, first.source),
+        )
         return True
 
     def finish(self, error: BaseException | None) -> None:
@@ -109,6 +130,10 @@ class Delivery(Attempt):
             if self._answered:
                 return
             self._answered = True
+        if error is not None and self._db is not None and self._db.committed:
+            # A callback has hung, or raised something such as SystemExit.
+            self.failed_after_commit(self.subscriber.name, self._messages[0], error)
+            error = None
         if error is None:
             self._send({"type": "result", "id": self._id, "outcome": "applied"})
             return
@@ -121,7 +146,7 @@ class Delivery(Attempt):
             *(self.subscriber.name, first.id, first.source, outcome),
             exc_info=error,
         )
-        details = {"error": summary(error), "stack": stack[:_TEXT_MAX]}
+        details = {"error": summary(error), "stack": stack[:TEXT_MAX]}
         self._send({"type": "result", "id": self._id, "outcome": outcome, **details})
 
 
@@ -136,11 +161,3 @@ async def _is_disconnected(db: Database) -> bool:
     except Exception:  # noqa: BLE001
         return True
     return False
-
-
-def summary(error: BaseException) -> str:
-    """Only the first line: drivers put a statement's parameters on later ones."""
-    # There may be no text, or `__str__` may fail.
-    with suppress(Exception):
-        return f"{type(error).__name__}: {str(error).lstrip().splitlines()[0]}"[:_TEXT_MAX]
-    return type(error).__name__

@@ -62,6 +62,9 @@ class _Drain(Attempt):
     def calling(self) -> None:
         self.calls += 1
 
+    def failed_after_commit(self, consumer: str, first: Message, error: BaseException) -> None:
+        raise error
+
     @asynccontextmanager
     async def _step(self) -> AsyncIterator[Database]:
         db = await database(self._connection)

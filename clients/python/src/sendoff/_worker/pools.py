@@ -8,13 +8,14 @@ from .._errors import InvalidInput
 
 _CONCURRENCY_DEFAULT_MAX = 8
 _CONCURRENCY_WITHOUT_POOL = 4
-_ABANDONED_MAX = 8
+ABANDONED_MAX = 8
 
 
 class Limits(NamedTuple):
     concurrency: int
-    # Handlers that timed out and have not returned. Each keeps its place in the pool.
+    # Handlers that timed out and have not returned, if each keeps its place in the pool.
     abandoned: int
+    is_sqlite: bool
 
 
 def connector(connect: Any) -> Callable[[], Any]:
@@ -52,5 +53,5 @@ def limits(concurrency: int | None, pool_size: int | None, is_sqlite: bool) -> L
                 f"the concurrency is {concurrency}, but must be below the pool's size of {pool_size}, "
                 "or handlers could take every connection"
             )
-    spare = pool_size - concurrency - 1 if pool_size else _ABANDONED_MAX
-    return Limits(concurrency, max(1, min(spare, _ABANDONED_MAX)))
+    spare = pool_size - concurrency - 1 if pool_size else ABANDONED_MAX
+    return Limits(concurrency, max(1, min(spare, ABANDONED_MAX)), is_sqlite)

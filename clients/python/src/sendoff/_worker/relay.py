@@ -3,7 +3,6 @@
 import atexit
 import logging
 import os
-import queue
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -12,13 +11,15 @@ from typing import Any
 
 from .. import _hints
 from .._errors import SendoffError
+from . import forks
 from .child import GRACE_SECONDS, Child
 from .delivery import Delivery
 from .subscriber import Subscriber
 
 _log = logging.getLogger("sendoff")
 
-START_SECONDS_MAX = 30
+# gunicorn kills a process that takes 30 s to boot.
+_START_SECONDS_MAX = 10
 _RESTART_SECONDS_FIRST = 0.2
 _RESTART_SECONDS_MAX = 10
 
@@ -43,9 +44,11 @@ class Relay:
         self._child: Child | None = None
         self._spawning = threading.Lock()
         self._stopping = threading.Event()
-        self._was_ready = False
-        # Gets None when the first relay is ready, or else the reason why not.
-        self._started: queue.SimpleQueue[str | None] = queue.SimpleQueue()
+        # From then on, a relay that ends is replaced.
+        self._has_started = False
+        # Set when the first relay is ready or has failed.
+        self._settled = threading.Event()
+        self._failure: str | None = None
         self._thread = threading.Thread(target=self._supervise, name="sendoff-relay", daemon=True)
 
     @property
@@ -54,15 +57,17 @@ class Relay:
         return self._pid != os.getpid()
 
     def start(self) -> None:
+        forks.has_worker = True
         self._thread.start()
         # Without `stop`, the relay would take the application's exit for a crash.
         atexit.register(self.stop)
-        try:
-            failure = self._started.get(timeout=START_SECONDS_MAX)
-        except queue.Empty:
-            failure = f"it was not ready after {START_SECONDS_MAX} s; is the database reachable?"
-        if failure is not None:
+        is_settled = self._settled.wait(_START_SECONDS_MAX)
+        with self._spawning:
+            self._has_started = self._failure is None
+        if (failure := self._failure) is not None:
             raise SendoffError(f"the relay did not start: {failure}", "relay")
+        if not is_settled:
+            _log.warning("the worker is not ready, and keeps trying in the background; is the database reachable?")
 
     def finish(self, seconds: float) -> None:
         """Asks for no more deliveries, and waits so long for the answers to running ones."""
@@ -92,9 +97,12 @@ class Relay:
                 failure = self._run()
             except Exception as error:  # noqa: BLE001
                 failure = f"{type(error).__name__}: {error}"
-            if not self._was_ready or self._stopping.is_set():
-                self._started.put(failure)
-                return
+            with self._spawning:
+                if not self._has_started:
+                    self._failure = failure
+                    self._settled.set()
+                if not self._has_started or self._stopping.is_set():
+                    return
             if time.monotonic() - began > _RESTART_SECONDS_MAX:
                 delay = _RESTART_SECONDS_FIRST
             _log.error("the relay ended (%s); starting another in %.1f s", failure, delay)
@@ -123,9 +131,9 @@ class Relay:
         match line.get("type"):
             case "deliver":
                 self._deliver(Delivery(self._subscribers[line["subscriber"]], line, child.send))
-            case "ready" if not self._was_ready:
-                self._was_ready = True
-                self._started.put(None)
+            case "ready":
+                self._has_started = True
+                self._settled.set()
             case "error":
                 return str(line["error"])
         return None

@@ -5,8 +5,9 @@ from collections.abc import Iterable
 from datetime import timedelta
 
 from .. import _values
+from .._calls import Apply
 from .._errors import InvalidInput
-from .._once import Apply, Consumer
+from .._once import Consumer
 
 _WILDCARDS = {"*": r"[^.]*", ">": r".*"}
 

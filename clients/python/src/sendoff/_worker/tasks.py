@@ -3,9 +3,10 @@
 import asyncio
 import time
 
-from .._guard import Enter
+from .._once import Enter
 from .delivery import Delivery
 from .pools import Limits
+from .session import END_SECONDS_MAX
 
 
 class Tasks:
@@ -15,6 +16,7 @@ class Tasks:
         self._loop = asyncio.get_running_loop()
         self._tasks: dict[Delivery, asyncio.Task[None]] = {}
         self._timers: dict[Delivery, asyncio.TimerHandle] = {}
+        self._enders: set[asyncio.Task[None]] = set()
         self._closed = False
 
     def deliver(self, delivery: Delivery) -> None:
@@ -24,12 +26,18 @@ class Tasks:
     async def close(self) -> None:
         """Abandons the handlers that are still running, and gives them a moment to roll back."""
         self._closed = True
-        for delivery, task in self._tasks.items():
-            if not delivery.abandoned:
-                delivery.abandoned = True
-                task.cancel()
-        if self._tasks:
-            await asyncio.wait(self._tasks.values(), timeout=1)
+        for delivery in self._tasks:
+            if delivery.abandon():
+                self._end(delivery)
+        if tasks := [*self._tasks.values(), *self._enders]:
+            await asyncio.wait(tasks, timeout=1)
+
+    def _end(self, delivery: Delivery) -> None:
+        # A handler may ignore the cancellation.
+        self._enders.add(ender := self._loop.create_task(delivery.session.end(self._enter)))
+        ender.add_done_callback(self._enders.discard)
+        self._loop.call_later(END_SECONDS_MAX, ender.cancel)
+        self._tasks[delivery].cancel()
 
     def _begin(self, delivery: Delivery) -> None:
         if not (self._closed or delivery.is_refused(self._tasks, self._limits)):
@@ -45,6 +53,6 @@ class Tasks:
 
     def _watch(self, delivery: Delivery) -> None:
         if delivery.expire():
-            self._tasks[delivery].cancel()
+            self._end(delivery)
         elif not delivery.abandoned:
             self._timers[delivery] = self._loop.call_later(delivery.deadline - time.monotonic(), self._watch, delivery)

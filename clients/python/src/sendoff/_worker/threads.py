@@ -1,26 +1,24 @@
 """Runs deliveries on threads. They are daemons, so that a handler that hangs cannot keep the application alive."""
 
-import logging
 import queue
 import sys
 import threading
 import time
 import traceback
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from contextlib import nullcontext, suppress
+from dataclasses import dataclass
 
 from .._drivers import run
-from .._guard import Enter
-from .delivery import Delivery, summary
+from .._once import Enter
+from . import forks
+from .delivery import Delivery
 from .pools import Limits
-from .session import Session
-
-_log = logging.getLogger("sendoff")
+from .session import END_SECONDS_MAX
 
 
 @dataclass
 class _Job:
-    session: Session = field(default_factory=Session)
     thread_id: int = 0
     ender: threading.Thread | None = None
 
@@ -46,7 +44,6 @@ class Threads:
             if len(self._threads) <= len(self._jobs):
                 self._threads.append(self._spawn(self._work))
             job = self._jobs[delivery] = _Job()
-            delivery.watch = job.session.watch
             self._queue.put((delivery, job))
 
     def close(self) -> None:
@@ -54,9 +51,8 @@ class Threads:
         with self._lock:
             self._closed.set()
             for delivery, job in self._jobs.items():
-                if not delivery.abandoned:
-                    delivery.abandoned = True
-                    self._end(job)
+                if delivery.abandon():
+                    self._end(delivery, job)
             busy = {job.thread_id for job in self._jobs.values()}
             enders = [job.ender for job in self._jobs.values() if job.ender]
         for _ in self._threads:
@@ -80,7 +76,8 @@ class Threads:
         while taken := self._queue.get():
             delivery, job = taken
             job.thread_id = threading.get_ident()
-            error = run(delivery.apply(self._enter))
+            with forks.delayed() if self._limits.is_sqlite else nullcontext():
+                error = run(delivery.apply(self._enter))
             with self._lock:
                 ender = job.ender
                 if ender is None:
@@ -88,7 +85,7 @@ class Threads:
                     del self._jobs[delivery]
             delivery.finish(error)
             if ender is not None:
-                ender.join()
+                ender.join(END_SECONDS_MAX)
                 with self._lock:
                     del self._jobs[delivery]
 
@@ -100,16 +97,11 @@ class Threads:
                 for delivery, job in self._jobs.items():
                     frame = sys._current_frames().get(job.thread_id)
                     if delivery.expire(traceback.walk_stack(frame) if frame else ()):
-                        self._end(job)
+                        self._end(delivery, job)
                 left = [delivery.deadline - time.monotonic() for delivery in self._jobs if not delivery.abandoned]
             wait = min([self._shortest_timeout, *left])
 
-    def _end(self, job: _Job) -> None:
-        def end() -> None:
-            try:
-                run(job.session.end(self._enter))
-            except Exception as error:  # noqa: BLE001
-                _log.error("an abandoned handler cannot commit, but keeps its locks for now: %s", summary(error))
-
-        # Waiting for a connection must not delay other timeouts.
-        job.ender = self._spawn(end)
+    def _end(self, delivery: Delivery, job: _Job) -> None:
+        # Connecting must not delay other timeouts. Python 3.12 starts no thread during its exit.
+        with suppress(RuntimeError):
+            job.ender = self._spawn(lambda: run(delivery.session.end(self._enter)))

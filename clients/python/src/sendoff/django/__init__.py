@@ -4,13 +4,13 @@ from collections.abc import Callable
 from contextlib import nullcontext
 
 from django.core.exceptions import RequestDataTooBig
-from django.db import DEFAULT_DB_ALIAS, connections
+from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.http import HttpRequest, HttpResponse, HttpResponseNotAllowed
 
 from .. import _handler
-from .._once import Apply
+from .._calls import Apply
 from .._webhook import Secrets
-from ._worker import Worker
+from ._worker import Worker, locale_restored
 
 __all__ = ["Worker", "handler", "worker"]
 
@@ -33,11 +33,14 @@ def handler(consumer: str, *, using: str = DEFAULT_DB_ALIAS, secrets: Secrets | 
             except RequestDataTooBig:
                 # Django's own 400 would have the sender retry forever.
                 return HttpResponse(status=413)
-            status, reason = respond(request.headers, body)
+            with locale_restored():
+                status, reason = respond(request.headers, body)
             return HttpResponse(reason.encode(errors="replace"), "text/plain; charset=utf-8", status)
 
         # The signature authenticates the request.
         vars(view).update(csrf_exempt=True, login_required=False)
+        # With ATOMIC_REQUESTS, the commit and its callbacks would follow the answer.
+        transaction.non_atomic_requests(using)(view)
         return view
 
     return wrap

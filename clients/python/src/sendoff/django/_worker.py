@@ -7,9 +7,12 @@ from typing import Any
 from urllib.parse import quote, urlencode
 
 from django.db import DEFAULT_DB_ALIAS, close_old_connections, connections, reset_queries
+from django.utils import timezone, translation
 from django.utils.module_loading import autodiscover_modules
 
+from .._calls import Apply
 from .._errors import InvalidInput, SendoffError
+from .._message import Message
 from .._worker import blocking
 
 # The OPTIONS that say where and how to connect. The others are for the driver or for Django.
@@ -36,7 +39,19 @@ class Worker(blocking.Worker):
 
     def drain(self, connection: Any = None, /, *, advance: timedelta | None = None) -> int:
         autodiscover_modules("subscribers")
-        return super().drain(connections[self.using] if connection is None else connection, advance=advance)
+        with locale_restored():
+            return super().drain(connections[self.using] if connection is None else connection, advance=advance)
+
+    def _adopt(self, handler: Apply) -> Apply:
+        checked = super()._adopt(handler)
+
+        def apply(connection: Any, message: Message) -> object:
+            # An earlier handler may have activated others. They stay active for its `on_commit` callbacks.
+            timezone.deactivate()
+            translation.deactivate()
+            return checked(connection, message)
+
+        return apply
 
     @contextmanager
     def _connection(self) -> Iterator[Any]:
@@ -79,6 +94,23 @@ class Worker(blocking.Worker):
         address = (f"[{host}]" if ":" in host else host or "localhost") + (f":{port}" if port else "")
         authority = f"{login}@{address}" if login else address if host else ""
         return _url(f"mysql://{authority}", database["NAME"], query)
+
+
+@contextmanager
+def locale_restored() -> Iterator[None]:
+    zone, language = timezone.get_current_timezone(), translation.get_language()
+    try:
+        yield
+    finally:
+        # Activating the defaults would hide later changes of the settings.
+        timezone.deactivate()
+        translation.deactivate()
+        if timezone.get_current_timezone() != zone:
+            timezone.activate(zone)
+        if language is None:
+            translation.deactivate_all()
+        elif translation.get_language() != language:
+            translation.activate(language)
 
 
 def _url(start: str, name: str, query: dict[str, Any]) -> str:
