@@ -46,8 +46,20 @@ pub(super) fn invalid(why: impl Into<String>) -> Error {
     Error::invalid("reading a Kafka Connect configuration", why)
 }
 
+/// These are the parsers' own limits.
+pub(super) const TOO_DEEP: &str = "it is nested too deeply: JSON can have 127 levels, and YAML 128";
+
+/// Neither parser has a code for this error.
+pub(super) fn is_too_deep(error: &impl ToString) -> bool {
+    error.to_string().starts_with("recursion limit exceeded")
+}
+
+pub(super) fn invalid_json(error: &serde_json::Error) -> String {
+    if is_too_deep(error) { TOO_DEEP.to_owned() } else { format!("invalid JSON: {error}") }
+}
+
 fn json(text: &str) -> Result<BTreeMap<String, String>, String> {
-    let root: Value = serde_json::from_str(text).map_err(|why| format!("invalid JSON: {why}"))?;
+    let root: Value = serde_json::from_str(text).map_err(|why| invalid_json(&why))?;
     options(root.get("config").unwrap_or(&root))
 }
 

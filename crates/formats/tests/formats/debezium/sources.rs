@@ -232,3 +232,45 @@ fn options_are_reported_by_the_names_in_the_files() {
     source.read_worker("CONNECT_BOOTSTRAP_SERVERS=k:1\nCONNECT_PRODUCER_ACKS=1").unwrap();
     assert_eq!(source.import(&|_| None).unwrap().ignored, ["CONNECT_PRODUCER_ACKS"]);
 }
+
+#[test]
+fn nesting_is_read_up_to_the_limit_and_refused_beyond_it_in_every_syntax() {
+    let json = format!(r#"{{"config": {{{}}}, "x": @}}"#, written(r#""K": "V""#, ", "));
+    let yaml = strimzi("n") + "x: @";
+    for (form, limit) in [
+        (format!("// A comment\n{json}"), 127),
+        (format!("curl -d '{json}'"), 127),
+        (format!("Run:\n```json\n{json}\n```"), 127),
+        (format!("kind: ConfigMap\ndata:\n  a.json: |\n    {json}"), 127),
+        (json, 127),
+        (format!("```yaml\n{yaml}\n```"), 128),
+        (yaml, 128),
+    ] {
+        // The document itself is the first level.
+        let with = |more| form.replace('@', &("[".repeat(more) + &"]".repeat(more)));
+        assert_eq!(import(&with(limit - 1), None), import(&with(1), None));
+        let error = Source::parse(&with(limit), None).unwrap_err().to_string();
+        assert!(error.contains("nested too deeply"), "{form}: {error}");
+    }
+}
+
+/// Scanning any of these to its end would take many minutes.
+#[test]
+fn endless_nesting_is_refused_early() {
+    for level in ["[", "{a: ", "[']',", "[ #]\n"] {
+        let error = Source::parse(&level.repeat(200_000), None).unwrap_err().to_string();
+        assert!(error.contains("nested too deeply"), "{level}: {error}");
+    }
+}
+
+#[test]
+fn brackets_that_do_not_nest_have_no_limit() {
+    let (open, flat) = ("[".repeat(13_000), "[],".repeat(8_000));
+    for text in [
+        format!("{}\nx={open}", written("K=V", "\n")),
+        format!("CREATE SOURCE CONNECTOR n WITH ({}, 'x'='{open}');", written("'K'='V'", ",")),
+        format!("{}x: '{open}'\ny: [{flat}]", strimzi("n")),
+    ] {
+        assert_eq!(import(&text, None).settings, import(&strimzi("n"), None).settings);
+    }
+}

@@ -4,7 +4,7 @@ use regex_lite::Regex;
 use serde_json::Value;
 
 use super::{Found, compose, resources, yaml};
-use crate::debezium::import::properties::{Properties, java};
+use crate::debezium::import::properties::{Properties, TOO_DEEP, invalid_json, is_too_deep, java};
 
 /// Bounds the search for JSON within other text, which is quadratic.
 const ATTEMPTS_MAX: usize = 1_000;
@@ -24,7 +24,9 @@ pub(super) fn find(text: &str) -> Result<Found, String> {
     let text = regex(r"\{\{-?\s*([\w.]+)\s*(?:\|[^{}]*)?-?\}\}")?.replace_all(text, "$${$1}");
     let mut found = Found::default();
     match read(&text, &mut found, 0) {
-        Err(why) if text.contains("{{") && why != TEMPLATE => Err(format!("{why}; {TEMPLATE}")),
+        Err(why) if text.contains("{{") && why != TEMPLATE && why != TOO_DEEP => {
+            Err(format!("{why}; {TEMPLATE}"))
+        }
         result => result.map(|()| found),
     }
 }
@@ -35,7 +37,7 @@ fn read(text: &str, found: &mut Found, depth: usize) -> Result<(), String> {
         return Ok(());
     }
     let nested = |text: &str, found: &mut Found| read(text, found, depth + 1);
-    let yaml = yaml::documents(text);
+    let yaml = attempt(yaml::documents(text))?;
     if let Some(project) = yaml.as_deref().ok().and_then(compose::project) {
         return compose::search(&project, found, &nested);
     }
@@ -49,7 +51,7 @@ fn read(text: &str, found: &mut Found, depth: usize) -> Result<(), String> {
     } else if has(r"(?m)^\s*```")? {
         for block in text.split("```").skip(1).step_by(2) {
             // Most blocks are something else.
-            drop(nested(block.split_once('\n').map_or("", |(_, code)| code), found));
+            drop(attempt(nested(block.split_once('\n').map_or("", |(_, code)| code), found))?);
         }
         Vec::new()
     } else if !is_other && has(r"(?m)^(?:---\s*|[\w.-]+:\s*(?:#.*)?|(?:apiVersion|kind): .*)$")? {
@@ -77,10 +79,19 @@ fn read(text: &str, found: &mut Found, depth: usize) -> Result<(), String> {
     documents.iter().try_for_each(|document| resources::search(document, None, found, &nested))
 }
 
+/// For reading text that may have another syntax, where only excessive nesting is final.
+fn attempt<T>(result: Result<T, String>) -> Result<Result<T, String>, String> {
+    match result {
+        Err(why) if why == TOO_DEEP => Err(why),
+        other => Ok(other),
+    }
+}
+
 /// Also accepts what people and templates add: comment lines, trailing commas and bare variables.
 fn json(text: &str) -> Result<Value, String> {
     serde_json::from_str(text).or_else(|error| {
-        serde_json::from_str(&relaxed(text)?).map_err(|_| format!("invalid JSON: {error}"))
+        serde_json::from_str(&relaxed(text)?)
+            .map_err(|second| invalid_json(if is_too_deep(&second) { &second } else { &error }))
     })
 }
 
@@ -106,7 +117,8 @@ fn embedded_json(text: &str) -> Result<Vec<Value>, String> {
     for _ in 0..ATTEMPTS_MAX {
         let Some(at) = start.find(rest).map(|found| found.start()) else { break };
         let mut values = serde_json::Deserializer::from_str(&rest[at..]).into_iter::<Value>();
-        let body = values.next().and_then(Result::ok);
+        let body = values.next().transpose().map_err(|error| invalid_json(&error));
+        let body = attempt(body)?.ok().flatten();
         rest = &rest[at + if body.is_some() { values.byte_offset() } else { 1 }..];
         bodies.extend(body);
     }

@@ -12,20 +12,51 @@ use serde::de::{
 };
 use serde_json::{Map, Value};
 
+use crate::debezium::import::properties::{TOO_DEEP, is_too_deep};
+
 /// For all values, with each alias counted as a copy.
 const BYTES_MAX: usize = 32 << 20;
+/// Opening brackets times bytes, which bounds the parser's steps between two checks of the depth.
+const UNCHECKED_MAX: usize = 1 << 25;
 
 pub(super) fn documents(text: &str) -> Result<Vec<Value>, String> {
     let bytes = Cell::new(0);
     // The library's messages can quote values.
     let invalid = |error: serde_yaml_ng::Error| match error.location() {
+        _ if is_too_deep(&error) => TOO_DEEP.to_owned(),
         Some(at) if bytes.get() <= BYTES_MAX => {
             format!("invalid YAML at line {}{}", at.line(), invisible_cause(text, at.line()))
         }
         _ => "the YAML is invalid or too large".to_owned(),
     };
+    check_prefixes(text, &bytes).and_then(|()| parse(text, &bytes)).map_err(invalid)
+}
+
+fn parse(text: &str, bytes: &Cell<usize>) -> serde_yaml_ng::Result<Vec<Value>> {
+    bytes.set(0);
     let documents = serde_yaml_ng::Deserializer::from_str(text);
-    documents.map(|document| Reader(&bytes).deserialize(document).map_err(invalid)).collect()
+    documents.map(|document| Reader(bytes).deserialize(document)).collect()
+}
+
+/// The library checks the depth only after a scan whose time is quadratic in it, so a text with
+/// many brackets is tried in growing prefixes. Counting would mistake those in strings and comments.
+fn check_prefixes(text: &str, bytes: &Cell<usize>) -> serde_yaml_ng::Result<()> {
+    let (mut checked, mut brackets, mut last_place) = (0, 0, None);
+    for (at, character) in text.char_indices() {
+        brackets += usize::from(matches!(character, '[' | '{'));
+        if brackets * (at - checked) < UNCHECKED_MAX {
+            continue;
+        }
+        (checked, brackets) = (at, 0);
+        if let Err(error) = parse(&text[..at], bytes) {
+            // An error that the cut causes moves with it.
+            let place = error.location().map(|place| place.index());
+            if is_too_deep(&error) || last_place.replace(place) == Some(place) {
+                return Err(error);
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Names a character that looks like a space. The parser may notice it only on the next line.
