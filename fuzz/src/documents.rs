@@ -20,6 +20,7 @@ pub(crate) const XML: Target = Target {
     run: |data| check(xml_again, data, b""),
     seeds: &[
         b"<?xml version='1.0' encoding='latin1'?>\r\n<a b='\xe9&#10;&lt;'>\n <c/>\n</a>",
+        b"<?xml version='1.0' encoding='latin1'?><a>\xc3\xb6 \xc9\xae</a>",
         b"<!DOCTYPE a SYSTEM 'a.dtd' [<!ENTITY e 'x'><!-- c -->]><a>&amp;<![CDATA[<]]><?p i?></a>",
         b"<p:a xmlns:p='u' xmlns:q='u' xmlns='v' q:b='1'>x<c xmlns='' xml:space='preserve'/></p:a>",
         b"\xff\xfe<\0a\0/\0>\0",

@@ -43,7 +43,7 @@ impl Charset {
         Some(charset)
     }
 
-    pub(super) fn is_utf16(self) -> bool {
+    pub(crate) fn is_utf16(self) -> bool {
         self.encoding == UTF_16LE || self.encoding == UTF_16BE
     }
 
@@ -53,6 +53,25 @@ impl Charset {
 
     pub(crate) fn is_writable(self) -> bool {
         self.encoding == UTF_8 || self.is_utf16() || self.encoding.is_single_byte()
+    }
+
+    pub(super) fn is_read_as_utf8(self) -> bool {
+        self.encoding == UTF_8
+    }
+
+    /// Keeps the name, but writes only ASCII.
+    pub(super) fn only_ascii(self) -> Self {
+        Self { last: '\x7f', ..self }
+    }
+
+    /// Whether text in this encoding could be this UTF-8 by accident, as Latin-1's `É®` is `ɮ`.
+    /// Accidents give characters of two bytes, and in a single-byte encoding, lone and unusual ones.
+    pub(super) fn may_pass_for(self, text: &str) -> bool {
+        let is_unusual = |c: char| c >= '\u{180}' && self.byte(c).is_none();
+        text.split(|c: char| c.is_ascii()).all(|run| match self.encoding.is_single_byte() {
+            true => run.len() <= 2 && run.chars().all(is_unusual),
+            false => run.chars().all(|c| c.len_utf8() == 2),
+        })
     }
 
     /// Converts a document to UTF-8. A byte order mark overrides the encoding and is dropped.

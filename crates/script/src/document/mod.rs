@@ -34,7 +34,10 @@ pub fn csv_again(bytes: &[u8], header: bool) -> Result<Vec<u8>, ScriptError> {
 /// # Errors
 /// A script could not read the document.
 pub fn xml_again(bytes: &[u8]) -> Result<Vec<u8>, ScriptError> {
-    again(|meter| xml::write(meter, &xml::read(meter, bytes, None)?, &xml::Writing::default()))
+    again(|meter| {
+        let root = xml::read(meter, bytes, xml::detect(bytes)?.0)?;
+        xml::write(meter, &root, &xml::Writing::default())
+    })
 }
 
 fn again(work: impl FnOnce(&Meter<'_>) -> Result<LuaString, Halt>) -> Result<Vec<u8>, ScriptError> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mlua::{MultiValue, Table, Value};
+use mlua::{IntoLua, MultiValue, Table, Value};
 
 use crate::draft::Draft;
 use crate::failure::HostError;
@@ -17,6 +17,11 @@ pub(crate) struct Arguments {
 impl Arguments {
     pub(crate) fn value(&self, position: usize) -> Value {
         self.values.get(position).cloned().unwrap_or(Value::Nil)
+    }
+
+    /// Reads an optional argument, for which `json.null` is nil.
+    pub(crate) fn optional(&self, position: usize) -> Value {
+        without_null(self.value(position))
     }
 
     pub(crate) fn invalid(&self, what: &str) -> Halt {
@@ -48,26 +53,31 @@ impl Arguments {
         position: usize,
         what: &str,
     ) -> Result<Option<String>, Halt> {
-        match self.value(position) {
+        match self.optional(position) {
             Value::Nil => Ok(None),
             _ => self.text(position, what).map(Some),
         }
     }
 
-    /// Whether the argument is only the second result of a nested call: the version from `db.get`,
-    /// or the details from `csv.decode`, which `csv.encode` takes as its options.
+    /// Whether the argument is only the second result of a nested call: a version, a page's cursor,
+    /// a member's state, or the details from `barrier.create` or `csv.decode`. `csv.encode` takes
+    /// the latter as its options.
     pub(crate) fn is_second_result(&self, position: usize) -> bool {
-        match self.value(position) {
-            // A version is a UUIDv7 in hex. Its leading zero tells it from an XML name.
-            Value::String(text) => {
-                let text = text.as_bytes();
-                text.len() == 32 && text[0] == b'0' && text.iter().all(u8::is_ascii_hexdigit)
-            }
-            Value::Table(table) if !self.function.starts_with("csv.") => {
-                ["columns", "lines"].iter().all(|name| table.raw_get::<Table>(*name).is_ok())
-            }
-            _ => false,
-        }
+        let value = self.value(position);
+        let has = |value: &Value, names: [&str; 2]| {
+            names.iter().all(|name| !field(value, *name).is_nil())
+        };
+        let Value::String(text) = &value else {
+            return has(&value, ["existing", "differs"])
+                || (has(&value, ["columns", "lines"]) && !self.function.starts_with("csv."));
+        };
+        let (text, first) = (text.as_bytes(), self.value(position.saturating_sub(1)));
+        let last = field(&first, first.as_table().map_or(0, Table::raw_len));
+        // A version is a UUIDv7 in hex. Its leading zero tells it from an XML name.
+        let is_version =
+            text.len() == 32 && text[0] == b'0' && text.iter().all(u8::is_ascii_hexdigit);
+        let is_cursor = last == value || field(&last, "key") == value;
+        is_version || is_cursor || (*text == *b"resolved" && has(&first, ["ok", "channel"]))
     }
 
     /// Like [`Self::options`], for a function that once ignored its extra arguments. Ignores
@@ -97,7 +107,7 @@ impl Arguments {
         position: usize,
         names: &'static [&'static str],
     ) -> Result<Fields, Halt> {
-        match self.value(position) {
+        match self.optional(position) {
             value if value.is_nil() || self.is_second_result(position) => {
                 Ok(Fields { function: self.function, table: None })
             }
@@ -138,7 +148,13 @@ impl Fields {
         Ok(Self { function, table: Some(table) })
     }
 
+    /// Reads `json.null` as nil.
     pub(crate) fn value(&self, name: &str) -> Result<Value, Halt> {
+        self.data(name).map(without_null)
+    }
+
+    /// Reads a value that is stored as JSON, and so may be null.
+    pub(crate) fn data(&self, name: &str) -> Result<Value, Halt> {
         Ok(match &self.table {
             Some(table) => table.raw_get(name)?,
             None => Value::Nil,
@@ -204,6 +220,14 @@ impl Fields {
         let seconds = seconds.filter(|seconds| (Duration::from_secs(min)..=max).contains(seconds));
         seconds.map(Some).ok_or_else(wrong)
     }
+}
+
+fn without_null(value: Value) -> Value {
+    if value.is_null() { Value::Nil } else { value }
+}
+
+fn field(table: &Value, key: impl IntoLua) -> Value {
+    table.as_table().and_then(|table| table.raw_get(key).ok()).unwrap_or(Value::Nil)
 }
 
 /// Describes the first key of `table` that is not in `names`.

@@ -2,7 +2,7 @@
 
 use mlua::{Lua, LuaString, Table, Value};
 
-use super::{Arguments, Binder, Fields};
+use super::{Arguments, Binder, Fields, secret};
 use crate::document::{Charset, Meter, csv, xml};
 use crate::value::Halt;
 
@@ -31,6 +31,9 @@ const CSV_ENCODE: &[&str] = &[
 ];
 const XML_ENCODE: &[&str] = &["declaration", "doctype", "encoding", "indent"];
 
+/// The call's last warning about an encoding, which a loop over documents need not repeat.
+struct Warned(String);
+
 pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
     binder.function("csv.decode", |lua, _, arguments| {
         let options = csv_reading(arguments)?;
@@ -38,15 +41,24 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
     })?;
     binder.function("csv.encode", |lua, _, arguments| {
         let (rows, options) = (table(arguments, 0, "the rows")?, csv_writing(arguments)?);
-        Meter::run(lua, arguments.function, |meter| csv::write(meter, &rows, &options))
+        written(lua, arguments, options.charset, |meter| csv::write(meter, &rows, &options))
     })?;
-    binder.function("xml.decode", |lua, _, arguments| {
+    binder.function("xml.decode", |lua, draft, arguments| {
         let charset = charset(arguments, &arguments.options(1, &["encoding"])?)?;
-        with_document(lua, arguments, |meter, bytes| xml::read(meter, bytes, charset))
+        with_document(lua, arguments, |meter, bytes| {
+            let (charset, warning) =
+                charset.map_or_else(|| xml::detect(bytes), |it| Ok((it, None)))?;
+            if let Some(warning) = warning
+                && lua.set_app_data(Warned(warning.clone())).is_none_or(|last| last.0 != warning)
+            {
+                draft.log("warn", &format!("xml.decode: {warning}"))?;
+            }
+            xml::read(meter, bytes, charset)
+        })
     })?;
     binder.function("xml.encode", |lua, _, arguments| {
         let (root, options) = (table(arguments, 0, "the element")?, xml_writing(arguments)?);
-        Meter::run(lua, arguments.function, |meter| xml::write(meter, &root, &options))
+        written(lua, arguments, options.charset, |meter| xml::write(meter, &root, &options))
     })?;
     binder.function("xml.find", |lua, _, arguments| {
         with_path(lua, arguments, |path, element| path.first(element))
@@ -57,6 +69,23 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
     binder.function("xml.text", |lua, _, arguments| {
         with_path(lua, arguments, |path, element| path.text(element))
     })
+}
+
+/// Refuses a secret in UTF-16, where a request would not find its placeholder.
+fn written(
+    lua: &Lua,
+    arguments: &Arguments,
+    charset: Charset,
+    write: impl FnOnce(&Meter<'_>) -> Result<LuaString, Halt>,
+) -> Result<LuaString, Halt> {
+    let document = Meter::run(lua, arguments.function, write)?;
+    if charset.is_utf16() && !secret::nonce(lua).is_empty() {
+        let mut narrow = document.as_bytes().to_vec();
+        narrow.retain(|byte| *byte != 0);
+        secret::refuse(lua, arguments.function, &narrow)
+            .map_err(|_| arguments.invalid("a secret cannot be encoded as UTF-16; use UTF-8"))?;
+    }
+    Ok(document)
 }
 
 /// Reads the first argument in place if it is a string, or from a metered copy if it is a buffer.

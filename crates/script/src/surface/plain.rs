@@ -3,6 +3,7 @@
 use base64::engine::general_purpose::{STANDARD_PAD_INDIFFERENT, URL_SAFE_PAD_INDIFFERENT};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use base64::{DecodeError, Engine};
+use mlua::{LuaString, Value};
 use uuid::Uuid;
 
 use super::Binder;
@@ -19,7 +20,17 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
                 HostError::invalid("log: the level must be debug, info, warn or error").into()
             );
         }
-        let text = arguments.bytes(1, "the message")?;
+        let text = match arguments.value(1) {
+            number @ (Value::Integer(_) | Value::Number(_)) => {
+                Some(number.to_string()?.into_bytes())
+            }
+            // An error from `pcall`.
+            Value::Table(error) if error.has_metatable() => {
+                error.raw_get("message").ok().map(|text: LuaString| text.as_bytes().to_vec())
+            }
+            _ => None,
+        };
+        let text = text.map_or_else(|| arguments.bytes(1, "the message"), Ok)?;
         draft.log(&level, &String::from_utf8_lossy(&text))?;
         Ok(())
     })?;

@@ -7,7 +7,7 @@ use sendoff_script::DEFINITIONS;
 use crate::script::fixture::Fixture;
 
 /// Returns the declared functions as `group.name`, with bucket methods as `bucket.name`.
-fn declared() -> BTreeSet<String> {
+pub(crate) fn declared() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     let (mut inside, mut group) = (false, String::new());
     for line in DEFINITIONS.lines() {

@@ -14,6 +14,7 @@ mod deletes;
 mod documents;
 mod fairness;
 mod fixture;
+mod hand_overs;
 mod harness;
 mod host_calls;
 mod host_role;

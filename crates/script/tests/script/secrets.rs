@@ -189,3 +189,10 @@ fn a_signature_must_cover_the_body_and_its_timestamp() {
         assert!(serde_json::from_value::<Signature>(scheme.clone()).is_err(), "{scheme}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_binary_header_gets_a_warning() {
+    let body = format!(r"{PRELUDE} http.get(url, {{ headers = {{ digest = '\255' }} }})");
+    let logs = fixture().await.run(&body).await.unwrap().logs;
+    assert!(logs[0].text.contains("not UTF-8"), "{logs:?}");
+}

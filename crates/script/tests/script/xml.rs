@@ -223,3 +223,29 @@ async fn random_trees_survive_a_round_trip() {
         return true"#;
     assert_eq!(returns(&fixture().await, body).await, "true");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn text_that_is_already_utf8_is_not_converted_again_and_a_choice_is_logged_once() {
+    let fixture = fixture().await;
+    for (declared, content, option, expected, warnings) in [
+        ("latin1", "Köln", "nil", "Köln", 1),
+        ("latin1", "Győr", "nil", "Győr", 1),
+        ("latin1", "Киев", "nil", "Киев", 1),
+        ("windows-1251", "я", "nil", "я", 1),
+        ("shift_jis", "東京", "nil", "東京", 1),
+        ("utf-16", "Köln", "nil", "Köln", 0),
+        ("latin1", r"K\246ln", "nil", "Köln", 0),
+        ("latin1", "Köln", "'utf-8'", "Köln", 0),
+        // These are valid UTF-8 by accident.
+        ("latin1", r"CAF\201\174", "nil", "CAFÉ®", 1),
+        ("gbk", r"\195\169", "nil", "茅", 1),
+        ("latin1", r"\195\182", "'latin1'", "Ã¶", 0),
+    ] {
+        let document = format!("<?xml version='1.0' encoding='{declared}'?><a>{content}</a>");
+        let call = format!("native.xml.decode(\"{document}\", {{ encoding = {option} }})");
+        let ran = fixture.run(&format!("{call} return {call}.text")).await.unwrap();
+        assert_eq!((ran.returned.unwrap(), ran.logs.len()), (format!("{expected:?}"), warnings));
+    }
+    let again = "xml.decode(xml.encode({ name = 'a', text = 'Ã¶' }, { encoding = 'latin1' })).text";
+    assert_eq!(returns(&fixture, &format!("return {again}")).await, "\"Ã¶\"");
+}

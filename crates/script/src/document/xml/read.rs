@@ -18,13 +18,9 @@ use crate::value::Halt;
 const BAD_REFERENCE: &str = "an & starts neither a character reference nor one of &amp; &lt; &gt; \
                              &quot; &apos; (other entities are never expanded)";
 
-/// Returns the root element. `charset` overrides the declared encoding.
-pub(crate) fn read(
-    meter: &Meter<'_>,
-    bytes: &[u8],
-    charset: Option<Charset>,
-) -> Result<Table, Halt> {
-    let text = charset.map_or_else(|| declared_charset(bytes), Ok)?.decode(meter, bytes)?;
+/// Returns the root element.
+pub(crate) fn read(meter: &Meter<'_>, bytes: &[u8], charset: Charset) -> Result<Table, Halt> {
+    let text = charset.decode(meter, bytes)?;
     let text = text.trim_start_matches(BYTE_ORDER_MARK);
     let mut lines = Lines::new(text.as_bytes());
     for (index, (at, character)) in text.char_indices().enumerate() {
@@ -65,24 +61,6 @@ pub(crate) fn read(
             _ => tree.add(&event, lines.at(start)),
         };
         added.map_err(|halt| lines.error(at, halt))?;
-    }
-}
-
-fn declared_charset(bytes: &[u8]) -> Result<Charset, Halt> {
-    // A declaration is ASCII. After a byte order mark it has no say.
-    let start = bytes.trim_ascii_start();
-    let length = start.iter().take(1_024).take_while(|byte| byte.is_ascii()).count();
-    let Ok(Event::Decl(declaration)) = Reader::from_reader(&start[..length]).read_event() else {
-        return Ok(Charset::default());
-    };
-    match declaration.encoding().map(|label| label.ok().and_then(|label| Charset::named(&label))) {
-        None => Ok(Charset::default()),
-        // UTF-16 would not have been readable as ASCII. .NET programs often mislabel UTF-8 so.
-        Some(Some(charset)) if charset.is_utf16() => Ok(Charset::default()),
-        Some(Some(charset)) => Ok(charset),
-        Some(None) => {
-            Err(invalid("line 1: the declared encoding is unknown; set the encoding option"))
-        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use mlua::{LuaString, Table, Value};
 use sendoff_core::text::BYTE_ORDER_MARK;
 
+use super::detect;
 use super::rules::{self, Scope};
 use crate::document::charset::Charset;
 use crate::document::meter::Meter;
@@ -14,7 +15,7 @@ use crate::value::Halt;
 const FIELDS: [&str; 7] = ["name", "namespace", "prefix", "attributes", "text", "children", "line"];
 
 /// The options of `xml.encode`.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Writing {
     pub(crate) charset: Charset,
     pub(crate) declaration: bool,
@@ -24,12 +25,26 @@ pub(crate) struct Writing {
 }
 
 /// The identifiers of an external DTD.
+#[derive(Clone)]
 pub(crate) struct Doctype {
     pub(crate) system: String,
     pub(crate) public: Option<String>,
 }
 
 pub(crate) fn write(meter: &Meter<'_>, root: &Table, options: &Writing) -> Result<LuaString, Halt> {
+    let bytes = document(meter, root, options)?;
+    if options.charset.is_unicode() || detect(&bytes.as_bytes())?.0.name == options.charset.name {
+        return Ok(bytes);
+    }
+    // These bytes would be read back as UTF-8. Character references avoid that, except in names.
+    let ascii = Writing { charset: options.charset.only_ascii(), ..options.clone() };
+    match document(meter, root, &ascii) {
+        Err(Halt::Host(_)) => Ok(bytes),
+        written => written,
+    }
+}
+
+fn document(meter: &Meter<'_>, root: &Table, options: &Writing) -> Result<LuaString, Halt> {
     let charset = options.charset;
     let mut out = Output::new(meter);
     if charset.is_utf16() {
@@ -272,6 +287,7 @@ impl Writer<'_> {
 fn table(element: &Table, name: &str) -> Result<Option<Table>, Halt> {
     match element.raw_get(name)? {
         Value::Nil => Ok(None),
+        null if null.is_null() => Ok(None),
         Value::Table(table) => Ok(Some(table)),
         other => Err(invalid(format!("{name} must be a table, got {}", other.type_name()))),
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mlua::{Lua, Table, Value};
+use mlua::{Lua, LuaString, Table, Value};
 use sendoff_core::barrier::{BarrierId, Json, MemberName, OnDeadline, Plan, Policy, Probe};
 use uuid::Uuid;
 
@@ -73,7 +73,7 @@ fn plan(lua: &Lua, draft: &Draft, options: &Fields, id: String) -> Result<Plan, 
         }
         plan = plan.continue_with(topic::script(tenant, &script));
     }
-    let state = options.value("state")?;
+    let state = options.data("state")?;
     if !state.is_nil() {
         plan = plan.state(Json::parse(encode(lua, &state)?)?);
     }
@@ -104,12 +104,12 @@ fn plan(lua: &Lua, draft: &Draft, options: &Fields, id: String) -> Result<Plan, 
     match options.value("parent")? {
         Value::Nil => {}
         Value::Table(parent) => {
-            let (id, member): (Option<String>, Option<String>) =
+            let (id, member): (Option<String>, Option<LuaString>) =
                 (parent.raw_get("id")?, parent.raw_get("member")?);
             let (Some(id), Some(member)) = (id, member) else {
                 return Err(invalid("parent must be a table with an id and a member"));
             };
-            plan = plan.member_of(id, MemberName::new(member)?);
+            plan = plan.member_of(id, MemberName::new(member.as_bytes())?);
         }
         _ => return Err(invalid("parent must be a table with an id and a member")),
     }

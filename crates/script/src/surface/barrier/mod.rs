@@ -69,8 +69,10 @@ pub(super) fn bind(binder: &Binder<'_>) -> mlua::Result<()> {
     binder.function("barrier.reopen", |lua, draft, arguments| {
         let id = id(draft, arguments)?;
         arguments.no_options(draft, 2)?;
-        let names = match arguments.value(1) {
-            Value::Nil => draft.guard.charge("barrier.reopen", 1).map(|()| Vec::new())?,
+        let names = match arguments.optional(1) {
+            none if none.is_nil() || arguments.is_second_result(1) => {
+                draft.guard.charge("barrier.reopen", 1).map(|()| Vec::new())?
+            }
             value => create::names(draft, "barrier.reopen", &value)?,
         };
         change(lua, draft, &id, Change::Reopen(names))

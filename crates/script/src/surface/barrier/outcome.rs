@@ -8,11 +8,12 @@ use crate::draft::Draft;
 use crate::failure::Code;
 use crate::value::{Halt, encode, encode_lossy};
 
-pub(super) const OPTIONS: &[&str] = &["ok", "error", "result", "run"];
+/// `at` and `channel` have no effect. They let a recorded outcome be passed on.
+pub(super) const OPTIONS: &[&str] = &["ok", "error", "result", "run", "at", "channel"];
 
 pub(super) fn read(lua: &Lua, draft: &mut Draft, options: &Fields) -> Result<Outcome, Halt> {
     let error = error_text(lua, &options.value("error")?)?;
-    let ok = if options.value("ok")?.is_null() { None } else { options.flag("ok")? };
+    let ok = options.flag("ok")?;
     if ok.is_none() && error.as_deref().is_some_and(|text| !text.is_empty()) {
         draft.log("warn", "barrier.ack: an error without ok = false counts as a success")?;
     }
@@ -23,7 +24,7 @@ pub(super) fn read(lua: &Lua, draft: &mut Draft, options: &Fields) -> Result<Out
     if let Some(run) = options.text("run")? {
         outcome = outcome.for_run(run);
     }
-    let result = options.value("result")?;
+    let result = options.data("result")?;
     if !result.is_nil() {
         outcome = match encode(lua, &result) {
             Err(Halt::Host(why)) if why.code == Code::Json && !outcome.is_ok() => {
@@ -39,7 +40,6 @@ pub(super) fn read(lua: &Lua, draft: &mut Draft, options: &Fields) -> Result<Out
 fn error_text(lua: &Lua, error: &Value) -> Result<Option<String>, Halt> {
     Ok(Some(match error {
         Value::Nil | Value::Boolean(false) => return Ok(None),
-        null if null.is_null() => return Ok(None),
         Value::String(text) => text.to_string_lossy(),
         Value::Buffer(buffer) => String::from_utf8_lossy(&buffer.to_vec()).into_owned(),
         other => match encode_lossy(lua, other) {

@@ -28,11 +28,14 @@ const RESERVED_PREFIXES: [&str; 3] = ["proxy-", "sendoff-", "x-forwarded-"];
 const MASKED_URL: &str = "the URL has ***, which masks a secret in a response; put the secret's \
                           placeholder there, or write an asterisk as %2A";
 
-/// Returns a warning about text that is sent as it is, but was probably meant to be a secret.
+/// Returns a warning about text that is sent, but probably not as it was meant.
 pub(super) fn warning(request: &StoredRequest) -> Option<&'static str> {
     let is_stale = |text: &[u8]| has_stale_placeholder(text, &request.options.nonce);
     if is_stale(request.url.as_bytes()) || is_stale(&request.body) {
         return Some("a placeholder from another call is sent as text; call native.secret again");
+    }
+    if request.headers.values().any(|value| value.contains(char::REPLACEMENT_CHARACTER)) {
+        return Some("a header's bytes that are not UTF-8 are replaced; use native.base64.encode");
     }
     request.url.contains(MASK).then_some(MASKED_URL)
 }

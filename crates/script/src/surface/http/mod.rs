@@ -56,7 +56,7 @@ fn send(lua: &Lua, draft: &mut Draft, arguments: &Arguments, method: &str) -> Re
             let body = given.value("body")?;
             (given, body)
         }
-        _ => (arguments.options(2, &OPTIONS[..9])?, arguments.value(1)),
+        _ => (arguments.options(2, &OPTIONS[..9])?, arguments.optional(1)),
     };
     let mut request = options::request(lua, method, arguments.text(0, "the URL")?, &body, &given)?;
     let references = check::references(&draft.tenant, &request)?;

@@ -86,18 +86,33 @@ fn headers(value: &Value) -> Result<BTreeMap<String, String>, Halt> {
         _ => return Err(invalid("headers must be a table")),
     };
     for pair in table.pairs::<Value, Value>() {
-        let (Value::String(name), Value::String(text)) = pair? else {
-            return Err(invalid("header names and values must be strings"));
+        let (name, value) = pair?;
+        if value.is_null() {
+            continue;
+        }
+        let (Value::String(name), Some(text)) = (name, scalar(&value)) else {
+            return Err(invalid("header values must be strings, numbers or booleans, by name"));
         };
-        size += name.as_bytes().len() + text.as_bytes().len();
+        size += name.as_bytes().len() + text.len();
         within("headers", size, HEAD_BYTES_MAX)?;
-        let (name, text) = (name.to_string_lossy(), text.to_string_lossy());
+        let (name, text) = (name.to_string_lossy(), String::from_utf8_lossy(&text).into_owned());
         if name.to_ascii_lowercase().starts_with("sendoff-") {
             return Err(invalid("sendoff-* headers are reserved"));
         }
         headers.insert(name, text);
     }
     Ok(headers)
+}
+
+/// The text of a header or a parameter.
+fn scalar(value: &Value) -> Option<Vec<u8>> {
+    Some(match value {
+        Value::String(text) => text.as_bytes().to_vec(),
+        Value::Integer(number) => number.to_string().into_bytes(),
+        Value::Number(number) if number.is_finite() => number.to_string().into_bytes(),
+        Value::Boolean(flag) => flag.to_string().into_bytes(),
+        _ => return None,
+    })
 }
 
 /// Encodes a query or form, sorted by name. A list repeats its name.
@@ -112,13 +127,10 @@ fn parameters(given: &Fields, option: &str, limit: usize) -> Result<Option<Strin
     };
     let (mut pairs, mut size) = (Vec::new(), 0);
     let mut add = |name: &[u8], value: Value| -> Result<(), Halt> {
-        let value = match value {
-            Value::String(text) => text.as_bytes().to_vec(),
-            Value::Integer(number) => number.to_string().into_bytes(),
-            Value::Number(number) if number.is_finite() => number.to_string().into_bytes(),
-            Value::Boolean(flag) => flag.to_string().into_bytes(),
-            _ => return Err(wrong()),
-        };
+        if value.is_null() {
+            return Ok(());
+        }
+        let value = scalar(&value).ok_or_else(wrong)?;
         size += name.len() + value.len();
         within(option, size, limit)?;
         if pairs.len() == PARAMETERS_MAX {
@@ -160,10 +172,12 @@ fn json(lua: &Lua, given: &Fields, option: &str) -> Result<Option<String>, Halt>
 fn table<T: DeserializeOwned>(lua: &Lua, given: &Fields, option: &str) -> Result<Option<T>, Halt> {
     let Some(json) = json(lua, given, option)? else { return Ok(None) };
     // By way of `Value`, so that an error gives no position in JSON that the script never saw.
-    let value = serde_json::from_str(&json).ok().filter(serde_json::Value::is_object);
-    let value =
-        value.ok_or_else(|| invalid(format!("{option} must be a table with named fields")))?;
-    serde_json::from_value(value).map(Some).map_err(|error| invalid(format!("{option}: {error}")))
+    let mut fields: serde_json::Map<_, _> = serde_json::from_str(&json)
+        .map_err(|_| invalid(format!("{option} must be a table with named fields")))?;
+    fields.retain(|_, value| !value.is_null());
+    serde_json::from_value(fields.into())
+        .map(Some)
+        .map_err(|error| invalid(format!("{option}: {error}")))
 }
 
 fn reply(lua: &Lua, given: &Fields) -> Result<Option<Reply>, Halt> {
