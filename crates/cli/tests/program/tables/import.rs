@@ -106,3 +106,67 @@ fn a_json_body_sets_the_content_type_of_a_webhook() {
     assert!(!is_json(&["--to", "http://127.0.0.1:1/", "--set", "body=note"]));
     assert!(!is_json(&["--to", "stdout:"]));
 }
+
+/// Creates `outbox` with these further columns, whose types are spelled as on MySQL.
+fn outbox(kind: &str, columns: &str, rows: &str) -> Database {
+    let sql = format!(
+        "CREATE TABLE outbox (id int PRIMARY KEY, payload text, sent_at datetime, {columns});
+         INSERT INTO outbox VALUES {rows}"
+    );
+    let postgres = sql.replace("datetime", "timestamptz").replace("varbinary(99)", "bytea");
+    Database::new(kind, if kind == "postgres" { &postgres } else { &sql })
+}
+
+/// Takes the first choice of each question, relays, and returns each message's topic and body.
+fn relayed_after(questions: usize, database: &Database) -> Vec<String> {
+    let asked = database.import("outbox", &["--json"]);
+    let choice = |line| {
+        let question: serde_json::Value = serde_json::from_str(line).ok()?;
+        Some(format!("--set={}", question["choices"][0]["set"].as_str()?))
+    };
+    let answers: Vec<String> = asked.err.lines().filter_map(choice).collect();
+    assert_eq!(answers.len(), questions, "{asked:?}");
+    let answers: Vec<&str> = answers.iter().map(String::as_str).collect();
+    database.folder.write("sendoff.toml", database.import("outbox", &answers).ok().out);
+    database.run(&["relay", "--once"]).ok();
+    let sent = database.folder.deliveries("out.jsonl");
+    sent.iter()
+        .map(|one| ["topic", "body"].map(|key| one[key].as_str().unwrap()).join(" "))
+        .collect()
+}
+
+#[test]
+fn an_abandoned_row_between_the_sampled_ends_is_asked_about_and_left() {
+    let row = |id| match id {
+        300 => format!("({id}, 'abandoned', NULL, '2020-01-01', '2020-01-02')"),
+        600 => format!("({id}, 'resent', '2020-01-03', '2020-01-01', '2020-01-02')"),
+        599 => format!("({id}, 'new', NULL, '2020-01-01', NULL)"),
+        _ => format!("({id}, 'sent', '2020-01-02', '2020-01-01', NULL)"),
+    };
+    let rows = (1..=600).map(row).collect::<Vec<_>>().join(", ");
+    for kind in KINDS {
+        let database = outbox(kind, "created_at datetime, failed_at datetime", &rows);
+        assert_eq!(relayed_after(1, &database), ["outbox new"], "{kind}");
+    }
+}
+
+#[test]
+fn a_delay_a_cancellation_and_ids_out_of_order_are_asked_about() {
+    let rows = "(1, 'second', NULL, '2020-01-04', NULL, NULL),
+        (2, 'delayed', NULL, '2020-01-03', 999999999, NULL), (3, 'first', NULL, '2020-01-02', 5, NULL),
+        (4, 'cancelled', NULL, '2020-01-01', 0, '2020-01-02')";
+    for kind in KINDS {
+        let database = outbox(kind, "created_at datetime, delay int, revoked_at datetime", rows);
+        assert_eq!(relayed_after(3, &database), ["outbox first", "outbox second"], "{kind}");
+    }
+}
+
+#[test]
+fn a_binary_topic_and_due_time_are_read() {
+    let rows = "(1, 'later', NULL, 'orders', '2090-01-01T00:00:00Z'),
+        (2, 'due', NULL, 'orders', '2020-01-01T00:00:00Z'), (3, 'plain', NULL, 'orders', '')";
+    for kind in KINDS {
+        let database = outbox(kind, "topic varbinary(99), delay varbinary(99)", rows);
+        assert_eq!(relayed_after(0, &database), ["orders due", "orders plain"], "{kind}");
+    }
+}

@@ -6,7 +6,7 @@ use sendoff::store::{Cell, ExternalRow};
 use sendoff::{Error, ErrorKind, ValueKind};
 
 use super::checks::{allowed_values, without_backslashes};
-use super::column::Column;
+use super::column::{Column, SECOND, day, instant};
 use super::dialect::{Dialect, setting_name};
 use super::survey::{Index, Neighbor, Survey};
 use super::{OPERATION, open};
@@ -15,8 +15,8 @@ use crate::exit::{Exit, Failure};
 use crate::layout::Table;
 use crate::store;
 
-/// The rows sampled at each end of the primary key.
-const ROWS: usize = 250;
+/// The rows sampled at each end of the primary key, and among the pending ones.
+pub(super) const ROWS: usize = 250;
 /// How much of a value is sampled.
 const CHARS: usize = 4_096;
 
@@ -44,12 +44,13 @@ pub(super) async fn read(configuration: &Configuration, name: &str) -> Result<Su
         is_partitioned: listed.is_partitioned,
         has_rowid: false,
         today: String::new(),
+        now: 0,
         neighbors: neighbors(&any, dialect, &listed).await?,
     };
     let name = survey.qualified(setting_name);
     let table = open(configuration, [("name", "debezium"), ("table", name.as_str())])?;
     describe(&table, &mut survey).await?;
-    sample(&table, &mut survey).await?;
+    sample_ends(&table, &mut survey).await?;
     // A SQLite column needs no type.
     for column in survey.columns.iter_mut().filter(|column| column.type_name.is_empty()) {
         let first = column.present().chain(column.default.as_deref()).next();
@@ -174,8 +175,6 @@ async fn describe(table: &Table, survey: &mut Survey) -> Result<(), Error> {
         is_primary: index.is_primary,
         is_partial: index.is_partial,
     }));
-    let today = table.backend.select("SELECT CAST(CURRENT_DATE AS CHAR(10)) AS today").await?;
-    survey.today = today.first().map(|row| text(row, "today")).unwrap_or_default();
     Ok(())
 }
 
@@ -188,34 +187,44 @@ fn normalized(kind: ValueKind, value: String) -> String {
     }
 }
 
-async fn sample(table: &Table, survey: &mut Survey) -> Result<(), Error> {
+async fn sample_ends(table: &Table, survey: &mut Survey) -> Result<(), Error> {
+    // Only the primary key is known to give an order without a scan.
+    let key: Vec<_> = survey.primary_key().iter().map(|name| survey.dialect.name(name)).collect();
+    if key.is_empty() {
+        return sample(table, survey, "").await;
+    }
+    for way in ["ASC", "DESC"] {
+        let order = format!("ORDER BY t.{} {way}", key.join(&format!(" {way}, t.")));
+        sample(table, survey, &order).await?;
+    }
+    Ok(())
+}
+
+/// Adds up to [`ROWS`] rows to the sample. `clause` chooses them.
+pub(super) async fn sample(table: &Table, survey: &mut Survey, clause: &str) -> Result<(), Error> {
     let dialect = survey.dialect;
     let selected = survey.columns.iter().enumerate();
     let selected = selected.map(|(at, one)| format!("{} AS c{at}", dialect.sample(one, CHARS)));
     let (selected, from) =
         (selected.collect::<Vec<_>>().join(", "), survey.qualified(|part| dialect.name(part)));
-    // Only the primary key is known to give an order without a scan.
-    let key: Vec<String> = survey.primary_key().iter().map(|name| dialect.name(name)).collect();
-    let mut orders = vec![String::new()];
-    if !key.is_empty() {
-        let by = |way: &str| format!("ORDER BY t.{} {way}", key.join(&format!(" {way}, t.")));
-        orders = vec![by("ASC"), by("DESC")];
-    }
-    // The two ends of a small table overlap.
-    let mut seen = BTreeSet::new();
-    for order in orders {
-        let sql = format!("SELECT {selected} FROM {from} t {order} LIMIT {ROWS}");
-        for row in table.backend.select(&sql).await? {
-            let value = |(at, column): (usize, &Column)| {
-                let name = format!("c{at}");
-                let is_null = row.get(&name).is_none_or(|cell| *cell == Cell::Null);
-                (!is_null).then(|| normalized(column.kind, text(&row, &name)))
-            };
-            let values: Vec<_> = survey.columns.iter().enumerate().map(value).collect();
-            if seen.insert(values.clone()) {
-                survey.columns.iter_mut().zip(values).for_each(|(to, value)| to.values.push(value));
-            }
+    let known = |row: usize| survey.columns.iter().map(|one| one.values[row].clone()).collect();
+    let mut seen: BTreeSet<Vec<_>> = (0..survey.rows()).map(known).collect();
+    let sql = format!("SELECT {selected} FROM {from} t {clause} LIMIT {ROWS}");
+    for row in table.backend.select(&sql).await? {
+        let value = |(at, column): (usize, &Column)| {
+            let name = format!("c{at}");
+            let is_null = row.get(&name).is_none_or(|cell| *cell == Cell::Null);
+            (!is_null).then(|| normalized(column.kind, text(&row, &name)))
+        };
+        let values: Vec<_> = survey.columns.iter().enumerate().map(value).collect();
+        if seen.insert(values.clone()) {
+            survey.columns.iter_mut().zip(values).for_each(|(to, value)| to.values.push(value));
         }
     }
+    let now = table.backend.select("SELECT CAST(CURRENT_TIMESTAMP AS CHAR(40)) AS moment").await?;
+    let now = now.first().map(|row| text(row, "moment")).unwrap_or_default();
+    day(&now).unwrap_or_default().clone_into(&mut survey.today);
+    // MySQL and SQLite leave out the fraction.
+    survey.now = instant(&now).unwrap_or_default() + SECOND;
     Ok(())
 }

@@ -2,8 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sendoff::ValueKind;
+use sendoff::time::Timestamp;
+use sendoff::{TimeFormat, ValueKind};
 use serde_json::{Map, Value};
+
+/// In the unit of [`instant`].
+pub(super) const SECOND: i128 = 1_000_000_000;
 
 pub(super) struct Column {
     pub(super) name: String,
@@ -20,13 +24,38 @@ pub(super) struct Column {
 
 /// Whether this is a type's zero value, as Go, .NET and MySQL write for a missing one.
 pub(super) fn is_blank(value: &str) -> bool {
-    ["", "0", "false"].contains(&value)
+    ["", "0", "false", "00:00:00"].contains(&value)
         || ["0000-00-00", "0001-01-01", "1970-01-01"].iter().any(|day| value.starts_with(day))
 }
 
 /// The date that a time begins with, as `2030-01-31`.
 pub(super) fn day(time: &str) -> Option<&str> {
     time.get(..10).filter(|day| day.get(4..5) == Some("-"))
+}
+
+/// Reads a time as nanoseconds since 1970. One without an offset is taken for UTC.
+pub(super) fn instant(value: &str) -> Option<i128> {
+    if is_blank(value) {
+        return None;
+    }
+    if value == "infinity" || value.starts_with("9999-12-3") {
+        return Some(Timestamp::MAX.as_nanosecond());
+    }
+    if day(value).is_some() {
+        // Ruby and Go put a zone after a second space.
+        let time = value.split(' ').take(2).collect::<Vec<_>>().join("T");
+        let parse = |end| format!("{time}{end}").parse().ok();
+        return ["", "Z", "T00:00Z"].into_iter().find_map(parse).map(Timestamp::as_nanosecond);
+    }
+    let whole: i128 = value.split('.').next()?.parse().ok()?;
+    Some(match TimeFormat::of_value(value)? {
+        TimeFormat::Seconds => whole * SECOND,
+        TimeFormat::Milliseconds => whole * 1_000_000,
+        TimeFormat::Microseconds => whole * 1_000,
+        TimeFormat::Ticks => (whole - 621_355_968_000_000_000) * 100,
+        TimeFormat::Julian => ((whole - 2_440_588) * 86_400 + 43_200) * SECOND,
+        _ => whole,
+    })
 }
 
 impl Column {
@@ -59,6 +88,10 @@ impl Column {
     /// Whether a sampled row has a value that is neither NULL nor blank.
     pub(super) fn is_set(&self, row: usize) -> bool {
         self.values.get(row).and_then(Option::as_deref).is_some_and(|value| !is_blank(value))
+    }
+
+    pub(super) fn count_set(&self, rows: &[usize]) -> usize {
+        rows.iter().filter(|row| self.is_set(**row)).count()
     }
 
     /// The default or sampled values that stand for "not yet", in place of NULL.

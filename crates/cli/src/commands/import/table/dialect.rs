@@ -99,7 +99,7 @@ impl Dialect {
 
     /// The last path segment of a URI.
     pub(super) fn last_segment(self, column: &Column) -> String {
-        let name = self.name(&column.name);
+        let name = self.text(column);
         match self {
             Self::Postgres => {
                 format!("regexp_replace(rtrim(split_part({name}, '?', 1), '/'), '^.*/', '')")
@@ -124,6 +124,35 @@ impl Dialect {
             Self::Postgres => "timestamptz",
             Self::MySql => "DATETIME(6)",
             Self::Sqlite => "DATETIME",
+        }
+    }
+
+    /// Reads a column of text or bytes as text.
+    pub(super) fn text(self, column: &Column) -> String {
+        let name = self.name(&column.name);
+        match self {
+            _ if column.kind != ValueKind::Bytes => name,
+            Self::Postgres => format!("convert_from({name}, 'UTF8')"),
+            Self::MySql => format!("CONVERT({name} USING utf8mb4)"),
+            Self::Sqlite => format!("CAST({name} AS TEXT)"),
+        }
+    }
+
+    /// Reads a column of times, or of text that spells them, as a time.
+    pub(super) fn time(self, column: &Column) -> String {
+        match self == Self::Sqlite || column.has_time_type() {
+            true => self.text(column),
+            false => format!("CAST(NULLIF({}, '') AS {})", self.text(column), self.time_type()),
+        }
+    }
+
+    /// Adds seconds to such a column.
+    pub(super) fn later(self, column: &Column, seconds: &str) -> String {
+        let time = self.time(column);
+        match self {
+            Self::Postgres => format!("{time} + {seconds} * INTERVAL '1 second'"),
+            Self::MySql => format!("{time} + INTERVAL {seconds} SECOND"),
+            Self::Sqlite => format!("datetime({time}, ({seconds}) || ' seconds')"),
         }
     }
 

@@ -19,6 +19,8 @@ pub(super) struct Proposal {
     pub(super) index: Option<String>,
     /// The columns that no setting names.
     pub(super) unused: Vec<String>,
+    /// The condition for unpublished rows, if it is known.
+    pub(super) pending: Option<String>,
     pub(super) is_filter_given: bool,
     pub(super) dead: Option<DeadRows>,
     /// The value of `webhook.content_type`.
@@ -154,6 +156,12 @@ impl<'a> Draft<'a> {
         self.proposal.values().find(|(own, _)| *own == key).map(|(_, value)| value)
     }
 
+    /// The column that a setting consists of.
+    pub(super) fn column(&self, key: &str) -> Option<&'a Column> {
+        let value = self.value(key)?;
+        self.survey.columns.iter().find(|column| setting_name(&column.name) == value)
+    }
+
     /// Adds a setting, unless it was given or has been guessed.
     pub(super) fn set(&mut self, key: &str, value: impl Into<String>, why: impl Into<String>) {
         if self.given(key).is_none() && self.value(key).is_none() {
@@ -178,6 +186,14 @@ impl<'a> Draft<'a> {
     /// The columns that have no role yet.
     pub(super) fn free(&self) -> Vec<&'a Column> {
         self.survey.columns.iter().filter(|one| !self.used.contains(one.name.as_str())).collect()
+    }
+
+    /// The free columns that no condition or expression names either.
+    pub(super) fn unused(&self) -> Vec<&'a Column> {
+        let values = self.proposal.values().filter(|(key, _)| !["name", "table"].contains(key));
+        let words = values.flat_map(|(_, sql)| sql.split(|c| " \"`(),.:<=>+*/".contains(c)));
+        let words: BTreeSet<&str> = words.collect();
+        self.free().into_iter().filter(|column| !words.contains(column.name.as_str())).collect()
     }
 
     /// The free columns that have one of these names and pass the test, best first.

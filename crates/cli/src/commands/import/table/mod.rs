@@ -43,11 +43,7 @@ pub(crate) async fn run(
     let given: BTreeMap<String, String> = arguments.set.iter().cloned().collect();
     // Reports a misspelt setting before any question that it was meant to answer.
     configuration.with_layout(given.iter().map(|(key, value)| (key.as_str(), value.as_str())))?;
-    let survey = Box::pin(catalog::read(configuration, &arguments.name)).await?;
-    let mut proposal = guess::layout(&survey, &given).map_err(|refusal| {
-        Error::invalid(OPERATION, format!("{} cannot be relayed: {}", survey.name, refusal.reason))
-            .advice(refusal.advice)
-    })?;
+    let (survey, mut proposal) = Box::pin(propose(configuration, &arguments.name, &given)).await?;
     if !proposal.questions.is_empty() {
         for question in &proposal.questions {
             format.answer_on_stderr(question, &question_text(question))?;
@@ -77,6 +73,33 @@ pub(crate) async fn run(
     }
     format.answer(&value, &toml)?;
     Ok(Exit::Done)
+}
+
+/// Guesses twice for a large table: the first guess finds the pending rows between its ends.
+async fn propose(
+    configuration: &Configuration,
+    name: &str,
+    given: &BTreeMap<String, String>,
+) -> Result<(Survey, Proposal), Failure> {
+    let guess = |survey: &Survey| {
+        guess::layout(survey, given).map_err(|refusal| {
+            let detail = format!("{} cannot be relayed: {}", survey.name, refusal.reason);
+            Error::invalid(OPERATION, detail).advice(refusal.advice)
+        })
+    };
+    let mut survey = catalog::read(configuration, name).await?;
+    let mut proposal = guess(&survey)?;
+    if let Some(pending) = proposal.pending.take()
+        && proposal.questions.is_empty()
+        && survey.rows() >= catalog::ROWS
+    {
+        let table = open(configuration, proposal.values())?;
+        match catalog::sample(&table, &mut survey, &format!("WHERE {pending}")).await {
+            Ok(()) => proposal = guess(&survey)?,
+            Err(error) => proposal.note(format!("Only the table's ends were sampled: {error}.")),
+        }
+    }
+    Ok((survey, proposal))
 }
 
 /// The content type for a webhook, if the body is a JSON column.

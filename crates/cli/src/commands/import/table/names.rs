@@ -24,6 +24,9 @@ const DEAD: &str = "quarantined dead deadletter deadlettered dlq poison poisoned
 pub(super) const ID: Names = names(OWNER, "id uuid guid ulid", "");
 pub(super) const COUNTER: Names =
     names("global event", "seq sequence position offset serial no", "number no num id");
+/// Counts the messages of one key.
+pub(super) const VERSION: Names =
+    names("aggregate entity stream event", "version revision sequence seq", "number no");
 pub(super) const BODY: Names = names(
     "message msg event outbox serialized raw json proto",
     "payload body content data event message msg json value envelope",
@@ -176,4 +179,11 @@ pub(super) fn suggests_time(name: &str) -> bool {
     // A folded name has no word boundaries.
     words.any(|word| word == last)
         || ["edat", "edon", "time", "timestamp", "utc"].iter().any(|end| whole.ends_with(end))
+}
+
+/// Whether the name is that of a time to wait, such as `delay_ms`, but not `delayed_until`.
+pub(super) fn suggests_delay(name: &str) -> bool {
+    let name = squashed(name);
+    ["delay", "defer", "backoff", "wait", "postpone", "snooze"].iter().any(|w| name.contains(w))
+        && !["until", "at", "count", "reason"].iter().any(|end| name.ends_with(end))
 }

@@ -19,6 +19,8 @@ pub(super) struct Survey {
     pub(super) has_rowid: bool,
     /// The database's date, as `2030-01-31`.
     pub(super) today: String,
+    /// The database's time after sampling, in nanoseconds since 1970.
+    pub(super) now: i128,
     pub(super) neighbors: Vec<Neighbor>,
 }
 

@@ -15,6 +15,7 @@ pub(super) fn guess(draft: &mut Draft<'_>, marks: &Marks<'_>, order: Option<&Col
         withdrawn(draft, status);
         timed(draft, status, marks.published_at);
     }
+    recovered(draft, marks);
     draft.proposal.dead = dead(draft, marks, order);
 }
 
@@ -41,6 +42,23 @@ fn timed(draft: &mut Draft<'_>, status: &Status<'_>, time: Option<&Column>) {
         let rows = format!("the pending rows that have {}", time.name);
         draft.proposal.exclude(&format!("{pending} AND NOT ({unset})"), &rows);
     }
+}
+
+/// A row that was published after all may have kept the time of its failure.
+fn recovered(draft: &mut Draft<'_>, marks: &Marks<'_>) {
+    let published = marks.rows(draft).published;
+    let Some(time) = marks.quarantine.filter(|it| is_time(it) && it.count_set(&published) > 0)
+    else {
+        return;
+    };
+    let word = marks.status.as_ref().and_then(|status| Some((status.column, status.words.get(1)?)));
+    let is_published = match (word, marks.published_at) {
+        (Some((column, word)), _) => draft.survey.dialect.is_any(column, &[word.as_str()]),
+        (None, Some(mark)) => format!("NOT ({})", unset(draft, mark)),
+        (None, None) => return,
+    };
+    let condition = format!("{is_published} AND NOT ({})", unset(draft, time));
+    draft.proposal.exclude(&condition, &format!("the published rows that have {}", time.name));
 }
 
 fn dead(draft: &Draft<'_>, marks: &Marks<'_>, order: Option<&Column>) -> Option<DeadRows> {

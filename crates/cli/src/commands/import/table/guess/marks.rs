@@ -15,11 +15,43 @@ pub(super) struct Marks<'a> {
     pub(super) published_at: Option<&'a Column>,
     /// The column that is set on a quarantined row.
     pub(super) quarantine: Option<&'a Column>,
+    pub(super) failed_at: Option<&'a Column>,
     /// Whether the table looks like a job queue, which workers lease rows from.
     is_queue: bool,
 }
 
+/// Positions in the sample.
+#[derive(Default)]
+pub(super) struct Rows {
+    pub(super) pending: Vec<usize>,
+    pub(super) published: Vec<usize>,
+}
+
 impl Marks<'_> {
+    /// Sorts the sample by these columns alone: `filter` is not applied.
+    pub(super) fn rows(&self, draft: &Draft<'_>) -> Rows {
+        let mut rows = Rows::default();
+        for row in 0..draft.survey.rows() {
+            let has = |mark: Option<&Column>| mark.is_some_and(|mark| mark.is_set(row));
+            let (is_published, is_pending) = match (&self.status, self.published_at) {
+                (Some(status), _) => {
+                    let word = status.column.values[row].as_deref().unwrap_or("NULL");
+                    let is_added = draft.value("pending").is_some_and(|sql| sql.contains(word));
+                    let is_published = status.words.get(1).is_some_and(|own| own == word);
+                    (is_published, is_added || status.waiting().contains(&word))
+                }
+                (None, None) => (false, draft.value("delete_published").is_some()),
+                (None, time) => (has(time), true),
+            };
+            if is_published {
+                rows.published.push(row);
+            } else if is_pending && !has(self.quarantine) {
+                rows.pending.push(row);
+            }
+        }
+        rows
+    }
+
     /// The condition for unpublished rows, apart from quarantine. `None` if they are deleted.
     pub(super) fn pending(&self, draft: &Draft<'_>) -> Option<String> {
         match (draft.value("pending"), &self.status) {
@@ -71,7 +103,7 @@ pub(super) fn guess<'a>(draft: &mut Draft<'a>) -> Result<Marks<'a>, Refusal> {
     let why = "When the last attempt failed.";
     let failed_at = draft.pick("failed_at", names::FAILED_AT, |c| is_time(c) && c.nullable, why);
     time_format(draft, [published_at, quarantined_at, failed_at]);
-    Ok(Marks { status, published_at, quarantine: quarantined_at.or(reason), is_queue })
+    Ok(Marks { status, published_at, quarantine: quarantined_at.or(reason), failed_at, is_queue })
 }
 
 fn may_be_lease(draft: &Draft<'_>, time: &Column) -> bool {

@@ -27,6 +27,22 @@ fn is_scalar(column: &Column) -> bool {
     matches!(column.kind, ValueKind::Text | ValueKind::Uuid) || column.is_integer()
 }
 
+/// Whether the column is binary, but every sampled value is text.
+fn is_binary_text(column: &Column) -> bool {
+    let is_binary = |c: char| c == char::REPLACEMENT_CHARACTER || c.is_control();
+    column.kind == ValueKind::Bytes
+        && column.present().next().is_some()
+        && !column.present().any(|value| value.contains(is_binary))
+}
+
+/// Maps a column, and converts it if it has text as bytes.
+fn map_text<'a>(draft: &mut Draft<'a>, key: &str, column: &'a Column, why: &str) {
+    if is_binary_text(column) && column.type_name != "binary(16)" {
+        draft.set(key, format!("({})", draft.survey.dialect.text(column)), why);
+    }
+    draft.map(key, column, why);
+}
+
 pub(super) fn id<'a>(draft: &mut Draft<'a>) -> Result<Option<&'a Column>, Refusal> {
     if draft.given("id").is_some() {
         return Ok(draft.given_column("id"));
@@ -121,7 +137,7 @@ pub(super) fn fields<'a>(draft: &mut Draft<'a>, body: Option<&'a Column>) -> Res
     let mut path: Vec<&str> = path.iter().map(String::as_str).collect();
     if column.kind == ValueKind::Bytes && dialect == Dialect::Postgres {
         draft.take(column);
-        let value = format!("(convert_from({}, 'UTF8'))", dialect.name(&column.name));
+        let value = format!("({})", dialect.text(column));
         draft.set("headers", value, "A JSON object.");
     } else if path.is_empty() {
         draft.map("headers", column, "A JSON object.");
@@ -140,7 +156,7 @@ pub(super) fn fields<'a>(draft: &mut Draft<'a>, body: Option<&'a Column>) -> Res
 }
 
 fn is_key_type(column: &Column) -> bool {
-    is_scalar(column) || column.type_name == "binary(16)"
+    is_scalar(column) || is_binary_text(column) || column.type_name == "binary(16)"
 }
 
 fn may_be_key(draft: &Draft<'_>, column: &Column) -> bool {
@@ -163,7 +179,7 @@ fn key(draft: &mut Draft<'_>) {
     }
     let filled = found.iter().find(|column| column.present().next().is_some());
     if let Some(column) = filled.or(found.first()) {
-        draft.map("key", column, KEY_WHY);
+        map_text(draft, "key", column, KEY_WHY);
     }
 }
 
@@ -271,7 +287,9 @@ fn topic_of(value: &str) -> &str {
 fn topic(draft: &mut Draft<'_>) {
     let survey = draft.survey;
     let is_filled = |column: &Column| {
-        is_text(column) && (survey.rows() == 0 || column.values.iter().any(Option::is_some))
+        is_binary_text(column)
+            || (is_text(column)
+                && (survey.rows() == 0 || column.values.iter().any(Option::is_some)))
     };
     // A prefix that does not end in a separator is the whole topic.
     let is_fixed = draft.given("topic_prefix").is_some_and(|p| p.ends_with(char::is_alphanumeric));
@@ -284,7 +302,7 @@ fn topic(draft: &mut Draft<'_>) {
                 let value = format!("({})", survey.dialect.last_segment(column));
                 draft.set("topic", value, format!("The last part of the URI in {}.", column.name));
             } else {
-                draft.map("topic", column, "Set `topic_prefix` to put a prefix before it.");
+                map_text(draft, "topic", column, "Set `topic_prefix` to put a prefix before it.");
             }
             let is_odd = |c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c);
             if column.present().any(|value| topic_of(value).contains(is_odd)) {
@@ -302,7 +320,9 @@ fn topic(draft: &mut Draft<'_>) {
         }
         None => {}
     }
-    draft.pick("event_type", names::EVENT_TYPE, is_filled, "Sent as the header eventType.");
+    if let Some(column) = draft.named(names::EVENT_TYPE, is_filled).first() {
+        map_text(draft, "event_type", column, "Sent as the header eventType.");
+    }
 }
 
 fn headers_of_columns(draft: &mut Draft<'_>) {

@@ -1,10 +1,13 @@
 //! Guesses a layout from a table's description. A guess that could lose or repeat messages becomes
 //! a question instead.
 
+mod due;
 mod finished;
+mod ignored;
 mod marks;
 mod message;
 mod order;
+mod order_check;
 mod progress;
 mod status;
 #[cfg(test)]
@@ -15,10 +18,10 @@ use std::collections::BTreeMap;
 
 use sendoff::{Layout, TimeFormat, ValueKind};
 
-use super::column::{Column, is_blank};
+use super::column::{Column, day, instant, is_blank};
 use super::dialect::setting_name;
 use super::draft::{Draft, Proposal, Refusal};
-use super::names::suggests_time;
+use super::names::{self, squashed, suggests_time};
 use super::survey::Survey;
 
 /// The most values of one column that a question lists.
@@ -36,12 +39,18 @@ pub(super) fn layout(
     let body = message::body(&mut draft)?;
     let marks = marks::guess(&mut draft)?;
     let order = order::guess(&mut draft, id);
-    order::due(&mut draft);
     marks::filter(&mut draft, &marks);
     finished::guess(&mut draft, &marks, order);
     message::fields(&mut draft, body)?;
     message::note_missing_key(&mut draft);
+    due::guess(&mut draft);
     order::ties(&mut draft, order, id);
+    let rows = marks.rows(&draft);
+    if let Some(order) = order {
+        order_check::check(&mut draft, order, &marks, &rows);
+    }
+    ignored::account(&mut draft, &marks, &rows);
+    draft.proposal.pending = marks.pending(&draft);
     order::index(&mut draft, &marks, order);
     if survey.rows() == 0 {
         draft.proposal.note("The table is empty, so every guess rests on names and types alone.");
@@ -52,14 +61,7 @@ pub(super) fn layout(
             draft.proposal.note(format!("`--layout {name}` reads this table without a mapping."));
         }
     }
-    // Conditions and expressions can name any column.
-    let is_named = |name: &str| {
-        let mut values =
-            draft.proposal.values().filter(|(key, _)| !["name", "table"].contains(key));
-        values.any(|(_, value)| value.split(|c: char| " \"`(),.:".contains(c)).any(|w| w == name))
-    };
-    let unused = draft.free().into_iter().map(|column| column.name.clone());
-    let unused = unused.filter(|name| !is_named(name)).collect();
+    let unused = draft.unused().into_iter().map(|column| column.name.clone()).collect();
     Ok(Proposal { unused, ..draft.proposal })
 }
 
@@ -78,4 +80,19 @@ fn is_time(column: &Column) -> bool {
         // Small numbers are counts or flags.
         Some(_) => values.all(|value| value.len() >= 9 && TimeFormat::of_value(value).is_some()),
     }
+}
+
+/// Whether the column holds any times, even as bytes or among other values.
+fn has_times(column: &Column) -> bool {
+    let name = &column.name;
+    let is_named = suggests_time(name) || names::DUE.has(name) || names::suggests_delay(name);
+    // An id can be as large as a time.
+    let is_id = column.is_number() && squashed(name).ends_with("id");
+    let mut times = column.present().filter(|value| instant(value).is_some());
+    (is_time(column) && !is_id) || times.any(|value| is_named || day(value).is_some())
+}
+
+fn listed(columns: &[&Column], conjunction: &str) -> String {
+    let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
+    names.join(&format!(" {conjunction} "))
 }

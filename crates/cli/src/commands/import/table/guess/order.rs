@@ -1,16 +1,14 @@
-//! Guesses in which order and when rows are published, and the index that finds them.
+//! Guesses in which order rows are published, and the index that finds them.
 
 use std::collections::BTreeSet;
 
-use sendoff::ValueKind;
-
-use super::super::column::{Column, day};
+use super::super::column::Column;
 use super::super::dialect::{Dialect, setting_name};
 use super::super::draft::{Choice, Draft};
 use super::super::names;
+use super::is_time;
 use super::marks::Marks;
 use super::status::Status;
-use super::{is_text, is_time};
 
 /// Sets `order`, and returns its first column.
 pub(super) fn guess<'a>(draft: &mut Draft<'a>, id: Option<&'a Column>) -> Option<&'a Column> {
@@ -66,10 +64,7 @@ pub(super) fn ties(draft: &mut Draft<'_>, order: Option<&Column>, id: Option<&Co
     if ![Some(alone.as_str()), Some(with_id.as_str())].contains(&draft.value("order")) {
         return;
     }
-    let key = survey
-        .columns
-        .iter()
-        .find(|one| draft.value("key") == Some(setting_name(&one.name).as_str()));
+    let key = draft.column("key");
     let is_tied = |key: &&Column| {
         let mut seen = BTreeSet::new();
         let mut pairs = key.values.iter().zip(&time.values);
@@ -127,62 +122,6 @@ fn suggest_counter(draft: &mut Draft<'_>, problem: &str) {
     let Some(sql) = add_counter(draft) else { return draft.proposal.note(problem) };
     let advice = "If order matters, add a counter while no row is pending, and import again.";
     draft.suggest(format!("{problem} {advice} That rewrites the table."), sql);
-}
-
-/// Sets `due_at`, or asks about a column that has future times.
-pub(super) fn due(draft: &mut Draft<'_>) {
-    let survey = draft.survey;
-    for expiry in draft.named(names::EXPIRY, is_time) {
-        let name = &expiry.name;
-        draft.proposal.note(format!("Pending rows are published even after their {name}."));
-    }
-    if draft.given("due_at").is_some() {
-        return;
-    }
-    // These databases compare times only after a cast.
-    let needs_cast = |column: &Column| is_text(column) && survey.dialect != Dialect::Sqlite;
-    let written = |column: &Column| match needs_cast(column) {
-        true => {
-            let (name, to) = (survey.dialect.name(&column.name), survey.dialect.time_type());
-            format!("(CAST({name} AS {to}))")
-        }
-        false => setting_name(&column.name),
-    };
-    let mut due = draft.named(names::DUE, is_time);
-    if due.iter().any(|column| needs_cast(column)) {
-        // An expression cannot be part of a list.
-        due.truncate(1);
-    }
-    if due.is_empty() {
-        let is_future = |time: &str| day(time).is_some_and(|day| *day > *survey.today);
-        let is_unknown = |name: &str| !names::EXPIRY.has(name) && !names::NOT_DUE.has(name);
-        let mut free = draft.free().into_iter().filter(|one| is_time(one) && is_unknown(&one.name));
-        if let Some(column) = free.find(|column| column.present().any(is_future)) {
-            let choices = vec![
-                Choice::set("due_at", &written(column), "a row waits until then"),
-                Choice::set("due_at", "none", "rows are published at once"),
-            ];
-            draft.ask(
-                format!("{} is in the future in some rows. Do they wait?", column.name),
-                choices,
-            );
-        }
-        return;
-    }
-    due.iter().for_each(|column| draft.take(column));
-    let list: Vec<String> = due.iter().map(|column| written(column)).collect();
-    draft.set("due_at", list.join(", "), "A row waits until then, and later rows overtake it.");
-    let is_local = |column: &&&Column| column.kind == ValueKind::LocalTime;
-    if let Some(local) = due.iter().find(is_local)
-        && survey.dialect != Dialect::Sqlite
-        && draft.given("time_zone").is_none()
-    {
-        draft.proposal.note(format!(
-            "{} is read in the server's time zone. If your application writes another, such as \
-             UTC, set `time_zone`.",
-            local.name
-        ));
-    }
 }
 
 /// Proposes an index that finds the oldest pending rows, unless the table has one.

@@ -2,7 +2,7 @@
 
 use sendoff::ValueKind;
 
-use super::super::column::Column;
+use super::super::column::{Column, instant};
 use super::super::dialect::Dialect;
 use super::super::draft::{Proposal, Refusal};
 use super::super::print;
@@ -61,6 +61,7 @@ fn table(columns: &str) -> Survey {
         is_partitioned: false,
         has_rowid: false,
         today: "2030-01-01".to_owned(),
+        now: instant("2030-01-01").unwrap(),
         neighbors: Vec::new(),
     }
 }
@@ -95,6 +96,13 @@ fn assert_asked(survey: &Survey, choice: &str) {
     assert!(choices.any(|one| one.set.as_deref() == Some(choice)), "{questions:?}");
     let answered = guess(survey, &[choice.split_once('=').unwrap()]).unwrap();
     assert!(answered.questions.is_empty(), "{answered:?}");
+}
+
+#[track_caller]
+fn assert_noted(survey: &Survey, part: &str) {
+    let Proposal { notes, questions, .. } = guess(survey, &[]).unwrap();
+    assert!(questions.is_empty(), "{questions:?}");
+    assert!(notes.iter().any(|note| note.text.contains(part)), "{part}: {notes:?}");
 }
 
 #[test]
@@ -276,7 +284,7 @@ fn a_pending_row_with_a_publish_time_needs_an_explanation() {
 fn the_unit_of_an_epoch_mark_is_copied_from_other_rows_or_columns() {
     let own = with("sent_at bigint null : 1900000000 | -");
     assert_guessed(&own, &["published_at=sent_at", "time_format=seconds"]);
-    let other = with("sent_at bigint =0 : 0; created_at bigint : 1900000000000");
+    let other = with("sent_at bigint =0 : 0; created_at bigint : 1800000000000");
     assert_guessed(&other, &["published_at=sent_at", "time_format=milliseconds"]);
 }
 
@@ -292,6 +300,63 @@ fn due_times_are_mapped_and_unknown_future_times_are_asked_about() {
         &with("sent bool =false : false; locked_until time : 2030-01-02 00:00:00"),
         &["due_at="],
     );
+}
+
+#[test]
+fn a_future_time_is_asked_about_in_any_form_and_beside_a_due_time() {
+    for (column, choice) in [
+        ("time : 2030-01-01 01:00:00+00", "due_at=run_at, embargo"),
+        ("time : infinity", "due_at=run_at, embargo"),
+        ("bigint : 1900000000000", "due_at=run_at, embargo"),
+        ("text : 2031-01-01", "due_at=(EXPRESSION)"),
+    ] {
+        assert_asked(&with(&format!("sent bool : false; run_at time; embargo {column}")), choice);
+    }
+    for column in ["run_at text : 31.01.2031", "run_at text : 1900000000", "delay interval : 1 day"]
+    {
+        assert_asked(&with(&format!("sent bool : false; {column}")), "due_at=(EXPRESSION)");
+    }
+    assert_guessed(&with("sent bool : false; user_id bigint : 1900000000"), &["due_at="]);
+}
+
+#[test]
+fn every_time_that_decides_nothing_is_noted() {
+    for column in [
+        "created_at time",
+        "failed_at time null",
+        "last_attempt_at time null : 2029-01-01",
+        "locked_until time null",
+        "expires_at time",
+        "ttl int : 60",
+        "delay_ms int : 0",
+        "x interval",
+        "x bigint : 1700000000",
+        "x bytes : 2029-01-01",
+        "seen_at text : yesterday",
+    ] {
+        let name = column.split(' ').next().unwrap();
+        assert_noted(&with(&format!("sent bool : false; {column}")), &format!("{name} is "));
+    }
+    assert_noted(&with("sent bool; topic bytes"), "topic (bytes) is ignored");
+}
+
+#[test]
+fn the_order_is_checked_against_the_rows() {
+    let rows = |columns: &str| table(&format!("payload json; sent bool : false | true; {columns}"));
+    let (rising, falling) = ("2029-01-01 | 2029-01-02", "2029-01-02 | 2029-01-01");
+    let unnamed = rows(&format!("id uuid key : a | b; raised time : {falling}"));
+    assert_asked(&unnamed, "order=raised");
+    assert_asked(&unnamed, "order=id");
+    let versions = format!("id uuid key; created_at time : {rising}; version int : 2 | 1");
+    assert_asked(&rows(&format!("{versions}; key text : a | a")), "order=version");
+    assert_guessed(&rows(&format!("{versions}; key text : a | b")), &["order=created_at"]);
+    let overlapping = "created_at time : 2029-01-01 00:00:00.2 | 2029-01-01 00:00:00.1";
+    assert_guessed(&rows(&format!("id int key serial : 1 | 2; {overlapping}")), &["order=id"]);
+    assert_noted(&rows("id text key : 9 | 10"), "sorted as text");
+    assert_noted(&rows("id uuid key; created_at time null : - | 2029-01-01"), "no created_at");
+    assert_noted(&rows("id int key : 9 | 10"), "passed over 1 sampled row");
+    let sent = format!("id int key : 1 | 2; payload json; sent_at time null : {falling}");
+    assert_noted(&table(&sent), "sent_at goes backwards");
 }
 
 #[test]
