@@ -3,11 +3,12 @@
 import type { Connection, SyncConnection } from "./connection.js";
 import type { Delivery } from "./delivery.js";
 import { driverFor } from "./drivers/detect.js";
-import type { AsyncDriver, Dialect, Driver, Row } from "./drivers/driver.js";
+import type { Driver } from "./drivers/driver.js";
 import { invalid } from "./errors.js";
-import { endedEarly, FORBID_COMMIT, Guard } from "./guard.js";
-import { type InboxKey, recordAll, sweep } from "./inbox.js";
-import { type Operation, query, readText, run } from "./operation.js";
+import { checkCursor, Guard } from "./guard.js";
+import { type InboxKey, record, recordAll, sweep } from "./inbox.js";
+import { type Operation, run } from "./operation.js";
+import { Supervisor } from "./supervisor.js";
 
 export type Work = (tx: object, delivery: Delivery) => unknown;
 
@@ -15,18 +16,8 @@ export interface Attempt {
   consumer: string;
   deliveries: Delivery[];
   work: Work;
-  /** Runs everything between the begin and the commit of an asynchronous transaction. It may throw to abandon that. */
-  supervise?: (tx: object, session: number | null, body: (tx: object) => Promise<void>) => Promise<void>;
 }
 
-/** Messages that are admitted together and share a guard. */
-interface Group {
-  deliveries: Delivery[];
-  keys: InboxKey[];
-  guard: Guard;
-}
-
-const POSTGRES_SESSION = "SELECT pg_backend_pid()::text AS session";
 const MUST_BE_SYNC = "this driver's transactions cannot wait, so the handler must not be async or return a promise";
 
 /** Returns the driver of something that can begin transactions. */
@@ -45,93 +36,58 @@ export function checkWork(driver: Driver, work: unknown): void {
 }
 
 /** Applies the new ones among the deliveries, in one transaction. */
-export async function applyOnce(driver: Driver, { consumer, deliveries, work, supervise }: Attempt): Promise<void> {
+export async function applyOnce(driver: Driver, { consumer, deliveries, work }: Attempt, supervisor = new Supervisor()): Promise<void> {
   if (driver.sync && driver.inTransaction()) {
     throw invalid("the connection is in another transaction, so the handler cannot commit");
   }
-  const transaction = driver.transaction as NonNullable<AsyncDriver["transaction"]>;
-  // Where a handler's COMMIT cannot be refused, it must not take along the records of messages still to come.
-  const groups = (driver.dialect === "postgres" ? [deliveries] : deliveries.map((one) => [one])).map((some): Group => {
-    const keys = some.map(({ source, id }): InboxKey => [consumer, source, id]);
-    return { deliveries: some, keys, guard: new Guard(driver, keys[0]!) };
+  const keyOf = ({ source, id }: Delivery): InboxKey => [consumer, source, id];
+  function call(tx: object, delivery: Delivery): unknown {
+    // A handler's ROLLBACK must not return into an earlier message.
+    supervisor.savepoint.isSet = false;
+    return work(tx, delivery);
+  }
+  async function callAsync(tx: object, delivery: Delivery): Promise<void> {
+    supervisor.checkRunning();
+    refuseGenerator(await call(tx, delivery));
+    supervisor.checkRunning();
+  }
+
+  if (driver.sync) {
+    return driver.transaction((tx) => {
+      for (const delivery of deliveries) {
+        const guard = run(tx as SyncConnection, () => admitGuarded(driver, keyOf(delivery)));
+        if (!guard) continue;
+        checkSyncResult(call(tx, delivery));
+        run(tx as SyncConnection, () => guard.finish());
+      }
+    }, supervisor);
+  }
+  return supervisor.transact(driver, async (tx) => {
+    if (driver.dialect === "postgres") {
+      const isNew = await run(tx, () => recordAll(deliveries.map(keyOf)));
+      for (const [position, delivery] of deliveries.filter((_, index) => isNew[index]).entries()) {
+        // After one handler's ROLLBACK, the next one's writes would commit by themselves.
+        if (position > 0 && !supervisor.seesTransactionEnd) await run(tx, () => checkCursor("MOVE 0"));
+        await callAsync(tx, delivery);
+      }
+      return run(tx, () => checkCursor("CLOSE"));
+    }
+    for (const delivery of deliveries) {
+      const guard = await run(tx, () => admitGuarded(driver, keyOf(delivery)));
+      if (!guard) continue;
+      await callAsync(tx, delivery);
+      await run(tx, () => guard.finish());
+      await run(tx, sweep);
+    }
   });
-  let current: Group | undefined;
-  async function applyAll(tx: object, opened?: Row): Promise<true> {
-    async function body(handle: object): Promise<void> {
-      for (current of groups) await applyAsync(handle as Connection, current, work, opened !== undefined);
-    }
-    if (supervise) await supervise(tx, opened ? sessionOf(opened) : await run(tx as Connection, identify), body);
-    else await body(tx);
-    return true;
-  }
-
-  try {
-    if (driver.sync) {
-      driver.transaction((tx) => {
-        for (current of groups) applySync(tx as SyncConnection, current, work);
-      });
-      return;
-    }
-    const opening = driver.dialect === "postgres" ? `${FORBID_COMMIT}; ${POSTGRES_SESSION}` : undefined;
-    // Knex resolves, without a value, if the handler calls `rollback()`.
-    if (!(await transaction(applyAll, opening))) throw endedEarly();
-  } catch (error) {
-    const guard = current?.guard;
-    try {
-      if (guard?.mayHaveCommitted) await transaction((tx) => run(tx as Connection, () => guard.allowRetry()) as Promise<void>);
-    } catch {
-      guard?.reportUnchecked();
-    }
-    throw error;
-  }
 }
 
-/** Returns the number by which another session can cancel this one's statement. */
-export function* identify(dialect: Dialect): Operation<number | null> {
-  if (dialect === "sqlite") return null;
-  const [row] = yield* query(dialect === "postgres" ? POSTGRES_SESSION : "SELECT CAST(CONNECTION_ID() AS CHAR) AS session");
-  return sessionOf(row);
-}
-
-function sessionOf(row: Row | undefined): number {
-  return Number(readText(row?.["session"]));
-}
-
-function applySync(tx: SyncConnection, group: Group, work: Work): void {
-  const [delivery] = run(tx, (dialect) => admit(dialect, group));
-  if (!delivery) return;
-  run(tx, () => group.guard.start());
-  try {
-    checkSyncResult(work(tx, delivery));
-  } catch (error) {
-    run(tx, () => group.guard.abandon());
-    throw error;
-  }
-  run(tx, () => group.guard.finish());
-}
-
-async function applyAsync(tx: Connection, group: Group, work: Work, isGuarded: boolean): Promise<void> {
-  const { guard } = group;
-  const admitted = await run(tx, (dialect) => admit(dialect, group));
-  if (!isGuarded) {
-    if (admitted.length === 0) return;
-    await run(tx, () => guard.start());
-  }
-  try {
-    for (const delivery of admitted) refuseGenerator(await work(tx, delivery));
-  } catch (error) {
-    // Elsewhere the rollback must come at once, to stop the handler's other branches.
-    if (guard.dialect === "sqlite") await run(tx, () => guard.abandon());
-    throw error;
-  }
-  await run(tx, () => guard.finish());
-  await run(tx, sweep);
-}
-
-/** Returns the deliveries that are new. */
-function* admit(dialect: Dialect, { deliveries, keys }: Group): Operation<Delivery[]> {
-  const isNew = yield* recordAll(dialect, keys);
-  return deliveries.filter((_, index) => isNew[index]);
+/** Returns a guard if the message is new. One at a time, or an early commit would take along the records of later messages. */
+function* admitGuarded(driver: Driver, key: InboxKey): Operation<Guard | undefined> {
+  if (!(yield* record(driver.dialect, key))) return undefined;
+  const guard = new Guard(driver, key);
+  yield* guard.start();
+  return guard;
 }
 
 function checkSyncResult(result: unknown): void {

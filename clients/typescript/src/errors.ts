@@ -44,6 +44,18 @@ export class Reject extends SendoffError<"rejected"> {
   }
 }
 
+// `instanceof` also accepts the errors of another copy of this package, as Next.js loads.
+for (const [name, type] of Object.entries({ SendoffError, InvalidInput, NotInTransaction, BarrierRefused, InvalidDelivery, Reject })) {
+  const brand = Symbol.for(`sendoff.${name}`);
+  Object.defineProperty(type.prototype, brand, { value: true });
+  Object.defineProperty(type, Symbol.hasInstance, {
+    value(this: unknown, value: unknown): boolean {
+      // An application's subclass inherits this method.
+      return this === type ? brand in Object(value) : Function.prototype[Symbol.hasInstance].call(this, value);
+    },
+  });
+}
+
 export function transactionEnded(): NotInTransaction {
   return new NotInTransaction("the transaction ended before this call ran; wait for every promise that uses it");
 }

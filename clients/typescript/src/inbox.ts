@@ -37,7 +37,7 @@ export function bind(dialect: Dialect, key: InboxKey): Value[] {
 }
 
 /** Returns whether the record is new. */
-function* record(dialect: Dialect, key: InboxKey): Operation<boolean> {
+export function* record(dialect: Dialect, key: InboxKey): Operation<boolean> {
   const values = bind(dialect, key);
   const insert = "INSERT INTO sendoff_inbox (consumer, source, id) VALUES (?, ?, ?)";
   if (dialect === "mysql") {
@@ -53,14 +53,10 @@ function* record(dialect: Dialect, key: InboxKey): Operation<boolean> {
   return (yield* query(sql, values)).length === 1;
 }
 
-/** Records one consumer's messages, on PostgreSQL in one statement. Returns whether each record is new. */
-export function* recordAll(dialect: Dialect, keys: InboxKey[]): Operation<boolean[]> {
-  const admitted: boolean[] = [];
-  if (dialect !== "postgres" || keys.length === 1) {
-    for (const key of keys) admitted.push(yield* record(dialect, key));
-    return admitted;
-  }
-  const sql = `SELECT ${qualified(dialect, "inbox_admit")}(k ->> 0, k ->> 1, k ->> 2)::text AS admitted
+/** Records messages on PostgreSQL, in one statement. Returns whether each record is new. */
+export function* recordAll(keys: InboxKey[]): Operation<boolean[]> {
+  if (keys.length === 1) return [yield* record("postgres", keys[0]!)];
+  const sql = `SELECT ${qualified("postgres", "inbox_admit")}(k ->> 0, k ->> 1, k ->> 2)::text AS admitted
     FROM json_array_elements(?::text::json) AS k`;
   return (yield* query(sql, [JSON.stringify(keys)])).map((row) => row["admitted"] === "true");
 }

@@ -6,11 +6,12 @@ import { driverFor } from "./drivers/detect.js";
 import type { AsyncDriver, Dialect, Result, Row, Statement, SyncDriver, Value } from "./drivers/driver.js";
 import { NotInTransaction, transactionEnded } from "./errors.js";
 import { settings } from "./settings.js";
+import { shared } from "./shared.js";
 
 export type Operation<T> = Generator<Statement, T, Result>;
 
 /** Called after each `write`, so that running workers can wake their relays. */
-export const writeListeners = new Set<() => void>();
+export const writeListeners = shared("writeListeners", new Set<() => void>());
 
 /** Runs an operation on any connection. */
 export function run<C extends Connection, T>(connection: C, start: (dialect: Dialect) => Operation<T>): Returned<C, T> {

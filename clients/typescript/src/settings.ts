@@ -1,6 +1,7 @@
 // Process-wide defaults.
 
 import { invalid } from "./errors.js";
+import { shared } from "./shared.js";
 import { checkName, checkNonEmpty, checkOptions } from "./validate.js";
 
 export interface Settings {
@@ -14,7 +15,7 @@ export interface Settings {
   jsonEncoder?: ((value: unknown) => string) | undefined;
 }
 
-export const settings: Settings = { source: "app", schema: "sendoff", bodyBytesMax: 16 << 20, jsonEncoder: undefined };
+export const settings = shared<Settings>("settings", { source: "app", schema: "sendoff", bodyBytesMax: 16 << 20, jsonEncoder: undefined });
 
 /** Changes the given settings for the whole process. */
 export function configure(changes: Partial<Settings>): void {

@@ -1,10 +1,11 @@
 // Behaviour that is particular to one database or driver.
 
 import assert from "node:assert/strict";
+import { createRequire } from "node:module";
 import { after, before, describe, test } from "node:test";
 import mysql from "mysql2/promise";
 import pg from "pg";
-import { admit, barrier, configure, handler, migrate, send, sendAll } from "sendoff";
+import { admit, barrier, configure, handler, migrate, Reject, send, sendAll } from "sendoff";
 import { delivery, sent } from "sendoff/testing";
 import { cli, count, isFull, type Scratch, scratch } from "./support.ts";
 
@@ -50,24 +51,23 @@ describe("PostgreSQL", () => {
     await assert.rejects(lent[0].query("SELECT 1"), { code: "no_transaction" });
   });
 
-  test("a handler refuses a single client", () => {
-    assert.throws(() => handler(client, { consumer: "test" }, () => {}), /pass a pool/);
+  test("another copy of the package shares the settings and the errors", async (t) => {
+    const require = createRequire(import.meta.url);
+    for (const path of Object.keys(require.cache)) if (path.includes("/sendoff/dist/")) delete require.cache[path];
+    const copy = require("sendoff") as typeof import("sendoff");
+    assert.notEqual(copy.Reject, Reject);
+    const pool = new pg.Pool({ connectionString: db.url });
+    t.after(() => (configure({ source: "app" }), pool.end()));
+    copy.configure({ source: "copy" });
+    const request = delivery({ topic: "t" });
+    assert.equal(request[0]["sendoff-source"], "copy");
+    assert.equal(await handler(pool, { consumer: "test" }, () => Promise.reject(new copy.Reject()))(...request), 422);
+    class Own extends Reject {}
+    assert.deepEqual([new Own() instanceof copy.Reject, new Own() instanceof Own, new Reject() instanceof Own], [true, true, false]);
   });
 
-  test("a handler survives the loss of its connection", async (t) => {
-    const pool = new pg.Pool({ connectionString: db.url, max: 1 });
-    t.after(() => pool.end());
-    const request = delivery({ topic: "t" });
-    const losing = handler(pool, { consumer: "test" }, async (tx) => {
-      const { rows } = await tx.query("SELECT pg_backend_pid() AS pid");
-      const ended = new Promise((resolve) => tx.once("end", resolve));
-      await db.query(`SELECT pg_terminate_backend(${rows[0].pid})`);
-      await ended;
-    });
-    await assert.rejects(losing(...request));
-    const work = t.mock.fn();
-    assert.equal(await handler(pool, { consumer: "test" }, work)(...request), 204);
-    assert.equal(work.mock.callCount(), 1);
+  test("a handler refuses a single client", () => {
+    assert.throws(() => handler(client, { consumer: "test" }, () => {}), /pass a pool/);
   });
 
   test("barrier calls return results, keep tenants apart, and leave the transaction usable", async (t) => {

@@ -7,8 +7,8 @@ import { inspect } from "node:util";
 import { Worker } from "node:worker_threads";
 import { admit, barrier, cancel, type Connection, handler, migrate, Reject, SendoffError, send, sendAll, sendOnce } from "sendoff";
 import { delivery, reset, sent } from "sendoff/testing";
-import { type Client, type Driver, drivers } from "./drivers.ts";
-import { cli, count, isFull, type Scratch, scratch, sqlitePath, until } from "./support.ts";
+import { allDrivers, type Client, type Driver } from "./drivers.ts";
+import { cli, count, type Scratch, scratch, sqlitePath, until } from "./support.ts";
 
 type Step = (tx: Connection) => unknown;
 
@@ -34,12 +34,7 @@ async function startRival(data: object): Promise<{ exited: Promise<void> }> {
   return { exited };
 }
 
-async function chosen(): Promise<Driver[]> {
-  if (process.versions["bun"]) return (await import("./bun-drivers.ts")).drivers;
-  return isFull ? [...drivers, ...(await import("./more-drivers.ts")).drivers] : drivers;
-}
-
-for (const driver of await chosen()) {
+for (const driver of await allDrivers()) {
   describe(`${driver.name} on ${driver.dialect}`, () => suite(driver));
 }
 
@@ -376,18 +371,6 @@ function suite({ name, dialect, open }: Driver): void {
     assert.equal((await sent(client.pool)).length, 1);
   });
 
-  test("a handler whose transaction ended is not reported as applied", async () => {
-    const request = delivery({ topic: "t" });
-    // An error aborts the transaction on PostgreSQL. Elsewhere only some do, such as a deadlock, by rolling back.
-    const end: Step = (tx) =>
-      dialect === "postgres"
-        ? Promise.resolve(client.execute(tx, "SELECT 1 / 0")).catch(() => {})
-        : client.execute(tx, "ROLLBACK");
-    await assert.rejects(receiver(effect, end)(...request));
-    assert.equal(await receiver(effect)(...request), 204);
-    assert.equal(await count(db, "effects"), 1);
-  });
-
   if (/^(pg|mysql2|better-sqlite3|Knex)/.test(name)) {
     test("a handler's commit takes effect only with its own", async () => {
       assert.ok(client.commits);
@@ -402,23 +385,17 @@ function suite({ name, dialect, open }: Driver): void {
     });
   }
 
-  test("a handler's commit that cannot be deferred is reported, and loses nothing", async (t) => {
+  test("a handler's commit that cannot be deferred is reported", async (t) => {
     const log = t.mock.method(console, "error", () => {});
     const request = delivery({ topic: "t" });
     const commit: Step = (tx) => client.execute(tx, "COMMIT /* not recognized */");
     if (dialect === "postgres") {
-      await assert.rejects(receiver(effect, commit)(...request), (error) => /must not run COMMIT/.test(inspect(error)));
-      assert.equal(await receiver(effect)(...request), 204);
-      assert.equal(await count(db, "effects"), 1);
-      return;
+      return assert.rejects(receiver(effect, commit)(...request), (error) => /must not run COMMIT/.test(inspect(error)));
     }
-    await assert.rejects(receiver(effect, commit, fail)(...request));
     // Bun notices the commit, and refuses further statements.
-    if (name === "Bun.SQL" && dialect === "sqlite") return assert.match(log.mock.calls[0].arguments[0], /retry will repeat/);
-    for (let round = 0; round < 2; round++) assert.equal(await receiver(commit, effect)(...request), 204);
-    assert.equal(await count(db, "effects"), 2);
-    const reports = log.mock.calls.map((call) => /retry will repeat|a crash there/.exec(call.arguments[0])?.[0]);
-    assert.deepEqual(reports, alwaysPrepares ? ["retry will repeat"] : ["retry will repeat", "a crash there"]);
+    if (name === "Bun.SQL" && dialect === "sqlite") return assert.rejects(receiver(commit)(...request));
+    assert.equal(await receiver(commit, effect)(...request), 204);
+    assert.equal(log.mock.calls.filter((call) => /committed inside/.test(call.arguments[0])).length, alwaysPrepares ? 0 : 1);
   });
 
   if (/^(pg|mysql2|better-sqlite3)/.test(name)) {

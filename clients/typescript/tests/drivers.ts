@@ -4,7 +4,7 @@ import Sqlite from "better-sqlite3";
 import mysql from "mysql2/promise";
 import pg from "pg";
 import type { Connection, Dialect, TransactionOf } from "sendoff";
-import { sqlitePath } from "./support.ts";
+import { isFull, sqlitePath } from "./support.ts";
 
 /** Its methods take the type of transaction that a handler would get, so that type checking tests that too. */
 export interface Client<D = Connection, Tx = Connection> {
@@ -14,6 +14,10 @@ export interface Client<D = Connection, Tx = Connection> {
   execute(tx: Tx, sql: string): unknown;
   /** The driver's ways to commit, if a handler can defer them. */
   commits?: ((tx: Tx) => unknown)[];
+  rollback?(tx: Tx): unknown;
+  afterCommit?(tx: Tx, callback: () => Promise<void>): unknown;
+  /** Ways to write an effect through something that was made from the transaction before `late` resolves. */
+  builders?: ((tx: Tx, late: () => Promise<string>) => unknown)[];
   close(): unknown;
 }
 
@@ -63,8 +67,15 @@ export function openMysql2(pool: mysql.Pool): Client {
     transaction: async (work) => byHand(await pool.getConnection(), work),
     execute: (tx, sql) => tx.query(sql),
     commits: [(tx) => tx.commit(), (tx) => tx.beginTransaction(), (tx) => tx.execute("COMMIT"), (tx) => byHand(tx, () => {})],
+    rollback: (tx) => tx.rollback(),
+    builders: [async (tx, late) => (await tx.prepare("INSERT INTO effects (id) VALUES (?)")).execute([await late()])],
     close: () => pool.end(),
   });
+}
+
+export async function allDrivers(): Promise<Driver[]> {
+  if (process.versions["bun"]) return (await import("./bun-drivers.ts")).drivers;
+  return isFull ? [...drivers, ...(await import("./more-drivers.ts")).drivers] : drivers;
 }
 
 export const drivers: Driver[] = [

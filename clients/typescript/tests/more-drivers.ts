@@ -1,13 +1,15 @@
 // The drivers that only `./test full` installs.
 
-import { PrismaBetterSqlite3 } from "@prisma/adapter-better-sqlite3";
+import * as prismaSqlite from "@prisma/adapter-better-sqlite3";
 import { PrismaMariaDb } from "@prisma/adapter-mariadb";
 import { PrismaPg } from "@prisma/adapter-pg";
 import Sqlite from "better-sqlite3";
 import { sql as drizzleSql } from "drizzle-orm";
 import { drizzle as drizzleSqlite } from "drizzle-orm/better-sqlite3";
+import * as mysqlCore from "drizzle-orm/mysql-core";
 import { drizzle as drizzleMysql } from "drizzle-orm/mysql2";
 import { drizzle as drizzlePg } from "drizzle-orm/node-postgres";
+import { pgTable, text as pgText } from "drizzle-orm/pg-core";
 import { drizzle as drizzlePostgresJs } from "drizzle-orm/postgres-js";
 import knex, { type Knex } from "knex";
 import * as kysely from "kysely";
@@ -23,12 +25,26 @@ import { PrismaClient as PrismaPostgres } from "./generated/postgresql/client.ts
 import { PrismaClient as PrismaSqlite } from "./generated/sqlite/client.ts";
 import { sqlitePath } from "./support.ts";
 
+// Prisma 6 spells it differently.
+const PrismaBetterSqlite3 = prismaSqlite.PrismaBetterSqlite3 ?? Reflect.get(prismaSqlite, "PrismaBetterSQLite3");
+const INSERT = "INSERT INTO effects (id) VALUES ('late')";
+const pgEffects = pgTable("effects", { id: pgText("id") });
+const mysqlEffects = mysqlCore.mysqlTable("effects", { id: mysqlCore.text("id") });
+
+/** Runs a query that does nothing until it is awaited. */
+async function lazily(query: PromiseLike<unknown>, late: () => Promise<string>): Promise<void> {
+  await late();
+  await query;
+}
+
 function openKnex(config: Knex.Config): Client {
-  const db = knex(config);
+  const db = knex({ ...config, log: { warn() {} } });
   return client(db, {
     transaction: (work) => db.transaction(async (tx) => work(tx)),
     execute: (tx, sql) => tx.raw(sql),
     commits: [(tx) => tx.commit()],
+    rollback: (tx) => tx.rollback(),
+    builders: [(tx, late) => lazily(tx.raw(INSERT), late), (tx, late) => tx.transaction((inner) => lazily(inner.raw(INSERT), late))],
     close: () => db.destroy(),
   });
 }
@@ -39,17 +55,19 @@ function openKysely(dialect: kysely.Dialect): Client {
   return client(db, {
     transaction: (work) => db.transaction().execute(async (tx) => work(tx)),
     execute: (tx, sql) => kysely.sql.raw(sql).execute(tx),
+    builders: [async (tx, late) => tx.insertInto("effects").values({ id: await late() }).execute()],
     close: () => db.destroy(),
   });
 }
 
-// Prisma's defaults of a few seconds are too short for a busy machine.
-const transactionOptions = { maxWait: 120_000, timeout: 120_000 };
+// Only for the tests' own transactions. Handlers get a client with Prisma's defaults.
+const PATIENT = { maxWait: 120_000, timeout: 120_000 };
 
 function openPrisma(db: PrismaPostgres): Client {
   return client(db, {
-    transaction: (work) => db.$transaction(async (tx) => work(tx)),
+    transaction: (work) => db.$transaction(async (tx) => work(tx), PATIENT),
     execute: (tx, sql) => tx.$executeRawUnsafe(sql),
+    builders: [(tx, late) => lazily(tx.$executeRawUnsafe(INSERT), late)],
     close: () => db.$disconnect(),
   });
 }
@@ -59,6 +77,12 @@ async function openTypeOrm(options: DataSourceOptions): Promise<Client> {
   return client(db, {
     transaction: (work) => db.transaction(async (tx) => work(tx)),
     execute: (tx, sql) => tx.query(sql),
+    rollback: (tx) => tx.queryRunner!.rollbackTransaction(),
+    afterCommit: (_, callback) => db.subscribers.push({ afterTransactionCommit: () => (db.subscribers.pop(), callback()) }),
+    builders: [
+      async (tx, late) => tx.createQueryBuilder().insert().into("effects", ["id"]).values({ id: await late() }).execute(),
+      (tx, late) => tx.transaction((inner) => late().then(() => inner.query(INSERT))),
+    ],
     close: () => db.destroy(),
   });
 }
@@ -68,6 +92,10 @@ function openSequelize(url: string): Client {
   return client(db, {
     transaction: (work) => db.transaction(async (tx) => work(tx)),
     execute: (transaction, sql) => db.query(sql, { transaction }),
+    commits: [(tx) => tx.commit()],
+    rollback: (tx) => tx.rollback(),
+    afterCommit: (tx, callback) => tx.afterCommit(callback),
+    builders: [(tx, late) => db.transaction({ transaction: tx }, (transaction) => late().then(() => db.query(INSERT, { transaction })))],
     close: () => db.close(),
   });
 }
@@ -130,6 +158,8 @@ export const drivers: Driver[] = [
       return client(db, {
         transaction: (work) => db.transaction(async (tx) => work(tx)),
         execute: (tx, sql) => tx.execute(sql),
+        commits: [(tx) => tx.execute("COMMIT")],
+        builders: [async (tx, late) => tx.insert(pgEffects).values({ id: await late() })],
         close: () => db.$client.end(),
       });
     },
@@ -142,6 +172,7 @@ export const drivers: Driver[] = [
       return client(db, {
         transaction: (work) => db.transaction(async (tx) => work(tx)),
         execute: (tx, sql) => tx.execute(sql),
+        builders: [async (tx, late) => tx.insert(pgEffects).values({ id: await late() })],
         close: () => db.$client.end(),
       });
     },
@@ -155,6 +186,8 @@ export const drivers: Driver[] = [
       return client(db, {
         transaction: (work) => db.transaction(async (tx) => work(tx)),
         execute: (tx, sql) => tx.execute(sql),
+        commits: [(tx) => tx.execute("COMMIT")],
+        builders: [async (tx, late) => tx.insert(mysqlEffects).values({ id: await late() })],
         close: () => pool.promise().end(),
       });
     },
@@ -175,7 +208,7 @@ export const drivers: Driver[] = [
   {
     name: "Prisma",
     dialect: "postgres",
-    open: (url) => openPrisma(new PrismaPostgres({ adapter: new PrismaPg({ connectionString: url }), transactionOptions })),
+    open: (url) => openPrisma(new PrismaPostgres({ adapter: new PrismaPg({ connectionString: url }) })),
   },
   {
     name: "Prisma",
@@ -183,7 +216,7 @@ export const drivers: Driver[] = [
     open(url) {
       const { hostname: host, port, username: user, password, pathname } = new URL(url);
       const config = { host, port: Number(port), user, password, database: pathname.slice(1), connectTimeout: 60_000 };
-      const db = new PrismaMysql({ adapter: new PrismaMariaDb(config), transactionOptions });
+      const db = new PrismaMysql({ adapter: new PrismaMariaDb(config) });
       return openPrisma(db as unknown as PrismaPostgres);
     },
   },
@@ -192,9 +225,9 @@ export const drivers: Driver[] = [
     dialect: "sqlite",
     open(url) {
       const adapter = new PrismaBetterSqlite3({ url: sqlitePath(url) });
-      const db = new PrismaSqlite({ adapter, transactionOptions }).$extends({ name: "audit" });
+      const db = new PrismaSqlite({ adapter }).$extends({ name: "audit" });
       return client(db, {
-        transaction: (work) => db.$transaction(async (tx) => work(tx)),
+        transaction: (work) => db.$transaction(async (tx) => work(tx), PATIENT),
         execute: (tx, sql) => tx.$executeRawUnsafe(sql),
         close: () => db.$disconnect(),
       });
@@ -208,6 +241,10 @@ export const drivers: Driver[] = [
       return client(db, {
         transaction: (work) => db.begin(async (tx) => work(tx)),
         execute: (tx, sql) => tx.unsafe(sql),
+        builders: [
+          (tx, late) => lazily(tx`INSERT INTO effects (id) VALUES ('late')`, late),
+          (tx, late) => tx.savepoint((inner) => lazily(inner.unsafe(INSERT), late)),
+        ],
         close: () => db.end(),
       });
     },

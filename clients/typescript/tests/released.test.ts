@@ -1,4 +1,4 @@
-// A program written against release 0.1.2. If it fails, fix the library: it stands for what users already have.
+// Programs written against releases 0.1.2 and 0.1.3. If one fails, fix the library: they stand for what users already have.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -9,7 +9,7 @@ import pg from "pg";
 import * as sendoff from "sendoff";
 import { delivery, reset, sent } from "sendoff/testing";
 
-import { cli, count, newSecret, scratch, sqlitePath } from "./support.ts";
+import { binary, cli, count, newSecret, scratch, sqlitePath, until } from "./support.ts";
 
 const { barrier } = sendoff;
 
@@ -98,5 +98,36 @@ for (const dialect of ["postgres", "mysql", "sqlite"] as const) {
     await run(tx, "COMMIT");
     await reset(pool);
     assert.equal(await barrier.status(pool, 1), null);
+  });
+
+  test(`a program for 0.1.3 runs on ${dialect}`, async (t) => {
+    const db = await scratch(dialect);
+    const { pool, tx, run, close } = await open(dialect, db.url);
+    const failed: unknown[] = [];
+    const options: sendoff.WorkerOptions = { store: db.url, binary, concurrency: 1, onError: (_, { message }) => message && failed.push(message.id) };
+    const worker = new sendoff.Worker(pool, options);
+    t.after(() => worker.stop().then(close).then(db.drop));
+    await cli("migrate", "--store", db.url);
+    await sendoff.migrate(pool);
+    await db.query("CREATE TABLE effects (n integer)");
+    function bill(inner: any, one: sendoff.Delivery, { signal }: sendoff.HandlerContext): any {
+      signal.throwIfAborted();
+      if (one.id === "bad") throw new sendoff.Reject("not an order");
+      if (one.id === "flaky" && !failed.includes("flaky")) throw new Error("once");
+      return run(inner, "INSERT INTO effects VALUES (1)");
+    }
+    worker.subscribe("billing", ["orders.>"], bill, { attemptsMax: 5, timeoutMs: 60_000, batchMax: 2 });
+
+    await run(tx, "BEGIN");
+    assert.equal(await sendoff.sendOnce(tx, { topic: "orders.placed", id: "later", delayMs: 60_000 }), true);
+    await run(tx, "COMMIT");
+    assert.equal(await worker.drain(pool, { advanceMs: 61_000 }), 1);
+    await run(tx, "BEGIN");
+    await sendoff.sendAll(tx, ["good", "flaky", "bad"].map((id) => ({ topic: "orders.placed", id })));
+    await run(tx, "COMMIT");
+    await worker.start();
+    await until("all are handled", async () => failed.length === 2 && (await count(db, "effects")) === 3);
+    await worker.stop({ timeoutMs: 60_000 });
+    assert.match(await cli("quarantine", "list", "--store", db.url), /not an order/);
   });
 }

@@ -41,12 +41,12 @@ export async function cli(...words: string[]): Promise<string> {
   return (await promisify(execFile)(binary, words, options)).stdout;
 }
 
-export async function until(what: string, condition: () => Promise<boolean> | boolean): Promise<void> {
+/** InnoDB refreshes its transaction tables only if they have not been read for 100 ms. */
+export async function until(what: string, condition: () => Promise<boolean> | boolean, pollMs = 150): Promise<void> {
   const deadline = Date.now() + 120_000;
   while (!(await condition())) {
     assert.ok(Date.now() < deadline, `timed out waiting until ${what}`);
-    // InnoDB refreshes its transaction tables only if they have not been read for 100 ms.
-    await setTimeout(150);
+    await setTimeout(pollMs);
   }
 }
 

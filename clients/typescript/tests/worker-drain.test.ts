@@ -42,7 +42,8 @@ for (const driver of [...drivers, ...more]) {
 
     test("it works inside a transaction that is rolled back", async (t) => {
       const { worker, client, record, db, outbox } = await shop(t, driver);
-      const commit = (_: Delivery, tx: Connection) => client.commits?.[0](tx);
+      // Drizzle has no method to commit, and a statement is deferred only in a transaction that Sendoff began.
+      const commit = (_: Delivery, tx: Connection) => driver.name.startsWith("Drizzle") || client.commits?.[0](tx);
       const draining = worker().subscribe("billing", "orders.*", record("billing", commit));
       async function within(tx: Connection): Promise<void> {
         await send(tx, { topic: "orders.placed" });

@@ -3,6 +3,9 @@
 import assert from "node:assert/strict";
 import type { ChildProcess } from "node:child_process";
 import { subscribe } from "node:diagnostics_channel";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import type { TestContext } from "node:test";
 import { type Connection, type Delivery, type Message, migrate, sendAll, Worker, type WorkerOptions } from "sendoff";
 import type { Driver } from "./drivers.ts";
@@ -56,6 +59,12 @@ export async function shop(t: TestContext, driver: Driver) {
       assert.deepEqual(rows.map((row) => row["id"]), expected.map(({ id }) => id));
     },
   };
+}
+
+export function folder(t: TestContext): string {
+  const path = mkdtempSync(join(tmpdir(), "sendoff-"));
+  t.after(() => rmSync(path, { recursive: true }));
+  return path;
 }
 
 export function orders(from: number, to: number) {

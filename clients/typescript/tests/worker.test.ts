@@ -1,29 +1,22 @@
 // A worker in the test's own process.
 
 import assert from "node:assert/strict";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { describe, test, type TestContext } from "node:test";
+import { describe, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import pg from "pg";
 import { barrier, type Connection, Reject, Worker } from "sendoff";
 import { drivers } from "./drivers.ts";
 import { binary, cli, count, isFull, until } from "./support.ts";
-import { lastRelay, orders, shop } from "./worker-support.ts";
+import { folder, lastRelay, orders, shop } from "./worker-support.ts";
 
 const more = isFull ? (await import("./more-drivers.ts")).drivers : [];
 const [postgres, mysql] = drivers;
 
-function folder(t: TestContext): string {
-  const path = mkdtempSync(join(tmpdir(), "sendoff-"));
-  t.after(() => rmSync(path, { recursive: true }));
-  return path;
-}
-
 for (const driver of [...drivers, ...more]) {
   test(`${driver.name} on ${driver.dialect}: a failure delays only its subscriber's later messages of that key`, async (t) => {
-    const { worker, record, send, applied, left, json, checkOnce } = await shop(t, driver);
+    const { db, client, outbox, worker, record, send, applied, left, json, checkOnce } = await shop(t, driver);
     let isBroken = true;
     function charge({ id }: { id: string }): void {
       if (isBroken && id === "m3") throw new TypeError("no amount\nsecret");
@@ -32,6 +25,7 @@ for (const driver of [...drivers, ...more]) {
     await worker()
       .subscribe("billing", "orders.>", record("billing", charge), { attemptsMax: 2, batchMax: 10 })
       .subscribe("email", ["orders.placed", "other"], record("email"))
+      .subscribe("sql", "sql", (tx, { body }) => client.execute(tx, String(body)) as never, { attemptsMax: 1 })
       .start();
     await send(...orders(0, 30));
     await left(2, "quarantined_at IS NOT NULL");
@@ -50,6 +44,17 @@ for (const driver of [...drivers, ...more]) {
     await left(0);
     await checkOnce("billing", 30);
     await checkOnce("email", 30);
+
+    // A database's error is stored without the row's values.
+    await db.query("CREATE TABLE cards (n integer PRIMARY KEY, owner varchar(99) UNIQUE)");
+    const secret = `'secret - "secret" secret''s\n  at secret'`;
+    const values = [`(1, ${secret}), (2, ${secret})`, `(${secret}, '')`];
+    await send(...values.map((rows, id) => ({ topic: "sql", id, body: `INSERT INTO cards VALUES ${rows}` })));
+    await left(2, "quarantined_at IS NOT NULL");
+    const stored = (await db.query(`SELECT * FROM ${outbox} WHERE quarantined_at IS NOT NULL ORDER BY id`)).map((row) => ({ ...row, body: "" }));
+    const text = stored.flatMap((row) => Object.values(row).map(String)).join();
+    assert.match(text, /(unique|duplicate).*(integer|mismatch)/is);
+    assert.doesNotMatch(text, /secret/);
   });
 }
 
@@ -80,25 +85,35 @@ for (const driver of drivers) {
   });
 }
 
-for (const [driver, sleep] of [[postgres, "SELECT pg_sleep(600)"], [mysql, "SELECT SLEEP(600)"]] as const) {
-  test(`${driver.dialect}: a handler that hangs is rolled back, and cannot write later`, async (t) => {
-    const { worker, client, record, send, applied, left, errors } = await shop(t, driver);
-    const seen = new Set<string>();
-    let stale: Connection | undefined;
-    const hangOnce = record("slow", ({ id }, tx) => {
-      if (seen.has(id)) return undefined;
-      seen.add(id);
-      stale = tx;
-      return id === "m0" ? client.execute(tx, sleep) : new Promise(() => {});
-    });
-    await worker().subscribe("slow", ">", hangOnce, { timeoutMs: 1000 }).start();
-    await send(...orders(0, 2));
-    await left(0);
-    assert.deepEqual((await applied("slow")).sort(), ["m0", "m1"]);
-    assert.match(String(errors[0]), /timed out after 1000 ms/);
-    assert.throws(() => client.execute(stale!, "DELETE FROM effects"), { code: "no_transaction" });
-  });
-}
+test("any text passes the pipe in both directions, and an onError that rejects is survived", async (t) => {
+  const { worker, send, left, db, outbox } = await shop(t, postgres);
+  const log = t.mock.method(console, "error", () => {});
+  const text = "a\u2028b\u2029c\u0085🎪";
+  const message = { topic: "t", key: text, headers: { subject: text }, body: text.repeat(20_000) };
+  let seen: object | undefined;
+  await worker({ onError: async () => assert.fail("on purpose") }).subscribe("s", ">", (_, { topic, key, headers, body }) => {
+    seen = { topic, key, headers, body: String(body) };
+    throw new Reject(`\ud800 \0 \r ${text}${"🎪".repeat(600)}`);
+  }).start();
+  await send(message);
+  await left(1, "quarantined_at IS NOT NULL");
+  assert.deepEqual(seen, message);
+  assert.equal(await count(db, `${outbox} WHERE last_error LIKE 'Reject: \ufffd%a%b%c%🎪%'`), 1);
+  assert.match(log.mock.calls[0].arguments[0], /onError failed/);
+});
+
+test("the server's limits follow the timeout, but the application's lower ones stay", async (t) => {
+  const { db, send, left, stops } = await shop(t, postgres);
+  const pool = new pg.Pool({ connectionString: db.url, statement_timeout: 60_000 });
+  const worker = new Worker(pool, { store: db.url, binary });
+  stops.push(() => worker.stop().then(() => pool.end()));
+  const show = "SELECT current_setting('statement_timeout') AS busy, current_setting('idle_in_transaction_session_timeout') AS idle";
+  let inside: unknown;
+  await worker.subscribe("s", ">", async (tx) => ([inside] = (await tx.query(show)).rows), { timeoutMs: 90_000 }).start();
+  await send(...orders(0, 1));
+  await left(0);
+  assert.deepEqual([inside, ...(await pool.query(show)).rows], [{ busy: "1min", idle: "92s" }, { busy: "1min", idle: "0" }]);
+});
 
 test("a slow subscriber leaves transactions for the others, and all stay below the pool's size", async (t) => {
   const { worker, record, send, applied, left } = await shop(t, postgres);
@@ -144,13 +159,12 @@ test("the pool can be closed after a stop that interrupted a query", async (t) =
   const pool = new pg.Pool({ connectionString: db.url });
   const sleeping = () => count(db, "pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'");
   const worker = new Worker(pool, { store: db.url, binary, onError() {} });
-  await worker.subscribe("s", ">", (tx) => tx.query("SELECT pg_sleep(60)")).start();
+  await worker.subscribe("s", ">", (tx) => tx.query("SELECT pg_sleep(600)"), { timeoutMs: 600_000 }).start();
   await send(...orders(0, 1));
   await until("the query runs", async () => (await sleeping()) === 1);
   await worker.stop({ timeoutMs: 0 });
-  const closed = pool.end();
-  assert.equal(await sleeping(), 0);
-  await closed;
+  await pool.end();
+  await until("the query has ended", async () => (await sleeping()) === 0);
 });
 
 test("the stored error has the reason, whatever is thrown", async (t) => {

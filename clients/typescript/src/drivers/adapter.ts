@@ -1,7 +1,8 @@
 // The public way to support another database library.
 
 import { invalid } from "../errors.js";
-import { type AsyncDriver, type Dialect, guarded, nativeSql, type Result, type Statement } from "./driver.js";
+import { type AsyncDriver, type Dialect, guarded, nativeSql, type Result, type Statement, type Transact } from "./driver.js";
+import { fence } from "./fence.js";
 
 /** Stands for a pool if it has `transaction`, and otherwise for one transaction. */
 export interface Adapter<Tx extends object = object> {
@@ -16,7 +17,20 @@ export interface Adapter<Tx extends object = object> {
   inTransaction?(): boolean | undefined;
 }
 
-export function adapted(adapter: Adapter): AsyncDriver {
+/** The library's own adapters take part in supervision. */
+export type OwnAdapter = Omit<Adapter, "transaction"> & { transaction?: Transact | undefined };
+
+/** Nothing is known of an application's handles, so a handler that can be abandoned gets a fenced one. */
+export function custom(adapter: Adapter): AsyncDriver {
+  const transaction: Transact = (work, supervision) =>
+    adapter.transaction!(async (tx) => {
+      let isOpen = true;
+      return work(supervision?.limitMs ? fence(tx, () => isOpen) : tx).finally(() => (isOpen = false));
+    });
+  return { ...adapted(adapter), transaction: adapter.transaction && transaction };
+}
+
+export function adapted(adapter: OwnAdapter): AsyncDriver {
   const { dialect, poolSize } = adapter;
   if (!["postgres", "mysql", "sqlite"].includes(dialect)) throw invalid("the database must be postgres, mysql or sqlite");
   const inTransaction = (): boolean | undefined => (adapter.transaction ? false : adapter.inTransaction?.());
@@ -29,6 +43,6 @@ export function adapted(adapter: Adapter): AsyncDriver {
     inTransaction,
     execute: (statement) =>
       statement.needsTransaction && dialect === "postgres" && !inTransaction() ? guarded(execute, statement) : execute(statement),
-    transaction: adapter.transaction && ((work) => adapter.transaction!((tx) => work(tx))),
+    transaction: adapter.transaction,
   };
 }

@@ -1,7 +1,7 @@
 // Also serves bun:sqlite, which has nearly the same interface.
 
 import { deferCommits } from "./commits.js";
-import type { Row, SyncDriver, Value } from "./driver.js";
+import type { Row, Supervision, SyncDriver, Value } from "./driver.js";
 
 export interface BetterSqlite3 {
   inTransaction: boolean;
@@ -21,13 +21,13 @@ export function betterSqlite3(db: BetterSqlite3): SyncDriver {
       statement.run(values);
       return { rows: [] };
     },
-    transaction: (work) => db.transaction(() => withoutCommit(db, work)).immediate(),
+    transaction: (work, supervision) => db.transaction(() => withoutCommit(db, work, supervision)).immediate(),
   };
 }
 
-function withoutCommit<T>(db: BetterSqlite3, work: (tx: object) => T): T {
+function withoutCommit<T>(db: BetterSqlite3, work: (tx: object) => T, supervision?: Supervision): T {
   const { exec } = db;
-  const replace = deferCommits("sqlite");
+  const replace = deferCommits("sqlite", supervision?.savepoint);
   db.exec = (sql) => {
     const replacement = replace(sql);
     try {

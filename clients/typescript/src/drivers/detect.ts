@@ -1,7 +1,7 @@
 // Recognizes the caller's connection.
 
 import { invalid } from "../errors.js";
-import { type Adapter, adapted } from "./adapter.js";
+import { type Adapter, adapted, custom, type OwnAdapter } from "./adapter.js";
 import { type BetterSqlite3, betterSqlite3 } from "./better-sqlite3.js";
 import { type BunSql, bunSql } from "./bun.js";
 import type { Driver } from "./driver.js";
@@ -42,12 +42,12 @@ function detect(db: unknown): Driver | undefined {
   if (has<Mysql2Pool>(db, "execute", "getConnection", "pool")) return mysql2Pool(db);
   if (has<Mysql2Connection>(db, "execute", "beginTransaction", "connection")) return mysql2Connection(db);
   if (has<BetterSqlite3>(db, "prepare", "fileControl", "inTransaction")) return betterSqlite3(db);
+  if (has<Adapter>(db, "dialect", "execute")) return custom(db);
   const adapter = adapterFor(db);
   return adapter && adapted(adapter);
 }
 
-function adapterFor(db: unknown): Adapter | undefined {
-  if (has<Adapter>(db, "dialect", "execute")) return db;
+function adapterFor(db: unknown): OwnAdapter | undefined {
   if (has<DataSource>(db, "createQueryRunner", "driver")) return dataSource(db, driverFor);
   if (has<QueryRunner>(db, "startTransaction", "isTransactionActive")) return queryRunner(db, driverFor);
   if (has<EntityManager>(db, "getRepository", "connection")) return adapterFor(db.queryRunner ?? db.connection);

@@ -1,6 +1,8 @@
 // What the library needs from a database driver. Drivers are recognized by their shape and never imported.
 
 import { transactionEnded } from "../errors.js";
+import { shared } from "../shared.js";
+import type { Session } from "./session.js";
 
 export type Dialect = "postgres" | "mysql" | "sqlite";
 
@@ -33,20 +35,34 @@ interface Common {
   poolSize?: number | undefined;
 }
 
+/** What a driver and the supervisor of a handler's transaction tell each other. */
+export interface Supervision {
+  /** PostgreSQL statements. A driver that can run them at once passes their last row to `work`. Others ignore them. */
+  readonly opening: string;
+  /** How long the transaction may last, if it has a deadline. */
+  readonly limitMs: number | undefined;
+  /** Whether the handler of the current message has made a deferred commit. */
+  readonly savepoint: { isSet: boolean };
+  /** Set by a driver whose callbacks can fail after the commit. */
+  hasCommitted: boolean;
+  /** Names the transaction's session, if possible before its BEGIN, which can hang too. */
+  hold(session: Session | undefined): void;
+}
+
+/** Begins, calls `work`, and commits or rolls back. Once `work` has failed, its handle must refuse statements. */
+export type Transact = <T>(work: (tx: object, opened?: Row) => Promise<T>, supervision?: Supervision) => Promise<T>;
+
 export interface SyncDriver extends Common {
   sync: true;
   execute(statement: Statement): Result;
-  transaction<T>(work: (tx: object) => T): T;
+  transaction<T>(work: (tx: object) => T, supervision?: Supervision): T;
 }
 
 export interface AsyncDriver extends Common {
   sync: false;
   execute(statement: Statement): Promise<Result>;
-  /**
-   * Only pools have this: concurrent transactions cannot share a connection. A driver that can send the statements of
-   * `opening` along with its BEGIN passes their last row to `work`. Others ignore them.
-   */
-  transaction?: (<T>(work: (tx: object, opened?: Row) => Promise<T>, opening?: string) => Promise<T>) | undefined;
+  /** Only pools have this: concurrent transactions cannot share a connection. */
+  transaction?: Transact | undefined;
 }
 
 export type Driver = SyncDriver | AsyncDriver;
@@ -78,7 +94,4 @@ export async function guarded(execute: AsyncDriver["execute"], statement: Statem
 }
 
 /** Handles of transactions that the library began and has ended. Their connections may serve other transactions now. */
-export const ended = new WeakSet<object>();
-
-/** Handles of transactions whose rollback found the connection lost. */
-export const disconnected = new WeakSet<object>();
+export const ended = shared("ended", new WeakSet<object>());

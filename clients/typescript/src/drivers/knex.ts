@@ -1,11 +1,18 @@
-import { type AsyncDriver, type Dialect, mysqlResult, type Result, type Row, type Value } from "./driver.js";
+import { without } from "./commits.js";
+import { type AsyncDriver, type Dialect, mysqlResult, type Result, type Row, type Transact, type Value } from "./driver.js";
+import { sessionOf } from "./session.js";
 
 export interface Knex {
-  client: { dialect: string; pool?: { max?: number } };
+  client: {
+    dialect: string;
+    pool?: { max?: number };
+    acquireConnection(): Promise<unknown>;
+    releaseConnection(connection: unknown): unknown;
+  };
   isTransaction?: boolean;
   isCompleted?(): boolean;
   raw(sql: string, values?: Value[]): Promise<unknown>;
-  transaction<T>(work: (tx: { commit: unknown }) => Promise<T>): Promise<T>;
+  transaction<T>(work: (tx: { commit: unknown }) => Promise<T>, options: { connection: unknown }): Promise<T>;
 }
 
 const DIALECTS: Record<string, Dialect> = { postgresql: "postgres", mysql: "mysql", sqlite3: "sqlite" };
@@ -13,6 +20,16 @@ const DIALECTS: Record<string, Dialect> = { postgresql: "postgres", mysql: "mysq
 export function knex(db: Knex): AsyncDriver | undefined {
   const dialect = DIALECTS[db.client.dialect];
   if (!dialect) return undefined;
+  const transaction: Transact = async (work, supervision) => {
+    const connection = await db.client.acquireConnection();
+    try {
+      supervision?.hold(sessionOf(connection));
+      // Its `rollback` ends everything, so a deferred commit needs no savepoint.
+      return await db.transaction((tx) => without(tx, "commit", () => work(tx)), { connection });
+    } finally {
+      db.client.releaseConnection(connection);
+    }
+  };
   return {
     sync: false,
     dialect,
@@ -30,15 +47,8 @@ export function knex(db: Knex): AsyncDriver | undefined {
       if (dialect === "mysql") return mysqlResult((result as unknown[])[0]);
       return { rows: Array.isArray(result) ? (result as Row[]) : [] };
     },
-    transaction: db.isTransaction ? undefined : (work) => db.transaction((tx) => withoutCommit(tx, work)),
+    transaction: db.isTransaction ? undefined : transaction,
   };
-}
-
-/** Knex commits by calling this method once `work` has resolved. Its `rollback` ends everything, so it needs no savepoint. */
-export function withoutCommit<T>(tx: { commit: unknown }, work: (tx: object) => Promise<T>): Promise<T> {
-  const { commit } = tx;
-  tx.commit = async () => {};
-  return work(tx).finally(() => (tx.commit = commit));
 }
 
 /** Knex puts the statement and its values, and so the payload, before the driver's message. */

@@ -1,11 +1,17 @@
-import { type AsyncDriver, type Dialect, nativeSql, type Row } from "./driver.js";
+import { transactionEnded } from "../errors.js";
+import { type AsyncDriver, type Dialect, ended, nativeSql, type Row, type Transact } from "./driver.js";
+import { pgWireOf } from "./kysely-pg.js";
+import { sessionOf } from "./session.js";
 
 export interface Kysely {
   isTransaction: boolean;
   withoutPlugins(): Kysely;
   selectFrom(table: string): { limit(count: number): { compile(): { sql: string } } };
   executeQuery(query: object): Promise<{ rows: Row[]; numAffectedRows?: bigint }>;
-  transaction(): { execute<T>(work: (tx: object) => Promise<T>): Promise<T> };
+  withPlugin(plugin: object): Kysely;
+  getExecutor(): { provideConnection<T>(work: (connection: object) => Promise<T>): Promise<T> };
+  connection(): ReturnType<Kysely["transaction"]>;
+  transaction(): { execute<T>(work: (tx: Kysely) => Promise<T>): Promise<T> };
 }
 
 export function kysely(db: Kysely): AsyncDriver | undefined {
@@ -13,12 +19,18 @@ export function kysely(db: Kysely): AsyncDriver | undefined {
   const plain = db.withoutPlugins();
   const dialect = dialectOf(plain);
   if (!dialect) return undefined;
+  const transaction: Transact = (work, supervision) =>
+    db.connection().execute(async (single) => {
+      if (dialect === "postgres") supervision?.hold(sessionOf(await single.getExecutor().provideConnection(pgWireOf)));
+      return single.transaction().execute((tx) => untilEnded(tx, work));
+    });
   return {
     sync: false,
     dialect,
-    inTransaction: () => db.isTransaction,
+    inTransaction: () => db.isTransaction && !ended.has(db),
     poolSize: dialect === "sqlite" ? 1 : undefined,
     async execute(statement) {
+      if (ended.has(db)) throw transactionEnded();
       const sql = nativeSql(dialect, statement);
       const { rows, numAffectedRows } = await plain.executeQuery({
         sql,
@@ -28,8 +40,20 @@ export function kysely(db: Kysely): AsyncDriver | undefined {
       });
       return { rows, affectedRows: Number(numAffectedRows) };
     },
-    transaction: db.isTransaction ? undefined : (work) => db.transaction().execute(work),
+    transaction: db.isTransaction ? undefined : transaction,
   };
+}
+
+/** Older versions run a transaction's queries even after its end. Every builder inherits a plugin. */
+function untilEnded<T>(tx: Kysely, work: (tx: object) => Promise<T>): Promise<T> {
+  const handle = tx.withPlugin({
+    transformQuery({ node }: Row): unknown {
+      if (ended.has(handle)) throw transactionEnded();
+      return node;
+    },
+    transformResult: async ({ result }: Row) => result,
+  });
+  return work(handle).finally(() => ended.add(handle));
 }
 
 /** Kysely does not name its dialect, and minifiers rename its classes, so look at the SQL that it writes. */

@@ -77,9 +77,10 @@ export function mysql2Pool(pool: Mysql2Pool): AsyncDriver {
     inTransaction: () => false,
     // Zero means no limit.
     poolSize: pool.pool.config?.connectionLimit || undefined,
-    async transaction(work) {
+    async transaction(work, supervision) {
       const connection = await pool.getConnection();
-      return pooledTransaction("mysql", connection, work, (broken) => (broken ? connection.destroy() : connection.release()));
+      const release = (broken: boolean): void => (broken ? connection.destroy() : connection.release());
+      return pooledTransaction("mysql", connection, work, release, supervision);
     },
   };
 }

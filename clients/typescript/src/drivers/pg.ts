@@ -1,5 +1,6 @@
 import { type AsyncDriver, ended, guarded, nativeSql, type Result, type Value } from "./driver.js";
 import { pooledTransaction } from "./pooled.js";
+import { sessionOf } from "./session.js";
 
 export interface PgClient {
   query(sql: string, values?: Value[]): Promise<Result>;
@@ -12,6 +13,8 @@ export interface PgClient {
 
 export interface PgPool extends PgClient {
   options?: { max?: number };
+  totalCount: number;
+  _clients?: unknown[];
   connect(): Promise<PgClient & NodeJS.EventEmitter & { release(broken: boolean): void }>;
 }
 
@@ -43,15 +46,19 @@ export function pgPool(pool: PgPool): AsyncDriver {
     ...pgClient(pool),
     inTransaction: () => false,
     poolSize: pool.options?.max,
-    async transaction(work, opening) {
-      const client = await pool.connect();
+    async transaction(work, supervision) {
+      const { totalCount } = pool;
+      const connecting = pool.connect();
+      // By default, a new connection waits for a silent server for ever, and keeps its place in the pool.
+      if (pool.totalCount > totalCount) supervision?.hold(sessionOf(pool["_clients"]?.at(-1)));
+      const client = await connecting;
       // Without a listener, losing the connection would end the process. The next query reports the loss.
       client.on("error", ignore);
       const release = (broken: boolean): void => {
         client.release(broken);
         client.off("error", ignore);
       };
-      return pooledTransaction("postgres", client, work, release, opening);
+      return pooledTransaction("postgres", client, work, release, supervision);
     },
   };
 }

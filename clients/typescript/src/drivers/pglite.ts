@@ -1,5 +1,6 @@
 import type { Adapter } from "./adapter.js";
 import { ended, type Result, type Value } from "./driver.js";
+import { fence } from "./fence.js";
 
 export interface PGliteTransaction {
   closed: boolean;
@@ -17,7 +18,7 @@ export function pgliteTransaction(tx: PGliteTransaction): Adapter {
     dialect: "postgres",
     execute: ({ sql, values }) => tx.query(sql, values),
     // A transaction whose function threw is not marked as closed.
-    inTransaction: () => (tx.closed || ended.has(tx) ? false : undefined),
+    inTransaction: () => (tx.closed ? false : undefined),
   };
 }
 
@@ -26,7 +27,7 @@ export function pglite(db: PGlite): Adapter {
   if (db.ready && db.isInTransaction()) return pgliteTransaction(db);
   return {
     ...pgliteTransaction(db),
-    transaction: (work) => db.transaction((tx) => work(tx).finally(() => ended.add(tx))),
+    transaction: (work) => db.transaction((tx) => work(fence(tx, () => !ended.has(tx))).finally(() => ended.add(tx))),
     poolSize: 1,
   };
 }

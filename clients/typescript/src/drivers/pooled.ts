@@ -2,7 +2,9 @@
 
 import { transactionEnded } from "../errors.js";
 import { deferCommits } from "./commits.js";
-import { type Dialect, disconnected, ended, type Result, type Row } from "./driver.js";
+import { type Dialect, ended, type Result, type Row, type Supervision } from "./driver.js";
+import { fence } from "./fence.js";
+import { sessionOf } from "./session.js";
 
 interface Pooled {
   query(...values: unknown[]): Promise<unknown>;
@@ -18,26 +20,29 @@ export async function pooledTransaction<T>(
   connection: Pooled,
   work: (tx: object, opened?: Row) => Promise<T>,
   release: (broken: boolean) => void,
-  opening?: string,
+  supervision?: Supervision,
 ): Promise<T> {
-  const tx = lend(dialect, connection);
+  const tx = lend(dialect, connection, supervision);
+  const opening = dialect === "postgres" && supervision?.opening;
+  let isBroken = false;
   try {
+    supervision?.hold(sessionOf(connection));
     const begun = await connection.query(opening ? `BEGIN; ${opening}` : "BEGIN");
-    const opened = opening ? [begun as Result | Result[]].flat().at(-1)?.rows[0] : undefined;
+    const opened = opening ? ([begun as Result | Result[]].flat().at(-1)?.rows[0] ?? {}) : undefined;
     const result = await work(tx, opened).finally(() => ended.add(tx));
     await connection.query("COMMIT");
     return result;
   } catch (error) {
-    await connection.query("ROLLBACK").catch(() => disconnected.add(tx));
+    await connection.query("ROLLBACK").catch(() => (isBroken = true));
     throw error;
   } finally {
-    release(disconnected.has(tx));
+    release(isBroken);
   }
 }
 
 /** Returns a handle that cannot commit or release the connection, and refuses queries once it is in `ended`. */
-export function lend(dialect: Dialect, connection: Pooled): object {
-  const replace = deferCommits(dialect);
+export function lend(dialect: Dialect, connection: Pooled, supervision?: Supervision): object {
+  const replace = deferCommits(dialect, supervision?.savepoint);
   const tx: object = new Proxy(connection, {
     get(target, name) {
       const value: unknown = Reflect.get(target, name);
@@ -49,7 +54,8 @@ export function lend(dialect: Dialect, connection: Pooled): object {
         if (ended.has(tx)) {
           return callbacks[0] ? process.nextTick(callbacks[0], transactionEnded()) : Promise.reject(transactionEnded());
         }
-        const replacement = name !== "prepare" && replace(STATEMENTS.get(name) ?? textOf(values[0]));
+        if (name === "prepare") return value.apply(target, values).then((statement: object) => fence(statement, () => !ended.has(tx)));
+        const replacement = replace(STATEMENTS.get(name) ?? textOf(values[0]));
         if (!replacement) return Reflect.apply(value, target, values);
         if (replacement.release) target.query(replacement.release).catch(() => {});
         return target.query(replacement.sql, ...callbacks);

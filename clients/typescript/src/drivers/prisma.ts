@@ -1,16 +1,21 @@
 import { setImmediate } from "node:timers/promises";
 import { type AsyncDriver, type Dialect, nativeSql, type Row, type Value } from "./driver.js";
 
+type Limits = Record<"maxWait" | "timeout", number>;
+
 export interface Prisma {
+  _engineConfig?: { transactionOptions?: Limits };
   _activeProvider: string;
   /** A transaction does not have this. */
   $connect?: unknown;
   $queryRawUnsafe(sql: string, ...values: Value[]): Promise<Row[]>;
   $executeRawUnsafe(sql: string, ...values: Value[]): Promise<number>;
-  $transaction<T>(work: (tx: object) => Promise<T>): Promise<T>;
+  $transaction<T>(work: (tx: object) => Promise<T>, options: Limits): Promise<T>;
 }
 
 const DIALECTS: Record<string, Dialect> = { postgresql: "postgres", mysql: "mysql", sqlite: "sqlite" };
+const DEFAULTS: Limits = { maxWait: 2000, timeout: 5000 };
+const LIMIT_MS = 1_800_000;
 
 export function prisma(db: Prisma): AsyncDriver | undefined {
   const dialect = DIALECTS[db["_activeProvider"]];
@@ -28,6 +33,13 @@ export function prisma(db: Prisma): AsyncDriver | undefined {
       if (statement.returnsRows) return { rows: await db.$queryRawUnsafe(sql, ...statement.values) };
       return { rows: [], affectedRows: await db.$executeRawUnsafe(sql, ...statement.values) };
     },
-    transaction: inTransaction ? undefined : (work) => db.$transaction(work),
+    transaction: inTransaction ? undefined : (work, supervision) => db.$transaction(work, limits(db, supervision?.limitMs)),
   };
+}
+
+/** Prisma's defaults would fail a slow handler every time. Without a deadline, limits that the application chose apply. */
+function limits(db: Prisma, limitMs: number | undefined): Limits {
+  const chosen = db["_engineConfig"]?.transactionOptions ?? DEFAULTS;
+  const limit = (name: keyof Limits): number => limitMs ?? (chosen[name] === DEFAULTS[name] ? LIMIT_MS : chosen[name]);
+  return { maxWait: limit("maxWait"), timeout: limit("timeout") };
 }

@@ -1,8 +1,10 @@
 // Statements run on the underlying connection, because Sequelize's errors and logs quote their parameters.
 
 import { invalid, transactionEnded } from "../errors.js";
-import type { Adapter } from "./adapter.js";
-import type { Dialect, Driver } from "./driver.js";
+import type { Adapter, OwnAdapter } from "./adapter.js";
+import { without } from "./commits.js";
+import type { Dialect, Driver, Supervision } from "./driver.js";
+import { sessionOf } from "./session.js";
 
 export interface Sequelize {
   getDialect(): string;
@@ -11,7 +13,7 @@ export interface Sequelize {
     getConnection(options: { type: "write" }): Promise<unknown>;
     releaseConnection(connection: unknown): unknown;
   };
-  transaction<T>(work: (tx: object) => Promise<T>): Promise<T>;
+  Sequelize: { Transaction: new (db: Sequelize) => SequelizeTransaction; _clsRun<T>(work: () => T): T };
 }
 
 export interface SequelizeTransaction {
@@ -19,6 +21,14 @@ export interface SequelizeTransaction {
   connection: unknown;
   finished?: string;
   parent?: SequelizeTransaction;
+  savepoints: SequelizeTransaction[];
+  _afterCommitHooks: ((tx: object) => unknown)[];
+  prepareEnvironment(): Promise<void>;
+  begin(): Promise<void>;
+  commit(): Promise<void>;
+  rollback(): Promise<void>;
+  /** Releases the connection. */
+  cleanup(): void;
 }
 
 function dialectOf(db: Sequelize): Dialect {
@@ -27,7 +37,7 @@ function dialectOf(db: Sequelize): Dialect {
   throw invalid("Sequelize's dialect must be postgres or mysql, which also serves MariaDB; for another, write an adapter");
 }
 
-export function sequelize(db: Sequelize, driverFor: (connection: unknown) => Driver): Adapter {
+export function sequelize(db: Sequelize, driverFor: (connection: unknown) => Driver): OwnAdapter {
   const pool = db.connectionManager;
   return {
     dialect: dialectOf(db),
@@ -39,9 +49,46 @@ export function sequelize(db: Sequelize, driverFor: (connection: unknown) => Dri
         pool.releaseConnection(connection);
       }
     },
-    transaction: (work) => db.transaction(work),
+    transaction: (work, supervision) => transact(db, work, supervision),
     poolSize: pool.config.pool?.max,
   };
+}
+
+/** Like `db.transaction`, which shows neither its connection before the BEGIN nor whether the COMMIT or a hook failed. */
+async function transact<T>(db: Sequelize, work: (tx: object) => Promise<T>, supervision?: Supervision): Promise<T> {
+  const tx = new (class extends db.Sequelize.Transaction {
+    override begin(): Promise<void> {
+      supervision?.hold(sessionOf(this.connection));
+      return super.begin();
+    }
+    override cleanup(): void {
+      supervision?.hold(undefined);
+      super.cleanup();
+    }
+  })(db);
+  try {
+    return await db.Sequelize["_clsRun"](async () => {
+      await tx.prepareEnvironment();
+      const result = await without(tx, "commit", () => work(tx)).finally(() => finishSavepoints(tx));
+      const hooks = tx["_afterCommitHooks"].splice(0);
+      await tx.commit();
+      if (supervision) supervision.hasCommitted = true;
+      for (const hook of hooks) await hook.call(tx, tx);
+      return result;
+    });
+  } catch (error) {
+    // Outside the CLS context, so that a late query still finds the transaction there, and is refused.
+    await tx.rollback().catch(() => {});
+    throw error;
+  }
+}
+
+/** Sequelize runs a savepoint's queries even after its parent has ended. */
+function finishSavepoints({ savepoints }: SequelizeTransaction): void {
+  for (const savepoint of savepoints) {
+    savepoint.finished ??= "rollback";
+    finishSavepoints(savepoint);
+  }
 }
 
 function isOpen({ finished, parent }: SequelizeTransaction): boolean {

@@ -2,15 +2,18 @@
 // a statement queue behind its ROLLBACK.
 
 import { invalid, transactionEnded } from "../errors.js";
-import type { Adapter } from "./adapter.js";
-import type { Dialect, Driver } from "./driver.js";
+import { shared } from "../shared.js";
+import type { Adapter, OwnAdapter } from "./adapter.js";
+import { without } from "./commits.js";
+import type { Dialect, Driver, Supervision } from "./driver.js";
+import { sessionOf } from "./session.js";
 
 export interface DataSource {
   options: { type: string };
   /** The pool of pg or mysql2. */
   driver: { master?: unknown; pool?: unknown };
   createQueryRunner(): QueryRunner;
-  transaction<T>(work: (tx: object) => Promise<T>): Promise<T>;
+  createEntityManager(runner: QueryRunner): EntityManager;
 }
 
 export interface EntityManager {
@@ -22,6 +25,11 @@ export interface QueryRunner {
   connection: DataSource;
   isTransactionActive: boolean;
   isReleased: boolean;
+  transactionDepth: number;
+  manager: EntityManager;
+  startTransaction(): Promise<void>;
+  commitTransaction(): Promise<void>;
+  rollbackTransaction(): Promise<void>;
   connect(): Promise<unknown>;
   query(sql: string): Promise<unknown>;
   release(): Promise<void>;
@@ -47,7 +55,7 @@ export function queryRunner(runner: QueryRunner, driverFor: (connection: unknown
   };
 }
 
-export function dataSource(db: DataSource, driverFor: (connection: unknown) => Driver): Adapter {
+export function dataSource(db: DataSource, driverFor: (connection: unknown) => Driver): OwnAdapter {
   const dialect = dialectOf(db);
   const pool = db.driver.master ?? db.driver.pool;
   return {
@@ -56,26 +64,70 @@ export function dataSource(db: DataSource, driverFor: (connection: unknown) => D
       const runner = db.createQueryRunner();
       return queryRunner(runner, driverFor).execute(statement).finally(() => runner.release());
     },
-    transaction: (work) => (dialect === "sqlite" ? inTurn(db, work) : db.transaction(work)),
+    transaction: (work, supervision) => (dialect === "sqlite" ? inTurn : onOwnRunner)(db, work, supervision),
     poolSize: dialect === "sqlite" ? 1 : pool ? driverFor(pool).poolSize : undefined,
   };
 }
 
-const turns = new WeakMap<DataSource, Promise<unknown>>();
+/** Like `db.transaction`, which does not tell a failed COMMIT from a subscriber that fails after it. */
+async function transact<T>(runner: QueryRunner, work: () => Promise<T>, supervision?: Supervision): Promise<T> {
+  let isCommitting = false;
+  try {
+    await runner.startTransaction();
+    // With a nested transaction still open, TypeORM would end only that. After an early commit, it would end nothing.
+    const result = await work().finally(() => Object.assign(runner, { transactionDepth: 1, isTransactionActive: true }));
+    isCommitting = true;
+    await runner.commitTransaction();
+    return result;
+  } catch (error) {
+    if (supervision) supervision.hasCommitted = isCommitting && !runner.isTransactionActive;
+    await runner.rollbackTransaction().catch(() => {});
+    throw error;
+  }
+}
+
+async function onOwnRunner<T>(db: DataSource, work: (tx: object) => Promise<T>, supervision?: Supervision): Promise<T> {
+  const runner = db.createQueryRunner();
+  function refuseQueries(error: unknown): never {
+    const query = runner.query.bind(runner);
+    runner.query = (sql) => (sql === "ROLLBACK" ? query(sql) : Promise.reject(transactionEnded()));
+    throw error;
+  }
+  try {
+    supervision?.hold(sessionOf(await runner.connect()));
+    return await transact(runner, () => without(runner, "release", () => work(runner.manager)).catch(refuseQueries), supervision);
+  } finally {
+    await runner.release();
+  }
+}
+
+const turns = shared("typeorm", new WeakMap<DataSource, Promise<unknown>>());
 
 /** On SQLite TypeORM has one connection, and would make a concurrent transaction a savepoint of the first. */
-function inTurn<T>(db: DataSource, work: (tx: object) => Promise<T>): Promise<T> {
+function inTurn<T>(db: DataSource, work: (tx: object) => Promise<T>, supervision?: Supervision): Promise<T> {
   const result = Promise.resolve(turns.get(db)).then(() => {
     const runner = db.createQueryRunner();
     if (runner.isTransactionActive) throw invalid("the connection is in another transaction, so this one could not commit");
-    return db.transaction((tx) =>
-      work(tx).catch(async (error: unknown) => {
-        // If its ROLLBACK finds no transaction, TypeORM believes for good that one is open. This begins one if necessary.
-        await runner.query("SAVEPOINT sendoff_rollback");
-        throw error;
-      }),
-    );
+    return transact(runner, () => onSharedRunner(runner, work), supervision);
   });
   turns.set(db, result.catch(() => {}));
   return result;
+}
+
+/** The runner is the whole application's, so `work` gets a view of it that counts as released after a failure. */
+async function onSharedRunner<T>(runner: QueryRunner, work: (tx: object) => Promise<T>): Promise<T> {
+  const own = { isReleased: false, manager: runner.manager };
+  const owner = (name: PropertyKey): object => (Object.hasOwn(own, name) ? own : runner);
+  const view = new Proxy(runner, {
+    get: (_, name) => Reflect.get(owner(name), name),
+    set: (_, name, value) => Reflect.set(owner(name), name, value),
+  });
+  try {
+    return await work(runner.connection.createEntityManager(view));
+  } catch (error) {
+    own.isReleased = true;
+    // If its ROLLBACK finds no transaction, TypeORM believes for good that one is open. This begins one if necessary.
+    await runner.query("SAVEPOINT sendoff_rollback");
+    throw error;
+  }
 }

@@ -1,12 +1,12 @@
 // Runs one delivery of the relay, and abandons it at its timeout.
 
-import { applyOnce, identify } from "../apply.js";
+import { applyOnce } from "../apply.js";
 import type { Connection } from "../connection.js";
 import type { Delivery } from "../delivery.js";
 import { driverFor } from "../drivers/detect.js";
-import { disconnected, type Driver } from "../drivers/driver.js";
-import { Reject, SendoffError, transactionEnded } from "../errors.js";
-import { execute, query, run } from "../operation.js";
+import { Reject, SendoffError } from "../errors.js";
+import { query, run } from "../operation.js";
+import { Supervisor, unlessAborted } from "../supervisor.js";
 import { describe } from "./describe.js";
 import type { Result } from "./relay.js";
 import type { Subscriber } from "./subscriber.js";
@@ -17,60 +17,39 @@ export interface Outcome extends Result {
   cause?: unknown;
 }
 
-/** Never rejects. Aborting the controller rolls back, unless the commit has begun. */
+/** Never rejects. Aborting the controller abandons the transaction. */
 export async function attempt(
   database: Connection,
   { name, work, timeoutMs }: Subscriber,
   deliveries: Delivery[],
   controller: AbortController,
 ): Promise<Outcome> {
-  const driver = driverFor(database);
   const { signal } = controller;
   const timer = setTimeout(() => controller.abort(new SendoffError("timeout", `timed out after ${timeoutMs} ms`)), timeoutMs);
-  const aborted = new Promise<never>((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
+  const supervisor = new Supervisor({ timeoutMs, signal });
   let hasBegun = false;
-  let transaction: object | undefined;
-
-  async function supervise(tx: object, session: number | null, body: (tx: object) => Promise<void>): Promise<void> {
-    transaction = tx;
-    signal.throwIfAborted();
-    let isOpen = true;
-    try {
-      await Promise.race([body(fence(tx, () => isOpen && !signal.aborted)), aborted]);
-    } catch (error) {
-      // The rollback would wait for a statement that hangs. Until it runs, no one else can get this session.
-      if (signal.aborted && session !== null && driver.poolSize !== 1) await cancel(database, driver, session);
-      throw error;
-    } finally {
-      isOpen = false;
-    }
-  }
 
   async function outcomeOf(cause: unknown): Promise<Result["outcome"]> {
     if (cause instanceof Reject) return "rejected";
     if (!hasBegun) return "unavailable";
     if (signal.aborted) return "failed";
-    // Most libraries hide a lost connection, so ask whether the database is still there.
-    const isLost = (transaction && disconnected.has(transaction)) || (await briefly(isUnreachable(database)));
+    const isLost = supervisor.wasDisconnected ?? (await briefly(isUnreachable(database)));
     return isLost ? "disconnected" : "failed";
   }
 
-  const applied = applyOnce(driver, {
-    consumer: name,
-    deliveries,
-    supervise,
-    work(tx, delivery) {
-      hasBegun = true;
-      return work(tx, delivery, { signal });
-    },
-  });
+  function begin(tx: object, delivery: Delivery): unknown {
+    hasBegun = true;
+    return work(tx, delivery, { signal });
+  }
+
+  const applied = applyOnce(driverFor(database), { consumer: name, deliveries, work: begin }, supervisor);
   try {
-    await Promise.race([applied, aborted]);
+    await unlessAborted(applied, signal);
     return { outcome: "applied" };
   } catch (cause) {
     clearTimeout(timer);
-    // The rollback needs the pool, which the application closes after a stop.
-    await briefly(applied.catch(() => {}));
+    // A commit that was under way may still succeed.
+    if ((await briefly(applied.then(() => true, () => false))) || supervisor.hasCommitted) return { outcome: "applied" };
     return { outcome: await outcomeOf(cause), cause, ...describe(cause) };
   } finally {
     clearTimeout(timer);
@@ -84,29 +63,11 @@ function briefly<T>(promise: Promise<T>): Promise<T | undefined> {
   return Promise.race([promise, late]).finally(() => clearTimeout(timer));
 }
 
-function isUnreachable(database: Connection): Promise<boolean> {
-  return Promise.resolve(run<Connection, unknown>(database, identify)).then(() => false, () => true);
-}
-
-async function cancel(database: Connection, { dialect }: Driver, session: number): Promise<void> {
-  const statement = dialect === "postgres" ? query(`SELECT pg_cancel_backend(${session})::text`) : execute(`KILL QUERY ${session}`);
-  await Promise.resolve(run<Connection, unknown>(database, () => statement)).catch(() => {});
-}
-
-/** A handler that goes on after its rollback must not write outside the transaction, which some drivers allow. */
-function fence(tx: object, isOpen: () => boolean): object {
-  function call(method: object, values: unknown[]): unknown {
-    if (!isOpen()) throw transactionEnded();
-    // Methods may use private fields, which a proxy lacks.
-    return Reflect.apply(method as () => unknown, tx, values);
+async function isUnreachable(database: Connection): Promise<boolean> {
+  try {
+    await run(database, () => query("SELECT 1"));
+    return false;
+  } catch {
+    return true;
   }
-  const calls: ProxyHandler<object> = { apply: (method, _, values) => call(method, values) };
-  return new Proxy(tx, {
-    ...calls,
-    get(_, name) {
-      const value: unknown = Reflect.get(tx, name);
-      if (!isOpen() && value !== undefined) throw transactionEnded();
-      return typeof value === "function" && name !== "constructor" ? new Proxy(value, calls) : value;
-    },
-  });
 }

@@ -2,9 +2,9 @@
 
 import { applyOnce } from "../apply.js";
 import type { Connection } from "../connection.js";
+import { without } from "../drivers/commits.js";
 import { driverFor } from "../drivers/detect.js";
 import type { Dialect, Driver } from "../drivers/driver.js";
-import { withoutCommit } from "../drivers/knex.js";
 import { lend } from "../drivers/pooled.js";
 import { invalid, SendoffError } from "../errors.js";
 import { bindText, execute, type Operation, qualified, query, readText, run } from "../operation.js";
@@ -106,9 +106,10 @@ function withTransactions(connection: Connection, driver: Driver, isNested: bool
   };
 }
 
-/** As in a worker, a handler's commit does not end a transaction of Knex, pg or mysql2. */
+/** As in a worker, a handler's commit does not end a transaction of Knex, Sequelize, pg or mysql2. */
 function deferringCommits<T>(dialect: Dialect, connection: object, work: (tx: object) => Promise<T>): Promise<T> {
-  if ("isCompleted" in connection && "commit" in connection) return withoutCommit(connection, work);
+  const isOrm = "isCompleted" in connection || "afterCommit" in connection;
+  if (isOrm && "commit" in connection) return without(connection, "commit", () => work(connection));
   const isPlain = "escapeLiteral" in connection || ("beginTransaction" in connection && !("promise" in connection));
   return work(isPlain ? lend(dialect, connection as never) : connection);
 }

@@ -40,6 +40,7 @@ export interface DrainOptions {
 }
 
 const OPTIONS = ["store", "concurrency", "to", "listen", "config", "binary", "onError"];
+const START_MS = 10_000;
 const RESTART_MS = { first: 250, max: 30_000 };
 
 /** From `start` to `stop`. */
@@ -84,14 +85,17 @@ export class Worker<D extends Connection = Connection> {
     return this;
   }
 
-  /** Starts the relay. The subscribers get every message that commits after this resolves. */
+  /**
+   * Starts the relay, and resolves once the subscribers are registered: they get every message that commits after that.
+   * If the database is unreachable, it resolves after 10 seconds with a warning, and the relay keeps trying.
+   */
   async start(): Promise<void> {
     if (this.#run) throw invalid("the worker has already been started");
     if (this.#subscribers.size === 0) throw invalid("the worker has no subscriber");
     const run: Run = (this.#run = { stopping: new AbortController() });
     try {
       const program = await this.#program();
-      if (!run.stopping.signal.aborted) await this.#launch(run, program).ready;
+      if (!run.stopping.signal.aborted) await this.#awaitReady(this.#launch(run, program));
       run.ended ??= this.#keepRunning(run, program);
     } catch (error) {
       if (run.stopping.signal.aborted) return;
@@ -124,10 +128,7 @@ export class Worker<D extends Connection = Connection> {
       connection,
       subscribers: [...this.#subscribers.values()],
       advanceMs: checkCount("advanceMs", options.advanceMs ?? 0, 1e12, 0),
-      runTasks: async () => {
-        const error = await new Relay(await this.#program(), ["--run-tasks"]).ended;
-        if (error) throw error;
-      },
+      runTasks: async () => new Relay(await this.#program(), ["--run-tasks"]).finish(),
     });
   }
 
@@ -151,6 +152,11 @@ export class Worker<D extends Connection = Connection> {
     return (run.relay = relay);
   }
 
+  async #awaitReady({ ready }: Relay): Promise<void> {
+    if (!(await Promise.race([ready, setTimeout(START_MS, true, { ref: false })]))) return;
+    void this.#report(new SendoffError("relay", `the relay is not ready after ${START_MS / 1000} s, and keeps trying; see its log`), {});
+  }
+
   async #keepRunning(run: Run, program: Program): Promise<void> {
     const { signal } = run.stopping;
     for (let delay = RESTART_MS.first; run.relay; delay = Math.min(2 * delay, RESTART_MS.max)) {
@@ -158,7 +164,7 @@ export class Worker<D extends Connection = Connection> {
       const error = await run.relay.ended;
       if (signal.aborted) return;
       if (Date.now() - since > RESTART_MS.max) delay = RESTART_MS.first;
-      this.#report(new SendoffError("relay", `${error?.message ?? "the relay was stopped"}; starting it again in ${delay} ms`), {});
+      void this.#report(new SendoffError("relay", `${error?.message ?? "the relay was stopped"}; starting it again in ${delay} ms`), {});
       await setTimeout(delay, undefined, { signal }).catch(() => {});
       if (signal.aborted) return;
       this.#launch(run, program);
@@ -174,14 +180,14 @@ export class Worker<D extends Connection = Connection> {
     const { cause, ...result } = await running;
     this.#attempts.delete(controller);
     // The messages of a failed batch come again, one at a time.
-    if (result.outcome !== "applied" && deliveries.length === 1) this.#report(cause, { subscriber: name, message: deliveries[0]! });
+    if (result.outcome !== "applied" && deliveries.length === 1) void this.#report(cause, { subscriber: name, message: deliveries[0]! });
     return result;
   }
 
-  #report(error: unknown, context: { subscriber?: string; message?: Delivery }): void {
+  async #report(error: unknown, context: { subscriber?: string; message?: Delivery }): Promise<void> {
     const { subscriber: name, message } = context;
     try {
-      if (this.#options.onError) return this.#options.onError(error, context);
+      if (this.#options.onError) return await this.#options.onError(error, context);
     } catch (failure) {
       console.error("sendoff: onError failed:", failure);
     }

@@ -1,7 +1,6 @@
 // One `sendoff worker` process, and the protocol of docs/reference/worker-protocol.md.
 
 import { type ChildProcessByStdio, spawn } from "node:child_process";
-import { createInterface } from "node:readline";
 import type { Readable, Writable } from "node:stream";
 import { type Delivery, withJson } from "../delivery.js";
 import { SendoffError } from "../errors.js";
@@ -24,7 +23,7 @@ type Line =
   | { type: "error"; error: string }
   | { type: "deliver"; id: number; subscriber: string; messages: (Omit<Delivery, "body" | "json"> & { body: string })[] };
 
-const START_MS = 30_000;
+const FINISH_MS = 30_000;
 const EXIT_MS = 15_000;
 
 export class Relay {
@@ -49,18 +48,11 @@ export class Relay {
       });
     });
     this.ready = new Promise((resolve, reject) => {
-      const timer = setTimeout(() => {
-        this.#error = `the relay did not reach the database within ${START_MS / 1000} s; see its log`;
-        child.kill("SIGKILL");
-      }, START_MS);
-      void this.ended.then((error) => {
-        clearTimeout(timer);
-        reject(error ?? new SendoffError("relay", "the relay was stopped before it was ready"));
-      });
-      createInterface({ input: child.stdout }).on("line", (text) => {
+      void this.ended.then((error) => reject(error ?? new SendoffError("relay", "the relay was stopped before it was ready")));
+      readLines(child.stdout, (text) => {
         const line = parse(text);
         if (line?.type === "error") this.#error = line.error;
-        if (line?.type === "ready") resolve(clearTimeout(timer));
+        if (line?.type === "ready") resolve();
         if (line?.type === "deliver") {
           const deliveries = line.messages.map((message) => withJson({ ...message, body: Buffer.from(message.body, "base64") }));
           void deliver?.(line.subscriber, deliveries).then((result) => this.send({ type: "result", id: line.id, ...result }));
@@ -81,6 +73,17 @@ export class Relay {
     this.send({ type: "sent" });
   };
 
+  /** Waits for a relay that ends by itself, unless it cannot reach the database. */
+  async finish(): Promise<void> {
+    const timer = setTimeout(() => {
+      this.#error = `the relay did not finish within ${FINISH_MS / 1000} s; see its log`;
+      this.#child.kill("SIGKILL");
+    }, FINISH_MS);
+    const error = await this.ended;
+    clearTimeout(timer);
+    if (error) throw error;
+  }
+
   /** Gives running deliveries this long to be answered. */
   async stop(timeoutMs: number): Promise<void> {
     this.send({ type: "stop" });
@@ -93,11 +96,22 @@ export class Relay {
   }
 }
 
-/** The last line of a killed relay may be incomplete. */
+/** `node:readline` also splits at U+2028 and U+2029. The incomplete last line of a killed relay is dropped. */
+function readLines(stream: Readable, onLine: (text: string) => void): void {
+  let rest = "";
+  stream.setEncoding("utf8").on("data", (chunk: string) => {
+    const lines = chunk.split("\n");
+    lines[0] = rest + lines[0];
+    rest = lines.pop()!;
+    for (const line of lines) onLine(line);
+  });
+}
+
 function parse(text: string): Line | undefined {
   try {
     return JSON.parse(text) as Line;
   } catch {
+    console.error("sendoff: ignoring a line of the relay that is not JSON");
     return undefined;
   }
 }

@@ -1,0 +1,48 @@
+// Kysely keeps its pg client in a private field, and does not listen for its errors, so a lost connection ends the process.
+
+import type { PgWire } from "./session.js";
+
+const wires = new WeakMap<object, PgWire | undefined>();
+
+/** Returns what is below the client of one of Kysely's connections, unless its dialect does not use pg. */
+export async function pgWireOf(connection: object): Promise<PgWire | undefined> {
+  if (!wires.has(connection)) wires.set(connection, await find(connection).catch(() => undefined));
+  return wires.get(connection);
+}
+
+/** pg passes it to the `submit` of a custom query, such as a cursor. If that returns an error, nothing is sent. */
+async function find(connection: object): Promise<PgWire | undefined> {
+  // The connection's own method would log the query. Kysely's class, unlike other dialects', has a symbol for a method.
+  const methods = Object.getPrototypeOf(connection) as { executeQuery(query: object): Promise<unknown> };
+  if (Object.getOwnPropertySymbols(methods).length === 0) return undefined;
+  let wire: PgWire | undefined;
+  let finish: (result: object) => void;
+  const sql = Object.assign(new Promise((resolve) => (finish = resolve)), {
+    // pg replaces this with one that clears its `query_timeout`.
+    callback() {},
+    submit(given: PgWire): Error {
+      wire = survivingLoss(given);
+      return new Error("not a query");
+    },
+    handleError(): void {
+      sql.callback();
+      finish({});
+    },
+  });
+  await methods.executeQuery.call(connection, { sql, parameters: [] });
+  return wire;
+}
+
+/** The client throws its unheard error from these events, after it has failed its queries with it. */
+function survivingLoss(wire: PgWire): PgWire {
+  const emit = wire.emit.bind(wire);
+  wire.emit = (event: string, ...values: unknown[]): boolean => {
+    try {
+      return emit(event, ...values);
+    } catch (error) {
+      if (!["error", "errorMessage", "end"].includes(event)) throw error;
+      return true;
+    }
+  };
+  return wire;
+}

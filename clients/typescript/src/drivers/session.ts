@@ -1,0 +1,95 @@
+// Ends a connection's session without its pool. Neither pg nor mysql2 has a public way that works on a silent peer.
+
+import type { EventEmitter } from "node:events";
+import type { Duplex } from "node:stream";
+import type { Row } from "./driver.js";
+
+export interface Session {
+  /** Fails all its statements, and has the pool discard it. `identity` is the row of `MYSQL_IDENTITY`. */
+  end(identity: Row | undefined): void | Promise<void>;
+  /** Returns a function that stops watching, and tells whether the connection was lost. */
+  watch(onTransactionEnd: () => void): () => boolean;
+  /** Set if `watch` really calls `onTransactionEnd`. */
+  seesTransactionEnd?: true;
+}
+
+/** The `connection` of a pg client. */
+export interface PgWire extends EventEmitter {
+  stream: Duplex;
+}
+
+interface Mysql2Core extends EventEmitter {
+  stream: Duplex;
+  config: object;
+  _closing?: boolean;
+  _handleFatalError(error: Error): void;
+  query(query: object, callback: (error: Error | null, rows: unknown[][]) => void): unknown;
+}
+
+const MYSQL_SERVER = "HEX(CONCAT(@@hostname, ':', @@port))";
+export const MYSQL_IDENTITY = `SELECT CAST(CONNECTION_ID() AS CHAR) AS session, ${MYSQL_SERVER} AS server`;
+const KILL_MS = 10_000;
+
+/** Takes a connection of pg or mysql2, and returns undefined for any other. */
+export function sessionOf(client: unknown): Session | undefined {
+  const inner = Object(Object(client).connection ?? client) as object;
+  if ("_handleFatalError" in inner) return mysql2Session(inner as Mysql2Core);
+  return "stream" in inner && "sendCopyFail" in inner ? pgSession(inner as unknown as PgWire) : undefined;
+}
+
+function closed(): Error {
+  return new Error("Sendoff closed the connection, because its handler's transaction was abandoned or ended early");
+}
+
+function pgSession(wire: PgWire): Session {
+  return {
+    seesTransactionEnd: true,
+    end() {
+      wire.stream.destroy();
+      // The socket's own event would come after the pool has lent the connection again.
+      process.nextTick(() => wire.emit("error", closed()));
+    },
+    watch(onTransactionEnd) {
+      const onReady = ({ status }: { status: string }): unknown => status === "I" && onTransactionEnd();
+      // Ahead of the listener that sends the next statement.
+      wire.prependListener("readyForQuery", onReady);
+      return () => !wire.off("readyForQuery", onReady).stream.writable;
+    },
+  };
+}
+
+function mysql2Session(core: Mysql2Core): Session {
+  const isLost = (): boolean => Boolean(core["_closing"]) || !core.stream.writable;
+  return {
+    async end(identity) {
+      if (isLost()) return;
+      destroy(core);
+      if (identity) await kill(core, identity).catch((error: Error) => console.error("sendoff: KILL failed: %s", error.message));
+    },
+    watch: () => isLost,
+  };
+}
+
+function destroy(core: Mysql2Core): void {
+  core.on("error", () => {})["_handleFatalError"](closed());
+  core.stream.destroy();
+}
+
+/** MySQL may not notice a closed socket during a statement. */
+async function kill(core: Mysql2Core, { session, server }: Row): Promise<void> {
+  const options = { config: core.config };
+  const other = Reflect.construct(core.constructor, "_pool" in core ? [null, options] : [options]) as Mysql2Core;
+  other.on("error", () => {});
+  const timer = setTimeout(destroy, KILL_MS, other);
+  const ask = (sql: string): Promise<unknown[][]> =>
+    new Promise((resolve, reject) => other.query({ sql, rowsAsArray: true }, (error, rows) => (error ? reject(error) : resolve(rows))));
+  try {
+    // After a failover, the number may be another session's.
+    if (String(await ask(`SELECT ${MYSQL_SERVER}`)) === String(server)) await ask(`KILL ${Number(session)}`);
+  } catch (error) {
+    if (Object(error).code !== "ER_NO_SUCH_THREAD") throw error;
+  } finally {
+    clearTimeout(timer);
+    destroy(other);
+  }
+}

@@ -1,0 +1,150 @@
+// Sees a handler's asynchronous transaction through to its end, and abandons it at its deadline.
+
+import { setTimeout } from "node:timers/promises";
+import type { Connection } from "./connection.js";
+import type { AsyncDriver, Row, Supervision } from "./drivers/driver.js";
+import { MYSQL_IDENTITY, type Session } from "./drivers/session.js";
+import { endedEarly, FORBID_COMMIT } from "./guard.js";
+import { execute, type Operation, query, readText, run } from "./operation.js";
+
+export interface Deadline {
+  timeoutMs: number;
+  /** Aborted at the timeout, or sooner. */
+  signal: AbortSignal;
+}
+
+/** The limits of the server and the driver come this long after ours, which gives the clearer error. */
+const MARGIN_MS = 2000;
+const CHECK_MS = 250;
+const CANCELS_MAX = 20;
+
+export class Supervisor implements Supervision {
+  readonly savepoint = { isSet: false };
+  readonly limitMs: number | undefined;
+  hasCommitted = false;
+  /** Undefined if the driver hides its connection. */
+  wasDisconnected: boolean | undefined;
+  readonly #signal: AbortSignal | undefined;
+  #held: { session: Session; unwatch(): boolean } | undefined;
+  #identity: Row | undefined;
+  #isRunning = false;
+  #ending: Promise<void> | undefined;
+
+  constructor(deadline?: Deadline) {
+    this.#signal = deadline?.signal;
+    this.limitMs = deadline && deadline.timeoutMs + MARGIN_MS;
+    this.#signal?.addEventListener("abort", () => this.#endSession());
+  }
+
+  get opening(): string {
+    return this.limitMs ? `${FORBID_COMMIT}; ${postgresLimits(this.limitMs)}` : FORBID_COMMIT;
+  }
+
+  get seesTransactionEnd(): boolean {
+    return this.#held?.session.seesTransactionEnd ?? false;
+  }
+
+  hold(session: Session | undefined): void {
+    if (this.#held) this.wasDisconnected = this.#held.unwatch();
+    // After a handler's own COMMIT or ROLLBACK, each of its writes would commit by itself.
+    this.#held = session && { session, unwatch: session.watch(() => this.#isRunning && this.#endSession()) };
+    if (this.#signal?.aborted) this.#endSession();
+  }
+
+  /** Keeps a handler that was given up from going on to the next message. */
+  checkRunning(): void {
+    if (!this.#isRunning) throw endedEarly();
+  }
+
+  /** Resolves only if the transaction committed. */
+  async transact(driver: AsyncDriver, body: (tx: Connection) => Promise<void>): Promise<void> {
+    const signal = this.#signal;
+    const openAndRun = async (tx: Connection, opened: Row | undefined): Promise<void> => {
+      this.#identity = opened ?? (await run(tx, () => this.#open(driver)));
+      await body(tx);
+    };
+    let failure: { error: unknown } | undefined;
+    const work = async (tx: object, opened?: Row): Promise<true> => {
+      signal?.throwIfAborted();
+      this.#isRunning = true;
+      try {
+        await unlessAborted(openAndRun(tx as Connection, opened), signal).finally(() => (this.#isRunning = false));
+        return true;
+      } catch (error) {
+        failure = { error };
+        if (signal?.aborted && !this.#ending && this.#identity) await interrupt(driver, tx as Connection, this.#identity);
+        throw error;
+      }
+    };
+    try {
+      // Knex resolves, without a value, if the handler calls `rollback()`.
+      if (!(await driver.transaction!(work, this))) throw endedEarly();
+    } catch (error) {
+      // The error of a rollback would hide the handler's.
+      if (!this.hasCommitted) throw failure ? failure.error : error;
+      console.error("sendoff: a callback failed after the commit, so the message is applied and will not be retried:", error);
+    } finally {
+      this.#isRunning = false;
+      this.hold(undefined);
+      await this.#ending;
+    }
+  }
+
+  *#open({ dialect }: AsyncDriver): Operation<Row | undefined> {
+    if (dialect === "postgres") yield* execute(FORBID_COMMIT);
+    if (!this.limitMs || dialect === "sqlite") return undefined;
+    return (yield* query(dialect === "postgres" ? postgresLimits(this.limitMs) : MYSQL_IDENTITY))[0];
+  }
+
+  #endSession(): void {
+    const held = this.#held;
+    if (!held) return;
+    this.#held = undefined;
+    this.wasDisconnected = held.unwatch();
+    this.#ending = Promise.resolve(held.session.end(this.#identity));
+  }
+}
+
+export function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  return new Promise((resolve, reject) => {
+    signal?.addEventListener("abort", () => reject(signal.reason));
+    promise.then(resolve, reject);
+  });
+}
+
+/** Has the server end the transaction even if nothing more reaches it. The application's own limits stay if they are lower. */
+function postgresLimits(limitMs: number): string {
+  const lower = (name: string, ms: number): string =>
+    `set_config('${name}', least(nullif(date_part('epoch', current_setting('${name}')::interval), 0) * 1000, ${ms})::int::text, true)`;
+  return `SELECT pg_backend_pid()::text AS session,
+    ${lower("statement_timeout", limitMs)} AS busy, ${lower("idle_in_transaction_session_timeout", limitMs)} AS idle,
+    CASE WHEN version() ~ 'linux|darwin|bsd' THEN ${lower("client_connection_check_interval", CHECK_MS)} END AS closed`;
+}
+
+/**
+ * For a driver that hides its connection, whose rollback would wait for a running statement. This cancels the statement
+ * if the pool has a connection to spare, and returns as soon as it has ended.
+ */
+async function interrupt(driver: AsyncDriver, tx: Connection, { session }: Row): Promise<void> {
+  const id = Number(readText(session));
+  const cancel: Operation<unknown> =
+    driver.dialect === "postgres" ? query(`SELECT pg_cancel_backend(${id})::text`) : execute(`KILL QUERY ${id}`);
+  let isBusy = true;
+  let cancelling: unknown;
+  async function cancelIfBusy(other: object): Promise<void> {
+    if (isBusy) await (cancelling = run(other as Connection, () => cancel));
+  }
+  async function keepCancelling(): Promise<void> {
+    // More statements may be queued.
+    for (let count = 0; count < CANCELS_MAX; count++) {
+      await setTimeout(CHECK_MS);
+      if (!isBusy) return;
+      await driver.transaction!(cancelIfBusy).catch(() => {});
+    }
+  }
+  void keepCancelling();
+  await Promise.allSettled([run(tx, () => query("SELECT 1"))]);
+  isBusy = false;
+  // After the rollback, it would hit the connection's next user.
+  await Promise.allSettled([cancelling]);
+}

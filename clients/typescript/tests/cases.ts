@@ -1,0 +1,117 @@
+// Reads clients/handler-cases.json, and gives its steps and needs their meaning.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { setTimeout } from "node:timers/promises";
+import { type Connection, type Dialect, Reject } from "sendoff";
+import type { Client } from "./drivers.ts";
+import { count, type Scratch, until } from "./support.ts";
+
+export type Entry = "webhook" | "worker" | "drain";
+
+export interface Case {
+  name: string;
+  needs: string[];
+  steps: string[];
+  first: string;
+  rows: string[];
+}
+
+export interface Scene {
+  dialect: Dialect;
+  db: Scratch;
+  client: Client;
+  /** Resolves once the retry has been applied. */
+  retried: Promise<void>;
+  /** What goes on after the delivery. */
+  background: unknown[];
+}
+
+const FAILS = { first: "failed", rows: ["retry"] };
+
+export const cases: Case[] = [
+  ...JSON.parse(readFileSync(new URL("../../handler-cases.json", import.meta.url), "utf8")).cases,
+  { name: "throws while other branches go on", needs: ["promises"], steps: ["leave builders", "keep writing", "throw"], ...FAILS },
+  { name: "has builders that outlast its timeout", needs: ["timeout"], steps: ["leave builders", "outlast timeout"], ...FAILS },
+  { name: "writes after its commit was refused", needs: ["pg"], steps: ["real commit", "write b"], ...FAILS },
+  { name: "writes after it was rolled back", needs: ["pg"], steps: ["real rollback", "write b"], ...FAILS },
+];
+
+export function holds(need: string, entry: Entry, name: string, dialect: Dialect, client: Client): boolean {
+  const answer = {
+    postgres: dialect === "postgres",
+    "not postgres": dialect !== "postgres",
+    server: dialect !== "sqlite",
+    "deferred commits": Boolean(client.commits),
+    "commit callbacks": Boolean(client.afterCommit),
+    reject: entry !== "drain",
+    // Nothing can interrupt a synchronous handler.
+    timeout: entry === "worker" && !client.sync,
+    batches: entry === "worker",
+    "outer transaction": entry !== "worker",
+    promises: !client.sync,
+    pg: dialect === "postgres" && /pg|Knex|Kysely|TypeORM|Sequelize/.test(name),
+  }[need];
+  return answer ?? assert.fail(`unknown need: ${need}`);
+}
+
+function fail(error = new Error("on purpose")): never {
+  throw error;
+}
+
+/** Returns a handler, which is synchronous if the driver is. */
+export function compile(steps: string[], { dialect, db, client, retried, background }: Scene): (tx: Connection) => unknown {
+  const isPostgres = dialect === "postgres";
+  const write = (tx: Connection, row: string): unknown => client.execute(tx, `INSERT INTO effects (id) VALUES ('${row}')`);
+  const ignoring = (call: () => unknown): Promise<unknown> => (async () => call())().catch(() => {});
+  const known: Record<string, (tx: Connection) => unknown> = {
+    throw: () => fail(),
+    "throw connection error": () => fail(Object.assign(new Error("read ECONNRESET"), { code: "ECONNRESET" })),
+    reject: () => fail(new Reject()),
+    commit: (tx) => client.commits?.[0](tx),
+    rollback: (tx) => (client.rollback ? client.rollback(tx) : client.execute(tx, "ROLLBACK")),
+    "real commit": (tx) => ignoring(() => client.execute(tx, "COMMIT /* not recognized */")),
+    "real rollback": (tx) => ignoring(() => client.execute(tx, "ROLLBACK /* not recognized */")),
+    "swallow error": (tx) => ignoring(() => client.execute(tx, "INSERT INTO stock VALUES (1, 0)")),
+    "break deferred constraint": (tx) => client.execute(tx, "INSERT INTO stock VALUES (2, 0)"),
+    async "lose connection"(tx) {
+      await client.execute(tx, isPostgres ? "LOCK stock" : "DO GET_LOCK(DATABASE(), 0)");
+      const [{ id }] = await db.query(
+        isPostgres ? "SELECT pid AS id FROM pg_locks WHERE relation = 'stock'::regclass" : "SELECT IS_USED_LOCK(DATABASE()) AS id",
+      );
+      await db.query(isPostgres ? `SELECT pg_terminate_backend(${id})` : `KILL ${id}`);
+      const session = isPostgres ? `pg_stat_activity WHERE pid = ${id}` : `information_schema.processlist WHERE id = ${id}`;
+      await until("the session is gone", async () => (await count(db, session)) === 0);
+    },
+    "fail after commit": (tx) => client.afterCommit!(tx, async () => fail()),
+    "take 6 s": () => (client.sync ? Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 6000) : setTimeout(6000)),
+    "outlast timeout": () => retried,
+    // Longer than the table says, and so than `until` waits.
+    "outlast timeout in a statement": (tx) => client.execute(tx, isPostgres ? "SELECT pg_sleep(200)" : "DO SLEEP(200)"),
+    async "fill pool"(tx) {
+      const take = (on: Connection): unknown => client.execute(on, "UPDATE stock SET units = 0");
+      await take(tx);
+      background.push(...Array.from({ length: 11 }, () => client.transaction(take)));
+    },
+    async "leave builders"(tx) {
+      const plain = async (on: Connection, late: () => Promise<string>): Promise<unknown> => write(on, await late());
+      for (const start of [plain, ...(client.builders ?? [])]) {
+        await new Promise<unknown>((resolve) => void ignoring(() => start(tx, () => (resolve(null), retried.then(() => "late")))).then(resolve));
+      }
+      // Some of them never settle.
+      background.push(retried.then(() => setTimeout(200)));
+    },
+    "keep writing"(tx) {
+      background.push(ignoring(async () => { for (let n = 0; n < 20; n++) await write(tx, "branch"); }));
+    },
+  };
+  const calls = steps.map((step) =>
+    step.startsWith("write ") ? (tx: Connection) => write(tx, step.slice(6)) : (known[step] ?? assert.fail(`unknown step: ${step}`)),
+  );
+  if (client.sync) return (tx) => calls.forEach((call) => call(tx));
+  return (tx) => {
+    const done = calls.reduce((before: Promise<unknown>, call) => before.then(() => call(tx)), Promise.resolve());
+    background.push(done.catch(() => {}));
+    return done;
+  };
+}
