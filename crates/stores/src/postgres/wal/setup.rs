@@ -35,10 +35,11 @@ impl WalStore {
     /// Database errors, or [`ErrorKind::Invalid`] if an existing slot cannot be adopted.
     pub async fn init(&self, init: WalInit) -> Result<Vec<Finding>> {
         let (source, limits) = (&self.shared.source, Limits::default());
-        if init.snapshot && source.external.is_none() {
-            return Err(
-                Error::invalid(OPERATION, "a snapshot needs a table").advice("pass --layout")
-            );
+        let copies = init.snapshot && source.external.is_some();
+        // Outside a recovery, the layout has probably been forgotten.
+        if init.snapshot && !copies && !init.accept_gap {
+            return Err(Error::invalid(OPERATION, "a snapshot needs a table")
+                .advice("pass --layout, or omit --snapshot if you use emit"));
         }
         let facts = source.facts().await?;
         let mut findings = source.prerequisites(&facts).await?;
@@ -70,14 +71,17 @@ impl WalStore {
             && (gap.is_none() || init.accept_gap)
         {
             if gap.is_some() || !slot.as_ref().is_some_and(|slot| slot.is_complete) {
-                notes.extend(Box::pin(source.set_up(&facts, slot.as_ref(), init.snapshot)).await?);
-            } else if init.snapshot {
+                notes.extend(Box::pin(source.set_up(&facts, slot.as_ref(), copies)).await?);
+            } else if copies {
                 let found = "the slot was set up earlier, so no rows were copied now";
                 notes.push(Finding::warning(
                     "wal-snapshot",
                     found,
                     "to copy them, drop the slot first",
                 ));
+            }
+            if init.snapshot && !copies {
+                notes.push(Finding::ok("wal-snapshot", "emitted messages leave no rows to copy"));
             }
             notes.extend(
                 gap.map(|gap| Finding::warning("wal-gap", gap, "send them again if needed")),

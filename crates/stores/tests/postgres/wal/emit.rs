@@ -241,6 +241,8 @@ async fn emit_fails_unless_a_slot_receives_the_message() {
     shop.init(WalInit::default()).await;
     assert_eq!(shop.refusal("emit('t')").await, NO_SLOT);
     let mut accept = WalInit::default();
+    accept.snapshot = true;
+    assert_eq!(shop.emit_store().init(accept).await.unwrap_err().kind(), ErrorKind::Invalid);
     accept.accept_gap = true;
     shop.sql("ALTER PUBLICATION sendoff SET (publish = 'insert, update')").await;
     assert!(shop.init_emit(accept).await.contains("set up for another table"));
