@@ -109,12 +109,14 @@ async fn recovers_from_full_tablespace_without_loss() {
     relay.stop().await;
 }
 
-/// Raises the disk-full error, for hosts without a small disk.
-const REFUSING: &str = "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+/// Raises the disk-full error without a small disk, and counts how often.
+pub(super) const REFUSING: &str = "CREATE SEQUENCE refusals; \
+     CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+       PERFORM nextval('public.refusals'); \
        RAISE 'could not extend file: No space left on device' USING ERRCODE = '53100'; END $$; \
      CREATE TRIGGER refuse BEFORE INSERT ON sendoff.outbox FOR EACH STATEMENT \
        EXECUTE FUNCTION refuse(); \
-     CREATE TRIGGER refuse BEFORE INSERT ON sendoff.tally FOR EACH STATEMENT \
+     CREATE TRIGGER refuse BEFORE INSERT ON sendoff.tally FOR EACH ROW \
        EXECUTE FUNCTION refuse()";
 
 /// Creates a database in a tablespace in this folder.

@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use crate::postgres::fixture::{connect, eventually, message, migrated, open};
+use crate::postgres::full_disk::REFUSING;
 use crate::postgres::running::drained;
 
 struct Running {
@@ -96,6 +97,19 @@ async fn a_mark_that_changes_no_row_is_a_failure_of_the_database() {
     client.batch_execute("DROP TRIGGER keep ON sendoff.outbox").await.unwrap();
     drained(&store).await;
     relay.ready().await;
+    relay.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_disk_repeats_only_the_first_message() {
+    let (store, url) = migrated().await;
+    store.send_all(&["1", "2", "3"].map(|id| message(id, id))).await.unwrap();
+    connect(&url).await.batch_execute(REFUSING).await.unwrap();
+    let target = MemoryPublisher::new();
+    let relay = relay(open(&url), &target, &RelayGate::new());
+    relay.reported(ErrorKind::DiskFull).await;
+    eventually("it is tried again", || async { (target.ids().len() >= 5).then_some(()) }).await;
+    assert_eq!(target.ids()[3..5], ["1", "1"]);
     relay.stop().await;
 }
 

@@ -1,13 +1,17 @@
 //! A session's only writer. It stores messages and the read position in one transaction, and
 //! advances the slot afterwards.
+//!
+//! The next session repeats whatever this one has not recorded. So the writer outlives a broken
+//! stream and retries a failed checkpoint, or a lasting failure would flood the target.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use sendoff_core::relay::Backoff;
 use sendoff_core::time::Timestamp;
-use sendoff_core::{ErrorKind, Result};
-use tokio::time::{Instant, timeout};
+use sendoff_core::{Error, ErrorKind, Result};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::types::ToSql;
 use tokio_util::sync::CancellationToken;
 
@@ -25,10 +29,15 @@ const BUSY: Duration = Duration::from_millis(100);
 const IDLE: Duration = Duration::from_secs(1);
 /// How often the outbox is checked while a message waits for its key.
 const KEYS: Duration = Duration::from_millis(20);
+/// How long the relay may take over the queued messages once the stream has broken.
+const DRAIN: Duration = Duration::from_secs(5);
+pub(super) const BACKOFF: Backoff = Backoff { first: Duration::from_millis(50), max: IDLE };
 
 pub(super) struct Writer<'a> {
     pub(super) shared: &'a Shared,
     pub(super) feedback: Feedback,
+    /// Why the stream has failed, in either direction.
+    pub(super) broken: &'a OnceLock<Error>,
     pub(super) revision: i64,
     pub(super) server: String,
     /// The table's qualified name, which a renamed schema can give to another table.
@@ -38,11 +47,16 @@ pub(super) struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Runs until `stop`, then writes an exact checkpoint.
+    /// Runs until `stop` or the end of a broken stream's messages, then writes an exact checkpoint.
     pub(super) async fn run(&mut self, stop: &CancellationToken) -> Result<()> {
         let (mut saved_at, mut keys_at) = (Instant::now(), Instant::now());
+        let mut drain_ends = None;
         loop {
-            let (last, now) = (stop.is_cancelled(), Instant::now());
+            let (mut last, now) = (stop.is_cancelled(), Instant::now());
+            if self.broken.get().is_some() {
+                last |=
+                    self.shared.queue().is_empty() || now >= *drain_ends.get_or_insert(now + DRAIN);
+            }
             let waits = self.shared.queue().key_wait().is_some();
             if waits && now >= keys_at {
                 self.read_keys().await?;
@@ -91,9 +105,21 @@ impl Writer<'_> {
     async fn save(&mut self, checkpoint: &Checkpoint) -> Result<()> {
         let shared = self.shared;
         let lsn = checkpoint.positions.first().map_or(0, |first| first.lsn);
-        self.wal_end = shared.source.writes.bounded(OPERATION, self.write(checkpoint, lsn)).await?;
+        let mut failures = 0_u32;
+        self.wal_end = loop {
+            match shared.source.writes.bounded(OPERATION, self.write(checkpoint, lsn)).await {
+                // If it committed after all, the revision makes the next try a conflict.
+                Err(error) if error.kind() != ErrorKind::Conflict => shared.report(&error),
+                written => break written?,
+            }
+            self.confirm(0).await;
+            failures = failures.saturating_add(1);
+            sleep(BACKOFF.wait_with_jitter(failures)).await;
+        };
         self.revision += 1;
-        shared.set_failure(None);
+        if self.broken.get().is_none() {
+            shared.set_failure(None);
+        }
         if !checkpoint.records.is_empty() {
             shared.queue().committed(checkpoint);
             shared.outbox_changed.store(true, Ordering::Relaxed);
@@ -109,9 +135,19 @@ impl Writer<'_> {
                 "moving waiting messages to the outbox, so that the slot can advance"
             );
         }
+        self.confirm(lsn).await;
+        Ok(())
+    }
+
+    /// Advances the slot. With 0, it only keeps the stream alive.
+    async fn confirm(&mut self, lsn: i64) {
         // Responses would pile up in the server while reading is paused.
-        let ping = !shared.queue().is_full();
-        self.feedback.confirm(lsn, ping).await
+        let ping = !self.shared.queue().is_full();
+        if self.broken.get().is_none()
+            && let Err(error) = self.feedback.confirm(lsn, ping).await
+        {
+            self.broken.get_or_init(|| error);
+        }
     }
 
     /// Returns the end of the WAL.

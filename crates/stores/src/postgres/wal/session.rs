@@ -1,16 +1,16 @@
 //! Reads the slot into the queue. After any failure, a new session starts from the last checkpoint.
 
 use std::convert::Infallible;
-use std::sync::Arc;
-use std::time::Duration;
+use std::future::pending;
+use std::sync::{Arc, OnceLock};
 
-use sendoff_core::relay::{Backoff, Load};
-use sendoff_core::store::{RelayId, Stall};
+use sendoff_core::relay::Load;
+use sendoff_core::store::RelayId;
 use sendoff_core::{ErrorKind, Result};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::checkpoint::Writer;
+use super::checkpoint::{BACKOFF, Writer};
 use super::connection::{Changes, Connection, OPERATION, lsn_text};
 use super::decode::Decoder;
 use super::queue::Position;
@@ -18,20 +18,13 @@ use super::shared::Shared;
 use super::visibility::Visibility;
 use crate::postgres::sql::wal as sql;
 
-const BACKOFF: Backoff = Backoff { first: Duration::from_millis(50), max: Duration::from_secs(1) };
-
 /// Runs sessions until `stop`.
 pub(super) async fn run(shared: Arc<Shared>, relay: RelayId, stop: CancellationToken) {
     let mut failures = 0_u32;
     while let Err(error) = Box::pin(session(&shared, &relay, &stop)).await {
         shared.queue().clear();
         failures = if shared.failure.borrow().is_some() { failures.saturating_add(1) } else { 1 };
-        if shared.set_failure(Some(Stall::from(&error))) {
-            tracing::error!(
-                event = "wal_failed", slot = shared.source.options.slot, kind = error.kind().as_str(), %error,
-                "cannot read the replication slot"
-            );
-        }
+        shared.report(&error);
         if stop.run_until_cancelled(sleep(BACKOFF.wait_with_jitter(failures))).await.is_none() {
             return;
         }
@@ -62,7 +55,8 @@ async fn session(shared: &Shared, relay: &RelayId, stop: &CancellationToken) -> 
     let visibility = Visibility::new(shared, server.clone());
     let decoder = Decoder::new(source, &facts, lsn).await?;
     let table = facts.get("name");
-    let mut writer = Writer { shared, feedback, revision: saved.get(0), server, table, wal_end };
+    let (revision, broken) = (saved.get(0), OnceLock::new());
+    let mut writer = Writer { shared, feedback, broken: &broken, revision, server, table, wal_end };
     writer.read_keys().await?;
     tracing::info!(
         event = "wal_started",
@@ -70,11 +64,18 @@ async fn session(shared: &Shared, relay: &RelayId, stop: &CancellationToken) -> 
         lsn = lsn_text(lsn),
         "reading the replication slot"
     );
-    tokio::select! {
-        stopped = writer.run(stop) => stopped?,
-        failed = read(shared, decoder, visibility, &mut changes) => match failed? {},
-    }
-    changes.close(writer.feedback).await
+    let reading = async {
+        let Err(error) = read(shared, decoder, visibility, &mut changes).await;
+        broken.get_or_init(|| error);
+        pending().await
+    };
+    let written = tokio::select! {
+        written = writer.run(stop) => written,
+        never = reading => never,
+    };
+    let feedback = writer.feedback;
+    broken.into_inner().map_or(written, Err)?;
+    changes.close(feedback).await
 }
 
 async fn read(

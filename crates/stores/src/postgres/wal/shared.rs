@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use sendoff_core::Error;
 use sendoff_core::store::Stall;
 use tokio::sync::{Notify, watch};
 
@@ -20,7 +21,7 @@ pub(super) struct Shared {
     pub(super) outbox_changed: AtomicBool,
     /// The LSN that `run_once` waits for, or 0.
     pub(super) drain_lsn: AtomicI64,
-    /// Why the last session ended, until another writes a checkpoint.
+    /// The last failure, until a working session writes a checkpoint.
     pub(super) failure: watch::Sender<Option<Stall>>,
 }
 
@@ -40,6 +41,16 @@ impl Shared {
 
     pub(super) fn queue(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets the failure, and logs it if it is new.
+    pub(super) fn report(&self, error: &Error) {
+        if self.set_failure(Some(Stall::from(error))) {
+            tracing::error!(
+                event = "wal_failed", slot = self.source.options.slot, kind = error.kind().as_str(), %error,
+                "cannot read or advance the replication slot"
+            );
+        }
     }
 
     /// Returns whether it changed.

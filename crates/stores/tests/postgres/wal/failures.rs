@@ -1,15 +1,18 @@
-//! Lost slots, altered publications, half-open connections and failovers.
+//! Lost slots, altered publications, full disks, half-open connections and failovers.
 
 use std::future::pending;
 use std::time::Duration;
 
 use sendoff_conformance::servers::{Outage, Proxy, Standby};
-use sendoff_core::store::OutboxStore;
+use sendoff_core::PublishError;
+use sendoff_core::memory::{Act, On};
+use sendoff_core::store::{OutboxAdmin, OutboxStore};
 use sendoff_stores::postgres::{PostgresOptions, PostgresStore, WalInit};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use super::{Shop, TIMEOUT, failures, insert, store_of};
+use crate::postgres::full_disk::REFUSING;
 
 const DROP: &str = "SELECT pg_drop_replication_slot('sendoff')";
 
@@ -46,6 +49,32 @@ async fn every_gap_is_an_error_until_it_is_accepted() {
         shop.drain().await;
     }
     assert_eq!(shop.delivered(), "a0 a1 a2 a3 a4");
+}
+
+#[tokio::test]
+async fn nothing_is_repeated_while_checkpoints_fail() {
+    let shop = Shop::ready().await;
+    shop.sql(REFUSING).await;
+    shop.target.next(1, On::Id("b1".into()), Act::Refuse(PublishError::failed("not yet")));
+    let store = shop.store();
+    tokio::spawn(shop.relay(store.clone()).run(pending()));
+    shop.sql(&insert("a1 b1 b2")).await;
+    shop.until("last_value >= 3 FROM refusals", "true").await;
+    shop.sql(&insert("a2")).await;
+    shop.delivers("a2").await;
+    let stall = store.check_progress().await.unwrap().hint.unwrap();
+    assert!(stall.to_string().contains("free space"), "{stall}");
+
+    // The sender needs the disk too.
+    shop.sql("SELECT pg_terminate_backend(active_pid, 60000) FROM pg_replication_slots").await;
+    shop.sql("SELECT setval('refusals', 1)").await;
+    shop.until("last_value >= 3 FROM refusals", "true").await;
+    shop.sql("CREATE OR REPLACE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'").await;
+    shop.sql(&insert("a3")).await;
+    shop.slot_catches_up().await;
+    shop.outbox_has("").await;
+    assert_eq!(shop.delivered(), "a1 a2 a3 b1 b2");
+    assert_eq!(store.outbox().stats().await.unwrap().published, 5);
 }
 
 /// Sends replication connections through `first` until it has had one, and others to `server`.
