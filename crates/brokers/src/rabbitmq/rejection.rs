@@ -47,7 +47,7 @@ pub(super) fn explain(operation: &'static str, error: &lapin::Error) -> Error {
             (ErrorKind::NotFound, "declare it, correct the name, or add create=true")
         }
         NOT_FOUND => (ErrorKind::Unreachable, "start the queue's node, or use a quorum queue"),
-        _ if text.to_lowercase().contains("certificate") => {
+        _ if text.to_lowercase().contains("certificate") || text.contains("fatal alert") => {
             (ErrorKind::Denied, "check the host name and the URL's ca, cert and key")
         }
         _ => (

@@ -8,7 +8,6 @@ use std::time::Duration;
 use redis::{Value, cmd};
 use sendoff_core::{ErrorKind, Result};
 use tokio_rustls::TlsConnector;
-use tokio_rustls::rustls::RootCertStore;
 
 use super::address::{Address, Login, Sentinel};
 use super::connection::{Connection, within};
@@ -21,7 +20,6 @@ const SENTINEL_POLL: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(super) struct Connector {
     pub(super) address: Address,
-    roots: Option<Arc<RootCertStore>>,
     /// The endpoint to try first: the last that worked, or the one after the last that did not.
     first: AtomicUsize,
 }
@@ -29,18 +27,15 @@ pub(super) struct Connector {
 impl Connector {
     pub(super) fn new(url: &str) -> Result<Arc<Self>> {
         let address = Address::parse(url)?;
-        let roots = address.tls.as_ref().map(tls::roots).transpose()?;
-        let connector = Self { address, roots, first: AtomicUsize::new(0) };
+        let connector = Self { address, first: AtomicUsize::new(0) };
         connector.tls()?;
         Ok(Arc::new(connector))
     }
 
-    /// Reads the client certificate for each connection, so that it can be rotated.
+    /// Reads the certificates for each connection, so that they can be rotated.
     fn tls(&self) -> Result<Option<TlsConnector>> {
-        let Some((files, roots)) = self.address.tls.as_ref().zip(self.roots.clone()) else {
-            return Ok(None);
-        };
-        Ok(Some(Arc::new(tls::client_config(files, roots)?).into()))
+        let Some(files) = &self.address.tls else { return Ok(None) };
+        Ok(Some(Arc::new(tls::client_config(files, tls::roots(files)?)?).into()))
     }
 
     /// Returns `previous` if it is still open, or else a new connection.
@@ -88,7 +83,8 @@ impl Connector {
     }
 
     async fn log_in(&self, to: &Endpoint, login: Option<&Login>) -> Result<Connection, Failure> {
-        let unusable = |error| Failure::new(ErrorKind::Denied, error, "check `cert` and `key`");
+        let unusable =
+            |error| Failure::new(ErrorKind::Denied, error, "check `ca`, `cert` and `key`");
         let connection = Box::pin(Connection::open(to, self.tls().map_err(unusable)?)).await?;
         if let Some(Login { user, password }) = login
             && let Err(mut failure) =

@@ -26,7 +26,9 @@ impl Failure {
     }
 
     pub(super) fn network(detail: impl fmt::Display) -> Self {
-        let advice = "check that the server is running, and whether it requires TLS (rediss://)";
+        // With TLS 1.3, a refused certificate can look like any other closed connection.
+        let advice = "check that the server is running, and whether it requires TLS (rediss://) \
+                      or another client certificate";
         Self::new(ErrorKind::Unreachable, detail, advice)
     }
 

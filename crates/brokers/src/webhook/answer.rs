@@ -59,6 +59,8 @@ pub(super) fn read(
         403 => target_failure("give this sender access, or correct the address"),
         404 | 405 | 421 => target_failure("correct the address"),
         426 => target_failure("the receiver does not accept HTTP/1.1; correct the address"),
+        // From nginx.
+        495 | 496 => target_failure("check the client certificate"),
         408 | 425 => failed(),
         429 => throttled(asked.unwrap_or(DEFAULT_WAIT)),
         410 => target_failure(
@@ -138,7 +140,9 @@ mod tests {
                 200..=299 => "done",
                 413 => "toolarge",
                 301..=303 | 307 | 308 => "moved",
-                300..=401 | 403 | 404 | 405 | 407 | 410 | 421 | 426 | 503 => "everything",
+                300..=401 | 403 | 404 | 405 | 407 | 410 | 421 | 426 | 495 | 496 | 503 => {
+                    "everything"
+                }
                 429 => "wait 1",
                 408 | 425 => "failed",
                 402..=499 => "permanent",

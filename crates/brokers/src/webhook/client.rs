@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,14 +13,14 @@ use sendoff_core::publisher::PublishClass;
 use sendoff_core::time::Clock;
 use sendoff_core::{Message, PublishError};
 use tokio::time::{Instant, timeout_at};
-use tokio_rustls::TlsConnector;
 use url::Url;
 
 use super::address::{host_and_port, origin, path_and_query};
 use super::connection::{BODY_BYTES_MAX, BODY_WAIT, Connection, Dial, Failure};
 use super::headers::{WEBHOOK_ID, is_reserved, render_with};
 use super::publisher::AGENT;
-use crate::tls::{TlsFiles, client_config, roots};
+use super::tls::Tls;
+use crate::tls::TlsFiles;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Headers that a relayed message may not set, but the author of a request may.
@@ -40,7 +40,7 @@ const SETTABLE: [&str; 7] = [
 /// names unless they frame or route a request. Errors name only the URL's origin.
 #[derive(Default)]
 pub struct HttpClient {
-    tls: OnceLock<TlsConnector>,
+    tls: OnceLock<Tls>,
 }
 
 /// The limits of one [`HttpClient::send`].
@@ -109,6 +109,7 @@ impl HttpClient {
         let response = match timeout_at(deadline, connection.exchange(request)).await {
             Ok(Ok(response)) => response,
             Ok(Err(Failure::Lost(why))) => return Err(unknown(PublishClass::Lost, &why)),
+            Ok(Err(Failure::Refused(why))) => return Err(dial.refused(&url, why)),
             Ok(Err(Failure::NotSent(_))) => {
                 let detail = format!("the connection to {} ended before the request", origin(&url));
                 return Err(PublishError::unreachable(detail));
@@ -128,14 +129,13 @@ impl HttpClient {
         Ok(HttpResponse { status, headers, body, truncated: !read.unwrap_or(false) })
     }
 
-    fn tls(&self) -> Result<&TlsConnector, PublishError> {
+    fn tls(&self) -> Result<&Tls, PublishError> {
         if let Some(tls) = self.tls.get() {
             return Ok(tls);
         }
-        let files = TlsFiles { ca: None, client: None };
-        let config = roots(&files).and_then(|roots| client_config(&files, roots));
-        let config = config.map_err(|error| PublishError::permanent(error.to_string()))?;
-        Ok(self.tls.get_or_init(|| Arc::new(config).into()))
+        let tls = Tls::new(TlsFiles { ca: None, client: None });
+        let tls = tls.map_err(|error| PublishError::permanent(error.to_string()))?;
+        Ok(self.tls.get_or_init(|| tls))
     }
 }
 

@@ -20,12 +20,12 @@ use sendoff_core::PublishError;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
-use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 use url::{Host, Url};
 
 use crate::webhook::address::{WebhookAddress, origin};
 use crate::webhook::network::is_private;
+use crate::webhook::tls::{CHECK_CERTIFICATE, Tls, refusal};
 use crate::webhook::tunnel;
 
 /// Maximum bytes read of a response's head and of its body.
@@ -33,6 +33,8 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 pub(super) const BODY_BYTES_MAX: usize = 64 << 10;
 /// How long to wait for the response body once the status is known.
 pub(super) const BODY_WAIT: Duration = Duration::from_millis(250);
+/// How long a receiver may take to refuse the client certificate after the handshake.
+const REFUSAL_WAIT: Duration = Duration::from_millis(500);
 
 trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
@@ -50,7 +52,7 @@ pub(super) struct Connection {
 /// How to connect.
 #[derive(Clone, Copy)]
 pub(super) struct Dial<'a> {
-    pub(super) tls: Option<&'a TlsConnector>,
+    pub(super) tls: Option<&'a Tls>,
     pub(super) proxy: Option<&'a WebhookAddress>,
     pub(super) public_only: bool,
     pub(super) timeout: Duration,
@@ -63,6 +65,21 @@ impl Dial<'_> {
     /// tunnel to port 443 only, but a tunnel is the only way to pin a checked address.
     pub(super) fn forwarder(&self, url: &Url) -> Option<&WebhookAddress> {
         self.proxy.filter(|_| url.scheme() == "http" && !self.public_only)
+    }
+
+    /// The error for a handshake that was refused after [`Connection::open`] had returned.
+    pub(super) fn refused(&self, url: &Url, why: String) -> PublishError {
+        self.failed(url, NoConnection::refused(why))
+    }
+
+    fn failed(&self, url: &Url, NoConnection { why, is_outage }: NoConnection) -> PublishError {
+        let via = self.proxy.map(|proxy| format!(" through the proxy {proxy}"));
+        let what = format!("cannot connect to {}{}: {why}", origin(url), via.unwrap_or_default());
+        if self.one_message && !is_outage {
+            PublishError::failed(what)
+        } else {
+            PublishError::unreachable(what)
+        }
     }
 }
 
@@ -91,6 +108,8 @@ pub(super) enum Failure {
     NotSent(Box<Request<Full<Bytes>>>),
     /// At least part of the request was written.
     Lost(String),
+    /// The receiver refused the handshake, which in TLS 1.3 ends for the client first.
+    Refused(String),
 }
 
 impl Connection {
@@ -99,20 +118,20 @@ impl Connection {
     /// # Errors
     /// `Unreachable` with the reason, or `Failed` if `one_message` is set and it is not an outage.
     pub(super) async fn open(url: &Url, dial: Dial<'_>) -> Result<Self, PublishError> {
-        let failed = |NoConnection { why, is_outage }| {
-            let via = dial.proxy.map(|proxy| format!(" through the proxy {proxy}"));
-            let what =
-                format!("cannot connect to {}{}: {why}", origin(url), via.unwrap_or_default());
-            if dial.one_message && !is_outage {
-                PublishError::failed(what)
-            } else {
-                PublishError::unreachable(what)
-            }
-        };
         tokio::time::timeout(dial.timeout, connect(url, dial))
             .await
             .unwrap_or_else(|_| Err(format!("timed out after {:?}", dial.timeout).into()))
-            .map_err(failed)
+            .map_err(|why| dial.failed(url, why))
+    }
+
+    /// Sends nothing for a moment, and fails if the receiver closes this new TLS connection.
+    pub(super) async fn check_accepted(&mut self) -> Result<(), String> {
+        let Some(driver) = &mut self.driver else { return Ok(()) };
+        let Ok(ended) = tokio::time::timeout(REFUSAL_WAIT, driver).await else { return Ok(()) };
+        self.driver = None;
+        Err(ended.err().and_then(|error| refusal(&error)).unwrap_or_else(|| {
+            format!("the connection was closed after the TLS handshake; {CHECK_CERTIFICATE}")
+        }))
     }
 
     /// Sends a request and waits for the response head. The caller sets the timeout.
@@ -122,9 +141,10 @@ impl Connection {
     ) -> Result<Response<Incoming>, Failure> {
         let sending = self.sender.try_send_request(request);
         let answer = drive(&mut self.driver, sending).await;
-        answer.map_err(|mut error| match error.take_message() {
-            Some(request) => Failure::NotSent(Box::new(request)),
-            None => Failure::Lost(why(error.error())),
+        answer.map_err(|mut error| match (refusal(error.error()), error.take_message()) {
+            (Some(why), _) => Failure::Refused(why),
+            (None, Some(request)) => Failure::NotSent(Box::new(request)),
+            (None, None) => Failure::Lost(why(error.error())),
         })
     }
 
@@ -261,9 +281,14 @@ async fn connect(url: &Url, dial: Dial<'_>) -> Result<Connection, NoConnection> 
     let socket: Box<dyn Socket> = if url.scheme() == "https" {
         let tls = dial.tls.ok_or_else(|| NoConnection::refused("TLS is not configured"))?;
         let name = server_name(url).map_err(NoConnection::refused)?;
-        let stream = tls.connect(name, stream).await.map_err(|error| {
-            let advice = "if the receiver uses a private CA, configure its CA file";
-            NoConnection::refused(format!("{error}; {advice}"))
+        let stream = tls.connector().connect(name, stream).await.map_err(|error| {
+            let advice = match error.kind() {
+                std::io::ErrorKind::InvalidData => {
+                    "if the receiver uses a private CA, configure its CA file"
+                }
+                _ => CHECK_CERTIFICATE,
+            };
+            NoConnection::refused(refusal(&error).unwrap_or_else(|| format!("{error}; {advice}")))
         })?;
         Box::new(stream)
     } else {

@@ -2,7 +2,8 @@
 
 use std::fmt;
 use std::future::Future;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,10 +18,9 @@ use hyper::{Method, Request, Response};
 use sendoff_core::publisher::{PublishClass, PublisherLimits};
 use sendoff_core::{Error, Message, PublishError, Publisher, Result};
 use tokio::sync::{Semaphore, watch};
-use tokio_rustls::TlsConnector;
 use url::Url;
 
-use crate::tls::{TlsFiles, client_config, roots};
+use crate::tls::TlsFiles;
 use crate::webhook::WebhookOptions;
 use crate::webhook::address::{WebhookAddress, host_and_port, origin, path_and_query, shown};
 use crate::webhook::answer::{self, Disposition};
@@ -34,6 +34,7 @@ use crate::webhook::pool::Pool;
 use crate::webhook::redirect::{self, Redirects};
 use crate::webhook::refusals::Refusals;
 use crate::webhook::secret::WebhookSecret;
+use crate::webhook::tls::{CHECK_CERTIFICATE, Tls};
 
 pub(super) const AGENT: HeaderValue =
     HeaderValue::from_static(concat!("sendoff/", env!("CARGO_PKG_VERSION")));
@@ -45,9 +46,12 @@ pub struct WebhookPublisher {
     shown: String,
     options: WebhookOptions,
     extras: WebhookExtras,
-    tls: Option<TlsConnector>,
+    tls: Option<Tls>,
     /// For other origins, without the client certificate.
-    redirect_tls: Option<TlsConnector>,
+    redirect_tls: Option<Tls>,
+    /// The last new TLS connection ended without a response. Some receivers refuse a certificate
+    /// without an alert, which only an idle connection can tell from a crash that a message causes.
+    may_be_refused: AtomicBool,
     /// Limits concurrent publishes.
     permits: Semaphore,
     pace: Pace,
@@ -109,13 +113,13 @@ impl WebhookPublisher {
         }
         let connector = |needed: bool, client| {
             let files = TlsFiles { ca: options.ca_file.clone(), client };
-            let config = needed.then(|| client_config(&files, roots(&files)?));
-            config.transpose().map(|config| config.map(Arc::new).map(TlsConnector::from))
+            needed.then(|| Tls::new(files)).transpose()
         };
         Ok(Self {
             shown: address.to_string(),
             tls: connector(address.url().scheme() == "https", extras.client_certificate.clone())?,
             redirect_tls: connector(options.redirects == Redirects::Follow, None)?,
+            may_be_refused: AtomicBool::new(false),
             permits: Semaphore::new(options.in_flight_max),
             pace: Pace::default(),
             pool: Pool::default(),
@@ -237,7 +241,9 @@ impl WebhookPublisher {
             // An overloaded receiver rejects messages at random.
             (503, PublishClass::Unreachable) => error,
             // Repetition alone must not let wrong credentials or an outage use up attempts.
-            (400 | 401 | 407 | 410 | 503, _) | (_, PublishClass::Unreachable) => error.ambiguous(),
+            (400 | 401 | 407 | 410 | 495 | 496 | 503, _) | (_, PublishClass::Unreachable) => {
+                error.ambiguous()
+            }
             _ => error,
         }
     }
@@ -259,20 +265,42 @@ impl WebhookPublisher {
         {
             match connection.exchange(request).await {
                 Ok(answer) => return Ok((connection, answer)),
-                Err(Failure::Lost(why)) => return Err(lost(why)),
+                Err(Failure::Lost(why) | Failure::Refused(why)) => return Err(lost(why)),
                 // The connection closed while idle and nothing was written, so retry.
                 Err(Failure::NotSent(unsent)) => request = *unsent,
             }
         }
-        let mut connection = Connection::open(url, self.dial(url)).await?;
-        match connection.exchange(request).await {
-            Ok(answer) => Ok((connection, answer)),
-            Err(Failure::Lost(why)) => Err(lost(why)),
-            Err(Failure::NotSent(_)) => Err(PublishError::unreachable(format!(
-                "the connection to {} ended; the message was not sent",
+        let mut connection = self.connect(url).await?;
+        let failure = match connection.exchange(request).await {
+            Ok(answer) => return Ok((connection, answer)),
+            Err(failure) => failure,
+        };
+        self.may_be_refused.store(true, Relaxed);
+        let hint =
+            self.extras.client_certificate.as_ref().map(|_| format!("; {CHECK_CERTIFICATE}"));
+        let hint = hint.unwrap_or_default();
+        Err(match failure {
+            Failure::Refused(why) => self.dial(url).refused(url, why),
+            Failure::Lost(why) => lost(why + &hint),
+            Failure::NotSent(_) => PublishError::unreachable(format!(
+                "the connection to {} ended; the message was not sent{hint}",
                 origin(url)
-            ))),
+            )),
+        })
+    }
+
+    async fn connect(&self, url: &Url) -> Result<Connection, PublishError> {
+        let dial = self.dial(url);
+        let mut connection = Connection::open(url, dial).await?;
+        // Cleared first, or a publish timeout shorter than the check would never get past it.
+        if url.scheme() == "https"
+            && self.may_be_refused.swap(false, Relaxed)
+            && let Err(why) = connection.check_accepted().await
+        {
+            self.may_be_refused.store(true, Relaxed);
+            return Err(dial.refused(url, why));
         }
+        Ok(connection)
     }
 
     /// Connects to the target's host and sends nothing.
@@ -281,7 +309,8 @@ impl WebhookPublisher {
     /// If connecting fails.
     pub(super) async fn reach(&self) -> Result<(), PublishError> {
         let url = self.address.url();
-        Connection::open(url, self.dial(url)).await.map(drop)
+        self.may_be_refused.store(true, Relaxed);
+        self.connect(url).await.map(drop)
     }
 
     fn dial(&self, url: &Url) -> Dial<'_> {

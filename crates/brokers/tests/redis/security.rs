@@ -53,7 +53,14 @@ async fn mutual_tls_verifies_both_sides() {
     let mutual = format!("{url}&cert={cert}&key={key}");
     expect_round_trip(&mutual).await;
     expect_outage(&publisher(&url), "TLS").await;
-    expect_outage(&publisher(&mutual.replace(&ca, &other)), "invalid peer certificate").await;
+    let stranger = Authority::new().unwrap().certify(&["127.0.0.1"]).unwrap();
+    let pair = write("pair", &(stranger.certificate + &stranger.key));
+    let rotated = publisher(&format!("{}&cert={pair}&key={pair}", url.replace(&ca, &other)));
+    expect_outage(&rotated, "invalid peer certificate").await;
+    write("other", authority.pem());
+    expect_outage(&rotated, "cert").await;
+    write("pair", &(own.certificate + &own.key));
+    rotated.publish(&message("t", 2)).await.unwrap();
     expect_outage(&publisher(&mutual.replace("127.0.0.1", "localhost")), "not valid for name")
         .await;
     expect_outage(&publisher(&format!("redis://127.0.0.1:{port}")), "rediss://").await;

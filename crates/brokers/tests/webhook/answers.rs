@@ -32,7 +32,9 @@ async fn every_status_has_the_class_that_the_reference_says() {
         let error = outcome.unwrap_err();
         assert!(error.detail().contains(&code.to_string()), "{error}");
         let expected = match code {
-            300..=401 | 403 | 404 | 405 | 407 | 410 | 421 | 426 | 503 => PublishClass::Unreachable,
+            300..=401 | 403 | 404 | 405 | 407 | 410 | 421 | 426 | 495 | 496 | 503 => {
+                PublishClass::Unreachable
+            }
             429 => PublishClass::Throttled { wait: Duration::from_secs(1) },
             408 | 425 => PublishClass::Failed,
             413 => PublishClass::TooLarge,

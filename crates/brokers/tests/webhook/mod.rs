@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "an error that a test does not expect is its failure")]
 
 mod answers;
+mod client_certificate;
 mod extras;
 mod malformed;
 mod network;

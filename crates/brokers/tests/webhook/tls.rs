@@ -97,3 +97,17 @@ async fn a_file_without_certificates_is_refused_when_the_publisher_is_made() {
         }
     }
 }
+
+#[tokio::test]
+async fn certificates_outlive_their_file() {
+    let (ca, authority) = (tempfile::NamedTempFile::new().unwrap(), Authority::new().unwrap());
+    std::fs::write(&ca, authority.pem()).unwrap();
+    let server = Receiver::with_tls(&authority.certify(&["127.0.0.1"]).unwrap());
+    let url = format!("https://127.0.0.1:{}/", server.port());
+    let publisher = WebhookPublisher::new(&url, trusting(ca.path().into())).unwrap();
+    drop(ca);
+    tokio::time::pause();
+    tokio::time::advance(std::time::Duration::from_secs(60)).await;
+    tokio::time::resume();
+    publish(&publisher, &message("1")).await.unwrap();
+}
