@@ -347,3 +347,20 @@ fn shutdown_completes_requests_in_flight() {
     server.process.wait().ok();
     assert_eq!(folder.state("b")["pending"], 1);
 }
+
+#[test]
+fn a_request_head_may_have_64_kib() {
+    let folder = Folder::with_store();
+    let server = Server::start(&folder, &[]);
+    for (bytes, status) in [(65_536, "200"), (65_537, "431"), (100_000, "431")] {
+        let start = "GET /health/live HTTP/1.1\r\nhost: localhost\r\nx: ";
+        let head = format!("{start}{}\r\n\r\n", "x".repeat(bytes - start.len() - 4));
+        let mut stream = TcpStream::connect(("127.0.0.1", server.port)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+        // The server may close before it has read it all.
+        let _ = stream.write_all(head.as_bytes());
+        let mut line = [0; 12];
+        stream.read_exact(&mut line).unwrap();
+        assert_eq!(String::from_utf8_lossy(&line), format!("HTTP/1.1 {status}"), "{bytes}");
+    }
+}
