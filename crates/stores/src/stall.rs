@@ -2,7 +2,8 @@
 
 use sendoff_core::store::{Stall, StallCause, clean_error};
 
-/// `failure` describes a due message that has failed.
+/// `failure` describes a due message that has failed. It starts with "message" only if that used an
+/// attempt, which an outage never does.
 pub(crate) fn hint(has_relay: bool, failure: Option<&str>, has_pause: bool) -> Option<Stall> {
     if !has_relay {
         return Some(Stall::new(
@@ -11,7 +12,11 @@ pub(crate) fn hint(has_relay: bool, failure: Option<&str>, has_pause: bool) -> O
         ));
     }
     let paused = || Stall::new(StallCause::Paused, "messages are due, and a pause is active");
-    let failing = failure.map(|failure| Stall::new(StallCause::Publish, clean_error(failure)));
+    let failing = failure.map(|failure| {
+        let is_blamed = failure.starts_with("message ");
+        let cause = if is_blamed { StallCause::Publish } else { StallCause::Target };
+        Stall::new(cause, clean_error(failure))
+    });
     failing.or_else(|| has_pause.then(paused))
 }
 
@@ -22,7 +27,11 @@ pub(crate) fn record_last_publish(
     check: &mut sendoff_core::store::ProgressCheck,
     micros: Option<i64>,
 ) {
-    if check.hint.as_ref().is_none_or(|hint| hint.cause == StallCause::Publish) {
+    if check
+        .hint
+        .as_ref()
+        .is_none_or(|hint| matches!(hint.cause, StallCause::Publish | StallCause::Target))
+    {
         let micros = micros.and_then(|micros| u64::try_from(micros).ok());
         check.progressed_within = micros.map(std::time::Duration::from_micros);
     }

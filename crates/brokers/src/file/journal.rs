@@ -87,8 +87,13 @@ impl Sink for Journal {
         if let Err(error) = sync(file) {
             // The kernel may have dropped the unwritten pages and will not report that again.
             // Truncate, or the hole could corrupt the next line, which will be confirmed.
-            let _ = file.set_len(length_before);
+            let cut = file.set_len(length_before);
             self.open = None;
+            // Network file systems report a full disk only now.
+            if cut.is_ok() && is_full(&error) {
+                let detail = format!("cannot sync {address}: {}", reason(&error));
+                return Err(PublishError::unreachable(detail));
+            }
             return Err(PublishError::new(
                 PublishClass::Lost,
                 format!(
@@ -224,11 +229,11 @@ fn refused(address: &FileAddress, error: io::Error) -> Error {
     refused.caused_by(error)
 }
 
-fn is_full(error: &io::Error) -> bool {
+pub(super) fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), IoKind::StorageFull | IoKind::QuotaExceeded | IoKind::FileTooLarge)
 }
 
-fn reason(error: &io::Error) -> String {
+pub(super) fn reason(error: &io::Error) -> String {
     if is_full(error) {
         format!("disk full ({error}); free space, nothing was lost")
     } else {
@@ -348,6 +353,8 @@ mod tests {
         assert_eq!(error.class(), PublishClass::Lost);
         assert!(journal.open.is_none());
         assert_eq!(fs::read(&path).unwrap(), b"", "nothing joins what may be lost");
+        journal.sync = |_| Err(io::ErrorKind::StorageFull.into());
+        assert_eq!(journal.commit(b"one\n").unwrap_err().class(), PublishClass::Unreachable);
         // Simulate a failed truncation followed by a system crash that leaves half a line.
         fs::write(&path, "{\"id").unwrap();
         journal.sync = File::sync_data;

@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use sendoff_core::publisher::{PublishClass, RunLimits, RunResult};
 use sendoff_core::{Message, PublishError, Publisher};
 
+use crate::file::journal::{is_full, reason};
 use crate::file::writer::{Line, RUN_LIMITS, Sink, Writer};
 
 /// Writes messages to standard output as JSON lines, in the file target's format. A message is
@@ -50,8 +51,8 @@ impl Sink for Stdout {
                 "standard output was closed (broken pipe): restart with a reader attached",
             ),
             _ => PublishError::new(
-                PublishClass::Lost,
-                format!("cannot write to standard output: {error}"),
+                if is_full(&error) { PublishClass::Unreachable } else { PublishClass::Lost },
+                format!("cannot write to standard output: {}", reason(&error)),
             ),
         })
     }

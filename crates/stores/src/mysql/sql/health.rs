@@ -9,6 +9,9 @@ pub(in crate::mysql) const PUBLISHED: &str = "SELECT SUM(published) FROM sendoff
 const FIRST_READY: &str = "SELECT (SELECT r.seq FROM sendoff_outbox r FORCE INDEX (queue)
     WHERE r.state = 'ready' AND r.place = l.lane LIMIT 1) AS first FROM sendoff_lane l LIMIT 64";
 
+const FAILURE: &str = "MIN(IF(attempts > 0, CONCAT('message ', id, ' keeps failing: ', last_error),
+    CONCAT('the target has not taken message ', id, ': ', last_error)))";
+
 fn count(state: &str, limit: u32) -> String {
     let limit = up_to(limit);
     format!("(SELECT COUNT(*) FROM (SELECT 1 FROM {BY_STATE} WHERE state = '{state}' {limit}) c)")
@@ -25,12 +28,13 @@ fn totals(limit: u32) -> String {
     )
 }
 
-/// Returns [`totals`]; then, of the other due rows, the count, the oldest time and an error.
+/// Returns [`totals`]; then, of the other due rows, the count and the oldest time; and a row's error.
 pub(in crate::mysql) fn backlog(limit: u32) -> String {
-    let columns = format!("{DUE_SINCE} AS since, o.id, o.last_error");
+    let columns = format!("{DUE_SINCE} AS since, o.id, o.last_error, o.attempts");
     format!(
         "SET @now = {NOW}; {};
-         SELECT COUNT(*), MIN(since), MIN(CONCAT('message ', id, ' keeps failing: ', last_error))
+         SELECT COUNT(*), MIN(since), COALESCE({FAILURE},
+                (SELECT {FAILURE} FROM ({FIRST_READY}) h JOIN {BY_SEQ} ON o.seq = h.first))
            FROM ((SELECT {columns} FROM {BY_STATE} WHERE state = 'waiting' AND place <= @now
                    ORDER BY place, seq LIMIT {limit})
                  UNION ALL

@@ -4,7 +4,8 @@
 /// whether any pause exists, and the microseconds since the last publish.
 pub(in crate::sqlite) const STALL_PROGRESS: &str = concat!(
     "SELECT min(max(coalesce(due_at, created_at), created_at)),
-            min('message ' || id || ' keeps failing: ' || nullif(last_error, '')),
+            min(CASE WHEN attempts > 0 THEN 'message ' || id || ' keeps failing: '
+                ELSE 'the target has not taken message ' || id || ': ' END || nullif(last_error, '')),
             EXISTS (SELECT 1 FROM sendoff_pause), ?1 - (SELECT published_at FROM sendoff_total WHERE one = 1)
        FROM sendoff_outbox WHERE coalesce(due_at, ?1) <= ?1 AND seq IN (
         SELECT * FROM (SELECT seq FROM sendoff_outbox INDEXED BY sendoff_outbox_ready WHERE ",
