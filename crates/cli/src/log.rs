@@ -34,6 +34,8 @@ pub(crate) fn begin(configuration: &Configuration, quiet_scripts: bool) {
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(|| LogWriter)
+        // It would report a failed write with `eprintln!`, which then panics.
+        .log_internal_errors(false)
         .with_ansi(std::io::stderr().is_terminal());
     // This fails only if a subscriber is already installed.
     let _ = if configuration.text(&settings::LOG_FORMAT) == Some("json") {

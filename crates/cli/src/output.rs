@@ -37,6 +37,13 @@ impl Format {
         Ok(())
     }
 
+    /// Prints the start or end of a long-running command, whose work must not depend on its output.
+    pub(crate) fn announce(self, value: &impl Serialize, text: &str) {
+        if let Err(Failure::Error { error, .. }) = self.answer(value, text) {
+            tracing::warn!(%error, "a line of output was lost");
+        }
+    }
+
     /// Prints a result to standard error, for a subcommand whose standard output carries messages.
     ///
     /// # Errors

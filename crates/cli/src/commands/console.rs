@@ -47,13 +47,13 @@ pub(crate) async fn run(
     let routes = api.request_timeout(bounds.request_timeout).router()?;
     let routes = site::complete(routes, true, &configuration.options())?;
     let stop = Stop::listen()?;
-    format.answer(
+    format.announce(
         &json!({
             "event": "started", "url": url, "login": login, "port": listener.port, "store": shown,
             "pid": std::process::id(),
         }),
         &format!("console  {login}\nstore    {shown}\nstop     Ctrl-C\n"),
-    )?;
+    );
     let opens = !arguments.no_browser && format == Format::Text && std::io::stdout().is_terminal();
     let page = opens.then(|| browser::open(&login));
     if let Some(Err(error)) = &page {
@@ -61,6 +61,6 @@ pub(crate) async fn run(
     }
     let server = http::serve(listener.socket, routes, bounds, stop);
     stall::watch_during(detector, Some(&monitor), server).await;
-    format.answer(&json!({ "event": "stopped" }), "stopped\n")?;
+    format.announce(&json!({ "event": "stopped" }), "stopped\n");
     Ok(Exit::Done)
 }

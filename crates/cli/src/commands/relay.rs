@@ -100,12 +100,12 @@ pub(crate) async fn run(
         return if arguments.once { Ok(answer.exit) } else { Err(Failure::Closed) };
     }
     if !is_stdout {
-        format.answer(&answer.value, &answer.text)?;
+        format.announce(&answer.value, &answer.text);
     } else if format == Format::Text && configuration.text(&settings::LOG_FORMAT) == Some("json") {
         tracing::info!(code = answer.exit.code(), "{}", answer.text);
     } else {
         // Standard output carries the messages, so the summary goes to standard error.
-        format.answer_on_stderr(&answer.value, &answer.text)?;
+        drop(format.answer_on_stderr(&answer.value, &answer.text));
     }
     Ok(answer.exit)
 }

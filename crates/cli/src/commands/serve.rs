@@ -52,7 +52,7 @@ pub(crate) async fn run(configuration: &Configuration, format: Format) -> Comman
     let routes = site::complete(routes, has_console, &configuration.options())?;
     let console =
         if has_console { format!("console    http://{address}/console\n") } else { String::new() };
-    format.answer(
+    format.announce(
         &json!({
             "event": "started",
             "url": format!("http://{address}"),
@@ -72,9 +72,9 @@ pub(crate) async fn run(configuration: &Configuration, format: Format) -> Comman
             store.shown,
             if callbacks { "on" } else { "off: set SENDOFF_SERVE_CALLBACK_SECRET" },
         ),
-    )?;
+    );
     let server = http::serve(listener, routes, bounds, stop);
     stall::watch_during(detector, Some(&monitor), server).await;
-    format.answer(&json!({ "event": "stopped" }), "stopped\n")?;
+    format.announce(&json!({ "event": "stopped" }), "stopped\n");
     Ok(Exit::Done)
 }

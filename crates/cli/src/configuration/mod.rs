@@ -171,6 +171,13 @@ impl Configuration {
         Self { values: values.iter().chain(others).cloned().collect(), ..Self::default() }
     }
 
+    /// The value that a setting's environment variable has.
+    #[cfg(feature = "script")]
+    pub(crate) fn variable(&self, key: &str) -> Option<&Value> {
+        let mut values = self.values.iter();
+        values.find(|value| value.key == key && matches!(value.origin, Origin::Environment(_)))
+    }
+
     /// `values`, overridden by variables and flags. `sendoff.toml` does not apply.
     #[cfg(feature = "script")]
     pub(crate) fn options_over(&self, values: &[Value]) -> Options {

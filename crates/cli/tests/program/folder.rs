@@ -166,6 +166,13 @@ impl Process {
         Self { child, out, err, readers: process_readers }
     }
 
+    /// Leaves its output where `command` sends it.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn spawn_redirected(command: &mut Command) -> Self {
+        let child = command.spawn().unwrap();
+        Self { child, out: Arc::default(), err: Arc::default(), readers: Vec::new() }
+    }
+
     /// Also returns its standard input, which stays open until dropped.
     pub(crate) fn spawn_with_input(mut command: Command) -> (Self, std::process::ChildStdin) {
         command.stdin(Stdio::piped());

@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use sendoff_conformance::servers::{MySql, Postgres, PostgresConfig};
 
-use crate::program::folder::{Folder, until};
+use crate::program::folder::{Folder, Process, until};
 
 /// A server whose database `shop` belongs to an ordinary role, which needs a password.
 fn postgres(wal_level: &str) -> (Postgres, Folder) {
@@ -65,6 +65,30 @@ fn an_ordinary_owner_sets_up_wal_mode_and_outlives_its_password() {
         sql("ALTER ROLE owner PASSWORD 'second-s3cret'");
         sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'owner'");
     });
+}
+
+#[test]
+fn the_host_runs_the_password_command_of_the_environment_unless_it_has_a_password() {
+    let (_server, folder) = postgres("replica");
+    let host = |login: &str, password_command: &str, variables: &[(&str, &str)]| {
+        let url = folder.store().replace("owner", login);
+        folder.write("host.toml", format!("db.url = '{url}'\ntenant.acme.scripts = '.'"));
+        let mut command = folder.command(&["host"]);
+        command.env("SENDOFF_PASSWORD_COMMAND", password_command).envs(variables.iter().copied());
+        let mut host = Process::spawn(command);
+        until("it starts or fails", || !host.out().is_empty() || !host.is_running());
+        if host.is_running() {
+            host.signal(Signal::TERM);
+        }
+        host.wait()
+    };
+    host("owner", "cat token", &[]).ok();
+    let failed = host("owner", "false", &[]);
+    assert!(failed.code == 1 && failed.err.contains("running password_command"), "{failed:?}");
+    host("owner:first-s3cret", "touch ran", &[]).ok();
+    assert!(!folder.path("ran").exists());
+    let warned = host("owner", "echo other", &[("PGPASSWORD", "first-s3cret")]).ok();
+    assert!(warned.err.contains("SENDOFF_PASSWORD_COMMAND is ignored"), "{warned:?}");
 }
 
 #[test]

@@ -23,6 +23,8 @@ mod debezium;
 mod doctor;
 mod failover;
 mod folder;
+#[cfg(target_os = "linux")]
+mod full_disk;
 mod host;
 mod host_amazon;
 mod host_authoring;

@@ -67,10 +67,10 @@ pub(crate) async fn run(configuration: &Configuration, format: Format) -> Comman
     };
     let mut counters = ConsumerCounters::default();
     if is_reachable {
-        format.answer(
+        format.announce(
             &json!({ "event": "started", "from": from, "to": to, "consumer": name.as_str() }),
             &format!("consuming from {from} to {to} as {name}"),
-        )?;
+        );
         counters = consumer.run(stop.asked()).await?;
     }
     webhook.close().await;
@@ -78,7 +78,7 @@ pub(crate) async fn run(configuration: &Configuration, format: Format) -> Comman
         server.end().await;
     }
     let ConsumerCounters { handled, retried, quarantined, .. } = counters;
-    format.answer(
+    format.announce(
         &json!({
             "event": "stopped", "handled": handled, "retried": retried, "quarantined": quarantined,
         }),
@@ -87,7 +87,7 @@ pub(crate) async fn run(configuration: &Configuration, format: Format) -> Comman
             grouped(handled),
             more_counts(&[(retried, "failed and retried"), (quarantined, "quarantined")]),
         ),
-    )?;
+    );
     Ok(Exit::Done)
 }
 

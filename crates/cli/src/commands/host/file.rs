@@ -18,6 +18,7 @@ use super::listen::{AccessTokens, Listen, TOKENS_VARIABLE};
 use super::resources::{Queue, Resources};
 use super::tenant::TenantTable;
 use crate::configuration::{Configuration, Value, settings, take_settings, toml_error};
+use crate::redact::masked;
 use crate::store::Store;
 
 const OPERATION: &str = "reading the host's file";
@@ -153,6 +154,11 @@ impl HostFile {
         Some(self.folder.join(path))
     }
 
+    /// Whether the URL names a server, but no password for it.
+    pub(super) fn lacks_password(&self) -> bool {
+        self.database_file().is_none() && masked(self.url()) == self.url()
+    }
+
     /// Whether to create and migrate the store at startup.
     pub(super) fn migrates(&self) -> bool {
         self.contents.db.migrate
@@ -205,8 +211,7 @@ impl HostFile {
         self.contents.tenant.values().map(|tenant| tenant.limits().wall).max().unwrap_or_default()
     }
 
-    /// Opens the store. Flags and variables win over this file's settings. `sendoff.toml` describes
-    /// another store, so it does not apply.
+    /// Opens the store. Flags win over this file's settings, and those over `fallback`.
     ///
     /// # Errors
     /// If a setting is invalid, or the store cannot be opened.
@@ -214,6 +219,7 @@ impl HostFile {
         &self,
         configuration: &Configuration,
         residents: &[Resident],
+        fallback: Option<&Value>,
     ) -> Result<Store> {
         // Tenants' barriers may probe their own buckets, but no other folder of this machine.
         let mut keys = BucketKeys::default();
@@ -224,7 +230,8 @@ impl HostFile {
         context.key_source = Some(Arc::new(keys));
         context.create = self.migrates();
         context.file = self.database_file();
-        Store::open_url(&configuration.with_file_values(&self.settings), self.url(), context)
+        let values: Vec<_> = fallback.into_iter().chain(&self.settings).cloned().collect();
+        Store::open_url(&configuration.with_file_values(&values), self.url(), context)
     }
 
     /// Returns the external queue and its tenants, or `None` if only the store's outbox is used.
@@ -290,7 +297,7 @@ mod tests {
         let path = folder.path().join("host.toml");
         std::fs::write(&path, text).unwrap();
         let file = HostFile::read(&path)?;
-        let store = file.open_store(&Configuration::default(), &[])?;
+        let store = file.open_store(&Configuration::default(), &[], None)?;
         assert!(folder.path().join("host.db").exists() || store.address().starts_with("dynamodb:"));
         file.residents(&mut Resources::default()).await.map(drop)?;
         assert!(folder.path().join("buckets/In").is_dir());

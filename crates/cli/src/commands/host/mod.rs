@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use sendoff::script::DEFINITIONS;
-use sendoff::script::host::{Host, HostSettings, Outgoing};
+use sendoff::script::host::{Host, HostSettings, Outgoing, Resident};
 use sendoff::server::Admin;
 use sendoff::{ErrorKind, Result};
 use serde_json::json;
@@ -67,7 +67,7 @@ pub(crate) async fn from_file(path: &Path) -> Result<Host> {
 async fn build(configuration: &Configuration, file: &HostFile) -> Result<(Host, Store)> {
     let mut resources = Resources::default();
     let residents = file.residents(&mut resources).await?;
-    let store = file.open_store(configuration, &residents)?;
+    let store = Box::pin(open_store(configuration, file, &residents)).await?;
     let steps = store.scripts()?;
     let prepare = async {
         if file.migrates() {
@@ -91,6 +91,28 @@ async fn build(configuration: &Configuration, file: &HostFile) -> Result<(Host, 
         host.take_in(store.inbox()?, intake)?;
     }
     Ok((host, store))
+}
+
+/// Opens the store with `SENDOFF_PASSWORD_COMMAND`, unless that is evidently meant for another.
+async fn open_store(
+    configuration: &Configuration,
+    file: &HostFile,
+    residents: &[Resident],
+) -> Result<Store> {
+    let is_denied = async |store: &Store| {
+        let checked = stall::of_store(configuration, store).misconfiguration().await;
+        checked.is_err_and(|error| error.kind() == ErrorKind::Denied)
+    };
+    let command = configuration.variable("password_command").filter(|_| file.lacks_password());
+    let store = file.open_store(configuration, residents, command)?;
+    if command.is_some() && is_denied(&store).await {
+        let without = file.open_store(configuration, residents, None)?;
+        if !is_denied(&without).await {
+            tracing::warn!("SENDOFF_PASSWORD_COMMAND is ignored: db.url works only without it");
+            return Ok(without);
+        }
+    }
+    Ok(store)
 }
 
 /// Runs the host until a stop signal.
@@ -122,7 +144,7 @@ async fn host(configuration: &Configuration, file: &HostFile, format: Format) ->
         }
     }
     text.push_str("stop       Ctrl-C\n");
-    format.answer(&started, &text)?;
+    format.announce(&started, &text);
     let server = served.map(|served| tokio::spawn(served.run(stop.clone())));
     let counters = host.run(stop.asked()).await?;
     if let Some(server) = server {
@@ -132,6 +154,6 @@ async fn host(configuration: &Configuration, file: &HostFile, format: Format) ->
     let more = [(counters.failed, "failed and retried"), (counters.quarantined, "quarantined")];
     let more = more_counts_for(std::io::stdout().is_terminal(), |count| count.to_string(), &more);
     let text = format!("stopped: {} handled{more}", counted(counters.settled, "event"));
-    format.answer(&json!({ "event": "stopped", "tally": counters }), &text)?;
+    format.announce(&json!({ "event": "stopped", "tally": counters }), &text);
     Ok(Exit::Done)
 }

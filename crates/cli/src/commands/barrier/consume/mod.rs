@@ -64,13 +64,13 @@ pub(super) async fn run(
     };
     let consumer = Consumer::new(&name, subscription, store.inbox()?, step.clone(), settings)?;
     let stop = Stop::listen()?;
-    format.answer(
+    format.announce(
         &json!({ "event": "started", "from": from, "consumer": name.as_str() }),
         &format!("consuming acknowledgements from {from}"),
-    )?;
+    );
     let counters = consumer.without_crash_counting().run(stop.asked()).await?;
     let transactions = step.batcher.transactions();
-    format.answer(
+    format.announce(
         &json!({
             "event": "stopped", "resolved": counters.handled, "skipped": counters.repeats,
             "quarantined": counters.quarantined, "transactions": transactions,
@@ -81,7 +81,7 @@ pub(super) async fn run(
             more_counts(&[(counters.repeats, "skipped"), (counters.quarantined, "quarantined")]),
             counted(transactions, "transaction"),
         ),
-    )?;
+    );
     Ok(Exit::Done)
 }
 
