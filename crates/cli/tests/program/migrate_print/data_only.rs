@@ -39,7 +39,8 @@ fn messages_ids_and_settings_are_restored() {
             old.url,
             if disables { "--disable-triggers" } else { "" },
         ));
-        assert_eq!(restore.code == 0, is_guided, "{case:?}: {restore:?}");
+        // pg_restore cannot disable the triggers of partitions that do not exist, and continues.
+        assert_eq!(restore.code == 0, is_guided && !disables, "{case:?}: {restore:?}");
         new.folder.run(&["migrate"]).ok();
         let expected = format!("t|30 days|90 days|{}\n", u8::from(is_guided));
         assert_eq!(new.sql(RESTORED), expected, "{case:?}");
