@@ -63,6 +63,7 @@ export class Supervisor implements Supervision {
       this.#identity = opened ?? (await run(tx, () => this.#open(driver)));
       await body(tx);
     };
+    let transaction: Promise<true> | undefined;
     let failure: { error: unknown } | undefined;
     const work = async (tx: object, opened?: Row): Promise<true> => {
       signal?.throwIfAborted();
@@ -72,13 +73,20 @@ export class Supervisor implements Supervision {
         return true;
       } catch (error) {
         failure = { error };
-        if (signal?.aborted && !this.#ending && this.#identity) await interrupt(driver, tx as Connection, this.#identity);
+        if (signal?.aborted && !this.#ending && this.#identity) {
+          await cancelUntil(run(tx as Connection, () => query("SELECT 1")), driver, this.#identity);
+          // Meanwhile the handler may have queued another statement.
+          void cancelUntil(transaction, driver, this.#identity);
+        }
+        // If their ROLLBACK finds no transaction, TypeORM and Prisma 6 believe for good that one is open. This begins one.
+        if (driver.dialect === "sqlite") await Promise.allSettled([run(tx as Connection, () => execute("SAVEPOINT sendoff_rollback"))]);
         throw error;
       }
     };
     try {
+      transaction = driver.transaction!(work, this);
       // Knex resolves, without a value, if the handler calls `rollback()`.
-      if (!(await driver.transaction!(work, this))) throw endedEarly();
+      if (!(await transaction)) throw endedEarly();
     } catch (error) {
       // The error of a rollback would hide the handler's.
       if (!this.hasCommitted) throw failure ? failure.error : error;
@@ -122,17 +130,17 @@ function postgresLimits(limitMs: number): string {
 }
 
 /**
- * For a driver that hides its connection, whose rollback would wait for a running statement. This cancels the statement
- * if the pool has a connection to spare, and returns as soon as it has ended.
+ * For a driver that hides its connection, whose rollback would wait for a running statement. Until `done` settles, this
+ * cancels the session's statements whenever the pool has a connection to spare.
  */
-async function interrupt(driver: AsyncDriver, tx: Connection, { session }: Row): Promise<void> {
+async function cancelUntil(done: unknown, driver: AsyncDriver, { session }: Row): Promise<void> {
   const id = Number(readText(session));
-  const cancel: Operation<unknown> =
+  const cancel = (): Operation<unknown> =>
     driver.dialect === "postgres" ? query(`SELECT pg_cancel_backend(${id})::text`) : execute(`KILL QUERY ${id}`);
   let isBusy = true;
   let cancelling: unknown;
   async function cancelIfBusy(other: object): Promise<void> {
-    if (isBusy) await (cancelling = run(other as Connection, () => cancel));
+    if (isBusy) await (cancelling = run(other as Connection, cancel));
   }
   async function keepCancelling(): Promise<void> {
     // More statements may be queued.
@@ -143,7 +151,7 @@ async function interrupt(driver: AsyncDriver, tx: Connection, { session }: Row):
     }
   }
   void keepCancelling();
-  await Promise.allSettled([run(tx, () => query("SELECT 1"))]);
+  await Promise.allSettled([done]);
   isBusy = false;
   // After the rollback, it would hit the connection's next user.
   await Promise.allSettled([cancelling]);

@@ -33,6 +33,12 @@ export const cases: Case[] = [
   ...JSON.parse(readFileSync(new URL("../../handler-cases.json", import.meta.url), "utf8")).cases,
   { name: "throws while other branches go on", needs: ["promises"], steps: ["leave builders", "keep writing", "throw"], ...FAILS },
   { name: "has builders that outlast its timeout", needs: ["timeout"], steps: ["leave builders", "outlast timeout"], ...FAILS },
+  {
+    name: "begins another statement at its timeout",
+    needs: ["timeout", "server"],
+    steps: ["write a", "ignore a cancelled statement", "outlast timeout in a statement"],
+    ...FAILS,
+  },
   { name: "writes after its commit was refused", needs: ["pg"], steps: ["real commit", "write b"], ...FAILS },
   { name: "writes after it was rolled back", needs: ["pg"], steps: ["real rollback", "write b"], ...FAILS },
 ];
@@ -93,6 +99,7 @@ export function compile(steps: string[], { dialect, db, client, retried, backgro
       await take(tx);
       background.push(...Array.from({ length: 11 }, () => client.transaction(take)));
     },
+    "ignore a cancelled statement": (tx) => ignoring(() => known["outlast timeout in a statement"](tx)),
     async "leave builders"(tx) {
       const plain = async (on: Connection, late: () => Promise<string>): Promise<unknown> => write(on, await late());
       for (const start of [plain, ...(client.builders ?? [])]) {

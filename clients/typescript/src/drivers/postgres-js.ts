@@ -34,7 +34,7 @@ export function postgresJs(sql: PostgresJs): AsyncDriver {
 
 function transact<T>(sql: PostgresJs, work: (tx: object, opened?: Row) => Promise<T>, supervision?: Supervision): Promise<T> {
   if (!supervision) return sql.begin!(work);
-  let isWorking = true;
+  let [isWorking, isVersion3] = [true, false];
   let isHeld = (): boolean => true;
   /** Version 3 takes its connection back as soon as that is lost or outside a transaction. */
   function onexecute(connection: { reserved: unknown }): true {
@@ -44,7 +44,7 @@ function transact<T>(sql: PostgresJs, work: (tx: object, opened?: Row) => Promis
   }
   const run = async (tx: PostgresJs): Promise<T> => {
     const query = tx.unsafe(supervision.opening, [], { onexecute });
-    const isVersion3 = !("connection" in query);
+    isVersion3 = !("connection" in query);
     if (!isVersion3) supervision.hold({ end: () => query.connection?.destroy(), watch: () => () => Boolean(query.connection?.closed) });
     const opened = (await query).flat().at(-1) ?? {};
     return work(isVersion3 ? confined(tx, () => isWorking && isHeld()) : tx, opened).finally(() => (isWorking = false));
@@ -53,7 +53,7 @@ function transact<T>(sql: PostgresJs, work: (tx: object, opened?: Row) => Promis
     sql.begin!((tx) => {
       const done = run(tx).catch(async (error: unknown) => {
         // A socket closes just after its error, and a ROLLBACK in between would leave the connection stuck.
-        await setTimeout();
+        if (isVersion3) await setTimeout();
         if (!isHeld()) reject(error);
         throw error;
       });

@@ -126,8 +126,6 @@ async function onSharedRunner<T>(runner: QueryRunner, work: (tx: object) => Prom
     return await work(runner.connection.createEntityManager(view));
   } catch (error) {
     own.isReleased = true;
-    // If its ROLLBACK finds no transaction, TypeORM believes for good that one is open. This begins one if necessary.
-    await runner.query("SAVEPOINT sendoff_rollback");
     throw error;
   }
 }

@@ -10,9 +10,6 @@ const BEFORE_VALUES = /^(\b(relation|table|column|constraint|field|schema|parame
 const STATEMENT = /^\s*((insert|replace)( \w+)* into|update \S+ set|delete from|select (?=.*\bfrom\b)|with \S+ as).* - /is;
 
 interface DatabaseError extends Partial<Record<"code" | "message" | "sqlMessage" | "sqlState" | "routine", string>> {
-  /** Drizzle */
-  query?: unknown;
-  params?: unknown;
   /** Sequelize */
   original?: DatabaseError;
   /** Prisma */
@@ -47,7 +44,7 @@ function summary(thrown: unknown, causesMax: number): string {
 /** Returns the message of a driver's or ORM's error without the statement and the values, and undefined for other errors. */
 function databaseMessage(error: DatabaseError): string | undefined {
   // Drizzle's message is the statement, and its cause is the driver's error.
-  if (error.query && error.params && error.cause) return "a query failed";
+  if (error.cause && /^Failed (query:|to run the query)/.test(error.message ?? "")) return "a query failed";
   const { code, message, sqlMessage, sqlState, routine, clientVersion } = error.original ?? error;
   const adapted = (error.meta?.driverAdapterError ?? error).cause?.originalMessage;
   const isFromServer = adapted || sqlState || routine || String(code).startsWith("SQLITE_");
