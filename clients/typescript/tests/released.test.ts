@@ -12,6 +12,7 @@ import { delivery, reset, sent } from "sendoff/testing";
 import { binary, cli, count, newSecret, scratch, sqlitePath, until } from "./support.ts";
 
 const { barrier } = sendoff;
+process.env["SENDOFF_LOG_LEVEL"] ??= "off";
 
 /** What a handler takes, one connection for transactions, and how to run SQL on any connection. */
 async function open(dialect: sendoff.Dialect, url: string): Promise<any> {
