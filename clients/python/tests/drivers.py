@@ -78,7 +78,7 @@ class DbApi:
         match self.package:
             case "psycopg":
                 kind = module.AsyncConnection if self.is_async else module.Connection
-                cursor = getattr(module, f"{self.mode.title()}Cursor") if self.mode in ("raw", "client") else None
+                cursor = {"raw": module.RawCursor, "client": module.ClientCursor}.get(self.mode)
                 return kind.connect(url, autocommit=autocommit, row_factory=module.rows.dict_row, cursor_factory=cursor)
             case "psycopg2":
                 extras = importlib.import_module("psycopg2.extras")
@@ -238,6 +238,7 @@ def plain_connection(url):
 
 PLAIN = [DbApi("psycopg", "postgres"), DbApi("pymysql", "mysql"), DbApi("sqlite3", "sqlite")]
 OTHERS = [
+    DbApi("psycopg-raw", "postgres"),
     DbApi("psycopg-client", "postgres"),
     DbApi("psycopg2", "postgres"),
     DbApi("pg8000", "postgres"),
@@ -261,8 +262,6 @@ OTHERS = [
     Django("django-mysql", "mysql"),
     Django("django-sqlite", "sqlite"),
 ]
-if not version("psycopg").startswith("3.1."):
-    OTHERS += [DbApi("psycopg-raw", "postgres")]
 if sys.version_info >= (3, 12):
     OTHERS += [DbApi("sqlite3-autocommit-option", "sqlite"), DbApi("aiosqlite-autocommit-option", "sqlite", True)]
 ALL = PLAIN + OTHERS if FULL else PLAIN

@@ -177,7 +177,7 @@ def test_psycopg2s_functions_accept_the_connection_of_a_handler_that_commits(dri
 @modes
 def test_a_psycopg_pipeline(driver, connect, store, autocommit):
     connection, request = connect(autocommit), delivery("t")
-    connection.cursor_factory = getattr(psycopg, "RawCursor", psycopg.Cursor)
+    connection.cursor_factory = psycopg.RawCursor
 
     def deliver(sql):
         def apply(given, _):

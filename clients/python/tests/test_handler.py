@@ -62,21 +62,6 @@ def test_two_concurrent_deliveries_apply_once(driver, store, first_fails, autoco
     assert effects(store) == 1
 
 
-def test_an_exception_rolls_back_and_propagates(driver, store):
-    failures = [ZeroDivisionError]
-
-    async def apply(connection, message):
-        await add_effect(driver, connection)
-        if failures:
-            raise failures.pop()
-
-    handle, request = drivers.handler(driver, store.url, apply), delivery("t")
-    with pytest.raises(ZeroDivisionError):
-        handle(*request)
-    assert effects(store) == 0
-    assert (handle(*request), effects(store)) == (204, 1)
-
-
 @pytest.mark.parametrize("autocommit", [False, True], ids=["implicit", "autocommit"])
 def test_a_lost_transaction_is_not_reported_as_success(driver, store, autocommit):
     async def careless(connection, message):

@@ -66,6 +66,8 @@ asyncio.run(worker.run())
 def test_an_exit_without_stop_waits_for_a_handler_within_a_limit(store, hangs):
     text = f"""
 import threading
+if {hangs}:
+    sendoff._worker.blocking._EXIT_TIMEOUT /= 250
 @worker.subscribe("s", "t")
 def apply(db, message):
     print("entered")

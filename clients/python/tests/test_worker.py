@@ -106,7 +106,9 @@ def test_subscribers_apply_once_in_order_and_fail_alone(driver, store, worker, c
 
 @drivers.slow
 @among(*drivers.PLAIN)
-def test_any_text_passes_the_pipe(driver, store, worker):
+def test_any_text_passes_the_pipe(driver, store, worker, caplog):
+    # pytest-xdist cannot pass on a log with a lone surrogate.
+    caplog.set_level("CRITICAL", "sendoff")
     text, seen = "a\u2028b\u2029c\U0001f600", []
 
     @worker.subscribe("s", "t")

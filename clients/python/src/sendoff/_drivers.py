@@ -354,7 +354,11 @@ class _SqlAlchemy(Database):
             named = {f"p{number}": value for number, value in enumerate(parameters, 1)}
             result = await resolve(self.bound.execute(text(_number_placeholders(sql, ":p")), named))
         else:
-            result = await resolve(self.bound.exec_driver_sql(sql, execution_options={"no_parameters": True}))
+            options = {"no_parameters": True}
+            if self._is_legacy and self.dialect == "sqlite" and self.driver.in_transaction:
+                # A commit would end the savepoint of `migrate`.
+                options["autocommit"] = False
+            result = await resolve(self.bound.exec_driver_sql(sql, execution_options=options))
         return result.fetchall() if fetch else result.rowcount
 
     async def in_transaction(self) -> bool:

@@ -2,6 +2,7 @@
 
 import inspect
 import logging
+import threading
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
 from typing import Any
@@ -20,10 +21,20 @@ Enter = Callable[[AsyncExitStack], Awaitable[Any]]
 
 _log = logging.getLogger("sendoff")
 
+_FIRST_CONNECTION_SECONDS_MAX = 5
+
 
 def entering(connect: Callable[[], Any], instead: str) -> Enter:
+    first, has_tried = threading.Lock(), threading.Event()
+
     async def enter(stack: AsyncExitStack) -> Any:
-        opened = connect()
+        # MySQL's C library can crash if threads open its first connections at once.
+        if not first.acquire(blocking=False):
+            has_tried.wait(_FIRST_CONNECTION_SECONDS_MAX)
+        try:
+            opened = connect()
+        finally:
+            has_tried.set()
         if inspect.iscoroutine(opened):
             opened.close()
             raise InvalidInput(f"connect is asynchronous; use {instead}")

@@ -36,6 +36,8 @@ class Delivery(Attempt):
         self.deadline = time.monotonic() + subscriber.timeout
         # Once this is set, the transaction cannot begin to commit.
         self.abandoned = False
+        # The handlers have returned. A cancellation now could cost the pool a connection.
+        self.is_ending = False
         self.session = Session()
         self._db: Database | None = None
         self._id = line["id"]
@@ -79,7 +81,10 @@ class Delivery(Attempt):
                 self._check()
                 async with db.transaction(), self.session.limited(db, self.subscriber.timeout):
                     self._check()
-                    yield
+                    try:
+                        yield
+                    finally:
+                        self.is_ending = True
                     with self._lock:
                         self._check()
                         # A commit cannot be called back, so wait for its outcome.

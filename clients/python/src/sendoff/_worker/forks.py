@@ -66,7 +66,7 @@ def _in_child() -> None:
         pipes.pop().close()
     _disconnect_sockets()
     if (django := sys.modules.get("django.db")) and sys.modules["django.conf"].settings.configured:
-        for connection in django.connections.all(initialized_only=True):
+        for connection in django.connections.all():
             # A handler has forked. Its `close_all()` could not close this one.
             if "close" in vars(connection):
                 del django.connections[connection.alias]

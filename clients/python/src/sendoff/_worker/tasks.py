@@ -33,11 +33,18 @@ class Tasks:
             await asyncio.wait(tasks, timeout=1)
 
     def _end(self, delivery: Delivery) -> None:
-        # A handler may ignore the cancellation.
-        self._enders.add(ender := self._loop.create_task(delivery.session.end(self._enter)))
+        async def end() -> None:
+            # The driver needs a few turns of the loop to see the closed socket. Cancelled before that, it can hang.
+            for _ in range(5):
+                await asyncio.sleep(0.01)
+            if not delivery.is_ending:
+                task.cancel()
+            await delivery.session.end(self._enter)
+
+        task = self._tasks[delivery]
+        self._enders.add(ender := self._loop.create_task(end()))
         ender.add_done_callback(self._enders.discard)
         self._loop.call_later(END_SECONDS_MAX, ender.cancel)
-        self._tasks[delivery].cancel()
 
     def _begin(self, delivery: Delivery) -> None:
         if not (self._closed or delivery.is_refused(self._tasks, self._limits)):
