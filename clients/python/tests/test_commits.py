@@ -232,3 +232,15 @@ def test_a_handler_that_constructs_a_cursor_and_catches_errors_loses_nothing(dri
 
     handle = drivers.handler(driver, store.url, apply)
     assert ([handle(*delivery("t")) for _ in range(2)], effects(store)) == ([204, 204], [1, 1])
+
+
+@drivers.slow
+@only(lambda driver: driver.name == "psycopg2")
+def test_psycopg2_needs_no_second_connection(driver, store, new_store):
+    full = new_store("postgres").prepare()
+    with closing(driver.connect(full.url)) as connection:
+        store.query(f"ALTER DATABASE {connection.info.dbname} ALLOW_CONNECTIONS false")
+        handle = sendoff.handler("billing", lambda: nullcontext(connection))(
+            lambda given, _: given.cursor().execute("INSERT INTO effects VALUES (1)")
+        )
+        assert (handle(*delivery("t")), effects(full)) == (204, [1])

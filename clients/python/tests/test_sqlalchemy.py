@@ -53,6 +53,21 @@ def test_a_handler_can_connect_with_begin(sessions):
         assert session.query(Order).count() == 1
 
 
+def test_a_failed_commit_of_a_second_engine_leaves_no_inbox_record(new_store):
+    store = new_store("postgres").prepare()
+    store.query("CREATE TABLE orders (id serial, n integer DEFAULT 0 UNIQUE INITIALLY DEFERRED)")
+    first, second = (drivers.SqlAlchemy("postgresql+psycopg2", "postgres").engine(store.url) for _ in range(2))
+    handle = sendoff.handler("billing", sessionmaker(first, binds={Order: second}))(lambda db, _: db.add(Order()))
+    assert handle(*sendoff.testing.delivery("t")) == 204
+    # The session's own order of commits varies.
+    for _ in range(20):
+        with pytest.raises(Exception, match="duplicate key"):
+            handle(*sendoff.testing.delivery("t"))
+    first.dispose()
+    second.dispose()
+    assert store.query("SELECT count(*) FROM sendoff.inbox, orders") == [(1,)]
+
+
 def get_or_create(session, id):
     """A helper as FastAPI applications write them."""
     order = Order(id=id)

@@ -6,7 +6,7 @@ The methods are replaced on the object itself, so that helpers which reach it an
 
 import inspect
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
 from typing import Any
 
 from . import _stand_in
@@ -41,7 +41,7 @@ async def defer_commits(connection: Any, db: Database, may_stand_in: bool) -> As
             yield connection
     elif may_stand_in:
         with (_stand_in.for_sqlite3 if db.dialect == "sqlite" else _stand_in.for_psycopg2)(connection) as given:
-            async with _deferring(db, given):
+            async with nullcontext() if given is connection else _deferring(db, given):
                 yield given
     else:
         yield connection

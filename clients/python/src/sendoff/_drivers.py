@@ -13,7 +13,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppres
 from typing import Any, ClassVar, Concatenate, Literal, ParamSpec, TypeVar
 
 from ._errors import InvalidInput, NotInTransaction
-from ._listeners import intercepted
+from ._listeners import connections_begun, intercepted
 from ._settings import settings
 
 Dialect = Literal["postgres", "mysql", "sqlite"]
@@ -372,6 +372,28 @@ class _SqlAlchemy(Database):
             return bool(not pooled.dbapi_connection.autocommit or pooled.driver_connection.is_in_transaction())
         return await self._driver_in_transaction(pooled.driver_connection)
 
+    @asynccontextmanager
+    async def transaction(self) -> AsyncIterator[None]:
+        session = getattr(self.connection, "sync_session", self.connection)
+        watching: Any = nullcontext() if self.connection is self.bound else connections_begun(session)
+        with watching as begun:
+            async with super().transaction():
+                yield
+                own = getattr(self.bound, "sync_connection", self.bound)
+                # A connection that the session was given belongs to a caller's transaction.
+                if begun and (others := set(begun) - {own, session.bind, *_binds(session)}):
+                    await resolve(self._commit_first(others))
+
+    def _commit_first(self, others: set[Any]) -> object:
+        """A session commits its engines in any order. With ours last, a failure can repeat work but not lose it."""
+
+        def commit(_: object) -> None:
+            for other in others:
+                if not other.closed and not hasattr(other.get_transaction(), "prepare"):
+                    other.connection.commit()
+
+        return getattr(self.connection, "run_sync", lambda call: call(None))(commit)
+
     async def _begin(self) -> bool:
         self._owner = self.connection
         if not hasattr(self.connection, "commit"):
@@ -402,15 +424,18 @@ async def session_connection(session: Any) -> Any:
 
     with suppress(UnboundExecutionError):
         return await resolve(session.connection())
-    inner = getattr(session, "sync_session", session)
-    # The attribute is private before SQLAlchemy 2.1.
-    binds = set((getattr(inner, "binds", None) or getattr(inner, "_Session__binds", {})).values())
+    binds = _binds(getattr(session, "sync_session", session))
     if len(binds) != 1:
         raise InvalidInput(
             "the session is not bound to exactly one database; "
             'pass session.connection(bind_arguments={"mapper": YourModel})'
         )
     return await resolve(session.connection(bind_arguments={"bind": binds.pop()}))
+
+
+def _binds(session: Any) -> set[Any]:
+    # The attribute is private before SQLAlchemy 2.1.
+    return set((getattr(session, "binds", None) or getattr(session, "_Session__binds", {})).values())
 
 
 def _dialect(name: str) -> Dialect:

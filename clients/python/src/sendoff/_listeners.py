@@ -1,4 +1,4 @@
-"""Comes between a SQLAlchemy session and the application's listeners."""
+"""Observes and intercepts the events of a SQLAlchemy session."""
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -28,3 +28,17 @@ def intercepted(session: Any, event: str, fire: Fire = lambda _: None) -> Iterat
         yield
     finally:
         setattr(session.dispatch, event, listeners)
+
+
+@contextmanager
+def connections_begun(session: Any) -> Iterator[list[Any]]:
+    """Collects the connections on which the session begins a transaction or savepoint."""
+    from sqlalchemy import event
+
+    begun: list[Any] = []
+    listener = (session, "after_begin", lambda _session, _transaction, connection: begun.append(connection))
+    event.listen(*listener)
+    try:
+        yield begun
+    finally:
+        event.remove(*listener)

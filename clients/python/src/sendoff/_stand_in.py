@@ -8,7 +8,7 @@ import functools
 import weakref
 from collections import defaultdict
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from . import _sockets
@@ -112,7 +112,14 @@ def for_psycopg2(connection: Any) -> Iterator[Any]:
     try:
         made = spare.pop()
     except IndexError:
-        made = _connect_psycopg2(connection)
+        made = None
+        # The password may be a token that has expired, or the server may be full.
+        with suppress(connection.OperationalError):
+            made = _connect_psycopg2(connection)
+    if made is None:
+        # PostgreSQL still refuses a commit.
+        yield connection
+        return
     vars(made)["_target"] = connection
     try:
         yield made

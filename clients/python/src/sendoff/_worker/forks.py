@@ -72,6 +72,8 @@ def _in_child() -> None:
                 del django.connections[connection.alias]
     if has_worker:
         has_worker = False
+        if (gevent := sys.modules.get("gevent.monkey")) and gevent.is_module_patched("threading"):
+            _log.warning("under gevent, running handlers continue in a forked process; start the worker after the fork")
         _empty_pools()
 
 
