@@ -27,8 +27,10 @@ pub(crate) async fn run(
         return Err(Error::invalid("migrating", what).advice("name it with --layout").into());
     }
     let store = Store::open(configuration, true)?;
-    let before = store.admin().schema().await?;
+    // If both fail, the migration says more, as when the version table is an application's own.
+    let before = store.admin().schema().await;
     let after = store.admin().migrate().await?;
+    let before = before?;
     let text = if before.version == after.version && before.missing.is_empty() {
         format!("{}: the schema is at version {} already", store.shown, after.version)
     } else {

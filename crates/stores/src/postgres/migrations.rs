@@ -80,6 +80,7 @@ pub(super) const MIGRATIONS: [(u32, &str); 13] = [
         13,
         concat!(
             include_str!("migrations/0013_barrier.sql"),
+            include_str!("migrations/0013_replica.sql"),
             include_str!("migrations/0013_restore.sql"),
             include_str!("migrations/0013_lane.sql"),
         ),
@@ -224,6 +225,7 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "inbox_prune",
     "keep_turn",
     "resend(timestamp with time zone[], bigint[])",
+    "skip_recorded_version",
     "replace_on_copy",
     "lane_missing",
     "lanes_assign",

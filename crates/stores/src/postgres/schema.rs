@@ -93,6 +93,7 @@ async fn migrate_on(
     let name = checkout.schema().clone();
     let transaction = checkout.transaction().await?;
     transaction.batch_execute(&sql::migration_lock(&name)).await?;
+    transaction.batch_execute(&name.sql_of(ownership::require_free_names())).await?;
     // Read under the lock, after any concurrent migration has finished.
     let before = read(transaction.client(), &name).await?;
     let restrict = name.sql_of(ownership::restrict_functions(&name, VERSION));
@@ -105,9 +106,6 @@ async fn migrate_on(
     if before.state != SchemaState::Missing || before.version > VERSION {
         transaction.rollback().await?;
         return Ok(before);
-    }
-    if before.version == 0 {
-        transaction.batch_execute(&name.sql_of(ownership::require_free_names())).await?;
     }
     // The claims of several row-lock relays may always overlap. This holds back new ones, but no sender.
     transaction.batch_execute(&sql::lease_lock(&name)).await?;

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use sendoff_conformance::servers::fresh_database;
+use sendoff_conformance::servers::{Postgres, PostgresConfig, fresh_database};
 
 use super::database::{Database, Kind};
 use crate::program::folder::{Process, until};
@@ -61,4 +61,26 @@ fn an_upgrade_lets_senders_pass_while_it_waits_for_a_transaction() {
     sender.wait().ok();
     upgrade.wait().ok();
     assert_eq!(database.folder.arrived("t").len(), 2);
+}
+
+#[test]
+fn replication_continues_if_the_subscriber_is_upgraded_first() {
+    let settings = vec![("wal_level".to_owned(), "logical".to_owned())];
+    let server = Postgres::start_with(PostgresConfig { settings, ..Default::default() }).unwrap();
+    let (from, to) =
+        (Database::at(Kind::Postgres, server.url(), ""), Database::new(Kind::Postgres));
+    for database in [&from, &to] {
+        database.sql(&(Kind::Postgres.files()[..12].concat() + "CREATE TABLE orders (n int)"));
+    }
+    from.sql("CREATE PUBLICATION p FOR ALL TABLES");
+    to.sql(&format!(
+        "CREATE SUBSCRIPTION s CONNECTION '{}' PUBLICATION p WITH (copy_data = false)",
+        from.url
+    ));
+    for database in [&to, &from] {
+        database.folder.run(&["migrate"]).ok();
+    }
+    from.sql("INSERT INTO orders VALUES (1)");
+    until("the order is replicated", || to.sql("TABLE orders") == "1\n");
+    to.sql("DROP SUBSCRIPTION s");
 }

@@ -55,12 +55,15 @@ fn the_applications_privileges_in_a_shared_schema_never_change() {
 fn the_applications_tables_and_functions_are_never_taken_over() {
     let database = in_public();
     database.sql(
-        "CREATE TABLE total (n int); CREATE FUNCTION cancel(text, text) RETURNS bool RETURN true",
+        "CREATE TABLE total (n int); CREATE FUNCTION cancel(text, text) RETURNS bool RETURN true;
+         CREATE FUNCTION send_json(varchar) RETURNS int RETURN 1; CREATE FUNCTION send(int) RETURNS int RETURN 1",
     );
     let printed = database.try_sql(&Kind::Postgres.print(&["--schema", "public"])).unwrap_err();
     for error in [printed, database.folder.run(&["migrate"]).err] {
-        assert!(error.contains("cancel, total; choose another schema"), "{error}");
+        assert!(error.contains("cancel, send_json, total; choose another schema"), "{error}");
     }
+    database.sql("CREATE TABLE schema_version (version text)");
+    assert!(database.folder.run(&["migrate"]).err.contains("schema_version, send_json"));
 }
 
 #[test]
@@ -81,6 +84,10 @@ fn privileges_that_a_restore_has_widened_are_reported_and_repaired() {
         assert!(copy.warnings("privileges").contains(&revoke));
         copy.sql(&revoke);
     }
+    copy.sql("CREATE ROLE anon; GRANT DELETE ON sendoff.outbox TO anon");
+    let warnings = copy.warnings("privileges");
+    copy.sql("DROP OWNED BY anon; DROP ROLE anon");
+    assert!(warnings.contains("anon has DELETE ON sendoff.outbox"), "{warnings}");
 }
 
 #[test]

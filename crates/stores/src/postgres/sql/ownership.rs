@@ -39,7 +39,7 @@ macro_rules! public_functions {
 /// No role gets these. They run only from a trigger or from another function.
 macro_rules! owner_functions {
     () => {
-        "'record_keys', 'lanes_assign', 'lanes_assign_at_commit'"
+        "'record_keys', 'lanes_assign', 'lanes_assign_at_commit', 'skip_recorded_version'"
     };
 }
 
@@ -92,7 +92,8 @@ END $$"
     with_names(template, version).replace("$lock", &lock)
 }
 
-/// Stops a first migration that would adopt an application's table or replace its function.
+/// Stops a first migration that would adopt an application's table or replace its function. The send
+/// functions have defaults, so they would also take calls from an overload that starts with text.
 pub(in crate::postgres) fn require_free_names() -> String {
     let template = concat!(
         "DO $$ DECLARE taken text[] := ARRAY(
@@ -103,9 +104,12 @@ pub(in crate::postgres) fn require_free_names() -> String {
       UNION SELECT p.proname FROM pg_catalog.pg_proc p
       WHERE ",
         is_our_function!("$functions"),
-        " ORDER BY 1);
+        "
+         OR p.pronamespace = to_regnamespace('sendoff') AND p.proargtypes[0] IN ('text'::regtype, 'varchar'::regtype)
+        AND p.proname IN ('send', 'send_json', 'send_text', 'emit', 'emit_bytes')
+      ORDER BY 1);
 BEGIN
-    -- With these, it is a damaged installation or a schema-only dump.
+    -- With either of these, the names are Sendoff's already.
     IF taken <> '{}' AND NOT taken && '{record_keys,message_key_sweep}' THEN
         RAISE check_violation USING MESSAGE = format(
             'Sendoff needs names that are taken in this schema: %s; choose another schema', array_to_string(taken, ', '));
@@ -116,20 +120,22 @@ END $$"
 }
 
 /// The privileges on relations $1, functions $2 and the schema that are too wide, as they would
-/// follow REVOKE. Whoever can create an overload can have Sendoff's functions call it.
+/// follow REVOKE. Whoever can create an overload can have Sendoff's functions call it. On Supabase,
+/// default privileges open `public` to `anon`, the role of requests without a login.
 pub(in crate::postgres) const TOO_WIDE: &str = concat!(
     "SELECT format('EXECUTE ON FUNCTION %s', p.oid::regprocedure), \
             coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC') \
        FROM pg_catalog.pg_proc p, aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) AS a \
       WHERE ",
     is_our_function!("$2"),
-    " AND (a.grantee = 0 AND p.proname NOT IN (",
+    " AND (a.grantee IN (0, to_regrole('anon')) AND p.proname NOT IN (",
     public_functions!(),
     ") OR a.grantee <> p.proowner AND p.proname = 'record_keys') \
-     UNION SELECT format('%s ON %s', a.privilege_type, c.oid::regclass), 'PUBLIC' \
+     UNION SELECT format('%s ON %s', a.privilege_type, c.oid::regclass), \
+            coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC') \
        FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute t ON t.attrelid = c.oid, \
             aclexplode(c.relacl || t.attacl) AS a \
-      WHERE a.grantee = 0 AND ",
+      WHERE a.grantee IN (0, to_regrole('anon')) AND ",
     is_our_relation!("$1"),
     " UNION SELECT 'CREATE ON SCHEMA sendoff', 'PUBLIC' \
       WHERE has_schema_privilege('public', to_regnamespace('sendoff'), 'CREATE') \
