@@ -7,7 +7,7 @@ use super::super::dialect::{Dialect, setting_name};
 use super::super::draft::{Choice, Draft};
 use super::super::names::{self, suggests_delay, suggests_time};
 use super::super::survey::Survey;
-use super::{has_times, is_time, listed};
+use super::{has_times, is_time, listed, note_time_zone};
 
 /// Sets `due_at`, or asks if other columns seem to delay rows too.
 pub(super) fn guess(draft: &mut Draft<'_>) {
@@ -30,16 +30,7 @@ pub(super) fn guess(draft: &mut Draft<'_>) {
     }
     let Some(value) = setting(survey, &due) else { return };
     draft.set("due_at", value, "A row waits until then, and later rows overtake it.");
-    if let Some(local) = due.iter().find(|column| column.kind == ValueKind::LocalTime)
-        && survey.dialect != Dialect::Sqlite
-        && draft.given("time_zone").is_none()
-    {
-        draft.proposal.note(format!(
-            "{} is read in the server's time zone. If your application writes another, such as \
-             UTC, set `time_zone`.",
-            local.name
-        ));
-    }
+    note_time_zone(draft, &due, "read");
 }
 
 /// Whether the column says how long to wait, rather than until when.

@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use sendoff::{Layout, TimeFormat, ValueKind};
 
 use super::column::{Column, day, instant, is_blank};
-use super::dialect::setting_name;
+use super::dialect::{Dialect, setting_name};
 use super::draft::{Draft, Proposal, Refusal};
 use super::names::{self, squashed, suggests_time};
 use super::survey::Survey;
@@ -44,6 +44,8 @@ pub(super) fn layout(
     message::fields(&mut draft, body)?;
     message::note_missing_key(&mut draft);
     due::guess(&mut draft);
+    let written = [marks.published_at, marks.quarantine, marks.failed_at];
+    note_time_zone(&mut draft, &Vec::from_iter(written.into_iter().flatten()), "written");
     order::ties(&mut draft, order, id);
     let rows = marks.rows(&draft);
     if let Some(order) = order {
@@ -90,6 +92,19 @@ fn has_times(column: &Column) -> bool {
     let is_id = column.is_number() && squashed(name).ends_with("id");
     let mut times = column.present().filter(|value| instant(value).is_some());
     (is_time(column) && !is_id) || times.any(|value| is_named || day(value).is_some())
+}
+
+fn note_time_zone(draft: &mut Draft<'_>, columns: &[&Column], verb: &str) {
+    if let Some(local) = columns.iter().find(|column| column.kind == ValueKind::LocalTime)
+        && draft.survey.dialect != Dialect::Sqlite
+        && draft.given("time_zone").is_none()
+    {
+        draft.proposal.note(format!(
+            "{} is {verb} in the server's time zone. If your application writes another, such as \
+             UTC, set `time_zone`.",
+            local.name
+        ));
+    }
 }
 
 fn listed(columns: &[&Column], conjunction: &str) -> String {

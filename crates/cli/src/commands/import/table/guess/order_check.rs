@@ -73,12 +73,12 @@ fn compare(draft: &mut Draft<'_>, order: &Column, places: &[Option<Place<'_>>], 
         } else {
             continue;
         };
-        // An unrelated order gets every second pair wrong. Retries delay a few marks.
+        // An unrelated order misplaces most rows. Retries delay a few marks.
         let is_often = wrong * 4 >= all;
         if wrong == 0 || (is_mark && !is_often) {
             continue;
         }
-        let found = format!("goes backwards in {wrong} of {all} sampled steps");
+        let found = format!("goes backwards in {wrong} of {all} compared rows");
         if rival == name {
             draft.proposal.note(format!("{name} is sorted as text, so its value {found}."));
         } else if is_often && !is_mark && draft.given("order").is_none() {
@@ -101,7 +101,7 @@ fn is_distinct(column: &Column, key: Option<&Column>) -> bool {
     values.all(|(row, value)| seen.insert((key.map(|key| &key.values[row]), value)))
 }
 
-/// Counts the steps between a key's rows in which a value falls by more than `margin`, and all.
+/// Counts the rows whose value is out of order within their key, and those that could be.
 fn descents(
     places: &[Option<Place<'_>>],
     key: Option<&Column>,
@@ -111,7 +111,22 @@ fn descents(
     let row = |row: usize| Some((key.map(|key| &key.values[row]), places[row]?, value(row)?));
     let mut rows: Vec<_> = (0..places.len()).filter_map(row).collect();
     rows.sort_unstable();
-    let steps = rows.windows(2).filter(|pair| pair[0].0 == pair[1].0);
-    let falls = steps.clone().filter(|pair| pair[0].2.saturating_sub(margin) > pair[1].2);
-    (falls.count(), steps.count())
+    let (mut wrong, mut all) = (0, 0);
+    for rows in rows.chunk_by(|one, next| one.0 == next.0) {
+        // One stray value puts every other row behind it, but only in one direction.
+        let backwards = behind(rows.iter().rev().map(|row| row.2.saturating_neg()), margin);
+        wrong += behind(rows.iter().map(|row| row.2), margin).min(backwards);
+        all += rows.len() - 1;
+    }
+    (wrong, all)
+}
+
+/// Counts the values that are more than `margin` below an earlier one.
+fn behind(values: impl Iterator<Item = i128>, margin: i128) -> usize {
+    let mut highest = i128::MIN;
+    let is_behind = |value: &i128| {
+        highest = highest.max(*value);
+        *value < highest.saturating_sub(margin)
+    };
+    values.filter(is_behind).count()
 }

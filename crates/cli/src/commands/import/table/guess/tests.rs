@@ -35,6 +35,7 @@ fn table(columns: &str) -> Survey {
                 "int" => ValueKind::Integer,
                 "bigint" => ValueKind::BigInteger,
                 "time" => ValueKind::Time,
+                "local" => ValueKind::LocalTime,
                 "json" => ValueKind::Json,
                 "uuid" => ValueKind::Uuid,
                 "bytes" => ValueKind::Bytes,
@@ -337,6 +338,7 @@ fn every_time_that_decides_nothing_is_noted() {
         let name = column.split(' ').next().unwrap();
         assert_noted(&with(&format!("sent bool : false; {column}")), &format!("{name} is "));
     }
+    assert_noted(&with("sent_at local null"), "sent_at is written in the server's time zone");
     assert_noted(&with("sent bool; topic bytes"), "topic (bytes) is ignored");
 }
 
@@ -357,6 +359,18 @@ fn the_order_is_checked_against_the_rows() {
     assert_noted(&rows("id int key : 9 | 10"), "passed over 1 sampled row");
     let sent = format!("id int key : 1 | 2; payload json; sent_at time null : {falling}");
     assert_noted(&table(&sent), "sent_at goes backwards");
+}
+
+#[test]
+fn ids_from_two_writers_blocks_are_asked_about_and_one_stray_time_is_noted() {
+    let rows = |days: [u8; 8]| {
+        let times = days.map(|day| format!("2029-01-0{day}")).join(" | ");
+        table(&format!(
+            "id int key serial : 1|2|3|4|5|6|7|8; payload json; sent_at time null; created_at time : {times}"
+        ))
+    };
+    assert_asked(&rows([1, 3, 5, 7, 2, 4, 6, 8]), "order=created_at");
+    assert_noted(&rows([9, 1, 2, 3, 4, 5, 6, 7]), "backwards in 1 of 7");
 }
 
 #[test]
