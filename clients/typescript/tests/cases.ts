@@ -41,6 +41,7 @@ export const cases: Case[] = [
   },
   { name: "writes after its commit was refused", needs: ["pg"], steps: ["real commit", "write b"], ...FAILS },
   { name: "writes after it was rolled back", needs: ["pg"], steps: ["real rollback", "write b"], ...FAILS },
+  { name: "writes after a deadlock", needs: ["mysql2"], steps: ["swallow deadlock", "write b"], ...FAILS },
 ];
 
 export function holds(need: string, entry: Entry, name: string, dialect: Dialect, client: Client): boolean {
@@ -57,6 +58,7 @@ export function holds(need: string, entry: Entry, name: string, dialect: Dialect
     "outer transaction": entry !== "worker",
     promises: !client.sync,
     pg: dialect === "postgres" && /pg|Knex|Kysely|TypeORM|Sequelize/.test(name),
+    mysql2: dialect === "mysql" && /mysql2|Knex|TypeORM|Sequelize/.test(name),
   }[need];
   return answer ?? assert.fail(`unknown need: ${need}`);
 }
@@ -79,6 +81,14 @@ export function compile(steps: string[], { dialect, db, client, retried, backgro
     "real commit": (tx) => ignoring(() => client.execute(tx, "COMMIT /* not recognized */")),
     "real rollback": (tx) => ignoring(() => client.execute(tx, "ROLLBACK /* not recognized */")),
     "swallow error": (tx) => ignoring(() => client.execute(tx, "INSERT INTO stock VALUES (1, 0)")),
+    async "swallow deadlock"(tx) {
+      await client.execute(tx, "UPDATE stock SET units = 1 WHERE id = 1");
+      // InnoDB rolls back the transaction that has written less.
+      await db.query("BEGIN");
+      await db.query(`INSERT INTO stock (id) VALUES ${Array.from({ length: 99 }, (_, n) => `(${n + 2})`)}`);
+      const rival = db.query("UPDATE stock SET units = 2 WHERE id = 1").then(() => db.query("ROLLBACK"));
+      await Promise.all([rival, ignoring(() => client.execute(tx, "INSERT INTO stock (id) VALUES (2)"))]);
+    },
     "break deferred constraint": (tx) => client.execute(tx, "INSERT INTO stock VALUES (2, 0)"),
     async "lose connection"(tx) {
       await client.execute(tx, isPostgres ? "LOCK stock" : "DO GET_LOCK(DATABASE(), 0)");

@@ -56,11 +56,18 @@ export function sequelize(db: Sequelize, driverFor: (connection: unknown) => Dri
 
 /** Like `db.transaction`, which shows neither its connection before the BEGIN nor whether the COMMIT or a hook failed. */
 async function transact<T>(db: Sequelize, work: (tx: object) => Promise<T>, supervision?: Supervision): Promise<T> {
+  let isWorking = false;
   const tx = new (class extends db.Sequelize.Transaction {
     override begin(): Promise<void> {
       supervision?.hold(sessionOf(this.connection));
       return super.begin();
     }
+    /** Sequelize also calls this at a deadlock. A real rollback would clear the CLS context, and later queries would use the pool. */
+    override async rollback(): Promise<void> {
+      if (!isWorking) return super.rollback();
+      this.finished = "rollback";
+    }
+
     override cleanup(): void {
       supervision?.hold(undefined);
       super.cleanup();
@@ -69,18 +76,29 @@ async function transact<T>(db: Sequelize, work: (tx: object) => Promise<T>, supe
   try {
     return await db.Sequelize["_clsRun"](async () => {
       await tx.prepareEnvironment();
+      isWorking = true;
       const result = await without(tx, "commit", () => work(tx)).finally(() => finishSavepoints(tx));
+      isWorking = false;
       const hooks = tx["_afterCommitHooks"].splice(0);
       await tx.commit();
       if (supervision) supervision.hasCommitted = true;
-      for (const hook of hooks) await hook.call(tx, tx);
+      await runAll(hooks, tx);
       return result;
     });
   } catch (error) {
+    if (isWorking) delete tx.finished;
+    isWorking = false;
     // Outside the CLS context, so that a late query still finds the transaction there, and is refused.
     await tx.rollback().catch(() => {});
     throw error;
   }
+}
+
+/** A failure must not drop the later hooks, which may belong to other messages. */
+async function runAll(hooks: SequelizeTransaction["_afterCommitHooks"], tx: object): Promise<void> {
+  const errors: unknown[] = [];
+  for (const hook of hooks) await (async () => hook.call(tx, tx))().catch((error: unknown) => errors.push(error));
+  if (errors.length > 0) throw new AggregateError(errors);
 }
 
 /** Sequelize runs a savepoint's queries even after its parent has ended. */

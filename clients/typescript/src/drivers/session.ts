@@ -9,7 +9,7 @@ export interface Session {
   end(identity: Row | undefined): void | Promise<void>;
   /** Returns a function that stops watching, and tells whether the connection was lost. */
   watch(onTransactionEnd: () => void): () => boolean;
-  /** Set if `watch` really calls `onTransactionEnd`. */
+  /** Set if `watch` notices every end of a transaction. */
   seesTransactionEnd?: true;
 }
 
@@ -23,12 +23,15 @@ interface Mysql2Core extends EventEmitter {
   config: object;
   _closing?: boolean;
   _handleFatalError(error: Error): void;
+  handlePacket(packet?: { buffer: Buffer; offset: number; isError(): boolean }): void;
   query(query: object, callback: (error: Error | null, rows: unknown[][]) => void): unknown;
 }
 
 const MYSQL_SERVER = "HEX(CONCAT(@@hostname, ':', @@port))";
 export const MYSQL_IDENTITY = `SELECT CAST(CONNECTION_ID() AS CHAR) AS session, ${MYSQL_SERVER} AS server`;
 const KILL_MS = 10_000;
+/** A deadlock, and a conflict under MariaDB's snapshot isolation. Both roll the whole transaction back. */
+const ROLLBACK_ERRORS = [1213, 1020];
 
 /** Takes a connection of pg or mysql2, and returns undefined for any other. */
 export function sessionOf(client: unknown): Session | undefined {
@@ -66,7 +69,22 @@ function mysql2Session(core: Mysql2Core): Session {
       destroy(core);
       if (identity) await kill(core, identity).catch((error: Error) => console.error("sendoff: KILL failed: %s", error.message));
     },
-    watch: () => isLost,
+    watch(onTransactionEnd) {
+      const { handlePacket } = core;
+      core.handlePacket = (packet) => {
+        const isRollback = packet?.isError() && ROLLBACK_ERRORS.includes(packet.buffer.readUInt16LE(packet.offset + 1));
+        if (!isRollback) return handlePacket.call(core, packet);
+        // The statement gets its own error, and the next in the queue is not sent.
+        core.stream.cork();
+        handlePacket.call(core, packet);
+        onTransactionEnd();
+        if (!core.stream.destroyed) core.stream.uncork();
+      };
+      return () => {
+        core.handlePacket = handlePacket;
+        return isLost();
+      };
+    },
   };
 }
 
