@@ -248,11 +248,12 @@ def watch_answers(monkeypatch, runs):
     monkeypatch.setattr(relay, "Delivery", watched)
 
 
-@pytest.mark.parametrize("driver", DRIVERS, ids=lambda driver: driver.name)
+@pytest.mark.parametrize("driver", DRIVERS if drivers.FULL else drivers.PLAIN[::2], ids=lambda driver: driver.name)
 def test_the_table(driver, store, app, monkeypatch, subtests):
     for name, value in QUICK.items():
         monkeypatch.setenv(name, value)
-    for entry, deliver in {"webhook": run_webhook, "drain": run_drain, "worker": run_worker}.items():
+    entries = {"webhook": run_webhook, "drain": run_drain, "worker": run_worker}
+    for entry in entries if drivers.FULL else ["worker" if driver.dialect == "sqlite" else "webhook"]:
         chosen = {f"{entry}{n}": case for n, case in enumerate(CASES) if applies(case, driver, entry)}
         runs, worker = {name: Run(name, case, app, store) for name, case in chosen.items()}, app.worker(store.url)
         for name, run in runs.items():
@@ -266,5 +267,5 @@ def test_the_table(driver, store, app, monkeypatch, subtests):
         for run in runs.values():
             with subtests.test(f"{entry}: {run.case['name']}"):
                 store.query("DELETE FROM written")
-                deliver(run, worker)
+                entries[entry](run, worker)
                 run.check()
