@@ -26,6 +26,20 @@ SET LOCAL standard_conforming_strings = on;
 ALTER FUNCTION sendoff.barrier_create(text, bytea[], text, jsonb, interval, text, bigint, text,
     boolean, boolean, boolean, text) SET standard_conforming_strings = on;
 
+-- A logical subscriber is migrated before its publisher, and then receives a version that it already
+-- has. The duplicate key would stop the replication of the application's tables too.
+CREATE OR REPLACE FUNCTION sendoff.skip_recorded_version() RETURNS trigger
+    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    IF EXISTS (SELECT FROM sendoff.schema_version v WHERE v.version = NEW.version) THEN RETURN NULL; END IF;
+    RETURN NEW;
+END
+$$;
+CREATE OR REPLACE TRIGGER skip_recorded_version BEFORE INSERT ON sendoff.schema_version
+    FOR EACH ROW EXECUTE FUNCTION sendoff.skip_recorded_version();
+ALTER TABLE sendoff.schema_version ENABLE REPLICA TRIGGER skip_recorded_version;
+
 -- Lets a data-only dump load into a migrated database.
 
 -- A restore loads message_key before the outbox. pg_dump's scripts turn check_function_bodies off,
@@ -155,8 +169,8 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
             'barrier_ack_run', 'barrier_json_problem', 'barrier_jsonb', 'barrier_lookalike', 'barrier_run',
             'barrier_unusable', 'barrier_change', 'barrier_check', 'barrier_name_folded', 'barrier_name_json',
             'barrier_record_refusal', 'barrier_results', 'barrier_has_failed', 'barrier_compact', 'barrier_outcome',
-            'inbox_admit', 'inbox_prune', 'keep_turn', 'resend(timestamp with time zone[], bigint[])', 'replace_on_copy',
-            'lane_missing', 'lanes_assign', 'lanes_assign_at_commit', 'index_roots()']::text[]
+            'inbox_admit', 'inbox_prune', 'keep_turn', 'resend(timestamp with time zone[], bigint[])', 'skip_recorded_version',
+            'replace_on_copy', 'lane_missing', 'lanes_assign', 'lanes_assign_at_commit', 'index_roots()']::text[]
         AND pg_has_role(p.proowner, 'USAGE') AND current_setting('transaction_read_only') = 'off'
         AND (a.grantee = 0 AND a.ordinality = 1 AND p.proname NOT IN ('send', 'send_json', 'send_text', 'replace_on_copy')
              OR a.grantee <> p.proowner AND p.proname = 'record_keys')
@@ -167,7 +181,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (13, '85a812997a35f282766f020818278dc2', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (13, '89a9d441aaefce69cac88f9c9d6683a8', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN
@@ -195,8 +209,8 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
             'barrier_ack_run', 'barrier_json_problem', 'barrier_jsonb', 'barrier_lookalike', 'barrier_run',
             'barrier_unusable', 'barrier_change', 'barrier_check', 'barrier_name_folded', 'barrier_name_json',
             'barrier_record_refusal', 'barrier_results', 'barrier_has_failed', 'barrier_compact', 'barrier_outcome',
-            'inbox_admit', 'inbox_prune', 'keep_turn', 'resend(timestamp with time zone[], bigint[])', 'replace_on_copy',
-            'lane_missing', 'lanes_assign', 'lanes_assign_at_commit', 'index_roots()']::text[]
+            'inbox_admit', 'inbox_prune', 'keep_turn', 'resend(timestamp with time zone[], bigint[])', 'skip_recorded_version',
+            'replace_on_copy', 'lane_missing', 'lanes_assign', 'lanes_assign_at_commit', 'index_roots()']::text[]
         AND pg_has_role(p.proowner, 'USAGE') AND current_setting('transaction_read_only') = 'off'
         AND (a.grantee = 0 AND a.ordinality = 1 AND p.proname NOT IN ('send', 'send_json', 'send_text', 'replace_on_copy')
              OR a.grantee <> p.proowner AND p.proname = 'record_keys')
