@@ -6,6 +6,7 @@ mod index;
 mod mixed;
 mod quick;
 mod senders;
+mod unassigned;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,6 +31,7 @@ pub(super) use held::fetch_held;
 pub(super) use idle::is_idle;
 pub(super) use index::RootsIndex;
 pub(super) use senders::still_open;
+pub(super) use unassigned::assigning_lanes;
 
 pub(super) const OPERATION: &str = "reading the outbox";
 
@@ -152,6 +154,8 @@ pub(super) async fn fetch(
         by_size = BySize::Sums;
         (last_seq, ready, waiting) = query_all(&mut checkout, request, &args, by_size).await?;
     }
+    checkout.keep();
+    ready.iter().chain(&waiting).try_for_each(|rows| unassigned::check(rows))?;
     let mut result = FetchResult::default();
     let mut size = 0;
     if let (Some(last_seq), Some(rows)) = (last_seq, ready) {
@@ -167,7 +171,6 @@ pub(super) async fn fetch(
     if request.ready && by_size == BySize::Sums {
         cache.bulk.note(&result, request.bytes_max / request.rows_max.max(1));
     }
-    checkout.keep();
     Ok(result)
 }
 
@@ -410,8 +413,8 @@ fn decode(columns: &Columns, key: Option<&str>) -> std::result::Result<Message, 
 }
 
 fn lane_of(columns: &Columns) -> Lane {
-    let lane: Option<i16> = columns.get(3);
-    Lane(lane.and_then(|lane| u16::try_from(lane).ok()).unwrap_or(0))
+    let lane: i16 = columns.get(3);
+    Lane(u16::try_from(lane).unwrap_or(0))
 }
 
 pub(super) fn lane_number(lane: Lane) -> i16 {

@@ -227,9 +227,7 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "resend(timestamp with time zone[], bigint[])",
     "skip_recorded_version",
     "replace_on_copy",
-    "lane_missing",
     "lanes_assign",
-    "lanes_assign_at_commit",
 ];
 
 pub(super) const TRIGGERS: &[&str] = &["outbox_record_keys", "zz_outbox_check"];

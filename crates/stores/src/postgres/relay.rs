@@ -41,10 +41,8 @@ impl OutboxStore for PostgresStore {
             request = &by_lanes;
         }
         let pool = if request.background { &self.scans } else { &self.fetches };
-        let fetched = Box::pin(
-            pool.bounded(fetch::OPERATION, fetch::fetch(pool, &self.fetch_state, request)),
-        )
-        .await;
+        let read = fetch::assigning_lanes(pool, || fetch::fetch(pool, &self.fetch_state, request));
+        let fetched = Box::pin(pool.bounded(fetch::OPERATION, read)).await;
         let mut result = fetched.inspect_err(|_| self.fetch_state.senders.forget())?;
         let checked = Box::pin(action::withhold_cancelled(pool, &mut result)).await;
         checked.inspect_err(|_| self.fetch_state.senders.forget()).map(|()| result)
@@ -75,7 +73,9 @@ impl OutboxStore for PostgresStore {
     }
 
     async fn fetch_held(&self, request: &HeldRequest) -> Result<FetchResult> {
-        self.fetches.bounded(fetch::OPERATION, fetch::fetch_held(&self.fetches, request)).await
+        let pool = &self.fetches;
+        let read = fetch::assigning_lanes(pool, || fetch::fetch_held(pool, request));
+        pool.bounded(fetch::OPERATION, read).await
     }
 
     async fn settle(&self, relay: &RelayId, results: &[PublishResult]) -> Result<Settled> {

@@ -96,9 +96,10 @@ async fn migrate_on(
     transaction.batch_execute(&name.sql_of(ownership::require_free_names())).await?;
     // Read under the lock, after any concurrent migration has finished.
     let before = read(transaction.client(), &name).await?;
-    let restrict = name.sql_of(ownership::restrict_functions(&name, VERSION));
+    let restrict = ownership::restrict_functions(&name, VERSION);
+    let repair = name.sql_of(format!("{restrict}; {}", sql::ASSIGN_ALL_LANES));
     if before.state == SchemaState::Current {
-        transaction.batch_execute(&restrict).await?;
+        transaction.batch_execute(&repair).await?;
         transaction.commit().await?;
         return Ok(before);
     }
@@ -119,7 +120,7 @@ async fn migrate_on(
         transaction.batch_execute(&name.sql(text)).await?;
         ask(transaction.client(), &name, sql::SCHEMA_RECORD, &[&number(version), &text]).await?;
     }
-    transaction.batch_execute(&restrict).await?;
+    transaction.batch_execute(&repair).await?;
     let versions: [&(dyn ToSql + Sync); 2] = [&number(VERSION), &number(USABLE_FROM)];
     ask(transaction.client(), &name, sql::SCHEMA_USABLE, &versions).await?;
     let after = read(transaction.client(), &name).await?;

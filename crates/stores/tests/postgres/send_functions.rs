@@ -5,8 +5,8 @@ use sendoff_core::lane::{LANES_DEFAULT, Lane};
 use sendoff_core::memory::MemoryPublisher;
 use sendoff_core::store::OutboxAdmin;
 
-use crate::postgres::fixture::{Owner, connect, content, migrated, open};
-use crate::postgres::running::{drained, relay};
+use crate::postgres::fixture::{Owner, connect, content, eventually, migrated, open};
+use crate::postgres::running::relay;
 
 /// Formatted as jsonb prints it.
 const JSON: &str = r#"{"v": "C:\\new\\table, 12\" pan, café 🎪"}"#;
@@ -163,31 +163,50 @@ async fn the_lane_follows_the_key_however_a_row_is_written() {
 }
 
 #[tokio::test]
-async fn a_send_without_triggers_commits_with_its_lane_and_is_delivered_in_order() {
+async fn a_send_without_triggers_is_delivered_in_order() {
     let (store, url) = migrated().await;
-    let (client, reader) = (connect(&url).await, connect(&url).await);
-    // The snapshot keeps the row versions without a lane, which REINDEX then meets.
-    reader.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1").await.unwrap();
-    let lane = Lane::of("k", LANES_DEFAULT).0;
-    let astray = format!("SELECT FROM sendoff.outbox WHERE lane IS DISTINCT FROM {lane}");
-    let send = "SELECT sendoff.send('t', 'k', id => count(*)::text) FROM sendoff.outbox";
-    for transaction in [
-        "{send}; ALTER TABLE sendoff.outbox DISABLE TRIGGER ALL; {send}",
-        "BEGIN; SAVEPOINT a; {send}; ROLLBACK TO a; {send}; SAVEPOINT b; {send}; ROLLBACK TO b; COMMIT",
-        "BEGIN ISOLATION LEVEL SERIALIZABLE; {send}; {send}; COMMIT; {send}",
-        "{send}; ALTER TABLE sendoff.outbox ENABLE TRIGGER ALL; {send}",
-        "SET session_replication_role = replica; {send}",
-        "REINDEX TABLE sendoff.outbox",
-    ] {
-        client.batch_execute(&transaction.replace("{send}", send)).await.unwrap();
-        assert_eq!(client.execute(&astray, &[]).await.unwrap(), 0, "{transaction}");
-    }
-    drop(reader);
-    let refused = client.batch_execute("SELECT sendoff.send('')").await.unwrap_err();
-    assert_eq!(refused.code().unwrap().code(), "23514");
-    let target = MemoryPublisher::new();
+    let (client, target) = (connect(&url).await, MemoryPublisher::new());
+    // As after a restore: replicas' sessions now skip the trigger.
+    client
+        .batch_execute("ALTER TABLE sendoff.outbox ENABLE TRIGGER ALL; CREATE SEQUENCE ids")
+        .await
+        .unwrap();
+    let send = async |role: &str, topic: &str| {
+        let send = format!("SELECT sendoff.send('{topic}', 'k', id => nextval('ids')::text)");
+        client
+            .batch_execute(&format!("SET session_replication_role = {role}; {send}"))
+            .await
+            .unwrap();
+    };
+    send("replica", "").await;
     let running = relay(open(&url), &target);
-    drained(&store).await;
+    for round in 1..=10 {
+        for role in ["replica", "origin", "replica"] {
+            send(role, "t").await;
+        }
+        eventually("they arrive", || async { (target.ids().len() == 3 * round).then_some(()) })
+            .await;
+    }
     running.stop().await;
-    assert_eq!(target.ids(), ["0", "1", "2", "3", "4", "5", "6", "7", "8"]);
+    assert_eq!(target.ids(), Vec::from_iter((2..32).map(|id| id.to_string())));
+    assert_eq!(store.quarantined(0, 10).await.unwrap()[0].id, "1");
+}
+
+#[tokio::test]
+async fn a_fetch_first_assigns_the_lanes_of_a_bulk_load() {
+    for count in [5_000, 5_001] {
+        let (store, url) = migrated().await;
+        let client = connect(&url).await;
+        let load = format!(
+            "ALTER TABLE sendoff.outbox DISABLE TRIGGER ALL;
+             SELECT sendoff.send('t', 'k') FROM generate_series(1, {count})"
+        );
+        client.batch_execute(&load).await.unwrap();
+        let first = &Owner::of(&store).await.rows(&store).await[0];
+        assert_eq!((first.seq, first.lane), (1, Lane::of("k", LANES_DEFAULT)));
+        assert_eq!(
+            client.execute("SELECT DISTINCT lane FROM sendoff.outbox", &[]).await.unwrap(),
+            1
+        );
+    }
 }

@@ -124,11 +124,6 @@ async fn a_run_refuses_a_database_that_would_hide_or_reorder_messages() {
             StallCause::Schema,
         ),
         ("DROP TRIGGER zz_outbox_check ON sendoff.outbox", StallCause::Schema),
-        (
-            "ALTER TABLE sendoff.outbox DISABLE TRIGGER ALL; SELECT sendoff.send('t'); CLOSE ALL;
-             ALTER TABLE sendoff.outbox ENABLE TRIGGER ALL",
-            StallCause::Schema,
-        ),
         ("DELETE FROM sendoff.lane WHERE lane > 9", StallCause::Schema),
     ] {
         let (store, url) = migrated().await;

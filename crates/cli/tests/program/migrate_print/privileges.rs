@@ -91,17 +91,19 @@ fn privileges_that_a_restore_has_widened_are_reported_and_repaired() {
 }
 
 #[test]
-fn a_writer_from_before_the_upgrade_sends_with_triggers_disabled() {
+fn roles_from_before_the_upgrade_send_and_relay_with_triggers_disabled() {
     let database = Database::new(Kind::Postgres);
     let role = new_role(&database);
     database.sql(&Kind::Postgres.files()[..12].concat());
-    database.folder.run(&["roles", "--apply", "--writer", role]).ok();
-    for command in [&["migrate"][..], &["roles", "--apply", "--writer", role]] {
-        database.folder.run(command).ok();
+    database.folder.run(&["roles", "--apply", "--writer", role, "--relay", role]).ok();
+    database.folder.run(&["migrate"]).ok();
+    let url = format!("{}?options=-crole%3D{role}", database.url);
+    for settings in ["", "relay.hold = 'all'", "relay.mode = 'row-locks'"] {
         database.sql(&format!(
             "ALTER TABLE sendoff.outbox DISABLE TRIGGER ALL; SET ROLE {role}; SELECT sendoff.send('t');
              RESET ROLE; ALTER TABLE sendoff.outbox ENABLE TRIGGER ALL"
         ));
+        let relay = Database::at(Kind::Postgres, url.clone(), settings);
+        assert_eq!(relay.folder.arrived("t").len(), 1, "{settings}");
     }
-    assert_eq!(database.folder.arrived("t").len(), 2);
 }

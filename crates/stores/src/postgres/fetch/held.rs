@@ -3,7 +3,7 @@
 use sendoff_core::Result;
 use sendoff_core::store::{FetchResult, HeldRequest};
 
-use super::{Clock, OPERATION, lane_number, number, read, state, state_of};
+use super::{Clock, OPERATION, lane_number, number, read, state, state_of, unassigned};
 use crate::postgres::pool::Pool;
 use crate::postgres::sql;
 
@@ -19,6 +19,7 @@ pub(in crate::postgres) async fn fetch_held(
     let mut checkout = pool.checkout(OPERATION).await?;
     let rows = checkout.query(sql::FETCH_HELD, &[&lanes, &keys, &afters, &limits, &bytes]).await?;
     checkout.keep();
+    unassigned::check(&rows)?;
     let clock = Clock::of(&rows);
     let mut result = FetchResult::default();
     for columns in rows {

@@ -7,7 +7,7 @@ use sendoff_core::Result;
 use sendoff_core::store::{FetchRequest, FetchResult, Share};
 use tokio_postgres::types::ToSql;
 
-use super::{Clock, FetchParams, OPERATION, horizon, number, read, state, state_of};
+use super::{Clock, FetchParams, OPERATION, horizon, number, read, state, state_of, unassigned};
 use crate::postgres::pool::Pool;
 use crate::postgres::sql;
 
@@ -107,5 +107,6 @@ async fn run(
         }
     }
     checkout.keep();
+    unassigned::check(&rows)?;
     Ok(result)
 }

@@ -90,9 +90,9 @@ pub(super) async fn try_fetch(
     Ok(result)
 }
 
-/// Builds the fetch result. Returns `None` if rows may be missing or one is too large.
+/// Builds the fetch result. Returns `None` if rows may be missing, or one is too large or has no lane.
 fn to_result(request: &FetchRequest, rows: &[Columns]) -> Option<FetchResult> {
-    if rows.len() == ROWS {
+    if rows.len() == ROWS || rows.iter().any(|row| row.get::<_, i16>(3) < 0) {
         return None;
     }
     let mut result = FetchResult::default();

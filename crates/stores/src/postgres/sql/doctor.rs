@@ -66,7 +66,7 @@ pub(in crate::postgres) const EXAMINE_RIGHTS: &str = concat!(
                     AND NOT has_sequence_privilege(c.oid, 'SELECT')) \
             UNION ALL SELECT 'EXECUTE on sendoff.' || p.proname FROM pg_catalog.pg_proc p WHERE ",
     is_our_function!("$2"),
-    " AND p.proname NOT IN ('lane_missing', ",
+    " AND p.proname NOT IN (",
     owner_functions!(),
     ") AND p.proname <> ALL ('{send,cancel,emit,emit_bytes,resend,barrier_create,barrier_insert,barrier_grow, \
                                        barrier_seal,barrier_cancel,barrier_reopen}'::name[]) \

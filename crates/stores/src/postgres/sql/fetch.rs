@@ -38,11 +38,28 @@ macro_rules! row_columns {
     };
 }
 
-/// `$commit` is whether `since` is a commit time. The header's own `since` is the current time.
+/// Yields 1 if a row has no lane yet.
+macro_rules! any_unassigned {
+    () => {
+        "(SELECT 1 FROM sendoff.outbox o WHERE o.lane < 0 ORDER BY o.seq LIMIT 1)"
+    };
+}
+
+pub(in crate::postgres) const ASSIGN_LANES: &str = "SELECT sendoff.lanes_assign(5000)";
+
+/// After a restore, this lets commands and older relays find the rows.
+pub(in crate::postgres) const ASSIGN_ALL_LANES: &str = "DO $$ BEGIN \
+    IF current_setting('transaction_read_only') = 'off' THEN PERFORM sendoff.lanes_assign(NULL); END IF; \
+    EXCEPTION WHEN insufficient_privilege THEN NULL; END $$";
+
+/// `$commit` is whether `since` is a commit time. The header's own `since` is the current time, and
+/// its `attempts` is `any_unassigned`.
 macro_rules! header_nulls {
     ($commit:expr) => {
         concat!(
-            "NULL::smallint, NULL::integer, ",
+            "NULL::smallint, ",
+            any_unassigned!(),
+            ", ",
             $commit,
             ", NULL::text, NULL::text, NULL::text, \
          NULL::text, NULL::jsonb, NULL::bytea, NULL::timestamptz, clock_timestamp()"
@@ -181,7 +198,8 @@ pub(in crate::postgres) const FETCH_READY_SMALL: &str = concat!(
 /// microseconds ahead a waiting row counts. Each ORDER BY selects the matching partial index. With
 /// an equality on the lane, the planner may scan the primary key for ready rows instead.
 pub(in crate::postgres) const ANY_WORK: &str = concat!(
-    "SELECT 1 FROM sendoff.pause \
+    any_unassigned!(),
+    " UNION ALL SELECT 1 FROM sendoff.pause \
      UNION ALL SELECT 1 FROM sendoff.action_request r WHERE r.expires_at > now() \
      UNION ALL SELECT 1 FROM sendoff.outbox_seq_seq s \
       WHERE s.last_value - (NOT s.is_called)::integer < ANY ($2::bigint[]) \

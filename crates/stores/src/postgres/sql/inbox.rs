@@ -5,12 +5,11 @@
 pub(in crate::postgres) const ADMIT: &str = "INSERT INTO sendoff.inbox (consumer, source, id) \
      VALUES ($1::text, $2::text, $3::text) ON CONFLICT (consumer, source, id) DO NOTHING";
 
-/// A held cursor's query runs at COMMIT. This one fails, which turns that COMMIT into a rollback.
-pub(in crate::postgres) const FORBID_COMMIT: &str = "DECLARE sendoff_handler CURSOR WITH HOLD FOR \
-     SELECT pg_catalog.current_setting('a Sendoff handler must not commit')";
+/// The cursor disappears if the transaction ends while the handler runs.
+pub(in crate::postgres) const BEFORE_HANDLER: &str = "DECLARE inbox_handler CURSOR FOR SELECT";
 
 /// Fails if the transaction was aborted or has ended, when COMMIT would report no error.
-pub(in crate::postgres) const ALLOW_COMMIT: &str = "CLOSE sendoff_handler";
+pub(in crate::postgres) const AFTER_HANDLER: &str = "CLOSE inbox_handler";
 
 /// Resets the store's session settings to their defaults for a handler's transaction.
 pub(in crate::postgres) const STEP_SETTINGS: &str = "SET LOCAL search_path TO DEFAULT; \

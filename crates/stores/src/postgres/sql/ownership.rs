@@ -36,10 +36,10 @@ macro_rules! public_functions {
     };
 }
 
-/// No role gets these. They run only from a trigger or from another function.
+/// No role gets these. They run only from a trigger.
 macro_rules! owner_functions {
     () => {
-        "'record_keys', 'lanes_assign', 'lanes_assign_at_commit', 'skip_recorded_version'"
+        "'record_keys', 'skip_recorded_version'"
     };
 }
 

@@ -91,11 +91,7 @@ pub(in crate::postgres) const WRITER: &str = concat!(
 GRANT USAGE ON SCHEMA sendoff TO sendoff_writer;
 GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox TO sendoff_writer;
 ",
-    functions!(
-        "sendoff_writer",
-        "IN",
-        "'send', 'send_json', 'send_text', 'cancel', 'lane_missing'"
-    )
+    functions!("sendoff_writer", "IN", "'send', 'send_json', 'send_text', 'cancel'")
 );
 
 /// Emits, and reads nothing.

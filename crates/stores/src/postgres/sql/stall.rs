@@ -111,15 +111,11 @@ pub(in crate::postgres) const STALL_SCHEMA: &str = concat!(
        FROM s WHERE seqcache <> 1 OR seqincrement < 0 OR seqcycle \
      UNION ALL \
      SELECT 'schema', true, format('the trigger %s is disabled or missing, so %s', n.name, n.effect), NULL \
-       FROM s, (VALUES ('zz_outbox_check', 'sends are slow and updates unchecked'), \
+       FROM s, (VALUES ('zz_outbox_check', 'messages are unchecked and slow to fetch'), \
                        ('outbox_record_keys', 'duplicate ids are accepted')) AS n (name, effect) \
       WHERE NOT EXISTS ( \
             SELECT 1 FROM pg_catalog.pg_trigger t \
              WHERE t.tgrelid = outbox AND t.tgname = n.name AND t.tgenabled IN ('O', 'A')) \
-     UNION ALL \
-     SELECT 'schema', true, 'a message that was sent with triggers disabled has no lane', \
-            'run UPDATE sendoff.outbox SET lane = 0, retry_at = CASE WHEN due_at IS NULL THEN now() END WHERE lane IS NULL' \
-      WHERE EXISTS (SELECT 1 FROM sendoff.outbox o WHERE o.lane IS NULL) \
      UNION ALL \
      SELECT 'schema', true, format('only %s of 64 lanes exist, so some messages are never fetched', count(*)), \
             'run INSERT INTO sendoff.lane (lane) SELECT generate_series(0, 63) ON CONFLICT DO NOTHING' \

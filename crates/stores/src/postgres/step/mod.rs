@@ -106,10 +106,16 @@ where
             let mut transaction = self.schema.on(transaction);
             let first = Inbox::admit(&mut transaction, consumer, message).await.map_err(failed)?;
             if first {
-                transaction.batch_execute(sql::FORBID_COMMIT).await.map_err(failed)?;
+                transaction
+                    .batch_execute(&self.schema.sql(sql::BEFORE_HANDLER))
+                    .await
+                    .map_err(failed)?;
                 let apply = async {
                     (self.handler)(&mut transaction, message).await?;
-                    transaction.batch_execute(sql::ALLOW_COMMIT).await.map_err(ended_early)?;
+                    transaction
+                        .batch_execute(&self.schema.sql(sql::AFTER_HANDLER))
+                        .await
+                        .map_err(ended_early)?;
                     Ok(transaction.into_inner().commit().await?)
                 };
                 apply.await.map_err(|error| StepError::of_handler(error, OPERATION, outage))?;

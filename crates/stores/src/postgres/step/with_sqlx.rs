@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use sendoff_core::consumer::{Handled, Handling, Step, StepError};
 use sendoff_core::inbox::{ConsumerName, Inbox};
 use sendoff_core::{Error, ErrorKind, Message};
-use sqlx::{Executor, PgPool, Postgres, Transaction};
+use sqlx::{AssertSqlSafe, Executor, PgPool, Postgres, Transaction};
 
 use super::{OPERATION, ended_early};
 use crate::postgres::schema_name::SchemaName;
@@ -88,10 +88,16 @@ where
             transaction.into_inner().rollback().await.map_err(failed)?;
             return Ok(Handled::Repeat);
         }
-        transaction.execute(sql::FORBID_COMMIT).await.map_err(failed)?;
+        transaction
+            .execute(AssertSqlSafe(&*self.schema.sql(sql::BEFORE_HANDLER)))
+            .await
+            .map_err(failed)?;
         let apply = async {
             (self.handler)(&mut transaction, message).await?;
-            transaction.execute(sql::ALLOW_COMMIT).await.map_err(ended_early)?;
+            transaction
+                .execute(AssertSqlSafe(&*self.schema.sql(sql::AFTER_HANDLER)))
+                .await
+                .map_err(ended_early)?;
             Ok(transaction.into_inner().commit().await?)
         };
         apply.await.map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
