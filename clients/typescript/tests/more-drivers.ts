@@ -1,6 +1,6 @@
 // The drivers that only `./test full` installs.
 
-import * as prismaSqlite from "@prisma/adapter-better-sqlite3";
+import { PrismaBetterSqlite3 } from "@prisma/adapter-better-sqlite3";
 import { PrismaMariaDb } from "@prisma/adapter-mariadb";
 import { PrismaPg } from "@prisma/adapter-pg";
 import Sqlite from "better-sqlite3";
@@ -25,8 +25,6 @@ import { PrismaClient as PrismaPostgres } from "./generated/postgresql/client.ts
 import { PrismaClient as PrismaSqlite } from "./generated/sqlite/client.ts";
 import { sqlitePath } from "./support.ts";
 
-// Prisma 6 spells it differently.
-const PrismaBetterSqlite3 = prismaSqlite.PrismaBetterSqlite3 ?? Reflect.get(prismaSqlite, "PrismaBetterSQLite3");
 const INSERT = "INSERT INTO effects (id) VALUES ('late')";
 const pgEffects = pgTable("effects", { id: pgText("id") });
 const mysqlEffects = mysqlCore.mysqlTable("effects", { id: mysqlCore.text("id") });
