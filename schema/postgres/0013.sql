@@ -124,6 +124,122 @@ END $$;
 
 ALTER TABLE sendoff.outbox ALTER COLUMN lane SET DEFAULT '-1';
 CREATE INDEX IF NOT EXISTS outbox_lane_missing ON sendoff.outbox (seq) WHERE lane < 0;
+-- Subscribers and their deliveries. Times are microseconds since 1970.
+-- The names are long because the application may share the schema.
+
+-- One row for each topic pattern. A name with a dot stands for the targets of relays.
+CREATE TABLE IF NOT EXISTS sendoff.outbox_subscriber (
+    name    text COLLATE "C" NOT NULL,
+    topic   text COLLATE "C" NOT NULL,
+    seen_at bigint NOT NULL,
+    PRIMARY KEY (name, topic)
+);
+
+-- A worker's claims last as long as its lease.
+CREATE TABLE IF NOT EXISTS sendoff.outbox_worker (
+    id       text COLLATE "C" NOT NULL PRIMARY KEY,
+    seen_at  bigint NOT NULL,
+    lease_us bigint NOT NULL
+) WITH (fillfactor = 25);
+
+-- The messages in the outbox that have their deliveries.
+CREATE TABLE IF NOT EXISTS sendoff.outbox_fanned_out (
+    seq        bigint NOT NULL,
+    created_at bigint NOT NULL,
+    PRIMARY KEY (seq, created_at)
+) WITH (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 10000, vacuum_truncate = false);
+
+-- One row for each message and subscriber, until it is handled or discarded.
+CREATE TABLE IF NOT EXISTS sendoff.outbox_delivery (
+    seq               bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
+    -- A hash of the subscriber and key. Only the first delivery of a line is ready.
+    line              bigint,
+    -- The earliest time of the next attempt. While the delivery can be claimed, ready_at has it too.
+    run_at            bigint NOT NULL,
+    ready_at          bigint,
+    claim             bigint,
+    attempts          bigint NOT NULL DEFAULT 0,
+    disconnects       bigint NOT NULL DEFAULT 0,
+    suspicion         bigint NOT NULL DEFAULT 0,
+    quarantined_at    bigint,
+    message_seq       bigint NOT NULL,
+    sent_at           bigint NOT NULL,
+    size              bigint NOT NULL,
+    subscriber        text COLLATE "C" NOT NULL,
+    -- The subscriber, and for a parked delivery the reason.
+    queue             text COLLATE "C" NOT NULL,
+    -- waiting, retrying, parked or quarantined
+    state             text COLLATE "C" NOT NULL DEFAULT 'waiting',
+    worker            text COLLATE "C",
+    quarantine_reason text COLLATE "C",
+    id                text COLLATE "C" NOT NULL,
+    source            text COLLATE "C" NOT NULL,
+    topic             text COLLATE "C" NOT NULL,
+    key               text COLLATE "C",
+    failures          text,
+    stack             text,
+    headers           text NOT NULL,
+    body              bytea NOT NULL
+) WITH (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 10000, vacuum_truncate = false);
+CREATE INDEX IF NOT EXISTS outbox_delivery_ready ON sendoff.outbox_delivery (queue, ready_at, seq) WHERE ready_at IS NOT NULL;
+CREATE INDEX IF NOT EXISTS outbox_delivery_line ON sendoff.outbox_delivery (line, seq) WHERE line IS NOT NULL;
+CREATE INDEX IF NOT EXISTS outbox_delivery_claim ON sendoff.outbox_delivery (claim) WHERE claim IS NOT NULL;
+CREATE INDEX IF NOT EXISTS outbox_delivery_state ON sendoff.outbox_delivery (state, seq);
+CREATE INDEX IF NOT EXISTS outbox_delivery_id ON sendoff.outbox_delivery (id, seq);
+
+-- Fails a handler's transaction if its delivery was taken over or discarded. The lock keeps the row from
+-- being deleted until the commit.
+CREATE OR REPLACE FUNCTION sendoff.delivery_check_claim(seq bigint, claim bigint) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+BEGIN
+    PERFORM FROM sendoff.outbox_delivery d WHERE d.seq = $1 AND coalesce(d.claim, 0) = $2 FOR KEY SHARE;
+    IF NOT FOUND THEN
+        RAISE object_not_in_prerequisite_state USING MESSAGE = 'the delivery was taken over or discarded';
+    END IF;
+    RETURN true;
+END $$;
+
+-- Whether a worker of 0.1.3 has run since its copies were converted. Relays may not read items.
+CREATE OR REPLACE FUNCTION sendoff.outbox_has_copies() RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM sendoff.item i
+                    WHERE i.tenant = '$sendoff.subscribers' AND i.expires_at IS NULL AND i.value LIKE '%}');
+END $$;
+
+-- Existing roles get what they need without another `roles` command. Each kind of role is recognized by
+-- a privilege that it has.
+DO $$
+DECLARE
+    g record;
+BEGIN
+    FOR g IN
+        SELECT v.added, a.grantee::regrole AS grantee
+          FROM (VALUES ('pause', 'SELECT', 'read'), ('pause', 'INSERT', 'act'), ('tally', 'INSERT', 'publish'),
+                       ('item', 'INSERT', 'work'), ('inbox', 'INSERT', 'handle')) AS v (object, privilege_type, added)
+          JOIN pg_catalog.pg_class c ON c.relnamespace = to_regnamespace('sendoff') AND c.relname = v.object
+          JOIN aclexplode(c.relacl) AS a ON a.privilege_type = v.privilege_type AND a.grantee <> 0
+    LOOP
+        IF g.added = 'read' THEN
+            EXECUTE format('GRANT SELECT ON sendoff.outbox_subscriber, sendoff.outbox_worker, sendoff.outbox_fanned_out TO %s', g.grantee);
+            EXECUTE format('GRANT SELECT ON sendoff.outbox_delivery, sendoff.outbox_delivery_seq_seq TO %s', g.grantee);
+            EXECUTE format('GRANT EXECUTE ON FUNCTION sendoff.outbox_has_copies() TO %s', g.grantee);
+        ELSIF g.added = 'publish' THEN
+            EXECUTE format('GRANT INSERT, UPDATE, DELETE ON sendoff.outbox_subscriber TO %s', g.grantee);
+            EXECUTE format('GRANT INSERT, DELETE ON sendoff.outbox_fanned_out TO %s', g.grantee);
+            EXECUTE format('GRANT INSERT, UPDATE (run_at, ready_at) ON sendoff.outbox_delivery TO %s', g.grantee);
+            EXECUTE format('GRANT DELETE ON sendoff.outbox_worker TO %s', g.grantee);
+        ELSIF g.added = 'work' THEN
+            EXECUTE format('GRANT INSERT, UPDATE ON sendoff.outbox_worker TO %s', g.grantee);
+        END IF;
+        IF g.added IN ('act', 'work') THEN
+            EXECUTE format('GRANT DELETE, UPDATE (line, run_at, ready_at, claim, attempts, disconnects, suspicion,
+                quarantined_at, queue, state, worker, quarantine_reason, failures, stack) ON sendoff.outbox_delivery TO %s', g.grantee);
+        ELSIF g.added IN ('read', 'handle') THEN
+            EXECUTE format('GRANT EXECUTE ON FUNCTION sendoff.delivery_check_claim(bigint, bigint) TO %s', g.grantee);
+        END IF;
+    END LOOP;
+END $$;
 
 DO $$ DECLARE f regprocedure; who text; BEGIN
     FOR f, who IN SELECT p.oid, coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC')
@@ -144,7 +260,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
             'barrier_unusable', 'barrier_change', 'barrier_check', 'barrier_name_folded', 'barrier_name_json',
             'barrier_record_refusal', 'barrier_results', 'barrier_has_failed', 'barrier_compact', 'barrier_outcome',
             'inbox_admit', 'inbox_prune', 'keep_turn', 'resend(timestamp with time zone[], bigint[])', 'skip_recorded_version',
-            'replace_on_copy', 'lanes_assign', 'index_roots()']::text[]
+            'replace_on_copy', 'lanes_assign', 'delivery_check_claim', 'outbox_has_copies', 'index_roots()']::text[]
         AND pg_has_role(p.proowner, 'USAGE') AND current_setting('transaction_read_only') = 'off'
         AND (a.grantee = 0 AND a.ordinality = 1 AND p.proname NOT IN ('send', 'send_json', 'send_text', 'replace_on_copy')
              OR a.grantee <> p.proowner AND p.proname = 'record_keys')
@@ -155,7 +271,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (13, 'd83a1a70f14309e4fe3e403c9b006d48', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (13, '738c6813265eca72a79cc3fb16426874', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN
@@ -184,7 +300,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
             'barrier_unusable', 'barrier_change', 'barrier_check', 'barrier_name_folded', 'barrier_name_json',
             'barrier_record_refusal', 'barrier_results', 'barrier_has_failed', 'barrier_compact', 'barrier_outcome',
             'inbox_admit', 'inbox_prune', 'keep_turn', 'resend(timestamp with time zone[], bigint[])', 'skip_recorded_version',
-            'replace_on_copy', 'lanes_assign', 'index_roots()']::text[]
+            'replace_on_copy', 'lanes_assign', 'delivery_check_claim', 'outbox_has_copies', 'index_roots()']::text[]
         AND pg_has_role(p.proowner, 'USAGE') AND current_setting('transaction_read_only') = 'off'
         AND (a.grantee = 0 AND a.ordinality = 1 AND p.proname NOT IN ('send', 'send_json', 'send_text', 'replace_on_copy')
              OR a.grantee <> p.proowner AND p.proname = 'record_keys')

@@ -50,7 +50,7 @@ impl Targets {
     }
 
     fn routed(configuration: &Configuration) -> Result<Self, Failure> {
-        let routes = add_routes(configuration, Routes::builder(), |target| target)?.build()?;
+        let routes = routes(configuration)?.build()?;
         let shown = routes.targets().map(|(name, address)| format!("{name} ({address})"));
         let to_stdout = routes.targets().filter(|(_, address)| is_stdout(address)).count();
         Ok(Self {
@@ -62,24 +62,16 @@ impl Targets {
     }
 }
 
-/// Opens the targets of the file's routes, and adds them and their rules.
-///
-/// # Errors
-/// As for [`Targets::open`].
-pub(crate) fn add_routes(
-    configuration: &Configuration,
-    mut routes: RoutesBuilder,
-    wrap: impl Fn(Arc<dyn Publisher>) -> Arc<dyn Publisher>,
-) -> Result<RoutesBuilder, Failure> {
-    let table = configuration.routes();
+/// Opens the targets of the file's routes.
+fn routes(configuration: &Configuration) -> Result<RoutesBuilder, Failure> {
+    let (table, mut routes) = (configuration.routes(), Routes::builder());
     for target in &table.targets {
         let own = configuration.of_target(target);
         let url = own.text(&settings::TO).unwrap_or_default();
         let (publisher, _) = open(&own, url).map_err(|error| {
             unusable(error.subject(format!("{}, target `{}`", target.origin, target.name)))
         })?;
-        routes =
-            routes.target_with(&target.name, wrap(publisher), configuration.policy_of(target)?);
+        routes = routes.target_with(&target.name, publisher, configuration.policy_of(target)?);
     }
     for rule in &table.routes {
         routes = routes.rule(rule.topics.clone(), &rule.target);

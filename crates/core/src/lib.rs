@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | send a [`Message`] | [`Outbox`] |
 //! | publish committed messages | [`Relay`] |
+//! | run your own handlers on them | [`Worker`] |
 //! | apply a received message once | [`Inbox`], [`Consumer`] |
 //! | continue after a set of tasks has finished | [`barrier::Barriers`] |
 //! | commit a handler's reads and writes atomically | [`step`] |
@@ -39,6 +40,7 @@ pub mod store;
 #[doc(hidden)]
 pub mod text;
 pub mod time;
+pub mod worker;
 
 pub use consumer::Consumer;
 pub use error::{Error, ErrorKind, Result};
@@ -47,3 +49,4 @@ pub use message::{Headers, Limits, Message};
 pub use outbox::{Outbox, Wake};
 pub use publisher::{PublishError, Publisher};
 pub use relay::Relay;
+pub use worker::Worker;

@@ -49,6 +49,7 @@
 //! | --- | --- |
 //! | [`Relay`] | By default. It publishes Sendoff's outbox concurrently, in order per key |
 //! | [`relay::Receiver`] | The same, but a closure in your process handles the messages |
+//! | [`Worker`] | To run subscribers in your process, as a job queue does, with their writes applied once |
 //! | [`relay::RowLockRelay`] | To poll an [`external`] table. It locks rows while it publishes them |
 //! | [`relay::BatchRelay`] | To drain such a table when you call it, for example from a scheduled job |
 //! | [`reactor::Reactor`] | To run each message of a `Receiver` or `RowLockRelay` in its own task, with a managed shutdown |
@@ -86,10 +87,10 @@ pub mod store;
 
 pub use sendoff_core::{
     Consumer, Error, ErrorKind, Headers, Inbox, Limits, Message, Outbox, PublishError, Publisher,
-    Relay, Result, Wake,
+    Relay, Result, Wake, Worker,
 };
 pub use sendoff_core::{
-    barrier, consumer, error, inbox, memory, message, outbox, reactor, relay, time,
+    barrier, consumer, error, inbox, memory, message, outbox, reactor, relay, time, worker,
 };
 
 /// Re-exports modules that need a feature, and names the feature in their summaries.

@@ -9,7 +9,7 @@ pub use sendoff_core::store::{
     QuarantineGroup, QuarantineReason, QuarantinedMessage, RepairResult, Resend, Resending, Resent,
     RetainedCursor, RetainedMessage, RetainedPage, RetainedQuery, Retention, RetentionAdmin,
     Schema, SchemaState, SlotStatus, Stall, StallCause, Stats, TailAdmin, TopicCount, WaitsFor,
-    Wanted, Which, doctor,
+    Wanted, Which, delivery, doctor,
 };
 
 // Released paths of items that are documented in `backend` and `external`.

@@ -8,6 +8,8 @@ pub(crate) mod admin;
 pub(crate) mod barrier;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(crate) mod browse;
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+pub(crate) mod delivery;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 pub(crate) mod inbox;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]

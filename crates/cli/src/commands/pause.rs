@@ -11,7 +11,6 @@ use crate::configuration::Configuration;
 use crate::exit::{CommandResult, Exit};
 use crate::output::{Format, counted, grouped, shown, table};
 use crate::store::Store;
-use crate::worker::Registry;
 
 pub(crate) async fn pause(
     configuration: &Configuration,
@@ -113,8 +112,8 @@ async fn warn_if_unknown(configuration: &Configuration, store: &Store, scope: &P
         false => targets.iter().map(|target| target.name.as_str()).collect(),
     };
     // Not every store has subscribers, and not every role may read them.
-    let subscribers = async { Registry::of(store)?.load().await }.await.unwrap_or_default();
-    known.extend(subscribers.keys().map(String::as_str));
+    let subscribers = sendoff::worker::subscribers(store).await.unwrap_or_default();
+    known.extend(subscribers.iter().map(|(name, _)| name));
     if !known.contains(&name.as_ref()) {
         tracing::warn!(
             "no target of this configuration is named {}; it has {}. The pause applies to any relay with such a target",

@@ -1,7 +1,7 @@
 //! `sendoff subscribers`: lists the subscribers of workers, or removes one.
 
-use sendoff::message::TopicPattern;
-use sendoff::{Error, ErrorKind};
+use sendoff::message::{SUBSCRIBER_PREFIX, TopicPattern};
+use sendoff::{Error, ErrorKind, worker};
 use serde_json::json;
 
 use crate::arguments::SubscribersCommand;
@@ -10,7 +10,6 @@ use crate::exit::{CommandResult, Exit};
 use crate::log;
 use crate::output::{Format, cell, table};
 use crate::store::Store;
-use crate::worker::{Registry, topics_of};
 
 pub(crate) async fn run(
     configuration: &Configuration,
@@ -19,19 +18,19 @@ pub(crate) async fn run(
 ) -> CommandResult {
     let store = Store::open(configuration, false)?;
     store.check_schema().await?;
-    let registry = Registry::of(&store)?;
+
     match command {
-        SubscribersCommand::List => list(&registry, format).await,
-        SubscribersCommand::Remove { name } => remove(&registry, name, format).await,
+        SubscribersCommand::List => list(&store, format).await,
+        SubscribersCommand::Remove { name } => remove(&store, name, format).await,
     }
 }
 
-async fn list(registry: &Registry, format: Format) -> CommandResult {
+async fn list(store: &Store, format: Format) -> CommandResult {
     let (mut values, mut rows) = (Vec::new(), Vec::new());
-    for (name, topics) in registry.load().await? {
+    for (name, topics) in worker::subscribers(store).await?.iter() {
         let topics: Vec<&str> = topics.iter().map(TopicPattern::as_str).collect();
         values.push(json!({ "name": name, "topics": topics }));
-        rows.push(vec![name, cell(Some(&topics.join(", ")))]);
+        rows.push(vec![name.to_owned(), cell(Some(&topics.join(", ")))]);
     }
     let text = if rows.is_empty() {
         "no subscribers".to_owned()
@@ -42,14 +41,21 @@ async fn list(registry: &Registry, format: Format) -> CommandResult {
     Ok(Exit::Done)
 }
 
-async fn remove(registry: &Registry, name: &str, format: Format) -> CommandResult {
-    if !registry.remove(name).await? {
+async fn remove(store: &Store, name: &str, format: Format) -> CommandResult {
+    if !worker::remove_subscriber(store, name).await? {
         let error = Error::new(ErrorKind::NotFound, "removing a subscriber");
         let error = error.detail("there is none with this name");
         return Err(error.advice("`sendoff subscribers list` lists them").into());
     }
     log::change("remove_subscriber", json!({ "name": name }), 1);
-    let topics = topics_of(name)?;
+    if name.contains('.') {
+        format.answer(
+            &json!({ "removed": name }),
+            "messages no longer wait for a relay with a target",
+        )?;
+        return Ok(Exit::Done);
+    }
+    let topics = format!("{SUBSCRIBER_PREFIX}{name}.>");
     let text = format!(
         "removed {name}; to delete the messages that still wait for it, run \
          `sendoff messages discard --topic '{topics}'`"

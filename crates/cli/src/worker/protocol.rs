@@ -1,13 +1,13 @@
 //! The lines exchanged with the parent process, as in `docs/reference/worker-protocol.md`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{BufRead, Read, Write};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use sendoff::message::TopicPattern;
 use sendoff::publisher::PublishClass;
-use sendoff::{Error, Message, PublishError, Result};
+use sendoff::worker::{self, Delivery};
+use sendoff::{Error, PublishError, Result};
 use serde::{Deserialize, Serialize};
 
 const VERSION: u32 = 1;
@@ -27,30 +27,30 @@ pub(super) enum Incoming {
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Start {
-    pub(super) concurrency: usize,
-    pub(super) subscribers: Vec<Subscription>,
+    pub(crate) concurrency: usize,
+    pub(crate) subscribers: Vec<Subscription>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
-pub(super) struct Subscription {
-    pub(super) name: String,
+pub(crate) struct Subscription {
+    pub(crate) name: String,
     pub(super) topics: Vec<String>,
     pub(super) timeout_ms: u64,
     pub(super) attempts_max: Option<u32>,
-    batch_max: Option<usize>,
+    pub(super) batch_max: Option<usize>,
 }
 
 #[derive(Debug, Deserialize)]
 pub(super) struct Answer {
     pub(super) id: u64,
-    pub(super) outcome: Outcome,
+    outcome: Outcome,
     error: Option<String>,
     stack: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Outcome {
+enum Outcome {
     Applied,
     Failed,
     Rejected,
@@ -74,10 +74,12 @@ pub(super) struct Delivered<'a> {
     key: Option<&'a str>,
     headers: BTreeMap<&'a str, &'a str>,
     body: String,
+    seq: i64,
+    claim: i64,
 }
 
 impl<'a> Delivered<'a> {
-    pub(super) fn of(message: &'a Message) -> Self {
+    pub(super) fn of(Delivery { message, claim, .. }: &'a Delivery) -> Self {
         Self {
             id: message.id(),
             source: message.source(),
@@ -85,6 +87,8 @@ impl<'a> Delivered<'a> {
             key: message.key(),
             headers: message.headers().iter().collect(),
             body: STANDARD.encode(message.body()),
+            seq: claim.seq,
+            claim: claim.token,
         }
     }
 }
@@ -105,43 +109,18 @@ impl Outgoing<'_> {
 }
 
 impl Answer {
-    pub(super) fn result(&self) -> Result<(), PublishError> {
+    pub(super) fn outcome(&self) -> worker::Outcome {
         let error = self.error.as_deref().unwrap_or("the handler failed");
         let failure = match self.outcome {
-            Outcome::Applied => return Ok(()),
+            Outcome::Applied => return worker::Outcome::Applied,
             Outcome::Failed => PublishError::failed(error),
             Outcome::Rejected => PublishError::permanent(error),
-            // An outage, unless this message keeps causing it.
             Outcome::Disconnected => PublishError::new(PublishClass::Lost, error),
-            Outcome::Unavailable => return Err(PublishError::unreachable(error)),
+            Outcome::Unavailable => PublishError::unreachable(error),
         };
-        Err(failure.with_response(self.stack.as_deref().unwrap_or_default().as_bytes()))
-    }
-}
-
-impl Subscription {
-    pub(super) fn batch_max(&self) -> usize {
-        self.batch_max.unwrap_or(1)
-    }
-
-    pub(super) fn patterns(&self) -> Result<Vec<TopicPattern>> {
-        self.topics.iter().map(|pattern| pattern.parse()).collect()
-    }
-
-    fn check(&self) -> Result<()> {
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-        let what = if !(1..=64).contains(&self.name.len()) || !self.name.chars().all(is_plain) {
-            "a subscriber's name must be 1 to 64 ASCII letters, digits, `-` and `_`"
-        } else if self.patterns()?.is_empty() {
-            "a subscriber needs a topic"
-        } else if !(1..=1_800_000).contains(&self.timeout_ms) {
-            "timeout_ms must be between 1 ms and 30 minutes"
-        } else if !(1..=100).contains(&self.batch_max()) {
-            "batch_max must be between 1 and 100"
-        } else {
-            return Ok(());
-        };
-        Err(Error::invalid(OPERATION, what).subject(format!("subscriber {:?}", self.name)))
+        worker::Outcome::Failed(
+            failure.with_response(self.stack.as_deref().unwrap_or_default().as_bytes()),
+        )
     }
 }
 
@@ -178,7 +157,7 @@ fn well_formed(line: &[u8]) -> String {
     line
 }
 
-/// Blocks until the first line, and checks it.
+/// Blocks until the first line, and checks its version.
 pub(crate) fn read_start() -> Result<Start> {
     let refuse = |what: String| Error::invalid(OPERATION, what);
     let Some(Incoming::Start(start)) = read()? else {
@@ -189,16 +168,7 @@ pub(crate) fn read_start() -> Result<Start> {
         return Err(refuse(format!("it needs protocol {asked}, and sendoff {own} has {VERSION}"))
             .advice("install the same version of the client and of sendoff-cli"));
     }
-    let start = Start::deserialize(start).map_err(|error| refuse(error.to_string()))?;
-    start.subscribers.iter().try_for_each(Subscription::check)?;
-    let names: BTreeSet<&str> = start.subscribers.iter().map(|one| one.name.as_str()).collect();
-    if names.is_empty() || names.len() < start.subscribers.len() {
-        return Err(refuse("a worker needs subscribers, each with its own name".to_owned()));
-    }
-    if !(1..=1_000).contains(&start.concurrency) {
-        return Err(refuse("concurrency must be between 1 and 1,000".to_owned()));
-    }
-    Ok(start)
+    Start::deserialize(start).map_err(|error| refuse(error.to_string()))
 }
 
 pub(super) fn write(line: &[u8]) -> std::io::Result<()> {

@@ -4,6 +4,7 @@
 //! [`Registry`] maps URL schemes to drivers. A store driver returns a [`Store`]: the outbox and
 //! whichever other capabilities that database supports.
 
+mod deliveries;
 mod options;
 mod registry;
 mod setting;

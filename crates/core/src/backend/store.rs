@@ -3,10 +3,12 @@
 use std::fmt;
 use std::sync::Arc;
 
+use super::deliveries::WithDeliveries;
 use crate::barrier::BarrierAdmin;
 use crate::consumer::ConsumerStore;
 use crate::error::{Error, ErrorKind, Result};
 use crate::step::{ItemAdmin, StepStore};
+use crate::store::delivery::DeliveryStore;
 use crate::store::{
     ClaimStore, Doctor, OutboxAdmin, OutboxStore, PauseAdmin, RetentionAdmin, SchemaState,
     TailAdmin,
@@ -37,6 +39,7 @@ pub struct Store {
     row_locks: Option<Arc<dyn ClaimStore>>,
     scripts: Option<Arc<dyn StepStore>>,
     items: Option<Arc<dyn ItemAdmin>>,
+    deliveries: Option<Arc<dyn DeliveryStore>>,
     doctor: Option<Arc<dyn Doctor>>,
 }
 
@@ -61,6 +64,7 @@ impl Store {
             row_locks: None,
             scripts: None,
             items: None,
+            deliveries: None,
             doctor: None,
         }
     }
@@ -125,7 +129,13 @@ impl Store {
         Self { scripts: Some(scripts), ..self }
     }
 
-    /// Declares support for items outside scripts, which workers need.
+    /// Declares support for subscribers. The admin, pause and tail APIs then cover their deliveries too.
+    #[must_use]
+    pub fn with_deliveries(self, deliveries: Arc<dyn DeliveryStore>) -> Self {
+        Self { deliveries: Some(deliveries), ..self }
+    }
+
+    /// Declares support for items outside scripts.
     #[must_use]
     pub fn with_items(self, items: Arc<dyn ItemAdmin>) -> Self {
         Self { items: Some(items), ..self }
@@ -152,7 +162,27 @@ impl Store {
     /// The outbox's admin API: migrations, counts and quarantine.
     #[must_use]
     pub fn admin(&self) -> Arc<dyn OutboxAdmin> {
+        self.extend(&self.admin).map_or(self.outbox_admin(), |all| all)
+    }
+
+    /// The admin API without deliveries.
+    pub(crate) fn outbox_admin(&self) -> Arc<dyn OutboxAdmin> {
         Arc::clone(&self.admin)
+    }
+
+    fn extend<A: ?Sized + fmt::Debug>(&self, outbox: &Arc<A>) -> Option<Arc<WithDeliveries<A>>> {
+        Some(Arc::new(WithDeliveries {
+            outbox: Arc::clone(outbox),
+            deliveries: self.deliveries.clone()?,
+        }))
+    }
+
+    /// The API for subscribers and their deliveries.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Invalid`] if the store lacks this capability.
+    pub fn deliveries(&self) -> Result<Arc<dyn DeliveryStore>> {
+        self.deliveries.clone().ok_or_else(|| self.unsupported("workers"))
     }
 
     /// The API for barriers.
@@ -176,7 +206,8 @@ impl Store {
     /// # Errors
     /// [`ErrorKind::Invalid`] if the store lacks this capability.
     pub fn pauses(&self) -> Result<Arc<dyn PauseAdmin>> {
-        self.pauses.clone().ok_or_else(|| self.unsupported("pauses"))
+        let pauses = self.pauses.clone().ok_or_else(|| self.unsupported("pauses"))?;
+        Ok(self.extend(&pauses).map_or(pauses, |all| all))
     }
 
     /// The API for retention of published messages.
@@ -192,7 +223,8 @@ impl Store {
     /// # Errors
     /// [`ErrorKind::Invalid`] if the store lacks this capability.
     pub fn tail(&self) -> Result<Arc<dyn TailAdmin>> {
-        self.tail.clone().ok_or_else(|| self.unsupported("listing recent messages"))
+        let tail = self.tail.clone().ok_or_else(|| self.unsupported("listing recent messages"))?;
+        Ok(self.extend(&tail).map_or(tail, |all| all))
     }
 
     /// The API for row locks.
@@ -216,7 +248,7 @@ impl Store {
     /// # Errors
     /// [`ErrorKind::Invalid`] if the store lacks this capability.
     pub fn items(&self) -> Result<Arc<dyn ItemAdmin>> {
-        self.items.clone().ok_or_else(|| self.unsupported("workers"))
+        self.items.clone().ok_or_else(|| self.unsupported("items"))
     }
 
     /// The API for diagnostics.

@@ -27,6 +27,7 @@ mod responder;
 mod retries;
 mod settings;
 mod step;
+mod timeout;
 mod work;
 
 use std::fmt;
@@ -38,7 +39,8 @@ pub use feed::{Feed, FeedSubscription, Fetched};
 pub use port::{Delivery, DeliveryContent, Outstanding, Receipt, Subscription};
 pub use progress::{ConsumerProgress, ConsumerStatus};
 pub use settings::{ConsumerSettings, KeyOrder};
-pub use step::{Handled, HandlerError, Handling, Step, StepError};
+pub use step::{DeliveryClaim, Handled, HandlerError, Handling, Step, StepError};
+pub(crate) use timeout::run_within;
 
 crate::compat::aliases!(consumer);
 

@@ -2,6 +2,8 @@
 
 use std::error::Error as StdError;
 use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -26,6 +28,49 @@ pub trait Step: fmt::Debug + Send + Sync + 'static {
         consumer: &ConsumerName,
         message: &Message,
     ) -> Result<Handled, StepError>;
+
+    /// Like [`Self::handle`], for a [`Worker`](crate::Worker). It calls [`DeliveryClaim::begin`] before the
+    /// handler, and commits only if the delivery still has this claim. The default checks no claim.
+    ///
+    /// # Errors
+    /// As for [`Self::handle`].
+    async fn handle_claimed(
+        &self,
+        consumer: &ConsumerName,
+        message: &Message,
+        claim: &DeliveryClaim,
+    ) -> Result<Handled, StepError> {
+        claim.begin();
+        self.handle(consumer, message).await
+    }
+}
+
+/// A worker's claim on a delivery. Clones share their state.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct DeliveryClaim {
+    /// The delivery's row.
+    pub seq: i64,
+    /// The value of its `claim` column.
+    pub token: i64,
+    has_begun: Arc<AtomicBool>,
+}
+
+impl DeliveryClaim {
+    /// A claim whose handler has not been called.
+    #[must_use]
+    pub fn new(seq: i64, token: i64) -> Self {
+        Self { seq, token, has_begun: Arc::default() }
+    }
+
+    /// Records that the handler is being called, so a lost connection may be its fault.
+    pub fn begin(&self) {
+        self.has_begun.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_begun(&self) -> bool {
+        self.has_begun.load(Ordering::Relaxed)
+    }
 }
 
 /// A running handler, as the drivers' steps take it: `Box::pin(async move { ... })`.
@@ -125,12 +170,12 @@ impl HandlerError {
     }
 
     /// The cause of an [`unpublished`](Self::unpublished) error that a retry may fix.
-    pub(super) fn publish_error(&self) -> Option<&PublishError> {
+    pub(crate) fn publish_error(&self) -> Option<&PublishError> {
         self.0.downcast_ref::<Unpublished>().map(|error| &error.0)
     }
 
     /// The pause of an [`unavailable`](Self::unavailable) error.
-    pub(super) fn pause(&self) -> Option<Duration> {
+    pub(crate) fn pause(&self) -> Option<Duration> {
         self.0.downcast_ref::<Unavailable>().map(|error| error.pause)
     }
 

@@ -8,15 +8,13 @@ use tokio::time::Instant;
 use super::crashes::{CrashCheck, CrashCounter};
 use super::queues::{Position, Work};
 use super::step::{Handled, StepError};
+use super::timeout::run_within;
 use super::{ConsumerStore, Parts, Step, alias};
 use crate::error::Result;
 use crate::inbox::{ConsumerName, QuarantineEntry};
 use crate::publisher::PublishError;
 use crate::store::{QuarantineReason, clean_error};
 use crate::text::counted;
-
-/// How long to wait for a timed-out handler to abort. One that blocks its thread cannot.
-const ENDS_WITHIN: Duration = Duration::from_secs(1);
 
 /// Timeout for checking whether the store responds at all.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -98,33 +96,24 @@ impl Executor {
             }
             Err(error) => return End::StoreFailed(error.to_string()),
         };
-        // Use a separate task, so that a panic is one failed attempt and a timeout can abort it.
         let (step, name) = (Arc::clone(&self.step), self.name.clone());
         let message = match work.position {
             Position::Quarantine(_) => alias::remove(&work.message),
             Position::Broker(_) => Arc::clone(&work.message),
         };
-        let mut task = AbortOnDrop(tokio::spawn(async move { step.handle(&name, &message).await }));
-        let mut ended = tokio::time::timeout(self.timeout, &mut task.0).await;
-        if ended.is_err() {
-            // Wait for the transaction to end before deciding the outcome. It holds locks that the
-            // quarantine may need, and it may have just committed.
-            task.0.abort();
-            let last = tokio::time::timeout(ENDS_WITHIN, &mut task.0).await;
-            ended = last.ok().filter(Result::is_ok).map_or(ended, Ok);
-        }
-        let end = match ended {
-            Ok(Ok(Ok(handled))) => End::Handled(handled),
-            Ok(Ok(Err(StepError::Store(error)))) => {
+        let handle = async move { step.handle(&name, &message).await };
+        let end = match run_within(self.timeout, handle).await {
+            Ok(Ok(handled)) => End::Handled(handled),
+            Ok(Err(StepError::Store(error))) => {
                 match tokio::time::timeout(PROBE_TIMEOUT, self.store.inbox_retention()).await {
                     Ok(Ok(_)) => End::Unavailable(error.to_string()),
                     _ => End::StoreFailed(error.to_string()),
                 }
             }
-            Ok(Ok(Err(StepError::Handler(error)))) if error.is_permanent() => {
+            Ok(Err(StepError::Handler(error))) if error.is_permanent() => {
                 self.send_to_quarantine(work, QuarantineReason::Permanent, error.to_string()).await
             }
-            Ok(Ok(Err(StepError::Handler(error)))) => {
+            Ok(Err(StepError::Handler(error))) => {
                 let text = clean_error(&error.to_string());
                 match (error.publish_error(), error.pause()) {
                     (Some(cause), _) => End::Unpublished(text, cause.clone()),
@@ -132,11 +121,7 @@ impl Executor {
                     (None, None) => self.failed(work, error.to_string()).await,
                 }
             }
-            Ok(Err(_)) => self.failed(work, "the handler panicked".to_owned()).await,
-            Err(_) => {
-                let error = format!("the handler took longer than {:?}", self.timeout);
-                self.failed(work, error).await
-            }
+            Err(error) => self.failed(work, error).await,
         };
         self.crashes.after(begun).await;
         end
@@ -212,14 +197,5 @@ impl Executor {
             entry.message = alias::apply(&entry.message)?;
         }
         self.store.set_aside(entry).await
-    }
-}
-
-/// Aborts the step's task on drop, which rolls back its transaction.
-struct AbortOnDrop<T>(tokio::task::JoinHandle<T>);
-
-impl<T> Drop for AbortOnDrop<T> {
-    fn drop(&mut self) {
-        self.0.abort();
     }
 }

@@ -14,6 +14,7 @@ mod backlog;
 mod barrier;
 mod barrier_tables;
 mod claim;
+mod delivery;
 mod fetch;
 mod inbox;
 mod lease;

@@ -129,6 +129,7 @@ impl State {
         };
         if was_there
             && holds
+            && self.deliveries.topics.is_empty()
             && let Some(key) = &result.key
         {
             self.hold_after(key, result.lane, result.seq);

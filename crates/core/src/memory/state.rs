@@ -6,7 +6,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use super::row::{PlainRow, RowIndex, Stored};
-use super::tables::{InboxTables, RetentionTables};
+use super::tables::{DeliveryTables, InboxTables, RetentionTables};
 use crate::error::{Error, ErrorKind, Result};
 use crate::lane::Lane;
 use crate::store::{ActionRequest, LaneState, Pause};
@@ -51,6 +51,7 @@ pub(super) struct State {
     pub(super) published: u64,
     pub(super) retained: RetentionTables,
     pub(super) inbox: InboxTables,
+    pub(super) deliveries: DeliveryTables,
     pub(super) seq_last: i64,
     pub(super) running: Running,
     /// Incremented by every commit that adds rows.
@@ -118,6 +119,7 @@ impl State {
             published: 0,
             retained: RetentionTables::default(),
             inbox: InboxTables::default(),
+            deliveries: DeliveryTables::default(),
             seq_last: 0,
             running: Running::default(),
             notifications: 0,
@@ -159,6 +161,7 @@ impl State {
     /// Removes a row. Its deduplication entry stays until the horizon has passed.
     pub(super) fn remove(&mut self, seq: i64) -> Option<Stored> {
         let row = self.rows.remove(&seq)?;
+        self.deliveries.fanned_out.remove(&seq);
         self.remove_from_index(&row);
         let pair = (row.plain.id.clone(), row.plain.source.clone());
         if let Some(Pair::Committed { seq, .. }) = self.pairs.get_mut(&pair) {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::sync::Notify;
 
+use super::delivery::MemoryDeliveries;
 use super::row::{PlainRow, Stored};
 use super::shared::Shared;
 use super::state::{ADDRESS, Pair, SCHEMA_VERSION, State};
@@ -17,6 +18,7 @@ use crate::error::Result;
 use crate::lane::LANES_DEFAULT;
 use crate::message::Message;
 use crate::publisher::PublishError;
+use crate::store::delivery::DeliveryStore;
 use crate::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant,
     LeaseRequest, OpenSender, OutboxStore, PublishFailure, PublishResult, RelayId, ResumeRequest,
@@ -118,6 +120,12 @@ impl MemoryStore {
         }
     }
 
+    /// The subscribers and their deliveries, for [`Store::with_deliveries`](crate::backend::Store::with_deliveries).
+    #[must_use]
+    pub fn deliveries(&self) -> Arc<dyn DeliveryStore> {
+        Arc::new(MemoryDeliveries(Arc::clone(&self.shared)))
+    }
+
     /// Begins a transaction. Several may be open at once; a message is visible when its transaction
     /// has committed.
     #[must_use]
@@ -215,6 +223,11 @@ impl OutboxStore for MemoryStore {
     async fn still_open(&self, ids: &[u64]) -> Result<Vec<u64>> {
         let state = self.shared.lock();
         Ok(ids.iter().copied().filter(|id| state.running.xids.contains_key(id)).collect())
+    }
+
+    fn subscribed(&self) -> Option<Arc<dyn DeliveryStore>> {
+        let has_subscribers = !self.shared.lock().deliveries.topics.is_empty();
+        has_subscribers.then(|| self.deliveries())
     }
 
     fn reads_held(&self) -> bool {

@@ -1,4 +1,4 @@
-//! The tables of the inbox and of retained messages.
+//! The tables of the inbox, of deliveries and of retained messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,6 +8,7 @@ use uuid::Uuid;
 use super::row::Stored;
 use crate::inbox::{ConsumerName, INBOX_KEEP_DEFAULT};
 use crate::message::Message;
+use crate::store::delivery::DeliveryRow;
 use crate::store::{QuarantineReason, RetainedCursor, Retention};
 use crate::time::Timestamp;
 
@@ -75,4 +76,20 @@ pub(super) struct RetentionTables {
 pub(super) struct RetainedRow {
     pub(super) row: Stored,
     pub(super) target: Option<String>,
+}
+
+/// Subscribers, workers and deliveries.
+#[derive(Default)]
+pub(super) struct DeliveryTables {
+    /// When each subscriber's topic was last recorded.
+    pub(super) topics: BTreeMap<(String, String), Timestamp>,
+    /// Each worker's last heartbeat and lease.
+    pub(super) workers: BTreeMap<String, (Timestamp, Duration)>,
+    /// The outbox's rows for which deliveries were made.
+    pub(super) fanned_out: BTreeSet<i64>,
+    pub(super) rows: BTreeMap<i64, DeliveryRow>,
+    /// Line and seq.
+    pub(super) lines: BTreeSet<(i64, i64)>,
+    pub(super) ready: BTreeSet<i64>,
+    pub(super) seq_last: i64,
 }

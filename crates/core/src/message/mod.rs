@@ -28,8 +28,8 @@ use crate::time::Timestamp;
 /// The topic prefix reserved for Sendoff's internal tasks.
 pub const RESERVED_PREFIX: &str = "$sendoff.";
 
-/// A worker copies a message for each subscriber. This prefix, the subscriber's name and a dot come
-/// before the copy's source, topic and key.
+/// Where a delivery is shown among messages, this prefix, its subscriber's name and a dot come before
+/// its source, topic and key.
 pub const SUBSCRIBER_PREFIX: &str = "_subscriber.";
 
 /// The part of a topic before its first dot.
@@ -37,7 +37,7 @@ pub(crate) fn root_of(topic: &str) -> &str {
     topic.split('.').next().unwrap_or_default()
 }
 
-/// Splits the source, topic or key of a subscriber's copy into the subscriber and the rest.
+/// Splits a source, topic or key with [`SUBSCRIBER_PREFIX`] into the subscriber and the rest.
 ///
 /// ```
 /// use sendoff_core::message::split_subscriber;

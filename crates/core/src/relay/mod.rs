@@ -18,7 +18,7 @@ mod lanes;
 mod limit;
 mod load;
 mod once;
-mod pace;
+pub(crate) mod pace;
 mod periodic;
 mod policy;
 mod receive;
@@ -27,6 +27,7 @@ mod route;
 mod run;
 mod settings;
 mod stall;
+pub(crate) mod subscribers;
 pub(crate) mod suspects;
 mod sweep;
 mod timings;
@@ -50,6 +51,7 @@ pub use load::Load;
 pub use once::{Once, OnceEnd};
 pub use policy::{Hold, Override, Policies, Policy, PolicyChange};
 pub use receive::Receiver;
+pub(crate) use report::emit;
 pub use report::{Alert, Progress, Readiness, RelayCounters, Report, ReportHook};
 pub use route::{Routes, RoutesBuilder, TARGET_DEFAULT, TARGETS_MAX};
 pub(crate) use run::is_unanswered;
@@ -112,6 +114,7 @@ pub(crate) struct Parts {
     pub(crate) timings: Timings,
     pub(crate) gate: Option<Arc<dyn Gate>>,
     pub(crate) tasks: Option<Arc<dyn Publisher>>,
+    pub(crate) subscribers: subscribers::Registry,
 }
 
 impl Parts {
@@ -225,6 +228,7 @@ impl<R> RelayBuilder<R> {
             timings: Timings::default(),
             gate: None,
             tasks: None,
+            subscribers: subscribers::Registry::default(),
         };
         Self(parts, PhantomData)
     }

@@ -61,7 +61,7 @@ pub(super) enum Counts {
 impl Counts {
     async fn stats(&self) -> Result<Stats> {
         match self {
-            Self::Admin(admin) => admin.stats().await,
+            Self::Admin(admin) => admin.relay_stats().await,
             Self::Claims(claims) => claims.count().await,
         }
     }

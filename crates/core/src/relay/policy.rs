@@ -120,7 +120,7 @@ pub struct PolicyChange {
 }
 
 impl PolicyChange {
-    fn over(&self, base: &Policy) -> Policy {
+    pub(crate) fn over(&self, base: &Policy) -> Policy {
         Policy {
             hold: self.hold.unwrap_or(base.hold),
             backoff: self.backoff.unwrap_or(base.backoff),

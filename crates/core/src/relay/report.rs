@@ -146,7 +146,7 @@ impl Alert {
 pub type ReportHook = Arc<dyn Fn(&Report) + Send + Sync>;
 
 /// Calls the hook, containing any panic.
-pub(super) fn emit(hook: &ReportHook, report: &Report) {
+pub(crate) fn emit(hook: &ReportHook, report: &Report) {
     if catch_unwind(AssertUnwindSafe(|| hook(report))).is_err() {
         tracing::error!("the report hook panicked; the relay continues");
     }
@@ -195,6 +195,10 @@ macro_rules! progress {
         struct Counters {
             $($name: AtomicU64,)*
             duplicates: AtomicU64,
+            // What a worker adds to its relay's figures.
+            duplicate_deliveries: AtomicU64,
+            handlers: AtomicU64,
+            subscribers_down: AtomicU64,
             stall: Mutex<Option<Stall>>,
             check: Mutex<Option<(Instant, ProgressCheck)>>,
             outages: Mutex<BTreeMap<String, String>>,
@@ -208,7 +212,10 @@ macro_rules! progress {
             /// The counters now.
             #[must_use]
             pub fn tally(&self) -> RelayCounters {
-                RelayCounters { $($name: self.0.$name.load(Ordering::Relaxed)),* }
+                let mut all = RelayCounters { $($name: self.0.$name.load(Ordering::Relaxed)),* };
+                all.in_flight += self.0.handlers.load(Ordering::Relaxed);
+                all.targets_down += self.0.subscribers_down.load(Ordering::Relaxed);
+                all
             }
 
         }
@@ -231,10 +238,21 @@ impl Progress {
     }
 
     /// Confirmed publishes that the targets dropped as duplicates: the sum of
-    /// [`Publisher::duplicates`](crate::Publisher::duplicates) at the last settlement.
+    /// [`Publisher::duplicates`](crate::Publisher::duplicates) at the last settlement. A worker adds
+    /// the deliveries that its subscribers had handled before.
     #[must_use]
     pub fn duplicates(&self) -> u64 {
-        self.0.duplicates.load(Ordering::Relaxed)
+        let deliveries = self.0.duplicate_deliveries.load(Ordering::Relaxed);
+        self.0.duplicates.load(Ordering::Relaxed) + deliveries
+    }
+
+    pub(crate) fn set_worker(&self, running: u64, down: u64) {
+        self.0.handlers.store(running, Ordering::Relaxed);
+        self.0.subscribers_down.store(down, Ordering::Relaxed);
+    }
+
+    pub(crate) fn duplicate_delivery(&self) {
+        self.0.duplicate_deliveries.fetch_add(1, Ordering::Relaxed);
     }
 
     /// The error of each target that is down, named as in [`Report::TargetDown`].

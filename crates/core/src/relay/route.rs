@@ -44,6 +44,8 @@ pub struct Routes {
     rules: Vec<(TopicPattern, usize)>,
     /// Set if the first rule matches every topic, to skip matching.
     takes_all: Option<usize>,
+    /// Whether the targets also get the topics that have a subscriber.
+    takes_subscribed: bool,
 }
 
 /// A named target and its settings.
@@ -84,7 +86,23 @@ impl Routes {
             targets: vec![Target::new(TARGET_DEFAULT, publisher, PolicyChange::default())],
             rules: vec![(TopicPattern::any(), 0)],
             takes_all: Some(0),
+            takes_subscribed: true,
         }
+    }
+
+    /// Leaves the topics that have a [subscriber](crate::worker) to the subscribers alone.
+    #[must_use]
+    pub fn unless_subscribed(self) -> Self {
+        Self { takes_subscribed: false, ..self }
+    }
+
+    /// The topics that are published even if they have a subscriber.
+    pub(crate) fn shared_topics(&self) -> Vec<TopicPattern> {
+        self.rules
+            .iter()
+            .filter(|_| self.takes_subscribed)
+            .map(|(topics, _)| topics.clone())
+            .collect()
     }
 
     /// The name of the topic's target, or `None` if no rule matches.
@@ -239,6 +257,7 @@ impl RoutesBuilder {
             .collect::<Result<Vec<_>>>()?;
         let takes_all = rules.first().filter(|(topics, _)| *topics == TopicPattern::any());
         Ok(Routes {
+            takes_subscribed: true,
             takes_all: takes_all.map(|(_, place)| *place),
             targets: targets
                 .into_iter()

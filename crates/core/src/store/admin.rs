@@ -57,6 +57,14 @@ pub trait OutboxAdmin: std::fmt::Debug + Send + Sync + 'static {
         self.stats().await
     }
 
+    /// Like [`Self::stats`], but without subscribers' deliveries: what is left for relays.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn relay_stats(&self) -> Result<Stats> {
+        self.stats().await
+    }
+
     /// The state of the messages with this id, from one source or all.
     ///
     /// # Errors

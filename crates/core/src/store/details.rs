@@ -32,6 +32,8 @@ pub struct MessageDetails {
     pub response: Option<String>,
     /// Its headers, by name. See [`Self::set_headers`].
     pub headers: Vec<(String, String)>,
+    /// For a delivery, its subscriber. Its owner is then the worker that has claimed it.
+    pub subscriber: Option<String>,
 }
 
 impl MessageDetails {
@@ -50,6 +52,7 @@ impl MessageDetails {
             attempts: Vec::new(),
             response: None,
             headers: Vec::new(),
+            subscriber: None,
         }
     }
 
@@ -82,6 +85,9 @@ impl MessageDetails {
             _ if self.awaits_action => return WaitsFor::Action,
             _ => {}
         }
+        if let (Some(_), Some(worker), None) = (&self.subscriber, &status.owner, &self.ahead) {
+            return WaitsFor::Handler(worker.clone());
+        }
         if let Some(pause) = pauses.iter().find(|pause| self.is_paused_by(pause)) {
             let (name, reason) = (pause.name.clone(), pause.reason.clone());
             return WaitsFor::Pause { kind: pause.kind, name, reason };
@@ -89,6 +95,11 @@ impl MessageDetails {
         let ahead = self.ahead.as_ref();
         if let Some(id) = ahead.map(|ahead| &ahead.id).or(status.held_behind.as_ref()) {
             return WaitsFor::Message { id: id.clone(), state: ahead.map(|ahead| ahead.place) };
+        }
+        if let Some(name) = &self.subscriber {
+            return status
+                .retry_at
+                .map_or_else(|| WaitsFor::Worker(name.clone()), WaitsFor::Backoff);
         }
         let applies = |stall: &&Stall| match stall.cause {
             // A failing message delays only itself and its key, which `ahead` covers.
@@ -113,6 +124,9 @@ impl MessageDetails {
         let status = &self.message.status;
         match PauseScope::parse(pause.kind, &pause.name) {
             _ if status.topic.starts_with(RESERVED_PREFIX) => false,
+            Some(scope) if self.subscriber.is_some() => {
+                self.parked_for == Some(ParkedFor::Pause(scope))
+            }
             Some(PauseScope::Topic(pattern)) => pattern.matches(&status.topic),
             Some(PauseScope::Key(key)) => status.key == Some(key),
             Some(target) => self.parked_for == Some(ParkedFor::Pause(target)),
@@ -166,6 +180,10 @@ pub enum WaitsFor {
     NoRelay,
     /// Its turn at this relay, or the end of an attempt. The store cannot tell which.
     Relay(String),
+    /// A worker with a free handler for this subscriber and the delivery's topic.
+    Worker(String),
+    /// The end of its handler, at this worker.
+    Handler(String),
 }
 
 impl WaitsFor {
@@ -184,6 +202,8 @@ impl WaitsFor {
             Self::Stall(_) => "stall",
             Self::NoRelay => "no_relay",
             Self::Relay(_) => "relay",
+            Self::Worker(_) => "worker",
+            Self::Handler(_) => "handler",
         }
     }
 }
@@ -213,6 +233,8 @@ impl fmt::Display for WaitsFor {
             Self::Stall(stall) => write!(f, "Waiting for a stall to end: {stall}."),
             Self::NoRelay => f.write_str("Waiting for a relay: none leases its lane."),
             Self::Relay(id) => write!(f, "Waiting for its turn at relay {id}, or in flight."),
+            Self::Worker(name) => write!(f, "Waiting for a worker with a free handler for {name}."),
+            Self::Handler(id) => write!(f, "Running at worker {id}."),
         }
     }
 }

@@ -11,10 +11,17 @@ use crate::time::Timestamp;
 pub struct RelayId(String);
 
 impl RelayId {
+    pub(crate) const WORKER_SUFFIX: &str = "-worker";
+
     /// Creates an id from the process id and a UUIDv7.
     #[must_use]
     pub fn new() -> Self {
         Self(format!("{}-{}", std::process::id(), uuid::Uuid::now_v7().simple()))
+    }
+
+    /// The id of a worker and its relay.
+    pub(crate) fn of_worker() -> Self {
+        Self(Self::new().0 + Self::WORKER_SUFFIX)
     }
 
     /// The id as text.

@@ -1,6 +1,7 @@
 //! The interfaces to a store: the database that holds the outbox.
 //!
 //! - For relays: [`OutboxStore`] (lease, fetch, settle) and [`ClaimStore`] (claim, mark).
+//! - For workers: [`delivery::DeliveryStore`].
 //! - For operators: [`OutboxAdmin`], [`PauseAdmin`], [`RetentionAdmin`], [`TailAdmin`] and
 //!   [`Doctor`].
 //! - For external tables and formats: [`ReadRow`] and [`EnvelopeStore`].
@@ -16,6 +17,7 @@ mod attempt;
 mod backlog;
 mod browse;
 mod claim;
+pub mod delivery;
 mod details;
 pub mod doctor;
 mod envelope;
@@ -33,6 +35,7 @@ mod stall;
 mod tail;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -154,6 +157,14 @@ pub trait OutboxStore: fmt::Debug + Send + Sync + 'static {
     async fn still_open(&self, ids: &[u64]) -> Result<Vec<u64>> {
         let _ = ids;
         Ok(Vec::new())
+    }
+
+    /// Where to fan out the fetched rows. `None` if the store has no subscribers, as of its latest
+    /// fetch. A store that wraps another one must pass this on.
+    ///
+    /// While there are subscribers, a settlement must hold no row that was not fetched.
+    fn subscribed(&self) -> Option<Arc<dyn delivery::DeliveryStore>> {
+        None
     }
 
     /// Whether a relay may poll every few milliseconds while messages flow. Return `false` if

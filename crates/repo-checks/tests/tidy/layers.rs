@@ -61,6 +61,7 @@ const CORE_RANKS: &[(&str, u8)] = &[
     ("consumer", 5),
     ("reactor", 6),
     ("backend", 6),
+    ("worker", 7),
 ];
 
 fn workspace_dependencies(manifest: &toml::Table, section: &str) -> BTreeSet<String> {

@@ -1,5 +1,6 @@
 //! A view of a relay that stays usable while the relay runs.
 
+use sendoff_core::Worker;
 use sendoff_core::relay::{Progress, Readiness, Relay, RowLockRelay, Timings};
 
 /// The readiness, counters and timings of a [`Relay`], a [`RowLockRelay`] or a script host.
@@ -18,6 +19,13 @@ impl From<&Relay> for RelayHandle {
     fn from(relay: &Relay) -> Self {
         let (readiness, progress) = (relay.readiness(), relay.progress());
         Self { readiness, progress, timings: relay.timings(), has_lanes: true }
+    }
+}
+
+impl From<&Worker> for RelayHandle {
+    fn from(worker: &Worker) -> Self {
+        let (readiness, progress) = (worker.readiness(), worker.progress());
+        Self { readiness, progress, timings: worker.timings(), has_lanes: true }
     }
 }
 

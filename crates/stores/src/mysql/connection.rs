@@ -222,6 +222,14 @@ impl Connection {
         result
     }
 
+    /// Runs a batch as one transaction, in one round trip.
+    pub(super) async fn transaction(&mut self, sql: &str) -> Result<Vec<ResultSet>> {
+        let mut sets = self.start(format!("START TRANSACTION; {sql}; COMMIT")).await?;
+        self.in_transaction = false;
+        sets.pop();
+        Ok(sets.into_iter().skip(1).collect())
+    }
+
     pub(super) async fn commit(&mut self) -> Result<()> {
         self.end("COMMIT").await.map(drop)
     }

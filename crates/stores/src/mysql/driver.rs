@@ -38,15 +38,23 @@ impl Driver for MySqlDriver {
         if let Some(keys) = StoreContext::of(options).key_source {
             store = store.with_key_source(keys);
         }
-        let store = Arc::new(store);
-        Ok(Store::new(store.clone())
-            .with_barriers(store.clone())
-            .with_inbox(store.clone())
-            .with_pauses(store.clone())
-            .with_tail(store.clone())
-            .with_row_locks(store.clone())
-            .with_items(store.clone())
-            .with_doctor(store))
+        Ok(Arc::new(store).into_store())
+    }
+}
+
+impl MySqlStore {
+    /// The store with all its capabilities, as a [`Worker`](sendoff_core::Worker) takes it.
+    #[must_use]
+    pub fn into_store(self: Arc<Self>) -> Store {
+        Store::new(self.clone())
+            .with_barriers(self.clone())
+            .with_inbox(self.clone())
+            .with_pauses(self.clone())
+            .with_tail(self.clone())
+            .with_row_locks(self.clone())
+            .with_deliveries(self.deliveries.clone())
+            .with_items(self.clone())
+            .with_doctor(self)
     }
 }
 

@@ -112,6 +112,7 @@ pub(super) async fn fetch(store: &MySqlStore, request: &FetchRequest) -> Result<
     });
     let [header, end, scan, due, next] = last(connection.start(open.join("; ")).await?);
     let header = header.row();
+    store.deliveries.has_subscribers.fetch_or(header.bool(4), Relaxed);
     let (now, allocated, stop) = (header.integer(0), header.integer(1), header.maybe_integer(3));
 
     let mut listing = Listing::new(ready, &known);
@@ -160,6 +161,8 @@ pub(super) async fn fetch_held(store: &MySqlStore, request: &HeldRequest) -> Res
     let mut connection = store.fetches.get("reading the outbox").await?;
     let open = sql::open(false, store.fetches.timeout, store.fetches.lock_wait());
     let [header] = last(connection.start(open).await?);
+    let header = header.row();
+    store.deliveries.has_subscribers.fetch_or(header.bool(4), Relaxed);
     let lists = connection.each(request.keys.iter().map(next_of_key).collect()).await?;
 
     let mut result = FetchResult::default();
@@ -176,7 +179,7 @@ pub(super) async fn fetch_held(store: &MySqlStore, request: &HeldRequest) -> Res
     let load = sql::load(chosen.entries.iter().map(|entry| entry.seq), false);
     let close = if chosen.entries.is_empty() { "DO 0".to_owned() } else { load } + "; COMMIT";
     let loaded = connection.end(&close).await?.into_iter().next().unwrap_or_default();
-    result.rows = chosen.decode(loaded.rows, header.row().integer(0));
+    result.rows = chosen.decode(loaded.rows, header.integer(0));
     for row in result.rows.iter_mut().filter(|row| blocked.contains(&row.seq)) {
         row.content = Content::Blocked;
     }

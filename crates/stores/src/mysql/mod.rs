@@ -21,6 +21,7 @@ mod browse;
 mod claim;
 mod connection;
 mod connector;
+mod delivery;
 mod doctor;
 mod driver;
 mod engine;

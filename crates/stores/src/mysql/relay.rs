@@ -1,9 +1,11 @@
 //! What a lane relay calls: the `OutboxStore` implementation.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::inbox::InboxAdmin;
+use sendoff_core::store::delivery::DeliveryStore;
 use sendoff_core::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant,
     LeaseRequest, OpenSender, OutboxStore, ProgressCheck, PublishFailure, PublishResult, RelayId,
@@ -45,6 +47,10 @@ impl OutboxStore for MySqlStore {
     async fn is_idle(&self, lanes: &[LaneCursor], within: Duration) -> Result<bool> {
         let query = sql::fetch::is_idle(lanes, micros(within));
         Ok(self.fetches.get("reading the outbox").await?.row(query).await?.bool(0))
+    }
+
+    fn subscribed(&self) -> Option<Arc<dyn DeliveryStore>> {
+        self.deliveries.if_subscribed()
     }
 
     fn reads_held(&self) -> bool {
@@ -94,6 +100,7 @@ impl OutboxStore for MySqlStore {
         sweep.record("message_keys", sweep::keys(self, rows_max as usize).await)?;
         sweep.record("blockers", sweep::blockers(self, rows_max as usize).await)?;
         sweep.record("failures", history::sweep(self, rows_max as usize).await)?;
+        sweep.record("fanned_out", self.deliveries.sweep(rows_max).await)?;
         sweep.record("inbox", self.sweep_inbox(rows_max).await)?;
         sweep.record("stalled_barriers", self.resume_stalled().await)?;
         sweep.record("barriers", self.sweep_barriers(rows_max).await)?;

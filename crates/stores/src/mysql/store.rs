@@ -8,9 +8,11 @@ use sendoff_core::Result;
 use sendoff_core::barrier::KeySource;
 
 use super::connector::{Connector, Role};
+use super::delivery::Pools;
 use super::options::MySqlOptions;
 use super::pool::Pool;
 use crate::connections::Priority;
+use crate::sql::delivery::{Deliveries, Dialect};
 
 /// How long a stall check waits for a lock before it reports it.
 const CHECK_LOCK_WAIT: Duration = Duration::from_secs(1);
@@ -28,6 +30,7 @@ pub struct MySqlStore {
     pub(super) key_cursor: Cursor,
     pub(super) blocker_cursor: Cursor,
     pub(super) keys: Option<Arc<dyn KeySource>>,
+    pub(super) deliveries: Arc<Deliveries>,
     pub(super) barrier_cursor: AtomicI64,
     /// The next fetch reads each lane separately.
     pub(super) has_quiet_lane: AtomicBool,
@@ -57,13 +60,16 @@ impl MySqlStore {
         let pool = |role, timeout, priority| Pool::new(&connector, role, timeout, priority);
         let relay = |priority| Arc::new(pool(Role::Primary, options.query_timeout, priority));
         let checks = pool(Role::Any, options.query_timeout, Priority::Urgent);
+        let admin = Arc::new(pool(Role::Any, options.admin_timeout, Priority::Admin));
+        let pools = Pools { work: relay(Priority::Work), inspect: Arc::clone(&admin) };
         Ok(Self {
+            deliveries: Deliveries::new(Dialect::MySql, pools, Arc::default()),
             fetches: relay(Priority::Work),
             writes: relay(Priority::Work),
             leases: relay(Priority::Urgent),
             claims: relay(Priority::Claim),
             checks: Arc::new(checks.with_lock_wait(CHECK_LOCK_WAIT)),
-            admin: Arc::new(pool(Role::Any, options.admin_timeout, Priority::Admin)),
+            admin,
             held_cursor: AtomicI64::new(-1),
             key_cursor: Cursor::default(),
             blocker_cursor: Cursor::default(),

@@ -55,8 +55,15 @@ impl Driver for PostgresDriver {
         if let Some(keys) = StoreContext::of(options).key_source {
             store = store.with_key_source(keys);
         }
-        let store = Arc::new(store);
-        Ok(Store::full(store.clone()).with_items(store))
+        Ok(Arc::new(store).into_store())
+    }
+}
+
+impl PostgresStore {
+    /// The store with all its capabilities, as a [`Worker`](sendoff_core::Worker) takes it.
+    #[must_use]
+    pub fn into_store(self: Arc<Self>) -> Store {
+        Store::full(self.clone()).with_deliveries(self.deliveries.clone()).with_items(self)
     }
 }
 

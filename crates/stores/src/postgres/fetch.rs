@@ -155,7 +155,7 @@ pub(super) async fn fetch(
         (last_seq, ready, waiting) = query_all(&mut checkout, request, &args, by_size).await?;
     }
     checkout.keep();
-    ready.iter().chain(&waiting).try_for_each(|rows| unassigned::check(rows))?;
+    ready.iter().chain(&waiting).try_for_each(|rows| unassigned::check(pool, rows))?;
     let mut result = FetchResult::default();
     let mut size = 0;
     if let (Some(last_seq), Some(rows)) = (last_seq, ready) {

@@ -83,6 +83,7 @@ pub(super) const MIGRATIONS: [(u32, &str); 13] = [
             include_str!("migrations/0013_replica.sql"),
             include_str!("migrations/0013_restore.sql"),
             include_str!("migrations/0013_lane.sql"),
+            include_str!("migrations/0013_deliveries.sql"),
         ),
     ),
 ];
@@ -152,6 +153,16 @@ pub(super) const RELATIONS: &[&str] = &[
     "action_request_expiry",
     "failure",
     "failure_check",
+    "outbox_subscriber",
+    "outbox_worker",
+    "outbox_fanned_out",
+    "outbox_delivery",
+    "outbox_delivery_seq_seq",
+    "outbox_delivery_ready",
+    "outbox_delivery_line",
+    "outbox_delivery_claim",
+    "outbox_delivery_state",
+    "outbox_delivery_id",
 ];
 
 /// A name covers all its overloads. One that an application might use too has its argument types.
@@ -228,6 +239,8 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "skip_recorded_version",
     "replace_on_copy",
     "lanes_assign",
+    "delivery_check_claim",
+    "outbox_has_copies",
 ];
 
 pub(super) const TRIGGERS: &[&str] = &["outbox_record_keys", "zz_outbox_check"];

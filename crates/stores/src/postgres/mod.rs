@@ -17,6 +17,7 @@ mod barrier;
 mod browse;
 mod claim;
 mod connect;
+mod delivery;
 mod doctor;
 mod driver;
 mod engine;

@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join3;
@@ -44,6 +45,10 @@ impl Pool {
     pub(super) fn separate(connector: &Arc<Connector>, usage: Use, connections: usize) -> Self {
         let connections = Connections::new(connections);
         Self { connections, ..Self::new(connector, usage, Priority::Urgent) }
+    }
+
+    pub(super) fn note_subscribers(&self, exist: bool) {
+        self.connector.has_subscribers.fetch_or(exist, Ordering::SeqCst);
     }
 
     /// Applies the timeout to a whole call, including checkout, connecting and all statements.

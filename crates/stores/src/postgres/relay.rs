@@ -1,10 +1,12 @@
 //! What a lane relay calls: the `OutboxStore` implementation.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::barrier::run_task;
 use sendoff_core::publisher::PublishError;
+use sendoff_core::store::delivery::DeliveryStore;
 use sendoff_core::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant,
     LeaseRequest, OpenSender, OutboxStore, ProgressCheck, PublishFailure, PublishResult, Reading,
@@ -66,6 +68,10 @@ impl OutboxStore for PostgresStore {
 
     fn reads_roots(&self) -> bool {
         true
+    }
+
+    fn subscribed(&self) -> Option<Arc<dyn DeliveryStore>> {
+        self.deliveries.if_subscribed()
     }
 
     fn reads_held(&self) -> bool {

@@ -62,6 +62,8 @@ pub(super) struct Connector {
     pub(super) connections: Arc<Connections<Session>>,
     /// Notified when a connection receives a wake-up.
     pub(super) wake: Arc<Notify>,
+    /// A fetch has seen a subscriber.
+    pub(super) has_subscribers: Arc<AtomicBool>,
     primary: Mutex<Primary>,
     pub(super) activity: Arc<Activity>,
     watchdog: Mutex<Option<Task>>,
@@ -110,6 +112,7 @@ impl Connector {
             settings,
             connections: Connections::new(CONNECTIONS_DEFAULT),
             wake: Arc::default(),
+            has_subscribers: Arc::default(),
             primary: Mutex::default(),
             activity: Arc::default(),
             watchdog: Mutex::default(),

@@ -12,8 +12,9 @@ use super::listen::Listener;
 use super::options::PostgresOptions;
 use super::pool::Pool;
 use super::session::{Connector, Use};
-use super::{fetch, settle};
+use super::{delivery, fetch, settle};
 use crate::connections::Priority;
+use crate::sql::delivery::Deliveries;
 
 /// The most concurrent step snapshots. Each is a transaction that lasts as long as its script.
 const SNAPSHOTS_MAX: usize = 16;
@@ -56,6 +57,7 @@ pub struct PostgresStore {
     pub(super) retention: settle::RetentionCache,
     pub(super) roots: fetch::RootsIndex,
     pub(super) keys: Option<Arc<dyn KeySource>>,
+    pub(super) deliveries: Arc<Deliveries>,
 }
 
 impl fmt::Debug for PostgresStore {
@@ -93,6 +95,7 @@ impl PostgresStore {
             retention: settle::RetentionCache::default(),
             roots: fetch::RootsIndex::default(),
             keys: None,
+            deliveries: delivery::open(&connector),
             connector,
         })
     }

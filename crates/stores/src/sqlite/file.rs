@@ -114,7 +114,7 @@ impl DatabaseFile {
             Connection::open_with_flags(&self.path, access | OpenFlags::SQLITE_OPEN_NO_MUTEX)?;
         // If the file was replaced since `identity` was read, the next job reconnects.
         connection.busy_timeout(self.options.busy_timeout)?;
-        connection.set_prepared_statement_cache_capacity(64);
+        connection.set_prepared_statement_cache_capacity(96);
         connection.pragma_update(None, "synchronous", self.options.synchronous.as_sql())?;
         // A plain fsync on macOS leaves the data in the drive's cache. No effect elsewhere.
         connection.pragma_update(None, "fullfsync", true)?;

@@ -70,6 +70,7 @@ mod backlog;
 mod barrier;
 mod browse;
 mod claim;
+mod delivery;
 mod doctor;
 mod driver;
 mod engine;

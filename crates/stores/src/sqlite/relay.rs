@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use sendoff_core::inbox::InboxAdmin;
+use sendoff_core::store::delivery::DeliveryStore;
 use sendoff_core::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LeaseGrant, LeaseRequest,
     OutboxStore, ProgressCheck, PublishFailure, PublishResult, Reading, RelayId, ResumeRequest,
@@ -14,12 +15,35 @@ use sendoff_core::{ErrorKind, Message, PublishError, Result};
 
 use super::error::Failure;
 use super::store::SqliteStore;
-use super::worker::{Session, Written};
-use super::{action, backlog, barrier, fetch, history, lease, pause, retention, settle, stall};
+use super::worker::{Session, Worker, Written};
+use super::{
+    action, backlog, barrier, fetch, history, lease, pause, retention, settle, sql, stall,
+};
 use crate::sweep::Sweep;
 
 /// A cleanup job, which returns the number of rows it deleted.
 type Job = Box<dyn FnOnce(&Session<'_>) -> Result<u64, Failure> + Send>;
+
+impl SqliteStore {
+    /// Runs a fetch, and then looks for subscribers.
+    async fn fetch_on(
+        &self,
+        thread: &Worker,
+        fetch: impl FnOnce(&Session<'_>) -> Result<FetchResult, Failure> + Send + 'static,
+    ) -> Result<FetchResult> {
+        let has_subscribers = Arc::clone(&self.deliveries.has_subscribers);
+        let read = thread.run("reading the outbox", move |session| {
+            let result = fetch(session)?;
+            if !result.rows.is_empty()
+                && session.connection.prepare_cached(sql::HAS_SUBSCRIBERS)?.exists([])?
+            {
+                has_subscribers.store(true, Ordering::Relaxed);
+            }
+            Ok(result)
+        });
+        read.await
+    }
+}
 
 #[async_trait]
 impl OutboxStore for SqliteStore {
@@ -43,8 +67,7 @@ impl OutboxStore for SqliteStore {
             self.has_roots.store(true, Ordering::Relaxed);
         }
         let worker = if request.background { &self.admin } else { &self.fetches };
-        let seen =
-            worker.run("reading the outbox", move |session| fetch::fetch(session, &request)).await;
+        let seen = self.fetch_on(worker, move |session| fetch::fetch(session, &request)).await;
         if by_roots && seen.is_err() {
             // The file may have been replaced by one without the index.
             self.has_roots.store(false, Ordering::Relaxed);
@@ -58,15 +81,17 @@ impl OutboxStore for SqliteStore {
         true
     }
 
+    fn subscribed(&self) -> Option<Arc<dyn DeliveryStore>> {
+        self.deliveries.if_subscribed()
+    }
+
     fn reads_held(&self) -> bool {
         true
     }
 
     async fn fetch_held(&self, request: &HeldRequest) -> Result<FetchResult> {
         let request = request.clone();
-        self.fetches
-            .run("reading the outbox", move |session| fetch::fetch_held(session, &request))
-            .await
+        self.fetch_on(&self.fetches, move |session| fetch::fetch_held(session, &request)).await
     }
 
     async fn settle(&self, relay: &RelayId, results: &[PublishResult]) -> Result<Settled> {
@@ -124,6 +149,7 @@ impl OutboxStore for SqliteStore {
                 result => sweep.record(name, result)?,
             }
         }
+        sweep.record("fanned_out", self.deliveries.sweep(rows_max).await)?;
         sweep.record("inbox", self.sweep_inbox(rows_max).await)?;
         sweep.finish()
     }

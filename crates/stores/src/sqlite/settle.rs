@@ -129,6 +129,10 @@ impl<'a> Holding<'a> {
     /// Fetches report the rest as blocked. Indexing ready rows by key would slow every send.
     fn hold_followers(&self, tx: &Connection) -> Result<(), Failure> {
         let Some(first) = self.0.values().min() else { return Ok(()) };
+        // A row is fanned out only when it is fetched.
+        if tx.prepare_cached(sql::HAS_SUBSCRIBERS)?.exists([])? {
+            return Ok(());
+        }
         let mut followers: Vec<i64> = Vec::new();
         let mut next = tx.prepare_cached(sql::FOLLOWERS)?;
         let mut next = next.query((first, FOLLOWERS_SEARCHED))?;

@@ -124,7 +124,7 @@ pub(super) const NOW: &str = concat!("SELECT ", now!());
 
 // Schema.
 
-pub(super) const MIGRATIONS: [&str; 8] = [
+pub(super) const MIGRATIONS: [&str; 9] = [
     include_str!("migrations/0001_outbox.sql"),
     include_str!("migrations/0002_barrier.sql"),
     concat!(
@@ -137,6 +137,7 @@ pub(super) const MIGRATIONS: [&str; 8] = [
     include_str!("migrations/0006_actions.sql"),
     include_str!("migrations/0007_progress.sql"),
     include_str!("migrations/0008_lease.sql"),
+    include_str!("migrations/0009_deliveries.sql"),
 ];
 
 pub(super) const VERSION_TABLE: &str = "CREATE TABLE IF NOT EXISTS sendoff_schema_version (
@@ -161,7 +162,7 @@ pub(super) const OBJECTS: &str =
     r"SELECT name FROM sqlite_schema WHERE name LIKE 'sendoff\_%' ESCAPE '\'";
 
 /// The objects that the migrations create, in display order.
-pub(super) const OBJECTS_NEEDED: [&str; 48] = [
+pub(super) const OBJECTS_NEEDED: [&str; 57] = [
     "sendoff_schema_version",
     "sendoff_outbox",
     "sendoff_outbox_ready",
@@ -210,6 +211,15 @@ pub(super) const OBJECTS_NEEDED: [&str; 48] = [
     "sendoff_inbox_prune",
     "sendoff_action_request",
     "sendoff_action_request_expiry",
+    "sendoff_outbox_subscriber",
+    "sendoff_outbox_worker",
+    "sendoff_outbox_fanned_out",
+    "sendoff_outbox_delivery",
+    "sendoff_outbox_delivery_ready",
+    "sendoff_outbox_delivery_line",
+    "sendoff_outbox_delivery_claim",
+    "sendoff_outbox_delivery_state",
+    "sendoff_outbox_delivery_id",
 ];
 
 // Fetches.
@@ -341,6 +351,8 @@ pub(super) const HOLD: &str = concat!(
     blocker_of_outer!("seq"),
     ")"
 );
+
+pub(super) const HAS_SUBSCRIBERS: &str = "SELECT 1 FROM sendoff_outbox_subscriber";
 
 /// The next ready rows with their keys (as blobs), to find a failed row's followers among them.
 pub(super) const FOLLOWERS: &str = concat!(

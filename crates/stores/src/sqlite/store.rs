@@ -8,11 +8,13 @@ use sendoff_core::Result;
 use sendoff_core::barrier::KeySource;
 use tokio::sync::Semaphore;
 
+use super::delivery::Threads;
 use super::file::{DatabaseFile, Role};
 use super::notifications::Notifier;
 use super::options::SqliteOptions;
 use super::value;
 use super::worker::Worker;
+use crate::sql::delivery::{Deliveries, Dialect};
 use crate::sql::value::{Fields, Value};
 
 /// An outbox in a SQLite file, serving the relay and the admin API.
@@ -27,9 +29,9 @@ use crate::sql::value::{Fields, Value};
 #[derive(Debug)]
 pub struct SqliteStore {
     pub(super) file: Arc<DatabaseFile>,
-    pub(super) fetches: Worker,
-    pub(super) writes: Worker,
-    pub(super) admin: Worker,
+    pub(super) fetches: Arc<Worker>,
+    pub(super) writes: Arc<Worker>,
+    pub(super) admin: Arc<Worker>,
     pub(super) readers: Readers,
     pub(super) notifier: Notifier,
     pub(super) held_cursor: Arc<HeldCursor>,
@@ -38,6 +40,7 @@ pub struct SqliteStore {
     /// Whether the index for fetching by root exists.
     pub(super) has_roots: AtomicBool,
     pub(super) keys: Option<Arc<dyn KeySource>>,
+    pub(super) deliveries: Arc<Deliveries>,
 }
 
 impl SqliteStore {
@@ -52,10 +55,17 @@ impl SqliteStore {
     /// errors are also possible.
     pub fn open(path: &Path, options: SqliteOptions) -> Result<Self> {
         let file = Arc::new(DatabaseFile::open(path, options)?);
+        let start = |name, role| Worker::start(name, &file, role).map(Arc::new);
+        let threads = Threads {
+            fetches: start("fetches", Role::Reads)?,
+            writes: start("writes", Role::Writes)?,
+            admin: start("admin", Role::Reads)?,
+        };
         Ok(Self {
-            fetches: Worker::start("fetches", &file, Role::Reads)?,
-            writes: Worker::start("writes", &file, Role::Writes)?,
-            admin: Worker::start("admin", &file, Role::Reads)?,
+            fetches: Arc::clone(&threads.fetches),
+            writes: Arc::clone(&threads.writes),
+            admin: Arc::clone(&threads.admin),
+            deliveries: Deliveries::new(Dialect::Sqlite, threads, Arc::default()),
             readers: Readers::default(),
             notifier: Notifier::new(&file),
             held_cursor: Arc::default(),

@@ -5,7 +5,6 @@ use sendoff::server::operations::messages::{self, Affected, Changed, Selection};
 use sendoff::store::{ActionOutcome, MessageAction, Place};
 use serde_json::json;
 
-use super::copies;
 use crate::arguments::ChangeArguments;
 use crate::commands::change_view::{confirm, text};
 use crate::configuration::parse_duration;
@@ -49,10 +48,6 @@ pub(super) async fn run(
     (value["action"], value["dry_run"]) = (json!(action), json!(arguments.dry_run));
     let text = text(action, &result, arguments.dry_run) + &next(action, &selection, &result);
     format.answer(&value, &text)?;
-    // A copy is never delayed, so it cannot be cancelled.
-    if result.matched == 0 && action != MessageAction::Cancel {
-        copies::hint(store, &arguments.filter).await;
-    }
     Ok(if arguments.dry_run { Exit::Done } else { exit(&selection, &result) })
 }
 

@@ -6,7 +6,6 @@ use sendoff::store::{MessageCounts, Place, Retention};
 use sendoff::time::Timestamp;
 use serde_json::json;
 
-use super::copies;
 use crate::arguments::{FilterArguments, ListMessagesArguments};
 use crate::exit::{CommandResult, Exit};
 use crate::output::{Format, cell, grouped, table};
@@ -61,9 +60,6 @@ pub(super) async fn list(
     let value =
         json!({ "messages": page.messages, "next_after": page.next_after, "capped": page.capped });
     format.answer(&value, &text)?;
-    if page.messages.is_empty() && query.after.is_none() {
-        copies::hint(store, &arguments.filter).await;
-    }
     Ok(Exit::Done)
 }
 
@@ -131,9 +127,6 @@ pub(super) async fn count(
         ));
     }
     format.answer(&counts, &text)?;
-    if counts.groups.is_empty() {
-        copies::hint(store, filter).await;
-    }
     Ok(Exit::Done)
 }
 

@@ -1,7 +1,6 @@
 //! `sendoff messages`: the one place to list, show and act on messages.
 
 mod change;
-mod copies;
 mod list;
 mod quarantined;
 

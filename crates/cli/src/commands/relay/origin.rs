@@ -16,7 +16,6 @@ use crate::log::QUARANTINE;
 use crate::stall;
 use crate::store::{Store, unread_emitted};
 use crate::target::Targets;
-use crate::worker;
 
 pub(super) enum Origin {
     Store(Box<Store>),
@@ -106,10 +105,7 @@ impl Origin {
     /// Checks that the schema or table is usable by a relay.
     pub(super) async fn check(&self) -> Result<(), Error> {
         match self {
-            Self::Store(store) => {
-                store.check_schema().await?;
-                worker::refuse_if_subscribed(store).await
-            }
+            Self::Store(store) => store.check_schema().await,
             Self::Table(table) => table.backend.check_table().await,
         }
     }

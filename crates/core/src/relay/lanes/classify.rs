@@ -129,7 +129,7 @@ impl Case<'_> {
         }
         let must_leave =
             self.phase != Phase::Stopping && self.sink.is_crowded(self.window, self.now);
-        if must_leave && self.parts.targets() == 1 {
+        if must_leave && !self.sink.has_share() {
             return self.penalise(seq, Penalty::Postpone(WAIT_CROWDED), error);
         }
         self.requeue(seq, if is_unanswered(error) { Answered::No } else { Answered::Yes });

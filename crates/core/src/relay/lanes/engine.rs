@@ -18,6 +18,7 @@ use super::control::listener;
 use super::control::pause::{Pauses, Refreshed};
 use super::control::shutdown::{Phase, Shutdown};
 use super::control::sweep::Sweeper;
+use super::fan_out::{FanOut, FannedOut};
 use super::fetch::{Fetcher, Found, Read};
 use super::lease::{Leased, Leases};
 use super::publish::Publishing;
@@ -34,6 +35,7 @@ use crate::relay::stall::Watchdog;
 enum Event {
     Leased(Leased),
     Read(Read),
+    FannedOut(FannedOut),
     Settled(Settlement),
     Refreshed(Result<Refreshed>),
     Counted(Counted),
@@ -53,6 +55,7 @@ struct Engine {
     tables: Tables,
     leases: Leases,
     fetcher: Fetcher,
+    fan_out: FanOut,
     publishing: Publishing,
     classifier: Classifier,
     settler: Settler,
@@ -118,6 +121,7 @@ impl Engine {
             tables: Tables::new(parts, sinks),
             leases: Leases::new(parts, start),
             fetcher: Fetcher::new(parts, start),
+            fan_out: FanOut::new(parts, start),
             publishing: Publishing::new(parts, start),
             classifier: Classifier::new(parts),
             settler: Settler::new(parts, start),
@@ -156,10 +160,15 @@ impl Engine {
         let publish = is_working.then(|| self.publish(now));
         self.fetcher.catch_up(&mut self.tables);
         let control = is_working.then(|| self.control(now));
-        let may_fetch = is_working && self.pauses.is_loaded() && self.leases.may_fetch();
+        let fan_out = self.fan_out(now);
+        let is_fanned_out = self.fan_out.is_done();
+        let may_fetch =
+            is_working && is_fanned_out && self.pauses.is_loaded() && self.leases.may_fetch();
         let fetch = may_fetch.then(|| self.fetch(now));
-        self.settler
-            .add(self.tables.window.take_decided(may_fetch && self.fetcher.is_reading()), now);
+        if is_fanned_out {
+            let is_reading = may_fetch && self.fetcher.is_reading();
+            self.settler.add(self.tables.window.take_decided(is_reading), now);
+        }
         if is_stopping {
             self.settler.abandon_holds(&mut self.tables.window);
         }
@@ -170,7 +179,8 @@ impl Engine {
             return None;
         }
         let stages = [lease, publish, control, fetch].map(Option::flatten);
-        let deadlines = stages.into_iter().chain([settle, stop, self.publishing.deadline()]);
+        let deadlines =
+            stages.into_iter().chain([fan_out, settle, stop, self.publishing.deadline()]);
         Some(deadlines.flatten().fold(now + Duration::from_secs(60), Instant::min))
     }
 
@@ -223,6 +233,12 @@ impl Engine {
             self.publishing.begin(tables, term, now);
         }
         tables.sinks.iter().filter_map(|sink| sink.deadline(now)).min()
+    }
+
+    fn fan_out(&mut self, now: Instant) -> Option<Instant> {
+        let call = self.fan_out.begin(&mut self.tables.window, now);
+        self.spawn(call, Event::FannedOut);
+        self.fan_out.deadline()
     }
 
     fn settle(&mut self, now: Instant) -> Option<Instant> {
@@ -283,6 +299,8 @@ impl Engine {
     fn is_settled(&self) -> bool {
         self.tables.window.in_flight() == 0
             && !self.tables.window.has_decided()
+            && self.tables.window.offered.is_empty()
+            && self.fan_out.is_done()
             && self.settler.is_idle()
     }
 
@@ -297,6 +315,9 @@ impl Engine {
     fn on_event(&mut self, event: Event, now: Instant) {
         let worked = match event {
             Event::Read(read) => self.on_read(read, now),
+            Event::FannedOut(call) => {
+                self.fan_out.ended(call, now).map(|()| self.store_succeeded())
+            }
             Event::Settled(settlement) => self.on_settled(settlement, now),
             Event::Refreshed(result) => self.on_refreshed(result, now),
             Event::Leased(leased) => return self.on_leased(leased, now),
@@ -365,7 +386,11 @@ impl Engine {
 
     /// Marks the relay ready unless another kind of store call is failing.
     fn store_succeeded(&mut self) {
-        if !(self.fetcher.is_failing() || self.settler.is_failing() || self.pauses.is_failing()) {
+        if !(self.fetcher.is_failing()
+            || self.fan_out.is_failing()
+            || self.settler.is_failing()
+            || self.pauses.is_failing())
+        {
             self.leases.work_succeeded();
             if !self.leases.is_failing() {
                 self.parts.readiness.set(true);

@@ -182,7 +182,9 @@ impl Leases {
     fn renew_after(&self) -> Duration {
         let lease = self.parts.settings.lease;
         let spare = lease.saturating_sub(self.parts.policies.longest_timeout(lease));
-        (spare / 2).clamp(lease / 20, lease / 3).min(RENEW_EVERY_MAX)
+        // Workers come and go with every deploy of their application.
+        let speed = if self.relays > 1 && self.parts.subscribers.worker.is_some() { 4 } else { 1 };
+        (spare / 2).clamp(lease / 20, lease / 3).min(RENEW_EVERY_MAX / speed)
     }
 
     /// Returns the number of lanes gained.

@@ -7,6 +7,8 @@
 //! 5. `classify` turns each result into a success, retry or quarantine.
 //! 6. `settle` writes the results in batches.
 //!
+//! If the outbox has subscribers, `fan_out` makes the deliveries of each read before the next one.
+//!
 //! A stage keeps its own state, and borrows what it needs of three `tables`: the rows (`order`), the
 //! owned lanes (`watermark`) and the targets' health (`sink`). `control` has the jobs that run
 //! beside the stages.
@@ -26,6 +28,7 @@ mod classify;
 mod config;
 mod control;
 mod engine;
+mod fan_out;
 mod fetch;
 mod lease;
 mod order;

@@ -18,6 +18,8 @@ pub(super) enum Penalty {
     Postpone(Duration),
     Attempt,
     Quarantine(QuarantineReason),
+    /// A quarantine that does not hold back the key for those who want its other topics.
+    Unwanted,
 }
 
 impl Penalty {
@@ -47,9 +49,11 @@ impl Penalty {
             }
             Self::Attempt => QuarantineReason::Attempts,
             Self::Quarantine(reason) => reason,
+            Self::Unwanted => QuarantineReason::Permanent,
         };
         // A refused barrier command must not stop that barrier's other commands.
-        let holds = if message.is_reserved() { Hold::None } else { holds };
+        let holds =
+            if message.is_reserved() || self == Self::Unwanted { Hold::None } else { holds };
         quarantine(seq, Some(message.clone()), reason, holds, error.detail(), error.clone())
     }
 }

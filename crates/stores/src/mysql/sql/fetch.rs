@@ -36,7 +36,8 @@ pub(in crate::mysql) fn open(is_global: bool, idle_max: Duration, lock_wait: Dur
     format!(
         "SET @allocated = {ALLOCATED}, @now = {NOW};
          SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; {} READ ONLY, WITH CONSISTENT SNAPSHOT;
-         SELECT @now, @allocated, EXISTS (SELECT 1 FROM sendoff_blocker), ({})",
+         SELECT @now, @allocated, EXISTS (SELECT 1 FROM sendoff_blocker), ({}),
+                EXISTS (SELECT 1 FROM sendoff_outbox_subscriber)",
         begin(idle_max, lock_wait),
         if is_global { FIRST_RETRYING_BLOCKER } else { "NULL" },
     )

@@ -58,7 +58,7 @@ pub(in crate::mysql) fn followers(lane: u16, after: i64, keys: &[&str], limit: u
     format!(
         "SELECT seq FROM (SELECT seq, `key` FROM {BY_STATE}
             WHERE state = 'ready' AND place = {lane} AND seq > {after} ORDER BY seq LIMIT {limit}) o
-          WHERE `key` IN ({})",
+          WHERE `key` IN ({}) AND NOT EXISTS (SELECT 1 FROM sendoff_outbox_subscriber)",
         list(keys.iter().map(Literal))
     )
 }

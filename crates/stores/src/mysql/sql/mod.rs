@@ -48,6 +48,9 @@ const IS_OF_KEY: &str = "o.seq = k.seq AND o.id = k.id AND o.source = k.source";
 /// When `o` became due.
 const DUE_SINCE: &str = "GREATEST(o.created_at, COALESCE(o.due_at, 0))";
 
+/// Locks a row, because a named lock would outlive the transaction.
+pub(super) const LOCK_DELIVERIES: &str = "INSERT INTO sendoff_outbox_worker (id, seen_at, lease_us) VALUES ('', 0, 0) ON DUPLICATE KEY UPDATE seen_at = 0";
+
 pub(super) const PACKET_BYTES_MAX: &str = "SELECT @@max_allowed_packet";
 
 /// A `LIMIT` clause, or none for `u32::MAX`: a limit makes the server copy a derived table.

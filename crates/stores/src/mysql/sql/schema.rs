@@ -15,6 +15,7 @@ pub(in crate::mysql) const MIGRATIONS: &[&str] = &[
     include_str!("../migrations/0006_progress.sql"),
     include_str!("../migrations/0007_lease.sql"),
     include_str!("../migrations/0008_items.sql"),
+    include_str!("../migrations/0009_deliveries.sql"),
 ];
 
 pub(in crate::mysql) const VERSION_TABLE: &str =

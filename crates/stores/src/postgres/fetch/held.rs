@@ -19,7 +19,7 @@ pub(in crate::postgres) async fn fetch_held(
     let mut checkout = pool.checkout(OPERATION).await?;
     let rows = checkout.query(sql::FETCH_HELD, &[&lanes, &keys, &afters, &limits, &bytes]).await?;
     checkout.keep();
-    unassigned::check(&rows)?;
+    unassigned::check(pool, &rows)?;
     let clock = Clock::of(&rows);
     let mut result = FetchResult::default();
     for columns in rows {

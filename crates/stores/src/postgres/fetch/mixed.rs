@@ -107,6 +107,6 @@ async fn run(
         }
     }
     checkout.keep();
-    unassigned::check(&rows)?;
+    unassigned::check(pool, &rows)?;
     Ok(result)
 }

@@ -83,6 +83,7 @@ pub(super) async fn try_fetch(
     let asked = checkout.autocommit(statement.query(checkout.client(), &params)).await;
     let rows = asked.map_err(|error| checkout.failed(error))?;
     checkout.keep();
+    pool.note_subscribers(rows.first().is_some_and(|row| row.get::<_, Option<i32>>(16).is_some()));
     let result = to_result(request, &rows);
     if result.is_some() {
         quiet.pause.store(0, Ordering::Relaxed);

@@ -11,10 +11,13 @@ use crate::postgres::sql;
 /// Each assigns a batch, which stays committed if the fetch fails.
 const ROUNDS_MAX: usize = 50;
 
-/// Fails if the fetch's snapshot had such a row, which the fetched ones could overtake.
-pub(super) fn check(rows: &[Columns]) -> Result<()> {
+/// Fails if the fetch's snapshot had such a row, which the fetched ones could overtake. The same
+/// column tells of subscribers.
+pub(super) fn check(pool: &Pool, rows: &[Columns]) -> Result<()> {
     let header = rows.first().filter(|row| state_of(row) == state::HEADER);
-    if header.and_then(|row| row.get::<_, Option<i32>>(4)).is_none() {
+    let flag: Option<i32> = header.and_then(|row| row.get(4));
+    pool.note_subscribers(flag == Some(0));
+    if flag != Some(1) {
         return Ok(());
     }
     Err(Error::new(ErrorKind::Conflict, OPERATION)

@@ -45,6 +45,13 @@ macro_rules! any_unassigned {
     };
 }
 
+/// Yields 0 if there is a subscriber.
+macro_rules! any_subscriber {
+    () => {
+        "(SELECT 0 FROM sendoff.outbox_subscriber s ORDER BY s.name LIMIT 1)"
+    };
+}
+
 pub(in crate::postgres) const ASSIGN_LANES: &str = "SELECT sendoff.lanes_assign(5000)";
 
 /// After a restore, this lets commands and older relays find the rows.
@@ -53,13 +60,15 @@ pub(in crate::postgres) const ASSIGN_ALL_LANES: &str = "DO $$ BEGIN \
     EXCEPTION WHEN insufficient_privilege THEN NULL; END $$";
 
 /// `$commit` is whether `since` is a commit time. The header's own `since` is the current time, and
-/// its `attempts` is `any_unassigned`.
+/// its `attempts` is `any_unassigned`, or else `any_subscriber`.
 macro_rules! header_nulls {
     ($commit:expr) => {
         concat!(
-            "NULL::smallint, ",
+            "NULL::smallint, coalesce(",
             any_unassigned!(),
             ", ",
+            any_subscriber!(),
+            "), ",
             $commit,
             ", NULL::text, NULL::text, NULL::text, \
          NULL::text, NULL::jsonb, NULL::bytea, NULL::timestamptz, clock_timestamp()"
@@ -229,8 +238,8 @@ macro_rules! is_wanted {
 ///
 /// On a nearly empty outbox it finds everything at less than half the cost of [`FETCH_READY_SMALL`],
 /// which seeks in every lane. A statement's startup and teardown cost grows with its size, so there
-/// is no header either. The usual fetch columns are followed by the server's time and whether
-/// `since` is a commit time. State 3 means not ready, or not in these lanes.
+/// is no header either. The usual fetch columns are followed by the server's time, whether
+/// `since` is a commit time, and `any_subscriber`. State 3 means not ready, or not in these lanes.
 pub(in crate::postgres) const FETCH_QUICK: &str = concat!(
     "SELECT CASE WHEN NOT (",
     is_wanted!(),
@@ -252,6 +261,8 @@ pub(in crate::postgres) const FETCH_QUICK: &str = concat!(
     since!(),
     ", clock_timestamp(), ",
     tracks_commit_times!(),
+    ", ",
+    any_subscriber!(),
     " FROM sendoff.outbox o \
       WHERE o.seq > $1::bigint AND o.seq <> ALL ($2::bigint[]) \
       ORDER BY o.seq LIMIT $3::bigint",

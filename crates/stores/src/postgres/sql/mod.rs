@@ -255,6 +255,7 @@ mod backlog;
 mod barrier;
 pub(super) mod browse;
 mod counts;
+pub(super) mod delivery;
 mod doctor;
 pub(super) mod emit;
 mod inbox;

@@ -140,7 +140,7 @@ GRANT SELECT ON sendoff.inbox_retention, sendoff.schema_version TO sendoff_consu
 GRANT SELECT, INSERT, DELETE ON sendoff.inbox TO sendoff_consumer;
 GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.inbox_claim, sendoff.inbox_quarantine
     TO sendoff_consumer;
-GRANT EXECUTE ON FUNCTION sendoff.inbox_admit, sendoff.inbox_prune TO sendoff_consumer;
+GRANT EXECUTE ON FUNCTION sendoff.inbox_admit, sendoff.inbox_prune, sendoff.delivery_check_claim TO sendoff_consumer;
 ";
 
 /// Grants SELECT on every table and sequence except tenants' items.
@@ -168,17 +168,21 @@ macro_rules! publishing {
             ";
 ",
             tables_but_items!($role),
-            "GRANT INSERT, UPDATE, DELETE ON sendoff.relay, sendoff.tally, sendoff.failure TO ",
+            "GRANT INSERT, UPDATE, DELETE ON sendoff.relay, sendoff.tally, sendoff.failure, sendoff.outbox_subscriber TO ",
             $role,
             ";
 GRANT UPDATE ON sendoff.lane, sendoff.total TO ",
             $role,
             ";
 GRANT DELETE ON sendoff.outbox, sendoff.message_key, sendoff.resent, sendoff.inbox,
-    sendoff.inbox_claim TO ",
+    sendoff.inbox_claim,
+    sendoff.outbox_fanned_out, sendoff.outbox_worker TO ",
             $role,
             ";
-GRANT INSERT ON sendoff.kept TO ",
+GRANT INSERT, UPDATE (run_at, ready_at) ON sendoff.outbox_delivery TO ",
+            $role,
+            ";
+GRANT INSERT ON sendoff.kept, sendoff.outbox_fanned_out TO ",
             $role,
             ";
 GRANT UPDATE (held, holds, parked, attempts, retry_at, quarantined_at, quarantine_reason, last_error)
@@ -206,13 +210,27 @@ pub(in crate::postgres) const RELAY: &str = concat!(
     )
 );
 
-/// Runs scripts. Publishes like a relay and commits steps, which send, admit to the inbox, write
+/// Changes and deletes deliveries, but not their content.
+macro_rules! delivering {
+    ($role:literal) => {
+        concat!(
+            "GRANT DELETE, UPDATE (line, run_at, ready_at, claim, attempts, disconnects, suspicion, quarantined_at,
+    queue, state, worker, quarantine_reason, failures, stack) ON sendoff.outbox_delivery TO ",
+            $role,
+            ";\n"
+        )
+    };
+}
+
+/// Runs workers and scripts. Publishes like a relay and commits steps, which send, admit to the inbox, write
 /// tenants' items and use barriers like a coordinator.
 pub(in crate::postgres) const HOST: &str = concat!(
     publishing!("sendoff_host"),
+    delivering!("sendoff_host"),
     "\
 GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox TO sendoff_host;
 GRANT INSERT ON sendoff.inbox TO sendoff_host;
+GRANT INSERT, UPDATE ON sendoff.outbox_worker TO sendoff_host;
 GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.item TO sendoff_host;
 ",
     functions!("sendoff_host", except "'emit', 'emit_bytes', 'resend'")
@@ -222,6 +240,7 @@ GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.item TO sendoff_host;
 /// expired leases.
 pub(in crate::postgres) const OPERATOR: &str = concat!(
     tables_but_items!("sendoff_operator"),
+    delivering!("sendoff_operator"),
     "\
 GRANT USAGE ON SCHEMA sendoff TO sendoff_operator;
 GRANT SELECT ON sendoff.item TO sendoff_operator;

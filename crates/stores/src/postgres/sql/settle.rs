@@ -219,6 +219,7 @@ pub(in crate::postgres) const HOLD: &str = concat!(
 /// Holds the ready rows that follow a failed row of their key. Takes the parameters of [`HOLD`],
 /// and in $5 how many ready rows to search per lane, since they are not indexed by key. Later
 /// fetches detect any blocked rows beyond that, so a key that has held rows is not searched again.
+/// With subscribers it holds none, since a row is fanned out only when it is fetched.
 pub(in crate::postgres) const HOLD_FOLLOWERS: &str = concat!(
     "WITH failed AS MATERIALIZED ( \
         SELECT b.lane, b.key, b.seq FROM ",
@@ -228,7 +229,9 @@ pub(in crate::postgres) const HOLD_FOLLOWERS: &str = concat!(
     blocks!("b"),
     " AND (",
     has_held!("b"),
-    ") IS NOT TRUE), follower AS MATERIALIZED ( \
+    ") IS NOT TRUE AND ",
+    any_subscriber!(),
+    " IS NULL), follower AS MATERIALIZED ( \
         SELECT o.seq \
           FROM (SELECT lane, min(seq) AS first FROM failed GROUP BY lane) AS l \
          CROSS JOIN LATERAL ( \

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::stream::{self, BoxStream, StreamExt};
+use sendoff_core::store::delivery::DeliveryStore;
 use sendoff_core::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant,
     LeaseRequest, OpenSender, OutboxStore, ProgressCheck, PublishFailure, PublishResult, ReadRow,
@@ -223,6 +224,10 @@ impl OutboxStore for WalStore {
     async fn is_idle(&self, lanes: &[LaneCursor], within: Duration) -> Result<bool> {
         let lanes: Vec<_> = lanes.iter().filter(|lane| lane.lane != LANE).copied().collect();
         Ok(self.outbox().is_idle(&lanes, within).await? && self.shared.queue().is_empty())
+    }
+
+    fn subscribed(&self) -> Option<Arc<dyn DeliveryStore>> {
+        self.outbox().subscribed()
     }
 
     fn reads_held(&self) -> bool {

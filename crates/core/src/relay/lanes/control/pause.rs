@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::error::Result;
-use crate::message::{Message, TopicPattern, split_subscriber};
+use crate::message::{Message, TopicPattern};
 use crate::relay::Parts;
 use crate::relay::bounds::bound;
 use crate::relay::lanes::config::STORE_BACKOFF;
@@ -80,17 +80,12 @@ impl Matcher {
         if self.pauses.is_empty() || message.is_reserved() {
             return None;
         }
-        let by_key = message.key().and_then(|key| names(key).find_map(|key| self.keys.get(key)));
+        let by_key = message.key().and_then(|key| self.keys.get(key));
         let by_topic = |topic| self.topics.iter().find(|(of, _)| of.matches(topic));
         by_key
-            .or_else(|| names(message.topic()).find_map(by_topic).map(|(_, mark)| mark))
+            .or_else(|| by_topic(message.topic()).map(|(_, mark)| mark))
             .or_else(|| self.targets.get(&target?))
     }
-}
-
-/// A pause of a topic or key also applies to subscribers' copies.
-fn names(name: &str) -> impl Iterator<Item = &str> {
-    std::iter::once(name).chain(split_subscriber(name).map(|(_, original)| original))
 }
 
 /// Rows that were handed over stay parked for as long as their request lasts.
@@ -189,7 +184,9 @@ impl Pauses {
     /// Parks those of the rows that are paused, unless they are in flight or their outcome is unknown.
     pub(crate) fn park(&self, seqs: &[i64], window: &mut Window) {
         for &seq in seqs {
-            let entry = window.get(seq).filter(|entry| entry.is_parkable());
+            let has_target = |sink| sink < self.parts.targets();
+            let entry =
+                window.get(seq).filter(|entry| entry.is_parkable() && has_target(entry.sink));
             let mark =
                 entry.and_then(|entry| self.mark_of(entry.message.as_ref()?, Some(entry.sink)));
             mark.into_iter().for_each(|mark| window.park(seq, mark));

@@ -86,6 +86,9 @@ impl Call {
         self.check.before_fetch(store).await?;
         let response = store.look(&self.request).await?;
         self.check.after_fetch(store).await?;
+        if !self.request.background {
+            self.parts.subscribers.refresh(store, &self.parts.routes, &response).await?;
+        }
         Ok(Some(response))
     }
 }

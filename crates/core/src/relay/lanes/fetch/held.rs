@@ -28,7 +28,7 @@ pub(super) struct Refilled {
 }
 
 pub(super) fn begin(
-    parts: &Parts,
+    parts: &Arc<Parts>,
     Tables { lanes, window, sinks }: &mut Tables,
     size: &FetchSize,
     now: Instant,
@@ -44,9 +44,17 @@ pub(super) fn begin(
     }
     parts.progress.looks(1);
     let keys = refills.iter().map(|refill| refill.cursor.clone()).collect();
-    let (store, request) = (Arc::clone(&parts.store), HeldRequest::new(keys, bytes_max));
+    let (parts, request) = (Arc::clone(parts), HeldRequest::new(keys, bytes_max));
     Some(async move {
-        let result = store.fetch_held(&request).await;
+        let read = async {
+            let response = parts.store.fetch_held(&request).await?;
+            parts
+                .subscribers
+                .refresh(&*parts.store, &parts.routes, &response)
+                .await
+                .map(|()| response)
+        };
+        let result = read.await;
         Refilled { refills, bytes_max, took: now.elapsed(), result }
     })
 }

@@ -10,13 +10,16 @@ use crate::relay::lanes::control::pause::Pauses;
 use crate::relay::lanes::order::{Offer, Offered, Source, Window};
 use crate::relay::lanes::retry::{self, Penalty};
 use crate::relay::lanes::sink::Sink;
+use crate::relay::subscribers::NO_SUBSCRIBER;
 use crate::relay::{Parts, guard};
+use crate::store::delivery::{MessageNames, Original, Subscribers};
 use crate::store::{Content, Outcome, QuarantineReason, Row};
 
 pub(super) struct Router<'a> {
     parts: &'a Parts,
     sinks: &'a [Sink],
     pauses: &'a Pauses,
+    subscribers: Option<Arc<Subscribers>>,
     now: Instant,
 }
 
@@ -35,7 +38,7 @@ impl<'a> Router<'a> {
         pauses: &'a Pauses,
         now: Instant,
     ) -> Self {
-        Self { parts, sinks, pauses, now }
+        Self { parts, sinks, pauses, subscribers: parts.subscribers.get(), now }
     }
 
     pub(super) fn offer(
@@ -46,7 +49,21 @@ impl<'a> Router<'a> {
         window: &mut Window,
     ) -> Offered {
         let Row { seq, lane, key, attempts, blocker, waiting, age, content } = row;
+        let mut is_delivered = false;
+        if let Some(subscribers) = &self.subscribers {
+            let names = match &content {
+                Content::Message(message) => Some(MessageNames::from(&**message)),
+                _ => None,
+            };
+            is_delivered = names.as_ref().is_some_and(|names| {
+                names.copy_for().is_some() || subscribers.take_alone(&names.topic)
+            });
+            window.offered.push(Original::new(seq, names));
+        }
         let (sink, message, obstacle) = match content {
+            Content::Message(message) if is_delivered => {
+                (self.parts.targets(), Some(message), None)
+            }
             Content::Message(message) => match self.sink_of(&message, seq, waiting, window) {
                 Ok(sink) => (sink, Some(message), None),
                 Err(obstacle) => (0, None, Some(obstacle)),
@@ -91,11 +108,15 @@ impl<'a> Router<'a> {
         }
         let parked = |mark| Err(Obstacle::Waits(Outcome::Parked { mark }));
         let unfit = |penalty, error| Err(Obstacle::Unfit(Arc::clone(message), penalty, error));
-        let target = self.parts.routes.place_of(message.topic());
+        let has_targets = self.subscribers.as_ref().is_none_or(|all| all.has_targets());
+        let target = self.parts.routes.place_of(message.topic()).filter(|_| has_targets);
         if let Some(mark) = self.pauses.mark_of(message, target) {
             return parked(mark);
         }
         let Some(sink) = target.map(|target| &self.sinks[target]) else {
+            if self.subscribers.is_some() {
+                return unfit(Penalty::Unwanted, PublishError::permanent(NO_SUBSCRIBER));
+            }
             let error = format!("no route matches the topic {}", message.topic());
             return unfit(
                 Penalty::Quarantine(QuarantineReason::NoRoute),

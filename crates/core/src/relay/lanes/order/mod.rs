@@ -25,6 +25,7 @@ use tokio::time::Instant;
 
 use crate::lane::Lane;
 use crate::message::Message;
+use crate::store::delivery::Original;
 
 pub(crate) use decide::{Decided, Decision};
 pub(crate) use entry::{Answered, Entry, Offer, Offered, Source};
@@ -45,6 +46,8 @@ pub(crate) struct Window {
     queues: Vec<Queue>,
     /// For the settle stage to take.
     decided: Vec<Decided>,
+    /// For the fan-out to take: every row that was read, in order, even if it was refused.
+    pub(crate) offered: Vec<Original>,
     /// For the fetch stage to take.
     rewinds: BTreeMap<Lane, Rewind>,
     settled: Vec<i64>,

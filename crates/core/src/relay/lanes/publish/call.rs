@@ -95,6 +95,8 @@ impl Call {
         let target = parts.routes.list().get(self.sink).map(|target| &target.publisher);
         let publish = guard::publish(async {
             match target.or(parts.tasks.as_ref()) {
+                // Only subscribers take it.
+                _ if target.is_none() && !message.is_reserved() => Ok(()),
                 Some(publisher) => publisher.publish(&message).await,
                 None => parts.store.attend(&message).await,
             }

@@ -6,7 +6,7 @@
 //! - a few probe rows once it has been down for a second. Rows that have failed are parked apart
 //!   from untried ones, so that they cannot take every probe.
 //!
-//! A single target has rows parked only while it rejects them (`rejecting`).
+//! Subscribers count as another target. A single target has rows parked only while it rejects them (`rejecting`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +26,9 @@ pub(super) const PROBE_ROWS: usize = 8;
 const LONG_OUTAGE: Duration = Duration::from_secs(20);
 
 impl Sink {
-    pub(super) fn has_share(&self) -> bool {
-        self.parts.targets() > 1 && self.publisher().is_some()
+    pub(crate) fn has_share(&self) -> bool {
+        let has_subscribers = self.parts.subscribers.exist() && !self.parts.is_strict();
+        (self.parts.targets() > 1 || has_subscribers) && self.publisher().is_some()
     }
 
     /// Leaves room to fetch even when all other targets are full.

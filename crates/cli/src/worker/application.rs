@@ -1,0 +1,152 @@
+//! The parent process: writes deliveries to it, and matches its answers to them.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use sendoff::inbox::ConsumerName;
+use sendoff::worker::{Delivery, Handler, Outcome, Subscriber};
+use sendoff::{Result, Wake};
+use tokio::sync::{oneshot, watch};
+
+use super::hints;
+use super::protocol::{self, Delivered, Incoming, Outgoing, Subscription};
+
+/// How long after its timeout a delivery may go unanswered.
+const GRACE: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Phase {
+    Running,
+    /// No delivery starts, and running ones may finish.
+    Stopping,
+    /// The application asked to stop, and answers no more.
+    Closed,
+    /// The application ended or froze without asking.
+    Crashed,
+}
+
+#[derive(Debug)]
+pub(crate) struct Application {
+    phase: watch::Sender<Phase>,
+    unanswered: Mutex<HashMap<u64, oneshot::Sender<Outcome>>>,
+    last_id: AtomicU64,
+    /// Holds at most the unanswered deliveries.
+    output: mpsc::Sender<Vec<u8>>,
+}
+
+impl Application {
+    /// Takes over standard input and output. Both have threads, because their calls block.
+    pub(crate) fn start(wake: Wake) -> Arc<Self> {
+        let (output, lines) = mpsc::channel::<Vec<u8>>();
+        let phase = watch::Sender::new(Phase::Running);
+        let application =
+            Arc::new(Self { phase, unanswered: Mutex::default(), last_id: 0.into(), output });
+        std::thread::spawn(move || lines.iter().try_for_each(|line| protocol::write(&line)));
+        let reader = Arc::clone(&application);
+        std::thread::spawn(move || reader.read(&hints::spawn(wake)));
+        application
+    }
+
+    pub(crate) fn subscriber(self: &Arc<Self>, of: &Subscription) -> Result<Subscriber> {
+        let pipe = Pipe { application: Arc::clone(self), batch_max: of.batch_max.unwrap_or(1) };
+        let subscriber = Subscriber::with_handler(&of.name, &of.topics, Arc::new(pipe))?;
+        let subscriber = subscriber.timeout(Duration::from_millis(of.timeout_ms));
+        Ok(of.attempts_max.into_iter().fold(subscriber, Subscriber::attempts_max))
+    }
+
+    fn read(&self, hints: &mpsc::SyncSender<()>) {
+        loop {
+            match protocol::read() {
+                Ok(Some(Incoming::Result(answer))) => {
+                    // The worker may have cancelled the delivery.
+                    self.unanswered().remove(&answer.id).map(|reply| reply.send(answer.outcome()));
+                }
+                // One waiting hint is enough.
+                Ok(Some(Incoming::Sent)) => hints.try_send(()).unwrap_or_default(),
+                Ok(Some(Incoming::Stop)) => self.stop(),
+                Ok(Some(Incoming::Start(_) | Incoming::Unknown)) => {}
+                Ok(None) => return self.close(),
+                Err(error) => {
+                    tracing::error!(event = "worker_lost", %error, "the application broke the protocol");
+                    return self.close();
+                }
+            }
+        }
+    }
+
+    /// The reader notices an application that is gone.
+    fn write(&self, line: &Outgoing<'_>) {
+        let _ = self.output.send(line.line());
+    }
+
+    pub(crate) fn ready(&self) {
+        self.write(&Outgoing::Ready);
+    }
+
+    /// Waits for this phase or a later one.
+    pub(crate) async fn reaches(&self, phase: Phase) -> Phase {
+        self.phase.subscribe().wait_for(|now| *now >= phase).await.map_or(phase, |now| *now)
+    }
+
+    pub(crate) fn stop(&self) {
+        self.phase.send_modify(|phase| *phase = Phase::Stopping.max(*phase));
+    }
+
+    /// Stops waiting for answers.
+    pub(crate) fn close(&self) {
+        self.phase.send_modify(|phase| match phase {
+            Phase::Running => *phase = Phase::Crashed,
+            Phase::Stopping => *phase = Phase::Closed,
+            Phase::Closed | Phase::Crashed => {}
+        });
+    }
+
+    fn unanswered(&self) -> MutexGuard<'_, HashMap<u64, oneshot::Sender<Outcome>>> {
+        self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[derive(Debug)]
+struct Pipe {
+    application: Arc<Application>,
+    batch_max: usize,
+}
+
+#[async_trait]
+impl Handler for Pipe {
+    fn batch_max(&self) -> usize {
+        self.batch_max
+    }
+
+    async fn handle(
+        &self,
+        subscriber: &ConsumerName,
+        deliveries: Vec<Delivery>,
+        timeout: Duration,
+    ) -> Outcome {
+        let application = &self.application;
+        if *application.phase.borrow() != Phase::Running {
+            return Outcome::Cancelled;
+        }
+        let (id, (reply, answer)) =
+            (application.last_id.fetch_add(1, Ordering::Relaxed) + 1, oneshot::channel());
+        application.unanswered().insert(id, reply);
+        let messages = deliveries.iter().map(Delivered::of).collect();
+        application.write(&Outgoing::Deliver { id, subscriber: subscriber.as_str(), messages });
+        tokio::select! {
+            biased;
+            Ok(outcome) = answer => outcome,
+            phase = application.reaches(Phase::Closed) => {
+                if phase == Phase::Crashed { Outcome::Crashed } else { Outcome::Cancelled }
+            }
+            () = tokio::time::sleep(timeout + GRACE) => {
+                tracing::error!(event = "worker_lost", "the application no longer answers; giving up its deliveries");
+                application.close();
+                Outcome::Crashed
+            }
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Operators' actions on deliveries.
+
+use super::view::{View, own_seqs};
+use crate::error::Result;
+use crate::store::delivery::{Change, DeliveryFilter, DeliveryRow, DeliveryState, Release, Update};
+use crate::store::{
+    ActionOutcome, ActionRequest, ActionResult, ListedMessage, MessageAction, MessageRef, Place,
+    QUARANTINED_BY_OPERATOR, RepairResult, Which,
+};
+
+/// Small enough that workers hardly notice the wait.
+const PAGE: u32 = 200;
+
+/// The change to make, and the outcome if it is made.
+fn plan(action: MessageAction, row: &DeliveryRow, place: Place) -> (Option<Change>, ActionOutcome) {
+    let change = match (action, place) {
+        (MessageAction::Cancel, _) => return (None, ActionOutcome::NotDelayed),
+        (MessageAction::Quarantine, Place::Quarantined) => return (None, ActionOutcome::Unchanged),
+        (MessageAction::Retry, Place::Held) => return (None, ActionOutcome::Held),
+        (MessageAction::Retry, Place::Paused) => return (None, ActionOutcome::Paused),
+        (MessageAction::Retry, Place::Quarantined) => Release::requeue().into(),
+        (MessageAction::Retry, _) if row.claim.is_some() => {
+            Change::Delay(std::time::Duration::ZERO)
+        }
+        (MessageAction::Retry, _) => Release { hastens: true, ..Release::default() }.into(),
+        _ if row.worker.is_some() => {
+            return (Some(Change::Delay(ActionRequest::HANDOVER_FOR)), ActionOutcome::InFlight);
+        }
+        (MessageAction::Discard, _) => Change::Discard,
+        (MessageAction::Quarantine, _) => Change::from(Release {
+            state: Some(DeliveryState::Quarantined),
+            reason: Some(QUARANTINED_BY_OPERATOR.to_owned()),
+            queue: Some(row.subscriber.clone()),
+            line: Some(None),
+            ..Release::default()
+        }),
+    };
+    (Some(change), ActionOutcome::Done)
+}
+
+async fn apply(
+    view: &View<'_>,
+    action: MessageAction,
+    rows: &[DeliveryRow],
+) -> Result<ActionResult> {
+    let mut result = ActionResult::default();
+    for rows in rows.chunks(PAGE as usize) {
+        let plans =
+            Vec::from_iter(rows.iter().map(|row| (row, plan(action, row, view.place(row)))));
+        let updates = Vec::from_iter(
+            plans.iter().filter_map(|(row, (change, _))| Some(Update::new(row, change.clone()?))),
+        );
+        let mut found = view.store.update(&updates).await?.into_iter();
+        for (row, (change, outcome)) in plans {
+            // A worker has claimed or ended it meanwhile.
+            let is_late = change.is_some() && found.next() != Some(true);
+            let outcome = if is_late { ActionOutcome::InFlight } else { outcome };
+            if outcome == ActionOutcome::Done && action != MessageAction::Retry {
+                result.released += row.behind;
+            }
+            result.outcomes.push(outcome);
+        }
+    }
+    Ok(result)
+}
+
+/// Replaces the outcomes of those messages that are deliveries.
+pub(super) async fn act(
+    view: &View<'_>,
+    action: MessageAction,
+    messages: &[MessageRef],
+    mut result: ActionResult,
+) -> Result<ActionResult> {
+    let (mut rows, mut places) =
+        (view.by_seqs(own_seqs(messages.iter().map(|one| one.seq)), 0).await?, Vec::new());
+    rows.retain(|row| {
+        let own = MessageRef::of(&view.listed(row).status);
+        messages
+            .iter()
+            .position(|one| Some(one) == own.as_ref())
+            .map(|place| places.push(place))
+            .is_some()
+    });
+    let own = apply(view, action, &rows).await?;
+    places
+        .into_iter()
+        .zip(own.outcomes)
+        .for_each(|(place, outcome)| result.outcomes[place] = outcome);
+    result.released += own.released;
+    Ok(result)
+}
+
+/// Requeues or discards quarantined deliveries, and adds them to the result.
+pub(super) async fn repair(
+    view: &View<'_>,
+    action: MessageAction,
+    which: &Which,
+    mut result: RepairResult,
+) -> Result<RepairResult> {
+    let state = DeliveryState::Quarantined;
+    let mut change = async |mut rows: Vec<DeliveryRow>| {
+        rows.retain(|row| match which {
+            Which::Reason(reason) => row.reason.as_deref() == Some(reason.as_str()),
+            Which::Id { .. } | Which::All => row.state == state,
+        });
+        let done = apply(view, action, &rows).await?;
+        result.messages += done.count(ActionOutcome::Done);
+        result.released += done.released;
+        Ok(result)
+    };
+    if let Which::Id { id, source } = which {
+        return change(view.find(id, source.as_deref()).await?).await;
+    }
+    let mut page = DeliveryFilter {
+        state: Some(state),
+        behind_max: ListedMessage::HELD_MAX,
+        ..DeliveryFilter::first(PAGE)
+    };
+    loop {
+        let rows = view.store.list(&page).await?;
+        let next = rows.get(PAGE as usize - 1).map(|last| last.seq);
+        let result = change(rows).await?;
+        let Some(next) = next else { return Ok(result) };
+        page.after = next;
+    }
+}

@@ -1,0 +1,344 @@
+//! The in-memory [`DeliveryStore`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
+
+use async_trait::async_trait;
+
+use super::row::Stored;
+use super::shared::{Shared, later, micros};
+use super::state::{ADDRESS, State};
+use super::tables::{Admission, DeliveryTables};
+use crate::error::Result;
+use crate::inbox::ConsumerName;
+use crate::store::delivery::{
+    Change, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
+    Exchange, MessageNames, NewDelivery, Original, Queues, Release, Subscribers, Update, Want,
+};
+use crate::store::{FailedAttempt, PauseScope};
+use crate::time::Timestamp;
+
+pub(super) struct MemoryDeliveries(pub(super) Arc<Shared>);
+
+impl fmt::Debug for MemoryDeliveries {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(ADDRESS)
+    }
+}
+
+impl MemoryDeliveries {
+    fn lock(&self) -> Result<(MutexGuard<'_, State>, Timestamp)> {
+        let state = self.0.lock();
+        state.need_schema("accessing deliveries")?;
+        Ok((state, micros(self.0.now())))
+    }
+}
+
+#[async_trait]
+impl DeliveryStore for MemoryDeliveries {
+    async fn subscribers(&self) -> Result<Subscribers> {
+        let mut all = Subscribers::default();
+        self.lock()?.0.deliveries.topics.keys().for_each(|(name, topic)| all.add(name, topic));
+        Ok(all)
+    }
+
+    async fn register(&self, subscribers: &Subscribers, keep: Duration) -> Result<()> {
+        let (mut state, now) = self.lock()?;
+        let stored = &mut state.deliveries.topics;
+        for (name, topics) in &subscribers.topics {
+            stored.retain(|(other, _), at| {
+                other != name || now.duration_since(*at).unsigned_abs() < keep
+            });
+            stored.extend(topics.iter().map(|topic| ((name.clone(), topic.to_string()), now)));
+        }
+        Ok(())
+    }
+
+    async fn fan_out(
+        &self,
+        subscribers: &Subscribers,
+        messages: &[Original],
+    ) -> Result<BTreeSet<String>> {
+        let ((mut state, now), mut takers) = (self.lock()?, BTreeSet::new());
+        for Original { seq, names: expected, failures } in messages {
+            let Some(row) = state.rows.get(seq).cloned() else { continue };
+            let is_other = expected.as_ref().is_some_and(|names| names.id != row.plain.id);
+            if is_other || state.deliveries.fanned_out.contains(seq) {
+                continue;
+            }
+            for new in subscribers.deliveries(&names(&row, 0)) {
+                takers.insert(new.subscriber.to_owned());
+                state.deliveries.append(&row, new, failures.as_deref(), now);
+                if new.prefix_bytes > 0 {
+                    state.remove(*seq);
+                }
+            }
+        }
+        Ok(takers)
+    }
+
+    async fn heartbeat(&self, worker: &str, lease: Duration) -> Result<Vec<DeliveryRow>> {
+        let (mut state, now) = self.lock()?;
+        let tables = &mut state.deliveries;
+        // The clock was set back.
+        if tables.workers.extract_if(.., |_, (at, _)| *at > now).count() > 0 {
+            let waiting =
+                tables.rows.values_mut().filter(|row| row.state != DeliveryState::Retrying);
+            waiting.for_each(|row| row.run_at = row.run_at.min(now));
+        }
+        tables.workers.insert(worker.to_owned(), (now, lease));
+        let claimed = tables.rows.values().filter(|row| row.claim.is_some());
+        let claimed = claimed.map(|row| tables.read(row, 0, now));
+        Ok(claimed.filter(|row| row.worker.as_ref().is_none_or(|owner| owner == worker)).collect())
+    }
+
+    async fn queues(&self) -> Result<Queues> {
+        let ((state, now), mut first) = (self.lock()?, BTreeMap::new());
+        for row in state.deliveries.ready() {
+            let at = first.entry(row.queue.clone()).or_insert(row.run_at);
+            *at = row.run_at.min(*at);
+        }
+        let ready = first.into_iter().map(|(queue, at)| (queue, at, between(now, at))).collect();
+        Ok(Queues { ready, pauses: state.pause_scopes() })
+    }
+
+    async fn exchange(&self, exchange: &Exchange) -> Result<Claims> {
+        let ((mut state, now), mut seqs) = (self.lock()?, BTreeSet::new());
+        state.update_deliveries(&exchange.updates, now);
+        let tables = &mut state.deliveries;
+        for want in &exchange.wants {
+            let mut bytes = 0;
+            for seq in tables.wanted(want, now) {
+                let Some(row) = tables.rows.get_mut(&seq) else { continue };
+                (row.claim, row.worker) = (Some(exchange.claim), Some(exchange.worker.clone()));
+                tables.ready.remove(&seq);
+                seqs.insert(seq);
+                bytes += row.body.len() + row.headers.len();
+                if bytes >= exchange.bytes_max {
+                    break;
+                }
+            }
+        }
+        let (tables, mut rows) = (&state.deliveries, Vec::new());
+        for row in seqs.iter().map(|seq| &tables.rows[seq]) {
+            let key = (
+                ConsumerName::new(&row.subscriber)?,
+                row.names.source.clone(),
+                row.names.id.clone(),
+            );
+            let is_applied =
+                matches!(state.inbox.admitted.get(&key), Some(Admission::Committed(_)));
+            let behind = tables.behind(row).take(1).count() as u64;
+            rows.push(DeliveryRow { is_applied, behind, ..tables.read(row, usize::MAX, now) });
+        }
+        Ok(Claims { rows, pauses: state.pause_scopes() })
+    }
+
+    async fn update(&self, updates: &[Update]) -> Result<Vec<bool>> {
+        let (mut state, now) = self.lock()?;
+        Ok(state.update_deliveries(updates, now))
+    }
+
+    async fn list(&self, filter: &DeliveryFilter) -> Result<Vec<DeliveryRow>> {
+        let (state, now) = self.lock()?;
+        let tables = &state.deliveries;
+        let matches = tables.rows.values().filter(|row| {
+            row.seq > filter.after
+                && (filter.seqs.is_empty() || filter.seqs.contains(&row.seq))
+                && filter.id.as_ref().is_none_or(|id| *id == row.names.id)
+                && filter.state.is_none_or(|state| state == row.state)
+        });
+        let listed = |row: &DeliveryRow| {
+            let first = tables.line(row.line, 0).next().filter(|first| first.seq != row.seq);
+            DeliveryRow {
+                ahead: first.map(|first| (first.seq, first.names.id.clone(), first.state)),
+                behind: tables.held_by(row, filter.behind_max),
+                ..tables.read(row, filter.content_bytes as usize, now)
+            }
+        };
+        Ok(matches.take(filter.rows_max as usize).map(listed).collect())
+    }
+
+    async fn count(&self, count_max: u32) -> Result<Vec<DeliveryCount>> {
+        let ((state, now), mut groups) = (self.lock()?, BTreeMap::new());
+        let tables = &state.deliveries;
+        for row in tables.rows.values() {
+            let group = groups.entry((row.state, &row.queue, &row.reason)).or_insert_with(|| {
+                let (state, queue, reason) = (row.state, row.queue.clone(), row.reason.clone());
+                DeliveryCount { state, queue, reason, first_seq: row.seq, ..Default::default() }
+            });
+            let is_ready = tables.ready.contains(&row.seq);
+            group.deliveries += 1;
+            group.ready += u64::from(is_ready);
+            group.behind += tables.held_by(row, count_max);
+            if is_ready || row.state == DeliveryState::Retrying {
+                group.oldest = group.oldest.max(Some(between(row.sent_at, now)));
+            }
+        }
+        Ok(groups.into_values().collect())
+    }
+}
+
+fn between(start: Timestamp, end: Timestamp) -> Duration {
+    end.duration_since(start).try_into().unwrap_or_default()
+}
+
+fn names(Stored { plain, .. }: &Stored, prefix_bytes: usize) -> MessageNames {
+    let own = |name: &String| name[prefix_bytes..].to_owned();
+    let (source, topic, key) = (own(&plain.source), own(&plain.topic), plain.key.as_ref().map(own));
+    MessageNames { id: plain.id.clone(), source, topic, key }
+}
+
+impl State {
+    fn pause_scopes(&self) -> Vec<PauseScope> {
+        self.pauses.iter().map(|pause| pause.scope.clone()).collect()
+    }
+
+    fn update_deliveries(&mut self, updates: &[Update], now: Timestamp) -> Vec<bool> {
+        let mut found = Vec::new();
+        for update in updates {
+            let is_found = self.deliveries.apply(update, now);
+            self.published += u64::from(is_found && update.change == Change::Complete);
+            found.push(is_found);
+        }
+        updates.iter().for_each(|update| self.deliveries.promote(update.seq, update.line, now));
+        found
+    }
+}
+
+impl DeliveryTables {
+    fn ready(&self) -> impl Iterator<Item = &DeliveryRow> {
+        self.ready.iter().map(|seq| &self.rows[seq])
+    }
+
+    fn line(&self, line: Option<i64>, after: i64) -> impl Iterator<Item = &DeliveryRow> {
+        let rest = move |line| self.lines.range((line, after + 1)..=(line, i64::MAX));
+        line.into_iter().flat_map(rest).map(|(_, seq)| &self.rows[seq])
+    }
+
+    fn behind(&self, row: &DeliveryRow) -> impl Iterator<Item = &DeliveryRow> {
+        self.line(row.line, row.seq)
+    }
+
+    fn held_by(&self, row: &DeliveryRow, count_max: u32) -> u64 {
+        let is_waiting = |row: &&DeliveryRow| row.state == DeliveryState::Waiting;
+        let first = self
+            .line(row.line, 0)
+            .next()
+            .filter(|first| first.seq == row.seq && !is_waiting(first));
+        first
+            .into_iter()
+            .flat_map(|first| self.behind(first))
+            .filter(is_waiting)
+            .take(count_max as usize)
+            .count() as u64
+    }
+
+    fn read(&self, row: &DeliveryRow, content_bytes: usize, now: Timestamp) -> DeliveryRow {
+        let mut row = row.clone();
+        let is_live =
+            |(at, lease): &(Timestamp, Duration)| now.duration_since(*at).unsigned_abs() < *lease;
+        row.worker.take_if(|worker| !self.workers.get(worker).is_some_and(is_live));
+        row.headers.truncate(content_bytes);
+        row.body.truncate(content_bytes);
+        row
+    }
+
+    fn append(
+        &mut self,
+        message: &Stored,
+        new: NewDelivery<'_>,
+        failures: Option<&Release>,
+        now: Timestamp,
+    ) {
+        self.seq_last += 1;
+        let (seq, line) = (self.seq_last, new.line);
+        let row = DeliveryRow {
+            seq,
+            line,
+            subscriber: new.subscriber.to_owned(),
+            queue: new.subscriber.to_owned(),
+            sent_at: message.due_since(),
+            names: names(message, new.prefix_bytes),
+            body_bytes: message.plain.body.len() as u64,
+            headers: message.plain.headers.clone().into_bytes(),
+            body: message.plain.body.clone(),
+            ..DeliveryRow::default()
+        };
+        self.fanned_out.insert(message.seq);
+        self.rows.insert(seq, row);
+        self.lines.extend(line.map(|line| (line, seq)));
+        if let Some(failures) = failures {
+            self.apply(&Update { seq, claim: None, line, change: failures.clone().into() }, now);
+        }
+        self.promote(seq, line, now);
+    }
+
+    /// Makes the first delivery of the line ready, and this one if it has no line.
+    fn promote(&mut self, seq: i64, line: Option<i64>, now: Timestamp) {
+        let alone = self.rows.get(&seq).filter(|row| row.line.is_none());
+        let free = alone.into_iter().chain(self.line(line, 0).next()).filter(|row| is_free(row));
+        for seq in Vec::from_iter(free.map(|row| row.seq)) {
+            if self.ready.insert(seq) {
+                self.rows.entry(seq).and_modify(|row| row.run_at = row.run_at.max(now));
+            }
+        }
+    }
+
+    fn wanted(&self, want: &Want, now: Timestamp) -> Vec<i64> {
+        match want {
+            Want::Ready { queue, from, rows_max } => {
+                let due = self
+                    .ready()
+                    .filter(|row| row.queue == *queue && (*from..=now).contains(&row.run_at));
+                let due: BTreeSet<_> = due.map(|row| (row.run_at, row.seq)).collect();
+                due.into_iter().take(*rows_max).map(|(_, seq)| seq).collect()
+            }
+            Want::Behind { line, seq, claim, rows_max } => {
+                let is_claimed = self.rows.get(seq).is_some_and(|row| row.claim == Some(*claim));
+                let next = self.line(is_claimed.then_some(*line), *seq).take(*rows_max);
+                next.take_while(|row| is_free(row) && row.run_at <= now)
+                    .map(|row| row.seq)
+                    .collect()
+            }
+        }
+    }
+
+    fn apply(&mut self, Update { seq, claim, change, .. }: &Update, now: Timestamp) -> bool {
+        let Some(row) = self.rows.get_mut(seq).filter(|row| row.claim == *claim) else {
+            return false;
+        };
+        row.line.map(|line| self.lines.remove(&(line, *seq)));
+        match change {
+            Change::Suspect(suspicion) => row.suspicion = *suspicion,
+            Change::Delay(delay) => row.run_at = later(now, *delay),
+            Change::Complete | Change::Discard => drop(self.rows.remove(seq)),
+            Change::Release(change) => release(row, change, now),
+        }
+        self.ready.remove(seq);
+        self.lines.extend(self.rows.get(seq).and_then(|row| Some((row.line?, *seq))));
+        true
+    }
+}
+
+fn is_free(row: &DeliveryRow) -> bool {
+    row.claim.is_none() && row.state != DeliveryState::Quarantined
+}
+
+fn release(row: &mut DeliveryRow, change: &Release, now: Timestamp) {
+    (row.claim, row.worker) = (None, None);
+    row.run_at = later(now, change.wait).max(if change.hastens { now } else { row.run_at });
+    if let Some(state) = change.state {
+        (row.state, row.reason) = (state, change.reason.clone());
+        row.quarantined_at = (state == DeliveryState::Quarantined).then_some(now);
+    }
+    change.queue.as_ref().inspect(|queue| row.queue.clone_from(queue));
+    row.line = change.line.unwrap_or(row.line);
+    row.attempts = change.attempts.unwrap_or(row.attempts);
+    row.disconnects = change.disconnects.unwrap_or(row.disconnects);
+    row.suspicion = change.suspicion.unwrap_or(row.suspicion);
+    change.failures.as_ref().inspect(|json| row.failures = FailedAttempt::parse_list(json));
+    row.stack = change.stack.clone().or(row.stack.take()).filter(|stack| !stack.is_empty());
+}

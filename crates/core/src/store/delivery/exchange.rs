@@ -1,0 +1,158 @@
+//! Claims of deliveries, and changes to them.
+
+use std::time::Duration;
+
+use super::row::{DeliveryRow, DeliveryState};
+use crate::store::pause::PauseScope;
+use crate::time::Timestamp;
+
+/// A request to [`super::DeliveryStore::exchange`]. Start from the default.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Exchange {
+    /// The worker.
+    pub worker: String,
+    /// The token of the new claims, which no other exchange has.
+    pub claim: i64,
+    /// The results.
+    pub updates: Vec<Update>,
+    /// What to claim.
+    pub wants: Vec<Want>,
+    /// Each want ends with the delivery that brings its bodies and headers to this size.
+    pub bytes_max: usize,
+}
+
+/// Deliveries to claim.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Want {
+    /// Ready deliveries that are due, by [`DeliveryRow::run_at`] and then by seq.
+    Ready {
+        /// Their queue.
+        queue: String,
+        /// The earliest time. It lets the store skip the remains of deleted rows.
+        from: Timestamp,
+        /// How many.
+        rows_max: usize,
+    },
+    /// The next deliveries of a line, up to one that is claimed, quarantined or not due. The worker
+    /// starts each only if the one before it was applied.
+    Behind {
+        /// The line.
+        line: i64,
+        /// The delivery that they follow.
+        seq: i64,
+        /// The claim that this delivery must still have.
+        claim: i64,
+        /// How many.
+        rows_max: usize,
+    },
+}
+
+/// The result of an exchange. Start from the default.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Claims {
+    /// The claimed deliveries, in seq order.
+    pub rows: Vec<DeliveryRow>,
+    /// The pauses, if anything was claimed.
+    pub pauses: Vec<PauseScope>,
+}
+
+/// The result of [`super::DeliveryStore::queues`]. Start from the default.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Queues {
+    /// Each queue, the time of its first delivery, and how long it is until then.
+    pub ready: Vec<(String, Timestamp, Duration)>,
+    /// The pauses.
+    pub pauses: Vec<PauseScope>,
+}
+
+/// A change to one delivery. Afterwards, the first delivery of its line becomes ready if it can.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Update {
+    /// The delivery.
+    pub seq: i64,
+    /// The claim that it must have. Otherwise it is left alone.
+    pub claim: Option<i64>,
+    /// Its line.
+    pub line: Option<i64>,
+    /// The change.
+    pub change: Change,
+}
+
+impl Update {
+    /// Changes a delivery, unless its claim has changed since it was read.
+    #[must_use]
+    pub fn new(row: &DeliveryRow, change: Change) -> Self {
+        Self { seq: row.seq, claim: row.claim, line: row.line, change }
+    }
+}
+
+/// What to do with a delivery.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Change {
+    /// Delete it, and count it as published.
+    Complete,
+    /// Delete it.
+    Discard,
+    /// End its claim, if it has one.
+    Release(Box<Release>),
+    /// Keep its claim, and set its suspicion.
+    Suspect(u32),
+    /// Keep its claim, and allow no further one for this long.
+    Delay(Duration),
+}
+
+/// What a release changes. The default changes nothing.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Release {
+    /// The new state. Any other than quarantined clears the time and reason of a quarantine.
+    pub state: Option<DeliveryState>,
+    /// Why it is quarantined.
+    pub reason: Option<String>,
+    /// The new queue.
+    pub queue: Option<String>,
+    /// The least time until the next claim.
+    pub wait: Duration,
+    /// Cancels an earlier wait or delay.
+    pub hastens: bool,
+    /// The new line. Only a quarantined delivery moves to another one.
+    pub line: Option<Option<i64>>,
+    /// The new count.
+    pub attempts: Option<u32>,
+    /// The new count.
+    pub disconnects: Option<u32>,
+    /// The new suspicion.
+    pub suspicion: Option<u32>,
+    /// The new failures, in their [stored form](crate::store::FailedAttempt::parse_list).
+    pub failures: Option<String>,
+    /// The new stack trace, which is empty for none.
+    pub stack: Option<String>,
+}
+
+impl Release {
+    /// Gives a quarantined delivery a fresh start.
+    #[must_use]
+    pub fn requeue() -> Self {
+        let [attempts, disconnects, suspicion] = [Some(0); 3];
+        Self {
+            state: Some(DeliveryState::Waiting),
+            hastens: true,
+            attempts,
+            disconnects,
+            suspicion,
+            ..Self::default()
+        }
+    }
+}
+
+impl From<Release> for Change {
+    fn from(release: Release) -> Self {
+        Self::Release(Box::new(release))
+    }
+}

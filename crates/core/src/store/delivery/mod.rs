@@ -1,0 +1,99 @@
+//! Subscribers, and their deliveries: one row for each message and subscriber.
+//!
+//! The deliveries of one subscriber and key form a *line*, in seq order. A delivery is *ready* if it
+//! is first in its line or has none, and is neither claimed nor quarantined. Workers claim ready
+//! deliveries from their *queue* once [`DeliveryRow::run_at`] has passed. A queue has its
+//! subscriber's name, and a suffix if a worker has set its deliveries aside.
+
+mod exchange;
+pub(crate) mod prefixed;
+pub(crate) mod queue;
+mod row;
+mod subscribers;
+mod totals;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+use async_trait::async_trait;
+
+pub use exchange::{Change, Claims, Exchange, Queues, Release, Update, Want};
+pub use row::{DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, MessageNames};
+pub use subscribers::{NewDelivery, Original, Subscribers};
+pub(crate) use totals::Totals;
+
+use crate::error::Result;
+
+/// The operations that relays, workers and operators need on deliveries.
+///
+/// Writes are atomic, and run one at a time across all processes. So an append to a line cannot miss
+/// the end of its last delivery. A write must not wait for its caller once it has begun, or a frozen
+/// process would stop the others. All times use the database's clock.
+#[async_trait]
+pub trait DeliveryStore: fmt::Debug + Send + Sync + 'static {
+    /// Reads the subscribers.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn subscribers(&self) -> Result<Subscribers>;
+
+    /// Records these subscribers' topics, and forgets those of their other topics that were last
+    /// recorded `keep` ago or earlier. A subscriber without topics no longer exists. No delivery changes.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn register(&self, subscribers: &Subscribers, keep: Duration) -> Result<()>;
+
+    /// Appends each message's [deliveries](Subscribers::deliveries), in the order given, and returns
+    /// their subscribers. A failed call may have done so for the first messages.
+    ///
+    /// It skips a message that has left the outbox, or for which deliveries were made before. The
+    /// message stays for its relay to settle, unless it is a [copy](NewDelivery::prefix_bytes).
+    ///
+    /// # Errors
+    /// Database errors. Retrying is safe.
+    async fn fan_out(
+        &self,
+        subscribers: &Subscribers,
+        messages: &[Original],
+    ) -> Result<BTreeSet<String>>;
+
+    /// Keeps a worker's claims for `lease` from now. Returns the deliveries that it or a dead worker
+    /// has claimed, without their content.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn heartbeat(&self, worker: &str, lease: Duration) -> Result<Vec<DeliveryRow>>;
+
+    /// Lists the queues that have ready deliveries, at a cost that does not depend on their length.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn queues(&self) -> Result<Queues>;
+
+    /// Applies a worker's results and then makes its next claims. A crash of the database may undo the
+    /// latest exchanges, but none that precedes a handler's commit.
+    ///
+    /// # Errors
+    /// Database errors. Repeating the results is safe, and [`Self::heartbeat`] shows any claims.
+    async fn exchange(&self, exchange: &Exchange) -> Result<Claims>;
+
+    /// Applies updates durably, and returns whether each found its delivery with the expected claim.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn update(&self, updates: &[Update]) -> Result<Vec<bool>>;
+
+    /// Lists deliveries in seq order.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn list(&self, filter: &DeliveryFilter) -> Result<Vec<DeliveryRow>>;
+
+    /// Counts deliveries by state, queue and reason. Each state's counts may stop at `count_max`.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn count(&self, count_max: u32) -> Result<Vec<DeliveryCount>>;
+}

@@ -1,0 +1,221 @@
+//! A stored delivery, and how deliveries are listed and counted.
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::prefixed;
+
+use crate::error::Result;
+use crate::message::{Headers, Message, StoredMessage, split_subscriber};
+use crate::store::attempt::FailedAttempt;
+use crate::time::Timestamp;
+
+/// What last happened to a delivery. A claim does not change it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum DeliveryState {
+    /// Nothing.
+    #[default]
+    Waiting,
+    /// It failed.
+    Retrying,
+    /// It was set aside, for a pause or for another version of its subscriber.
+    Parked,
+    /// It stays until an operator retries or discards it.
+    Quarantined,
+}
+
+impl DeliveryState {
+    /// Every state.
+    pub const ALL: &[Self] = &[Self::Waiting, Self::Retrying, Self::Parked, Self::Quarantined];
+
+    /// The stored form.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Waiting => "waiting",
+            Self::Retrying => "retrying",
+            Self::Parked => "parked",
+            Self::Quarantined => "quarantined",
+        }
+    }
+
+    /// Parses the stored form. A later version's state reads as waiting.
+    #[must_use]
+    pub fn parse(text: &str) -> Self {
+        Self::ALL.iter().copied().find(|state| state.as_str() == text).unwrap_or_default()
+    }
+}
+
+/// A message's names, which may be invalid. Start from the default.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MessageNames {
+    /// The id.
+    pub id: String,
+    /// The source.
+    pub source: String,
+    /// The topic.
+    pub topic: String,
+    /// The key.
+    pub key: Option<String>,
+}
+
+impl From<&Message> for MessageNames {
+    fn from(message: &Message) -> Self {
+        let [id, source, topic] = [message.id(), message.source(), message.topic()].map(Into::into);
+        Self { id, source, topic, key: message.key().map(Into::into) }
+    }
+}
+
+impl MessageNames {
+    /// For a copy, its subscriber and the length of its prefix.
+    pub(crate) fn copy_for(&self) -> Option<(&str, usize)> {
+        let (subscriber, topic) = split_subscriber(&self.topic)?;
+        let prefix = self.topic.strip_suffix(topic)?;
+        // The name is stored in ASCII, with a limit.
+        let is_copy = subscriber.is_ascii()
+            && subscriber.len() <= 64
+            && self.key.iter().chain([&self.source]).all(|name| name.starts_with(prefix));
+        is_copy.then_some((subscriber, prefix.len()))
+    }
+}
+
+/// A stored delivery. Start from the default.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct DeliveryRow {
+    /// Its position among deliveries.
+    pub seq: i64,
+    /// Its subscriber.
+    pub subscriber: String,
+    /// Its queue.
+    pub queue: String,
+    /// Its line. It has none without a key, or once later deliveries may overtake it.
+    pub line: Option<i64>,
+    /// Its state.
+    pub state: DeliveryState,
+    /// It is not claimed before this time, which is raised to the present when it becomes ready.
+    pub run_at: Timestamp,
+    /// The token of the exchange that claimed it.
+    pub claim: Option<i64>,
+    /// The worker that claimed it, unless that worker is dead.
+    pub worker: Option<String>,
+    /// Failed attempts.
+    pub attempts: u32,
+    /// How often its handler lost the connection while the database was up.
+    pub disconnects: u32,
+    /// How strongly it is suspected of killing its process.
+    pub suspicion: u32,
+    /// Its latest failures, newest first.
+    pub failures: Vec<FailedAttempt>,
+    /// The stack trace of the latest failure.
+    pub stack: Option<String>,
+    /// When it was quarantined.
+    pub quarantined_at: Option<Timestamp>,
+    /// Why it was quarantined.
+    pub reason: Option<String>,
+    /// When the message was sent or, if that is later, due.
+    pub sent_at: Timestamp,
+    /// The message's own names.
+    pub names: MessageNames,
+    /// The size of the whole body.
+    pub body_bytes: u64,
+    /// The headers, as stored.
+    pub headers: Vec<u8>,
+    /// The body.
+    pub body: Bytes,
+    /// How many waiting deliveries are behind it. In an exchange, 1 if any delivery is.
+    pub behind: u64,
+    /// In a list, the seq, id and state of the first delivery in its line, if that is another one.
+    pub ahead: Option<(i64, String, DeliveryState)>,
+    /// In an exchange, whether the subscriber's inbox has the message.
+    pub is_applied: bool,
+}
+
+impl DeliveryRow {
+    /// Decodes the message.
+    ///
+    /// # Errors
+    /// If another program stored an invalid message.
+    pub fn message(&self) -> Result<Message> {
+        let MessageNames { id, source, topic, key } = &self.names;
+        let (key, headers, body) =
+            (key.as_deref(), Headers::from_json(&self.headers)?, self.body.clone());
+        let message = Message::restore(StoredMessage {
+            id,
+            source,
+            topic,
+            key,
+            headers,
+            body,
+            due_at: None,
+        })?;
+        Ok(prefixed::original(&self.subscriber, &message).unwrap_or(message))
+    }
+}
+
+impl fmt::Debug for DeliveryRow {
+    /// Omits the content, which must not be logged.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DeliveryRow")
+            .field("seq", &self.seq)
+            .field("queue", &self.queue)
+            .field("id", &self.names.id)
+            .field("state", &self.state)
+            .field("worker", &self.worker)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Selects deliveries for [`super::DeliveryStore::list`].
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct DeliveryFilter {
+    /// Only these, unless the list is empty.
+    pub seqs: Vec<i64>,
+    /// Only those of messages with this id.
+    pub id: Option<String>,
+    /// Only those in this state.
+    pub state: Option<DeliveryState>,
+    /// Start after this seq.
+    pub after: i64,
+    /// The page size.
+    pub rows_max: u32,
+    /// How much of the headers and of the body to read.
+    pub content_bytes: u32,
+    /// How far to count [`DeliveryRow::behind`], for those that are first in line and not just waiting.
+    pub behind_max: u32,
+}
+
+impl DeliveryFilter {
+    /// The first deliveries, without their content.
+    #[must_use]
+    pub fn first(rows_max: u32) -> Self {
+        Self { rows_max, ..Self::default() }
+    }
+}
+
+/// The deliveries with one state, queue and reason. Start from the default.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DeliveryCount {
+    /// Their state.
+    pub state: DeliveryState,
+    /// Their queue.
+    pub queue: String,
+    /// Why they are quarantined.
+    pub reason: Option<String>,
+    /// How many there are.
+    pub deliveries: u64,
+    /// How many of them are ready.
+    pub ready: u64,
+    /// How many waiting deliveries are behind them, unless they are just waiting themselves.
+    pub behind: u64,
+    /// The age of the oldest one that is ready or retrying.
+    pub oldest: Option<Duration>,
+    /// The lowest seq.
+    pub first_seq: i64,
+}

@@ -1,0 +1,124 @@
+//! Who takes which topics.
+
+use std::collections::BTreeMap;
+
+use super::exchange::Release;
+use super::prefixed;
+use super::row::MessageNames;
+use crate::message::{RESERVED_PREFIX, TopicPattern};
+
+/// The topics of each subscriber.
+///
+/// Relays are listed too, so that their messages wait for them while only workers are running. Their
+/// names have a dot, and their topics are those that they publish even if a subscriber takes them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Subscribers {
+    /// By name.
+    pub topics: BTreeMap<String, Vec<TopicPattern>>,
+    /// A worker of 0.1.3 has run since its copies were last converted. Relays then publish nothing.
+    pub has_copies: bool,
+}
+
+impl Subscribers {
+    /// The name under which relays are listed.
+    pub const RELAYS: &str = "sendoff.relay";
+    /// The name under which the targets of workers are listed.
+    pub const WORKERS: &str = "sendoff.worker";
+
+    /// One subscriber.
+    #[must_use]
+    pub fn one(name: &str, topics: Vec<TopicPattern>) -> Self {
+        Self { topics: BTreeMap::from([(name.to_owned(), topics)]), has_copies: false }
+    }
+
+    /// Adds a stored topic, unless this version cannot parse it.
+    pub fn add(&mut self, name: &str, topic: &str) {
+        let topics = self.topics.entry(name.to_owned()).or_default();
+        topics.extend(topic.parse().ok().filter(|topic| !topics.contains(topic)));
+    }
+
+    /// The subscribers, without the relays.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &[TopicPattern])> {
+        let all = self.topics.iter().map(|(name, topics)| (name.as_str(), topics.as_slice()));
+        all.filter(|(name, _)| !name.contains('.'))
+    }
+
+    /// Whether there is no subscriber.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.iter().next().is_none()
+    }
+
+    /// Whether this subscriber takes the topic.
+    #[must_use]
+    pub fn takes(&self, name: &str, topic: &str) -> bool {
+        self.topics.get(name).is_some_and(|topics| matches(topics, topic))
+    }
+
+    /// Whether a relay or worker with a target has used the outbox beside the subscribers.
+    #[must_use]
+    pub fn has_targets(&self) -> bool {
+        [Self::RELAYS, Self::WORKERS].iter().any(|name| self.topics.contains_key(*name))
+    }
+
+    /// Whether subscribers take the topic, and no target does.
+    pub(crate) fn take_alone(&self, topic: &str) -> bool {
+        self.iter().any(|(_, topics)| matches(topics, topic))
+            && !self.takes(Self::RELAYS, topic)
+            && !self.takes(Self::WORKERS, topic)
+    }
+
+    /// The deliveries to make for a message.
+    #[must_use]
+    pub fn deliveries<'a>(&'a self, message: &'a MessageNames) -> Vec<NewDelivery<'a>> {
+        let delivery = |subscriber, prefix_bytes: usize| {
+            let key = message.key.as_ref().map(|key| &key[prefix_bytes..]);
+            // The odd line beside it is for the topics that the subscriber has dropped.
+            let line = key.map(|key| prefixed::hash(&prefixed::key(subscriber, key)) & !1);
+            NewDelivery { subscriber, line, prefix_bytes }
+        };
+        if let Some((subscriber, prefix_bytes)) = message.copy_for() {
+            return vec![delivery(subscriber, prefix_bytes)];
+        }
+        let takers = self.iter().filter(|(_, topics)| matches(topics, &message.topic));
+        takers.map(|(name, _)| delivery(name, 0)).collect()
+    }
+}
+
+fn matches(topics: &[TopicPattern], topic: &str) -> bool {
+    !topic.starts_with(RESERVED_PREFIX) && topics.iter().any(|pattern| pattern.matches(topic))
+}
+
+/// A message in the outbox, for [`super::DeliveryStore::fan_out`].
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Original {
+    /// Its seq.
+    pub seq: i64,
+    /// The store reads them if they are missing. It skips a row with another id.
+    pub names: Option<MessageNames>,
+    /// The failures of a copy, which its delivery starts with.
+    pub failures: Option<Box<Release>>,
+}
+
+impl Original {
+    /// A message that has not failed.
+    #[must_use]
+    pub fn new(seq: i64, names: Option<MessageNames>) -> Self {
+        Self { seq, names, failures: None }
+    }
+}
+
+/// A delivery to append.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NewDelivery<'a> {
+    /// Its subscriber, and so its queue.
+    pub subscriber: &'a str,
+    /// Its line, if the message has a key.
+    pub line: Option<i64>,
+    /// If not 0, the message is a copy that 0.1.3 made for the subscriber. Its source, topic and key lose
+    /// this many bytes at their start, and it is deleted from the outbox.
+    pub prefix_bytes: usize,
+}

@@ -1,0 +1,48 @@
+//! Counts deliveries in the terms of the outbox's messages.
+
+use std::time::Duration;
+
+use super::row::DeliveryState;
+use super::{DeliveryStore, queue};
+use crate::error::Result;
+
+/// A delivery is *held* behind one that has failed or is parked. Behind any other it is due.
+#[derive(Debug, Default)]
+pub(crate) struct Totals {
+    /// Includes the running, retrying and postponed ones.
+    pub(crate) due: u64,
+    pub(crate) retrying: u64,
+    pub(crate) postponed: u64,
+    pub(crate) held: u64,
+    pub(crate) paused: u64,
+    pub(crate) quarantined: u64,
+    /// A first attempt that is running has no age, however long it takes.
+    pub(crate) oldest_due: Option<Duration>,
+}
+
+impl Totals {
+    pub(crate) async fn read(store: &dyn DeliveryStore, count_max: u32) -> Result<Self> {
+        let counts = store.count(count_max).await?;
+        let has_parked = counts.iter().any(|count| count.state == DeliveryState::Parked);
+        let pauses = if has_parked { store.queues().await?.pauses } else { Vec::new() };
+        let (mut totals, mut waiting, mut ready) = (Self::default(), 0, 0);
+        for count in counts {
+            let is_paused = queue::is_paused(&count.queue, &pauses);
+            *match count.state {
+                DeliveryState::Waiting => {
+                    ready += count.ready;
+                    &mut waiting
+                }
+                DeliveryState::Retrying => &mut totals.retrying,
+                DeliveryState::Parked if is_paused => &mut totals.paused,
+                DeliveryState::Parked => &mut totals.postponed,
+                DeliveryState::Quarantined => &mut totals.quarantined,
+            } += count.deliveries;
+            totals.held += count.behind;
+            totals.oldest_due = totals.oldest_due.max(count.oldest.filter(|_| !is_paused));
+        }
+        totals.due =
+            waiting.saturating_sub(totals.held).max(ready) + totals.retrying + totals.postponed;
+        Ok(totals)
+    }
+}

@@ -1,0 +1,190 @@
+//! The deliveries that a worker has claimed and not started, in the order of their lines.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::suspects;
+use crate::message::Message;
+use crate::store::delivery::{DeliveryRow, Want};
+
+/// A delivery that has not started by then is released, so that another worker can take it.
+pub(super) const STARTS_WITHIN: Duration = Duration::from_millis(250);
+
+/// A batch ends with the message that brings it to this size.
+const BATCH_BYTES: u64 = 1 << 20;
+
+/// A claimed delivery that can start.
+pub(super) struct Job {
+    pub(super) row: DeliveryRow,
+    pub(super) message: Message,
+    /// `None` if its batch has failed, so that it gets a transaction of its own.
+    pub(super) expires_at: Option<Instant>,
+}
+
+/// A line whose first delivery this worker has.
+struct Line {
+    subscriber: usize,
+    behind: VecDeque<(DeliveryRow, Instant)>,
+    /// The seq and claim of the last claimed delivery, if more follow it.
+    more_after: Option<(i64, i64)>,
+}
+
+pub(super) struct Buffer {
+    /// By subscriber.
+    jobs: Vec<VecDeque<Job>>,
+    pub(super) suspects: VecDeque<(usize, Job)>,
+    lines: BTreeMap<i64, Line>,
+    /// The lines of which a delivery was released since the last exchange began.
+    broken: BTreeSet<i64>,
+}
+
+impl Buffer {
+    pub(super) fn new(subscribers: usize) -> Self {
+        let jobs = (0..subscribers).map(|_| VecDeque::new()).collect();
+        Self { jobs, suspects: VecDeque::new(), lines: BTreeMap::new(), broken: BTreeSet::new() }
+    }
+
+    pub(super) fn len(&self, subscriber: usize) -> usize {
+        self.jobs[subscriber].len()
+    }
+
+    pub(super) fn begin_exchange(&mut self) {
+        self.broken.clear();
+    }
+
+    /// Whether a newly claimed delivery would overtake one that was released meanwhile.
+    pub(super) fn would_overtake(&self, row: &DeliveryRow) -> bool {
+        row.line.is_some_and(|line| self.broken.contains(&line))
+    }
+
+    /// Adds a delivery to its line. Returns it if it is the first.
+    pub(super) fn line_up(
+        &mut self,
+        subscriber: usize,
+        row: DeliveryRow,
+        now: Instant,
+    ) -> Option<DeliveryRow> {
+        let Some(line) = row.line else { return Some(row) };
+        let more_after = row.claim.filter(|_| row.behind > 0).map(|claim| (row.seq, claim));
+        match self.lines.entry(line) {
+            Entry::Vacant(entry) => {
+                entry.insert(Line { subscriber, behind: VecDeque::new(), more_after });
+                Some(row)
+            }
+            Entry::Occupied(mut line) => {
+                line.get_mut().more_after = more_after;
+                line.get_mut().behind.push_back((row, now + STARTS_WITHIN));
+                None
+            }
+        }
+    }
+
+    /// The delivery was applied. Returns the next one of its line.
+    pub(super) fn advance(&mut self, row: &DeliveryRow) -> Option<DeliveryRow> {
+        let next = self.lines.get_mut(&row.line?)?.behind.pop_front();
+        if next.is_none() {
+            self.lines.remove(&row.line?);
+        }
+        next.map(|(row, _)| row)
+    }
+
+    /// The delivery was not applied. Returns those behind it, which must be released.
+    pub(super) fn break_line(&mut self, row: &DeliveryRow) -> Vec<DeliveryRow> {
+        self.broken.extend(row.line);
+        let line = row.line.and_then(|line| self.lines.remove(&line));
+        line.into_iter().flat_map(|line| line.behind).map(|(row, _)| row).collect()
+    }
+
+    pub(super) fn push(
+        &mut self,
+        subscriber: usize,
+        row: DeliveryRow,
+        message: Message,
+        now: Instant,
+    ) {
+        if suspects::is_suspect(&row) {
+            let job = Job { row, message, expires_at: Some(now + suspects::STARTS_WITHIN) };
+            return self.suspects.push_back((subscriber, job));
+        }
+        self.jobs[subscriber].push_back(Job {
+            row,
+            message,
+            expires_at: Some(now + STARTS_WITHIN),
+        });
+    }
+
+    /// Puts back a failed batch, to run one at a time.
+    pub(super) fn split(&mut self, subscriber: usize, batch: Vec<Job>) {
+        for job in batch.into_iter().rev() {
+            self.jobs[subscriber].push_front(Job { expires_at: None, ..job });
+        }
+    }
+
+    pub(super) fn take(&mut self, subscriber: usize, batch_max: usize) -> Vec<Job> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while batch.len() < batch_max
+            && bytes < BATCH_BYTES
+            && let Some(job) = self.jobs[subscriber].pop_front()
+        {
+            bytes += job.expires_at.map_or(BATCH_BYTES, |_| job.row.body_bytes);
+            batch.push(job);
+        }
+        batch
+    }
+
+    /// Removes the deliveries that have waited too long, and all of the subscribers that `give_up`.
+    pub(super) fn expire(
+        &mut self,
+        now: Instant,
+        give_up: impl Fn(usize) -> bool,
+    ) -> Vec<DeliveryRow> {
+        let is_over =
+            |subscriber, at: Option<Instant>| give_up(subscriber) || at.is_some_and(|at| at <= now);
+        let mut first = Vec::new();
+        for (subscriber, jobs) in self.jobs.iter_mut().enumerate() {
+            let (over, kept): (_, VecDeque<_>) =
+                jobs.drain(..).partition(|job| is_over(subscriber, job.expires_at));
+            first.extend(over);
+            *jobs = kept;
+        }
+        while let Some((_, job)) =
+            self.suspects.pop_front_if(|(of, job)| is_over(*of, job.expires_at))
+        {
+            first.push(job);
+        }
+        let mut rows = Vec::new();
+        for Job { row, .. } in first {
+            rows.extend(self.break_line(&row).into_iter().chain([row]));
+        }
+        for (number, line) in &mut self.lines {
+            if line.behind.front().is_some_and(|(_, at)| is_over(line.subscriber, Some(*at))) {
+                line.more_after = None;
+                self.broken.insert(*number);
+                rows.extend(line.behind.drain(..).map(|(row, _)| row));
+            }
+        }
+        rows
+    }
+
+    /// Shares `rows_max` among the subscriber's first lines, and asks for those that are running low.
+    pub(super) fn refills(
+        &mut self,
+        subscriber: usize,
+        lines_max: usize,
+        rows_max: usize,
+    ) -> Vec<Want> {
+        let lines = self.lines.iter_mut().filter(|(_, line)| line.subscriber == subscriber);
+        let lines = Vec::from_iter(lines);
+        let share = rows_max / lines.len().max(1);
+        let low =
+            lines.into_iter().take(lines_max).filter(|(_, line)| line.behind.len() < share / 2);
+        let want = |(number, line): (&i64, &mut Line)| {
+            let (seq, claim) = line.more_after.take()?;
+            Some(Want::Behind { line: *number, seq, claim, rows_max: share - line.behind.len() })
+        };
+        low.filter_map(want).collect()
+    }
+}

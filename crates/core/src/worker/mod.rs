@@ -1,0 +1,190 @@
+//! Workers run an application's own handlers on the outbox's messages, as a job queue does.
+//!
+//! Each [`Subscriber`] gets a *delivery* of every message with one of its topics. Any [`Worker`] that
+//! runs the subscriber can take it, once the earlier deliveries of its key have ended. The handler's
+//! transaction also records the message in the inbox, so its writes are applied once.
+
+mod buffer;
+mod demand;
+mod engine;
+mod handler;
+mod heartbeat;
+mod outcome;
+mod parts;
+mod relay;
+mod requeue;
+mod results;
+mod slots;
+mod subscriber;
+mod suspects;
+mod upgrade;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+
+pub use handler::{Delivery, Handler, Outcome};
+pub use subscriber::Subscriber;
+pub use upgrade::{remove_subscriber, subscribers};
+
+use self::parts::Parts;
+use crate::backend::Store;
+use crate::error::{Error, Result};
+use crate::outbox::Wake;
+use crate::relay::{
+    Hold, Progress, Readiness, RelayCounters, RelaySettings, Report, Routes, Timings,
+};
+use crate::store::RelayId;
+use crate::time::Clock;
+
+/// Runs subscribers in this process. See [`crate::worker`].
+///
+/// ```no_run
+/// # use std::sync::Arc;
+/// # use sendoff_core::{backend::Store, consumer::Step};
+/// use sendoff_core::worker::{Subscriber, Worker};
+///
+/// # async fn example(store: Store, invoice: Arc<dyn Step>) -> sendoff_core::Result<()> {
+/// let billing = Subscriber::new("billing", ["orders.>"], invoice)?.attempts_max(5);
+/// let worker = Worker::builder(&store)?.subscribe(billing).build()?;
+/// worker.register().await?;
+/// worker.run(std::future::pending()).await;
+/// # Ok(()) }
+/// ```
+#[must_use = "a worker does nothing until it runs"]
+#[derive(Debug)]
+pub struct Worker(Arc<Parts>);
+
+/// Builds a [`Worker`].
+#[must_use = "a worker is built by `build`"]
+#[derive(Debug)]
+pub struct WorkerBuilder(Parts);
+
+impl Worker {
+    /// Returns a builder. The handlers' transactions must use the store's database.
+    ///
+    /// # Errors
+    /// [`crate::ErrorKind::Invalid`] if the store does not support workers.
+    pub fn builder(store: &Store) -> Result<WorkerBuilder> {
+        Parts::new(store).map(WorkerBuilder)
+    }
+
+    /// The id recorded in its claims and leases.
+    #[must_use]
+    pub fn id(&self) -> &RelayId {
+        &self.0.id
+    }
+
+    /// A handle for checking readiness while the worker runs.
+    #[must_use]
+    pub fn readiness(&self) -> Readiness {
+        self.0.readiness.clone()
+    }
+
+    /// A handle for reading counters, which count each message and each delivery.
+    #[must_use]
+    pub fn progress(&self) -> Progress {
+        self.0.progress.clone()
+    }
+
+    /// A handle for reading latency histograms.
+    #[must_use]
+    pub fn timings(&self) -> Timings {
+        self.0.timings.clone()
+    }
+
+    /// Registers the subscribers, which then get every message that commits later. [`Self::run`] does
+    /// that too, but does not say when.
+    ///
+    /// # Errors
+    /// Database errors, and [`crate::ErrorKind::Invalid`] while a relay of 0.1.3 or earlier is running.
+    pub async fn register(&self) -> Result<()> {
+        relay::register(&self.0).await
+    }
+
+    /// Runs until `stop` completes, and then waits for the running handlers.
+    ///
+    /// Failures go to the report hook and never end the worker. Dropping the future is as safe as a
+    /// crash: other workers take over its deliveries once its lease has expired.
+    pub async fn run(self, stop: impl Future<Output = ()> + Send) -> RelayCounters {
+        let (parts, stop) = (&self.0, stop.shared());
+        let relay = Box::pin(relay::run(parts, stop.clone()));
+        tokio::join!(relay, Box::pin(engine::run(parts, stop)));
+        parts.progress.tally()
+    }
+}
+
+impl WorkerBuilder {
+    /// Adds a subscriber.
+    pub fn subscribe(mut self, subscriber: Subscriber) -> Self {
+        self.0.subscribers.push(subscriber);
+        self
+    }
+
+    /// Sets how many handlers run at once, from 1 to 1,000. Default 4; use 1 on SQLite. Up to a
+    /// quarter are kept for idle subscribers, so that a slow one cannot take them all.
+    pub fn concurrency(mut self, concurrency: usize) -> Self {
+        self.0.concurrency = concurrency;
+        self
+    }
+
+    /// Sets how long a stop waits for running handlers before it cancels them. Default 30 s.
+    pub fn stop_timeout(mut self, timeout: Duration) -> Self {
+        self.0.stop_timeout = timeout.min(Duration::from_secs(86_400));
+        self
+    }
+
+    /// Publishes to targets too. See [`Routes::unless_subscribed`].
+    pub fn routes(mut self, routes: Routes) -> Self {
+        self.0.routes = Some(routes);
+        self
+    }
+
+    /// Replaces the settings of the worker's relay. Its lease, poll interval and retry policies also
+    /// apply to deliveries.
+    pub fn settings(mut self, settings: RelaySettings) -> Self {
+        self.0.settings = settings;
+        self
+    }
+
+    /// Sets the handle that senders in this process use to wake the worker after a commit.
+    pub fn wake(mut self, wake: Wake) -> Self {
+        self.0.wake = wake;
+        self
+    }
+
+    /// Sets the report hook, which must return quickly. By default failures are logged. A delivery is
+    /// reported with [`SUBSCRIBER_PREFIX`](crate::message::SUBSCRIBER_PREFIX) before its names.
+    pub fn report(mut self, hook: impl Fn(&Report) + Send + Sync + 'static) -> Self {
+        self.0.report = Arc::new(hook);
+        self
+    }
+
+    /// Replaces the clock, for tests.
+    pub fn clock(mut self, clock: Clock) -> Self {
+        self.0.clock = clock;
+        self
+    }
+
+    /// Validates the settings and builds the worker.
+    ///
+    /// # Errors
+    /// [`crate::ErrorKind::Invalid`], naming the invalid setting.
+    pub fn build(self) -> Result<Worker> {
+        let parts = self.0;
+        parts.subscribers.iter().try_for_each(Subscriber::check)?;
+        drop(relay::build(&parts)?);
+        let what =
+            if parts.subscribers.is_empty() || parts.own().topics.len() < parts.subscribers.len() {
+                "a worker needs subscribers, each with its own name"
+            } else if !(1..=1_000).contains(&parts.concurrency) {
+                "concurrency must be between 1 and 1,000"
+            } else if parts.settings.hold == Hold::All {
+                "subscribers keep order per key, so `hold` cannot be `all`"
+            } else {
+                return Ok(Worker(Arc::new(parts)));
+            };
+        Err(Error::invalid("building a worker", what))
+    }
+}

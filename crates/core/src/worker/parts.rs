@@ -1,0 +1,98 @@
+//! A worker's configuration and handles.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::subscriber::Subscriber;
+use crate::backend::Store;
+use crate::error::{Error, Result};
+use crate::outbox::Wake;
+use crate::relay::subscribers::Arrivals;
+use crate::relay::{
+    Policy, Progress, Readiness, RelaySettings, Report, ReportHook, Routes, Timings, emit,
+};
+use crate::store::RelayId;
+use crate::store::delivery::{DeliveryStore, Subscribers, prefixed};
+use crate::time::Clock;
+
+pub(super) struct Parts {
+    pub(super) id: RelayId,
+    pub(super) store: Store,
+    pub(super) deliveries: Arc<dyn DeliveryStore>,
+    pub(super) subscribers: Vec<Subscriber>,
+    pub(super) concurrency: usize,
+    pub(super) stop_timeout: Duration,
+    pub(super) routes: Option<Routes>,
+    pub(super) settings: RelaySettings,
+    pub(super) wake: Wake,
+    pub(super) arrivals: Arc<Arrivals>,
+    pub(super) report: ReportHook,
+    pub(super) clock: Clock,
+    pub(super) readiness: Readiness,
+    /// Also ready while the worker leaves the lanes to others.
+    pub(super) relay_readiness: Readiness,
+    pub(super) progress: Progress,
+    pub(super) timings: Timings,
+}
+
+impl Parts {
+    pub(super) fn new(store: &Store) -> Result<Self> {
+        Ok(Self {
+            id: RelayId::of_worker(),
+            store: store.clone(),
+            deliveries: store.deliveries()?,
+            subscribers: Vec::new(),
+            concurrency: 4,
+            stop_timeout: Duration::from_secs(30),
+            routes: None,
+            settings: RelaySettings::default(),
+            wake: Wake::new(),
+            arrivals: Arc::default(),
+            report: Arc::new(|report| tracing::warn!("{report:?}")),
+            clock: Clock::system(),
+            readiness: Readiness::default(),
+            relay_readiness: Readiness::default(),
+            progress: Progress::default(),
+            timings: Timings::default(),
+        })
+    }
+
+    /// This worker's subscribers.
+    pub(super) fn own(&self) -> Subscribers {
+        let topics = self.subscribers.iter().map(|one| (one.name.to_string(), one.topics.clone()));
+        Subscribers { topics: topics.collect(), has_copies: false }
+    }
+
+    pub(super) fn index_of(&self, name: &str) -> Option<usize> {
+        self.subscribers.iter().position(|one| one.name.as_str() == name)
+    }
+
+    /// An override may name the topic with or without the subscriber's prefix.
+    pub(super) fn policy(&self, subscriber: &str, topic: &str) -> Policy {
+        let own = self.index_of(subscriber).and_then(|index| self.subscribers[index].attempts_max);
+        let base =
+            Policy { attempts_max: own.or(self.settings.attempts_max), ..self.settings.policy() };
+        let of = |topic: &str| self.settings.overrides.iter().find(|one| one.topics.matches(topic));
+        let matching = of(&prefixed::name(subscriber, topic)).or_else(|| of(topic));
+        matching.map_or(base, |one| one.change.over(&base))
+    }
+
+    pub(super) fn emit(&self, report: &Report) {
+        emit(&self.report, report);
+    }
+
+    pub(super) fn store_failed(&self, error: Error) {
+        self.progress.store_failures(1);
+        self.emit(&Report::StoreFailed(error));
+    }
+}
+
+impl fmt::Debug for Parts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Parts")
+            .field("id", &self.id)
+            .field("subscribers", &self.subscribers)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,186 @@
+//! What remains of 0.1.3, whose workers kept their subscribers in items and their deliveries as
+//! copies in the outbox.
+//!
+//! The items are still written, so that its relays refuse to start and its workers copy for new
+//! subscribers. A value ends with a space once the copies are converted. A worker of 0.1.3 writes it
+//! again without one, which is how [`Subscribers::has_copies`] is known.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::parts::Parts;
+use crate::backend::Store;
+use crate::error::{Error, Result};
+use crate::message::{TopicPattern, split_subscriber};
+use crate::relay::Hold;
+use crate::store::delivery::{DeliveryState, Original, Release, Subscribers, prefixed};
+use crate::store::{
+    FailedAttempt, ListedMessage, LiveRelay, MessageFilter, Place, QUARANTINED_BY_OPERATOR,
+};
+
+/// Each subscriber's topics, by its name.
+const SUBSCRIBERS: &str = "$sendoff.subscribers";
+
+/// In the same tenant, all subscribers of a running version of the application.
+const VERSION: &str = "version:";
+
+/// Whether each worker has targets, by its id. Its workers refuse to start beside other relays.
+const WORKERS: &str = "$sendoff.workers";
+
+const TTL: Option<Duration> = Some(Duration::from_secs(60));
+
+fn parse(value: &str) -> BTreeMap<String, Vec<String>> {
+    serde_json::from_str(value).unwrap_or_default()
+}
+
+/// Lists a store's subscribers.
+///
+/// # Errors
+/// Database errors, or [`crate::ErrorKind::Invalid`] if the store does not support workers.
+pub async fn subscribers(store: &Store) -> Result<Subscribers> {
+    let mut all = store.deliveries()?.subscribers().await?;
+    if all.has_copies {
+        for (name, topics) in
+            store.items()?.list_items(SUBSCRIBERS).await?.iter().flat_map(|(_, value)| parse(value))
+        {
+            topics.iter().for_each(|topic| all.add(&name, topic));
+        }
+    }
+    Ok(all)
+}
+
+/// Stops making deliveries for a subscriber, and returns whether it existed. Its waiting deliveries
+/// stay, and a worker that runs it registers it again. [`Subscribers::RELAYS`] stands for all targets.
+///
+/// # Errors
+/// As for [`subscribers`].
+pub async fn remove_subscriber(store: &Store, name: &str) -> Result<bool> {
+    let mut removed = subscribers(store).await?;
+    removed.topics.retain(|one, _| {
+        one == name || (name == Subscribers::RELAYS && one == Subscribers::WORKERS)
+    });
+    removed.topics.values_mut().for_each(Vec::clear);
+    if let Ok(items) = store.items() {
+        for (key, value) in items.list_items(SUBSCRIBERS).await? {
+            if parse(&value).contains_key(name) {
+                items.delete_item(SUBSCRIBERS, &key).await?;
+            }
+        }
+    }
+    store.deliveries()?.register(&removed, Duration::ZERO).await?;
+    Ok(!removed.topics.is_empty())
+}
+
+pub(super) fn is_old_worker(relay: &LiveRelay) -> bool {
+    relay.target.as_ref().is_some_and(|target| target.contains(" (worker:"))
+}
+
+pub(super) fn refuse_old_relays(relays: &[LiveRelay]) -> Result<()> {
+    let is_old = |relay: &&LiveRelay| {
+        matches!(relay.version.as_deref(), Some("0.1.0" | "0.1.1" | "0.1.2" | "0.1.3"))
+    };
+    let Some(relay) = relays.iter().filter(is_old).find(|relay| !is_old_worker(relay)) else {
+        return Ok(());
+    };
+    let what = format!(
+        "the running relay {} is too old to know of subscribers, and would take their messages",
+        relay.id
+    );
+    Err(Error::invalid("sharing the outbox", what).advice("upgrade or stop it"))
+}
+
+pub(super) async fn register(parts: &Parts) -> Result<()> {
+    let (Ok(items), own) = (parts.store.items(), parts.own()) else { return Ok(()) };
+    let own = BTreeMap::from_iter(
+        own.iter()
+            .map(|(name, topics)| (name, Vec::from_iter(topics.iter().map(TopicPattern::as_str)))),
+    );
+    let all = json!(own).to_string();
+    items.put_item(WORKERS, parts.id.as_str(), &parts.routes.is_some().to_string(), TTL).await?;
+    items
+        .put_item(SUBSCRIBERS, &format!("{VERSION}{:016x}", prefixed::hash(&all)), &all, TTL)
+        .await?;
+    let stored = BTreeMap::from_iter(items.list_items(SUBSCRIBERS).await?);
+    for (name, topics) in own {
+        let value = format!("{} ", json!({ name: topics }));
+        if stored.get(name).is_none_or(|stored| stored.ends_with(' ') && *stored != value) {
+            items.put_item(SUBSCRIBERS, name, &value, None).await?;
+        }
+    }
+    items.delete_expired_items(1_000).await.map(drop)
+}
+
+/// Turns the copies into deliveries. It can be repeated, and several workers can do it at once.
+pub(super) async fn convert(parts: &Parts) -> Result<()> {
+    let (items, all) = (parts.store.items()?, subscribers(&parts.store).await?);
+    parts.deliveries.register(&all, Duration::MAX).await?;
+    fan_out(parts, &all, |one| split_subscriber(&one.status.topic).is_some()).await?;
+    // A relay would read the later messages of their keys first.
+    fan_out(parts, &all, |one| {
+        !matches!(one.status.place, Place::Ready | Place::DueLater | Place::Quarantined)
+    })
+    .await?;
+    for (key, value) in items.list_items(SUBSCRIBERS).await? {
+        if !key.starts_with(VERSION) && !value.ends_with(' ') {
+            items.put_item(SUBSCRIBERS, &key, &format!("{value} "), None).await?;
+        }
+    }
+    tracing::info!(event = "upgraded", "the copies of 0.1.3 are now deliveries");
+    Ok(())
+}
+
+async fn fan_out(
+    parts: &Parts,
+    all: &Subscribers,
+    is_next: fn(&ListedMessage) -> bool,
+) -> Result<()> {
+    let mut filter = MessageFilter::default();
+    filter.rows_max = 1_000;
+    loop {
+        let (page, mut originals) = (parts.store.outbox_admin().browse(&filter).await?, Vec::new());
+        for message in page.messages.iter().filter(|one| is_next(one)) {
+            let Some(seq) = message.status.seq else { continue };
+            originals.push(Original {
+                seq,
+                names: None,
+                failures: failures(parts, seq, message).await?,
+            });
+        }
+        parts.deliveries.fan_out(all, &originals).await?;
+        let Some(next) = page.next else { return Ok(()) };
+        filter.continue_after(next);
+    }
+}
+
+async fn failures(parts: &Parts, seq: i64, copy: &ListedMessage) -> Result<Option<Box<Release>>> {
+    let (ListedMessage { status, reason, .. }, now) = (copy, parts.clock.now());
+    let has_failed = status.attempts > 0 || reason.is_some();
+    let Some((subscriber, topic)) = split_subscriber(&status.topic).filter(|_| has_failed) else {
+        return Ok(None);
+    };
+    let Some(mut details) = parts.store.outbox_admin().details(seq).await? else { return Ok(None) };
+    if details.attempts.is_empty() {
+        details
+            .attempts
+            .extend(status.last_error.as_ref().map(|error| FailedAttempt::new(now, error)));
+    }
+    let holds = reason.as_deref() != Some(QUARANTINED_BY_OPERATOR)
+        && parts.policy(subscriber, topic).hold != Hold::None;
+    let retry_at = status.retry_at.filter(|_| status.place == Place::Retrying);
+    Ok(Some(Box::new(Release {
+        state: Some(if reason.is_some() {
+            DeliveryState::Quarantined
+        } else {
+            DeliveryState::Retrying
+        }),
+        reason: reason.clone(),
+        wait: retry_at.and_then(|at| at.duration_since(now).try_into().ok()).unwrap_or_default(),
+        line: (!holds).then_some(None),
+        attempts: Some(status.attempts),
+        failures: details.attempts.split_first().map(|(last, earlier)| last.prepend_to(earlier)),
+        stack: details.response,
+        ..Release::default()
+    })))
+}

@@ -1,0 +1,136 @@
+//! Runs the shared statements on deliveries, pipelined.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use async_trait::async_trait;
+use futures_util::future::{join_all, join3};
+use sendoff_core::Result;
+use tokio_postgres::Row;
+use tokio_postgres::types::{ToSql, Type};
+
+use super::pool::{Checkout, Pool};
+use super::session::{Connector, Use};
+use super::sql;
+use super::statement::Prepared;
+use crate::connections::Priority;
+use crate::sql::delivery::{
+    Database, Deliveries, Dialect, Param, Purpose, READING, Statement, WRITING,
+};
+use crate::sql::value::{Fields, Value};
+
+#[derive(Debug)]
+struct Pools {
+    work: Pool,
+    inspect: Pool,
+}
+
+pub(super) fn open(connector: &Arc<Connector>) -> Arc<Deliveries> {
+    let work = Pool::new(connector, Use::Relay, Priority::Work);
+    let inspect = Pool::new(connector, Use::Admin, Priority::Admin);
+    Deliveries::new(
+        Dialect::Postgres,
+        Pools { work, inspect },
+        Arc::clone(&connector.has_subscribers),
+    )
+}
+
+/// Connections cache statements by their templates, of which there is a fixed set.
+fn template(text: &str) -> &'static str {
+    static TEMPLATES: Mutex<BTreeMap<String, &str>> = Mutex::new(BTreeMap::new());
+    let mut known = TEMPLATES.lock().unwrap_or_else(PoisonError::into_inner);
+    known.entry(text.to_owned()).or_insert_with(|| sql::delivery::template(text).leak())
+}
+
+type Bound<'a> = (Prepared, Vec<&'a (dyn ToSql + Sync)>);
+
+async fn prepare<'a>(
+    checkout: &mut Checkout<'_>,
+    statements: &'a [Statement],
+) -> Result<Vec<Bound<'a>>> {
+    let mut all = Vec::new();
+    for Statement { text, params } in statements {
+        all.push((checkout.statement(template(text)).await?, params.iter().map(bind).collect()));
+    }
+    Ok(all)
+}
+
+fn bind(param: &Param) -> &(dyn ToSql + Sync) {
+    match param {
+        Param::Integer(value) => value,
+        Param::Text(value) => value,
+        Param::Integers(values) => values,
+        Param::Texts(values) => values,
+    }
+}
+
+fn fields(row: &Row) -> Result<Fields, tokio_postgres::Error> {
+    let values = row.columns().iter().enumerate().map(|(at, column)| {
+        let value = match *column.type_() {
+            Type::INT8 => row.try_get::<_, Option<_>>(at)?.map(Value::Integer),
+            Type::INT4 => {
+                row.try_get::<_, Option<i32>>(at)?.map(|number| Value::Integer(number.into()))
+            }
+            Type::BYTEA => row.try_get::<_, Option<_>>(at)?.map(Value::Blob),
+            _ => row.try_get::<_, Option<_>>(at)?.map(Value::Text),
+        };
+        Ok(value.unwrap_or(Value::Null))
+    });
+    values.collect::<Result<_, _>>().map(Fields::new)
+}
+
+/// Sends every request at its first poll, in order. A longer `join_all` would not promise that.
+async fn pipeline<T, E>(requests: Vec<impl Future<Output = Result<T, E>>>) -> Result<Vec<T>, E> {
+    let mut sent = Vec::from_iter(
+        requests.into_iter().map(|one| Box::pin(futures_util::future::maybe_done(one))),
+    );
+    for request in &mut sent {
+        let _ = futures_util::poll!(request);
+    }
+    join_all(&mut sent).await;
+    sent.iter_mut().filter_map(|request| request.as_mut().take_output()).collect()
+}
+
+#[async_trait]
+impl Database for Pools {
+    async fn read(&self, purpose: Purpose, queries: Vec<Statement>) -> Result<Vec<Vec<Fields>>> {
+        let pool = if purpose == Purpose::Inspect { &self.inspect } else { &self.work };
+        let read = async {
+            let mut checkout = pool.checkout(READING).await?;
+            let (queries, client) = (prepare(&mut checkout, &queries).await?, checkout.client());
+            let requests =
+                Vec::from_iter(queries.iter().map(|(query, params)| query.query(client, params)));
+            let results = checkout.autocommit(pipeline(requests)).await;
+            let results = results
+                .and_then(|all| all.iter().map(|rows| rows.iter().map(fields).collect()).collect());
+            let results = results.map_err(|error| checkout.failed(error))?;
+            checkout.keep();
+            Ok(results)
+        };
+        pool.bounded(READING, Box::pin(read)).await
+    }
+
+    async fn write(&self, purpose: Purpose, statements: Vec<Statement>) -> Result<Vec<u64>> {
+        let write = async {
+            let mut checkout = self.work.checkout(WRITING).await?;
+            let (statements, client) =
+                (prepare(&mut checkout, &statements).await?, checkout.client());
+            let lock = sql::delivery::lock(checkout.schema(), purpose == Purpose::Durable);
+            let begin = format!("{}; {lock}", checkout.begin());
+            let requests =
+                Vec::from_iter(statements.iter().map(|(one, params)| one.execute(client, params)));
+            // After a failure the later statements do nothing, and `COMMIT` rolls back.
+            let (begun, counts, committed) = join3(
+                client.batch_execute(&begin),
+                pipeline(requests),
+                client.batch_execute(sql::COMMIT),
+            )
+            .await;
+            let counts = begun.and(counts).and_then(|counts| committed.map(|()| counts));
+            let counts = counts.map_err(|error| checkout.failed(error))?;
+            checkout.keep();
+            Ok(counts)
+        };
+        self.work.bounded(WRITING, Box::pin(write)).await
+    }
+}

@@ -1,0 +1,19 @@
+//! What PostgreSQL adds to the shared statements on deliveries.
+
+use crate::postgres::schema_name::SchemaName;
+
+const LOCK: i64 = 7_236_834_120_711_234_160;
+
+/// Writes a shared statement for the schema `sendoff`.
+pub(in crate::postgres) fn template(shared: &str) -> String {
+    shared.replace("sendoff_", "sendoff.").replace('`', "")
+}
+
+/// Follows `BEGIN`. All writers wait for the holder, so it must not wait long for a row or its client.
+pub(in crate::postgres) fn lock(schema: &SchemaName, is_durable: bool) -> String {
+    let lock = format!("SELECT pg_advisory_xact_lock({})", schema.lock(LOCK));
+    let commit = if is_durable { "" } else { "; SET LOCAL synchronous_commit = off" };
+    format!(
+        "{lock}; SET LOCAL lock_timeout = 1000; SET LOCAL idle_in_transaction_session_timeout = 2000{commit}"
+    )
+}

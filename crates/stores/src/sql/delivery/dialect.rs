@@ -1,0 +1,236 @@
+//! Builds a statement for any of the databases. Tables are written `sendoff_NAME`, and times are
+//! microseconds since 1970.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use sendoff_core::time::whole_micros;
+use serde_json::json;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(dead_code, reason = "each database has a feature")]
+pub(crate) enum Dialect {
+    Postgres,
+    /// Values are written into the text, so that a transaction takes one round trip.
+    MySql,
+    Sqlite,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) enum Param {
+    Integer(Option<i64>),
+    Text(Option<String>),
+    /// Only PostgreSQL gets arrays.
+    Integers(Vec<Option<i64>>),
+    Texts(Vec<String>),
+}
+
+impl Param {
+    pub(super) fn integers<T: Into<Option<i64>>>(values: impl IntoIterator<Item = T>) -> Self {
+        Self::Integers(values.into_iter().map(Into::into).collect())
+    }
+
+    pub(super) fn texts<'a>(values: impl IntoIterator<Item = &'a str>) -> Self {
+        Self::Texts(values.into_iter().map(Into::into).collect())
+    }
+
+    fn values(self) -> Vec<serde_json::Value> {
+        match self {
+            Self::Integer(value) => vec![json!(value)],
+            Self::Text(value) => vec![json!(value)],
+            Self::Integers(values) => values.into_iter().map(Into::into).collect(),
+            Self::Texts(values) => values.into_iter().map(Into::into).collect(),
+        }
+    }
+}
+
+/// Except on MySQL, its text is one of a fixed set.
+#[derive(Debug, Clone)]
+pub(crate) struct Statement {
+    pub(crate) text: String,
+    #[allow(dead_code, reason = "MySQL has none")]
+    pub(crate) params: Vec<Param>,
+}
+
+impl Dialect {
+    pub(super) fn statement(self, text: impl FnOnce(&Sql) -> String) -> Statement {
+        let sql = Sql { dialect: self, params: RefCell::default() };
+        Statement { text: text(&sql), params: sql.params.into_inner() }
+    }
+}
+
+/// Returns fragments of SQL, and collects their parameters.
+pub(super) struct Sql {
+    pub(super) dialect: Dialect,
+    params: RefCell<Vec<Param>>,
+}
+
+/// Hexadecimal needs no escaping in any mode or character set.
+fn literal(value: &serde_json::Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), |text| format!("x'{}'", hex::encode(text)))
+}
+
+impl Sql {
+    fn bind(&self, param: Param) -> String {
+        if self.dialect == Dialect::MySql {
+            return Vec::from_iter(param.values().iter().map(literal)).join(",");
+        }
+        let cast = match param {
+            Param::Integer(_) => "bigint",
+            Param::Text(_) => "text",
+            Param::Integers(_) => "bigint[]",
+            Param::Texts(_) => "text[]",
+        };
+        self.params.borrow_mut().push(param);
+        match (self.dialect, self.params.borrow().len()) {
+            (Dialect::Postgres, place) => format!("${place}::{cast}"),
+            (_, place) => format!("?{place}"),
+        }
+    }
+
+    pub(super) fn integer(&self, value: impl Into<Option<i64>>) -> String {
+        self.bind(Param::Integer(value.into()))
+    }
+
+    pub(super) fn count(&self, value: impl TryInto<i64>) -> String {
+        self.integer(value.try_into().unwrap_or(i64::MAX))
+    }
+
+    /// At most a century, so that it can be added to a time.
+    pub(super) fn micros(&self, time: Duration) -> String {
+        self.count(whole_micros(time).min(3_155_760_000_000_000))
+    }
+
+    pub(super) fn text<'a>(&self, value: impl Into<Option<&'a str>>) -> String {
+        self.bind(Param::Text(value.into().map(Into::into)))
+    }
+
+    /// Follows a column. The array must not be empty.
+    pub(super) fn is_in(&self, array: Param) -> String {
+        match self.dialect {
+            Dialect::Postgres => format!("= ANY ({})", self.bind(array)),
+            Dialect::MySql => format!("IN ({})", self.bind(array)),
+            Dialect::Sqlite => format!("IN (SELECT item FROM {})", self.table([("item", array)])),
+        }
+    }
+
+    /// The table `v`, from arrays of the same length, which must not be 0.
+    pub(super) fn table<const N: usize>(&self, columns: [(&str, Param); N]) -> String {
+        let names = columns.each_ref().map(|(name, _)| *name);
+        if self.dialect == Dialect::Postgres {
+            let arrays = columns.map(|(_, array)| self.bind(array));
+            return format!("unnest({}) AS v ({})", arrays.join(", "), names.join(", "));
+        }
+        let columns = columns.map(|(_, array)| array.values());
+        let rows =
+            (0..columns[0].len()).map(|row| Vec::from_iter(columns.iter().map(|all| &all[row])));
+        let select = |value: &dyn Fn(usize) -> String| {
+            let values = (0..N).map(|column| format!("{} AS {}", value(column), names[column]));
+            format!("SELECT {}", Vec::from_iter(values).join(", "))
+        };
+        if self.dialect == Dialect::MySql {
+            let rows = rows.map(|row| select(&|column| literal(row[column])));
+            return format!("({}) v", Vec::from_iter(rows).join(" UNION ALL "));
+        }
+        let rows = self.text(json!(Vec::from_iter(rows)).to_string().as_str());
+        format!("({} FROM json_each({rows})) v", select(&|column| format!("value ->> {column}")))
+    }
+
+    /// The start of the statement.
+    pub(super) fn now(&self) -> &'static str {
+        match self.dialect {
+            Dialect::Postgres => {
+                "(SELECT (extract(epoch FROM statement_timestamp()) * 1000000)::bigint)"
+            }
+            Dialect::MySql => "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))",
+            Dialect::Sqlite => {
+                "(CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000)"
+            }
+        }
+    }
+
+    /// A time column of the outbox.
+    pub(super) fn time(&self, column: &str) -> String {
+        match self.dialect {
+            Dialect::Postgres => format!("(extract(epoch FROM {column}) * 1000000)::bigint"),
+            Dialect::MySql | Dialect::Sqlite => column.to_owned(),
+        }
+    }
+
+    pub(super) fn greatest(&self) -> &'static str {
+        if self.dialect == Dialect::Sqlite { "max" } else { "greatest" }
+    }
+
+    /// Follows an argument of `substr`.
+    pub(super) fn int(&self) -> &'static str {
+        if self.dialect == Dialect::Postgres { "::integer" } else { "" }
+    }
+
+    /// Follows an `INSERT`, and precedes its assignments.
+    pub(super) fn on_conflict(&self, key: &str) -> String {
+        match self.dialect {
+            Dialect::MySql => "ON DUPLICATE KEY UPDATE".to_owned(),
+            Dialect::Postgres | Dialect::Sqlite => format!("ON CONFLICT ({key}) DO UPDATE SET"),
+        }
+    }
+
+    /// The deliveries through one index, whatever the statistics say of a table that is often empty.
+    pub(super) fn deliveries(&self, alias: &str, index: &str) -> String {
+        match (self.dialect, index) {
+            (Dialect::Postgres, _) => format!("sendoff_outbox_delivery AS {alias}"),
+            (Dialect::MySql, "seq") => {
+                format!("sendoff_outbox_delivery AS {alias} FORCE INDEX (PRIMARY)")
+            }
+            (Dialect::MySql, _) => {
+                format!("sendoff_outbox_delivery AS {alias} FORCE INDEX (by_{index})")
+            }
+            (Dialect::Sqlite, "seq") => format!("sendoff_outbox_delivery AS {alias} NOT INDEXED"),
+            (Dialect::Sqlite, _) => {
+                format!(
+                    "sendoff_outbox_delivery AS {alias} INDEXED BY sendoff_outbox_delivery_{index}"
+                )
+            }
+        }
+    }
+
+    /// Follows `FROM`: the deliveries `f` with a value in an indexed column, after a seq and in seq order.
+    pub(super) fn in_order(&self, column: &str, value: &str, after: &str, and: &str) -> String {
+        let table = self.deliveries("f", column);
+        match self.dialect {
+            // With an equality, the planner may scan the primary key instead.
+            Dialect::Postgres => format!(
+                "{table} WHERE (f.{column}, f.seq) > ({value}, {after}) AND f.{column} <= {value} {and}
+                 ORDER BY f.{column}, f.seq"
+            ),
+            _ => format!("{table} WHERE f.{column} = {value} AND f.seq > {after} {and} ORDER BY f.seq"),
+        }
+    }
+
+    /// A nested-loop join.
+    pub(super) fn join(&self, table: &str, alias: &str, on: &str) -> String {
+        match self.dialect {
+            Dialect::Postgres => {
+                format!("CROSS JOIN LATERAL (SELECT * FROM {table} WHERE {on} OFFSET 0) AS {alias}")
+            }
+            Dialect::MySql => format!("STRAIGHT_JOIN {table} ON {on}"),
+            Dialect::Sqlite => format!("CROSS JOIN {table} ON {on}"),
+        }
+    }
+
+    /// Updates the deliveries `d` whose `seq` a query returns.
+    pub(super) fn update(&self, seqs: &str, set: &str, only_if: &str) -> String {
+        let table = self.deliveries("d", "seq");
+        match self.dialect {
+            Dialect::Postgres => {
+                format!("UPDATE {table} SET {set} WHERE d.seq = ANY (ARRAY({seqs})) AND {only_if}")
+            }
+            // The limit makes it copy the seqs, without which it refuses to read the table that it updates.
+            Dialect::MySql => format!(
+                "UPDATE ({seqs} LIMIT 4294967295) s STRAIGHT_JOIN {table} ON d.seq = s.seq SET {set} WHERE {only_if}"
+            ),
+            Dialect::Sqlite => {
+                format!("UPDATE {table} SET {set} WHERE d.seq IN ({seqs}) AND {only_if}")
+            }
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The statements that make deliveries. Their content is copied within the database.
+//!
+//! `sendoff_outbox_fanned_out` lists the messages that have their deliveries. It has each one's time too,
+//! because a seq can be used again after a restore or `TRUNCATE`.
+
+use sendoff_core::store::delivery::{MessageNames, NewDelivery, Original};
+
+use super::dialect::{Dialect, Param, Sql, Statement};
+use super::write;
+
+/// A message with its deliveries.
+pub(super) struct Planned<'a> {
+    pub(super) original: &'a Original,
+    pub(super) names: &'a MessageNames,
+    pub(super) deliveries: Vec<NewDelivery<'a>>,
+}
+
+fn outbox(sql: &Sql) -> &'static str {
+    // A scan would wait for senders.
+    if sql.dialect == Dialect::MySql {
+        "sendoff_outbox o FORCE INDEX (PRIMARY)"
+    } else {
+        "sendoff_outbox AS o"
+    }
+}
+
+/// Returns the seq, id, source, topic and key.
+pub(super) fn names(sql: &Sql, seqs: &[i64]) -> String {
+    let seqs = sql.is_in(Param::integers(seqs.iter().copied()));
+    format!("SELECT seq, id, source, topic, `key` FROM {} WHERE seq {seqs}", outbox(sql))
+}
+
+/// Follows the table `v`, and joins the messages `o` that have no deliveries yet.
+fn unseen(sql: &Sql) -> String {
+    format!(
+        "{} WHERE (SELECT 1 FROM sendoff_outbox_fanned_out m WHERE m.seq = o.seq AND m.created_at = {}) IS NULL",
+        sql.join(outbox(sql), "o", "o.seq = v.seq AND o.id = v.id"),
+        sql.time("o.created_at"),
+    )
+}
+
+pub(super) fn statements(dialect: Dialect, messages: &[Planned<'_>]) -> Vec<Statement> {
+    let mut statements = vec![dialect.statement(|sql| insert(sql, messages))];
+    let copies = messages.iter().filter(|one| one.deliveries[0].prefix_bytes > 0);
+    for copy in copies.clone() {
+        let Some(failures) = &copy.original.failures else { continue };
+        let seq = |sql: &Sql| {
+            let (seq, id) = (sql.integer(copy.original.seq), sql.text(copy.names.id.as_str()));
+            format!(
+                "SELECT f.seq FROM {} WHERE f.id = {id} AND f.message_seq = (SELECT o.seq FROM {} WHERE o.seq = {seq})",
+                sql.deliveries("f", "id"),
+                outbox(sql)
+            )
+        };
+        statements.push(
+            dialect.statement(|sql| sql.update(&seq(sql), &write::release(sql, failures), "true")),
+        );
+        statements.push(dialect.statement(|sql| write::promote_alone(sql, &seq(sql))));
+    }
+    statements.push(dialect.statement(|sql| mark(sql, messages)));
+    let copies = Vec::from_iter(copies.map(|copy| copy.original.seq));
+    if !copies.is_empty() {
+        statements.push(dialect.statement(|sql| {
+            let alias = if dialect == Dialect::MySql { "o" } else { "" };
+            let seqs = sql.is_in(Param::integers(copies));
+            format!("DELETE {alias} FROM {} WHERE o.seq {seqs} AND substr(o.topic, 1, 12) = '_subscriber.'", outbox(sql))
+        }));
+    }
+    let lines = messages.iter().flat_map(|one| &one.deliveries).filter_map(|one| one.line);
+    statements.extend(write::promote_lines(dialect, lines));
+    statements
+}
+
+fn insert(sql: &Sql, messages: &[Planned<'_>]) -> String {
+    let rows = || {
+        messages.iter().flat_map(|message| message.deliveries.iter().map(move |one| (message, one)))
+    };
+    let table = sql.table([
+        ("n", Param::integers((0..).take(rows().count()))),
+        ("seq", Param::integers(rows().map(|(message, _)| message.original.seq))),
+        ("id", Param::texts(rows().map(|(message, _)| message.names.id.as_str()))),
+        ("subscriber", Param::texts(rows().map(|(_, one)| one.subscriber))),
+        ("line", Param::integers(rows().map(|(_, one)| one.line))),
+        ("prefix", Param::integers(rows().map(|(_, one)| one.prefix_bytes.try_into().ok()))),
+    ]);
+    let names = ["source", "topic", "`key`"].map(|name| {
+        format!(
+            "CASE v.prefix WHEN 0 THEN o.{name} ELSE substr(o.{name}, v.prefix{} + 1) END",
+            sql.int()
+        )
+    });
+    let (headers, body) = match sql.dialect {
+        Dialect::Postgres => ("o.headers::text", "o.body"),
+        Dialect::MySql => ("coalesce(o.headers, '{}')", "coalesce(o.body, '')"),
+        Dialect::Sqlite => ("o.headers", "CAST(o.body AS BLOB)"),
+    };
+    format!(
+        "INSERT INTO sendoff_outbox_delivery (subscriber, queue, line, run_at, ready_at, message_seq, sent_at,
+                id, source, topic, `key`, size, headers, body)
+         SELECT v.subscriber, v.subscriber, v.line, {now}, CASE WHEN v.line IS NULL THEN {now} END, o.seq, {},
+                o.id, {}, octet_length({headers}) + octet_length({body}), {headers}, {body}
+           FROM {table} {} ORDER BY v.n",
+        sql.time("CASE WHEN o.due_at > o.created_at THEN o.due_at ELSE o.created_at END"),
+        names.join(", "),
+        unseen(sql),
+        now = sql.now(),
+    )
+}
+
+fn mark(sql: &Sql, messages: &[Planned<'_>]) -> String {
+    let table = sql.table([
+        ("seq", Param::integers(messages.iter().map(|one| one.original.seq))),
+        ("id", Param::texts(messages.iter().map(|one| one.names.id.as_str()))),
+    ]);
+    let created_at = sql.time("o.created_at");
+    format!(
+        "INSERT INTO sendoff_outbox_fanned_out (seq, created_at) SELECT o.seq, {created_at} FROM {table} {}",
+        unseen(sql)
+    )
+}
+
+/// Returns the seq of each mark, and again if its message is still in the outbox.
+pub(super) fn marks(sql: &Sql, after: i64, rows_max: u32) -> String {
+    format!(
+        "SELECT m.seq, (SELECT o.seq FROM {} WHERE o.seq = m.seq) FROM sendoff_outbox_fanned_out m
+          WHERE m.seq > {} ORDER BY m.seq LIMIT {}",
+        outbox(sql),
+        sql.integer(after),
+        sql.count(rows_max)
+    )
+}
+
+pub(super) fn unmark(sql: &Sql, seqs: &[i64]) -> String {
+    format!(
+        "DELETE FROM sendoff_outbox_fanned_out WHERE seq {}",
+        sql.is_in(Param::integers(seqs.iter().copied()))
+    )
+}
+
+/// MySQL's lock is the row without an id.
+pub(super) fn forget_workers(sql: &Sql) -> String {
+    format!(
+        "DELETE FROM sendoff_outbox_worker WHERE id <> '' AND seen_at + lease_us + 60000000 < {}",
+        sql.now()
+    )
+}

@@ -1,0 +1,259 @@
+//! The queries on subscribers and deliveries, and their results.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use sendoff_core::store::delivery::{
+    DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, MessageNames, Queues,
+};
+use sendoff_core::store::{FailedAttempt, PauseScope};
+use sendoff_core::time::Timestamp;
+
+use super::dialect::{Dialect, Param, Sql};
+use crate::sql::value::{Fields, Value};
+
+/// MySQL returns numbers as text.
+pub(super) fn integer(row: &mut Fields) -> Option<i64> {
+    match row.value() {
+        Value::Integer(number) => Some(number),
+        Value::Blob(digits) => str::from_utf8(&digits).ok()?.parse().ok(),
+        Value::Text(_) | Value::Null => None,
+    }
+}
+
+pub(super) fn number<T: TryFrom<i64> + Default>(row: &mut Fields) -> T {
+    integer(row).and_then(|number| number.try_into().ok()).unwrap_or_default()
+}
+
+pub(super) fn text(row: &mut Fields) -> String {
+    row.lossy_text().unwrap_or_default()
+}
+
+fn time(row: &mut Fields) -> Option<Timestamp> {
+    Timestamp::from_microsecond(integer(row)?).ok()
+}
+
+pub(super) fn names(row: &mut Fields) -> MessageNames {
+    let mut names = MessageNames::default();
+    (names.id, names.source, names.topic, names.key) =
+        (text(row), text(row), text(row), row.lossy_text());
+    names
+}
+
+/// Whether a worker of 0.1.3 was the last to write a subscriber's item. On PostgreSQL, a relay may not
+/// read items.
+pub(crate) const fn has_copies(dialect: Dialect) -> &'static str {
+    match dialect {
+        Dialect::Postgres => "sendoff_outbox_has_copies()",
+        Dialect::MySql | Dialect::Sqlite => {
+            "EXISTS (SELECT 1 FROM sendoff_item
+              WHERE tenant = '$sendoff.subscribers' AND expires_at IS NULL AND value LIKE '%}')"
+        }
+    }
+}
+
+/// Returns names and topics, and an empty name if there are copies.
+pub(super) fn subscribers(sql: &Sql) -> String {
+    format!(
+        "SELECT name, topic FROM sendoff_outbox_subscriber
+         UNION ALL SELECT '', '' FROM (SELECT 1) one WHERE {} ORDER BY 1, 2",
+        has_copies(sql.dialect)
+    )
+}
+
+pub(super) const PAUSES: &str = "SELECT kind, name, 0, 0 FROM sendoff_pause";
+
+/// Skips from each queue's first delivery to the next queue's, and returns the pauses too.
+pub(super) fn queues(sql: &Sql) -> String {
+    let (ready, now) = (sql.deliveries("f", "ready"), sql.now());
+    let first = |column: &str, of: &str| {
+        format!(
+            "(SELECT {column} FROM {ready} WHERE ready_at IS NOT NULL AND {of} ORDER BY queue, ready_at LIMIT 1)"
+        )
+    };
+    let queues = match sql.dialect {
+        Dialect::MySql => format!("SELECT queue, min(ready_at) AS at FROM {ready} GROUP BY queue"),
+        Dialect::Postgres | Dialect::Sqlite => format!(
+            "WITH RECURSIVE q (name) AS (SELECT {} UNION ALL SELECT {} FROM q WHERE name IS NOT NULL)
+             SELECT name AS queue, {} AS at FROM q LIMIT 1000000",
+            first("queue", "true"),
+            first("queue", "queue > q.name"),
+            first("ready_at", "queue = q.name"),
+        ),
+    };
+    format!(
+        "SELECT '', queue, at, at - {now} FROM ({queues}) q WHERE at IS NOT NULL UNION ALL {PAUSES}"
+    )
+}
+
+pub(super) fn to_queues(rows: Vec<Fields>) -> Queues {
+    let mut queues = Queues::default();
+    for mut row in rows {
+        let (kind, name, at) = (text(&mut row), text(&mut row), time(&mut row).unwrap_or_default());
+        match kind.as_str() {
+            "" => queues.ready.push((name, at, Duration::from_micros(number(&mut row)))),
+            kind => queues.pauses.extend(PauseScope::parse(kind, &name)),
+        }
+    }
+    queues
+}
+
+/// The start of every query for [`to_row`]. The worker, the content and what follows are optional.
+const COLUMNS: &str = "SELECT d.seq, d.subscriber, d.queue, d.line, d.state, d.run_at, d.claim, d.attempts,
+    d.disconnects, d.suspicion, d.failures, d.stack, d.quarantined_at, d.quarantine_reason, d.sent_at,
+    d.id, d.source, d.topic, d.`key`, d.size - octet_length(d.headers)";
+
+pub(super) fn to_row(mut fields: Fields) -> DeliveryRow {
+    let (mut row, from) = (DeliveryRow::default(), &mut fields);
+    (row.seq, row.subscriber, row.queue, row.line) =
+        (number(from), text(from), text(from), integer(from));
+    row.state = DeliveryState::parse(&text(from));
+    (row.run_at, row.claim) = (time(from).unwrap_or_default(), integer(from));
+    (row.attempts, row.disconnects, row.suspicion) = (number(from), number(from), number(from));
+    row.failures =
+        from.lossy_text().map(|json| FailedAttempt::parse_list(&json)).unwrap_or_default();
+    row.stack = from.lossy_text().filter(|stack| !stack.is_empty());
+    (row.quarantined_at, row.reason) = (time(from), from.lossy_text());
+    (row.sent_at, row.names) = (time(from).unwrap_or_default(), names(from));
+    (row.body_bytes, row.worker) = (number(from), from.lossy_text());
+    row.headers = from.maybe_bytes().unwrap_or_default();
+    row.body = from.maybe_bytes().unwrap_or_default().into();
+    (row.behind, row.is_applied) = (number(from), integer(from).is_some());
+    let first = integer(from).filter(|first| *first != row.seq);
+    row.ahead = first.map(|seq| (seq, text(from), DeliveryState::parse(&text(from))));
+    row
+}
+
+fn live_worker(sql: &Sql) -> String {
+    format!(
+        "(SELECT w.id FROM sendoff_outbox_worker w WHERE w.id = d.worker AND abs({} - w.seen_at) < w.lease_us)",
+        sql.now()
+    )
+}
+
+pub(super) fn claimed(sql: &Sql, claim: i64) -> String {
+    format!(
+        "{COLUMNS}, d.worker, d.headers, d.body, (SELECT 1 FROM {} LIMIT 1),
+                (SELECT 1 FROM sendoff_inbox i WHERE i.consumer = d.subscriber AND i.source = d.source AND i.id = d.id)
+           FROM {} WHERE d.claim = {}",
+        sql.in_order("line", "d.line", "d.seq", ""),
+        sql.deliveries("d", "claim"),
+        sql.integer(claim),
+    )
+}
+
+pub(super) fn own_or_orphaned(sql: &Sql, worker: &str) -> String {
+    let (live, table, worker) = (live_worker(sql), sql.deliveries("d", "claim"), sql.text(worker));
+    format!(
+        "{COLUMNS}, {live} FROM {table} WHERE d.claim IS NOT NULL AND coalesce({live}, {worker}) = {worker}"
+    )
+}
+
+/// For MySQL, where a frozen handler's check of its claim would block the takeover, and so all writes.
+pub(super) fn unlocked(sql: &Sql, seqs: Vec<i64>) -> String {
+    let seqs = sql.is_in(Param::integers(seqs));
+    format!(
+        "SELECT seq FROM {} WHERE seq {seqs} FOR UPDATE SKIP LOCKED",
+        sql.deliveries("d", "seq")
+    )
+}
+
+pub(super) fn list(sql: &Sql, filter: &DeliveryFilter) -> String {
+    let (after, state) =
+        (sql.integer(filter.after), filter.state.map(|state| sql.text(state.as_str())));
+    let mut and = state
+        .as_ref()
+        .map(|state| format!("AND coalesce(f.state, '') = {state}"))
+        .unwrap_or_default();
+    if !filter.seqs.is_empty() {
+        and += &format!(" AND f.seq {}", sql.is_in(Param::integers(filter.seqs.iter().copied())));
+    }
+    let page = match (&filter.id, state.filter(|_| filter.seqs.is_empty())) {
+        (Some(id), _) => sql.in_order("id", &sql.text(id.as_str()), &after, &and),
+        (None, Some(state)) => sql.in_order("state", &state, &after, &and),
+        (None, None) => {
+            format!("{} WHERE f.seq > {after} {and} ORDER BY f.seq", sql.deliveries("f", "seq"))
+        }
+    };
+    let content = ["headers", "body"].map(|column| match filter.content_bytes.min(1 << 30) {
+        0 => "NULL".to_owned(),
+        bytes => format!("substr(d.{column}, 1, {}{})", sql.count(bytes), sql.int()),
+    });
+    let first = ["seq", "id", "state"].map(|column| first_in_line(sql, column));
+    format!(
+        "{COLUMNS}, {}, {}, NULL, NULL, {} FROM (SELECT f.seq FROM {page} LIMIT {}) p {}",
+        live_worker(sql),
+        content.join(", "),
+        first.join(", "),
+        sql.count(filter.rows_max),
+        sql.join(&sql.deliveries("d", "seq"), "d", "d.seq = p.seq"),
+    )
+}
+
+fn first_in_line(sql: &Sql, column: &str) -> String {
+    format!("(SELECT f.{column} FROM {} LIMIT 1)", sql.in_order("line", "d.line", "0", ""))
+}
+
+/// Written so that the index of states cannot serve it.
+const IS_WAITING: &str = "AND coalesce(f.state, '') = 'waiting'";
+
+pub(super) fn behind(sql: &Sql, row: &DeliveryRow, count_max: u32) -> String {
+    let behind = sql.in_order("line", &sql.integer(row.line), &sql.integer(row.seq), IS_WAITING);
+    format!("SELECT count(*) FROM (SELECT 1 AS one FROM {behind} LIMIT {}) c", sql.count(count_max))
+}
+
+/// One statement, so that a delivery cannot pass between two counts.
+pub(super) fn counts(sql: &Sql, count_max: u32) -> String {
+    const GROUP: &str = "state, queue, quarantine_reason";
+    let (limit, now) = (sql.count(count_max), sql.now());
+    let count = |kind: &str, of: &str, from: &str| {
+        format!(
+            "SELECT {GROUP}, '{kind}', count(*), {now} - min(sent_at), min(seq) FROM (
+                SELECT {of}.state, {of}.queue, {of}.quarantine_reason, {of}.sent_at, {of}.seq FROM {from} LIMIT {limit}
+             ) c GROUP BY {GROUP}"
+        )
+    };
+    let mut parts = vec![count(
+        "ready",
+        "f",
+        &format!("{} WHERE ready_at IS NOT NULL", sql.deliveries("f", "ready")),
+    )];
+    for state in DeliveryState::ALL {
+        let rows = sql.in_order("state", &format!("'{}'", state.as_str()), "0", "");
+        parts.push(count("all", "f", &rows));
+        if *state != DeliveryState::Waiting {
+            let first = format!(
+                "(SELECT * FROM (SELECT {GROUP}, sent_at, seq, line FROM {rows} LIMIT {limit}) d
+                   WHERE d.seq = {} LIMIT {limit}) h",
+                first_in_line(sql, "seq")
+            );
+            let behind = sql.join(
+                &sql.deliveries("f", "line"),
+                "f",
+                &format!("f.line = h.line {IS_WAITING}"),
+            );
+            parts.push(count("behind", "h", &format!("{first} {behind}")));
+        }
+    }
+    parts.join(" UNION ALL ")
+}
+
+pub(super) fn to_counts(rows: Vec<Fields>) -> Vec<DeliveryCount> {
+    let mut groups = BTreeMap::<_, DeliveryCount>::new();
+    for mut row in rows {
+        let key = (DeliveryState::parse(&text(&mut row)), text(&mut row), row.lossy_text());
+        let group = groups.entry(key.clone()).or_default();
+        (group.state, group.queue, group.reason) = key;
+        let (kind, count, age) =
+            (text(&mut row), number(&mut row), Duration::from_micros(number(&mut row)));
+        match kind.as_str() {
+            "ready" => group.ready = count,
+            "behind" => group.behind = count,
+            _ => (group.deliveries, group.first_seq) = (count, number(&mut row)),
+        }
+        if kind == "ready" || group.state == DeliveryState::Retrying {
+            group.oldest = group.oldest.max(Some(age));
+        }
+    }
+    groups.into_values().collect()
+}

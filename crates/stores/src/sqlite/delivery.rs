@@ -1,0 +1,48 @@
+//! Runs the shared statements on deliveries. The file's write lock keeps them apart.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use sendoff_core::Result;
+
+use super::value;
+use super::worker::{Worker, Written};
+use crate::sql::delivery::{Database, Param, Purpose, READING, Statement, WRITING};
+use crate::sql::value::{Fields, Value};
+
+#[derive(Debug)]
+pub(super) struct Threads {
+    pub(super) fetches: Arc<Worker>,
+    pub(super) writes: Arc<Worker>,
+    pub(super) admin: Arc<Worker>,
+}
+
+fn values(statement: &Statement) -> Vec<Value> {
+    let value = |param: &Param| match param {
+        Param::Integer(Some(number)) => Value::Integer(*number),
+        Param::Text(Some(text)) => Value::text(text),
+        _ => Value::Null,
+    };
+    statement.params.iter().map(value).collect()
+}
+
+#[async_trait]
+impl Database for Threads {
+    async fn read(&self, purpose: Purpose, queries: Vec<Statement>) -> Result<Vec<Vec<Fields>>> {
+        let thread = if purpose == Purpose::Inspect { &self.admin } else { &self.fetches };
+        let read = thread.run(READING, move |session| {
+            session.read(|tx| {
+                queries.iter().map(|one| Ok(value::query(tx, &one.text, values(one))?)).collect()
+            })
+        });
+        read.await
+    }
+
+    async fn write(&self, _: Purpose, statements: Vec<Statement>) -> Result<Vec<u64>> {
+        let write = self.writes.write(WRITING, move |tx| {
+            let counts = statements.iter().map(|one| value::execute(tx, &one.text, values(one)));
+            Ok(Written::Applied(counts.collect::<Result<_, _>>()?))
+        });
+        write.await
+    }
+}

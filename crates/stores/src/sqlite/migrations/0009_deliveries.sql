@@ -1,0 +1,61 @@
+-- Subscribers and their deliveries. Times are microseconds since 1970.
+
+-- One row for each topic pattern. A name with a dot stands for the targets of relays.
+CREATE TABLE IF NOT EXISTS sendoff_outbox_subscriber (
+    name    TEXT NOT NULL,
+    topic   TEXT NOT NULL,
+    seen_at INTEGER NOT NULL,
+    PRIMARY KEY (name, topic)
+) WITHOUT ROWID;
+
+-- A worker's claims last as long as its lease.
+CREATE TABLE IF NOT EXISTS sendoff_outbox_worker (
+    id       TEXT NOT NULL PRIMARY KEY,
+    seen_at  INTEGER NOT NULL,
+    lease_us INTEGER NOT NULL
+) WITHOUT ROWID;
+
+-- The messages in the outbox that have their deliveries.
+CREATE TABLE IF NOT EXISTS sendoff_outbox_fanned_out (
+    seq        INTEGER NOT NULL,
+    created_at INTEGER NOT NULL,
+    PRIMARY KEY (seq, created_at)
+) WITHOUT ROWID;
+
+-- One row for each message and subscriber, until it is handled or discarded.
+CREATE TABLE IF NOT EXISTS sendoff_outbox_delivery (
+    seq               INTEGER PRIMARY KEY AUTOINCREMENT,
+    -- A hash of the subscriber and key. Only the first delivery of a line is ready.
+    line              INTEGER,
+    -- The earliest time of the next attempt. While the delivery can be claimed, ready_at has it too.
+    run_at            INTEGER NOT NULL,
+    ready_at          INTEGER,
+    claim             INTEGER,
+    attempts          INTEGER NOT NULL DEFAULT 0,
+    disconnects       INTEGER NOT NULL DEFAULT 0,
+    suspicion         INTEGER NOT NULL DEFAULT 0,
+    quarantined_at    INTEGER,
+    message_seq       INTEGER NOT NULL,
+    sent_at           INTEGER NOT NULL,
+    size              INTEGER NOT NULL,
+    subscriber        TEXT NOT NULL,
+    -- The subscriber, and for a parked delivery the reason.
+    queue             TEXT NOT NULL,
+    -- waiting, retrying, parked or quarantined
+    state             TEXT NOT NULL DEFAULT 'waiting',
+    worker            TEXT,
+    quarantine_reason TEXT,
+    id                TEXT NOT NULL,
+    source            TEXT NOT NULL,
+    topic             TEXT NOT NULL,
+    key               TEXT,
+    failures          TEXT,
+    stack             TEXT,
+    headers           TEXT NOT NULL,
+    body              BLOB NOT NULL
+);
+CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_ready ON sendoff_outbox_delivery (queue, ready_at) WHERE ready_at IS NOT NULL;
+CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_line ON sendoff_outbox_delivery (line) WHERE line IS NOT NULL;
+CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_claim ON sendoff_outbox_delivery (claim) WHERE claim IS NOT NULL;
+CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_state ON sendoff_outbox_delivery (state);
+CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_id ON sendoff_outbox_delivery (id);
