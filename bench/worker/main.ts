@@ -4,15 +4,23 @@ import { execFileSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import pg from "pg";
+import { statementsPerSecond } from "./idle.ts";
 import type { Figures } from "./round.ts";
 import { SIDES } from "./sides.ts";
 
-const { values } = parseArgs({ options: { quick: { type: "boolean" }, json: { type: "boolean" }, only: { type: "string" } } });
-const names = values.only?.split(",") ?? Object.keys(SIDES);
+const flag = { type: "boolean" } as const;
+const { values } = parseArgs({ options: { quick: flag, json: flag, idle: flag, only: { type: "string" } } });
+const names = values.only?.split(",") ?? Object.keys(SIDES).filter((name) => !name.startsWith("baseline"));
 const [rounds, samples] = values.quick ? [1, 100] : [5, 200];
 const url = new URL(String(process.env["DATABASE_URL"]));
 const admin = new pg.Pool({ connectionString: url.href });
 const runs = new Map<string, Figures[]>(names.map((name) => [name, []]));
+
+if (values.idle) {
+  const [one, fifty] = await Promise.all([1, 50].map((subscribers) => statementsPerSecond(admin, url, subscribers)));
+  console.log(`Statements a second: ${one.toFixed(1)} with one subscriber, ${fifty.toFixed(1)} with 50. Target: no more with 50.`);
+  process.exit(0);
+}
 
 for (let round = 0; round < rounds; round++) {
   for (const index of names.keys()) {
@@ -32,9 +40,10 @@ function summary(numbers: number[], digits: number): string {
   return `${sorted[sorted.length >> 1]} (${sorted[0]}–${sorted.at(-1)})`;
 }
 
-/** Each round's ratio to the better peer. */
+/** Each round's ratio to the better peer, or without peers to the first side. */
 function ratios(own: Figures[], figure: keyof Figures, best: (...numbers: number[]) => number): string {
-  const peers = [...runs].filter(([name]) => !name.startsWith("sendoff"));
+  const others = [...runs].filter(([name]) => !name.startsWith("sendoff"));
+  const peers = others.length > 0 ? others : [...runs].slice(0, 1);
   return summary(own.map((run, round) => run[figure] / best(...peers.map(([, theirs]) => theirs[round][figure]))), 2);
 }
 
@@ -50,4 +59,5 @@ if (values.json) {
     console.log(`| ${[name, of("per_s", 0), drain, of("p50_ms", 1), latency, of("p99_ms", 1), memory].join(" | ")} |`);
   }
   console.log("\nTargets: a drain of at least 1, a p50 of at most 1.5, and a child under 64 MiB.");
+  console.log("To the baseline: a drain of 0.9 and a p50 of 1.1. Beside a million deliveries: a drain of 0.8.");
 }

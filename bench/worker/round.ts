@@ -6,6 +6,7 @@ import { subscribe } from "node:diagnostics_channel";
 import { readFileSync } from "node:fs";
 import { setTimeout } from "node:timers/promises";
 import pg from "pg";
+import { CROWDS } from "./crowds.ts";
 import { SIDES } from "./sides.ts";
 
 export interface Figures {
@@ -15,13 +16,15 @@ export interface Figures {
   child_mib: number;
 }
 
-const [BACKLOG, KEYS, SENDERS] = [6000, 1000, 8];
 const [name, url, samples] = process.argv.slice(2);
+const [system, variant] = name.split("+");
+const [BACKLOG, KEYS, SENDERS] = [6000, variant === "one-key" ? 1 : 1000, 8];
 const pool = new pg.Pool({ connectionString: url, max: 10 });
 pool.on("error", console.error).on("connect", (client) => client.on("error", console.error));
 let child: ChildProcess | undefined;
 subscribe("child_process", (event) => (child = (event as { process: ChildProcess }).process));
-const side = await SIDES[name](pool, url);
+const side = await SIDES[system](pool, url);
+const endCrowd = variant && KEYS > 1 && (await CROWDS[variant](pool, url));
 await pool.query("CREATE TABLE effects (n integer PRIMARY KEY)");
 
 const sentAt: number[] = [];
@@ -63,6 +66,7 @@ await allCommitted();
 const sorted = latencies.slice(BACKLOG).sort((a, b) => a - b);
 const peak = child && /VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${child.pid}/status`, "utf8"));
 await side.stop();
+if (typeof endCrowd === "function") await endCrowd();
 await pool.end();
 
 const figures: Figures = {

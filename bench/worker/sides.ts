@@ -3,7 +3,7 @@
 import * as graphile from "graphile-worker";
 import type pg from "pg";
 import { PgBoss } from "pg-boss";
-import { migrate, send, Worker } from "sendoff";
+import type * as Sendoff from "sendoff";
 
 export interface Job {
   n: number;
@@ -25,7 +25,9 @@ type Open = (pool: pg.Pool, url: string) => Promise<Side>;
 
 const CONCURRENCY = 8;
 
-async function sendoff(pool: pg.Pool, store: string, batchMax: number): Promise<Side> {
+async function sendoff(pool: pg.Pool, store: string, batchMax: number, client = "sendoff"): Promise<Side> {
+  const { migrate, send, Worker } = (await import(client)) as typeof Sendoff;
+  if (client === "baseline") process.env["SENDOFF_BINARY"] = `${process.env["SENDOFF_BENCH_BASELINE"]}/target/release/sendoff`;
   await migrate(pool);
   const worker = new Worker(pool, { store, concurrency: CONCURRENCY });
   return {
@@ -67,6 +69,8 @@ async function graphileWorker(pgPool: pg.Pool): Promise<Side> {
 export const SIDES: Record<string, Open> = {
   "sendoff-batches": (pool, url) => sendoff(pool, url, 10),
   sendoff: (pool, url) => sendoff(pool, url, 1),
+  "baseline-batches": (pool, url) => sendoff(pool, url, 10, "baseline"),
+  baseline: (pool, url) => sendoff(pool, url, 1, "baseline"),
   "pg-boss": pgBoss,
   "graphile-worker": graphileWorker,
 };
