@@ -1,5 +1,6 @@
 // Runs a handler in a transaction that also records its messages in the inbox, so that each is applied once.
 
+import { checkClaims } from "./claim.js";
 import type { Connection, SyncConnection } from "./connection.js";
 import type { Delivery } from "./delivery.js";
 import { driverFor } from "./drivers/detect.js";
@@ -60,6 +61,7 @@ export async function applyOnce(driver: Driver, { consumer, deliveries, work }: 
         checkSyncResult(call(tx, delivery));
         run(tx as SyncConnection, () => guard.finish());
       }
+      run(tx as SyncConnection, (dialect) => checkClaims(dialect, supervisor.claims));
     }, supervisor);
   }
   return supervisor.transact(driver, async (tx) => {
@@ -67,10 +69,10 @@ export async function applyOnce(driver: Driver, { consumer, deliveries, work }: 
       const isNew = await run(tx, () => recordAll(deliveries.map(keyOf)));
       for (const [position, delivery] of deliveries.filter((_, index) => isNew[index]).entries()) {
         // After one handler's ROLLBACK, the next one's writes would commit by themselves.
-        if (position > 0 && !supervisor.seesTransactionEnd) await run(tx, () => checkCursor("MOVE 0"));
+        if (position > 0 && !supervisor.seesTransactionEnd) await run(tx, () => checkCursor());
         await callAsync(tx, delivery);
       }
-      return run(tx, () => checkCursor("CLOSE"));
+      return;
     }
     for (const delivery of deliveries) {
       const guard = await run(tx, () => admitGuarded(driver, keyOf(delivery)));

@@ -1,6 +1,7 @@
 // Notices a transaction that ends inside a handler, as by a COMMIT statement, DDL on MySQL or an ignored deadlock.
 
 import { randomBytes } from "node:crypto";
+import { checkClaims, type Claim, claimLost, isClaimLost } from "./claim.js";
 import type { Driver } from "./drivers/driver.js";
 import { NotInTransaction } from "./errors.js";
 import { bind, type InboxKey, WHERE_KEY } from "./inbox.js";
@@ -9,15 +10,27 @@ import { bindText, execute, type Operation, query } from "./operation.js";
 /** PostgreSQL runs a held cursor's query at COMMIT. This one fails, which turns that COMMIT into a rollback. */
 export const FORBID_COMMIT = `DECLARE sendoff_handler CURSOR WITH HOLD FOR
   SELECT current_setting('a Sendoff handler must not run COMMIT, so its transaction was rolled back')`;
+export const ALLOW_COMMIT = "CLOSE sendoff_handler";
 const SAVEPOINT = "SAVEPOINT sendoff_handler";
 
-/** Throws if the transaction that ran `FORBID_COMMIT` has ended or failed. Closing its cursor allows the commit. */
-export function* checkCursor(action: "MOVE 0" | "CLOSE"): Operation<void> {
+/** Throws if the transaction that ran `FORBID_COMMIT` has ended or failed, or if a claim is lost. */
+export function* checkCursor(sql = "MOVE 0 sendoff_handler", claims: Claim[] = []): Operation<void> {
   try {
-    yield* execute(`${action} sendoff_handler`);
+    yield* execute(sql);
+    yield* checkClaims("postgres", claims);
   } catch (cause) {
-    throw Object.assign(endedEarly(), { cause });
+    throw failedCheck(cause);
   }
+}
+
+/** Takes pg's error for a COMMIT that shared its round trip with those checks. */
+export function failedCommit(error: unknown): unknown {
+  // The transaction has failed, or the cursor is gone.
+  return isClaimLost(error) || ["25P02", "34000"].includes(Object(error).code) ? failedCheck(error) : error;
+}
+
+function failedCheck(cause: unknown): Error {
+  return isClaimLost(cause) ? claimLost() : Object.assign(endedEarly(), { cause });
 }
 
 /**

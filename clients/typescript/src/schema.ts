@@ -125,12 +125,16 @@ function* missing(dialect: Dialect): Operation<string[]> {
 
 function* version(dialect: Dialect): Operation<number> {
   const table = dialect === "postgres" ? "sendoff.schema_version" : "sendoff_schema_version";
-  const exists = {
-    postgres: `SELECT 1 AS found WHERE to_regclass('${table}') IS NOT NULL`,
-    mysql: `SELECT 1 AS found FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = '${table}'`,
-    sqlite: `SELECT 1 AS found FROM sqlite_master WHERE name = '${table}'`,
-  };
-  if ((yield* query(exists[dialect])).length === 0) return 0;
+  if (!(yield* hasTable(dialect, table))) return 0;
   const [row] = yield* query(`SELECT max(version) AS version FROM ${table}`);
   return Number(row?.["version"]);
+}
+
+export function* hasTable(dialect: Dialect, table: string): Operation<boolean> {
+  const exists = {
+    postgres: "SELECT 1 AS found WHERE to_regclass(?::text) IS NOT NULL",
+    mysql: "SELECT 1 AS found FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = ?",
+    sqlite: "SELECT 1 AS found FROM sqlite_master WHERE name = ?",
+  };
+  return (yield* query(exists[dialect], [table])).length > 0;
 }

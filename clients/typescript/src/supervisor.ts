@@ -1,10 +1,11 @@
 // Sees a handler's asynchronous transaction through to its end, and abandons it at its deadline.
 
 import { setTimeout } from "node:timers/promises";
+import { checkClaims, type Claim, postgresCheck } from "./claim.js";
 import type { Connection } from "./connection.js";
 import type { AsyncDriver, Row, Supervision } from "./drivers/driver.js";
 import { MYSQL_IDENTITY, type Session } from "./drivers/session.js";
-import { endedEarly, FORBID_COMMIT } from "./guard.js";
+import { ALLOW_COMMIT, checkCursor, endedEarly, failedCommit, FORBID_COMMIT } from "./guard.js";
 import { execute, type Operation, query, readText, run } from "./operation.js";
 
 export interface Deadline {
@@ -21,16 +22,20 @@ const CANCELS_MAX = 20;
 export class Supervisor implements Supervision {
   readonly savepoint = { isSet: false };
   readonly limitMs: number | undefined;
+  readonly claims: Claim[];
   hasCommitted = false;
+  closesAtCommit = false;
   /** Undefined if the driver hides its connection. */
   wasDisconnected: boolean | undefined;
+  serverTimeout: Error | undefined;
   readonly #signal: AbortSignal | undefined;
   #held: { session: Session; unwatch(): boolean } | undefined;
   #identity: Row | undefined;
   #isRunning = false;
   #ending: Promise<void> | undefined;
 
-  constructor(deadline?: Deadline) {
+  constructor(deadline?: Deadline, claims: Claim[] = []) {
+    this.claims = claims;
     this.#signal = deadline?.signal;
     this.limitMs = deadline && deadline.timeoutMs + MARGIN_MS;
     this.#signal?.addEventListener("abort", () => this.#endSession());
@@ -40,12 +45,17 @@ export class Supervisor implements Supervision {
     return this.limitMs ? `${FORBID_COMMIT}; ${postgresLimits(this.limitMs)}` : FORBID_COMMIT;
   }
 
+  get closing(): string {
+    return this.claims.length > 0 ? `${ALLOW_COMMIT}; ${postgresCheck(this.claims)}` : ALLOW_COMMIT;
+  }
+
   get seesTransactionEnd(): boolean {
     return this.#held?.session.seesTransactionEnd ?? false;
   }
 
   hold(session: Session | undefined): void {
     if (this.#held) this.wasDisconnected = this.#held.unwatch();
+    this.serverTimeout ??= this.#held?.session.serverTimeout;
     // After a handler's own COMMIT or ROLLBACK, each of its writes would commit by itself.
     this.#held = session && { session, unwatch: session.watch(() => this.#isRunning && this.#endSession()) };
     if (this.#signal?.aborted) this.#endSession();
@@ -62,6 +72,8 @@ export class Supervisor implements Supervision {
     const openAndRun = async (tx: Connection, opened: Row | undefined): Promise<void> => {
       this.#identity = opened ?? (await run(tx, () => this.#open(driver)));
       await body(tx);
+      // On a session that was ended, this gives the clearer error.
+      if (!this.closesAtCommit || this.#ending) await run(tx, () => this.#close(driver, opened !== undefined || this.seesTransactionEnd));
     };
     let transaction: Promise<true> | undefined;
     let failure: { error: unknown } | undefined;
@@ -89,7 +101,7 @@ export class Supervisor implements Supervision {
       if (!(await transaction)) throw endedEarly();
     } catch (error) {
       // The error of a rollback would hide the handler's.
-      if (!this.hasCommitted) throw failure ? failure.error : error;
+      if (!this.hasCommitted) throw failure ? failure.error : failedCommit(error);
       console.error("sendoff: a callback failed after the commit, so the message is applied and will not be retried:", error);
     } finally {
       this.#isRunning = false;
@@ -102,6 +114,11 @@ export class Supervisor implements Supervision {
     if (dialect === "postgres") yield* execute(FORBID_COMMIT);
     if (!this.limitMs || dialect === "sqlite") return undefined;
     return (yield* query(dialect === "postgres" ? postgresLimits(this.limitMs) : MYSQL_IDENTITY))[0];
+  }
+
+  #close({ dialect }: AsyncDriver, runsScripts: boolean): Operation<void> {
+    if (dialect !== "postgres") return checkClaims(dialect, this.claims);
+    return runsScripts ? checkCursor(this.closing) : checkCursor(ALLOW_COMMIT, this.claims);
   }
 
   #endSession(): void {

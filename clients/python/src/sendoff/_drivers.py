@@ -105,6 +105,14 @@ class Database:
         """Whether the driver's connection may be in other use again."""
         return self.committed
 
+    @property
+    def runs_scripts(self) -> bool:
+        """Whether `execute` takes several PostgreSQL statements at once. It does unless it prepares them."""
+        driver = self.driver
+        if "psycopg" in package_names(driver):
+            return driver.prepare_threshold != 0 and not driver.info.pipeline_status
+        return isinstance(self, _Asyncpg) or not {"psycopg2", "pg8000"}.isdisjoint(package_names(driver))
+
     def name(self, name: str) -> str:
         """The full name of one of Sendoff's tables or functions."""
         return f'"{settings.schema}".{name}' if self.dialect == "postgres" else f"sendoff_{name}"

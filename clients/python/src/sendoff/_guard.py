@@ -5,8 +5,9 @@ import secrets
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 
+from ._claims import Claims, check_claims
 from ._drivers import Database
-from ._errors import NotInTransaction
+from ._errors import NotInTransaction, SendoffError
 from ._message import Message
 
 _log = logging.getLogger("sendoff")
@@ -23,23 +24,25 @@ _ROLLED_BACK = "the handler's transaction was rolled back, as after an ignored d
 _COMMITTED = "consumer %s committed inside its handler for message %r from %r, as COMMIT, DDL or executescript() does"
 
 
-def guard(db: Database, consumer: str, message: Message) -> AbstractAsyncContextManager[None]:
-    """Use it once the message is admitted. Raises if the commit that follows would lack the handler's work."""
-    return _forbid_commit(db) if db.dialect == "postgres" else _hide_record(db, consumer, message)
+def guard(db: Database, consumer: str, message: Message, claims: Claims) -> AbstractAsyncContextManager[None]:
+    """Use it once the message is admitted. Raises if a commit would lack the handler's work, or a claim is lost."""
+    return _forbid_commit(db, claims) if db.dialect == "postgres" else _hide_record(db, consumer, message, claims)
 
 
 @asynccontextmanager
-async def _forbid_commit(db: Database) -> AsyncIterator[None]:
+async def _forbid_commit(db: Database, claims: Claims) -> AsyncIterator[None]:
     await db.execute(_FORBID_COMMIT)
     yield
     try:
-        await db.execute("CLOSE sendoff_handler")
+        await check_claims(db, claims, after="CLOSE sendoff_handler")
+    except SendoffError:
+        raise
     except Exception as error:
         raise NotInTransaction(_ROLLED_BACK) from error
 
 
 @asynccontextmanager
-async def _hide_record(db: Database, consumer: str, message: Message) -> AsyncIterator[None]:
+async def _hide_record(db: Database, consumer: str, message: Message, claims: Claims) -> AsyncIterator[None]:
     """MySQL and SQLite cannot refuse a commit, so the record has another name meanwhile. Its key stays locked."""
     running, key = f"_running.{secrets.token_hex(16)}", (message.source, message.id)
     names = (consumer, message.id, message.source)
@@ -57,6 +60,7 @@ async def _hide_record(db: Database, consumer: str, message: Message) -> AsyncIt
         raise NotInTransaction(_ROLLED_BACK)
     if has_ended:
         _log.error(f"{_COMMITTED}; a crash there would repeat the committed work", *names)
+    await check_claims(db, claims)
 
 
 async def _has_ended(db: Database) -> bool:

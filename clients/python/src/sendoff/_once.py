@@ -9,6 +9,7 @@ from typing import Any
 
 from . import _values
 from ._calls import Apply, call, check_runs
+from ._claims import Claims, check_claims
 from ._commits import defer_commits
 from ._drivers import Database, check_synchronous, database, resolve
 from ._errors import InvalidInput
@@ -60,6 +61,8 @@ def entering_async(connect: Callable[[], Any]) -> Enter:
 class Attempt:
     """One try at applying messages. Subclasses change its transaction, and watch the calls of the handler."""
 
+    claims: Claims = ()
+
     def transaction(self, db: Database) -> AbstractAsyncContextManager[None]:
         return db.transaction()
 
@@ -97,8 +100,7 @@ class Consumer:
                 connection = await enter(stack)
                 db = await database(connection)
                 async with attempt.transaction(db):
-                    for message in messages:
-                        await self._apply_if_new(connection, db, message, attempt)
+                    await self._apply_new(connection, db, messages, attempt)
         except Exception as error:
             if db is None or not db.committed:
                 raise
@@ -106,9 +108,14 @@ class Consumer:
         for late in db.errors_after_commit:
             attempt.failed_after_commit(self.name, messages[0], late)
 
-    async def _apply_if_new(self, connection: Any, db: Database, message: Message, attempt: Attempt) -> None:
-        if await admit(db.connection, self.name, message.source, message.id):
-            async with guard(db, self.name, message), defer_commits(connection, db, self._may_stand_in) as given:
+    async def _apply_new(self, connection: Any, db: Database, messages: Sequence[Message], attempt: Attempt) -> None:
+        for message in messages:
+            claims = attempt.claims if message is messages[-1] else ()
+            if not await admit(db.connection, self.name, message.source, message.id):
+                await check_claims(db, claims)
+                continue
+            guarded = guard(db, self.name, message, claims)
+            async with guarded, defer_commits(connection, db, self._may_stand_in) as given:
                 attempt.calling()
                 await call(self._apply, given, message)
 

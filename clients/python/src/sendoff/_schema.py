@@ -144,12 +144,16 @@ async def _missing(db: Database, trigger: bool = True) -> list[str]:
 
 async def _version(db: Database) -> int:
     table = db.name("schema_version")
+    if not await has_table(db, table):
+        return 0
+    [(version,)] = await db.query(f"SELECT max(version) FROM {table}")
+    return int(version or 0)
+
+
+async def has_table(db: Database, table: str) -> bool:
     exists = {
         "postgres": f"SELECT 1 WHERE to_regclass('{table}') IS NOT NULL",
         "mysql": f"SELECT 1 FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = '{table}'",
         "sqlite": f"SELECT 1 FROM sqlite_master WHERE name = '{table}'",
     }
-    if not await db.query(exists[db.dialect]):
-        return 0
-    [(version,)] = await db.query(f"SELECT max(version) FROM {table}")
-    return int(version or 0)
+    return bool(await db.query(exists[db.dialect]))

@@ -5,11 +5,14 @@ from typing import Any
 
 from ._drivers import Database, database, decode
 from ._message import Message
+from ._schema import has_table
 from ._values import EPOCH, MICROSECOND, RESERVED_PREFIX
 
 _INBOX_TABLES = ["inbox", "inbox_claim", "inbox_quarantine"]
 _TABLES = ["outbox", "message_key", *_INBOX_TABLES, "barrier_evidence", "barrier_member", "barrier"]
 _MORE_TABLES = {"postgres": [], "mysql": ["blocker", "barrier_lock", "barrier_state"], "sqlite": ["barrier_group"]}
+# The schema of 0.1.3 lacks these.
+_NEWER_TABLES = ["outbox_fanned_out", "outbox_delivery"]
 
 
 async def sent(connection: Any, /, topic: str | None = None) -> list[Message]:
@@ -45,7 +48,8 @@ def _message(id: Any, source: Any, topic: Any, key: Any, headers: Any, body: Any
 
 
 async def reset(connection: Any, /) -> None:
-    """Deletes all messages, quarantined ones too, used ids, inbox rows and barriers. It does not commit."""
+    """Deletes all messages and deliveries in any state, used ids, inbox rows and barriers. It does not commit."""
     db = await database(connection)
-    for table in _MORE_TABLES[db.dialect] + _TABLES:
-        await db.execute(f"DELETE FROM {db.name(table)}")
+    for table in _MORE_TABLES[db.dialect] + _TABLES + _NEWER_TABLES:
+        if table not in _NEWER_TABLES or await has_table(db, db.name(table)):
+            await db.execute(f"DELETE FROM {db.name(table)}")

@@ -39,6 +39,9 @@ interface Common {
 export interface Supervision {
   /** PostgreSQL statements. A driver that can run them at once passes their last row to `work`. Others ignore them. */
   readonly opening: string;
+  /** PostgreSQL statements. A driver that sends them with its COMMIT sets `closesAtCommit` before it calls `work`. */
+  readonly closing: string;
+  closesAtCommit: boolean;
   /** How long the transaction may last, if it has a deadline. */
   readonly limitMs: number | undefined;
   /** Whether the handler of the current message has made a deferred commit. */

@@ -24,13 +24,14 @@ export async function pooledTransaction<T>(
 ): Promise<T> {
   const tx = lend(dialect, connection, supervision);
   const opening = dialect === "postgres" && supervision?.opening;
+  if (opening) supervision.closesAtCommit = true;
   let isBroken = false;
   try {
     supervision?.hold(sessionOf(connection));
     const begun = await connection.query(opening ? `BEGIN; ${opening}` : "BEGIN");
     const opened = opening ? ([begun as Result | Result[]].flat().at(-1)?.rows[0] ?? {}) : undefined;
     const result = await work(tx, opened).finally(() => ended.add(tx));
-    await connection.query("COMMIT");
+    await connection.query(opening ? `${supervision.closing}; COMMIT` : "COMMIT");
     return result;
   } catch (error) {
     await connection.query("ROLLBACK").catch(() => (isBroken = true));

@@ -11,6 +11,8 @@ export interface Session {
   watch(onTransactionEnd: () => void): () => boolean;
   /** Set if `watch` notices every end of a transaction. */
   seesTransactionEnd?: true;
+  /** Set by `watch` if the server ends the session for a timeout. Between statements, no query gets that error. */
+  serverTimeout?: Error;
 }
 
 /** The `connection` of a pg client. */
@@ -32,6 +34,8 @@ export const MYSQL_IDENTITY = `SELECT CAST(CONNECTION_ID() AS CHAR) AS session, 
 const KILL_MS = 10_000;
 /** A deadlock, and a conflict under MariaDB's snapshot isolation. Both roll the whole transaction back. */
 const ROLLBACK_ERRORS = [1213, 1020];
+/** `idle_in_transaction_session_timeout` and `transaction_timeout`. */
+const TIMEOUT_CODES = ["25P03", "25P04"];
 
 /** Takes a connection of pg or mysql2, and returns undefined for any other. */
 export function sessionOf(client: unknown): Session | undefined {
@@ -54,9 +58,10 @@ function pgSession(wire: PgWire): Session {
     },
     watch(onTransactionEnd) {
       const onReady = ({ status }: { status: string }): unknown => status === "I" && onTransactionEnd();
+      const onError = (error: Error & { code: string }): unknown => TIMEOUT_CODES.includes(error.code) && (this.serverTimeout = error);
       // Ahead of the listener that sends the next statement.
-      wire.prependListener("readyForQuery", onReady);
-      return () => !wire.off("readyForQuery", onReady).stream.writable;
+      wire.prependListener("readyForQuery", onReady).prependListener("errorMessage", onError);
+      return () => !wire.off("readyForQuery", onReady).off("errorMessage", onError).stream.writable;
     },
   };
 }

@@ -8,7 +8,7 @@ import { Reject, SendoffError } from "../errors.js";
 import { query, run } from "../operation.js";
 import { Supervisor, unlessAborted } from "../supervisor.js";
 import { describe } from "./describe.js";
-import type { Result } from "./relay.js";
+import type { Batch, Result } from "./relay.js";
 import type { Subscriber } from "./subscriber.js";
 
 const CLEANUP_MS = 3000;
@@ -21,12 +21,12 @@ export interface Outcome extends Result {
 export async function attempt(
   database: Connection,
   { name, work, timeoutMs }: Subscriber,
-  deliveries: Delivery[],
+  { deliveries, claims }: Batch,
   controller: AbortController,
 ): Promise<Outcome> {
   const { signal } = controller;
   const timer = setTimeout(() => controller.abort(new SendoffError("timeout", `timed out after ${timeoutMs} ms`)), timeoutMs);
-  const supervisor = new Supervisor({ timeoutMs, signal });
+  const supervisor = new Supervisor({ timeoutMs, signal }, claims);
   let hasBegun = false;
 
   async function outcomeOf(cause: unknown): Promise<Result["outcome"]> {
@@ -46,10 +46,11 @@ export async function attempt(
   try {
     await unlessAborted(applied, signal);
     return { outcome: "applied" };
-  } catch (cause) {
+  } catch (thrown) {
     clearTimeout(timer);
     // A commit that was under way may still succeed.
     if ((await briefly(applied.then(() => true, () => false))) || supervisor.hasCommitted) return { outcome: "applied" };
+    const cause = thrown instanceof Reject ? thrown : (supervisor.serverTimeout ?? thrown);
     return { outcome: await outcomeOf(cause), cause, ...describe(cause) };
   } finally {
     clearTimeout(timer);

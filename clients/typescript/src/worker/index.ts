@@ -12,7 +12,7 @@ import { checkOptions } from "../validate.js";
 import { attempt } from "./attempt.js";
 import { findBinary } from "./binary.js";
 import { drain } from "./drain.js";
-import { type Program, Relay, type Result } from "./relay.js";
+import { type Batch, type Program, Relay, type Result } from "./relay.js";
 import { checkCount, type HandlerContext, type SubscribeOptions, type Subscriber, subscriber } from "./subscriber.js";
 
 export type { HandlerContext, SubscribeOptions };
@@ -142,7 +142,7 @@ export class Worker<D extends Connection = Connection> {
   }
 
   #launch(run: Run, program: Program): Relay {
-    const relay = new Relay(program, [], (name, deliveries) => this.#deliver(name, deliveries));
+    const relay = new Relay(program, [], (name, batch) => this.#deliver(name, batch));
     const subscribers = [...this.#subscribers.values()].map(({ name, topics, attemptsMax, timeoutMs, batchMax }) => (
       { name, topics, attempts_max: attemptsMax, timeout_ms: timeoutMs, batch_max: batchMax }
     ));
@@ -171,14 +171,15 @@ export class Worker<D extends Connection = Connection> {
     }
   }
 
-  async #deliver(name: string, deliveries: Delivery[]): Promise<Result> {
+  async #deliver(name: string, batch: Batch): Promise<Result> {
     // A relay that was restarted does not know of its predecessor's deliveries.
     if (this.#attempts.size >= this.#concurrency) return { outcome: "unavailable", error: "earlier handlers are still running" };
     const controller = new AbortController();
-    const running = attempt(this.#database, this.#subscribers.get(name)!, deliveries, controller);
+    const running = attempt(this.#database, this.#subscribers.get(name)!, batch, controller);
     this.#attempts.set(controller, running);
     const { cause, ...result } = await running;
     this.#attempts.delete(controller);
+    const { deliveries } = batch;
     // The messages of a failed batch come again, one at a time.
     if (result.outcome !== "applied" && deliveries.length === 1) void this.#report(cause, { subscriber: name, message: deliveries[0]! });
     return result;

@@ -2,6 +2,7 @@
 
 import { type ChildProcessByStdio, spawn } from "node:child_process";
 import type { Readable, Writable } from "node:stream";
+import type { Claim } from "../claim.js";
 import { type Delivery, withJson } from "../delivery.js";
 import { SendoffError } from "../errors.js";
 
@@ -16,12 +17,20 @@ export interface Result {
   stack?: string;
 }
 
-export type Deliver = (subscriber: string, deliveries: Delivery[]) => Promise<Result>;
+export interface Batch {
+  deliveries: Delivery[];
+  /** The binary of 0.1.3 sends none. */
+  claims: Claim[];
+}
+
+export type Deliver = (subscriber: string, batch: Batch) => Promise<Result>;
+
+type Delivered = Omit<Delivery, "body" | "json"> & { body: string; seq?: number; claim?: number };
 
 type Line =
   | { type: "ready" }
   | { type: "error"; error: string }
-  | { type: "deliver"; id: number; subscriber: string; messages: (Omit<Delivery, "body" | "json"> & { body: string })[] };
+  | { type: "deliver"; id: number; subscriber: string; messages: Delivered[] };
 
 const FINISH_MS = 30_000;
 const EXIT_MS = 15_000;
@@ -36,7 +45,7 @@ export class Relay {
   #hintedAt = 0;
 
   constructor({ binary, env }: Program, options: string[], deliver?: Deliver) {
-    // Detached, so that Ctrl-C or a kill of the process group leaves it time to release its lanes.
+    // Detached, so that Ctrl-C or a kill of the process group leaves it time to release its claims.
     const child = spawn(binary, ["worker", ...options], { env, detached: true, stdio: ["pipe", "pipe", "inherit"] });
     this.#child = child;
     // `ended` reports a broken pipe.
@@ -54,8 +63,7 @@ export class Relay {
         if (line?.type === "error") this.#error = line.error;
         if (line?.type === "ready") resolve();
         if (line?.type === "deliver") {
-          const deliveries = line.messages.map((message) => withJson({ ...message, body: Buffer.from(message.body, "base64") }));
-          void deliver?.(line.subscriber, deliveries).then((result) => this.send({ type: "result", id: line.id, ...result }));
+          void deliver?.(line.subscriber, batchOf(line.messages)).then((result) => this.send({ type: "result", id: line.id, ...result }));
         }
       });
     });
@@ -94,6 +102,15 @@ export class Relay {
     await this.ended;
     timers.forEach(clearTimeout);
   }
+}
+
+function batchOf(messages: Delivered[]): Batch {
+  const batch: Batch = { deliveries: [], claims: [] };
+  for (const { id, source, topic, key, headers, body, seq, claim } of messages) {
+    batch.deliveries.push(withJson({ id, source, topic, key, headers, body: Buffer.from(body, "base64") }));
+    if (seq !== undefined && claim !== undefined) batch.claims.push([seq, claim]);
+  }
+  return batch;
 }
 
 /** `node:readline` also splits at U+2028 and U+2029. The incomplete last line of a killed relay is dropped. */

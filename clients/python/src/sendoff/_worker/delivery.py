@@ -45,6 +45,8 @@ class Delivery(Attempt):
             Message(one["id"], one["source"], one["topic"], one["key"], one["headers"], b64decode(one["body"]))
             for one in line["messages"]
         ]
+        # The binary of 0.1.3 sends none.
+        self.claims = [(one["seq"], one["claim"]) for one in line["messages"] if "claim" in one]
         self._send = send
         self._lock = threading.Lock()
         # The outcome that an error would have now.

@@ -80,7 +80,7 @@ class Relay:
             self._thread.join(seconds)
 
     def stop(self) -> None:
-        """Roll back running handlers first: on SQLite, the relay needs their lock to release its lanes."""
+        """Roll back running handlers first: on SQLite, the relay needs their lock to release its claims."""
         if self.is_inherited:
             return
         self.finish(0)

@@ -4,6 +4,7 @@ import re
 from contextlib import suppress
 
 from .._drivers import DB_API_PACKAGES, package_names
+from .._errors import NotInTransaction
 
 TEXT_MAX = 1024
 
@@ -23,5 +24,7 @@ def summary(error: BaseException) -> str:
         line = text.lstrip().splitlines()[0][:TEXT_MAX]
         if is_database:
             line = _VALUE.sub(r"\1...\2", line)
+        elif isinstance(error, NotInTransaction) and error.__cause__:
+            line += f"; caused by {summary(error.__cause__)}"
         return f"{type(error).__name__}: {line}"[:TEXT_MAX]
     return type(error).__name__
