@@ -10,6 +10,7 @@ use sendoff::file::FolderKeys;
 use sendoff::postgres::PostgresStore;
 pub(crate) use sendoff::server::operations::display::quoted;
 use sendoff::server::operations::pauses;
+use sendoff::store::delivery::Subscribers;
 use sendoff::store::{Finding, PauseStatus, SlotStatus};
 use sendoff::{Error, ErrorKind, StoreContext, store_drivers};
 
@@ -91,6 +92,13 @@ impl Store {
     /// Returns the active pauses, or none if the store does not support them.
     pub(crate) async fn active_pauses(&self) -> Result<Vec<PauseStatus>, Error> {
         pauses::list(self).await.map_err(|error| self.explain(error))
+    }
+
+    /// Refuses a relay that could not serve the outbox's subscribers.
+    pub(crate) async fn check_subscribers(&self, has_lanes: bool) -> Result<(), Error> {
+        let Some(deliveries) = self.outbox().subscribed() else { return Ok(()) };
+        let all = deliveries.subscribers().await?;
+        if has_lanes || all.is_empty() { all.check_lanes() } else { Err(Subscribers::need_lanes()) }
     }
 }
 

@@ -35,10 +35,7 @@ pub(crate) fn open(configuration: &Configuration) -> Result<WalStore, Error> {
         check_placeholders(given.text(&setting).unwrap_or_default())
             .map_err(|why| Error::invalid(store::OPERATION, format!("{}: {why}", setting.key)))?;
     }
-    let mut outbox = PostgresStore::from_options(url, &given)?;
-    if let Some(keys) = store::context(false).key_source {
-        outbox = outbox.with_key_source(keys);
-    }
+    let outbox = outbox(configuration)?;
     let Some(layout) = layout else {
         if options.prefix.is_some() && configuration.set(&settings::WAL_PREFIX).is_some() {
             return Err(Error::invalid(store::OPERATION, "wal.prefix needs a layout")
@@ -47,6 +44,12 @@ pub(crate) fn open(configuration: &Configuration) -> Result<WalStore, Error> {
         return WalStore::without_layout(outbox, options);
     };
     WalStore::new(outbox, &layout, layout::rows(configuration, &layout)?, options)
+}
+
+pub(crate) fn outbox(configuration: &Configuration) -> Result<PostgresStore, Error> {
+    let outbox =
+        PostgresStore::from_options(store::named(configuration)?, &configuration.options())?;
+    Ok(store::context(false).key_source.into_iter().fold(outbox, PostgresStore::with_key_source))
 }
 
 /// Adds to `doctor`'s findings: the setup in WAL mode, and the slots' lag beside an external table.

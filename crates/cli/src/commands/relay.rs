@@ -130,14 +130,14 @@ async fn check(
     monitor: &Monitor,
 ) -> Result<bool, Error> {
     let detector = from.detector(configuration);
-    stall::check_at_startup(detector, Some(monitor), schema(from, slot)).await?;
+    stall::check_at_startup(detector, Some(monitor), schema(configuration, from, slot)).await?;
     Ok(from.warn_of_emitted(configuration).await)
 }
 
-async fn schema(from: &Origin, slot: &Slot) -> Result<(), Error> {
+async fn schema(configuration: &Configuration, from: &Origin, slot: &Slot) -> Result<(), Error> {
     until_reachable(|| async {
         slot.check().await?;
-        from.check().await
+        from.check(configuration).await
     })
     .await
 }

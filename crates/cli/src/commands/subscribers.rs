@@ -1,6 +1,7 @@
 //! `sendoff subscribers`: lists the subscribers of workers, or removes one.
 
 use sendoff::message::{SUBSCRIBER_PREFIX, TopicPattern};
+use sendoff::store::delivery::Subscribers;
 use sendoff::{Error, ErrorKind, worker};
 use serde_json::json;
 
@@ -27,13 +28,21 @@ pub(crate) async fn run(
 
 async fn list(store: &Store, format: Format) -> CommandResult {
     let (mut values, mut rows) = (Vec::new(), Vec::new());
-    for (name, topics) in worker::subscribers(store).await?.iter() {
+    let all = worker::subscribers(store).await?;
+    for (name, topics) in all.iter() {
         let topics: Vec<&str> = topics.iter().map(TopicPattern::as_str).collect();
         values.push(json!({ "name": name, "topics": topics }));
         rows.push(vec![name.to_owned(), cell(Some(&topics.join(", ")))]);
     }
     let text = if rows.is_empty() {
         "no subscribers".to_owned()
+    } else if all.has_targets() {
+        format!(
+            "{}\n\nMessages also wait for a relay or worker with a target. If that is gone for good, run \
+             `sendoff subscribers remove {}`.",
+            table(&["NAME", "TOPICS"], &rows),
+            Subscribers::RELAYS
+        )
     } else {
         table(&["NAME", "TOPICS"], &rows)
     };

@@ -11,6 +11,7 @@ use super::store::MemoryStore;
 use crate::error::{Error, ErrorKind, Result};
 use crate::message::Message;
 use crate::publisher::PublishError;
+use crate::store::delivery::Subscribers;
 use crate::store::{
     ActionRequest, Age, AgeFrom, Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed,
     ClaimedRow, Excluded, Mark, Marked, OutboxAdmin, OutboxStore, PauseFilter, PublishFailure,
@@ -61,6 +62,9 @@ impl ClaimStore for MemoryStore {
         let mut state = self.shared.lock();
         state.need_schema(OPERATION)?;
         state.claims.retain(|_, until| *until > now);
+        if state.deliveries.topics.keys().any(|(name, _)| !name.contains('.')) {
+            return Err(Subscribers::need_lanes());
+        }
         if let Some(owner) = state.lanes_owner(now) {
             return Err(Error::new(ErrorKind::Locked, OPERATION)
                 .subject(ADDRESS)

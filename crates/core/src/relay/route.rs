@@ -44,8 +44,8 @@ pub struct Routes {
     rules: Vec<(TopicPattern, usize)>,
     /// Set if the first rule matches every topic, to skip matching.
     takes_all: Option<usize>,
-    /// Whether the targets also get the topics that have a subscriber.
-    takes_subscribed: bool,
+    /// The topics that are published even if they have a subscriber.
+    pub(super) shared: Vec<TopicPattern>,
 }
 
 /// A named target and its settings.
@@ -86,23 +86,20 @@ impl Routes {
             targets: vec![Target::new(TARGET_DEFAULT, publisher, PolicyChange::default())],
             rules: vec![(TopicPattern::any(), 0)],
             takes_all: Some(0),
-            takes_subscribed: true,
+            shared: vec![TopicPattern::any()],
         }
     }
 
     /// Leaves the topics that have a [subscriber](crate::worker) to the subscribers alone.
     #[must_use]
     pub fn unless_subscribed(self) -> Self {
-        Self { takes_subscribed: false, ..self }
+        self.sharing(Vec::new())
     }
 
-    /// The topics that are published even if they have a subscriber.
-    pub(crate) fn shared_topics(&self) -> Vec<TopicPattern> {
-        self.rules
-            .iter()
-            .filter(|_| self.takes_subscribed)
-            .map(|(topics, _)| topics.clone())
-            .collect()
+    /// Like [`Self::unless_subscribed`], except for these topics, which the targets get too.
+    #[must_use]
+    pub fn sharing(self, topics: Vec<TopicPattern>) -> Self {
+        Self { shared: topics, ..self }
     }
 
     /// The name of the topic's target, or `None` if no rule matches.
@@ -257,7 +254,7 @@ impl RoutesBuilder {
             .collect::<Result<Vec<_>>>()?;
         let takes_all = rules.first().filter(|(topics, _)| *topics == TopicPattern::any());
         Ok(Routes {
-            takes_subscribed: true,
+            shared: rules.iter().map(|(topics, _)| topics.clone()).collect(),
             takes_all: takes_all.map(|(_, place)| *place),
             targets: targets
                 .into_iter()

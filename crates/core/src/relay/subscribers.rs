@@ -1,4 +1,4 @@
-//! What a lane relay knows of the outbox's subscribers.
+//! What a relay knows of the outbox's subscribers.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use super::route::Routes;
-use crate::error::{Error, ErrorKind, Result};
+use crate::error::{Error, Result};
 use crate::store::delivery::Subscribers;
 use crate::store::{FetchResult, OutboxStore};
 
@@ -21,14 +21,41 @@ pub(crate) const NO_TARGET: &str = "worker:";
 /// Lists a target that takes no subscribed topic. Subscribers never take internal tasks.
 pub(crate) const NO_TOPIC: &str = "$sendoff.unsubscribed";
 
+/// Marks a listing that a worker made for a relay, without knowing its topics.
+pub(crate) const GUESSED: &str = "$sendoff.guessed";
+
+const SHARING: &str = "sharing the outbox";
+
+impl Subscribers {
+    /// Checks that a lane relay may run.
+    ///
+    /// # Errors
+    /// [`crate::ErrorKind::Invalid`] if the outbox [has copies](Self::has_copies).
+    pub fn check_lanes(&self) -> Result<()> {
+        if !self.has_copies {
+            return Ok(());
+        }
+        Err(Error::invalid(SHARING, "it has subscribers of 0.1.3, which only a worker serves")
+            .advice("upgrade the workers first, or run `sendoff subscribers remove NAME`"))
+    }
+
+    /// The error of a [`ClaimStore`](crate::store::ClaimStore) whose outbox has subscribers.
+    #[must_use]
+    pub fn need_lanes() -> Error {
+        Error::invalid(SHARING, "it has subscribers, which only a relay with lanes serves")
+            .advice("run this relay with lanes, or run `sendoff subscribers remove NAME`")
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Registry {
     /// Set if the relay runs in a worker.
     pub(crate) worker: Option<Arc<Arrivals>>,
+    /// That worker's subscribers, which count even if an operator has just removed them.
+    pub(crate) own: Subscribers,
     /// As of the latest read of rows.
     latest: Mutex<Arc<Subscribers>>,
     exist: AtomicBool,
-    has_registered: AtomicBool,
 }
 
 impl Registry {
@@ -52,27 +79,29 @@ impl Registry {
             self.exist.store(false, Relaxed);
             return Ok(());
         };
-        let has_registered = self.has_registered.load(Relaxed);
+        let has_registered = self.exist();
         if fetched.rows.is_empty() && has_registered {
             return Ok(());
         }
         let mut all = store.subscribers().await?;
-        if all.has_copies {
-            return Err(Error::new(ErrorKind::Locked, "reading the subscribers")
-                .subject(outbox.address())
-                .detail("workers of 0.1.3 keep their deliveries in the outbox")
-                .advice("upgrade the workers, or run `sendoff subscribers remove NAME`"));
+        all.check_lanes()?;
+        for (name, topics) in &self.own.topics {
+            all.topics.entry(name.clone()).or_insert_with(|| topics.clone());
         }
         let name = if self.worker.is_some() { Subscribers::WORKERS } else { Subscribers::RELAYS };
-        let is_listed = has_registered && all.topics.contains_key(name);
-        if !all.is_empty()
-            && !is_listed
-            && let Some(own) = listing(name, routes)
-        {
-            store.register(&own, Duration::ZERO).await?;
-            all.topics.extend(own.topics);
+        if let Some(own) = listing(name, routes).filter(|_| !all.is_empty()) {
+            // A relay replaces the listing once. Later it only adds what another has dropped.
+            let listed = all.topics.entry(name.to_owned()).or_default();
+            if !has_registered || listed.iter().any(|topic| topic.as_str() == GUESSED) {
+                listed.clear();
+            }
+            if own.topics[name].iter().any(|topic| !listed.contains(topic)) {
+                let keep = if listed.is_empty() { Duration::ZERO } else { Duration::MAX };
+                store.register(&own, keep).await?;
+                listed.extend_from_slice(&own.topics[name]);
+            }
         }
-        self.has_registered.store(!all.is_empty(), Relaxed);
+
         self.exist.store(!all.is_empty(), Relaxed);
         *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(all);
         Ok(())
@@ -82,7 +111,7 @@ impl Registry {
 /// How a relay is listed among the subscribers. `None` if it has no target.
 pub(crate) fn listing(name: &str, routes: &Routes) -> Option<Subscribers> {
     routes.targets().find(|(_, address)| *address != NO_TARGET)?;
-    let (mut own, topics) = (Subscribers::default(), routes.shared_topics());
+    let (mut own, topics) = (Subscribers::default(), &routes.shared);
     topics.iter().for_each(|topic| own.add(name, topic.as_str()));
     if topics.is_empty() {
         own.add(name, NO_TOPIC);

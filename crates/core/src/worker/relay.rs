@@ -13,7 +13,7 @@ use super::{requeue, upgrade};
 use crate::error::Result;
 use crate::message::{Message, TopicPattern};
 use crate::publisher::{PublishError, Publisher};
-use crate::relay::subscribers::{NO_TARGET, listing};
+use crate::relay::subscribers::{GUESSED, NO_TARGET, listing};
 use crate::relay::{Relay, Routes};
 use crate::store::delivery::Subscribers;
 use crate::store::{LiveRelay, RelayId};
@@ -52,16 +52,46 @@ pub(super) fn build(parts: &Parts) -> Result<Relay> {
     (own.progress, own.timings) = (parts.progress.clone(), parts.timings.clone());
     own.readiness = parts.relay_readiness.clone();
     own.subscribers.worker = Some(Arc::clone(&parts.arrivals));
+    own.subscribers.own = parts.own();
     Ok(relay)
 }
 
-async fn live_relays(parts: &Parts) -> Result<Vec<LiveRelay>> {
+pub(super) async fn live_relays(parts: &Parts) -> Result<Vec<LiveRelay>> {
     Ok(parts.store.outbox_admin().activity().await?.relays.unwrap_or_default())
 }
 
 pub(super) async fn register(parts: &Parts) -> Result<()> {
-    upgrade::refuse_old_relays(&live_relays(parts).await?)?;
+    let relays = live_relays(parts).await?;
+    upgrade::refuse_old_relays(&relays)?;
+    list_relays(parts, &relays, &mut parts.deliveries.subscribers().await?).await?;
     renew(parts, Duration::MAX).await
+}
+
+fn is_plain(relay: &LiveRelay) -> bool {
+    !relay.id.ends_with(RelayId::WORKER_SUFFIX) && !upgrade::is_old_worker(relay)
+}
+
+/// An idle relay has not noticed the subscribers yet. It corrects its topics when it does.
+async fn list_relays(parts: &Parts, relays: &[LiveRelay], all: &mut Subscribers) -> Result<()> {
+    if relays.iter().any(is_plain) && !all.topics.contains_key(Subscribers::RELAYS) {
+        let topics = vec![TopicPattern::any(), GUESSED.parse()?];
+        let listed = Subscribers::one(Subscribers::RELAYS, topics);
+        parts.deliveries.register(&listed, Duration::MAX).await?;
+        all.topics.extend(listed.topics);
+    }
+    Ok(())
+}
+
+fn warn_of_other_targets(parts: &Parts, relays: &[LiveRelay]) {
+    let Some(own) = parts.routes.as_ref().map(Routes::shown_all) else { return };
+    for relay in relays.iter().filter(|one| is_plain(one) && one.target.as_ref() != Some(&own)) {
+        tracing::warn!(
+            event = "targets_differ",
+            relay = relay.id,
+            "a relay has other targets than this worker, and only one of the two publishes each message; \
+             give the worker the same targets, or none"
+        );
+    }
 }
 
 async fn renew(parts: &Parts, keep: Duration) -> Result<()> {
@@ -139,10 +169,11 @@ impl Watch<'_> {
             self.next_renewal = Instant::now() + REGISTER_EVERY;
         }
         let (mut all, relays) = (parts.deliveries.subscribers().await?, live_relays(parts).await?);
-        // An outage ends the leases of old workers too.
+
         let was_waiting = self.role == Some(Role::Waiting);
+        let converts = all.has_copies || was_waiting;
         if relays.iter().any(upgrade::is_old_worker)
-            || (was_waiting && self.up_since.elapsed() < CHECK_EVERY * 3)
+            || (converts && upgrade::old_worker_returns(parts).await?)
         {
             if !was_waiting {
                 tracing::warn!(
@@ -153,15 +184,12 @@ impl Watch<'_> {
             return Ok(Role::Waiting);
         }
         upgrade::refuse_old_relays(&relays)?;
-        if all.has_copies {
+        if converts {
             upgrade::convert(parts).await?;
         }
-        // An idle relay may not have noticed the subscribers yet. It corrects its topics when it does.
-        let has_relay = relays.iter().any(|relay| !relay.id.ends_with(RelayId::WORKER_SUFFIX));
-        if has_relay && !all.topics.contains_key(Subscribers::RELAYS) {
-            let listed = Subscribers::one(Subscribers::RELAYS, vec![TopicPattern::any()]);
-            parts.deliveries.register(&listed, Duration::MAX).await?;
-            all.topics.extend(listed.topics);
+        list_relays(parts, &relays, &mut all).await?;
+        if is_due {
+            warn_of_other_targets(parts, &relays);
         }
         let has_target = |relay: &LiveRelay| relay.target.as_deref() != Some(NO_TARGET);
         let role = match parts.routes.is_none() && relays.iter().any(has_target) {

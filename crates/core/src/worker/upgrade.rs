@@ -11,13 +11,14 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::parts::Parts;
+use super::relay::live_relays;
 use crate::backend::Store;
 use crate::error::{Error, Result};
 use crate::message::{TopicPattern, split_subscriber};
 use crate::relay::Hold;
 use crate::store::delivery::{DeliveryState, Original, Release, Subscribers, prefixed};
 use crate::store::{
-    FailedAttempt, ListedMessage, LiveRelay, MessageFilter, Place, QUARANTINED_BY_OPERATOR,
+    FailedAttempt, ListedMessage, LiveRelay, MessageFilter, Place, QUARANTINED_BY_OPERATOR, RelayId,
 };
 
 /// Each subscriber's topics, by its name.
@@ -75,6 +76,19 @@ pub async fn remove_subscriber(store: &Store, name: &str) -> Result<bool> {
 
 pub(super) fn is_old_worker(relay: &LiveRelay) -> bool {
     relay.target.as_ref().is_some_and(|target| target.contains(" (worker:"))
+}
+
+/// Gives a recent worker of 0.1.3 time to get a lease. It may be starting, or have lost its lease to
+/// an outage or to a handler that kept SQLite's write lock.
+pub(super) async fn old_worker_returns(parts: &Parts) -> Result<bool> {
+    let recent = parts.store.items()?.list_items(WORKERS).await?;
+    if recent.iter().all(|(id, _)| id.ends_with(RelayId::WORKER_SUFFIX)) {
+        return Ok(false);
+    }
+    // The time counts from when writes succeed.
+    register(parts).await?;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    Ok(live_relays(parts).await?.iter().any(is_old_worker))
 }
 
 pub(super) fn refuse_old_relays(relays: &[LiveRelay]) -> Result<()> {

@@ -239,9 +239,11 @@ pub(super) fn routes(
     time_max: Duration,
     per_tenant_fetch: bool,
 ) -> Result<Routes> {
+    let topics_of = |tenant: &str| [&format!("{tenant}.>"), tenant].map(str::parse::<TopicPattern>);
     if per_tenant_fetch {
         let all = target("tenants", handlers.values(), time_max, EVENTS_MAX);
-        return Ok(Routes::single(Arc::new(all)));
+        let own = handlers.keys().flat_map(|tenant| topics_of(tenant)).collect::<Result<_>>()?;
+        return Ok(Routes::single(Arc::new(all)).sharing(own));
     }
     let count = handlers.len().clamp(1, TARGETS_MAX);
     let mut groups: Vec<Vec<&Arc<Handler>>> = vec![Vec::new(); count];
@@ -255,9 +257,8 @@ pub(super) fn routes(
             _ => format!("tenants-{index}"),
         };
         for handler in &handlers {
-            let tenant = handler.tenant.name();
-            for topics in [format!("{tenant}.>"), tenant.to_owned()] {
-                routes = routes.rule(topics.parse::<TopicPattern>()?, name.as_str());
+            for topics in topics_of(handler.tenant.name()) {
+                routes = routes.rule(topics?, name.as_str());
             }
         }
         let target = target(&name, handlers.into_iter(), time_max, IN_FLIGHT);

@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use sendoff_core::lane::Lane;
+use sendoff_core::store::delivery::Subscribers;
 use sendoff_core::store::{
     ActionRequest, Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow, Excluded,
     Mark, Marked, OutboxAdmin, OutboxStore, Outcome, PauseFilter, ProgressCheck, PublishFailure,
@@ -13,6 +14,7 @@ use super::connection::{Connection, last};
 use super::executor::Row;
 use super::store::MySqlStore;
 use super::{fetch, history, pause, settle, sql, stall};
+use crate::sql::outbox::ANY_SUBSCRIBER;
 
 const CLAIMING: &str = "claiming messages";
 
@@ -60,7 +62,13 @@ impl ClaimStore for MySqlStore {
             let (attempts, age) = (Some(row.attempts), Some(row.age));
             ClaimedRow { seq: row.seq, key: row.key, attempts, age, content: row.content }
         };
-        let rows = connection.rows(load).await?.into_iter().map(claimed).collect();
+        // After the rows, so that it finds all who were there when those were sent.
+        let [rows, subscribers] =
+            last(connection.batch(format!("{load}; {ANY_SUBSCRIBER}")).await?);
+        if !subscribers.rows.is_empty() {
+            return connection.rollback().await.and(Err(Subscribers::need_lanes()));
+        }
+        let rows = rows.rows.into_iter().map(claimed).collect();
         Ok(Some(Box::new(MySqlClaim { connection, rows })))
     }
 

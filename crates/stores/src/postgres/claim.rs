@@ -5,6 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures_util::future::{OptionFuture, join3};
 use sendoff_core::publisher::PublishError;
+use sendoff_core::store::delivery::Subscribers;
 use sendoff_core::store::{
     ActionRequest, Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow, Excluded,
     Mark, Marked, OutboxAdmin, OutboxStore, ProgressCheck, PublishFailure, RelayId, Row, Stats,
@@ -144,13 +145,13 @@ async fn claim<'a>(
             .await;
     begun.map_err(|error| checkout.failed(error))?;
     let columns = claimed.map_err(|error| checkout.failed(error))?;
-    let (mut lapsed, mut owner) = (0_i64, None::<String>);
+    let (mut lapsed, mut is_subscribed, mut owner) = (0_i64, false, None::<String>);
     let mut rows: Vec<Row> = Vec::with_capacity(columns.len());
     let clock = Clock::of(&columns);
     for columns in &columns {
         let state: i16 = columns.get(0);
         if state == HEADER {
-            (lapsed, owner) = (columns.get(1), columns.get(6));
+            (lapsed, is_subscribed, owner) = (columns.get(1), columns.get(5), columns.get(6));
         } else {
             rows.push(read(columns, state, false, clock));
         }
@@ -161,6 +162,7 @@ async fn claim<'a>(
         checkout.keep();
         let address = store.connector.address();
         return match owner {
+            _ if is_subscribed => Err(Subscribers::need_lanes()),
             Some(owner) => Err(lanes_are_leased(address, &owner)),
             None if lapsed > 0 => Ok(Answer::Lapsed),
             None => Ok(Answer::Nothing),

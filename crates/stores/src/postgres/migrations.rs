@@ -241,6 +241,7 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "lanes_assign",
     "delivery_check_claim",
     "outbox_has_copies",
+    "outbox_refuse_old_relay",
 ];
 
 pub(super) const TRIGGERS: &[&str] = &["outbox_record_keys", "zz_outbox_check"];

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use rusqlite::{Connection, OptionalExtension};
 use sendoff_core::publisher::PublishError;
+use sendoff_core::store::delivery::Subscribers;
 use sendoff_core::store::{
     ActionRequest, Ask, Backlog, ClaimRequest, ClaimResult, ClaimStore, Claimed, ClaimedRow,
     Content, Excluded, LaneLease, LeaseRequest, Mark, Marked, OutboxAdmin, OutboxStore,
@@ -29,6 +30,7 @@ use super::settle::HeldKey;
 use super::sql;
 use super::store::SqliteStore;
 use super::worker::Session;
+use crate::sql::outbox::ANY_SUBSCRIBER;
 
 const CLAIMING: &str = "claiming messages";
 
@@ -63,7 +65,13 @@ impl ClaimStore for SqliteStore {
             release: Vec::new(),
             ask: Ask::Share,
         };
-        let grant = self.lease(&lease).await?;
+        let cursor = Arc::clone(&self.held_cursor);
+        let grant = self.writes.run("leasing the lane", move |session| {
+            // The workers need the lane.
+            refuse_if_subscribed(session)?;
+            super::lease::lease(session, &lease, &cursor)
+        });
+        let grant = grant.await?;
         let Some(LaneLease { epoch, .. }) = grant.lanes.first().copied() else {
             // Another relay holds the lease.
             return Ok(None);
@@ -189,7 +197,14 @@ fn read_rows(
     });
     let gone = action::cancelled(session, &delayed.map(|row| row.seq).collect::<Vec<_>>())?;
     rows.retain(|row| !gone.contains(&row.seq));
-    Ok(rows)
+    refuse_if_subscribed(session).map(|()| rows)
+}
+
+fn refuse_if_subscribed(session: &Session<'_>) -> Result<(), Failure> {
+    match session.read(|tx| Ok(tx.prepare_cached(ANY_SUBSCRIBER)?.exists([])?))? {
+        true => Err(Subscribers::need_lanes().into()),
+        false => Ok(()),
+    }
 }
 
 /// Writes the marks in one transaction, whose write lock also protects the lease.

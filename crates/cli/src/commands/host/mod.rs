@@ -78,7 +78,8 @@ async fn build(configuration: &Configuration, file: &HostFile) -> Result<(Host, 
                 error.advice("remove `migrate = false` from [db], or run `sendoff migrate`")
             }
             _ => error,
-        })
+        })?;
+        store.check_subscribers(true).await
     };
     stall::check_at_startup(stall::of_store(configuration, &store), None, prepare).await?;
     let outgoing: Arc<dyn Outgoing> = Arc::new(outgoing::Http::default());

@@ -103,9 +103,12 @@ impl Origin {
     }
 
     /// Checks that the schema or table is usable by a relay.
-    pub(super) async fn check(&self) -> Result<(), Error> {
+    pub(super) async fn check(&self, configuration: &Configuration) -> Result<(), Error> {
         match self {
-            Self::Store(store) => store.check_schema().await,
+            Self::Store(store) => {
+                store.check_schema().await?;
+                store.check_subscribers(configuration.row_locks()?.is_none()).await
+            }
             Self::Table(table) => table.backend.check_table().await,
         }
     }

@@ -28,14 +28,15 @@ impl Slot {
             true => {
                 let wal = Arc::new(crate::wal::open(configuration)?);
                 // The console also needs the capabilities of the outbox beside the slot.
-                let outbox = crate::store::Store::open(configuration, false)?;
+                let outbox = Arc::new(crate::wal::outbox(configuration)?);
                 let backend = sendoff::backend::Store::new(wal.clone())
-                    .with_barriers(outbox.barriers()?)
-                    .with_doctor(outbox.doctor()?)
-                    .with_inbox(outbox.inbox()?)
-                    .with_pauses(outbox.pauses()?)
-                    .with_retention(outbox.retention()?)
-                    .with_tail(outbox.tail()?);
+                    .with_barriers(outbox.clone())
+                    .with_doctor(outbox.clone())
+                    .with_inbox(outbox.clone())
+                    .with_pauses(outbox.clone())
+                    .with_retention(outbox.clone())
+                    .with_tail(outbox.clone())
+                    .with_deliveries(outbox.into_store().deliveries()?);
                 let store = crate::store::Store::of(configuration, backend)?;
                 Ok((Origin::Store(Box::new(store)), Self { store: Some(wal) }))
             }

@@ -81,6 +81,21 @@ BEGIN
                     WHERE i.tenant = '$sendoff.subscribers' AND i.expires_at IS NULL AND i.value LIKE '%}');
 END $$;
 
+-- An older relay that is no worker would take the subscribers' messages, so it gets no lease. After a
+-- rollback, `subscribers remove` deletes only the item.
+CREATE OR REPLACE FUNCTION sendoff.outbox_refuse_old_relay() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF EXISTS (SELECT FROM sendoff.item i JOIN sendoff.outbox_subscriber s ON i.key = convert_to(s.name, 'UTF8')
+                WHERE i.tenant = '$sendoff.subscribers') THEN
+        RAISE 'the outbox has subscribers, so relays need Sendoff 0.1.4 or later';
+    END IF;
+    RETURN NEW;
+END $$;
+CREATE OR REPLACE TRIGGER outbox_refuse_old_relay BEFORE INSERT ON sendoff.relay FOR EACH ROW
+    WHEN (NEW.version ~ '^0[.]1[.][0-3]$' AND strpos(coalesce(NEW.target, ''), ' (worker:') = 0)
+    EXECUTE FUNCTION sendoff.outbox_refuse_old_relay();
+
 -- Existing roles get what they need without another `roles` command. Each kind of role is recognized by
 -- a privilege that it has.
 DO $$
@@ -103,6 +118,8 @@ BEGIN
             EXECUTE format('GRANT INSERT, DELETE ON sendoff.outbox_fanned_out TO %s', g.grantee);
             EXECUTE format('GRANT INSERT, UPDATE (run_at, ready_at) ON sendoff.outbox_delivery TO %s', g.grantee);
             EXECUTE format('GRANT DELETE ON sendoff.outbox_worker TO %s', g.grantee);
+        ELSIF g.added = 'act' THEN
+            EXECUTE format('GRANT DELETE ON sendoff.outbox_subscriber TO %s', g.grantee);
         ELSIF g.added = 'work' THEN
             EXECUTE format('GRANT INSERT, UPDATE ON sendoff.outbox_worker TO %s', g.grantee);
         END IF;

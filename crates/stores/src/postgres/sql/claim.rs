@@ -19,7 +19,7 @@ pub(in crate::postgres) fn claim_setup(schema: &SchemaName, lasts: Duration) -> 
 /// Claims the oldest rows that are not paused. $1 after this seq, $2 row limit, $3 byte limit, $4
 /// the target's name in pauses, $5 and $6 the seqs and keys to skip. Returns the columns of a fetch.
 /// The header row has a current lease owner in the key column and the number of expired, unreleased
-/// leases in the seq column. If there is either, nothing is claimed.
+/// leases in the seq column. Its boolean tells of subscribers. Any of these prevents the claim.
 ///
 /// Rows beyond the byte limit are not returned, but stay locked until the claim ends.
 ///
@@ -33,7 +33,9 @@ pub(in crate::postgres) const CLAIM: &str = concat!(
     ") AS owner, \
                count(*) FILTER (WHERE NOT ",
     is_leased!(),
-    ") AS lapsed \
+    ") AS lapsed, ",
+    is_subscribed!(),
+    " AS subscribed \
           FROM sendoff.lane l WHERE l.owner IS NOT NULL \
      ), pause AS MATERIALIZED ( \
         SELECT count(*) = 0 AS none, bool_or(p.kind = 'target') AS everything, \
@@ -58,7 +60,7 @@ pub(in crate::postgres) const CLAIM: &str = concat!(
           FROM sendoff.outbox o \
          WHERE o.seq > $1::bigint AND o.quarantined_at IS NULL \
            AND (o.due_at IS NULL OR o.due_at <= now()) \
-           AND (SELECT l.owner IS NULL AND l.lapsed = 0 FROM lanes l) \
+           AND (SELECT l.owner IS NULL AND l.lapsed = 0 AND NOT l.subscribed FROM lanes l) \
            AND ((SELECT p.none FROM pause p) OR left(o.topic, 9) = '$sendoff.' OR NOT ( \
                 coalesce((SELECT p.everything FROM pause p), false) \
                 OR coalesce(o.topic ~ (SELECT p.topics FROM pause p), false) \
@@ -67,7 +69,7 @@ pub(in crate::postgres) const CLAIM: &str = concat!(
            AND (o.key IS NULL OR o.key NOT IN (SELECT unnest($6::text[]))) \
          ORDER BY o.seq LIMIT $2::bigint FOR UPDATE OF o SKIP LOCKED \
      ) \
-     SELECT (-1)::smallint, l.lapsed, NULL::bigint, NULL::smallint, NULL::integer, NULL::boolean, \
+     SELECT (-1)::smallint, l.lapsed, NULL::bigint, NULL::smallint, NULL::integer, l.subscribed, \
             l.owner, NULL::text, NULL::text, NULL::text, NULL::jsonb, NULL::bytea, NULL::timestamptz, \
             clock_timestamp() \
        FROM lanes l \

@@ -26,6 +26,14 @@ macro_rules! blocks {
     };
 }
 
+/// Whether the outbox has subscribers, of this release or of 0.1.3.
+macro_rules! is_subscribed {
+    () => {
+        "((SELECT true FROM sendoff.outbox_subscriber s WHERE strpos(s.name, '.') = 0 ORDER BY s.name LIMIT 1) \
+          IS NOT NULL OR sendoff.outbox_has_copies())"
+    };
+}
+
 /// Not delayed, retrying, held or quarantined. Exactly the ready index's predicate.
 ///
 /// Read a lane with a row comparison and `ORDER BY lane, seq`, which only this index can serve.

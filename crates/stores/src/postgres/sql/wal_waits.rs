@@ -2,9 +2,13 @@
 
 /// The first transaction id that no snapshot sees yet, and the earlier ones still running, all as
 /// 32 bits. Returns no row unless the server started at $1.
-pub(in crate::postgres) const SNAPSHOT: &str = "SELECT pg_snapshot_xmax(s)::xid::text::oid, \
-           ARRAY(SELECT pg_snapshot_xip(s)::xid::text::oid) \
-      FROM pg_current_snapshot() AS s WHERE extract(epoch FROM pg_postmaster_start_time())::text = $1::text";
+/// The last column tells of subscribers.
+pub(in crate::postgres) const SNAPSHOT: &str = concat!(
+    "SELECT pg_snapshot_xmax(s)::xid::text::oid, \
+           ARRAY(SELECT pg_snapshot_xip(s)::xid::text::oid), ",
+    is_subscribed!(),
+    " FROM pg_current_snapshot() AS s WHERE extract(epoch FROM pg_postmaster_start_time())::text = $1::text"
+);
 
 /// Returns a row if WAL sender $1, on the server that started at $2, is waiting for neither WAL nor
 /// its client.

@@ -104,6 +104,8 @@ pub(super) struct Queue {
     overflow_lsn: i64,
     /// Every change spills, because retention and global order need rows.
     pub(super) spills_all: bool,
+    /// So does the fan-out to subscribers.
+    pub(super) is_subscribed: bool,
     /// Messages published since the last checkpoint.
     pub(super) published: i64,
     /// The transaction that reading waits to become visible, and since when.
@@ -166,6 +168,7 @@ impl Queue {
             }
             let payload = &change.record.payload;
             let spills = self.spills_all
+                || self.is_subscribed
                 || change.position.lsn < self.overflow_lsn
                 || payload.due_at().is_some();
             let size_bytes = payload.size_bytes();

@@ -68,7 +68,9 @@ impl<'a> Visibility<'a> {
     async fn snapshot(&self) -> Result<Snapshot> {
         let source = &self.shared.source;
         let row = source.catalog.read(OPERATION, sql::SNAPSHOT, &[&self.server]).await?.pop();
-        row.map(|row| Snapshot { xmax: row.get(0), running: row.get(1) })
+        // This sees every subscriber that was there when the visible changes committed.
+        row.inspect(|row| self.shared.queue().is_subscribed = row.get(2))
+            .map(|row| Snapshot { xmax: row.get(0), running: row.get(1) })
             .ok_or_else(|| source.error(ErrorKind::Conflict, "the server restarted or failed over"))
     }
 }

@@ -59,3 +59,13 @@ CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_line ON sendoff_outbox_delive
 CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_claim ON sendoff_outbox_delivery (claim) WHERE claim IS NOT NULL;
 CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_state ON sendoff_outbox_delivery (state);
 CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_id ON sendoff_outbox_delivery (id);
+
+-- An older relay that is no worker would take the subscribers' messages, so it gets no lease. After a
+-- rollback, `subscribers remove` deletes only the item.
+CREATE TRIGGER IF NOT EXISTS sendoff_outbox_refuse_old_relay BEFORE INSERT ON sendoff_relay
+WHEN NEW.version GLOB '0.1.[0-3]' AND instr(coalesce(NEW.target, ''), ' (worker:') = 0
+BEGIN
+    SELECT RAISE(ABORT, 'the outbox has subscribers, so relays need Sendoff 0.1.4 or later')
+      FROM sendoff_item i JOIN sendoff_outbox_subscriber s ON CAST(i.key AS TEXT) = s.name
+     WHERE i.tenant = '$sendoff.subscribers';
+END;

@@ -45,7 +45,7 @@ pub(crate) async fn run(
     let (in_slot, is_set_up) = slot.preview(limit).await?;
     let (mut sources, mut pauses) = (Vec::new(), Vec::new());
     if is_set_up {
-        from.check().await?;
+        from.check(configuration).await?;
         sources.push(match &from {
             Origin::Table(table) => of_table(table, settings, limit).await?,
             Origin::Store(store) => {
