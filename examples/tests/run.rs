@@ -1,6 +1,7 @@
 //! Runs every example and checks its output.
 
-use std::process::Command;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
 
 use sendoff_conformance::servers;
 
@@ -81,6 +82,26 @@ fn a_consumer_applies_each_delivery_once_in_one_commit_with_its_own_work() {
          handled: 0, repetitions: 3\n\
          invoices: 3, messages waiting: 3\n"
     );
+}
+
+#[tokio::test]
+async fn a_stopping_worker_finishes_its_handler() {
+    use rustix::process::{Pid, Signal, kill_process};
+    let url = servers::fresh_database().unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_worker_sqlx"));
+    let mut worker = command.env("DATABASE_URL", &url).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(worker.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(lines.next().unwrap(), "ready");
+    let admin = sendoff::store_drivers().open(&url, &Default::default()).unwrap().admin();
+    let video = sendoff::Message::builder("shop", "videos.uploaded").id("v").body("1");
+    admin.send_all(&[video.build().unwrap()]).await.unwrap();
+    assert_eq!(lines.next().unwrap(), "handling v");
+    kill_process(Pid::from_child(&worker), Signal::TERM).unwrap();
+    assert!(worker.wait().unwrap().success());
+    let pool = sqlx::PgPool::connect(&url).await.unwrap();
+    let done: Vec<String> =
+        sqlx::query_scalar("SELECT id FROM done").fetch_all(&pool).await.unwrap();
+    assert_eq!((done, admin.stats().await.unwrap().pending), (vec!["v".to_owned()], 0));
 }
 
 #[test]

@@ -199,6 +199,18 @@ BEGIN
     RETURN true;
 END $$;
 
+-- A barrier is kept while its continuation waits, for a subscriber too.
+CREATE OR REPLACE FUNCTION sendoff.barrier_has_left(p_message text) RETURNS boolean
+    LANGUAGE sql STABLE
+AS $$
+    SELECT NOT EXISTS (
+        SELECT FROM sendoff.message_key k, LATERAL (
+            SELECT FROM sendoff.outbox o
+             WHERE o.seq = k.seq AND o.id = k.id AND o.source = k.source OFFSET 0) AS o
+         WHERE k.id = $1 AND k.source = 'sendoff.barrier')
+       AND NOT EXISTS (SELECT FROM sendoff.outbox_delivery d WHERE d.id = $1 AND d.source = 'sendoff.barrier')
+$$;
+
 -- Whether a worker of 0.1.3 has run since its copies were converted. Relays may not read items.
 CREATE OR REPLACE FUNCTION sendoff.outbox_has_copies() RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -206,6 +218,21 @@ BEGIN
     RETURN EXISTS (SELECT FROM sendoff.item i
                     WHERE i.tenant = '$sendoff.subscribers' AND i.expires_at IS NULL AND i.value LIKE '%}');
 END $$;
+
+-- An older relay that is no worker would take the subscribers' messages, so it gets no lease. After a
+-- rollback, `subscribers remove` deletes only the item.
+CREATE OR REPLACE FUNCTION sendoff.outbox_refuse_old_relay() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF EXISTS (SELECT FROM sendoff.item i JOIN sendoff.outbox_subscriber s ON i.key = convert_to(s.name, 'UTF8')
+                WHERE i.tenant = '$sendoff.subscribers') THEN
+        RAISE 'the outbox has subscribers, so relays need Sendoff 0.1.4 or later';
+    END IF;
+    RETURN NEW;
+END $$;
+CREATE OR REPLACE TRIGGER outbox_refuse_old_relay BEFORE INSERT ON sendoff.relay FOR EACH ROW
+    WHEN (NEW.version ~ '^0[.]1[.][0-3]$' AND strpos(coalesce(NEW.target, ''), ' (worker:') = 0)
+    EXECUTE FUNCTION sendoff.outbox_refuse_old_relay();
 
 -- Existing roles get what they need without another `roles` command. Each kind of role is recognized by
 -- a privilege that it has.
@@ -229,6 +256,8 @@ BEGIN
             EXECUTE format('GRANT INSERT, DELETE ON sendoff.outbox_fanned_out TO %s', g.grantee);
             EXECUTE format('GRANT INSERT, UPDATE (run_at, ready_at) ON sendoff.outbox_delivery TO %s', g.grantee);
             EXECUTE format('GRANT DELETE ON sendoff.outbox_worker TO %s', g.grantee);
+        ELSIF g.added = 'act' THEN
+            EXECUTE format('GRANT DELETE ON sendoff.outbox_subscriber TO %s', g.grantee);
         ELSIF g.added = 'work' THEN
             EXECUTE format('GRANT INSERT, UPDATE ON sendoff.outbox_worker TO %s', g.grantee);
         END IF;
@@ -260,7 +289,8 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
             'barrier_unusable', 'barrier_change', 'barrier_check', 'barrier_name_folded', 'barrier_name_json',
             'barrier_record_refusal', 'barrier_results', 'barrier_has_failed', 'barrier_compact', 'barrier_outcome',
             'inbox_admit', 'inbox_prune', 'keep_turn', 'resend(timestamp with time zone[], bigint[])', 'skip_recorded_version',
-            'replace_on_copy', 'lanes_assign', 'delivery_check_claim', 'outbox_has_copies', 'index_roots()']::text[]
+            'replace_on_copy', 'lanes_assign', 'delivery_check_claim', 'outbox_has_copies', 'outbox_refuse_old_relay',
+            'index_roots()']::text[]
         AND pg_has_role(p.proowner, 'USAGE') AND current_setting('transaction_read_only') = 'off'
         AND (a.grantee = 0 AND a.ordinality = 1 AND p.proname NOT IN ('send', 'send_json', 'send_text', 'replace_on_copy')
              OR a.grantee <> p.proowner AND p.proname = 'record_keys')
@@ -271,7 +301,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (13, '738c6813265eca72a79cc3fb16426874', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (13, '4ac9879f8e20febf30608d906d399800', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN
@@ -300,7 +330,8 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
             'barrier_unusable', 'barrier_change', 'barrier_check', 'barrier_name_folded', 'barrier_name_json',
             'barrier_record_refusal', 'barrier_results', 'barrier_has_failed', 'barrier_compact', 'barrier_outcome',
             'inbox_admit', 'inbox_prune', 'keep_turn', 'resend(timestamp with time zone[], bigint[])', 'skip_recorded_version',
-            'replace_on_copy', 'lanes_assign', 'delivery_check_claim', 'outbox_has_copies', 'index_roots()']::text[]
+            'replace_on_copy', 'lanes_assign', 'delivery_check_claim', 'outbox_has_copies', 'outbox_refuse_old_relay',
+            'index_roots()']::text[]
         AND pg_has_role(p.proowner, 'USAGE') AND current_setting('transaction_read_only') = 'off'
         AND (a.grantee = 0 AND a.ordinality = 1 AND p.proname NOT IN ('send', 'send_json', 'send_text', 'replace_on_copy')
              OR a.grantee <> p.proowner AND p.proname = 'record_keys')

@@ -56,7 +56,15 @@ CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_state ON sendoff_outbox_deliv
 -- end of statement
 CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_id ON sendoff_outbox_delivery (id);
 -- end of statement
-INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (9, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, '1cbfce7eef828a06');
+CREATE TRIGGER IF NOT EXISTS sendoff_outbox_refuse_old_relay BEFORE INSERT ON sendoff_relay
+WHEN NEW.version GLOB '0.1.[0-3]' AND instr(coalesce(NEW.target, ''), ' (worker:') = 0
+BEGIN
+    SELECT RAISE(ABORT, 'the outbox has subscribers, so relays need Sendoff 0.1.4 or later')
+      FROM sendoff_item i JOIN sendoff_outbox_subscriber s ON CAST(i.key AS TEXT) = s.name
+     WHERE i.tenant = '$sendoff.subscribers';
+END;
+-- end of statement
+INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (9, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, '873c3b360194643f');
 -- end of statement
 UPDATE sendoff_schema_version SET usable_from = 2 WHERE version = 9;
 -- end of statement

@@ -37,6 +37,12 @@ class Store:
         self.query("CREATE TABLE effects (n integer)")
         return self
 
+    @property
+    def unfinished(self):
+        """The outbox's messages and their deliveries, for a FROM clause."""
+        tables = [f"SELECT body, quarantined_at FROM {self.table(name)}" for name in ("outbox", "outbox_delivery")]
+        return f"({' UNION ALL '.join(tables)}) AS unfinished"
+
     def table(self, name):
         return f"sendoff.{name}" if self.dialect == "postgres" else f"sendoff_{name}"
 

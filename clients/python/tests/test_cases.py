@@ -213,7 +213,7 @@ def run_worker(run, worker):
     names = ["before", "", "after"] if "batches" in run.case["needs"] else [""]
     if len(names) == 1 or drivers.deliver_together(worker, run.name, {run.name + n: n for n in names}) != "applied":
         run.send(*names)
-    eventually(lambda: not run.store.query(f"SELECT 1 FROM {run.store.table('outbox')} WHERE quarantined_at IS NULL"))
+    eventually(lambda: not run.store.query(f"SELECT 1 FROM {run.store.unfinished} WHERE quarantined_at IS NULL"))
 
 
 def run_webhook(run, worker):

@@ -135,7 +135,7 @@ worker.run()
 """
 
     def is_settled():
-        return store.query("SELECT body, quarantined_at IS NOT NULL FROM sendoff.outbox") == [(b"1", True)]
+        return store.query(f"SELECT body, quarantined_at IS NOT NULL FROM {store.unfinished}") == [(b"1", True)]
 
     for _ in range(10):
         with program(store, text) as app:

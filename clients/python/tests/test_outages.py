@@ -95,7 +95,7 @@ def check_recovers(driver, store, url, trouble):
         wait(worker.start())
         stack.callback(lambda: wait(worker.stop()))
         store.query("SELECT sendoff.send_json('t', '1')")
-        eventually(lambda: not store.query("SELECT 1 FROM sendoff.outbox"))
+        eventually(lambda: not store.query(f"SELECT 1 FROM {store.unfinished}"))
         assert has_returned.wait(PATIENCE_SECONDS)
     assert store.effects() == [2]
 

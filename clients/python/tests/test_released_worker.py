@@ -56,7 +56,7 @@ def test_a_worker(driver, store, app):
     try:
         assert worker.running
         send(1, 2, 3)
-        eventually(lambda: store.query(f"SELECT 1 FROM {store.table('outbox')} WHERE quarantined_at IS NOT NULL"))
+        eventually(lambda: store.query(f"SELECT 1 FROM {store.unfinished} WHERE quarantined_at IS NOT NULL"))
     finally:
         wait(worker.stop(timeout=timedelta(seconds=30)))
     assert (calls, store.effects()) == ([0, 1, 2, 2, 3], [0, 1, 2])

@@ -52,7 +52,7 @@ class Shop:
 
     def check_every_effect_is_applied_once(self):
         query = self.store.query
-        eventually(lambda: not query(f"SELECT 1 FROM {self.store.table('outbox')}"))
+        eventually(lambda: not query(f"SELECT 1 FROM {self.store.unfinished}"))
         orders = dict(query("SELECT id, batch_id FROM shop_order"))
         invoices = dict(query("SELECT id, order_id FROM shop_invoice"))
         assert len(orders) == self.batches * ITEMS

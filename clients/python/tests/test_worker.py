@@ -1,6 +1,7 @@
 """Workers with the real relay, through each driver."""
 
 import asyncio
+import json
 import os
 import signal
 import sqlite3
@@ -16,6 +17,7 @@ from processes import QUICK, command_line, eventually, relays
 
 import sendoff
 import sendoff.django
+import sendoff.testing
 
 ASYNC = drivers.DbApi("psycopg-async", "postgres", is_async=True)
 SQLITE = drivers.PLAIN[2]
@@ -55,12 +57,13 @@ def send(store, *messages):
 
 
 def is_empty(store):
-    return not store.query(f"SELECT 1 FROM {store.table('outbox')}")
+    return not store.query(f"SELECT 1 FROM {store.unfinished}")
 
 
 def quarantined(store):
-    rows = store.query(f"SELECT last_error FROM {store.table('outbox')} WHERE quarantined_at IS NOT NULL ORDER BY seq")
-    return [error.decode() if isinstance(error, bytes) else error for (error,) in rows]
+    table = store.table("outbox_delivery")
+    rows = store.query(f"SELECT failures FROM {table} WHERE quarantined_at IS NOT NULL ORDER BY message_seq")
+    return [json.loads(failures)[0]["error"] for (failures,) in rows]
 
 
 async def block(driver, event):
@@ -219,7 +222,7 @@ def test_a_message_that_always_hangs_is_quarantined_and_stops_no_other(driver, s
     worker.subscribe("s", "t", apply, timeout=timedelta(seconds=1), attempts_max=4)
     with worker:
         send(store, {"topic": "t", "id": "bad"})
-        eventually(lambda: store.query("SELECT 1 FROM sendoff.outbox WHERE quarantined_at IS NOT NULL"))
+        eventually(lambda: quarantined(store))
         send(store, {"topic": "t", "id": "good"})
         eventually(lambda: "good" in calls)
         assert calls.count("bad") == hangs
@@ -240,6 +243,21 @@ def test_a_connection_that_is_lost_during_a_handler_costs_no_attempt(driver, sto
     send(store, {"topic": "t"})
     eventually(lambda: is_empty(store))
     assert store.effects() == [1]
+
+
+@each_driver_or(*drivers.PLAIN)
+def test_a_handler_that_has_lost_its_claim_commits_nothing(driver, store, worker):
+    async def apply(connection, message):
+        await add_effect(driver, connection, 1)
+        await drivers.resolve(driver.execute(connection, f"UPDATE {store.table('outbox_delivery')} SET claim = 0"))
+
+    subscribe(worker, "stale", "t", apply, attempts_max=1)
+    wait(worker.start())
+    send(store, {"topic": "t"})
+    eventually(lambda: quarantined(store))
+    assert "taken over" in quarantined(store)[0] and store.effects() == []
+    sendoff.testing.reset(store.connection)
+    assert is_empty(store)
 
 
 @drivers.slow

@@ -52,7 +52,7 @@ test("every effect is applied once although the shop and the relay are killed", 
     await (victim === "shop" ? signalShop("SIGKILL") : killRelay());
     await db.query("COMMIT");
     if (victim === "shop") await startShop();
-    await until("the outbox is empty", async () => (await count(db, "sendoff.outbox")) === 0);
+    await until("the outbox is empty", async () => (await count(db, "(SELECT FROM sendoff.outbox UNION ALL SELECT FROM sendoff.outbox_delivery) AS unfinished")) === 0);
   }
 
   await startShop();

@@ -65,7 +65,7 @@ for (const driver of isFull ? drivers : drivers.slice(0, 1)) {
       await checkOnce("a", 40);
       assert.ok(starts <= 6, `${starts} starts`);
       const [message] = (await json("messages", "list", "--state", "quarantined")).messages;
-      assert.deepEqual([message.id, message.last_error], ["fatal", "the process died 2 times while it handled this message and no other"]);
+      assert.deepEqual([message.id, message.last_error], ["fatal", "the process kept dying while it handled this message"]);
     });
 
     test("a rolling deploy that adds one subscriber and removes another loses nothing", async (t) => {
@@ -74,11 +74,11 @@ for (const driver of isFull ? drivers : drivers.slice(0, 1)) {
       const old = await start(state, ["kept", "removed"]);
       const next = await start(state, ["kept", "added"]);
       await send(...orders(0, 100));
-      await left(0, "topic NOT LIKE '_subscriber.added.%' AND topic NOT LIKE '_subscriber.removed.%'");
+      await left(0);
       await end(old, "SIGTERM");
       assert.equal(old.exitCode, 0);
       await send(...orders(100, 120));
-      await left(0, "topic NOT LIKE '_subscriber.removed.%'");
+      await left(0, "subscriber <> 'removed'");
       await checkOnce("kept", 120);
       await checkOnce("added", 120);
       assert.equal((await applied("removed")).length + (await count(db, outbox)), 120);
@@ -102,7 +102,6 @@ test("the replicas of a cluster share the work", async (t) => {
   await start(state, ["a"], { REPLICAS: "2" });
   let sent = 0;
   await until("both have handled messages", async () => {
-    // Replicas share lanes, so it takes many keys.
     await send(...orders(sent, (sent += 10)).map((message) => ({ ...message, key: message.id })));
     return (await count(db, "(SELECT DISTINCT pid FROM effects) AS pids")) === 2;
   });

@@ -29,7 +29,11 @@ export async function shop(t: TestContext, driver: Driver) {
   await db.query(`CREATE TABLE effects (n ${SERIAL[driver.dialect]}, subscriber text, id text, k text, pid integer)`);
   const errors: unknown[] = [];
   const json = async (...words: string[]) => JSON.parse(await cli(...words, "--store", db.url, "--json"));
-  const outbox = driver.dialect === "postgres" ? "sendoff.outbox" : "sendoff_outbox";
+  const table = driver.dialect === "postgres" ? "sendoff.outbox" : "sendoff_outbox";
+  const deliveries = `${table}_delivery`;
+  // With the deliveries of its messages.
+  const outbox = `(SELECT '' AS subscriber, attempts, quarantined_at FROM ${table}
+    UNION ALL SELECT subscriber, attempts, quarantined_at FROM ${deliveries}) AS unfinished`;
   return {
     db,
     client,
@@ -37,6 +41,7 @@ export async function shop(t: TestContext, driver: Driver) {
     stops,
     json,
     outbox,
+    deliveries,
     worker(options: WorkerOptions = {}) {
       const worker = new Worker(client.pool, { store: db.url, binary, onError: (error) => errors.push(error), ...options });
       stops.push(() => worker.stop({ timeoutMs: 0 }));

@@ -7,6 +7,7 @@ import { describe, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import pg from "pg";
 import { barrier, type Connection, Reject, Worker } from "sendoff";
+import { reset } from "sendoff/testing";
 import { drivers } from "./drivers.ts";
 import { binary, cli, count, isFull, until } from "./support.ts";
 import { folder, lastRelay, orders, shop } from "./worker-support.ts";
@@ -16,7 +17,7 @@ const [postgres, mysql] = drivers;
 
 for (const driver of [...drivers, ...more]) {
   test(`${driver.name} on ${driver.dialect}: a failure delays only its subscriber's later messages of that key`, async (t) => {
-    const { db, client, outbox, worker, record, send, applied, left, json, checkOnce } = await shop(t, driver);
+    const { db, client, deliveries, worker, record, send, applied, left, json, checkOnce } = await shop(t, driver);
     let isBroken = true;
     function charge({ id }: { id: string }): void {
       if (isBroken && id === "m3") throw new TypeError("no amount\nsecret");
@@ -51,10 +52,21 @@ for (const driver of [...drivers, ...more]) {
     const values = [`(1, ${secret}), (2, ${secret})`, `(${secret}, '')`];
     await send(...values.map((rows, id) => ({ topic: "sql", id, body: `INSERT INTO cards VALUES ${rows}` })));
     await left(2, "quarantined_at IS NOT NULL");
-    const stored = (await db.query(`SELECT * FROM ${outbox} WHERE quarantined_at IS NOT NULL ORDER BY id`)).map((row) => ({ ...row, body: "" }));
+    const stored = (await db.query(`SELECT * FROM ${deliveries} WHERE quarantined_at IS NOT NULL ORDER BY id`)).map((row) => ({ ...row, body: "" }));
     const text = stored.flatMap((row) => Object.values(row).map(String)).join();
     assert.match(text, /(unique|duplicate).*(integer|mismatch)/is);
     assert.doesNotMatch(text, /secret/);
+  });
+
+  test(`${driver.name} on ${driver.dialect}: a handler that has lost its claim commits nothing`, async (t) => {
+    const { client, deliveries, errors, worker, record, send, applied, left } = await shop(t, driver);
+    const lose = record("s", (_, tx) => client.execute(tx, `UPDATE ${deliveries} SET claim = claim + 1`));
+    await worker().subscribe("s", ">", lose, { attemptsMax: 1 }).start();
+    await send(...orders(0, 1));
+    await left(1, "quarantined_at IS NOT NULL");
+    assert.deepEqual([await applied("s"), Object(errors[0]).code], [[], "claim_lost"]);
+    await client.transaction((tx) => reset(tx));
+    await left(0);
   });
 }
 
@@ -86,7 +98,7 @@ for (const driver of drivers) {
 }
 
 test("any text passes the pipe in both directions, and an onError that rejects is survived", async (t) => {
-  const { worker, send, left, db, outbox } = await shop(t, postgres);
+  const { worker, send, left, db, deliveries } = await shop(t, postgres);
   const log = t.mock.method(console, "error", () => {});
   const text = "a\u2028b\u2029c\u0085🎪";
   const message = { topic: "t", key: text, headers: { subject: text }, body: text.repeat(20_000) };
@@ -98,7 +110,7 @@ test("any text passes the pipe in both directions, and an onError that rejects i
   await send(message);
   await left(1, "quarantined_at IS NOT NULL");
   assert.deepEqual(seen, message);
-  assert.equal(await count(db, `${outbox} WHERE last_error LIKE 'Reject: \ufffd%a%b%c%🎪%'`), 1);
+  assert.equal(await count(db, `${deliveries} WHERE failures::json -> 0 ->> 'error' LIKE 'Reject: \ufffd%a%b%c%🎪%'`), 1);
   assert.match(log.mock.calls[0].arguments[0], /onError failed/);
 });
 
@@ -168,7 +180,7 @@ test("the pool can be closed after a stop that interrupted a query", async (t) =
 });
 
 test("the stored error has the reason, whatever is thrown", async (t) => {
-  const { worker, send, left, db, outbox } = await shop(t, postgres);
+  const { worker, send, left, db, deliveries } = await shop(t, postgres);
   const cases: [unknown, string][] = [
     [{ status: 402, message: "declined" }, "declined"],
     [null, "a value of type null was thrown"],
@@ -179,7 +191,7 @@ test("the stored error has the reason, whatever is thrown", async (t) => {
   await worker().subscribe("s", ">", (_, { id }) => Promise.reject(cases[Number(id.slice(1))]![0]), { attemptsMax: 1 }).start();
   await send(...orders(0, cases.length));
   await left(cases.length, "quarantined_at IS NOT NULL");
-  const rows = await db.query(`SELECT last_error FROM ${outbox} WHERE quarantined_at IS NOT NULL ORDER BY id`);
+  const rows = await db.query(`SELECT failures::json -> 0 ->> 'error' AS last_error FROM ${deliveries} WHERE quarantined_at IS NOT NULL ORDER BY id`);
   assert.deepEqual(rows.map((row) => row["last_error"]), cases.map(([, text]) => text));
 });
 
@@ -196,20 +208,18 @@ test("stop waits for running handlers, but only up to its limit", async (t) => {
   assert.equal((await json("status")).lanes_leased, 0);
 });
 
-test("other topics go to the worker's target, and relays that would disagree are refused", async (t) => {
-  const { worker, record, send, applied, left, db } = await shop(t, postgres);
+test("other topics go to the worker's target, also beside a worker without one", async (t) => {
+  const { worker, record, send, applied, left } = await shop(t, postgres);
   const file = join(folder(t), "out.jsonl");
+  await worker().subscribe("billing", "orders.>", record("billing")).start();
   await worker({ to: `file:${file}` }).subscribe("billing", "orders.>", record("billing")).start();
   await send({ topic: "orders.placed", id: "o" }, { topic: "users.added", id: "u" });
   await left(0);
   assert.deepEqual(await applied("billing"), ["o"]);
   assert.equal(JSON.parse(readFileSync(file, "utf8")).id, "u");
-
-  await assert.rejects(worker().subscribe("billing", "orders.>", record("billing")).start(), /disagree/);
-  await assert.rejects(cli("relay", "--once", "--store", db.url, "--to", "stdout:"), /it has subscribers \(billing\)/);
 });
 
-test("a worker runs with the roles that the manual names, and a relay's role cannot join it", async (t) => {
+test("a worker runs with the roles that the manual names, and a relay's role makes its deliveries", async (t) => {
   const { db, record, send, applied, left, json, stops } = await shop(t, postgres);
   const [host, consumer, relay] = ["host", "consumer", "relay"].map((role) => `${new URL(db.url).pathname.slice(1)}_${role}`);
   await json("roles", "--apply", "--host", host, "--consumer", consumer, "--relay", relay);
@@ -225,7 +235,10 @@ test("a worker runs with the roles that the manual names, and a relay's role can
   await send(...orders(0, 1));
   await left(0);
   assert.deepEqual(await applied("billing"), ["m0"]);
-  await assert.rejects(cli("relay", "--once", "--store", as(relay), "--to", "stdout:"), /a worker is running on it/);
+  await worker.stop();
+  await send(...orders(1, 2));
+  assert.match(await cli("relay", "--once", "--store", as(relay), "--to", "stdout:"), /"m1"/);
+  await left(1, "subscriber = 'billing'");
 });
 
 test("a missing or old binary, or a missing store, gives one clear error", async (t) => {

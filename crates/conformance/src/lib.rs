@@ -1,4 +1,4 @@
-//! Conformance suites for stores, relays, barriers, inboxes, steps and publishers, and the private
+//! Conformance suites for stores, relays, deliveries, barriers, inboxes, steps and publishers, and the private
 //! servers that tests start.
 //!
 //! A new store starts with [`OutboxSubject`] and declares each [`Capability`] that it lacks. Tests
@@ -9,6 +9,7 @@ mod capability;
 #[doc(hidden)]
 pub mod cases;
 mod compat;
+pub mod delivery;
 pub mod inbox;
 mod outbox;
 pub mod publisher;

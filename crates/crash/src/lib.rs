@@ -9,6 +9,7 @@
 //! losses, deliveries without a commit, key order violations and unexplained duplicates.
 //!
 //! [`chain`] is a separate end-to-end test, from an outbox through a broker and an inbox to a file.
+//! [`workers`] gives the orders to subscribers instead of a broker.
 //!
 //! Start with [`run`], which drives the test. [`round`] injects one fault, [`ledger`] compares,
 //! [`environment`] manages the database and broker, [`writers`] simulates the application, and
@@ -20,11 +21,13 @@ pub mod ledger;
 pub mod marks;
 pub mod order;
 pub mod outcome;
+mod process;
 pub mod relay;
 pub mod relays;
 pub mod round;
 pub mod run;
 pub mod watched;
+pub mod workers;
 pub mod writers;
 
 use std::fmt::Display;

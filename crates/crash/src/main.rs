@@ -9,6 +9,7 @@ use sendoff_crash::chain::processes::{self, ChainConsumer, ChainRelay};
 use sendoff_crash::chain::run::{self as chain, ChainSettings};
 use sendoff_crash::relay::{self, RelayArguments};
 use sendoff_crash::run::{Settings, run};
+use sendoff_crash::workers::{WorkerArguments, work};
 
 /// Kills relays, databases and brokers at random points while orders are placed, and compares what
 /// committed with what arrived.
@@ -40,6 +41,9 @@ enum Role {
     /// The consumer of the chain, as the harness starts it.
     #[command(hide = true)]
     ChainConsumer(ChainConsumer),
+    /// A worker, as the harness starts it.
+    #[command(hide = true)]
+    Worker(WorkerArguments),
 }
 
 fn main() -> ExitCode {
@@ -49,6 +53,7 @@ fn main() -> ExitCode {
         Some(Role::Chain(settings)) => run_chain(&settings, line.json),
         Some(Role::ChainRelay(arguments)) => in_runtime(processes::relay(arguments)),
         Some(Role::ChainConsumer(arguments)) => in_runtime(processes::consumer(arguments)),
+        Some(Role::Worker(arguments)) => in_runtime(work(arguments)),
         None => run_harness(&line.settings, line.json),
     };
     ended.unwrap_or_else(|error| {

@@ -6,3 +6,4 @@ mod failover;
 mod mutations;
 mod mysql_cluster;
 mod nats_cluster;
+mod workers;

@@ -14,7 +14,7 @@ use mysql_async::prelude::Queryable;
 use sendoff_conformance::cases::scaled;
 use sendoff_conformance::servers::{fresh_database, fresh_mysql_database};
 use sendoff_core::Message;
-use sendoff_core::consumer::{Handled, HandlerError, Step, StepError};
+use sendoff_core::consumer::{DeliveryClaim, Handled, HandlerError, Step, StepError};
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::store::OutboxAdmin;
 use sendoff_stores::mysql::{self, MySqlOptions, MySqlStore};
@@ -79,6 +79,38 @@ fn holds(need: &Value, database: &str) -> bool {
     }
 }
 
+/// A worker's transaction commits only while its delivery has the claim.
+async fn check_claims(
+    database: &str,
+    drivers: &[Arc<dyn Step>],
+    query: &impl AsyncFn(&'static str) -> Vec<String>,
+) {
+    let table =
+        if database == "postgres" { "sendoff.outbox_delivery" } else { "sendoff_outbox_delivery" };
+    let columns = "claim, run_at, message_seq, sent_at, size, subscriber, queue, id, source, topic, headers, body";
+    query(
+        format!(
+            "INSERT INTO {table} ({columns}) VALUES (7, 0, 0, 0, 0, '', '', '', '', '', '', '')"
+        )
+        .leak(),
+    )
+    .await;
+    let consumer = ConsumerName::new("billing").unwrap();
+    for driver in drivers {
+        let message = Message::builder("shop", database).body(r#"["write a"]"#).build().unwrap();
+        for (seq, token, rows) in [(1, 8, 0), (2, 7, 0), (1, 7, 1)] {
+            let handled =
+                driver.handle_claimed(&consumer, &message, &DeliveryClaim::new(seq, token)).await;
+            assert_eq!(
+                (handled.is_ok(), query(ROWS).await.len()),
+                (rows == 1, rows),
+                "{driver:?}: {handled:?}"
+            );
+        }
+        query("DELETE FROM work").await;
+    }
+}
+
 async fn run_cases(
     database: &str,
     drivers: &[Arc<dyn Step>],
@@ -88,6 +120,7 @@ async fn run_cases(
     let table: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
     let consumer = ConsumerName::new("billing").unwrap();
     query(TABLE).await;
+    check_claims(database, drivers, &query).await;
     for (index, driver) in drivers.iter().enumerate() {
         for case in table["cases"].as_array().unwrap() {
             if !case["needs"].as_array().unwrap().iter().all(|need| holds(need, database)) {

@@ -75,3 +75,5 @@ mod views;
 mod wal;
 mod webhook;
 mod worker;
+mod worker_features;
+mod worker_sharing;

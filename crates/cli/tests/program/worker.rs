@@ -23,21 +23,32 @@ fn start(changes: &Value) -> Value {
 }
 
 pub(crate) struct Application {
-    relay: Process,
+    pub(crate) relay: Process,
     input: ChildStdin,
     lines_read: usize,
 }
 
 impl Application {
     pub(crate) fn start(folder: &Folder) -> Self {
+        Self::start_with(folder, &json!({}))
+    }
+
+    /// Changes the options of its subscriber.
+    pub(crate) fn start_with(folder: &Folder, changes: &Value) -> Self {
         let mut command = folder.command(&["worker", "--log-format", "json"]);
         command.env("SENDOFF_RELAY_LISTEN", "127.0.0.1:0");
         command.env("SENDOFF_ADMIN_READ_TOKENS", format!("on-call:{TOKEN}"));
         let (relay, input) = Process::spawn_with_input(command);
         let mut application = Self { relay, input, lines_read: 0 };
-        application.write(&start(&json!({})));
+        application.write(&start(changes));
         assert_eq!(application.read()["type"], "ready");
         application
+    }
+
+    pub(crate) fn stop(mut self) {
+        self.write(&json!({ "type": "stop" }));
+        drop(self.input);
+        self.relay.wait().ok();
     }
 
     fn write(&mut self, line: &Value) {
@@ -51,7 +62,7 @@ impl Application {
     }
 
     /// Answers the next delivery, and returns its message's id.
-    fn answer(&mut self, outcome: &str) -> Value {
+    pub(crate) fn answer(&mut self, outcome: &str) -> Value {
         self.handle(outcome)["id"].clone()
     }
 
@@ -68,6 +79,32 @@ impl Application {
 
 pub(crate) fn run(folder: &Folder, line: &str) -> Value {
     folder.run(&line.split(' ').chain(["--json"]).collect::<Vec<_>>()).ok().json()
+}
+
+/// Sends an order for each id, with its first letter as the key.
+pub(crate) fn send(folder: &Folder, ids: &str) {
+    for id in ids.split(' ') {
+        run(
+            folder,
+            &format!(
+                "send --source shop --topic orders.placed --key {} --id {id} a-body",
+                &id[..1]
+            ),
+        );
+    }
+}
+
+/// Waits until `status` has these counts.
+pub(crate) fn await_counts(folder: &Folder, counts: &[(&str, u64)]) {
+    until(&format!("the status has {counts:?}"), || {
+        let status = folder.run(&["status", "--json"]).json();
+        counts.iter().all(|(name, count)| status[name] == *count)
+    });
+}
+
+/// Replaces every setting but the store.
+pub(crate) fn configure(folder: &Folder, settings: &str) {
+    folder.write("sendoff.toml", format!("store = '{}'\n{settings}", folder.store()));
 }
 
 #[test]
@@ -104,51 +141,6 @@ fn any_text_passes_the_pipes() {
         let shown = run(folder, "messages show a").to_string();
         assert!(shown.contains("\\ud83d \u{fffd}\u{1f600}\u{fffd}\u{fffd}"), "{shown}");
     });
-}
-
-#[test]
-fn a_filter_that_misses_the_copies_hints_at_one_that_finds_them() {
-    let folder = Folder::with_store();
-    assert_eq!(folder.run(&["messages", "list", "--key", "2"]).ok().err, "");
-    let mut application = Application::start(&folder);
-    run(&folder, "send --topic orders.paid --key 2 --id a x");
-    application.answer("rejected");
-    until("only the copy is left", || {
-        let listed = run(&folder, "messages list");
-        listed["messages"][0]["state"] == "quarantined" && listed["messages"][1].is_null()
-    });
-    for command in ["list", "count", "retry --dry-run"] {
-        let with = |filter: &str| {
-            folder.run(&Vec::from_iter(format!("messages {command} {filter}").split(' '))).ok()
-        };
-        for filter in ["--topic orders.paid", "--key 2", "--topic orders.* --key 2"] {
-            let missed = with(filter);
-            assert!(!missed.out.contains("billing"), "{missed:?}");
-            let found = with(&missed.err.trim().split_once(", use ").unwrap().1.replace('\'', ""));
-            assert!(found.out.contains("billing") && found.err.is_empty(), "{found:?}");
-        }
-    }
-}
-
-#[test]
-fn a_pause_stops_the_copies_that_exist_already() {
-    for scope in ["--topic orders.*", "--key k", "--target billing"] {
-        let folder = Folder::with_store();
-        let mut application = Application::start(&folder);
-        run(&folder, "send --topic orders.placed --key k --id a x");
-        assert_eq!(application.answer("rejected"), "a");
-        until("it is quarantined", || run(&folder, "status")["quarantined"] == 1);
-        application.write(&json!({ "type": "stop" }));
-        application.relay.wait().ok();
-
-        let pause: Vec<_> = ["pause"].into_iter().chain(scope.split(' ')).collect();
-        assert_eq!(folder.run(&pause).ok().err, "");
-        run(&folder, "messages retry a --yes");
-        let mut application = Application::start(&folder);
-        until("the copy is paused", || run(&folder, "status")["paused"] == 1);
-        run(&folder, &format!("resume {scope}"));
-        assert_eq!(application.answer("applied"), "a");
-    }
 }
 
 #[test]

@@ -144,12 +144,12 @@ impl DeliveryStore for MemoryDeliveries {
     async fn list(&self, filter: &DeliveryFilter) -> Result<Vec<DeliveryRow>> {
         let (state, now) = self.lock()?;
         let tables = &state.deliveries;
-        let matches = tables.rows.values().filter(|row| {
-            row.seq > filter.after
-                && (filter.seqs.is_empty() || filter.seqs.contains(&row.seq))
-                && filter.id.as_ref().is_none_or(|id| *id == row.names.id)
-                && filter.state.is_none_or(|state| state == row.state)
-        });
+        let matches =
+            tables.rows.range(filter.after.saturating_add(1)..).map(|(_, row)| row).filter(|row| {
+                (filter.seqs.is_empty() || filter.seqs.contains(&row.seq))
+                    && filter.id.as_ref().is_none_or(|id| *id == row.names.id)
+                    && filter.state.is_none_or(|state| state == row.state)
+            });
         let listed = |row: &DeliveryRow| {
             let first = tables.line(row.line, 0).next().filter(|first| first.seq != row.seq);
             DeliveryRow {
@@ -209,6 +209,10 @@ impl State {
 }
 
 impl DeliveryTables {
+    pub(super) fn has(&self, source: &str, id: &str) -> bool {
+        self.rows.values().any(|row| row.names.id == id && row.names.source == source)
+    }
+
     fn ready(&self) -> impl Iterator<Item = &DeliveryRow> {
         self.ready.iter().map(|seq| &self.rows[seq])
     }

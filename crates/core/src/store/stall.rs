@@ -89,7 +89,7 @@ pub struct ProgressCheck {
 
 impl ProgressCheck {
     /// How far the default implementations count the backlog.
-    pub(super) const COUNT_MAX: u32 = 100;
+    pub(crate) const COUNT_MAX: u32 = 100;
 }
 
 impl From<Backlog> for ProgressCheck {

@@ -12,8 +12,8 @@ use crate::relay::subscribers::Arrivals;
 use crate::relay::{
     Policy, Progress, Readiness, RelaySettings, Report, ReportHook, Routes, Timings, emit,
 };
-use crate::store::RelayId;
 use crate::store::delivery::{DeliveryStore, Subscribers, prefixed};
+use crate::store::{LiveRelay, RelayId};
 use crate::time::Clock;
 
 pub(super) struct Parts {
@@ -76,6 +76,10 @@ impl Parts {
         let of = |topic: &str| self.settings.overrides.iter().find(|one| one.topics.matches(topic));
         let matching = of(&prefixed::name(subscriber, topic)).or_else(|| of(topic));
         matching.map_or(base, |one| one.change.over(&base))
+    }
+
+    pub(super) async fn live_relays(&self) -> Result<Vec<LiveRelay>> {
+        Ok(self.store.outbox_admin().activity().await?.relays.unwrap_or_default())
     }
 
     pub(super) fn emit(&self, report: &Report) {

@@ -56,12 +56,8 @@ pub(super) fn build(parts: &Parts) -> Result<Relay> {
     Ok(relay)
 }
 
-pub(super) async fn live_relays(parts: &Parts) -> Result<Vec<LiveRelay>> {
-    Ok(parts.store.outbox_admin().activity().await?.relays.unwrap_or_default())
-}
-
 pub(super) async fn register(parts: &Parts) -> Result<()> {
-    let relays = live_relays(parts).await?;
+    let relays = parts.live_relays().await?;
     upgrade::refuse_old_relays(&relays)?;
     list_relays(parts, &relays, &mut parts.deliveries.subscribers().await?).await?;
     renew(parts, Duration::MAX).await
@@ -168,7 +164,7 @@ impl Watch<'_> {
             renew(parts, if is_steady { KEEP_TOPICS } else { Duration::MAX }).await?;
             self.next_renewal = Instant::now() + REGISTER_EVERY;
         }
-        let (mut all, relays) = (parts.deliveries.subscribers().await?, live_relays(parts).await?);
+        let (mut all, relays) = (parts.deliveries.subscribers().await?, parts.live_relays().await?);
 
         let was_waiting = self.role == Some(Role::Waiting);
         let converts = all.has_copies || was_waiting;

@@ -11,7 +11,6 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::parts::Parts;
-use super::relay::live_relays;
 use crate::backend::Store;
 use crate::error::{Error, Result};
 use crate::message::{TopicPattern, split_subscriber};
@@ -88,7 +87,7 @@ pub(super) async fn old_worker_returns(parts: &Parts) -> Result<bool> {
     // The time counts from when writes succeed.
     register(parts).await?;
     tokio::time::sleep(Duration::from_secs(3)).await;
-    Ok(live_relays(parts).await?.iter().any(is_old_worker))
+    Ok(parts.live_relays().await?.iter().any(is_old_worker))
 }
 
 pub(super) fn refuse_old_relays(relays: &[LiveRelay]) -> Result<()> {

@@ -60,6 +60,11 @@ impl Fleet {
         Self { world: Arc::clone(world), places: Mutex::new(places), started: relays.into() }
     }
 
+    pub(crate) fn healthy(&self) -> Vec<usize> {
+        let places = self.places.lock().unwrap();
+        places.iter().flatten().filter(|one| one.is_healthy()).map(|one| one.number).collect()
+    }
+
     /// Applies a fault, waits for `lasts` and ends it.
     pub(crate) async fn suffer(&self, fault: &Fault, lasts: Duration) {
         let world = &self.world;
@@ -74,7 +79,8 @@ impl Fleet {
                 }
                 sleep(lasts).await;
                 let number = self.started.fetch_add(1, Ordering::Relaxed);
-                self.places.lock().unwrap()[*place] = Some(Process::start(world, number));
+                self.places.lock().unwrap()[*place] =
+                    Some(Process::start_at(world, number, *place));
             }
             Fault::Freeze(place) => {
                 let Some(process) = relay(place) else { return };

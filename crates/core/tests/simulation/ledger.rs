@@ -23,6 +23,8 @@ pub(crate) enum Order {
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Rules {
+    /// Otherwise only subscribers take the messages.
+    pub(crate) publishes: bool,
     pub(crate) order: Order,
     /// A quarantined message holds nothing back.
     pub(crate) passes_quarantined: bool,
@@ -56,7 +58,7 @@ pub(crate) struct Sent {
     /// The number of commits before it was inserted.
     inserted: usize,
     /// The number of commits before its own.
-    committed: Option<usize>,
+    pub(crate) committed: Option<usize>,
     /// Like `committed`, but for when it began to hold later messages back.
     ordered: Option<usize>,
     /// The relay that claimed it last, and until when.
@@ -187,6 +189,24 @@ impl Ledger {
             self.undelivered.entry(order).or_default().insert(self.commits, id);
             self.commits += 1;
         }
+    }
+
+    /// The messages that a subscriber must be done with before it gets this one.
+    pub(crate) fn predecessors(
+        &self,
+        id: usize,
+        is_open: impl Fn(usize) -> bool,
+    ) -> impl Iterator<Item = usize> {
+        let (sent, order) = (&self.messages[id], self.order_of(id));
+        (0..id).filter(move |other| {
+            let Sent { draft, committed, .. } = &self.messages[*other];
+            is_open(*other)
+                && draft.key == sent.draft.key
+                && draft.delay.is_none()
+                && committed.is_some_and(|at| at < sent.inserted)
+                && order.is_some()
+                && order == self.order_of(*other)
+        })
     }
 
     fn order_of(&self, id: usize) -> Option<String> {
@@ -442,7 +462,10 @@ impl Ledger {
 
     fn deleted(&mut self, seq: i64) {
         let id = self.ids[&seq];
-        if self.pending.remove(&id) && self.messages[id].delivered_at.is_none() {
+        if self.pending.remove(&id)
+            && self.messages[id].delivered_at.is_none()
+            && self.rules.publishes
+        {
             self.violations.push(format!("loss: m{id} was deleted before it was delivered"));
         }
     }

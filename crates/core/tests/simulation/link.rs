@@ -95,6 +95,7 @@ impl Link {
         let result = result.unwrap_or_else(|_| Err(failure(ErrorKind::Timeout, "no response")));
         if let Err(error) = &result {
             self.process.world.ledger().call_failed(self.process.number);
+            self.process.world.audit().disturb(self.process.number);
             self.note(format_args!("fails a call ({call:?}): {error}"));
         }
         result

@@ -1,6 +1,7 @@
 //! Deterministic simulation: real relays run in virtual time against a model database and broker.
 //!
-//! `seeds` runs random scenarios, and `order`, `races`, `progress` and `shares` scripted ones. They read these variables:
+//! `seeds` runs random scenarios, and `order`, `races`, `progress` and `shares` scripted ones. `workers`
+//! adds subscribers to the random ones. They read these variables:
 //!
 //! - `SENDOFF_SIMULATION_SEEDS`: how many seeds to run.
 //! - `SENDOFF_SIMULATION_SEED`: the first seed, and by default the only one.
@@ -25,4 +26,5 @@ mod seeds;
 mod shares;
 mod store;
 mod trace;
+mod workers;
 mod world;

@@ -23,6 +23,8 @@ const POLLS_MAX: u32 = 20_000;
 pub(crate) struct Process {
     pub(crate) world: Arc<World>,
     pub(crate) number: usize,
+    /// Its place in the fleet, which a successor takes.
+    pub(crate) place: usize,
     pub(crate) faults: Mutex<Vec<LinkFault>>,
     /// When its lease ends, as far as it knows.
     pub(crate) leased_until: Mutex<Option<Instant>>,
@@ -37,10 +39,15 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) fn start(world: &Arc<World>, number: usize) -> Arc<Self> {
+        Self::start_at(world, number, number)
+    }
+
+    pub(crate) fn start_at(world: &Arc<World>, number: usize, place: usize) -> Arc<Self> {
         note!("r{number} starts");
         let process = Arc::new(Self {
             world: Arc::clone(world),
             number,
+            place,
             faults: Mutex::default(),
             leased_until: Mutex::default(),
             cut_off_at: Mutex::default(),
@@ -73,6 +80,7 @@ impl Process {
             }
         }
         note!("r{} has ended", self.number);
+        self.world.audit().workers.remove(&self.number);
         self.cut_off();
         self.ended.notify_one();
     }
@@ -81,7 +89,16 @@ impl Process {
         let (store, routes) = (Arc::new(Link::new(self)), self.routes());
         let number = self.number;
         let report = move |report: &Report| note!("r{number} reports {report:?}");
+        let is_worker = self
+            .world
+            .setup
+            .application
+            .as_ref()
+            .is_some_and(|one| self.place < one.replicas.len());
         match self.world.setup.mode.clone() {
+            Mode::Lanes(settings) if is_worker => {
+                Box::pin(crate::workers::run(self, settings, routes, self.stop.notified()))
+            }
             Mode::Lanes(settings) => {
                 let relay = Relay::routed(store, routes).settings(settings).report(report);
                 let relay = relay.clock(self.world.clock.clone()).build().unwrap();
@@ -137,6 +154,10 @@ impl Process {
 
     pub(crate) fn cut_off(&self) {
         *self.cut_off_at.lock().unwrap() = Some(Instant::now());
+    }
+
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.frozen.lock().unwrap().is_none() && self.faults.lock().unwrap().is_empty()
     }
 
     pub(crate) fn freeze(&self) {

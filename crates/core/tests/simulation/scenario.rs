@@ -28,9 +28,9 @@ pub(crate) struct Scenario {
 
 #[derive(Debug)]
 pub(crate) struct Traffic {
-    transactions: usize,
+    pub(crate) transactions: usize,
     /// The most messages in a transaction.
-    burst: usize,
+    pub(crate) burst: usize,
     keys: usize,
     /// The percentages of messages that have the key `k0` or are delayed.
     hot: u8,
@@ -53,15 +53,15 @@ impl Dice {
         Self(Rng::with_seed(seed))
     }
 
-    fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
+    pub(crate) fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
         choices[self.0.usize(..choices.len())].clone()
     }
 
-    fn percent(&mut self, chance: u8) -> bool {
+    pub(crate) fn percent(&mut self, chance: u8) -> bool {
         self.0.u8(..100) < chance
     }
 
-    fn up_to(&mut self, longest: Duration) -> Duration {
+    pub(crate) fn up_to(&mut self, longest: Duration) -> Duration {
         millis(self.0.u64(..=u64::try_from(longest.as_millis()).unwrap()))
     }
 
@@ -83,7 +83,15 @@ impl Dice {
         // Gaps make a small scenario run the code of a backlog.
         let seq_gap = self.pick(&[0, 50, 500, 10_000]);
         let bounds = self.pick(&[2, 16, usize::MAX, usize::MAX]);
-        let mut setup = Setup { mode, order, link: self.link(lease), seq_gap, bounds, brokers };
+        let mut setup = Setup {
+            mode,
+            order,
+            link: self.link(lease),
+            seq_gap,
+            bounds,
+            brokers,
+            application: None,
+        };
         let traffic = Traffic {
             transactions: self.0.usize(5..40),
             burst: self.pick(&[1, 8, 8, 30]),

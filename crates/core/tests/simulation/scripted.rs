@@ -55,6 +55,7 @@ pub(crate) fn setup(mode: Mode, broker: BrokerModel) -> Setup {
         seq_gap: 0,
         bounds: usize::MAX,
         brokers: vec![broker],
+        application: None,
     }
 }
 

@@ -16,12 +16,13 @@ use crate::broker::Broker;
 use crate::faults::Fleet;
 use crate::link::CALL_TIMEOUT;
 use crate::pipe::transfer_time;
-use crate::reach;
 use crate::scenario::{BYTES, Dice, Scenario, Transaction};
 use crate::trace::{self, note};
 use crate::world::{Mode, World, millis, seconds, simulate};
+use crate::{reach, workers};
 
 const SEEDS_DEFAULT: u64 = 1_000;
+const WORKER_SEEDS_DEFAULT: u64 = 150;
 
 /// How many failures are listed.
 const FAILURES_MAX: usize = 40;
@@ -55,7 +56,10 @@ fn run(seed: u64, records: bool) -> (Vec<String>, Vec<String>) {
     })
 }
 
-async fn send(world: &World, Transaction { at, open_for, commits, drafts }: Transaction) {
+pub(crate) async fn send(
+    world: &World,
+    Transaction { at, open_for, commits, drafts }: Transaction,
+) {
     sleep(at).await;
     let (transaction, ids) = world.insert(drafts).await;
     tokio::select! {
@@ -67,7 +71,7 @@ async fn send(world: &World, Transaction { at, open_for, commits, drafts }: Tran
     }
 }
 
-async fn check_drain(world: &Arc<World>, scenario: &Scenario) {
+pub(crate) async fn check_drain(world: &Arc<World>, scenario: &Scenario) {
     // A call may have to time out, a lease expire, a lane change hands and a retry fall due.
     let recovery = CALL_TIMEOUT + scenario.lease * 4 + hastened_backoff(world);
     let (start, bound) = (Instant::now(), recovery + work(world) * 3);
@@ -135,22 +139,33 @@ fn check_duplicates(world: &World, scenario: &Scenario) {
     }
 }
 
-fn first_violation(seed: u64) -> Option<String> {
+type Run = fn(u64, bool) -> (Vec<String>, Vec<String>);
+
+fn first_violation(run: Run, seed: u64) -> Option<String> {
     let violations = catch_unwind(|| run(seed, false).0);
     violations.map_or(Some("the simulation panicked".to_owned()), |all| all.into_iter().next())
 }
 
 #[test]
 fn random_scenarios_keep_the_guarantees_and_drain() {
+    run_seeds(run, SEEDS_DEFAULT);
+}
+
+#[test]
+fn random_workers_apply_each_message_once_and_in_order() {
+    run_seeds(workers::run_seed, WORKER_SEEDS_DEFAULT);
+}
+
+fn run_seeds(run: Run, by_default: u64) {
     let first = variable("SENDOFF_SIMULATION_SEED");
-    let count = variable("SENDOFF_SIMULATION_SEEDS").unwrap_or(first.map_or(SEEDS_DEFAULT, |_| 1));
+    let count = variable("SENDOFF_SIMULATION_SEEDS").unwrap_or(first.map_or(by_default, |_| 1));
     let seeds = first.unwrap_or(1)..=first.unwrap_or(1) + count - 1;
     let next = AtomicU64::new(*seeds.start());
     let reached = Mutex::new(Vec::new());
     let work = || -> Vec<(u64, String)> {
         let failures = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed))
             .take_while(|seed| seeds.contains(seed))
-            .filter_map(|seed| Some((seed, first_violation(seed)?)))
+            .filter_map(|seed| Some((seed, first_violation(run, seed)?)))
             .inspect(|(seed, violation)| println!("seed {seed}: {violation}"))
             .take(FAILURES_MAX)
             .collect();
@@ -167,7 +182,7 @@ fn random_scenarios_keep_the_guarantees_and_drain() {
     if let Some(first) = failures.keys().next() {
         panic!("replay with SENDOFF_SIMULATION_SEED={first} SENDOFF_SIMULATION_TRACE=1");
     }
-    if count >= SEEDS_DEFAULT {
+    if count.min(by_default) >= SEEDS_DEFAULT {
         reach::assert_all(&reached.into_inner().unwrap());
     }
 }
@@ -175,7 +190,9 @@ fn random_scenarios_keep_the_guarantees_and_drain() {
 #[test]
 fn a_seed_replays_exactly() {
     let hasher = RandomState::new();
-    let hash = |seed| hasher.hash_one(run(seed, true));
+    let hash = |seed| {
+        hasher.hash_one(if seed % 4 == 0 { workers::run_seed(seed, true) } else { run(seed, true) })
+    };
     for seed in variable("SENDOFF_SIMULATION_SEED").map_or(1..=20, |seed| seed..=seed) {
         assert_eq!(hash(seed), hash(seed), "seed {seed}");
     }

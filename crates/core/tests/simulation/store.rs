@@ -1,9 +1,11 @@
 //! The store interfaces over a [`Link`]. Each write is entered in the ledger as it takes effect.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
+use sendoff_core::store::delivery::DeliveryStore;
 use sendoff_core::store::{
     ActionRequest, Backlog, ClaimRequest, ClaimStore, Claimed, ClaimedRow, Content, Excluded,
     FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant, LeaseRequest, Mark, Marked,
@@ -103,6 +105,10 @@ impl OutboxStore for Link {
         Mechanism::WatchedSender.count_if(!open.is_empty());
         Mechanism::EndedSender.count_if(open.len() < ids.len());
         Ok(open)
+    }
+
+    fn subscribed(&self) -> Option<Arc<dyn DeliveryStore>> {
+        self.store.subscribed().map(|_| Arc::new(Self::new(&self.process)) as _)
     }
 
     fn reads_held(&self) -> bool {

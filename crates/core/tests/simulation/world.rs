@@ -16,6 +16,7 @@ use crate::broker::{Broker, BrokerModel};
 use crate::ledger::{Draft, Ledger, Order, Rules};
 use crate::link::LinkModel;
 use crate::trace::{self, note};
+use crate::workers::{Application, Audit, Targets};
 
 pub(crate) const SOURCE: &str = "simulation";
 
@@ -47,6 +48,7 @@ pub(crate) struct Setup {
     pub(crate) bounds: usize,
     /// The second one, if any, gets the topic `b`.
     pub(crate) brokers: Vec<BrokerModel>,
+    pub(crate) application: Option<Application>,
 }
 
 impl Setup {
@@ -62,7 +64,8 @@ impl Setup {
             Mode::Lanes(settings) => (settings.hold == Hold::All, settings.attempts_max),
             Mode::RowLocks(settings, _) => (true, settings.attempts_max),
         };
-        Rules { order: self.order, passes_quarantined, attempts_max }
+        let publishes = self.application.as_ref().is_none_or(|one| one.targets != Targets::None);
+        Rules { publishes, order: self.order, passes_quarantined, attempts_max }
     }
 }
 
@@ -75,6 +78,7 @@ pub(crate) struct World {
     /// Tells open transactions that the database has crashed.
     pub(crate) crashed: Notify,
     ledger: Mutex<Ledger>,
+    audit: Mutex<Audit>,
 }
 
 /// Runs `script` in a new world. The same arguments give the same events.
@@ -95,6 +99,7 @@ pub(crate) fn simulate<T>(
             store: MemoryStore::with_clock(clock.clone()),
             brokers: setup.brokers.iter().map(Broker::new).collect(),
             ledger: Mutex::new(Ledger::new(setup.rules())),
+            audit: Mutex::default(),
             crashed: Notify::new(),
             clock,
             setup,
@@ -113,6 +118,10 @@ impl World {
     pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
         // There is one thread, so waiting for the lock would never end.
         self.ledger.try_lock().unwrap()
+    }
+
+    pub(crate) fn audit(&self) -> MutexGuard<'_, Audit> {
+        self.audit.try_lock().unwrap()
     }
 
     /// Inserts messages in a transaction that stays open. Returns it with their ids.

@@ -1,6 +1,6 @@
 //! The child processes: a relay and a consumer.
 
-use std::io::{self, Read};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ use sendoff::nats::SubscriptionOptions;
 use sendoff::postgres::{PostgresOptions, PostgresStore};
 use sendoff::relay::{Backoff, RelaySettings};
 use sendoff::{Consumer, Error, ErrorKind, Message, Outbox, Relay, Result, Target, target_drivers};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio_postgres::NoTls;
 
 use super::Broken;
 use crate::failed;
+use crate::process::stopped;
 
 const ACK_WAIT: Duration = Duration::from_millis(1_200);
 const LEASE: Duration = Duration::from_millis(900);
@@ -228,20 +228,4 @@ impl Subscription for AckFirst {
     async fn redelivers_for(&self) -> Result<Option<Duration>> {
         self.0.redelivers_for().await
     }
-}
-
-/// Returns a future that completes on SIGTERM, or when the harness closes our standard input.
-fn stopped() -> io::Result<impl Future<Output = ()>> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let (gone, harness) = tokio::sync::oneshot::channel::<()>();
-    std::thread::spawn(move || {
-        drop(io::stdin().read_to_end(&mut Vec::new()));
-        drop(gone);
-    });
-    Ok(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = harness => {}
-        }
-    })
 }

@@ -1,10 +1,10 @@
 //! Drives the chain: starts servers and processes, then kills them while sending transfers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -19,6 +19,7 @@ use super::result::{ChainResult, Transfer};
 use super::{ACCOUNTS, BALANCE, BANK, BOOKS, Broken};
 use crate::environment::{Broker, TargetKind};
 use crate::failed;
+use crate::process::Process;
 
 /// How long delivery may take after the last kill.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -157,42 +158,6 @@ struct Environment {
     folder: tempfile::TempDir,
 }
 
-/// A child process, and the command that restarts it.
-struct Process {
-    command: Command,
-    child: Child,
-    log: PathBuf,
-}
-
-impl Process {
-    fn start(mut command: Command, log: PathBuf) -> io::Result<Self> {
-        let child = Self::spawn(&mut command, &log)?;
-        Ok(Self { command, child, log })
-    }
-
-    fn spawn(command: &mut Command, log: &Path) -> io::Result<Child> {
-        let log = File::options().create(true).append(true).open(log)?;
-        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log).spawn()
-    }
-
-    fn kill(&mut self) -> io::Result<()> {
-        self.child.kill()?;
-        self.child.wait().map(drop)
-    }
-
-    fn restart(&mut self) -> io::Result<()> {
-        self.child = Self::spawn(&mut self.command, &self.log)?;
-        Ok(())
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
-    }
-}
-
 impl Environment {
     async fn start(program: &Path, to: TargetKind, broken: Broken) -> io::Result<Self> {
         let folder = tempfile::Builder::new().prefix("sendoff-chain-").tempdir()?;
@@ -284,7 +249,7 @@ impl Environment {
         let (mut last, mut moved) = (ChainResult::default(), Instant::now());
         loop {
             tokio::time::sleep(Duration::from_millis(300)).await;
-            self.check_alive()?;
+            self.processes.iter_mut().try_for_each(Process::check_alive)?;
             let result = self.result(transfers).await?;
             if result != last {
                 (last, moved) = (result, Instant::now());
@@ -300,17 +265,6 @@ impl Environment {
                 return Ok(last);
             }
         }
-    }
-
-    fn check_alive(&mut self) -> io::Result<()> {
-        for process in &mut self.processes {
-            if let Some(status) = process.child.try_wait()? {
-                let log = fs::read_to_string(&process.log).unwrap_or_default();
-                let last = log.lines().last().unwrap_or_default();
-                return Err(failed("running a part of the chain", format!("{status}: {last}")));
-            }
-        }
-        Ok(())
     }
 
     async fn result(&self, transfers: &[Transfer]) -> io::Result<ChainResult> {

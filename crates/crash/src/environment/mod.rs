@@ -186,7 +186,14 @@ impl Environment {
     /// # Errors
     /// If the database cannot be read.
     pub fn fence_violations(&self) -> io::Result<Vec<String>> {
-        self.runtime.block_on(self.store.fence_violations())
+        self.runtime.block_on(self.store.texts(fence_audit::VIOLATIONS))
+    }
+
+    /// The ids that a subscriber's handler has written, in order.
+    pub(crate) fn handled(&self, subscriber: &str) -> io::Result<Vec<String>> {
+        self.block_on(self.store.texts(&format!(
+            "SELECT id FROM handled WHERE subscriber = '{subscriber}' ORDER BY pos"
+        )))
     }
 
     /// The database server.

@@ -24,6 +24,7 @@ use crate::writers::{Database, KEYS, key_name, mysql};
 
 /// The application's tables. `version` counts a key's orders, under a lock on its `key_version`.
 const POSTGRES_TABLES: &str = "
+    CREATE TABLE handled (pos bigserial PRIMARY KEY, subscriber text, id text);
     CREATE TABLE orders (
         pos bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
         id text NOT NULL UNIQUE, key text, version bigint NOT NULL,
@@ -31,12 +32,14 @@ const POSTGRES_TABLES: &str = "
         UNIQUE (key, version));
     CREATE TABLE key_version (key text PRIMARY KEY, n bigint NOT NULL DEFAULT 0);";
 const SQLITE_TABLES: &str = "
+    CREATE TABLE handled (pos INTEGER PRIMARY KEY, subscriber text, id text);
     CREATE TABLE orders (
         pos INTEGER PRIMARY KEY AUTOINCREMENT,
         id TEXT NOT NULL UNIQUE, key TEXT, version INTEGER NOT NULL,
         seed INTEGER NOT NULL, length INTEGER NOT NULL);
     CREATE TABLE key_version (key TEXT PRIMARY KEY, n INTEGER NOT NULL DEFAULT 0);";
 const MYSQL_TABLES: &str = "
+    CREATE TABLE handled (pos BIGINT AUTO_INCREMENT PRIMARY KEY, subscriber text, id text);
     CREATE TABLE orders (
         pos BIGINT AUTO_INCREMENT PRIMARY KEY,
         id CHAR(36) NOT NULL, `key` VARCHAR(64), version BIGINT NOT NULL,
@@ -166,21 +169,21 @@ impl Store {
         Ok(committed)
     }
 
-    pub(super) async fn fence_violations(&self) -> io::Result<Vec<String>> {
-        let operation = "reading the fence audit";
+    pub(super) async fn texts(&self, sql: &str) -> io::Result<Vec<String>> {
+        let operation = "reading the results";
         match &self.kind {
             Kind::Postgres { url, .. } => {
-                let rows = query(url, fence_audit::VIOLATIONS, &[]).await;
+                let rows = query(url, sql, &[]).await;
                 let rows = rows.map_err(|error| failed(operation, error))?;
                 Ok(rows.iter().map(|row| row.get(0)).collect())
             }
-            Kind::MySql { url, .. } => query_mysql(url, fence_audit::VIOLATIONS)
-                .await
-                .map_err(|error| failed(operation, error)),
+            Kind::MySql { url, .. } => {
+                query_mysql(url, sql).await.map_err(|error| failed(operation, error))
+            }
             Kind::Sqlite { path } => {
                 let violations = || {
                     let connection = Connection::open(path)?;
-                    let mut statement = connection.prepare(fence_audit::VIOLATIONS)?;
+                    let mut statement = connection.prepare(sql)?;
                     let rows = statement.query_map([], |row| row.get(0))?;
                     rows.collect::<rusqlite::Result<Vec<String>>>()
                 };

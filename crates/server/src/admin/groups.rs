@@ -26,7 +26,7 @@ impl Service {
         // Messages held behind retrying ones use up the bound too, but are in no group.
         let mut held = self.counts().await?.sample.held;
         if held >= u64::from(COUNT_MAX) && count_max > COUNT_MAX {
-            held = self.read(self.backlog(count_max)).await?.held;
+            held = self.read(self.sample(count_max)).await?.held;
         }
         let held_capped = held >= u64::from(count_max) || (capped && held > 0);
         Ok(Groups { groups, capped, held_capped })

@@ -1,6 +1,5 @@
 //! The state of the outbox now.
 
-use sendoff_core::store::Backlog;
 use sendoff_core::time::Clock;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -74,18 +73,15 @@ impl Service {
         self.counts.get(self.read(self.count())).await
     }
 
-    pub(super) async fn backlog(&self, count_max: u32) -> sendoff_core::Result<Backlog> {
+    pub(super) async fn sample(&self, count_max: u32) -> sendoff_core::Result<Sample> {
         match &self.config.source {
-            Source::Store(store) => store.outbox().backlog(count_max).await,
-            Source::Table(table) => table.backlog(count_max).await,
+            Source::Store(store) => Sample::read(store, count_max).await,
+            Source::Table(table) => table.backlog(count_max).await.map(Sample::from),
         }
     }
 
     async fn count(&self) -> sendoff_core::Result<Counts> {
-        let messages = match &self.config.source {
-            Source::Store(store) => Sample::read(store, COUNT_MAX).await?,
-            Source::Table(table) => table.backlog(COUNT_MAX).await?.into(),
-        };
+        let messages = self.sample(COUNT_MAX).await?;
         let activity = self.config.outbox.activity().await?;
         let at_ms = Clock::system().now().as_millisecond();
         let slots = match &self.monitor {

@@ -8,15 +8,16 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use mysql_async::TxOpts;
-use sendoff_core::consumer::{Handled, Handling, Step, StepError};
+use sendoff_core::consumer::{DeliveryClaim, Handled, Handling, Step, StepError};
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::{Error, ErrorKind, Message};
 
 use super::error::kind_of;
 use super::executor::Executor;
-use super::fields::execute;
+use super::fields::{execute, query};
 use super::inbox::admit;
-use crate::sql::inbox::guard::{Guard, RENAME, rolled_back};
+use crate::sql::inbox::guard::{CHECK_CLAIM, Guard, RENAME, claim_lost, rolled_back};
+use crate::sql::step::Transact;
 use crate::sql::value::Value;
 
 const HANDLING: &str = "handling a message";
@@ -28,7 +29,7 @@ where
     H: for<'t> Fn(&'t mut mysql_async::Transaction<'static>, &'t Message) -> Handling<'t>,
     H: Send + Sync + 'static,
 {
-    Arc::new(Steps { pool, handler })
+    Steps { pool, handler }.into_step()
 }
 
 /// [`steps_by_mysql_async`] for sqlx. Run the handler's own statements on `&mut **transaction`.
@@ -38,7 +39,7 @@ where
     H: for<'t> Fn(&'t mut sqlx::Transaction<'static, sqlx::MySql>, &'t Message) -> Handling<'t>,
     H: Send + Sync + 'static,
 {
-    Arc::new(Steps { pool, handler })
+    Steps { pool, handler }.into_step()
 }
 
 type DriverError<P> = <<P as Pool>::Transaction as Executor>::Error;
@@ -102,7 +103,7 @@ impl<P, H> fmt::Debug for Steps<P, H> {
 }
 
 #[async_trait]
-impl<P: Pool, H> Step for Steps<P, H>
+impl<P: Pool, H> Transact for Steps<P, H>
 where
     H: for<'t> Fn(&'t mut P::Transaction, &'t Message) -> Handling<'t> + Send + Sync + 'static,
 {
@@ -110,6 +111,7 @@ where
         &self,
         consumer: &ConsumerName,
         message: &Message,
+        claim: Option<&DeliveryClaim>,
     ) -> Result<Handled, StepError> {
         let failed =
             |error| StepError::Store(Error::new(P::kind(&error), HANDLING).caused_by(error));
@@ -120,12 +122,24 @@ where
         }
         let guard = Guard::new(consumer, message);
         execute(&mut transaction, RENAME, guard.hide().map(Value::text)).await.map_err(failed)?;
+        claim.inspect(|claim| claim.begin());
         let handled = (self.handler)(&mut transaction, message).await;
         handled.map_err(|error| StepError::of_handler(error, HANDLING, outage::<P>))?;
         // COMMIT succeeds even if a deadlock has rolled the transaction back.
         let restored = execute(&mut transaction, RENAME, guard.restore().map(Value::text)).await;
         if restored.map_err(failed)? == 0 {
             return Err(rolled_back());
+        }
+        if let Some(claim) = claim {
+            let (check, values) = (
+                format!("{CHECK_CLAIM} LOCK IN SHARE MODE"),
+                [claim.seq, claim.token].map(Value::Integer),
+            );
+            query(&mut transaction, &check, values)
+                .await
+                .map_err(failed)?
+                .pop()
+                .ok_or_else(claim_lost)?;
         }
         P::end(transaction, true).await.map(|()| Handled::First).map_err(failed)
     }

@@ -103,11 +103,12 @@ impl Headers for Ledger<'_> {
     async fn stands(&mut self, source: &str, id: &str) -> Result<bool> {
         let state = self.transaction.shared.lock();
         let pair = state.pairs.get(&(id.to_owned(), source.to_owned()));
-        Ok(match pair {
-            Some(Pair::Claimed(by)) => *by == self.transaction.token,
-            Some(Pair::Committed { seq, .. }) => seq.is_some(),
-            None => false,
-        })
+        Ok(state.deliveries.has(source, id)
+            || match pair {
+                Some(Pair::Claimed(by)) => *by == self.transaction.token,
+                Some(Pair::Committed { seq, .. }) => seq.is_some(),
+                None => false,
+            })
     }
 
     fn unexpected(error: Error) -> Error {

@@ -35,6 +35,7 @@ impl Shared {
             let stands = header.continuation_id.as_ref().is_some_and(|id| {
                 let pair = (id.clone(), crate::barrier::Continuation::SOURCE.to_owned());
                 matches!(state.pairs.get(&pair), Some(Pair::Committed { seq: Some(_), .. }))
+                    || state.deliveries.has(&pair.1, id)
             });
             let is_last = tables.ids.get(&header.id) == Some(no);
             if !is_last || (header.expires_at <= now && !stands) {

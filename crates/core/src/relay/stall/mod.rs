@@ -15,6 +15,7 @@ use self::history::{History, RelayView};
 pub(super) use self::watchdog::Watchdog;
 use crate::error::{Error, ErrorKind, Result};
 use crate::relay::report::Report;
+use crate::store::delivery::Totals;
 use crate::store::{ClaimStore, OutboxStore, ProgressCheck, Stall};
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -45,6 +46,14 @@ pub struct StallDetector {
 enum Source {
     Outbox(Arc<dyn OutboxStore>),
     Claims(Arc<dyn ClaimStore>),
+}
+
+async fn check_outbox(store: &dyn OutboxStore) -> Result<ProgressCheck> {
+    let mut check = store.check_progress().await?;
+    if let Some(deliveries) = store.subscribed().filter(|_| check.fault.is_none()) {
+        Totals::read(&*deliveries, ProgressCheck::COUNT_MAX).await?.add_to_check(&mut check);
+    }
+    Ok(check)
 }
 
 impl StallDetector {
@@ -133,7 +142,7 @@ impl StallDetector {
 
     async fn check(&self) -> Result<ProgressCheck> {
         let check = match &self.source {
-            Source::Outbox(store) => store.check_progress(),
+            Source::Outbox(store) => Box::pin(check_outbox(&**store)),
             Source::Claims(store) => store.check_progress(),
         };
         timeout(CHECK_TIMEOUT, check).await.unwrap_or_else(|_| {

@@ -5,6 +5,8 @@ use std::time::Duration;
 use super::row::DeliveryState;
 use super::{DeliveryStore, queue};
 use crate::error::Result;
+use crate::store::backlog::Backlog;
+use crate::store::stall::{ProgressCheck, Stall, StallCause};
 
 /// A delivery is *held* behind one that has failed or is parked. Behind any other it is due.
 #[derive(Debug, Default)]
@@ -18,6 +20,8 @@ pub(crate) struct Totals {
     pub(crate) quarantined: u64,
     /// A first attempt that is running has no age, however long it takes.
     pub(crate) oldest_due: Option<Duration>,
+    /// The subscriber of that delivery, and whether it has failed.
+    slowest: Option<(String, bool)>,
 }
 
 impl Totals {
@@ -39,10 +43,41 @@ impl Totals {
                 DeliveryState::Quarantined => &mut totals.quarantined,
             } += count.deliveries;
             totals.held += count.behind;
-            totals.oldest_due = totals.oldest_due.max(count.oldest.filter(|_| !is_paused));
+            if !is_paused && count.oldest > totals.oldest_due {
+                totals.oldest_due = count.oldest;
+                totals.slowest = Some((
+                    queue::subscriber(&count.queue).to_owned(),
+                    count.state == DeliveryState::Retrying,
+                ));
+            }
         }
         totals.due =
             waiting.saturating_sub(totals.held).max(ready) + totals.retrying + totals.postponed;
         Ok(totals)
+    }
+
+    pub(crate) fn add_to_backlog(&self, backlog: &mut Backlog) {
+        backlog.oldest_due = backlog.oldest_due.max(self.oldest_due);
+        backlog.due += self.due;
+        backlog.held += self.held;
+        backlog.quarantined += self.quarantined;
+    }
+
+    /// The outbox's own due messages come first, because they have not reached any subscriber.
+    pub(crate) fn add_to_check(self, check: &mut ProgressCheck) {
+        let Some((name, has_failed)) = self.slowest.filter(|_| check.has_due == Some(false)) else {
+            return;
+        };
+        (check.has_due, check.oldest_due) = (Some(true), self.oldest_due);
+        check.hint = Some(match has_failed {
+            true => Stall::new(StallCause::Publish, format!("the subscriber {name} keeps failing")),
+            false => Stall {
+                advice: "start a worker that runs it, or raise the workers' concurrency".to_owned(),
+                ..Stall::new(
+                    StallCause::Target,
+                    format!("no worker takes the deliveries of the subscriber {name}"),
+                )
+            },
+        });
     }
 }

@@ -127,7 +127,9 @@ impl<E: Executor> Headers for Ledger<'_, E> {
 
     async fn stands(&mut self, source: &str, id: &str) -> Result<bool, E::Error> {
         let in_outbox = sql::in_outbox(trigger::keys(self.executor).await?);
-        Ok(!query(self.executor, &in_outbox, [source, id].map(Value::text)).await?.is_empty())
+        Ok(!query(self.executor, &in_outbox, [source, id, source, id].map(Value::text))
+            .await?
+            .is_empty())
     }
 
     fn unexpected(error: Error) -> E::Error {

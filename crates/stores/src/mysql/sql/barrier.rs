@@ -90,7 +90,8 @@ pub(in crate::mysql) fn state_value(latest: bool) -> String {
 pub(in crate::mysql) fn in_outbox(keys: Keys) -> String {
     format!(
         "SELECT 1 FROM {} k STRAIGHT_JOIN sendoff_outbox o ON {IS_OF_KEY}
-          WHERE k.source = ? AND k.id = ?",
+          WHERE k.source = ? AND k.id = ?
+         UNION ALL SELECT 1 FROM sendoff_outbox_delivery FORCE INDEX (by_id) WHERE source = ? AND id = ?",
         keys.table()
     )
 }
@@ -236,6 +237,7 @@ pub(in crate::mysql) fn expired(keys: Keys) -> String {
           WHERE expires_at <= {NOW}
             AND (SELECT 1 FROM {} k STRAIGHT_JOIN sendoff_outbox o ON {IS_OF_KEY}
                   WHERE k.source = ? AND k.id = b.continuation_id) IS NULL
+            AND (SELECT 1 FROM sendoff_outbox_delivery d FORCE INDEX (by_id) WHERE d.id = b.continuation_id LIMIT 1) IS NULL
           ORDER BY expires_at LIMIT ?",
         keys.table()
     )

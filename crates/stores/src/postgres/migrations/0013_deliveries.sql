@@ -73,6 +73,18 @@ BEGIN
     RETURN true;
 END $$;
 
+-- A barrier is kept while its continuation waits, for a subscriber too.
+CREATE OR REPLACE FUNCTION sendoff.barrier_has_left(p_message text) RETURNS boolean
+    LANGUAGE sql STABLE
+AS $$
+    SELECT NOT EXISTS (
+        SELECT FROM sendoff.message_key k, LATERAL (
+            SELECT FROM sendoff.outbox o
+             WHERE o.seq = k.seq AND o.id = k.id AND o.source = k.source OFFSET 0) AS o
+         WHERE k.id = $1 AND k.source = 'sendoff.barrier')
+       AND NOT EXISTS (SELECT FROM sendoff.outbox_delivery d WHERE d.id = $1 AND d.source = 'sendoff.barrier')
+$$;
+
 -- Whether a worker of 0.1.3 has run since its copies were converted. Relays may not read items.
 CREATE OR REPLACE FUNCTION sendoff.outbox_has_copies() RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

@@ -1,5 +1,7 @@
 //! What PostgreSQL adds to the shared statements on deliveries.
 
+use sendoff_core::consumer::DeliveryClaim;
+
 use crate::postgres::schema_name::SchemaName;
 
 const LOCK: i64 = 7_236_834_120_711_234_160;
@@ -16,4 +18,15 @@ pub(in crate::postgres) fn lock(schema: &SchemaName, is_durable: bool) -> String
     format!(
         "{lock}; SET LOCAL lock_timeout = 1000; SET LOCAL idle_in_transaction_session_timeout = 2000{commit}"
     )
+}
+
+/// Fails if the claim is lost, or if the transaction was aborted or has ended, which COMMIT would not report.
+pub(in crate::postgres) fn after_handler(
+    schema: &SchemaName,
+    claim: Option<&DeliveryClaim>,
+) -> String {
+    let check = claim.map(|claim| {
+        format!("; SELECT sendoff.delivery_check_claim({}, {})", claim.seq, claim.token)
+    });
+    schema.sql_of(format!("CLOSE inbox_handler{}", check.unwrap_or_default()))
 }

@@ -8,9 +8,6 @@ pub(in crate::postgres) const ADMIT: &str = "INSERT INTO sendoff.inbox (consumer
 /// The cursor disappears if the transaction ends while the handler runs.
 pub(in crate::postgres) const BEFORE_HANDLER: &str = "DECLARE inbox_handler CURSOR FOR SELECT";
 
-/// Fails if the transaction was aborted or has ended, when COMMIT would report no error.
-pub(in crate::postgres) const AFTER_HANDLER: &str = "CLOSE inbox_handler";
-
 /// Resets the store's session settings to their defaults for a handler's transaction.
 pub(in crate::postgres) const STEP_SETTINGS: &str = "SET LOCAL search_path TO DEFAULT; \
      SET LOCAL statement_timeout TO DEFAULT; \

@@ -32,7 +32,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use sendoff_core::consumer::{Handled, HandlerError, Handling, Step, StepError};
+use sendoff_core::consumer::{DeliveryClaim, Handled, HandlerError, Handling, Step, StepError};
 use sendoff_core::inbox::{ConsumerName, Inbox};
 use sendoff_core::{Error, ErrorKind, Message};
 use tokio_postgres::Transaction;
@@ -44,6 +44,7 @@ use super::session::Use;
 use super::sql;
 use super::store::PostgresStore;
 use super::within::Within;
+use crate::sql::step::Transact;
 
 #[cfg(feature = "deadpool-postgres-0_14")]
 pub use with_deadpool::steps_by_deadpool;
@@ -69,12 +70,13 @@ impl PostgresStore {
             + Sync
             + 'static,
     {
-        Arc::new(Steps {
+        Steps {
             pool: Pool::separate(&self.connector, Use::Admin, connections.max(1)),
             schema: self.connector.schema().clone(),
             address: self.connector.address().to_owned(),
             handler,
-        })
+        }
+        .into_step()
     }
 }
 
@@ -85,7 +87,7 @@ impl<H> fmt::Debug for Steps<H> {
 }
 
 #[async_trait]
-impl<H> Step for Steps<H>
+impl<H> Transact for Steps<H>
 where
     H: for<'t, 'c> Fn(&'t mut Within<Transaction<'c>>, &'t Message) -> Handling<'t>
         + Send
@@ -96,6 +98,7 @@ where
         &self,
         consumer: &ConsumerName,
         message: &Message,
+        claim: Option<&DeliveryClaim>,
     ) -> Result<Handled, StepError> {
         let failed = |error| StepError::Store(from_driver(OPERATION, &self.address, error));
         let mut checkout = self.pool.checkout(OPERATION).await.map_err(StepError::Store)?;
@@ -111,9 +114,10 @@ where
                     .await
                     .map_err(failed)?;
                 let apply = async {
+                    claim.inspect(|claim| claim.begin());
                     (self.handler)(&mut transaction, message).await?;
                     transaction
-                        .batch_execute(&self.schema.sql(sql::AFTER_HANDLER))
+                        .batch_execute(&sql::delivery::after_handler(&self.schema, claim))
                         .await
                         .map_err(ended_early)?;
                     Ok(transaction.into_inner().commit().await?)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use deadpool_postgres::{Pool, Transaction};
-use sendoff_core::consumer::{Handled, Handling, Step, StepError};
+use sendoff_core::consumer::{DeliveryClaim, Handled, Handling, Step, StepError};
 use sendoff_core::inbox::{ConsumerName, Inbox};
 use sendoff_core::{Error, ErrorKind, Message};
 
@@ -14,6 +14,7 @@ use crate::postgres::error::from_driver;
 use crate::postgres::schema_name::SchemaName;
 use crate::postgres::sql;
 use crate::postgres::within::Within;
+use crate::sql::step::Transact;
 
 struct Steps<H> {
     pool: Pool,
@@ -29,7 +30,7 @@ where
         + Sync
         + 'static,
 {
-    Arc::new(Steps { pool, schema, handler })
+    Steps { pool, schema, handler }.into_step()
 }
 
 impl<H> fmt::Debug for Steps<H> {
@@ -39,7 +40,7 @@ impl<H> fmt::Debug for Steps<H> {
 }
 
 #[async_trait]
-impl<H> Step for Steps<H>
+impl<H> Transact for Steps<H>
 where
     H: for<'t, 'c> Fn(&'t mut Within<Transaction<'c>>, &'t Message) -> Handling<'t>
         + Send
@@ -50,6 +51,7 @@ where
         &self,
         consumer: &ConsumerName,
         message: &Message,
+        claim: Option<&DeliveryClaim>,
     ) -> Result<Handled, StepError> {
         let failed = |error| StepError::Store(from_driver(OPERATION, "the pool", error));
         let mut client = self.pool.get().await.map_err(|error| {
@@ -63,9 +65,10 @@ where
         }
         transaction.batch_execute(&self.schema.sql(sql::BEFORE_HANDLER)).await.map_err(failed)?;
         let apply = async {
+            claim.inspect(|claim| claim.begin());
             (self.handler)(&mut transaction, message).await?;
             transaction
-                .batch_execute(&self.schema.sql(sql::AFTER_HANDLER))
+                .batch_execute(&sql::delivery::after_handler(&self.schema, claim))
                 .await
                 .map_err(ended_early)?;
             Ok(transaction.into_inner().commit().await?)

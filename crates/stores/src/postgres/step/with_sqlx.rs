@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use sendoff_core::consumer::{Handled, Handling, Step, StepError};
+use sendoff_core::consumer::{DeliveryClaim, Handled, Handling, Step, StepError};
 use sendoff_core::inbox::{ConsumerName, Inbox};
 use sendoff_core::{Error, ErrorKind, Message};
 use sqlx::{AssertSqlSafe, Executor, PgPool, Postgres, Transaction};
@@ -14,6 +14,7 @@ use super::{OPERATION, ended_early};
 use crate::postgres::schema_name::SchemaName;
 use crate::postgres::sql;
 use crate::postgres::within::Within;
+use crate::sql::step::Transact;
 
 struct Steps<H> {
     pool: PgPool,
@@ -30,7 +31,7 @@ where
         + Sync
         + 'static,
 {
-    Arc::new(Steps { pool, schema, handler })
+    Steps { pool, schema, handler }.into_step()
 }
 
 impl<H> fmt::Debug for Steps<H> {
@@ -70,7 +71,7 @@ fn outage(error: &(dyn StdError + 'static)) -> Option<ErrorKind> {
 }
 
 #[async_trait]
-impl<H> Step for Steps<H>
+impl<H> Transact for Steps<H>
 where
     H: for<'t, 'c> Fn(&'t mut Within<Transaction<'c, Postgres>>, &'t Message) -> Handling<'t>
         + Send
@@ -81,6 +82,7 @@ where
         &self,
         consumer: &ConsumerName,
         message: &Message,
+        claim: Option<&DeliveryClaim>,
     ) -> Result<Handled, StepError> {
         let transaction = self.pool.begin().await.map_err(failed)?;
         let mut transaction = self.schema.on(transaction);
@@ -93,9 +95,10 @@ where
             .await
             .map_err(failed)?;
         let apply = async {
+            claim.inspect(|claim| claim.begin());
             (self.handler)(&mut transaction, message).await?;
             transaction
-                .execute(AssertSqlSafe(&*self.schema.sql(sql::AFTER_HANDLER)))
+                .execute(AssertSqlSafe(sql::delivery::after_handler(&self.schema, claim)))
                 .await
                 .map_err(ended_early)?;
             Ok(transaction.into_inner().commit().await?)

@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sendoff_core::Result;
 use sendoff_core::store::delivery::{
     Change, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
     Exchange, Original, Queues, Subscribers, Update,
 };
+use sendoff_core::{ErrorKind, Result};
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub(crate) use dialect::Param;
@@ -127,6 +127,18 @@ impl Deliveries {
             .unwrap_or_default())
     }
 
+    /// Commands may read a standby. Relays and workers, which have seen the subscribers, must not.
+    async fn query_anywhere(&self, text: fn(&Sql) -> String) -> Result<Vec<Fields>> {
+        match self.query(Purpose::Work, text).await {
+            Err(error)
+                if error.kind() == ErrorKind::ReadOnly && !self.has_subscribers.load(SeqCst) =>
+            {
+                self.query(Purpose::Inspect, text).await
+            }
+            result => result,
+        }
+    }
+
     async fn write(&self, purpose: Purpose, statements: Vec<Statement>) -> Result<Vec<u64>> {
         if statements.is_empty() {
             Ok(Vec::new())
@@ -146,7 +158,7 @@ fn in_seq_order(rows: Vec<Fields>) -> Vec<DeliveryRow> {
 impl DeliveryStore for Deliveries {
     async fn subscribers(&self) -> Result<Subscribers> {
         let mut all = Subscribers::default();
-        for mut row in self.query(Purpose::Work, read::subscribers).await? {
+        for mut row in self.query_anywhere(read::subscribers).await? {
             match read::text(&mut row).as_str() {
                 "" => all.has_copies = true,
                 name => all.add(name, &read::text(&mut row)),
@@ -214,7 +226,7 @@ impl DeliveryStore for Deliveries {
     }
 
     async fn queues(&self) -> Result<Queues> {
-        self.query(Purpose::Work, read::queues).await.map(read::to_queues)
+        self.query_anywhere(read::queues).await.map(read::to_queues)
     }
 
     async fn exchange(&self, exchange: &Exchange) -> Result<Claims> {

@@ -11,6 +11,10 @@ use uuid::Uuid;
 pub(crate) const RENAME: &str =
     "UPDATE sendoff_inbox SET consumer = ? WHERE consumer = ? AND source = ? AND id = ?";
 
+/// Returns a row while the delivery with this seq has this claim.
+pub(crate) const CHECK_CLAIM: &str =
+    "SELECT 1 FROM sendoff_outbox_delivery WHERE seq = ? AND claim + 0 = ?";
+
 pub(crate) struct Guard<'a> {
     running: String,
     consumer: &'a ConsumerName,
@@ -37,4 +41,8 @@ pub(crate) fn rolled_back() -> StepError {
     StepError::Handler(HandlerError::retry(
         "the transaction was rolled back inside the handler; let database errors propagate",
     ))
+}
+
+pub(crate) fn claim_lost() -> StepError {
+    StepError::Handler(HandlerError::retry("the delivery was taken over or discarded"))
 }

@@ -49,7 +49,8 @@ pub(in crate::sqlite) const STATE_VALUE: &str =
 
 pub(in crate::sqlite) const IN_OUTBOX: &str = "SELECT EXISTS (
     SELECT 1 FROM sendoff_message_key k JOIN sendoff_outbox o USING (seq, id, source)
-     WHERE k.id = ?2 AND k.source = ?1)";
+     WHERE k.id = ?2 AND k.source = ?1
+    UNION ALL SELECT 1 FROM sendoff_outbox_delivery WHERE id = ?2 AND source = ?1)";
 
 // Groups.
 
@@ -200,7 +201,8 @@ pub(in crate::sqlite) const EXPIRED: &str =
      SELECT no FROM sendoff_barrier b INDEXED BY sendoff_barrier_end
       WHERE expires_at <= ?1 AND NOT gone AND NOT EXISTS (
             SELECT 1 FROM sendoff_message_key k JOIN sendoff_outbox o USING (seq, id, source)
-             WHERE k.id = b.continuation_id AND k.source = ?2)
+             WHERE k.id = b.continuation_id AND k.source = ?2
+            UNION ALL SELECT 1 FROM sendoff_outbox_delivery d WHERE d.id = b.continuation_id AND d.source = ?2)
      LIMIT 1";
 
 pub(in crate::sqlite) const SWEEP_MEMBERS: &str = "DELETE FROM sendoff_barrier_member

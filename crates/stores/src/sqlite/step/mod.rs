@@ -26,12 +26,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use rusqlite::{Connection, OpenFlags, Transaction, TransactionBehavior};
-use sendoff_core::consumer::{Handled, HandlerError, Step, StepError};
+use sendoff_core::consumer::{DeliveryClaim, Handled, HandlerError, Step, StepError};
 use sendoff_core::inbox::{ConsumerName, Inbox};
 use sendoff_core::{Error, ErrorKind, Message};
 
 use super::error::kind_of;
-use crate::sql::inbox::guard::{Guard, RENAME, rolled_back};
+use crate::sql::inbox::guard::{CHECK_CLAIM, Guard, RENAME, claim_lost, rolled_back};
+use crate::sql::step::Transact;
 
 #[cfg(feature = "sqlx-0_9-sqlite")]
 pub use with_sqlx::steps_by_sqlx;
@@ -58,7 +59,7 @@ where
     H: Fn(&Transaction<'_>, &Message) -> Result<(), HandlerError> + Send + Sync + 'static,
 {
     let path = path.as_ref().to_owned();
-    Arc::new(Steps(Arc::new(Inner { path, connection: Mutex::default(), handler })))
+    Steps(Arc::new(Inner { path, connection: Mutex::default(), handler })).into_step()
 }
 
 impl<H> fmt::Debug for Steps<H> {
@@ -68,7 +69,7 @@ impl<H> fmt::Debug for Steps<H> {
 }
 
 #[async_trait]
-impl<H> Step for Steps<H>
+impl<H> Transact for Steps<H>
 where
     H: Fn(&Transaction<'_>, &Message) -> Result<(), HandlerError> + Send + Sync + 'static,
 {
@@ -76,13 +77,16 @@ where
         &self,
         consumer: &ConsumerName,
         message: &Message,
+        claim: Option<&DeliveryClaim>,
     ) -> Result<Handled, StepError> {
         let (inner, consumer) = (Arc::clone(&self.0), consumer.clone());
-        let message = message.clone();
+        let (message, claim) = (message.clone(), claim.cloned());
         // The thread cannot be cancelled, so it checks this flag before committing.
         let awaited = Awaited(Arc::new(AtomicBool::new(true)));
         let still = Arc::clone(&awaited.0);
-        let task = tokio::task::spawn_blocking(move || inner.step(&consumer, &message, &still));
+        let task = tokio::task::spawn_blocking(move || {
+            inner.step(&consumer, &message, claim.as_ref(), &still)
+        });
         task.await.unwrap_or_else(|_| {
             Err(StepError::Handler(HandlerError::retry("the handler panicked")))
         })
@@ -97,6 +101,7 @@ where
         &self,
         consumer: &ConsumerName,
         message: &Message,
+        claim: Option<&DeliveryClaim>,
         still: &AtomicBool,
     ) -> Result<Handled, StepError> {
         // A panic drops the connection, which rolls back its transaction.
@@ -105,7 +110,7 @@ where
             Some(connection) => connection,
             None => self.open().map_err(failed)?,
         };
-        let handled = self.in_transaction(&mut connection, consumer, message, still);
+        let handled = self.in_transaction(&mut connection, consumer, message, claim, still);
         if !matches!(handled, Err(StepError::Store(_))) {
             *slot = Some(connection);
         }
@@ -127,6 +132,7 @@ where
         connection: &mut Connection,
         consumer: &ConsumerName,
         message: &Message,
+        claim: Option<&DeliveryClaim>,
         still: &AtomicBool,
     ) -> Result<Handled, StepError> {
         let begun = connection.transaction_with_behavior(TransactionBehavior::Immediate);
@@ -137,6 +143,7 @@ where
         let guard = Guard::new(consumer, message);
         let rename = |names: [&str; 4]| transaction.prepare_cached(RENAME)?.execute(names);
         rename(guard.hide()).map_err(failed)?;
+        claim.inspect(|claim| claim.begin());
         (self.handler)(&transaction, message)
             .map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
         if !still.load(Ordering::SeqCst) {
@@ -146,6 +153,12 @@ where
         transaction.execute_batch(REOPEN).map_err(failed)?;
         if rename(guard.restore()).map_err(failed)? == 0 {
             return Err(rolled_back());
+        }
+        let is_held = |claim: &DeliveryClaim| {
+            transaction.prepare_cached(CHECK_CLAIM)?.exists([claim.seq, claim.token])
+        };
+        if !claim.map_or(Ok(true), is_held).map_err(failed)? {
+            return Err(claim_lost());
         }
         transaction
             .commit()

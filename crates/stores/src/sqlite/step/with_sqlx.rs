@@ -5,13 +5,14 @@ use std::fmt;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use sendoff_core::consumer::{Handled, Handling, Step, StepError};
+use sendoff_core::consumer::{DeliveryClaim, Handled, Handling, Step, StepError};
 use sendoff_core::inbox::{ConsumerName, Inbox};
 use sendoff_core::{Error, ErrorKind, Message};
 use sqlx::{Executor, Sqlite, SqliteConnection, SqlitePool, Transaction};
 
 use super::{OPERATION, REOPEN};
-use crate::sql::inbox::guard::{Guard, RENAME, rolled_back};
+use crate::sql::inbox::guard::{CHECK_CLAIM, Guard, RENAME, claim_lost, rolled_back};
+use crate::sql::step::Transact;
 
 /// Takes the write lock up front, since every step writes.
 const BEGIN: &str = "BEGIN IMMEDIATE";
@@ -29,7 +30,7 @@ where
         + Sync
         + 'static,
 {
-    Arc::new(Steps { pool, handler })
+    Steps { pool, handler }.into_step()
 }
 
 impl<H> fmt::Debug for Steps<H> {
@@ -69,7 +70,7 @@ fn outage(error: &(dyn StdError + 'static)) -> Option<ErrorKind> {
 }
 
 #[async_trait]
-impl<H> Step for Steps<H>
+impl<H> Transact for Steps<H>
 where
     H: for<'t, 'c> Fn(&'t mut Transaction<'c, Sqlite>, &'t Message) -> Handling<'t>
         + Send
@@ -80,6 +81,7 @@ where
         &self,
         consumer: &ConsumerName,
         message: &Message,
+        claim: Option<&DeliveryClaim>,
     ) -> Result<Handled, StepError> {
         let mut transaction = self.pool.begin_with(BEGIN).await.map_err(failed)?;
         if !Inbox::admit(&mut transaction, consumer, message).await.map_err(failed)? {
@@ -88,11 +90,20 @@ where
         }
         let guard = Guard::new(consumer, message);
         rename(&mut transaction, guard.hide()).await?;
+        claim.inspect(|claim| claim.begin());
         let handled = (self.handler)(&mut transaction, message).await;
         transaction.execute(REOPEN).await.map_err(failed)?;
         handled.map_err(|error| StepError::of_handler(error, OPERATION, outage))?;
         if rename(&mut transaction, guard.restore()).await? == 0 {
             return Err(rolled_back());
+        }
+        if let Some(claim) = claim {
+            let check = sqlx::query(CHECK_CLAIM).bind(claim.seq).bind(claim.token);
+            check
+                .fetch_optional(&mut *transaction)
+                .await
+                .map_err(failed)?
+                .ok_or_else(claim_lost)?;
         }
         let committed = transaction.commit().await;
         committed.map_err(|error| StepError::of_handler(error.into(), OPERATION, outage))?;

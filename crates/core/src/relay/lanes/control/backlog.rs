@@ -11,7 +11,8 @@ use crate::relay::Parts;
 use crate::relay::alerts::Alerts;
 use crate::relay::lanes::watermark::Lanes;
 use crate::relay::periodic::Periodic;
-use crate::store::Backlog;
+use crate::store::delivery::Totals;
+use crate::store::{Backlog, OutboxStore};
 
 pub(crate) struct Counter {
     parts: Arc<Parts>,
@@ -47,7 +48,9 @@ impl Counter {
         (self.is_running, self.schedule.due) = (true, now + self.parts.settings.alerts.every);
         let count_max = self.parts.settings.alerts.count_max().unwrap_or(1);
         let store = Arc::clone(&self.parts.store);
-        Some(async move { Counted { result: store.backlog(count_max).await, took: now.elapsed() } })
+        Some(
+            async move { Counted { result: count(&*store, count_max).await, took: now.elapsed() } },
+        )
     }
 
     /// The running count finished or was abandoned.
@@ -68,4 +71,12 @@ impl Counter {
             Err(error) => tracing::warn!(%error, "failed to count the backlog; will retry"),
         }
     }
+}
+
+async fn count(store: &dyn OutboxStore, count_max: u32) -> Result<Backlog> {
+    let mut backlog = store.backlog(count_max).await?;
+    if let Some(deliveries) = store.subscribed() {
+        Totals::read(&*deliveries, count_max).await?.add_to_backlog(&mut backlog);
+    }
+    Ok(backlog)
 }

@@ -16,6 +16,7 @@ use crate::relay::lanes::order::{Offered, Rewind, Source};
 use crate::relay::lanes::tables::Tables;
 use crate::relay::lanes::watermark::{Fetched, NO_READY_ROWS};
 use crate::relay::report::Report;
+use crate::store::delivery::Original;
 use crate::store::{FetchResult, Reading};
 
 impl Fetcher {
@@ -169,7 +170,10 @@ impl Fetcher {
                 }
             }
         }
-        self.joins.release(lanes, window, &coverage);
+        let streamed = self.joins.release(lanes, window, &coverage);
+        if self.parts.subscribers.exist() {
+            window.offered.extend(streamed.into_iter().map(|seq| Original::new(seq, None)));
+        }
         self.catch_up(tables);
         tables.lanes.fetched(&fetched, &tables.window.lowest());
         if response.truncated && matches!(reading, Reading::Roots(_)) {

@@ -21,6 +21,7 @@ struct Join {
     /// For a delayed row, the key whose stream must pass its place.
     key: Option<Arc<str>>,
     place: Place,
+    is_fanned_out: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -109,7 +110,12 @@ impl Joins {
             None if row.blocker && is_tracked => read.reached(row.lane),
             None => read.reached(row.lane).max(lane.position),
         };
-        (passed < behind).then_some(Join { lane: row.lane, key, place: Place::Behind(behind) })
+        (passed < behind).then_some(Join {
+            lane: row.lane,
+            key,
+            place: Place::Behind(behind),
+            is_fanned_out: false,
+        })
     }
 
     /// The rows that fetches exclude, so that they do not hide rows that fell due later.
@@ -120,7 +126,7 @@ impl Joins {
         capped: &[Lane],
         by_lane: bool,
     ) -> impl Iterator<Item = i64> {
-        self.0.iter().filter_map(move |(seq, Join { lane, key, place })| {
+        self.0.iter().filter_map(move |(seq, Join { lane, key, place, .. })| {
             let (Place::Behind(behind), owned) = (*place, lanes.get(*lane)?) else { return None };
             // An excluded row still uses its topic root's share, so there it waits only for a stream.
             let position =
@@ -129,17 +135,30 @@ impl Joins {
         })
     }
 
-    /// Releases the rows in the lanes that a fetch has read far enough.
-    pub(super) fn release(&mut self, lanes: &Lanes, window: &Window, read: &Coverage<'_>) {
-        self.0.retain(|seq, Join { lane, key, place }| {
+    /// Releases the rows in the lanes that a fetch has read far enough. Returns those that still wait for
+    /// a stream, which their subscribers need not do.
+    pub(super) fn release(
+        &mut self,
+        lanes: &Lanes,
+        window: &Window,
+        read: &Coverage<'_>,
+    ) -> Vec<i64> {
+        let mut streamed = Vec::new();
+        self.0.retain(|seq, Join { lane, key, place, is_fanned_out }| {
             let Some(owned) = lanes.get(*lane) else { return false };
             let behind = if let Place::Behind(behind) = *place { behind } else { seq - 1 };
             let is_read = read.is_whole(*lane) || read.reached(*lane) >= behind;
-            if is_read && lanes.accepts(*lane) && streamed_to(key.as_deref(), window).is_none() {
+            if !is_read || !lanes.accepts(*lane) {
+                return true;
+            }
+            if streamed_to(key.as_deref(), window).is_none() {
                 *place = if owned.rewound.is_some() { Place::Rewound } else { Place::Reached };
+            } else if !std::mem::replace(is_fanned_out, true) {
+                streamed.push(*seq);
             }
             true
         });
+        streamed
     }
 
     pub(super) fn rewound(&mut self, lanes: &BTreeMap<Lane, Rewind>) {

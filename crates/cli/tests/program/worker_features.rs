@@ -1,0 +1,187 @@
+//! Each command, setting and sweep that looks at a message's topic, key or presence, with a subscriber.
+
+use serde_json::json;
+
+use crate::program::folder::{Folder, until};
+use crate::program::http;
+use crate::program::monitoring::listening_port;
+use crate::program::stores::{on_each, on_each_with_retention};
+use crate::program::worker::{Application, await_counts, configure, run, send};
+
+/// `a1` is quarantined, and holds back `a2` and `a3`.
+fn blocked(folder: &Folder) -> Application {
+    let mut application = Application::start(folder);
+    send(folder, "a1 a2 a3");
+    assert_eq!(application.answer("rejected"), "a1");
+    await_counts(folder, &[("quarantined", 1), ("held", 2), ("pending", 0)]);
+    application
+}
+
+fn listed(folder: &Folder, filter: &str) -> String {
+    let page = run(folder, &format!("messages list {filter}"));
+    Vec::from_iter(
+        page["messages"].as_array().unwrap().iter().map(|one| one["id"].as_str().unwrap()),
+    )
+    .join(" ")
+}
+
+#[test]
+fn commands_find_deliveries_and_act_on_them() {
+    on_each(|folder| {
+        let mut application = blocked(folder);
+        for (flag, name) in [("topic", "orders.*"), ("key", "a"), ("source", "shop")] {
+            for (prefix, ids) in
+                [("", "a1 a2 a3"), ("_subscriber.billing.", "a1 a2 a3"), ("_subscriber.email.", "")]
+            {
+                assert_eq!(
+                    listed(folder, &format!("--{flag} {prefix}{name}")),
+                    ids,
+                    "{flag} {prefix}"
+                );
+            }
+        }
+        assert_eq!(listed(folder, "--state held --limit 1"), "a2");
+        for (command, shown) in [
+            ("messages count", "billing.orders.placed"),
+            ("messages show a2 --bodies", "a-body"),
+            ("messages show a2", "\"a1\""),
+            ("quarantine list", "no <amount>"),
+            ("status", "\"a1\""),
+            ("doctor", "1 message"),
+        ] {
+            let output = folder.run(&Vec::from_iter(command.split(' ').chain(["--json"])));
+            assert!(output.out.contains(shown), "{command}: {output:?}");
+        }
+        run(folder, "messages quarantine a2 --yes");
+        run(folder, "messages discard a1 --yes");
+        assert_eq!(application.answer("applied"), "a3");
+        run(folder, "messages requeue --all");
+        assert_eq!(application.answer("applied"), "a2");
+    });
+}
+
+#[test]
+fn pauses_stop_deliveries_that_exist_already() {
+    on_each(|folder| {
+        let mut application = blocked(folder);
+        for scope in ["--topic orders.*", "--key _subscriber.billing.a", "--target billing"] {
+            assert_eq!(
+                folder.run(&Vec::from_iter(format!("pause {scope}").split(' '))).ok().err,
+                ""
+            );
+            run(folder, "messages retry a1 --yes");
+            await_counts(folder, &[("paused", 1), ("held", 2)]);
+            run(folder, &format!("resume {scope}"));
+            assert_eq!(application.answer("rejected"), "a1");
+            await_counts(folder, &[("quarantined", 1)]);
+        }
+    });
+}
+
+#[test]
+fn alerts_metrics_and_stalls_count_deliveries() {
+    on_each(|folder| {
+        configure(
+            folder,
+            "[relay]\nalert_every = '100ms'\nalert_held = 2\nalert_age = '1s'\nbackoff_first = '60s'",
+        );
+        let mut application = blocked(folder);
+        let metrics = http::text(listening_port(&application.relay), "/metrics");
+        assert!(
+            metrics.lines().any(|line| line.contains("held") && line.ends_with(" 2")),
+            "{metrics}"
+        );
+        send(folder, "b1");
+        application.answer("failed");
+        for logged in
+            [r#""alert":"held""#, r#""alert":"quarantined""#, "lagging", "billing keeps failing"]
+        {
+            until(logged, || application.relay.err().contains(logged));
+        }
+        application.stop();
+        run(folder, "messages discard a1 b1 --yes");
+        until("it is stalled", || folder.run(&["status"]).out.contains("no worker takes"));
+    });
+}
+
+#[test]
+fn policies_apply_with_or_without_the_prefix() {
+    for table in [
+        "[relay]",
+        "[[relay.override]]\ntopics = 'orders.*'",
+        "[[relay.override]]\ntopics = '_subscriber.billing.>'",
+    ] {
+        let folder = Folder::with_store();
+        configure(&folder, &format!("{table}\nhold = 'none'\nattempts_max = 1"));
+        send(&folder, "a1 a2");
+        let mut application = Application::start(&folder);
+        assert_eq!(["failed", "applied"].map(|outcome| application.answer(outcome)), ["a1", "a2"]);
+        await_counts(&folder, &[("quarantined", 1), ("pending", 0)]);
+    }
+}
+
+#[test]
+fn a_delayed_message_can_be_cancelled_or_hastened() {
+    on_each(|folder| {
+        let mut application = Application::start(folder);
+        for (id, action) in [("a1", "cancel"), ("a2", "retry")] {
+            run(folder, &format!("send --topic orders.placed --key a --id {id} --delay 1h x"));
+            run(folder, &format!("messages {action} {id} --yes"));
+        }
+        assert_eq!(application.answer("applied"), "a2");
+    });
+}
+
+#[test]
+fn a_resend_reaches_a_new_subscriber_and_is_a_duplicate_for_the_old_one() {
+    on_each_with_retention(|folder| {
+        run(folder, "retention --keep 1d");
+        let mut billing = Application::start(folder);
+        send(folder, "a1");
+        billing.answer("applied");
+        folder.sql(
+            "INSERT INTO sendoff_inbox (consumer, source, id) VALUES ('billing', 'shop', 'a1')",
+        );
+        await_counts(folder, &[("pending", 0)]);
+        let mut email = Application::start_with(folder, &json!({ "name": "email" }));
+        run(folder, "messages resend --id a1 --yes");
+        assert_eq!(email.answer("applied"), "a1");
+        until("it is reported", || billing.relay.err().contains(r#""event":"duplicate""#));
+    });
+}
+
+#[test]
+fn an_expired_barrier_is_kept_until_its_continuation_is_handled() {
+    on_each(|folder| {
+        let mut application = Application::start(folder);
+        folder.create("batch", &["a"], &["--continue-with", "orders.done"]);
+        folder.barrier(&["ack", "batch", "a"]).ok();
+        application.answer("rejected");
+        await_counts(folder, &[("quarantined", 1), ("pending", 0)]);
+        application.stop();
+        let past =
+            if folder.store().starts_with("postgres") { "created_at" } else { "created_at + 1" };
+        folder.sql(&format!("UPDATE sendoff_barrier SET expires_at = {past}"));
+        let mut application = Application::start(folder);
+        run(folder, "messages requeue --all");
+        application.answer("rejected");
+        await_counts(folder, &[("quarantined", 1)]);
+        folder.barrier(&["status", "batch"]).ok();
+        run(folder, "messages discard --state quarantined --yes");
+        assert_ne!(folder.barrier(&["status", "batch"]).code, 0);
+    });
+}
+
+#[test]
+fn a_removed_subscriber_or_topic_loses_no_delivery() {
+    on_each(|folder| {
+        blocked(folder).stop();
+        run(folder, "subscribers remove billing");
+        run(folder, "messages retry a1 --yes");
+        let deployed = Application::start_with(folder, &json!({ "topics": ["users.>"] }));
+        await_counts(folder, &[("quarantined", 3)]);
+        deployed.stop();
+        let mut rolled_back = Application::start(folder);
+        assert_eq!([(); 3].map(|()| rolled_back.answer("applied")), ["a1", "a2", "a3"]);
+    });
+}

@@ -1,0 +1,79 @@
+//! Workers and relays on one outbox.
+
+use sendoff_conformance::servers::{Postgres, PostgresConfig};
+
+use crate::program::folder::{Folder, until};
+use crate::program::stores::on_each;
+use crate::program::worker::{Application, await_counts, configure, run, send};
+
+#[test]
+fn no_relay_takes_a_message_from_a_stopped_subscriber() {
+    on_each(|folder| {
+        configure(folder, "");
+        Application::start(folder).stop();
+        send(folder, "a1 a2");
+        let locks =
+            folder.run(&["relay", "--once", "--mode", "row-locks", "--to", "file:out.jsonl"]);
+        assert!(locks.code != 0 && locks.err.contains("it has subscribers"), "{locks:?}");
+        assert_eq!(folder.arrived("orders.placed").len(), 2);
+
+        // Nor does the worker take one from the stopped relay.
+        send(folder, "a3");
+        let mut application = Application::start(folder);
+        assert_eq!([(); 3].map(|()| application.answer("applied")), ["a1", "a2", "a3"]);
+        let _relay = folder.start(&["relay", "--to", "file:out.jsonl"]);
+        await_counts(folder, &[("pending", 0), ("held", 0)]);
+        assert_eq!(folder.deliveries("out.jsonl").len(), 3);
+    });
+}
+
+#[test]
+fn a_running_row_lock_relay_gives_way_to_a_new_subscriber() {
+    on_each(|folder| {
+        configure(folder, "[relay]\nlease = '2s'\npublish_timeout = '500ms'");
+        let relay = folder.start(&["relay", "--mode", "row-locks", "--to", "file:out.jsonl"]);
+        send(folder, "a1");
+        await_counts(folder, &[("pending", 0)]);
+        Application::start(folder).stop();
+        send(folder, "a2");
+        until("the relay says why it waits", || relay.err().contains("it has subscribers"));
+        assert_eq!(Application::start(folder).answer("applied"), "a2");
+    });
+}
+
+#[test]
+fn a_silent_target_stops_no_subscriber() {
+    let target = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    on_each(|folder| {
+        configure(folder, "");
+        let relay =
+            folder.start(&["relay", "--to", &format!("http://{}/", target.local_addr().unwrap())]);
+        until("the relay has a lease", || run(folder, "status")["relays"] == 1);
+        let mut application = Application::start(folder);
+        for id in ["a1", "a2", "a3"] {
+            send(folder, id);
+            assert_eq!(application.answer("applied"), id);
+        }
+        assert!(run(folder, "messages list").to_string().contains("a1"), "{}", relay.err());
+    });
+}
+
+#[test]
+fn emitted_messages_reach_subscribers_through_a_wal_relay() {
+    let settings = vec![("wal_level".to_owned(), "logical".to_owned())];
+    let server =
+        Postgres::start_with(PostgresConfig { settings, ..PostgresConfig::default() }).unwrap();
+    let folder = Folder::new();
+    folder.write("sendoff.toml", format!("store = '{}'", server.url()));
+    run(&folder, "migrate");
+    run(&folder, "wal init");
+    let _relay = folder.start(&["relay", "--mode", "wal", "--to", "file:out.jsonl"]);
+    let has_published =
+        |id| std::fs::read_to_string(folder.path("out.jsonl")).is_ok_and(|out| out.contains(id));
+    folder.sql("SELECT sendoff_emit('orders.placed', id => 'before')");
+    until("the relay reads the slot", || has_published("before"));
+    let mut application = Application::start(&folder);
+    folder.sql("SELECT sendoff_emit('orders.placed', id => 'after')");
+    assert_eq!(application.answer("applied"), "after");
+    until("the target has it too", || has_published("after"));
+}

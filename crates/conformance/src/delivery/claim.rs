@@ -1,0 +1,95 @@
+//! Claims, and the order of a key.
+
+use std::time::Duration;
+
+use sendoff_core::Result;
+use sendoff_core::store::delivery::DeliveryState::{Quarantined, Retrying};
+use sendoff_core::store::delivery::{Change, Release, Update};
+use tokio::time::sleep;
+
+use super::fixture::{
+    Client, HOUR, Subject, behind, exchange, ids, message, ready, release, start,
+};
+
+/// A result frees the next delivery within its own exchange.
+pub async fn only_the_first_of_a_key_is_claimed<S: Subject>() -> Result<()> {
+    let (_subject, client) = start::<S>().await?;
+    client.append("a1 b1 c1 d1 a2 b2 c2 d2 1 2").await?;
+    let first = client.claim(&[]).await?;
+    assert_eq!(ids(&first), "a1 b1 c1 d1 1 2");
+    let results = [
+        Change::Complete,
+        release(Retrying, HOUR, true),
+        release(Quarantined, Duration::ZERO, true),
+        release(Retrying, HOUR, false),
+    ];
+    assert_eq!(ids(&client.claim(&Vec::from_iter(first.iter().zip(results))).await?), "a2 d2");
+    let (_, _, due_in) = client.deliveries.queues().await?.ready[0];
+    assert!(due_in > HOUR / 2 && due_in <= HOUR, "{due_in:?}");
+    Ok(())
+}
+
+/// The first delivery is claimed whatever its size.
+pub async fn a_claim_keeps_to_its_limits<S: Subject>() -> Result<()> {
+    let (_subject, client) = start::<S>().await?;
+    client.append("1 2 3 4 5 6 7").await?;
+    for (rows_max, bytes_max, expected) in
+        [(9, 0, "1"), (9, 100, "2"), (9, 101, "3 4"), (2, 999, "5 6")]
+    {
+        let mut exchange = exchange(ready(rows_max));
+        exchange.bytes_max = bytes_max;
+        assert_eq!(ids(&client.deliveries.exchange(&exchange).await?.rows), expected);
+    }
+    Ok(())
+}
+
+/// Its results count until its claim is really taken over.
+pub async fn a_dead_workers_claim_is_taken_over<S: Subject>() -> Result<()> {
+    let (_subject, client) = start::<S>().await?;
+    let store = &client.deliveries;
+    client.append("a1 a2 b1").await?;
+    let stale = client.claim(&[]).await?;
+    assert_eq!(ids(&store.heartbeat("other", HOUR).await?), "");
+    assert_eq!(ids(&store.heartbeat("worker", Duration::ZERO).await?), "a1 b1");
+    assert_eq!(store.update(&[Update::new(&stale[1], Change::Complete)]).await?, [true]);
+    let orphans = store.heartbeat("other", HOUR).await?;
+    assert_eq!((ids(&orphans).as_str(), &orphans[0].worker), ("a1", &None));
+    let taken = client.claim(&[(&orphans[0], Release::default().into())]).await?;
+
+    let late = [Change::Complete, release(Quarantined, HOUR, false)]
+        .map(|change| Update::new(&stale[0], change));
+    assert_eq!(store.update(&late).await?, [false, false]);
+    assert_eq!(ids(&client.want(behind(&stale[0], 9)).await?), "");
+    assert_eq!(ids(&client.want(behind(&taken[0], 9)).await?), "a2");
+    Ok(())
+}
+
+/// The append comes after the worker has looked for a next delivery, and before it commits.
+pub async fn an_append_does_not_miss_the_end_of_its_key<S: Subject>() -> Result<()> {
+    let (subject, worker) = start::<S>().await?;
+    let relay = Client::new(subject.open()?).await?;
+    relay.append("a1").await?;
+    let last = worker.claim(&[]).await?;
+    relay.append("1").await?;
+    let (next, result) = (relay.send(message("a2")?).await?, [(&last[0], Change::Complete)]);
+    subject.delay_claims().await;
+    let append = async {
+        sleep(Duration::from_millis(100)).await;
+        relay.fan_out(next).await
+    };
+    let (claimed, ()) = tokio::try_join!(worker.claim(&result), append)?;
+    assert_eq!(ids(&[claimed, worker.claim(&[]).await?].concat()), "1 a2", "a delivery is stuck");
+    Ok(())
+}
+
+/// One claim begins before the other commits.
+pub async fn two_workers_claim_different_deliveries<S: Subject>() -> Result<()> {
+    let (subject, one) = start::<S>().await?;
+    let other = Client::new(subject.open()?).await?;
+    one.append("a1 a2 b1").await?;
+    subject.delay_claims().await;
+    let (first, second) = tokio::try_join!(one.want(ready(1)), other.want(ready(1)))?;
+    let claimed = ids(&[first, second].concat());
+    assert!(claimed == "a1 b1" || claimed == "b1 a1", "{claimed}");
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! The delivery suite, for every store that supports workers.
+//!
+//! Implement [`Subject`] and call [`delivery_suite!`](crate::delivery_suite).
+
+#![allow(
+    clippy::missing_panics_doc,
+    clippy::missing_errors_doc,
+    reason = "a case panics where the store breaks its contract, and fails where the store fails"
+)]
+
+pub mod claim;
+pub mod fan_out;
+mod fixture;
+pub mod model;
+
+pub use fixture::Subject;
+
+/// The number of cases in the suite.
+pub const CASES: usize = 10;
+
+/// Checks a generated list of cases against the committed count and the source files.
+pub fn check_the_list(listed: &[&str]) {
+    crate::cases::check(
+        listed,
+        CASES,
+        &[include_str!("claim.rs"), include_str!("fan_out.rs"), include_str!("model.rs")],
+    );
+}
+
+/// Generates one test per case for a [`Subject`] in scope. Call it in a module of its own.
+#[macro_export]
+macro_rules! delivery_suite {
+    ($subject:ident) => {
+        $crate::__suite_tests! { delivery check_the_list $subject []
+            claim {
+                only_the_first_of_a_key_is_claimed
+                a_claim_keeps_to_its_limits
+                a_dead_workers_claim_is_taken_over
+                an_append_does_not_miss_the_end_of_its_key
+                two_workers_claim_different_deliveries
+            }
+            fan_out {
+                a_change_of_topics_keeps_every_delivery
+                each_matching_subscriber_gets_the_whole_message
+                a_message_is_fanned_out_once
+                a_wide_fan_out_keeps_the_given_order
+            }
+            model {
+                random_calls_match_the_reference
+            }
+        }
+    };
+}

@@ -1,0 +1,83 @@
+//! Checks that no worker idles beside a delivery that it could take.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use sendoff_core::store::delivery::{DeliveryFilter, DeliveryRow, DeliveryState};
+use tokio::time::{Instant, sleep};
+
+use super::audit::{Job, Replica, job};
+use super::store::is_paused;
+use crate::faults::Fleet;
+use crate::link::CALL_TIMEOUT;
+use crate::world::{World, millis, seconds};
+
+/// A poll, a release and a few slow round trips.
+const IDLE_MAX: Duration = seconds(3);
+
+/// Runs until the first violation.
+pub(super) async fn watch(world: &World, fleet: &Fleet, lease: Duration) {
+    let (store, application) = (world.store.deliveries(), world.application());
+    let (mut waiting, mut unseen) = (BTreeMap::<(Job, u32), Instant>::new(), None);
+    while world.audit().violations.is_empty() {
+        sleep(millis(500)).await;
+        let (rows, pauses) = (
+            store.list(&DeliveryFilter::first(u32::MAX)).await.unwrap(),
+            store.queues().await.unwrap().pauses,
+        );
+        let (mut audit, ledger, now, healthy) =
+            (world.audit(), world.ledger(), Instant::now(), fleet.healthy());
+        for (_, worker) in audit.workers.iter_mut().filter(|(number, _)| !healthy.contains(number))
+        {
+            worker.disturbed_at = Some(now + lease * 2);
+        }
+        let before = std::mem::take(&mut waiting);
+        for row in &rows {
+            audit.saw(row);
+            let record = audit.of(job(row));
+            let is_free = row.claim.is_none()
+                || (application.is_gentle && row.suspicion < 2 && application.batch_max == 1);
+            let is_due = row.ahead.is_none()
+                && row.state != DeliveryState::Quarantined
+                && row.run_at + application.clock_error <= world.clock.now();
+            if is_free && is_due && record.running == 0 && !is_paused(&pauses, row) {
+                let attempt = (job(row), record.starts);
+                let since =
+                    *waiting.entry(attempt).or_insert(before.get(&attempt).copied().unwrap_or(now));
+                let has_taker =
+                    audit.workers.values().any(|one| could_take(one, row, application.concurrency));
+                audit.forbid(
+                    since.elapsed() > IDLE_MAX && has_taker,
+                    job(row),
+                    "waits beside an idle worker",
+                );
+            }
+        }
+
+        // The fan-out must go on whatever handlers and brokers do.
+        let mut owed = audit.open(&ledger);
+        owed.retain(|job| audit.of(*job).seq.is_none() && ledger.messages[job.1].due_at <= now);
+        if owed.is_empty() || audit.workers.is_empty() || !application.is_gentle {
+            unseen = None;
+        } else if let Some((since, _)) =
+            unseen.as_ref().filter(|(_, before): &&(Instant, Vec<Job>)| {
+                before.iter().all(|job| owed.contains(job))
+            })
+        {
+            audit.forbid(since.elapsed() > IDLE_MAX + lease * 2, owed[0], "not fanned out");
+        } else {
+            unseen = Some((now, owed));
+        }
+    }
+}
+
+/// Whether it has had a free handler for a while. One is reserved for its other subscriber.
+fn could_take(worker: &Replica, row: &DeliveryRow, concurrency: usize) -> bool {
+    let subscriber = job(row).0;
+    let reserved = usize::from(worker.running[subscriber] > 0);
+    worker.subscribers.contains(&subscriber)
+        && !(worker.is_old && row.names.topic == "b")
+        && worker.running.iter().sum::<usize>() + reserved < concurrency
+        && worker.last_end.elapsed() > IDLE_MAX
+        && worker.disturbed_at.is_none_or(|at| at.elapsed() > CALL_TIMEOUT + IDLE_MAX)
+}

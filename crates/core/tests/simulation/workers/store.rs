@@ -1,0 +1,104 @@
+//! The deliveries over a [`Link`]. Each claim and result is entered in the audit as it takes effect.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use sendoff_core::Result;
+use sendoff_core::store::PauseScope;
+use sendoff_core::store::delivery::{
+    Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryStore, Exchange, Original, Queues,
+    Subscribers, Update,
+};
+
+use super::audit::job;
+use crate::link::Link;
+
+pub(super) fn is_paused(pauses: &[PauseScope], row: &DeliveryRow) -> bool {
+    pauses.iter().any(|pause| match pause {
+        PauseScope::Key(key) => row.names.key.as_ref() == Some(key),
+        PauseScope::Topic(pattern) => pattern.matches(&row.names.topic),
+        PauseScope::Target(name) => *name == row.subscriber,
+    })
+}
+
+impl Link {
+    /// The delivery, if it has this claim.
+    pub(super) async fn claimed(&self, seq: i64, claim: Option<i64>) -> Option<DeliveryRow> {
+        let mut filter = DeliveryFilter::first(1);
+        filter.after = seq - 1;
+        self.store
+            .deliveries()
+            .list(&filter)
+            .await
+            .unwrap()
+            .pop()
+            .filter(|row| (row.seq, row.claim) == (seq, claim))
+    }
+}
+
+#[async_trait]
+impl DeliveryStore for Link {
+    async fn subscribers(&self) -> Result<Subscribers> {
+        self.ask(self.store.deliveries().subscribers()).await
+    }
+
+    async fn register(&self, subscribers: &Subscribers, keep: Duration) -> Result<()> {
+        self.ask(self.store.deliveries().register(subscribers, keep)).await
+    }
+
+    async fn fan_out(&self, all: &Subscribers, messages: &[Original]) -> Result<BTreeSet<String>> {
+        let statement = async {
+            self.note(format_args!(
+                "fans out {:?}",
+                Vec::from_iter(messages.iter().map(|one| one.seq))
+            ));
+            self.store.deliveries().fan_out(all, messages).await
+        };
+        self.ask(statement).await
+    }
+
+    async fn heartbeat(&self, worker: &str, lease: Duration) -> Result<Vec<DeliveryRow>> {
+        self.ask(self.store.deliveries().heartbeat(worker, lease)).await
+    }
+
+    async fn queues(&self) -> Result<Queues> {
+        self.ask(self.store.deliveries().queues()).await
+    }
+
+    async fn exchange(&self, exchange: &Exchange) -> Result<Claims> {
+        let world = &self.process.world;
+        let statement = async {
+            for Update { seq, claim, change, .. } in &exchange.updates {
+                let Some(row) = self.claimed(*seq, *claim).await else { continue };
+                self.note(format_args!("stores {:?}: {change:?}", job(&row)));
+                world.audit().stored(world, &row, change);
+            }
+            let claims = self.store.deliveries().exchange(exchange).await?;
+            world.audit().paused.retain(|row| is_paused(&claims.pauses, row));
+            for row in &claims.rows {
+                self.note(format_args!("claims {:?}", job(row)));
+                let mut audit = world.audit();
+                audit.saw(row);
+                audit.paused.extend(is_paused(&claims.pauses, row).then(|| row.clone()));
+                if row.suspicion > 1 {
+                    audit.disturb(self.process.number);
+                }
+            }
+            Ok(claims)
+        };
+        self.ask(statement).await
+    }
+
+    async fn update(&self, updates: &[Update]) -> Result<Vec<bool>> {
+        self.ask(self.store.deliveries().update(updates)).await
+    }
+
+    async fn list(&self, filter: &DeliveryFilter) -> Result<Vec<DeliveryRow>> {
+        self.ask(self.store.deliveries().list(filter)).await
+    }
+
+    async fn count(&self, count_max: u32) -> Result<Vec<DeliveryCount>> {
+        self.ask(self.store.deliveries().count(count_max)).await
+    }
+}

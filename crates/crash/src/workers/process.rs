@@ -1,0 +1,87 @@
+//! A worker's process, built from the library as a user would build it.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mysql_async::prelude::Queryable;
+use sendoff::backend::Options;
+use sendoff::consumer::{HandlerError, Step};
+use sendoff::postgres::{PostgresOptions, PostgresStore};
+use sendoff::relay::{Backoff, RelayCounters, RelaySettings};
+use sendoff::worker::Subscriber;
+use sendoff::{Worker, mysql, sqlite, store_drivers};
+
+use crate::failed;
+use crate::process::stopped;
+
+pub(super) const LEASE: Duration = Duration::from_secs(1);
+
+/// Arguments of a worker.
+#[derive(Debug, Clone, clap::Args)]
+pub struct WorkerArguments {
+    store: String,
+    subscribers: Vec<String>,
+}
+
+/// Runs a worker until SIGTERM, or until the harness exits.
+///
+/// # Errors
+/// If the worker cannot be set up.
+pub async fn work(arguments: WorkerArguments) -> io::Result<RelayCounters> {
+    Ok(build(&arguments.store, &arguments.subscribers)
+        .map_err(|error| failed("building a worker", error))?
+        .run(stopped()?)
+        .await)
+}
+
+pub(super) fn build(url: &str, subscribers: &[String]) -> sendoff::Result<Worker> {
+    let backoff = Backoff { first: Duration::from_millis(20), max: Duration::from_millis(200) };
+    let settings = RelaySettings {
+        lease: LEASE,
+        publish_timeout: LEASE / 3,
+        backoff,
+        ..RelaySettings::default()
+    };
+    let mut worker = Worker::builder(&store_drivers().open(url, &Options::default())?)?;
+    for name in subscribers {
+        worker = worker.subscribe(Subscriber::new(name, ["orders.>"], step(url, name)?)?);
+    }
+    worker.settings(settings).concurrency(if url.starts_with("sqlite:") { 1 } else { 4 }).build()
+}
+
+fn step(url: &str, subscriber: &str) -> sendoff::Result<Arc<dyn Step>> {
+    let insert = format!("INSERT INTO handled (subscriber, id) VALUES ('{subscriber}', ?)");
+    Ok(match url.split_once(':') {
+        Some(("sqlite", path)) => sqlite::steps_by_rusqlite(path, move |transaction, message| {
+            transaction.execute(&insert, [message.id()])?;
+            fail_sometimes()
+        }),
+        Some(("mysql", _)) => {
+            mysql::steps_by_mysql_async(mysql_async::Pool::new(url), move |transaction, message| {
+                let write = transaction.exec_drop(insert.clone(), (message.id(),));
+                Box::pin(async move { linger(write.await).await })
+            })
+        }
+        _ => PostgresStore::new(url, PostgresOptions::default())?.steps(
+            4,
+            move |transaction, message| {
+                let insert = insert.replace('?', "$1");
+                Box::pin(async move {
+                    linger(transaction.execute(&insert, &[&message.id()]).await).await
+                })
+            },
+        ),
+    })
+}
+
+/// Keeps the transaction open, so that faults hit it.
+async fn linger<T>(written: Result<T, impl Into<HandlerError>>) -> Result<(), HandlerError> {
+    written.map_err(Into::into)?;
+    tokio::time::sleep(Duration::from_millis(fastrand::u64(..30))).await;
+    fail_sometimes()
+}
+
+fn fail_sometimes() -> Result<(), HandlerError> {
+    if fastrand::u8(..20) == 0 { Err(HandlerError::retry("on purpose")) } else { Ok(()) }
+}
