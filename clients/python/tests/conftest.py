@@ -40,7 +40,8 @@ class Store:
     @property
     def unfinished(self):
         """The outbox's messages and their deliveries, for a FROM clause."""
-        tables = [f"SELECT body, quarantined_at FROM {self.table(name)}" for name in ("outbox", "outbox_delivery")]
+        columns = "body, CAST(quarantined_at AS CHAR) AS quarantined_at"
+        tables = [f"SELECT {columns} FROM {self.table(name)}" for name in ("outbox", "outbox_delivery")]
         return f"({' UNION ALL '.join(tables)}) AS unfinished"
 
     def table(self, name):

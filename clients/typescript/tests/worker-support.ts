@@ -32,8 +32,8 @@ export async function shop(t: TestContext, driver: Driver) {
   const table = driver.dialect === "postgres" ? "sendoff.outbox" : "sendoff_outbox";
   const deliveries = `${table}_delivery`;
   // With the deliveries of its messages.
-  const outbox = `(SELECT '' AS subscriber, attempts, quarantined_at FROM ${table}
-    UNION ALL SELECT subscriber, attempts, quarantined_at FROM ${deliveries}) AS unfinished`;
+  const columns = "attempts, CAST(quarantined_at AS CHAR) AS quarantined_at";
+  const outbox = `(SELECT '' AS subscriber, ${columns} FROM ${table} UNION ALL SELECT subscriber, ${columns} FROM ${deliveries}) AS unfinished`;
   return {
     db,
     client,

@@ -43,7 +43,7 @@ fn commands_find_deliveries_and_act_on_them() {
         assert_eq!(listed(folder, "--state held --limit 1"), "a2");
         for (command, shown) in [
             ("messages count", "billing.orders.placed"),
-            ("messages show a2 --bodies", "a-body"),
+            ("messages show a2 --bodies", "YS1ib2R5"),
             ("messages show a2", "\"a1\""),
             ("quarantine list", "no <amount>"),
             ("status", "\"a1\""),
@@ -99,7 +99,7 @@ fn alerts_metrics_and_stalls_count_deliveries() {
             until(logged, || application.relay.err().contains(logged));
         }
         application.stop();
-        run(folder, "messages discard a1 b1 --yes");
+        run(folder, "messages discard a1 --yes");
         until("it is stalled", || folder.run(&["status"]).out.contains("no worker takes"));
     });
 }
@@ -125,7 +125,12 @@ fn a_delayed_message_can_be_cancelled_or_hastened() {
     on_each(|folder| {
         let mut application = Application::start(folder);
         for (id, action) in [("a1", "cancel"), ("a2", "retry")] {
-            run(folder, &format!("send --topic orders.placed --key a --id {id} --delay 1h x"));
+            run(
+                folder,
+                &format!(
+                    "send --topic orders.placed --key a --id {id} --at 2099-01-01T00:00:00Z x"
+                ),
+            );
             run(folder, &format!("messages {action} {id} --yes"));
         }
         assert_eq!(application.answer("applied"), "a2");
@@ -135,6 +140,7 @@ fn a_delayed_message_can_be_cancelled_or_hastened() {
 #[test]
 fn a_resend_reaches_a_new_subscriber_and_is_a_duplicate_for_the_old_one() {
     on_each_with_retention(|folder| {
+        configure(folder, "");
         run(folder, "retention --keep 1d");
         let mut billing = Application::start(folder);
         send(folder, "a1");
@@ -159,16 +165,13 @@ fn an_expired_barrier_is_kept_until_its_continuation_is_handled() {
         application.answer("rejected");
         await_counts(folder, &[("quarantined", 1), ("pending", 0)]);
         application.stop();
+        folder.create("unused", &["a"], &[]);
         let past =
             if folder.store().starts_with("postgres") { "created_at" } else { "created_at + 1" };
         folder.sql(&format!("UPDATE sendoff_barrier SET expires_at = {past}"));
-        let mut application = Application::start(folder);
-        run(folder, "messages requeue --all");
-        application.answer("rejected");
-        await_counts(folder, &[("quarantined", 1)]);
-        folder.barrier(&["status", "batch"]).ok();
-        run(folder, "messages discard --state quarantined --yes");
-        assert_ne!(folder.barrier(&["status", "batch"]).code, 0);
+        let _application = Application::start(folder);
+        until("the sweep has run", || folder.barrier(&["status", "unused"]).code != 0);
+        assert_eq!(folder.state("batch")["dispatched"], false);
     });
 }
 

@@ -30,7 +30,7 @@ fn no_relay_takes_a_message_from_a_stopped_subscriber() {
 #[test]
 fn a_running_row_lock_relay_gives_way_to_a_new_subscriber() {
     on_each(|folder| {
-        configure(folder, "[relay]\nlease = '2s'\npublish_timeout = '500ms'");
+        configure(folder, "[relay]\npublish_timeout = '1s'");
         let relay = folder.start(&["relay", "--mode", "row-locks", "--to", "file:out.jsonl"]);
         send(folder, "a1");
         await_counts(folder, &[("pending", 0)]);

@@ -100,7 +100,7 @@ impl OutboxStore for MySqlStore {
         sweep.record("message_keys", sweep::keys(self, rows_max as usize).await)?;
         sweep.record("blockers", sweep::blockers(self, rows_max as usize).await)?;
         sweep.record("failures", history::sweep(self, rows_max as usize).await)?;
-        sweep.record("fanned_out", self.deliveries.sweep(rows_max).await)?;
+        self.deliveries.sweep(&mut sweep, rows_max).await?;
         sweep.record("inbox", self.sweep_inbox(rows_max).await)?;
         sweep.record("stalled_barriers", self.resume_stalled().await)?;
         sweep.record("barriers", self.sweep_barriers(rows_max).await)?;

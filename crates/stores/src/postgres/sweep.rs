@@ -31,10 +31,7 @@ impl PostgresStore {
         ] {
             sweep.record(job, self.run_job(statement, params).await.map(|_| 0))?;
         }
-        sweep.record(
-            "fanned_out",
-            self.deliveries.sweep(rows_max.try_into().unwrap_or(u32::MAX)).await,
-        )?;
+        self.deliveries.sweep(&mut sweep, rows_max.try_into().unwrap_or(u32::MAX)).await?;
         sweep.record("message_keys", self.sweep_keys(rows_max).await)?;
         for (job, statement) in [
             ("failures", sql::action::SWEEP_FAILURES),

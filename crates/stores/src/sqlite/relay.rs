@@ -149,7 +149,7 @@ impl OutboxStore for SqliteStore {
                 result => sweep.record(name, result)?,
             }
         }
-        sweep.record("fanned_out", self.deliveries.sweep(rows_max).await)?;
+        self.deliveries.sweep(&mut sweep, rows_max).await?;
         sweep.record("inbox", self.sweep_inbox(rows_max).await)?;
         sweep.finish()
     }

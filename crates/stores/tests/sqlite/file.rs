@@ -262,7 +262,7 @@ async fn migrate_is_idempotent_and_restores_dropped_objects() {
     let versions =
         "SELECT version || ' ' || applied_at || ' ' || checksum FROM sendoff_schema_version";
     let before = dump(versions);
-    assert_eq!(before.len(), 8);
+    assert_eq!(before.len(), 9);
     assert_eq!(fixture.store.migrate().await.unwrap().state, SchemaState::Current);
     assert_eq!(dump(versions), before);
 
@@ -307,15 +307,16 @@ async fn a_store_of_the_first_version_is_upgraded_and_keeps_its_messages() {
              ALTER TABLE sendoff_outbox DROP COLUMN holds;
              DELETE FROM sendoff_schema_version WHERE version > 1;
              ALTER TABLE sendoff_schema_version DROP COLUMN usable_from;
+             DROP TRIGGER sendoff_outbox_refuse_old_relay;
              ALTER TABLE sendoff_relay DROP COLUMN version; ALTER TABLE sendoff_relay DROP COLUMN target;
              DROP TABLE sendoff_kept; DROP TABLE sendoff_retention; DROP TABLE sendoff_resent;",
         )
         .unwrap();
     let schema = fixture.store.schema().await.unwrap();
-    assert_eq!((schema.version, schema.needed, schema.state), (1, 8, SchemaState::Missing));
+    assert_eq!((schema.version, schema.needed, schema.state), (1, 9, SchemaState::Missing));
     assert_eq!(fixture.store.sweep(1).await.unwrap_err().kind(), ErrorKind::SchemaMissing);
     let schema = fixture.store.migrate().await.unwrap();
-    assert_eq!((schema.version, schema.state), (8, SchemaState::Current));
+    assert_eq!((schema.version, schema.state), (9, SchemaState::Current));
     assert_eq!(ids(&fixture.rows().await), ["a"]);
 }
 

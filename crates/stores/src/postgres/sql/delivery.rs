@@ -1,7 +1,5 @@
 //! What PostgreSQL adds to the shared statements on deliveries.
 
-use sendoff_core::consumer::DeliveryClaim;
-
 use crate::postgres::schema_name::SchemaName;
 
 const LOCK: i64 = 7_236_834_120_711_234_160;
@@ -21,12 +19,8 @@ pub(in crate::postgres) fn lock(schema: &SchemaName, is_durable: bool) -> String
 }
 
 /// Fails if the claim is lost, or if the transaction was aborted or has ended, which COMMIT would not report.
-pub(in crate::postgres) fn after_handler(
-    schema: &SchemaName,
-    claim: Option<&DeliveryClaim>,
-) -> String {
-    let check = claim.map(|claim| {
-        format!("; SELECT sendoff.delivery_check_claim({}, {})", claim.seq, claim.token)
-    });
+pub(in crate::postgres) fn after_handler(schema: &SchemaName, claim: Option<(i64, i64)>) -> String {
+    let check =
+        claim.map(|(seq, token)| format!("; SELECT sendoff.delivery_check_claim({seq}, {token})"));
     schema.sql_of(format!("CLOSE inbox_handler{}", check.unwrap_or_default()))
 }

@@ -117,7 +117,10 @@ where
                     claim.inspect(|claim| claim.begin());
                     (self.handler)(&mut transaction, message).await?;
                     transaction
-                        .batch_execute(&sql::delivery::after_handler(&self.schema, claim))
+                        .batch_execute(&sql::delivery::after_handler(
+                            &self.schema,
+                            claim.map(|claim| (claim.seq, claim.token)),
+                        ))
                         .await
                         .map_err(ended_early)?;
                     Ok(transaction.into_inner().commit().await?)

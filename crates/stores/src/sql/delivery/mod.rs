@@ -25,6 +25,7 @@ pub(crate) use dialect::{Dialect, Statement};
 use self::dialect::Sql;
 use self::fan_out::Planned;
 use super::value::Fields;
+use crate::sweep::Sweep;
 
 /// About how many deliveries one transaction makes. Workers wait for it.
 const FAN_OUT_ROWS: usize = 500;
@@ -85,10 +86,14 @@ impl Deliveries {
     }
 
     /// Forgets dead workers, and that messages which have left the outbox were fanned out.
-    pub(crate) async fn sweep(&self, rows_max: u32) -> Result<u64> {
+    pub(crate) async fn sweep(&self, sweep: &mut Sweep, rows_max: u32) -> Result<()> {
         if !self.has_subscribers.load(SeqCst) {
-            return Ok(0);
+            return Ok(());
         }
+        sweep.record("fanned_out", self.forget(rows_max).await)
+    }
+
+    async fn forget(&self, rows_max: u32) -> Result<u64> {
         let (mut gone, mut after) = (Vec::new(), self.swept_to.load(SeqCst));
         // Several pages, because some messages stay for as long as their target is down.
         for _ in 0..10 {
