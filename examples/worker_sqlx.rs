@@ -23,7 +23,10 @@ const LONGEST: Duration = Duration::from_secs(600);
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (url, mut terminate) = (std::env::var("DATABASE_URL")?, signal(SignalKind::terminate())?);
     let store = sendoff::store_drivers().open(&url, &Options::default())?;
-    store.admin().migrate().await?;
+    // On SQLite, a migration would wait for another replica's handler.
+    if store.check_schema().await.is_err() {
+        store.admin().migrate().await?;
+    }
 
     let step = step(&url).await?;
     let worker = Worker::builder(&store)?
@@ -32,7 +35,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .concurrency(if url.starts_with("sqlite:") { 1 } else { 4 })
         .stop_timeout(LONGEST)
         .build()?;
-    worker.register().await?;
     println!("ready");
     worker
         .run(async {
