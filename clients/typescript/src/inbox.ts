@@ -61,6 +61,15 @@ export function* recordAll(keys: InboxKey[]): Operation<boolean[]> {
   return (yield* query(sql, [JSON.stringify(keys)])).map((row) => row["admitted"] === "true");
 }
 
+/** The same for a worker's deliveries. It leaves expired records to the relay to save time. */
+export function* recordClaimed(keys: InboxKey[]): Operation<boolean[]> {
+  const sql = `INSERT INTO ${qualified("postgres", "inbox")} (consumer, source, id)
+    VALUES ${keys.map(() => "(?::text, ?::text, ?::text)").join()} ON CONFLICT DO NOTHING RETURNING source, id`;
+  const added = new Set((yield* query(sql, keys.flat())).map(({ source, id }) => `${source}\0${id}`));
+  const areAllNew = added.size === keys.length;
+  return keys.map(([, source, id]) => areAllNew || added.delete(`${source}\0${id}`));
+}
+
 let admissions = 0;
 
 /** Now and then deletes expired records on MySQL. The other databases do that themselves. */

@@ -188,3 +188,12 @@ fn a_removed_subscriber_or_topic_loses_no_delivery() {
         assert_eq!([(); 3].map(|()| rolled_back.answer("applied")), ["a1", "a2", "a3"]);
     });
 }
+
+#[test]
+fn the_sweep_frees_a_key_whose_first_delivery_was_deleted_by_hand() {
+    on_each(|folder| {
+        blocked(folder).stop();
+        folder.sql("DELETE FROM sendoff_outbox_delivery WHERE id = 'a1'");
+        assert_eq!(Application::start(folder).answer("applied"), "a2");
+    });
+}

@@ -61,6 +61,7 @@ pub(crate) struct Deliveries {
     /// Fetches do not see the subscribers of 0.1.3, whose workers refuse to start beside a relay.
     has_checked: AtomicBool,
     swept_to: AtomicI64,
+    repaired_to: AtomicI64,
 }
 
 impl Deliveries {
@@ -76,6 +77,7 @@ impl Deliveries {
             has_subscribers,
             has_checked: false.into(),
             swept_to: 0.into(),
+            repaired_to: 0.into(),
         })
     }
 
@@ -85,14 +87,28 @@ impl Deliveries {
             .then(|| Arc::clone(self) as _)
     }
 
-    /// Forgets dead workers, and that messages which have left the outbox were fanned out.
     pub(crate) async fn sweep(&self, sweep: &mut Sweep, rows_max: u32) -> Result<()> {
         if !self.has_subscribers.load(SeqCst) {
             return Ok(());
         }
+        sweep.record("lines", self.repair(rows_max).await.map(|()| 0))?;
         sweep.record("fanned_out", self.forget(rows_max).await)
     }
 
+    /// Frees the lines whose first delivery was deleted by hand.
+    async fn repair(&self, rows_max: u32) -> Result<()> {
+        let after = self.repaired_to.load(SeqCst);
+        let page = self.query(Purpose::Work, |sql| read::stuck(sql, after, rows_max)).await?;
+        let rows = Vec::from_iter(
+            page.into_iter().map(|mut row| (read::number(&mut row), read::integer(&mut row))),
+        );
+        let next = rows.last().filter(|_| rows.len() >= rows_max as usize);
+        self.repaired_to.store(next.map_or(0, |(seq, _)| *seq), SeqCst);
+        let promote = write::promote_lines(self.dialect, rows.iter().filter_map(|(_, line)| *line));
+        self.write(Purpose::Work, Vec::from_iter(promote)).await.map(drop)
+    }
+
+    /// Forgets dead workers, and that messages which have left the outbox were fanned out.
     async fn forget(&self, rows_max: u32) -> Result<u64> {
         let (mut gone, mut after) = (Vec::new(), self.swept_to.load(SeqCst));
         // Several pages, because some messages stay for as long as their target is down.

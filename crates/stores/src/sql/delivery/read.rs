@@ -190,6 +190,15 @@ pub(super) fn list(sql: &Sql, filter: &DeliveryFilter) -> String {
     )
 }
 
+/// Returns each delivery's seq, and its line if it should be ready and is not.
+pub(super) fn stuck(sql: &Sql, after: i64, rows_max: u32) -> String {
+    format!(
+        "SELECT d.seq, CASE WHEN coalesce(d.ready_at, d.claim, d.quarantined_at) IS NULL AND d.seq = {} THEN d.line END
+           FROM {} WHERE d.seq > {} ORDER BY d.seq LIMIT {}",
+        first_in_line(sql, "seq"), sql.deliveries("d", "seq"), sql.integer(after), sql.count(rows_max)
+    )
+}
+
 fn first_in_line(sql: &Sql, column: &str) -> String {
     format!("(SELECT f.{column} FROM {} LIMIT 1)", sql.in_order("line", "d.line", "0", ""))
 }
