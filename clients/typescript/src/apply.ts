@@ -7,7 +7,7 @@ import { driverFor } from "./drivers/detect.js";
 import type { Driver } from "./drivers/driver.js";
 import { invalid } from "./errors.js";
 import { checkCursor, Guard } from "./guard.js";
-import { type InboxKey, record, recordAll, recordClaimed, sweep } from "./inbox.js";
+import { type InboxKey, record, recordAll, sweep, wereAdded } from "./inbox.js";
 import { type Operation, run } from "./operation.js";
 import { Supervisor } from "./supervisor.js";
 
@@ -64,9 +64,10 @@ export async function applyOnce(driver: Driver, { consumer, deliveries, work }: 
       run(tx as SyncConnection, (dialect) => checkClaims(dialect, supervisor.claims));
     }, supervisor);
   }
-  return supervisor.transact(driver, async (tx) => {
+  const keys = deliveries.map(keyOf);
+  return supervisor.transact(driver, keys, async (tx, added) => {
     if (driver.dialect === "postgres") {
-      const isNew = await run(tx, () => (supervisor.claims.length > 0 ? recordClaimed : recordAll)(deliveries.map(keyOf)));
+      const isNew = added ? wereAdded(keys, added) : await run(tx, () => recordAll(keys));
       for (const [position, delivery] of deliveries.filter((_, index) => isNew[index]).entries()) {
         // After one handler's ROLLBACK, the next one's writes would commit by themselves.
         if (position > 0 && !supervisor.seesTransactionEnd) await run(tx, () => checkCursor());

@@ -5,7 +5,9 @@ import { checkClaims, type Claim, postgresCheck } from "./claim.js";
 import type { Connection } from "./connection.js";
 import type { AsyncDriver, Row, Supervision } from "./drivers/driver.js";
 import { MYSQL_IDENTITY, type Session } from "./drivers/session.js";
+import { invalid } from "./errors.js";
 import { ALLOW_COMMIT, checkCursor, endedEarly, failedCommit, FORBID_COMMIT } from "./guard.js";
+import { type InboxKey, recordingQuery } from "./inbox.js";
 import { execute, type Operation, query, readText, run } from "./operation.js";
 
 export interface Deadline {
@@ -18,6 +20,7 @@ export interface Deadline {
 const MARGIN_MS = 2000;
 const CHECK_MS = 250;
 const CANCELS_MAX = 20;
+const POSTGRES_SESSION = "pg_backend_pid()::text AS session";
 
 export class Supervisor implements Supervision {
   readonly savepoint = { isSet: false };
@@ -31,6 +34,7 @@ export class Supervisor implements Supervision {
   readonly #signal: AbortSignal | undefined;
   #held: { session: Session; unwatch(): boolean } | undefined;
   #identity: Row | undefined;
+  #keys: InboxKey[] = [];
   #isRunning = false;
   #ending: Promise<void> | undefined;
 
@@ -42,7 +46,9 @@ export class Supervisor implements Supervision {
   }
 
   get opening(): string {
-    return this.limitMs ? `${FORBID_COMMIT}; ${postgresLimits(this.limitMs)}` : FORBID_COMMIT;
+    const limits = this.limitMs ? [postgresLimits(this.limitMs)] : [];
+    const records = this.claims.length > 0 ? [recordingQuery(this.#keys, POSTGRES_SESSION)] : [];
+    return [FORBID_COMMIT, ...limits, ...records].join("; ");
   }
 
   get closing(): string {
@@ -66,12 +72,15 @@ export class Supervisor implements Supervision {
     if (!this.#isRunning) throw endedEarly();
   }
 
-  /** Resolves only if the transaction committed. */
-  async transact(driver: AsyncDriver, body: (tx: Connection) => Promise<void>): Promise<void> {
+  /** Resolves only if the transaction committed. `body` gets `added` if the opening has recorded the keys. */
+  async transact(driver: AsyncDriver, keys: InboxKey[], body: (tx: Connection, added: unknown) => Promise<void>): Promise<void> {
+    this.#keys = keys;
     const signal = this.#signal;
     const openAndRun = async (tx: Connection, opened: Row | undefined): Promise<void> => {
       this.#identity = opened ?? (await run(tx, () => this.#open(driver)));
-      await body(tx);
+      // Recorded a second time, the messages would pass for duplicates.
+      if (opened && this.claims.length > 0 && !opened["added"]) throw invalid("the driver must not rename the columns of results");
+      await body(tx, opened?.["added"]);
       // On a session that was ended, this gives the clearer error.
       if (!this.closesAtCommit || this.#ending) await run(tx, () => this.#close(driver, opened !== undefined || this.seesTransactionEnd));
     };
@@ -141,7 +150,7 @@ export function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal | unde
 function postgresLimits(limitMs: number): string {
   const lower = (name: string, ms: number): string =>
     `set_config('${name}', least(nullif(date_part('epoch', current_setting('${name}')::interval), 0) * 1000, ${ms})::int::text, true)`;
-  return `SELECT pg_backend_pid()::text AS session,
+  return `SELECT ${POSTGRES_SESSION},
     ${lower("statement_timeout", limitMs)} AS busy, ${lower("idle_in_transaction_session_timeout", limitMs)} AS idle,
     CASE WHEN version() ~ 'linux|darwin|bsd' THEN ${lower("client_connection_check_interval", CHECK_MS)} END AS closed`;
 }
