@@ -35,6 +35,8 @@ pub(super) struct Record {
     pub(super) may_count: u32,
     pub(super) must_count: u32,
     pub(super) is_rejected: bool,
+    /// Its last transaction seemed to fail, perhaps during its commit.
+    pub(super) has_failed: bool,
     retry_at: Option<Instant>,
 }
 
@@ -103,7 +105,11 @@ impl Audit {
         self.forbid(is_paused, job, "started during a pause");
         // Otherwise a worker may not know yet that it has lost its claim.
         if world.application().is_gentle {
-            self.forbid(record.running > 0 || record.is_done, job, "started again");
+            self.forbid(
+                record.running > 0 || (record.is_done && !record.has_failed),
+                job,
+                "started again",
+            );
             self.forbid(record.retry_at > Some(now), job, "started during its backoff");
             self.check_order(&ledger, job);
         }

@@ -127,8 +127,12 @@ impl Handler for Model {
             }
         };
         self.link.note(format_args!("ends {:?}: {outcome:?}", running.1));
+        let mut audit = self.link.process.world.audit();
+        running
+            .1
+            .iter()
+            .for_each(|job| audit.of(*job).has_failed = matches!(outcome, Outcome::Failed(_)));
         if let (Outcome::Failed(error), [job]) = (&outcome, &running.1[..]) {
-            let mut audit = self.link.process.world.audit();
             let record = audit.of(*job);
             record.may_count += u32::from(error.class() != PublishClass::Unreachable);
             record.must_count += u32::from(error.class() == PublishClass::Failed);

@@ -6,11 +6,12 @@ use std::time::Duration;
 use sendoff_core::store::delivery::{DeliveryFilter, DeliveryRow, DeliveryState};
 use tokio::time::{Instant, sleep};
 
-use super::audit::{Job, Replica, job};
+use super::audit::{Audit, Job, Replica, job};
 use super::store::is_paused;
 use crate::faults::Fleet;
+use crate::ledger::Ledger;
 use crate::link::CALL_TIMEOUT;
-use crate::world::{World, millis, seconds};
+use crate::world::{Mode, World, millis, seconds};
 
 /// A poll, a release and a few slow round trips.
 const IDLE_MAX: Duration = seconds(3);
@@ -18,7 +19,8 @@ const IDLE_MAX: Duration = seconds(3);
 /// Runs until the first violation.
 pub(super) async fn watch(world: &World, fleet: &Fleet, lease: Duration) {
     let (store, application) = (world.store.deliveries(), world.application());
-    let (mut waiting, mut unseen) = (BTreeMap::<(Job, u32), Instant>::new(), None);
+    let mut waiting = BTreeMap::<(Job, u32), Instant>::new();
+    let mut fan_out = FanOut { since: Instant::now(), owed: Vec::new(), pending: 0 };
     while world.audit().violations.is_empty() {
         sleep(millis(500)).await;
         let (rows, pauses) = (
@@ -54,19 +56,37 @@ pub(super) async fn watch(world: &World, fleet: &Fleet, lease: Duration) {
             }
         }
 
-        // The fan-out must go on whatever handlers and brokers do.
-        let mut owed = audit.open(&ledger);
+        fan_out.check(world, &mut audit, &ledger);
+    }
+}
+
+/// The fan-out must go on whatever handlers and brokers do.
+struct FanOut {
+    since: Instant,
+    owed: Vec<Job>,
+    pending: usize,
+}
+
+impl FanOut {
+    fn check(&mut self, world: &World, audit: &mut Audit, ledger: &Ledger) {
+        let Mode::Lanes(settings) = &world.setup.mode else { return };
+        let (mut owed, now) = (audit.open(ledger), Instant::now());
         owed.retain(|job| audit.of(*job).seq.is_none() && ledger.messages[job.1].due_at <= now);
-        if owed.is_empty() || audit.workers.is_empty() || !application.is_gentle {
-            unseen = None;
-        } else if let Some((since, _)) =
-            unseen.as_ref().filter(|(_, before): &&(Instant, Vec<Job>)| {
-                before.iter().all(|job| owed.contains(job))
-            })
-        {
-            audit.forbid(since.elapsed() > IDLE_MAX + lease * 2, owed[0], "not fanned out");
+        let is_excused = audit.workers.is_empty()
+            || !world.application().is_gentle
+            // A documented limit: a script host reads only a share of each topic root.
+            || settings.root_rows_max.is_some()
+            // A tiny window has no room to read ahead of a broker that is catching up.
+            || (settings.window_rows <= 16 && ledger.pending.len() < self.pending);
+        self.pending = ledger.pending.len();
+        if is_excused || self.owed.is_empty() || !self.owed.iter().all(|job| owed.contains(job)) {
+            (self.since, self.owed) = (now, owed);
         } else {
-            unseen = Some((now, owed));
+            audit.forbid(
+                now > self.since + IDLE_MAX + settings.lease * 2,
+                owed[0],
+                "not fanned out",
+            );
         }
     }
 }
