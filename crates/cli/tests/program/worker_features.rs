@@ -47,7 +47,7 @@ fn commands_find_deliveries_and_act_on_them() {
             ("messages show a2", "\"a1\""),
             ("quarantine list", "no <amount>"),
             ("status", "\"a1\""),
-            ("doctor", "1 message"),
+            ("doctor", "1 in quarantine"),
         ] {
             let output = folder.run(&Vec::from_iter(command.split(' ').chain(["--json"])));
             assert!(output.out.contains(shown), "{command}: {output:?}");

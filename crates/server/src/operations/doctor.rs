@@ -18,6 +18,16 @@ pub async fn examine(store: &Store, limits: &Limits) -> Vec<Finding> {
         Ok(doctor) => doctor.examine(limits).await,
         Err(_) => without_own_checks(&sample, limits),
     };
+    // A store's own checks do not count deliveries.
+    for problem in
+        without_own_checks(&sample, limits).into_iter().filter(|one| one.grade != Grade::Ok)
+    {
+        if let Some(own) =
+            findings.iter_mut().find(|own| own.check == problem.check && own.grade == Grade::Ok)
+        {
+            *own = problem;
+        }
+    }
     findings.extend(sample.retrying.filter(|count| *count > 0).map(|count| {
         let next = "`sendoff messages list --state retrying` shows their errors";
         Finding::warning("retrying", messages_are(count, Some(COUNT_MAX), "retrying"), next)

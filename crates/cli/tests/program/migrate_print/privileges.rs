@@ -95,7 +95,7 @@ fn roles_from_before_the_upgrade_send_and_relay_with_triggers_disabled() {
     let database = Database::new(Kind::Postgres);
     let role = new_role(&database);
     database.sql(&Kind::Postgres.files()[..12].concat());
-    database.folder.run(&["roles", "--apply", "--writer", role, "--relay", role]).ok();
+    database.sql(&include_str!("roles-0.1.3.sql").replace("old_role", role));
     database.folder.run(&["migrate"]).ok();
     let url = format!("{}?options=-crole%3D{role}", database.url);
     for settings in ["", "relay.hold = 'all'", "relay.mode = 'row-locks'"] {
