@@ -115,6 +115,9 @@ impl Link {
         let one_way = jittered(self.model.latency) / 2;
         sleep(one_way).await;
         let faults = self.process.faults.lock().unwrap().clone();
+        if !faults.is_empty() {
+            self.process.world.audit().disturb(self.process.number);
+        }
         let has = |fault| faults.contains(&fault);
         let strikes = |fault| has(fault) && fastrand::u8(..3) == 0;
         if connection.is_err() || has(LinkFault::NoConnectionFor(call)) {

@@ -135,15 +135,16 @@ impl OutboxAdmin for WithDeliveries<dyn OutboxAdmin> {
     }
 
     async fn browse(&self, filter: &MessageFilter) -> Result<MessagePage> {
-        let page = if filter.after < SEQ_OFFSET {
-            self.outbox.browse(filter).await?
-        } else {
-            MessagePage::default()
-        };
+        // The outbox's cursors use the highest seq to skip a range.
+        if (SEQ_OFFSET..i64::MAX).contains(&filter.after) {
+            return self.view().await?.browse(filter, Vec::new()).await;
+        }
+        let (page, mut from_start) = (self.outbox.browse(filter).await?, filter.clone());
         if page.next.is_some() {
             return Ok(page);
         }
-        self.view().await?.browse(filter, page.messages).await
+        from_start.after = 0;
+        self.view().await?.browse(&from_start, page.messages).await
     }
 
     async fn count_messages(&self, filter: &MessageFilter) -> Result<MessageCounts> {

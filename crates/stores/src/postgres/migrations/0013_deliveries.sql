@@ -117,7 +117,7 @@ BEGIN
     FOR g IN
         SELECT v.added, a.grantee::regrole AS grantee
           FROM (VALUES ('pause', 'SELECT', 'read'), ('pause', 'INSERT', 'act'), ('tally', 'INSERT', 'publish'),
-                       ('item', 'INSERT', 'work'), ('inbox', 'INSERT', 'handle')) AS v (object, privilege_type, added)
+                       ('tally', 'INSERT', 'read'), ('item', 'INSERT', 'work'), ('inbox', 'INSERT', 'handle')) AS v (object, privilege_type, added)
           JOIN pg_catalog.pg_class c ON c.relnamespace = to_regnamespace('sendoff') AND c.relname = v.object
           JOIN aclexplode(c.relacl) AS a ON a.privilege_type = v.privilege_type AND a.grantee <> 0
     LOOP
