@@ -243,7 +243,7 @@ BEGIN
     FOR g IN
         SELECT v.added, a.grantee::regrole AS grantee
           FROM (VALUES ('pause', 'SELECT', 'read'), ('pause', 'INSERT', 'act'), ('tally', 'INSERT', 'publish'),
-                       ('item', 'INSERT', 'work'), ('inbox', 'INSERT', 'handle')) AS v (object, privilege_type, added)
+                       ('tally', 'INSERT', 'read'), ('item', 'INSERT', 'work'), ('inbox', 'INSERT', 'handle')) AS v (object, privilege_type, added)
           JOIN pg_catalog.pg_class c ON c.relnamespace = to_regnamespace('sendoff') AND c.relname = v.object
           JOIN aclexplode(c.relacl) AS a ON a.privilege_type = v.privilege_type AND a.grantee <> 0
     LOOP
@@ -301,7 +301,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (13, '4ac9879f8e20febf30608d906d399800', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (13, '8900748100bc9a038113e54298a11800', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN

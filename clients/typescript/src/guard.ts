@@ -3,13 +3,14 @@
 import { randomBytes } from "node:crypto";
 import { checkClaims, type Claim, claimLost, isClaimLost } from "./claim.js";
 import type { Driver } from "./drivers/driver.js";
+import { COMMIT_REFUSED } from "./drivers/session.js";
 import { NotInTransaction } from "./errors.js";
 import { bind, type InboxKey, WHERE_KEY } from "./inbox.js";
 import { bindText, execute, type Operation, query } from "./operation.js";
 
 /** PostgreSQL runs a held cursor's query at COMMIT. This one fails, which turns that COMMIT into a rollback. */
 export const FORBID_COMMIT = `DECLARE sendoff_handler CURSOR WITH HOLD FOR
-  SELECT current_setting('a Sendoff handler must not run COMMIT, so its transaction was rolled back')`;
+  SELECT current_setting('${COMMIT_REFUSED}')`;
 export const ALLOW_COMMIT = "CLOSE sendoff_handler";
 const SAVEPOINT = "SAVEPOINT sendoff_handler";
 

@@ -31,6 +31,7 @@ interface Mysql2Core extends EventEmitter {
 
 const MYSQL_SERVER = "HEX(CONCAT(@@hostname, ':', @@port))";
 export const MYSQL_IDENTITY = `SELECT CAST(CONNECTION_ID() AS CHAR) AS session, ${MYSQL_SERVER} AS server`;
+export const COMMIT_REFUSED = "a Sendoff handler must not run COMMIT, so its transaction was rolled back";
 const KILL_MS = 10_000;
 /** A deadlock, and a conflict under MariaDB's snapshot isolation. Both roll the whole transaction back. */
 const ROLLBACK_ERRORS = [1213, 1020];
@@ -58,7 +59,11 @@ function pgSession(wire: PgWire): Session {
     },
     watch(onTransactionEnd) {
       const onReady = ({ status }: { status: string }): unknown => status === "I" && onTransactionEnd();
-      const onError = (error: Error & { code: string }): unknown => TIMEOUT_CODES.includes(error.code) && (this.serverTimeout = error);
+      const onError = (error: Error & { code: string }): void => {
+        if (TIMEOUT_CODES.includes(error.code)) this.serverTimeout = error;
+        // In pipeline mode, the next statement does not wait for the status.
+        if (error.message.includes(COMMIT_REFUSED)) onTransactionEnd();
+      };
       // Ahead of the listener that sends the next statement.
       wire.prependListener("readyForQuery", onReady).prependListener("errorMessage", onError);
       return () => !wire.off("readyForQuery", onReady).off("errorMessage", onError).stream.writable;
