@@ -20,7 +20,7 @@ const IDLE_MAX: Duration = seconds(3);
 pub(super) async fn watch(world: &World, fleet: &Fleet, lease: Duration) {
     let (store, application) = (world.store.deliveries(), world.application());
     let mut waiting = BTreeMap::<(Job, u32), Instant>::new();
-    let mut fan_out = FanOut { since: Instant::now(), owed: Vec::new(), pending: 0 };
+    let mut fan_out = FanOut { since: Instant::now(), owed: Vec::new() };
     while world.audit().violations.is_empty() {
         sleep(millis(500)).await;
         let (rows, pauses) = (
@@ -64,7 +64,6 @@ pub(super) async fn watch(world: &World, fleet: &Fleet, lease: Duration) {
 struct FanOut {
     since: Instant,
     owed: Vec<Job>,
-    pending: usize,
 }
 
 impl FanOut {
@@ -75,10 +74,7 @@ impl FanOut {
         let is_excused = audit.workers.is_empty()
             || !world.application().is_gentle
             // A documented limit: a script host reads only a share of each topic root.
-            || settings.root_rows_max.is_some()
-            // A tiny window has no room to read ahead of a broker that is catching up.
-            || (settings.window_rows <= 16 && ledger.pending.len() < self.pending);
-        self.pending = ledger.pending.len();
+            || settings.root_rows_max.is_some();
         if is_excused || self.owed.is_empty() || !self.owed.iter().all(|job| owed.contains(job)) {
             (self.since, self.owed) = (now, owed);
         } else {
