@@ -31,7 +31,7 @@ pub(crate) struct Traffic {
     pub(crate) transactions: usize,
     /// The most messages in a transaction.
     pub(crate) burst: usize,
-    keys: usize,
+    pub(crate) keys: usize,
     /// The percentages of messages that have the key `k0` or are delayed.
     hot: u8,
     delayed: u8,

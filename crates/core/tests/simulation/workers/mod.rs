@@ -131,8 +131,33 @@ fn draw(dice: &mut Dice) -> Scenario {
 /// Returns the run's violations, and its trace if it `records`.
 pub(crate) fn run_seed(seed: u64, records: bool) -> (Vec<String>, Vec<String>) {
     let mut dice = Dice::new(seed);
-    let scenario = draw(&mut dice);
-    let transactions = dice.transactions(&scenario);
+    play(seed, &draw(&mut dice), dice, records)
+}
+
+/// Few random scenarios have a quick handler, which claims ahead, that suddenly takes long.
+#[test]
+fn an_idle_replica_takes_what_a_busy_one_has_claimed_ahead() {
+    for seed in 1..=12 {
+        let mut dice = Dice::new(seed);
+        let mut scenario = draw(&mut dice);
+        (scenario.relays, scenario.setup.link) = (2, crate::scripted::LINK);
+        (scenario.traffic.transactions, scenario.traffic.burst, scenario.traffic.keys) =
+            (3, 30, 300);
+        scenario.faults.clear();
+        let one = scenario.setup.application.as_mut().unwrap();
+        (one.replicas, one.targets, one.is_gentle) = (vec![&[0, 1][..]; 2], Targets::None, true);
+        (one.concurrency, one.batch_max, one.work, one.odds) = (1, 1, millis(2), 10);
+        assert_eq!(play(seed, &scenario, dice, false).0.first(), None, "seed {seed}");
+    }
+}
+
+fn play(
+    seed: u64,
+    scenario: &Scenario,
+    mut dice: Dice,
+    records: bool,
+) -> (Vec<String>, Vec<String>) {
+    let transactions = dice.transactions(scenario);
     let actions = [MessageAction::Retry, MessageAction::Quarantine, MessageAction::Discard];
     let actions = Vec::from_iter(
         (0..dice.pick(&[0, 0, 6])).map(|_| (dice.up_to(scenario.lease * 3), dice.pick(&actions))),
@@ -155,7 +180,7 @@ pub(crate) fn run_seed(seed: u64, records: bool) -> (Vec<String>, Vec<String>) {
         let script = async {
             join3(join_all(faults), join_all(transactions), join_all(actions)).await;
             drain(world).await;
-            check_drain(world, &scenario).await;
+            check_drain(world, scenario).await;
         };
         tokio::select! {
             biased;
