@@ -37,9 +37,9 @@ def test_it_runs_until_nothing_that_matches_is_due(driver, connection, idle, sto
     async def forward(connection, message):
         await resolve(driver.module.send(connection, "invoices", json=message.json() * 10))
 
-    subscribe(worker, "record", ["orders.*", "invoices"], record)
+    subscribe(worker, "record", ["orders.*", "invoices", "*.copy.>"], record)
     subscribe(worker, "forward", "orders.>", forward)
-    left = ["orders", "invoicesX", "orders.bad"]
+    left = ["orders", "invoicesX", "_subscriber.copy.t", "orders.bad"]
     with driver.transaction(connection):
         driver.api.send(connection, "orders.placed", json=1)
         driver.api.send(connection, "orders.placed.eu", json=2)

@@ -40,7 +40,7 @@ export async function drain({ connection, subscribers, advanceMs, runTasks }: Dr
 
   async function handle(message: SentMessage): Promise<boolean> {
     const { topic } = message;
-    const taking = subscribers.filter((one) => takes(one, topic) && !topic.startsWith("$sendoff."));
+    const taking = subscribers.filter((one) => takes(one, topic) && !/^(\$sendoff|_subscriber)\./.test(topic));
     for (const { name, work } of taking) {
       await applyOnce(transactions, {
         consumer: name,

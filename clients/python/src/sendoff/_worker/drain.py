@@ -23,6 +23,7 @@ RunTasks = Callable[[str | None], object]
 
 _ROUNDS_MAX = 1000
 _CALLS_MAX = 100_000
+_COPY_PREFIX = "_subscriber."
 
 
 async def drain(
@@ -77,7 +78,7 @@ class _Drain(Attempt):
             due = await outbox(db, f"quarantined_at IS NULL AND (due_at IS NULL OR due_at <= {NOW[db.dialect]})")
         progressed = await self._run_barrier_tasks(due)
         for seq, message in due.items():
-            if not message.topic.startswith(RESERVED_PREFIX):
+            if not message.topic.startswith((RESERVED_PREFIX, _COPY_PREFIX)):
                 progressed |= await self._handle(seq, message, subscribers)
         return progressed
 
