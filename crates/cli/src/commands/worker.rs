@@ -5,7 +5,7 @@ use std::os::unix::process::parent_id;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff::relay::{Hold, RelaySettings, Report, Routes};
+use sendoff::relay::{Hold, RelaySettings, Routes};
 use sendoff::server::Monitor;
 use sendoff::{Error, Wake, Worker};
 use tokio::time::sleep;
@@ -62,16 +62,7 @@ pub(crate) async fn run(
         builder = builder.routes(routes);
     }
     let log = log::reports("worker:", log::QUARANTINE);
-    let worker = builder
-        .settings(relay_settings)
-        .wake(wake)
-        // A worker needs no lanes to run handlers.
-        .report(move |report| {
-            if !matches!(report, Report::StandingBy { .. }) {
-                log(report);
-            }
-        })
-        .build()?;
+    let worker = builder.settings(relay_settings).wake(wake).report(log).build()?;
 
     let monitor = Monitor::relay(&store);
     let register = until_reachable(|| async {

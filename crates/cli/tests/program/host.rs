@@ -12,6 +12,9 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
+use crate::program::folder::Folder;
+use crate::program::worker::Application;
+
 /// Generous enough for a loaded machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -135,6 +138,20 @@ fn example_scripts_send_wait_and_continue() {
     assert!(fixture.answer(&barriers).contains("batch-1"));
     let status = fixture.answer(&["status", "--store", "sqlite:host.db", "--json"]);
     assert!(status.contains("\"quarantined\":0"), "{status}");
+}
+
+#[test]
+fn a_subscriber_gets_the_messages_of_a_host() {
+    let (fixture, folder) = (Fixture::new(), Folder::new());
+    let _host = fixture.start();
+    folder.write("sendoff.toml", format!("store = 'sqlite:{}'", fixture.path("host.db").display()));
+    let mut application =
+        Application::start_with(&folder, &serde_json::json!({ "topics": ["acme.orders"] }));
+    for batch in ["batch-1", "batch-2"] {
+        fixture.order(batch, &["a.xml"]);
+        assert_eq!(application.handle("applied")["topic"], "acme.orders");
+        fixture.wait("the script has run too", || fixture.path("buckets/In").join(batch).exists());
+    }
 }
 
 #[test]

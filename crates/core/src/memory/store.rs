@@ -18,7 +18,7 @@ use crate::error::Result;
 use crate::lane::LANES_DEFAULT;
 use crate::message::Message;
 use crate::publisher::PublishError;
-use crate::store::delivery::DeliveryStore;
+use crate::store::delivery::{DeliveryStore, announce};
 use crate::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant,
     LeaseRequest, OpenSender, OutboxStore, PublishFailure, PublishResult, RelayId, ResumeRequest,
@@ -211,6 +211,8 @@ impl OutboxStore for MemoryStore {
         let seqs = result.rows.iter().map(|row| row.seq);
         let cancelled: Vec<i64> = seqs.filter(|seq| state.cancelling.contains_key(seq)).collect();
         result.withhold(&cancelled);
+        drop(state);
+        announce(self.subscribed());
         Ok(result)
     }
 

@@ -9,8 +9,8 @@ use tokio::sync::Notify;
 
 use super::route::Routes;
 use crate::error::{Error, Result};
-use crate::store::delivery::Subscribers;
-use crate::store::{FetchResult, OutboxStore};
+use crate::store::delivery::{DeliveryStore, Subscribers, announced};
+use crate::store::{FetchRequest, FetchResult, OutboxStore};
 
 /// The error of a quarantined message that a worker requeues once someone takes it.
 pub(crate) const NO_SUBSCRIBER: &str = "no subscriber or target takes this topic";
@@ -56,6 +56,8 @@ pub(crate) struct Registry {
     /// As of the latest read of rows.
     latest: Mutex<Arc<Subscribers>>,
     exist: AtomicBool,
+    /// By the latest fetch.
+    announced: Mutex<Option<Arc<dyn DeliveryStore>>>,
 }
 
 impl Registry {
@@ -68,6 +70,24 @@ impl Registry {
             .then(|| Arc::clone(&self.latest.lock().unwrap_or_else(PoisonError::into_inner)))
     }
 
+    pub(super) fn store(&self, outbox: &dyn OutboxStore) -> Option<Arc<dyn DeliveryStore>> {
+        outbox
+            .subscribed()
+            .or_else(|| self.announced.lock().unwrap_or_else(PoisonError::into_inner).clone())
+    }
+
+    pub(super) async fn fetch(
+        &self,
+        outbox: &dyn OutboxStore,
+        request: &FetchRequest,
+    ) -> Result<FetchResult> {
+        let (result, store) = announced(outbox.look(request)).await;
+        if result.is_ok() && !request.background {
+            *self.announced.lock().unwrap_or_else(PoisonError::into_inner) = store;
+        }
+        result
+    }
+
     /// Reads the subscribers after the rows, so that it finds all who were there when those were sent.
     pub(super) async fn refresh(
         &self,
@@ -75,7 +95,7 @@ impl Registry {
         routes: &Routes,
         fetched: &FetchResult,
     ) -> Result<()> {
-        let Some(store) = outbox.subscribed() else {
+        let Some(store) = self.store(outbox) else {
             self.exist.store(false, Relaxed);
             return Ok(());
         };

@@ -160,7 +160,7 @@ pub trait OutboxStore: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Where to fan out the fetched rows. `None` if the store has no subscribers, as of its latest
-    /// fetch. A store that wraps another one must pass this on.
+    /// fetch. A store that wraps another one should pass this on.
     ///
     /// While there are subscribers, a settlement must hold no row that was not fetched.
     fn subscribed(&self) -> Option<Arc<dyn delivery::DeliveryStore>> {

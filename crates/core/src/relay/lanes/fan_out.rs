@@ -77,7 +77,9 @@ impl FanOut {
 }
 
 async fn write(parts: &Parts, rows: &[Original]) -> Result<()> {
-    if let Some((store, subscribers)) = parts.store.subscribed().zip(parts.subscribers.get()) {
+    if let Some((store, subscribers)) =
+        parts.subscribers.store(&*parts.store).zip(parts.subscribers.get())
+    {
         let names = store.fan_out(&subscribers, rows).await?;
         if let Some(worker) = &parts.subscribers.worker {
             worker.add(names);

@@ -223,7 +223,9 @@ impl Leases {
     fn report_standby(&mut self, grant: &LeaseGrant) {
         self.empty_grants =
             if grant.lanes.is_empty() { self.empty_grants.saturating_add(1) } else { 0 };
-        if self.empty_grants == if self.parts.is_strict() { 1 } else { STANDBY_AFTER } {
+        let after = if self.parts.is_strict() { 1 } else { STANDBY_AFTER };
+        // A worker needs no lanes to run handlers.
+        if self.empty_grants == after && self.parts.subscribers.worker.is_none() {
             self.parts.emit(&Report::StandingBy { lanes: grant.lanes_total });
         }
     }

@@ -50,7 +50,9 @@ enum Source {
 
 async fn check_outbox(store: &dyn OutboxStore) -> Result<ProgressCheck> {
     let mut check = store.check_progress().await?;
-    if let Some(deliveries) = store.subscribed().filter(|_| check.fault.is_none()) {
+    // The outbox's own due messages come first, because they have not reached any subscriber.
+    let is_clear = check.fault.is_none() && check.has_due == Some(false);
+    if let Some(deliveries) = store.subscribed().filter(|_| is_clear) {
         Totals::read(&*deliveries, ProgressCheck::COUNT_MAX).await?.add_to_check(&mut check);
     }
     Ok(check)

@@ -11,6 +11,7 @@ pub(crate) mod queue;
 mod row;
 mod subscribers;
 mod totals;
+mod wrapped;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -22,6 +23,8 @@ pub use exchange::{Change, Claims, Exchange, Queues, Release, Update, Want};
 pub use row::{DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, MessageNames};
 pub use subscribers::{NewDelivery, Original, Subscribers};
 pub(crate) use totals::Totals;
+pub use wrapped::announce;
+pub(crate) use wrapped::announced;
 
 use crate::error::Result;
 

@@ -63,9 +63,8 @@ impl Totals {
         backlog.quarantined += self.quarantined;
     }
 
-    /// The outbox's own due messages come first, because they have not reached any subscriber.
     pub(crate) fn add_to_check(self, check: &mut ProgressCheck) {
-        let Some((name, has_failed)) = self.slowest.filter(|_| check.has_due == Some(false)) else {
+        let Some((name, has_failed)) = self.slowest else {
             return;
         };
         (check.has_due, check.oldest_due) = (Some(true), self.oldest_due);

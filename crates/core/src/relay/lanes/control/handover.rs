@@ -59,6 +59,7 @@ impl Handovers {
                 source: Source::Request,
                 waiting: false,
                 due: None,
+                is_blocked: false,
                 message: None,
             });
             window.park(seq, Arc::clone(mark));

@@ -84,7 +84,7 @@ impl Call {
             return Ok(None);
         }
         self.check.before_fetch(store).await?;
-        let response = store.look(&self.request).await?;
+        let response = self.parts.subscribers.fetch(store, &self.request).await?;
         self.check.after_fetch(store).await?;
         if !self.request.background {
             self.parts.subscribers.refresh(store, &self.parts.routes, &response).await?;

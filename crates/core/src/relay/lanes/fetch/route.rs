@@ -49,7 +49,7 @@ impl<'a> Router<'a> {
         window: &mut Window,
     ) -> Offered {
         let Row { seq, lane, key, attempts, blocker, waiting, age, content } = row;
-        let mut is_delivered = false;
+        let (is_blocked, mut is_delivered) = (matches!(content, Content::Blocked), false);
         if let Some(subscribers) = &self.subscribers {
             let names = match &content {
                 Content::Message(message) => Some(MessageNames::from(&**message)),
@@ -72,8 +72,20 @@ impl<'a> Router<'a> {
             Content::Blocked => (0, None, Some(Obstacle::Waits(Outcome::Held))),
         };
         let due = self.now.checked_sub(age.so_far).map(|at| (at, age.from));
-        let offer =
-            Offer { seq, lane, epoch, key, sink, attempts, blocker, source, waiting, due, message };
+        let offer = Offer {
+            seq,
+            lane,
+            epoch,
+            key,
+            sink,
+            attempts,
+            blocker,
+            source,
+            waiting,
+            due,
+            is_blocked,
+            message,
+        };
         let offered = window.offer(offer);
         match obstacle {
             _ if offered != Offered::Taken => {}

@@ -119,6 +119,8 @@ pub(crate) struct Offer {
     pub(crate) source: Source,
     pub(crate) waiting: bool,
     pub(crate) due: Option<(Instant, AgeFrom)>,
+    /// The store has a blocker for its key, so it is about to be held.
+    pub(crate) is_blocked: bool,
     /// `None` for a row that will not be published.
     pub(crate) message: Option<Arc<Message>>,
 }
@@ -161,10 +163,13 @@ impl Key {
         self.active.into_iter().chain(self.queue.iter().copied())
     }
 
-    pub(super) fn refuses(&self, offer: &Offer) -> bool {
+    pub(super) fn refuses(&self, offer: &Offer, is_streaming: impl Fn(&str) -> bool) -> bool {
         let overtakes = self.held.first().is_some_and(|held| *held < offer.seq);
-        // Whatever else blocks a key also closes its stream.
+        // Whatever else blocks a key also closes its stream. A stream can run dry at every refill, and
+        // refused rows would hide the lane's later ones for as long as it lasts.
+        let joins_stream = offer.is_blocked && offer.key.as_deref().is_some_and(is_streaming);
         offer.source == Source::Fetch
+            && !joins_stream
             && (self.blocking > 0 || (overtakes && offer.message.is_some()))
     }
 }

@@ -96,7 +96,7 @@ impl Window {
         self.versions += 1;
         let is_strict = self.global_key.is_some();
         match self.order(offer.key.as_ref()).map(|order| self.keys.entry(order)) {
-            Some(Occupied(key)) if key.get().refuses(&offer) => {
+            Some(Occupied(key)) if key.get().refuses(&offer, |key| self.streams.is_open(key)) => {
                 self.rewind(lane, Rewind::Key);
                 let is_skipped = self.skipped.skip(offer.key.as_deref(), seq, lane);
                 return if is_skipped { Offered::Skipped } else { Offered::Refused };

@@ -67,6 +67,10 @@ pub(crate) struct Refill {
 }
 
 impl Streams {
+    pub(super) fn is_open(&self, key: &str) -> bool {
+        self.open.contains_key(key)
+    }
+
     pub(super) fn close(&mut self, key: &str) {
         self.open.remove(key);
     }

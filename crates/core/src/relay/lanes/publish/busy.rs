@@ -56,12 +56,15 @@ impl BusyKeys {
         self.chosen.clear();
         let is_full = !room.is_below(Fill::ThreeQuarters) || window.bytes() >= room.free_bytes();
         let cap = parts.lane_cap(lanes.len());
-        if !parts.can_hold_backlog() || (!is_full && window.rows() < cap) {
+        if !parts.can_hold_backlog() || (!is_full && window.rows() < cap && before.is_empty()) {
             return;
         }
         let rows_min = (window.rows() / BUSY_PART).max(BUSY_ROWS_MIN);
-        let keys = window.long_queues(rows_min).filter(|(_, head, _)| {
-            (is_full || window.queued_in(head.lane) >= cap) && !sinks[head.sink].breaker().is_open()
+        let keys = window.long_queues(rows_min).filter(|(key, head, _)| {
+            // A full lane is read again only once it is half empty, and a check can come at any time.
+            let full = if before.contains_key(*key) { cap / 4 } else { cap };
+            (is_full || window.queued_in(head.lane) >= full)
+                && !sinks[head.sink].breaker().is_open()
         });
         self.seen = keys.map(|(key, _, published)| (Arc::clone(key), published)).collect();
         let still = self.seen.iter().filter_map(|(key, published)| {

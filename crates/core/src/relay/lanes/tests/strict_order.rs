@@ -20,6 +20,7 @@ fn offer(seq: i64, key: Option<&str>) -> Offer {
         attempts: 0,
         sink: 0,
         due: None,
+        is_blocked: false,
         blocker: false,
         source: crate::relay::lanes::order::Source::Fetch,
         waiting: false,

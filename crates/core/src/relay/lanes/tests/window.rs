@@ -24,6 +24,7 @@ pub(super) fn offer(seq: i64, key: Option<&str>) -> Offer {
         source: crate::relay::lanes::order::Source::Fetch,
         waiting: false,
         due: None,
+        is_blocked: false,
         message: Some(Arc::new(message)),
     }
 }
