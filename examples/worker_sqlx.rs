@@ -1,5 +1,5 @@
-//! A worker with a quick subscriber and a slow one, on any of the three databases. Run several, and
-//! kill or replace them: each handler's row is written once.
+//! A worker with a quick subscriber and a slow one that holds no transaction, on any of the three
+//! databases. Run several, and kill or replace them: each handler's row is written once.
 //!
 //! ```sh
 //! sendoff send --topic orders.placed --key ada 0
@@ -29,9 +29,18 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
 
     let step = step(&url).await?;
+    let billing = Subscriber::new("billing", ["orders.>"], step.clone())?;
+    let video =
+        Subscriber::without_transaction("video", ["videos.>"], move |delivery, completion| {
+            let step = step.clone();
+            async move {
+                encode(&delivery.message).await?;
+                completion.commit(&*step).await
+            }
+        })?;
     let worker = Worker::builder(&store)?
-        .subscribe(Subscriber::new("billing", ["orders.>"], step.clone())?.attempts_max(5))
-        .subscribe(Subscriber::new("video", ["videos.>"], step)?.timeout(LONGEST))
+        .subscribe(billing)
+        .subscribe(video.concurrency(100).timeout(LONGEST).attempts_max(12))
         .concurrency(if url.starts_with("sqlite:") { 1 } else { 4 })
         .stop_timeout(LONGEST)
         .build()?;
@@ -54,7 +63,7 @@ async fn step(url: &str) -> sqlx::Result<Arc<dyn Step>> {
                 transaction
                     .execute(query("INSERT INTO done VALUES (?)").bind(message.id()))
                     .await?;
-                work(message).await
+                Ok(())
             })
         }))
     } else if url.starts_with("mysql:") {
@@ -65,7 +74,7 @@ async fn step(url: &str) -> sqlx::Result<Arc<dyn Step>> {
                 transaction
                     .execute(query("INSERT INTO done VALUES (?)").bind(message.id()))
                     .await?;
-                work(message).await
+                Ok(())
             })
         }))
     } else {
@@ -79,14 +88,14 @@ async fn step(url: &str) -> sqlx::Result<Arc<dyn Step>> {
                     transaction
                         .execute(query("INSERT INTO done VALUES ($1)").bind(message.id()))
                         .await?;
-                    work(message).await
+                    Ok(())
                 })
             },
         ))
     }
 }
 
-async fn work(message: &Message) -> Result<(), HandlerError> {
+async fn encode(message: &Message) -> Result<(), HandlerError> {
     println!("handling {}", message.id());
     let seconds = serde_json::from_slice(message.body()).map_err(HandlerError::permanent)?;
     tokio::time::sleep(Duration::from_secs(seconds)).await;

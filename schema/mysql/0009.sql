@@ -31,7 +31,7 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_delivery (
     message_seq       BIGINT NOT NULL,
     sent_at           BIGINT NOT NULL,
     size              BIGINT NOT NULL,
-    subscriber        VARBINARY(64) NOT NULL,
+    subscriber        VARBINARY(80) NOT NULL,
     queue             VARBINARY(1200) NOT NULL,
     state             VARBINARY(16) NOT NULL DEFAULT 'waiting',
     worker            VARBINARY(255),
@@ -42,6 +42,7 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_delivery (
     `key`             VARBINARY(1025),
     failures          LONGBLOB,
     stack             LONGBLOB,
+    give_up           LONGBLOB,
     headers           LONGBLOB NOT NULL,
     body              LONGBLOB NOT NULL,
     INDEX by_ready (queue, ready_at),
@@ -51,7 +52,7 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_delivery (
     INDEX by_id (id)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
 -- end of statement
-INSERT INTO sendoff_schema_version VALUES (9, x'61393534376263616665316632636161', IF(EXISTS (SELECT 1 FROM information_schema.statistics
+INSERT INTO sendoff_schema_version VALUES (9, x'32653161353666653738356663343539', IF(EXISTS (SELECT 1 FROM information_schema.statistics
     WHERE table_schema = DATABASE() AND table_name = 'sendoff_outbox'
       AND index_name = 'sendoff_unique_id'), 4, 1), TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)))
          ON DUPLICATE KEY UPDATE usable_from = IF(EXISTS (SELECT 1 FROM information_schema.statistics

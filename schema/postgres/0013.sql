@@ -178,6 +178,8 @@ CREATE TABLE IF NOT EXISTS sendoff.outbox_delivery (
     key               text COLLATE "C",
     failures          text,
     stack             text,
+    -- JSON. Set in a delivery that tells its subscriber of another one's quarantine.
+    give_up           text,
     headers           text NOT NULL,
     body              bytea NOT NULL
 ) WITH (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 10000, vacuum_truncate = false);
@@ -186,6 +188,33 @@ CREATE INDEX IF NOT EXISTS outbox_delivery_line ON sendoff.outbox_delivery (line
 CREATE INDEX IF NOT EXISTS outbox_delivery_claim ON sendoff.outbox_delivery (claim) WHERE claim IS NOT NULL;
 CREATE INDEX IF NOT EXISTS outbox_delivery_state ON sendoff.outbox_delivery (state, seq);
 CREATE INDEX IF NOT EXISTS outbox_delivery_id ON sendoff.outbox_delivery (id, seq);
+
+-- Starts a handler's transaction: has the server end it after limit_ms, unless its own limits are lower, and records
+-- its messages in the inbox. The names are the consumer and each message's source and id, as hexadecimal UTF-8, so
+-- that a call needs no parameters and can share the round trip of BEGIN. Returns 1 for each new message, or else 0.
+CREATE OR REPLACE FUNCTION sendoff.delivery_begin(names text[], limit_ms integer) RETURNS text
+LANGUAGE plpgsql AS $$
+DECLARE
+    setting text;
+    added text := '';
+BEGIN
+    FOREACH setting IN ARRAY '{statement_timeout,idle_in_transaction_session_timeout}'::text[] LOOP
+        IF current_setting(setting)::interval NOT BETWEEN '1ms' AND limit_ms * interval '1ms' THEN
+            setting := set_config(setting, limit_ms::text, true);
+        END IF;
+    END LOOP;
+    IF version() LIKE ANY ('{%linux%,%darwin%,%bsd%}') THEN
+        setting := set_config('client_connection_check_interval', '250', true);
+    END IF;
+    FOR n IN 2..cardinality(names) BY 2 LOOP
+        INSERT INTO sendoff.inbox (consumer, source, id)
+        VALUES (convert_from(decode(names[1], 'hex'), 'UTF8'), convert_from(decode(names[n], 'hex'), 'UTF8'),
+                convert_from(decode(names[n + 1], 'hex'), 'UTF8'))
+        ON CONFLICT DO NOTHING;
+        added := added || FOUND::integer::text;
+    END LOOP;
+    RETURN added;
+END $$;
 
 -- Fails a handler's transaction if its delivery was taken over or discarded. The lock keeps the row from
 -- being deleted until the commit.
@@ -262,10 +291,10 @@ BEGIN
             EXECUTE format('GRANT INSERT, UPDATE ON sendoff.outbox_worker TO %s', g.grantee);
         END IF;
         IF g.added IN ('act', 'work') THEN
-            EXECUTE format('GRANT DELETE, UPDATE (line, run_at, ready_at, claim, attempts, disconnects, suspicion,
+            EXECUTE format('GRANT INSERT, DELETE, UPDATE (line, run_at, ready_at, claim, attempts, disconnects, suspicion,
                 quarantined_at, queue, state, worker, quarantine_reason, failures, stack) ON sendoff.outbox_delivery TO %s', g.grantee);
         ELSIF g.added IN ('read', 'handle') THEN
-            EXECUTE format('GRANT EXECUTE ON FUNCTION sendoff.delivery_check_claim(bigint, bigint) TO %s', g.grantee);
+            EXECUTE format('GRANT EXECUTE ON FUNCTION sendoff.delivery_begin, sendoff.delivery_check_claim TO %s', g.grantee);
         END IF;
     END LOOP;
 END $$;
@@ -289,8 +318,8 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
             'barrier_unusable', 'barrier_change', 'barrier_check', 'barrier_name_folded', 'barrier_name_json',
             'barrier_record_refusal', 'barrier_results', 'barrier_has_failed', 'barrier_compact', 'barrier_outcome',
             'inbox_admit', 'inbox_prune', 'keep_turn', 'resend(timestamp with time zone[], bigint[])', 'skip_recorded_version',
-            'replace_on_copy', 'lanes_assign', 'delivery_check_claim', 'outbox_has_copies', 'outbox_refuse_old_relay',
-            'index_roots()']::text[]
+            'replace_on_copy', 'lanes_assign', 'delivery_begin', 'delivery_check_claim', 'outbox_has_copies',
+            'outbox_refuse_old_relay', 'index_roots()']::text[]
         AND pg_has_role(p.proowner, 'USAGE') AND current_setting('transaction_read_only') = 'off'
         AND (a.grantee = 0 AND a.ordinality = 1 AND p.proname NOT IN ('send', 'send_json', 'send_text', 'replace_on_copy')
              OR a.grantee <> p.proowner AND p.proname = 'record_keys')
@@ -301,7 +330,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (13, '8900748100bc9a038113e54298a11800', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (13, '398613e8b1c93e0e5304d2a84b7896fc', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN
@@ -330,8 +359,8 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
             'barrier_unusable', 'barrier_change', 'barrier_check', 'barrier_name_folded', 'barrier_name_json',
             'barrier_record_refusal', 'barrier_results', 'barrier_has_failed', 'barrier_compact', 'barrier_outcome',
             'inbox_admit', 'inbox_prune', 'keep_turn', 'resend(timestamp with time zone[], bigint[])', 'skip_recorded_version',
-            'replace_on_copy', 'lanes_assign', 'delivery_check_claim', 'outbox_has_copies', 'outbox_refuse_old_relay',
-            'index_roots()']::text[]
+            'replace_on_copy', 'lanes_assign', 'delivery_begin', 'delivery_check_claim', 'outbox_has_copies',
+            'outbox_refuse_old_relay', 'index_roots()']::text[]
         AND pg_has_role(p.proowner, 'USAGE') AND current_setting('transaction_read_only') = 'off'
         AND (a.grantee = 0 AND a.ordinality = 1 AND p.proname NOT IN ('send', 'send_json', 'send_text', 'replace_on_copy')
              OR a.grantee <> p.proowner AND p.proname = 'record_keys')

@@ -42,6 +42,7 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_delivery (
     key               TEXT,
     failures          TEXT,
     stack             TEXT,
+    give_up           TEXT,
     headers           TEXT NOT NULL,
     body              BLOB NOT NULL
 );
@@ -64,7 +65,7 @@ BEGIN
      WHERE i.tenant = '$sendoff.subscribers';
 END;
 -- end of statement
-INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (9, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, '873c3b360194643f');
+INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (9, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, '27953c4e8dc19072');
 -- end of statement
 UPDATE sendoff_schema_version SET usable_from = 2 WHERE version = 9;
 -- end of statement

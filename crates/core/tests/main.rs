@@ -8,3 +8,4 @@ mod reactor;
 mod relay;
 #[cfg(feature = "opentelemetry")]
 mod tracing;
+mod worker;

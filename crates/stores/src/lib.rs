@@ -42,6 +42,7 @@ mod stall;
 mod sweep;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod tls;
+mod translate;
 
 use sendoff_core::backend::Registry;
 use sendoff_core::register_driver;
@@ -57,6 +58,7 @@ pub use external::layout::{Layout, Mapping, Rules, Sharing, StatusWords};
 pub use external::preview::{PreviewRow, TablePreview};
 pub use external::time::TimeFormat;
 pub use seen::TimedClaim;
+pub use translate::translate_url;
 
 // The name released in 0.1.0.
 #[cfg_attr(not(sendoff_semver), doc(hidden))]

@@ -18,7 +18,7 @@ use crate::listen::Server;
 use crate::log;
 use crate::stall;
 use crate::stop::Stop;
-use crate::store::{Store, until_reachable};
+use crate::store::{Store, context, named, open_failure, until_reachable};
 use crate::target::Targets;
 use crate::worker::{self, Application, Phase};
 
@@ -31,7 +31,7 @@ pub(crate) async fn run(
     arguments: &WorkerArguments,
 ) -> CommandResult {
     let parent = parent_id();
-    let store = Store::open(configuration, false)?;
+    let store = open_store(configuration)?;
     if arguments.run_tasks {
         store.check_schema().await?;
         worker::run_tasks(store.outbox().as_ref()).await?;
@@ -83,6 +83,16 @@ pub(crate) async fn run(
         server.end().await;
     }
     Ok(Exit::Done)
+}
+
+/// The configured store, or else the one of the application's pool.
+fn open_store(configuration: &Configuration) -> Result<Store, Failure> {
+    let pool = std::env::var("SENDOFF_POOL_URL").ok();
+    let url = named(configuration).or_else(|error| pool.as_deref().ok_or_else(|| {
+        error.advice("give the worker the option `store`, or set SENDOFF_STORE; its pool does not show how to connect")
+    }))?;
+    let open = |url: &str| Store::open_url(configuration, url, context(false));
+    open(url).or_else(|_| open(&sendoff::translate_url(url))).map_err(open_failure)
 }
 
 /// The file's routes also get the subscribers' topics, and `to` only the others.

@@ -14,7 +14,8 @@ pub(super) struct Environment {
 }
 
 /// Variables that Sendoff reads but that are not settings.
-const OTHERS: [&str; 3] = ["SENDOFF_BINARY", "SENDOFF_CONFIG", "SENDOFF_HOST_TOKENS"];
+const OTHERS: [&str; 4] =
+    ["SENDOFF_BINARY", "SENDOFF_CONFIG", "SENDOFF_HOST_TOKENS", "SENDOFF_POOL_URL"];
 /// The prefix of the test suite's variables.
 const TESTS: &str = "SENDOFF_TEST_";
 

@@ -16,6 +16,8 @@ use super::protocol::{self, Delivered, Incoming, Outgoing, Subscription};
 
 /// How long after its timeout a delivery may go unanswered.
 const GRACE: Duration = Duration::from_secs(30);
+/// Waiting lines share a write of about what a pipe holds.
+const WRITE_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
@@ -29,9 +31,16 @@ pub(crate) enum Phase {
 }
 
 #[derive(Debug)]
+struct Unanswered {
+    reply: oneshot::Sender<Outcome>,
+    /// The application has noticed the timeout, and waits for the handler to return.
+    is_overdue: bool,
+}
+
+#[derive(Debug)]
 pub(crate) struct Application {
     phase: watch::Sender<Phase>,
-    unanswered: Mutex<HashMap<u64, oneshot::Sender<Outcome>>>,
+    unanswered: Mutex<HashMap<u64, Unanswered>>,
     last_id: AtomicU64,
     /// Holds at most the unanswered deliveries.
     output: mpsc::Sender<Vec<u8>>,
@@ -44,17 +53,48 @@ impl Application {
         let phase = watch::Sender::new(Phase::Running);
         let application =
             Arc::new(Self { phase, unanswered: Mutex::default(), last_id: 0.into(), output });
-        std::thread::spawn(move || lines.iter().try_for_each(|line| protocol::write(&line)));
+        std::thread::spawn(move || {
+            lines.iter().try_for_each(|mut bytes| {
+                while bytes.len() < WRITE_BYTES
+                    && let Ok(next) = lines.try_recv()
+                {
+                    bytes.extend(next);
+                }
+                protocol::write(&bytes)
+            })
+        });
         let reader = Arc::clone(&application);
         std::thread::spawn(move || reader.read(&hints::spawn(wake)));
         application
     }
 
     pub(crate) fn subscriber(self: &Arc<Self>, of: &Subscription) -> Result<Subscriber> {
-        let pipe = Pipe { application: Arc::clone(self), batch_max: of.batch_max.unwrap_or(1) };
-        let subscriber = Subscriber::with_handler(&of.name, &of.topics, Arc::new(pipe))?;
-        let subscriber = subscriber.timeout(Duration::from_millis(of.timeout_ms));
-        Ok(of.attempts_max.into_iter().fold(subscriber, Subscriber::attempts_max))
+        let pipe = |batch_max, holds_transaction| -> Arc<dyn Handler> {
+            Arc::new(Pipe {
+                application: Arc::clone(self),
+                subscriber: of.name.clone(),
+                batch_max,
+                holds_transaction,
+            })
+        };
+        let handler = pipe(of.batch_max.unwrap_or(1), of.transaction.unwrap_or(true));
+        let [first, max] =
+            [of.backoff_first_ms, of.backoff_max_ms].map(|ms| ms.map(Duration::from_millis));
+        let mut one = Subscriber::with_handler(&of.name, &of.topics, handler)?;
+        one = one.timeout(Duration::from_millis(of.timeout_ms));
+        one = of.attempts_max.into_iter().fold(one, Subscriber::attempts_max);
+        one = of.concurrency.into_iter().fold(one, Subscriber::concurrency);
+        one = first.into_iter().fold(one, Subscriber::backoff_first);
+        one = max.into_iter().fold(one, Subscriber::backoff_max);
+        Ok(if of.give_up == Some(true) { one.on_give_up_with_handler(pipe(1, true)) } else { one })
+    }
+
+    /// Returns if a delivery's timeout passes without a sign of life.
+    async fn freezes(&self, id: u64, timeout: Duration) {
+        tokio::time::sleep(timeout + GRACE).await;
+        if self.unanswered().get(&id).is_none_or(|one| one.is_overdue) {
+            std::future::pending::<()>().await;
+        }
     }
 
     fn read(&self, hints: &mpsc::SyncSender<()>) {
@@ -62,7 +102,12 @@ impl Application {
             match protocol::read() {
                 Ok(Some(Incoming::Result(answer))) => {
                     // The worker may have cancelled the delivery.
-                    self.unanswered().remove(&answer.id).map(|reply| reply.send(answer.outcome()));
+                    self.unanswered()
+                        .remove(&answer.id)
+                        .map(|one| one.reply.send(answer.outcome()));
+                }
+                Ok(Some(Incoming::Overdue { id })) => {
+                    self.unanswered().entry(id).and_modify(|one| one.is_overdue = true);
                 }
                 // One waiting hint is enough.
                 Ok(Some(Incoming::Sent)) => hints.try_send(()).unwrap_or_default(),
@@ -104,7 +149,7 @@ impl Application {
         });
     }
 
-    fn unanswered(&self) -> MutexGuard<'_, HashMap<u64, oneshot::Sender<Outcome>>> {
+    fn unanswered(&self) -> MutexGuard<'_, HashMap<u64, Unanswered>> {
         self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -112,7 +157,9 @@ impl Application {
 #[derive(Debug)]
 struct Pipe {
     application: Arc<Application>,
+    subscriber: String,
     batch_max: usize,
+    holds_transaction: bool,
 }
 
 #[async_trait]
@@ -121,9 +168,13 @@ impl Handler for Pipe {
         self.batch_max
     }
 
+    fn holds_transaction(&self) -> bool {
+        self.holds_transaction
+    }
+
     async fn handle(
         &self,
-        subscriber: &ConsumerName,
+        consumer: &ConsumerName,
         deliveries: Vec<Delivery>,
         timeout: Duration,
     ) -> Outcome {
@@ -133,16 +184,21 @@ impl Handler for Pipe {
         }
         let (id, (reply, answer)) =
             (application.last_id.fetch_add(1, Ordering::Relaxed) + 1, oneshot::channel());
-        application.unanswered().insert(id, reply);
+        application.unanswered().insert(id, Unanswered { reply, is_overdue: false });
         let messages = deliveries.iter().map(Delivered::of).collect();
-        application.write(&Outgoing::Deliver { id, subscriber: subscriber.as_str(), messages });
+        application.write(&Outgoing::Deliver {
+            id,
+            subscriber: &self.subscriber,
+            consumer: consumer.as_str(),
+            messages,
+        });
         tokio::select! {
             biased;
             Ok(outcome) = answer => outcome,
             phase = application.reaches(Phase::Closed) => {
                 if phase == Phase::Crashed { Outcome::Crashed } else { Outcome::Cancelled }
             }
-            () = tokio::time::sleep(timeout + GRACE) => {
+            () = application.freezes(id, timeout) => {
                 tracing::error!(event = "worker_lost", "the application no longer answers; giving up its deliveries");
                 application.close();
                 Outcome::Crashed

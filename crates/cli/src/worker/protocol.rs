@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, Read, Write};
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use sendoff::publisher::PublishClass;
-use sendoff::worker::{self, Delivery};
+use sendoff::worker::{self, Delivery, GiveUp};
 use sendoff::{Error, PublishError, Result};
 use serde::{Deserialize, Serialize};
 
@@ -19,6 +20,9 @@ const OPERATION: &str = "reading from the application";
 pub(super) enum Incoming {
     Start(serde_json::Value),
     Result(Answer),
+    Overdue {
+        id: u64,
+    },
     Sent,
     Stop,
     #[serde(other)]
@@ -38,6 +42,11 @@ pub(crate) struct Subscription {
     pub(super) timeout_ms: u64,
     pub(super) attempts_max: Option<u32>,
     pub(super) batch_max: Option<usize>,
+    pub(super) transaction: Option<bool>,
+    pub(super) concurrency: Option<usize>,
+    pub(super) backoff_first_ms: Option<u64>,
+    pub(super) backoff_max_ms: Option<u64>,
+    pub(super) give_up: Option<bool>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -46,6 +55,7 @@ pub(super) struct Answer {
     outcome: Outcome,
     error: Option<String>,
     stack: Option<String>,
+    after_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -56,13 +66,15 @@ enum Outcome {
     Rejected,
     Unavailable,
     Disconnected,
+    Postponed,
+    Throttled,
 }
 
 #[derive(Serialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum Outgoing<'a> {
     Ready,
-    Deliver { id: u64, subscriber: &'a str, messages: Vec<Delivered<'a>> },
+    Deliver { id: u64, subscriber: &'a str, consumer: &'a str, messages: Vec<Delivered<'a>> },
     Error { error: String },
 }
 
@@ -76,10 +88,15 @@ pub(super) struct Delivered<'a> {
     body: String,
     seq: i64,
     claim: i64,
+    attempt: u32,
+    last_attempt: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    give_up: Option<&'a GiveUp>,
 }
 
 impl<'a> Delivered<'a> {
-    pub(super) fn of(Delivery { message, claim, .. }: &'a Delivery) -> Self {
+    pub(super) fn of(delivery: &'a Delivery) -> Self {
+        let Delivery { message, claim, .. } = delivery;
         Self {
             id: message.id(),
             source: message.source(),
@@ -89,6 +106,9 @@ impl<'a> Delivered<'a> {
             body: STANDARD.encode(message.body()),
             seq: claim.seq,
             claim: claim.token,
+            attempt: delivery.attempt,
+            last_attempt: delivery.is_last_attempt,
+            give_up: delivery.give_up.as_ref(),
         }
     }
 }
@@ -111,11 +131,14 @@ impl Outgoing<'_> {
 impl Answer {
     pub(super) fn outcome(&self) -> worker::Outcome {
         let error = self.error.as_deref().unwrap_or("the handler failed");
+        let wait = Duration::from_millis(self.after_ms.unwrap_or(1_000));
         let failure = match self.outcome {
             Outcome::Applied => return worker::Outcome::Applied,
             Outcome::Failed => PublishError::failed(error),
             Outcome::Rejected => PublishError::permanent(error),
             Outcome::Disconnected => PublishError::new(PublishClass::Lost, error),
+            Outcome::Postponed => PublishError::new(PublishClass::Postponed { wait }, error),
+            Outcome::Throttled => PublishError::new(PublishClass::Throttled { wait }, error),
             Outcome::Unavailable => PublishError::unreachable(error),
         };
         worker::Outcome::Failed(

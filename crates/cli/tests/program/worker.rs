@@ -155,6 +155,9 @@ fn a_bad_start_gets_one_error_line() {
         (start(&json!({ "name": "a.b" })).to_string(), "name must be"),
         (start(&json!({ "topics": [] })).to_string(), "needs a topic"),
         (start(&json!({ "batch_max": 101 })).to_string(), "batch_max"),
+        (start(&json!({ "concurrency": 1_001 })).to_string(), "concurrency"),
+        (start(&json!({ "backoff_first_ms": 9, "backoff_max_ms": 8 })).to_string(), "backoff"),
+        (start(&json!({ "transaction": false, "batch_max": 2 })).to_string(), "batch_max"),
         (start(&json!({ "timeout_ms": 0 })).to_string(), "timeout_ms"),
     ] {
         let output = folder.feed(&["worker"], format!("{line}\n").as_bytes());

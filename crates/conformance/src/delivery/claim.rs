@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use sendoff_core::Result;
 use sendoff_core::store::delivery::DeliveryState::{Quarantined, Retrying};
-use sendoff_core::store::delivery::{Change, Release, Update};
+use sendoff_core::store::delivery::{Change, GiveUp, Release, Subscribers, Update, Want};
+use sendoff_core::time::Timestamp;
 use tokio::time::sleep;
 
 use super::fixture::{
@@ -91,5 +92,27 @@ pub async fn two_workers_claim_different_deliveries<S: Subject>() -> Result<()> 
     let (first, second) = tokio::try_join!(one.want(ready(1)), other.want(ready(1)))?;
     let claimed = ids(&[first, second].concat());
     assert!(claimed == "a1 b1" || claimed == "b1 a1", "{claimed}");
+    Ok(())
+}
+
+/// It is made only for a subscriber that has asked, and outlasts the quarantined one.
+pub async fn a_quarantine_makes_one_give_up_delivery<S: Subject>() -> Result<()> {
+    let (_subject, client) = start::<S>().await?;
+    client.append("a1 b1").await?;
+    let (store, rows) = (&client.deliveries, client.claim(&[]).await?);
+    let (mut change, mut why) = (Release::default(), GiveUp::default());
+    (why.error, why.attempts) = (Some("it's \"caf\u{e9}\" \\".to_owned()), 3);
+    (change.state, change.give_up) = (Some(Quarantined), Some(why));
+    let quarantine = |row| [Update::new(row, change.clone().into())];
+    store.update(&quarantine(&rows[0])).await?;
+    store.register(&Subscribers::one("billing", vec![GiveUp::TOPIC.parse()?]), HOUR).await?;
+    for is_found in [true, false] {
+        assert_eq!(store.update(&quarantine(&rows[1])).await?, [is_found]);
+    }
+    store.update(&[Update::new(&client.all().await?[1], Change::Discard)]).await?;
+    let queue = "billing:give-up".to_owned();
+    let made = client.want(Want::Ready { queue, from: Timestamp::UNIX_EPOCH, rows_max: 9 }).await?;
+    assert_eq!((ids(&made).as_str(), &made[0].give_up), ("b1", &change.give_up));
+    assert_eq!((&made[0].names, &made[0].body), (&rows[1].names, &rows[1].body));
     Ok(())
 }

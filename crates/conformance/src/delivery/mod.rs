@@ -16,7 +16,7 @@ pub mod model;
 pub use fixture::Subject;
 
 /// The number of cases in the suite.
-pub const CASES: usize = 10;
+pub const CASES: usize = 11;
 
 /// Checks a generated list of cases against the committed count and the source files.
 pub fn check_the_list(listed: &[&str]) {
@@ -38,6 +38,7 @@ macro_rules! delivery_suite {
                 a_dead_workers_claim_is_taken_over
                 an_append_does_not_miss_the_end_of_its_key
                 two_workers_claim_different_deliveries
+                a_quarantine_makes_one_give_up_delivery
             }
             fan_out {
                 a_change_of_topics_keeps_every_delivery

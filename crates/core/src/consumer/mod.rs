@@ -40,7 +40,7 @@ pub use port::{Delivery, DeliveryContent, Outstanding, Receipt, Subscription};
 pub use progress::{ConsumerProgress, ConsumerStatus};
 pub use settings::{ConsumerSettings, KeyOrder};
 pub use step::{DeliveryClaim, Handled, HandlerError, Handling, Step, StepError};
-pub(crate) use timeout::run_within;
+pub(crate) use timeout::{ENDS_WITHIN, run_within};
 
 crate::compat::aliases!(consumer);
 

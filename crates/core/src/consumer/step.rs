@@ -147,6 +147,16 @@ impl HandlerError {
         Self(cause.into())
     }
 
+    /// Has a [`Worker`](crate::Worker) retry the message after `wait`, at most a day, without counting an
+    /// attempt. [`Self::unavailable`] pauses the whole subscriber instead.
+    #[must_use]
+    pub fn retry_after(wait: Duration) -> Self {
+        Self::unpublished(PublishError::new(
+            PublishClass::Postponed { wait },
+            format!("the handler asked for a retry after {wait:?}"),
+        ))
+    }
+
     /// A service that the handler needs is unavailable. The message is retried without counting an
     /// attempt, and the consumer slows down until a handler gets another result. No handler starts
     /// during `pause`, which is for a service that asks for one; it is capped at an hour.

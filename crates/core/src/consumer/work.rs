@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::crashes::{CrashCheck, CrashCounter};
 use super::queues::{Position, Work};
 use super::step::{Handled, StepError};
-use super::timeout::run_within;
+use super::timeout::{ENDS_WITHIN, run_within};
 use super::{ConsumerStore, Parts, Step, alias};
 use crate::error::Result;
 use crate::inbox::{ConsumerName, QuarantineEntry};
@@ -102,7 +102,7 @@ impl Executor {
             Position::Broker(_) => Arc::clone(&work.message),
         };
         let handle = async move { step.handle(&name, &message).await };
-        let end = match run_within(self.timeout, handle).await {
+        let end = match run_within(self.timeout, ENDS_WITHIN, handle).await {
             Ok(Ok(handled)) => End::Handled(handled),
             Ok(Err(StepError::Store(error))) => {
                 match tokio::time::timeout(PROBE_TIMEOUT, self.store.inbox_retention()).await {

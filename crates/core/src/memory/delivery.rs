@@ -15,7 +15,8 @@ use crate::error::Result;
 use crate::inbox::ConsumerName;
 use crate::store::delivery::{
     Change, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
-    Exchange, MessageNames, NewDelivery, Original, Queues, Release, Subscribers, Update, Want,
+    Exchange, GiveUp, MessageNames, NewDelivery, Original, Queues, Release, Subscribers, Update,
+    Want,
 };
 use crate::store::{FailedAttempt, PauseScope};
 use crate::time::Timestamp;
@@ -280,6 +281,30 @@ impl DeliveryTables {
         self.promote(seq, line, now);
     }
 
+    fn give_up(&mut self, seq: i64, give_up: &GiveUp, now: Timestamp) {
+        let DeliveryRow { subscriber, names, body_bytes, headers, body, .. } =
+            self.rows[&seq].clone();
+        let queue = format!("{subscriber}{}", GiveUp::SUFFIX);
+        if self.topics.contains_key(&(subscriber, GiveUp::TOPIC.to_owned())) {
+            self.seq_last += 1;
+            let (seq, subscriber, give_up) = (self.seq_last, queue.clone(), Some(give_up.clone()));
+            let row = DeliveryRow {
+                seq,
+                subscriber,
+                queue,
+                give_up,
+                sent_at: now,
+                names,
+                body_bytes,
+                headers,
+                body,
+                ..DeliveryRow::default()
+            };
+            self.rows.insert(seq, row);
+            self.promote(seq, None, now);
+        }
+    }
+
     /// Makes the first delivery of the line ready, and this one if it has no line.
     fn promote(&mut self, seq: i64, line: Option<i64>, now: Timestamp) {
         let alone = self.rows.get(&seq).filter(|row| row.line.is_none());
@@ -319,7 +344,10 @@ impl DeliveryTables {
             Change::Suspect(suspicion) => row.suspicion = *suspicion,
             Change::Delay(delay) => row.run_at = later(now, *delay),
             Change::Complete | Change::Discard => drop(self.rows.remove(seq)),
-            Change::Release(change) => release(row, change, now),
+            Change::Release(change) => {
+                release(row, change, now);
+                change.give_up.iter().for_each(|give_up| self.give_up(*seq, give_up, now));
+            }
         }
         self.ready.remove(seq);
         self.lines.extend(self.rows.get(seq).and_then(|row| Some((row.line?, *seq))));

@@ -127,6 +127,10 @@ impl Message {
         Self { headers, ..self.clone() }
     }
 
+    pub(crate) fn with_body(self, body: Bytes) -> Self {
+        Self { body, ..self }
+    }
+
     /// Rebuilds a stored message, without size limits on the body and headers.
     ///
     /// # Errors

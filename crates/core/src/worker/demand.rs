@@ -1,6 +1,7 @@
 //! Decides what to claim: enough for the free handlers, and for quick ones a few milliseconds more.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use tokio::time::Instant;
 
 use super::buffer::{Buffer, STARTS_WITHIN};
 use super::handler::Outcome;
+use super::outcome::requested;
 use super::parts::Parts;
 use super::slots::{Run, Slots};
 use crate::backoff::Backoff;
@@ -16,7 +18,7 @@ use crate::relay::Report;
 use crate::store::delivery::{DeliveryRow, Exchange, Queues, Subscribers, Want, queue};
 use crate::time::Timestamp;
 
-/// How much work is claimed ahead. A slower handler gets none.
+/// How much work is claimed ahead.
 const AHEAD: Duration = Duration::from_millis(50);
 
 /// The most deliveries that one subscriber claims ahead.
@@ -25,6 +27,9 @@ const AHEAD_ROWS_MAX: usize = 500;
 /// The delays between the attempts of a subscriber whose handlers cannot start.
 const UNAVAILABLE: Backoff =
     Backoff { first: Duration::from_millis(200), max: Duration::from_secs(5) };
+
+/// By then, polls show a throttle that this worker has begun.
+const STORED_WITHIN: Duration = Duration::from_secs(2);
 
 pub(super) struct Demand {
     parts: Arc<Parts>,
@@ -43,6 +48,10 @@ struct Flow {
     /// The deliveries since the last claim that needed no handler.
     skipped: usize,
     outage: Option<Outage>,
+    /// A handler, in any worker, has asked that none start before this.
+    throttled_until: Option<Instant>,
+    /// When one in this worker last did.
+    throttled_at: Option<Instant>,
 }
 
 struct Outage {
@@ -52,15 +61,19 @@ struct Outage {
 }
 
 impl Flow {
-    /// How many transactions this many handlers would start within [`AHEAD`].
+    /// How many calls this many handlers would start within [`AHEAD`].
     fn ahead(&self, handlers: usize, now: Instant) -> usize {
         let pace = self.pace.filter(|(at, _)| now < *at + STARTS_WITHIN && self.outage.is_none());
         let each = pace.map_or(0, |(_, took)| AHEAD.as_micros() / took.as_micros().max(100));
-        handlers * usize::try_from(each).unwrap_or(0)
+        // Among many slower ones, some are about to end.
+        let ending = pace.filter(|(_, took)| *took < STARTS_WITHIN).map_or(0, |_| handlers / 4);
+        (handlers * usize::try_from(each).unwrap_or(0)).max(ending)
     }
 
     fn is_due(&self, now: Instant) -> bool {
-        !self.due.is_empty() && self.outage.as_ref().is_none_or(|one| now >= one.next_attempt)
+        !self.due.is_empty()
+            && self.throttled_until <= Some(now)
+            && self.outage.as_ref().is_none_or(|one| now >= one.next_attempt)
     }
 }
 
@@ -85,12 +98,26 @@ impl Demand {
         self.flows[subscriber].skipped += 1;
     }
 
+    pub(super) fn is_throttled(&self, subscriber: usize, now: Instant) -> bool {
+        self.flows[subscriber].throttled_until > Some(now)
+    }
+
     pub(super) fn outages(&self) -> usize {
         self.flows.iter().filter(|flow| flow.outage.is_some()).count()
     }
 
     /// Returns whether it found work that was not expected, and how soon more is due.
-    pub(super) fn polled(&mut self, queues: &Queues, all: &Subscribers) -> (bool, Duration) {
+    pub(super) fn polled(
+        &mut self,
+        queues: &Queues,
+        all: &Subscribers,
+        during: Range<Instant>,
+    ) -> (bool, Duration) {
+        // An operator ends a throttle by retrying its deliveries.
+        for flow in &mut self.flows {
+            flow.throttled_until
+                .take_if(|_| flow.throttled_at.is_none_or(|at| during.start > at + STORED_WITHIN));
+        }
         let (mut is_news, mut next) = (false, Duration::MAX);
         for (name, at, due_in) in &queues.ready {
             let Some(index) = self.parts.index_of(queue::subscriber(name)) else { continue };
@@ -104,6 +131,8 @@ impl Demand {
                 is_news |= flow.due.insert(name.clone(), *at).is_none();
             } else {
                 next = next.min(*due_in);
+                flow.throttled_until =
+                    flow.throttled_until.max(queue::throttles(name).then(|| during.end + *due_in));
             }
         }
         (is_news, next)
@@ -125,16 +154,22 @@ impl Demand {
         for (handlers, flow) in ahead.iter_mut().zip(&self.flows) {
             *handlers = flow.ahead(*handlers * usize::from(has_room), now);
         }
-        let quick =
-            (0..ahead.len()).filter(|index| ahead[*index] > 0).map(|index| slots.of(index)).max();
+        let shares = |index: usize| self.parts.subscribers[index].holds_transaction();
+        let quick = (0..ahead.len())
+            .filter(|index| ahead[*index] > 0 && shares(*index))
+            .map(|index| slots.of(index))
+            .max();
         let mut wants = Vec::new();
         for (index, flow) in self.flows.iter_mut().enumerate() {
-            let batch = self.parts.subscribers[index].handler.batch_max();
+            let (one, running) = (&self.parts.subscribers[index], slots.of(index));
+            let batch = one.handler.batch_max();
             let rows_ahead = (ahead[index] * batch).min(AHEAD_ROWS_MAX);
             // A subscriber that claims ahead leaves no slot free, so the others need a place in the queue.
-            let starts = free[index].max(usize::from(quick > Some(slots.of(index))));
+            let queues = shares(index) && quick > Some(running) && running < one.handlers_max();
+            let starts = free[index].max(queues.into());
             let (target, has) = (starts * batch + rows_ahead, buffer.len(index));
-            if has * 2 < rows_ahead {
+            // Without an inbox record, a crash would repeat a call after its successor.
+            if has * 2 < rows_ahead && shares(index) {
                 wants.extend(buffer.refills(
                     index,
                     self.parts.concurrency,
@@ -184,7 +219,7 @@ impl Demand {
         }
     }
 
-    /// Returns whether the subscriber is unavailable.
+    /// Returns whether the subscriber is unavailable or throttled.
     pub(super) fn ended(&mut self, run: &Run, outcome: &Outcome, now: Instant) -> bool {
         let (flow, took) = (&mut self.flows[run.subscriber], now - run.started_at);
         // It falls quickly, or one long handler would slow down many short ones.
@@ -193,15 +228,15 @@ impl Demand {
         flow.pace = Some((now, average));
         let is_news = flow.outage.as_ref().is_none_or(|outage| run.started_at > outage.failed_at);
         let target = || format!("{0} (worker:{0})", self.parts.subscribers[run.subscriber].name);
+        if let Outcome::Failed(error) = outcome
+            && let PublishClass::Throttled { wait } = error.class()
+        {
+            (flow.throttled_at, flow.throttled_until) =
+                (Some(now), flow.throttled_until.max(Some(now + requested(wait))));
+            return true;
+        }
         let error = match outcome {
-            Outcome::Failed(error)
-                if matches!(
-                    error.class(),
-                    PublishClass::Unreachable | PublishClass::Throttled { .. }
-                ) =>
-            {
-                error
-            }
+            Outcome::Failed(error) if error.class() == PublishClass::Unreachable => error,
             Outcome::Cancelled | Outcome::Crashed => return false,
             _ => {
                 if flow.outage.take_if(|_| is_news).is_some() {
@@ -217,9 +252,7 @@ impl Demand {
             Outage { failures: 0, failed_at: now, next_attempt: now }
         });
         (outage.failures, outage.failed_at) = (outage.failures.saturating_add(is_news.into()), now);
-        let wait = UNAVAILABLE
-            .wait_with_jitter(outage.failures)
-            .max(error.class().requested_delay().unwrap_or_default());
+        let wait = UNAVAILABLE.wait_with_jitter(outage.failures);
         outage.next_attempt = outage.next_attempt.max(now + wait);
         true
     }

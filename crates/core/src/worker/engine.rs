@@ -17,6 +17,7 @@ use super::outcome::{self, Decision, PASS_AFTER};
 use super::parts::Parts;
 use super::results::{Exchanged, Results};
 use super::slots::{Run, Slots};
+use super::slow::SlowHandlers;
 use super::suspects;
 use crate::error::Result;
 use crate::relay::pace::Pace;
@@ -44,6 +45,7 @@ struct Engine {
     demand: Demand,
     buffer: Buffer,
     slots: Slots,
+    slow: SlowHandlers,
     results: Results,
     /// Both as of the latest claim that needed them.
     pauses: Vec<PauseScope>,
@@ -101,6 +103,7 @@ impl Engine {
             demand: Demand::new(parts),
             buffer: Buffer::new(parts.subscribers.len()),
             slots: Slots::new(parts),
+            slow: SlowHandlers::new(parts),
             results: Results::new(parts, now),
             pauses: Vec::new(),
             subscribers: Subscribers::default(),
@@ -117,6 +120,7 @@ impl Engine {
         if is_stopping || now >= self.next_expiry {
             self.next_expiry = now + STARTS_WITHIN / 2;
             self.release_unstarted(|_| is_stopping, now);
+            self.slow.report(&self.parts, &self.slots, now);
         }
         if is_stopping && self.wind_down(now) {
             return None;
@@ -165,12 +169,13 @@ impl Engine {
     fn start_handlers(&mut self, now: Instant) -> Option<Instant> {
         loop {
             let closed_until = self.slots.closed_until(!self.buffer.suspects.is_empty(), now);
-            if closed_until.is_some() || self.slots.len() >= self.parts.concurrency {
+            if closed_until.is_some() {
                 return closed_until;
             }
             let is_separated =
                 |run: &Run| run.jobs.iter().any(|job| suspects::is_separated(&job.row));
-            let (subscriber, jobs) = match self.buffer.suspects.pop_front() {
+            let suspect = self.buffer.suspects.iter().position(|(of, _)| self.slots.has_room(*of));
+            let (subscriber, jobs) = match suspect.and_then(|at| self.buffer.suspects.remove(at)) {
                 Some((_, job))
                     if suspects::is_separated(&job.row) && self.slots.runs().any(is_separated) =>
                 {
@@ -196,7 +201,8 @@ impl Engine {
     }
 
     fn release_unstarted(&mut self, give_up: impl Fn(usize) -> bool, now: Instant) {
-        for row in self.buffer.expire(now, give_up) {
+        for row in self.buffer.expire(now, |one| give_up(one) || self.demand.is_throttled(one, now))
+        {
             self.results.add(&row, Release::default().into(), now);
         }
     }
@@ -259,7 +265,7 @@ impl Engine {
             Event::Polled(started, result) => {
                 self.next_poll = Some(now + POLL_MAX);
                 let ((queues, subscribers), took) = (result?, now - started);
-                let (is_news, due_in) = self.demand.polled(&queues, &subscribers);
+                let (is_news, due_in) = self.demand.polled(&queues, &subscribers, started..now);
                 if is_news && self.results.may_begin(now) {
                     self.pace.found(now);
                 }
@@ -293,8 +299,10 @@ impl Engine {
             self.pauses = claims.pauses;
         }
         for row in claims.rows {
-            match self.parts.index_of(&row.subscriber).filter(|_| !self.buffer.would_overtake(&row))
-            {
+            let may_start = |one: &usize| {
+                !self.buffer.would_overtake(&row) && !self.demand.is_throttled(*one, now)
+            };
+            match self.parts.index_of(&row.subscriber).filter(may_start) {
                 Some(subscriber) => {
                     let first = self.buffer.line_up(subscriber, row, now);
                     self.admit(subscriber, first, now);

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use crate::consumer::{DeliveryClaim, Handled, HandlerError, Step, StepError, run_within};
+use crate::consumer::{DeliveryClaim, Handling};
 use crate::inbox::ConsumerName;
 use crate::message::Message;
-use crate::publisher::{PublishClass, PublishError};
+use crate::publisher::PublishError;
+use crate::store::delivery::GiveUp;
 
-/// Runs a subscriber's transactions. Applications use a driver's [`Step`] instead; this is for
+/// Runs a subscriber's transactions. Applications use a driver's step instead; this is for
 /// handlers that run elsewhere, such as in another process.
 #[async_trait]
 pub trait Handler: fmt::Debug + Send + Sync + 'static {
@@ -20,11 +21,16 @@ pub trait Handler: fmt::Debug + Send + Sync + 'static {
         1
     }
 
-    /// In one transaction, admits each message to the subscriber's inbox, handles it if it is new, and
+    /// If not, it does not count against the worker's concurrency, and its transaction is optional.
+    fn holds_transaction(&self) -> bool {
+        true
+    }
+
+    /// In one transaction, admits each message to the consumer's inbox, handles it if it is new, and
     /// checks its claim. It enforces the timeout, and must not block its thread.
     async fn handle(
         &self,
-        subscriber: &ConsumerName,
+        consumer: &ConsumerName,
         deliveries: Vec<Delivery>,
         timeout: Duration,
     ) -> Outcome;
@@ -38,6 +44,15 @@ pub struct Delivery {
     pub message: Message,
     /// The transaction must not commit once the delivery has lost this claim.
     pub claim: DeliveryClaim,
+    /// The subscriber's name.
+    pub subscriber: String,
+    /// One more than the attempts that have failed.
+    pub attempt: u32,
+    /// Whether a failure quarantines the delivery.
+    pub is_last_attempt: bool,
+    /// Set for the handler of [`super::Subscriber::on_give_up`].
+    pub give_up: Option<GiveUp>,
+    pub(super) around: Option<Around>,
 }
 
 /// How a handler's transaction ended.
@@ -51,7 +66,8 @@ pub enum Outcome {
     /// It failed, and the error's class says how:
     ///
     /// - `Failed` uses an attempt, and `Permanent` quarantines.
-    /// - `Unreachable` and `Throttled` use no attempt, and make this worker slow the subscriber down.
+    /// - `Postponed` uses none. Nor does `Throttled`, which pauses the subscriber in all workers.
+    /// - `Unreachable` uses no attempt, and makes this worker slow the subscriber down.
     /// - `Lost`, for a lost connection, uses an attempt if it happens again while the database is up.
     Failed(PublishError),
     /// It was abandoned, because the application is stopping.
@@ -60,38 +76,14 @@ pub enum Outcome {
     Crashed,
 }
 
-#[derive(Debug)]
-pub(super) struct StepHandler(pub(super) Arc<dyn Step>);
+/// See [`super::WorkerBuilder::around`].
+#[derive(Clone)]
+pub(super) struct Around(pub(super) Arc<Hook>);
 
-#[async_trait]
-impl Handler for StepHandler {
-    async fn handle(
-        &self,
-        subscriber: &ConsumerName,
-        mut deliveries: Vec<Delivery>,
-        timeout: Duration,
-    ) -> Outcome {
-        let Some(Delivery { message, claim }) = deliveries.pop() else { return Outcome::Applied };
-        let (step, name, lent) = (Arc::clone(&self.0), subscriber.clone(), claim.clone());
-        let handle = async move { step.handle_claimed(&name, &message, &lent).await };
-        let (class, error) = match run_within(timeout, handle).await {
-            Ok(Ok(Handled::First)) => return Outcome::Applied,
-            Ok(Ok(Handled::Repeat)) => return Outcome::Duplicate,
-            Ok(Err(StepError::Handler(error))) => return Outcome::Failed(classify(&error)),
-            Ok(Err(StepError::Store(error))) => (PublishClass::Lost, error.to_string()),
-            Err(error) => (PublishClass::Failed, error),
-        };
-        let class = if claim.has_begun() { class } else { PublishClass::Unreachable };
-        Outcome::Failed(PublishError::new(class, error))
+type Hook = dyn Fn(&Delivery, Handling<'static>) -> Handling<'static> + Send + Sync;
+
+impl fmt::Debug for Around {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Around")
     }
-}
-
-fn classify(error: &HandlerError) -> PublishError {
-    let class = match (error.publish_error(), error.pause()) {
-        _ if error.is_permanent() => PublishClass::Permanent,
-        (Some(cause), _) => cause.class(),
-        (None, Some(wait)) => PublishClass::Throttled { wait },
-        (None, None) => PublishClass::Failed,
-    };
-    PublishError::new(class, error.to_string())
 }

@@ -2,19 +2,24 @@
 //!
 //! Each [`Subscriber`] gets a *delivery* of every message with one of its topics. Any [`Worker`] that
 //! runs the subscriber can take it, once the earlier deliveries of its key have ended. The handler's
-//! transaction also records the message in the inbox, so its writes are applied once.
+//! transaction also records the message in the inbox, so its writes are applied once. A handler that calls
+//! another service can run [without a transaction](Subscriber::without_transaction).
 
 mod buffer;
+mod call;
+mod context;
 mod demand;
 mod engine;
 mod handler;
 mod heartbeat;
+mod in_process;
 mod outcome;
 mod parts;
 mod relay;
 mod requeue;
 mod results;
 mod slots;
+mod slow;
 mod subscriber;
 mod suspects;
 mod upgrade;
@@ -24,18 +29,23 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 
+pub use context::in_context;
 pub use handler::{Delivery, Handler, Outcome};
+pub use in_process::Completion;
 pub use subscriber::Subscriber;
 pub use upgrade::{remove_subscriber, subscribers};
 
+use self::handler::Around;
 use self::parts::Parts;
 use crate::backend::Store;
+use crate::consumer::Handling;
 use crate::error::{Error, Result};
 use crate::outbox::Wake;
 use crate::relay::{
     Hold, Progress, Readiness, RelayCounters, RelaySettings, Report, Routes, Timings,
 };
 use crate::store::RelayId;
+pub use crate::store::delivery::GiveUp;
 use crate::time::Clock;
 
 /// Runs subscribers in this process. See [`crate::worker`].
@@ -122,10 +132,20 @@ impl WorkerBuilder {
         self
     }
 
-    /// Sets how many handlers run at once, from 1 to 1,000. Default 4; use 1 on SQLite. Up to a
-    /// quarter are kept for idle subscribers, so that a slow one cannot take them all.
+    /// Sets how many handlers hold a transaction at once, from 1 to 1,000. Default 4; use 1 on SQLite. Up
+    /// to a quarter are kept for idle subscribers, so that a slow one cannot take them all.
     pub fn concurrency(mut self, concurrency: usize) -> Self {
         self.0.concurrency = concurrency;
+        self
+    }
+
+    /// Wraps every handler in this process, for logging, error reports or a context. The hook can replace a
+    /// handler's error, but not hide it.
+    pub fn around(
+        mut self,
+        hook: impl Fn(&Delivery, Handling<'static>) -> Handling<'static> + Send + Sync + 'static,
+    ) -> Self {
+        self.0.around = Some(Around(Arc::new(hook)));
         self
     }
 
@@ -172,9 +192,9 @@ impl WorkerBuilder {
     /// # Errors
     /// [`crate::ErrorKind::Invalid`], naming the invalid setting.
     pub fn build(self) -> Result<Worker> {
-        let parts = self.0;
-        parts.subscribers.iter().try_for_each(Subscriber::check)?;
+        let mut parts = self.0;
         drop(relay::build(&parts)?);
+        parts.subscribers.iter().try_for_each(|one| one.check(parts.settings.policy()))?;
         let what =
             if parts.subscribers.is_empty() || parts.own().topics.len() < parts.subscribers.len() {
                 "a worker needs subscribers, each with its own name"
@@ -183,6 +203,10 @@ impl WorkerBuilder {
             } else if parts.settings.hold == Hold::All {
                 "subscribers keep order per key, so `hold` cannot be `all`"
             } else {
+                for one in parts.subscribers.clone() {
+                    one.warn(parts.settings.policy(), parts.concurrency);
+                    parts.subscribers.extend(one.for_give_ups().transpose()?);
+                }
                 return Ok(Worker(Arc::new(parts)));
             };
         Err(Error::invalid("building a worker", what))

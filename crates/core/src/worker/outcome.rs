@@ -10,7 +10,7 @@ use crate::message::Message;
 use crate::publisher::{PublishClass, PublishError};
 use crate::relay::{Hold, Report};
 use crate::store::delivery::{
-    Change, DeliveryRow, DeliveryState, Release, Subscribers, prefixed, queue,
+    Change, DeliveryRow, DeliveryState, GiveUp, Release, Subscribers, prefixed, queue,
 };
 use crate::store::{FailedAttempt, PauseScope, QuarantineReason};
 
@@ -109,6 +109,11 @@ fn duplicate(parts: &Parts, row: &DeliveryRow) -> Decision {
     COMPLETE
 }
 
+/// Bounds a wait that a handler asks for, which uses no attempt.
+pub(super) fn requested(wait: Duration) -> Duration {
+    wait.clamp(Duration::from_millis(50), Duration::from_secs(86_400))
+}
+
 fn failed(parts: &Parts, row: &DeliveryRow, error: &PublishError) -> Decision {
     let (policy, attempts) =
         (parts.policy(&row.subscriber, &row.names.topic), row.attempts.saturating_add(1));
@@ -116,11 +121,16 @@ fn failed(parts: &Parts, row: &DeliveryRow, error: &PublishError) -> Decision {
         suspicion: Some(row.suspicion),
         ..with_failure(parts, row, error, Release::default())
     };
+    let line = (holds(parts, row) == Hold::None).then_some(None);
     match error.class() {
-        PublishClass::Unreachable | PublishClass::Throttled { .. } => return retry.into(),
+        PublishClass::Unreachable => return retry.into(),
         PublishClass::Postponed { wait } => {
-            return Release { wait: wait.clamp(PASS_AFTER, PublishClass::DELAY_MAX), ..retry }
-                .into();
+            return Release { wait: requested(wait), line, ..retry }.into();
+        }
+        PublishClass::Throttled { wait } => {
+            let (queue, wait) =
+                queue::of_throttle(&row.subscriber, parts.clock.now(), requested(wait));
+            return Release { queue: Some(queue), wait, ..retry }.into();
         }
         PublishClass::Lost if row.disconnects == 0 => {
             parts.progress.unknown(1);
@@ -140,10 +150,7 @@ fn failed(parts: &Parts, row: &DeliveryRow, error: &PublishError) -> Decision {
     let seq = row.seq + prefixed::SEQ_OFFSET;
     let report = shown(row)
         .map(|message| Report::PublishFailed { seq, message, error: error.clone(), holds }.into());
-    Decision {
-        report,
-        ..Release { wait, line: (holds == Hold::None).then_some(None), ..counted }.into()
-    }
+    Decision { report, ..Release { wait, line, ..counted }.into() }
 }
 
 fn quarantine(
@@ -165,6 +172,11 @@ fn quarantine(
     let release = Release {
         state: Some(DeliveryState::Quarantined),
         reason: Some(reason.as_str().to_owned()),
+        give_up: Some(GiveUp {
+            reason: reason.as_str().to_owned(),
+            error: Some(error.detail().to_owned()),
+            attempts: release.attempts.unwrap_or(row.attempts),
+        }),
         line,
         ..with_failure(parts, row, error, release)
     };

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::handler::Around;
 use super::subscriber::Subscriber;
 use crate::backend::Store;
 use crate::error::{Error, Result};
@@ -21,7 +22,9 @@ pub(super) struct Parts {
     pub(super) store: Store,
     pub(super) deliveries: Arc<dyn DeliveryStore>,
     pub(super) subscribers: Vec<Subscriber>,
+    /// Of the handlers that hold a transaction.
     pub(super) concurrency: usize,
+    pub(super) around: Option<Around>,
     pub(super) stop_timeout: Duration,
     pub(super) routes: Option<Routes>,
     pub(super) settings: RelaySettings,
@@ -44,6 +47,7 @@ impl Parts {
             deliveries: store.deliveries()?,
             subscribers: Vec::new(),
             concurrency: 4,
+            around: None,
             stop_timeout: Duration::from_secs(30),
             routes: None,
             settings: RelaySettings::default(),
@@ -60,7 +64,8 @@ impl Parts {
 
     /// This worker's subscribers.
     pub(super) fn own(&self) -> Subscribers {
-        let topics = self.subscribers.iter().map(|one| (one.name.to_string(), one.topics.clone()));
+        let own = self.subscribers.iter().filter(|one| !one.is_for_give_ups());
+        let topics = own.map(|one| (one.name.to_string(), one.topics.clone()));
         Subscribers { topics: topics.collect(), has_copies: false }
     }
 
@@ -70,9 +75,9 @@ impl Parts {
 
     /// An override may name the topic with or without the subscriber's prefix.
     pub(super) fn policy(&self, subscriber: &str, topic: &str) -> Policy {
-        let own = self.index_of(subscriber).and_then(|index| self.subscribers[index].attempts_max);
+        let base = self.settings.policy();
         let base =
-            Policy { attempts_max: own.or(self.settings.attempts_max), ..self.settings.policy() };
+            self.index_of(subscriber).map_or(base, |index| self.subscribers[index].policy(base));
         let of = |topic: &str| self.settings.overrides.iter().find(|one| one.topics.matches(topic));
         let matching = of(&prefixed::name(subscriber, topic)).or_else(|| of(topic));
         matching.map_or(base, |one| one.change.over(&base))

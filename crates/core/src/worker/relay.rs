@@ -15,7 +15,7 @@ use crate::message::{Message, TopicPattern};
 use crate::publisher::{PublishError, Publisher};
 use crate::relay::subscribers::{GUESSED, NO_TARGET, listing};
 use crate::relay::{Relay, Routes};
-use crate::store::delivery::Subscribers;
+use crate::store::delivery::{GiveUp, Subscribers};
 use crate::store::{LiveRelay, RelayId};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -92,6 +92,9 @@ fn warn_of_other_targets(parts: &Parts, relays: &[LiveRelay]) {
 
 async fn renew(parts: &Parts, keep: Duration) -> Result<()> {
     let mut own = parts.own();
+    for one in parts.subscribers.iter().filter(|one| one.on_give_up.is_some()) {
+        own.topics.entry(one.name.to_string()).or_default().push(GiveUp::TOPIC.parse()?);
+    }
     let targets = parts.routes.as_ref().and_then(|routes| listing(Subscribers::WORKERS, routes));
     own.topics.extend(targets.into_iter().flat_map(|targets| targets.topics));
     parts.deliveries.register(&own, keep).await?;

@@ -1,25 +1,19 @@
-//! The running handlers, and how subscribers share them.
+//! The running handlers, and their limits: each subscriber's own, and the transactions that all share.
 
 use std::collections::BTreeMap;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::FutureExt;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::buffer::Job;
-use super::handler::{Delivery, Outcome};
+use super::call::call;
+use super::handler::Outcome;
 use super::parts::Parts;
 use super::suspects;
-use crate::consumer::DeliveryClaim;
-use crate::publisher::{PublishClass, PublishError};
 use crate::store::delivery::{Change, DeliveryRow, Update};
 
-/// How long the store may take to show that it is up.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// One transaction.
+/// One call of a handler.
 pub(super) struct Run {
     pub(super) subscriber: usize,
     pub(super) jobs: Vec<Job>,
@@ -60,26 +54,45 @@ impl Slots {
         self.next_with(&self.shares, is_waiting)
     }
 
-    /// It has the fewest runs. The last slots are kept for subscribers that have none.
+    /// Whether one more of its handlers may run, if it took a reserved transaction.
+    pub(super) fn has_room(&self, subscriber: usize) -> bool {
+        let one = &self.parts.subscribers[subscriber];
+        self.of(subscriber) < one.handlers_max()
+            && (!one.holds_transaction() || self.transactions(&self.shares).0 > 0)
+    }
+
+    /// How many transactions are free, and how many are kept for the subscribers that have none.
+    fn transactions(&self, shares: &[(usize, u64)]) -> (usize, usize) {
+        let sharing =
+            self.parts.subscribers.iter().zip(shares).filter(|(one, _)| one.holds_transaction());
+        let used: usize = sharing.clone().map(|(_, (runs, _))| runs).sum();
+        let idle = sharing.filter(|(one, (runs, _))| *runs == 0 && !one.is_for_give_ups()).count();
+        (self.parts.concurrency - used, idle.min(self.parts.concurrency.div_ceil(4)))
+    }
+
+    /// It has the fewest runs.
     fn next_with(
         &self,
         shares: &[(usize, u64)],
         is_waiting: impl Fn(usize) -> bool,
     ) -> Option<usize> {
-        let concurrency = self.parts.concurrency;
-        let free = concurrency - shares.iter().map(|(runs, _)| runs).sum::<usize>();
-        let next =
-            (0..shares.len()).filter(|one| is_waiting(*one)).min_by_key(|one| shares[*one])?;
-        let idle = shares.iter().filter(|(runs, _)| *runs == 0).count();
-        let reserved = if shares[next].0 == 0 { 0 } else { idle.min(concurrency.div_ceil(4)) };
-        (free > reserved).then_some(next)
+        let (free, reserved) = self.transactions(shares);
+        let may_start = |index: &usize| {
+            let (one, runs) = (&self.parts.subscribers[*index], shares[*index].0);
+            is_waiting(*index)
+                && runs < one.handlers_max()
+                && (!one.holds_transaction() || free > reserved * usize::from(runs > 0))
+        };
+        (0..shares.len()).filter(may_start).min_by_key(|index| shares[*index])
     }
 
     /// How many of the free slots each of the waiting subscribers would get.
     pub(super) fn free_for(&self, is_waiting: impl Fn(usize) -> bool) -> Vec<usize> {
         let mut shares = self.shares.clone();
         while let Some(next) = self.next_with(&shares, &is_waiting) {
-            shares[next].0 += 1;
+            let one = &self.parts.subscribers[next];
+            shares[next].0 =
+                if one.holds_transaction() { shares[next].0 + 1 } else { one.handlers_max() };
         }
         shares.iter().zip(&self.shares).map(|(then, now)| then.0 - now.0).collect()
     }
@@ -101,20 +114,15 @@ impl Slots {
 
     pub(super) fn start(&mut self, run: Run) -> impl Future<Output = (u64, Outcome)> + use<> {
         self.last += 1;
-        let (id, parts, subscriber) = (self.last, Arc::clone(&self.parts), run.subscriber);
+        let (id, subscriber) = (self.last, run.subscriber);
         self.shares[subscriber] = (self.of(subscriber) + 1, id);
         let suspect = run.jobs.first().map(|job| &job.row).filter(|row| suspects::is_suspect(row));
         self.alone = suspect.filter(|_| self.runs.is_empty()).map(|_| id);
         let suspicion = |row| Change::Suspect(suspects::while_running(row, self.alone.is_some()));
         let before = suspect.map(|row| Update::new(row, suspicion(row)));
-        let delivery = |Job { row, message, .. }: &Job| Delivery {
-            message: message.clone(),
-            claim: DeliveryClaim::new(row.seq, row.claim.unwrap_or_default()),
-        };
-        let deliveries = Vec::from_iter(run.jobs.iter().map(delivery));
-        parts.progress.begun(deliveries.len() as u64);
+        let running = call(&self.parts, subscriber, &run.jobs, before);
         self.runs.insert(id, run);
-        async move { (id, call(&parts, subscriber, deliveries, before).await) }
+        running.map(move |outcome| (id, outcome))
     }
 
     pub(super) fn end(&mut self, id: u64) -> Option<Run> {
@@ -123,29 +131,5 @@ impl Slots {
 
     pub(super) fn ids(&self) -> Vec<u64> {
         self.runs.keys().copied().collect()
-    }
-}
-
-async fn call(
-    parts: &Parts,
-    subscriber: usize,
-    deliveries: Vec<Delivery>,
-    before: Option<Update>,
-) -> Outcome {
-    if let Some(update) = before
-        && !parts.deliveries.update(&[update]).await.is_ok_and(|found| found == [true])
-    {
-        return Outcome::Cancelled;
-    }
-    let one = &parts.subscribers[subscriber];
-    let handle = async { one.handler.handle(&one.name, deliveries, one.timeout).await };
-    match AssertUnwindSafe(handle).catch_unwind().await {
-        Ok(Outcome::Failed(error)) if error.class() == PublishClass::Lost => {
-            let is_up =
-                matches!(timeout(PROBE_TIMEOUT, parts.deliveries.queues()).await, Ok(Ok(_)));
-            Outcome::Failed(if is_up { error } else { PublishError::unreachable(error.detail()) })
-        }
-        Ok(outcome) => outcome,
-        Err(_) => Outcome::Failed(PublishError::failed("the handler panicked")),
     }
 }

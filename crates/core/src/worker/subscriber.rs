@@ -3,12 +3,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::handler::{Handler, StepHandler};
-use crate::consumer::Step;
+use futures_util::FutureExt;
+
+use super::handler::{Delivery, Handler};
+use super::in_process::{Completion, InProcess};
+use crate::backoff::Backoff;
+use crate::consumer::{HandlerError, Step};
 use crate::error::{Error, Result};
 use crate::inbox::ConsumerName;
 use crate::message::TopicPattern;
-use crate::store::delivery::prefixed;
+use crate::relay::Policy;
+use crate::store::delivery::{GiveUp, prefixed};
+
+/// The defaults of a handler without a transaction, which usually calls another service.
+const CALL_BACKOFF: Backoff =
+    Backoff { first: Duration::from_secs(5), max: Duration::from_secs(3_600) };
+const CALL_CONCURRENCY: usize = 10;
+/// Attempts that are spent sooner do not outlast a service's restart.
+const RETRIES_LAST: Duration = Duration::from_secs(30);
 
 /// A name, topics and a handler. The name identifies it in the database, so keep it across deploys.
 #[derive(Debug, Clone)]
@@ -18,7 +30,11 @@ pub struct Subscriber {
     pub(super) topics: Vec<TopicPattern>,
     pub(super) handler: Arc<dyn Handler>,
     pub(super) timeout: Duration,
-    pub(super) attempts_max: Option<u32>,
+    pub(super) on_give_up: Option<Arc<dyn Handler>>,
+    concurrency: Option<usize>,
+    attempts_max: Option<u32>,
+    backoff_first: Option<Duration>,
+    backoff_max: Option<Duration>,
 }
 
 impl Subscriber {
@@ -32,7 +48,24 @@ impl Subscriber {
         topics: impl IntoIterator<Item: AsRef<str>>,
         step: Arc<dyn Step>,
     ) -> Result<Self> {
-        Self::with_handler(name, topics, Arc::new(StepHandler(step)))
+        Self::with_handler(name, topics, InProcess::of_step(step))
+    }
+
+    /// A subscriber whose handler holds no connection, so that it can call a slow service. Messages are
+    /// delivered at least once, in key order. Its writes through the [`Completion`] are applied once.
+    ///
+    /// # Errors
+    /// As for [`Self::new`].
+    pub fn without_transaction<F>(
+        name: &str,
+        topics: impl IntoIterator<Item: AsRef<str>>,
+        handler: impl Fn(Delivery, Completion) -> F + Send + Sync + 'static,
+    ) -> Result<Self>
+    where
+        F: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        let work = Arc::new(move |delivery, completion| handler(delivery, completion).boxed());
+        Self::with_handler(name, topics, Arc::new(InProcess { work, holds_transaction: false }))
     }
 
     /// Like [`Self::new`], with a handler that runs the transactions itself.
@@ -51,19 +84,30 @@ impl Subscriber {
                 "a subscriber's name must be 1 to 64 ASCII letters, digits, `-` and `_`",
             ));
         }
+        let topics = topics.into_iter().map(|topic| topic.as_ref().parse());
+        Self::with_defaults(name, topics.collect::<Result<_>>()?, handler)
+    }
+
+    fn with_defaults(
+        name: &str,
+        topics: Vec<TopicPattern>,
+        handler: Arc<dyn Handler>,
+    ) -> Result<Self> {
         Ok(Self {
             name: ConsumerName::new(name)?,
-            topics: topics
-                .into_iter()
-                .map(|topic| topic.as_ref().parse())
-                .collect::<Result<_>>()?,
+            topics,
             handler,
             timeout: Duration::from_secs(60),
+            on_give_up: None,
+            concurrency: None,
             attempts_max: None,
+            backoff_first: None,
+            backoff_max: None,
         })
     }
 
-    /// Sets when a handler is rolled back and retried. Default a minute; at most 30 minutes.
+    /// Sets when a handler is cancelled and retried. Default a minute; at most 30 minutes, or a day without
+    /// a transaction.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
     }
@@ -73,13 +117,101 @@ impl Subscriber {
         Self { attempts_max: Some(attempts), ..self }
     }
 
-    pub(super) fn check(&self) -> Result<()> {
+    /// Sets how many of its handlers run at once in one worker, up to 1,000. Default 10 without a transaction.
+    /// Transactions are also limited by [the worker's](super::WorkerBuilder::concurrency).
+    pub fn concurrency(self, concurrency: usize) -> Self {
+        Self { concurrency: Some(concurrency), ..self }
+    }
+
+    /// Sets the wait after the first failure, which then doubles. The default is the worker's setting, or
+    /// 5 s without a transaction.
+    pub fn backoff_first(self, wait: Duration) -> Self {
+        Self { backoff_first: Some(wait), ..self }
+    }
+
+    /// Sets the longest wait, up to a day. The default is the worker's setting, or an hour without a transaction.
+    pub fn backoff_max(self, wait: Duration) -> Self {
+        Self { backoff_max: Some(wait), ..self }
+    }
+
+    /// Runs a step once each time that a delivery is quarantined, also after a crash. [`Delivery::current`] says why.
+    pub fn on_give_up(self, step: Arc<dyn Step>) -> Self {
+        self.on_give_up_with_handler(InProcess::of_step(step))
+    }
+
+    /// Like [`Self::on_give_up`], with a handler that runs the transactions itself, without batches.
+    pub fn on_give_up_with_handler(self, handler: Arc<dyn Handler>) -> Self {
+        Self { on_give_up: Some(handler), ..self }
+    }
+
+    /// The subscriber that takes this one's give-up deliveries.
+    pub(super) fn for_give_ups(&self) -> Option<Result<Self>> {
+        let name = format!("{}{}", self.name, GiveUp::SUFFIX);
+        Some(Self::with_defaults(&name, vec![TopicPattern::any()], self.on_give_up.clone()?))
+    }
+
+    pub(super) fn is_for_give_ups(&self) -> bool {
+        self.name.as_str().ends_with(GiveUp::SUFFIX)
+    }
+
+    pub(super) fn holds_transaction(&self) -> bool {
+        self.handler.holds_transaction()
+    }
+
+    pub(super) fn handlers_max(&self) -> usize {
+        self.concurrency.unwrap_or(if self.holds_transaction() { 1_000 } else { CALL_CONCURRENCY })
+    }
+
+    /// Applies its options to the worker's policy. A default gives way to the option beside it.
+    pub(super) fn policy(&self, base: Policy) -> Policy {
+        let usual = if self.holds_transaction() { base.backoff } else { CALL_BACKOFF };
+        let first = self
+            .backoff_first
+            .unwrap_or(usual.first.min(self.backoff_max.unwrap_or(Duration::MAX)));
+        let backoff = Backoff { first, max: self.backoff_max.unwrap_or(usual.max.max(first)) };
+        Policy { attempts_max: self.attempts_max.or(base.attempts_max), backoff, ..base }
+    }
+
+    /// Warns of options that work, but hardly as they were meant.
+    pub(super) fn warn(&self, base: Policy, transactions: usize) {
+        let (subscriber, backoff) = (self.name.as_str(), self.policy(base).backoff);
+        let retries = 1..self.attempts_max.unwrap_or(0).min(100);
+        let spent: Duration = retries.map(|attempt| backoff.wait(attempt, 1.0)).sum();
+        if backoff == Backoff::default()
+            && self.backoff_first.is_none()
+            && !spent.is_zero()
+            && spent < RETRIES_LAST
+        {
+            tracing::warn!(
+                event = "attempts_spent_quickly",
+                subscriber,
+                "a failing message uses all its attempts within {spent:?}; to outlast an outage, set the subscriber's first backoff"
+            );
+        }
+        if self.holds_transaction() && self.concurrency > Some(transactions) {
+            tracing::warn!(
+                event = "concurrency_limited",
+                subscriber,
+                "only {transactions} transactions run at once; raise the worker's concurrency, or subscribe without a transaction"
+            );
+        }
+    }
+
+    pub(super) fn check(&self, base: Policy) -> Result<()> {
+        let (timeout_max, batch_max) =
+            if self.holds_transaction() { (1_800_000, 100) } else { (86_400_000, 1) };
         let what = if self.topics.is_empty() {
             "a subscriber needs a topic"
-        } else if !(1..=1_800_000).contains(&self.timeout.as_millis()) {
-            "the timeout (timeout_ms) must be between 1 ms and 30 minutes"
-        } else if !(1..=100).contains(&self.handler.batch_max()) {
-            "batch_max must be between 1 and 100"
+        } else if !(1..=timeout_max).contains(&self.timeout.as_millis()) {
+            "the timeout (timeout_ms) must be between 1 ms and 30 minutes, or a day without a transaction"
+        } else if !(1..=batch_max).contains(&self.handler.batch_max())
+            || self.on_give_up.as_ref().is_some_and(|one| one.batch_max() > 1)
+        {
+            "batch_max must be between 1 and 100, and only an ordinary transaction can be shared"
+        } else if !(1..=1_000).contains(&self.handlers_max()) {
+            "concurrency must be between 1 and 1,000"
+        } else if self.policy(base).backoff.check().is_err() {
+            "backoff_first must be at least 1 ms, and backoff_max between that and a day"
         } else if self.attempts_max == Some(0) {
             "the limit on attempts must be at least 1"
         } else {

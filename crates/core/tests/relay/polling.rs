@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use sendoff_core::memory::MemoryStore;
+use sendoff_core::memory::{MemoryPublisher, MemoryStore};
 use sendoff_core::relay::{Progress, RelaySettings, RowLockRelay};
+use sendoff_core::store::delivery::{DeliveryFilter, Subscribers};
 use sendoff_core::store::{
     Backlog, ClaimRequest, ClaimStore, Claimed, FetchRequest, FetchResult, LaneCursor, LeaseGrant,
     LeaseRequest, OutboxAdmin, OutboxStore, PauseAdmin, PauseScope, PublishResult, RelayId,
     ResumeRequest, ResumeResult, Settled,
 };
-use sendoff_core::{Relay, Result};
+use sendoff_core::{Message, Relay, Result};
 use tokio::time::{Instant, sleep};
 
 use crate::relay::fixture::{Fixture, message};
@@ -245,4 +246,22 @@ async fn an_idle_relay_makes_one_cheap_call_per_poll_and_still_notices_a_pause()
     fixture.store.resume(None).await.expect("resumed");
     fixture.delivered(1).await;
     relay.stop().await;
+}
+
+/// `Silent` does not pass on `subscribed`, like any wrapper that was written for 0.1.3.
+#[tokio::test(start_paused = true)]
+async fn a_relay_on_a_wrapped_store_serves_the_subscribers() {
+    let (store, target) = (MemoryStore::new(), MemoryPublisher::new());
+    let (deliveries, billing) =
+        (store.deliveries(), Subscribers::one("billing", vec![">".parse().unwrap()]));
+    store.migrate().await.unwrap();
+    deliveries.register(&billing, Duration::MAX).await.unwrap();
+    store.send_all(&[Message::builder("shop", "orders.placed").build().unwrap()]).await.unwrap();
+    let wrapped = Arc::new(Silent { store, quick: true, costly_calls: 0.into() });
+    Relay::builder(wrapped, Arc::new(target.clone()))
+        .build()
+        .unwrap()
+        .run(target.delivered(1))
+        .await;
+    assert_eq!(deliveries.list(&DeliveryFilter::first(9)).await.unwrap().len(), 1);
 }

@@ -143,3 +143,35 @@ async fn every_attempt_has_a_span_with_its_outcome() {
     assert_eq!(statuses, [&Status::error("not now"), &Status::Unset]);
     assert!(publishes.iter().all(|span| span.parent_span_id == sender.span_id()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_and_its_sends_continue_the_trace() {
+    let context = Context::current_with_span(SPANS.1.tracer("test").start("place an order"));
+    let (sender, shop) =
+        (context.span().span_context().clone(), crate::worker::Shop::with("").await);
+    let message = {
+        let _here = context.attach();
+        order()
+    };
+    shop.store.admin().send_all(&[message]).await.expect("it is taken");
+    let (sent, received) = std::sync::mpsc::channel();
+    let email = shop.email(move |_, _, _| {
+        let next = std::thread::spawn(sendoff_core::worker::in_context(order))
+            .join()
+            .expect("it is built");
+        std::future::ready(sent.send(next).map_err(Into::into))
+    });
+    shop.run(&email, 2).await;
+    let spans = SPANS.0.get_finished_spans().expect("spans");
+    let span = spans
+        .iter()
+        .find(|span| {
+            span.parent_span_id == sender.span_id() && span.span_kind == SpanKind::Consumer
+        })
+        .expect("a consumer span");
+    assert_eq!(span.name, "process orders.placed");
+    assert_eq!(
+        received.try_recv().expect("it ran").headers().get("traceparent"),
+        Some(parent(&span.span_context).as_str())
+    );
+}

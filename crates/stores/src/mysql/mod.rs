@@ -66,6 +66,7 @@ pub use executor::MySqlAsync;
 #[cfg(feature = "sqlx-0_9-mysql")]
 pub use executor_sqlx::{Sqlx09, kind_of_sqlx};
 pub use options::MySqlOptions;
+pub(crate) use parameters::is_parameter;
 pub use sql::INSERT_SQL;
 pub use step::steps_by_mysql_async;
 #[cfg(feature = "sqlx-0_9-mysql")]

@@ -127,6 +127,10 @@ impl Parameters {
     }
 }
 
+pub(crate) fn is_parameter(name: &str) -> bool {
+    Parameters::from_query(name).is_ok()
+}
+
 fn normalize(name: &str) -> String {
     name.replace(['-', '_'], "").to_ascii_lowercase()
 }

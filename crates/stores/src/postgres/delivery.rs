@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
-use futures_util::future::{join_all, join3};
+use futures_util::future::{join, join_all, join3};
 use sendoff_core::Result;
 use tokio_postgres::Row;
 use tokio_postgres::types::{ToSql, Type};
@@ -91,46 +91,88 @@ async fn pipeline<T, E>(requests: Vec<impl Future<Output = Result<T, E>>>) -> Re
     sent.iter_mut().filter_map(|request| request.as_mut().take_output()).collect()
 }
 
-#[async_trait]
-impl Database for Pools {
-    async fn read(&self, purpose: Purpose, queries: Vec<Statement>) -> Result<Vec<Vec<Fields>>> {
+async fn read(
+    checkout: &Checkout<'_>,
+    queries: &[Bound<'_>],
+) -> Result<Vec<Vec<Fields>>, tokio_postgres::Error> {
+    if queries.is_empty() {
+        return Ok(Vec::new());
+    }
+    let requests = Vec::from_iter(
+        queries.iter().map(|(query, params)| query.query(checkout.client(), params)),
+    );
+    let results = checkout.autocommit(pipeline(requests)).await?;
+    results.iter().map(|rows| rows.iter().map(fields).collect()).collect()
+}
+
+async fn write(
+    checkout: &Checkout<'_>,
+    purpose: Purpose,
+    statements: &[Bound<'_>],
+) -> Result<Vec<u64>, tokio_postgres::Error> {
+    if statements.is_empty() {
+        return Ok(Vec::new());
+    }
+    let lock = sql::delivery::lock(checkout.schema(), purpose == Purpose::Durable);
+    let (begin, client) = (format!("{}; {lock}", checkout.begin()), checkout.client());
+    let requests =
+        Vec::from_iter(statements.iter().map(|(one, params)| one.execute(client, params)));
+    // After a failure the later statements do nothing, and `COMMIT` rolls back.
+    let (begun, counts, committed) =
+        join3(client.batch_execute(&begin), pipeline(requests), client.batch_execute(sql::COMMIT))
+            .await;
+    begun.and(counts).and_then(|counts| committed.map(|()| counts))
+}
+
+impl Pools {
+    /// Runs a transaction and then queries.
+    async fn run(
+        &self,
+        purpose: Purpose,
+        statements: &[Statement],
+        queries: &[Statement],
+    ) -> Result<(Vec<u64>, Vec<Vec<Fields>>)> {
         let pool = if purpose == Purpose::Inspect { &self.inspect } else { &self.work };
-        let read = async {
-            let mut checkout = pool.checkout(READING).await?;
-            let (queries, client) = (prepare(&mut checkout, &queries).await?, checkout.client());
-            let requests =
-                Vec::from_iter(queries.iter().map(|(query, params)| query.query(client, params)));
-            let results = checkout.autocommit(pipeline(requests)).await;
-            let results = results
-                .and_then(|all| all.iter().map(|rows| rows.iter().map(fields).collect()).collect());
-            let results = results.map_err(|error| checkout.failed(error))?;
+        let operation = if statements.is_empty() { READING } else { WRITING };
+        let call = async {
+            let mut checkout = pool.checkout(operation).await?;
+            let statements = prepare(&mut checkout, statements).await?;
+            let queries = prepare(&mut checkout, queries).await?;
+            let (counts, rows) = {
+                let (write, read) =
+                    (write(&checkout, purpose, &statements), read(&checkout, &queries));
+                // A pooler may switch servers at the commit.
+                if checkout.is_behind_pooler() {
+                    (write.await, read.await)
+                } else {
+                    join(write, read).await
+                }
+            };
+            let results = counts
+                .and_then(|counts| Ok((counts, rows?)))
+                .map_err(|error| checkout.failed(error))?;
             checkout.keep();
             Ok(results)
         };
-        pool.bounded(READING, Box::pin(read)).await
+        pool.bounded(operation, Box::pin(call)).await
+    }
+}
+
+#[async_trait]
+impl Database for Pools {
+    async fn read(&self, purpose: Purpose, queries: Vec<Statement>) -> Result<Vec<Vec<Fields>>> {
+        Ok(self.run(purpose, &[], &queries).await?.1)
     }
 
     async fn write(&self, purpose: Purpose, statements: Vec<Statement>) -> Result<Vec<u64>> {
-        let write = async {
-            let mut checkout = self.work.checkout(WRITING).await?;
-            let (statements, client) =
-                (prepare(&mut checkout, &statements).await?, checkout.client());
-            let lock = sql::delivery::lock(checkout.schema(), purpose == Purpose::Durable);
-            let begin = format!("{}; {lock}", checkout.begin());
-            let requests =
-                Vec::from_iter(statements.iter().map(|(one, params)| one.execute(client, params)));
-            // After a failure the later statements do nothing, and `COMMIT` rolls back.
-            let (begun, counts, committed) = join3(
-                client.batch_execute(&begin),
-                pipeline(requests),
-                client.batch_execute(sql::COMMIT),
-            )
-            .await;
-            let counts = begun.and(counts).and_then(|counts| committed.map(|()| counts));
-            let counts = counts.map_err(|error| checkout.failed(error))?;
-            checkout.keep();
-            Ok(counts)
-        };
-        self.work.bounded(WRITING, Box::pin(write)).await
+        Ok(self.run(purpose, &statements, &[]).await?.0)
+    }
+
+    async fn claim(
+        &self,
+        statements: Vec<Statement>,
+        queries: Vec<Statement>,
+    ) -> Result<Vec<Vec<Fields>>> {
+        Ok(self.run(Purpose::Work, &statements, &queries).await?.1)
     }
 }

@@ -239,6 +239,7 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "skip_recorded_version",
     "replace_on_copy",
     "lanes_assign",
+    "delivery_begin",
     "delivery_check_claim",
     "outbox_has_copies",
     "outbox_refuse_old_relay",

@@ -66,6 +66,7 @@ mod wal;
 mod wire;
 mod within;
 
+pub(crate) use connect::is_parameter;
 pub(crate) use driver::PostgresDriver;
 pub use engine::{PostgresEngine, PostgresEnvelopes};
 pub use error::error_kind;

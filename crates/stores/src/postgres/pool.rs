@@ -182,6 +182,10 @@ impl Checkout<'_> {
         }
     }
 
+    pub(super) fn is_behind_pooler(&self) -> bool {
+        self.session.locals().is_some()
+    }
+
     /// Begins a transaction for work that takes several round trips.
     pub(super) async fn transaction(
         &mut self,

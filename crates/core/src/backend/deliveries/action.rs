@@ -2,7 +2,9 @@
 
 use super::view::{View, own_seqs};
 use crate::error::Result;
-use crate::store::delivery::{Change, DeliveryFilter, DeliveryRow, DeliveryState, Release, Update};
+use crate::store::delivery::{
+    Change, DeliveryFilter, DeliveryRow, DeliveryState, GiveUp, Release, Update,
+};
 use crate::store::{
     ActionOutcome, ActionRequest, ActionResult, ListedMessage, MessageAction, MessageRef, Place,
     QUARANTINED_BY_OPERATOR, RepairResult, Which,
@@ -30,6 +32,11 @@ fn plan(action: MessageAction, row: &DeliveryRow, place: Place) -> (Option<Chang
         (MessageAction::Quarantine, _) => Change::from(Release {
             state: Some(DeliveryState::Quarantined),
             reason: Some(QUARANTINED_BY_OPERATOR.to_owned()),
+            give_up: Some(GiveUp {
+                reason: QUARANTINED_BY_OPERATOR.to_owned(),
+                error: row.failures.first().map(|failure| failure.error.clone()),
+                attempts: row.attempts,
+            }),
             queue: Some(row.subscriber.clone()),
             line: Some(None),
             ..Release::default()

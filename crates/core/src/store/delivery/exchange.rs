@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::give_up::GiveUp;
 use super::row::{DeliveryRow, DeliveryState};
 use crate::store::pause::PauseScope;
 use crate::time::Timestamp;
@@ -115,6 +116,8 @@ pub struct Release {
     pub state: Option<DeliveryState>,
     /// Why it is quarantined.
     pub reason: Option<String>,
+    /// If the subscriber has [`GiveUp::TOPIC`], the message gets a give-up delivery too, without a line.
+    pub give_up: Option<GiveUp>,
     /// The new queue.
     pub queue: Option<String>,
     /// The least time until the next claim.

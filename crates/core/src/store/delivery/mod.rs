@@ -6,6 +6,7 @@
 //! subscriber's name, and a suffix if a worker has set its deliveries aside.
 
 mod exchange;
+mod give_up;
 pub(crate) mod prefixed;
 pub(crate) mod queue;
 mod row;
@@ -20,6 +21,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 pub use exchange::{Change, Claims, Exchange, Queues, Release, Update, Want};
+pub use give_up::GiveUp;
 pub use row::{DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, MessageNames};
 pub use subscribers::{NewDelivery, Original, Subscribers};
 pub(crate) use totals::Totals;

@@ -1,7 +1,11 @@
-//! The names of queues: a subscriber's name, and for parked deliveries a space and the reason.
+//! The names of queues: a subscriber's name, and for deliveries that are set aside a space and the reason.
 
+use std::time::Duration;
+
+use super::give_up::GiveUp;
 use super::prefixed;
 use crate::store::pause::{ParkedFor, PauseScope};
+use crate::time::Timestamp;
 
 pub(crate) fn subscriber(queue: &str) -> &str {
     queue.split(' ').next().unwrap_or_default()
@@ -9,6 +13,19 @@ pub(crate) fn subscriber(queue: &str) -> &str {
 
 pub(crate) fn of_pause(subscriber: &str, pause: &PauseScope) -> String {
     format!("{subscriber} {}", ParkedFor::Pause(pause.clone()).mark())
+}
+
+/// The queue and the wait of a delivery that throttles its subscriber. Polls see only the start of each
+/// queue, so there is one for each tenth of a second, and the wait is rounded up.
+pub(crate) fn of_throttle(subscriber: &str, now: Timestamp, wait: Duration) -> (String, Duration) {
+    let now = now.as_millisecond().unsigned_abs();
+    let until = (now + u64::try_from(wait.as_millis()).unwrap_or(0) + 1).next_multiple_of(100);
+    (format!("{subscriber} throttle:{until}"), Duration::from_millis(until - now))
+}
+
+/// Whether no delivery of its subscriber may start until this queue is due.
+pub(crate) fn throttles(queue: &str) -> bool {
+    queue.split_once(' ').is_some_and(|(_, reason)| reason.starts_with("throttle:"))
 }
 
 /// The pause that the queue was made for, which may have ended.
@@ -31,7 +48,7 @@ pub(crate) fn pause_for<'a>(
     key: Option<&str>,
 ) -> Option<&'a PauseScope> {
     pauses.iter().find(|pause| match pause {
-        PauseScope::Target(name) => name == subscriber,
+        PauseScope::Target(name) => name == subscriber.trim_end_matches(GiveUp::SUFFIX),
         PauseScope::Topic(topics) => {
             topics.matches(topic) || topics.matches(&prefixed::name(subscriber, topic))
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::give_up::GiveUp;
 use super::prefixed;
 
 use crate::error::Result;
@@ -117,6 +118,8 @@ pub struct DeliveryRow {
     pub quarantined_at: Option<Timestamp>,
     /// Why it was quarantined.
     pub reason: Option<String>,
+    /// Set in a give-up delivery.
+    pub give_up: Option<GiveUp>,
     /// When the message was sent or, if that is later, due.
     pub sent_at: Timestamp,
     /// The message's own names.
@@ -142,8 +145,12 @@ impl DeliveryRow {
     /// If another program stored an invalid message.
     pub fn message(&self) -> Result<Message> {
         let MessageNames { id, source, topic, key } = &self.names;
-        let (key, headers, body) =
-            (key.as_deref(), Headers::from_json(&self.headers)?, self.body.clone());
+        let headers = match Headers::from_json(&self.headers) {
+            // They may be why it was quarantined.
+            Err(_) if self.give_up.is_some() => Headers::new(),
+            headers => headers?,
+        };
+        let (key, body) = (key.as_deref(), self.body.clone());
         let message = Message::restore(StoredMessage {
             id,
             source,
@@ -153,7 +160,8 @@ impl DeliveryRow {
             body,
             due_at: None,
         })?;
-        Ok(prefixed::original(&self.subscriber, &message).unwrap_or(message))
+        Ok(prefixed::original(self.subscriber.trim_end_matches(GiveUp::SUFFIX), &message)
+            .unwrap_or(message))
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::exchange::Release;
+use super::give_up::GiveUp;
 use super::prefixed;
 use super::row::MessageNames;
 use crate::message::{RESERVED_PREFIX, TopicPattern};
@@ -32,10 +33,12 @@ impl Subscribers {
         Self { topics: BTreeMap::from([(name.to_owned(), topics)]), has_copies: false }
     }
 
-    /// Adds a stored topic, unless this version cannot parse it.
+    /// Adds a stored topic, unless this version cannot parse it or it is [`GiveUp::TOPIC`].
     pub fn add(&mut self, name: &str, topic: &str) {
         let topics = self.topics.entry(name.to_owned()).or_default();
-        topics.extend(topic.parse().ok().filter(|topic| !topics.contains(topic)));
+        topics.extend(
+            topic.parse().ok().filter(|one| topic != GiveUp::TOPIC && !topics.contains(one)),
+        );
     }
 
     /// The subscribers, without the relays.

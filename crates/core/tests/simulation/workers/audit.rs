@@ -58,6 +58,8 @@ pub(crate) struct Audit {
     pub(crate) workers: BTreeMap<usize, Replica>,
     /// What was claimed during a pause that no exchange has seen the end of.
     pub(super) paused: Vec<DeliveryRow>,
+    /// When a handler last paused each subscriber.
+    pub(super) throttled_at: [Option<Instant>; 2],
     /// Handlers no longer misbehave.
     pub(super) is_fixed: bool,
     pub(super) violations: Vec<String>,
@@ -159,6 +161,10 @@ impl Audit {
         let Mode::Lanes(settings) = &world.setup.mode else { return };
         let (application, job, record) = (world.application(), job(row), self.of(job(row)).clone());
         let attempts = release.attempts.unwrap_or(row.attempts);
+        // The pause counts from when it is stored.
+        if release.queue.as_ref().is_some_and(|queue| queue.contains("throttle")) {
+            self.throttled_at[job.0] = Some(Instant::now());
+        }
         let is_spent = settings.attempts_max.is_some_and(|max| attempts >= max);
         self.forbid(attempts > record.may_count, job, "used an attempt without failing");
         if application.is_gentle {

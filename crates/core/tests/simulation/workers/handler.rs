@@ -47,8 +47,11 @@ pub(crate) async fn run(
                 Model { link: link.clone(), subscriber, crashed: crashed.clone() },
             );
             let topics = if is_old { &topics[..1] } else { topics };
+            let one =
+                Subscriber::with_handler(name, topics, Arc::new(handler)).unwrap().timeout(TIMEOUT);
+            let one = one.backoff_first(settings.backoff.first).backoff_max(settings.backoff.max);
             worker = worker.subscribe(
-                Subscriber::with_handler(name, topics, Arc::new(handler)).unwrap().timeout(TIMEOUT),
+                application.calls_of(subscriber).into_iter().fold(one, Subscriber::concurrency),
             );
         }
         if application.targets == Targets::Workers {
@@ -106,7 +109,11 @@ impl Drop for Running<'_> {
 #[async_trait]
 impl Handler for Model {
     fn batch_max(&self) -> usize {
-        self.link.process.world.application().batch_max
+        if self.holds_transaction() { self.link.process.world.application().batch_max } else { 1 }
+    }
+
+    fn holds_transaction(&self) -> bool {
+        self.link.process.world.application().calls_of(self.subscriber).is_none()
     }
 
     async fn handle(
@@ -134,7 +141,10 @@ impl Handler for Model {
             .for_each(|job| audit.of(*job).has_failed = matches!(outcome, Outcome::Failed(_)));
         if let (Outcome::Failed(error), [job]) = (&outcome, &running.1[..]) {
             let record = audit.of(*job);
-            record.may_count += u32::from(error.class() != PublishClass::Unreachable);
+            record.may_count += u32::from(matches!(
+                error.class(),
+                PublishClass::Failed | PublishClass::Permanent | PublishClass::Lost
+            ));
             record.must_count += u32::from(error.class() == PublishClass::Failed);
             record.is_rejected |= error.class() == PublishClass::Permanent;
         }
@@ -155,13 +165,13 @@ impl Model {
         deliveries.iter().for_each(|one| audit.started(world, self.job(one), one.claim.token));
         if let Some(worker) = audit.workers.get_mut(number) {
             worker.running[self.subscriber] += 1;
-            let is_crowded = worker.running.iter().sum::<usize>() > world.application().concurrency;
+            let (used, limit) = world.application().load(worker.running, self.subscriber);
             let is_unknown = worker.is_old
                 && deliveries
                     .iter()
                     .any(|one| one.message.topic() != SUBSCRIBERS[self.subscriber].1[0]);
             audit.forbid(
-                is_crowded || jobs.len() > self.batch_max(),
+                used > limit || jobs.len() > self.batch_max(),
                 jobs[0],
                 "started beyond a limit",
             );
@@ -176,6 +186,9 @@ impl Model {
         deliveries: &[Delivery],
     ) -> Result<Outcome, PublishError> {
         let (world, mut new) = (&self.link.process.world, Vec::new());
+        if !self.holds_transaction() {
+            self.work(self.job(&deliveries[0])).await?;
+        }
         let begun = self.link.ask(async { Ok(world.store.begin()) }).await;
         let mut transaction = begun.map_err(|_| PublishError::unreachable("no connection"))?;
         for delivery in deliveries {
@@ -183,7 +196,9 @@ impl Model {
                 .await
                 .map_err(|_| PublishError::failed("deadlock"))?
             {
-                self.work(self.job(delivery)).await?;
+                if self.holds_transaction() {
+                    self.work(self.job(delivery)).await?;
+                }
                 new.push(self.job(delivery));
             }
         }
@@ -226,6 +241,19 @@ impl Model {
             6 => {
                 world.audit().disturb(*number);
                 return Err(PublishError::unreachable("the service is down"));
+            }
+            7 => {
+                return Err(PublishError::new(
+                    PublishClass::Postponed { wait: seconds(1) },
+                    "later",
+                ));
+            }
+            8 => {
+                world.audit().throttled_at[job.0] = Some(Instant::now());
+                return Err(PublishError::new(
+                    PublishClass::Throttled { wait: millis(500) },
+                    "too many",
+                ));
             }
             _ => return Err(PublishError::failed("not now")),
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use sendoff_core::store::delivery::{DeliveryFilter, DeliveryRow, DeliveryState};
 use tokio::time::{Instant, sleep};
 
+use super::Application;
 use super::audit::{Audit, Job, Replica, job};
 use super::store::is_paused;
 use crate::faults::Fleet;
@@ -36,18 +37,20 @@ pub(super) async fn watch(world: &World, fleet: &Fleet, lease: Duration) {
         let before = std::mem::take(&mut waiting);
         for row in &rows {
             audit.saw(row);
+            let is_throttled = audit.throttled_at[job(row).0]
+                .is_some_and(|at| now < at + seconds(1) + application.clock_error);
             let record = audit.of(job(row));
             let is_free = row.claim.is_none()
                 || (application.is_gentle && row.suspicion < 2 && application.batch_max == 1);
             let is_due = row.ahead.is_none()
                 && row.state != DeliveryState::Quarantined
                 && row.run_at + application.clock_error <= world.clock.now();
-            if is_free && is_due && record.running == 0 && !is_paused(&pauses, row) {
+            if is_free && is_due && !is_throttled && record.running == 0 && !is_paused(&pauses, row)
+            {
                 let attempt = (job(row), record.starts);
                 let since =
                     *waiting.entry(attempt).or_insert(before.get(&attempt).copied().unwrap_or(now));
-                let has_taker =
-                    audit.workers.values().any(|one| could_take(one, row, application.concurrency));
+                let has_taker = audit.workers.values().any(|one| could_take(one, row, application));
                 audit.forbid(
                     since.elapsed() > IDLE_MAX && has_taker,
                     job(row),
@@ -88,12 +91,13 @@ impl FanOut {
 }
 
 /// Whether it has had a free handler for a while. One is reserved for its other subscriber.
-fn could_take(worker: &Replica, row: &DeliveryRow, concurrency: usize) -> bool {
+fn could_take(worker: &Replica, row: &DeliveryRow, application: &Application) -> bool {
     let subscriber = job(row).0;
-    let reserved = usize::from(worker.running[subscriber] > 0);
+    let reserved = usize::from(worker.running[subscriber] > 0 && application.calls.is_none());
+    let (used, limit) = application.load(worker.running, subscriber);
     worker.subscribers.contains(&subscriber)
         && !(worker.is_old && row.names.topic == "b")
-        && worker.running.iter().sum::<usize>() + reserved < concurrency
+        && used + reserved < limit
         && worker.last_end.elapsed() > IDLE_MAX
         && worker.disturbed_at.is_none_or(|at| at.elapsed() > CALL_TIMEOUT + IDLE_MAX)
 }

@@ -39,6 +39,8 @@ pub(crate) struct Application {
     /// The clients of 0.1.3 do not.
     checks_claims: bool,
     concurrency: usize,
+    /// If set, `email` holds no transaction, and has this concurrency.
+    calls: Option<usize>,
     batch_max: usize,
     /// The usual duration of a handler.
     work: Duration,
@@ -122,6 +124,7 @@ fn draw(dice: &mut Dice) -> Scenario {
             .filter(|(.., fault)| matches!(fault, Fault::ClockStep))
             .map(|(_, by, _)| *by)
             .sum(),
+        calls: dice.pick(&[None, None, Some(2), Some(50)]),
         replicas,
         targets,
     });
@@ -146,6 +149,7 @@ fn an_idle_replica_takes_what_a_busy_one_has_claimed_ahead() {
         scenario.faults.clear();
         let one = scenario.setup.application.as_mut().unwrap();
         (one.replicas, one.targets, one.is_gentle) = (vec![&[0, 1][..]; 2], Targets::None, true);
+        one.calls = None;
         (one.concurrency, one.batch_max, one.work, one.odds) = (1, 1, millis(2), 10);
         assert_eq!(play(seed, &scenario, dice, false).0.first(), None, "seed {seed}");
     }
@@ -258,6 +262,16 @@ async fn drain(world: &World) {
 }
 
 impl Application {
+    fn calls_of(&self, subscriber: usize) -> Option<usize> {
+        self.calls.filter(|_| subscriber == 1)
+    }
+
+    /// How many handlers count against the subscriber's limit, and that limit.
+    fn load(&self, running: [usize; 2], subscriber: usize) -> (usize, usize) {
+        let used = if self.calls.is_some() { running[subscriber] } else { running.iter().sum() };
+        (used, self.calls_of(subscriber).unwrap_or(self.concurrency))
+    }
+
     fn is_poison(&self, (subscriber, id): audit::Job) -> bool {
         subscriber == 0 && self.poison == Some(id)
     }

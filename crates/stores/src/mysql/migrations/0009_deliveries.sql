@@ -38,7 +38,7 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_delivery (
     message_seq       BIGINT NOT NULL,
     sent_at           BIGINT NOT NULL,
     size              BIGINT NOT NULL,
-    subscriber        VARBINARY(64) NOT NULL,
+    subscriber        VARBINARY(80) NOT NULL,
     -- The subscriber, and for a parked delivery the reason.
     queue             VARBINARY(1200) NOT NULL,
     -- waiting, retrying, parked or quarantined
@@ -51,6 +51,8 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_delivery (
     `key`             VARBINARY(1025),
     failures          LONGBLOB,
     stack             LONGBLOB,
+    -- JSON. Set in a delivery that tells its subscriber of another one's quarantine.
+    give_up           LONGBLOB,
     headers           LONGBLOB NOT NULL,
     body              LONGBLOB NOT NULL,
     INDEX by_ready (queue, ready_at),

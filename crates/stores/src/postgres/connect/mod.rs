@@ -15,6 +15,7 @@ mod syntax;
 mod tls;
 
 pub(super) use handshake::{Connection, Endpoint, Failure, announced_pid, handshake};
+pub(crate) use parameters::is_parameter;
 pub(super) use race::find;
 pub(super) use replication::replication_handshake;
 pub(super) use settings::{Fit, Settings};

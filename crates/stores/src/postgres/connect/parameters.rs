@@ -63,9 +63,13 @@ const IGNORED: &str = "client_encoding gssdelegation gsslib krbsrvname max_proto
 /// How ORMs select the application's schema, which need not be the outbox's.
 const SCHEMA: [&str; 3] = ["schema", "currentSchema", "search_path"];
 
-pub(super) fn is_known(name: &str) -> bool {
+/// Whether the name has an effect.
+pub(crate) fn is_parameter(name: &str) -> bool {
     KNOWN.iter().any(|(known, _)| *known == name)
-        || IGNORED.split(' ').chain(SCHEMA).chain(["ssl"]).any(|known| known == name)
+}
+
+pub(super) fn is_known(name: &str) -> bool {
+    is_parameter(name) || IGNORED.split(' ').chain(SCHEMA).chain(["ssl"]).any(|known| known == name)
 }
 
 /// Looks up an environment variable.

@@ -52,6 +52,8 @@ CREATE TABLE IF NOT EXISTS sendoff.outbox_delivery (
     key               text COLLATE "C",
     failures          text,
     stack             text,
+    -- JSON. Set in a delivery that tells its subscriber of another one's quarantine.
+    give_up           text,
     headers           text NOT NULL,
     body              bytea NOT NULL
 ) WITH (autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 10000, vacuum_truncate = false);
@@ -60,6 +62,33 @@ CREATE INDEX IF NOT EXISTS outbox_delivery_line ON sendoff.outbox_delivery (line
 CREATE INDEX IF NOT EXISTS outbox_delivery_claim ON sendoff.outbox_delivery (claim) WHERE claim IS NOT NULL;
 CREATE INDEX IF NOT EXISTS outbox_delivery_state ON sendoff.outbox_delivery (state, seq);
 CREATE INDEX IF NOT EXISTS outbox_delivery_id ON sendoff.outbox_delivery (id, seq);
+
+-- Starts a handler's transaction: has the server end it after limit_ms, unless its own limits are lower, and records
+-- its messages in the inbox. The names are the consumer and each message's source and id, as hexadecimal UTF-8, so
+-- that a call needs no parameters and can share the round trip of BEGIN. Returns 1 for each new message, or else 0.
+CREATE OR REPLACE FUNCTION sendoff.delivery_begin(names text[], limit_ms integer) RETURNS text
+LANGUAGE plpgsql AS $$
+DECLARE
+    setting text;
+    added text := '';
+BEGIN
+    FOREACH setting IN ARRAY '{statement_timeout,idle_in_transaction_session_timeout}'::text[] LOOP
+        IF current_setting(setting)::interval NOT BETWEEN '1ms' AND limit_ms * interval '1ms' THEN
+            setting := set_config(setting, limit_ms::text, true);
+        END IF;
+    END LOOP;
+    IF version() LIKE ANY ('{%linux%,%darwin%,%bsd%}') THEN
+        setting := set_config('client_connection_check_interval', '250', true);
+    END IF;
+    FOR n IN 2..cardinality(names) BY 2 LOOP
+        INSERT INTO sendoff.inbox (consumer, source, id)
+        VALUES (convert_from(decode(names[1], 'hex'), 'UTF8'), convert_from(decode(names[n], 'hex'), 'UTF8'),
+                convert_from(decode(names[n + 1], 'hex'), 'UTF8'))
+        ON CONFLICT DO NOTHING;
+        added := added || FOUND::integer::text;
+    END LOOP;
+    RETURN added;
+END $$;
 
 -- Fails a handler's transaction if its delivery was taken over or discarded. The lock keeps the row from
 -- being deleted until the commit.
@@ -136,10 +165,10 @@ BEGIN
             EXECUTE format('GRANT INSERT, UPDATE ON sendoff.outbox_worker TO %s', g.grantee);
         END IF;
         IF g.added IN ('act', 'work') THEN
-            EXECUTE format('GRANT DELETE, UPDATE (line, run_at, ready_at, claim, attempts, disconnects, suspicion,
+            EXECUTE format('GRANT INSERT, DELETE, UPDATE (line, run_at, ready_at, claim, attempts, disconnects, suspicion,
                 quarantined_at, queue, state, worker, quarantine_reason, failures, stack) ON sendoff.outbox_delivery TO %s', g.grantee);
         ELSIF g.added IN ('read', 'handle') THEN
-            EXECUTE format('GRANT EXECUTE ON FUNCTION sendoff.delivery_check_claim(bigint, bigint) TO %s', g.grantee);
+            EXECUTE format('GRANT EXECUTE ON FUNCTION sendoff.delivery_begin, sendoff.delivery_check_claim TO %s', g.grantee);
         END IF;
     END LOOP;
 END $$;

@@ -140,7 +140,8 @@ GRANT SELECT ON sendoff.inbox_retention, sendoff.schema_version TO sendoff_consu
 GRANT SELECT, INSERT, DELETE ON sendoff.inbox TO sendoff_consumer;
 GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.inbox_claim, sendoff.inbox_quarantine
     TO sendoff_consumer;
-GRANT EXECUTE ON FUNCTION sendoff.inbox_admit, sendoff.inbox_prune, sendoff.delivery_check_claim TO sendoff_consumer;
+GRANT EXECUTE ON FUNCTION sendoff.inbox_admit, sendoff.inbox_prune, sendoff.delivery_begin, sendoff.delivery_check_claim
+    TO sendoff_consumer;
 ";
 
 /// Grants SELECT on every table and sequence except tenants' items.
@@ -210,11 +211,11 @@ pub(in crate::postgres) const RELAY: &str = concat!(
     )
 );
 
-/// Changes and deletes deliveries, but not their content.
+/// Changes and deletes deliveries, but not their content. A quarantine may insert a give-up delivery.
 macro_rules! delivering {
     ($role:literal) => {
         concat!(
-            "GRANT DELETE, UPDATE (line, run_at, ready_at, claim, attempts, disconnects, suspicion, quarantined_at,
+            "GRANT INSERT, DELETE, UPDATE (line, run_at, ready_at, claim, attempts, disconnects, suspicion, quarantined_at,
     queue, state, worker, quarantine_reason, failures, stack) ON sendoff.outbox_delivery TO ",
             $role,
             ";\n"

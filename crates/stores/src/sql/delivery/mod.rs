@@ -50,6 +50,16 @@ pub(crate) trait Database: fmt::Debug + Send + Sync + 'static {
     /// Sends one transaction whole, which first takes the lock that all such writes share. Returns
     /// how many rows each statement matched.
     async fn write(&self, purpose: Purpose, statements: Vec<Statement>) -> Result<Vec<u64>>;
+
+    /// Writes, and reads after the commit, since a frozen worker would not take a large result.
+    async fn claim(
+        &self,
+        statements: Vec<Statement>,
+        queries: Vec<Statement>,
+    ) -> Result<Vec<Vec<Fields>>> {
+        self.write(Purpose::Work, statements).await?;
+        self.read(Purpose::Work, queries).await
+    }
 }
 
 #[derive(Debug)]
@@ -262,16 +272,15 @@ impl DeliveryStore for Deliveries {
         for want in &exchange.wants {
             statements.push(write::claim(self.dialect, exchange, want)?);
         }
-        let (counts, mut claims) =
-            (self.write(Purpose::Work, statements).await?, Claims::default());
-        // After the commit, since a frozen worker would not take a large result.
-        if counts.iter().rev().take(exchange.wants.len()).any(|claimed| *claimed > 0) {
-            let rows = self.dialect.statement(|sql| read::claimed(sql, exchange.claim));
-            let pauses = self.dialect.statement(|_| read::PAUSES.to_owned());
-            let mut results = self.database.read(Purpose::Work, vec![rows, pauses]).await?;
-            claims.pauses = read::to_queues(results.pop().unwrap_or_default()).pauses;
-            claims.rows = in_seq_order(results.pop().unwrap_or_default());
+        let mut claims = Claims::default();
+        if exchange.wants.is_empty() {
+            return self.write(Purpose::Work, statements).await.map(|_| claims);
         }
+        let rows = self.dialect.statement(|sql| read::claimed(sql, exchange.claim));
+        let pauses = self.dialect.statement(|_| read::PAUSES.to_owned());
+        let mut results = self.database.claim(statements, vec![rows, pauses]).await?;
+        claims.pauses = read::to_queues(results.pop().unwrap_or_default()).pauses;
+        claims.rows = in_seq_order(results.pop().unwrap_or_default());
         Ok(claims)
     }
 

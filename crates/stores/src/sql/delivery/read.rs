@@ -100,7 +100,7 @@ pub(super) fn to_queues(rows: Vec<Fields>) -> Queues {
 
 /// The start of every query for [`to_row`]. The worker, the content and what follows are optional.
 const COLUMNS: &str = "SELECT d.seq, d.subscriber, d.queue, d.line, d.state, d.run_at, d.claim, d.attempts,
-    d.disconnects, d.suspicion, d.failures, d.stack, d.quarantined_at, d.quarantine_reason, d.sent_at,
+    d.disconnects, d.suspicion, d.failures, d.stack, d.give_up, d.quarantined_at, d.quarantine_reason, d.sent_at,
     d.id, d.source, d.topic, d.`key`, d.size - octet_length(d.headers)";
 
 pub(super) fn to_row(mut fields: Fields) -> DeliveryRow {
@@ -113,6 +113,7 @@ pub(super) fn to_row(mut fields: Fields) -> DeliveryRow {
     row.failures =
         from.lossy_text().map(|json| FailedAttempt::parse_list(&json)).unwrap_or_default();
     row.stack = from.lossy_text().filter(|stack| !stack.is_empty());
+    row.give_up = from.lossy_text().map(|json| serde_json::from_str(&json).unwrap_or_default());
     (row.quarantined_at, row.reason) = (time(from), from.lossy_text());
     (row.sent_at, row.names) = (time(from).unwrap_or_default(), names(from));
     (row.body_bytes, row.worker) = (number(from), from.lossy_text());

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use sendoff_core::store::delivery::{
-    Change, DeliveryState, Exchange, Release, Subscribers, Update, Want,
+    Change, DeliveryState, Exchange, GiveUp, Release, Subscribers, Update, Want,
 };
 use sendoff_core::{Error, Result};
 
@@ -144,13 +144,35 @@ pub(super) fn change(dialect: Dialect, updates: &[&Update]) -> Result<Vec<Statem
             [count_published(dialect, rows), vec![dialect.statement(delete)]].concat()
         }
         Change::Discard => vec![dialect.statement(delete)],
-        Change::Release(change) => set(&|sql| release(sql, change)),
+        Change::Release(change) => {
+            let copy = change
+                .give_up
+                .iter()
+                .map(|why| dialect.statement(|sql| give_up(sql, why, &rows(sql))));
+            copy.chain(set(&|sql| release(sql, change))).collect()
+        }
         Change::Suspect(suspicion) => set(&|sql| format!("suspicion = {}", sql.count(*suspicion))),
         Change::Delay(delay) => {
             set(&|sql| format!("run_at = {} + {}", sql.now(), sql.micros(*delay)))
         }
         _ => return Err(unsupported()),
     })
+}
+
+fn give_up(sql: &Sql, why: &GiveUp, rows: &str) -> String {
+    let (now, suffix) = (sql.now(), sql.text(GiveUp::SUFFIX));
+    let name = match sql.dialect {
+        Dialect::MySql => format!("concat(d.subscriber, {suffix})"),
+        Dialect::Postgres | Dialect::Sqlite => format!("d.subscriber || {suffix}"),
+    };
+    format!(
+        "INSERT INTO sendoff_outbox_delivery
+             (subscriber, queue, run_at, ready_at, sent_at, give_up, message_seq, id, source, topic, `key`, size, headers, body)
+         SELECT {name}, {name}, {now}, {now}, {now}, {}, message_seq, id, source, topic, `key`, size, headers, body
+           FROM {rows} AND (SELECT 1 FROM sendoff_outbox_subscriber s WHERE s.name = d.subscriber AND s.topic = {}) = 1",
+        sql.text(serde_json::json!(why).to_string().as_str()),
+        sql.text(GiveUp::TOPIC),
+    )
 }
 
 fn count_published(dialect: Dialect, rows: impl Fn(&Sql) -> String) -> Vec<Statement> {

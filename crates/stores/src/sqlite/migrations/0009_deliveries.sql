@@ -51,6 +51,8 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_delivery (
     key               TEXT,
     failures          TEXT,
     stack             TEXT,
+    -- JSON. Set in a delivery that tells its subscriber of another one's quarantine.
+    give_up           TEXT,
     headers           TEXT NOT NULL,
     body              BLOB NOT NULL
 );

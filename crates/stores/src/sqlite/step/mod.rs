@@ -28,6 +28,7 @@ use async_trait::async_trait;
 use rusqlite::{Connection, OpenFlags, Transaction, TransactionBehavior};
 use sendoff_core::consumer::{DeliveryClaim, Handled, HandlerError, Step, StepError};
 use sendoff_core::inbox::{ConsumerName, Inbox};
+use sendoff_core::worker::in_context;
 use sendoff_core::{Error, ErrorKind, Message};
 
 use super::error::kind_of;
@@ -84,9 +85,9 @@ where
         // The thread cannot be cancelled, so it checks this flag before committing.
         let awaited = Awaited(Arc::new(AtomicBool::new(true)));
         let still = Arc::clone(&awaited.0);
-        let task = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(in_context(move || {
             inner.step(&consumer, &message, claim.as_ref(), &still)
-        });
+        }));
         task.await.unwrap_or_else(|_| {
             Err(StepError::Handler(HandlerError::retry("the handler panicked")))
         })

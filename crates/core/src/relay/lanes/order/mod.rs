@@ -97,6 +97,10 @@ impl Window {
         let is_strict = self.global_key.is_some();
         match self.order(offer.key.as_ref()).map(|order| self.keys.entry(order)) {
             Some(Occupied(key)) if key.get().refuses(&offer, |key| self.streams.is_open(key)) => {
+                // A late commit is not held, and the key's later rows must not join the stream before it.
+                if !offer.blocker {
+                    self.streams.close(key.key());
+                }
                 self.rewind(lane, Rewind::Key);
                 let is_skipped = self.skipped.skip(offer.key.as_deref(), seq, lane);
                 return if is_skipped { Offered::Skipped } else { Offered::Refused };

@@ -1,0 +1,78 @@
+//! One call of a subscriber's handler.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use tokio::time::timeout;
+
+use super::buffer::Job;
+use super::handler::{Delivery, Outcome};
+use super::parts::Parts;
+use crate::consumer::DeliveryClaim;
+use crate::inbox::ConsumerName;
+use crate::publisher::{PublishClass, PublishError};
+use crate::store::delivery::{GiveUp, Update};
+
+/// How long the store may take to show that it is up.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The handler runs only if the update `before` is stored.
+pub(super) fn call(
+    parts: &Arc<Parts>,
+    subscriber: usize,
+    jobs: &[Job],
+    before: Option<Update>,
+) -> impl Future<Output = Outcome> + use<> {
+    let deliveries = Vec::from_iter(jobs.iter().map(|job| delivery(parts, job)));
+    let parts = Arc::clone(parts);
+    parts.progress.begun(jobs.len() as u64);
+    async move {
+        if let Some(update) = before
+            && !parts.deliveries.update(&[update]).await.is_ok_and(|found| found == [true])
+        {
+            return Outcome::Cancelled;
+        }
+        let one = &parts.subscribers[subscriber];
+        // A message that is retried can be quarantined again, which the inbox must not take for a duplicate.
+        let give_up = deliveries.first().filter(|first| first.give_up.is_some());
+        let consumer = give_up.and_then(|first| {
+            ConsumerName::new(format!("{}:{}", one.name, first.claim.seq).as_str()).ok()
+        });
+        let handle = async {
+            one.handler
+                .handle(consumer.as_ref().unwrap_or(&one.name), deliveries, one.timeout)
+                .await
+        };
+        match AssertUnwindSafe(handle).catch_unwind().await {
+            Ok(Outcome::Failed(error)) if error.class() == PublishClass::Lost => {
+                let is_up =
+                    matches!(timeout(PROBE_TIMEOUT, parts.deliveries.queues()).await, Ok(Ok(_)));
+                Outcome::Failed(if is_up {
+                    error
+                } else {
+                    PublishError::unreachable(error.detail())
+                })
+            }
+            Ok(outcome) => outcome,
+            Err(_) => Outcome::Failed(PublishError::failed("the handler panicked")),
+        }
+    }
+}
+
+fn delivery(parts: &Parts, Job { row, message, .. }: &Job) -> Delivery {
+    let attempt = row.attempts.saturating_add(1);
+    Delivery {
+        message: message.clone(),
+        claim: DeliveryClaim::new(row.seq, row.claim.unwrap_or_default()),
+        subscriber: row.subscriber.trim_end_matches(GiveUp::SUFFIX).to_owned(),
+        attempt,
+        is_last_attempt: parts
+            .policy(&row.subscriber, &row.names.topic)
+            .attempts_max
+            .is_some_and(|max| attempt >= max),
+        give_up: row.give_up.clone(),
+        around: parts.around.clone(),
+    }
+}

@@ -1,0 +1,159 @@
+//! Handlers that run in this process: a driver's step, or a function that may end with one.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::FutureExt;
+
+use super::context;
+use super::handler::{Delivery, Handler, Outcome};
+use crate::consumer::{
+    DeliveryClaim, ENDS_WITHIN, Handled, HandlerError, Handling, Step, StepError, run_within,
+};
+use crate::inbox::ConsumerName;
+use crate::message::Message;
+use crate::publisher::{PublishClass, PublishError};
+
+/// The one transaction that a handler [without a transaction](super::Subscriber::without_transaction) may end with.
+#[derive(Debug)]
+pub struct Completion {
+    consumer: ConsumerName,
+    message: Message,
+    claim: DeliveryClaim,
+    verdict: Verdict,
+}
+
+impl Completion {
+    /// Gives the step this body instead of the message's own, such as a service's response.
+    #[must_use]
+    pub fn body(self, body: impl Into<Bytes>) -> Self {
+        Self { message: self.message.with_body(body.into()), ..self }
+    }
+
+    /// Runs a step in a transaction that also completes the delivery, so that its writes are applied once.
+    ///
+    /// # Errors
+    /// If the step fails. The attempt then fails too, whatever the handler returns.
+    pub async fn commit(self, step: &dyn Step) -> Result<(), HandlerError> {
+        *self.verdict.get() =
+            Some(Err(PublishError::failed("the handler did not wait for its transaction")));
+        let result = step.handle_claimed(&self.consumer, &self.message, &self.claim).await.map_err(
+            |error| match error {
+                StepError::Handler(error) => error,
+                StepError::Store(error) => HandlerError::unpublished(interrupted(
+                    &self.claim,
+                    PublishClass::Lost,
+                    error.to_string(),
+                )),
+            },
+        );
+        *self.verdict.get() = Some(result.as_ref().copied().map_err(classify));
+        result.map(drop)
+    }
+}
+
+/// What really happened, which neither a handler nor a hook can hide.
+#[derive(Debug, Clone, Default)]
+struct Verdict(Arc<Mutex<Option<Result<Handled, PublishError>>>>);
+
+impl Verdict {
+    fn get(&self) -> MutexGuard<'_, Option<Result<Handled, PublishError>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Nothing undoes a success.
+    fn fail(&self, error: PublishError) {
+        match &mut *self.get() {
+            Some(Ok(_)) => {
+                tracing::error!(event = "failed_after_commit", %error, "a handler failed after its message was applied, and will not run again")
+            }
+            verdict => *verdict = Some(Err(error)),
+        }
+    }
+}
+
+pub(super) struct InProcess {
+    pub(super) work: Arc<dyn Fn(Delivery, Completion) -> Handling<'static> + Send + Sync>,
+    pub(super) holds_transaction: bool,
+}
+
+impl InProcess {
+    pub(super) fn of_step(step: Arc<dyn Step>) -> Arc<Self> {
+        let work = move |_, completion: Completion| {
+            let step = Arc::clone(&step);
+            async move { completion.commit(&*step).await }.boxed()
+        };
+        Arc::new(Self { work: Arc::new(work), holds_transaction: true })
+    }
+}
+
+impl fmt::Debug for InProcess {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("InProcess")
+    }
+}
+
+#[async_trait]
+impl Handler for InProcess {
+    fn holds_transaction(&self) -> bool {
+        self.holds_transaction
+    }
+
+    async fn handle(
+        &self,
+        consumer: &ConsumerName,
+        mut deliveries: Vec<Delivery>,
+        timeout: Duration,
+    ) -> Outcome {
+        let Some(delivery) = deliveries.pop() else { return Outcome::Applied };
+        let (verdict, claim) = (Verdict::default(), delivery.claim.clone());
+        let completion = Completion {
+            consumer: consumer.clone(),
+            message: delivery.message.clone(),
+            claim: claim.clone(),
+            verdict: verdict.clone(),
+        };
+        let (work, given, inner) = (Arc::clone(&self.work), delivery.clone(), verdict.clone());
+        let handler = async move {
+            let result = work(given, completion).await;
+            inner.get().get_or_insert(result.as_ref().map(|()| Handled::First).map_err(classify));
+            result
+        };
+        if !self.holds_transaction {
+            claim.begin();
+        }
+        // No rollback fences a call, so its key waits for a handler that blocks its thread.
+        let ends_within = if self.holds_transaction { ENDS_WITHIN } else { Duration::MAX };
+        match run_within(timeout, ends_within, context::run(delivery, handler.boxed())).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => verdict.fail(classify(&error)),
+            Err(error) => verdict.fail(interrupted(&claim, PublishClass::Failed, error)),
+        }
+        match verdict.get().take() {
+            Some(Ok(Handled::First)) => Outcome::Applied,
+            Some(Ok(Handled::Repeat)) => Outcome::Duplicate,
+            Some(Err(error)) => Outcome::Failed(error),
+            None => {
+                Outcome::Failed(PublishError::failed("the `around` hook did not run the handler"))
+            }
+        }
+    }
+}
+
+fn interrupted(claim: &DeliveryClaim, class: PublishClass, error: String) -> PublishError {
+    PublishError::new(if claim.has_begun() { class } else { PublishClass::Unreachable }, error)
+}
+
+fn classify(error: &HandlerError) -> PublishError {
+    let class = match (error.publish_error(), error.pause()) {
+        _ if error.is_permanent() => PublishClass::Permanent,
+        (Some(cause), _) => return cause.clone(),
+        (None, Some(Duration::ZERO)) => PublishClass::Unreachable,
+        (None, Some(wait)) => PublishClass::Throttled { wait },
+        (None, None) => PublishClass::Failed,
+    };
+    PublishError::new(class, error.to_string())
+}

@@ -1,0 +1,186 @@
+//! Handlers without a transaction, retries in code, giving up and the `around` hook.
+
+#![allow(clippy::unwrap_used, reason = "an unexpected error fails the test")]
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use sendoff_core::backend::Store;
+use sendoff_core::consumer::{Handled, HandlerError, Step, StepError};
+use sendoff_core::inbox::ConsumerName;
+use sendoff_core::memory::MemoryStore;
+use sendoff_core::store::Which;
+use sendoff_core::time::Clock;
+use sendoff_core::worker::{Completion, Delivery, Subscriber, WorkerBuilder};
+use sendoff_core::{Message, Worker};
+use tokio::time::{Instant, sleep};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone)]
+pub(crate) struct Shop {
+    pub(crate) store: Store,
+    clock: Clock,
+    calls: Arc<Mutex<Vec<(Instant, Delivery)>>>,
+    commits: Arc<Mutex<Vec<String>>>,
+}
+
+impl Shop {
+    /// Sends a message for each id, with the part before its dash as the key.
+    pub(crate) async fn with(ids: &str) -> Self {
+        let clock = Clock::tokio();
+        let memory = Arc::new(MemoryStore::with_clock(clock.clone()));
+        let store = Store::new(memory.clone()).with_deliveries(memory.deliveries());
+        store.admin().migrate().await.unwrap();
+        let shop = Self { store, clock, calls: Arc::default(), commits: Arc::default() };
+        shop.send(ids).await;
+        shop
+    }
+
+    async fn send(&self, ids: &str) {
+        for id in ids.split_whitespace() {
+            let message =
+                Message::builder("shop", "orders.placed").id(id).key(id.split('-').next().unwrap());
+            self.store.admin().send_all(&[message.build().unwrap()]).await.unwrap();
+        }
+    }
+
+    pub(crate) fn email<F>(
+        &self,
+        handler: impl Fn(Self, Delivery, Completion) -> F + Send + Sync + 'static,
+    ) -> Subscriber
+    where
+        F: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        let shop = self.clone();
+        let recorded = move |delivery: Delivery, completion| {
+            shop.calls.lock().unwrap().push((Instant::now(), delivery.clone()));
+            handler(shop.clone(), delivery, completion)
+        };
+        Subscriber::without_transaction("email", ["orders.>"], recorded).unwrap()
+    }
+
+    fn worker(&self, subscriber: &Subscriber) -> WorkerBuilder {
+        Worker::builder(&self.store)
+            .unwrap()
+            .clock(self.clock.clone())
+            .concurrency(1)
+            .subscribe(subscriber.clone())
+    }
+
+    pub(crate) async fn run(&self, subscriber: &Subscriber, seconds: u32) {
+        self.worker(subscriber).build().unwrap().run(sleep(SECOND * seconds)).await;
+    }
+
+    /// Each call's id and attempt, with `!` for the last.
+    fn calls(&self) -> String {
+        let show = |(_, one): &(_, Delivery)| {
+            format!(
+                "{}/{}{}",
+                one.message.id(),
+                one.attempt,
+                if one.is_last_attempt { "!" } else { "" }
+            )
+        };
+        Vec::from_iter(self.calls.lock().unwrap().iter().map(show)).join(" ")
+    }
+
+    fn seconds_between(&self, first: usize, second: usize) -> u64 {
+        let calls = self.calls.lock().unwrap();
+        (calls[second].0 - calls[first].0).as_secs()
+    }
+}
+
+#[async_trait::async_trait]
+impl Step for Shop {
+    async fn handle(&self, _: &ConsumerName, message: &Message) -> Result<Handled, StepError> {
+        let text = match (Delivery::current().unwrap().give_up, &message.body()[..]) {
+            (Some(why), _) => format!("{} {} {}", why.reason, why.attempts, why.error.unwrap()),
+            (_, b"bad") => return Err(StepError::Handler(HandlerError::retry("refused"))),
+            (_, body) => String::from_utf8_lossy(body).into(),
+        };
+        self.commits.lock().unwrap().push(text);
+        Ok(Handled::First)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_have_their_own_concurrency() {
+    let shop = Shop::with(&Vec::from_iter((0..101).map(|n| n.to_string())).join(" ")).await;
+    let email = shop.email(async |_, _, _| {
+        sleep(SECOND * 3).await;
+        Ok(())
+    });
+    shop.run(&email.concurrency(100), 5).await;
+    assert_eq!([99, 100].map(|call| shop.seconds_between(0, call)), [0, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_failures_use_attempts_and_each_quarantine_is_told_once() {
+    let shop = Shop::with("a-1 a-2").await;
+    let email = shop.email(async |shop, _, _| match shop.calls().as_str() {
+        "a-1/1" => Err(HandlerError::retry_after(SECOND * 9)),
+        _ => Err(HandlerError::retry("down")),
+    });
+    let email = email.attempts_max(2).on_give_up(Arc::new(shop.clone()));
+    shop.run(&email, 20).await;
+    assert_eq!((shop.calls().as_str(), shop.seconds_between(0, 1)), ("a-1/1 a-1/1 a-1/2!", 9));
+    assert!((2..=5).contains(&shop.seconds_between(1, 2)));
+    shop.store.admin().requeue(&Which::All).await.unwrap();
+    shop.run(&email.backoff_first(SECOND / 10), 2).await;
+    assert_eq!(*shop.commits.lock().unwrap(), ["attempts 2 down"; 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_longest_pause_holds_for_another_worker() {
+    let shop = Shop::with("10 20").await;
+    let limited = shop.email(async |_, delivery, _| {
+        sleep(SECOND).await;
+        Err(HandlerError::unavailable("429", SECOND * delivery.message.id().parse()?))
+    });
+    shop.run(&limited, 2).await;
+    shop.send("later").await;
+    shop.run(&shop.email(async |_, _, _| Ok(())), 25).await;
+    assert_eq!([2, 4].map(|call| shop.seconds_between(0, call)), [21, 21], "{}", shop.calls());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_commit_decides_whatever_the_handler_and_the_hook_return() {
+    let shop = Shop::with("a").await;
+    let email = shop.email(async |shop, delivery, completion| match delivery.attempt {
+        1 => completion.body("bad").commit(&shop).await.or(Ok(())),
+        2 => Err(HandlerError::retry("hidden by the hook")),
+        3 => std::future::pending().await,
+        _ => {
+            completion.body("receipt").commit(&shop).await.and(Err(HandlerError::retry("too late")))
+        }
+    });
+    let worker =
+        shop.worker(&email.timeout(SECOND).backoff_max(SECOND)).around(|delivery, handler| {
+            let skips = delivery.attempt == 4;
+            Box::pin(async move { if skips { Ok(()) } else { handler.await.or(Ok(())) } })
+        });
+    worker.build().unwrap().run(sleep(SECOND * 10)).await;
+    assert_eq!(shop.calls(), "a/1 a/2 a/3 a/5");
+    assert_eq!(*shop.commits.lock().unwrap(), ["receipt"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_handler_that_blocks_its_thread_keeps_its_key() {
+    let shop = Shop::with("a-1 a-2").await;
+    let email = shop.email(async |shop, _, _| {
+        if shop.calls() == "a-1/1" {
+            tokio::task::block_in_place(|| std::thread::sleep(SECOND * 2));
+        }
+        Ok(())
+    });
+    let worker = shop.worker(&email.timeout(SECOND / 2).backoff_max(SECOND / 100)).build().unwrap();
+    worker
+        .run(async {
+            while !shop.calls().contains("a-2") {
+                sleep(SECOND / 20).await;
+            }
+        })
+        .await;
+    assert!(shop.seconds_between(0, 1) >= 2);
+}

@@ -1,0 +1,223 @@
+//! Translates the URLs of applications' drivers and ORMs.
+
+use percent_encoding::percent_decode_str;
+
+/// A parameter with one of these in its name may protect or select the connection, so it is never dropped.
+const ESSENTIAL: [&str; 13] = [
+    "ssl", "tls", "mode", "cert", "crypt", "secur", "auth", "pass", "host", "sock", "role",
+    "binding", "dsn",
+];
+/// Except for these.
+const HARMLESS: [&str; 9] = [
+    "sockettimeout",
+    "sqlmode",
+    "defaultqueryexecmode",
+    "preferquerymode",
+    "poolmode",
+    "insecureauth",
+    "authplugin",
+    "ssldisabled",
+    "timezone",
+];
+
+/// Weakest first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Tls {
+    Off,
+    Optional,
+    Required,
+    Authority,
+    Identity,
+}
+
+const POSTGRES_MODES: [&str; 5] = ["disable", "prefer", "require", "verify-ca", "verify-full"];
+const MYSQL_MODES: [&str; 5] =
+    ["disabled", "preferred", "required", "verify_ca", "verify_identity"];
+
+/// Translates a URL for another driver, such as node-postgres, Prisma, SQLAlchemy or JDBC, to one for
+/// [`store_drivers`](crate::store_drivers).
+///
+/// Parameters that only tune that driver are dropped, and the strongest request for TLS applies. Other
+/// parameters that concern security or the address stay, so that the store refuses those that it lacks.
+#[must_use]
+pub fn translate_url(url: &str) -> String {
+    let (base, query) = url.split_once('?').unwrap_or((url, ""));
+    let (scheme, rest) = base.trim_start_matches("jdbc:").split_once(':').unwrap_or_default();
+    match scheme.split('+').next().unwrap_or_default() {
+        "postgres" | "postgresql" | "postgis" => {
+            format!("postgres:{rest}{}", translate_query(query, true))
+        }
+        "mysql" | "mysql2" | "mariadb" => format!("mysql:{rest}{}", translate_query(query, false)),
+        "file" => format!("sqlite:{rest}"),
+        // For SQLAlchemy, the path follows the third slash.
+        "sqlite" if scheme.contains('+') => {
+            format!("sqlite:{}", rest.strip_prefix("///").unwrap_or(rest))
+        }
+        _ => url.to_owned(),
+    }
+}
+
+fn translate_query(query: &str, is_postgres: bool) -> String {
+    let (mut kept, mut tls) = (Vec::new(), None);
+    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+        let (written, value) = pair.split_once('=').unwrap_or((pair, ""));
+        let name = normalize(written);
+        if let Some(asked) = asks_for(&name, &normalize(value)) {
+            tls = tls.max(Some(asked));
+            continue;
+        }
+        let own = match name.as_str() {
+            "database" | "db" => "dbname",
+            "username" => "user",
+            "user" | "port" => written,
+            // To Prisma, it is the server's certificate.
+            "sslcert" if !normalize(query).contains("sslkey=") => {
+                if is_postgres {
+                    "sslrootcert"
+                } else {
+                    "ssl-ca"
+                }
+            }
+            name if HARMLESS.contains(&name) => continue,
+            _ if is_parameter(written, is_postgres)
+                || ESSENTIAL.iter().any(|word| name.contains(word)) =>
+            {
+                written
+            }
+            // It may be part of a password, which must not pass for the address.
+            _ if pair.contains('@') => return format!("?{query}"),
+            _ => continue,
+        };
+        kept.push(format!("{own}={value}"));
+    }
+    let has_roots = kept.iter().any(|pair| normalize(pair).starts_with("sslca"));
+    let modes = if is_postgres { POSTGRES_MODES } else { MYSQL_MODES };
+    let tls =
+        tls.map(|tls| if has_roots && tls > Tls::Off { tls.max(Tls::Authority) } else { tls });
+    kept.extend(tls.map(|tls| format!("sslmode={}", modes[tls as usize])));
+    if kept.is_empty() { String::new() } else { format!("?{}", kept.join("&")) }
+}
+
+fn normalize(text: &str) -> String {
+    percent_decode_str(text)
+        .decode_utf8_lossy()
+        .replace(['-', '_', ' ', '+'], "")
+        .to_ascii_lowercase()
+}
+
+/// Where drivers differ, this follows the strictest.
+fn asks_for(name: &str, value: &str) -> Option<Tls> {
+    Some(match (name, value) {
+        ("ssl" | "sslmode" | "tls", _) => match value {
+            "false" | "0" | "disable" | "disabled" => Tls::Off,
+            "allow" | "prefer" | "preferred" => Tls::Optional,
+            "require"
+            | "required"
+            | "noverify"
+            | "skipverify"
+            | r#"{"rejectunauthorized":false}"# => Tls::Required,
+            "verifyca" => Tls::Authority,
+            "true"
+            | "1"
+            | "verifyfull"
+            | "verifyidentity"
+            | "{}"
+            | r#"{"rejectunauthorized":true}"# => Tls::Identity,
+            _ => return None,
+        },
+        ("sslaccept", "acceptinvalidcerts") | ("usessl" | "requiressl", "true" | "1") => {
+            Tls::Required
+        }
+        ("sslverifycert" | "verifyservercertificate", "true" | "1") => Tls::Authority,
+        ("sslaccept", "strict") | ("sslverifyidentity" | "sslcheckhostname", "true" | "1") => {
+            Tls::Identity
+        }
+        (
+            "usessl"
+            | "requiressl"
+            | "verifyservercertificate"
+            | "sslverifycert"
+            | "sslverifyidentity"
+            | "sslcheckhostname",
+            "false" | "0",
+        ) => Tls::Optional,
+        _ => return None,
+    })
+}
+
+fn is_parameter(name: &str, is_postgres: bool) -> bool {
+    #[cfg(feature = "postgres")]
+    if is_postgres {
+        return crate::postgres::is_parameter(name);
+    }
+    #[cfg(feature = "mysql")]
+    if !is_postgres {
+        return crate::mysql::is_parameter(name);
+    }
+    let _ = (name, is_postgres);
+    false
+}
+
+#[cfg(all(test, feature = "mysql", feature = "postgres"))]
+mod tests {
+    use super::translate_url;
+
+    fn check(url: &str) -> sendoff_core::Result<()> {
+        crate::store_drivers().driver(url)?.check(url)
+    }
+
+    #[test]
+    fn other_drivers_urls_are_accepted_with_their_tls() {
+        for (scheme, query, expected) in [
+            ("postgres", "sslmode=no-verify&supa=base-pooler.x", "sslmode=require"),
+            (
+                "postgres",
+                "uselibpqcompat=true&sslmode=require&statement_timeout=5",
+                "sslmode=require",
+            ),
+            ("postgres", "sslmode=verify-full&ssl=false", "sslmode=verify-full"),
+            ("postgresql", "schema=shop&pgbouncer=true&socket_timeout=3", "pgbouncer=true"),
+            ("postgresql", "sslmode=require&sslaccept=strict", "sslmode=verify-full"),
+            (
+                "postgresql+asyncpg",
+                "ssl=require&prepared_statement_cache_size=0",
+                "sslmode=require",
+            ),
+            ("jdbc:postgresql", "ssl=true&ApplicationName=shop", "sslmode=verify-full"),
+            ("mysql", "connection_limit=5&sslaccept=strict", "sslmode=verify_identity"),
+            (
+                "mysql",
+                "ssl=%7B%22rejectUnauthorized%22:true%7D&timezone=Z",
+                "sslmode=verify_identity",
+            ),
+            ("mysql+pymysql", "unix_socket=/run/m&connect_timeout=3", "unix_socket=/run/m"),
+            ("jdbc:mysql", "useSSL=true&serverTimezone=UTC", "sslmode=required"),
+        ] {
+            let url = translate_url(&format!("{scheme}://u:p@h/d?{query}"));
+            assert_eq!(url.split_once("://u:p@h/d?").unwrap().1, expected);
+            check(&url).unwrap();
+        }
+        for url in ["file:./shop.db?connection_limit=1", "sqlite+aiosqlite:///./shop.db"] {
+            assert_eq!(translate_url(url), "sqlite:./shop.db");
+        }
+    }
+
+    #[test]
+    fn what_cannot_be_translated_is_refused_without_the_password() {
+        for scheme in ["postgres", "mysql"] {
+            for query in [
+                "sslidentity=a.p12",
+                "slmode=require",
+                "sslmode=verfy",
+                "ssl=Amazon%20RDS",
+                "tls=custom",
+            ] {
+                let error =
+                    check(&translate_url(&format!("{scheme}://u:secret@h/d?{query}"))).unwrap_err();
+                assert!(!error.to_string().contains("secret"), "{error}");
+            }
+            let unescaped = format!("{scheme}://u:se?cr=et@h/d");
+            assert_eq!(translate_url(&unescaped), unescaped);
+        }
+    }
+}
