@@ -10,10 +10,9 @@ from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_asyn
 
 import sendoff
 
-url = os.environ["DATABASE_URL"]
-engine = create_async_engine(url)
+engine = create_async_engine(os.environ["DATABASE_URL"])
 sessions = async_sessionmaker(engine)
-worker = sendoff.aio.Worker(sessions, store=url)
+worker = sendoff.aio.Worker(sessions)
 
 
 @worker.subscribe("billing", "orders.placed")

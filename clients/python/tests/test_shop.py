@@ -6,7 +6,10 @@ import shutil
 import signal
 import subprocess
 import sys
+import threading
+import time
 from collections import Counter
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import drivers
@@ -64,9 +67,36 @@ class Shop:
             assert sorted(listed) == sorted(id for id, order in invoices.items() if orders[order] == batch)
 
 
+class Mail(BaseHTTPRequestHandler):
+    """It is slow and takes 30 mails a second. In the full run it also fails for its first minute."""
+
+    def do_POST(self):
+        self.rfile.read(int(self.headers["Content-Length"]))
+        time.sleep(0.2)
+        now, mailed = time.monotonic(), self.server.mailed
+        is_limited = sum(at > now - 1 for at in list(mailed.values())) >= 30
+        status = 503 if now < self.server.up_at else 429 if is_limited else 204
+        if status == 204:
+            mailed[self.headers["Idempotency-Key"]] = now
+        self.send_response_only(status)
+        self.send_header("Retry-After", "1")
+        self.end_headers()
+
+
+@pytest.fixture
+def mail():
+    with ThreadingHTTPServer(("127.0.0.1", 0), Mail) as server:
+        server.socket.listen(100)
+        server.mailed, server.up_at = {}, time.monotonic() + 60 * bool(drivers.FULL)
+        threading.Thread(target=server.serve_forever).start()
+        yield server
+        server.shutdown()
+
+
 @pytest.mark.parametrize("dialect", DIALECTS if drivers.FULL else ["postgres"])
-def test_every_effect_is_applied_once_despite_kills(dialect, new_store):
+def test_every_effect_is_applied_once_despite_kills(dialect, new_store, mail):
     shop = Shop(new_store(dialect))
+    shop.variables["MAIL_URL"] = f"http://127.0.0.1:{mail.server_port}/"
     with shop.serve() as app:
         [relay] = eventually(lambda: relays(app.pid))
         shop.order()
@@ -77,7 +107,11 @@ def test_every_effect_is_applied_once_despite_kills(dialect, new_store):
         eventually(lambda: not command_line(relay))
     with shop.serve():
         shop.order()
+        time.sleep(max(0, mail.up_at - time.monotonic()))
+        eventually(lambda: len(mail.mailed) > ITEMS)
         shop.check_every_effect_is_applied_once()
+    receipts = shop.store.query("SELECT order_id FROM shop_receipt")
+    assert len(receipts) == len(set(receipts)) == len(mail.mailed) == 3 * ITEMS
 
 
 @pytest.mark.parametrize("dialect", DIALECTS if drivers.FULL else ["sqlite"])

@@ -1,5 +1,5 @@
 // A shop that invoices each order of a batch, and ships the batch once all are invoiced.
-// Run it with `DATABASE_URL=postgres://... node shop.ts`, and post a batch to /batches.
+// Run it with `DATABASE_URL=postgres://... node shop.ts`, and post a batch to /batches. With MAIL_URL, it also mails receipts.
 
 import { createServer, type IncomingMessage } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -13,15 +13,15 @@ interface Batch {
   items: string[];
 }
 
-const store = process.env["DATABASE_URL"];
-const pool = new Pool({ connectionString: store });
+const pool = new Pool({ connectionString: process.env["DATABASE_URL"] });
 pool.on("error", console.error);
 
-// Invoices and shipments have no unique constraints: only the inbox prevents duplicates.
+// Invoices, receipts and shipments have no unique constraints: only the inbox prevents duplicates.
 await pool.query(`
   CREATE TABLE IF NOT EXISTS batches (batch text PRIMARY KEY);
   CREATE TABLE IF NOT EXISTS orders (id serial PRIMARY KEY, batch text, item text);
   CREATE TABLE IF NOT EXISTS invoices (order_id integer);
+  CREATE TABLE IF NOT EXISTS receipts (order_id integer);
   CREATE TABLE IF NOT EXISTS shipments (batch text, address text, items integer)`);
 await sendoff.migrate(pool);
 
@@ -45,7 +45,7 @@ async function placeBatch({ batch, address, items }: Batch): Promise<void> {
   }
 }
 
-const worker = new sendoff.Worker(pool, { store });
+const worker = new sendoff.Worker(pool);
 
 worker.subscribe("billing", "orders.placed", async (tx, message) => {
   const { batch, order } = message.json<{ batch: string; order: number }>();
@@ -59,6 +59,18 @@ worker.subscribe("shipping", "batches.done", async (tx, message) => {
   const results = await sendoff.barrier.results(tx, batch);
   await tx.query("INSERT INTO shipments VALUES ($1, $2, $3)", [batch, address, results.length]);
 });
+
+const mailUrl = process.env["MAIL_URL"];
+if (mailUrl) {
+  worker.subscribe("email", "orders.placed", async (_, message, { signal, transaction }) => {
+    const { order } = message.json<{ order: number }>();
+    const response = await fetch(mailUrl, { method: "POST", headers: { "Idempotency-Key": message.id }, body: `Order ${order}`, signal });
+    await response.body?.cancel();
+    if (response.status === 429) throw new sendoff.RetryAfter(1000 * (Number(response.headers.get("Retry-After")) || 30), { pause: true });
+    if (!response.ok) throw new Error(`the mail server answered ${response.status}`);
+    await transaction((tx) => tx.query("INSERT INTO receipts VALUES ($1)", [order]));
+  }, { transaction: false, concurrency: 100, attemptsMax: 12 });
+}
 
 await worker.start();
 

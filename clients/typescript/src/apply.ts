@@ -7,7 +7,7 @@ import { driverFor } from "./drivers/detect.js";
 import type { Driver } from "./drivers/driver.js";
 import { invalid } from "./errors.js";
 import { checkCursor, Guard } from "./guard.js";
-import { type InboxKey, record, recordAll, sweep, wereAdded } from "./inbox.js";
+import { type InboxKey, record, recordAll, sweep } from "./inbox.js";
 import { type Operation, run } from "./operation.js";
 import { Supervisor } from "./supervisor.js";
 
@@ -29,7 +29,7 @@ export function poolDriver(database: Connection): Driver {
 }
 
 /** Refuses a handler whose work would not be part of the transaction. */
-export function checkWork(driver: Driver, work: unknown): void {
+export function checkWork(driver: { sync: boolean }, work: unknown): void {
   if (typeof work !== "function") throw invalid("the handler must be a function");
   refuseGenerator(work);
   // The rest of an async function would run after the rollback.
@@ -67,7 +67,7 @@ export async function applyOnce(driver: Driver, { consumer, deliveries, work }: 
   const keys = deliveries.map(keyOf);
   return supervisor.transact(driver, keys, async (tx, added) => {
     if (driver.dialect === "postgres") {
-      const isNew = added ? wereAdded(keys, added) : await run(tx, () => recordAll(keys));
+      const isNew = added ? [...String(added)].map((digit) => digit === "1") : await run(tx, () => recordAll(keys));
       for (const [position, delivery] of deliveries.filter((_, index) => isNew[index]).entries()) {
         // After one handler's ROLLBACK, the next one's writes would commit by themselves.
         if (position > 0 && !supervisor.seesTransactionEnd) await run(tx, () => checkCursor());
@@ -93,13 +93,13 @@ function* admitGuarded(driver: Driver, key: InboxKey): Operation<Guard | undefin
   return guard;
 }
 
-function checkSyncResult(result: unknown): void {
+export function checkSyncResult(result: unknown): void {
   refuseGenerator(result);
   if ("then" in Object(result)) throw invalid(MUST_BE_SYNC);
 }
 
 /** Takes the handler or, since a wrapper can hide a generator function, its result. */
-function refuseGenerator(value: unknown): void {
+export function refuseGenerator(value: unknown): void {
   if (/^\[object (Async)?Generator(Function)?]$/.test(Object.prototype.toString.call(value))) {
     throw invalid("the handler must not be a generator, because its body would never run");
   }

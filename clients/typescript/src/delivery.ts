@@ -12,10 +12,12 @@ export interface Delivery {
   json<T = unknown>(): T;
 }
 
+const decoder = new TextDecoder("utf-8", { fatal: true });
+
 export function withJson<M extends Omit<Delivery, "json">>(message: M): M & Delivery {
   function json(): unknown {
     try {
-      return JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(message.body));
+      return JSON.parse(decoder.decode(message.body));
     } catch {
       // The parser's error quotes the body.
       throw new Reject("the body is not JSON");

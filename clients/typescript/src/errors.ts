@@ -44,8 +44,25 @@ export class Reject extends SendoffError<"rejected"> {
   }
 }
 
+/** Throw this in a worker's handler to be called again later, at most in a day, without using an attempt. */
+export class RetryAfter extends SendoffError<"retry_after"> {
+  override name = "RetryAfter";
+  readonly delayMs: number;
+  /** No worker starts another of the subscriber's messages meanwhile. */
+  readonly pause: boolean;
+
+  constructor(delayMs: number, options: { pause?: boolean | undefined } = {}) {
+    if (!Number.isFinite(delayMs)) throw invalid("RetryAfter needs a number of milliseconds");
+    // A date in Retry-After may have passed.
+    const bounded = Math.min(Math.max(0, Math.ceil(delayMs)), 86_400_000);
+    super("retry_after", `the handler asked for a ${options.pause ? "pause of" : "retry after"} ${bounded} ms`);
+    this.delayMs = bounded;
+    this.pause = Boolean(options.pause);
+  }
+}
+
 // `instanceof` also accepts the errors of another copy of this package, as Next.js loads.
-for (const [name, type] of Object.entries({ SendoffError, InvalidInput, NotInTransaction, BarrierRefused, InvalidDelivery, Reject })) {
+for (const [name, type] of Object.entries({ SendoffError, InvalidInput, NotInTransaction, BarrierRefused, InvalidDelivery, Reject, RetryAfter })) {
   const brand = Symbol.for(`sendoff.${name}`);
   Object.defineProperty(type.prototype, brand, { value: true });
   Object.defineProperty(type, Symbol.hasInstance, {

@@ -61,21 +61,10 @@ export function* recordAll(keys: InboxKey[]): Operation<boolean[]> {
   return (yield* query(sql, [JSON.stringify(keys)])).map((row) => row["admitted"] === "true");
 }
 
-/**
- * The same for a worker, whose relay deletes the expired records. The query has no parameters, so that it can share the
- * round trip of BEGIN. Pass its column `added` to `wereAdded`.
- */
-export function recordingQuery(keys: InboxKey[], otherColumns: string): string {
-  const literal = (text: string): string => `convert_from(decode('${Buffer.from(text).toString("hex")}', 'hex'), 'UTF8')`;
-  return `WITH added AS (INSERT INTO ${qualified("postgres", "inbox")} (consumer, source, id)
-    VALUES ${keys.map((key) => `(${key.map(literal).join()})`).join()} ON CONFLICT DO NOTHING RETURNING source, id)
-    SELECT ${otherColumns}, coalesce(json_agg(added)::text, '[]') AS added FROM added`;
-}
-
-export function wereAdded(keys: InboxKey[], added: unknown): boolean[] {
-  const rows = JSON.parse(String(added)) as { source: string; id: string }[];
-  const left = new Set(rows.map(({ source, id }) => `${source}\0${id}`));
-  return keys.map(([, source, id]) => rows.length === keys.length || left.delete(`${source}\0${id}`));
+/** The same for a worker, whose relay deletes the expired records. It also sets the server's time limits. */
+export function recordingCall(keys: InboxKey[], limitMs: number): string {
+  const names = [keys[0]![0], ...keys.flatMap((key) => key.slice(1))].map((name) => `"${Buffer.from(name).toString("hex")}"`);
+  return `${qualified("postgres", "delivery_begin")}('{${names.join()}}', ${limitMs})`;
 }
 
 let admissions = 0;

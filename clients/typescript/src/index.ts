@@ -4,11 +4,13 @@ export type { Connection, Returned, SyncConnection, TransactionOf } from "./conn
 export type { Delivery } from "./delivery.js";
 export type { Adapter } from "./drivers/adapter.js";
 export type { Dialect, Result, Statement } from "./drivers/driver.js";
-export { BarrierRefused, InvalidDelivery, InvalidInput, NotInTransaction, Reject, SendoffError } from "./errors.js";
+export { BarrierRefused, InvalidDelivery, InvalidInput, NotInTransaction, Reject, RetryAfter, SendoffError } from "./errors.js";
 export { handler, type Handler, type HandlerOptions } from "./handler.js";
 export { admit } from "./inbox.js";
 export type { Message } from "./message.js";
 export { cancel, send, sendAll, sendOnce } from "./outbox.js";
 export { migrate, schema } from "./schema.js";
 export { type RequestHeaders, verify, type VerifyOptions } from "./webhook.js";
-export { type DrainOptions, type HandlerContext, type SubscribeOptions, Worker, type WorkerOptions } from "./worker/index.js";
+export type { Around, AttemptContext, CallContext, GiveUpContext, HandlerContext } from "./worker/context.js";
+export type { SubscribeOptions } from "./worker/subscriber.js";
+export { type DrainOptions, Worker, type WorkerOptions } from "./worker/index.js";

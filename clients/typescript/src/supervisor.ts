@@ -7,7 +7,7 @@ import type { AsyncDriver, Row, Supervision } from "./drivers/driver.js";
 import { MYSQL_IDENTITY, type Session } from "./drivers/session.js";
 import { invalid } from "./errors.js";
 import { ALLOW_COMMIT, checkCursor, endedEarly, failedCommit, FORBID_COMMIT } from "./guard.js";
-import { type InboxKey, recordingQuery } from "./inbox.js";
+import { type InboxKey, recordingCall } from "./inbox.js";
 import { execute, type Operation, query, readText, run } from "./operation.js";
 
 export interface Deadline {
@@ -46,9 +46,7 @@ export class Supervisor implements Supervision {
   }
 
   get opening(): string {
-    const limits = this.limitMs ? [postgresLimits(this.limitMs)] : [];
-    const records = this.claims.length > 0 ? [recordingQuery(this.#keys, POSTGRES_SESSION)] : [];
-    return [FORBID_COMMIT, ...limits, ...records].join("; ");
+    return this.limitMs ? `${FORBID_COMMIT}; ${this.#limiting(this.limitMs)}` : FORBID_COMMIT;
   }
 
   get closing(): string {
@@ -78,9 +76,10 @@ export class Supervisor implements Supervision {
     const signal = this.#signal;
     const openAndRun = async (tx: Connection, opened: Row | undefined): Promise<void> => {
       this.#identity = opened ?? (await run(tx, () => this.#open(driver)));
+      const added = this.#identity?.["added"];
       // Recorded a second time, the messages would pass for duplicates.
-      if (opened && this.claims.length > 0 && !opened["added"]) throw invalid("the driver must not rename the columns of results");
-      await body(tx, opened?.["added"]);
+      if (driver.dialect === "postgres" && this.claims.length > 0 && !added) throw invalid("the driver must not rename the columns of results");
+      await body(tx, added);
       // On a session that was ended, this gives the clearer error.
       if (!this.closesAtCommit || this.#ending) await run(tx, () => this.#close(driver, opened !== undefined || this.seesTransactionEnd));
     };
@@ -119,10 +118,15 @@ export class Supervisor implements Supervision {
     }
   }
 
+  /** Without claims, the binary and the schema are those of 0.1.3. */
+  #limiting(limitMs: number): string {
+    return this.claims.length > 0 ? `SELECT ${POSTGRES_SESSION}, ${recordingCall(this.#keys, limitMs)} AS added` : postgresLimits(limitMs);
+  }
+
   *#open({ dialect }: AsyncDriver): Operation<Row | undefined> {
     if (dialect === "postgres") yield* execute(FORBID_COMMIT);
     if (!this.limitMs || dialect === "sqlite") return undefined;
-    return (yield* query(dialect === "postgres" ? postgresLimits(this.limitMs) : MYSQL_IDENTITY))[0];
+    return (yield* query(dialect === "postgres" ? this.#limiting(this.limitMs) : MYSQL_IDENTITY))[0];
   }
 
   #close({ dialect }: AsyncDriver, runsScripts: boolean): Operation<void> {

@@ -5,8 +5,9 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
+import { setTimeout } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
-import { binary, count, environment, isFull, scratch, until } from "./support.ts";
+import { binary, count, environment, isFull, scratch, serve, until } from "./support.ts";
 
 const SHOP = fileURLToPath(new URL("../example/shop.ts", import.meta.url));
 const ITEMS = ["tent", "stove", "lamp", "map"];
@@ -22,8 +23,19 @@ test("every effect is applied once although the shop and the relay are killed", 
   writeFileSync("shop-relay", `#!/bin/sh\necho $$ >shop-relay.pid\nexec "${binary}" "$@"\n`, { mode: 0o755 });
   const killRelay = () => process.kill(Number.parseInt(readFileSync("shop-relay.pid", "utf8")), "SIGKILL");
 
+  // It is slow and takes three mails a second. In the full run it also fails for its first minute.
+  const [mailed, upAt] = [new Map<unknown, number>(), Date.now() + (isFull ? 60_000 : 0)];
+  const MAIL_URL = await serve(t, async (request, response) => {
+    await setTimeout(200);
+    const status = Date.now() < upAt ? 503 : [...mailed.values()].filter((at) => at > Date.now() - 1000).length >= 3 ? 429 : 204;
+    if (status === 204) mailed.set(request.headers["idempotency-key"], Date.now());
+    response.writeHead(status, { "Retry-After": 1 }).end();
+  });
+  const finished = (condition: string) => until("the outbox is empty", async () =>
+    (await count(db, `(SELECT FROM sendoff.outbox UNION ALL SELECT FROM sendoff.outbox_delivery WHERE ${condition}) AS unfinished`)) === 0);
+
   async function startShop(): Promise<void> {
-    const env = { ...environment, DATABASE_URL: db.url, PORT: "0", SENDOFF_BINARY: "./shop-relay" };
+    const env = { ...environment, MAIL_URL, DATABASE_URL: db.url, PORT: "0", SENDOFF_BINARY: "./shop-relay" };
     const child = (shop = spawn(process.execPath, [SHOP], { env, stdio: ["ignore", "pipe", "pipe"] }));
     child.stderr.on("data", (text) => (log += text));
     closed = once(child, "close");
@@ -52,7 +64,7 @@ test("every effect is applied once although the shop and the relay are killed", 
     await (victim === "shop" ? signalShop("SIGKILL") : killRelay());
     await db.query("COMMIT");
     if (victim === "shop") await startShop();
-    await until("the outbox is empty", async () => (await count(db, "(SELECT FROM sendoff.outbox UNION ALL SELECT FROM sendoff.outbox_delivery) AS unfinished")) === 0);
+    await finished("subscriber <> 'email'");
   }
 
   await startShop();
@@ -61,13 +73,16 @@ test("every effect is applied once although the shop and the relay are killed", 
     await killAt("shipments", "shop");
     await killAt(round === 0 ? "invoices" : "shipments", "relay");
   }
+  await until("the mail server is up", () => Date.now() > upAt);
+  await killAt("receipts", "shop");
+  await finished("true");
   assert.deepEqual(await signalShop("SIGTERM"), [0, null], log);
 
   assert.equal(await count(db, "orders"), batches.length * ITEMS.length);
-  assert.deepEqual(
-    await db.query("SELECT order_id AS id FROM invoices ORDER BY 1"),
-    await db.query("SELECT id FROM orders ORDER BY 1"),
-  );
+  assert.equal(mailed.size, batches.length * ITEMS.length);
+  for (const table of ["invoices", "receipts"]) {
+    assert.deepEqual(await db.query(`SELECT order_id AS id FROM ${table} ORDER BY 1`), await db.query("SELECT id FROM orders ORDER BY 1"));
+  }
   assert.deepEqual(
     await db.query("SELECT * FROM shipments ORDER BY batch"),
     batches.map((batch) => ({ batch, address: `${batch} Main Street`, items: ITEMS.length })),

@@ -1,4 +1,4 @@
-"""Invoices and shipments have no unique constraint: only the inbox prevents duplicates."""
+"""Invoices, receipts and shipments have no unique constraint: only the inbox prevents duplicates."""
 
 from django.db import models
 
@@ -13,6 +13,10 @@ class Order(models.Model):
 
 
 class Invoice(models.Model):
+    order = models.ForeignKey(Order, on_delete=models.CASCADE)
+
+
+class Receipt(models.Model):
     order = models.ForeignKey(Order, on_delete=models.CASCADE)
 
 

@@ -1,11 +1,15 @@
 """Handles the messages that follow from an order. The worker finds this module by its name."""
 
+import os
+from datetime import timedelta
 from typing import Any
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
 
-from sendoff import Message, barrier
+from sendoff import Context, Message, RetryAfter, barrier
 from sendoff.django import worker
 
-from .models import Invoice, Shipment
+from .models import Invoice, Receipt, Shipment
 
 
 @worker.subscribe("billing", "orders.placed")
@@ -20,3 +24,18 @@ def ship(connection: Any, message: Message) -> None:
     batch = message.json()["barrier"]
     invoices = [member.result for member in barrier.results(connection, batch)]
     Shipment.objects.create(batch_id=batch, address=barrier.state(connection, batch), invoices=invoices)
+
+
+def mail_receipt(_: Any, message: Message, context: Context) -> None:
+    order, headers = message.json()["order"], {"Idempotency-Key": message.id}
+    try:
+        urlopen(Request(os.environ["MAIL_URL"], f"Order {order}".encode(), headers), timeout=30).close()
+    except HTTPError as error:
+        if error.code == 429:
+            raise RetryAfter(timedelta(seconds=int(error.headers.get("Retry-After", 30))), pause=True) from None
+        raise
+    context.transaction(lambda _: Receipt.objects.create(order_id=order))
+
+
+if "MAIL_URL" in os.environ:
+    worker.subscribe("email", "orders.placed", mail_receipt, transaction=False, concurrency=20, attempts_max=12)

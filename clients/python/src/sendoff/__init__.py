@@ -2,21 +2,24 @@
 
 from . import _inbox, _outbox, _schema, aio, barrier
 from ._drivers import blocking
-from ._errors import BarrierRefused, InvalidDelivery, InvalidInput, NotInTransaction, Reject, SendoffError
+from ._errors import BarrierRefused, InvalidDelivery, InvalidInput, NotInTransaction, Reject, RetryAfter, SendoffError
 from ._handler import handler
 from ._message import Message
 from ._schema import schema
 from ._settings import configure
 from ._webhook import verify
 from ._worker.blocking import Worker
+from ._worker.context import Context
 
 __all__ = [
     "BarrierRefused",
+    "Context",
     "InvalidDelivery",
     "InvalidInput",
     "Message",
     "NotInTransaction",
     "Reject",
+    "RetryAfter",
     "SendoffError",
     "Worker",
     "admit",

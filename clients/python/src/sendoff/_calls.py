@@ -25,13 +25,13 @@ def check_runs(apply: Apply) -> Apply:
     return apply
 
 
-async def call(apply: Apply, connection: Any, message: Message) -> None:
+async def call(apply: Callable[..., object], connection: Any, *more: object, is_async: bool = False) -> None:
     def start() -> object:
-        result = apply(connection, message)
+        result = apply(connection, *more)
         # Any other result is dropped here, with the coroutines in it.
         return result if inspect.isawaitable(result) or _is_generator(result) else None
 
-    cannot_await = is_asynchronous(connection) and not inspect.iscoroutinefunction(apply)
+    cannot_await = (is_async or is_asynchronous(connection)) and not inspect.iscoroutinefunction(apply)
     result = await resolve(_refuse_unawaited(start) if cannot_await else start())
     while isinstance(result, Coroutine):
         result = await result

@@ -1,5 +1,6 @@
 """Applies messages once: admits them and calls the handler in one transaction."""
 
+import copy
 import inspect
 import logging
 import threading
@@ -84,19 +85,25 @@ class Consumer:
     def __init__(self, name: str, apply: Apply) -> None:
         self.name = _values.name("consumer", name)
         self._apply = check_runs(apply)
-        self._may_stand_in = True
+        self._needs_real_connection = threading.Event()
+
+    def variant(self, name: str, apply: Apply) -> "Consumer":
+        """Another name and wrapper for the same handler."""
+        other = copy.copy(self)
+        other.name, other._apply = name, apply
+        return other
 
     async def apply_once(self, enter: Enter, messages: Sequence[Message], attempt: Attempt) -> None:
         with suppress(Bypassed):
             return await self._try(enter, messages, attempt)
         _log.warning("consumer %s needs the real connection; its handler runs again, and must not commit", self.name)
-        self._may_stand_in = False
+        self._needs_real_connection.set()
         await self._try(enter, messages, attempt)
 
     async def _try(self, enter: Enter, messages: Sequence[Message], attempt: Attempt) -> None:
         db = None
         try:
-            async with _Stack() as stack:
+            async with StrictStack() as stack:
                 connection = await enter(stack)
                 db = await database(connection)
                 async with attempt.transaction(db):
@@ -115,12 +122,12 @@ class Consumer:
                 await check_claims(db, claims)
                 continue
             guarded = guard(db, self.name, message, claims)
-            async with guarded, defer_commits(connection, db, self._may_stand_in) as given:
+            async with guarded, defer_commits(connection, db, not self._needs_real_connection.is_set()) as given:
                 attempt.calling()
                 await call(self._apply, given, message)
 
 
-class _Stack(AsyncExitStack):
+class StrictStack(AsyncExitStack):
     """The application's context manager must not swallow a failure."""
 
     async def __aexit__(self, *details: object) -> None:

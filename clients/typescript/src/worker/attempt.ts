@@ -1,15 +1,16 @@
 // Runs one delivery of the relay, and abandons it at its timeout.
 
-import { applyOnce } from "../apply.js";
+import { applyOnce, type Work } from "../apply.js";
 import type { Connection } from "../connection.js";
-import type { Delivery } from "../delivery.js";
-import { driverFor } from "../drivers/detect.js";
-import { Reject, SendoffError } from "../errors.js";
+import type { Driver } from "../drivers/driver.js";
+import { Reject, RetryAfter, SendoffError } from "../errors.js";
 import { query, run } from "../operation.js";
 import { Supervisor, unlessAborted } from "../supervisor.js";
 import { describe } from "./describe.js";
+import { handle, type Handling } from "./handle.js";
 import type { Batch, Result } from "./relay.js";
-import type { Subscriber } from "./subscriber.js";
+import { type Subscriber, TRANSACTION_MS_MAX } from "./subscriber.js";
+import type { Turns } from "./turns.js";
 
 const CLEANUP_MS = 3000;
 
@@ -17,43 +18,101 @@ export interface Outcome extends Result {
   cause?: unknown;
 }
 
-/** Never rejects. Aborting the controller abandons the transaction. */
-export async function attempt(
-  database: Connection,
-  { name, work, timeoutMs }: Subscriber,
-  { deliveries, claims }: Batch,
-  controller: AbortController,
-): Promise<Outcome> {
-  const { signal } = controller;
-  const timer = setTimeout(() => controller.abort(new SendoffError("timeout", `timed out after ${timeoutMs} ms`)), timeoutMs);
-  const supervisor = new Supervisor({ timeoutMs, signal }, claims);
-  let hasBegun = false;
+export interface Resources {
+  database: Connection;
+  driver: Driver;
+  /** For the transactions that the relay does not count. */
+  turns: Turns;
+}
 
-  async function outcomeOf(cause: unknown): Promise<Result["outcome"]> {
-    if (cause instanceof Reject) return "rejected";
-    if (!hasBegun) return "unavailable";
-    if (signal.aborted) return "failed";
-    const isLost = supervisor.wasDisconnected ?? (await briefly(isUnreachable(database)));
-    return isLost ? "disconnected" : "failed";
+export class Attempt {
+  readonly subscriber: Subscriber;
+  readonly batch: Batch;
+  readonly #resources: Resources;
+  readonly #controller = new AbortController();
+  #abandonedFor: Error | undefined;
+  #transaction: Promise<void> | undefined;
+  #hasCommitted = false;
+  /** What an error counts as. */
+  #failure: Result["outcome"] = "failed";
+
+  constructor(resources: Resources, subscriber: Subscriber, batch: Batch) {
+    this.#resources = resources;
+    this.subscriber = subscriber;
+    this.batch = batch;
   }
 
-  function begin(tx: object, delivery: Delivery): unknown {
-    hasBegun = true;
-    return work(tx, delivery, { signal });
+  /** Resolves once its transaction has ended. A handler without one may run on. */
+  async abandon(reason: Error): Promise<void> {
+    this.#controller.abort((this.#abandonedFor ??= reason));
+    await this.#transaction?.catch(() => {});
   }
 
-  const applied = applyOnce(driverFor(database), { consumer: name, deliveries, work: begin }, supervisor);
-  try {
-    await unlessAborted(applied, signal);
-    return { outcome: "applied" };
-  } catch (thrown) {
-    clearTimeout(timer);
-    // A commit that was under way may still succeed.
-    if ((await briefly(applied.then(() => true, () => false))) || supervisor.hasCommitted) return { outcome: "applied" };
-    const cause = thrown instanceof Reject ? thrown : (supervisor.serverTimeout ?? thrown);
-    return { outcome: await outcomeOf(cause), cause, ...describe(cause) };
-  } finally {
-    clearTimeout(timer);
+  /** Never rejects. Calls `onOverdue` if a handler without a transaction ignores its signal. */
+  async run(onOverdue: () => void): Promise<Outcome> {
+    const { subscriber } = this;
+    const { database: pool, driver } = this.#resources;
+    let timer = setTimeout(() => {
+      void this.abandon(new SendoffError("timeout", `timed out after ${subscriber.timeoutMs} ms`));
+      if (!subscriber.transaction) timer = setTimeout(onOverdue, CLEANUP_MS).unref();
+    }, subscriber.timeoutMs);
+    // The relay keeps the process alive until the stop.
+    if (!subscriber.transaction) timer.unref();
+    try {
+      await handle({ subscriber, driver, pool, contexts: this.#contexts(), transact: (work) => (this.#transaction = this.#inTurn(work)) });
+      // It may have returned early, because of the signal.
+      return this.#abandonedFor && !this.#hasCommitted ? this.#failed(this.#abandonedFor) : { outcome: "applied" };
+    } catch (cause) {
+      if (this.#hasCommitted) return { outcome: "applied", cause };
+      return this.#failed(cause instanceof Reject || subscriber.transaction ? cause : (this.#abandonedFor ?? cause));
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+
+  #contexts(): Handling["contexts"] {
+    const controller = this.#controller;
+    return new Map(this.batch.attempts.map((attempt, index) => [
+      this.batch.deliveries[index]!,
+      // Making a signal costs more than the rest of a delivery.
+      { get signal() { return controller.signal; }, ...attempt, ...this.batch.giveUp },
+    ]));
+  }
+
+  #failed(cause: unknown): Outcome {
+    if (cause instanceof RetryAfter && this.batch.claims.length > 0) {
+      return { outcome: cause.pause ? "throttled" : "postponed", after_ms: cause.delayMs, ...describe(cause) };
+    }
+    return { outcome: cause instanceof Reject ? "rejected" : this.#failure, cause, ...describe(cause) };
+  }
+
+  #inTurn(work: Work): Promise<void> {
+    const { driver, turns } = this.#resources;
+    // On SQLite, all of them share one connection.
+    return this.subscriber.transaction && driver.dialect !== "sqlite" ? this.#transact(work) : turns.take(() => this.#transact(work));
+  }
+
+  async #transact(work: Work): Promise<void> {
+    const { signal } = this.#controller;
+    const { consumer, deliveries, claims } = this.batch;
+    const supervisor = new Supervisor({ timeoutMs: Math.min(this.subscriber.timeoutMs, TRANSACTION_MS_MAX), signal }, claims);
+    let hasBegun = !this.subscriber.transaction;
+    signal.throwIfAborted();
+    const begin: Work = (tx, delivery) => ((hasBegun = true), work(tx, delivery));
+    const applied = applyOnce(this.#resources.driver, { consumer, deliveries, work: begin }, supervisor);
+    try {
+      await unlessAborted(applied, signal);
+    } catch (thrown) {
+      const wasAbandoned = signal.aborted;
+      // A commit that was under way may still succeed.
+      if (!(await briefly(applied.then(() => true, () => false))) && !supervisor.hasCommitted) {
+        if (thrown instanceof Reject || thrown instanceof RetryAfter) throw thrown;
+        const isLost = hasBegun && !wasAbandoned && (supervisor.wasDisconnected ?? (await briefly(isUnreachable(this.#resources.database))));
+        this.#failure = isLost ? "disconnected" : hasBegun ? "failed" : "unavailable";
+        throw supervisor.serverTimeout ?? thrown;
+      }
+    }
+    this.#hasCommitted = true;
   }
 }
 

@@ -6,19 +6,17 @@ import { resolve } from "node:path";
 import { promisify } from "node:util";
 import { SendoffError } from "../errors.js";
 
-const VERSION_MIN = "0.1.3";
-const ADVICE = `install sendoff-cli ${VERSION_MIN} or later, or set SENDOFF_BINARY`;
-
-export async function findBinary(given: string | undefined): Promise<string> {
+export async function findBinary(given: string | undefined, versionMin: string): Promise<string> {
+  const advice = `install sendoff-cli ${versionMin} or later, or set SENDOFF_BINARY`;
   const binary = given ?? (process.env["SENDOFF_BINARY"] || packaged() || "sendoff");
   const name = JSON.stringify(binary);
   const { stdout } = await promisify(execFile)(binary, ["--version"], { timeout: 30_000 }).catch((error: { code: unknown }) => {
     const what = error.code === "ENOENT" ? "was not found" : `cannot be run (${String(error.code)})`;
-    throw new SendoffError("binary", `the program ${name} ${what}; ${ADVICE}`);
+    throw new SendoffError("binary", `the program ${name} ${what}; ${advice}`);
   });
   const version = /^sendoff (\d+\.\d+\.\d+)/.exec(stdout)?.[1];
-  if (!version || version.localeCompare(VERSION_MIN, "en", { numeric: true }) < 0) {
-    throw new SendoffError("binary", `the program ${name} is ${version ? `version ${version}` : "not Sendoff"}; ${ADVICE}`);
+  if (!version || version.localeCompare(versionMin, "en", { numeric: true }) < 0) {
+    throw new SendoffError("binary", `the program ${name} is ${version ? `version ${version}` : "not Sendoff"}; ${advice}`);
   }
   return binary;
 }

@@ -1,15 +1,19 @@
 // Runs subscribers on what is in the outbox without a relay, for an application's tests.
 
-import { applyOnce } from "../apply.js";
+import { randomUUID } from "node:crypto";
+import { applyOnce, type Work } from "../apply.js";
 import type { Connection } from "../connection.js";
 import { without } from "../drivers/commits.js";
 import { driverFor } from "../drivers/detect.js";
 import type { Dialect, Driver } from "../drivers/driver.js";
 import { lend } from "../drivers/pooled.js";
-import { invalid, SendoffError } from "../errors.js";
+import { invalid, Reject, RetryAfter, SendoffError } from "../errors.js";
 import { bindText, execute, type Operation, qualified, query, readText, run } from "../operation.js";
 import { readOutbox, type SentMessage } from "../stored.js";
-import { type Subscriber, takes } from "./subscriber.js";
+import type { GiveUp } from "./context.js";
+import { describe } from "./describe.js";
+import { handle } from "./handle.js";
+import { givingUp, type Subscriber, takes } from "./subscriber.js";
 
 const ROUNDS_MAX = 1000;
 const CALLS_MAX = 100_000;
@@ -25,12 +29,13 @@ export interface Drain {
   connection: Connection;
   subscribers: Subscriber[];
   advanceMs: number;
+  attempt: number;
   /** Has the binary apply the barrier commands and deadlines of MySQL and SQLite. */
   runTasks(): Promise<void>;
 }
 
 /** Returns the number of handler calls. */
-export async function drain({ connection, subscribers, advanceMs, runTasks }: Drain): Promise<number> {
+export async function drain({ connection, subscribers, advanceMs, attempt, runTasks }: Drain): Promise<number> {
   const driver = driverFor(connection);
   const isPool = Boolean(driver.transaction) && driver.inTransaction() !== true;
   const isNested = !isPool && driver.inTransaction() !== false;
@@ -38,19 +43,35 @@ export async function drain({ connection, subscribers, advanceMs, runTasks }: Dr
   const perform = async <T>(start: (dialect: Dialect) => Operation<T>): Promise<T> => run(connection, start) as T | Promise<T>;
   let calls = 0;
 
-  async function handle(message: SentMessage): Promise<boolean> {
-    const { topic } = message;
-    const taking = subscribers.filter((one) => takes(one, topic) && !/^(\$sendoff|_subscriber)\./.test(topic));
-    for (const { name, work } of taking) {
-      await applyOnce(transactions, {
-        consumer: name,
-        deliveries: [message],
-        work(tx, delivery) {
-          calls++;
-          return work(tx, delivery, { signal: new AbortController().signal });
+  async function call(one: Subscriber, message: SentMessage, giveUp?: GiveUp): Promise<void> {
+    const isLastAttempt = attempt >= (one.options.attemptsMax ?? Infinity);
+    const consumer = giveUp ? `${one.name}:give-up:${randomUUID()}` : one.name;
+    let hasCommitted = false;
+    try {
+      await handle({
+        subscriber: { ...one, work: (...given) => (calls++, one.work(...given)) },
+        driver,
+        // Sequelize's transactions run no queries.
+        pool: "afterCommit" in connection ? Reflect.get(connection, "sequelize") : connection,
+        contexts: new Map([[message, { signal: new AbortController().signal, attempt, isLastAttempt, ...giveUp }]]),
+        async transact(work: Work) {
+          await applyOnce(transactions, { consumer, deliveries: [message], work });
+          hasCommitted = true;
         },
       });
+    } catch (error) {
+      const reason = error instanceof Reject ? "permanent" : isLastAttempt && !(error instanceof RetryAfter) && "attempts";
+      if (reason && one.options.onGiveUp && !giveUp && !hasCommitted) {
+        await call(givingUp(one), message, { reason, error: describe(error).error ?? null, attempts: attempt });
+      }
+      throw error;
     }
+  }
+
+  async function deliver(message: SentMessage): Promise<boolean> {
+    const { topic } = message;
+    const taking = subscribers.filter((one) => takes(one, topic) && !/^(\$sendoff|_subscriber)\./.test(topic));
+    for (const one of taking) await call(one, message);
     if (taking.length > 0) await perform((dialect) => remove(dialect, message));
     return taking.length > 0;
   }
@@ -67,7 +88,7 @@ export async function drain({ connection, subscribers, advanceMs, runTasks }: Dr
       await runTasks();
       isBusy = true;
     }
-    for (const message of due) isBusy = (await handle(message)) || isBusy;
+    for (const message of due) isBusy = (await deliver(message)) || isBusy;
     return isBusy;
   }
 

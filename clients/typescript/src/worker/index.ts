@@ -1,7 +1,7 @@
 // Runs handlers in this process, fed by a relay that runs as its child.
 
 import { setTimeout } from "node:timers/promises";
-import { checkWork, poolDriver } from "../apply.js";
+import { poolDriver } from "../apply.js";
 import type { Connection, SyncConnection, TransactionOf } from "../connection.js";
 import type { Delivery } from "../delivery.js";
 import type { Driver } from "../drivers/driver.js";
@@ -9,18 +9,19 @@ import { invalid, SendoffError } from "../errors.js";
 import { writeListeners } from "../operation.js";
 import { settings } from "../settings.js";
 import { checkOptions } from "../validate.js";
-import { attempt } from "./attempt.js";
+import { Attempt, type Resources } from "./attempt.js";
 import { findBinary } from "./binary.js";
+import type { Around, AttemptContext, CallContext } from "./context.js";
 import { drain } from "./drain.js";
 import { type Batch, type Program, Relay, type Result } from "./relay.js";
-import { checkCount, type HandlerContext, type SubscribeOptions, type Subscriber, subscriber } from "./subscriber.js";
-
-export type { HandlerContext, SubscribeOptions };
+import { storeVariables } from "./store.js";
+import { checkCount, givingUp, hasNewOptions, type Options, registration, type SubscribeOptions, type Subscriber, subscriber } from "./subscriber.js";
+import { Turns } from "./turns.js";
 
 export interface WorkerOptions {
-  /** The URL of the pool's database. Default: the variable `SENDOFF_STORE`. */
+  /** The URL of the pool's database. Default: the variable `SENDOFF_STORE`, the configuration file, or the pool's own. */
   store?: string | undefined;
-  /** How many transactions run at once. Default: half of the pool, and at most 8. */
+  /** How many handlers hold a transaction at once. Default: half of the pool, and at most 8. */
   concurrency?: number | undefined;
   /** The target of topics that have no subscriber, such as a broker's URL. */
   to?: string | undefined;
@@ -30,6 +31,8 @@ export interface WorkerOptions {
   config?: string | undefined;
   /** The path of the `sendoff` program. Default: `SENDOFF_BINARY`, the package `sendoff-cli`, or the PATH. */
   binary?: string | undefined;
+  /** Wraps every handler, for logging, error reports or a context. */
+  around?: Around | undefined;
   /** Receives handlers' errors, and the relay's if it ends. Default: print them. */
   onError?: ((error: unknown, context: { subscriber?: string; message?: Delivery }) => void) | undefined;
 }
@@ -37,9 +40,11 @@ export interface WorkerOptions {
 export interface DrainOptions {
   /** Lets this much time pass, for delayed messages and barriers' deadlines. */
   advanceMs?: number | undefined;
+  /** The attempt that handlers see. Default 1. If the last one fails, `onGiveUp` runs. */
+  attempt?: number | undefined;
 }
 
-const OPTIONS = ["store", "concurrency", "to", "listen", "config", "binary", "onError"];
+const OPTIONS = ["store", "concurrency", "to", "listen", "config", "binary", "around", "onError"];
 const START_MS = 10_000;
 const RESTART_MS = { first: 250, max: 30_000 };
 
@@ -51,22 +56,34 @@ interface Run {
 }
 
 export class Worker<D extends Connection = Connection> {
-  readonly #database: D;
-  readonly #driver: Driver;
+  readonly #resources: Resources;
   readonly #options: WorkerOptions;
   readonly #concurrency: number;
   readonly #subscribers = new Map<string, Subscriber>();
-  readonly #attempts = new Map<AbortController, Promise<unknown>>();
+  /** The attempts that hold a transaction, and the others by their row. */
+  readonly #transactions = new Set<Attempt>();
+  readonly #calls = new Map<number | undefined, Attempt>();
   #run: Run | undefined;
 
   constructor(database: D, options: WorkerOptions = {}) {
     checkOptions("the worker's options", options, OPTIONS);
-    this.#database = database;
-    this.#driver = poolDriver(database);
+    if (options.around !== undefined && typeof options.around !== "function") throw invalid("around must be a function");
+    const driver = poolDriver(database);
     this.#options = { ...options };
-    this.#concurrency = concurrency(this.#driver, options.concurrency);
+    this.#concurrency = concurrency(driver, options.concurrency);
+    this.#resources = { database, driver, turns: new Turns(this.#concurrency) };
   }
 
+  /**
+   * Calls `work` with the pool and holds no connection, for a handler that calls another service. Each message is
+   * delivered at least once, in key order.
+   */
+  subscribe(
+    name: string,
+    topics: string | readonly string[],
+    work: (db: D, message: Delivery, context: CallContext<TransactionOf<D>>) => unknown,
+    options: SubscribeOptions<TransactionOf<D>> & { transaction: false },
+  ): this;
   /**
    * Calls `work` in a transaction for each message whose topic matches. Each subscriber applies a message once, in key
    * order. An error rolls back and is retried, except that `Reject` quarantines the message.
@@ -74,12 +91,13 @@ export class Worker<D extends Connection = Connection> {
   subscribe(
     name: string,
     topics: string | readonly string[],
-    work: (tx: TransactionOf<D>, message: Delivery, context: HandlerContext) => D extends SyncConnection ? undefined | void : unknown,
-    options: SubscribeOptions = {},
-  ): this {
+    work: (tx: TransactionOf<D>, message: Delivery, context: AttemptContext) => D extends SyncConnection ? undefined | void : unknown,
+    options?: SubscribeOptions<TransactionOf<D>> & { transaction?: true | undefined },
+  ): this;
+  subscribe(name: string, topics: string | readonly string[], work: unknown, options: Options = {}): this {
     if (this.#run) throw invalid("subscribe before starting the worker");
-    checkWork(this.#driver, work);
-    const added = subscriber(name, topics, work as Subscriber["work"], options);
+    const { around } = this.#options;
+    const added = subscriber(this.#resources.driver, { name, topics: [topics].flat(), work: work as Subscriber["work"], options, around });
     if (this.#subscribers.has(name)) throw invalid(`two subscribers are called ${name}; give one several topics instead`);
     this.#subscribers.set(name, added);
     return this;
@@ -113,8 +131,8 @@ export class Worker<D extends Connection = Connection> {
     run.stopping.abort();
     await run.relay?.stop(timeoutMs);
     await run.ended;
-    for (const controller of this.#attempts.keys()) controller.abort(new SendoffError("stopped", "the worker has stopped"));
-    await Promise.all(this.#attempts.values());
+    const reason = new SendoffError("stopped", "the worker has stopped");
+    await Promise.all([...this.#transactions, ...this.#calls.values()].map((attempt) => attempt.abandon(reason)));
     if (this.#run === run) this.#run = undefined;
   }
 
@@ -122,12 +140,13 @@ export class Worker<D extends Connection = Connection> {
    * For tests: runs the subscribers on the outbox until nothing is left, without a relay, and returns the number of calls.
    * The connection may be in a transaction. A handler's error is thrown, and its message stays.
    */
-  async drain(connection: Connection = this.#database, options: DrainOptions = {}): Promise<number> {
-    checkOptions("the options", options, ["advanceMs"]);
+  async drain(connection: Connection = this.#resources.database, options: DrainOptions = {}): Promise<number> {
+    checkOptions("the options", options, ["advanceMs", "attempt"]);
     return drain({
       connection,
       subscribers: [...this.#subscribers.values()],
       advanceMs: checkCount("advanceMs", options.advanceMs ?? 0, 1e12, 0),
+      attempt: checkCount("attempt", options.attempt ?? 1, 2 ** 31 - 1),
       runTasks: async () => new Relay(await this.#program(), ["--run-tasks"]).finish(),
     });
   }
@@ -137,15 +156,15 @@ export class Worker<D extends Connection = Connection> {
     const given = { SENDOFF_STORE: store, SENDOFF_TO: to, SENDOFF_RELAY_LISTEN: listen, SENDOFF_CONFIG: config };
     const env: NodeJS.ProcessEnv = { ...process.env };
     for (const [name, value] of Object.entries(given)) if (value !== undefined) env[name] = value;
-    if (this.#driver.dialect === "postgres") env["SENDOFF_POSTGRES_SCHEMA"] = settings.schema;
-    return { binary: await findBinary(binary), env };
+    const { database, driver } = this.#resources;
+    if (driver.dialect === "postgres") env["SENDOFF_POSTGRES_SCHEMA"] = settings.schema;
+    Object.assign(env, await storeVariables(database, driver.dialect, env["SENDOFF_STORE"]));
+    return { binary: await findBinary(binary, [...this.#subscribers.values()].some(hasNewOptions) ? "0.1.4" : "0.1.3"), env };
   }
 
   #launch(run: Run, program: Program): Relay {
-    const relay = new Relay(program, [], (name, batch) => this.#deliver(name, batch));
-    const subscribers = [...this.#subscribers.values()].map(({ name, topics, attemptsMax, timeoutMs, batchMax }) => (
-      { name, topics, attempts_max: attemptsMax, timeout_ms: timeoutMs, batch_max: batchMax }
-    ));
+    const relay: Relay = new Relay(program, [], (name, batch) => this.#deliver(relay, this.#subscribers.get(name)!, batch));
+    const subscribers = [...this.#subscribers.values()].map(registration);
     relay.send({ type: "start", protocol: 1, concurrency: this.#concurrency, subscribers });
     writeListeners.add(relay.hint);
     void relay.ended.then(() => writeListeners.delete(relay.hint));
@@ -163,6 +182,8 @@ export class Worker<D extends Connection = Connection> {
       const since = Date.now();
       const error = await run.relay.ended;
       if (signal.aborted) return;
+      // Their claims will pass to another worker, and no rollback can undo a call.
+      for (const call of this.#calls.values()) void call.abandon(new SendoffError("relay", "the relay has ended"));
       if (Date.now() - since > RESTART_MS.max) delay = RESTART_MS.first;
       void this.#report(new SendoffError("relay", `${error?.message ?? "the relay was stopped"}; starting it again in ${delay} ms`), {});
       await setTimeout(delay, undefined, { signal }).catch(() => {});
@@ -171,18 +192,33 @@ export class Worker<D extends Connection = Connection> {
     }
   }
 
-  async #deliver(name: string, batch: Batch): Promise<Result> {
-    // A relay that was restarted does not know of its predecessor's deliveries.
-    if (this.#attempts.size >= this.#concurrency) return { outcome: "unavailable", error: "earlier handlers are still running" };
-    const controller = new AbortController();
-    const running = attempt(this.#database, this.#subscribers.get(name)!, batch, controller);
-    this.#attempts.set(controller, running);
-    const { cause, ...result } = await running;
-    this.#attempts.delete(controller);
-    const { deliveries } = batch;
+  async #deliver(relay: Relay, taker: Subscriber, batch: Batch): Promise<Result> {
+    const attempt = new Attempt(this.#resources, batch.giveUp ? givingUp(taker) : taker, batch);
+    const release = this.#admit(attempt);
+    if (!release) return { outcome: attempt.subscriber.transaction ? "unavailable" : "postponed", error: "earlier handlers are still running" };
+    const context = { subscriber: taker.name, message: batch.deliveries[0]! };
+    const outcome = await attempt.run(() => {
+      relay.send({ type: "overdue", id: batch.id });
+      void this.#report(new SendoffError("timeout", "the handler has timed out and is still running, so its key waits; pass on its signal"), context);
+    });
+    release();
+    const { cause, ...result } = outcome;
     // The messages of a failed batch come again, one at a time.
-    if (result.outcome !== "applied" && deliveries.length === 1) void this.#report(cause, { subscriber: name, message: deliveries[0]! });
+    if ("cause" in outcome && batch.deliveries.length === 1) void this.#report(cause, context);
     return result;
+  }
+
+  /** A relay that was restarted does not know of its predecessor's deliveries. Returns what to call at the attempt's end. */
+  #admit(attempt: Attempt): (() => void) | undefined {
+    if (attempt.subscriber.transaction) {
+      if (this.#transactions.size >= this.#concurrency) return undefined;
+      this.#transactions.add(attempt);
+      return () => this.#transactions.delete(attempt);
+    }
+    const seq = attempt.batch.claims[0]?.[0];
+    if (this.#calls.has(seq)) return undefined;
+    this.#calls.set(seq, attempt);
+    return () => this.#calls.delete(seq);
   }
 
   async #report(error: unknown, context: { subscriber?: string; message?: Delivery }): Promise<void> {

@@ -5,6 +5,7 @@ import type { Readable, Writable } from "node:stream";
 import type { Claim } from "../claim.js";
 import { type Delivery, withJson } from "../delivery.js";
 import { SendoffError } from "../errors.js";
+import type { GiveUp } from "./context.js";
 
 export interface Program {
   binary: string;
@@ -12,25 +13,37 @@ export interface Program {
 }
 
 export interface Result {
-  outcome: "applied" | "failed" | "rejected" | "unavailable" | "disconnected";
+  outcome: "applied" | "failed" | "rejected" | "unavailable" | "disconnected" | "postponed" | "throttled";
+  after_ms?: number;
   error?: string;
   stack?: string;
 }
 
 export interface Batch {
+  id: number;
+  consumer: string;
+  giveUp: GiveUp | undefined;
   deliveries: Delivery[];
+  attempts: { attempt: number; isLastAttempt: boolean }[];
   /** The binary of 0.1.3 sends none. */
   claims: Claim[];
 }
 
 export type Deliver = (subscriber: string, batch: Batch) => Promise<Result>;
 
-type Delivered = Omit<Delivery, "body" | "json"> & { body: string; seq?: number; claim?: number };
+type Delivered = Omit<Delivery, "body" | "json"> & {
+  body: string;
+  seq?: number;
+  claim?: number;
+  attempt?: number;
+  last_attempt?: boolean;
+  give_up?: GiveUp;
+};
 
 type Line =
   | { type: "ready" }
   | { type: "error"; error: string }
-  | { type: "deliver"; id: number; subscriber: string; messages: Delivered[] };
+  | { type: "deliver"; id: number; subscriber: string; consumer?: string; messages: Delivered[] };
 
 const FINISH_MS = 30_000;
 const EXIT_MS = 15_000;
@@ -63,7 +76,7 @@ export class Relay {
         if (line?.type === "error") this.#error = line.error;
         if (line?.type === "ready") resolve();
         if (line?.type === "deliver") {
-          void deliver?.(line.subscriber, batchOf(line.messages)).then((result) => this.send({ type: "result", id: line.id, ...result }));
+          void deliver?.(line.subscriber, batchOf(line)).then((result) => this.#answer({ type: "result", id: line.id, ...result }));
         }
       });
     });
@@ -72,6 +85,16 @@ export class Relay {
 
   send(line: object): void {
     this.#child.stdin.write(`${JSON.stringify(line)}\n`);
+  }
+
+  /** The results of one tick share a write. */
+  #answer(line: object): void {
+    const { stdin } = this.#child;
+    if (!stdin.writableCorked) {
+      stdin.cork();
+      process.nextTick(() => stdin.uncork());
+    }
+    this.send(line);
   }
 
   /** Has the relay look for a message that is about to commit. */
@@ -104,9 +127,11 @@ export class Relay {
   }
 }
 
-function batchOf(messages: Delivered[]): Batch {
-  const batch: Batch = { deliveries: [], claims: [] };
-  for (const { id, source, topic, key, headers, body, seq, claim } of messages) {
+function batchOf(line: Line & { type: "deliver" }): Batch {
+  const { messages, consumer = line.subscriber } = line;
+  const batch: Batch = { id: line.id, consumer, giveUp: messages[0]?.give_up, deliveries: [], attempts: [], claims: [] };
+  for (const { id, source, topic, key, headers, body, seq, claim, attempt = 1, last_attempt: isLastAttempt = false } of messages) {
+    batch.attempts.push({ attempt, isLastAttempt });
     batch.deliveries.push(withJson({ id, source, topic, key, headers, body: Buffer.from(body, "base64") }));
     if (seq !== undefined && claim !== undefined) batch.claims.push([seq, claim]);
   }

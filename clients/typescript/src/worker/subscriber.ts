@@ -1,51 +1,99 @@
 // A subscriber's options, and the topics that it takes.
 
+import { checkWork } from "../apply.js";
 import type { Delivery } from "../delivery.js";
+import type { Driver } from "../drivers/driver.js";
 import { invalid } from "../errors.js";
 import { checkName, checkOptions } from "../validate.js";
+import type { Around, AttemptContext, GiveUpContext } from "./context.js";
 
-export interface SubscribeOptions {
+export interface SubscribeOptions<Tx = unknown> {
   /** Quarantine a message after this many failures. Default: retry without limit. */
   attemptsMax?: number | undefined;
-  /** Roll back and fail an attempt that takes longer. Default one minute. */
+  /** The wait after the first failure, which then doubles. Default: the relay's setting, or 5 s without a transaction. */
+  backoffFirstMs?: number | undefined;
+  /** The longest wait. Default: the relay's setting, or an hour without a transaction. */
+  backoffMaxMs?: number | undefined;
+  /** Fail an attempt that takes longer. Default one minute; at most 30 minutes, or a day without a transaction. */
   timeoutMs?: number | undefined;
+  /** How many of its handlers run at once in this worker. Default: the worker's limit, or 10 without a transaction. */
+  concurrency?: number | undefined;
   /** Lets this many messages of a backlog share a transaction. If one fails, all run again, alone. Default 1. */
   batchMax?: number | undefined;
+  /** Runs in a transaction of its own, once each time that a message is quarantined. */
+  onGiveUp?: ((tx: Tx, message: Delivery, context: GiveUpContext) => unknown) | undefined;
 }
 
-export interface HandlerContext {
-  /** Aborted when the attempt is abandoned, at its timeout or a stop. */
-  readonly signal: AbortSignal;
-}
+export type Options = SubscribeOptions<never> & { transaction?: boolean | undefined };
 
 export interface Subscriber {
   name: string;
   topics: string[];
-  work: (tx: object, delivery: Delivery, context: HandlerContext) => unknown;
-  attemptsMax: number | undefined;
+  work: (db: object, delivery: Delivery, context: AttemptContext) => unknown;
+  around: Around | undefined;
+  transaction: boolean;
   timeoutMs: number;
-  batchMax: number;
+  options: Options;
 }
 
-export function subscriber(name: string, topics: unknown, work: Subscriber["work"], options: SubscribeOptions): Subscriber {
+export const TRANSACTION_MS_MAX = 1_800_000;
+const TIMEOUT_MS = 60_000;
+const DAY_MS = 86_400_000;
+
+export function subscriber(driver: Driver, given: Omit<Subscriber, "transaction" | "timeoutMs">): Subscriber {
+  const { name, topics, work, options } = given;
   if (typeof name !== "string" || !/^[\w-]{1,64}$/.test(name)) {
     throw invalid("a subscriber's name must be 1 to 64 ASCII letters, digits, hyphens and underscores");
   }
-  checkOptions("the subscriber's options", options, ["attemptsMax", "timeoutMs", "batchMax"]);
-  const { attemptsMax, timeoutMs = 60_000, batchMax = 1 } = options;
-  const patterns = [topics].flat().map((pattern) => checkName("a topic pattern", pattern));
-  if (patterns.length === 0) throw invalid("a subscriber needs a topic");
-  for (const pattern of patterns) {
-    if (pattern.split(".").slice(0, -1).includes(">")) throw invalid(`> must come last in ${JSON.stringify(pattern)}`);
+  if (topics.length === 0) throw invalid("a subscriber needs a topic");
+  for (const pattern of topics) {
+    if (checkName("a topic pattern", pattern).split(".").slice(0, -1).includes(">")) throw invalid(`> must come last in ${JSON.stringify(pattern)}`);
   }
+  checkSubscribeOptions(options);
+  const { transaction = true, timeoutMs = TIMEOUT_MS, onGiveUp } = options;
+  checkWork({ sync: driver.sync && transaction }, work);
+  if (onGiveUp) checkWork(driver, onGiveUp);
+  return { ...given, options: { ...options }, transaction, timeoutMs };
+}
+
+function checkSubscribeOptions(options: Options): void {
+  const limits = { attemptsMax: 2 ** 31 - 1, timeoutMs: DAY_MS, batchMax: 100, concurrency: 1000, backoffFirstMs: DAY_MS, backoffMaxMs: DAY_MS };
+  checkOptions("the subscriber's options", options, [...Object.keys(limits), "transaction", "onGiveUp"]);
+  const { transaction = true, batchMax = 1, backoffFirstMs = 1, backoffMaxMs = DAY_MS, onGiveUp } = options;
+  if (typeof transaction !== "boolean") throw invalid("transaction must be true or false");
+  if (transaction) limits.timeoutMs = TRANSACTION_MS_MAX;
+  for (const name of Object.keys(limits) as (keyof typeof limits)[]) {
+    if (options[name] !== undefined) checkCount(name, options[name], limits[name]);
+  }
+  if (batchMax > 1 && !transaction) throw invalid("batchMax needs a transaction");
+  if (backoffFirstMs > backoffMaxMs) throw invalid("backoffFirstMs must not exceed backoffMaxMs");
+  if (onGiveUp !== undefined && typeof onGiveUp !== "function") throw invalid("onGiveUp must be a function");
+}
+
+/** Its entry in the line `start`. */
+export function registration({ name, topics, transaction, timeoutMs, options }: Subscriber): object {
   return {
     name,
-    topics: patterns,
-    work,
-    attemptsMax: attemptsMax === undefined ? undefined : checkCount("attemptsMax", attemptsMax, 2 ** 31 - 1),
-    timeoutMs: checkCount("timeoutMs", timeoutMs, 1_800_000),
-    batchMax: checkCount("batchMax", batchMax, 100),
+    topics,
+    transaction,
+    timeout_ms: timeoutMs,
+    concurrency: options.concurrency,
+    batch_max: options.batchMax,
+    attempts_max: options.attemptsMax,
+    backoff_first_ms: options.backoffFirstMs,
+    backoff_max_ms: options.backoffMaxMs,
+    give_up: Boolean(options.onGiveUp),
   };
+}
+
+/** Whether it has an option that the binary of 0.1.3 would ignore. */
+export function hasNewOptions({ transaction, options }: Subscriber): boolean {
+  return !transaction || Boolean(options.concurrency ?? options.backoffFirstMs ?? options.backoffMaxMs ?? options.onGiveUp);
+}
+
+/** The same subscriber, with `onGiveUp` as its handler. */
+export function givingUp(one: Subscriber): Subscriber {
+  return { ...one, work: one.options.onGiveUp as Subscriber["work"], transaction: true, timeoutMs: TIMEOUT_MS };
 }
 
 export function checkCount(what: string, value: number, max: number, min = 1): number {

@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING, Any
 
 from .. import _values
 from .._once import entering_async
-from . import binary
 from .base import STOP_TIMEOUT, BaseWorker
-from .drain import drain
+from .drain import drain, using
+from .handling import Resources
 from .signals import on_signal
 from .tasks import Tasks
 
@@ -23,11 +23,13 @@ class Worker(BaseWorker):
 
     async def start(self) -> None:
         """Returns once the subscribers are registered, or after 10 s if the database is unreachable."""
-        program = await asyncio.to_thread(binary.find, self.binary)
+        program = await asyncio.to_thread(self._program)
         self._check_stopped()
         limits = self._limits()
-        self._tasks = Tasks(entering_async(self._connect), limits)
-        self._relay = self._new_relay(program, limits, self._tasks.deliver)
+        turns = asyncio.Semaphore(limits.concurrency)
+        resources = Resources(entering_async(self._connect), self._lend_pool, self.around, True, lambda: turns)
+        self._tasks = {kind: Tasks(resources, limits) for kind in (True, False)}
+        self._relay = self._new_relay(program, limits, self._tasks)
         try:
             await asyncio.to_thread(self._relay.start)
         except BaseException:
@@ -46,7 +48,7 @@ class Worker(BaseWorker):
             if self._stopped:
                 self._stopped.set()
             try:
-                await self._tasks.close()
+                await asyncio.gather(*(tasks.close() for tasks in self._tasks.values()))
             finally:
                 await asyncio.to_thread(relay.stop)
 
@@ -60,10 +62,16 @@ class Worker(BaseWorker):
             async with self:
                 await stopped.wait()
 
-    async def drain(self, connection: Any, /, *, advance: timedelta | None = None) -> int:
+    async def drain(self, connection: Any, /, *, advance: timedelta | None = None, attempt: int = 1) -> int:
         """The asynchronous version of `sendoff.Worker.drain`."""
+        resources = Resources(using(connection), self._test_pool, self.around, is_async=True)
         return await drain(
-            connection, self._subscribers, advance, lambda store: asyncio.to_thread(self._run_tasks, store)
+            connection,
+            resources,
+            self._subscribers,
+            advance,
+            attempt,
+            lambda url: asyncio.to_thread(self._run_tasks, url),
         )
 
     async def __aenter__(self) -> "Self":

@@ -3,23 +3,26 @@
 import json
 import subprocess
 from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager, nullcontext
 from datetime import timedelta
-from typing import Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from .._calls import Apply, check_runs
+from .._calls import check_runs
 from .._errors import InvalidInput, SendoffError
 from .._settings import settings
 from . import binary as _binary
-from . import pools
-from .delivery import Delivery
-from .relay import Relay
-from .subscriber import Subscriber
+from . import pools, urls
+from .handling import Around
+from .relay import Relay, Runners
+from .subscriber import Handler, Options, Subscriber
 
-Function = TypeVar("Function", bound=Apply)
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+Function = TypeVar("Function", bound=Handler)
 
 STOP_TIMEOUT = timedelta(seconds=30)
 _TASKS_SECONDS_MAX = 30
-_HANDLER_TIMEOUT = timedelta(seconds=60)
 
 
 class BaseWorker:
@@ -27,14 +30,19 @@ class BaseWorker:
         self,
         connect: Any,
         *,
-        store: str | None = None,
+        store: Any = None,
         concurrency: int | None = None,
         binary: _binary.Path | None = None,
         to: str | None = None,
         listen: str | None = None,
         config: _binary.Path | None = None,
+        around: Around | None = None,
     ) -> None:
         """`connect` is a pool, an engine, a sessionmaker or a function that opens a connection."""
+        if around is not None and not callable(around):
+            raise InvalidInput("around must be a function that returns a context manager")
+        self.around = around
+        self._pool = connect
         self._connect = pools.connector(connect)
         self.store = store
         self.concurrency = concurrency
@@ -52,85 +60,82 @@ class BaseWorker:
 
     @overload
     def subscribe(
-        self,
-        name: str,
-        topics: str | Iterable[str],
-        *,
-        attempts_max: int | None = ...,
-        timeout: timedelta = ...,
-        batch_max: int = ...,
+        self, name: str, topics: str | Iterable[str], **options: "Unpack[Options]"
     ) -> Callable[[Function], Function]: ...
 
     @overload
     def subscribe(
-        self,
-        name: str,
-        topics: str | Iterable[str],
-        handler: Function,
-        *,
-        attempts_max: int | None = ...,
-        timeout: timedelta = ...,
-        batch_max: int = ...,
+        self, name: str, topics: str | Iterable[str], handler: Function, **options: "Unpack[Options]"
     ) -> Function: ...
 
     def subscribe(
-        self,
-        name: str,
-        topics: str | Iterable[str],
-        handler: Apply | None = None,
-        *,
-        attempts_max: int | None = None,
-        timeout: timedelta = _HANDLER_TIMEOUT,
-        batch_max: int = 1,
+        self, name: str, topics: str | Iterable[str], handler: Handler | None = None, **options: "Unpack[Options]"
     ) -> Any:
-        """Has `handler(connection, message)` apply each message of the topics once. Without `handler`, a decorator."""
+        """Has `handler(connection, message)` apply each message of the topics once. Without `handler`, a decorator.
+
+        A third parameter gets the `Context`. With `transaction=False`, the handler gets the pool instead of a
+        connection, and each message is delivered at least once.
+        """
 
         def add(handler: Function) -> Function:
             if self.running:
                 raise InvalidInput("the worker is running; subscribe before you start it")
             if any(other.name == name for other in self._subscribers):
                 raise InvalidInput(f"there is already a subscriber named {name}")
-            apply = self._adopt(handler)
-            self._subscribers.append(Subscriber(name, topics, apply, attempts_max, timeout, batch_max))
+            self._subscribers.append(Subscriber(name, topics, handler, options, self._adopt))
             return handler
 
         return add if handler is None else add(handler)
 
-    def _adopt(self, handler: Apply) -> Apply:
+    def _adopt(self, handler: Handler) -> Handler:
         """Checks a handler, and returns what to call."""
         if not callable(handler):
             raise InvalidInput(f"the handler must be a function, not {type(handler).__name__}")
         return check_runs(handler)
 
+    def _lend_pool(self) -> AbstractContextManager[Any]:
+        return pools.lent(self._pool)
+
+    def _test_pool(self) -> AbstractContextManager[Any]:
+        return nullcontext(self._pool)
+
+    def _program(self) -> str:
+        has_new_options = any(subscriber.has_new_options for subscriber in self._subscribers)
+        return _binary.find(self.binary, (0, 1, 4 if has_new_options else 3))
+
+    def _pool_url(self) -> str | None:
+        return urls.of_pool(pools.owner(self._pool))
+
     def _default_store(self) -> str | None:
         return None
 
     def _pool_size(self) -> int | None:
-        return pools.size(self._connect)
+        return pools.size(self._pool)
 
     def _environment(self, store: str | None = None) -> dict[str, str]:
         variables = {
-            "SENDOFF_STORE": store or self.store or self._default_store(),
+            "SENDOFF_STORE": store or urls.text(self.store) or self._default_store(),
             "SENDOFF_POSTGRES_SCHEMA": settings.schema,
             "SENDOFF_TO": self.to,
             "SENDOFF_RELAY_LISTEN": self.listen,
             "SENDOFF_CONFIG": self.config,
         }
-        return _binary.environment(variables)
+        return _binary.environment(variables, self._pool_url)
 
     def _limits(self) -> pools.Limits:
-        is_sqlite = self._environment().get("SENDOFF_STORE", "").startswith("sqlite:")
+        environment = self._environment()
+        is_sqlite = (environment.get("SENDOFF_STORE") or environment.get("SENDOFF_POOL_URL", "")).startswith("sqlite:")
         return pools.limits(self.concurrency, self._pool_size(), is_sqlite)
 
     def _check_stopped(self) -> None:
         if self.running:
             raise InvalidInput("the worker is already running")
 
-    def _new_relay(self, binary: str, limits: pools.Limits, deliver: Callable[[Delivery], None]) -> Relay:
-        return Relay(binary, self._environment(), limits.concurrency, self._subscribers, deliver)
+    def _new_relay(self, binary: str, limits: pools.Limits, runners: Runners) -> Relay:
+        return Relay(binary, self._environment(), limits.concurrency, self._subscribers, runners)
 
     def _run_tasks(self, store: str | None) -> None:
-        command = [_binary.find(self.binary), "worker", "--run-tasks"]
+        command = [self._program(), "worker", "--run-tasks"]
         try:
             subprocess.check_output(
                 command, stdin=subprocess.DEVNULL, env=self._environment(store), timeout=_TASKS_SECONDS_MAX

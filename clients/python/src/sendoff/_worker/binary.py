@@ -5,18 +5,17 @@ import re
 import shutil
 import subprocess
 import sysconfig
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from .._errors import SendoffError
 
 Path = str | os.PathLike[str]
 
-_VERSION_MIN = (0, 1, 3)
 _VERSION_SECONDS_MAX = 10
 _ADVICE = "install the sendoff-cli package of this client's version, or set SENDOFF_BINARY"
 
 
-def find(given: Path | None) -> str:
+def find(given: Path | None, version_min: tuple[int, ...]) -> str:
     named = os.fspath(given or os.environ.get("SENDOFF_BINARY", ""))
     if named:
         path = shutil.which(named)
@@ -30,16 +29,18 @@ def find(given: Path | None) -> str:
     except (OSError, subprocess.SubprocessError) as error:
         raise SendoffError(f"cannot run {path} ({error}); {_ADVICE}", "binary") from None
     version = re.match(rb"sendoff (\d+)\.(\d+)\.(\d+)", printed)
-    if version is None or tuple(map(int, version.groups())) < _VERSION_MIN:
-        raise SendoffError(f"{path} is not sendoff {'.'.join(map(str, _VERSION_MIN))} or later; {_ADVICE}", "binary")
+    if version is None or tuple(map(int, version.groups())) < version_min:
+        raise SendoffError(f"{path} is not sendoff {'.'.join(map(str, version_min))} or later; {_ADVICE}", "binary")
     return os.path.abspath(path)
 
 
-def environment(variables: Mapping[str, Path | None]) -> dict[str, str]:
+def environment(variables: Mapping[str, Path | None], pool_url: Callable[[], str | None]) -> dict[str, str]:
     """The store's URL may hold a password, and other users can read a command line."""
     merged = {**os.environ, **{name: os.fspath(value) for name, value in variables.items() if value}}
     if merged.get("SENDOFF_STORE"):
         merged["SENDOFF_STORE"] = _without_driver(merged["SENDOFF_STORE"])
+    elif url := pool_url():
+        merged["SENDOFF_POOL_URL"] = url
     elif not merged.get("SENDOFF_CONFIG") and not os.path.exists("sendoff.toml"):
         raise SendoffError("the worker needs the database's URL; pass store or set SENDOFF_STORE", "no_store")
     return merged

@@ -3,18 +3,22 @@
 import atexit
 import inspect
 import queue
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 from .. import _values
-from .._calls import Apply
 from .._drivers import check_synchronous, run
 from .._errors import InvalidInput
 from .._once import entering
-from . import binary
+from . import forks, pools
 from .base import STOP_TIMEOUT, BaseWorker
-from .drain import drain
+from .drain import drain, using
+from .handling import Resources
 from .signals import on_signal
+from .subscriber import Handler
 from .threads import Threads
 
 if TYPE_CHECKING:
@@ -32,10 +36,14 @@ class Worker(BaseWorker):
     def start(self) -> None:
         """Returns once the subscribers are registered, or after 10 s if the database is unreachable."""
         self._check_stopped()
-        limits, program = self._limits(), binary.find(self.binary)
-        shortest_timeout = min((subscriber.timeout for subscriber in self._subscribers), default=60)
-        self._threads = Threads(entering(self._connect, "sendoff.aio.Worker"), limits, shortest_timeout, self._clean_up)
-        self._relay = self._new_relay(program, limits, self._threads.deliver)
+        if "db" in getattr(getattr(self._pool, "session_factory", None), "kw", {}):
+            raise InvalidInput("Flask-SQLAlchemy's session needs an application context; use sendoff.flask.Worker")
+        limits, program = self._limits(), self._program()
+        # `on_give_up` has a minute.
+        shortest_timeout = min([60, *(subscriber.timeout for subscriber in self._subscribers)])
+        resources = self._resources(limits)
+        self._threads = {kind: Threads(resources, limits, shortest_timeout, self._clean_up) for kind in (True, False)}
+        self._relay = self._new_relay(program, limits, self._threads)
         try:
             self._relay.start()
         except BaseException:
@@ -51,7 +59,8 @@ class Worker(BaseWorker):
         try:
             relay.finish(seconds)
         finally:
-            self._threads.close()
+            for threads in self._threads.values():
+                threads.close()
             relay.stop()
             atexit.unregister(self.stop)
             self._relay = None
@@ -67,13 +76,15 @@ class Worker(BaseWorker):
         with on_signal(lambda: stopped.put(None)), self:
             stopped.get()
 
-    def drain(self, connection: Any, /, *, advance: timedelta | None = None) -> int:
+    def drain(self, connection: Any, /, *, advance: timedelta | None = None, attempt: int = 1) -> int:
         """For tests: runs the subscribers on this connection until no due message is left for them, without a relay.
 
-        `advance` lets that much time pass for delays and deadlines. Returns the number of calls.
+        `advance` lets that much time pass for delays and deadlines. Handlers see `attempt`, and if the last one
+        fails, `on_give_up` runs. Returns the number of calls.
         """
         check_synchronous(connection)
-        return run(drain(connection, self._subscribers, advance, self._run_tasks))
+        resources = Resources(using(connection), self._test_pool, self.around, is_async=False)
+        return run(drain(connection, resources, self._subscribers, advance, attempt, self._run_tasks))
 
     def __enter__(self) -> "Self":
         self.start()
@@ -82,7 +93,17 @@ class Worker(BaseWorker):
     def __exit__(self, *_: object) -> None:
         self.stop()
 
-    def _adopt(self, handler: Apply) -> Apply:
+    def _resources(self, limits: pools.Limits) -> Resources:
+        turns = threading.Semaphore(limits.concurrency)
+
+        @contextmanager
+        def turn() -> Iterator[None]:
+            with turns, forks.delayed() if limits.is_sqlite else nullcontext():
+                yield
+
+        return Resources(entering(self._connect, "sendoff.aio.Worker"), self._lend_pool, self.around, False, turn)
+
+    def _adopt(self, handler: Handler) -> Handler:
         if inspect.iscoroutinefunction(handler):
             raise InvalidInput("the handler is asynchronous; use sendoff.aio.Worker")
         return super()._adopt(handler)

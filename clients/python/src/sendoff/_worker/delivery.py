@@ -11,12 +11,14 @@ from types import FrameType
 from typing import Any
 
 from .._drivers import Database, database
-from .._errors import Reject
+from .._errors import Reject, RetryAfter
 from .._message import Message
-from .._once import Attempt, Enter
+from .._once import Attempt
+from .context import Context
+from .handling import Handling, Resources
 from .pools import ABANDONED_MAX, Limits
 from .session import Session
-from .subscriber import Subscriber
+from .subscriber import TRANSACTION_MAX, Subscriber
 from .summary import TEXT_MAX, summary
 
 Frames = Iterable[tuple[FrameType, int]]
@@ -45,6 +47,9 @@ class Delivery(Attempt):
             Message(one["id"], one["source"], one["topic"], one["key"], one["headers"], b64decode(one["body"]))
             for one in line["messages"]
         ]
+        self._cancelled = threading.Event()
+        self._consumer = line.get("consumer", subscriber.name)
+        self._contexts = [self._context(*pair) for pair in zip(self._messages, line["messages"], strict=True)]
         # The binary of 0.1.3 sends none.
         self.claims = [(one["seq"], one["claim"]) for one in line["messages"] if "claim" in one]
         self._send = send
@@ -52,6 +57,11 @@ class Delivery(Attempt):
         # The outcome that an error would have now.
         self._failure = "unavailable"
         self._answered = False
+
+    def _context(self, message: Message, fields: Mapping[str, Any]) -> Context:
+        attempt, why = (fields.get("attempt", 1), fields.get("last_attempt", False)), fields.get("give_up", {})
+        give_up = why.get("reason"), why.get("error"), why.get("attempts", 0)
+        return Context(self.subscriber.name, message, *attempt, self._cancelled, *give_up)
 
     def is_refused(self, running: Collection["Delivery"], limits: Limits) -> bool:
         """Answers if too many handlers hang. One message leaves room for others, and so does one subscriber."""
@@ -68,9 +78,9 @@ class Delivery(Attempt):
         self._answer(TimeoutError(reason), ())
         return True
 
-    async def apply(self, enter: Enter) -> BaseException | None:
+    async def apply(self, resources: Resources) -> BaseException | None:
         try:
-            await self.subscriber.apply_once(enter, self._messages, self)
+            await Handling(resources, self.subscriber, self._consumer, self._contexts, self).run()
         except BaseException as error:  # noqa: BLE001
             return error
         return None
@@ -78,10 +88,11 @@ class Delivery(Attempt):
     @asynccontextmanager
     async def transaction(self, db: Database) -> AsyncIterator[None]:
         self._db = db
+        seconds = min(self.subscriber.timeout, TRANSACTION_MAX.total_seconds())
         try:
             with self.session.held(db):
                 self._check()
-                async with db.transaction(), self.session.limited(db, self.subscriber.timeout):
+                async with db.transaction(), self.session.limited(db, seconds):
                     self._check()
                     try:
                         yield
@@ -110,9 +121,13 @@ class Delivery(Attempt):
             if self.abandoned or self._answered or time.monotonic() < self.deadline:
                 return False
             self.abandoned = True
+        self._cancelled.set()
         self.session.cut()
-        self._answer(TimeoutError(f"the delivery did not finish within {self.subscriber.timeout:g} s"), frames)
+        self._time_out(TimeoutError(f"the delivery did not finish within {self.subscriber.timeout:g} s"), frames)
         return True
+
+    def _time_out(self, error: TimeoutError, frames: Frames) -> None:
+        self._answer(error, frames)
 
     def abandon(self) -> bool:
         """Gives up without an answer, because the worker stops. Returns false if it has already timed out."""
@@ -120,6 +135,7 @@ class Delivery(Attempt):
             if self.abandoned:
                 return False
             self.abandoned = True
+        self._cancelled.set()
         self.session.cut()
         first = self._messages[0]
         _log.warning(
@@ -143,6 +159,12 @@ class Delivery(Attempt):
             error = None
         if error is None:
             self._send({"type": "result", "id": self._id, "outcome": "applied"})
+            return
+        if isinstance(error, RetryAfter) and self.claims:
+            retry = {"outcome": "throttled" if error.pause else "postponed", "error": summary(error)}
+            self._send(
+                {"type": "result", "id": self._id, "after_ms": round(error.delay.total_seconds() * 1000), **retry}
+            )
             return
         outcome = "rejected" if isinstance(error, Reject) else self._failure
         stack = "\n".join(f"{frame.f_code.co_filename}:{line} in {frame.f_code.co_name}" for frame, line in frames)

@@ -9,14 +9,17 @@ from typing import Any
 
 from .. import _values
 from .._drivers import Database, database, decode, resolve
-from .._errors import InvalidInput, SendoffError
-from .._message import Message
-from .._once import Attempt
+from .._errors import InvalidInput, Reject, RetryAfter, SendoffError
+from .._message import Message, new_id
+from .._once import Attempt, Enter
 from .._outbox import NOW
 from .._testing import outbox
 from .._values import MICROSECOND, RESERVED_PREFIX
+from .context import Context
+from .handling import Handling, Resources
 from .nesting import is_inside_transaction, savepoint
 from .subscriber import Subscriber
+from .summary import summary
 
 # Applies barrier commands in the given store, or else in the worker's.
 RunTasks = Callable[[str | None], object]
@@ -26,13 +29,25 @@ _CALLS_MAX = 100_000
 _COPY_PREFIX = "_subscriber."
 
 
+def using(connection: Any) -> Enter:
+    async def enter(_: AsyncExitStack) -> Any:
+        return connection
+
+    return enter
+
+
 async def drain(
-    connection: Any, subscribers: Sequence[Subscriber], advance: timedelta | None, run_tasks: RunTasks
+    connection: Any,
+    resources: Resources,
+    subscribers: Sequence[Subscriber],
+    advance: timedelta | None,
+    attempt: int,
+    run_tasks: RunTasks,
 ) -> int:
     left = 0 if advance is None else _values.duration("advance", advance) // MICROSECOND
     if left < 0:
         raise InvalidInput("advance must not be negative")
-    state = _Drain(connection, await is_inside_transaction(connection), run_tasks)
+    state = _Drain(connection, resources, attempt, await is_inside_transaction(connection), run_tasks)
     rounds = 0
     while rounds < _ROUNDS_MAX and state.calls <= _CALLS_MAX:
         # Before the round, or a message that comes due just after it would be in neither.
@@ -49,8 +64,13 @@ async def drain(
 
 
 class _Drain(Attempt):
-    def __init__(self, connection: Any, is_nested: bool, run_tasks: RunTasks) -> None:
+    def __init__(
+        self, connection: Any, resources: Resources, attempt: int, is_nested: bool, run_tasks: RunTasks
+    ) -> None:
         self.calls = 0
+        self._has_called = False
+        self._resources = resources
+        self._attempt = _values.count("attempt", attempt, 2**31 - 1)
         self._connection = connection
         self._is_nested = is_nested
         self._run_tasks = run_tasks
@@ -60,7 +80,8 @@ class _Drain(Attempt):
         return savepoint(db) if self._is_nested else db.transaction()
 
     def calling(self) -> None:
-        self.calls += 1
+        self.calls += not self._has_called
+        self._has_called = True
 
     def failed_after_commit(self, consumer: str, first: Message, error: BaseException) -> None:
         raise error
@@ -99,16 +120,27 @@ class _Drain(Attempt):
                 )
 
     async def _handle(self, seq: int, message: Message, subscribers: Sequence[Subscriber]) -> bool:
-        async def enter(_: AsyncExitStack) -> Any:
-            return self._connection
-
         matching = [subscriber for subscriber in subscribers if subscriber.matches(message.topic)]
         for subscriber in matching:
-            await subscriber.apply_once(enter, [replace(message, due_at=None)], self)
+            is_last = subscriber.attempts_max is not None and self._attempt >= subscriber.attempts_max
+            context = Context(subscriber.name, replace(message, due_at=None), self._attempt, is_last)
+            await self._call(subscriber, subscriber.name, context)
         if matching:
             async with self._step() as db:
                 await _delete(db, seq)
         return bool(matching)
+
+    async def _call(self, subscriber: Subscriber, consumer: str, context: Context) -> None:
+        handling, self._has_called = Handling(self._resources, subscriber, consumer, [context], self), False
+        try:
+            await handling.run()
+        except Exception as error:
+            is_final = isinstance(error, Reject) or (context.is_last_attempt and not isinstance(error, RetryAfter))
+            if is_final and subscriber.giving_up and not handling.has_committed:
+                reason = "permanent" if isinstance(error, Reject) else "attempts"
+                told = replace(context, reason=reason, error=summary(error), attempts=context.attempt)
+                await self._call(subscriber.giving_up, f"{consumer}:give-up:{new_id()}", told)
+            raise
 
     async def _run_barrier_tasks(self, due: dict[int, Message]) -> bool:
         tasks = {seq: message for seq, message in due.items() if message.topic.startswith(RESERVED_PREFIX)}

@@ -1,6 +1,9 @@
 """Finds out how to take a connection from a pool, and how many the worker may take."""
 
-from collections.abc import Callable
+import inspect
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
 from typing import Any, NamedTuple
 
 from .. import _values
@@ -19,6 +22,10 @@ class Limits(NamedTuple):
 
 
 def connector(connect: Any) -> Callable[[], Any]:
+    if hasattr(connect, "maxconn"):
+        if not hasattr(connect, "_lock"):
+            raise InvalidInput("handlers run on threads; use psycopg2's ThreadedConnectionPool")
+        return partial(_from_psycopg2, connect)
     methods = (getattr(connect, name, None) for name in ("connection", "acquire", "connect"))
     found: Callable[[], Any] | None = next(filter(callable, (connect, *methods)), None)
     # sqlite3's connections are callable.
@@ -29,17 +36,41 @@ def connector(connect: Any) -> Callable[[], Any]:
     return found
 
 
+@contextmanager
+def _from_psycopg2(pool: Any) -> Iterator[Any]:
+    connection = pool.getconn()
+    try:
+        yield connection
+    finally:
+        pool.putconn(connection)
+
+
+@contextmanager
+def lent(pool: Any) -> Iterator[Any]:
+    """A scoped session would keep the connection that a handler without a transaction has used."""
+    try:
+        yield pool
+    finally:
+        if hasattr(pool, "session_factory") and not inspect.iscoroutinefunction(pool.remove):
+            pool.remove()
+
+
+def owner(connect: Any) -> Any:
+    """The pool or engine behind a method, a sessionmaker or a scoped session."""
+    found = getattr(connect, "__self__", connect)
+    found = getattr(found, "session_factory", found)
+    return getattr(found, "kw", {}).get("bind", found)
+
+
 def size(connect: Any) -> int | None:
     """The most connections of the pool behind `connect`, if it has a limit that can be seen."""
-    owner = getattr(connect, "__self__", connect)
-    owner = getattr(owner, "session_factory", owner)
-    owner = getattr(owner, "kw", {}).get("bind", owner)
-    pool = getattr(owner, "pool", None)
+    found = owner(connect)
+    pool = getattr(found, "pool", None)
     if pool is not None and hasattr(pool, "_max_overflow"):
         return pool.size() + pool._max_overflow if pool._max_overflow >= 0 else None
-    if hasattr(owner, "get_max_size"):
-        return int(owner.get_max_size())
-    return getattr(owner, "max_size", None) or getattr(owner, "maxsize", None)
+    if hasattr(found, "get_max_size"):
+        return int(found.get_max_size())
+    return next(filter(None, (getattr(found, name, None) for name in ("max_size", "maxsize", "maxconn"))), None)
 
 
 def limits(concurrency: int | None, pool_size: int | None, is_sqlite: bool) -> Limits:

@@ -5,16 +5,19 @@ import logging
 import os
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
 from .. import _hints
 from .._errors import SendoffError
 from . import forks
+from .call import Call
 from .child import GRACE_SECONDS, Child
 from .delivery import Delivery
 from .subscriber import Subscriber
+from .tasks import Tasks
+from .threads import Threads
 
 _log = logging.getLogger("sendoff")
 
@@ -24,8 +27,12 @@ _RESTART_SECONDS_FIRST = 0.2
 _RESTART_SECONDS_MAX = 10
 
 
+# By whether their handlers hold a transaction. Threads that do may keep a connection each.
+Runners = Mapping[bool, Threads | Tasks]
+
+
 class Relay:
-    """Calls `deliver` on a thread of its own."""
+    """Calls the runners on a thread of its own."""
 
     def __init__(
         self,
@@ -33,13 +40,13 @@ class Relay:
         environment: Mapping[str, str],
         concurrency: int,
         subscribers: Sequence[Subscriber],
-        deliver: Callable[[Delivery], None],
+        runners: Runners,
     ) -> None:
         self._spawn = partial(Child, [binary, "worker"], environment)
         self._subscribers = {subscriber.name: subscriber for subscriber in subscribers}
         registrations = [subscriber.registration for subscriber in subscribers]
         self._greeting = {"type": "start", "protocol": 1, "concurrency": concurrency, "subscribers": registrations}
-        self._deliver = deliver
+        self._runners = runners
         self._pid = os.getpid()
         self._child: Child | None = None
         self._spawning = threading.Lock()
@@ -103,6 +110,8 @@ class Relay:
                     self._settled.set()
                 if not self._has_started or self._stopping.is_set():
                     return
+            # Their claims will pass to another worker, and no rollback can undo a call.
+            self._runners[False].abandon()
             if time.monotonic() - began > _RESTART_SECONDS_MAX:
                 delay = _RESTART_SECONDS_FIRST
             _log.error("the relay ended (%s); starting another in %.1f s", failure, delay)
@@ -130,7 +139,11 @@ class Relay:
     def _receive(self, child: Child, line: dict[str, Any]) -> str | None:
         match line.get("type"):
             case "deliver":
-                self._deliver(Delivery(self._subscribers[line["subscriber"]], line, child.send))
+                subscriber = self._subscribers[line["subscriber"]]
+                if "give_up" in line["messages"][0]:
+                    subscriber = subscriber.giving_up or subscriber
+                delivery = (Delivery if subscriber.transaction else Call)(subscriber, line, child.send)
+                self._runners[subscriber.transaction].deliver(delivery)
             case "ready":
                 self._has_started = True
                 self._settled.set()

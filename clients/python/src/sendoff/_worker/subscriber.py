@@ -1,15 +1,33 @@
 """A handler, its topics and its limits."""
 
+import inspect
 import re
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from datetime import timedelta
+from typing import TypedDict
 
 from .. import _values
-from .._calls import Apply
 from .._errors import InvalidInput
 from .._once import Consumer
+from .context import Context
 
+Handler = Callable[..., object]
+
+TRANSACTION_MAX = timedelta(minutes=30)
+_DAY = timedelta(days=1)
+_MILLISECOND = timedelta(milliseconds=1)
 _WILDCARDS = {"*": r"[^.]*", ">": r".*"}
+
+
+class Options(TypedDict, total=False):
+    transaction: bool
+    concurrency: int | None
+    timeout: timedelta
+    batch_max: int
+    attempts_max: int | None
+    backoff_first: timedelta | None
+    backoff_max: timedelta | None
+    on_give_up: Handler | None
 
 
 class Subscriber(Consumer):
@@ -17,33 +35,71 @@ class Subscriber(Consumer):
         self,
         name: str,
         topics: str | Iterable[str],
-        apply: Apply,
-        attempts_max: int | None,
-        timeout: timedelta,
-        batch_max: int,
+        handler: Handler,
+        options: Options,
+        adopt: Callable[[Handler], Handler],
     ) -> None:
-        super().__init__(name, apply)
+        self.handler = adopt(handler)
+        super().__init__(name, self.handler)
         if not re.fullmatch(r"[A-Za-z0-9_-]{1,64}", self.name):
             raise InvalidInput("a subscriber's name must be 1 to 64 ASCII letters, digits, - and _")
-        if not timedelta(milliseconds=1) <= _values.duration("timeout", timeout) <= timedelta(minutes=30):
-            raise InvalidInput("the timeout must be 1 ms to 30 minutes")
         listed = [topics] if isinstance(topics, str) else topics
         patterns = [_values.topic("topic pattern", pattern) for pattern in listed]
         if not patterns:
             raise InvalidInput("a subscriber needs a topic pattern")
         self._topics = re.compile("|".join(map(_expression, patterns)))
-        self.timeout = timeout.total_seconds()
-        self.registration = {
-            "name": self.name,
-            "topics": patterns,
-            "timeout_ms": timeout // timedelta(milliseconds=1),
-            "batch_max": _values.count("batch_max", batch_max, 100),
-        }
-        if attempts_max is not None:
-            self.registration["attempts_max"] = _values.count("attempts_max", attempts_max, 2**31 - 1)
+        fields = _fields(options)
+        self.registration = {"name": self.name, "topics": patterns, **fields}
+        self.transaction = options.get("transaction", True)
+        self.timeout = fields["timeout_ms"] / 1000
+        self.attempts_max = fields.get("attempts_max")
+        # The binary of 0.1.3 would ignore them.
+        self.has_new_options = bool(fields.keys() - {"timeout_ms", "batch_max", "attempts_max"})
+        self.takes_context = _needs_context(handler, may_be_released=self.transaction)
+        on_give_up = options.get("on_give_up")
+        self.giving_up = Subscriber(name, patterns, on_give_up, {}, adopt) if on_give_up else None
 
     def matches(self, topic: str) -> bool:
         return self._topics.fullmatch(topic) is not None
+
+
+def _fields(options: Options) -> dict[str, int]:
+    """Checks the options, and returns them as the line `start` has them."""
+    if unknown := options.keys() - Options.__annotations__.keys():
+        raise TypeError(f"subscribe has no option {min(unknown)}; expected {', '.join(Options.__annotations__)}")
+    if not isinstance(transaction := options.get("transaction", True), bool):
+        raise InvalidInput("transaction must be True or False")
+    fields: dict[str, int] = {"timeout_ms": 60_000} | ({} if transaction else {"transaction": False})
+    for name, most in {"concurrency": 1000, "batch_max": 100, "attempts_max": 2**31 - 1}.items():
+        if (value := options.get(name)) is not None:
+            fields[name] = _values.count(name, value, most)
+    for name in ("timeout", "backoff_first", "backoff_max"):
+        longest, words = (TRANSACTION_MAX, "30 minutes") if transaction and name == "timeout" else (_DAY, "a day")
+        if name in options and (options.get(name) is not None or name == "timeout"):
+            if not _MILLISECOND <= (duration := _values.duration(name, options.get(name))) <= longest:
+                raise InvalidInput(f"the {name} must be 1 ms to {words}")
+            fields[f"{name}_ms"] = duration // _MILLISECOND
+    if fields.get("batch_max", 1) > 1 and not transaction:
+        raise InvalidInput("batch_max needs a transaction")
+    if fields.get("backoff_first_ms", 0) > fields.get("backoff_max_ms", _DAY // _MILLISECOND):
+        raise InvalidInput("backoff_first must not exceed backoff_max")
+    if options.get("on_give_up") is not None:
+        if not callable(options["on_give_up"]):
+            raise InvalidInput("on_give_up must be a function")
+        fields["give_up"] = True
+    return fields
+
+
+def _needs_context(handler: Handler, may_be_released: bool) -> bool:
+    """Whether it requires a third argument. In a handler for 0.1.3, a decorator may supply that."""
+    for follows in (False, True):
+        try:
+            third = list(inspect.signature(handler, follow_wrapped=follows).parameters.values())[2]
+        except (IndexError, TypeError, ValueError):
+            continue
+        if third.kind <= third.POSITIONAL_OR_KEYWORD and third.default is third.empty:
+            return not (follows and may_be_released) or third.annotation in (Context, "sendoff.Context")
+    return False
 
 
 def _expression(pattern: str) -> str:

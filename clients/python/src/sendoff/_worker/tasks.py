@@ -3,15 +3,15 @@
 import asyncio
 import time
 
-from .._once import Enter
 from .delivery import Delivery
+from .handling import Resources
 from .pools import Limits
 from .session import END_SECONDS_MAX
 
 
 class Tasks:
-    def __init__(self, enter: Enter, limits: Limits) -> None:
-        self._enter = enter
+    def __init__(self, resources: Resources, limits: Limits) -> None:
+        self._resources = resources
         self._limits = limits
         self._loop = asyncio.get_running_loop()
         self._tasks: dict[Delivery, asyncio.Task[None]] = {}
@@ -23,12 +23,19 @@ class Tasks:
         """Any thread may call it."""
         self._loop.call_soon_threadsafe(self._begin, delivery)
 
-    async def close(self) -> None:
-        """Abandons the handlers that are still running, and gives them a moment to roll back."""
-        self._closed = True
+    def abandon(self) -> None:
+        """Any thread may call it."""
+        self._loop.call_soon_threadsafe(self._abandon)
+
+    def _abandon(self) -> None:
         for delivery in self._tasks:
             if delivery.abandon():
                 self._end(delivery)
+
+    async def close(self) -> None:
+        """Abandons the handlers that are still running, and gives them a moment to roll back."""
+        self._closed = True
+        self._abandon()
         if tasks := [*self._tasks.values(), *self._enders]:
             await asyncio.wait(tasks, timeout=1)
 
@@ -39,7 +46,7 @@ class Tasks:
                 await asyncio.sleep(0.01)
             if not delivery.is_ending:
                 task.cancel()
-            await delivery.session.end(self._enter)
+            await delivery.session.end(self._resources.enter)
 
         task = self._tasks[delivery]
         self._enders.add(ender := self._loop.create_task(end()))
@@ -52,7 +59,7 @@ class Tasks:
 
     async def _work(self, delivery: Delivery) -> None:
         self._watch(delivery)
-        error = await delivery.apply(self._enter)
+        error = await delivery.apply(self._resources)
         del self._tasks[delivery]
         if timer := self._timers.pop(delivery, None):
             timer.cancel()

@@ -10,9 +10,9 @@ from contextlib import nullcontext, suppress
 from dataclasses import dataclass
 
 from .._drivers import run
-from .._once import Enter
 from . import forks
 from .delivery import Delivery
+from .handling import Resources
 from .pools import Limits
 from .session import END_SECONDS_MAX
 
@@ -24,8 +24,10 @@ class _Job:
 
 
 class Threads:
-    def __init__(self, enter: Enter, limits: Limits, shortest_timeout: float, clean_up: Callable[[], None]) -> None:
-        self._enter = enter
+    def __init__(
+        self, resources: Resources, limits: Limits, shortest_timeout: float, clean_up: Callable[[], None]
+    ) -> None:
+        self._resources = resources
         self._limits = limits
         self._shortest_timeout = shortest_timeout
         self._clean_up = clean_up
@@ -46,13 +48,17 @@ class Threads:
             job = self._jobs[delivery] = _Job()
             self._queue.put((delivery, job))
 
-    def close(self) -> None:
-        """Abandons the handlers that are still running."""
+    def abandon(self) -> None:
         with self._lock:
-            self._closed.set()
             for delivery, job in self._jobs.items():
                 if delivery.abandon():
                     self._end(delivery, job)
+
+    def close(self) -> None:
+        """Abandons the handlers that are still running."""
+        self._closed.set()
+        self.abandon()
+        with self._lock:
             busy = {job.thread_id for job in self._jobs.values()}
             enders = [job.ender for job in self._jobs.values() if job.ender]
         for _ in self._threads:
@@ -76,32 +82,35 @@ class Threads:
         while taken := self._queue.get():
             delivery, job = taken
             job.thread_id = threading.get_ident()
-            with forks.delayed() if self._limits.is_sqlite else nullcontext():
-                error = run(delivery.apply(self._enter))
+            with forks.delayed() if self._limits.is_sqlite and delivery.subscriber.transaction else nullcontext():
+                error = run(delivery.apply(self._resources))
             with self._lock:
                 ender = job.ender
                 if ender is None:
                     # Before the answer, so that the next delivery finds this thread free.
                     del self._jobs[delivery]
-            delivery.finish(error)
             if ender is not None:
                 ender.join(END_SECONDS_MAX)
                 with self._lock:
                     del self._jobs[delivery]
+            delivery.finish(error)
 
     def _watch(self) -> None:
         # A delivery that arrives during the wait cannot expire before it ends.
         wait = self._shortest_timeout
         while not self._closed.wait(max(wait, 0.01)):
             with self._lock:
+                frames = sys._current_frames()
                 for delivery, job in self._jobs.items():
-                    frame = sys._current_frames().get(job.thread_id)
+                    frame = frames.get(job.thread_id)
                     if delivery.expire(traceback.walk_stack(frame) if frame else ()):
                         self._end(delivery, job)
+                # They would keep every thread's variables alive.
+                frames.clear()
                 left = [delivery.deadline - time.monotonic() for delivery in self._jobs if not delivery.abandoned]
             wait = min([self._shortest_timeout, *left])
 
     def _end(self, delivery: Delivery, job: _Job) -> None:
         # Connecting must not delay other timeouts. Python 3.12 starts no thread during its exit.
         with suppress(RuntimeError):
-            job.ender = self._spawn(lambda: run(delivery.session.end(self._enter)))
+            job.ender = self._spawn(lambda: run(delivery.session.end(self._resources.enter)))

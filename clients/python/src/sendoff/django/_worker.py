@@ -1,7 +1,7 @@
 """A worker that uses Django's connections."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from datetime import timedelta
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -10,10 +10,9 @@ from django.db import DEFAULT_DB_ALIAS, close_old_connections, connections, rese
 from django.utils import timezone, translation
 from django.utils.module_loading import autodiscover_modules
 
-from .._calls import Apply
 from .._errors import InvalidInput, SendoffError
-from .._message import Message
 from .._worker import blocking
+from .._worker.subscriber import Handler
 
 # The OPTIONS that say where and how to connect. The others are for the driver or for Django.
 _POSTGRES_OPTIONS = ("host", "hostaddr", "port", "service", "passfile", "options", "target_session_attrs")
@@ -37,24 +36,28 @@ class Worker(blocking.Worker):
             error.args = (str(error).replace("`sendoff migrate`", "`manage.py migrate`"),)
             raise
 
-    def drain(self, connection: Any = None, /, *, advance: timedelta | None = None) -> int:
+    def drain(self, connection: Any = None, /, *, advance: timedelta | None = None, attempt: int = 1) -> int:
         autodiscover_modules("subscribers")
         with locale_restored():
-            return super().drain(connections[self.using] if connection is None else connection, advance=advance)
+            return super().drain(
+                connections[self.using] if connection is None else connection, advance=advance, attempt=attempt
+            )
 
-    def _adopt(self, handler: Apply) -> Apply:
+    def _adopt(self, handler: Handler) -> Handler:
         checked = super()._adopt(handler)
 
-        def apply(connection: Any, message: Message) -> object:
+        def apply(*arguments: object) -> object:
             # An earlier handler may have activated others. They stay active for its `on_commit` callbacks.
             timezone.deactivate()
             translation.deactivate()
-            return checked(connection, message)
+            return checked(*arguments)
 
         return apply
 
     @contextmanager
     def _connection(self) -> Iterator[Any]:
+        if connections[self.using].in_atomic_block:
+            raise InvalidInput("the handler's transaction could not commit inside atomic()")
         # Django does this around each request.
         reset_queries()
         close_old_connections()
@@ -62,6 +65,18 @@ class Worker(blocking.Worker):
             yield connections[self.using]
         finally:
             close_old_connections()
+
+    @contextmanager
+    def _lend_pool(self) -> Iterator[Any]:
+        reset_queries()
+        try:
+            yield connections[self.using]
+        finally:
+            # With CONN_MAX_AGE, each of up to 1,000 threads would keep one.
+            connections.close_all()
+
+    def _test_pool(self) -> AbstractContextManager[Any]:
+        return nullcontext(connections[self.using])
 
     def _clean_up(self) -> None:
         connections.close_all()
@@ -82,6 +97,9 @@ class Worker(blocking.Worker):
             # libpq's parameters can also name a socket's folder, or several hosts.
             query = {"host": host, "port": port, "user": database["USER"], "password": database["PASSWORD"]}
             query |= {name: options[name] for name in _POSTGRES_OPTIONS + _POSTGRES_TLS_OPTIONS if name in options}
+            if role := options.get("assume_role"):
+                escaped = role.replace("\\", "\\\\").replace(" ", "\\ ")
+                query["options"] = f"{options.get('options', '')} -c role={escaped}"
             return _url("postgres://", database["NAME"], query)
         if connection.vendor != "mysql":
             raise InvalidInput(f"Sendoff runs on PostgreSQL, MySQL and SQLite, not on {connection.vendor}")

@@ -1,0 +1,42 @@
+"""A delivery whose handler holds no transaction. Nothing can undo its effects, so it is answered only once it returns."""
+
+from collections.abc import AsyncIterator, Collection
+from contextlib import asynccontextmanager
+from datetime import timedelta
+
+from .._drivers import Database
+from .._errors import RetryAfter
+from .delivery import Delivery, Frames
+from .pools import Limits
+from .session import Session
+
+
+class Call(Delivery):
+    _timeout: tuple[TimeoutError, Frames] | None = None
+
+    def is_refused(self, running: Collection[Delivery], limits: Limits) -> bool:
+        """A relay that was restarted does not know of its predecessor's deliveries."""
+        is_running = any(other.claims[0][0] == self.claims[0][0] for other in running)
+        if is_running:
+            self._answer(RetryAfter(timedelta(seconds=1)), ())
+        return is_running
+
+    @asynccontextmanager
+    async def transaction(self, db: Database) -> AsyncIterator[None]:
+        self._check()
+        self.session = Session()
+        try:
+            async with super().transaction(db):
+                yield
+        finally:
+            self.is_ending = False
+
+    def _time_out(self, error: TimeoutError, frames: Frames) -> None:
+        self._timeout = error, list(frames)
+        self._send({"type": "overdue", "id": self._id})
+
+    def finish(self, error: BaseException | None) -> None:
+        if self._timeout:
+            self._answer(*self._timeout)
+        else:
+            super().finish(error)

@@ -1,0 +1,47 @@
+"""What a handler is told besides its message."""
+
+import threading
+from collections.abc import Callable
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import Any
+
+from .._errors import InvalidInput
+from .._message import Message
+
+Work = Callable[[Any], object]
+
+
+@dataclass
+class Context:
+    subscriber: str
+    message: Message
+    # One more than the attempts that have failed.
+    attempt: int = 1
+    is_last_attempt: bool = False
+    # Set at the timeout, or when the worker stops waiting. A task is also cancelled.
+    cancelled: threading.Event = field(default_factory=threading.Event, repr=False)
+    # For `on_give_up`: why the message was quarantined, its last error, and how many attempts failed.
+    reason: str | None = None
+    error: str | None = field(default=None, repr=False)
+    attempts: int = 0
+    _transact: Callable[[Work], Any] | None = field(default=None, repr=False)
+
+    @staticmethod
+    def current() -> "Context | None":
+        """The context of the handler that runs on this thread or task."""
+        return current.get()
+
+    def transaction(self, work: Work) -> Any:
+        """Calls `work(connection)` in one short transaction that also completes the delivery, so it is applied once.
+
+        Await it in `sendoff.aio`.
+        """
+        if self._transact is None:
+            raise InvalidInput(
+                "only a handler with transaction=False can commit a transaction, once, before it returns"
+            )
+        return self._transact(work)
+
+
+current: ContextVar[Context | None] = ContextVar("sendoff", default=None)

@@ -1,0 +1,92 @@
+"""Calls a subscriber's handler, inside its transaction or before it, for the worker and for `drain`."""
+
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, AsyncExitStack, nullcontext
+from dataclasses import dataclass
+from typing import Any
+
+from .._calls import call
+from .._drivers import resolve, run
+from .._errors import InvalidInput
+from .._message import Message
+from .._once import Attempt, Enter, StrictStack
+from .context import Context, Work, current
+from .subscriber import Subscriber
+from .trace import traced
+
+# Returns a context manager, which may be asynchronous in `sendoff.aio`.
+Around = Callable[[Context], Any]
+
+
+@dataclass(frozen=True)
+class Resources:
+    enter: Enter
+    # Encloses a handler without a transaction, and gives its first argument.
+    lend_pool: Callable[[], AbstractContextManager[Any]]
+    around: Around | None
+    is_async: bool
+    # Limits the transactions of such handlers, which the relay does not count.
+    turn: Callable[[], Any] = nullcontext
+
+
+@dataclass
+class Handling:
+    resources: Resources
+    subscriber: Subscriber
+    consumer: str
+    contexts: Sequence[Context]
+    attempt: Attempt
+    has_committed: bool = False
+    # The handler must not hide it.
+    _failure: BaseException | None = None
+
+    async def run(self) -> None:
+        """Returns only if the messages are done."""
+        if self.subscriber.transaction:
+            return await self._apply_once(self._call)
+        [context] = self.contexts
+        context._transact = self._begin
+        try:
+            with self.resources.lend_pool() as pool:
+                self.attempt.calling()
+                await self._call(pool, context.message)
+        finally:
+            context._transact = None
+        if self._failure is not None:
+            raise self._failure
+
+    async def _apply_once(self, apply: Callable[[Any, Message], object]) -> None:
+        messages = [context.message for context in self.contexts]
+        await self.subscriber.variant(self.consumer, apply).apply_once(self.resources.enter, messages, self.attempt)
+        self.has_committed, self._failure = True, None
+
+    async def _call(self, db: Any, message: Message) -> None:
+        context = next(one for one in self.contexts if one.message is message)
+        arguments = (message, context) if self.subscriber.takes_context else (message,)
+        with traced(context):
+            async with StrictStack() as stack:
+                stack.callback(current.reset, current.set(context))
+                if self.resources.around:
+                    await self._enter(stack, self.resources.around(context))
+                await call(self.subscriber.handler, db, *arguments, is_async=self.resources.is_async)
+
+    def _begin(self, work: Work) -> Any:
+        self.contexts[0]._transact = None
+        self._failure = InvalidInput("the handler did not await its transaction")
+        return self._transact(work) if self.resources.is_async else run(self._transact(work))
+
+    async def _transact(self, work: Work) -> None:
+        async def apply(connection: Any, _: Message) -> None:
+            await call(work, connection)
+
+        try:
+            async with AsyncExitStack() as stack:
+                await self._enter(stack, self.resources.turn())
+                await self._apply_once(apply)
+        except BaseException as error:
+            self._failure, self.contexts[0]._transact = error, self._begin
+            raise
+
+    async def _enter(self, stack: AsyncExitStack, manager: Any) -> None:
+        awaits = self.resources.is_async and hasattr(manager, "__aenter__")
+        await resolve(stack.enter_async_context(manager) if awaits else stack.enter_context(manager))

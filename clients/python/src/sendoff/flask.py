@@ -1,0 +1,34 @@
+"""A worker for Flask-SQLAlchemy."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
+from datetime import timedelta
+from typing import Any
+
+from flask import has_app_context
+
+from ._worker import blocking
+
+__all__ = ["Worker"]
+
+
+class Worker(blocking.Worker):
+    """Runs handlers in an application context, where `db.session` is their transaction."""
+
+    def __init__(self, app: Any, db: Any, **options: Any) -> None:
+        super().__init__(self._session, **options)
+        self._app, self._db = app, db
+        with app.app_context():
+            self._pool = db.engine
+
+    def drain(self, connection: Any = None, /, *, advance: timedelta | None = None, attempt: int = 1) -> int:
+        with self._session() as session:
+            return super().drain(session if connection is None else connection, advance=advance, attempt=attempt)
+
+    @contextmanager
+    def _session(self) -> Iterator[Any]:
+        # A nested context would have another session.
+        with nullcontext() if has_app_context() else self._app.app_context():
+            yield self._db.session()
+
+    _lend_pool = _test_pool = _session

@@ -1,0 +1,256 @@
+"""Handlers without a transaction, retries in code, giving up, tracing and the pool's URL."""
+
+import asyncio
+import functools
+import os
+import ssl
+import subprocess
+import sys
+import threading
+import time
+from contextlib import ExitStack, contextmanager, suppress
+from datetime import timedelta
+from pathlib import Path
+
+import drivers
+import pytest
+from applications import DRIVERS, Application
+from drivers import resolve, wait
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+from processes import eventually
+
+import sendoff
+from sendoff._worker.urls import of_pool
+
+QUICK = {"transaction": False, "backoff_first": timedelta(milliseconds=1)}
+each_driver = pytest.mark.parametrize("driver", DRIVERS, ids=lambda driver: driver.name)
+KINDS = list({one.is_async: one for one in reversed(DRIVERS) if one.dialect == "postgres"}.values())
+each_kind = pytest.mark.parametrize("driver", KINDS, ids=lambda driver: driver.name)
+
+
+class Shop(Application):
+    def __init__(self, driver, store, stack):
+        super().__init__(driver, store.url, stack)
+        self.store, self.own = store, self.worker(None if self.pool_size else store.url)
+        stack.callback(lambda: wait(self.own.stop(timedelta(0))))
+
+    def handler(self, apply):
+        return apply if self.driver.is_async else lambda db, message, context: self.run(apply(db, message, context))
+
+    def subscribe(self, name, topic, apply, **options):
+        self.own.subscribe(name, topic, self.handler(apply), **options)
+
+    def send(self, topic, *ids, **options):
+        self.store.query("BEGIN")
+        sendoff.send_all(self.store.connection, [{"topic": topic, "id": id, **options} for id in ids])
+        self.store.query("COMMIT")
+
+    async def write(self, connection, n, succeeds=True):
+        await resolve(self.driver.execute(connection, f"INSERT INTO effects VALUES ({n})"))
+        assert succeeds
+
+    async def complete(self, context, n, succeeds=True):
+        await resolve(context.transaction(self.adapt(lambda connection: self.write(connection, n, succeeds))))
+
+    async def until(self, condition):
+        while not condition():
+            await resolve((asyncio if self.driver.is_async else time).sleep(0.05))
+
+    def left(self, rows):
+        eventually(lambda: len(self.store.query(f"SELECT 1 FROM {self.store.unfinished}")) == rows)
+
+
+@pytest.fixture
+def shop(driver, new_store):
+    with ExitStack() as stack:
+        yield Shop(driver, new_store(driver.dialect).prepare(), stack)
+
+
+@each_driver
+def test_20_calls_run_at_once_and_end_with_a_commit_or_by_giving_up(shop):
+    answered, calls, told = threading.Event(), [], []
+
+    async def mail(_, message, context):
+        calls.append((n := int(message.id), context.attempt, context.is_last_attempt))
+        await shop.until(answered.is_set)
+        if n == 1:
+            raise sendoff.RetryAfter(timedelta(0), pause=True) if calls.count((1, 1, False)) == 1 else OSError("down")
+        with suppress(AssertionError):
+            await shop.complete(context, n, succeeds=(n, context.attempt) != (2, 1))
+        if n == 3:
+            await shop.complete(context, n)
+
+    async def give_up(connection, _, context):
+        told.append((context.reason, context.error, context.attempts))
+        await shop.write(connection, 1, succeeds=len(told) > 1)
+
+    shop.subscribe("email", "placed", mail, **QUICK, concurrency=20, attempts_max=2, on_give_up=shop.handler(give_up))
+    shop.subscribe("billing", "paid", lambda connection, _, __: shop.write(connection, 0))
+    wait(shop.own.start())
+    shop.send("placed", *range(1, 22))
+    eventually(lambda: len(calls) >= 20)
+    shop.send("paid", 0)
+    assert (eventually(shop.store.effects), len(calls)) == ([0], 20)
+    answered.set()
+    shop.left(1)
+    assert (shop.store.effects(), len(calls)) == (list(range(22)), 24)
+    assert [call[1:] for call in calls if call[0] == 1] == [(1, False), (1, False), (2, True)]
+    assert told == [("attempts", "OSError: down", 2)] * 2
+
+
+@each_kind
+def test_a_handler_that_ignores_its_timeout_keeps_its_key_and_is_reported(shop, capfd):
+    is_reported, ended = threading.Event(), []
+
+    async def mail(_, message, context):
+        while not is_reported.is_set():
+            with suppress(asyncio.CancelledError):
+                await shop.until(is_reported.is_set)
+        ended.append((message.id, context.attempt, context.cancelled.is_set()))
+        if context.cancelled.is_set():
+            with suppress(TimeoutError):
+                await shop.complete(context, 1)
+
+    shop.subscribe("email", "placed", mail, **QUICK, timeout=timedelta(seconds=1))
+    wait(shop.own.start())
+    shop.send("placed", "a", "b", key="k")
+    eventually(lambda: "handler_overdue" in capfd.readouterr().err)
+    is_reported.set()
+    shop.left(0)
+    assert (ended, shop.store.effects()) == ([("a", 1, True), ("a", 2, False), ("b", 1, False)], [])
+
+
+@each_kind
+def test_a_trace_and_around_reach_every_handler(shop, monkeypatch):
+    provider, exporter, seen = TracerProvider(), InMemorySpanExporter(), []
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    monkeypatch.setattr(trace, "_TRACER_PROVIDER", provider)
+
+    @contextmanager
+    def around(context):
+        seen.append((context.subscriber, sendoff.Context.current().attempt))
+        with suppress(AssertionError):
+            yield
+
+    shop.own.around = around
+    shop.subscribe("billing", "placed", lambda connection, _, __: sendoff.aio.send(connection, "paid"))
+    shop.subscribe("email", "paid", lambda _, __, context: shop.complete(context, 1, context.attempt > 1), **QUICK)
+    wait(shop.own.start())
+    with provider.get_tracer("test").start_as_current_span("request") as request:
+        shop.send("placed", "a")
+    shop.left(0)
+    assert seen == [("billing", 1), ("email", 1), ("email", 2)]
+    spans = [span for span in exporter.get_finished_spans() if span.kind == trace.SpanKind.CONSUMER]
+    assert [(span.name, span.status.is_ok, span.parent.span_id) for span in spans] == [
+        ("process placed", True, request.context.span_id),
+        ("process paid", False, spans[0].context.span_id),
+        ("process paid", True, spans[0].context.span_id),
+    ]
+
+
+@each_kind
+def test_drain_runs_a_chosen_attempt(shop):
+    def drain(attempt):
+        return shop.run(shop.using(lambda connection: resolve(shop.own.drain(connection, attempt=attempt))))
+
+    give_up = shop.handler(lambda connection, _, context: shop.write(connection, context.attempts))
+    options = {**QUICK, "attempts_max": 3, "on_give_up": give_up}
+    shop.subscribe("email", "placed", lambda _, __, context: shop.complete(context, 0, context.attempt == 2), **options)
+    shop.send("placed", "a")
+    for attempt in (1, 3):
+        with pytest.raises(AssertionError):
+            drain(attempt)
+    assert (drain(2), shop.store.effects()) == (1, [0, 3])
+
+
+def test_a_third_parameter_of_a_released_handler_is_left_alone(new_store):
+    store, seen = new_store("sqlite").prepare(), []
+
+    def needs_mailer(connection, message, mailer):
+        seen.append(mailer)
+
+    worker = sendoff.Worker(lambda: None)
+    worker.subscribe("a", "t", lambda connection, message, mailer="default": seen.append(mailer))
+    worker.subscribe("b", "t", functools.partial(needs_mailer, mailer="partial"))
+    worker.subscribe("c", "t", functools.wraps(needs_mailer)(lambda *given: needs_mailer(*given, "injected")))
+    store.run("send", "--topic", "t", "{}")
+    worker.drain(store.connection)
+    assert seen == ["default", "partial", "injected"]
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"concurrency": 1001},
+        {"timeout": timedelta(days=1, seconds=1), "transaction": False},
+        {"batch_max": 2, "transaction": False},
+        {"backoff_first": timedelta(hours=2), "backoff_max": timedelta(hours=1)},
+        {"backoff_max": 5},
+        {"transaction": "no"},
+        {"on_give_up": 1},
+        {"max_attempts": 1},
+    ],
+)
+def test_a_bad_option_is_refused_by_name(options):
+    worker = sendoff.Worker(lambda: None)
+    worker.subscribe("a", "t", print, transaction=False, concurrency=1000, timeout=timedelta(days=1))
+    with pytest.raises((sendoff.InvalidInput, TypeError), match=next(iter(options))):
+        worker.subscribe("b", "t", print, **options)
+
+
+if drivers.FULL:
+
+    def test_an_engines_connect_args_keep_their_tls():
+        from sqlalchemy import create_engine
+
+        def url(scheme, **connect_args):
+            return of_pool(create_engine(f"{scheme}://u:p%40@127.0.0.1/d", connect_args=connect_args))
+
+        assert "sslmode=verify-full" in url("postgresql+psycopg2", sslmode="verify-full")
+        assert "ssl=verify-full" in url("postgresql+asyncpg", ssl=True)
+        assert "ssl_check_hostname=True" in url("mysql+pymysql", ssl={"ca": "ca.pem"})
+        assert url("postgresql+pg8000", ssl_context=ssl.create_default_context()) is None
+
+    def test_psycopg2s_pool_and_sqlalchemys_url_are_taken(new_store):
+        from psycopg2.pool import ThreadedConnectionPool
+        from sqlalchemy.engine import make_url
+
+        store = new_store("postgres").prepare()
+        for count, url in enumerate([None, make_url(f"{store.url}?schema=shop&ssl=false")], 1):
+            worker = sendoff.Worker(ThreadedConnectionPool(0, 4, store.url), store=url)
+            worker.subscribe("a", "t", lambda tx, _: tx.cursor().execute("INSERT INTO effects VALUES (1)"))
+            with worker:
+                store.run("send", "--topic", "t", "{}")
+                eventually(lambda count=count: len(store.effects()) == count)
+
+    @pytest.mark.parametrize("dialect", ["postgres", "mysql", "sqlite"])
+    def test_flasks_session_is_the_transaction_and_the_pytest_recipe_passes(new_store, dialect):
+        from flask import Flask
+        from flask_sqlalchemy import SQLAlchemy
+
+        from sendoff.flask import Worker
+
+        store, app = new_store(dialect).prepare(), Flask("shop")
+        scheme = {"postgres": "postgresql+psycopg2:", "mysql": "mysql+pymysql:", "sqlite": "sqlite:///"}[dialect]
+        url = app.config["SQLALCHEMY_DATABASE_URI"] = scheme + store.url.partition(":")[2]
+        db = SQLAlchemy(app)
+
+        def write(*_):
+            db.session.execute(db.text("INSERT INTO effects VALUES (1)"))
+            db.session.commit()
+            assert sendoff.Context.current().attempt > 1
+
+        with pytest.raises(sendoff.InvalidInput, match=r"sendoff\.flask"):
+            sendoff.Worker(db.session).start()
+        worker = Worker(app, db)
+        worker.subscribe("billing", "t", write)
+        worker.subscribe("email", "t", lambda _, __, context: context.transaction(write), **QUICK)
+        with worker:
+            store.run("send", "--topic", "t", "{}")
+            eventually(lambda: not store.query(f"SELECT 1 FROM {store.unfinished}"))
+        assert store.effects() == [1, 1]
+        recipe = Path(__file__).parents[1] / "example/test_flask_app.py"
+        subprocess.run([sys.executable, "-m", "pytest", recipe], env=os.environ | {"DATABASE_URL": url}, check=True)

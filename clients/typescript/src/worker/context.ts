@@ -1,0 +1,35 @@
+// What handlers and hooks are told.
+
+import type { Delivery } from "../delivery.js";
+
+export interface HandlerContext {
+  /** Aborted when the attempt is abandoned, at its timeout or a stop. */
+  readonly signal: AbortSignal;
+}
+
+export interface AttemptContext extends HandlerContext {
+  /** One more than the attempts that have failed. */
+  readonly attempt: number;
+  /** Whether a failure quarantines the message. */
+  readonly isLastAttempt: boolean;
+}
+
+/** For a handler with `transaction: false`. */
+export interface CallContext<Tx = object> extends AttemptContext {
+  /** Runs one short transaction that also completes the delivery, so that its writes are applied once. */
+  readonly transaction: (work: (tx: Tx) => unknown) => Promise<void>;
+}
+
+export interface GiveUp {
+  /** Such as `attempts`, `permanent` or `operator`. */
+  readonly reason: string;
+  /** The last error, as operators see it. */
+  readonly error: string | null;
+  /** How many attempts failed. */
+  readonly attempts: number;
+}
+
+export type GiveUpContext = AttemptContext & GiveUp;
+
+/** `db` is what the handler gets. The hook can replace the handler's error, but not hide it. */
+export type Around = (run: () => Promise<unknown>, context: AttemptContext & { subscriber: string; message: Delivery; db: unknown }) => unknown;

@@ -1,0 +1,87 @@
+// Calls a subscriber's handler, inside its transaction or before it, for the worker and for `drain`.
+
+import { checkSyncResult, checkWork, refuseGenerator, type Work } from "../apply.js";
+import type { Delivery } from "../delivery.js";
+import type { Driver } from "../drivers/driver.js";
+import { invalid } from "../errors.js";
+import { traced } from "../trace.js";
+import type { AttemptContext, CallContext, GiveUp } from "./context.js";
+import type { Subscriber } from "./subscriber.js";
+
+export interface Handling {
+  subscriber: Subscriber;
+  driver: Driver;
+  /** For a handler without a transaction. */
+  pool: object;
+  contexts: Map<Delivery, AttemptContext & Partial<GiveUp>>;
+  /** Calls `work` for each message that is new, in one transaction. */
+  transact(work: Work): Promise<void>;
+}
+
+/** Resolves only if the messages are done. */
+export async function handle(handling: Handling): Promise<void> {
+  const { subscriber, driver, contexts, transact } = handling;
+  if (!subscriber.transaction) return callFirst(handling);
+  return transact((tx, message) => (driver.sync ? callSync : call)(subscriber, tx, message, contexts.get(message)!));
+}
+
+async function callFirst({ subscriber, driver, pool, contexts, transact }: Handling): Promise<void> {
+  const [message, given] = contexts.entries().next().value!;
+  let committed: Promise<void> | undefined;
+  let [isTaken, hasReturned] = [false, false];
+  const context: CallContext = Object.assign(given, {
+    transaction(work: (tx: object) => unknown): Promise<void> {
+      if (isTaken || hasReturned) return Promise.reject(invalid("a handler can commit one transaction, before it returns"));
+      isTaken = true;
+      committed = Promise.resolve().then(() => {
+        checkWork(driver, work);
+        return transact((tx) => work(tx));
+      });
+      committed.catch(() => (isTaken = false));
+      return committed;
+    },
+  });
+  try {
+    await call(subscriber, pool, message, context);
+  } finally {
+    hasReturned = true;
+    await committed?.catch(() => {});
+  }
+  // The handler may have ignored its error.
+  await committed;
+}
+
+function call({ name, work, around }: Subscriber, db: object, message: Delivery, context: AttemptContext): Promise<unknown> {
+  const handler = async (): Promise<unknown> => refuseGenerator(await work(db, message, context));
+  async function wrapped(): Promise<unknown> {
+    let running: Promise<unknown> | undefined;
+    const start = (promise: Promise<unknown>): Promise<unknown> => (promise.catch(() => {}), promise);
+    try {
+      await around!(() => (running ??= start(handler())), { ...context, subscriber: name, message, db });
+    } finally {
+      await (running ??= Promise.reject(invalid("around must call its first argument"))).catch(() => {});
+    }
+    return running;
+  }
+  return traced(around ? wrapped : handler, name, message, context.attempt);
+}
+
+/** The transaction cannot wait, so `around` must call the handler before its first `await`. */
+function callSync(subscriber: Subscriber, tx: object, message: Delivery, context: AttemptContext): void {
+  let ended: { error?: unknown } | undefined;
+  function work(): void {
+    if (ended) throw ended.error;
+    try {
+      checkSyncResult(subscriber.work(tx, message, context));
+      ended = {};
+    } catch (error) {
+      ended = { error };
+      throw error;
+    }
+  }
+  call({ ...subscriber, work }, tx, message, context).catch((error: unknown) => {
+    if (error !== ended?.error) console.error("sendoff: around failed:", error);
+  });
+  ended ??= { error: invalid("this driver's transactions cannot wait, so around must call its first argument at once") };
+  if ("error" in ended) throw ended.error;
+}

@@ -1,0 +1,190 @@
+// Handlers without a transaction, retries in code, giving up, tracing and the pool's URL.
+
+import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
+import { once } from "node:events";
+import { readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { describe, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
+import { context, SpanKind, SpanStatusCode, trace } from "@opentelemetry/api";
+import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
+import { InMemorySpanExporter, SimpleSpanProcessor, TracerProvider } from "@opentelemetry/sdk-trace";
+import mysql from "mysql2";
+import pg from "pg";
+import { type Connection, Reject, RetryAfter, send as sendOne, Worker } from "sendoff";
+import { allDrivers, drivers } from "./drivers.ts";
+import { isFull, until } from "./support.ts";
+import { folder, orders, shop } from "./worker-support.ts";
+
+const QUICK = { transaction: false, backoffFirstMs: 1 } as const;
+const keyless = (count: number) => orders(0, count).map(({ id, topic }) => ({ id, topic }));
+const all = await allDrivers();
+
+describe("without a transaction", { concurrency: 3 }, () => {
+  for (const driver of all) {
+    test(`${driver.name}, ${driver.dialect}: 40 calls run at once, and only a commit completes one`, async (t) => {
+      const { worker, client, send, record, applied, left } = await shop(t, driver);
+      const isHidden = driver.dialect !== "sqlite" && /Kysely|adapter|Bun|Prisma mysql/.test(`${driver.name} ${driver.dialect}`);
+      const [answers, calls] = [new EventTarget(), [] as string[]];
+      const answered = once(answers, "answer");
+      await worker(isHidden ? {} : { store: undefined })
+        .subscribe("billing", "paid", record("billing"))
+        .subscribe("email", "orders.>", async (db, message, { attempt, transaction }) => {
+          assert.equal(db, client.pool);
+          calls.push(message.id);
+          await answered;
+          const write = record("email", () => assert.ok(message.id !== "m0" || attempt > 1));
+          const committed = transaction((tx) => write(tx as Connection, message));
+          if (message.id === "m1") return;
+          await committed.catch(() => {});
+          if (message.id === "m2") await transaction((tx) => write(tx as Connection, message));
+        }, { ...QUICK, concurrency: 40 })
+        .start();
+      await send(...keyless(41));
+      await until("40 are running", () => calls.length >= 40);
+      await send({ topic: "paid", id: "p" });
+      await left(41);
+      assert.deepEqual([calls.length, await applied("billing")], [40, ["p"]]);
+      answers.dispatchEvent(new Event("answer"));
+      await left(0);
+      assert.deepEqual((await applied("email")).sort(), keyless(41).map(({ id }) => id).sort());
+      assert.equal(calls.length, 42);
+    });
+  }
+
+  for (const driver of drivers) {
+    test(`${driver.dialect}: onGiveUp is applied once for each quarantine, even without a worker at the time`, async (t) => {
+      const { worker, send, record, applied, left, json, errors } = await shop(t, driver);
+      const [seen, told] = [[] as unknown[], [] as unknown[]];
+      const one = worker().subscribe("email", "orders.>", (_, __, { attempt, isLastAttempt }) => {
+        throw seen.push([attempt, isLastAttempt]) === 1 ? new RetryAfter(10) : new Error("down");
+      }, {
+        ...QUICK,
+        attemptsMax: 2,
+        onGiveUp: (tx, message, { reason, error, attempts }) =>
+          record("failed", () => assert.ok(told.push([reason, error, attempts]) > 1))(tx as Connection, message),
+      });
+      await one.start();
+      await send(...keyless(1));
+      await until("it has given up", () => told.length === 2);
+      await one.stop();
+      assert.deepEqual([seen, errors.length], [[[1, false], [1, false], [2, true]], 3]);
+      for (const action of ["retry", "quarantine", "discard"]) await json("messages", action, "m0", "--source", "_subscriber.email.app", "--yes");
+      await one.start();
+      await left(0);
+      assert.deepEqual(told.slice(1), [["attempts", "Error: down", 2], ["operator", "Error: down", 0]]);
+      assert.deepEqual(await applied("failed"), ["m0", "m0"]);
+    });
+
+    test(`${driver.dialect}: a pause outlasts its worker, until an operator ends it`, async (t) => {
+      const { worker, send, left, json, record } = await shop(t, driver);
+      let calls = 0;
+      const one = worker().subscribe("billing", "orders.>", record("billing")).subscribe("email", "orders.>", () => {
+        if (++calls === 1) throw new RetryAfter(600_000, { pause: true });
+      }, QUICK);
+      await one.start();
+      await send(...orders(0, 1));
+      await until("it is called", () => calls > 0);
+      await one.stop();
+      await send(...orders(1, 3));
+      await one.start();
+      await left(0, "subscriber <> 'email'");
+      assert.equal(calls, 1);
+      await json("messages", "retry", "m0", "--yes");
+      await left(0);
+    });
+  }
+
+  test("a handler that ignores its timeout keeps its key, is reported, and has failed", async (t) => {
+    const { worker, send, left, errors } = await shop(t, drivers[0]);
+    const ended: string[] = [];
+    await worker().subscribe("email", "orders.>", async (_, { id }, { attempt, signal, transaction }) => {
+      if (id === "m0" && attempt === 1) {
+        await until("it is reported", () => signal.aborted && /still running/.test(String(errors)));
+        // Past the time after which the relay takes silence for a frozen application.
+        if (isFull) await setTimeout(30_000);
+        await assert.rejects(transaction(() => {}), { code: "timeout" });
+      }
+      ended.push(`${id}/${attempt}`);
+    }, { ...QUICK, timeoutMs: 500 }).start();
+    await send(...orders(0, 2), ...orders(10, 11));
+    await left(0);
+    assert.deepEqual(ended, ["m1/1", "m0/1", "m0/2", "m10/1"]);
+  });
+});
+
+for (const driver of [drivers[0], drivers[2]]) {
+  test(`${driver.name}: a trace and around reach every handler`, async (t) => {
+    const [exporter, storage] = [new InMemorySpanExporter(), new AsyncLocalStorage<string>()];
+    context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
+    trace.setGlobalTracerProvider(new TracerProvider({ spanProcessors: [new SimpleSpanProcessor({ exporter })] }));
+    t.after(() => (context.disable(), trace.disable()));
+    const { worker, send, left, client } = await shop(t, driver);
+    const seen: unknown[] = [];
+    await worker({ around: (run, { subscriber }) => storage.run(subscriber, run).catch(() => {}) })
+      .subscribe("billing", "orders.>", (tx) => (seen.push(storage.getStore()), sendOne(tx as typeof client.pool, { topic: "paid" }) as never))
+      .subscribe("email", "paid", (_, __, { attempt }) => (seen.push(storage.getStore()), assert.equal(attempt, 2)), QUICK)
+      .start();
+    const request = trace.getTracer("test").startSpan("request");
+    await context.with(trace.setSpan(context.active(), request), () => send(...keyless(1)));
+    await left(0);
+    assert.deepEqual(seen, ["billing", "email", "email"]);
+    const spans = exporter.getFinishedSpans();
+    assert.deepEqual(spans.map((span) => [span.name, span.kind, span.status.code, span.parentSpanContext?.spanId]), [
+      ["process orders.placed", SpanKind.CONSUMER, SpanStatusCode.UNSET, request.spanContext().spanId],
+      ["process paid", SpanKind.CONSUMER, SpanStatusCode.ERROR, spans[0].spanContext().spanId],
+      ["process paid", SpanKind.CONSUMER, SpanStatusCode.UNSET, spans[0].spanContext().spanId],
+    ]);
+  });
+
+  test(`${driver.name}: drain runs a chosen attempt`, async (t) => {
+    const { worker, send, record, applied } = await shop(t, driver);
+    const one = worker().subscribe("email", "orders.>", async (_, message, { attempt, transaction }) => {
+      if (attempt !== 2) throw new Error("down");
+      await transaction((tx) => record("email")(tx as Connection, message));
+    }, { transaction: false, attemptsMax: 3, onGiveUp: record("failed") });
+    await send(...keyless(1));
+    await assert.rejects(worker({ around() {} }).subscribe("billing", ">", record("billing")).drain(), /around must call/);
+    const refusing = worker({ around: (run) => run().catch(() => Promise.reject(new Reject())) });
+    await assert.rejects(refusing.subscribe("other", ">", () => assert.fail(), QUICK).drain(), Reject);
+    for (const attempt of [1, 3]) await assert.rejects(one.drain(undefined, { attempt }), /down/);
+    assert.equal(await one.drain(undefined, { attempt: 2 }), 1);
+    assert.deepEqual([await applied("failed"), await applied("email")], [["m0"], ["m0"]]);
+  });
+}
+
+test("a bad option is refused by name", () => {
+  const worker = new Worker(new pg.Pool()).subscribe("a", "t", () => {}, { transaction: false, concurrency: 1000, timeoutMs: 86_400_000 });
+  for (const options of [
+    { concurrency: 1001 },
+    { timeoutMs: 86_400_001, transaction: false },
+    { batchMax: 2, transaction: false },
+    { backoffFirstMs: 9, backoffMaxMs: 8 },
+    { transaction: "false" },
+    { onGiveUp: 1 },
+  ]) {
+    assert.throws(() => worker.subscribe("b", "t", () => {}, options as never), new RegExp(Object.keys(options)[0]));
+  }
+  assert.throws(() => new RetryAfter(Number.NaN), /milliseconds/);
+});
+
+test("the relay's TLS is as strict as the pool's", async (t) => {
+  const binary = join(folder(t), "relay");
+  writeFileSync(binary, `#!/bin/sh\n[ $1 = worker ] || echo sendoff 0.1.4\nprintf %s "$SENDOFF_STORE$SENDOFF_POOL_URL" >"$0.url"\n`, { mode: 0o755 });
+  const url = "postgres://127.0.0.1/d?sslmode=require";
+  const cases: [Connection, RegExp, string?][] = [
+    [new pg.Pool({ connectionString: url }), /verify-full&sslrootcert=/, url],
+    [new pg.Pool({ connectionString: `${url}&uselibpqcompat=true` }), /compat=true$/],
+    [new pg.Pool({ password: "a&b", ssl: { rejectUnauthorized: false } }), /password=a%26b&sslmode=require$/],
+    [new pg.Pool({ ssl: { ca: "roots" } }), /verify-full&sslrootcert=/],
+    [new pg.Pool({ ssl: { key: "private" } }), /^$/],
+    [new pg.Pool({ password: () => "token" }), /^$/],
+    [mysql.createPool({ ssl: {} }), /verify_identity&ssl-ca=/],
+    [mysql.createPool({ ssl: { ca: "roots" } }), /verify_ca&ssl-ca=/],
+  ];
+  for (const [pool, expected, store] of cases) {
+    await assert.rejects(new Worker(pool, { binary, store }).subscribe("a", "t", () => {}).start(), /before it was ready/);
+    assert.match(readFileSync(`${binary}.url`, "utf8"), expected);
+  }
+});
