@@ -7,14 +7,16 @@ import pg from "pg";
 import { statementsPerSecond } from "./idle.ts";
 import type { Figures } from "./round.ts";
 import { SIDES } from "./sides.ts";
+import { WORKLOADS } from "./workloads.ts";
 
-const flag = { type: "boolean" } as const;
-const { values } = parseArgs({ options: { quick: flag, json: flag, idle: flag, only: { type: "string" } } });
-const names = values.only?.split(",") ?? Object.keys(SIDES).filter((name) => !name.startsWith("baseline"));
-const [rounds, samples] = values.quick ? [1, 100] : [5, 200];
+type Runs = Map<string, Figures[]>;
+
+const [flag, text] = [{ type: "boolean" }, { type: "string" }] as const;
+const options = { quick: flag, json: flag, idle: flag, only: text, rounds: text };
+const { values, positionals } = parseArgs({ options, allowPositionals: true });
+const [rounds, samples] = [Number(values.rounds ?? (values.quick ? 1 : 5)), values.quick ? 100 : 200];
 const url = new URL(String(process.env["DATABASE_URL"]));
 const admin = new pg.Pool({ connectionString: url.href });
-const runs = new Map<string, Figures[]>(names.map((name) => [name, []]));
 
 if (values.idle) {
   const [one, fifty] = await Promise.all([1, 50].map((subscribers) => statementsPerSecond(admin, url, subscribers)));
@@ -22,42 +24,53 @@ if (values.idle) {
   process.exit(0);
 }
 
-for (let round = 0; round < rounds; round++) {
-  for (const index of names.keys()) {
-    const name = names[(round + index) % names.length];
-    const database = `round_${round}_${index}`;
-    await admin.query(`CREATE DATABASE ${database}`);
-    const words = [fileURLToPath(new URL("round.js", import.meta.url)), name, new URL(database, url).href, String(samples)];
-    const env = { SENDOFF_LOG_LEVEL: "warn", ...process.env };
-    runs.get(name)?.push(JSON.parse(execFileSync(process.execPath, words, { env, encoding: "utf8" })) as Figures);
-    await admin.query(`DROP DATABASE ${database}`);
+async function measure(workload: string): Promise<Runs> {
+  const all = values.only?.split(",") ?? Object.keys(SIDES).filter((name) => !name.startsWith("baseline"));
+  const names = all.filter((name) => WORKLOADS[workload].inTransaction || !/^baseline|^sendoff-batches|\+/.test(name));
+  const runs: Runs = new Map(names.map((name) => [name, []]));
+  for (let round = 0; round < rounds; round++) {
+    for (const index of names.keys()) {
+      const name = names[(round + index) % names.length];
+      await admin.query("CREATE DATABASE round");
+      const words = [fileURLToPath(new URL("round.js", import.meta.url)), name, workload, new URL("round", url).href, String(samples)];
+      const env = { SENDOFF_LOG_LEVEL: "warn", ...process.env };
+      runs.get(name)?.push(JSON.parse(execFileSync(process.execPath, words, { env, encoding: "utf8" })) as Figures);
+      await admin.query("DROP DATABASE round");
+    }
   }
+  return runs;
 }
-await admin.end();
 
 function summary(numbers: number[], digits: number): string {
+  if (!numbers.some(Boolean)) return "";
   const sorted = numbers.toSorted((a, b) => a - b).map((number) => number.toFixed(digits));
   return `${sorted[sorted.length >> 1]} (${sorted[0]}–${sorted.at(-1)})`;
 }
 
-/** Each round's ratio to the better peer, or without peers to the first side. */
-function ratios(own: Figures[], figure: keyof Figures, best: (...numbers: number[]) => number): string {
-  const others = [...runs].filter(([name]) => !name.startsWith("sendoff"));
+/** Each round's ratio to the rival, to the best peer, or without peers to the first side. */
+function ratios(runs: Runs, own: Figures[], figure: keyof Figures, best: (...numbers: number[]) => number, rival = ""): string {
+  const others = [...runs].filter(([name]) => (runs.has(rival) ? name === rival : !name.startsWith("sendoff")));
   const peers = others.length > 0 ? others : [...runs].slice(0, 1);
   return summary(own.map((run, round) => run[figure] / best(...peers.map(([, theirs]) => theirs[round][figure]))), 2);
 }
 
-if (values.json) {
-  console.log(JSON.stringify({ worker: Object.fromEntries(runs) }));
-} else {
-  console.log("| | drain, messages/s | to the faster peer | p50 ms | to the quicker peer | p99 ms | child MiB |\n|---|--:|--:|--:|--:|--:|--:|");
+function print(workload: string, runs: Runs): void {
+  const { rival, target } = WORKLOADS[workload];
+  console.log(`| ${workload} | messages/s | ratio | with the start | p50 ms | ratio | p99 ms | child MiB |\n|---${"|--:".repeat(7)}|`);
   for (const [name, own] of runs) {
-    const of = (figure: keyof Figures, digits: number): string => summary(own.map((run) => run[figure]), digits);
-    const [drain, latency, memory] = name.startsWith("sendoff")
-      ? [ratios(own, "per_s", Math.max), ratios(own, "p50_ms", Math.min), of("child_mib", 0)]
-      : ["", "", ""];
-    console.log(`| ${[name, of("per_s", 0), drain, of("p50_ms", 1), latency, of("p99_ms", 1), memory].join(" | ")} |`);
+    const of = (figure: keyof Figures, digits = 0): string => summary(own.map((run) => run[figure]), digits);
+    const [drain, latency] = [ratios(runs, own, "per_s", Math.max, rival), ratios(runs, own, "p50_ms", Math.min)];
+    console.log(`| ${[name, of("per_s"), drain, of("whole_per_s"), of("p50_ms", 1), latency, of("p99_ms", 1), of("child_mib")].join(" | ")} |`);
   }
-  console.log("\nTargets: a drain of at least 1, a p50 of at most 1.5, and a child under 64 MiB.");
-  console.log("To the baseline: a drain of 0.9 and a p50 of 1.1. Beside a million deliveries: a drain of 0.8.");
+  console.log(`\nTarget: ${target}.\n`);
 }
+
+const results: Record<string, object> = {};
+for (const workload of positionals.length > 0 ? positionals : Object.keys(WORKLOADS)) {
+  const runs = await measure(workload);
+  results[workload] = Object.fromEntries(runs);
+  if (!values.json) print(workload, runs);
+}
+await admin.end();
+const TARGETS = "Other targets: a child under 64 MiB; to the baseline, a rate of 0.9 and a p50 of 1.1; beside a million deliveries, a rate of 0.8.";
+console.log(values.json ? JSON.stringify({ worker: results }) : TARGETS);

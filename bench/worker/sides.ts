@@ -1,4 +1,4 @@
-// The systems that are compared. Each runs eight handlers at once, on a pool of ten.
+// The systems that are compared. Each has a pool of ten.
 
 import * as graphile from "graphile-worker";
 import type pg from "pg";
@@ -12,65 +12,99 @@ export interface Job {
 }
 
 export type Query = (sql: string, values: unknown[]) => Promise<unknown>;
-export type Handle = (job: Job, query: Query) => Promise<void>;
+export type Handle = (job: Job, query: Query) => unknown;
 
 export interface Side {
   /** Runs in the caller's transaction. */
   send(tx: pg.PoolClient, job: Job): Promise<unknown>;
-  start(handle: Handle): Promise<unknown>;
+  fill(jobs: Job[]): Promise<unknown>;
+  start(handle: Handle, inTransaction: boolean): Promise<unknown>;
   stop(): Promise<unknown>;
 }
 
 type Open = (pool: pg.Pool, url: string) => Promise<Side>;
 
-const CONCURRENCY = 8;
+const [TRANSACTIONS, CALLS] = [8, 100];
+
+export async function transaction(pool: pg.Pool, work: (tx: pg.PoolClient) => unknown): Promise<void> {
+  const tx = await pool.connect();
+  await tx.query("BEGIN");
+  await work(tx);
+  await tx.query("COMMIT");
+  tx.release();
+}
+
+function on(db: pg.Pool | pg.PoolClient): Query {
+  return (sql, values) => db.query(sql, values);
+}
 
 async function sendoff(pool: pg.Pool, store: string, batchMax: number, client = "sendoff"): Promise<Side> {
-  const { migrate, send, Worker } = (await import(client)) as typeof Sendoff;
+  const { migrate, send, sendAll, Worker } = (await import(client)) as typeof Sendoff;
   if (client === "baseline") process.env["SENDOFF_BINARY"] = `${process.env["SENDOFF_BENCH_BASELINE"]}/target/release/sendoff`;
   await migrate(pool);
-  const worker = new Worker(pool, { store, concurrency: CONCURRENCY });
+  const worker = new Worker(pool, { store, concurrency: TRANSACTIONS });
+  const messageOf = (job: Job): Sendoff.Message => ({ topic: "jobs", key: job.key, json: job });
   return {
-    send: (tx, job) => send(tx, { topic: "jobs", key: job.key, json: job }),
-    start: (handle) =>
-      worker.subscribe("jobs", "jobs", (tx, message) => handle(message.json(), (sql, values) => tx.query(sql, values)), { batchMax }).start(),
+    send: (tx, job) => send(tx, messageOf(job)),
+    fill: (jobs) => transaction(pool, (tx) => sendAll(tx, jobs.map(messageOf))),
+    start(handle, inTransaction) {
+      const work = (db: pg.Pool | pg.PoolClient, message: Sendoff.Delivery): unknown => handle(message.json(), on(db));
+      if (inTransaction) return worker.subscribe("jobs", "jobs", work, { batchMax }).start();
+      return worker.subscribe("jobs", "jobs", work, { transaction: false, concurrency: CALLS }).start();
+    },
     stop: () => worker.stop(),
   };
 }
 
-async function pgBoss(_: pg.Pool, connectionString: string): Promise<Side> {
+async function pgBoss(pool: pg.Pool, connectionString: string): Promise<Side> {
   const boss = await new PgBoss({ connectionString, max: 10, useListenNotify: true }).start();
   await boss.createQueue("jobs", { notify: true });
-  const options = { transactional: true, batchSize: 10, burstWhenBatchFull: true, localConcurrency: CONCURRENCY } as const;
+  const polling = { burstWhenBatchFull: true, pollingIntervalSeconds: 0.5 };
   return {
     send: (tx, job) => boss.send("jobs", job, { db: { executeSql: (sql, values) => tx.query(sql, values) } }),
-    start: (handle) =>
-      boss.work("jobs", options, async (jobs, tx) => {
-        for (const { data } of jobs) await handle(data as Job, (sql, values) => tx.executeSql(sql, values));
-      }),
+    fill: (jobs) => boss.insert("jobs", jobs.map((data) => ({ data }))),
+    start(handle, inTransaction) {
+      if (inTransaction) {
+        return boss.work("jobs", { ...polling, transactional: true, batchSize: 10, localConcurrency: TRANSACTIONS }, async (jobs, tx) => {
+          for (const { data } of jobs) await handle(data as Job, (sql, values) => tx.executeSql(sql, values));
+        });
+      }
+      return boss.work("jobs", { ...polling, batchSize: CALLS / 4, localConcurrency: 4 }, async (jobs) => {
+        await Promise.all(jobs.map(({ data }) => handle(data as Job, on(pool))));
+      });
+    },
     stop: () => boss.stop(),
   };
 }
 
-async function graphileWorker(pgPool: pg.Pool): Promise<Side> {
-  const options = { pgPool, logger: new graphile.Logger(() => () => {}), noHandleSignals: true };
+/** With its defaults, a handler's write commits by itself, which gives the lowest latency. */
+async function graphileWorker(pool: pg.Pool, connectionString: string, batches: boolean): Promise<Side> {
+  const options = { connectionString, logger: new graphile.Logger(() => () => {}), noHandleSignals: true };
+  const tuning = batches && { localQueue: { size: 500 }, completeJobBatchDelay: 0, failJobBatchDelay: 0 };
+  const spec = "('jobs', job, null, null, null, null, null, null)::graphile_worker.job_spec";
   await graphile.runMigrations(options);
   let runner: graphile.Runner | undefined;
   return {
     send: (tx, job) => tx.query("SELECT graphile_worker.add_job('jobs', $1)", [JSON.stringify(job)]),
-    async start(handle) {
-      const jobs: graphile.Task = (job) => handle(job as Job, (sql, values) => pgPool.query(sql, values));
-      runner = await graphile.run({ ...options, concurrency: CONCURRENCY, taskList: { jobs } });
+    fill: (jobs) =>
+      pool.query(`SELECT count(*) FROM graphile_worker.add_jobs(array(SELECT ${spec} FROM json_array_elements($1) job))`, [JSON.stringify(jobs)]),
+    async start(handle, inTransaction) {
+      const jobs: graphile.Task = async (job) => {
+        await (inTransaction && batches ? transaction(pool, (tx) => handle(job as Job, on(tx))) : handle(job as Job, on(pool)));
+      };
+      const worker = { concurrentJobs: inTransaction ? TRANSACTIONS : CALLS, maxPoolSize: 10, ...tuning };
+      runner = await graphile.run({ ...options, preset: { worker }, taskList: { jobs } });
     },
     stop: async () => runner?.stop(),
   };
 }
 
 export const SIDES: Record<string, Open> = {
-  "sendoff-batches": (pool, url) => sendoff(pool, url, 10),
   sendoff: (pool, url) => sendoff(pool, url, 1),
-  "baseline-batches": (pool, url) => sendoff(pool, url, 10, "baseline"),
+  "sendoff-batches": (pool, url) => sendoff(pool, url, 10),
   baseline: (pool, url) => sendoff(pool, url, 1, "baseline"),
+  "baseline-batches": (pool, url) => sendoff(pool, url, 10, "baseline"),
   "pg-boss": pgBoss,
-  "graphile-worker": graphileWorker,
+  "graphile-worker": (pool, url) => graphileWorker(pool, url, false),
+  "graphile-batches": (pool, url) => graphileWorker(pool, url, true),
 };
