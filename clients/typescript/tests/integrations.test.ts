@@ -118,7 +118,7 @@ describe("integrations", { skip: !isFull }, () => {
     assert.equal((await sent(source.manager)).length, 2);
   });
 
-  test("NestJS runs a worker from start to shutdown, and its webhook takes 150 kB", async (t) => {
+  test("NestJS runs a worker from start to shutdown, an injected repository writes once, and its webhook takes 150 kB", async (t) => {
     const db = await scratch("postgres");
     await cli("migrate", "--store", db.url);
     await db.query("CREATE TABLE bills (topic text, size integer)");
@@ -133,7 +133,8 @@ describe("integrations", { skip: !isFull }, () => {
     const [headers, body] = delivery({ topic: "hook", json: "x".repeat(150_000) });
     assert.equal((await fetch(`${url}/hook`, { method: "POST", headers, body: new Uint8Array(body) })).status, 204);
     await db.query("SELECT sendoff.send('orders.placed')");
-    await until("the order is billed", async () => (await count(db, "bills")) === 2);
+    // The first attempt fails after writing.
+    await until("the retry has committed", async () => (await count(db, "sendoff.inbox")) === 2);
     assert.deepEqual(await db.query("SELECT * FROM bills ORDER BY size"), [
       { topic: "orders.placed", size: 0 },
       { topic: "hook", size: 150_002 },
