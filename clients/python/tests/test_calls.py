@@ -95,6 +95,7 @@ def test_20_calls_run_at_once_and_end_with_a_commit_or_by_giving_up(shop):
     shop.send("paid", 0)
     assert (eventually(shop.store.effects), len(calls)) == ([0], 20)
     answered.set()
+    eventually(lambda: told)
     shop.left(1)
     assert (shop.store.effects(), len(calls)) == (list(range(22)), 24)
     assert [call[1:] for call in calls if call[0] == 1] == [(1, False), (1, False), (2, True)]
