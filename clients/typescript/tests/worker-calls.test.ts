@@ -96,6 +96,15 @@ describe("without a transaction", { concurrency: 3 }, () => {
     });
   }
 
+  test("a handler's context does not reach the next one", async (t) => {
+    const { worker, send, left } = await shop(t, drivers[2]);
+    const [storage, seen] = [new AsyncLocalStorage(), [] as unknown[]];
+    await worker().subscribe("email", "orders.>", () => storage.enterWith(seen.push(storage.getStore())), QUICK).start();
+    await send(...keyless(2));
+    await left(0);
+    assert.deepEqual(seen, [undefined, undefined]);
+  });
+
   test("a handler that ignores its timeout keeps its key, is reported, and has failed", async (t) => {
     const { worker, send, left, errors } = await shop(t, drivers[0]);
     const ended: string[] = [];

@@ -25,6 +25,9 @@ class Worker(blocking.Worker):
         with self._session() as session:
             return super().drain(session if connection is None else connection, advance=advance, attempt=attempt)
 
+    def _release_connection(self) -> bool:
+        return not self._db.session().in_transaction()
+
     @contextmanager
     def _session(self) -> Iterator[Any]:
         # A nested context would have another session.

@@ -1,5 +1,6 @@
 // One `sendoff worker` process, and the protocol of docs/reference/worker-protocol.md.
 
+import { AsyncResource } from "node:async_hooks";
 import { type ChildProcessByStdio, spawn } from "node:child_process";
 import type { Readable, Writable } from "node:stream";
 import type { Claim } from "../claim.js";
@@ -76,7 +77,9 @@ export class Relay {
         if (line?.type === "error") this.#error = line.error;
         if (line?.type === "ready") resolve();
         if (line?.type === "deliver") {
-          void deliver?.(line.subscriber, batchOf(line)).then((result) => this.#answer({ type: "result", id: line.id, ...result }));
+          // Otherwise a handler's `enterWith` would last into later deliveries.
+          const handled = new AsyncResource("sendoff").runInAsyncScope(() => deliver?.(line.subscriber, batchOf(line)));
+          void handled?.then((result) => this.#answer({ type: "result", id: line.id, ...result }));
         }
       });
     });

@@ -28,7 +28,7 @@ export async function storeVariables(database: Connection, dialect: Dialect, giv
 }
 
 function postgresUrl({ connectionString, host, port, user, password, database, options, ssl }: Address): string | undefined {
-  const fields = { host: host || process.env["PGHOST"] || "localhost", port, user, password, dbname: database };
+  const fields = { host: host || process.env["PGHOST"] || "localhost", port, user, dbname: database, password };
   const url = connectionString || withQuery("postgres://", fields);
   const own = new URLSearchParams(url.split("?")[1]);
   const usual = { options: own.has("options") ? undefined : options };

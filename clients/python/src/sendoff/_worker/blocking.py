@@ -98,10 +98,16 @@ class Worker(BaseWorker):
 
         @contextmanager
         def turn() -> Iterator[None]:
-            with turns, forks.delayed() if limits.is_sqlite else nullcontext():
+            # The thread whose turn it is may be waiting for this one's connection.
+            waiting = turns if self._release_connection() else nullcontext()
+            with waiting, forks.delayed() if limits.is_sqlite else nullcontext():
                 yield
 
         return Resources(entering(self._connect, "sendoff.aio.Worker"), self._lend_pool, self.around, False, turn)
+
+    def _release_connection(self) -> bool:
+        """Returns false if this thread keeps a connection, as a session with uncommitted work must."""
+        return not (hasattr(self._pool, "session_factory") and self._pool().in_transaction())
 
     def _adopt(self, handler: Handler) -> Handler:
         if inspect.iscoroutinefunction(handler):

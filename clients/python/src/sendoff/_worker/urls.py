@@ -79,4 +79,6 @@ def _mysql(given: Mapping[str, Any]) -> str:
 
 
 def _with_query(url: str, parameters: Mapping[str, Any]) -> str:
-    return f"{url}{'&' if '?' in url else '?'}{urlencode(parameters, quote_via=quote)}".rstrip("?&")
+    # Logs hide all that follows the password.
+    pairs = sorted(parameters.items(), key=lambda pair: pair[0] == "password")
+    return f"{url}{'&' if '?' in url else '?'}{urlencode(pairs, quote_via=quote)}".rstrip("?&")

@@ -56,8 +56,6 @@ class Worker(blocking.Worker):
 
     @contextmanager
     def _connection(self) -> Iterator[Any]:
-        if connections[self.using].in_atomic_block:
-            raise InvalidInput("the handler's transaction could not commit inside atomic()")
         # Django does this around each request.
         reset_queries()
         close_old_connections()
@@ -74,6 +72,12 @@ class Worker(blocking.Worker):
         finally:
             # With CONN_MAX_AGE, each of up to 1,000 threads would keep one.
             connections.close_all()
+
+    def _release_connection(self) -> bool:
+        if connections[self.using].in_atomic_block:
+            raise InvalidInput("the handler's transaction could not commit inside atomic()")
+        connections[self.using].close()
+        return True
 
     def _test_pool(self) -> AbstractContextManager[Any]:
         return nullcontext(connections[self.using])
