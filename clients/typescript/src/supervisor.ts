@@ -1,6 +1,7 @@
 // Sees a handler's asynchronous transaction through to its end, and abandons it at its deadline.
 
 import { setTimeout } from "node:timers/promises";
+import { type Abort, unlessAborted } from "./abort.js";
 import { checkClaims, type Claim, postgresCheck } from "./claim.js";
 import type { Connection } from "./connection.js";
 import type { AsyncDriver, Row, Supervision } from "./drivers/driver.js";
@@ -13,7 +14,7 @@ import { execute, type Operation, query, readText, run } from "./operation.js";
 export interface Deadline {
   timeoutMs: number;
   /** Aborted at the timeout, or sooner. */
-  signal: AbortSignal;
+  abort: Abort;
 }
 
 /** The limits of the server and the driver come this long after ours, which gives the clearer error. */
@@ -31,7 +32,7 @@ export class Supervisor implements Supervision {
   /** Undefined if the driver hides its connection. */
   wasDisconnected: boolean | undefined;
   serverTimeout: Error | undefined;
-  readonly #signal: AbortSignal | undefined;
+  readonly #abort: Abort | undefined;
   #held: { session: Session; unwatch(): boolean } | undefined;
   #identity: Row | undefined;
   #keys: InboxKey[] = [];
@@ -40,9 +41,9 @@ export class Supervisor implements Supervision {
 
   constructor(deadline?: Deadline, claims: Claim[] = []) {
     this.claims = claims;
-    this.#signal = deadline?.signal;
+    this.#abort = deadline?.abort;
     this.limitMs = deadline && deadline.timeoutMs + MARGIN_MS;
-    this.#signal?.addEventListener("abort", () => this.#endSession());
+    this.#abort?.onAbort(() => this.#endSession());
   }
 
   get opening(): string {
@@ -62,7 +63,7 @@ export class Supervisor implements Supervision {
     this.serverTimeout ??= this.#held?.session.serverTimeout;
     // After a handler's own COMMIT or ROLLBACK, each of its writes would commit by itself.
     this.#held = session && { session, unwatch: session.watch(() => this.#isRunning && this.#endSession()) };
-    if (this.#signal?.aborted) this.#endSession();
+    if (this.#abort?.reason) this.#endSession();
   }
 
   /** Keeps a handler that was given up from going on to the next message. */
@@ -73,7 +74,7 @@ export class Supervisor implements Supervision {
   /** Resolves only if the transaction committed. `body` gets `added` if the opening has recorded the keys. */
   async transact(driver: AsyncDriver, keys: InboxKey[], body: (tx: Connection, added: unknown) => Promise<void>): Promise<void> {
     this.#keys = keys;
-    const signal = this.#signal;
+    const abort = this.#abort;
     const openAndRun = async (tx: Connection, opened: Row | undefined): Promise<void> => {
       this.#identity = opened ?? (await run(tx, () => this.#open(driver)));
       const added = this.#identity?.["added"];
@@ -86,14 +87,14 @@ export class Supervisor implements Supervision {
     let transaction: Promise<true> | undefined;
     let failure: { error: unknown } | undefined;
     const work = async (tx: object, opened?: Row): Promise<true> => {
-      signal?.throwIfAborted();
+      abort?.throwIfAborted();
       this.#isRunning = true;
       try {
-        await unlessAborted(openAndRun(tx as Connection, opened), signal).finally(() => (this.#isRunning = false));
+        await unlessAborted(openAndRun(tx as Connection, opened), abort).finally(() => (this.#isRunning = false));
         return true;
       } catch (error) {
         failure = { error };
-        if (signal?.aborted && !this.#ending && this.#identity) {
+        if (abort?.reason && !this.#ending && this.#identity) {
           await cancelUntil(run(tx as Connection, () => query("SELECT 1")), driver, this.#identity);
           // Meanwhile the handler may have queued another statement.
           void cancelUntil(transaction, driver, this.#identity);
@@ -141,13 +142,6 @@ export class Supervisor implements Supervision {
     this.wasDisconnected = held.unwatch();
     this.#ending = Promise.resolve(held.session.end(this.#identity));
   }
-}
-
-export function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
-  return new Promise((resolve, reject) => {
-    signal?.addEventListener("abort", () => reject(signal.reason));
-    promise.then(resolve, reject);
-  });
 }
 
 /** Has the server end the transaction even if nothing more reaches it. The application's own limits stay if they are lower. */

@@ -163,11 +163,11 @@ mod tests {
     use super::translate_url;
 
     fn check(url: &str) -> sendoff_core::Result<()> {
-        crate::store_drivers().driver(url)?.check(url)
+        crate::store_drivers().open(url, &Default::default()).map(drop)
     }
 
-    #[test]
-    fn other_drivers_urls_are_accepted_with_their_tls() {
+    #[tokio::test]
+    async fn other_drivers_urls_are_accepted_with_their_tls() {
         for (scheme, query, expected) in [
             ("postgres", "sslmode=no-verify&supa=base-pooler.x", "sslmode=require"),
             (
@@ -202,8 +202,8 @@ mod tests {
         }
     }
 
-    #[test]
-    fn what_cannot_be_translated_is_refused_without_the_password() {
+    #[tokio::test]
+    async fn what_cannot_be_translated_is_refused_without_the_password() {
         for scheme in ["postgres", "mysql"] {
             for query in [
                 "sslidentity=a.p12",

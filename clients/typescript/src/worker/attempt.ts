@@ -1,11 +1,12 @@
 // Runs one delivery of the relay, and abandons it at its timeout.
 
+import { Abort, unlessAborted } from "../abort.js";
 import { applyOnce, type Work } from "../apply.js";
 import type { Connection } from "../connection.js";
 import type { Driver } from "../drivers/driver.js";
 import { Reject, RetryAfter, SendoffError } from "../errors.js";
 import { query, run } from "../operation.js";
-import { Supervisor, unlessAborted } from "../supervisor.js";
+import { Supervisor } from "../supervisor.js";
 import { describe } from "./describe.js";
 import { handle, type Handling } from "./handle.js";
 import type { Batch, Result } from "./relay.js";
@@ -25,12 +26,23 @@ export interface Resources {
   turns: Turns;
 }
 
+/** `signal` is an own property, so that spreading keeps it. All contexts share its getter, and so their hidden class. */
+class Context {
+  static readonly #signal = { enumerable: true, get(this: Context): AbortSignal { return this.#abort.signal; } };
+  declare readonly signal: AbortSignal;
+  readonly #abort: Abort;
+
+  constructor(abort: Abort) {
+    this.#abort = abort;
+    Object.defineProperty(this, "signal", Context.#signal);
+  }
+}
+
 export class Attempt {
   readonly subscriber: Subscriber;
   readonly batch: Batch;
   readonly #resources: Resources;
-  readonly #controller = new AbortController();
-  #abandonedFor: Error | undefined;
+  readonly #abort = new Abort();
   #transaction: Promise<void> | undefined;
   #hasCommitted = false;
   /** What an error counts as. */
@@ -44,7 +56,7 @@ export class Attempt {
 
   /** Resolves once its transaction has ended. A handler without one may run on. */
   async abandon(reason: Error): Promise<void> {
-    this.#controller.abort((this.#abandonedFor ??= reason));
+    this.#abort.abort(reason);
     await this.#transaction?.catch(() => {});
   }
 
@@ -61,22 +73,18 @@ export class Attempt {
     try {
       await handle({ subscriber, driver, pool, contexts: this.#contexts(), transact: (work) => (this.#transaction = this.#inTurn(work)) });
       // It may have returned early, because of the signal.
-      return this.#abandonedFor && !this.#hasCommitted ? this.#failed(this.#abandonedFor) : { outcome: "applied" };
+      return this.#abort.reason && !this.#hasCommitted ? this.#failed(this.#abort.reason) : { outcome: "applied" };
     } catch (cause) {
       if (this.#hasCommitted) return { outcome: "applied", cause };
-      return this.#failed(cause instanceof Reject || subscriber.transaction ? cause : (this.#abandonedFor ?? cause));
+      return this.#failed(cause instanceof Reject || subscriber.transaction ? cause : (this.#abort.reason ?? cause));
     } finally {
       clearTimeout(timer);
     }
   }
 
   #contexts(): Handling["contexts"] {
-    const controller = this.#controller;
-    return new Map(this.batch.attempts.map((attempt, index) => [
-      this.batch.deliveries[index]!,
-      // Making a signal costs more than the rest of a delivery.
-      { get signal() { return controller.signal; }, ...attempt, ...this.batch.giveUp },
-    ]));
+    const { deliveries, attempts, giveUp } = this.batch;
+    return new Map(deliveries.map((delivery, index) => [delivery, Object.assign(new Context(this.#abort), attempts[index], giveUp)]));
   }
 
   #failed(cause: unknown): Outcome {
@@ -93,17 +101,17 @@ export class Attempt {
   }
 
   async #transact(work: Work): Promise<void> {
-    const { signal } = this.#controller;
+    const abort = this.#abort;
     const { consumer, deliveries, claims } = this.batch;
-    const supervisor = new Supervisor({ timeoutMs: Math.min(this.subscriber.timeoutMs, TRANSACTION_MS_MAX), signal }, claims);
+    const supervisor = new Supervisor({ timeoutMs: Math.min(this.subscriber.timeoutMs, TRANSACTION_MS_MAX), abort }, claims);
     let hasBegun = !this.subscriber.transaction;
-    signal.throwIfAborted();
+    abort.throwIfAborted();
     const begin: Work = (tx, delivery) => ((hasBegun = true), work(tx, delivery));
     const applied = applyOnce(this.#resources.driver, { consumer, deliveries, work: begin }, supervisor);
     try {
-      await unlessAborted(applied, signal);
+      await unlessAborted(applied, abort);
     } catch (thrown) {
-      const wasAbandoned = signal.aborted;
+      const wasAbandoned = Boolean(abort.reason);
       // A commit that was under way may still succeed.
       if (!(await briefly(applied.then(() => true, () => false))) && !supervisor.hasCommitted) {
         if (thrown instanceof Reject || thrown instanceof RetryAfter) throw thrown;

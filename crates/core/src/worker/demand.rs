@@ -78,11 +78,11 @@ impl Flow {
 }
 
 impl Demand {
-    pub(super) fn new(parts: &Arc<Parts>) -> Self {
-        Self {
-            parts: Arc::clone(parts),
-            flows: parts.subscribers.iter().map(|_| Flow::default()).collect(),
-        }
+    pub(super) fn new(parts: &Arc<Parts>, now: Instant) -> Self {
+        // Nothing starts before the first poll has shown which subscribers are throttled.
+        let throttled =
+            |_| Flow { throttled_until: Some(now + Duration::from_secs(60)), ..Flow::default() };
+        Self { parts: Arc::clone(parts), flows: parts.subscribers.iter().map(throttled).collect() }
     }
 
     /// The subscriber may have a new due delivery.

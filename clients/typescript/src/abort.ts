@@ -1,0 +1,33 @@
+// Aborts an attempt. An AbortSignal is costly, and Node.js makes it only if a handler asks for it.
+
+export class Abort {
+  reason: Error | undefined;
+  readonly #listeners: ((reason: Error) => void)[] = [];
+  readonly #controller = new AbortController();
+
+  get signal(): AbortSignal {
+    return this.#controller.signal;
+  }
+
+  abort(reason: Error): void {
+    if (this.reason) return;
+    this.reason = reason;
+    for (const listener of this.#listeners) listener(reason);
+    this.#controller.abort(reason);
+  }
+
+  onAbort(listener: (reason: Error) => void): void {
+    this.#listeners.push(listener);
+  }
+
+  throwIfAborted(): void {
+    if (this.reason) throw this.reason;
+  }
+}
+
+export function unlessAborted<T>(promise: Promise<T>, abort: Abort | undefined): Promise<T> {
+  return new Promise((resolve, reject) => {
+    abort?.onAbort(reject);
+    promise.then(resolve, reject);
+  });
+}
