@@ -43,7 +43,7 @@ def test_migrate_check_and_the_worker_command(new_store, tmp_path):
             assert process.wait(drivers.PATIENCE_SECONDS) == status
     store.query("INSERT INTO sendoff_outbox (id, source, topic) VALUES ('1', 'test', 't')")
     with manage("sendoff_worker", "--concurrency=1", stdout=subprocess.PIPE) as process:
-        eventually(lambda: not store.query("SELECT 1 FROM sendoff_outbox"))
+        eventually(lambda: not store.query(f"SELECT 1 FROM {store.unfinished}"))
         process.terminate()
         assert (process.communicate(timeout=drivers.PATIENCE_SECONDS)[0], process.returncode) == (
             b"IMMEDIATE False\n",
@@ -75,7 +75,7 @@ def test_the_worker_replaces_a_stale_connection(new_store):
         for _ in range(2):
             with transaction.atomic(connection.alias):
                 sendoff.send(connection, "stale")
-            eventually(lambda: not store.query("SELECT 1 FROM sendoff.outbox"))
+            eventually(lambda: not store.query(f"SELECT 1 FROM {store.unfinished}"))
             store.query(f"SELECT pg_terminate_backend({sessions[-1]}, 60000)")
     connection.close()
     assert len(set(sessions)) == 2
