@@ -248,5 +248,6 @@ test("a missing or old binary, or a missing store, gives one clear error", async
   const start = (options: object) => worker(options).subscribe("s", ">", () => {}).start();
   await assert.rejects(start({ binary: `${old}-absent` }), { code: "binary", message: /was not found; install sendoff-cli/ });
   await assert.rejects(start({ binary: old }), { code: "binary", message: /is version 0\.1\.2; install/ });
-  await assert.rejects(start({ store: undefined }), { code: "relay", message: /no store is configured/ });
+  const hidden = new Worker({ dialect: "postgres", execute: assert.fail, transaction: assert.fail }, { binary });
+  await assert.rejects(hidden.subscribe("s", ">", () => {}).start(), { code: "relay", message: /no store is configured/ });
 });
