@@ -106,12 +106,12 @@ def test_20_calls_run_at_once_and_end_with_a_commit_or_by_giving_up(shop):
     "driver", [one for one in DRIVERS if isinstance(one, drivers.Django)], ids=lambda one: one.name
 )
 def test_django_handlers_that_read_first_do_not_exhaust_the_pool(shop):
-    async def mail(connection, message, context):
+    def mail(connection, message, context):
         shop.driver.execute(connection, "SELECT 1")
         time.sleep(0.05)
-        await shop.complete(context, context.attempt)
+        shop.run(shop.complete(context, context.attempt))
 
-    shop.subscribe("email", "placed", mail, **QUICK)
+    shop.own.subscribe("email", "placed", mail, **QUICK)
     shop.send("placed", *range(30))
     shop.own.start()
     shop.left(0)

@@ -81,8 +81,10 @@ impl FanOut {
         if is_excused || self.owed.is_empty() || !self.owed.iter().all(|job| owed.contains(job)) {
             (self.since, self.owed) = (now, owed);
         } else {
+            // On a slow link, a new relay's fetch has to time out before it shrinks.
+            let shrinking = CALL_TIMEOUT * u32::from(world.setup.link.bandwidth.is_some());
             audit.forbid(
-                now > self.since + IDLE_MAX + settings.lease * 2,
+                now > self.since + IDLE_MAX + settings.lease * 2 + shrinking,
                 owed[0],
                 "not fanned out",
             );
