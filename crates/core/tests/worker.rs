@@ -94,6 +94,9 @@ impl Shop {
 #[async_trait::async_trait]
 impl Step for Shop {
     async fn handle(&self, _: &ConsumerName, message: &Message) -> Result<Handled, StepError> {
+        if &message.body()[..] == b"slow" {
+            sleep(SECOND).await;
+        }
         let text = match (Delivery::current().unwrap().give_up, &message.body()[..]) {
             (Some(why), _) => format!("{} {} {}", why.reason, why.attempts, why.error.unwrap()),
             (_, b"bad") => return Err(StepError::Handler(HandlerError::retry("refused"))),
@@ -113,6 +116,29 @@ async fn calls_have_their_own_concurrency() {
     });
     shop.run(&email.concurrency(100), 5).await;
     assert_eq!([99, 100].map(|call| shop.seconds_between(0, call)), [0, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_take_turns_to_commit() {
+    let shop = Shop::with("a b c d e").await;
+    let email = shop.email(async |shop, _, completion| completion.body("slow").commit(&shop).await);
+    let worker = shop.worker(&email).concurrency(2).build().unwrap();
+    worker.run(sleep(SECOND / 2)).await;
+    assert_eq!(shop.commits.lock().unwrap().len(), 5);
+    assert_eq!(shop.calls.lock().unwrap()[0].0.elapsed().as_secs(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_lasts_up_to_a_day() {
+    for (asked, hours) in [(SECOND * 7_200, 2), (Duration::MAX, 24)] {
+        let shop = Shop::with("a").await;
+        let email =
+            shop.email(move |_, _, _| async move { Err(HandlerError::unavailable("429", asked)) });
+        shop.run(&email, 2).await;
+        sleep(SECOND * (hours * 3_600 - 5)).await;
+        shop.run(&email, 10).await;
+        assert_eq!(shop.seconds_between(0, 1) / 10, u64::from(hours) * 360);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -79,6 +79,33 @@ fn pauses_stop_deliveries_that_exist_already() {
 }
 
 #[test]
+fn a_call_works_with_routes_pauses_and_barriers() {
+    on_each(|folder| {
+        configure(
+            folder,
+            "[target.log]\nto = 'file:out.jsonl'\n[[route]]\ntopics = '>'\ntarget = 'log'",
+        );
+        let mut application = Application::start_with(
+            folder,
+            &json!({ "transaction": false, "backoff_first_ms": 1 }),
+        );
+        run(folder, "pause --target billing");
+        send(folder, "a1 a2");
+        await_counts(folder, &[("paused", 1), ("held", 1), ("pending", 0)]);
+        assert_eq!(folder.deliveries("out.jsonl").len(), 2);
+        run(folder, "resume --target billing");
+        let answered = ["failed", "applied", "applied"].map(|outcome| application.answer(outcome));
+        assert_eq!(answered, ["a1", "a1", "a2"]);
+
+        folder.create("batch", &["a"], &["--continue-with", "orders.done"]);
+        folder.barrier(&["ack", "batch", "a"]).ok();
+        assert_eq!(application.handle("applied")["topic"], "orders.done");
+        await_counts(folder, &[("pending", 0), ("held", 0)]);
+        assert_eq!(folder.deliveries("out.jsonl").len(), 3);
+    });
+}
+
+#[test]
 fn alerts_metrics_and_stalls_count_deliveries() {
     on_each(|folder| {
         configure(

@@ -159,13 +159,11 @@ impl HandlerError {
 
     /// A service that the handler needs is unavailable. The message is retried without counting an
     /// attempt, and the consumer slows down until a handler gets another result. No handler starts
-    /// during `pause`, which is for a service that asks for one; it is capped at an hour.
+    /// during `pause`, which is for a service that asks for one; it is capped at an hour, or in a
+    /// worker at a day.
     #[must_use]
     pub fn unavailable(cause: impl Into<Box<dyn StdError + Send + Sync>>, pause: Duration) -> Self {
-        Self(Box::new(Unavailable {
-            cause: cause.into(),
-            pause: pause.min(PublishClass::DELAY_MAX),
-        }))
+        Self(Box::new(Unavailable { cause: cause.into(), pause }))
     }
 
     /// The handler failed to pass the message to a [`Publisher`](crate::Publisher). The consumer

@@ -12,7 +12,7 @@ use super::timeout::{ENDS_WITHIN, run_within};
 use super::{ConsumerStore, Parts, Step, alias};
 use crate::error::Result;
 use crate::inbox::{ConsumerName, QuarantineEntry};
-use crate::publisher::PublishError;
+use crate::publisher::{PublishClass, PublishError};
 use crate::store::{QuarantineReason, clean_error};
 use crate::text::counted;
 
@@ -117,7 +117,7 @@ impl Executor {
                 let text = clean_error(&error.to_string());
                 match (error.publish_error(), error.pause()) {
                     (Some(cause), _) => End::Unpublished(text, cause.clone()),
-                    (None, Some(pause)) => End::Postponed(text, pause),
+                    (None, Some(pause)) => End::Postponed(text, pause.min(PublishClass::DELAY_MAX)),
                     (None, None) => self.failed(work, error.to_string()).await,
                 }
             }

@@ -62,17 +62,14 @@ pub(super) fn call(
 }
 
 fn delivery(parts: &Parts, Job { row, message, .. }: &Job) -> Delivery {
-    let attempt = row.attempts.saturating_add(1);
     Delivery {
         message: message.clone(),
         claim: DeliveryClaim::new(row.seq, row.claim.unwrap_or_default()),
         subscriber: row.subscriber.trim_end_matches(GiveUp::SUFFIX).to_owned(),
-        attempt,
-        is_last_attempt: parts
-            .policy(&row.subscriber, &row.names.topic)
-            .attempts_max
-            .is_some_and(|max| attempt >= max),
+        attempt: row.attempts.saturating_add(1),
+        is_last_attempt: parts.is_last_attempt(row),
         give_up: row.give_up.clone(),
         around: parts.around.clone(),
+        completions: Arc::clone(&parts.completions),
     }
 }

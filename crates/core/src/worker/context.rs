@@ -51,6 +51,9 @@ async fn traced(
     use opentelemetry::trace::{FutureExt, Link, SpanKind, Status, TraceContextExt, Tracer};
     use opentelemetry::{Context, KeyValue, global};
 
+    use super::handler::classify;
+    use crate::publisher::PublishClass::{Postponed, Throttled};
+
     let (tracer, sender) =
         (global::tracer("sendoff"), crate::message::trace_context::read(message.headers()));
     let parent = sender
@@ -72,7 +75,9 @@ async fn traced(
         .start_with_context(&tracer, &parent);
     let context = parent.with_span(span);
     let result = work.with_context(context.clone()).await;
-    if result.is_err() {
+    if let Err(error) = &result
+        && !matches!(classify(error).class(), Postponed { .. } | Throttled { .. })
+    {
         // The error's text may quote the body.
         context.span().set_attribute(KeyValue::new("error.type", "_OTHER"));
         context.span().set_status(Status::error(""));

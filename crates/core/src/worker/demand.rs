@@ -35,6 +35,8 @@ pub(super) struct Demand {
     parts: Arc<Parts>,
     /// By subscriber.
     flows: Vec<Flow>,
+    /// Nothing is claimed before a poll has shown which subscribers are throttled.
+    has_polled: bool,
 }
 
 #[derive(Default)]
@@ -78,11 +80,9 @@ impl Flow {
 }
 
 impl Demand {
-    pub(super) fn new(parts: &Arc<Parts>, now: Instant) -> Self {
-        // Nothing starts before the first poll has shown which subscribers are throttled.
-        let throttled =
-            |_| Flow { throttled_until: Some(now + Duration::from_secs(60)), ..Flow::default() };
-        Self { parts: Arc::clone(parts), flows: parts.subscribers.iter().map(throttled).collect() }
+    pub(super) fn new(parts: &Arc<Parts>) -> Self {
+        let flows = parts.subscribers.iter().map(|_| Flow::default()).collect();
+        Self { parts: Arc::clone(parts), flows, has_polled: false }
     }
 
     /// The subscriber may have a new due delivery.
@@ -113,6 +113,7 @@ impl Demand {
         all: &Subscribers,
         during: Range<Instant>,
     ) -> (bool, Duration) {
+        self.has_polled = true;
         // An operator ends a throttle by retrying its deliveries.
         for flow in &mut self.flows {
             flow.throttled_until
@@ -146,6 +147,9 @@ impl Demand {
         has_room: bool,
         now: Instant,
     ) -> Vec<Want> {
+        if !self.has_polled {
+            return Vec::new();
+        }
         let free = slots.free_for(|index| self.flows[index].is_due(now));
         let mut ahead = free.clone();
         for run in slots.runs().rev().take_while(|run| now < run.started_at + AHEAD) {

@@ -100,7 +100,7 @@ impl Engine {
             calls: FuturesUnordered::new(),
             handlers: FuturesUnordered::new(),
             heartbeat: Heartbeat::new(parts, now),
-            demand: Demand::new(parts, now),
+            demand: Demand::new(parts),
             buffer: Buffer::new(parts.subscribers.len()),
             slots: Slots::new(parts),
             slow: SlowHandlers::new(parts),

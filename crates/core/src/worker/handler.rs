@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use tokio::sync::Semaphore;
 
-use crate::consumer::{DeliveryClaim, Handling};
+use crate::consumer::{DeliveryClaim, HandlerError, Handling};
 use crate::inbox::ConsumerName;
 use crate::message::Message;
-use crate::publisher::PublishError;
+use crate::publisher::{PublishClass, PublishError};
 use crate::store::delivery::GiveUp;
 
 /// Runs a subscriber's transactions. Applications use a driver's step instead; this is for
@@ -53,6 +54,7 @@ pub struct Delivery {
     /// Set for the handler of [`super::Subscriber::on_give_up`].
     pub give_up: Option<GiveUp>,
     pub(super) around: Option<Around>,
+    pub(super) completions: Arc<Semaphore>,
 }
 
 /// How a handler's transaction ended.
@@ -74,6 +76,18 @@ pub enum Outcome {
     Cancelled,
     /// The process that ran it died or froze.
     Crashed,
+}
+
+/// The error of [`Outcome::Failed`] for a handler in this process.
+pub(super) fn classify(error: &HandlerError) -> PublishError {
+    let class = match (error.publish_error(), error.pause()) {
+        _ if error.is_permanent() => PublishClass::Permanent,
+        (Some(cause), _) => return cause.clone(),
+        (None, Some(Duration::ZERO)) => PublishClass::Unreachable,
+        (None, Some(wait)) => PublishClass::Throttled { wait },
+        (None, None) => PublishClass::Failed,
+    };
+    PublishError::new(class, error.to_string())
 }
 
 /// See [`super::WorkerBuilder::around`].

@@ -7,9 +7,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::FutureExt;
+use futures_util::future::OptionFuture;
+use tokio::sync::Semaphore;
 
 use super::context;
-use super::handler::{Delivery, Handler, Outcome};
+use super::handler::{Delivery, Handler, Outcome, classify};
 use crate::consumer::{
     DeliveryClaim, ENDS_WITHIN, Handled, HandlerError, Handling, Step, StepError, run_within,
 };
@@ -24,6 +26,8 @@ pub struct Completion {
     message: Message,
     claim: DeliveryClaim,
     verdict: Verdict,
+    /// `None` if the worker has counted the transaction already.
+    turns: Option<Arc<Semaphore>>,
 }
 
 impl Completion {
@@ -34,12 +38,14 @@ impl Completion {
     }
 
     /// Runs a step in a transaction that also completes the delivery, so that its writes are applied once.
+    /// It waits while as many others run as the worker's concurrency.
     ///
     /// # Errors
     /// If the step fails. The attempt then fails too, whatever the handler returns.
     pub async fn commit(self, step: &dyn Step) -> Result<(), HandlerError> {
         *self.verdict.get() =
             Some(Err(PublishError::failed("the handler did not wait for its transaction")));
+        let _turn = OptionFuture::from(self.turns.as_deref().map(Semaphore::acquire)).await;
         let result = step.handle_claimed(&self.consumer, &self.message, &self.claim).await.map_err(
             |error| match error {
                 StepError::Handler(error) => error,
@@ -115,6 +121,7 @@ impl Handler for InProcess {
             message: delivery.message.clone(),
             claim: claim.clone(),
             verdict: verdict.clone(),
+            turns: (!self.holds_transaction).then(|| Arc::clone(&delivery.completions)),
         };
         let (work, given, inner) = (Arc::clone(&self.work), delivery.clone(), verdict.clone());
         let handler = async move {
@@ -145,15 +152,4 @@ impl Handler for InProcess {
 
 fn interrupted(claim: &DeliveryClaim, class: PublishClass, error: String) -> PublishError {
     PublishError::new(if claim.has_begun() { class } else { PublishClass::Unreachable }, error)
-}
-
-fn classify(error: &HandlerError) -> PublishError {
-    let class = match (error.publish_error(), error.pause()) {
-        _ if error.is_permanent() => PublishClass::Permanent,
-        (Some(cause), _) => return cause.clone(),
-        (None, Some(Duration::ZERO)) => PublishClass::Unreachable,
-        (None, Some(wait)) => PublishClass::Throttled { wait },
-        (None, None) => PublishClass::Failed,
-    };
-    PublishError::new(class, error.to_string())
 }

@@ -207,6 +207,7 @@ impl WorkerBuilder {
                     one.warn(parts.settings.policy(), parts.concurrency);
                     parts.subscribers.extend(one.for_give_ups().transpose()?);
                 }
+                parts.completions.add_permits(parts.concurrency);
                 return Ok(Worker(Arc::new(parts)));
             };
         Err(Error::invalid("building a worker", what))

@@ -139,7 +139,7 @@ fn failed(parts: &Parts, row: &DeliveryRow, error: &PublishError) -> Decision {
         _ => {}
     }
     let counted = Release { attempts: Some(attempts), suspicion: Some(0), ..retry };
-    let is_last = policy.attempts_max.is_some_and(|max| attempts >= max);
+    let is_last = parts.is_last_attempt(row);
     if let Some(reason) =
         error.quarantine_reason().or(is_last.then_some(QuarantineReason::Attempts))
     {

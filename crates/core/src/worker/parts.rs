@@ -4,6 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::Semaphore;
+
 use super::handler::Around;
 use super::subscriber::Subscriber;
 use crate::backend::Store;
@@ -13,7 +15,7 @@ use crate::relay::subscribers::Arrivals;
 use crate::relay::{
     Policy, Progress, Readiness, RelaySettings, Report, ReportHook, Routes, Timings, emit,
 };
-use crate::store::delivery::{DeliveryStore, Subscribers, prefixed};
+use crate::store::delivery::{DeliveryRow, DeliveryStore, Subscribers, prefixed};
 use crate::store::{LiveRelay, RelayId};
 use crate::time::Clock;
 
@@ -24,6 +26,8 @@ pub(super) struct Parts {
     pub(super) subscribers: Vec<Subscriber>,
     /// Of the handlers that hold a transaction.
     pub(super) concurrency: usize,
+    /// As many again can complete a call, so that a burst leaves the application some connections.
+    pub(super) completions: Arc<Semaphore>,
     pub(super) around: Option<Around>,
     pub(super) stop_timeout: Duration,
     pub(super) routes: Option<Routes>,
@@ -47,6 +51,7 @@ impl Parts {
             deliveries: store.deliveries()?,
             subscribers: Vec::new(),
             concurrency: 4,
+            completions: Arc::new(Semaphore::new(0)),
             around: None,
             stop_timeout: Duration::from_secs(30),
             routes: None,
@@ -78,9 +83,18 @@ impl Parts {
         let base = self.settings.policy();
         let base =
             self.index_of(subscriber).map_or(base, |index| self.subscribers[index].policy(base));
+        if self.settings.overrides.is_empty() {
+            return base;
+        }
         let of = |topic: &str| self.settings.overrides.iter().find(|one| one.topics.matches(topic));
         let matching = of(&prefixed::name(subscriber, topic)).or_else(|| of(topic));
         matching.map_or(base, |one| one.change.over(&base))
+    }
+
+    /// Whether one more failure quarantines the delivery.
+    pub(super) fn is_last_attempt(&self, row: &DeliveryRow) -> bool {
+        let attempts_max = self.policy(&row.subscriber, &row.names.topic).attempts_max;
+        attempts_max.is_some_and(|max| row.attempts.saturating_add(1) >= max)
     }
 
     pub(super) async fn live_relays(&self) -> Result<Vec<LiveRelay>> {

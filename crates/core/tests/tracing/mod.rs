@@ -3,12 +3,14 @@
 #![allow(clippy::expect_used, reason = "a fixture panics where the test is broken")]
 
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use opentelemetry::trace::{
     SpanContext, SpanKind, Status, TraceContextExt, Tracer, TracerProvider,
 };
 use opentelemetry::{Context, global};
 use opentelemetry_sdk::trace::{InMemorySpanExporter, Sampler, SdkTracerProvider, SpanData};
+use sendoff_core::consumer::HandlerError;
 use sendoff_core::memory::{Act, MemoryPublisher, MemoryStore, On};
 use sendoff_core::store::OutboxAdmin;
 use sendoff_core::time::Clock;
@@ -159,7 +161,8 @@ async fn a_handler_and_its_sends_continue_the_trace() {
         let next = std::thread::spawn(sendoff_core::worker::in_context(order))
             .join()
             .expect("it is built");
-        std::future::ready(sent.send(next).map_err(Into::into))
+        sent.send(next).expect("the test waits");
+        std::future::ready(Err(HandlerError::retry_after(Duration::from_secs(60))))
     });
     shop.run(&email, 2).await;
     let spans = SPANS.0.get_finished_spans().expect("spans");
@@ -169,7 +172,7 @@ async fn a_handler_and_its_sends_continue_the_trace() {
             span.parent_span_id == sender.span_id() && span.span_kind == SpanKind::Consumer
         })
         .expect("a consumer span");
-    assert_eq!(span.name, "process orders.placed");
+    assert_eq!((&*span.name, &span.status), ("process orders.placed", &Status::Unset));
     assert_eq!(
         received.try_recv().expect("it ran").headers().get("traceparent"),
         Some(parent(&span.span_context).as_str())

@@ -45,9 +45,26 @@ pub(super) fn build(url: &str, subscribers: &[String]) -> sendoff::Result<Worker
     };
     let mut worker = Worker::builder(&store_drivers().open(url, &Options::default())?)?;
     for name in subscribers {
-        worker = worker.subscribe(Subscriber::new(name, ["orders.>"], step(url, name)?)?);
+        worker = worker.subscribe(
+            subscriber(url, name)?.backoff_first(backoff.first).backoff_max(backoff.max),
+        );
     }
     worker.settings(settings).concurrency(if url.starts_with("sqlite:") { 1 } else { 4 }).build()
+}
+
+/// `email` makes a call before its transaction.
+fn subscriber(url: &str, name: &str) -> sendoff::Result<Subscriber> {
+    let step = step(url, name)?;
+    if name != "email" {
+        return Subscriber::new(name, ["orders.>"], step);
+    }
+    Subscriber::without_transaction(name, ["orders.>"], move |_, completion| {
+        let step = Arc::clone(&step);
+        async move {
+            linger(fail_sometimes()).await?;
+            completion.commit(&*step).await
+        }
+    })
 }
 
 fn step(url: &str, subscriber: &str) -> sendoff::Result<Arc<dyn Step>> {
@@ -75,7 +92,7 @@ fn step(url: &str, subscriber: &str) -> sendoff::Result<Arc<dyn Step>> {
     })
 }
 
-/// Keeps the transaction open, so that faults hit it.
+/// Keeps the handler running, so that faults hit it.
 async fn linger<T>(written: Result<T, impl Into<HandlerError>>) -> Result<(), HandlerError> {
     written.map_err(Into::into)?;
     tokio::time::sleep(Duration::from_millis(fastrand::u64(..30))).await;

@@ -171,6 +171,7 @@ impl Database for Pools {
     async fn claim(
         &self,
         statements: Vec<Statement>,
+        _: usize,
         queries: Vec<Statement>,
     ) -> Result<Vec<Vec<Fields>>> {
         Ok(self.run(Purpose::Work, &statements, &queries).await?.1)

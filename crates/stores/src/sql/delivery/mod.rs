@@ -52,12 +52,17 @@ pub(crate) trait Database: fmt::Debug + Send + Sync + 'static {
     async fn write(&self, purpose: Purpose, statements: Vec<Statement>) -> Result<Vec<u64>>;
 
     /// Writes, and reads after the commit, since a frozen worker would not take a large result.
+    /// The last `claims` statements claim. If they match nothing, it may return no results.
     async fn claim(
         &self,
         statements: Vec<Statement>,
+        claims: usize,
         queries: Vec<Statement>,
     ) -> Result<Vec<Vec<Fields>>> {
-        self.write(Purpose::Work, statements).await?;
+        let counts = self.write(Purpose::Work, statements).await?;
+        if counts.iter().rev().take(claims).all(|count| *count == 0) {
+            return Ok(Vec::new());
+        }
         self.read(Purpose::Work, queries).await
     }
 }
@@ -278,7 +283,8 @@ impl DeliveryStore for Deliveries {
         }
         let rows = self.dialect.statement(|sql| read::claimed(sql, exchange.claim));
         let pauses = self.dialect.statement(|_| read::PAUSES.to_owned());
-        let mut results = self.database.claim(statements, vec![rows, pauses]).await?;
+        let mut results =
+            self.database.claim(statements, exchange.wants.len(), vec![rows, pauses]).await?;
         claims.pauses = read::to_queues(results.pop().unwrap_or_default()).pauses;
         claims.rows = in_seq_order(results.pop().unwrap_or_default());
         Ok(claims)
