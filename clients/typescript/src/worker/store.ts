@@ -20,11 +20,10 @@ export async function storeVariables(database: Connection, dialect: Dialect, giv
     return main?.["file"] ? { SENDOFF_POOL_URL: `sqlite:${String(main["file"])}` } : {};
   }
   const address = addressOf(database);
-  if (!address || (given && given !== address.connectionString)) return {};
+  if (!address) return {};
   if (["user", "password", "stream"].some((name) => typeof address[name] === "function")) return {};
   const url = dialect === "postgres" ? postgresUrl(address) : mysqlUrl(address);
-  // To pg, the same URL can mean stricter TLS than to the relay.
-  return url ? { [given ? "SENDOFF_STORE" : "SENDOFF_POOL_URL"]: url } : {};
+  return url ? { SENDOFF_POOL_URL: url } : {};
 }
 
 function postgresUrl({ connectionString, host, port, user, password, database, options, ssl }: Address): string | undefined {

@@ -92,7 +92,30 @@ fn open_store(configuration: &Configuration) -> Result<Store, Failure> {
         error.advice("give the worker the option `store`, or set SENDOFF_STORE; its pool does not show how to connect")
     }))?;
     let open = |url: &str| Store::open_url(configuration, url, context(false));
-    open(url).or_else(|_| open(&sendoff::translate_url(url))).map_err(open_failure)
+    let (url, store) = match open(url) {
+        Ok(store) => (url, store),
+        Err(_) => {
+            // The client appends to its pool's URL what that means to the driver.
+            let is_same =
+                |pool: &&str| pool.strip_prefix(url).is_some_and(|rest| rest.starts_with('&'));
+            let url = pool.as_deref().filter(is_same).unwrap_or(url);
+            (url, open(&sendoff::translate_url(url)).map_err(open_failure)?)
+        }
+    };
+    if pool.as_deref().and_then(tls_level) > tls_level(url) {
+        tracing::warn!(
+            event = "weaker_tls",
+            "the store's URL asks for weaker TLS than the application's pool; set its `sslmode`, or leave the store unset to use the pool's settings"
+        );
+    }
+    Ok(store)
+}
+
+/// `None` if the URL does not require TLS.
+fn tls_level(url: &str) -> Option<usize> {
+    let url = sendoff::translate_url(url).replace('_', "-");
+    let (_, mode) = url.rsplit_once("sslmode=")?;
+    ["require", "verify-ca", "verify"].iter().position(|level| mode.starts_with(level))
 }
 
 /// The file's routes also get the subscribers' topics, and `to` only the others.

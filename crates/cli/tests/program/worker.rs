@@ -198,3 +198,24 @@ fn items_are_replaced_deleted_and_expired_within_their_tenant() {
         });
     });
 }
+
+#[test]
+fn a_store_with_weaker_tls_than_the_pool_is_kept_with_a_warning() {
+    for (store, pool, warns) in [
+        ("sslmode=require", "sslmode=require&sslmode=verify-full", true),
+        ("sslmode=prefer", "ssl=require", true),
+        ("sslmode=require", "ssl=require", false),
+        // No release took this store, so it can follow the pool.
+        ("schema=shop", "schema=shop&sslmode=require", false),
+    ] {
+        let (folder, server) = (Folder::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let url = |query| format!("postgres://shop@{}/shop?{query}", server.local_addr().unwrap());
+        let mut command = folder.command(&["worker", "--log-format", "json"]);
+        command.env("SENDOFF_STORE", url(store)).env("SENDOFF_POOL_URL", url(pool));
+        let (relay, mut input) = Process::spawn_with_input(command);
+        writeln!(input, "{}", start(&json!({}))).unwrap();
+        server.set_nonblocking(true).unwrap();
+        until("it connects", || server.accept().is_ok());
+        until(store, || relay.err().contains("weaker_tls") == warns);
+    }
+}
