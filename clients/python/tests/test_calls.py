@@ -141,6 +141,27 @@ def test_a_handler_that_ignores_its_timeout_keeps_its_key_and_is_reported(shop, 
 
 
 @each_kind
+def test_a_transaction_that_finds_no_connection_uses_an_attempt_from_the_second_time(shop):
+    attempts, connect = [], shop.own._connect
+
+    def refuse_twice():
+        if len(attempts) < 3:
+            raise ConnectionRefusedError
+        return connect()
+
+    async def mail(_, __, context):
+        attempts.append(context.attempt)
+        await shop.complete(context, 1)
+
+    shop.own._connect = refuse_twice
+    shop.subscribe("email", "placed", mail, **QUICK)
+    wait(shop.own.start())
+    shop.send("placed", "a")
+    shop.left(0)
+    assert (attempts, shop.store.effects()) == ([1, 1, 2], [1])
+
+
+@each_kind
 def test_a_trace_and_around_reach_every_handler(shop, monkeypatch):
     provider, exporter, seen = TracerProvider(), InMemorySpanExporter(), []
     provider.add_span_processor(SimpleSpanProcessor(exporter))
@@ -244,7 +265,7 @@ if drivers.FULL:
                 eventually(lambda count=count: len(store.effects()) == count)
 
     @pytest.mark.parametrize("dialect", ["postgres", "mysql", "sqlite"])
-    def test_flasks_session_is_the_transaction_and_the_pytest_recipe_passes(new_store, dialect):
+    def test_flasks_session_is_the_transaction_and_the_pytest_recipe_passes(new_store, dialect, caplog):
         from flask import Flask
         from flask_sqlalchemy import SQLAlchemy
 
@@ -260,8 +281,10 @@ if drivers.FULL:
             db.session.commit()
             assert sendoff.Context.current().attempt > 1
 
-        with pytest.raises(sendoff.InvalidInput, match=r"sendoff\.flask"):
-            sendoff.Worker(db.session).start()
+        plain = sendoff.Worker(db.session, store=store.url)
+        plain.subscribe("billing", "t", write)
+        with plain:
+            assert "use sendoff.flask.Worker" in caplog.text
         worker = Worker(app, db)
         worker.subscribe("billing", "t", write)
         worker.subscribe("email", "t", lambda _, __, context: context.transaction(write), **QUICK)

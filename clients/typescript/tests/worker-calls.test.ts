@@ -96,6 +96,18 @@ describe("without a transaction", { concurrency: 3 }, () => {
     });
   }
 
+  test("a transaction that finds no connection uses an attempt from the second time", async (t) => {
+    const { worker, send, left, client } = await shop(t, drivers[0]);
+    const attempts: number[] = [];
+    await send(...keyless(1));
+    await worker().subscribe("email", "orders.>", (_, __, { attempt, transaction }) => {
+      if (attempts.push(attempt) < 3) t.mock.method(client.pool as pg.Pool, "connect", () => assert.fail("refused"), { times: 1 });
+      return transaction(() => {});
+    }, QUICK).start();
+    await left(0);
+    assert.deepEqual(attempts, [1, 1, 2]);
+  });
+
   test("a handler's context does not reach the next one", async (t) => {
     const { worker, send, left } = await shop(t, drivers[2]);
     const [storage, seen] = [new AsyncLocalStorage(), [] as unknown[]];

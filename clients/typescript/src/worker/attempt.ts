@@ -104,7 +104,11 @@ export class Attempt {
     const abort = this.#abort;
     const { consumer, deliveries, claims } = this.batch;
     const supervisor = new Supervisor({ timeoutMs: Math.min(this.subscriber.timeoutMs, TRANSACTION_MS_MAX), abort }, claims);
-    let hasBegun = !this.subscriber.transaction;
+    let hasBegun = false;
+    // A call has had its effect, so it must not be repeated for ever.
+    const unstarted = this.subscriber.transaction ? "unavailable" : "disconnected";
+    // It has timed out while it waited for its turn.
+    if (abort.reason && this.subscriber.transaction) this.#failure = unstarted;
     abort.throwIfAborted();
     const begin: Work = (tx, delivery) => ((hasBegun = true), work(tx, delivery));
     const applied = applyOnce(this.#resources.driver, { consumer, deliveries, work: begin }, supervisor);
@@ -116,7 +120,7 @@ export class Attempt {
       if (!(await briefly(applied.then(() => true, () => false))) && !supervisor.hasCommitted) {
         if (thrown instanceof Reject || thrown instanceof RetryAfter) throw thrown;
         const isLost = hasBegun && !wasAbandoned && (supervisor.wasDisconnected ?? (await briefly(isUnreachable(this.#resources.database))));
-        this.#failure = isLost ? "disconnected" : hasBegun ? "failed" : "unavailable";
+        this.#failure = isLost ? "disconnected" : hasBegun ? "failed" : unstarted;
         throw supervisor.serverTimeout ?? thrown;
       }
     }

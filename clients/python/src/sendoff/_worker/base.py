@@ -115,12 +115,13 @@ class BaseWorker:
     def _environment(self, store: str | None = None) -> dict[str, str]:
         variables = {
             "SENDOFF_STORE": store or urls.text(self.store) or self._default_store(),
+            "SENDOFF_POOL_URL": self._pool_url(),
             "SENDOFF_POSTGRES_SCHEMA": settings.schema,
             "SENDOFF_TO": self.to,
             "SENDOFF_RELAY_LISTEN": self.listen,
             "SENDOFF_CONFIG": self.config,
         }
-        return _binary.environment(variables, self._pool_url)
+        return _binary.environment(variables)
 
     def _limits(self) -> pools.Limits:
         environment = self._environment()

@@ -5,7 +5,7 @@ import re
 import shutil
 import subprocess
 import sysconfig
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 
 from .._errors import SendoffError
 
@@ -34,14 +34,12 @@ def find(given: Path | None, version_min: tuple[int, ...]) -> str:
     return os.path.abspath(path)
 
 
-def environment(variables: Mapping[str, Path | None], pool_url: Callable[[], str | None]) -> dict[str, str]:
+def environment(variables: Mapping[str, Path | None]) -> dict[str, str]:
     """The store's URL may hold a password, and other users can read a command line."""
     merged = {**os.environ, **{name: os.fspath(value) for name, value in variables.items() if value}}
     if merged.get("SENDOFF_STORE"):
         merged["SENDOFF_STORE"] = _without_driver(merged["SENDOFF_STORE"])
-    elif url := pool_url():
-        merged["SENDOFF_POOL_URL"] = url
-    elif not merged.get("SENDOFF_CONFIG") and not os.path.exists("sendoff.toml"):
+    elif not (merged.get("SENDOFF_POOL_URL") or merged.get("SENDOFF_CONFIG") or os.path.exists("sendoff.toml")):
         raise SendoffError("the worker needs the database's URL; pass store or set SENDOFF_STORE", "no_store")
     return merged
 

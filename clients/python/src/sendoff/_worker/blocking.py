@@ -2,6 +2,7 @@
 
 import atexit
 import inspect
+import logging
 import queue
 import threading
 from collections.abc import Iterator
@@ -24,6 +25,8 @@ from .threads import Threads
 if TYPE_CHECKING:
     from typing_extensions import Self
 
+_log = logging.getLogger("sendoff")
+
 # gunicorn and Kubernetes kill a process 30 s after asking it to stop.
 _EXIT_TIMEOUT = timedelta(seconds=25)
 
@@ -37,7 +40,7 @@ class Worker(BaseWorker):
         """Returns once the subscribers are registered, or after 10 s if the database is unreachable."""
         self._check_stopped()
         if "db" in getattr(getattr(self._pool, "session_factory", None), "kw", {}):
-            raise InvalidInput("Flask-SQLAlchemy's session needs an application context; use sendoff.flask.Worker")
+            _log.warning("Flask-SQLAlchemy's session needs an application context; use sendoff.flask.Worker")
         limits, program = self._limits(), self._program()
         # `on_give_up` has a minute.
         shortest_timeout = min([60, *(subscriber.timeout for subscriber in self._subscribers)])

@@ -1,12 +1,15 @@
 """A delivery whose handler holds no transaction. Nothing can undo its effects, so it is answered only once it returns."""
 
 from collections.abc import AsyncIterator, Collection
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
 from datetime import timedelta
+from typing import Any
 
 from .._drivers import Database
 from .._errors import RetryAfter
 from .delivery import Delivery, Frames
+from .handling import Resources
 from .pools import Limits
 from .session import Session
 
@@ -20,6 +23,14 @@ class Call(Delivery):
         if is_running:
             self._answer(RetryAfter(timedelta(seconds=1)), ())
         return is_running
+
+    async def apply(self, resources: Resources) -> BaseException | None:
+        async def enter(stack: AsyncExitStack) -> Any:
+            # If its transaction cannot begin, the relay checks whether the database is up.
+            self._failure = "disconnected"
+            return await resources.enter(stack)
+
+        return await super().apply(replace(resources, enter=enter))
 
     @asynccontextmanager
     async def transaction(self, db: Database) -> AsyncIterator[None]:

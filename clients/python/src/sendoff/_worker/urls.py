@@ -22,7 +22,7 @@ def text(store: Any) -> Any:
 def of_pool(pool: Any) -> str | None:
     """None if the pool hides its settings, or has some that a URL cannot express."""
     packages = package_names(pool)
-    with suppress(AttributeError, LookupError, TypeError):
+    with suppress(Exception):
         if "sqlalchemy" in packages:
             return _of_engine(getattr(pool, "sync_engine", pool))
         if "psycopg_pool" in packages:
