@@ -21,7 +21,9 @@ use crate::environment::{Broker, TargetKind};
 use crate::failed;
 use crate::process::Process;
 
-/// How long delivery may take after the last kill.
+/// How long a backlog may take to drain after the last kill, if it keeps shrinking.
+const DRAIN_WITHIN: Duration = Duration::from_secs(240);
+/// How long a correct chain may make no progress.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// A chain that makes no progress for this long is considered finished, correct or not.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
@@ -261,7 +263,7 @@ impl Environment {
                 Broken::No => TIMEOUT,
                 Broken::NoInbox | Broken::AckFirst => IDLE_TIMEOUT,
             };
-            if moved.elapsed() > enough || begun.elapsed() > TIMEOUT {
+            if moved.elapsed() > enough || begun.elapsed() > DRAIN_WITHIN {
                 return Ok(last);
             }
         }
