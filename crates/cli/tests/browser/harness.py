@@ -98,7 +98,11 @@ def browser() -> Iterator[Page]:
         expect.set_options(timeout=TIMEOUT_S * 1000)
         page.on("pageerror", lambda error: errors.append(str(error)))
         page.on("console", lambda message: logged.append(message.text))
-        yield page
+        try:
+            yield page
+        except Exception:
+            print(page.url, page.inner_text("body"), file=sys.stderr)
+            raise
         chrome.close()
     errors += [line for line in logged if "Content Security Policy" in line]
     assert not errors, errors
