@@ -1,4 +1,4 @@
-"""A Celery chord of trivial members on Redis: how long from the first member to the callback's start.
+"""A Celery chord of trivial members on Redis: how long from its creation to the callback's start.
 
     chord.py worker                  runs the workers until it is told to stop
     chord.py run MEMBERS             sends a chord, waits for its callback, prints one JSON object
@@ -24,16 +24,10 @@ app.conf.update(
     result_expires=600,
 )
 
-# Each worker process says once when it began: one command more for each process, not for each member.
-begun = False
-
 
 @app.task(name="member")
 def member():
-    global begun
-    if not begun:
-        begun = True
-        redis.Redis.from_url(URL).rpush("begun", time.monotonic())
+    pass
 
 
 @app.task(name="callback")
@@ -44,7 +38,10 @@ def callback(results):
 def run(members):
     # It waits for the callback longer than the client library waits for an answer by itself.
     server = redis.Redis.from_url(URL, socket_timeout=150)
-    server.delete("begun", "called")
+    server.delete("called")
+    # The workers do not signal readiness.
+    member.delay().get(timeout=60)
+    first = time.monotonic()
     chord((member.si() for _ in range(members)), callback.s()).apply_async()
     called = server.blpop("called", timeout=120)
     if called is None:
@@ -52,7 +49,6 @@ def run(members):
     ended, count = json.loads(called[1])
     if count != members:
         sys.exit(f"the callback got {count} results of {members}")
-    first = min(float(at) for at in server.lrange("begun", 0, -1))
     print(json.dumps({"members": members, "seconds": ended - first}))
 
 

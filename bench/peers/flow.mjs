@@ -1,4 +1,4 @@
-// A BullMQ flow of trivial members on Redis: how long from the first member to the parent's start.
+// A BullMQ flow of trivial members on Redis: how long from its creation to the parent's start.
 //
 //     node flow.mjs MEMBERS      runs the workers and a flow, prints one JSON object
 //
@@ -14,7 +14,6 @@ const members = Number(process.argv[2]);
 const connection = { host: "127.0.0.1", port: Number(process.env.FLOW_REDIS_PORT) };
 const clock = () => Number(process.hrtime.bigint()) / 1e9;
 
-let first;
 let resolved = 0;
 const ended = Promise.withResolvers ? Promise.withResolvers() : (() => {
   const parts = {};
@@ -24,7 +23,6 @@ const ended = Promise.withResolvers ? Promise.withResolvers() : (() => {
 
 const workers = [
   new Worker("members", async () => {
-    first ??= clock();
     resolved += 1;
   }, { connection, concurrency: 200 }),
   new Worker("parents", async () => ended.resolve(clock()), { connection }),
@@ -33,6 +31,8 @@ for (const worker of workers) worker.on("error", (error) => ended.reject(error))
 await Promise.all(workers.map((worker) => worker.waitUntilReady()));
 
 const producer = new FlowProducer({ connection });
+await producer.waitUntilReady();
+const first = clock();
 await producer.add({
   name: "parent",
   queueName: "parents",

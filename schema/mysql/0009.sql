@@ -52,7 +52,15 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_delivery (
     INDEX by_id (id)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
 -- end of statement
-INSERT INTO sendoff_schema_version VALUES (9, x'32653161353666653738356663343539', IF(EXISTS (SELECT 1 FROM information_schema.statistics
+CREATE TABLE IF NOT EXISTS sendoff_barrier_result (
+    barrier    VARBINARY(255) NOT NULL,
+    name       VARBINARY(255) NOT NULL,
+    subscriber VARBINARY(80) NOT NULL,
+    result     LONGBLOB NOT NULL,
+    PRIMARY KEY (barrier, name, subscriber)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
+-- end of statement
+INSERT INTO sendoff_schema_version VALUES (9, x'39663837353064336631363735393437', IF(EXISTS (SELECT 1 FROM information_schema.statistics
     WHERE table_schema = DATABASE() AND table_name = 'sendoff_outbox'
       AND index_name = 'sendoff_unique_id'), 4, 1), TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)))
          ON DUPLICATE KEY UPDATE usable_from = IF(EXISTS (SELECT 1 FROM information_schema.statistics

@@ -57,6 +57,16 @@ CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_state ON sendoff_outbox_deliv
 -- end of statement
 CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_id ON sendoff_outbox_delivery (id);
 -- end of statement
+CREATE TABLE IF NOT EXISTS sendoff_barrier_result (
+    barrier    TEXT NOT NULL,
+    name       TEXT NOT NULL,
+    subscriber TEXT NOT NULL,
+    result     TEXT NOT NULL,
+    PRIMARY KEY (barrier, name, subscriber)
+) WITHOUT ROWID;
+-- end of statement
+CREATE INDEX IF NOT EXISTS sendoff_outbox_cancel ON sendoff_outbox (key) WHERE topic = '$sendoff.barrier.cancel';
+-- end of statement
 CREATE TRIGGER IF NOT EXISTS sendoff_outbox_refuse_old_relay BEFORE INSERT ON sendoff_relay
 WHEN NEW.version GLOB '0.1.[0-3]' AND instr(coalesce(NEW.target, ''), ' (worker:') = 0
 BEGIN
@@ -65,7 +75,7 @@ BEGIN
      WHERE i.tenant = '$sendoff.subscribers';
 END;
 -- end of statement
-INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (9, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, '27953c4e8dc19072');
+INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (9, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, '3f42e702e1e3b91d');
 -- end of statement
 UPDATE sendoff_schema_version SET usable_from = 2 WHERE version = 9;
 -- end of statement

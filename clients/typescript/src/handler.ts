@@ -1,6 +1,7 @@
 // Turns a function into a webhook receiver that applies each message once.
 
 import { applyOnce, checkWork, poolDriver, type Work } from "./apply.js";
+import { tolerating } from "./barrier/late.js";
 import type { Connection, SyncConnection, TransactionOf } from "./connection.js";
 import type { Delivery } from "./delivery.js";
 import { InvalidDelivery, Reject } from "./errors.js";
@@ -50,7 +51,7 @@ export function handler<D extends Connection>(
       throw error;
     }
     try {
-      await applyOnce(driver, { consumer, deliveries: [delivery], work: work as Work });
+      await tolerating(() => applyOnce(driver, { consumer, deliveries: [delivery], work: work as Work }));
     } catch (error) {
       if (error instanceof Reject) return { status: 422, reason: error.message };
       throw error;

@@ -46,6 +46,8 @@ export interface ValidMessage {
   dueAt: Date | null;
 }
 
+export const BATCH_HEADER = "sendoff-batch";
+
 const FIELDS = ["topic", "key", "json", "body", "headers", "id", "source", "dueAt", "delayMs"];
 const KEY_BYTES_MAX = 1024;
 const HEADERS_BYTES_MAX = 64 << 10;
@@ -64,6 +66,14 @@ export function buildMessage(message: Message): ValidMessage {
     body: buildBody(message),
     dueAt: buildDueAt(message),
   };
+}
+
+/** A change to a barrier, for the relay to apply. */
+export function buildCommand(action: string, barrier: string, fields: object): ValidMessage {
+  // The relay reads this body, so it must not pass through the application's encoder.
+  const headers = { "content-type": "application/json" };
+  const message = buildMessage({ topic: action, key: `barrier:${barrier}`, headers, body: toJson("json", fields) });
+  return { ...message, topic: `$sendoff.barrier.${action}` };
 }
 
 /** Returns a version 7 UUID. */

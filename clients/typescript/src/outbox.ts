@@ -1,10 +1,10 @@
 // Writes messages to the outbox, and cancels delayed ones.
 
 import type { Connection, Returned } from "./connection.js";
-import type { Dialect, Value } from "./drivers/driver.js";
+import type { Dialect, Row, Value } from "./drivers/driver.js";
 import { invalid, transactionEnded } from "./errors.js";
-import { buildMessage, type Message, type ValidMessage } from "./message.js";
-import { bindText, execute, type Operation, qualified, query, write } from "./operation.js";
+import { BATCH_HEADER, buildCommand, buildMessage, type Message, type ValidMessage } from "./message.js";
+import { bindText, execute, type Operation, qualified, query, readText, write } from "./operation.js";
 import { settings } from "./settings.js";
 import { checkName, checkOptions, type Identifier, integerAsText } from "./validate.js";
 
@@ -38,15 +38,7 @@ export function sendAll<C extends Connection>(tx: C, messages: Iterable<Message>
   return write(tx, function* (dialect) {
     if (!(Symbol.iterator in Object(messages))) throw invalid("the messages must be an array or another iterable");
     const valid = Array.from(messages, buildMessage);
-    for (const batch of split(dialect, valid)) {
-      if (dialect === "postgres") {
-        const sql = `SELECT ${sendFromJson()} FROM json_array_elements(?::text::json) AS m`;
-        yield* query(sql, [JSON.stringify(batch.map(asJson))]);
-      } else {
-        const rows = batch.map(() => `(${placeholders(dialect)})`).join(", ");
-        yield* execute(`${INSERT} VALUES ${rows}`, batch.flatMap((message) => bind(dialect, message)));
-      }
-    }
+    yield* insertAll(dialect, valid);
     return valid.map(({ id }) => id);
   });
 }
@@ -72,6 +64,18 @@ export function sendOnce<C extends Connection>(tx: C, message: Message & { id: I
       throw error;
     }
   });
+}
+
+export function* insertAll(dialect: Dialect, messages: ValidMessage[]): Operation<void> {
+  for (const batch of split(dialect, messages)) {
+    if (dialect === "postgres") {
+      const sql = `SELECT ${sendFromJson()} FROM json_array_elements(?::text::json) AS m`;
+      yield* query(sql, [JSON.stringify(batch.map(asJson))]);
+    } else {
+      const rows = batch.map(() => `(${placeholders(dialect)})`).join(", ");
+      yield* execute(`${INSERT} VALUES ${rows}`, batch.flatMap((message) => bind(dialect, message)));
+    }
+  }
 }
 
 export function* insert(dialect: Dialect, message: ValidMessage): Operation<void> {
@@ -170,8 +174,9 @@ export function cancel<C extends Connection>(
     }
     const isDelayed = `due_at > ${NOW[dialect]} AND substr(topic, 1, 9) <> '$sendoff.'`;
     if (dialect === "sqlite") {
-      const sql = `DELETE FROM sendoff_outbox WHERE ${BY_KEY} AND ${isDelayed} RETURNING 1 AS cancelled`;
-      return (yield* query(sql, [...name, ...name])).length === 1;
+      const sql = `DELETE FROM sendoff_outbox WHERE ${BY_KEY} AND ${isDelayed} RETURNING headers`;
+      const [deleted] = yield* query(sql, [...name, ...name]);
+      return yield* cancelled(dialect, texts[0]!, deleted);
     }
     // Looking first avoids a gap lock, which would block other senders.
     const find = `SELECT CAST(seq AS CHAR) AS found FROM sendoff_outbox WHERE ${isDelayed}`;
@@ -182,7 +187,20 @@ export function cancel<C extends Connection>(
     if (!row) return false;
     const [bySeq, seq] = ["FROM sendoff_outbox WHERE seq = CAST(? AS SIGNED)", [String(row["found"])]];
     // The DELETE reads the clock before it waits for a lock.
-    yield* query(`SELECT 1 AS found ${bySeq} FOR UPDATE`, seq);
-    return (yield* execute(`DELETE ${bySeq} AND ${isDelayed}`, seq)).affectedRows === 1;
+    const [locked] = yield* query(`SELECT headers ${bySeq} FOR UPDATE`, seq);
+    return (yield* execute(`DELETE ${bySeq} AND ${isDelayed}`, seq)).affectedRows === 1 && (yield* cancelled(dialect, texts[0]!, locked));
   });
+}
+
+/** Fails the member of a message that was deleted, if it was in a batch. */
+function* cancelled(dialect: Dialect, id: string, deleted: Row | undefined): Operation<boolean> {
+  if (!deleted) return false;
+  let batch: string;
+  try {
+    batch = checkName("the batch", integerAsText(JSON.parse(readText(deleted["headers"]) ?? "")[BATCH_HEADER]));
+  } catch {
+    return true;
+  }
+  yield* insert(dialect, buildCommand("report", batch, { members: [id], error: "cancelled" }));
+  return true;
 }

@@ -1,5 +1,6 @@
 //! Integration tests, in one binary to keep link time down.
 
+mod batches;
 mod consumer;
 mod crashing_receiver;
 mod feed;

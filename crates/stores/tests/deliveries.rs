@@ -27,7 +27,9 @@ impl Subject for Memory {
     }
 
     fn open(&self) -> Result<Store> {
-        Ok(Store::new(self.0.clone()).with_deliveries(self.0.deliveries()))
+        Ok(Store::new(self.0.clone())
+            .with_barriers(self.0.clone())
+            .with_deliveries(self.0.deliveries()))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Integration tests, in one binary to keep link time down.
 
 mod babelqueue;
+mod batches;
 mod deliveries;
 mod dynamodb;
 #[cfg(feature = "postgres")]

@@ -1,5 +1,5 @@
 //! `barrier`: the cost of single and batched acknowledgements, against bare updates of the same
-//! rows, a shared counter, and two Redis-based job queues.
+//! rows and a shared counter; and a batch of messages, against two Redis-based job queues.
 //!
 //! Every run checks that the barrier completes, with one continuation, at its last member and not
 //! before.
@@ -29,12 +29,8 @@ pub(crate) async fn measure(env: &Environment, budget: &Budget) -> Result<Answer
         acks::measure(env, budget).await?,
         batches::measure(env, budget).await?,
         continuation::measure(env, budget).await?,
+        queues::measure(budget).await?,
     ] {
-        text.push(answer.text);
-        json.extend(answer.json);
-    }
-    if let Some(batch) = json.get("batch_1000").and_then(|metrics| metrics["per_s"].as_f64()) {
-        let answer = queues::measure(budget, batch).await?;
         text.push(answer.text);
         json.extend(answer.json);
     }

@@ -1,10 +1,11 @@
-//! Fan-in on Redis: a Celery chord and a BullMQ flow of 10,000 trivial members, timed from the
-//! first member's end to the callback's start.
+//! 10,000 empty handlers, timed from their creation to the start of the continuation: a batch, a Celery
+//! chord and a BullMQ flow.
 //!
-//! `bench/run` installs them in the directory named by `SENDOFF_BENCH_PEERS`. If that fails, the
+//! `bench/run` installs the last two in the directory named by `SENDOFF_BENCH_PEERS`. If that fails, the
 //! table says so. Their private Redis has default settings, so unlike PostgreSQL it does not sync
 //! each commit to disk.
 
+use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -29,61 +30,69 @@ struct ScriptOutput {
     seconds: f64,
 }
 
-pub(super) async fn measure(budget: &Budget, batch_per_s: f64) -> Result<Answer> {
-    let Some(folder) = std::env::var_os(FOLDER).map(PathBuf::from) else {
-        return Ok(skipped("bench/run has not installed them"));
-    };
-    let redis = match Redis::start().await {
-        Ok(redis) => redis,
-        Err(failure) => return Ok(skipped(&failure.to_string())),
-    };
-    let repeats = budget.pick(1, 3);
-    let (mut chord, mut flow) = (Vec::new(), Vec::new());
-    for repeat in 0..repeats {
-        // If one of them fails, the table shows 0 for it and the benchmark continues.
+/// Each run's figure, by side.
+type Runs = BTreeMap<String, Vec<f64>>;
+
+const SIDES: [(&str, &str); 6] = [
+    ("transaction_batch", "a batch, each handler in a transaction"),
+    ("transaction", "the same without a barrier"),
+    ("call_batch", "a batch, without transactions"),
+    ("call", "the same without a barrier"),
+    ("bullmq_flow", "BullMQ flow, on Redis"),
+    ("celery_chord", "Celery chord, on Redis"),
+];
+
+pub(super) async fn measure(budget: &Budget) -> Result<Answer> {
+    let (repeats, mut runs) = (budget.pick(1, 3), Runs::new());
+    if budget.wants("fan_out") {
+        runs = run_batches(repeats).await?;
+    }
+    let left_out = run_queues(budget, repeats, &mut runs).await.err();
+    let mut table = Table::new(&["10,000 empty handlers", "members/s", "all runs"]);
+    let rate = |name: &str| median(runs.get(name).cloned().unwrap_or_default());
+    for (name, what) in SIDES.into_iter().filter(|(name, _)| runs.contains_key(*name)) {
+        table.row(vec![what.to_owned(), thousands(rate(name)), format!("{:.0?}", runs[name])]);
+    }
+    let [transaction, call] =
+        ["transaction", "call"].map(|name| ratio(rate(&format!("{name}_batch")), rate(name)));
+    let text = format!(
+        "{table}\nA batch keeps {transaction} of the rate with transactions, and {call} without. Target: 0.7.{}",
+        left_out
+            .map(|why| format!("\nRuns of BullMQ and Celery were left out: {why}."))
+            .unwrap_or_default()
+    );
+    Ok(Answer { text, json: Map::from_iter([("fan_out".to_owned(), json!(runs))]) })
+}
+
+async fn run_batches(repeats: usize) -> Result<Runs> {
+    const OPERATION: &str = "running batches";
+    let mut run = Command::new(script("../worker/run"));
+    run.args(["batch", &MEMBERS.to_string(), &repeats.to_string()])
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped());
+    let output = run.spawn().during(OPERATION)?.wait_with_output().await.during(OPERATION)?;
+    serde_json::from_slice(&output.stdout).during(OPERATION)
+}
+
+async fn run_queues(budget: &Budget, repeats: usize, runs: &mut Runs) -> Result<()> {
+    let folder = std::env::var_os(FOLDER)
+        .map(PathBuf::from)
+        .ok_or_else(|| Failure::new("bench/run has not installed them"))?;
+    let redis = Redis::start().await?;
+    for repeat in 1..=repeats {
         if budget.wants("bullmq_flow") {
-            flow.extend(rate_or_log(run_flow(&folder, redis.port).await));
+            runs.entry("bullmq_flow".into())
+                .or_default()
+                .push(run_flow(&folder, redis.port).await?);
         }
         if budget.wants("celery_chord") {
-            chord.extend(rate_or_log(run_chord(&folder, redis.port).await));
+            runs.entry("celery_chord".into())
+                .or_default()
+                .push(run_chord(&folder, redis.port).await?);
         }
-        log_progress(&format!(
-            "{} of {repeats}: Celery chord {chord:.0?}/s, BullMQ flow {flow:.0?}/s",
-            repeat + 1
-        ));
+        log_progress(&format!("{repeat} of {repeats}: BullMQ and Celery"));
     }
-    Ok(answer(batch_per_s, median(chord), median(flow), repeats))
-}
-
-/// Returns the rate, or logs the failure.
-fn rate_or_log(rate: Result<f64>) -> Option<f64> {
-    rate.inspect_err(|failure| log_progress(&failure.to_string())).ok()
-}
-
-fn skipped(why: &str) -> Answer {
-    log_progress(&format!("the Celery chord and the BullMQ flow are left out: {why}"));
-    Answer {
-        text: format!("A Celery chord and a BullMQ flow were left out: {why}."),
-        json: Map::from_iter([("queues_left_out".to_owned(), json!(why))]),
-    }
-}
-
-fn answer(batch: f64, chord: f64, flow: f64, repeats: usize) -> Answer {
-    let mut table = Table::new(&["10,000 trivial members", "members/s", "durable", "runs"]);
-    let mut row = |what: &str, per_s: f64, durable: &str| {
-        table.row(vec![what.to_owned(), thousands(per_s), durable.to_owned(), repeats.to_string()]);
-    };
-    row("acks in batches of 1,000 (Sendoff)", batch, "yes");
-    row("BullMQ flow, on Redis", flow, "no");
-    row("Celery chord, on Redis", chord, "no");
-    let better = ratio(batch, chord.max(flow));
-    let text = format!("{table}\nBatches: {better} times the better one of the two.");
-    let json = json!({
-        "celery_chord_per_s": chord.round(),
-        "bullmq_flow_per_s": flow.round(),
-        "batch_by_better_queue": better,
-    });
-    Answer { text, json: json.as_object().cloned().unwrap_or_default() }
+    Ok(())
 }
 
 async fn run_flow(folder: &Path, port: u16) -> Result<f64> {
@@ -110,8 +119,6 @@ async fn run_chord(folder: &Path, port: u16) -> Result<f64> {
         .kill_on_drop(true)
         .spawn()
         .during("starting Celery's workers")?;
-    // The workers do not signal readiness. A chord sent early waits for them, and timing starts
-    // with its first member.
     let mut sender = Command::new(&python);
     sender
         .arg(script("chord.py"))

@@ -9,15 +9,18 @@ from dataclasses import dataclass, fields
 from datetime import timedelta
 from typing import Any, Literal, TypeVar
 
-from . import _hints, _outcome, _values
+from . import _hints, _late, _outcome, _values
 from ._drivers import Database, writable
 from ._errors import BarrierRefused, InvalidInput
-from ._message import Message, new_id
+from ._message import command
 from ._outbox import insert
 from ._settings import settings
 from ._values import Identifier
 
 _DEADLINE_SECONDS_MAX = 601_200
+MEMBERS_MAX = 1_000_000
+# Longer lists are split, so that each command is small and quickly applied.
+COMMAND_MEMBERS_MAX = 1000
 
 # How an argument of PostgreSQL's functions is bound, if not as text.
 _JSON = "CAST(CAST(? AS text) AS jsonb)"
@@ -75,9 +78,15 @@ async def create(
     sealed: bool = True,
     strict: bool = False,
     tenant: str = "",
+    parent: Identifier | None = None,
 ) -> Created | None:
-    """Creates a barrier, which sends a message to `continue_with` once its members are acknowledged."""
-    names = _members(members)
+    """Creates a barrier, which sends a message to `continue_with` once its members are acknowledged.
+
+    It becomes a member of `parent`, named by its id.
+    """
+    names = member_names(members)
+    if parent is not None and (tenant or _values.name("parent", parent) == _values.name("barrier id", id)):
+        raise InvalidInput("the parent must be another barrier, and neither can have a tenant")
     _values.check_size("state", len(_outcome.checked_json("state", state)), 256 << 10)
     seconds = None if deadline is None else math.ceil(_values.duration("deadline", deadline).total_seconds())
     if seconds is not None and not 1 <= seconds <= _DEADLINE_SECONDS_MAX:
@@ -100,9 +109,30 @@ async def create(
     }
     db = await writable(connection)
     if db.dialect == "postgres":
-        return await _call(db, Created, "create", id, tenant, **plan, deadline=seconds, strict=_flag("strict", strict))
-    await _command(db, "create", id, tenant, **plan, deadline_s=seconds)
-    return None
+        created = await _call(
+            db, Created, "create", id, tenant, **plan, deadline=seconds, strict=_flag("strict", strict)
+        )
+    else:
+        created = None
+        await _command(db, "create", id, tenant, **plan, deadline_s=seconds)
+    if parent is not None:
+        await extend(db, "nest", parent, member_names([id]))
+    return created
+
+
+async def extend(db: Database, action: Literal["add", "nest"], id: Identifier, names: list[str]) -> None:
+    """Adds members, even to a sealed barrier."""
+    if db.dialect == "postgres":
+        # An unsealed one grows at once, or `seal` would overtake the command.
+        try:
+            await _call(db, Changed, "change", id, "", action="grow", members=names)
+            if action == "add":
+                return
+        except BarrierRefused as error:
+            if error.code not in ("conflict", "cancelled"):
+                raise
+    for start in range(0, len(names), COMMAND_MEMBERS_MAX):
+        await insert(db, command(action, id, members=names[start : start + COMMAND_MEMBERS_MAX]))
 
 
 async def ack(
@@ -123,20 +153,26 @@ async def ack(
     if ok is None and error is not None:
         _warn_of_missing_ok()
     succeeded = _flag("ok", error is None if ok is None else ok)
-    [name] = _members([member])
+    [name] = member_names([member])
     db = await writable(connection)
     outcome = _outcome.success(error, result) if succeeded else _outcome.failure(error, result, db.dialect)
-    if db.dialect == "postgres":
+    if db.dialect != "postgres":
+        await _command(db, "ack", id, tenant, member=name, **outcome)
+        return None
+    try:
         return await _call(db, Acknowledged, "ack", id, tenant, member=name, **outcome)
-    await _command(db, "ack", id, tenant, member=name, **outcome)
-    return None
+    except BarrierRefused as refusal:
+        refusal._is_late_ack = refusal.code in _late.CODES
+        if refusal._is_late_ack and _late.is_ignored():
+            return Acknowledged(duplicate=False, complete=False)
+        raise
 
 
 async def grow(
     connection: Any, /, id: Identifier, members: Iterable[Identifier], *, tenant: str = ""
 ) -> Changed | None:
     """Adds members to a barrier that was created with `sealed=False`."""
-    return await _change(connection, "grow", id, tenant, _members(members))
+    return await _change(connection, "grow", id, tenant, member_names(members))
 
 
 async def seal(connection: Any, /, id: Identifier, *, tenant: str = "") -> Changed | None:
@@ -166,13 +202,13 @@ def _warn_of_missing_ok() -> None:
     )
 
 
-def _members(members: Iterable[Identifier]) -> list[str]:
+def member_names(members: Iterable[Identifier]) -> list[str]:
     if isinstance(members, str | bytes) or not isinstance(members, Iterable):
         raise InvalidInput(f"the members must be a list of names, not {type(members).__name__}")
     names = [_values.text("name of a member", member, 1024) for member in members]
     if "" in names:
         raise InvalidInput("the name of a member is empty")
-    if len(names) > 1_000_000:
+    if len(names) > MEMBERS_MAX:
         raise InvalidInput(f"there are {len(names)} members, the limit is 1000000", "too_large")
     if len(set(names)) < len(names):
         raise BarrierRefused("a member is listed twice", "duplicate_name")
@@ -205,7 +241,6 @@ async def _call(db: Database, reply: type[Reply], function: str, id: Identifier,
 async def _command(db: Database, action: str, id: Identifier, tenant: str, **arguments: Any) -> None:
     if tenant:
         raise InvalidInput("only PostgreSQL can change a tenant's barrier in your transaction")
-    topic = f"{_values.RESERVED_PREFIX}barrier.{action}"
-    body = _values.to_json("barrier command", _given(arguments)).encode()
-    _values.check_size("barrier command", len(body), settings.body_bytes_max)
-    await insert(db, Message(new_id(), settings.source, topic, f"barrier:{_values.name('barrier id', id)}", body=body))
+    message = command(action, id, **arguments)
+    _values.check_size("barrier command", len(message.body), settings.body_bytes_max)
+    await insert(db, message)

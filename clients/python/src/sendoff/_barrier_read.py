@@ -54,7 +54,7 @@ class Result:
 async def status(connection: Any, /, id: Identifier, *, tenant: str = "") -> Status | None:
     """Returns a barrier's progress, or None if there is no such barrier."""
     db = await database(connection)
-    found = await _find(db, id, tenant)
+    found = await find(db, id, tenant)
     if found is None:
         return None
     if db.dialect != "postgres":
@@ -100,13 +100,13 @@ def _result(member: bytes, status: Any, outcome: str | bytes | None) -> Result:
 
 
 async def _get(db: Database, id: Identifier, tenant: str) -> dict[str, Any]:
-    found = await _find(db, id, tenant)
+    found = await find(db, id, tenant)
     if found is None:
         raise BarrierRefused(f"barrier {str(id)!r}: there is no such barrier", "not_found")
     return found
 
 
-async def _find(db: Database, id: Identifier, tenant: str) -> dict[str, Any] | None:
+async def find(db: Database, id: Identifier, tenant: str) -> dict[str, Any] | None:
     id, tenant = _values.name("barrier id", id), _values.text("tenant", tenant, 255)
     if db.dialect == "postgres":
         sql = f"SELECT CAST({db.name('barrier_status')}(CAST(? AS text), CAST(? AS text)) AS text)"

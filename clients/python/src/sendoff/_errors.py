@@ -29,6 +29,8 @@ class NotInTransaction(SendoffError):
 class BarrierRefused(SendoffError):
     """A barrier call was refused, with a code such as `unknown_member`."""
 
+    _is_late_ack = False
+
 
 class InvalidDelivery(SendoffError):
     """A request has a bad `signature` or is `corrupt`."""

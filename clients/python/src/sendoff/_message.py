@@ -18,6 +18,8 @@ from ._values import Identifier
 # None is a JSON value, so it cannot mean "not given".
 UNSET: Any = object()
 
+BATCH_HEADER = "sendoff-batch"
+
 
 @dataclass(frozen=True)
 class Message:
@@ -43,6 +45,13 @@ def new_id() -> str:
     """A UUIDv7. Ids that grow with time keep the index of message ids compact."""
     random = int.from_bytes(os.urandom(10), "big") & ~(0xF << 76 | 0b11 << 62)
     return str(UUID(int=time.time_ns() // 1_000_000 << 80 | 7 << 76 | 0b10 << 62 | random))
+
+
+def command(action: str, barrier: Identifier, **fields: Any) -> Message:
+    """A change to a barrier, for the relay to apply."""
+    body = _values.to_json("barrier command", {name: value for name, value in fields.items() if value is not None})
+    topic, key = f"{_values.RESERVED_PREFIX}barrier.{action}", f"barrier:{_values.name('barrier id', barrier)}"
+    return Message(new_id(), settings.source, topic, key, body=body.encode())
 
 
 def _trace_headers() -> dict[str, str]:

@@ -16,10 +16,13 @@ from ._drivers import Database, check_synchronous, database, resolve
 from ._errors import InvalidInput
 from ._guard import guard
 from ._inbox import admit
+from ._late import tolerating
 from ._message import Message
 from ._stand_in import Bypassed
 
 Enter = Callable[[AsyncExitStack], Awaitable[Any]]
+# Runs in the transaction, once the handler is known not to have ended it.
+After = Callable[[Database, Message], Awaitable[None]]
 
 _log = logging.getLogger("sendoff")
 
@@ -85,20 +88,21 @@ class Consumer:
     def __init__(self, name: str, apply: Apply) -> None:
         self.name = _values.name("consumer", name)
         self._apply = check_runs(apply)
+        self._after: After | None = None
         self._needs_real_connection = threading.Event()
 
-    def variant(self, name: str, apply: Apply) -> "Consumer":
+    def variant(self, name: str, apply: Apply, after: After) -> "Consumer":
         """Another name and wrapper for the same handler."""
         other = copy.copy(self)
-        other.name, other._apply = name, apply
+        other.name, other._apply, other._after = name, apply, after
         return other
 
     async def apply_once(self, enter: Enter, messages: Sequence[Message], attempt: Attempt) -> None:
         with suppress(Bypassed):
-            return await self._try(enter, messages, attempt)
+            return await tolerating(lambda: self._try(enter, messages, attempt))
         _log.warning("consumer %s needs the real connection; its handler runs again, and must not commit", self.name)
         self._needs_real_connection.set()
-        await self._try(enter, messages, attempt)
+        await tolerating(lambda: self._try(enter, messages, attempt))
 
     async def _try(self, enter: Enter, messages: Sequence[Message], attempt: Attempt) -> None:
         db = None
@@ -125,6 +129,8 @@ class Consumer:
             async with guarded, defer_commits(connection, db, not self._needs_real_connection.is_set()) as given:
                 attempt.calling()
                 await call(self._apply, given, message)
+            if self._after:
+                await self._after(db, message)
 
 
 class StrictStack(AsyncExitStack):

@@ -1,6 +1,8 @@
 """Sends and cancels in the caller's transaction."""
 
+import json as _json
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from datetime import datetime, timedelta
 from itertools import chain
 from typing import Any
@@ -8,7 +10,7 @@ from typing import Any
 from . import _hints, _values
 from ._drivers import Database, Row, mysql_code, writable
 from ._errors import InvalidInput
-from ._message import UNSET, Message, build
+from ._message import BATCH_HEADER, UNSET, Message, build, command
 from ._settings import settings
 from ._values import EPOCH, MICROSECOND, Identifier
 
@@ -59,12 +61,12 @@ async def send(
 
 async def send_all(connection: Any, /, messages: Iterable[Mapping[str, Any]]) -> list[str]:
     """Sends messages in order with one statement, and returns their ids. Each is a mapping of `send`'s arguments."""
-    built = [_build(arguments) for arguments in messages]
+    built = [build_from(arguments) for arguments in messages]
     await insert(await writable(connection), *built)
     return [message.id for message in built]
 
 
-def _build(arguments: Mapping[str, Any]) -> Message:
+def build_from(arguments: Mapping[str, Any]) -> Message:
     if not isinstance(arguments, Mapping) or "topic" not in arguments:
         raise InvalidInput("each message must be a mapping with a topic")
     if unknown := arguments.keys() - {"topic", *_DEFAULTS}:
@@ -151,6 +153,12 @@ def _statements(db: Database, rows: list[Row]) -> Iterator[list[Row]]:
         yield group
 
 
+async def lock_for_writing(db: Database) -> None:
+    """A SQLite transaction that begins with a read cannot wait for the write lock."""
+    if db.dialect == "sqlite":
+        await db.execute("DELETE FROM sendoff_outbox WHERE 0")
+
+
 async def cancel(connection: Any, /, id: Identifier, *, source: str | None = None) -> bool:
     """Cancels a delayed message if the connection's transaction commits.
 
@@ -163,8 +171,10 @@ async def cancel(connection: Any, /, id: Identifier, *, source: str | None = Non
         return bool(cancelled)
     is_delayed = f"due_at > {NOW[db.dialect]} AND substr(topic, 1, 9) <> '$sendoff.'"
     if db.dialect == "sqlite":
-        deleted = await db.execute(f"DELETE FROM sendoff_outbox WHERE {_BY_KEY} AND {is_delayed}", *name, *name)
-        return bool(deleted == 1)
+        row = f"sendoff_outbox WHERE {_BY_KEY} AND {is_delayed}"
+        await lock_for_writing(db)
+        headers = await db.query(f"SELECT headers FROM {row}", *name, *name)
+        return await _cancelled(db, name[0], headers, await db.execute(f"DELETE FROM {row}", *name, *name))
     # Looking first avoids a gap lock, which would block other senders.
     found = await db.query(f"SELECT seq FROM sendoff_outbox WHERE {_BY_KEY} AND {is_delayed}", *name, *name)
     if not found and await db.query(_HAS_NO_TRIGGER):
@@ -172,5 +182,17 @@ async def cancel(connection: Any, /, id: Identifier, *, source: str | None = Non
     if not found:
         return False
     # The DELETE reads the clock before it waits for a lock.
-    await db.query("SELECT seq FROM sendoff_outbox WHERE seq = ? FOR UPDATE", *found[0])
-    return bool(await db.execute(f"DELETE FROM sendoff_outbox WHERE seq = ? AND {is_delayed}", *found[0]) == 1)
+    headers = await db.query("SELECT headers FROM sendoff_outbox WHERE seq = ? FOR UPDATE", *found[0])
+    deleted = await db.execute(f"DELETE FROM sendoff_outbox WHERE seq = ? AND {is_delayed}", *found[0])
+    return await _cancelled(db, name[0], headers, deleted)
+
+
+async def _cancelled(db: Database, id: str, headers: list[Row], deleted: int) -> bool:
+    """Fails the message's member, if it was in a batch."""
+    reports = []
+    # Another program may have stored any headers.
+    with suppress(ValueError, LookupError, TypeError):
+        reports = [command("report", _json.loads(headers[0][0])[BATCH_HEADER], members=[id], error="cancelled")]
+    if deleted == 1 and reports:
+        await insert(db, *reports)
+    return deleted == 1

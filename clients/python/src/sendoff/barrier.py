@@ -4,7 +4,7 @@ On PostgreSQL a change takes effect in your transaction, and a refusal raises `B
 returns None: the relay applies it after your commit, and quarantines it if it is refused.
 """
 
-from . import _barrier, _barrier_read
+from . import _barrier, _barrier_read, _batch
 from ._barrier import Acknowledged, Changed, Created
 from ._barrier_read import Result, Status
 from ._drivers import blocking
@@ -16,8 +16,10 @@ __all__ = [
     "Result",
     "Status",
     "ack",
+    "add",
     "cancel",
     "create",
+    "fan_out",
     "grow",
     "results",
     "seal",
@@ -25,6 +27,8 @@ __all__ = [
     "status",
 ]
 
+fan_out = blocking(_batch.fan_out)
+add = blocking(_batch.add)
 create = blocking(_barrier.create)
 ack = blocking(_barrier.ack)
 grow = blocking(_barrier.grow)

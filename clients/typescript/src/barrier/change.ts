@@ -4,10 +4,10 @@
 import type { Connection, Returned } from "../connection.js";
 import type { Dialect } from "../drivers/driver.js";
 import { BarrierRefused } from "../errors.js";
-import { buildMessage } from "../message.js";
+import { buildCommand } from "../message.js";
 import { type Operation, qualified, query, write } from "../operation.js";
 import { insert } from "../outbox.js";
-import { type Identifier, toJson } from "../validate.js";
+import type { Identifier } from "../validate.js";
 import {
   ACK_OPTIONS,
   type AckOptions,
@@ -15,12 +15,17 @@ import {
   checkAck,
   checkAddress,
   checkMembers,
+  checkParent,
   checkPlan,
   CREATE_OPTIONS,
   type CreateOptions,
   type Fields,
   type Scope,
 } from "./input.js";
+import { throwUnlessIgnored } from "./late.js";
+
+/** Longer lists are split, so that each command is small and quickly applied. */
+export const COMMAND_MEMBERS_MAX = 1000;
 
 export interface Created {
   id: string;
@@ -53,12 +58,32 @@ export function create<C extends Connection>(
   members: Iterable<Identifier>,
   options: CreateOptions = {},
 ): Returned<C, Created | undefined> {
-  return write(tx, (dialect) => {
-    const address = checkAddress(dialect, id, options, CREATE_OPTIONS);
-    const plan = checkPlan(checkMembers(members), options);
-    if (dialect !== "postgres") return enqueue(dialect, "create", address, plan);
-    return call<Created>("barrier_create", { ...address, ...plan, strict: options.strict });
-  });
+  return write(tx, (dialect) => creation(dialect, checkAddress(dialect, id, options, CREATE_OPTIONS), checkMembers(members), options));
+}
+
+export function* creation(dialect: Dialect, address: Address, members: string[], options: CreateOptions): Operation<Created | undefined> {
+  const [plan, parent] = [checkPlan(members, options), checkParent(address, options)];
+  const created = yield* dialect === "postgres"
+    ? call<Created>("barrier_create", { ...address, ...plan, strict: options.strict })
+    : enqueue(dialect, "create", address, plan);
+  if (parent !== undefined) yield* extend(dialect, "nest", parent, [address.id]);
+  return created;
+}
+
+/** Adds members, even to a sealed barrier. */
+export function* extend(dialect: Dialect, action: "add" | "nest", id: string, members: string[]): Operation<void> {
+  if (dialect === "postgres") {
+    // An unsealed one grows at once, or `seal` would overtake the command.
+    try {
+      yield* change(dialect, "grow", id, {}, { members });
+      if (action === "add") return;
+    } catch (error) {
+      if (!(error instanceof BarrierRefused && ["conflict", "cancelled"].includes(error.code))) throw error;
+    }
+  }
+  for (let start = 0; start < members.length; start += COMMAND_MEMBERS_MAX) {
+    yield* insert(dialect, buildCommand(action, id, { members: members.slice(start, start + COMMAND_MEMBERS_MAX) }));
+  }
 }
 
 /** Records a member's outcome. Its first outcome counts. Only PostgreSQL returns a result. */
@@ -68,11 +93,16 @@ export function ack<C extends Connection>(
   member: Identifier,
   options: AckOptions = {},
 ): Returned<C, Acknowledged | undefined> {
-  return write(tx, (dialect) => {
+  return write(tx, function* (dialect) {
     const address = checkAddress(dialect, id, options, ACK_OPTIONS);
     const fields = checkAck(dialect, member, options);
-    if (dialect !== "postgres") return enqueue(dialect, "ack", address, fields);
-    return call<Acknowledged>("barrier_ack", { ...address, ...fields });
+    if (dialect !== "postgres") return yield* enqueue(dialect, "ack", address, fields);
+    try {
+      return yield* call<Acknowledged>("barrier_ack", { ...address, ...fields });
+    } catch (error) {
+      throwUnlessIgnored(error);
+      return { duplicate: false, complete: false };
+    }
   });
 }
 
@@ -103,10 +133,7 @@ function change(dialect: Dialect, action: string, id: Identifier, scope: Scope, 
 }
 
 function* enqueue(dialect: Dialect, action: string, { id }: Address, fields: Fields): Operation<undefined> {
-  // The relay reads this body, so it must not pass through the application's encoder.
-  const headers = { "content-type": "application/json" };
-  const message = buildMessage({ topic: action, key: `barrier:${id}`, headers, body: toJson("json", fields) });
-  yield* insert(dialect, { ...message, topic: `$sendoff.barrier.${action}` });
+  yield* insert(dialect, buildCommand(action, id, fields));
 }
 
 /** The arguments that are not text. They are bound as JSON. */

@@ -37,6 +37,8 @@ export interface CreateOptions extends Scope {
   sealed?: boolean | undefined;
   /** Refuse if the barrier exists with other members or options. Always so on MySQL and SQLite. */
   strict?: boolean | undefined;
+  /** The barrier of which this one becomes a member, named by its id. */
+  parent?: Identifier | undefined;
 }
 
 export interface AckOptions extends Scope {
@@ -56,7 +58,7 @@ export interface Address {
 /** A command's fields, named as in its JSON form. */
 export type Fields = Record<string, unknown>;
 
-const MEMBERS_MAX = 1_000_000;
+export const MEMBERS_MAX = 1_000_000;
 const MEMBER_BYTES_MAX = 1024;
 const STATE_BYTES_MAX = 262_144;
 const DEADLINE_S_MAX = 601_200;
@@ -71,6 +73,7 @@ export const CREATE_OPTIONS = [
   "firstFailureEnds",
   "sealed",
   "strict",
+  "parent",
 ];
 export const ACK_OPTIONS = ["ok", "error", "result"];
 
@@ -79,6 +82,13 @@ export function checkAddress(dialect: Dialect, id: Identifier, options: Scope, k
   const { tenant = "" } = options;
   if (tenant !== "" && dialect !== "postgres") throw invalid("barrier tenants need PostgreSQL");
   return { id: checkName("the barrier's id", integerAsText(id)), tenant: tenant === "" ? "" : checkName("the tenant", tenant) };
+}
+
+export function checkParent(child: Address, { parent }: CreateOptions): string | undefined {
+  if (parent === undefined) return undefined;
+  const id = checkName("the parent", integerAsText(parent));
+  if (id === child.id || child.tenant !== "") throw invalid("the parent must be another barrier, and neither can have a tenant");
+  return id;
 }
 
 export function checkMembers(members: Iterable<Identifier>): string[] {

@@ -82,7 +82,7 @@ function* existing(dialect: Dialect, address: Address): Operation<Status> {
   return found;
 }
 
-function* readStatus(dialect: Dialect, { id, tenant }: Address): Operation<Status | null> {
+export function* readStatus(dialect: Dialect, { id, tenant }: Address): Operation<Status | null> {
   const [row] = yield* dialect === "postgres"
     ? query(
         `SELECT s->>'state' AS state, s->>'reason' AS reason, s->>'epoch' AS epoch, (s->'sealed')::boolean AS sealed,

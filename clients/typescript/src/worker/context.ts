@@ -7,7 +7,14 @@ export interface HandlerContext {
   readonly signal: AbortSignal;
 }
 
-export interface AttemptContext extends HandlerContext {
+export interface MemberContext {
+  /** The id of the message's batch. */
+  readonly batch: string | undefined;
+  /** Sets the member's result, a small JSON value that commits with this attempt. Outside a batch it is dropped. */
+  readonly setResult: (result: unknown) => void;
+}
+
+export interface AttemptContext extends HandlerContext, MemberContext {
   /** One more than the attempts that have failed. */
   readonly attempt: number;
   /** Whether a failure quarantines the message. */

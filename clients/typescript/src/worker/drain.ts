@@ -2,13 +2,16 @@
 
 import { randomUUID } from "node:crypto";
 import { applyOnce, type Work } from "../apply.js";
+import { readStatus } from "../barrier/read.js";
 import type { Connection } from "../connection.js";
 import { without } from "../drivers/commits.js";
 import { driverFor } from "../drivers/detect.js";
 import type { Dialect, Driver } from "../drivers/driver.js";
 import { lend } from "../drivers/pooled.js";
 import { invalid, Reject, RetryAfter, SendoffError } from "../errors.js";
+import { BATCH_HEADER, buildCommand } from "../message.js";
 import { bindText, execute, type Operation, qualified, query, readText, run } from "../operation.js";
+import { insert } from "../outbox.js";
 import { readOutbox, type SentMessage } from "../stored.js";
 import type { GiveUp } from "./context.js";
 import { describe } from "./describe.js";
@@ -17,6 +20,7 @@ import { givingUp, type Subscriber, takes } from "./subscriber.js";
 
 const ROUNDS_MAX = 1000;
 const CALLS_MAX = 100_000;
+const MEMBER_ATTEMPTS_MAX = 10;
 
 /** The database's clock, in the unit of `due_at`. */
 const NOW: Record<Dialect, string> = {
@@ -43,8 +47,10 @@ export async function drain({ connection, subscribers, advanceMs, attempt, runTa
   const perform = async <T>(start: (dialect: Dialect) => Operation<T>): Promise<T> => run(connection, start) as T | Promise<T>;
   let calls = 0;
 
-  async function call(one: Subscriber, message: SentMessage, giveUp?: GiveUp): Promise<void> {
-    const isLastAttempt = attempt >= (one.options.attemptsMax ?? Infinity);
+  /** Returns the error of a member that has failed for good, and throws any other. */
+  async function call(one: Subscriber, message: SentMessage, giveUp?: GiveUp): Promise<string | undefined> {
+    const isMember = Boolean(message.headers[BATCH_HEADER]);
+    const isLastAttempt = attempt >= (one.options.attemptsMax ?? (isMember ? MEMBER_ATTEMPTS_MAX : Infinity));
     const consumer = giveUp ? `${one.name}:give-up:${randomUUID()}` : one.name;
     let hasCommitted = false;
     try {
@@ -61,19 +67,25 @@ export async function drain({ connection, subscribers, advanceMs, attempt, runTa
       });
     } catch (error) {
       const reason = error instanceof Reject ? "permanent" : isLastAttempt && !(error instanceof RetryAfter) && "attempts";
-      if (reason && one.options.onGiveUp && !giveUp && !hasCommitted) {
-        await call(givingUp(one), message, { reason, error: describe(error).error ?? null, attempts: attempt });
-      }
-      throw error;
+      if (!reason || giveUp || hasCommitted) throw error;
+      const text = describe(error).error ?? null;
+      if (one.options.onGiveUp) await call(givingUp(one), message, { reason, error: text, attempts: attempt });
+      if (!isMember) throw error;
+      return `${reason}: ${text}`;
     }
+    return undefined;
   }
 
   async function deliver(message: SentMessage): Promise<boolean> {
     const { topic } = message;
     const taking = subscribers.filter((one) => takes(one, topic) && !/^(\$sendoff|_subscriber)\./.test(topic));
-    for (const one of taking) await call(one, message);
-    if (taking.length > 0) await perform((dialect) => remove(dialect, message));
-    return taking.length > 0;
+    if (taking.length === 0) return false;
+    const [batch, errors] = [message.headers[BATCH_HEADER], [] as (string | undefined)[]];
+    const isCancelled = batch && (await perform((dialect) => readStatus(dialect, { id: batch, tenant: "" })))?.state === "cancelled";
+    for (const one of isCancelled ? [] : taking) errors.push(await call(one, message));
+    if (batch) await perform((dialect) => insert(dialect, buildCommand("report", batch, { members: [message.id], error: errors.find(Boolean) })));
+    await perform((dialect) => remove(dialect, message));
+    return true;
   }
 
   /** Returns whether anything happened. */
@@ -82,7 +94,7 @@ export async function drain({ connection, subscribers, advanceMs, attempt, runTa
     const tasks = due.filter(({ topic }) => topic.startsWith("$sendoff."));
     let isBusy = false;
     if (driver.dialect === "postgres") {
-      for (const task of tasks) isBusy = (await perform(() => closeBarrier(task))) || isBusy;
+      for (const task of tasks) isBusy = (await perform(() => runTask(task))) || isBusy;
     } else if (tasks.length > 0) {
       if (isNested) throw invalid("on MySQL and SQLite, barriers need committed data; drain outside a transaction");
       await runTasks();
@@ -156,21 +168,29 @@ function* advance(dialect: Dialect, ms: number): Operation<void> {
   }
 }
 
-/** Ends a PostgreSQL barrier at its deadline or first failure. Returns false for other tasks. */
-function* closeBarrier(message: SentMessage): Operation<boolean> {
-  if (message.topic !== "$sendoff.barrier") return false;
-  const { tenant = "", barrier, incarnation, epoch, act } = message.json<Record<string, string | number>>();
-  if (act !== "deadline" && act !== "first_failure") return false;
+/** Does what PostgreSQL's relay does with an internal task. Returns false for an unknown one. */
+function* runTask(message: SentMessage): Operation<boolean> {
   function* call(name: string, parameters: string, values: unknown[] = []): Operation<string | null> {
     const sql = `SELECT ${qualified("postgres", name)}(${parameters})::text AS answer`;
     return readText((yield* query(sql, values.map(String)))[0]?.["answer"] ?? null);
   }
-  const answer = yield* call("barrier_due", "?::text, ?::text, ?::text, ?::text::int, ?::text", [tenant, barrier, incarnation, epoch, act]);
-  const { no, stands } = JSON.parse(answer ?? "{}") as { no?: number; stands?: string | null };
-  const which = `${Number(no)}, ${Number(epoch)}`;
-  if (stands && (yield* call("barrier_close", `${which}, '${act}'`)) === "true") {
-    yield* call("barrier_give_up", `${which}, '', 2147483647`);
-    yield* call("barrier_closed", which);
+  const { topic, key, body } = message;
+  const task = topic === "$sendoff.barrier" ? message.json<Record<string, string | number>>() : {};
+  const { tenant = "", barrier, incarnation, epoch, act } = task;
+  if (/^\$sendoff\.barrier\.(add|nest|report)$/.test(topic)) {
+    yield* call("barrier_apply", "?::text, ?::text, ?::text", [topic, key?.slice("barrier:".length), body]);
+  } else if (act === "ascend") {
+    yield* call("barrier_ascend", "?::text, ?::text", [tenant, barrier]);
+  } else if (act === "deadline" || act === "first_failure") {
+    const answer = yield* call("barrier_due", "?::text, ?::text, ?::text, ?::text::int, ?::text", [tenant, barrier, incarnation, epoch, act]);
+    const { no, stands } = JSON.parse(answer ?? "{}") as { no?: number; stands?: string | null };
+    const which = `${Number(no)}, ${Number(epoch)}`;
+    if (stands && (yield* call("barrier_close", `${which}, '${act}'`)) === "true") {
+      yield* call("barrier_give_up", `${which}, '', 2147483647`);
+      yield* call("barrier_closed", which);
+    }
+  } else {
+    return false;
   }
   yield* remove("postgres", message);
   return true;

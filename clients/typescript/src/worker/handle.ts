@@ -1,11 +1,13 @@
 // Calls a subscriber's handler, inside its transaction or before it, for the worker and for `drain`.
 
 import { checkSyncResult, checkWork, refuseGenerator, type Work } from "../apply.js";
+import { tolerating } from "../barrier/late.js";
 import type { Delivery } from "../delivery.js";
 import type { Driver } from "../drivers/driver.js";
 import { invalid } from "../errors.js";
 import { traced } from "../trace.js";
-import type { AttemptContext, CallContext, GiveUp } from "./context.js";
+import type { AttemptContext, CallContext, GiveUp, MemberContext } from "./context.js";
+import { Results } from "./result.js";
 import type { Subscriber } from "./subscriber.js";
 
 export interface Handling {
@@ -13,20 +15,33 @@ export interface Handling {
   driver: Driver;
   /** For a handler without a transaction. */
   pool: object;
-  contexts: Map<Delivery, AttemptContext & Partial<GiveUp>>;
+  contexts: Map<Delivery, Omit<AttemptContext, keyof MemberContext> & Partial<GiveUp>>;
   /** Calls `work` for each message that is new, in one transaction. */
   transact(work: Work): Promise<void>;
 }
 
 /** Resolves only if the messages are done. */
 export async function handle(handling: Handling): Promise<void> {
-  const { subscriber, driver, contexts, transact } = handling;
-  if (!subscriber.transaction) return callFirst(handling);
-  return transact((tx, message) => (driver.sync ? callSync : call)(subscriber, tx, message, contexts.get(message)!));
+  const { subscriber, driver, contexts } = handling;
+  const results = new Results(driver.dialect, subscriber.name);
+  function contextOf(message: Delivery): AttemptContext {
+    const given = contexts.get(message)!;
+    return Object.assign(given, results.context(message, given.reason !== undefined));
+  }
+  async function transact(work: Work): Promise<void> {
+    const withResult: Work = driver.sync
+      ? (tx, message) => (checkSyncResult(work(tx, message)), void results.store(tx, message))
+      : async (tx, message) => (refuseGenerator(await work(tx, message)), results.store(tx, message));
+    await tolerating(() => handling.transact(withResult));
+    results.isCommitted = true;
+  }
+  if (subscriber.transaction) return transact((tx, message) => (driver.sync ? callSync : call)(subscriber, tx, message, contextOf(message)));
+  const message = contexts.keys().next().value!;
+  await tolerating(() => callFirst({ ...handling, transact }, message, contextOf(message)), () => !results.isCommitted);
+  if (results.needTransaction) await transact(() => {});
 }
 
-async function callFirst({ subscriber, driver, pool, contexts, transact }: Handling): Promise<void> {
-  const [message, given] = contexts.entries().next().value!;
+async function callFirst({ subscriber, driver, pool, transact }: Handling, message: Delivery, given: AttemptContext): Promise<void> {
   let committed: Promise<void> | undefined;
   let [isTaken, hasReturned] = [false, false];
   const context: CallContext = Object.assign(given, {

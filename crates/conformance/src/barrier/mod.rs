@@ -18,7 +18,7 @@ mod fixture;
 mod keys;
 pub mod lifetime;
 mod list;
-mod model;
+pub(crate) mod model;
 pub mod nest;
 pub mod order;
 pub mod policy;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sendoff_core::barrier::{Counting, Policy, Reason, Wanted};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Member {
+pub(crate) enum Member {
     Pending,
     Succeeded,
     Failed,
@@ -15,21 +15,21 @@ pub(super) enum Member {
 
 /// Each method returns whether its step was accepted.
 #[derive(Debug, Clone)]
-pub(super) struct Model {
+pub(crate) struct Model {
     /// A name's first letter is its group.
-    pub(super) members: BTreeMap<String, Member>,
-    pub(super) policy: Policy,
-    pub(super) is_sealed: bool,
-    pub(super) has_deadline: bool,
-    pub(super) is_overdue: bool,
-    pub(super) is_open: bool,
+    pub(crate) members: BTreeMap<String, Member>,
+    pub(crate) policy: Policy,
+    pub(crate) is_sealed: bool,
+    pub(crate) has_deadline: bool,
+    pub(crate) is_overdue: bool,
+    pub(crate) is_open: bool,
     /// Why each epoch ended.
-    pub(super) endings: Vec<Reason>,
+    pub(crate) endings: Vec<Reason>,
 }
 
 impl Model {
     /// Applies a batch of different members. A duplicate is accepted.
-    pub(super) fn ack(&mut self, answers: &[(String, bool)]) -> Vec<bool> {
+    pub(crate) fn ack(&mut self, answers: &[(String, bool)]) -> Vec<bool> {
         let mut resolved = Vec::new();
         let mut accepted = Vec::new();
         for (name, ok) in answers {
@@ -46,7 +46,7 @@ impl Model {
         accepted
     }
 
-    pub(super) fn exclude(&mut self, name: &str) -> bool {
+    pub(crate) fn exclude(&mut self, name: &str) -> bool {
         let is_excluded = self.resolve(name, Member::Excluded);
         if is_excluded {
             self.evaluate(false);
@@ -54,7 +54,7 @@ impl Model {
         is_excluded
     }
 
-    pub(super) fn grow(&mut self, name: &str) -> bool {
+    pub(crate) fn grow(&mut self, name: &str) -> bool {
         let can_grow = self.is_open && !self.is_sealed;
         if can_grow {
             self.members.entry(name.to_owned()).or_insert(Member::Pending);
@@ -62,7 +62,7 @@ impl Model {
         can_grow
     }
 
-    pub(super) fn seal(&mut self) -> bool {
+    pub(crate) fn seal(&mut self) -> bool {
         if self.is_open && !self.is_sealed {
             self.is_sealed = true;
             self.evaluate(self.has(Member::Failed));
@@ -70,7 +70,7 @@ impl Model {
         self.is_sealed && !self.is_cancelled()
     }
 
-    pub(super) fn cancel(&mut self) -> bool {
+    pub(crate) fn cancel(&mut self) -> bool {
         let was_open = self.is_open;
         if was_open {
             self.end(Reason::Cancelled);
@@ -79,7 +79,7 @@ impl Model {
     }
 
     /// Reopens one member, or all that did not succeed.
-    pub(super) fn reopen(&mut self, only: Option<&str>) -> bool {
+    pub(crate) fn reopen(&mut self, only: Option<&str>) -> bool {
         if self.is_open || self.is_cancelled() {
             return false;
         }
@@ -95,13 +95,13 @@ impl Model {
         self.is_open
     }
 
-    pub(super) fn run_deadline(&mut self) {
+    pub(crate) fn run_deadline(&mut self) {
         if self.is_open && self.has_deadline && self.is_overdue {
             self.end(Reason::Deadline);
         }
     }
 
-    pub(super) fn names(&self, states: &[Member]) -> Vec<String> {
+    pub(crate) fn names(&self, states: &[Member]) -> Vec<String> {
         let members = self.members.iter().filter(|(_, member)| states.contains(member));
         members.map(|(name, _)| name.clone()).collect()
     }

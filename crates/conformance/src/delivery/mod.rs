@@ -8,6 +8,8 @@
     reason = "a case panics where the store breaks its contract, and fails where the store fails"
 )]
 
+pub mod batch;
+pub mod batch_model;
 pub mod claim;
 pub mod fan_out;
 mod fixture;
@@ -16,14 +18,20 @@ pub mod model;
 pub use fixture::Subject;
 
 /// The number of cases in the suite.
-pub const CASES: usize = 11;
+pub const CASES: usize = 18;
 
 /// Checks a generated list of cases against the committed count and the source files.
 pub fn check_the_list(listed: &[&str]) {
     crate::cases::check(
         listed,
         CASES,
-        &[include_str!("claim.rs"), include_str!("fan_out.rs"), include_str!("model.rs")],
+        &[
+            include_str!("batch.rs"),
+            include_str!("batch_model.rs"),
+            include_str!("claim.rs"),
+            include_str!("fan_out.rs"),
+            include_str!("model.rs"),
+        ],
     );
 }
 
@@ -32,6 +40,17 @@ pub fn check_the_list(listed: &[&str]) {
 macro_rules! delivery_suite {
     ($subject:ident) => {
         $crate::__suite_tests! { delivery check_the_list $subject []
+            batch {
+                a_long_report_keeps_every_name
+                a_bad_result_or_header_stops_nothing
+                an_operator_ends_members_in_the_outbox
+                a_child_is_nested_even_after_it_has_ended
+                a_cancellation_reaches_nested_batches
+                the_backlog_has_only_possible_answers
+            }
+            batch_model {
+                a_batch_continues_once_whatever_happens
+            }
             claim {
                 only_the_first_of_a_key_is_claimed
                 a_claim_keeps_to_its_limits

@@ -3,6 +3,7 @@
 use super::answer::{Ack, AckBatch, Acked, AckedBatch, Change, Changed, Created};
 use super::facade::Barriers;
 use super::failed::{Failed, answered};
+use super::late::unless_ignored;
 use super::name::MemberName;
 use super::outcome::Outcome;
 use super::plan::Plan;
@@ -40,7 +41,8 @@ impl Barriers {
         let member = MemberName::new(member).map_err(|error| Failed::invalid(&error))?;
         let id = self.id(id).map_err(|error| Failed::invalid(&error))?;
         let batch = AckBatch::new(id, vec![Ack { member, outcome }]);
-        self.ack_all_blocking(transaction, &batch)?.only().map_err(Failed::Refused)
+        let acked = self.ack_all_blocking(transaction, &batch);
+        acked.and_then(|acked| acked.only().map_err(Failed::Refused)).or_else(unless_ignored)
     }
 
     /// [`Barriers::ack_all`] for blocking drivers.

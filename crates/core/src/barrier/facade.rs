@@ -2,6 +2,7 @@
 
 use super::answer::{Ack, AckBatch, Acked, AckedBatch, Change, Changed, Created};
 use super::failed::{Failed, answered};
+use super::late::unless_ignored;
 use super::name::{BarrierId, MemberName};
 use super::outcome::Outcome;
 use super::plan::{Plan, PlanBuilder};
@@ -97,7 +98,8 @@ impl Barriers {
         let id = self.id(id).map_err(|error| Failed::invalid(&error))?;
         outcome.encode().map_err(Failed::Refused)?;
         let batch = AckBatch::new(id, vec![Ack { member, outcome }]);
-        self.ack_all(transaction, &batch).await?.only().map_err(Failed::Refused)
+        let acked = self.ack_all(transaction, &batch).await;
+        acked.and_then(|acked| acked.only().map_err(Failed::Refused)).or_else(unless_ignored)
     }
 
     /// Acknowledges several members of one barrier, with a result for each.

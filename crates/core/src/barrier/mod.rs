@@ -12,11 +12,14 @@
 
 mod answer;
 mod answer_file;
+mod batch;
 mod blocking;
+mod command;
 mod facade;
 mod failed;
 mod json;
 mod keys;
+pub(crate) mod late;
 mod name;
 mod near;
 mod outcome;
@@ -52,6 +55,8 @@ pub use status::{
 };
 pub use task::{Continuation, InternalTask, TaskKind, continuation_id};
 
+pub use crate::store::delivery::BATCH_HEADER;
+
 crate::compat::aliases!(barrier);
 
 use std::time::Duration;
@@ -61,6 +66,10 @@ pub const LIVES: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Acknowledgements are rejected this long before expiry, so that deleting rows cannot make a
 /// barrier appear complete.
 pub const LAST_ACK_BEFORE: Duration = Duration::from_secs(3600);
+/// A deadline waits for earlier messages, since any of them may be an answer. This bounds the wait for
+/// those that may never end.
+pub const DEADLINE_WAIT_MAX: Duration = Duration::from_secs(300);
+
 /// Maximum encoded size of an outcome, in bytes.
 pub const OUTCOME_BYTES_MAX: usize = 8_192;
 /// Maximum size of the state passed to the continuation, in bytes.

@@ -105,6 +105,13 @@ impl Plan {
         }
     }
 
+    /// Returns a builder with this plan's members and options.
+    pub fn into_builder(mut self) -> PlanBuilder {
+        let given =
+            self.members.drain(..).map(|one| (one.name.as_bytes().to_vec(), one.group)).collect();
+        PlanBuilder { plan: self, given: Some(given) }
+    }
+
     /// The barrier's id.
     #[must_use]
     pub fn id(&self) -> &BarrierId {

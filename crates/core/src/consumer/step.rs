@@ -2,8 +2,8 @@
 
 use std::error::Error as StdError;
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -13,6 +13,7 @@ use crate::error::{Error, ErrorKind};
 use crate::inbox::ConsumerName;
 use crate::message::Message;
 use crate::publisher::{Permanent, PublishClass, PublishError, is_permanent};
+use crate::store::delivery::MemberResult;
 
 /// Handles a message in one transaction: begins it, admits the message, runs the handler unless the
 /// message is a duplicate, and commits. Each driver builds one from its pool and a handler.
@@ -54,18 +55,29 @@ pub struct DeliveryClaim {
     /// The value of its `claim` column.
     pub token: i64,
     has_begun: Arc<AtomicBool>,
+    result: Arc<Mutex<Option<Box<MemberResult>>>>,
 }
 
 impl DeliveryClaim {
     /// A claim whose handler has not been called.
     #[must_use]
     pub fn new(seq: i64, token: i64) -> Self {
-        Self { seq, token, has_begun: Arc::default() }
+        Self { seq, token, has_begun: Arc::default(), result: Arc::default() }
     }
 
     /// Records that the handler is being called, so a lost connection may be its fault.
     pub fn begin(&self) {
         self.has_begun.store(true, Ordering::Relaxed);
+    }
+
+    /// Takes the handler's result, to store it in its transaction. Otherwise the worker stores it afterwards.
+    #[must_use]
+    pub fn take_result(&self) -> Option<Box<MemberResult>> {
+        self.result.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    pub(crate) fn set_result(&self, result: MemberResult) {
+        *self.result.lock().unwrap_or_else(PoisonError::into_inner) = Some(result.into());
     }
 
     pub(crate) fn has_begun(&self) -> bool {

@@ -30,10 +30,42 @@ impl fmt::Debug for MemoryDeliveries {
 }
 
 impl MemoryDeliveries {
-    fn lock(&self) -> Result<(MutexGuard<'_, State>, Timestamp)> {
+    pub(super) fn lock(&self) -> Result<(MutexGuard<'_, State>, Timestamp)> {
         let state = self.0.lock();
         state.need_schema("accessing deliveries")?;
         Ok((state, micros(self.0.now())))
+    }
+
+    fn claim(&self, exchange: &Exchange) -> Result<Claims> {
+        let ((mut state, now), mut seqs) = (self.lock()?, BTreeSet::new());
+        state.update_deliveries(&exchange.updates, now);
+        let tables = &mut state.deliveries;
+        for want in &exchange.wants {
+            let mut bytes = 0;
+            for seq in tables.wanted(want, now) {
+                let Some(row) = tables.rows.get_mut(&seq) else { continue };
+                (row.claim, row.worker) = (Some(exchange.claim), Some(exchange.worker.clone()));
+                tables.ready.remove(&seq);
+                seqs.insert(seq);
+                bytes += row.body.len() + row.headers.len();
+                if bytes >= exchange.bytes_max {
+                    break;
+                }
+            }
+        }
+        let (tables, mut rows) = (&state.deliveries, Vec::new());
+        for row in seqs.iter().map(|seq| &tables.rows[seq]) {
+            let key = (
+                ConsumerName::new(&row.subscriber)?,
+                row.names.source.clone(),
+                row.names.id.clone(),
+            );
+            let is_applied =
+                matches!(state.inbox.admitted.get(&key), Some(Admission::Committed(_)));
+            let behind = tables.behind(row).take(1).count() as u64;
+            rows.push(DeliveryRow { is_applied, behind, ..tables.read(row, usize::MAX, now) });
+        }
+        Ok(Claims { rows, pauses: state.pause_scopes() })
     }
 }
 
@@ -106,35 +138,9 @@ impl DeliveryStore for MemoryDeliveries {
     }
 
     async fn exchange(&self, exchange: &Exchange) -> Result<Claims> {
-        let ((mut state, now), mut seqs) = (self.lock()?, BTreeSet::new());
-        state.update_deliveries(&exchange.updates, now);
-        let tables = &mut state.deliveries;
-        for want in &exchange.wants {
-            let mut bytes = 0;
-            for seq in tables.wanted(want, now) {
-                let Some(row) = tables.rows.get_mut(&seq) else { continue };
-                (row.claim, row.worker) = (Some(exchange.claim), Some(exchange.worker.clone()));
-                tables.ready.remove(&seq);
-                seqs.insert(seq);
-                bytes += row.body.len() + row.headers.len();
-                if bytes >= exchange.bytes_max {
-                    break;
-                }
-            }
-        }
-        let (tables, mut rows) = (&state.deliveries, Vec::new());
-        for row in seqs.iter().map(|seq| &tables.rows[seq]) {
-            let key = (
-                ConsumerName::new(&row.subscriber)?,
-                row.names.source.clone(),
-                row.names.id.clone(),
-            );
-            let is_applied =
-                matches!(state.inbox.admitted.get(&key), Some(Admission::Committed(_)));
-            let behind = tables.behind(row).take(1).count() as u64;
-            rows.push(DeliveryRow { is_applied, behind, ..tables.read(row, usize::MAX, now) });
-        }
-        Ok(Claims { rows, pauses: state.pause_scopes() })
+        let mut claims = self.claim(exchange)?;
+        self.mark_cancelled(&mut claims.rows).await;
+        Ok(claims)
     }
 
     async fn update(&self, updates: &[Update]) -> Result<Vec<bool>> {
@@ -182,7 +188,7 @@ impl DeliveryStore for MemoryDeliveries {
     }
 }
 
-fn between(start: Timestamp, end: Timestamp) -> Duration {
+pub(super) fn between(start: Timestamp, end: Timestamp) -> Duration {
     end.duration_since(start).try_into().unwrap_or_default()
 }
 
@@ -202,7 +208,15 @@ impl State {
         for update in updates {
             let is_found = self.deliveries.apply(update, now);
             self.published += u64::from(is_found && update.change == Change::Complete);
+            if let Some((member, error)) = update.failure().filter(|_| is_found) {
+                self.report(member, Some(&error), now);
+            }
             found.push(is_found);
+        }
+        for member in updates.iter().filter_map(Update::success) {
+            if !self.deliveries.rows.values().any(|row| row.member.as_deref() == Some(member)) {
+                self.report(member, None, now);
+            }
         }
         updates.iter().for_each(|update| self.deliveries.promote(update.seq, update.line, now));
         found
@@ -266,6 +280,7 @@ impl DeliveryTables {
             subscriber: new.subscriber.to_owned(),
             queue: new.subscriber.to_owned(),
             sent_at: message.due_since(),
+            member: message.member().map(Box::new),
             names: names(message, new.prefix_bytes),
             body_bytes: message.plain.body.len() as u64,
             headers: message.plain.headers.clone().into_bytes(),
@@ -276,7 +291,10 @@ impl DeliveryTables {
         self.rows.insert(seq, row);
         self.lines.extend(line.map(|line| (line, seq)));
         if let Some(failures) = failures {
-            self.apply(&Update { seq, claim: None, line, change: failures.clone().into() }, now);
+            self.apply(
+                &Update { seq, claim: None, line, member: None, change: failures.clone().into() },
+                now,
+            );
         }
         self.promote(seq, line, now);
     }
@@ -343,7 +361,7 @@ impl DeliveryTables {
         match change {
             Change::Suspect(suspicion) => row.suspicion = *suspicion,
             Change::Delay(delay) => row.run_at = later(now, *delay),
-            Change::Complete | Change::Discard => drop(self.rows.remove(seq)),
+            Change::Complete | Change::Discard | Change::Skip => drop(self.rows.remove(seq)),
             Change::Release(change) => {
                 release(row, change, now);
                 change.give_up.iter().for_each(|give_up| self.give_up(*seq, give_up, now));

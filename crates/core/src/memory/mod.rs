@@ -18,6 +18,7 @@ mod delivery;
 mod fetch;
 mod inbox;
 mod lease;
+mod member;
 mod pause;
 mod publisher;
 mod retention;

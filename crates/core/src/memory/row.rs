@@ -8,6 +8,7 @@ use bytes::Bytes;
 use crate::error::{Error, ErrorKind, Result};
 use crate::lane::Lane;
 use crate::message::{Headers, Limits, Message, StoredMessage};
+use crate::store::delivery::BatchMember;
 use crate::store::{Content, FailedAttempt, Place};
 use crate::time::Timestamp;
 
@@ -121,6 +122,28 @@ pub(super) enum RowIndex {
 }
 
 impl Stored {
+    pub(super) fn new(seq: i64, lane: Lane, plain: PlainRow, created_at: Timestamp) -> Self {
+        Self {
+            seq,
+            lane,
+            plain,
+            created_at,
+            retry_at: None,
+            attempts: 0,
+            last_error: None,
+            failures: Vec::new(),
+            last_response: None,
+            held: false,
+            holds: true,
+            parked: None,
+            quarantine: None,
+        }
+    }
+
+    pub(super) fn member(&self) -> Option<BatchMember> {
+        BatchMember::of(&self.plain.source, &self.plain.id, self.plain.headers.as_bytes())
+    }
+
     pub(super) fn key(&self) -> Option<&str> {
         self.plain.key.as_deref()
     }

@@ -18,7 +18,7 @@ use crate::error::Result;
 use crate::lane::LANES_DEFAULT;
 use crate::message::Message;
 use crate::publisher::PublishError;
-use crate::store::delivery::{DeliveryStore, announce};
+use crate::store::delivery::{BatchCommand, DeliveryStore, announce};
 use crate::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant,
     LeaseRequest, OpenSender, OutboxStore, PublishFailure, PublishResult, RelayId, ResumeRequest,
@@ -304,7 +304,10 @@ impl OutboxStore for MemoryStore {
     }
 
     async fn attend(&self, message: &Message) -> Result<(), PublishError> {
-        run_task(self, message).await
+        match BatchCommand::of(message)? {
+            Some(command) => command.conclude(self.apply_batch(&command).await),
+            None => run_task(self, message).await,
+        }
     }
 }
 

@@ -91,5 +91,7 @@ pub(super) struct DeliveryTables {
     /// Line and seq.
     pub(super) lines: BTreeSet<(i64, i64)>,
     pub(super) ready: BTreeSet<i64>,
+    /// By barrier and member, and then by subscriber.
+    pub(super) results: BTreeMap<(String, String), BTreeMap<String, String>>,
     pub(super) seq_last: i64,
 }

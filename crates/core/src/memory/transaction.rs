@@ -11,6 +11,7 @@ use super::tables::Triple;
 use crate::error::{Error, ErrorKind, Result};
 use crate::message::{Message, RESERVED_PREFIX};
 use crate::outbox::{Cancel, Transaction};
+use crate::store::delivery::BatchMember;
 use crate::time::Timestamp;
 
 /// The driver marker for the memory store's transactions. It is always inferred.
@@ -186,21 +187,8 @@ impl MemoryTransaction {
             state.pairs.insert(pair, Pair::Claimed(self.token));
             let mut plain = row.clone();
             plain.due_at = plain.due_at.map(micros);
-            self.rows.push(Stored {
-                seq: self.drawn.take().unwrap_or_else(|| state.draw()),
-                lane: state.lane_of(row),
-                plain,
-                created_at: now,
-                retry_at: None,
-                attempts: 0,
-                last_error: None,
-                failures: Vec::new(),
-                last_response: None,
-                held: false,
-                holds: true,
-                parked: None,
-                quarantine: None,
-            });
+            let seq = self.drawn.take().unwrap_or_else(|| state.draw());
+            self.rows.push(Stored::new(seq, state.lane_of(row), plain, now));
         }
         Ok(true)
     }
@@ -240,8 +228,12 @@ impl MemoryTransaction {
             let mut state = self.shared.lock();
             state.commit(rows);
             for seq in &self.cancelled {
+                let Some(row) = state.remove(*seq) else { continue };
+                if let Some(member) = row.member() {
+                    state.report(&member, Some(BatchMember::CANCELLED), now);
+                }
                 // This store has no row locks, so the row may have become a blocker meanwhile.
-                if let Some(key) = state.remove(*seq).and_then(|row| row.plain.key) {
+                if let Some(key) = row.plain.key {
                     state.promote(&key, now);
                 }
             }

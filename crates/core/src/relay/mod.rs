@@ -12,6 +12,7 @@
 mod alerts;
 mod bounds;
 mod claims;
+mod deadlines;
 mod gate;
 mod guard;
 mod lanes;

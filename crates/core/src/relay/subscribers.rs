@@ -7,8 +7,12 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
+use super::deadlines::Deadlines;
 use super::route::Routes;
+use crate::barrier::{InternalTask, TaskKind};
 use crate::error::{Error, Result};
+use crate::message::Message;
+use crate::publisher::{PublishError, Publisher};
 use crate::store::delivery::{DeliveryStore, Subscribers, announced};
 use crate::store::{FetchRequest, FetchResult, OutboxStore};
 
@@ -58,6 +62,7 @@ pub(crate) struct Registry {
     exist: AtomicBool,
     /// By the latest fetch.
     announced: Mutex<Option<Arc<dyn DeliveryStore>>>,
+    deadlines: Box<Deadlines>,
 }
 
 impl Registry {
@@ -74,6 +79,26 @@ impl Registry {
         outbox
             .subscribed()
             .or_else(|| self.announced.lock().unwrap_or_else(PoisonError::into_inner).clone())
+    }
+
+    /// Runs an internal task. A script host has its own wait for its tenants' deadlines.
+    pub(super) async fn run_task(
+        &self,
+        outbox: &dyn OutboxStore,
+        host: Option<&dyn Publisher>,
+        message: &Message,
+    ) -> Result<(), PublishError> {
+        if let Some((all, store)) = self.get().zip(self.store(outbox))
+            && let Ok(task) = InternalTask::parse(message.body())
+            && task.act == TaskKind::Deadline
+            && (host.is_none() || task.tenant.is_empty())
+        {
+            self.deadlines.check(&*store, &all, &task, message).await?;
+        }
+        match host {
+            Some(host) => host.publish(message).await,
+            None => outbox.attend(message).await,
+        }
     }
 
     pub(super) async fn fetch(

@@ -40,6 +40,8 @@ pub(super) fn call(
         let consumer = give_up.and_then(|first| {
             ConsumerName::new(format!("{}:{}", one.name, first.claim.seq).as_str()).ok()
         });
+        let members = deliveries.iter().filter(|one| one.member.is_some());
+        let claims = Vec::from_iter(members.map(|one| one.claim.clone()));
         let handle = async {
             one.handler
                 .handle(consumer.as_ref().unwrap_or(&one.name), deliveries, one.timeout)
@@ -55,10 +57,22 @@ pub(super) fn call(
                     PublishError::unreachable(error.detail())
                 })
             }
+            Ok(Outcome::Applied) => keep_results(&parts, &claims).await,
             Ok(outcome) => outcome,
             Err(_) => Outcome::Failed(PublishError::failed("the handler panicked")),
         }
     }
+}
+
+async fn keep_results(parts: &Parts, claims: &[DeliveryClaim]) -> Outcome {
+    for claim in claims {
+        if let Some(result) = claim.take_result()
+            && let Err(error) = parts.deliveries.keep_result(&result).await
+        {
+            return Outcome::Failed(PublishError::new(PublishClass::Lost, error.to_string()));
+        }
+    }
+    Outcome::Applied
 }
 
 fn delivery(parts: &Parts, Job { row, message, .. }: &Job) -> Delivery {
@@ -71,5 +85,6 @@ fn delivery(parts: &Parts, Job { row, message, .. }: &Job) -> Delivery {
         give_up: row.give_up.clone(),
         around: parts.around.clone(),
         completions: Arc::clone(&parts.completions),
+        member: row.member.clone(),
     }
 }

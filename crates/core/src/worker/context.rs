@@ -1,6 +1,7 @@
 //! What surrounds a handler in this process: its delivery, its trace span and the application's hook.
 
 use super::handler::Delivery;
+use crate::barrier::late::LATE_ACKS;
 use crate::consumer::{HandlerError, Handling};
 
 tokio::task_local! {
@@ -18,13 +19,14 @@ impl Delivery {
 /// Carries the current delivery and spans to another thread, such as a blocking driver's.
 pub fn in_context<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
     let (delivery, span) = (Delivery::current(), tracing::Span::current());
+    let late = LATE_ACKS.try_with(Clone::clone).unwrap_or_default();
     #[cfg(feature = "opentelemetry")]
     let context = opentelemetry::Context::current();
     move || {
         let _entered = span.enter();
         #[cfg(feature = "opentelemetry")]
         let _attached = context.attach();
-        CURRENT.sync_scope(delivery, work)
+        CURRENT.sync_scope(delivery, || LATE_ACKS.sync_scope(late, work))
     }
 }
 

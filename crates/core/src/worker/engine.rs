@@ -214,7 +214,7 @@ impl Engine {
         decision: Decision,
         now: Instant,
     ) -> Option<DeliveryRow> {
-        let is_complete = decision.change == Change::Complete;
+        let is_complete = matches!(decision.change, Change::Complete | Change::Skip);
         self.results.add(row, decision, now);
         if !is_complete {
             for behind in self.buffer.break_line(row) {

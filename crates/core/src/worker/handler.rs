@@ -7,11 +7,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::sync::Semaphore;
 
+use crate::barrier::{self, Json};
 use crate::consumer::{DeliveryClaim, HandlerError, Handling};
 use crate::inbox::ConsumerName;
 use crate::message::Message;
 use crate::publisher::{PublishClass, PublishError};
-use crate::store::delivery::GiveUp;
+use crate::store::delivery::{BatchMember, GiveUp, MemberResult};
 
 /// Runs a subscriber's transactions. Applications use a driver's step instead; this is for
 /// handlers that run elsewhere, such as in another process.
@@ -55,6 +56,28 @@ pub struct Delivery {
     pub give_up: Option<GiveUp>,
     pub(super) around: Option<Around>,
     pub(super) completions: Arc<Semaphore>,
+    pub(super) member: Option<Box<BatchMember>>,
+}
+
+impl Delivery {
+    /// The id of the message's [batch](barrier::Barriers::fan_out).
+    #[must_use]
+    pub fn batch(&self) -> Option<&str> {
+        self.message.headers().get(barrier::BATCH_HEADER)
+    }
+
+    /// Sets the member's result, which counts if this attempt succeeds. Outside a batch it is dropped.
+    ///
+    /// # Errors
+    /// A refusal if it exceeds the limits of a member's outcome.
+    pub fn set_result(&self, result: Json) -> barrier::Answer<()> {
+        let text = result.as_str().to_owned();
+        barrier::Outcome::ok().with_result(result).encode()?;
+        if let Some(member) = self.member.as_deref().cloned() {
+            self.claim.set_result(MemberResult::new(member, &self.subscriber, text));
+        }
+        Ok(())
+    }
 }
 
 /// How a handler's transaction ended.

@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 
 use super::context;
 use super::handler::{Delivery, Handler, Outcome, classify};
+use crate::barrier::late::{LATE_ACKS, LateAcks};
 use crate::consumer::{
     DeliveryClaim, ENDS_WITHIN, Handled, HandlerError, Handling, Step, StepError, run_within,
 };
@@ -46,16 +47,23 @@ impl Completion {
         *self.verdict.get() =
             Some(Err(PublishError::failed("the handler did not wait for its transaction")));
         let _turn = OptionFuture::from(self.turns.as_deref().map(Semaphore::acquire)).await;
-        let result = step.handle_claimed(&self.consumer, &self.message, &self.claim).await.map_err(
-            |error| match error {
-                StepError::Handler(error) => error,
-                StepError::Store(error) => HandlerError::unpublished(interrupted(
-                    &self.claim,
-                    PublishClass::Lost,
-                    error.to_string(),
-                )),
-            },
-        );
+        let run = |late| {
+            LATE_ACKS.scope(late, step.handle_claimed(&self.consumer, &self.message, &self.claim))
+        };
+        let late = Arc::<LateAcks>::default();
+        let mut result = run(Arc::clone(&late)).await;
+        if matches!(&result, Err(StepError::Handler(error)) if !error.is_permanent() && late.caused(error.cause()))
+        {
+            result = run(LateAcks::ignored()).await;
+        }
+        let result = result.map_err(|error| match error {
+            StepError::Handler(error) => error,
+            StepError::Store(error) => HandlerError::unpublished(interrupted(
+                &self.claim,
+                PublishClass::Lost,
+                error.to_string(),
+            )),
+        });
         *self.verdict.get() = Some(result.as_ref().copied().map_err(classify));
         result.map(drop)
     }

@@ -13,6 +13,7 @@ mod engine;
 mod handler;
 mod heartbeat;
 mod in_process;
+mod members;
 mod outcome;
 mod parts;
 mod relay;

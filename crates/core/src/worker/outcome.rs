@@ -59,6 +59,8 @@ pub(super) fn screen(
     let topic = message.topic();
     Err(if row.is_applied {
         duplicate(parts, row)
+    } else if row.is_cancelled {
+        Decision { change: Change::Skip, report: None }
     } else if let Some(pause) = queue::pause_for(pauses, &row.subscriber, topic, message.key()) {
         park(queue::of_pause(&row.subscriber, pause), Duration::ZERO)
     } else if suspects::is_fatal(row) {
@@ -166,7 +168,8 @@ fn quarantine(
         _ if reason == QuarantineReason::NoRoute => {
             (Hold::None, Some(row.line.map(|line| line | 1)))
         }
-        Hold::None => (Hold::None, Some(None)),
+        // A member would keep the later ones of its key, and so its batch, from finishing.
+        holds if holds == Hold::None || row.member.is_some() => (Hold::None, Some(None)),
         holds => (holds, None),
     };
     let release = Release {

@@ -15,7 +15,7 @@ use crate::relay::subscribers::Arrivals;
 use crate::relay::{
     Policy, Progress, Readiness, RelaySettings, Report, ReportHook, Routes, Timings, emit,
 };
-use crate::store::delivery::{DeliveryRow, DeliveryStore, Subscribers, prefixed};
+use crate::store::delivery::{BatchMember, DeliveryRow, DeliveryStore, Subscribers, prefixed};
 use crate::store::{LiveRelay, RelayId};
 use crate::time::Clock;
 
@@ -94,6 +94,7 @@ impl Parts {
     /// Whether one more failure quarantines the delivery.
     pub(super) fn is_last_attempt(&self, row: &DeliveryRow) -> bool {
         let attempts_max = self.policy(&row.subscriber, &row.names.topic).attempts_max;
+        let attempts_max = attempts_max.or(row.member.as_ref().map(|_| BatchMember::ATTEMPTS_MAX));
         attempts_max.is_some_and(|max| row.attempts.saturating_add(1) >= max)
     }
 

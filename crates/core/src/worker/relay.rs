@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use futures_util::future::Shared;
 use tokio::time::{Instant, sleep};
 
+use super::members::Sweep;
 use super::parts::Parts;
 use super::{requeue, upgrade};
 use crate::error::Result;
@@ -113,7 +114,14 @@ enum Role {
 
 pub(super) async fn run(parts: &Parts, stop: Shared<impl Future<Output = ()> + Send>) {
     let now = Instant::now();
-    let mut watch = Watch { parts, role: None, next_renewal: now, up_since: now, requeues: 2 };
+    let mut watch = Watch {
+        parts,
+        role: None,
+        next_renewal: now,
+        up_since: now,
+        requeues: 2,
+        members: Sweep::default(),
+    };
     while stop.peek().is_none() {
         let is_relaying = matches!(watch.role, Some(Role::Relaying { .. }));
         parts.relay_readiness.set(true);
@@ -142,6 +150,7 @@ struct Watch<'a> {
     up_since: Instant,
     /// Twice, because another relay may have been quarantining a message at the first time.
     requeues: u32,
+    members: Sweep,
 }
 
 impl Watch<'_> {
@@ -202,6 +211,11 @@ impl Watch<'_> {
             requeue::unwanted(parts, &all).await?;
             self.requeues -= 1;
         }
+        // After the requeue, which may have found their subscriber.
+        self.members
+            .step(&*parts.deliveries)
+            .await
+            .unwrap_or_else(|error| parts.store_failed(error));
         Ok(role)
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::members;
 use super::outcome::Decision;
 use super::parts::Parts;
 use crate::backoff::Backoff;
@@ -133,11 +134,13 @@ impl Results {
         };
         self.failures = 0;
         call.reports.iter().for_each(|report| self.parts.emit(report));
+        members::stored(&self.parts, &call.request.updates);
         let mut waits = Vec::new();
         for Update { seq, claim, change, .. } in &call.request.updates {
             match change {
                 Change::Complete => self.parts.progress.settled(1),
                 Change::Release(release) => waits.push(release.wait),
+                Change::Skip => {}
                 _ => continue,
             }
             self.bytes -= self.open.remove(&(*seq, *claim)).unwrap_or(0);

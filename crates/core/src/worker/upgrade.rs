@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use super::members;
 use super::parts::Parts;
 use crate::backend::Store;
 use crate::error::{Error, Result};
@@ -70,6 +71,7 @@ pub async fn remove_subscriber(store: &Store, name: &str) -> Result<bool> {
         }
     }
     store.deliveries()?.register(&removed, Duration::ZERO).await?;
+    members::abandon(&*store.deliveries()?, name).await?;
     Ok(!removed.topics.is_empty())
 }
 

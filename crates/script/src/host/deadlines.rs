@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sendoff_core::barrier::{BarrierState, InternalTask, TaskKind};
+use sendoff_core::barrier::{BarrierState, DEADLINE_WAIT_MAX, InternalTask, TaskKind};
 use sendoff_core::step::StepStore;
 use sendoff_core::store::{MessageFilter, MessageStatus, OutboxStore, Place};
 use sendoff_core::time::Timestamp;
@@ -16,8 +16,6 @@ use tokio::time::Instant;
 
 use crate::topic::{self, Kind};
 
-/// How long a deadline waits for events that are failing or paused, which may never end.
-const STUCK_WAIT_MAX: Duration = Duration::from_secs(300);
 /// How long one run scans the outbox. The next one continues from there.
 const SCAN_TIME: Duration = Duration::from_secs(1);
 const SCAN_ROWS: u32 = 10_000;
@@ -121,5 +119,5 @@ fn holds_back(event: &MessageStatus, deadline: Timestamp, waited: Duration) -> b
         && event.sent_at.max(event.due_at) <= Some(deadline)
         // A held event is decided by the earlier one that holds it.
         && !matches!(event.place, Place::Quarantined | Place::Held)
-        && (!is_stuck || waited < STUCK_WAIT_MAX)
+        && (!is_stuck || waited < DEADLINE_WAIT_MAX)
 }

@@ -1,6 +1,6 @@
 //! Lists and explains barriers. Their state is a payload, so it is left out.
 
-use sendoff_core::barrier::{BarrierId, BarrierState, Outcomes, Page, Refusal, Status, Why};
+use sendoff_core::barrier::{BarrierId, BarrierState, Outcomes, Page, Refusal, Status};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -8,6 +8,7 @@ use super::failure::Result;
 use super::paging::page_size;
 use super::service::Service;
 use crate::operations;
+use crate::operations::why::{self, Explained, MemberMessage};
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -47,11 +48,20 @@ impl Service {
         Ok((barriers, next_after))
     }
 
-    pub(crate) async fn why(&self, id: &BarrierId) -> Result<Why> {
-        let why = self.read(self.store()?.barriers()?.barrier_why(id)).await?;
-        let mut why = why.ok_or_else(|| Refusal::not_found(id))?;
-        why.status.state_value = None;
-        Ok(why)
+    pub(crate) async fn why(&self, id: &BarrierId) -> Result<Explained> {
+        let found = self.read(why::explain(self.store()?, id)).await?;
+        let mut found = found.ok_or_else(|| Refusal::not_found(id))?;
+        found.why.status.state_value = None;
+        Ok(found)
+    }
+
+    pub(crate) async fn member_messages(
+        &self,
+        id: &BarrierId,
+        page: &Outcomes,
+    ) -> Result<Vec<MemberMessage>> {
+        let members = Vec::from_iter(page.members.iter().map(|one| one.member.clone()));
+        self.read(why::messages(self.store()?, id, &members)).await
     }
 
     pub(crate) async fn members(&self, page: &Page) -> Result<Outcomes> {

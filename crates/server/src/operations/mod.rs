@@ -14,5 +14,6 @@ pub mod pauses;
 pub mod quarantine;
 pub mod resend;
 pub mod sample;
+pub mod why;
 
 pub(crate) use sendoff_core::store::doctor::COUNT_MAX;

@@ -4,6 +4,7 @@
 //! send that fails writes none of its messages.
 
 use sendoff_core::outbox::{Cancel, Transaction};
+use sendoff_core::store::delivery::BatchMember;
 use sendoff_core::{Error, ErrorKind, Message};
 
 use super::executor::{Executor, MySqlAsync, Value};
@@ -67,8 +68,16 @@ async fn cancel<E: Executor>(
         found = transaction.query(&sql::action::find_delayed(Keys::Outbox), name()).await?;
     }
     let Some(seq) = found.first().map(|row| row.integer(0)) else { return Ok(false) };
-    transaction.query(sql::action::LOCK_ONE, vec![seq.into()]).await?;
-    Ok(transaction.execute(&sql::action::cancel(), vec![seq.into()]).await? == 1)
+    let locked = transaction.query(sql::action::LOCK_ONE, vec![seq.into()]).await?;
+    if transaction.execute(&sql::action::cancel(), vec![seq.into()]).await? != 1 {
+        return Ok(false);
+    }
+    if let Some(report) =
+        locked.first().and_then(|row| BatchMember::cancellation(id, row.maybe_bytes(0)?))
+    {
+        append(transaction, &[report]).await?;
+    }
+    Ok(true)
 }
 
 /// Writes all messages in order, or none of them.

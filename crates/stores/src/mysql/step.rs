@@ -16,7 +16,7 @@ use super::error::kind_of;
 use super::executor::Executor;
 use super::fields::{execute, query};
 use super::inbox::admit;
-use crate::sql::inbox::guard::{CHECK_CLAIM, Guard, RENAME, claim_lost, rolled_back};
+use crate::sql::inbox::guard::{CHECK_CLAIM, Guard, KEEP_RESULT, RENAME, claim_lost, rolled_back};
 use crate::sql::step::Transact;
 use crate::sql::value::Value;
 
@@ -140,6 +140,11 @@ where
                 .map_err(failed)?
                 .pop()
                 .ok_or_else(claim_lost)?;
+        }
+        if let Some(result) = claim.and_then(DeliveryClaim::take_result) {
+            execute(&mut transaction, KEEP_RESULT, result.columns().map(Value::text))
+                .await
+                .map_err(failed)?;
         }
         P::end(transaction, true).await.map(|()| Handled::First).map_err(failed)
     }

@@ -84,6 +84,7 @@ pub(super) const MIGRATIONS: [(u32, &str); 13] = [
             include_str!("migrations/0013_restore.sql"),
             include_str!("migrations/0013_lane.sql"),
             include_str!("migrations/0013_deliveries.sql"),
+            include_str!("migrations/0013_batches.sql"),
         ),
     ),
 ];
@@ -163,6 +164,7 @@ pub(super) const RELATIONS: &[&str] = &[
     "outbox_delivery_claim",
     "outbox_delivery_state",
     "outbox_delivery_id",
+    "barrier_result",
 ];
 
 /// A name covers all its overloads. One that an application might use too has its argument types.
@@ -243,6 +245,11 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "delivery_check_claim",
     "outbox_has_copies",
     "outbox_refuse_old_relay",
+    "barrier_wait_longer",
+    "barrier_extend",
+    "barrier_report",
+    "barrier_apply",
+    "barrier_ascend",
 ];
 
 pub(super) const TRIGGERS: &[&str] = &["outbox_record_keys", "zz_outbox_check"];

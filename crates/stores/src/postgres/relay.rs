@@ -6,6 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sendoff_core::barrier::run_task;
 use sendoff_core::publisher::PublishError;
+use sendoff_core::store::delivery::BatchCommand;
 use sendoff_core::store::delivery::{DeliveryStore, announce};
 use sendoff_core::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant,
@@ -148,6 +149,9 @@ impl OutboxStore for PostgresStore {
     }
 
     async fn attend(&self, message: &Message) -> std::result::Result<(), PublishError> {
-        run_task(self, message).await
+        match BatchCommand::of(message)? {
+            Some(command) => command.conclude(self.apply_batch(&command).await),
+            None => run_task(self, message).await,
+        }
     }
 }

@@ -4,7 +4,7 @@
 //! Stores find them through the index on expiry: a nested barrier expires with its parent, or when
 //! the parent would have expired had it not been reopened.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use sendoff_core::Result;
@@ -27,11 +27,17 @@ pub(crate) struct Nested {
     pub(crate) is_overdue: bool,
 }
 
-/// Keeps the descendants of `ancestor`. The barriers must be in order of creation.
-pub(crate) fn descendants(ancestor: &str, mut barriers: Vec<Nested>) -> Vec<Nested> {
-    let mut ids = HashSet::from([ancestor.to_owned()]);
-    barriers.retain(|one| ids.contains(&one.parent) && ids.insert(one.id.clone()));
-    barriers
+/// Returns the descendants of `ancestor`, parents first.
+pub(crate) fn descendants(ancestor: &str, barriers: Vec<Nested>) -> Vec<Nested> {
+    let mut children = HashMap::<_, Vec<_>>::new();
+    barriers.into_iter().for_each(|one| children.entry(one.parent.clone()).or_default().push(one));
+    let (mut found, mut next) = (children.remove(ancestor).unwrap_or_default(), 0);
+    while let Some(parent) = found.get(next) {
+        let more = children.remove(&parent.id).into_iter().flatten();
+        found.extend(more.filter(|one| one.id != ancestor));
+        next += 1;
+    }
+    found
 }
 
 /// Runs the descendants' tasks, children first. Returns `false` if some are left.

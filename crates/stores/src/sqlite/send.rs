@@ -8,9 +8,10 @@
 //! `BEGIN IMMEDIATE` ([`rusqlite::TransactionBehavior::Immediate`]). Otherwise its first write
 //! fails at once with `SQLITE_BUSY_SNAPSHOT` if another connection has written since the read.
 
-use rusqlite::{Connection, Savepoint, Transaction};
+use rusqlite::{Connection, OptionalExtension, Savepoint, Transaction};
 use sendoff_core::Message;
 use sendoff_core::outbox::{BlockingCancel, BlockingTransaction};
+use sendoff_core::store::delivery::BatchMember;
 
 use super::sql;
 
@@ -44,14 +45,27 @@ impl BlockingTransaction<Rusqlite> for Savepoint<'_> {
 
 impl BlockingCancel<Rusqlite> for Transaction<'_> {
     fn cancel_delayed(&self, source: &str, id: &str) -> Result<bool, Self::Error> {
-        Ok(self.prepare_cached(sql::action::CANCEL)?.execute((id, source))? == 1)
+        cancel(self, source, id)
     }
 }
 
 impl BlockingCancel<Rusqlite> for Savepoint<'_> {
     fn cancel_delayed(&self, source: &str, id: &str) -> Result<bool, Self::Error> {
-        Ok(self.prepare_cached(sql::action::CANCEL)?.execute((id, source))? == 1)
+        cancel(self, source, id)
     }
+}
+
+fn cancel(transaction: &Connection, source: &str, id: &str) -> Result<bool, rusqlite::Error> {
+    let headers: Option<Vec<u8>> = transaction
+        .prepare_cached(sql::action::CANCEL)?
+        .query_row((id, source), |row| row.get(0))
+        .optional()?;
+    if let Some(report) =
+        headers.as_ref().and_then(|headers| BatchMember::cancellation(id, headers))
+    {
+        insert(transaction, &report)?;
+    }
+    Ok(headers.is_some())
 }
 
 /// Inserts atomically, so that a caller that handles the error cannot commit a partial batch.
@@ -103,6 +117,7 @@ pub use with_sqlx::Sqlx09;
 mod with_sqlx {
     use sendoff_core::Message;
     use sendoff_core::outbox::{Cancel, Transaction};
+    use sendoff_core::store::delivery::BatchMember;
     use sqlx::{Acquire, Sqlite, SqliteConnection};
 
     use super::sql;
@@ -133,8 +148,14 @@ mod with_sqlx {
 
     impl Cancel<Sqlx09> for sqlx::Transaction<'_, Sqlite> {
         async fn cancel_delayed(&mut self, source: &str, id: &str) -> Result<bool, Self::Error> {
-            let cancel = sqlx::query(sql::action::CANCEL).bind(id).bind(source);
-            Ok(cancel.execute(&mut **self).await?.rows_affected() == 1)
+            let cancel = sqlx::query_scalar(sql::action::CANCEL).bind(id).bind(source);
+            let headers: Vec<Vec<u8>> = cancel.fetch_all(&mut **self).await?;
+            if let Some(report) =
+                headers.first().and_then(|headers| BatchMember::cancellation(id, headers))
+            {
+                insert(self, &report).await?;
+            }
+            Ok(!headers.is_empty())
         }
     }
 

@@ -162,7 +162,7 @@ pub(super) const OBJECTS: &str =
     r"SELECT name FROM sqlite_schema WHERE name LIKE 'sendoff\_%' ESCAPE '\'";
 
 /// The objects that the migrations create, in display order.
-pub(super) const OBJECTS_NEEDED: [&str; 57] = [
+pub(super) const OBJECTS_NEEDED: [&str; 59] = [
     "sendoff_schema_version",
     "sendoff_outbox",
     "sendoff_outbox_ready",
@@ -220,6 +220,8 @@ pub(super) const OBJECTS_NEEDED: [&str; 57] = [
     "sendoff_outbox_delivery_claim",
     "sendoff_outbox_delivery_state",
     "sendoff_outbox_delivery_id",
+    "sendoff_barrier_result",
+    "sendoff_outbox_cancel",
 ];
 
 // Fetches.

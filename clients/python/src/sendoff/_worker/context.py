@@ -6,8 +6,9 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any
 
+from .. import _outcome
 from .._errors import InvalidInput
-from .._message import Message
+from .._message import BATCH_HEADER, Message
 
 Work = Callable[[Any], object]
 
@@ -26,6 +27,22 @@ class Context:
     error: str | None = field(default=None, repr=False)
     attempts: int = 0
     _transact: Callable[[Work], Any] | None = field(default=None, repr=False)
+    # JSON, for the member.
+    _result: str | None = field(default=None, repr=False)
+    _has_committed: bool = field(default=False, repr=False)
+
+    @property
+    def batch(self) -> str | None:
+        """The id of the message's batch."""
+        return self.message.headers.get(BATCH_HEADER)
+
+    def set_result(self, result: object) -> None:
+        """Sets the member's result, which commits with this attempt. Outside a batch it is dropped."""
+        if self._has_committed:
+            raise InvalidInput("set the result before the handler's transaction ends")
+        _outcome.success(None, result)
+        if self.batch and self.reason is None:
+            self._result = _outcome.checked_json("result", result).decode()
 
     @staticmethod
     def current() -> "Context | None":

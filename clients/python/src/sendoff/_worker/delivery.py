@@ -87,7 +87,7 @@ class Delivery(Attempt):
 
     @asynccontextmanager
     async def transaction(self, db: Database) -> AsyncIterator[None]:
-        self._db = db
+        self._db, self.is_ending = db, False
         seconds = min(self.subscriber.timeout, TRANSACTION_MAX.total_seconds())
         try:
             with self.session.held(db):

@@ -8,11 +8,12 @@ from datetime import timedelta
 from typing import Any
 
 from .. import _values
+from .._barrier_read import find
 from .._drivers import Database, database, decode, resolve
 from .._errors import InvalidInput, Reject, RetryAfter, SendoffError
-from .._message import Message, new_id
+from .._message import BATCH_HEADER, Message, command, new_id
 from .._once import Attempt, Enter
-from .._outbox import NOW
+from .._outbox import NOW, insert
 from .._testing import outbox
 from .._values import MICROSECOND, RESERVED_PREFIX
 from .context import Context
@@ -26,6 +27,7 @@ RunTasks = Callable[[str | None], object]
 
 _ROUNDS_MAX = 1000
 _CALLS_MAX = 100_000
+_MEMBER_ATTEMPTS_MAX = 10
 _COPY_PREFIX = "_subscriber."
 
 
@@ -121,26 +123,41 @@ class _Drain(Attempt):
 
     async def _handle(self, seq: int, message: Message, subscribers: Sequence[Subscriber]) -> bool:
         matching = [subscriber for subscriber in subscribers if subscriber.matches(message.topic)]
-        for subscriber in matching:
-            is_last = subscriber.attempts_max is not None and self._attempt >= subscriber.attempts_max
+        if not matching:
+            return False
+        batch, errors = message.headers.get(BATCH_HEADER), []
+        for subscriber in [] if batch and await self._is_cancelled(batch) else matching:
+            attempts_max = subscriber.attempts_max or (_MEMBER_ATTEMPTS_MAX if batch else None)
+            is_last = attempts_max is not None and self._attempt >= attempts_max
             context = Context(subscriber.name, replace(message, due_at=None), self._attempt, is_last)
-            await self._call(subscriber, subscriber.name, context)
-        if matching:
-            async with self._step() as db:
-                await _delete(db, seq)
-        return bool(matching)
+            errors.append(await self._call(subscriber, subscriber.name, context))
+        async with self._step() as db:
+            await _delete(db, seq)
+            if batch:
+                await insert(db, command("report", batch, members=[message.id], error=next(filter(None, errors), None)))
+        return True
 
-    async def _call(self, subscriber: Subscriber, consumer: str, context: Context) -> None:
+    async def _is_cancelled(self, batch: str) -> bool:
+        async with self._step() as db:
+            return (await find(db, batch, "") or {}).get("state") == "cancelled"
+
+    async def _call(self, subscriber: Subscriber, consumer: str, context: Context) -> str | None:
+        """Returns the error of a member that has failed for good, and raises any other."""
         handling, self._has_called = Handling(self._resources, subscriber, consumer, [context], self), False
         try:
             await handling.run()
         except Exception as error:
             is_final = isinstance(error, Reject) or (context.is_last_attempt and not isinstance(error, RetryAfter))
-            if is_final and subscriber.giving_up and not handling.has_committed:
-                reason = "permanent" if isinstance(error, Reject) else "attempts"
-                told = replace(context, reason=reason, error=summary(error), attempts=context.attempt)
+            if not is_final or handling.has_committed or context.reason:
+                raise
+            reason = "permanent" if isinstance(error, Reject) else "attempts"
+            if subscriber.giving_up:
+                told = replace(context, reason=reason, error=summary(error), attempts=context.attempt, _result=None)
                 await self._call(subscriber.giving_up, f"{consumer}:give-up:{new_id()}", told)
-            raise
+            if not context.batch:
+                raise
+            return f"{reason}: {summary(error)}"
+        return None
 
     async def _run_barrier_tasks(self, due: dict[int, Message]) -> bool:
         tasks = {seq: message for seq, message in due.items() if message.topic.startswith(RESERVED_PREFIX)}
@@ -148,7 +165,7 @@ class _Drain(Attempt):
             return False
         if self._dialect == "postgres":
             async with self._step() as db:
-                return True in [await _close_barrier(db, seq, message) for seq, message in tasks.items()]
+                return True in [await _run_task(db, seq, message) for seq, message in tasks.items()]
         if self._is_nested:
             raise SendoffError(
                 "on MySQL and SQLite, barriers need committed data; commit before drain, or use TransactionTestCase",
@@ -172,24 +189,29 @@ async def _delete(db: Database, seq: int) -> None:
     await db.execute(f"DELETE FROM {db.name('outbox')} WHERE seq = {int(seq)}")
 
 
-async def _close_barrier(db: Database, seq: int, message: Message) -> bool:
-    """Does what PostgreSQL's relay does at a deadline or a first failure. Returns whether the task is done."""
-    task = json.loads(message.body) if message.topic == f"{RESERVED_PREFIX}barrier" else {}
-    if task.get("act") not in ("deadline", "first_failure"):
-        return False
+async def _run_task(db: Database, seq: int, message: Message) -> bool:
+    """Does what PostgreSQL's relay does with an internal task. Returns whether the task is done."""
 
     async def call(function: str, arguments: str, *values: object) -> Any:
         [(result,)] = await db.query(f"SELECT {db.name(f'barrier_{function}')}({arguments})", *values)
         return result
 
-    text, epoch = "CAST(? AS text)", int(task["epoch"])
-    names = (task.get("tenant", ""), task["barrier"], task["incarnation"], task["act"])
-    due = json.loads(await call("due", f"{text}, {text}, {text}, {epoch}, {text}", *names))
-    if due.get("stands"):
-        barrier = f"{int(due['no'])}, {epoch}"
-        if await call("close", f"{barrier}, {text}", task["act"]):
+    text, kind = "CAST(? AS text)", message.topic.removeprefix(RESERVED_PREFIX)
+    task = json.loads(message.body) if kind == "barrier" else {}
+    if kind in ("barrier.add", "barrier.nest", "barrier.report"):
+        batch = (message.key or "").removeprefix("barrier:")
+        await call("apply", f"{text}, {text}, {text}", message.topic, batch, message.body.decode())
+    elif task.get("act") == "ascend":
+        await call("ascend", f"{text}, {text}", task.get("tenant", ""), task["barrier"])
+    elif task.get("act") in ("deadline", "first_failure"):
+        names, epoch = (task.get("tenant", ""), task["barrier"], task["incarnation"], task["act"]), int(task["epoch"])
+        due = json.loads(await call("due", f"{text}, {text}, {text}, {epoch}, {text}", *names))
+        barrier = f"{int(due.get('no', 0))}, {epoch}"
+        if due.get("stands") and await call("close", f"{barrier}, {text}", task["act"]):
             await call("give_up", f"{barrier}, '', {2**31 - 1}")
             if not await call("closed", barrier):
                 return False
+    else:
+        return False
     await _delete(db, seq)
     return True

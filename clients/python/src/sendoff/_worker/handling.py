@@ -5,9 +5,11 @@ from contextlib import AbstractContextManager, AsyncExitStack, nullcontext
 from dataclasses import dataclass
 from typing import Any
 
+from .._batch import keep_result
 from .._calls import call
-from .._drivers import resolve, run
+from .._drivers import Database, resolve, run
 from .._errors import InvalidInput
+from .._late import tolerating
 from .._message import Message
 from .._once import Attempt, Enter, StrictStack
 from .context import Context, Work, current
@@ -49,19 +51,30 @@ class Handling:
         try:
             with self.resources.lend_pool() as pool:
                 self.attempt.calling()
-                await self._call(pool, context.message)
+                await tolerating(lambda: self._call(pool, context.message), lambda: not self.has_committed)
         finally:
             context._transact = None
         if self._failure is not None:
             raise self._failure
+        if context._result is not None and not self.has_committed:
+            await self._transact(lambda _: None)
 
     async def _apply_once(self, apply: Callable[[Any, Message], object]) -> None:
         messages = [context.message for context in self.contexts]
-        await self.subscriber.variant(self.consumer, apply).apply_once(self.resources.enter, messages, self.attempt)
+        consumer = self.subscriber.variant(self.consumer, apply, self._keep_result)
+        await consumer.apply_once(self.resources.enter, messages, self.attempt)
         self.has_committed, self._failure = True, None
+        self.contexts[0]._has_committed = True
+
+    async def _keep_result(self, db: Database, message: Message) -> None:
+        if (result := self._context(message)._result) is not None:
+            await keep_result(db, self.subscriber.name, message, result)
+
+    def _context(self, message: Message) -> Context:
+        return next(one for one in self.contexts if one.message is message)
 
     async def _call(self, db: Any, message: Message) -> None:
-        context = next(one for one in self.contexts if one.message is message)
+        context = self._context(message)
         arguments = (message, context) if self.subscriber.takes_context else (message,)
         with traced(context):
             async with StrictStack() as stack:

@@ -2,7 +2,7 @@
 
 use sendoff::barrier::BarrierId;
 use sendoff::server::json::StatusWithState;
-use sendoff::server::operations::barriers;
+use sendoff::server::operations::{barriers, why};
 use serde_json::json;
 
 use super::{open, require_found, text};
@@ -32,7 +32,7 @@ pub(super) async fn why(
     format: Format,
 ) -> CommandResult {
     let store = open(configuration).await?;
-    let found = store.barriers()?.barrier_why(id).await;
+    let found = why::explain(&store, id).await;
     let why = require_found(&store, "explaining the barrier", id, found)?;
     format.answer(&why, &text::why(&why))?;
     Ok(Exit::Done)

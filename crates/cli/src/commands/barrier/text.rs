@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use sendoff::barrier::{Evidence, EvidenceKind, MemberOutcome, Status, Why, invisible_difference};
+use sendoff::server::operations::why::{Explained, MemberMessage};
 use sendoff::time::Timestamp;
 
 use crate::output::{counted, grouped, plural, shown, table};
@@ -60,7 +61,7 @@ pub(super) fn status(status: &Status) -> String {
 }
 
 /// Formats the status and what the barrier is waiting for.
-pub(super) fn why(why: &Why) -> String {
+pub(super) fn why(Explained { why, messages }: &Explained) -> String {
     let mut text = status(&why.status);
     let mut field = |name: &str, value: String| text.push_str(&format!("{name:<13}{value}\n"));
     field("why", waits(why));
@@ -72,12 +73,18 @@ pub(super) fn why(why: &Why) -> String {
     }
     for (index, member) in why.waiting_for.iter().enumerate() {
         field(if index == 0 { "waiting for" } else { "" }, member.to_string());
+        for message in messages.iter().filter(|one| Some(&*one.id) == member.as_text()) {
+            field("", format!("  {}", member_message(message)));
+        }
     }
     let shown_of = u64::try_from(why.waiting_for.len()).unwrap_or(u64::MAX);
     if why.status.pending > shown_of {
         let more = grouped(why.status.pending - shown_of);
         let id = quoted(&shown(&why.status.id));
         field("", format!("and {more} more: sendoff barrier results {id} --pending"));
+    }
+    if let Some(first) = messages.iter().find(|one| one.last_error.is_some()).or(messages.first()) {
+        field("details", format!("sendoff messages show {}", quoted(&shown(&first.id))));
     }
     // Each run of a probe records the same answers again; the latest is enough.
     let unusable: BTreeMap<_, _> = why
@@ -101,6 +108,22 @@ pub(super) fn why(why: &Why) -> String {
     text
 }
 
+fn member_message(message: &MemberMessage) -> String {
+    let place = message
+        .subscriber
+        .as_deref()
+        .map_or("in the outbox".to_owned(), |name| format!("for {}", shown(name)));
+    let attempts = (message.attempts > 0)
+        .then(|| format!(", after {}", counted(u64::from(message.attempts), "attempt")));
+    let error = message.last_error.as_deref().map(|error| format!(": {}", shown(error)));
+    format!(
+        "{} {place}{}{}",
+        message.state,
+        attempts.unwrap_or_default(),
+        error.unwrap_or_default()
+    )
+}
+
 fn waits(why: &Why) -> String {
     use sendoff::barrier::BarrierState as State;
     let status = &why.status;
@@ -122,7 +145,9 @@ fn waits(why: &Why) -> String {
             }
             _ => "it has ended".to_owned(),
         },
-        State::Cancelled => "it was cancelled".to_owned(),
+        State::Cancelled => {
+            "it was cancelled; workers skip the messages of pending members".to_owned()
+        }
         State::Expired => "it has expired".to_owned(),
     }
 }

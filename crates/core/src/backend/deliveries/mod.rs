@@ -4,6 +4,7 @@
 //! A filter matches either those names or the message's own.
 
 mod action;
+mod members;
 mod view;
 
 use std::fmt;
@@ -117,6 +118,7 @@ impl OutboxAdmin for WithDeliveries<dyn OutboxAdmin> {
     }
 
     async fn discard(&self, which: &Which) -> Result<RepairResult> {
+        members::discard(&*self.outbox, &*self.deliveries, which).await?;
         let so_far = self.outbox.discard(which).await?;
         action::repair(&self.view().await?, MessageAction::Discard, which, so_far).await
     }
@@ -127,7 +129,7 @@ impl OutboxAdmin for WithDeliveries<dyn OutboxAdmin> {
         messages: &[MessageRef],
     ) -> Result<ActionResult> {
         // The outbox reports deliveries as gone.
-        let so_far = self.outbox.try_act(action, messages).await?;
+        let so_far = members::act(&*self.outbox, &*self.deliveries, action, messages).await?;
         if messages.iter().all(|one| one.seq <= SEQ_OFFSET) {
             return Ok(so_far);
         }

@@ -58,7 +58,7 @@ fn closed(header: &Header) -> String {
     format!("the barrier {} is {} and cannot be changed", header.id, header.state.as_str())
 }
 
-async fn grow<M: Members>(
+pub(super) async fn grow<M: Members>(
     m: &mut M,
     header: &Header,
     members: &[Member],

@@ -15,6 +15,7 @@ mod change;
 mod close;
 mod create;
 mod evidence;
+mod extend;
 mod near;
 mod status;
 mod task;
@@ -26,6 +27,7 @@ pub use change::{EXCLUDED, change};
 pub use close::repair;
 pub use create::create;
 pub use evidence::evidence;
+pub use extend::extend;
 pub use status::{readable, status, why};
 pub use task::{note_probe, run, to_probe};
 

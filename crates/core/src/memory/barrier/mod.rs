@@ -5,6 +5,7 @@
 //! still run concurrently.
 
 mod admin;
+mod batch;
 mod ledger;
 mod sweep;
 mod transaction;

@@ -31,8 +31,12 @@ impl Penalty {
         message: &Message,
         error: &PublishError,
     ) -> Decision {
-        let policy =
+        let mut policy =
             parts.policies.policy_at(message.topic(), parts.routes.place_of(message.topic()));
+        // A barrier's commands depend on their order.
+        if message.is_reserved() && policy.hold == Hold::None {
+            policy.hold = Hold::Key;
+        }
         let (holds, attempts) = (holds(&policy, entry), entry.attempts.saturating_add(1));
         let retry = |after, attempts| {
             let error = error.detail().to_owned();

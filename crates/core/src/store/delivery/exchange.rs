@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::give_up::GiveUp;
+use super::member::{BatchMember, quarantine_error};
 use super::row::{DeliveryRow, DeliveryState};
 use crate::store::pause::PauseScope;
 use crate::time::Timestamp;
@@ -80,6 +81,8 @@ pub struct Update {
     pub claim: Option<i64>,
     /// Its line.
     pub line: Option<i64>,
+    /// Its member.
+    pub member: Option<Box<BatchMember>>,
     /// The change.
     pub change: Change,
 }
@@ -88,7 +91,28 @@ impl Update {
     /// Changes a delivery, unless its claim has changed since it was read.
     #[must_use]
     pub fn new(row: &DeliveryRow, change: Change) -> Self {
-        Self { seq: row.seq, claim: row.claim, line: row.line, change }
+        Self { seq: row.seq, claim: row.claim, line: row.line, member: row.member.clone(), change }
+    }
+
+    /// The member to report as failed if the change is made, and its error.
+    #[must_use]
+    pub fn failure(&self) -> Option<(&BatchMember, String)> {
+        let member = self.member.as_deref()?;
+        match &self.change {
+            Change::Discard => Some((member, BatchMember::DISCARDED.to_owned())),
+            Change::Skip => Some((member, BatchMember::CANCELLED.to_owned())),
+            Change::Release(change) => change
+                .give_up
+                .as_ref()
+                .map(|why| (member, quarantine_error(&why.reason, why.error.as_deref()))),
+            _ => None,
+        }
+    }
+
+    /// The member to report as successful if it has no delivery left after all updates.
+    #[must_use]
+    pub fn success(&self) -> Option<&BatchMember> {
+        self.member.as_deref().filter(|_| self.change == Change::Complete)
     }
 }
 
@@ -100,6 +124,8 @@ pub enum Change {
     Complete,
     /// Delete it.
     Discard,
+    /// Delete it, because its batch is cancelled.
+    Skip,
     /// End its claim, if it has one.
     Release(Box<Release>),
     /// Keep its claim, and set its suspicion.

@@ -5,8 +5,10 @@
 //! deliveries from their *queue* once [`DeliveryRow::run_at`] has passed. A queue has its
 //! subscriber's name, and a suffix if a worker has set its deliveries aside.
 
+mod command;
 mod exchange;
 mod give_up;
+mod member;
 pub(crate) mod prefixed;
 pub(crate) mod queue;
 mod row;
@@ -20,8 +22,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
+pub use command::{BatchAction, BatchCommand};
 pub use exchange::{Change, Claims, Exchange, Queues, Release, Update, Want};
 pub use give_up::GiveUp;
+pub(crate) use member::quarantine_error;
+pub use member::{BATCH_HEADER, BatchMember, MemberResult, MemberStore, UndeliveredMember};
 pub use row::{DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, MessageNames};
 pub use subscribers::{NewDelivery, Original, Subscribers};
 pub(crate) use totals::Totals;
@@ -36,7 +41,7 @@ use crate::error::Result;
 /// the end of its last delivery. A write must not wait for its caller once it has begun, or a frozen
 /// process would stop the others. All times use the database's clock.
 #[async_trait]
-pub trait DeliveryStore: fmt::Debug + Send + Sync + 'static {
+pub trait DeliveryStore: MemberStore + fmt::Debug + 'static {
     /// Reads the subscribers.
     ///
     /// # Errors

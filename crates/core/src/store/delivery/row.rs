@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::give_up::GiveUp;
+use super::member::BatchMember;
 use super::prefixed;
 
 use crate::error::Result;
@@ -120,6 +121,8 @@ pub struct DeliveryRow {
     pub reason: Option<String>,
     /// Set in a give-up delivery.
     pub give_up: Option<GiveUp>,
+    /// Set if the message is in a batch, except in a give-up delivery.
+    pub member: Option<Box<BatchMember>>,
     /// When the message was sent or, if that is later, due.
     pub sent_at: Timestamp,
     /// The message's own names.
@@ -136,6 +139,8 @@ pub struct DeliveryRow {
     pub ahead: Option<(i64, String, DeliveryState)>,
     /// In an exchange, whether the subscriber's inbox has the message.
     pub is_applied: bool,
+    /// In an exchange, whether its batch is cancelled, or one that its batch is nested in.
+    pub is_cancelled: bool,
 }
 
 impl DeliveryRow {

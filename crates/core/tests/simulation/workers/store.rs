@@ -1,15 +1,16 @@
 //! The deliveries over a [`Link`]. Each claim and result is entered in the audit as it takes effect.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::Result;
 use sendoff_core::store::PauseScope;
 use sendoff_core::store::delivery::{
-    Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryStore, Exchange, Original, Queues,
-    Subscribers, Update,
+    BatchMember, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryStore, Exchange,
+    MemberResult, MemberStore, Original, Queues, Subscribers, UndeliveredMember, Update,
 };
+use sendoff_core::time::Timestamp;
 
 use super::audit::job;
 use crate::link::Link;
@@ -100,5 +101,28 @@ impl DeliveryStore for Link {
 
     async fn count(&self, count_max: u32) -> Result<Vec<DeliveryCount>> {
         self.ask(self.store.deliveries().count(count_max)).await
+    }
+}
+
+#[async_trait]
+impl MemberStore for Link {
+    async fn members(&self, seqs: &[i64]) -> Result<Vec<UndeliveredMember>> {
+        self.ask(self.store.deliveries().members(seqs)).await
+    }
+
+    async fn quarantined_seqs(&self, after: i64, rows_max: usize) -> Result<Vec<i64>> {
+        self.ask(self.store.deliveries().quarantined_seqs(after, rows_max)).await
+    }
+
+    async fn fail(&self, members: &[(BatchMember, String)]) -> Result<()> {
+        self.ask(self.store.deliveries().fail(members)).await
+    }
+
+    async fn keep_result(&self, result: &MemberResult) -> Result<()> {
+        self.ask(self.store.deliveries().keep_result(result)).await
+    }
+
+    async fn backlog(&self, within: Duration) -> Result<BTreeMap<String, Timestamp>> {
+        self.ask(self.store.deliveries().backlog(within)).await
     }
 }

@@ -15,6 +15,7 @@ use crate::barriers::IdParameter;
 use crate::json::StatusWithState;
 use crate::operations::pauses::is_capped;
 use crate::operations::quarantine::Groups;
+use crate::operations::why::Explained;
 
 pub(super) fn routes() -> Routes {
     let routes = Routes::default();
@@ -106,10 +107,11 @@ async fn barriers(call: Call) -> Result<Json<Value>> {
     responses((status = 200, description = "Success", body = schema::Why)),
 )]
 async fn why(call: Call) -> Result<Json<Value>> {
-    let why = call.service.why(&call.barrier()?).await?;
+    let Explained { why, messages } = call.service.why(&call.barrier()?).await?;
     Ok(Json(json!({
         "status": StatusWithState::from(why.status), "waiting_for": why.waiting_for,
         "acks_per_s": why.acks_per_s, "estimated_at": why.estimated_at, "evidence": why.evidence,
+        "messages": messages,
     })))
 }
 

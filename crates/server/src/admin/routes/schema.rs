@@ -100,6 +100,7 @@ pub(super) struct Why {
     #[schema(format = DateTime)]
     estimated_at: Option<String>,
     evidence: Vec<RejectedAck>,
+    messages: Vec<crate::operations::why::MemberMessage>,
 }
 
 #[derive(ToSchema)]

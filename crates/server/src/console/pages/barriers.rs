@@ -4,14 +4,15 @@ use maud::{Markup, html};
 use sendoff_core::barrier::{
     BarrierId, BarrierState, Evidence, EvidenceKind, MemberName, Outcome, Page, Status, Which,
 };
-use sendoff_core::time::Clock;
 
 use crate::admin::Result;
 use crate::console::context::{Context, with};
+use crate::console::rows::{identity, state_badge};
 use crate::console::widgets::{
     action, badge, empty, facts, field, name, or_dash, pager, table, time,
 };
 use crate::operations::display::grouped;
+use crate::operations::why::MemberMessage;
 
 pub(super) async fn content(context: &Context) -> Result<Markup> {
     let (tenant, id) = (context.parameter("tenant"), context.parameter("id"));
@@ -82,18 +83,16 @@ fn progress(barrier: &Status) -> Markup {
 }
 
 async fn detail(context: &Context, id: BarrierId) -> Result<Markup> {
-    let why = context.service.why(&id).await?;
+    let why = context.service.why(&id).await?.why;
     let barrier = &why.status;
     let members = members(context, &id, barrier).await?;
     let is_open = barrier.state == BarrierState::Open;
-    // An estimate in the past means that acknowledgements have stopped.
-    let estimate = why.estimated_at.filter(|at| *at > Clock::system().now());
     let identity = [("id", id.id()), ("tenant", id.tenant())];
     let facts = facts([
         ("Tenant", (!id.tenant().is_empty()).then(|| name(id.tenant()))),
         ("Created", Some(time(barrier.created_at))),
         ("Last acknowledgement", barrier.last_ack_at.map(time)),
-        ("Estimated finish", is_open.then(|| or_dash(estimate.map(time)))),
+        ("Estimated finish", is_open.then(|| or_dash(why.estimated_at.map(time)))),
         ("Deadline", barrier.deadline_at.map(time)),
         ("Ended", barrier.completed_at.map(time)),
         ("Sealed", (!barrier.sealed).then(|| html! { "Not yet" })),
@@ -137,14 +136,17 @@ async fn members(context: &Context, id: &BarrierId, barrier: &Status) -> Result<
         .service
         .members(&Page { id: id.clone(), which, after, limit: 20, only: None })
         .await?;
+    let messages = context.service.member_messages(id, &page).await?;
     let can_exclude =
         context.is_operator() && which == Which::Pending && barrier.state == BarrierState::Open;
     let exclude = context.url("/confirm/exclude", &[("id", id.id()), ("tenant", id.tenant())]);
     let rows = page.members.iter().map(|one| {
         let url = with(&exclude, "member", one.member.as_bytes());
+        let own = || messages.iter().filter(|message| Some(&*message.id) == one.member.as_text());
+        let error = one.outcome.as_ref().and_then(Outcome::error).or_else(|| own().find_map(|message| message.last_error.as_deref()));
         [
-            name(&one.member.to_string()),
-            or_dash(one.outcome.as_ref().and_then(Outcome::error).map(name)),
+            html! { (name(&one.member.to_string())) @for message in own() { (link(context, message)) } },
+            or_dash(error.map(name)),
             or_dash(one.at.map(time)),
             html! { @if can_exclude { a.button href=(url) { "Exclude" } } },
         ]
@@ -161,6 +163,18 @@ async fn members(context: &Context, id: &BarrierId, barrier: &Status) -> Result<
         (table(["Member", "Error", "Resolved", "Actions"], rows, empty(&format!("No {shown} members"), "")))
         (pager(context, "after", page.next_after.as_ref().map(MemberName::as_bytes)))
     })
+}
+
+fn link(context: &Context, message: &MemberMessage) -> Markup {
+    let is_running = message.state == MemberMessage::RUNNING;
+    html! {
+        div {
+            @if is_running { (badge("info", "Running")) } @else { (state_badge(message.place)) } " "
+            a href=(context.url("/messages", &identity(&message.id, &message.source))) {
+                (name(message.subscriber.as_deref().unwrap_or("in the outbox")))
+            }
+        }
+    }
 }
 
 fn rejected(evidence: &[Evidence]) -> Markup {

@@ -10,6 +10,7 @@ use sendoff_core::barrier::{
     AckBatch, AckedBatch, Answer, BarrierAdmin, BarrierId, Change, Changed, Created, EVIDENCE_MAX,
     InternalTask, MemberAnswer, Outcomes, Page, Plan, Status, Why,
 };
+use sendoff_core::store::delivery::BatchCommand;
 use sendoff_core::time::Timestamp;
 
 use super::ledger::Ledger;
@@ -19,6 +20,7 @@ use crate::mysql::sql::barrier as sql;
 use crate::mysql::store::MySqlStore;
 use crate::sql::barrier::tasks::CommandStore;
 use crate::sql::barrier::{or_busy, probe, rows};
+use crate::sql::delivery::Deliveries;
 use crate::sql::value::{Fields, Value};
 
 const READING: &str = "reading a barrier";
@@ -112,6 +114,17 @@ impl BarrierAdmin for MySqlStore {
 }
 
 impl CommandStore for MySqlStore {
+    fn members(&self) -> &Deliveries {
+        &self.deliveries
+    }
+
+    async fn extend(&self, command: &BatchCommand) -> Result<Answer<()>> {
+        let done = self.write_barrier("changing a barrier", command, |ledger, command| {
+            Box::pin(plain::extend(ledger, command))
+        });
+        or_busy(done.await)
+    }
+
     async fn commands(&self, parameters: [Value; 5]) -> Result<Vec<Fields>> {
         let mut values = vec![parameters[0].clone()];
         values.extend(parameters);

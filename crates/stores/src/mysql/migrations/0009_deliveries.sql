@@ -61,3 +61,12 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_delivery (
     INDEX by_state (state),
     INDEX by_id (id)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
+
+-- The results of a batch's handlers, until their members are resolved.
+CREATE TABLE IF NOT EXISTS sendoff_barrier_result (
+    barrier    VARBINARY(255) NOT NULL,
+    name       VARBINARY(255) NOT NULL,
+    subscriber VARBINARY(80) NOT NULL,
+    result     LONGBLOB NOT NULL,
+    PRIMARY KEY (barrier, name, subscriber)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;

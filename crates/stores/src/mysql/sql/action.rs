@@ -24,7 +24,7 @@ pub(in crate::mysql) fn find_delayed(keys: Keys) -> String {
 
 /// Precedes [`cancel`], which reads the clock before it waits for any lock.
 pub(in crate::mysql) const LOCK_ONE: &str =
-    "SELECT seq FROM sendoff_outbox WHERE seq = ? FOR UPDATE";
+    "SELECT headers FROM sendoff_outbox WHERE seq = ? FOR UPDATE";
 
 pub(in crate::mysql) fn cancel() -> String {
     format!("DELETE FROM sendoff_outbox WHERE seq = ? AND due_at > {NOW}")

@@ -73,7 +73,7 @@ pub(super) fn session(lock_wait: Duration) -> String {
          SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;
          SET SESSION sql_mode = 'STRICT_ALL_TABLES,NO_ENGINE_SUBSTITUTION', time_zone = '+00:00',
              autocommit = 1, completion_type = 0, sql_safe_updates = 0, sql_big_selects = 1,
-             sql_select_limit = 18446744073709551615
+             sql_select_limit = 18446744073709551615, group_concat_max_len = 1048576
              /*M! , in_predicate_conversion_threshold = 0 */
              /*!80000 , range_optimizer_max_mem_size = 0, information_schema_stats_expiry = 0 */;
          {}",

@@ -5,6 +5,7 @@ use sendoff_core::barrier::{
     AckBatch, AckedBatch, Answer, BarrierAdmin, BarrierId, Change, Changed, Created, InternalTask,
     MemberAnswer, Outcomes, Page, Plan, Refusal, RefusalCode, Status, TaskKind, Why,
 };
+use sendoff_core::store::delivery::BatchCommand;
 use sendoff_core::{ErrorKind, Result};
 
 use super::admin_executor::AdminExecutor;
@@ -25,6 +26,17 @@ fn busy<T>(result: Result<Answer<T>>) -> Result<Answer<T>> {
 impl PostgresStore {
     fn executor(&self, operation: &'static str) -> AdminExecutor<'_> {
         AdminExecutor { store: self, operation }
+    }
+
+    pub(in crate::postgres) async fn apply_batch(
+        &self,
+        command: &BatchCommand,
+    ) -> Result<Answer<()>> {
+        // The writer role can send commands, and may act on barriers only where there can be batches.
+        if self.deliveries.if_subscribed().is_none() {
+            return Ok(Err(Refusal::new(RefusalCode::Invalid, "batches need a subscriber")));
+        }
+        busy(change::apply(&mut self.executor("applying a batch's command"), command).await)
     }
 }
 

@@ -5,9 +5,10 @@ use sendoff_core::barrier::{
     Ack, AckBatch, Answer, BarrierId, Change, Changed, MemberAnswer, MemberName, Outcome, Refusal,
     RefusalCode,
 };
+use sendoff_core::store::delivery::BatchCommand;
 use serde::Deserialize;
 
-use super::{Executor, Param, ack, call, read, refusal};
+use super::{Call, Executor, Param, ack, call, read, refusal};
 use crate::postgres::sql;
 
 #[derive(Debug, Default, Deserialize)]
@@ -55,6 +56,17 @@ pub(super) async fn change<A: Executor>(
             epoch: response.epoch,
         }),
     })
+}
+
+pub(super) async fn apply(
+    executor: &mut impl Executor<Error = sendoff_core::Error>,
+    command: &BatchCommand,
+) -> sendoff_core::Result<Answer<()>> {
+    let (id, body) = (BarrierId::new(&command.batch)?, command.body());
+    let params =
+        [command.action.topic(), id.id(), &body].map(|text| Param::Text(Some(text))).into();
+    let response: Response = executor.ask(Call { text: sql::BARRIER_APPLY, params }).await?;
+    Ok(refusal(response.refused, response.detail, &id).map_or(Ok(()), Err))
 }
 
 /// Resolves a member with a synthetic failed acknowledgement.

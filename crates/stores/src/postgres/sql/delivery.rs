@@ -1,5 +1,7 @@
 //! What PostgreSQL adds to the shared statements on deliveries.
 
+use sendoff_core::consumer::DeliveryClaim;
+
 use crate::postgres::schema_name::SchemaName;
 
 const LOCK: i64 = 7_236_834_120_711_234_160;
@@ -19,8 +21,22 @@ pub(in crate::postgres) fn lock(schema: &SchemaName, is_durable: bool) -> String
 }
 
 /// Fails if the claim is lost, or if the transaction was aborted or has ended, which COMMIT would not report.
-pub(in crate::postgres) fn after_handler(schema: &SchemaName, claim: Option<(i64, i64)>) -> String {
-    let check =
-        claim.map(|(seq, token)| format!("; SELECT sendoff.delivery_check_claim({seq}, {token})"));
-    schema.sql_of(format!("CLOSE inbox_handler{}", check.unwrap_or_default()))
+pub(in crate::postgres) fn after_handler(
+    schema: &SchemaName,
+    claim: Option<&DeliveryClaim>,
+) -> String {
+    let mut sql = "CLOSE inbox_handler".to_owned();
+    if let Some(DeliveryClaim { seq, token, .. }) = claim {
+        sql += &format!("; SELECT sendoff.delivery_check_claim({seq}, {token})");
+    }
+    if let Some(result) = claim.and_then(DeliveryClaim::take_result) {
+        let values = result
+            .columns()
+            .map(|text| format!("convert_from(decode('{}', 'hex'), 'UTF8')", hex::encode(text)));
+        sql += &format!(
+            "; INSERT INTO sendoff.barrier_result VALUES ({}) ON CONFLICT DO NOTHING",
+            values.join(", ")
+        );
+    }
+    schema.sql_of(sql)
 }

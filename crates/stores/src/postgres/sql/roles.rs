@@ -138,6 +138,7 @@ pub(in crate::postgres) const CONSUMER: &str = "\
 GRANT USAGE ON SCHEMA sendoff TO sendoff_consumer;
 GRANT SELECT ON sendoff.inbox_retention, sendoff.schema_version TO sendoff_consumer;
 GRANT SELECT, INSERT, DELETE ON sendoff.inbox TO sendoff_consumer;
+GRANT INSERT ON sendoff.barrier_result TO sendoff_consumer;
 GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.inbox_claim, sendoff.inbox_quarantine
     TO sendoff_consumer;
 GRANT EXECUTE ON FUNCTION sendoff.inbox_admit, sendoff.inbox_prune, sendoff.delivery_begin, sendoff.delivery_check_claim
@@ -230,7 +231,7 @@ pub(in crate::postgres) const HOST: &str = concat!(
     delivering!("sendoff_host"),
     "\
 GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox TO sendoff_host;
-GRANT INSERT ON sendoff.inbox TO sendoff_host;
+GRANT INSERT ON sendoff.inbox, sendoff.barrier_result TO sendoff_host;
 GRANT INSERT, UPDATE ON sendoff.outbox_worker TO sendoff_host;
 GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.item TO sendoff_host;
 ",

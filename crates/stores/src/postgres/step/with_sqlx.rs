@@ -98,10 +98,7 @@ where
             claim.inspect(|claim| claim.begin());
             (self.handler)(&mut transaction, message).await?;
             transaction
-                .execute(AssertSqlSafe(sql::delivery::after_handler(
-                    &self.schema,
-                    claim.map(|claim| (claim.seq, claim.token)),
-                )))
+                .execute(AssertSqlSafe(sql::delivery::after_handler(&self.schema, claim)))
                 .await
                 .map_err(ended_early)?;
             Ok(transaction.into_inner().commit().await?)

@@ -6,20 +6,20 @@ use sendoff_core::barrier::{
     Ack, Answer, BarrierId, Change, Counting, Json, MemberName, OnDeadline, Outcome, Plan, Policy,
     Quota, Refusal, RefusalCode, Wanted,
 };
+use sendoff_core::store::delivery::{BatchAction, BatchCommand};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 /// A command's topic is this prefix and the operation.
 pub(crate) const TOPIC_PREFIX: &str = "$sendoff.barrier.";
-/// A command's key is this prefix and the barrier's id. With the bare id, commands would wait behind
-/// the application's own messages that use it as their key.
-pub(crate) const KEY_PREFIX: &str = "barrier:";
+pub(crate) const KEY_PREFIX: &str = BatchCommand::KEY_PREFIX;
 
 #[derive(Debug)]
 pub(crate) enum Command {
     Create(Box<Plan>),
     Ack(Ack),
     Change(Change),
+    Batch(BatchCommand),
 }
 
 /// Returns the barrier that a command's key names.
@@ -32,6 +32,11 @@ pub(crate) fn barrier_of(key: Option<&str>) -> Answer<BarrierId> {
 
 impl Command {
     pub(crate) fn parse(id: &BarrierId, topic: &str, body: &[u8]) -> Answer<Self> {
+        if let Some(action) = BatchAction::of(topic) {
+            let command =
+                BatchCommand::parse(action, Some(&format!("{KEY_PREFIX}{}", id.id())), body);
+            return command.map(Self::Batch).map_err(|error| invalid(error.to_string()));
+        }
         match topic.strip_prefix(TOPIC_PREFIX).unwrap_or_default() {
             "create" => Ok(Self::Create(Box::new(decode::<CreateBody>(body)?.plan(id)?))),
             "ack" => AckBody::decode(body)?.ack().map(Self::Ack),

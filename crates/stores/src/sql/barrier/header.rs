@@ -23,7 +23,7 @@ pub(crate) use header_columns;
 /// Takes [`changes`].
 pub(crate) const UPDATE: &str = "UPDATE sendoff_barrier
     SET epoch = ?, state = ?, reason = ?, sealed = ?, deadline_at = ?, completed_at = ?,
-        expires_at = ?, continuation_id = ?
+        expires_at = ?, continuation_id = ?, parent_id = ?, parent_member = ?
     WHERE no = ?";
 
 pub(crate) fn read(row: &mut Fields) -> Result<Header> {
@@ -100,6 +100,8 @@ pub(crate) fn changes(header: &Header) -> Vec<Value> {
         Value::maybe_time(header.completed_at),
         Value::time(header.expires_at),
         Value::maybe(header.continuation_id.as_deref()),
+        Value::maybe(header.parent.as_ref().map(|parent| parent.id.as_str())),
+        header.parent.as_ref().map_or(Value::Null, |parent| Value::name(&parent.member)),
         Value::Integer(header.no),
     ]
 }

@@ -3,16 +3,19 @@
 //! A relay that crashes applies commands again, so a repeat must succeed and change nothing.
 
 use std::collections::HashSet;
+use std::sync::atomic::Ordering::SeqCst;
 
 use sendoff_core::barrier::{
     Ack, AckBatch, Answer, BarrierAdmin, BarrierId, BarrierState, Change, InternalTask, LIVES,
-    MemberAnswer, Refusal, RefusalCode, Status, TaskKind, has_members, run_task,
+    MemberAnswer, Plan, Refusal, RefusalCode, Status, TaskKind, has_members, run_task,
 };
-use sendoff_core::time::Timestamp;
+use sendoff_core::store::delivery::{BatchAction, BatchCommand};
+use sendoff_core::time::{Clock, Timestamp};
 use sendoff_core::{Message, PublishError, Result};
 
 use super::command::{Command, KEY_PREFIX, TOPIC_PREFIX, barrier_of};
 use super::rows::PAGE_MAX;
+use crate::sql::delivery::Deliveries;
 use crate::sql::nested::{self, Nested};
 use crate::sql::value::{Fields, Value};
 
@@ -20,6 +23,11 @@ const CHANNEL: &str = "sql";
 
 /// A store whose outbox may hold commands.
 pub(crate) trait CommandStore: BarrierAdmin {
+    fn members(&self) -> &Deliveries;
+
+    /// Commits [`sendoff_core::barrier::plain::extend`].
+    fn extend(&self, command: &BatchCommand) -> impl Future<Output = Result<Answer<()>>> + Send;
+
     /// Returns the seq, topic and body of rows that are neither quarantined nor delayed, in order.
     /// The parameters are the key, a topic prefix, the seq to start after, the latest creation time
     /// and the page size.
@@ -72,7 +80,9 @@ pub(crate) async fn run(store: &impl CommandStore, message: &Message) -> Result<
             && let (BarrierState::Open, Some(deadline)) = (status.state, status.deadline_at)
         {
             if task.tenant.is_empty() {
-                let applied = apply_before_deadline(store, &id, deadline).await.map_err(retry)?;
+                let applied = apply_before_deadline(store, &id, last_timely(store, deadline))
+                    .await
+                    .map_err(retry)?;
                 applied.map_err(|refusal| rejected(&refusal))?;
             }
             if !report_nested(store, &id, &status, deadline).await.map_err(retry)? {
@@ -80,6 +90,9 @@ pub(crate) async fn run(store: &impl CommandStore, message: &Message) -> Result<
             }
         }
         return run_task(store, message).await;
+    }
+    if let Some(command) = BatchCommand::of(message)? {
+        return command.conclude(apply_batch(store, &command).await);
     }
     let id = barrier_of(message.key()).map_err(|refusal| rejected(&refusal))?;
     let command = Command::parse(&id, message.topic(), message.body());
@@ -103,9 +116,10 @@ fn rejected(refusal: &Refusal) -> PublishError {
     }
 }
 
-async fn apply(store: &impl BarrierAdmin, id: &BarrierId, command: Command) -> Result<Answer<()>> {
+async fn apply(store: &impl CommandStore, id: &BarrierId, command: Command) -> Result<Answer<()>> {
     match command {
-        Command::Create(plan) => Ok(store.create_barrier(&plan).await?.map(drop)),
+        Command::Create(plan) => create(store, *plan).await,
+        Command::Batch(command) => apply_batch(store, &command).await,
         Command::Ack(ack) => acknowledge(store, id, vec![ack]).await,
         Command::Change(change) => {
             let Err(refusal) = store.change_barrier(id, &change).await? else { return Ok(Ok(())) };
@@ -117,6 +131,81 @@ async fn apply(store: &impl BarrierAdmin, id: &BarrierId, command: Command) -> R
             }
             Ok(Err(refusal))
         }
+    }
+}
+
+async fn create(store: &impl BarrierAdmin, plan: Plan) -> Result<Answer<()>> {
+    let created = store.create_barrier(&plan).await?;
+    // A repeat finds the barrier nested by its parent's command.
+    if created.as_ref().is_err_and(|refusal| refusal.code() == RefusalCode::Conflict)
+        && let Some(parent) =
+            store.barrier_status(plan.id()).await?.and_then(|status| status.parent)
+        && let Ok(plan) = plan.into_builder().member_of(parent.id, parent.member).build()
+    {
+        return Ok(store.create_barrier(&plan).await?.map(drop));
+    }
+    Ok(created.map(drop))
+}
+
+async fn apply_batch(store: &impl CommandStore, command: &BatchCommand) -> Result<Answer<()>> {
+    let is_busy = |answer: &Answer<()>| {
+        answer.as_ref().is_err_and(|refusal| refusal.code() == RefusalCode::Busy)
+    };
+    if command.action == BatchAction::Report {
+        let (results, done) = store.members().results(command).await?;
+        let answer = store.ack_members(&command.acks(results)?).await?.map(drop);
+        if !is_busy(&answer) {
+            store.members().forget_results(&command.batch, done).await?;
+        }
+        return Ok(answer);
+    }
+    if let (BatchAction::Nest, [child]) = (command.action, &command.members[..]) {
+        // Its creation has another key, so it may still be waiting.
+        let child = BarrierId::new(child)?;
+        if store
+            .barrier_status(&child)
+            .await?
+            .is_none_or(|status| status.state == BarrierState::Expired)
+            && let Some((_, commands)) = waiting(store, &child, 0, Timestamp::MAX, 1).await?
+            && let Some(Command::Create(plan)) = commands.into_iter().next()
+            && let Some(busy) = Some(create(store, *plan).await?).filter(is_busy)
+        {
+            return Ok(busy);
+        }
+    }
+    store.extend(command).await
+}
+
+/// Returns a page of the barrier's commands that were sent by a time, and its last seq.
+async fn waiting(
+    store: &impl CommandStore,
+    id: &BarrierId,
+    after: i64,
+    sent_by: Timestamp,
+    rows_max: u32,
+) -> Result<Option<(i64, Vec<Command>)>> {
+    let parameters = [
+        Value::Text(format!("{KEY_PREFIX}{}", id.id())),
+        Value::text(TOPIC_PREFIX),
+        Value::Integer(after),
+        Value::time(sent_by),
+        Value::Integer(rows_max.into()),
+    ];
+    let (mut last, mut commands) = (None, Vec::new());
+    for mut row in store.commands(parameters).await? {
+        last = Some(row.integer()?);
+        let topic = row.lossy_text().unwrap_or_default();
+        commands.extend(Command::parse(id, &topic, &row.maybe_bytes().unwrap_or_default()));
+    }
+    Ok(last.map(|last| (last, commands)))
+}
+
+/// A subscriber that was behind acknowledges a timely message after the deadline.
+fn last_timely(store: &impl CommandStore, deadline: Timestamp) -> Timestamp {
+    if store.members().has_subscribers.load(SeqCst) {
+        deadline.max(Clock::system().now())
+    } else {
+        deadline
     }
 }
 
@@ -147,23 +236,10 @@ async fn apply_before_deadline(
 ) -> Result<Answer<()>> {
     let mut after = 0;
     loop {
-        let parameters = [
-            Value::Text(format!("{KEY_PREFIX}{}", id.id())),
-            Value::text(TOPIC_PREFIX),
-            Value::Integer(after),
-            Value::time(deadline),
-            Value::Integer(PAGE_MAX.into()),
-        ];
-        let rows = store.commands(parameters).await?;
-        if rows.is_empty() {
+        let Some((last, commands)) = waiting(store, id, after, deadline, PAGE_MAX).await? else {
             return Ok(Ok(()));
-        }
-        let mut commands = Vec::new();
-        for mut row in rows {
-            after = row.integer()?;
-            let topic = row.lossy_text().unwrap_or_default();
-            commands.extend(Command::parse(id, &topic, &row.maybe_bytes().unwrap_or_default()));
-        }
+        };
+        after = last;
         let mut commands = commands.into_iter().peekable();
         while let Some(command) = commands.next() {
             // Batched, so that a long backlog fits in the task's timeout.
@@ -194,14 +270,31 @@ async fn report_nested(
     if waiting.is_empty() {
         return Ok(true);
     }
-    let keys = store.command_keys([Value::text(TOPIC_PREFIX), Value::time(deadline)]).await?;
-    let keys: HashSet<_> = keys.into_iter().filter_map(|mut row| row.lossy_text()).collect();
-    let has_command = |one: &Nested| keys.contains(&format!("{KEY_PREFIX}{}", one.id));
-    if id.tenant().is_empty() && waiting.iter().any(has_command) {
-        return Ok(false);
+    let sent_by = last_timely(store, deadline);
+    if id.tenant().is_empty() {
+        if !with_commands(store, &waiting, deadline).await?.is_empty() {
+            return Ok(false);
+        }
+        // These are applied here, because waiting for them might never end.
+        for child in with_commands(store, &waiting, sent_by).await? {
+            if apply_before_deadline(store, &child, sent_by).await?.is_err() {
+                return Ok(false);
+            }
+        }
     }
     // The last commands may have been applied since the first read.
     nested::report(store, id.tenant(), descendants(store, id, status, deadline).await?).await
+}
+
+async fn with_commands(
+    store: &impl CommandStore,
+    barriers: &[Nested],
+    sent_by: Timestamp,
+) -> Result<Vec<BarrierId>> {
+    let keys = store.command_keys([Value::text(TOPIC_PREFIX), Value::time(sent_by)]).await?;
+    let keys: HashSet<_> = keys.into_iter().filter_map(|mut row| row.lossy_text()).collect();
+    let has_command = |one: &&Nested| keys.contains(&format!("{KEY_PREFIX}{}", one.id));
+    barriers.iter().filter(has_command).map(|one| BarrierId::new(&one.id)).collect()
 }
 
 async fn descendants(

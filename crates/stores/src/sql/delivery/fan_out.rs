@@ -15,7 +15,18 @@ pub(super) struct Planned<'a> {
     pub(super) deliveries: Vec<NewDelivery<'a>>,
 }
 
-fn outbox(sql: &Sql) -> &'static str {
+pub(super) const SENT_AT: &str =
+    "CASE WHEN o.due_at > o.created_at THEN o.due_at ELSE o.created_at END";
+
+pub(super) fn headers(sql: &Sql) -> &'static str {
+    match sql.dialect {
+        Dialect::Postgres => "o.headers::text",
+        Dialect::MySql => "coalesce(o.headers, '{}')",
+        Dialect::Sqlite => "CAST(o.headers AS TEXT)",
+    }
+}
+
+pub(super) fn outbox(sql: &Sql) -> &'static str {
     // A scan would wait for senders.
     if sql.dialect == Dialect::MySql {
         "sendoff_outbox o FORCE INDEX (PRIMARY)"
@@ -33,9 +44,16 @@ pub(super) fn names(sql: &Sql, seqs: &[i64]) -> String {
 /// Follows the table `v`, and joins the messages `o` that have no deliveries yet.
 fn unseen(sql: &Sql) -> String {
     format!(
-        "{} WHERE (SELECT 1 FROM sendoff_outbox_fanned_out m WHERE m.seq = o.seq AND m.created_at = {}) IS NULL",
+        "{} WHERE {}",
         sql.join(outbox(sql), "o", "o.seq = v.seq AND o.id = v.id"),
-        sql.time("o.created_at"),
+        is_unseen(sql)
+    )
+}
+
+pub(super) fn is_unseen(sql: &Sql) -> String {
+    format!(
+        "(SELECT 1 FROM sendoff_outbox_fanned_out m WHERE m.seq = o.seq AND m.created_at = {}) IS NULL",
+        sql.time("o.created_at")
     )
 }
 
@@ -89,10 +107,11 @@ fn insert(sql: &Sql, messages: &[Planned<'_>]) -> String {
             sql.int()
         )
     });
-    let (headers, body) = match sql.dialect {
-        Dialect::Postgres => ("o.headers::text", "o.body"),
-        Dialect::MySql => ("coalesce(o.headers, '{}')", "coalesce(o.body, '')"),
-        Dialect::Sqlite => ("o.headers", "CAST(o.body AS BLOB)"),
+    let headers = headers(sql);
+    let body = match sql.dialect {
+        Dialect::Postgres => "o.body",
+        Dialect::MySql => "coalesce(o.body, '')",
+        Dialect::Sqlite => "CAST(o.body AS BLOB)",
     };
     format!(
         "INSERT INTO sendoff_outbox_delivery (subscriber, queue, line, run_at, ready_at, message_seq, sent_at,
@@ -100,7 +119,7 @@ fn insert(sql: &Sql, messages: &[Planned<'_>]) -> String {
          SELECT v.subscriber, v.subscriber, v.line, {now}, CASE WHEN v.line IS NULL THEN {now} END, o.seq, {},
                 o.id, {}, octet_length({headers}) + octet_length({body}), {headers}, {body}
            FROM {table} {} ORDER BY v.n",
-        sql.time("CASE WHEN o.due_at > o.created_at THEN o.due_at ELSE o.created_at END"),
+        sql.time(SENT_AT),
         names.join(", "),
         unseen(sql),
         now = sql.now(),

@@ -2,7 +2,9 @@
 
 mod dialect;
 mod fan_out;
+mod member;
 mod read;
+mod report;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -266,13 +268,15 @@ impl DeliveryStore for Deliveries {
     }
 
     async fn exchange(&self, exchange: &Exchange) -> Result<Claims> {
-        let (mut updates, mut statements) = (Vec::from_iter(&exchange.updates), Vec::new());
+        let mut statements = report::failures(self.dialect, &exchange.updates);
+        let mut updates = Vec::from_iter(&exchange.updates);
         updates.sort_by_key(|one| (one.claim, one.change == Change::Complete));
         for alike in
             updates.chunk_by(|one, next| (one.claim, &one.change) == (next.claim, &next.change))
         {
             statements.extend(write::change(self.dialect, alike)?);
         }
+        statements.extend(report::successes(self.dialect, &exchange.updates));
         statements.extend(write::promote_after(self.dialect, &exchange.updates));
         for want in &exchange.wants {
             statements.push(write::claim(self.dialect, exchange, want)?);
@@ -287,15 +291,17 @@ impl DeliveryStore for Deliveries {
             self.database.claim(statements, exchange.wants.len(), vec![rows, pauses]).await?;
         claims.pauses = read::to_queues(results.pop().unwrap_or_default()).pauses;
         claims.rows = in_seq_order(results.pop().unwrap_or_default());
+        self.mark_cancelled(&mut claims.rows).await?;
         Ok(claims)
     }
 
     async fn update(&self, updates: &[Update]) -> Result<Vec<bool>> {
-        let (mut statements, mut places) = (Vec::new(), Vec::new());
+        let (mut statements, mut places) = (report::failures(self.dialect, updates), Vec::new());
         for update in updates {
             statements.extend(write::change(self.dialect, &[update])?);
             places.push(statements.len() - 1);
         }
+        statements.extend(report::successes(self.dialect, updates));
         statements.extend(write::promote_after(self.dialect, updates));
         let counts = self.write(Purpose::Durable, statements).await?;
         Ok(places.into_iter().map(|place| counts[place] > 0).collect())

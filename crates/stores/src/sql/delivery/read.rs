@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sendoff_core::store::delivery::{
-    DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, MessageNames, Queues,
+    BatchMember, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, MessageNames, Queues,
 };
 use sendoff_core::store::{FailedAttempt, PauseScope};
 use sendoff_core::time::Timestamp;
@@ -29,7 +29,7 @@ pub(super) fn text(row: &mut Fields) -> String {
     row.lossy_text().unwrap_or_default()
 }
 
-fn time(row: &mut Fields) -> Option<Timestamp> {
+pub(super) fn time(row: &mut Fields) -> Option<Timestamp> {
     Timestamp::from_microsecond(integer(row)?).ok()
 }
 
@@ -98,10 +98,14 @@ pub(super) fn to_queues(rows: Vec<Fields>) -> Queues {
     queues
 }
 
+/// Follows stored headers. They may not be valid JSON, so only Rust parses them.
+pub(super) const MAY_BE_MEMBER: &str = "LIKE '%sendoff-batch%'";
+
 /// The start of every query for [`to_row`]. The worker, the content and what follows are optional.
 const COLUMNS: &str = "SELECT d.seq, d.subscriber, d.queue, d.line, d.state, d.run_at, d.claim, d.attempts,
     d.disconnects, d.suspicion, d.failures, d.stack, d.give_up, d.quarantined_at, d.quarantine_reason, d.sent_at,
-    d.id, d.source, d.topic, d.`key`, d.size - octet_length(d.headers)";
+    d.id, d.source, d.topic, d.`key`, d.size - octet_length(d.headers),
+    CASE WHEN d.give_up IS NULL AND d.headers LIKE '%sendoff-batch%' THEN d.headers END";
 
 pub(super) fn to_row(mut fields: Fields) -> DeliveryRow {
     let (mut row, from) = (DeliveryRow::default(), &mut fields);
@@ -116,7 +120,12 @@ pub(super) fn to_row(mut fields: Fields) -> DeliveryRow {
     row.give_up = from.lossy_text().map(|json| serde_json::from_str(&json).unwrap_or_default());
     (row.quarantined_at, row.reason) = (time(from), from.lossy_text());
     (row.sent_at, row.names) = (time(from).unwrap_or_default(), names(from));
-    (row.body_bytes, row.worker) = (number(from), from.lossy_text());
+    row.body_bytes = number(from);
+    row.member = from
+        .maybe_bytes()
+        .and_then(|headers| BatchMember::of(&row.names.source, &row.names.id, &headers))
+        .map(Box::new);
+    row.worker = from.lossy_text();
     row.headers = from.maybe_bytes().unwrap_or_default();
     row.body = from.maybe_bytes().unwrap_or_default().into();
     (row.behind, row.is_applied) = (number(from), integer(from).is_some());

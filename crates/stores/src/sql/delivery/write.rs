@@ -143,7 +143,7 @@ pub(super) fn change(dialect: Dialect, updates: &[&Update]) -> Result<Vec<Statem
         Change::Complete => {
             [count_published(dialect, rows), vec![dialect.statement(delete)]].concat()
         }
-        Change::Discard => vec![dialect.statement(delete)],
+        Change::Discard | Change::Skip => vec![dialect.statement(delete)],
         Change::Release(change) => {
             let copy = change
                 .give_up

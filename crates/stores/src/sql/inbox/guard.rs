@@ -15,6 +15,8 @@ pub(crate) const RENAME: &str =
 pub(crate) const CHECK_CLAIM: &str =
     "SELECT 1 FROM sendoff_outbox_delivery WHERE seq = ? AND claim + 0 = ?";
 
+pub(crate) const KEEP_RESULT: &str = "REPLACE INTO sendoff_barrier_result VALUES (?, ?, ?, ?)";
+
 pub(crate) struct Guard<'a> {
     running: String,
     consumer: &'a ConsumerName,

@@ -6,6 +6,7 @@ use sendoff_core::barrier::{
     AckBatch, AckedBatch, Answer, BarrierAdmin, BarrierId, Change, Changed, Created, EVIDENCE_MAX,
     Evidence, InternalTask, MemberAnswer, Outcomes, Page, Plan, Status, Why, plain,
 };
+use sendoff_core::store::delivery::BatchCommand;
 use sendoff_core::time::Timestamp;
 
 use super::blocking::{Blocking, now};
@@ -14,6 +15,7 @@ use super::read;
 use super::statements::Statements;
 use crate::sql::barrier::tasks::CommandStore;
 use crate::sql::barrier::{or_busy, rows};
+use crate::sql::delivery::Deliveries;
 use crate::sql::value::{Fields, Value};
 use crate::sqlite::error::Failure;
 use crate::sqlite::sql::barrier as on;
@@ -104,6 +106,16 @@ impl BarrierAdmin for SqliteStore {
 }
 
 impl CommandStore for SqliteStore {
+    fn members(&self) -> &Deliveries {
+        &self.deliveries
+    }
+
+    async fn extend(&self, command: &BatchCommand) -> Result<Answer<()>> {
+        let command = command.clone();
+        let done = self.write_barrier(CHANGING, move |admin| now(plain::extend(admin, &command)));
+        or_busy(done.await)
+    }
+
     async fn commands(&self, parameters: [Value; 5]) -> Result<Vec<Fields>> {
         self.read_barrier(move |admin| now(admin.0.query(on::COMMANDS, parameters.into()))).await
     }

@@ -62,6 +62,18 @@ CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_claim ON sendoff_outbox_deliv
 CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_state ON sendoff_outbox_delivery (state);
 CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_id ON sendoff_outbox_delivery (id);
 
+-- The results of a batch's handlers, until their members are resolved.
+CREATE TABLE IF NOT EXISTS sendoff_barrier_result (
+    barrier    TEXT NOT NULL,
+    name       TEXT NOT NULL,
+    subscriber TEXT NOT NULL,
+    result     TEXT NOT NULL,
+    PRIMARY KEY (barrier, name, subscriber)
+) WITHOUT ROWID;
+
+-- Workers skip a batch's members even before its cancellation is applied.
+CREATE INDEX IF NOT EXISTS sendoff_outbox_cancel ON sendoff_outbox (key) WHERE topic = '$sendoff.barrier.cancel';
+
 -- An older relay that is no worker would take the subscribers' messages, so it gets no lease. After a
 -- rollback, `subscribers remove` deletes only the item.
 CREATE TRIGGER IF NOT EXISTS sendoff_outbox_refuse_old_relay BEFORE INSERT ON sendoff_relay

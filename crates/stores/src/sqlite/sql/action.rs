@@ -5,7 +5,8 @@ pub(in crate::sqlite) const CANCEL: &str = concat!(
     "DELETE FROM sendoff_outbox
       WHERE seq = (SELECT seq FROM sendoff_message_key WHERE id = ?1 AND source = ?2)
         AND id = ?1 AND source = ?2 AND substr(topic, 1, 9) <> '$sendoff.' AND due_at > ",
-    now!()
+    now!(),
+    " RETURNING CAST(headers AS BLOB)"
 );
 
 pub(in crate::sqlite) const EXISTS: &str = "SELECT 1 FROM sendoff_outbox WHERE seq = ?1";

@@ -32,7 +32,7 @@ use sendoff_core::worker::in_context;
 use sendoff_core::{Error, ErrorKind, Message};
 
 use super::error::kind_of;
-use crate::sql::inbox::guard::{CHECK_CLAIM, Guard, RENAME, claim_lost, rolled_back};
+use crate::sql::inbox::guard::{CHECK_CLAIM, Guard, KEEP_RESULT, RENAME, claim_lost, rolled_back};
 use crate::sql::step::Transact;
 
 #[cfg(feature = "sqlx-0_9-sqlite")]
@@ -160,6 +160,9 @@ where
         };
         if !claim.map_or(Ok(true), is_held).map_err(failed)? {
             return Err(claim_lost());
+        }
+        if let Some(result) = claim.and_then(DeliveryClaim::take_result) {
+            transaction.execute(KEEP_RESULT, result.columns()).map_err(failed)?;
         }
         transaction
             .commit()

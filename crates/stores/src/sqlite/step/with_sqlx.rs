@@ -11,7 +11,7 @@ use sendoff_core::{Error, ErrorKind, Message};
 use sqlx::{Executor, Sqlite, SqliteConnection, SqlitePool, Transaction};
 
 use super::{OPERATION, REOPEN};
-use crate::sql::inbox::guard::{CHECK_CLAIM, Guard, RENAME, claim_lost, rolled_back};
+use crate::sql::inbox::guard::{CHECK_CLAIM, Guard, KEEP_RESULT, RENAME, claim_lost, rolled_back};
 use crate::sql::step::Transact;
 
 /// Takes the write lock up front, since every step writes.
@@ -104,6 +104,13 @@ where
                 .await
                 .map_err(failed)?
                 .ok_or_else(claim_lost)?;
+        }
+        if let Some(result) = claim.and_then(DeliveryClaim::take_result) {
+            let keep = result
+                .columns()
+                .into_iter()
+                .fold(sqlx::query(KEEP_RESULT), |query, text| query.bind(text));
+            keep.execute(&mut *transaction).await.map_err(failed)?;
         }
         let committed = transaction.commit().await;
         committed.map_err(|error| StepError::of_handler(error.into(), OPERATION, outage))?;

@@ -94,11 +94,18 @@ impl Call {
     ) -> Finished {
         let target = parts.routes.list().get(self.sink).map(|target| &target.publisher);
         let publish = guard::publish(async {
-            match target.or(parts.tasks.as_ref()) {
-                // Only subscribers take it.
-                _ if target.is_none() && !message.is_reserved() => Ok(()),
+            match target {
                 Some(publisher) => publisher.publish(&message).await,
-                None => parts.store.attend(&message).await,
+                None if message.is_reserved() => {
+                    Box::pin(parts.subscribers.run_task(
+                        &*parts.store,
+                        parts.tasks.as_deref(),
+                        &message,
+                    ))
+                    .await
+                }
+                // Only subscribers take it.
+                None => Ok(()),
             }
         });
         let result = self.bounded(publish).await.map(|ended| ended?);

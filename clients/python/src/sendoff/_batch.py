@@ -1,0 +1,83 @@
+"""Batches: barriers whose members are messages, which a worker resolves as they end."""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from itertools import islice
+from typing import Any
+
+from . import _barrier, _values
+from ._barrier import COMMAND_MEMBERS_MAX, MEMBERS_MAX
+from ._barrier_read import find
+from ._drivers import Database, writable
+from ._errors import BarrierRefused, InvalidInput
+from ._message import BATCH_HEADER, Message
+from ._outbox import build_from, insert, lock_for_writing
+from ._values import Identifier
+
+
+async def fan_out(
+    connection: Any, /, id: Identifier, messages: Iterable[Mapping[str, Any]], **options: Any
+) -> list[str]:
+    """Creates a barrier with a member for each message, sends the messages and returns their ids.
+
+    Each message is a mapping of `send`'s arguments. The options are those of `create`, except `tenant`.
+    """
+    if options.get("tenant"):
+        raise InvalidInput("a batch cannot have a tenant")
+    members, names = _members(id, messages)
+    db = await writable(connection)
+    if db.dialect == "postgres":
+        created = await _barrier.create(connection, id, names, **{**options, "strict": True})
+        _refuse_existing(id, created and created.existing)
+    else:
+        await _create_by_commands(connection, db, id, names, options)
+    await insert(db, *members)
+    return names
+
+
+async def add(connection: Any, /, id: Identifier, messages: Iterable[Mapping[str, Any]]) -> list[str]:
+    """Sends further members of a batch, and returns their ids.
+
+    Call it in a member's handler, or before the batch is sealed, so that it cannot finish in between.
+    """
+    members, names = _members(id, messages)
+    db = await writable(connection)
+    await _barrier.extend(db, "add", id, names)
+    await insert(db, *members)
+    return names
+
+
+async def _create_by_commands(
+    connection: Any, db: Database, id: Identifier, names: list[str], options: dict[str, Any]
+) -> None:
+    await lock_for_writing(db)
+    _refuse_existing(id, await find(db, id, ""))
+    first, rest = names[:COMMAND_MEMBERS_MAX], names[COMMAND_MEMBERS_MAX:]
+    # The first command may have fewer members than `at_least`.
+    seals_later = (
+        bool(rest) and options.get("sealed", True) is True and options.get("at_least") in range(len(names) + 1)
+    )
+    await _barrier.create(connection, id, first, **(options | {"sealed": False} if seals_later else options))
+    await _barrier.extend(db, "add", id, rest)
+    if seals_later:
+        await _barrier.seal(connection, id)
+
+
+def _refuse_existing(id: Identifier, existing: object) -> None:
+    if existing:
+        raise BarrierRefused(f"barrier {str(id)!r}: it already exists", "conflict")
+
+
+def _members(id: Identifier, messages: Iterable[Mapping[str, Any]]) -> tuple[list[Message], list[str]]:
+    header = {BATCH_HEADER: _values.name("barrier id", id)}
+    given = list(islice(messages, MEMBERS_MAX + 1))
+    if len(given) > MEMBERS_MAX:
+        raise InvalidInput(f"a batch has at most {MEMBERS_MAX} messages", "too_large")
+    members = [replace(message, headers={**message.headers, **header}) for message in map(build_from, given)]
+    return members, _barrier.member_names(message.id for message in members)
+
+
+async def keep_result(db: Database, subscriber: str, member: Message, result: str) -> None:
+    row = f"INTO {db.name('barrier_result')} VALUES (?, ?, ?, ?)"
+    sql = f"INSERT {row} ON CONFLICT DO NOTHING" if db.dialect == "postgres" else f"REPLACE {row}"
+    await db.execute(sql, member.headers[BATCH_HEADER], member.id, subscriber, result)

@@ -1,0 +1,179 @@
+"""Batches, and acknowledging by hand in a handler."""
+
+import time
+from contextlib import ExitStack, nullcontext
+from datetime import timedelta
+from itertools import repeat
+
+import pytest
+from applications import DRIVERS
+from drivers import resolve, wait
+from processes import eventually
+from test_calls import Shop, each_driver, each_kind
+
+import sendoff
+from sendoff import barrier
+from sendoff.testing import sent
+
+DATABASES = {one.dialect: one for one in reversed(DRIVERS) if not one.is_async}
+each_database = pytest.mark.parametrize("driver", DATABASES.values(), ids=list(DATABASES))
+
+
+@pytest.fixture
+def shop(driver, new_store):
+    with ExitStack() as stack:
+        yield Shop(driver, new_store(driver.dialect).prepare(), stack)
+
+
+def commit(shop, call, *arguments, **options):
+    shop.store.query("BEGIN")
+    try:
+        return call(shop.store.connection, *arguments, **options)
+    finally:
+        shop.store.query("COMMIT")
+
+
+def rows(*ids, **options):
+    return [{"topic": "row", "id": id, **options} for id in ids]
+
+
+@each_driver
+@pytest.mark.parametrize("drains", [False, True], ids=["worker", "drain"])
+def test_a_batch_grows_nests_and_finishes_with_its_failures(shop, drains):
+    api, done = shop.driver.module, []
+
+    async def row(db, message, context):
+        await shop.write(db, n := int(message.id))
+        context.set_result({"n": n, "text": "it's é"})
+        if n == 1:
+            await resolve(api.barrier.add(db, context.batch, rows(2)))
+        elif n == 2:
+            await resolve(api.barrier.fan_out(db, "child", rows(3), parent=context.batch))
+        elif n == 3:
+            assert await resolve(api.cancel(db, 5))
+        else:
+            raise sendoff.Reject("never")
+
+    async def call(_, __, context):
+        with pytest.raises(sendoff.InvalidInput):
+            context.set_result("x" * 8192)
+        context.set_result(7)
+
+    async def finish(db, _, __):
+        done.append([(one.member, one.error, one.result) for one in await resolve(api.barrier.results(db, "b"))])
+
+    shop.subscribe("rows", "row", row)
+    shop.subscribe("calls", "call", call, transaction=False)
+    shop.subscribe("report", "done", finish)
+    commit(shop, barrier.fan_out, "cancelled", rows(9))
+    commit(shop, barrier.cancel, "cancelled")
+    members = [*rows(4, 1, key="k"), *rows(5, delay=timedelta(hours=1)), *rows(6, topic="call")]
+    commit(shop, barrier.fan_out, "b", members, continue_with="done")
+    if drains:
+        shop.run(shop.using(lambda connection: resolve(shop.own.drain(connection))))
+    else:
+        wait(shop.own.start())
+        shop.left(1)
+    assert eventually(lambda: done) == [
+        [
+            ("1", None, {"n": 1, "text": "it's é"}),
+            ("2", None, {"n": 2, "text": "it's é"}),
+            ("4", "permanent: never", None),
+            ("5", "cancelled", None),
+            ("6", None, 7),
+            ("child", None, {"reason": "all", "failed": 0, "missing": 0}),
+        ]
+    ]
+    assert shop.store.effects() == [1, 2, 3]
+    assert not shop.store.query(f"SELECT 1 FROM {shop.store.table('barrier_result')}")
+
+
+@each_database
+def test_a_long_list_is_whole_and_a_bad_one_writes_nothing(shop):
+    for size in (1000, 1001):
+        commit(shop, barrier.fan_out, size, repeat({"topic": "row"}, size), at_least=size)
+        shop.store.run("worker", "--run-tasks")
+        status = barrier.status(shop.store.connection, size)
+        assert (status.total, status.sealed) == (size, True)
+    for id, messages, code in [
+        (1000, rows(1), "conflict"),
+        ("b", rows(1, 1), "duplicate_name"),
+        ("b", [*rows(1), {}], "invalid"),
+        ("b", repeat({"topic": "row"}), "too_large"),
+    ]:
+        with pytest.raises(sendoff.SendoffError) as refused:
+            commit(shop, barrier.fan_out, id, messages)
+        assert refused.value.code == code
+    assert (len(sent(shop.store.connection)), barrier.status(shop.store.connection, "b")) == (2001, None)
+
+
+@each_driver
+def test_a_late_acknowledgement_is_ignored_unless_it_is_caught(shop):
+    caught = []
+
+    async def answer(db, message, _):
+        try:
+            await resolve(shop.driver.module.barrier.ack(db, "b", "a"))
+        except sendoff.BarrierRefused as error:
+            if message.id == "1":
+                raise
+            caught.append(error.code)
+        await shop.write(db, int(message.id))
+
+    commit(shop, barrier.create, "b", ["a"])
+    commit(shop, barrier.cancel, "b")
+    shop.subscribe("answers", "answer", answer, attempts_max=1)
+    shop.send("answer", 1, 2, key="k")
+    wait(shop.own.start())
+    shop.left(0)
+    assert (shop.store.effects(), caught) == ([1, 2], ["cancelled"] * (shop.driver.dialect == "postgres"))
+
+
+@pytest.mark.parametrize("driver", [DATABASES["postgres"]])
+def test_a_handler_that_cannot_catch_a_late_acknowledgement_runs_once(shop):
+    calls = []
+
+    def guarded(db, _):
+        calls.append("guarded")
+        with nullcontext():
+            barrier.ack(db, "b", "a")
+
+    shop.own.subscribe("plain", "answer", lambda db, _: (calls.append("plain"), barrier.ack(db, "b", "a")))
+    shop.own.subscribe("guarded", "answer", guarded)
+    commit(shop, barrier.create, "b", ["a"])
+    commit(shop, barrier.cancel, "b")
+    shop.send("answer", 1)
+    shop.own.drain(shop.store.connection)
+    assert calls == ["plain", "guarded", "guarded"]
+
+
+@each_kind
+def test_waiting_for_a_siblings_acknowledgement_uses_no_attempt(shop):
+    calls = []
+
+    async def export(db, message, _):
+        await resolve(shop.driver.module.barrier.ack(db, "b", "a"))
+        calls.append(time.monotonic())
+        await shop.until(lambda: time.monotonic() > calls[0] + 2.5)
+
+    commit(shop, barrier.create, "b", ["a"])
+    shop.subscribe("export", "part", export, attempts_max=1)
+    shop.send("part", 1, 2)
+    wait(shop.own.start())
+    shop.left(0)
+    assert len(calls) == 2
+
+
+@each_database
+def test_a_deadline_waits_for_answers_that_were_sent_in_time(shop):
+    def answer(db, message):
+        time.sleep(0.3)
+        barrier.ack(db, "b", message.id)
+
+    shop.own.subscribe("answers", "answer", answer)
+    shop.send("answer", *range(5), key="k")
+    commit(shop, barrier.create, "b", range(6), deadline=timedelta(seconds=1), on_deadline="continue")
+    shop.own.start()
+    shop.left(0)
+    status = barrier.status(shop.store.connection, "b")
+    assert (status.reason, status.missing) == ("deadline", 1)

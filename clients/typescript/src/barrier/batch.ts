@@ -1,0 +1,73 @@
+// Batches: barriers whose members are messages, which a worker resolves as they end.
+
+import type { Connection, Returned } from "../connection.js";
+import type { Dialect } from "../drivers/driver.js";
+import { BarrierRefused, invalid, InvalidInput } from "../errors.js";
+import { BATCH_HEADER, buildCommand, buildMessage, type Message, type ValidMessage } from "../message.js";
+import { execute, type Operation, write } from "../operation.js";
+import { insert, insertAll } from "../outbox.js";
+import { checkOptions, type Identifier } from "../validate.js";
+import { COMMAND_MEMBERS_MAX, creation, extend } from "./change.js";
+import { type Address, checkAddress, checkMembers, checkPlan, CREATE_OPTIONS, type CreateOptions, MEMBERS_MAX } from "./input.js";
+import { readStatus } from "./read.js";
+
+export interface Batch extends Omit<CreateOptions, "tenant" | "strict"> {
+  /** The barrier's id, which must not be in use. */
+  id: Identifier;
+  /** Each is a member, named by its id. */
+  messages: Iterable<Message>;
+}
+
+/** Creates a barrier with a member for each message, sends the messages and returns their ids. */
+export function fanOut<C extends Connection>(tx: C, batch: Batch): Returned<C, string[]> {
+  return write(tx, function* (dialect) {
+    checkOptions("the batch", batch, ["id", "messages", ...CREATE_OPTIONS]);
+    const address = checkAddress(dialect, batch.id, {});
+    const [members, names] = toMembers(address, batch.messages);
+    if (dialect !== "postgres") yield* createByCommands(dialect, address, names, batch);
+    else if ((yield* creation(dialect, address, names, { ...batch, strict: true }))?.existing) throw exists(address);
+    yield* insertAll(dialect, members);
+    return names;
+  });
+}
+
+/**
+ * Sends further members of a batch, and returns their ids. Call it in a member's handler, or before the batch is sealed,
+ * so that it cannot finish in between.
+ */
+export function add<C extends Connection>(tx: C, id: Identifier, messages: Iterable<Message>): Returned<C, string[]> {
+  return write(tx, function* (dialect) {
+    const address = checkAddress(dialect, id, {});
+    const [members, names] = toMembers(address, messages);
+    yield* extend(dialect, "add", address.id, names);
+    yield* insertAll(dialect, members);
+    return names;
+  });
+}
+
+function* createByCommands(dialect: Dialect, address: Address, names: string[], options: CreateOptions): Operation<void> {
+  checkPlan(names, options);
+  // A transaction that begins with a read cannot wait for the write lock.
+  if (dialect === "sqlite") yield* execute("DELETE FROM sendoff_outbox WHERE 0");
+  if (yield* readStatus(dialect, address)) throw exists(address);
+  // The first command may have fewer members than `atLeast`.
+  const sealsLater = options.sealed !== false && (options.atLeast ?? 0) > COMMAND_MEMBERS_MAX;
+  yield* creation(dialect, address, names.slice(0, COMMAND_MEMBERS_MAX), sealsLater ? { ...options, sealed: false } : options);
+  yield* extend(dialect, "add", address.id, names.slice(COMMAND_MEMBERS_MAX));
+  if (sealsLater) yield* insert(dialect, buildCommand("seal", address.id, {}));
+}
+
+function exists({ id }: Address): BarrierRefused {
+  return new BarrierRefused("conflict", `the barrier ${JSON.stringify(id)} already exists`);
+}
+
+function toMembers({ id }: Address, messages: Iterable<Message>): [ValidMessage[], string[]] {
+  if (!(Symbol.iterator in Object(messages))) throw invalid("the messages must be an array or another iterable");
+  const given: Message[] = [];
+  for (const message of messages) {
+    if (given.push(message) > MEMBERS_MAX) throw new InvalidInput("too_large", `a batch has at most ${MEMBERS_MAX} messages`);
+  }
+  const members = given.map(buildMessage);
+  for (const { headers } of members) headers[BATCH_HEADER] = id;
+  return [members, checkMembers(members.map((member) => member.id))];
+}

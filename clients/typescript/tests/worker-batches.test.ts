@@ -1,0 +1,95 @@
+// Batches, and acknowledging by hand in a handler.
+
+import assert from "node:assert/strict";
+import { describe, test } from "node:test";
+import { barrier, cancel, type Connection, Reject } from "sendoff";
+import { allDrivers, drivers } from "./drivers.ts";
+import { cli, count, until } from "./support.ts";
+import { shop } from "./worker-support.ts";
+
+const rows = (...ids: string[]) => ids.map((id) => ({ topic: "row", id, key: "k" }));
+const all = await allDrivers();
+
+describe("batches", { concurrency: 3 }, () => {
+  for (const driver of all) {
+    for (const mode of ["start", "drain"] as const) {
+      test(`${driver.name}, ${driver.dialect}, ${mode}: a batch grows, nests and finishes with its failures`, async (t) => {
+        const { worker, client, record, applied, left } = await shop(t, driver);
+        const steps: Record<string, (tx: Connection, batch: string) => unknown> = {
+          grows: (tx, batch) => barrier.add(tx, batch, rows("nests")),
+          nests: (tx, parent) => barrier.fanOut(tx, { id: "child", parent, messages: rows("late", "cancels") }),
+          late: (tx) => barrier.ack(tx, "cancelled", "skipped"),
+          cancels: (tx) => cancel(tx, "delayed"),
+          rejects: () => { throw new Reject("never"); },
+        };
+        await client.transaction((tx) => barrier.fanOut(tx, { id: "cancelled", messages: rows("skipped") }));
+        await client.transaction((tx) => barrier.cancel(tx, "cancelled"));
+        const messages = [...rows("rejects", "grows"), { topic: "row", id: "delayed", delayMs: 3_600_000 }, { topic: "call", id: "call" }];
+        await client.transaction((tx) => barrier.fanOut(tx, { id: "b", continueWith: "done", messages }));
+        await worker()
+          .subscribe("rows", "row", (tx, message, { batch, setResult }) => {
+            setResult([message.id, "it's é"]);
+            return record("rows", () => steps[message.id]?.(tx as Connection, batch!))(tx as Connection, message);
+          }, { attemptsMax: 1 })
+          .subscribe("calls", "call", (_, __, { setResult }) => {
+            assert.throws(() => setResult("x".repeat(8192)), { code: "too_large" });
+            setResult(7);
+          }, { transaction: false })
+          .subscribe("report", "done", record("report"))[mode]();
+        await until("it has continued", async () => (await applied("report")).length === 1);
+        await left(mode === "start" ? 1 : 0);
+        assert.deepEqual(await applied("rows"), ["grows", "nests", "late", "cancels"]);
+        assert.deepEqual((await barrier.results(client.pool, "b")).map(({ member, error, result }) => [member, error, result]), [
+          ["call", null, 7],
+          ["child", null, { reason: "all", failed: 0, missing: 0 }],
+          ["delayed", "cancelled", null],
+          ["grows", null, ["grows", "it's é"]],
+          ["nests", null, ["nests", "it's é"]],
+          ["rejects", "permanent: never", null],
+        ]);
+      });
+    }
+  }
+
+  for (const driver of drivers) {
+    test(`${driver.dialect}: a long list is whole, and a bad one writes nothing`, async (t) => {
+      const { client, db, json, outbox } = await shop(t, driver);
+      const fanOut = async (batch: barrier.Batch) => client.transaction((tx) => barrier.fanOut(tx, batch));
+      const many = (length: number) => Array.from({ length }, () => ({ topic: "row" }));
+      for (const size of [1000, 1001]) {
+        await fanOut({ id: size, messages: many(size), atLeast: size });
+        await cli("worker", "--run-tasks", "--store", db.url);
+        const { total, sealed } = await json("barrier", "status", String(size));
+        assert.deepEqual([total, sealed], [size, true]);
+      }
+      await assert.rejects(fanOut({ id: 1000, messages: rows("a") }), { code: "conflict" });
+      await assert.rejects(fanOut({ id: "b", messages: rows("a", "a") }), { code: "duplicate_name" });
+      await assert.rejects(fanOut({ id: "b", messages: many(1_000_001) }), { code: "too_large" });
+      assert.equal(await count(db, outbox), 2001);
+    });
+
+    test(`${driver.dialect}: why says what each pending member is doing, without an estimate`, async (t) => {
+      const { worker, client, json, db } = await shop(t, driver);
+      await json("pause", "--topic", "paused");
+      const messages = ["ok", "paused", "retrying", "running"].map((id) => ({ topic: id, id }));
+      await client.transaction((tx) => barrier.fanOut(tx, { id: "b", messages: [], sealed: false }));
+      await client.transaction((tx) => barrier.add(tx, "b", messages));
+      await client.transaction((tx) => barrier.seal(tx, "b"));
+      await worker().subscribe("rows", ">", (_, { id }) => (id === "running" ? new Promise(() => {}) : assert.ok(id === "ok", "down")), { transaction: false, backoffFirstMs: 600_000 }).start();
+      await until("each has its state", async () => {
+        const why = await json("barrier", "why", "b").catch(() => ({}));
+        return why.pending === 3 && String(why.messages.map(({ state }: { state: string }) => state)) === "paused,retrying,running";
+      });
+      assert.match(await cli("barrier", "why", "b", "--store", db.url), /estimated +-\n.*retrying for rows, after 1 attempt: .*down.*messages show retrying/s);
+    });
+  }
+
+  test("a handler can still catch a late acknowledgement", async (t) => {
+    const { worker, client, send } = await shop(t, drivers.find(({ dialect }) => dialect === "postgres")!);
+    await client.transaction((tx) => barrier.create(tx, "b", ["a"]));
+    await client.transaction((tx) => barrier.cancel(tx, "b"));
+    await send({ topic: "answer" });
+    const answer = (tx: unknown) => assert.rejects(async () => barrier.ack(tx as Connection, "b", "a"), { code: "cancelled" }) as never;
+    assert.equal(await worker().subscribe("answers", "answer", answer).drain(), 1);
+  });
+});

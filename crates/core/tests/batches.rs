@@ -1,0 +1,165 @@
+//! What workers decide about batches and deadlines as time passes.
+
+#![allow(clippy::unwrap_used, reason = "an unexpected error fails the test")]
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sendoff_core::backend::Store;
+use sendoff_core::barrier::{
+    BarrierAdmin, Barriers, Change, OnDeadline, Outcome, PlanBuilder, Reason, Which,
+};
+use sendoff_core::consumer::HandlerError;
+use sendoff_core::memory::MemoryStore;
+use sendoff_core::time::Clock;
+use sendoff_core::worker::{Delivery, Subscriber, remove_subscriber};
+use sendoff_core::{Message, Worker};
+use tokio::time::sleep;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+struct Shop {
+    memory: Arc<MemoryStore>,
+    store: Store,
+    clock: Clock,
+}
+
+fn plan() -> PlanBuilder {
+    Barriers::new().plan("b").unwrap()
+}
+
+fn with_deadline() -> PlanBuilder {
+    plan().deadline(SECOND * 5).on_deadline(OnDeadline::Continue)
+}
+
+/// Each is its own id, and its topic is the part before the dash. They share a key.
+fn messages(ids: &str) -> Vec<Message> {
+    ids.split(' ')
+        .map(|id| {
+            Message::builder("shop", id.split('-').next().unwrap()).id(id).key("k").build().unwrap()
+        })
+        .collect()
+}
+
+impl Shop {
+    async fn with(plan: PlanBuilder, members: &[Message]) -> Self {
+        let clock = Clock::tokio();
+        let memory = Arc::new(MemoryStore::with_clock(clock.clone()));
+        let store = Store::new(memory.clone()).with_deliveries(memory.deliveries());
+        store.admin().migrate().await.unwrap();
+        let mut transaction = memory.begin();
+        Barriers::new().fan_out(&mut transaction, plan, members).await.unwrap();
+        transaction.commit().await.unwrap();
+        Self { memory, store, clock }
+    }
+
+    /// Runs a subscriber whose handler does what the topic says.
+    async fn run(&self, topics: &str, seconds: u32) {
+        let memory = Arc::clone(&self.memory);
+        let handler = move |Delivery { message, attempt, .. }, _| {
+            let mut transaction = memory.begin();
+            async move {
+                sleep(SECOND).await;
+                match message.topic() {
+                    "fail" => return Err(HandlerError::retry(format!("attempt {attempt}"))),
+                    "wait" => return Err(HandlerError::retry_after(SECOND * 20)),
+                    "answer" => drop(
+                        Barriers::new()
+                            .ack(&mut transaction, "b", message.id(), Outcome::ok())
+                            .await?,
+                    ),
+                    "cancel" => {
+                        drop(Barriers::new().change(&mut transaction, "b", &Change::Cancel).await?)
+                    }
+                    _ => {}
+                }
+                Ok(transaction.commit().await?)
+            }
+        };
+        let rows = Subscriber::without_transaction("rows", topics.split(' '), handler)
+            .unwrap()
+            .backoff_max(SECOND);
+        let worker =
+            Worker::builder(&self.store).unwrap().clock(self.clock.clone()).subscribe(rows);
+        worker.build().unwrap().run(sleep(SECOND * seconds)).await;
+    }
+
+    async fn reason(&self) -> Option<Reason> {
+        self.memory.barrier_status(&Barriers::new().id("b").unwrap()).await.unwrap().unwrap().reason
+    }
+
+    async fn errors(&self) -> Vec<String> {
+        let failed = Barriers::new()
+            .outcomes(&mut self.memory.begin(), "b", Which::Failed, None, 9)
+            .await
+            .unwrap();
+        failed
+            .members
+            .into_iter()
+            .map(|one| one.outcome.unwrap().error().unwrap().to_owned())
+            .collect()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_fails_after_ten_attempts_and_frees_its_key() {
+    let shop = Shop::with(plan(), &messages("fail ok")).await;
+    shop.run(">", 30).await;
+    assert_eq!(
+        (shop.reason().await, shop.errors().await),
+        (Some(Reason::All), vec!["attempts: attempt 10".into()])
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_waits_five_minutes_for_its_subscriber() {
+    let shop = Shop::with(plan(), &messages("new unknown")).await;
+    shop.run("old", 280).await;
+    assert!(shop.errors().await.is_empty());
+    shop.run("new", 35).await;
+    assert_eq!(shop.errors().await, ["no_route: no subscriber or target takes this topic"]);
+    assert_eq!(shop.reason().await, Some(Reason::All));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_fails_when_its_subscriber_is_removed() {
+    let shop = Shop::with(plan(), &messages("wait")).await;
+    shop.run(">", 3).await;
+    remove_subscriber(&shop.store, "rows").await.unwrap();
+    shop.run(">", 3).await;
+    assert_eq!(shop.errors().await, ["no_route: its subscriber was removed"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_batch_leaves_nothing_to_retry() {
+    let shop = Shop::with(plan(), &messages("cancel fail-1 fail-2")).await;
+    shop.run(">", 5).await;
+    assert!(shop.store.deliveries().unwrap().count(9).await.unwrap().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deadline_waits_for_earlier_answers() {
+    let shop = Shop::with(with_deadline().members(["answer-1", "answer-2"]), &[]).await;
+    shop.store.admin().send_all(&messages("answer-1 answer-2")).await.unwrap();
+    sleep(SECOND * 3_600).await;
+    shop.run(">", 5).await;
+    assert_eq!(shop.reason().await, Some(Reason::All));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deadline_waits_five_minutes_at_most_and_not_for_members() {
+    let shop = Shop::with(with_deadline(), &messages("wait")).await;
+    shop.run(">", 7).await;
+    assert_eq!(shop.reason().await, Some(Reason::Deadline));
+
+    let shop = Shop::with(with_deadline().members(["a"]), &[]).await;
+    shop.store.admin().send_all(&messages("wait")).await.unwrap();
+    let before = async {
+        sleep(SECOND * 300).await;
+        shop.reason().await
+    };
+    assert_eq!(
+        (tokio::join!(before, shop.run(">", 310)).0, shop.reason().await),
+        (None, Some(Reason::Deadline))
+    );
+}

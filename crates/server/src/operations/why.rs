@@ -1,0 +1,119 @@
+//! Explains what a barrier waits for, with the messages of a batch's pending members.
+
+use sendoff_core::Result;
+use sendoff_core::backend::Store;
+use sendoff_core::barrier::{BATCH_HEADER, BarrierId, MemberName, Why};
+use sendoff_core::store::{MessageDetails, ParkedFor, Place};
+use sendoff_core::time::Clock;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+/// A barrier has stopped after a silence of this many seconds, and of this many of its usual gaps.
+const SILENCE: f64 = 5.0;
+/// For each member. Other sources may use its id too.
+const MESSAGES_MAX: usize = 20;
+
+#[derive(Debug, Serialize)]
+pub struct Explained {
+    #[serde(flatten)]
+    pub why: Why,
+    /// Of the members in `waiting_for`.
+    pub messages: Vec<MemberMessage>,
+}
+
+/// A pending member's message, or its delivery to one subscriber.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct MemberMessage {
+    /// The member's name
+    pub id: String,
+    /// With the id, it selects this message or delivery
+    pub source: String,
+    pub subscriber: Option<String>,
+    /// `running`, or the message's state
+    pub state: &'static str,
+    #[serde(skip)]
+    pub(crate) place: Place,
+    pub attempts: u32,
+    pub last_error: Option<String>,
+}
+
+impl MemberMessage {
+    pub(crate) const RUNNING: &str = "running";
+
+    fn of(details: MessageDetails) -> Self {
+        let MessageDetails { message, subscriber, parked_for, .. } = details;
+        let status = message.status;
+        let place = match parked_for {
+            Some(ParkedFor::Pause(_)) if status.place != Place::Quarantined => Place::Paused,
+            _ => status.place,
+        };
+        let state = if subscriber.is_some() && status.owner.is_some() {
+            Self::RUNNING
+        } else {
+            place.as_str()
+        };
+        Self {
+            id: status.id,
+            source: status.source,
+            subscriber,
+            state,
+            place,
+            attempts: status.attempts,
+            last_error: status.last_error,
+        }
+    }
+}
+
+pub async fn explain(store: &Store, id: &BarrierId) -> Result<Option<Explained>> {
+    let Some(mut why) = store.barriers()?.barrier_why(id).await? else { return Ok(None) };
+    let messages = messages(store, id, &why.waiting_for).await?;
+    let silence = why
+        .status
+        .last_ack_at
+        .map_or(0.0, |at| Clock::system().now().duration_since(at).as_secs_f64());
+    let is_silent = silence * why.acks_per_s.unwrap_or(0.0).min(1.0) > SILENCE;
+    // The rate says nothing about when these will end.
+    if is_silent || messages.iter().any(|one| one.place != Place::Ready) {
+        why.estimated_at = None;
+    }
+    Ok(Some(Explained { why, messages }))
+}
+
+pub(crate) async fn messages(
+    store: &Store,
+    id: &BarrierId,
+    members: &[MemberName],
+) -> Result<Vec<MemberMessage>> {
+    if store.deliveries().is_err() || !id.tenant().is_empty() {
+        return Ok(Vec::new());
+    }
+    match find(store, id, members).await {
+        // The coordinator's role reads barriers, but not messages.
+        Err(error) if error.kind() == sendoff_core::ErrorKind::Denied => Ok(Vec::new()),
+        found => found,
+    }
+}
+
+async fn find(store: &Store, id: &BarrierId, members: &[MemberName]) -> Result<Vec<MemberMessage>> {
+    let (admin, mut messages) = (store.admin(), Vec::new());
+    let is_member = |one: &MessageDetails| {
+        one.headers.iter().any(|(name, value)| name == BATCH_HEADER && value == id.id())
+    };
+    for member in members {
+        let Some(name) = member.as_text().filter(|name| !name.contains(char::is_control)) else {
+            continue;
+        };
+        let mut found = admin.find(name, None).await?;
+        found.retain(|one| one.place != Place::Gone);
+        for one in found.into_iter().take(MESSAGES_MAX) {
+            messages.extend(
+                admin
+                    .details(one.seq.unwrap_or_default())
+                    .await?
+                    .filter(is_member)
+                    .map(MemberMessage::of),
+            );
+        }
+    }
+    Ok(messages)
+}

@@ -1,0 +1,213 @@
+//! The [`MemberStore`] of all three databases, and what claims and reports read about batches.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use sendoff_core::Result;
+use sendoff_core::store::delivery::{
+    BatchCommand, BatchMember, DeliveryRow, MemberResult, MemberStore, UndeliveredMember,
+};
+use sendoff_core::time::Timestamp;
+
+use super::dialect::{Dialect, Param, Sql};
+use super::read::{MAY_BE_MEMBER, integer, number, text, time};
+use super::{Deliveries, Purpose, fan_out, report};
+use crate::sql::value::Fields;
+
+#[async_trait]
+impl MemberStore for Deliveries {
+    async fn members(&self, seqs: &[i64]) -> Result<Vec<UndeliveredMember>> {
+        let mut members = Vec::new();
+        for seqs in seqs.chunks(BatchCommand::MEMBERS_MAX) {
+            members.extend(
+                self.query(Purpose::Inspect, |sql| undelivered(sql, seqs))
+                    .await?
+                    .into_iter()
+                    .filter_map(to_undelivered),
+            );
+        }
+        Ok(members)
+    }
+
+    async fn quarantined_seqs(&self, after: i64, rows_max: usize) -> Result<Vec<i64>> {
+        let quarantined = match self.dialect {
+            Dialect::Postgres => "WHERE quarantined_at IS NOT NULL",
+            Dialect::MySql => "FORCE INDEX (queue) WHERE state = 'quarantined' AND place = 0",
+            Dialect::Sqlite => {
+                "INDEXED BY sendoff_outbox_quarantine WHERE quarantined_at IS NOT NULL"
+            }
+        };
+        let page = |sql: &Sql| {
+            format!(
+                "SELECT seq FROM sendoff_outbox {quarantined} AND seq > {} ORDER BY seq LIMIT {}",
+                sql.integer(after),
+                sql.count(rows_max)
+            )
+        };
+        Ok(self.query(Purpose::Work, page).await?.iter_mut().filter_map(integer).collect())
+    }
+
+    async fn fail(&self, members: &[(BatchMember, String)]) -> Result<()> {
+        self.write(Purpose::Durable, report::undelivered(self.dialect, members)).await.map(drop)
+    }
+
+    async fn keep_result(&self, result: &MemberResult) -> Result<()> {
+        let keep = self.dialect.statement(|sql| {
+            let row = format!(
+                "INTO sendoff_barrier_result VALUES ({})",
+                result.columns().map(|text| sql.text(text)).join(", ")
+            );
+            match sql.dialect {
+                Dialect::Postgres => format!("INSERT {row} ON CONFLICT DO NOTHING"),
+                Dialect::MySql | Dialect::Sqlite => format!("REPLACE {row}"),
+            }
+        });
+        self.write(Purpose::Work, vec![keep]).await.map(drop)
+    }
+
+    async fn backlog(&self, within: Duration) -> Result<BTreeMap<String, Timestamp>> {
+        let rows = self.query(Purpose::Inspect, |sql| backlog(sql, within)).await?;
+        Ok(rows
+            .into_iter()
+            .map(|mut row| (text(&mut row), time(&mut row).unwrap_or_default()))
+            .collect())
+    }
+}
+
+impl Deliveries {
+    pub(super) async fn mark_cancelled(&self, rows: &mut [DeliveryRow]) -> Result<()> {
+        // Each delivery, and the next barrier on the way up from its batch.
+        let mut open = Vec::from_iter(
+            rows.iter_mut().filter_map(|row| Some((row.member.as_ref()?.batch.clone(), row))),
+        );
+        for _ in 0..BatchMember::DEPTH_MAX {
+            if open.is_empty() {
+                break;
+            }
+            let ids = Param::texts(BTreeSet::from_iter(open.iter().map(|(id, _)| id.as_str())));
+            let found = self.query(Purpose::Work, |sql| barriers(sql, ids)).await?.into_iter();
+            let found = BTreeMap::from_iter(
+                found.map(|mut row| (text(&mut row), (text(&mut row), row.lossy_text()))),
+            );
+            open.retain_mut(|(id, row)| {
+                let Some((state, parent)) = found.get(id) else { return false };
+                row.is_cancelled = state == "cancelled";
+                !row.is_cancelled
+                    && parent.as_ref().inspect(|parent| id.clone_from(parent)).is_some()
+            });
+        }
+        Ok(())
+    }
+}
+
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
+impl Deliveries {
+    /// The results of a report's members, and those of them that no later report will need.
+    pub(crate) async fn results(
+        &self,
+        report: &BatchCommand,
+    ) -> Result<(BTreeMap<String, String>, Vec<String>)> {
+        let (mut results, mut done) = (BTreeMap::new(), Vec::new());
+        for members in report.members.chunks(BatchCommand::MEMBERS_MAX) {
+            let read = |sql: &Sql| {
+                format!(
+                    "SELECT r.name, r.result, (SELECT 1 FROM {} LIMIT 1) FROM sendoff_barrier_result r
+                      WHERE r.barrier = {} AND r.name {} ORDER BY r.name, r.subscriber",
+                    sql.in_order("id", "r.name", "0", "AND f.give_up IS NULL"),
+                    sql.text(report.batch.as_str()),
+                    sql.is_in(Param::Texts(members.to_vec())),
+                )
+            };
+            for mut row in self.query(Purpose::Work, read).await? {
+                let name = text(&mut row);
+                results.entry(name.clone()).or_insert(text(&mut row));
+                done.extend(integer(&mut row).is_none().then_some(name));
+            }
+        }
+        Ok((results, done))
+    }
+
+    pub(crate) async fn forget_results(&self, batch: &str, members: Vec<String>) -> Result<()> {
+        if members.is_empty() {
+            return Ok(());
+        }
+        let delete = self.dialect.statement(|sql| {
+            // A scan would wait for other handlers' results.
+            let from = match sql.dialect {
+                Dialect::MySql => "r FROM sendoff_barrier_result r FORCE INDEX (PRIMARY)",
+                _ => "FROM sendoff_barrier_result",
+            };
+            format!(
+                "DELETE {from} WHERE barrier = {} AND name {}",
+                sql.text(batch),
+                sql.is_in(Param::Texts(members))
+            )
+        });
+        self.write(Purpose::Work, vec![delete]).await.map(drop)
+    }
+}
+
+/// Returns each id, state and parent. A command to cancel counts before it is applied, since members may overtake it.
+fn barriers(sql: &Sql, ids: Param) -> String {
+    let latest =
+        if sql.dialect == Dialect::MySql { "ORDER BY b.no DESC LIMIT 1" } else { "AND NOT b.gone" };
+    let [state, parent] = ["state", "parent_id"].map(|column| format!("(SELECT b.{column} FROM sendoff_barrier b WHERE b.tenant = '' AND b.id = v.id {latest})"));
+    let commands = match sql.dialect {
+        Dialect::Postgres => None,
+        Dialect::MySql => Some(
+            "FORCE INDEX (queue) WHERE o.state = 'ready' AND o.place = CRC32(concat('barrier:', v.id)) % 64
+             AND o.`key` = concat('barrier:', v.id)",
+        ),
+        Dialect::Sqlite => Some(
+            "INDEXED BY sendoff_outbox_cancel WHERE o.key = 'barrier:' || v.id AND coalesce(o.quarantined_at, o.due_at) IS NULL",
+        ),
+    };
+    let state = commands.map_or(state.clone(), |commands| {
+        format!("coalesce(nullif({state}, 'open'), (SELECT 'cancelled' FROM sendoff_outbox o {commands} AND o.topic = '$sendoff.barrier.cancel' LIMIT 1))")
+    });
+    format!("SELECT v.id, {state}, {parent} FROM {}", sql.table([("id", ids)]))
+}
+
+fn undelivered(sql: &Sql, seqs: &[i64]) -> String {
+    format!(
+        "SELECT o.seq, o.source, o.id, {headers}, {} - {now}, {now} - {}, o.quarantine_reason, o.last_error
+           FROM {} WHERE o.seq {} AND {headers} {MAY_BE_MEMBER} AND {}",
+        sql.time("o.due_at"),
+        sql.time("o.quarantined_at"),
+        fan_out::outbox(sql),
+        sql.is_in(Param::integers(seqs.iter().copied())),
+        fan_out::is_unseen(sql),
+        headers = fan_out::headers(sql),
+        now = sql.now(),
+    )
+}
+
+fn to_undelivered(mut row: Fields) -> Option<UndeliveredMember> {
+    let mut one = UndeliveredMember::default();
+    one.seq = number(&mut row);
+    one.member = BatchMember::of(&text(&mut row), &text(&mut row), &row.maybe_bytes()?)?;
+    one.is_delayed = integer(&mut row) > Some(0);
+    one.quarantined_for =
+        integer(&mut row).map(|micros| Duration::from_micros(micros.try_into().unwrap_or(0)));
+    (one.reason, one.error) = (text(&mut row), row.lossy_text());
+    Some(one)
+}
+
+/// One statement, so that a message cannot pass between the two tables.
+fn backlog(sql: &Sql, within: Duration) -> String {
+    format!(
+        "SELECT '', coalesce(min(sent_at), {now}) FROM sendoff_outbox_delivery
+          WHERE coalesce(ready_at, claim) IS NOT NULL AND run_at < {now} + {} AND attempts < {attempts} AND headers NOT {MAY_BE_MEMBER}
+         UNION ALL SELECT o.topic, min({}) FROM sendoff_outbox o
+          WHERE o.quarantined_at IS NULL AND o.attempts < {attempts} AND coalesce({}, 0) <= {now}
+            AND {} NOT {MAY_BE_MEMBER} AND {} GROUP BY o.topic",
+        sql.micros(within),
+        sql.time(fan_out::SENT_AT),
+        sql.time("o.due_at"),
+        fan_out::headers(sql),
+        fan_out::is_unseen(sql),
+        attempts = BatchMember::ATTEMPTS_MAX,
+        now = sql.now(),
+    )
+}
