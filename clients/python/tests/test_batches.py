@@ -78,7 +78,7 @@ def test_a_batch_grows_nests_and_finishes_with_its_failures(shop, drains):
         [
             ("1", None, {"n": 1, "text": "it's é"}),
             ("2", None, {"n": 2, "text": "it's é"}),
-            ("4", "permanent: never", None),
+            ("4", "permanent: Reject: never", None),
             ("5", "cancelled", None),
             ("6", None, 7),
             ("child", None, {"reason": "all", "failed": 0, "missing": 0}),

@@ -45,7 +45,7 @@ describe("batches", { concurrency: 3 }, () => {
           ["delayed", "cancelled", null],
           ["grows", null, ["grows", "it's é"]],
           ["nests", null, ["nests", "it's é"]],
-          ["rejects", "permanent: never", null],
+          ["rejects", "permanent: Reject: never", null],
         ]);
       });
     }

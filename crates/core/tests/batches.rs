@@ -133,7 +133,8 @@ async fn a_member_fails_when_its_subscriber_is_removed() {
 #[tokio::test(start_paused = true)]
 async fn a_cancelled_batch_leaves_nothing_to_retry() {
     let shop = Shop::with(plan(), &messages("cancel fail-1 fail-2")).await;
-    shop.run(">", 5).await;
+    shop.store.admin().send_all(&messages("answer")).await.unwrap();
+    shop.run(">", 7).await;
     assert!(shop.store.deliveries().unwrap().count(9).await.unwrap().is_empty());
 }
 
@@ -154,12 +155,13 @@ async fn a_deadline_waits_five_minutes_at_most_and_not_for_members() {
 
     let shop = Shop::with(with_deadline().members(["a"]), &[]).await;
     shop.store.admin().send_all(&messages("wait")).await.unwrap();
+    // The relay checks again with backoff.
     let before = async {
         sleep(SECOND * 300).await;
         shop.reason().await
     };
     assert_eq!(
-        (tokio::join!(before, shop.run(">", 310)).0, shop.reason().await),
+        (tokio::join!(before, shop.run(">", 370)).0, shop.reason().await),
         (None, Some(Reason::Deadline))
     );
 }

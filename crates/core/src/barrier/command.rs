@@ -61,7 +61,8 @@ impl BatchCommand {
                 detail,
             )),
             (RefusalCode::Cancelled, _) => Ok(()),
-            (RefusalCode::Conflict | RefusalCode::Expired, _) | (_, BatchAction::Report) => {
+            (RefusalCode::Conflict | RefusalCode::Expired, _)
+            | (RefusalCode::NotFound, BatchAction::Report) => {
                 tracing::warn!(event = "batch_ended", barrier = self.batch, members = self.members.len(), %refusal, "no barrier waits for these members");
                 Ok(())
             }

@@ -19,15 +19,23 @@ pub(crate) struct LateAcks {
 }
 
 impl LateAcks {
-    pub(crate) fn ignored() -> Arc<Self> {
-        Arc::new(Self { are_ignored: true, ..Self::default() })
-    }
-
     pub(crate) fn caused(&self, error: &(dyn std::error::Error + 'static)) -> bool {
         let mut causes = std::iter::successors(Some(error), |error| error.source());
         self.was_refused.load(Relaxed)
             && causes.any(|cause| cause.downcast_ref().is_some_and(is_late))
     }
+}
+
+pub(crate) async fn tolerating<T, E, F: Future<Output = Result<T, E>>>(
+    run: impl Fn() -> F,
+    repeats: impl FnOnce(&LateAcks, &E) -> bool,
+) -> Result<T, E> {
+    let late = Arc::default();
+    match LATE_ACKS.scope(Arc::clone(&late), run()).await {
+        Err(error) if repeats(&late, &error) => {}
+        result => return result,
+    }
+    LATE_ACKS.scope(Arc::new(LateAcks { are_ignored: true, ..LateAcks::default() }), run()).await
 }
 
 fn is_late(refusal: &Refusal) -> bool {

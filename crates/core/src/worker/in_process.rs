@@ -12,7 +12,7 @@ use tokio::sync::Semaphore;
 
 use super::context;
 use super::handler::{Delivery, Handler, Outcome, classify};
-use crate::barrier::late::{LATE_ACKS, LateAcks};
+use crate::barrier::late::{LateAcks, tolerating};
 use crate::consumer::{
     DeliveryClaim, ENDS_WITHIN, Handled, HandlerError, Handling, Step, StepError, run_within,
 };
@@ -32,6 +32,21 @@ pub struct Completion {
 }
 
 impl Completion {
+    fn new(
+        consumer: &ConsumerName,
+        delivery: &Delivery,
+        verdict: &Verdict,
+        holds_transaction: bool,
+    ) -> Self {
+        Self {
+            consumer: consumer.clone(),
+            message: delivery.message.clone(),
+            claim: delivery.claim.clone(),
+            verdict: verdict.clone(),
+            turns: (!holds_transaction).then(|| Arc::clone(&delivery.completions)),
+        }
+    }
+
     /// Gives the step this body instead of the message's own, such as a service's response.
     #[must_use]
     pub fn body(self, body: impl Into<Bytes>) -> Self {
@@ -47,16 +62,9 @@ impl Completion {
         *self.verdict.get() =
             Some(Err(PublishError::failed("the handler did not wait for its transaction")));
         let _turn = OptionFuture::from(self.turns.as_deref().map(Semaphore::acquire)).await;
-        let run = |late| {
-            LATE_ACKS.scope(late, step.handle_claimed(&self.consumer, &self.message, &self.claim))
-        };
-        let late = Arc::<LateAcks>::default();
-        let mut result = run(Arc::clone(&late)).await;
-        if matches!(&result, Err(StepError::Handler(error)) if !error.is_permanent() && late.caused(error.cause()))
-        {
-            result = run(LateAcks::ignored()).await;
-        }
-        let result = result.map_err(|error| match error {
+        let run = || step.handle_claimed(&self.consumer, &self.message, &self.claim);
+        let is_late = |late: &LateAcks, error: &_| matches!(error, StepError::Handler(error) if failed_late(late, error));
+        let result = tolerating(run, is_late).await.map_err(|error| match error {
             StepError::Handler(error) => error,
             StepError::Store(error) => HandlerError::unpublished(interrupted(
                 &self.claim,
@@ -124,16 +132,15 @@ impl Handler for InProcess {
     ) -> Outcome {
         let Some(delivery) = deliveries.pop() else { return Outcome::Applied };
         let (verdict, claim) = (Verdict::default(), delivery.claim.clone());
-        let completion = Completion {
-            consumer: consumer.clone(),
-            message: delivery.message.clone(),
-            claim: claim.clone(),
-            verdict: verdict.clone(),
-            turns: (!self.holds_transaction).then(|| Arc::clone(&delivery.completions)),
-        };
+        let (consumer, holds_transaction) = (consumer.clone(), self.holds_transaction);
         let (work, given, inner) = (Arc::clone(&self.work), delivery.clone(), verdict.clone());
         let handler = async move {
-            let result = work(given, completion).await;
+            let run = || {
+                work(given.clone(), Completion::new(&consumer, &given, &inner, holds_transaction))
+            };
+            let result =
+                tolerating(run, |late, error| inner.get().is_none() && failed_late(late, error))
+                    .await;
             inner.get().get_or_insert(result.as_ref().map(|()| Handled::First).map_err(classify));
             result
         };
@@ -156,6 +163,10 @@ impl Handler for InProcess {
             }
         }
     }
+}
+
+fn failed_late(late: &LateAcks, error: &HandlerError) -> bool {
+    !error.is_permanent() && late.caused(error.cause())
 }
 
 fn interrupted(claim: &DeliveryClaim, class: PublishClass, error: String) -> PublishError {

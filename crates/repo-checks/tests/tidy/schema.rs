@@ -6,7 +6,7 @@ use sendoff_repo_checks::{Tree, Violations};
 const STORE: &str = "crates/stores/src/postgres/";
 
 /// Prefixes of string literals that are values rather than object names.
-const VALUES: [&str; 2] = ["'sendoff.barrier'", "'sendoff-barrier"];
+const VALUES: [&str; 3] = ["'sendoff.barrier'", "'sendoff-barrier", "'sendoff-batch'"];
 /// SQL functions that take an object name as a string.
 const TAKE_NAMES: [&str; 4] = ["to_regclass(", "to_regnamespace(", "to_regrole(", "nextval("];
 /// Driver calls that run SQL verbatim.

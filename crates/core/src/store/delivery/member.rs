@@ -161,5 +161,10 @@ pub trait MemberStore: Send + Sync {
 
 /// A quarantined member's error.
 pub(crate) fn quarantine_error(reason: &str, error: Option<&str>) -> String {
-    error.map_or_else(|| reason.to_owned(), |error| format!("{reason}: {error}"))
+    // A Rust handler's permanent error begins with its reason.
+    let prefix = format!("{reason}: ");
+    error.map_or_else(
+        || reason.to_owned(),
+        |error| format!("{prefix}{}", error.trim_start_matches(&prefix)),
+    )
 }

@@ -18,7 +18,7 @@ use crate::mysql::connection::{Connection, retry_conflicts};
 use crate::mysql::fields::{execute, query};
 use crate::mysql::sql::barrier as sql;
 use crate::mysql::store::MySqlStore;
-use crate::sql::barrier::tasks::CommandStore;
+use crate::sql::barrier::apply::CommandStore;
 use crate::sql::barrier::{or_busy, probe, rows};
 use crate::sql::delivery::Deliveries;
 use crate::sql::value::{Fields, Value};

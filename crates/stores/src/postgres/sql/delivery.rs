@@ -1,7 +1,5 @@
 //! What PostgreSQL adds to the shared statements on deliveries.
 
-use sendoff_core::consumer::DeliveryClaim;
-
 use crate::postgres::schema_name::SchemaName;
 
 const LOCK: i64 = 7_236_834_120_711_234_160;
@@ -23,15 +21,15 @@ pub(in crate::postgres) fn lock(schema: &SchemaName, is_durable: bool) -> String
 /// Fails if the claim is lost, or if the transaction was aborted or has ended, which COMMIT would not report.
 pub(in crate::postgres) fn after_handler(
     schema: &SchemaName,
-    claim: Option<&DeliveryClaim>,
+    claim: Option<(i64, i64)>,
+    result: Option<[&str; 4]>,
 ) -> String {
     let mut sql = "CLOSE inbox_handler".to_owned();
-    if let Some(DeliveryClaim { seq, token, .. }) = claim {
+    if let Some((seq, token)) = claim {
         sql += &format!("; SELECT sendoff.delivery_check_claim({seq}, {token})");
     }
-    if let Some(result) = claim.and_then(DeliveryClaim::take_result) {
+    if let Some(result) = result {
         let values = result
-            .columns()
             .map(|text| format!("convert_from(decode('{}', 'hex'), 'UTF8')", hex::encode(text)));
         sql += &format!(
             "; INSERT INTO sendoff.barrier_result VALUES ({}) ON CONFLICT DO NOTHING",

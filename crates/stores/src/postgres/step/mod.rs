@@ -117,7 +117,7 @@ where
                     claim.inspect(|claim| claim.begin());
                     (self.handler)(&mut transaction, message).await?;
                     transaction
-                        .batch_execute(&sql::delivery::after_handler(&self.schema, claim))
+                        .batch_execute(&after_handler(&self.schema, claim))
                         .await
                         .map_err(ended_early)?;
                     Ok(transaction.into_inner().commit().await?)
@@ -150,4 +150,10 @@ fn outage(error: &(dyn StdError + 'static)) -> Option<ErrorKind> {
                 | ErrorKind::DiskFull
         )
     })
+}
+
+fn after_handler(schema: &SchemaName, claim: Option<&DeliveryClaim>) -> String {
+    let result = claim.and_then(DeliveryClaim::take_result);
+    let claim = claim.map(|claim| (claim.seq, claim.token));
+    sql::delivery::after_handler(schema, claim, result.as_ref().map(|result| result.columns()))
 }

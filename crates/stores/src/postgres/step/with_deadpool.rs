@@ -68,7 +68,7 @@ where
             claim.inspect(|claim| claim.begin());
             (self.handler)(&mut transaction, message).await?;
             transaction
-                .batch_execute(&sql::delivery::after_handler(&self.schema, claim))
+                .batch_execute(&super::after_handler(&self.schema, claim))
                 .await
                 .map_err(ended_early)?;
             Ok(transaction.into_inner().commit().await?)

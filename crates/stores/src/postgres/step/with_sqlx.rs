@@ -98,7 +98,7 @@ where
             claim.inspect(|claim| claim.begin());
             (self.handler)(&mut transaction, message).await?;
             transaction
-                .execute(AssertSqlSafe(sql::delivery::after_handler(&self.schema, claim)))
+                .execute(AssertSqlSafe(super::after_handler(&self.schema, claim)))
                 .await
                 .map_err(ended_early)?;
             Ok(transaction.into_inner().commit().await?)

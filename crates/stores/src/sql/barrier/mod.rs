@@ -1,5 +1,6 @@
 //! Barrier code shared by the SQL stores that run [`sendoff_core::barrier::plain`].
 
+pub(crate) mod apply;
 mod command;
 pub(crate) mod header;
 pub(crate) mod probe;

@@ -13,7 +13,7 @@ use super::blocking::{Blocking, now};
 use super::ledger::Ledger;
 use super::read;
 use super::statements::Statements;
-use crate::sql::barrier::tasks::CommandStore;
+use crate::sql::barrier::apply::CommandStore;
 use crate::sql::barrier::{or_busy, rows};
 use crate::sql::delivery::Deliveries;
 use crate::sql::value::{Fields, Value};
