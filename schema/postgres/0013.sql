@@ -33,87 +33,22 @@ CREATE OR REPLACE FUNCTION sendoff.barrier_wait_longer() RETURNS void
 AS $$
 BEGIN
     PERFORM set_config('lock_timeout', coalesce(nullif(current_setting('statement_timeout'), '0'), '1min'), true)
-       FROM pg_catalog.pg_cursors c WHERE c.name = 'inbox_handler' OR starts_with(c.name, 'sendoff_handler');
+       FROM pg_catalog.pg_cursors c WHERE c.name = 'inbox_handler' OR c.is_holdable AND strpos(c.name, '_handler') > 0;
 END
 $$;
 
--- These three only gain the call of barrier_wait_longer.
-CREATE OR REPLACE FUNCTION sendoff.barrier_resolve_one(
-    p_tenant text, p_id text, p_name bytea, p_ok boolean, p_outcome text, p_channel text,
-    p_epoch integer
-) RETURNS text
-    LANGUAGE plpgsql VOLATILE SECURITY DEFINER
-    SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s' SET enable_seqscan = off
-AS $$
-BEGIN
-    PERFORM sendoff.barrier_wait_longer();
-    UPDATE sendoff.barrier_member m
-       SET resolved_at = clock_timestamp(), ok = p_ok, outcome = p_outcome, channel = p_channel
-      FROM sendoff.barrier b
-     WHERE b.tenant = p_tenant AND b.id = p_id AND NOT b.gone AND b.state = 'open' AND b.plain
-       AND clock_timestamp() < b.expires_at - interval '1 hour'
-       AND (p_epoch IS NULL OR p_epoch = b.epoch)
-       AND NOT b.first_failure
-       AND m.barrier = ANY (ARRAY[b.no]) AND m.name = p_name AND NOT m.watched
-       AND coalesce(m.resolved_at, 'infinity') = 'infinity';
-    IF FOUND THEN
-        RETURN '{}';
-    END IF;
-    RETURN sendoff.barrier_resolve(p_tenant, p_id, ARRAY[p_name], ARRAY[p_ok], ARRAY[p_outcome],
-                                   p_channel, false, p_epoch);
-END
-$$;
-
-CREATE OR REPLACE FUNCTION sendoff.barrier_settle(
-    p_no bigint, p_groups text[], p_short bigint[]
-) RETURNS text
-    LANGUAGE plpgsql VOLATILE
-AS $$
+-- The functions that wait for locks begin with that call, and are otherwise unchanged.
+DO $$
 DECLARE
-    l_state text;
-    l_short boolean := false;
+    f record;
 BEGIN
-    PERFORM sendoff.barrier_wait_longer();
-    FOR i IN 1..cardinality(p_groups) LOOP
-        p_short[i] := sendoff.barrier_hand_on_patiently(p_no, p_groups[i], p_short[i]);
+    FOR f IN SELECT p.oid, p.prosrc, strpos(p.prosrc, chr(10) || 'BEGIN') + 6 AS body FROM pg_catalog.pg_proc p
+              WHERE p.pronamespace = to_regnamespace('sendoff') AND strpos(p.prosrc, 'barrier_wait_longer') = 0
+                AND p.proname IN ('barrier_resolve', 'barrier_resolve_one', 'barrier_lock')
+    LOOP
+        EXECUTE replace(pg_get_functiondef(f.oid), f.prosrc,
+                        overlay(f.prosrc PLACING ' PERFORM sendoff.barrier_wait_longer();' FROM f.body FOR 0));
     END LOOP;
-    IF 0 = ALL (p_short) THEN
-        RETURN 'open';
-    END IF;
-    UPDATE sendoff.barrier b SET version = b.version + 1 WHERE b.no = p_no
-        RETURNING b.state INTO l_state;
-    IF l_state <> 'open' THEN
-        -- Closed meanwhile: whoever closes it completes it.
-        RETURN l_state;
-    END IF;
-    -- Nothing was left that is not watched; unless a growth, or a watch taken back, came before the
-    -- lock.
-    FOR i IN 1..cardinality(p_groups) LOOP
-        IF p_short[i] > 0
-           AND sendoff.barrier_hand_on(p_no, p_groups[i], p_short[i], true) < p_short[i] THEN
-            l_short := true;
-        END IF;
-    END LOOP;
-    IF l_short THEN
-        RETURN sendoff.barrier_evaluate(p_no, false);
-    END IF;
-    RETURN 'open';
-END
-$$;
-
-CREATE OR REPLACE FUNCTION sendoff.barrier_lock(p_tenant text, p_id text) RETURNS sendoff.barrier
-    LANGUAGE plpgsql VOLATILE
-AS $$
-DECLARE
-    h sendoff.barrier;
-BEGIN
-    PERFORM sendoff.barrier_wait_longer();
-    SELECT b.* INTO h FROM sendoff.barrier b
-     WHERE b.tenant = p_tenant AND b.id = p_id AND NOT b.gone;
-    IF h.no IS NOT NULL THEN
-        UPDATE sendoff.barrier b SET version = b.version + 1 WHERE b.no = h.no RETURNING b.* INTO h;
-    END IF;
-    RETURN h;
 END
 $$;
 
@@ -535,7 +470,10 @@ CREATE OR REPLACE FUNCTION sendoff.barrier_apply(p_topic text, p_id text, p_body
 AS $$
 DECLARE
     l_error   text := p_body::json ->> 'error';
-    l_ids     text[] := ARRAY(SELECT DISTINCT json_array_elements_text(p_body::json -> 'members') COLLATE "C");
+    l_all     text[] := ARRAY(SELECT DISTINCT json_array_elements_text(p_body::json -> 'members') COLLATE "C");
+    -- A message that has given its name to a child leaves the success to it.
+    l_ids     text[] := ARRAY(SELECT u.id FROM unnest(l_all) AS u (id) WHERE p_topic NOT LIKE '%.report' OR l_error IS NOT NULL
+        OR p_id IS DISTINCT FROM (SELECT b.parent_id FROM sendoff.barrier b WHERE b.tenant = '' AND b.id = u.id AND NOT b.gone));
     l_names   bytea[] := ARRAY(SELECT convert_to(unnest(l_ids), 'UTF8'));
     l_outcome text := sendoff.barrier_outcome(l_error IS NULL, l_error, NULL);
     l_answer  json;
@@ -553,7 +491,7 @@ BEGIN
         PERFORM sendoff.barrier_record_refusal('', p_id, r ->> 1, l_names[(r ->> 0)::integer], l_error IS NULL, 'worker')
            FROM json_array_elements(l_answer -> 'rows') AS r WHERE r ->> 1 <> 'duplicate' LIMIT 3;
         -- A quarantined delivery may yet succeed, once the barrier is reopened.
-        DELETE FROM sendoff.barrier_result r USING unnest(l_ids) AS u (id)
+        DELETE FROM sendoff.barrier_result r USING unnest(l_all) AS u (id)
          WHERE r.barrier = p_id AND r.name = ANY (ARRAY[u.id])
            AND (SELECT 1 FROM sendoff.outbox_delivery d WHERE d.id = r.name AND d.give_up IS NULL LIMIT 1) IS NULL;
         RETURN json_build_object('refused', l_answer -> 'refused', 'detail', l_answer -> 'detail');
@@ -625,7 +563,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (13, '5c0e1ee89ab4d434f21dfc6835d67fa7', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (13, '210d65e7a30a065d414807437ab53328', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN

@@ -92,6 +92,8 @@ def test_a_batch_grows_nests_and_finishes_with_its_failures(shop, drains):
 def test_a_long_list_is_whole_and_a_bad_one_writes_nothing(shop):
     for size in (1000, 1001):
         commit(shop, barrier.fan_out, size, repeat({"topic": "row"}, size), at_least=size)
+        with pytest.raises(sendoff.BarrierRefused):
+            commit(shop, barrier.fan_out, size, rows(1))
         shop.store.run("worker", "--run-tasks")
         status = barrier.status(shop.store.connection, size)
         assert (status.total, status.sealed) == (size, True)

@@ -48,22 +48,26 @@ export function sendOnce<C extends Connection>(tx: C, message: Message & { id: I
   return write(tx, function* (dialect) {
     const valid = buildMessage(message);
     if (valid.id !== integerAsText(message.id)) throw invalid("sendOnce needs the message's id");
-    if (dialect === "postgres") return yield* insertOnceInPostgres(valid);
-    if (dialect === "sqlite") {
-      const sql = `${INSERT} SELECT ${placeholders(dialect)}
-        WHERE NOT EXISTS (SELECT 1 FROM sendoff_message_key WHERE id = ? AND source = ?) RETURNING 1 AS sent`;
-      return (yield* query(sql, [...bind(dialect, valid), valid.id, valid.source])).length === 1;
-    }
-    try {
-      yield* insert(dialect, valid);
-      return true;
-    } catch (error) {
-      // MySQL undoes only the statement. Prisma gives the number in its text.
-      const { errno, message: text } = Object(error) as { errno?: unknown; message?: string };
-      if (errno === 1062 || text?.includes("Code: `1062`")) return false;
-      throw error;
-    }
+    return yield* insertOnce(dialect, valid);
   });
+}
+
+export function* insertOnce(dialect: Dialect, valid: ValidMessage): Operation<boolean> {
+  if (dialect === "postgres") return yield* insertOnceInPostgres(valid);
+  if (dialect === "sqlite") {
+    const sql = `${INSERT} SELECT ${placeholders(dialect)}
+      WHERE NOT EXISTS (SELECT 1 FROM sendoff_message_key WHERE id = ? AND source = ?) RETURNING 1 AS sent`;
+    return (yield* query(sql, [...bind(dialect, valid), valid.id, valid.source])).length === 1;
+  }
+  try {
+    yield* insert(dialect, valid);
+    return true;
+  } catch (error) {
+    // MySQL undoes only the statement. Prisma gives the number in its text.
+    const { errno, message: text } = Object(error) as { errno?: unknown; message?: string };
+    if (errno === 1062 || text?.includes("Code: `1062`")) return false;
+    throw error;
+  }
 }
 
 export function* insertAll(dialect: Dialect, messages: ValidMessage[]): Operation<void> {

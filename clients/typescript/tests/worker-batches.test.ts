@@ -58,6 +58,7 @@ describe("batches", { concurrency: 3 }, () => {
       const many = (length: number) => Array.from({ length }, () => ({ topic: "row" }));
       for (const size of [1000, 1001]) {
         await fanOut({ id: size, messages: many(size), atLeast: size });
+        await assert.rejects(fanOut({ id: size, messages: many(1) }), { code: "conflict" });
         await cli("worker", "--run-tasks", "--store", db.url);
         const { total, sealed } = await json("barrier", "status", String(size));
         assert.deepEqual([total, sealed], [size, true]);

@@ -5,7 +5,7 @@ import json
 import logging
 import math
 from collections.abc import Iterable
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from datetime import timedelta
 from typing import Any, Literal, TypeVar
 
@@ -79,6 +79,7 @@ async def create(
     strict: bool = False,
     tenant: str = "",
     parent: Identifier | None = None,
+    _command_id: str | None = None,
 ) -> Created | None:
     """Creates a barrier, which sends a message to `continue_with` once its members are acknowledged.
 
@@ -114,7 +115,7 @@ async def create(
         )
     else:
         created = None
-        await _command(db, "create", id, tenant, **plan, deadline_s=seconds)
+        await _command(db, "create", id, tenant, _command_id, **plan, deadline_s=seconds)
     if parent is not None:
         await extend(db, "nest", parent, member_names([id]))
     return created
@@ -238,9 +239,9 @@ async def _call(db: Database, reply: type[Reply], function: str, id: Identifier,
     return reply(**{field.name: result[field.name] for field in fields(reply)})
 
 
-async def _command(db: Database, action: str, id: Identifier, tenant: str, **arguments: Any) -> None:
+async def _command(db: Database, action: str, id: Identifier, tenant: str, command_id: str | None = None, /, **arguments: Any) -> None:
     if tenant:
         raise InvalidInput("only PostgreSQL can change a tenant's barrier in your transaction")
     message = command(action, id, **arguments)
     _values.check_size("barrier command", len(message.body), settings.body_bytes_max)
-    await insert(db, message)
+    await insert(db, replace(message, id=command_id, source="sendoff.barrier") if command_id else message)

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from hashlib import sha256
 from itertools import islice
 from typing import Any
 
@@ -11,7 +12,7 @@ from ._barrier_read import find
 from ._drivers import Database, writable
 from ._errors import BarrierRefused, InvalidInput
 from ._message import BATCH_HEADER, Message
-from ._outbox import build_from, insert, lock_for_writing
+from ._outbox import build_from, insert, is_duplicate, lock_for_writing
 from ._values import Identifier
 
 
@@ -57,7 +58,14 @@ async def _create_by_commands(
     seals_later = (
         bool(rest) and options.get("sealed", True) is True and options.get("at_least") in range(len(names) + 1)
     )
-    await _barrier.create(connection, id, first, **(options | {"sealed": False} if seals_later else options))
+    plan = options | {"sealed": False} if seals_later else options
+    # Until the relay has applied it, the command's id shows that the barrier exists.
+    command_id = "batch-" + sha256(_values.name("barrier id", id).encode()).hexdigest()
+    try:
+        await _barrier.create(connection, id, first, **plan, _command_id=command_id)
+    except Exception as error:
+        _refuse_existing(id, is_duplicate(db, error))
+        raise
     await _barrier.extend(db, "add", id, rest)
     if seals_later:
         await _barrier.seal(connection, id)
@@ -65,7 +73,7 @@ async def _create_by_commands(
 
 def _refuse_existing(id: Identifier, existing: object) -> None:
     if existing:
-        raise BarrierRefused(f"barrier {str(id)!r}: it already exists", "conflict")
+        raise BarrierRefused(f"barrier {str(id)!r}: it already exists", "conflict") from None
 
 
 def _members(id: Identifier, messages: Iterable[Mapping[str, Any]]) -> tuple[list[Message], list[str]]:

@@ -103,7 +103,7 @@ async def send_once(
         if needs_savepoint:
             await db.execute("RELEASE sendoff_once")
     except Exception as error:
-        if not _is_duplicate(db, error):
+        if not is_duplicate(db, error):
             raise
         if needs_savepoint:
             await db.execute("ROLLBACK TO sendoff_once")
@@ -112,7 +112,7 @@ async def send_once(
     return True
 
 
-def _is_duplicate(db: Database, error: Exception) -> bool:
+def is_duplicate(db: Database, error: Exception) -> bool:
     if db.dialect == "mysql":
         return mysql_code(error) == _MYSQL_DUPLICATE
     # Every driver and language names the constraint. Later lines may quote the message.

@@ -1,14 +1,15 @@
 // Batches: barriers whose members are messages, which a worker resolves as they end.
 
+import { createHash } from "node:crypto";
 import type { Connection, Returned } from "../connection.js";
 import type { Dialect } from "../drivers/driver.js";
 import { BarrierRefused, invalid, InvalidInput } from "../errors.js";
 import { BATCH_HEADER, buildCommand, buildMessage, type Message, type ValidMessage } from "../message.js";
 import { execute, type Operation, write } from "../operation.js";
-import { insert, insertAll } from "../outbox.js";
+import { insert, insertAll, insertOnce } from "../outbox.js";
 import { checkOptions, type Identifier } from "../validate.js";
 import { COMMAND_MEMBERS_MAX, creation, extend } from "./change.js";
-import { type Address, checkAddress, checkMembers, checkPlan, CREATE_OPTIONS, type CreateOptions, MEMBERS_MAX } from "./input.js";
+import { type Address, checkAddress, checkMembers, checkParent, checkPlan, CREATE_OPTIONS, type CreateOptions, MEMBERS_MAX } from "./input.js";
 import { readStatus } from "./read.js";
 
 export interface Batch extends Omit<CreateOptions, "tenant" | "strict"> {
@@ -46,13 +47,17 @@ export function add<C extends Connection>(tx: C, id: Identifier, messages: Itera
 }
 
 function* createByCommands(dialect: Dialect, address: Address, names: string[], options: CreateOptions): Operation<void> {
-  checkPlan(names, options);
+  const [plan, parent] = [checkPlan(names, options), checkParent(address, options)];
   // A transaction that begins with a read cannot wait for the write lock.
   if (dialect === "sqlite") yield* execute("DELETE FROM sendoff_outbox WHERE 0");
   if (yield* readStatus(dialect, address)) throw exists(address);
   // The first command may have fewer members than `atLeast`.
   const sealsLater = options.sealed !== false && (options.atLeast ?? 0) > COMMAND_MEMBERS_MAX;
-  yield* creation(dialect, address, names.slice(0, COMMAND_MEMBERS_MAX), sealsLater ? { ...options, sealed: false } : options);
+  const command = buildCommand("create", address.id, { ...plan, members: names.slice(0, COMMAND_MEMBERS_MAX), ...(sealsLater && { sealed: false }) });
+  // Until the relay has applied it, the command's id shows that the barrier exists.
+  const id = `batch-${createHash("sha256").update(address.id).digest("hex")}`;
+  if (!(yield* insertOnce(dialect, { ...command, id, source: "sendoff.barrier" }))) throw exists(address);
+  if (parent !== undefined) yield* extend(dialect, "nest", parent, [address.id]);
   yield* extend(dialect, "add", address.id, names.slice(COMMAND_MEMBERS_MAX));
   if (sealsLater) yield* insert(dialect, buildCommand("seal", address.id, {}));
 }

@@ -108,6 +108,23 @@ pub(crate) fn configure(folder: &Folder, settings: &str) {
 }
 
 #[test]
+fn the_console_links_a_batch_to_its_deliveries() {
+    let folder = Folder::with_store();
+    let mut application = Application::start_with(&folder, &json!({ "backoff_first_ms": 600_000 }));
+    folder.create("b", &["a1", "a2"], &[]);
+    run(&folder, "send --source shop --topic orders.placed --header sendoff-batch=b --id a1 x");
+    assert_eq!(application.answer("failed"), "a1");
+    send(&folder, "a2");
+    await_counts(&folder, &[("retrying", 1)]);
+    let port = listening_port(&application.relay);
+    let page = text_with(port, "/console/barriers?id=b", &log_in(port, TOKEN));
+    for shown in ["Retrying", "no &lt;amount&gt;", "/messages?id=a1&amp;source="] {
+        assert!(page.contains(shown), "{shown}: {page}");
+    }
+    assert!(!page.contains("/messages?id=a2"), "it has no header");
+}
+
+#[test]
 fn the_console_shows_the_subscriber_and_its_error_and_stack_as_text() {
     on_each(|folder| {
         let mut application = Application::start(folder);

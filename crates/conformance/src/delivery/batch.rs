@@ -6,7 +6,7 @@ use sendoff_core::barrier::{self, BATCH_HEADER, BarrierId, Outcome, Page, Plan, 
 use sendoff_core::lane::{LANES_DEFAULT, Lane};
 use sendoff_core::message::MessageBuilder;
 use sendoff_core::store::delivery::{
-    BatchAction, BatchCommand, Change, DeliveryState, MemberResult, Original,
+    BatchAction, BatchCommand, Change, DeliveryState, MemberResult, Original, Update,
 };
 use sendoff_core::store::{
     self, Content, FetchRequest, LaneCursor, MessageAction, MessageRef, PublishResult, RelayId,
@@ -218,6 +218,18 @@ pub async fn a_child_is_nested_even_after_it_has_ended<S: Subject>() -> Result<(
         barrier::InternalTask::outcome(barrier::Reason::All, 1, 0),
     );
     assert!(!outcomes["early"].differs(&expected) && !outcomes["late"].differs(&expected));
+    Ok(())
+}
+
+/// Its handler has named the child after it.
+pub async fn a_message_leaves_its_success_to_its_child<S: Subject>() -> Result<()> {
+    let (_subject, client) = start::<S>().await?;
+    client.batch("parent", &["file"]).await?;
+    client.batch("file", &["row"]).await?;
+    client.command(BatchAction::Nest, "parent", "file").await?;
+    client.deliveries.update(&[Update::new(&client.all().await?[0], Change::Complete)]).await?;
+    assert!(client.relay().await?.is_empty());
+    assert_eq!(client.complete_all().await?, ["file", "parent"]);
     Ok(())
 }
 

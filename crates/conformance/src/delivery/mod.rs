@@ -18,7 +18,7 @@ pub mod model;
 pub use fixture::Subject;
 
 /// The number of cases in the suite.
-pub const CASES: usize = 18;
+pub const CASES: usize = 19;
 
 /// Checks a generated list of cases against the committed count and the source files.
 pub fn check_the_list(listed: &[&str]) {
@@ -45,6 +45,7 @@ macro_rules! delivery_suite {
                 a_bad_result_or_header_stops_nothing
                 an_operator_ends_members_in_the_outbox
                 a_child_is_nested_even_after_it_has_ended
+                a_message_leaves_its_success_to_its_child
                 a_cancellation_reaches_nested_batches
                 the_backlog_has_only_possible_answers
             }

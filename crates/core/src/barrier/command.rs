@@ -15,6 +15,9 @@ use crate::publisher::{PublishClass, PublishError};
 use crate::store::delivery::{BatchAction, BatchCommand};
 
 impl BatchCommand {
+    /// The channel of a report's acknowledgements.
+    pub const CHANNEL: &str = "worker";
+
     /// Decodes an internal task, unless it is of another kind.
     ///
     /// # Errors
@@ -25,11 +28,16 @@ impl BatchCommand {
         command.transpose().map_err(|error| PublishError::permanent(error.to_string()))
     }
 
-    /// A report's acknowledgements, with the members' results.
+    /// A report's acknowledgements, with the members' results. A message that has given its name to one of
+    /// the batch's `children` leaves the success to it.
     ///
     /// # Errors
     /// If a name is invalid.
-    pub fn acks(&self, mut results: BTreeMap<String, String>) -> Result<AckBatch> {
+    pub fn acks(
+        &self,
+        mut results: BTreeMap<String, String>,
+        children: &[String],
+    ) -> Result<AckBatch> {
         let ack = |id: &String| {
             let outcome = match (&self.error, results.remove(id)) {
                 (Some(error), _) => Outcome::failed().with_error(error),
@@ -42,8 +50,9 @@ impl BatchCommand {
             };
             Ok(Ack { member: MemberName::new(id)?, outcome })
         };
-        let acks = self.members.iter().map(ack).collect::<Result<_>>()?;
-        Ok(AckBatch::new(BarrierId::new(&self.batch)?, acks).by("worker"))
+        let ended = self.members.iter().filter(|id| self.error.is_some() || !children.contains(id));
+        let acks = ended.map(ack).collect::<Result<_>>()?;
+        Ok(AckBatch::new(BarrierId::new(&self.batch)?, acks).by(Self::CHANNEL))
     }
 
     /// Decides what the relay does with the command after it was applied.

@@ -122,7 +122,6 @@ impl Message {
     }
 
     /// Returns a copy with different headers. The caller must ensure that they are valid.
-    #[cfg(feature = "opentelemetry")]
     pub(crate) fn with_headers(&self, headers: Headers) -> Self {
         Self { headers, ..self.clone() }
     }

@@ -2,7 +2,8 @@
 
 use sendoff_core::Result;
 use sendoff_core::backend::Store;
-use sendoff_core::barrier::{BATCH_HEADER, BarrierId, MemberName, Why};
+use sendoff_core::barrier::{BATCH_HEADER, BarrierId, BarrierState, MemberName, Page, Which, Why};
+use sendoff_core::store::delivery::BatchCommand;
 use sendoff_core::store::{MessageDetails, ParkedFor, Place};
 use sendoff_core::time::Clock;
 use serde::Serialize;
@@ -19,6 +20,9 @@ pub struct Explained {
     pub why: Why,
     /// Of the members in `waiting_for`.
     pub messages: Vec<MemberMessage>,
+    /// It is a batch that has stopped, and some of those members have no message left.
+    #[serde(skip)]
+    pub lacks_messages: bool,
 }
 
 /// A pending member's message, or its delivery to one subscriber.
@@ -72,11 +76,24 @@ pub async fn explain(store: &Store, id: &BarrierId) -> Result<Option<Explained>>
         .last_ack_at
         .map_or(0.0, |at| Clock::system().now().duration_since(at).as_secs_f64());
     let is_silent = silence * why.acks_per_s.unwrap_or(0.0).min(1.0) > SILENCE;
+    let has_none =
+        |member: &MemberName| messages.iter().all(|one| Some(&*one.id) != member.as_text());
+    let lacks_messages = why.status.state == BarrierState::Open
+        && silence > SILENCE
+        && why.waiting_for.iter().any(has_none)
+        && is_batch(store, id).await?;
     // The rate says nothing about when these will end.
-    if is_silent || messages.iter().any(|one| one.place != Place::Ready) {
+    if is_silent || lacks_messages || messages.iter().any(|one| one.place != Place::Ready) {
         why.estimated_at = None;
     }
-    Ok(Some(Explained { why, messages }))
+    Ok(Some(Explained { why, messages, lacks_messages }))
+}
+
+async fn is_batch(store: &Store, id: &BarrierId) -> Result<bool> {
+    let page = Page { id: id.clone(), which: Which::Resolved, after: None, limit: 20, only: None };
+    let resolved = store.barriers()?.barrier_outcomes(&page).await?;
+    Ok(resolved
+        .is_some_and(|page| page.members.iter().any(|one| one.channel == BatchCommand::CHANNEL)))
 }
 
 pub(crate) async fn messages(

@@ -61,7 +61,7 @@ pub(super) fn status(status: &Status) -> String {
 }
 
 /// Formats the status and what the barrier is waiting for.
-pub(super) fn why(Explained { why, messages }: &Explained) -> String {
+pub(super) fn why(Explained { why, messages, lacks_messages }: &Explained) -> String {
     let mut text = status(&why.status);
     let mut field = |name: &str, value: String| text.push_str(&format!("{name:<13}{value}\n"));
     field("why", waits(why));
@@ -85,6 +85,9 @@ pub(super) fn why(Explained { why, messages }: &Explained) -> String {
     }
     if let Some(first) = messages.iter().find(|one| one.last_error.is_some()).or(messages.first()) {
         field("details", format!("sendoff messages show {}", quoted(&shown(&first.id))));
+    }
+    if *lacks_messages {
+        field("hint", "a member with no message or child barrier ends only by `sendoff barrier ack` or `exclude`".to_owned());
     }
     // Each run of a probe records the same answers again; the latest is enough.
     let unusable: BTreeMap<_, _> = why
@@ -118,7 +121,7 @@ fn member_message(message: &MemberMessage) -> String {
     let error = message.last_error.as_deref().map(|error| format!(": {}", shown(error)));
     format!(
         "{} {place}{}{}",
-        message.state,
+        message.state.replace("due_later", "delayed"),
         attempts.unwrap_or_default(),
         error.unwrap_or_default()
     )

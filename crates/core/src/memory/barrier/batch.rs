@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::barrier::{Answer, BarrierAdmin, plain};
+use crate::barrier::{Answer, BarrierAdmin, BarrierId, plain};
 use crate::error::Result;
 use crate::memory::store::MemoryStore;
 use crate::store::delivery::{BatchAction, BatchCommand};
@@ -24,6 +24,12 @@ impl MemoryStore {
     }
 
     async fn apply_report(&self, command: &BatchCommand) -> Result<Answer<()>> {
+        let mut children = Vec::new();
+        for id in &command.members {
+            let parent =
+                self.barrier_status(&BarrierId::new(id)?).await?.and_then(|status| status.parent);
+            children.extend(parent.filter(|parent| parent.id == command.batch).map(|_| id.clone()));
+        }
         let key = |id: &String| (command.batch.clone(), id.clone());
         let result = |id: &String| {
             Some((
@@ -31,7 +37,8 @@ impl MemoryStore {
                 self.shared.lock().deliveries.results.get(&key(id))?.values().next()?.clone(),
             ))
         };
-        let acks = command.acks(BTreeMap::from_iter(command.members.iter().filter_map(result)))?;
+        let acks = command
+            .acks(BTreeMap::from_iter(command.members.iter().filter_map(result)), &children)?;
         let answer = self.ack_members(&acks).await?;
         let tables = &mut self.shared.lock().deliveries;
         for id in &command.members {

@@ -107,7 +107,7 @@ async fn barriers(call: Call) -> Result<Json<Value>> {
     responses((status = 200, description = "Success", body = schema::Why)),
 )]
 async fn why(call: Call) -> Result<Json<Value>> {
-    let Explained { why, messages } = call.service.why(&call.barrier()?).await?;
+    let Explained { why, messages, .. } = call.service.why(&call.barrier()?).await?;
     Ok(Json(json!({
         "status": StatusWithState::from(why.status), "waiting_for": why.waiting_for,
         "acks_per_s": why.acks_per_s, "estimated_at": why.estimated_at, "evidence": why.evidence,

@@ -144,7 +144,10 @@ CREATE OR REPLACE FUNCTION sendoff.barrier_apply(p_topic text, p_id text, p_body
 AS $$
 DECLARE
     l_error   text := p_body::json ->> 'error';
-    l_ids     text[] := ARRAY(SELECT DISTINCT json_array_elements_text(p_body::json -> 'members') COLLATE "C");
+    l_all     text[] := ARRAY(SELECT DISTINCT json_array_elements_text(p_body::json -> 'members') COLLATE "C");
+    -- A message that has given its name to a child leaves the success to it.
+    l_ids     text[] := ARRAY(SELECT u.id FROM unnest(l_all) AS u (id) WHERE p_topic NOT LIKE '%.report' OR l_error IS NOT NULL
+        OR p_id IS DISTINCT FROM (SELECT b.parent_id FROM sendoff.barrier b WHERE b.tenant = '' AND b.id = u.id AND NOT b.gone));
     l_names   bytea[] := ARRAY(SELECT convert_to(unnest(l_ids), 'UTF8'));
     l_outcome text := sendoff.barrier_outcome(l_error IS NULL, l_error, NULL);
     l_answer  json;
@@ -162,7 +165,7 @@ BEGIN
         PERFORM sendoff.barrier_record_refusal('', p_id, r ->> 1, l_names[(r ->> 0)::integer], l_error IS NULL, 'worker')
            FROM json_array_elements(l_answer -> 'rows') AS r WHERE r ->> 1 <> 'duplicate' LIMIT 3;
         -- A quarantined delivery may yet succeed, once the barrier is reopened.
-        DELETE FROM sendoff.barrier_result r USING unnest(l_ids) AS u (id)
+        DELETE FROM sendoff.barrier_result r USING unnest(l_all) AS u (id)
          WHERE r.barrier = p_id AND r.name = ANY (ARRAY[u.id])
            AND (SELECT 1 FROM sendoff.outbox_delivery d WHERE d.id = r.name AND d.give_up IS NULL LIMIT 1) IS NULL;
         RETURN json_build_object('refused', l_answer -> 'refused', 'detail', l_answer -> 'detail');

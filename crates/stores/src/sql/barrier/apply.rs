@@ -82,7 +82,8 @@ pub(super) async fn apply_batch(
     };
     if command.action == BatchAction::Report {
         let (results, done) = store.members().results(command).await?;
-        let answer = store.ack_members(&command.acks(results)?).await?.map(drop);
+        let children = store.members().children(command).await?;
+        let answer = store.ack_members(&command.acks(results, &children)?).await?.map(drop);
         if !is_busy(&answer) {
             store.members().forget_results(&command.batch, done).await?;
         }

@@ -128,6 +128,23 @@ impl Deliveries {
         Ok((results, done))
     }
 
+    /// Those of a report's members that are also the ids of its barrier's children.
+    pub(crate) async fn children(&self, report: &BatchCommand) -> Result<Vec<String>> {
+        if report.members.is_empty() {
+            return Ok(Vec::new());
+        }
+        let read = |sql: &Sql| {
+            format!(
+                "SELECT id FROM sendoff_barrier WHERE tenant = '' AND id {} AND parent_id = {} AND expires_at + 0 > {} {}",
+                sql.is_in(Param::Texts(report.members.clone())),
+                sql.text(report.batch.as_str()),
+                sql.now(),
+                if sql.dialect == Dialect::Sqlite { "AND NOT gone" } else { "" },
+            )
+        };
+        Ok(self.query(Purpose::Work, read).await?.iter_mut().map(text).collect())
+    }
+
     pub(crate) async fn forget_results(&self, batch: &str, members: Vec<String>) -> Result<()> {
         if members.is_empty() {
             return Ok(());
