@@ -133,6 +133,7 @@ async fn a_member_fails_when_its_subscriber_is_removed() {
 #[tokio::test(start_paused = true)]
 async fn a_cancelled_batch_leaves_nothing_to_retry() {
     let shop = Shop::with(plan(), &messages("cancel fail-1 fail-2")).await;
+    // Its acknowledgement comes too late.
     shop.store.admin().send_all(&messages("answer")).await.unwrap();
     shop.run(">", 7).await;
     assert!(shop.store.deliveries().unwrap().count(9).await.unwrap().is_empty());

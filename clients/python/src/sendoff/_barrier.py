@@ -239,7 +239,9 @@ async def _call(db: Database, reply: type[Reply], function: str, id: Identifier,
     return reply(**{field.name: result[field.name] for field in fields(reply)})
 
 
-async def _command(db: Database, action: str, id: Identifier, tenant: str, command_id: str | None = None, /, **arguments: Any) -> None:
+async def _command(
+    db: Database, action: str, id: Identifier, tenant: str, command_id: str | None = None, /, **arguments: Any
+) -> None:
     if tenant:
         raise InvalidInput("only PostgreSQL can change a tenant's barrier in your transaction")
     message = command(action, id, **arguments)

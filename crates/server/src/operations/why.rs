@@ -44,6 +44,11 @@ pub struct MemberMessage {
 impl MemberMessage {
     pub(crate) const RUNNING: &str = "running";
 
+    /// The state, as the manual names it.
+    pub fn label(&self) -> &'static str {
+        if self.state == Self::RUNNING { self.state } else { self.place.name() }
+    }
+
     fn of(details: MessageDetails) -> Self {
         let MessageDetails { message, subscriber, parked_for, .. } = details;
         let status = message.status;

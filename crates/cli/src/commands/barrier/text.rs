@@ -121,7 +121,7 @@ fn member_message(message: &MemberMessage) -> String {
     let error = message.last_error.as_deref().map(|error| format!(": {}", shown(error)));
     format!(
         "{} {place}{}{}",
-        message.state.replace("due_later", "delayed"),
+        message.label(),
         attempts.unwrap_or_default(),
         error.unwrap_or_default()
     )
