@@ -126,7 +126,7 @@ impl Client {
 pub async fn a_long_report_keeps_every_name<S: Subject>() -> Result<()> {
     let (_subject, client) = start::<S>().await?;
     let names = Vec::from_iter(
-        (0..=BatchCommand::MEMBERS_MAX).map(|n| format!("{n},'\u{e9}]}}{}", "\"\\".repeat(120))),
+        (0..=BatchCommand::MEMBERS_MAX).map(|n| format!("{n},'\u{1f600}]}}{}", "\"\\".repeat(120))),
     );
     client.batch("it's \"\u{e9}\"", &Vec::from_iter(names.iter().map(String::as_str))).await?;
     assert_eq!(client.complete_all().await?, ["it's \"\u{e9}\""]);

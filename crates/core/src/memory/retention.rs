@@ -68,21 +68,7 @@ impl State {
             return Resent { waiting: 1, ..Resent::default() };
         }
         plain.due_at = None;
-        let row = Stored {
-            seq: self.draw(),
-            lane: self.lane_of(&plain),
-            plain,
-            created_at: now,
-            retry_at: None,
-            attempts: 0,
-            last_error: None,
-            failures: Vec::new(),
-            last_response: None,
-            held: false,
-            holds: true,
-            parked: None,
-            quarantine: None,
-        };
+        let row = Stored::new(self.draw(), self.lane_of(&plain), plain, now);
         self.retained.resent.insert(row.seq);
         self.commit(vec![row]);
         Resent { sent: 1, ..Resent::default() }

@@ -129,7 +129,11 @@ impl Sql {
             format!("SELECT {}", Vec::from_iter(values).join(", "))
         };
         if self.dialect == Dialect::MySql {
-            let rows = rows.map(|row| select(&|column| literal(row[column])));
+            // Only the first row names the columns. The driver's buffers keep the size of the longest statement.
+            let rows = rows.enumerate().map(|(at, row)| match at {
+                0 => select(&|column| literal(row[column])),
+                _ => format!("SELECT {}", Vec::from_iter(row.into_iter().map(literal)).join(",")),
+            });
             return format!("({}) v", Vec::from_iter(rows).join(" UNION ALL "));
         }
         let rows = self.text(json!(Vec::from_iter(rows)).to_string().as_str());

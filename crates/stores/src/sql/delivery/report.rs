@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use sendoff_core::barrier::Continuation;
 use sendoff_core::store::delivery::{BatchAction, BatchCommand, BatchMember, Update};
-use serde_json::json;
 
 use super::dialect::{Dialect, Param, Sql, Statement};
 
@@ -59,12 +58,6 @@ fn statements<'a>(
         for part in members.chunks(BatchCommand::MEMBERS_MAX) {
             statements.push(dialect.statement(|sql| {
                 let table = sql.table([
-                    (
-                        "item",
-                        Param::Texts(
-                            part.iter().map(|(one, _)| json!(one.id).to_string()).collect(),
-                        ),
-                    ),
                     ("id", Param::texts(part.iter().map(|(one, _)| one.id.as_str()))),
                     ("source", Param::texts(part.iter().map(|(one, _)| one.source.as_str()))),
                     (
@@ -88,22 +81,25 @@ fn statements<'a>(
 /// Fills in the command's members, and sends it if it has any.
 fn send(sql: &Sql, empty: &BatchCommand, members: &str) -> String {
     let start = sql.text(empty.body().trim_end_matches("]}"));
-    let body = match sql.dialect {
+    let (item, body) = match sql.dialect {
         // Operators may not insert into the outbox.
         Dialect::Postgres => {
             return format!(
-                "SELECT sendoff_barrier_report({}, {start} || string_agg(v.item, ',') || ']}}') FROM {members} HAVING count(*) > 0",
+                "SELECT sendoff_barrier_report({}, {start} || string_agg(to_json(v.id)::text, ',') || ']}}') FROM {members} HAVING count(*) > 0",
                 sql.text(empty.batch.as_str())
             );
         }
-        Dialect::MySql => format!("concat({start}, items, ']}}')"),
-        Dialect::Sqlite => format!("{start} || items || ']}}'"),
+        Dialect::MySql => (
+            "CAST(json_quote(CONVERT(v.id USING utf8mb4)) AS BINARY)",
+            format!("concat({start}, items, ']}}')"),
+        ),
+        Dialect::Sqlite => ("json_quote(v.id)", format!("{start} || items || ']}}'")),
     };
     let (id, key) =
         (uuid::Uuid::now_v7().to_string(), format!("{}{}", BatchCommand::KEY_PREFIX, empty.batch));
     format!(
         "INSERT INTO sendoff_outbox (id, source, topic, `key`, body)
-         SELECT {}, {body} FROM (SELECT group_concat(v.item) AS items FROM {members}) r WHERE items IS NOT NULL",
+         SELECT {}, {body} FROM (SELECT group_concat({item}) AS items FROM {members}) r WHERE items IS NOT NULL",
         [&id, Continuation::SOURCE, empty.action.topic(), &key].map(|text| sql.text(text)).join(", ")
     )
 }
