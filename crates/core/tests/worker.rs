@@ -210,3 +210,19 @@ async fn a_handler_that_blocks_its_thread_keeps_its_key() {
         .await;
     assert!(shop.seconds_between(0, 1) >= 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn another_worker_takes_what_was_claimed_ahead_of_a_slow_call() {
+    let shop = Shop::with("a b c slow d e f g").await;
+    let email = shop.email(async |_, delivery, _| {
+        sleep(if delivery.message.id() == "slow" { SECOND * 20 } else { SECOND / 1_000 }).await;
+        Ok(())
+    });
+    let email = email.concurrency(1);
+    let later = async {
+        sleep(SECOND * 2).await;
+        shop.run(&email, 3).await;
+        shop.calls.lock().unwrap().len()
+    };
+    assert_eq!(tokio::join!(later, shop.run(&email, 10)).0, 8);
+}
