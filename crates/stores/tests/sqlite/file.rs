@@ -297,7 +297,7 @@ async fn a_store_of_the_first_version_is_upgraded_and_keeps_its_messages() {
         .unwrap();
     let tables: Vec<String> =
         tables.query_map([], |row| row.get(0)).unwrap().collect::<Result<_, _>>().unwrap();
-    assert_eq!(tables.len(), 6);
+    assert_eq!(tables.len(), 7);
     for table in tables {
         service.execute_batch(&format!("DROP TABLE {table}")).unwrap();
     }
