@@ -26,6 +26,7 @@ class Call(Delivery):
 
     async def apply(self, resources: Resources) -> BaseException | None:
         async def enter(stack: AsyncExitStack) -> Any:
+            self._check()
             # If its transaction cannot begin, the relay checks whether the database is up.
             self._failure = "disconnected"
             return await resources.enter(stack)
