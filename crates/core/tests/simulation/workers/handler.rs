@@ -11,7 +11,7 @@ use sendoff_core::publisher::PublishClass;
 use sendoff_core::relay::{RelaySettings, Routes};
 use sendoff_core::worker::{Delivery, Handler, Outcome, Subscriber};
 use sendoff_core::{PublishError, Worker};
-use tokio::sync::watch;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::audit::{Job, Replica};
@@ -35,8 +35,7 @@ pub(crate) async fn run(
     let (subscribers, is_old) =
         (application.replicas[process.place], application.has_old_version && process.number == 0);
     while stop.peek().is_none() {
-        let (link, (crashed, mut has_crashed)) =
-            (Arc::new(Link::new(process)), watch::channel(false));
+        let (link, crashed) = (Arc::new(Link::new(process)), Arc::new(Semaphore::new(0)));
         let store = Store::from_parts(link.clone(), Arc::new(world.store.clone()))
             .with_deliveries(link.clone());
         let mut worker =
@@ -69,7 +68,7 @@ pub(crate) async fn run(
             tokio::select! {
                 biased;
                 () = stop.clone() => {}
-                _ = has_crashed.changed() => {}
+                _ = crashed.acquire() => {}
             }
             world.audit().workers.remove(&process.number);
         };
@@ -88,7 +87,8 @@ pub(crate) async fn run(
 struct Model {
     link: Arc<Link>,
     subscriber: usize,
-    crashed: watch::Sender<bool>,
+    /// A crash closes it. A watch channel would wake the handlers in an order that the seed does not decide.
+    crashed: Arc<Semaphore>,
 }
 
 /// A transaction, entered in the audit until it is dropped.
@@ -122,13 +122,13 @@ impl Handler for Model {
         deliveries: Vec<Delivery>,
         limit: Duration,
     ) -> Outcome {
-        if *self.crashed.borrow() {
+        if self.crashed.is_closed() {
             return Outcome::Cancelled;
         }
-        let (running, mut has_crashed) = (self.start(&deliveries), self.crashed.subscribe());
+        let running = self.start(&deliveries);
         let outcome = tokio::select! {
             biased;
-            _ = has_crashed.changed() => Outcome::Crashed,
+            _ = self.crashed.acquire() => Outcome::Crashed,
             ended = timeout(limit, self.transact(name, &deliveries)) => {
                 ended.unwrap_or(Err(PublishError::failed("timed out"))).unwrap_or_else(Outcome::Failed)
             }
@@ -225,7 +225,7 @@ impl Model {
         let application = world.application();
         sleep(jittered(application.work)).await;
         if application.is_poison(job) {
-            self.crashed.send_replace(true);
+            self.crashed.close();
             return std::future::pending().await;
         }
         // A handler that has failed is likely to fail again.

@@ -40,8 +40,11 @@ pub(super) async fn watch(world: &World, fleet: &Fleet, lease: Duration) {
             let is_throttled = audit.throttled_at[job(row).0]
                 .is_some_and(|at| now < at + seconds(1) + application.clock_error);
             let record = audit.of(job(row));
+            // A suspect starts alone, so its worker's other claims wait.
+            let has_suspect =
+                || rows.iter().any(|one| one.worker == row.worker && one.suspicion >= 2);
             let is_free = row.claim.is_none()
-                || (application.is_gentle && row.suspicion < 2 && application.batch_max == 1);
+                || (application.is_gentle && application.batch_max == 1 && !has_suspect());
             let is_due = row.ahead.is_none()
                 && row.state != DeliveryState::Quarantined
                 && row.run_at + application.clock_error <= world.clock.now();
