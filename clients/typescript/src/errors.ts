@@ -5,8 +5,8 @@ export class SendoffError<Code extends string = string> extends Error {
   override name = "SendoffError";
   readonly code: Code;
 
-  constructor(code: Code, message: string) {
-    super(message);
+  constructor(code: Code, message: string, options?: { cause?: unknown }) {
+    super(message, options);
     this.code = code;
   }
 }
@@ -39,8 +39,8 @@ export class InvalidDelivery extends SendoffError<"signature" | "corrupt"> {
 export class Reject extends SendoffError<"rejected"> {
   override name = "Reject";
 
-  constructor(message = "the handler rejected the message") {
-    super("rejected", message);
+  constructor(message = "the handler rejected the message", options?: { cause?: unknown }) {
+    super("rejected", message, options);
   }
 }
 

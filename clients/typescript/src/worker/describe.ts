@@ -1,15 +1,28 @@
-// Turns whatever a handler throws into the error and stack that operators see.
+// Turns whatever a handler throws into the error, detail and stack that operators see.
 
+import { stripVTControlCharacters } from "node:util";
 import { Reject } from "../errors.js";
+import { detail } from "./detail.js";
 import type { Result } from "./relay.js";
 
 const CAUSES_MAX = 3;
+const ISSUES_MAX = 3;
+/** The runtime's messages that quote their input: those of JSON.parse, BigInt and fetch. */
+const QUOTING: [RegExp, string][] = [
+  [/^(Unexpected token '.*|".*") is not valid JSON$/s, "the text is not valid JSON"],
+  [/^Cannot convert .* to a BigInt$/s, "Cannot convert ... to a BigInt"],
+  [/^(Failed to parse URL from|Request cannot be constructed from a URL that includes credentials:) .*/s, "$1 ..."],
+];
 /** Databases quote both names and values. This matches up to the first quote that is not known to begin a name. */
 const BEFORE_VALUES = /^(\b(relation|table|column|constraint|field|schema|parameter) ["'][^"'\n]*["']|n't|[^"'\n])*/i;
 /** Knex adds the statement to any error, also to that of a lost connection. */
 const STATEMENT = /^\s*((insert|replace)( \w+)* into|update \S+ set|delete from|select (?=.*\bfrom\b)|with \S+ as).* - /is;
+/** The call, its file and numbered lines of source. */
+const PRISMA_CALL = /^\s*Invalid `.*` invocation(:| in\n.*)\n+([→ ] +\d+.*\n)*/;
+/** The part of a reason that follows the value. */
+const AFTER_VALUES = / for (key|column) [\w.'`]+(?=( at row \d+)?$)| is out of range for type \w+$/;
 
-interface DatabaseError extends Partial<Record<"code" | "message" | "sqlMessage" | "sqlState" | "routine", string>> {
+interface DatabaseError extends Partial<Record<"name" | "code" | "message" | "sqlMessage" | "sqlState" | "routine", string>> {
   /** Sequelize */
   original?: DatabaseError;
   /** Prisma */
@@ -18,27 +31,50 @@ interface DatabaseError extends Partial<Record<"code" | "message" | "sqlMessage"
   cause?: { originalMessage?: string };
 }
 
-export function describe(thrown: unknown): Pick<Result, "error" | "stack"> {
+export function describe(thrown: unknown): Pick<Result, "error" | "detail" | "stack"> {
   try {
     const { stack, message } = Object(thrown) as Error;
     const frames = String(stack).replace(message, "").split("\n").filter((line) => /^\s+at /.test(line));
-    return { error: clean(summary(thrown, CAUSES_MAX)), stack: clean(frames.map((line) => line.trim()).join("\n")) };
+    return { error: clean(summary(thrown, CAUSES_MAX)), detail: detail(thrown), stack: clean(frames.map((line) => line.trim()).join("\n")) };
   } catch {
     // A getter has thrown.
-    return { error: "the handler threw a value that cannot be read" };
+    return { error: "the handler threw a value that cannot be read", detail: detail(thrown) };
   }
 }
 
 /** Drivers put a statement's values on later lines of the message, so only the first is used. */
 function summary(thrown: unknown, causesMax: number): string {
   const { message, cause, errors } = Object(thrown) as Record<string, unknown>;
-  const text = typeof thrown === "string" ? thrown : (databaseMessage(Object(thrown)) ?? message);
+  const text = typeof thrown === "string" ? thrown : (databaseMessage(Object(thrown)) ?? zodMessage(Object(thrown)) ?? runtimeMessage(Object(thrown)) ?? message);
   if (typeof text !== "string") return `a value of type ${thrown === null ? "null" : typeof thrown} was thrown`;
   const own = [thrown instanceof Error && thrown.name, text.trimStart().split("\n", 1)[0]].filter(Boolean).join(": ");
   const inner: unknown = cause ?? (Array.isArray(errors) ? errors[0] : undefined);
   // The cause of a rejection may quote the body, as JSON.parse does.
   const hasCause = inner instanceof Error && causesMax > 0 && !(thrown instanceof Reject);
   return hasCause ? `${own}; caused by ${summary(inner, causesMax - 1)}` : own;
+}
+
+function runtimeMessage({ name, message }: Error): string | undefined {
+  const rule = (name === "SyntaxError" || name === "TypeError") && QUOTING.find(([pattern]) => pattern.test(message));
+  return rule ? message.replace(...rule) : undefined;
+}
+
+/** Zod's messages may quote values. So may the steps of a path that are not names. */
+function zodMessage({ name, issues }: { name?: string; issues?: { code: string; path?: unknown[] }[] }): string | undefined {
+  if (!String(name).endsWith("ZodError") || !Array.isArray(issues)) return undefined;
+  const kinds = new Set(issues.map(({ code, path = [] }) => {
+    const steps = path.map((step) => (/^[\p{L}_][\p{L}\d_]*$/u.test(String(step)) ? step : "*"));
+    return steps.length > 0 ? `${code} at ${steps.join(".")}` : code;
+  }));
+  return [...kinds].slice(0, ISSUES_MAX).join(", ") + (kinds.size > ISSUES_MAX ? ", ..." : "");
+}
+
+/** Prisma puts the call and its arguments first, and the reason last. It has both names and values in backticks. */
+function prismaReason({ name, message }: DatabaseError): string {
+  const lines = stripVTControlCharacters(String(message)).replace(PRISMA_CALL, "").trim().split("\n");
+  // Only a validation error lists the arguments. In others, later lines may have a row's values.
+  const reason = lines.at(name === "PrismaClientValidationError" ? -1 : 0)!;
+  return reason.replace(/((?:argument|fields?|constraint|column|table|model|mean):? \(?`[\w.]+`(?:, ?`\w+`)*)|`.*|(?<=value )-?\d\S*/gi, (_, name?: string) => name ?? "...");
 }
 
 /** Returns the message of a driver's or ORM's error without the statement and the values, and undefined for other errors. */
@@ -49,10 +85,11 @@ function databaseMessage(error: DatabaseError): string | undefined {
   const adapted = (error.meta?.driverAdapterError ?? error).cause?.originalMessage;
   const isFromServer = adapted || sqlState || routine || String(code).startsWith("SQLITE_");
   if (!isFromServer && !clientVersion && !STATEMENT.test(message ?? "")) return undefined;
+  const reason = clientVersion ? prismaReason(error) : String(message);
   // Knex puts the statement and a dash first. A value at the end of PostgreSQL's message may have a dash too.
-  const text = adapted ?? sqlMessage ?? String(message).replace(/(: |\bvalue )".*/s, '$1"').split(" - ").at(-1)!;
+  const text = adapted ?? sqlMessage ?? reason.replace(/(: |\bvalue )".*/s, '$1"').split(" - ").at(-1)!;
   const safe = BEFORE_VALUES.exec(text.trimStart())![0];
-  const rest = safe === text ? "" : `...${/ for (key|column) [\w.'`]+(?=( at row \d+)?$)/.exec(text)?.[0] ?? ""}`;
+  const rest = safe === text ? "" : `...${AFTER_VALUES.exec(adapted ?? sqlMessage ?? reason)?.[0] ?? ""}`;
   return safe + rest + (code ? ` (${code})` : "");
 }
 

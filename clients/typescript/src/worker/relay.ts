@@ -17,6 +17,7 @@ export interface Result {
   outcome: "applied" | "failed" | "rejected" | "unavailable" | "disconnected" | "postponed" | "throttled";
   after_ms?: number;
   error?: string;
+  detail?: string;
   stack?: string;
 }
 

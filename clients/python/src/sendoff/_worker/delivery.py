@@ -15,6 +15,7 @@ from .._errors import Reject, RetryAfter
 from .._message import Message
 from .._once import Attempt
 from .context import Context
+from .detail import detail
 from .handling import Handling, Resources
 from .pools import ABANDONED_MAX, Limits
 from .session import Session
@@ -175,7 +176,7 @@ class Delivery(Attempt):
             *(self.subscriber.name, first.id, first.source, outcome),
             exc_info=error,
         )
-        details = {"error": summary(error), "stack": stack[:TEXT_MAX]}
+        details = {"error": summary(error), "detail": detail(error), "stack": stack[:TEXT_MAX]}
         self._send({"type": "result", "id": self._id, "outcome": outcome, **details})
 
 

@@ -1,0 +1,57 @@
+// What operators see of a handler's error.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { test } from "node:test";
+
+// The package does not export this.
+const { describe } = await import(new URL("worker/describe.js", import.meta.resolve("sendoff")).href);
+const vectors = JSON.parse(readFileSync(new URL("../../vectors.json", import.meta.url), "utf8"), (key, value) => {
+  if (key === "thrown" || key === "cause") return error(value);
+  return typeof value?.times === "number" ? value.repeat.repeat(value.times) : value;
+});
+
+function error(properties: object): Error {
+  return Object.assign(new Error(), properties);
+}
+
+for (const { name, thrown, detail } of vectors.errors) {
+  test(`detail: ${name}`, () => assert.equal(describe(thrown).detail, detail.join("")));
+}
+
+for (const { name, issues, reason } of vectors.validation_errors) {
+  test(`Zod: ${name}`, () => assert.equal(describe(error({ name: "ZodError", message: "[\n", issues })).error, `ZodError: ${reason}`));
+}
+
+test("the detail survives a cycle, an unreadable error and many members", () => {
+  const outer = { get message() { throw new Error("secret"); }, cause: new Error("why") };
+  outer.cause.cause = outer;
+  assert.equal(describe(outer).detail, "Object\ncaused by Error: why");
+  const group = new AggregateError(Array.from({ length: 99 }, () => new Error("no")), "all", { cause: "why" });
+  assert.equal(describe(group).detail, `AggregateError: all\ncaused by why${"\nincludes Error: no".repeat(14)}\nand more errors`);
+});
+
+test("the runtime's errors do not quote their input, and a handler's own line stays", async () => {
+  const cases: [() => unknown, string][] = [
+    [() => JSON.parse('{"secret":\n secret}'), "SyntaxError: the text is not valid JSON"],
+    [() => BigInt("secret"), "SyntaxError: Cannot convert ... to a BigInt"],
+    [() => new Request("/?secret"), "TypeError: Failed to parse URL from ...; caused by TypeError: Invalid URL"],
+    [() => Promise.reject(new Error('"plan" is not valid JSON')), 'Error: "plan" is not valid JSON'],
+  ];
+  for (const [call, expected] of cases) assert.equal(await Promise.resolve().then(call).catch((thrown) => describe(thrown).error), expected);
+});
+
+test("Prisma's reason follows the call, without values", () => {
+  const name = "PrismaClientValidationError";
+  for (const [reason, expected = reason] of [
+    ["Argument `id`: Invalid value provided. Expected Int, provided String."],
+    ["Unique constraint failed on the fields: (`a`,`b`)"],
+    ["Unable to fit value 1e+30 into a 64-bit signed integer", "Unable to fit value ... into a 64-bit signed integer"],
+    ["Invalid value for argument `at`: `secret` is not valid", "Invalid value for argument `at`: ..."],
+  ]) {
+    const message = `\nInvalid \`prisma.invoice.create()\` invocation:\n\n{\n  id: "secret"\n}\n\n${reason}`;
+    assert.equal(describe(error({ name, message, clientVersion: "7" })).error, `${name}: ${expected}`);
+  }
+  const message = "\nInvalid `tx.a.update()` invocation in\napp.js:10:1\n\n   9 \n→ 10 tx.a.update(\nNo record was found\nsecret";
+  assert.equal(describe(error({ message, code: "P2025", clientVersion: "7" })).error, "Error: No record was found (P2025)");
+});
