@@ -109,6 +109,39 @@ def test_a_long_list_is_whole_and_a_bad_one_writes_nothing(shop):
     assert (len(sent(shop.store.connection)), barrier.status(shop.store.connection, "b")) == (2001, None)
 
 
+@pytest.mark.parametrize("driver", [DATABASES["postgres"]])
+def test_a_refused_child_writes_nothing(shop):
+    commit(shop, barrier.create, "parent", [], sealed=False)
+    commit(shop, barrier.fan_out, "b", rows(1))
+    for id, parent, code in [("b", "parent", "conflict"), ("orphan", "unknown", "not_found")]:
+        with pytest.raises(sendoff.BarrierRefused) as refused:
+            commit(shop, barrier.fan_out, id, rows(1), parent=parent)
+        assert refused.value.code == code
+    assert shop.store.query("SELECT id, total FROM sendoff.barrier ORDER BY id") == [("b", 1), ("parent", 0)]
+
+
+@each_database
+def test_drain_skips_the_descendants_of_a_cancelled_batch(shop):
+    for id, parent in [("a", None), ("b", "a"), ("c", "b")]:
+        commit(shop, barrier.fan_out, id, rows(f"{id}1"), parent=parent)
+    commit(shop, barrier.cancel, "a")
+    shop.own.subscribe("rows", "row", lambda _, __: None)
+    assert shop.own.drain(shop.store.connection) == 0
+    assert [one.error for one in barrier.results(shop.store.connection, "c")] == ["cancelled"]
+
+
+@pytest.mark.parametrize("driver", [DATABASES["postgres"]])
+def test_drain_leaves_a_childs_report_to_the_relay_if_the_schema_is_older(shop):
+    commit(shop, barrier.create, "parent", ["a"])
+    commit(shop, barrier.create, "child", ["a"], parent="parent", continue_with="done")
+    shop.own.subscribe("report", "done", lambda _, __: None)
+    shop.own.drain(shop.store.connection)
+    shop.store.query("DROP FUNCTION sendoff.barrier_ascend")
+    commit(shop, barrier.ack, "child", "a")
+    assert shop.own.drain(shop.store.connection) == 1
+    shop.left(1)
+
+
 @each_driver
 def test_a_late_acknowledgement_is_ignored_unless_it_is_caught(shop):
     caught = []

@@ -9,6 +9,7 @@ import { shop } from "./worker-support.ts";
 
 const rows = (...ids: string[]) => ids.map((id) => ({ topic: "row", id, key: "k" }));
 const all = await allDrivers();
+const postgres = drivers.find(({ dialect }) => dialect === "postgres")!;
 
 describe("batches", { concurrency: 3 }, () => {
   for (const driver of all) {
@@ -69,6 +70,16 @@ describe("batches", { concurrency: 3 }, () => {
       assert.equal(await count(db, outbox), 2001);
     });
 
+    test(`${driver.dialect}: drain skips the descendants of a cancelled batch`, async (t) => {
+      const { worker, client, record } = await shop(t, driver);
+      for (const [id, parent] of [["a", undefined], ["b", "a"], ["c", "b"]] as const) {
+        await client.transaction((tx) => barrier.fanOut(tx, { id, parent, messages: rows(`${id}1`) }));
+      }
+      await client.transaction((tx) => barrier.cancel(tx, "a"));
+      assert.equal(await worker().subscribe("rows", "row", record("rows")).drain(), 0);
+      assert.deepEqual((await barrier.results(client.pool, "c")).map(({ error }) => error), ["cancelled"]);
+    });
+
     test(`${driver.dialect}: why says what each pending member is doing, without an estimate`, async (t) => {
       const { worker, client, json, db } = await shop(t, driver);
       await json("pause", "--topic", "paused");
@@ -85,8 +96,30 @@ describe("batches", { concurrency: 3 }, () => {
     });
   }
 
+  test("a refused child writes nothing", async (t) => {
+    const { client, db } = await shop(t, postgres);
+    await client.transaction((tx) => barrier.create(tx, "parent", [], { sealed: false }));
+    await client.transaction((tx) => barrier.fanOut(tx, { id: "b", messages: rows("a") }));
+    for (const [id, parent, code] of [["b", "parent", "conflict"], ["orphan", "unknown", "not_found"]] as const) {
+      await client.transaction((tx) => assert.rejects(async () => barrier.fanOut(tx, { id, parent, messages: rows("a") }), { code }));
+    }
+    assert.deepEqual(await db.query("SELECT id, total::int FROM sendoff.barrier ORDER BY id"), [{ id: "b", total: 1 }, { id: "parent", total: 0 }]);
+  });
+
+  test("drain leaves a child's report to the relay if the schema is older", async (t) => {
+    const { worker, client, db, record, left } = await shop(t, postgres);
+    await client.transaction((tx) => barrier.create(tx, "parent", ["a"]));
+    await client.transaction((tx) => barrier.create(tx, "child", ["a"], { parent: "parent", continueWith: "done" }));
+    const reporting = worker().subscribe("report", "done", record("report"));
+    await reporting.drain();
+    await db.query("DROP FUNCTION sendoff.barrier_ascend");
+    await client.transaction((tx) => barrier.ack(tx, "child", "a"));
+    assert.equal(await reporting.drain(), 1);
+    await left(1);
+  });
+
   test("a handler can still catch a late acknowledgement", async (t) => {
-    const { worker, client, send } = await shop(t, drivers.find(({ dialect }) => dialect === "postgres")!);
+    const { worker, client, send } = await shop(t, postgres);
     await client.transaction((tx) => barrier.create(tx, "b", ["a"]));
     await client.transaction((tx) => barrier.cancel(tx, "b"));
     await send({ topic: "answer" });

@@ -80,6 +80,7 @@ async def create(
     tenant: str = "",
     parent: Identifier | None = None,
     _command_id: str | None = None,
+    _nests_existing: bool = True,
 ) -> Created | None:
     """Creates a barrier, which sends a message to `continue_with` once its members are acknowledged.
 
@@ -110,9 +111,14 @@ async def create(
     }
     db = await writable(connection)
     if db.dialect == "postgres":
+        if parent is not None:
+            # A missing parent is refused before the child is written.
+            await extend(db, "add", parent, [])
         created = await _call(
             db, Created, "create", id, tenant, **plan, deadline=seconds, strict=_flag("strict", strict)
         )
+        if created.existing and not _nests_existing:
+            return created
     else:
         created = None
         await _command(db, "create", id, tenant, _command_id, **plan, deadline_s=seconds)

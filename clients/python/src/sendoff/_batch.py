@@ -28,7 +28,7 @@ async def fan_out(
     members, names = _members(id, messages)
     db = await writable(connection)
     if db.dialect == "postgres":
-        created = await _barrier.create(connection, id, names, **{**options, "strict": True})
+        created = await _barrier.create(connection, id, names, **{**options, "strict": True}, _nests_existing=False)
         _refuse_existing(id, created and created.existing)
     else:
         await _create_by_commands(connection, db, id, names, options)

@@ -26,7 +26,7 @@ export function fanOut<C extends Connection>(tx: C, batch: Batch): Returned<C, s
     const address = checkAddress(dialect, batch.id, {});
     const [members, names] = toMembers(address, batch.messages);
     if (dialect !== "postgres") yield* createByCommands(dialect, address, names, batch);
-    else if ((yield* creation(dialect, address, names, { ...batch, strict: true }))?.existing) throw exists(address);
+    else if ((yield* creation(dialect, address, names, { ...batch, strict: true }, { nestsExisting: false }))?.existing) throw exists(address);
     yield* insertAll(dialect, members);
     return names;
   });

@@ -61,12 +61,20 @@ export function create<C extends Connection>(
   return write(tx, (dialect) => creation(dialect, checkAddress(dialect, id, options, CREATE_OPTIONS), checkMembers(members), options));
 }
 
-export function* creation(dialect: Dialect, address: Address, members: string[], options: CreateOptions): Operation<Created | undefined> {
+export function* creation(
+  dialect: Dialect,
+  address: Address,
+  members: string[],
+  options: CreateOptions,
+  { nestsExisting = true } = {},
+): Operation<Created | undefined> {
   const [plan, parent] = [checkPlan(members, options), checkParent(address, options)];
+  // On PostgreSQL, a missing parent is refused before the child is written.
+  if (parent !== undefined) yield* extend(dialect, "add", parent, []);
   const created = yield* dialect === "postgres"
     ? call<Created>("barrier_create", { ...address, ...plan, strict: options.strict })
     : enqueue(dialect, "create", address, plan);
-  if (parent !== undefined) yield* extend(dialect, "nest", parent, [address.id]);
+  if (parent !== undefined && (nestsExisting || !created?.existing)) yield* extend(dialect, "nest", parent, [address.id]);
   return created;
 }
 

@@ -24,11 +24,13 @@ export interface MemberResult {
   result: unknown;
 }
 
+const DEPTH_MAX = 16;
+
 const STATUS = {
-  mysql: `SELECT b.state, b.reason, b.epoch, CAST(b.sealed AS SIGNED) AS sealed, s.state_value AS value
+  mysql: `SELECT b.state, b.reason, b.epoch, CAST(b.sealed AS SIGNED) AS sealed, s.state_value AS value, b.parent_id
     FROM sendoff_barrier b LEFT JOIN sendoff_barrier_state s ON s.barrier = b.no
     WHERE b.tenant = '' AND b.id = ? ORDER BY b.no DESC LIMIT 1`,
-  sqlite: `SELECT state, reason, epoch, sealed, state_value AS value
+  sqlite: `SELECT state, reason, epoch, sealed, state_value AS value, parent_id
     FROM sendoff_barrier WHERE tenant = '' AND id = ? AND NOT gone`,
 };
 
@@ -82,15 +84,31 @@ function* existing(dialect: Dialect, address: Address): Operation<Status> {
   return found;
 }
 
-export function* readStatus(dialect: Dialect, { id, tenant }: Address): Operation<Status | null> {
+/** Whether a batch or one of its ancestors is cancelled. */
+export function* isBatchCancelled(dialect: Dialect, batch: string): Operation<boolean> {
+  for (let id: string | null = batch, depth = 0; id && depth < DEPTH_MAX; depth++) {
+    const row: Row | undefined = yield* find(dialect, { id, tenant: "" });
+    if (!row) break;
+    if (readText(row["state"]) === "cancelled") return true;
+    id = readText(row["parent_id"]);
+  }
+  return false;
+}
+
+function* find(dialect: Dialect, { id, tenant }: Address): Operation<Row | undefined> {
   const [row] = yield* dialect === "postgres"
     ? query(
         `SELECT s->>'state' AS state, s->>'reason' AS reason, s->>'epoch' AS epoch, (s->'sealed')::boolean AS sealed,
-            (s->'state_value')::text AS value
+            (s->'state_value')::text AS value, s->'parent'->>'id' AS parent_id
           FROM ${qualified(dialect, "barrier_status")}(id => ?::text, tenant => ?::text) AS s WHERE s IS NOT NULL`,
         [id, tenant],
       )
     : query(STATUS[dialect], [bindText(dialect, id)]);
+  return row;
+}
+
+export function* readStatus(dialect: Dialect, address: Address): Operation<Status | null> {
+  const row = yield* find(dialect, address);
   if (!row) return null;
   return {
     state: readText(row["state"]) as Status["state"],

@@ -2,7 +2,7 @@
 
 import { randomUUID } from "node:crypto";
 import { applyOnce, type Work } from "../apply.js";
-import { readStatus } from "../barrier/read.js";
+import { isBatchCancelled } from "../barrier/read.js";
 import type { Connection } from "../connection.js";
 import { without } from "../drivers/commits.js";
 import { driverFor } from "../drivers/detect.js";
@@ -81,7 +81,8 @@ export async function drain({ connection, subscribers, advanceMs, attempt, runTa
     const taking = subscribers.filter((one) => takes(one, topic) && !/^(\$sendoff|_subscriber)\./.test(topic));
     if (taking.length === 0) return false;
     const [batch, errors] = [message.headers[BATCH_HEADER], [] as (string | undefined)[]];
-    const isCancelled = batch && (await perform((dialect) => readStatus(dialect, { id: batch, tenant: "" })))?.state === "cancelled";
+    const isCancelled = batch && (await perform((dialect) => isBatchCancelled(dialect, batch)));
+    if (isCancelled) errors.push("cancelled");
     for (const one of isCancelled ? [] : taking) errors.push(await call(one, message));
     if (batch) await perform((dialect) => insert(dialect, buildCommand("report", batch, { members: [message.id], error: errors.find(Boolean) })));
     await perform((dialect) => remove(dialect, message));
@@ -180,6 +181,9 @@ function* runTask(message: SentMessage): Operation<boolean> {
   if (/^\$sendoff\.barrier\.(add|nest|report)$/.test(topic)) {
     yield* call("barrier_apply", "?::text, ?::text, ?::text", [topic, key?.slice("barrier:".length), body]);
   } else if (act === "ascend") {
+    // The schema of 0.1.3 lacks the function.
+    const [found] = yield* query("SELECT 1 AS found WHERE to_regproc(?::text) IS NOT NULL", [qualified("postgres", "barrier_ascend")]);
+    if (!found) return false;
     yield* call("barrier_ascend", "?::text, ?::text", [tenant, barrier]);
   } else if (act === "deadline" || act === "first_failure") {
     const answer = yield* call("barrier_due", "?::text, ?::text, ?::text, ?::text::int, ?::text", [tenant, barrier, incarnation, epoch, act]);

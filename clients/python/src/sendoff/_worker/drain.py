@@ -28,6 +28,7 @@ RunTasks = Callable[[str | None], object]
 _ROUNDS_MAX = 1000
 _CALLS_MAX = 100_000
 _MEMBER_ATTEMPTS_MAX = 10
+_DEPTH_MAX = 16
 _COPY_PREFIX = "_subscriber."
 
 
@@ -125,8 +126,10 @@ class _Drain(Attempt):
         matching = [subscriber for subscriber in subscribers if subscriber.matches(message.topic)]
         if not matching:
             return False
-        batch, errors = message.headers.get(BATCH_HEADER), []
-        for subscriber in [] if batch and await self._is_cancelled(batch) else matching:
+        batch = message.headers.get(BATCH_HEADER)
+        is_cancelled = batch and await self._is_cancelled(batch)
+        errors = ["cancelled" if is_cancelled else None]
+        for subscriber in [] if is_cancelled else matching:
             attempts_max = subscriber.attempts_max or (_MEMBER_ATTEMPTS_MAX if batch else None)
             is_last = attempts_max is not None and self._attempt >= attempts_max
             context = Context(subscriber.name, replace(message, due_at=None), self._attempt, is_last)
@@ -138,8 +141,16 @@ class _Drain(Attempt):
         return True
 
     async def _is_cancelled(self, batch: str) -> bool:
+        """Whether the batch or one of its ancestors is cancelled."""
         async with self._step() as db:
-            return (await find(db, batch, "") or {}).get("state") == "cancelled"
+            for _ in range(_DEPTH_MAX):
+                found = await find(db, batch, "") or {}
+                if found.get("state") == "cancelled":
+                    return True
+                if not found.get("parent"):
+                    break
+                batch = found["parent"]["id"]
+        return False
 
     async def _call(self, subscriber: Subscriber, consumer: str, context: Context) -> str | None:
         """Returns the error of a member that has failed for good, and raises any other."""
@@ -202,6 +213,9 @@ async def _run_task(db: Database, seq: int, message: Message) -> bool:
         batch = (message.key or "").removeprefix("barrier:")
         await call("apply", f"{text}, {text}, {text}", message.topic, batch, message.body.decode())
     elif task.get("act") == "ascend":
+        # The schema of 0.1.3 lacks the function.
+        if not await db.query(f"SELECT 1 WHERE to_regproc({text}) IS NOT NULL", db.name("barrier_ascend")):
+            return False
         await call("ascend", f"{text}, {text}", task.get("tenant", ""), task["barrier"])
     elif task.get("act") in ("deadline", "first_failure"):
         names, epoch = (task.get("tenant", ""), task["barrier"], task["incarnation"], task["act"]), int(task["epoch"])
