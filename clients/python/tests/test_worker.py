@@ -5,6 +5,7 @@ import json
 import os
 import signal
 import sqlite3
+import subprocess
 import threading
 import time
 from contextlib import ExitStack, closing, suppress
@@ -105,6 +106,16 @@ def test_subscribers_apply_once_in_order_and_fail_alone(driver, store, worker, c
     errors = "\n".join(quarantined(store))
     assert "Reject: no address" in errors and "ValueError: no template" in errors and "secret" not in errors
     assert "KeyError: 3" in caplog.text
+    show = [os.environ["SENDOFF_TEST_BINARY"], "messages", "show", "9", "--json", "--store", store.url]
+    show += ["--source", "_subscriber.mail.app"]
+    [shown] = json.loads(subprocess.check_output([*show, "--bodies"]))["messages"]
+    assert shown["error_detail"] == "ValueError: no template\nsecret parameters"
+    assert "secret" not in subprocess.check_output(show, text=True)
+
+    history = [f"SELECT 1 FROM {store.table(name)}" for name in ("outbox_outcome", "outbox_activity")]
+    assert all(map(store.query, history))
+    sendoff.testing.reset(store.connection)
+    assert not any(map(store.query, history))
 
 
 @drivers.slow

@@ -17,11 +17,11 @@ const [postgres, mysql] = drivers;
 
 for (const driver of [...drivers, ...more]) {
   test(`${driver.name} on ${driver.dialect}: a failure delays only its subscriber's later messages of that key`, async (t) => {
-    const { db, client, deliveries, worker, record, send, applied, left, json, checkOnce } = await shop(t, driver);
+    const { db, client, worker, record, send, applied, left, json, checkOnce } = await shop(t, driver);
     let isBroken = true;
     function charge({ id }: { id: string }): void {
       if (isBroken && id === "m3") throw new TypeError("no amount\nsecret");
-      if (isBroken && id === "m4") throw new Reject("no customer");
+      if (isBroken && id === "m4") throw new Reject("no customer", { cause: new Error("secret") });
     }
     await worker()
       .subscribe("billing", "orders.>", record("billing", charge), { attemptsMax: 2, batchMax: 10 })
@@ -39,6 +39,9 @@ for (const driver of [...drivers, ...more]) {
     assert.match(failed.response, /^at charge /);
     const [rejected] = (await json("show", "m4", "--source", "_subscriber.billing.app")).messages;
     assert.deepEqual([rejected.attempts, rejected.last_error], [1, "Reject: no customer"]);
+    const [whole] = (await json("messages", "show", "m4", "--source", "_subscriber.billing.app", "--bodies")).messages;
+    assert.equal(whole.error_detail, "Reject [rejected]: no customer\ncaused by Error: secret");
+    assert.doesNotMatch(JSON.stringify([failed, rejected]), /secret/);
 
     isBroken = false;
     await json("messages", "retry", "--state", "quarantined", "--yes");
@@ -46,14 +49,13 @@ for (const driver of [...drivers, ...more]) {
     await checkOnce("billing", 30);
     await checkOnce("email", 30);
 
-    // A database's error is stored without the row's values.
+    // A database's error is shown without the row's values.
     await db.query("CREATE TABLE cards (n integer PRIMARY KEY, owner varchar(99) UNIQUE)");
     const secret = `'secret - "secret" secret''s\n  at secret'`;
     const values = [`(1, ${secret}), (2, ${secret})`, `(${secret}, '')`];
     await send(...values.map((rows, id) => ({ topic: "sql", id, body: `INSERT INTO cards VALUES ${rows}` })));
     await left(2, "quarantined_at IS NOT NULL");
-    const stored = (await db.query(`SELECT * FROM ${deliveries} WHERE quarantined_at IS NOT NULL ORDER BY id`)).map((row) => ({ ...row, body: "" }));
-    const text = stored.flatMap((row) => Object.values(row).map(String)).join();
+    const text = JSON.stringify([await json("messages", "show", "0"), await json("messages", "show", "1")]);
     assert.match(text, /(unique|duplicate).*(integer|mismatch)/is);
     assert.doesNotMatch(text, /secret/);
   });
@@ -193,6 +195,19 @@ test("the stored error has the reason, whatever is thrown", async (t) => {
   await left(cases.length, "quarantined_at IS NOT NULL");
   const rows = await db.query(`SELECT failures::json -> 0 ->> 'error' AS last_error FROM ${deliveries} WHERE quarantined_at IS NOT NULL ORDER BY id`);
   assert.deepEqual(rows.map((row) => row["last_error"]), cases.map(([, text]) => text));
+});
+
+test("reset forgets what became of messages", async (t) => {
+  const { worker, client, record, send, left, db } = await shop(t, postgres);
+  const running = worker().subscribe("s", ">", record("s"));
+  await running.start();
+  await send(...orders(0, 1));
+  await left(0);
+  await running.stop();
+  const rows = async () => [await count(db, "sendoff.outbox_outcome"), await count(db, "sendoff.outbox_activity")];
+  assert.deepEqual((await rows()).map(Boolean), [true, true]);
+  await client.transaction((tx) => reset(tx));
+  assert.deepEqual(await rows(), [0, 0]);
 });
 
 test("stop waits for running handlers, but only up to its limit", async (t) => {

@@ -12,7 +12,7 @@ _INBOX_TABLES = ["inbox", "inbox_claim", "inbox_quarantine"]
 _TABLES = ["outbox", "message_key", *_INBOX_TABLES, "barrier_evidence", "barrier_member", "barrier"]
 _MORE_TABLES = {"postgres": [], "mysql": ["blocker", "barrier_lock", "barrier_state"], "sqlite": ["barrier_group"]}
 # The schema of 0.1.3 lacks these.
-_NEWER_TABLES = ["outbox_fanned_out", "outbox_delivery", "barrier_result"]
+_NEWER_TABLES = ["outbox_fanned_out", "outbox_delivery", "outbox_outcome", "outbox_activity", "barrier_result"]
 
 
 async def sent(connection: Any, /, topic: str | None = None) -> list[Message]:
