@@ -1,4 +1,4 @@
-# Prometheus alert rules for the relays of one outbox, scraped as the job "sendoff".
+# Prometheus alert rules for the relays and workers of one outbox, scraped as the job "sendoff".
 # Load this file with `rule_files`. The Helm chart renders it with the job of its release.
 groups:
   - name: sendoff
@@ -7,20 +7,27 @@ groups:
         expr: absent(sendoff_ready{job="sendoff"} == 1)
         for: 1m
         labels: { severity: critical }
-        annotations: { summary: "No relay is running and connected to the database" }
+        annotations: { summary: "No relay or worker is running and connected to the database" }
       - alert: NoLaneOwner
-        expr: sum(sendoff_relay_lanes_owned{job="sendoff"}) == 0
+        # The owner may be a worker that cannot be scraped, because it shares its address with another.
+        expr: >-
+          sum(sendoff_relay_lanes_owned{job="sendoff"}) == 0
+          unless on () sendoff_subscriber_workers{job="sendoff"} > 0
         for: 1m
         labels: { severity: critical }
         annotations: { summary: "No relay owns a lane" }
       - alert: OutboxStalled
         # In a quiet outbox, one failing message is a stall too. That is left to MessageKeepsFailing.
+        # Failing deliveries are left to SubscriberFails, although the outbox's gauges count them.
         expr: >-
-          max by (cause) (sendoff_stalled{job="sendoff", cause!~"paused|publish"}) > 0
+          max by (cause) (sendoff_stalled{job="sendoff", cause!~"paused|publish|subscriber"}) > 0
           or max by (cause) (sendoff_stalled{job="sendoff", cause="publish"}) > 0 and on () (
             sendoff_outbox_retrying_messages{job="sendoff"} > 1
             or sendoff_outbox_due_messages{job="sendoff"} > 10
             or sendoff_outbox_held_messages{job="sendoff"} > 10
+          ) unless on () (
+            max(sendoff_outbox_retrying_messages{job="sendoff"})
+            <= sum(max by (subscriber) (sendoff_subscriber_retrying_deliveries{job="sendoff"}))
           )
         labels: { severity: critical }
         annotations: { summary: "Delivery has stalled: {{ $labels.cause }}" }
@@ -29,10 +36,36 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations: { summary: "{{ $labels.target }} is unavailable" }
+      - alert: SubscriberFails
+        # One bad message makes a quiet subscriber `failing` too, and old quarantined ones say nothing about today.
+        # A delivery does not count as retrying while it runs.
+        expr: >-
+          max by (subscriber) (sendoff_subscriber_state{job="sendoff", state="failing"}) > 0 and on (subscriber) (
+            max_over_time(sendoff_subscriber_retrying_deliveries{job="sendoff"}[2m]) > 1
+            or sendoff_subscriber_waiting_deliveries{job="sendoff"} > 10
+            or max by (subscriber) (sendoff_subscriber_quarantined_deliveries{job="sendoff"})
+            - min by (subscriber) (min_over_time(sendoff_subscriber_quarantined_deliveries{job="sendoff"}[60m])) > 2
+          )
+        for: 3m
+        labels: { severity: critical }
+        annotations: { summary: "Subscriber {{ $labels.subscriber }} fails every attempt" }
+      - alert: SubscriberHasNoWorker
+        expr: max by (subscriber) (sendoff_subscriber_state{job="sendoff", state="no_worker"}) > 0
+        # Longer than a deploy.
+        for: 5m
+        labels: { severity: critical }
+        annotations: { summary: "Subscriber {{ $labels.subscriber }} has no worker" }
+      - alert: SubscriberLags
+        expr: >-
+          max by (subscriber) (sendoff_subscriber_oldest_wait_seconds{job="sendoff"}) > 300
+          unless on (subscriber) sendoff_subscriber_state{job="sendoff", state=~"removed|paused|no_worker"} > 0
+        for: 2m
+        labels: { severity: warning }
+        annotations: { summary: "Subscriber {{ $labels.subscriber }} is {{ $value | humanizeDuration }} behind" }
       - alert: MessageKeepsFailing
         expr: max(sendoff_stalled{job="sendoff", cause="publish"}) > 0
         labels: { severity: warning }
-        annotations: { summary: "A message keeps failing, and no other has been published since" }
+        annotations: { summary: "A message keeps failing, and no other has succeeded since" }
       - alert: OutboxLags
         expr: max(sendoff_outbox_oldest_due_age_seconds{job="sendoff"}) > 300
         for: 2m
