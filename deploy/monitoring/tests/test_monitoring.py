@@ -1,154 +1,96 @@
 """Evaluates the alert rules and the dashboard's queries in a Prometheus that scrapes real relays.
 
-Each state has its own outbox, and all run at once. The rules keep their durations, so this takes eight minutes.
+Each case has its own outbox, and all run at once. The rules' durations are shortened, so this takes about three minutes.
 """
 
 import json
 import math
 import re
-import signal
 import time
 import unittest
-from contextlib import ExitStack
-from pathlib import Path
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack, suppress
 
-from services import (
-    Outbox,
-    Prometheus,
-    Receiver,
-    refusing_url,
-    run,
-    start_postgres,
-    wait_until,
-)
+from cases import CASES, MINUTE_SECONDS
+from services import ROOT, Outbox, Prometheus, wait_until
 
-DEPLOY = Path(__file__).resolve().parents[2]
-RULES = (DEPLOY / "helm/sendoff/alerts.yaml").read_text()
-DASHBOARD = json.loads((DEPLOY / "monitoring/dashboard.json").read_text())
-
-# Every alert that fires in each state.
-ALERTS: dict[str, set[str]] = {
-    "healthy": set(),
-    "idle": set(),
-    "paused": set(),
-    "no_relay": {"NoRelayReady"},
-    "standby": {"NoLaneOwner"},
-    "target_down": {"OutboxTargetDown", "OutboxStalled", "OutboxLags"},
-    "failing": {"PublishesFail", "MessageKeepsFailing", "OutboxStalled", "OutboxLags"},
-    "one_failing": {"MessageKeepsFailing", "OutboxLags"},
-    "blocking": {"MessageKeepsFailing", "OutboxStalled", "OutboxLags"},
-    "quarantine": {"OutboxQuarantine"},
-    "inbox_quarantine": {"InboxQuarantine"},
-    "hidden": {"OutboxHidesRows"},
-    "fenced": {"RelayIsFenced"},
-    "unread_slot": {"WalSlotLags"},
-}
+RULES = (ROOT / "deploy/helm/sendoff/alerts.yaml").read_text()
+DASHBOARD = json.loads((ROOT / "deploy/monitoring/dashboard.json").read_text())
+# The slowest rules need seven minutes, and the gauges are cached.
+WATCH_SECONDS = 7 * MINUTE_SECONDS + 25
 
 
-def start_outboxes(stack: ExitStack, receiver: Receiver) -> dict[str, Outbox]:
-    server = start_postgres(stack)
-    jobs = {"target_down": Outbox(stack, refusing_url(stack))}
-    for job in ["healthy", "unread_slot"]:
-        run("psql", "-X", f"{server}/postgres", "-c", f"CREATE DATABASE {job}")
-        jobs[job] = Outbox(stack, receiver.url, f"{server}/{job}")
-        jobs[job].sendoff("wal", "init", "--slot", job)
-    jobs |= {job: Outbox(stack, receiver.url) for job in ALERTS.keys() - jobs.keys()}
-
-    jobs["idle"].send("204", "--at", "2999-01-01T00:00:00Z")
-    jobs["paused"].sendoff("pause", "--topic", "orders")
-    for job in ["paused", "paused", "target_down"]:
-        jobs[job].send("204", "--key", "ada")
-    for key in "abc":
-        jobs["failing"].send("500", "--key", key)
-    for job, behind in [("one_failing", 2), ("blocking", 11)]:
-        for status in ["500", *["204"] * behind]:
-            jobs[job].send(status, "--key", "ada")
-    for job in ["idle", "paused", "target_down", "failing", "one_failing", "blocking"]:
-        jobs[job].backdate()
-    jobs["quarantine"].send("422")
-    jobs["inbox_quarantine"].sql(
-        "INSERT INTO sendoff_inbox_quarantine"
-        " (consumer, source, id, topic, headers, body, reason, error, attempts, quarantined_at)"
-        " VALUES ('billing', 'shop', '1', 'orders', '{}', x'', 'permanent', 'refused', 1, 0)"
-    )
-
-    jobs["hidden"].sendoff("migrate", "--layout", "babelqueue")
-    jobs["hidden"].sql("INSERT INTO babelqueue_outbox (queue, body, status, created_at) VALUES ('q', '', 'busy', 0)")
-
-    jobs["hidden"].relay("--layout", "babelqueue")
-    jobs["healthy"].relay("--mode", "wal", "--slot", "healthy")
-    jobs["failing"].relay("--backoff-max", "1s")
-    for job in ["one_failing", "one_failing", "blocking"]:
-        jobs[job].relay()
-    jobs["standby"].relay(scraped=False)
-    for job in ["idle", "idle", "paused", "standby", "target_down", "quarantine", "inbox_quarantine", "unread_slot"]:
-        jobs[job].relay()
-    jobs["no_relay"].relay().terminate()
-    return jobs
+def shortened(rules: str) -> str:
+    rules = re.sub(r"(_seconds\{.*> )(\d+)", lambda age: f"{age[1]}{int(age[2]) * MINUTE_SECONDS / 60}", rules)
+    return re.sub(r"\b(\d+)m\b", lambda minutes: f"{int(minutes[1]) * MINUTE_SECONDS}s", rules)
 
 
-def start(stack: ExitStack) -> tuple[Prometheus, Outbox]:
-    receiver = Receiver(stack)
-    jobs = start_outboxes(stack, receiver)
-    fenced = jobs["fenced"]
-    first = fenced.relay("--lease", "10m", "--publish-timeout", "9m")
-    prometheus = Prometheus(stack, RULES, jobs)
+def expect(outbox: Outbox, when: str, alerts: set[str]) -> None:
+    """Waits until these alerts fire, and no other is about to."""
+    with suppress(TimeoutError):
+        return wait_until(when, lambda: outbox.alerts() == outbox.alerts("pending|firing") == alerts)
+    raise AssertionError(f"{when}: expected {alerts or 'no alert'}, found {outbox.alerts('pending|firing')}")
 
-    # The counter must be scraped before it rises.
-    wait_until("it is scraped", lambda: prometheus.query('sendoff_relay_lanes_owned{job="fenced"} > 0'))
-    fenced.send("hold")
-    wait_until("the publish has started", receiver.holding.is_set)
-    # Holding the write lock, so that the relay cannot be stopped with it.
-    with fenced.transaction() as database:
-        first.send_signal(signal.SIGSTOP)
-        for table in ["sendoff_lane", "sendoff_relay"]:
-            database.execute(f"UPDATE {table} SET lease_until = 0")
-    fenced.sendoff("relay", "--once", "--to", "file:out.jsonl", "--log-level", "error")
-    receiver.release.set()
-    first.send_signal(signal.SIGCONT)
-    return prometheus, jobs["healthy"]
+
+def play(prometheus: Prometheus, job: str) -> float:
+    """Runs a case, and returns a time at which its alerts were firing."""
+    case, alerts = CASES[job]
+    with ExitStack() as stack:
+        outbox = Outbox(stack, prometheus, job)
+        steps = case(outbox)
+        next(steps)
+        watched_until = time.time() + WATCH_SECONDS
+        expect(outbox, "before the advice", alerts)
+        fired_at = time.time()
+        for alert in prometheus.api("alerts")["alerts"]:
+            summary = alert["annotations"]["summary"]
+            assert not re.search(r"\{\{|<error|<no value>|^ |  | $", summary), summary
+            assert all(alert["labels"].get(label, "") in summary for label in ["subscriber", "cause"]), summary
+        time.sleep(max(0, watched_until - time.time()))
+        # Otherwise useless advice would pass. Only RelayIsFenced is meant to clear by itself.
+        assert outbox.alerts() >= alerts - {"RelayIsFenced"}, f"only {outbox.alerts()} kept firing"
+        assert outbox.alerts("pending|firing") <= alerts, f"found {outbox.alerts('pending|firing')}"
+        assert outbox.alerts(ever=True) == alerts, f"{outbox.alerts(ever=True) - alerts} fired too"
+        next(steps, None)
+        expect(outbox, "after the advice", set())
+        return fired_at
+
+
+class Coverage(unittest.TestCase):
+    def test_every_alert_has_a_case_and_advice(self) -> None:
+        names = set(re.findall(r"alert: (\w+)", RULES))
+        self.assertEqual(names, {alert.split(":")[0] for _, alerts in CASES.values() for alert in alerts})
+        advice = (ROOT / "docs/how-to/troubleshoot.md").read_text().split("## Alerts")[1].split("\n## ")[0]
+        self.assertEqual(names, set(re.findall(r"^\| `(\w+)`", advice, re.MULTILINE)))
 
 
 class Monitoring(unittest.TestCase):
     prometheus: Prometheus
+    played: dict[str, Future[float]]
 
     @classmethod
     def setUpClass(cls) -> None:
-        cls.prometheus, healthy = start(cls.enterClassContext(ExitStack()))
-        deadline = time.monotonic() + 600
-        while time.monotonic() < deadline and not all(ALERTS[job] <= cls.fired(job) for job in ALERTS):
-            healthy.send("204")
-            time.sleep(3)
+        cls.prometheus, cls.played = Prometheus(cls.enterClassContext(ExitStack()), shortened(RULES), CASES), {}
+        with ThreadPoolExecutor(len(CASES)) as threads:
+            for job in CASES:
+                cls.played[job] = threads.submit(play, cls.prometheus, job)
+                # Starting all at once would starve the first relays.
+                time.sleep(0.5)
 
-    @classmethod
-    def fired(cls, job: str) -> set[str]:
-        """The alerts that have fired at any time."""
-        series = cls.prometheus.query(f'count_over_time(ALERTS{{job="{job}", alertstate="firing"}}[1h])')
-        return {one["metric"]["alertname"] for one in series}
-
-    def test_each_state_fires_its_alerts_and_no_others(self) -> None:
-        self.assertEqual({job: self.fired(job) for job in ALERTS}, ALERTS)
-
-    def test_every_rule_has_a_state(self) -> None:
-        self.assertEqual(set(re.findall(r"alert: (\w+)", RULES)), set().union(*ALERTS.values()))
-
-    def test_no_alert_is_about_to_fire_on_a_healthy_relay(self) -> None:
-        self.assertEqual(self.prometheus.query('ALERTS{job=~"healthy|idle|paused"}'), [])
-
-    def test_every_summary_is_filled_in(self) -> None:
-        summaries = [alert["annotations"]["summary"] for alert in self.prometheus.api("alerts")["alerts"]]
-        self.assertIn("Delivery has stalled: target", summaries)
-        for summary in summaries:
-            self.assertNotRegex(summary, r"\{\{|<error|<no value>|^ |  | $")
+    def test_each_case_fires_only_its_alerts_and_the_advice_clears_them(self) -> None:
+        for job, played in self.played.items():
+            with self.subTest(job):
+                played.result()
 
     def test_every_query_of_the_dashboard_returns_data(self) -> None:
         for panel in DASHBOARD["panels"]:
             for target in panel["targets"]:
                 # Only the causes of a stall are hidden while there is none.
                 job = "target_down" if target["expr"].endswith("> 0") else "healthy"
+                job = "busy_workers" if "sendoff_subscriber" in target["expr"] else job
                 expression = target["expr"].replace("$job", job).replace("$__rate_interval", "1m")
                 with self.subTest(expression):
-                    series = self.prometheus.query(expression)
+                    series = self.prometheus.query(expression, self.played[job].result())
                     self.assertTrue(series)
                     for one in series:
                         self.assertTrue(math.isfinite(float(one["value"][1])), one)
@@ -158,4 +100,4 @@ class Monitoring(unittest.TestCase):
         (variable,) = (one for one in DASHBOARD["templating"]["list"] if one["type"] == "query")
         ((metric, label),) = re.findall(r"label_values\((\w+), (\w+)\)", variable["query"])
         jobs = self.prometheus.api(f"label/{label}/values", {"match[]": metric})
-        self.assertEqual(set(jobs), ALERTS.keys() - {"no_relay"})
+        self.assertEqual(set(jobs), set(CASES))

@@ -1,0 +1,323 @@
+"""Each case brings about a state, yields while its alerts fire, and then follows the advice in troubleshoot.md."""
+
+import signal
+import time
+from collections.abc import Callable, Iterator
+
+from services import (
+    Outbox,
+    Receiver,
+    free_port,
+    spawn,
+    start_postgres,
+    stop,
+    wait_until,
+)
+
+# How long a minute of the rules lasts.
+MINUTE_SECONDS = 12
+
+Steps = Iterator[None]
+Case = Callable[[Outbox], Steps]
+CASES: dict[str, tuple[Case, set[str]]] = {}
+
+
+def fires(*alerts: str) -> Callable[[Case], None]:
+    return lambda case: CASES.update({case.__name__: (case, set(alerts))})
+
+
+def send_for(outbox: Outbox, minutes: int, body: str = "204") -> None:
+    deadline = time.monotonic() + minutes * MINUTE_SECONDS
+    while time.monotonic() < deadline:
+        outbox.send(body)
+        time.sleep(3)
+
+
+# Only relays.
+
+
+@fires()
+def healthy(outbox: Outbox) -> Steps:
+    outbox.use(start_postgres(outbox.stack))
+    outbox.sendoff("wal init")
+    outbox.relay("--mode wal")
+    send_for(outbox, minutes=2)
+    yield
+
+
+@fires()
+def delayed_and_paused(outbox: Outbox) -> Steps:
+    outbox.relay()
+    outbox.relay()
+    outbox.sendoff("pause --topic orders")
+    outbox.send("204", "204", options="--key ada")
+    outbox.send("204", topic="reminders", options="--at +1h")
+    yield
+
+
+@fires("NoRelayReady")
+def no_relay(outbox: Outbox) -> Steps:
+    stop(outbox.relay())
+    yield
+    outbox.relay()
+
+
+@fires("NoLaneOwner")
+def standby(outbox: Outbox) -> Steps:
+    outbox.relay(scraped=False)
+    outbox.relay()
+    yield
+    assert "standing_by" in outbox.log()
+    outbox.prometheus.scrape(outbox.job, outbox.ports[0])
+
+
+@fires("OutboxTargetDown", "OutboxStalled:target", "OutboxLags")
+def target_down(outbox: Outbox) -> Steps:
+    outbox.target = Receiver(outbox.stack, listening=False)
+    outbox.relay()
+    outbox.send("204")
+    yield
+    assert "target_down" in outbox.log()
+    assert "check the target" in outbox.sendoff("status")
+    outbox.target.listen()
+
+
+@fires("PublishesFail", "MessageKeepsFailing", "OutboxStalled:publish", "OutboxLags")
+def failing(outbox: Outbox) -> Steps:
+    outbox.relay("--backoff-max 1s")
+    outbox.send(*["500"] * 5)
+    yield
+    assert "publish_failed" in outbox.log()
+    outbox.target.fixed.set()
+
+
+def block_key(outbox: Outbox, body: str, behind: int) -> Steps:
+    outbox.sendoff(f"send --topic orders --key ada --id bad-1 {body}")
+    outbox.send(*["204"] * behind, options="--key ada")
+    yield
+    assert "bad-1" in outbox.sendoff("messages list --state retrying")
+    outbox.sendoff("messages discard --state retrying --yes")
+
+
+@fires("MessageKeepsFailing", "OutboxLags")
+def one_failing(outbox: Outbox) -> Steps:
+    outbox.relay()
+    outbox.relay()
+    yield from block_key(outbox, "500", behind=2)
+
+
+@fires("MessageKeepsFailing", "OutboxStalled:publish", "OutboxLags")
+def blocking(outbox: Outbox) -> Steps:
+    outbox.relay()
+    yield from block_key(outbox, "500", behind=11)
+
+
+@fires("OutboxQuarantine")
+def quarantine(outbox: Outbox) -> Steps:
+    outbox.relay()
+    outbox.send("422")
+    yield
+    outbox.target.fixed.set()
+    outbox.sendoff("messages requeue --all")
+
+
+@fires("InboxQuarantine")
+def inbox_quarantine(outbox: Outbox) -> Steps:
+    port, log = free_port(), outbox.folder / "log"
+    spawn(outbox.stack, log, "redis-server", "--bind", "127.0.0.1", "--port", str(port))
+    wait_until("Redis is ready", lambda: "Ready to accept" in outbox.log())
+    stream = f"redis://127.0.0.1:{port}?stream=orders"
+    outbox.start("sendoff", "relay", "--to", stream, scraped=True)
+    spawn(outbox.stack, log, "sendoff", "consume", "--from", stream, "--to", outbox.target.url, "--consumer", "billing")
+    outbox.send("422")
+    yield
+    assert "billing" in outbox.sendoff("messages list --inbox")
+    outbox.target.fixed.set()
+    outbox.sendoff("messages requeue --inbox --consumer billing --all")
+
+
+@fires("OutboxHidesRows")
+def hidden(outbox: Outbox) -> Steps:
+    outbox.sendoff("migrate --layout babelqueue")
+    outbox.sql("INSERT INTO babelqueue_outbox (queue, body, status, created_at) VALUES ('q', '', 'busy', 0)")
+    outbox.relay("--layout babelqueue")
+    yield
+    outbox.sql("UPDATE babelqueue_outbox SET status = 'published'")
+
+
+@fires("RelayIsFenced")
+def fenced(outbox: Outbox) -> Steps:
+    first = outbox.relay("--lease 10m --publish-timeout 9m")
+    outbox.send("hold")
+    wait_until("the publish has started", outbox.target.holding.is_set)
+    # Holding the write lock, so that the relay cannot be stopped with it.
+    with outbox.transaction() as database:
+        first.send_signal(signal.SIGSTOP)
+        for table in ["sendoff_lane", "sendoff_relay"]:
+            database.execute(f"UPDATE {table} SET lease_until = 0")
+    outbox.sendoff("relay --once --to file:out.jsonl")
+    outbox.target.fixed.set()
+    first.send_signal(signal.SIGCONT)
+    yield
+    assert "fenced" in outbox.log()
+
+
+@fires("WalSlotLags")
+def unread_slot(outbox: Outbox) -> Steps:
+    outbox.use(start_postgres(outbox.stack))
+    outbox.sendoff("wal init")
+    outbox.relay()
+    yield
+    outbox.relay("--mode wal")
+
+
+# Only workers.
+
+
+@fires()
+def busy_workers(outbox: Outbox) -> Steps:
+    # This one owns SQLite's only lane.
+    outbox.worker(scraped=False)
+    outbox.worker()
+    send_for(outbox, minutes=2)
+    yield
+
+
+@fires()
+def long_handler(outbox: Outbox) -> Steps:
+    outbox.worker()
+    outbox.send("long")
+    yield
+
+
+@fires()
+def behind_long_handler(outbox: Outbox) -> Steps:
+    outbox.worker()
+    outbox.send("long", "204", options="--key ada")
+    yield
+
+
+@fires()
+def paused_subscriber(outbox: Outbox) -> Steps:
+    outbox.worker()
+    outbox.send("fail", "fail")
+    wait_until("they have failed", lambda: "the mailer is down" in outbox.log())
+    outbox.sendoff("pause --subscriber mail")
+    outbox.send(*["204"] * 11)
+    yield
+
+
+@fires()
+def snoozing(outbox: Outbox) -> Steps:
+    outbox.worker()
+    outbox.send("snooze", "snooze")
+    outbox.send("sleep", *["204"] * 11, options="--key ada")
+    yield
+
+
+@fires()
+def throttled(outbox: Outbox) -> Steps:
+    outbox.worker()
+    outbox.send(*["throttle"] * 20)
+    yield
+
+
+def fail_everything(outbox: Outbox, body: str, error: str) -> Steps:
+    outbox.worker()
+    send_for(outbox, minutes=2, body=body)
+    yield
+    assert error in outbox.sendoff("subscribers show mail")
+    outbox.fix_handler()
+    outbox.sendoff("messages retry --subscriber mail --yes")
+
+
+@fires("SubscriberFails:mail", "OutboxLags")
+def failing_subscriber(outbox: Outbox) -> Steps:
+    yield from fail_everything(outbox, "fail", "the mailer is down")
+
+
+@fires("SubscriberFails:mail", "OutboxLags")
+def hanging_subscriber(outbox: Outbox) -> Steps:
+    yield from fail_everything(outbox, "hang", "the mailer does not answer")
+
+
+@fires("SubscriberFails:mail", "OutboxQuarantine")
+def rejecting_subscriber(outbox: Outbox) -> Steps:
+    yield from fail_everything(outbox, "reject", "no such address")
+
+
+@fires("MessageKeepsFailing", "OutboxLags")
+def one_bad_message_for_two_subscribers(outbox: Outbox) -> Steps:
+    outbox.worker("mail billing")
+    yield from block_key(outbox, "fail", behind=2)
+
+
+@fires("SubscriberFails:mail", "OutboxLags")
+def blocked_subscriber(outbox: Outbox) -> Steps:
+    outbox.worker()
+    yield from block_key(outbox, "fail", behind=11)
+
+
+@fires("SubscriberLags:mail", "OutboxLags")
+def slow_subscriber(outbox: Outbox) -> Steps:
+    outbox.worker(concurrency=1)
+    outbox.send(*["slow"] * 100)
+    yield
+    outbox.worker(concurrency=50)
+
+
+@fires("SubscriberHasNoWorker:mail", "OutboxLags")
+def retired_subscriber(outbox: Outbox) -> Steps:
+    outbox.worker("audit")
+    stop(outbox.worker(scraped=False))
+    outbox.send("204")
+    yield
+    outbox.sendoff("subscribers remove mail")
+    outbox.sendoff("messages discard --subscriber mail --yes")
+
+
+# Workers beside a relay.
+
+
+@fires()
+def unscraped_worker(outbox: Outbox) -> Steps:
+    outbox.worker(scraped=False)
+    outbox.relay()
+    outbox.target.fixed.set()
+    outbox.send("long", "204")
+    yield
+
+
+@fires()
+def deploy(outbox: Outbox) -> Steps:
+    outbox.relay()
+    stop(outbox.worker(scraped=False))
+    send_for(outbox, minutes=3)
+    outbox.worker(scraped=False)
+    yield
+
+
+@fires("SubscriberHasNoWorker:mail", "OutboxLags")
+def no_worker(outbox: Outbox) -> Steps:
+    outbox.relay()
+    stop(outbox.worker("mail"))
+    outbox.send("204")
+    yield
+    outbox.worker("mail")
+
+
+@fires("OutboxTargetDown", "OutboxStalled:target", "OutboxLags")
+def no_relay_beside_worker(outbox: Outbox) -> Steps:
+    outbox.worker()
+    stop(outbox.relay())
+    outbox.send("204", topic="exports")
+    yield
+    assert "no relay with a target is running" in outbox.log()
+    outbox.relay()
+
+
+@fires("MessageKeepsFailing", "OutboxStalled:publish", "OutboxLags")
+def blocking_beside_worker(outbox: Outbox) -> Steps:
+    outbox.worker()
+    outbox.relay()
+    yield from block_key(outbox, "500", behind=11)
