@@ -9,7 +9,8 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_subscriber (
 CREATE TABLE IF NOT EXISTS sendoff_outbox_worker (
     id       VARBINARY(255) NOT NULL PRIMARY KEY,
     seen_at  BIGINT NOT NULL,
-    lease_us BIGINT NOT NULL
+    lease_us BIGINT NOT NULL,
+    running  LONGBLOB
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
 -- end of statement
 CREATE TABLE IF NOT EXISTS sendoff_outbox_fanned_out (
@@ -42,6 +43,7 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_delivery (
     `key`             VARBINARY(1025),
     failures          LONGBLOB,
     stack             LONGBLOB,
+    error_detail      LONGBLOB,
     give_up           LONGBLOB,
     headers           LONGBLOB NOT NULL,
     body              LONGBLOB NOT NULL,
@@ -49,7 +51,45 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_delivery (
     INDEX by_line (line),
     INDEX by_claim (claim),
     INDEX by_state (state),
-    INDEX by_id (id)
+    INDEX by_id (id),
+    INDEX by_key (`key`),
+    INDEX by_subscriber (state, subscriber)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
+-- end of statement
+CREATE TABLE IF NOT EXISTS sendoff_outbox_outcome (
+    seq        BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY,
+    ended_at   BIGINT NOT NULL,
+    sent_at    BIGINT NOT NULL,
+    attempts   BIGINT NOT NULL,
+    outcome    VARBINARY(80) NOT NULL,
+    subscriber VARBINARY(80) NOT NULL,
+    id         VARBINARY(256) NOT NULL,
+    source     VARBINARY(256) NOT NULL,
+    topic      VARBINARY(256) NOT NULL,
+    `key`      VARBINARY(1025),
+    worker     VARBINARY(256),
+    failures   LONGBLOB,
+    INDEX by_id (id),
+    INDEX by_key (`key`),
+    INDEX by_topic (topic),
+    INDEX by_subscriber (subscriber)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
+-- end of statement
+CREATE TABLE IF NOT EXISTS sendoff_outbox_outcome_retention (
+    one     BIGINT NOT NULL PRIMARY KEY,
+    keep_us BIGINT NOT NULL
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
+-- end of statement
+CREATE TABLE IF NOT EXISTS sendoff_outbox_activity (
+    length_us     BIGINT NOT NULL,
+    start_at      BIGINT NOT NULL,
+    handled       BIGINT NOT NULL,
+    failed        BIGINT NOT NULL,
+    busy_us       BIGINT NOT NULL,
+    streak        BIGINT NOT NULL,
+    failing_since BIGINT,
+    subscriber    VARBINARY(80) NOT NULL,
+    PRIMARY KEY (length_us, start_at, subscriber)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
 -- end of statement
 CREATE TABLE IF NOT EXISTS sendoff_barrier_result (
@@ -60,7 +100,7 @@ CREATE TABLE IF NOT EXISTS sendoff_barrier_result (
     PRIMARY KEY (barrier, name, subscriber)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
 -- end of statement
-INSERT INTO sendoff_schema_version VALUES (9, x'39663837353064336631363735393437', IF(EXISTS (SELECT 1 FROM information_schema.statistics
+INSERT INTO sendoff_schema_version VALUES (9, x'32306334336164303836616438663633', IF(EXISTS (SELECT 1 FROM information_schema.statistics
     WHERE table_schema = DATABASE() AND table_name = 'sendoff_outbox'
       AND index_name = 'sendoff_unique_id'), 4, 1), TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)))
          ON DUPLICATE KEY UPDATE usable_from = IF(EXISTS (SELECT 1 FROM information_schema.statistics

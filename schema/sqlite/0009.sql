@@ -9,7 +9,8 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_subscriber (
 CREATE TABLE IF NOT EXISTS sendoff_outbox_worker (
     id       TEXT NOT NULL PRIMARY KEY,
     seen_at  INTEGER NOT NULL,
-    lease_us INTEGER NOT NULL
+    lease_us INTEGER NOT NULL,
+    running  TEXT
 ) WITHOUT ROWID;
 -- end of statement
 CREATE TABLE IF NOT EXISTS sendoff_outbox_fanned_out (
@@ -42,6 +43,7 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_delivery (
     key               TEXT,
     failures          TEXT,
     stack             TEXT,
+    error_detail      TEXT,
     give_up           TEXT,
     headers           TEXT NOT NULL,
     body              BLOB NOT NULL
@@ -56,6 +58,50 @@ CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_claim ON sendoff_outbox_deliv
 CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_state ON sendoff_outbox_delivery (state);
 -- end of statement
 CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_id ON sendoff_outbox_delivery (id);
+-- end of statement
+CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_key ON sendoff_outbox_delivery (key) WHERE key IS NOT NULL;
+-- end of statement
+CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_subscriber ON sendoff_outbox_delivery (state, subscriber);
+-- end of statement
+CREATE TABLE IF NOT EXISTS sendoff_outbox_outcome (
+    seq        INTEGER PRIMARY KEY,
+    ended_at   INTEGER NOT NULL,
+    sent_at    INTEGER NOT NULL,
+    attempts   INTEGER NOT NULL,
+    outcome    TEXT NOT NULL,
+    subscriber TEXT NOT NULL,
+    id         TEXT NOT NULL,
+    source     TEXT NOT NULL,
+    topic      TEXT NOT NULL,
+    key        TEXT,
+    worker     TEXT,
+    failures   TEXT
+);
+-- end of statement
+CREATE INDEX IF NOT EXISTS sendoff_outbox_outcome_id ON sendoff_outbox_outcome (id);
+-- end of statement
+CREATE INDEX IF NOT EXISTS sendoff_outbox_outcome_key ON sendoff_outbox_outcome (key) WHERE key IS NOT NULL;
+-- end of statement
+CREATE INDEX IF NOT EXISTS sendoff_outbox_outcome_topic ON sendoff_outbox_outcome (topic);
+-- end of statement
+CREATE INDEX IF NOT EXISTS sendoff_outbox_outcome_subscriber ON sendoff_outbox_outcome (subscriber);
+-- end of statement
+CREATE TABLE IF NOT EXISTS sendoff_outbox_outcome_retention (
+    one     INTEGER NOT NULL PRIMARY KEY,
+    keep_us INTEGER NOT NULL
+) WITHOUT ROWID;
+-- end of statement
+CREATE TABLE IF NOT EXISTS sendoff_outbox_activity (
+    length_us     INTEGER NOT NULL,
+    start_at      INTEGER NOT NULL,
+    handled       INTEGER NOT NULL,
+    failed        INTEGER NOT NULL,
+    busy_us       INTEGER NOT NULL,
+    streak        INTEGER NOT NULL,
+    failing_since INTEGER,
+    subscriber    TEXT NOT NULL,
+    PRIMARY KEY (length_us, start_at, subscriber)
+) WITHOUT ROWID;
 -- end of statement
 CREATE TABLE IF NOT EXISTS sendoff_barrier_result (
     barrier    TEXT NOT NULL,
@@ -75,7 +121,7 @@ BEGIN
      WHERE i.tenant = '$sendoff.subscribers';
 END;
 -- end of statement
-INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (9, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, '3f42e702e1e3b91d');
+INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (9, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, '6f247430d86c41a6');
 -- end of statement
 UPDATE sendoff_schema_version SET usable_from = 2 WHERE version = 9;
 -- end of statement

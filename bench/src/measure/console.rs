@@ -20,10 +20,13 @@ use crate::statistics::{median, ratio, tenth, to_f64};
 use crate::table::{Table, thousands};
 
 const TOKEN: &str = "a-token-for-the-console-benchmark";
-const EMPTY: &str = "TRUNCATE sendoff.outbox, sendoff.message_key, sendoff.pause";
+const EMPTY: &str = "TRUNCATE sendoff.outbox, sendoff.message_key, sendoff.pause, \
+    sendoff.outbox_subscriber, sendoff.outbox_delivery, sendoff.outbox_outcome, sendoff.outbox_activity";
 
 /// Name, path, and text that the page must contain.
-const PAGES: [(&str, &str, &str); 14] = [
+type Page = (&'static str, &'static str, &'static str);
+
+const PAGES: [Page; 14] = [
     ("overview", "/console", ""),
     ("messages", "/console/messages", "ready-"),
     ("ready", "/console/messages?state=ready", "ready-"),
@@ -40,21 +43,38 @@ const PAGES: [(&str, &str, &str); 14] = [
     ("doctor", "/console/doctor", ""),
 ];
 
+const DELIVERY_PAGES: [Page; 9] = [
+    ("subscribers", "/console/subscribers", "email"),
+    ("subscriber", "/console/subscribers?name=email", "answered 500"),
+    ("subscribers_overview", "/console", "email"),
+    ("deliveries", "/console/messages?subscriber=email", "order-"),
+    ("delivery_by_id", "/console/messages?id=order-17", "Handled"),
+    ("deliveries_by_key", "/console/messages?key=customer-1", "Handled"),
+    ("deliveries_by_topic", "/console/messages?topic=orders.placed", "Handled"),
+    ("history", "/console/messages?state=ended", "Handled"),
+    ("absent_outcome", "/console/messages?state=discarded", "No outcomes"),
+];
+
 pub(crate) async fn measure(env: &Environment, budget: &Budget) -> Result<Answer> {
     env.sample_disk()?;
     product::migrate(env).await?;
     let many = budget.pick(300_000, 5_000_000);
-    fill(env, 1_000).await?;
-    let small = page_times(env).await?;
-    fill(env, many).await?;
-    let large = page_times(env).await?;
+    let (mut small, mut large) = (Vec::new(), Vec::new());
+    for (rows, times) in [(1_000, &mut small), (many, &mut large)] {
+        fill(env, rows).await?;
+        times.extend(page_times(env, &PAGES).await?);
+        fill_deliveries(env, rows).await?;
+        times.extend(page_times(env, &DELIVERY_PAGES).await?);
+    }
     env.admin().batch_execute(EMPTY).await.during("emptying the outbox")?;
 
     let heading =
         ["page", "first load, small ms", "large ms", "ratio", "reload ms", "large ms", "ratio"];
     let keys = ["first_small_ms", "first_large_ms", "first_ratio", "small_ms", "large_ms", "ratio"];
     let (mut table, mut json) = (Table::new(&heading), Map::new());
-    for (((name, ..), small), large) in PAGES.into_iter().zip(small).zip(large) {
+    for (((name, ..), small), large) in
+        PAGES.into_iter().chain(DELIVERY_PAGES).zip(small).zip(large)
+    {
         let compare = |small, large| [tenth(small), tenth(large), ratio(large, small)];
         let values = [compare(small[0], large[0]), compare(small[1], large[1])].concat();
         table.row([name.to_owned()].into_iter().chain(values.iter().map(f64::to_string)).collect());
@@ -62,7 +82,10 @@ pub(crate) async fn measure(env: &Environment, budget: &Budget) -> Result<Answer
     }
     json.insert("pending".to_owned(), json!(many));
     let many = thousands(to_f64(many));
-    Ok(Answer { text: format!("Console pages with 1,000 and {many} messages\n\n{table}"), json })
+    Ok(Answer {
+        text: format!("Console pages with 1,000 and {many} messages or deliveries\n\n{table}"),
+        json,
+    })
 }
 
 /// Of every 20 messages, ten are ready, seven delayed, and one each is held, paused and
@@ -95,19 +118,48 @@ async fn fill(env: &Environment, messages: u64) -> Result<()> {
          INSERT INTO sendoff.message_key (id, source, seq, sent_at) \
          SELECT id, source, seq, created_at FROM sendoff.outbox ORDER BY id"
     );
-    for statement in [&*insert, "VACUUM ANALYZE sendoff.outbox, sendoff.message_key", "CHECKPOINT"]
-    {
+    write(env, &insert).await
+}
+
+/// Three subscribers share the deliveries, ten to a key. One key in five is held behind a failure.
+/// Another subscriber has as many outcomes, and each has an hour of activity.
+async fn fill_deliveries(env: &Environment, deliveries: u64) -> Result<()> {
+    log_progress(&format!("writing {deliveries} deliveries and outcomes"));
+    let now = "(SELECT (extract(epoch FROM now()) * 1e6)::bigint)";
+    let names = "'order-' || n, 'shop', 'orders.placed', 'customer-' || n / 10";
+    let insert = format!(
+        "{EMPTY};
+         INSERT INTO sendoff.outbox_subscriber SELECT unnest(ARRAY['email', 'billing', 'search', 'audit']), 'orders.>', 0;
+         INSERT INTO sendoff.outbox_delivery (subscriber, queue, state, line, run_at, ready_at, quarantined_at,
+                quarantine_reason, failures, message_seq, sent_at, id, source, topic, key, size, headers, body)
+         SELECT name, name, state, n / 10, {now}, CASE WHEN n % 10 = 0 AND state <> 'quarantined' THEN {now} END,
+                CASE state WHEN 'quarantined' THEN {now} END, CASE state WHEN 'quarantined' THEN 'attempts' END,
+                CASE WHEN state <> 'waiting' THEN json_build_array(json_build_object('at', {now}, 'error', 'answered 500'))::text END,
+                n, {now}, {names}, 102, '{{}}', convert_to(repeat('x', 100), 'UTF8')
+           FROM (SELECT n, (ARRAY['email', 'billing', 'search'])[n / 10 % 3 + 1] AS name,
+                        CASE n % 100 WHEN 0 THEN 'retrying' WHEN 50 THEN 'quarantined' ELSE 'waiting' END AS state
+                   FROM generate_series(0, {deliveries} - 1) AS n) AS s;
+         INSERT INTO sendoff.outbox_outcome (seq, ended_at, sent_at, attempts, outcome, subscriber, id, source, topic, key)
+         SELECT n, {now}, {now}, 0, 'handled', 'audit', {names} FROM generate_series(1, {deliveries}) AS n;
+         INSERT INTO sendoff.outbox_activity (length_us, start_at, handled, failed, busy_us, streak, subscriber)
+         SELECT 1e7, ({now} / 10000000 - n) * 1e7, 100, 1, 1e6, 0, name FROM sendoff.outbox_subscriber, generate_series(1, 360) AS n"
+    );
+    write(env, &insert).await
+}
+
+async fn write(env: &Environment, insert: &str) -> Result<()> {
+    for statement in [insert, "VACUUM ANALYZE", "CHECKPOINT"] {
         env.admin().batch_execute(statement).await.during("filling the outbox")?;
     }
     Ok(())
 }
 
 /// Each page's median time, for the first load and for a reload.
-async fn page_times(env: &Environment) -> Result<Vec<[f64; 2]>> {
-    let mut times = PAGES.map(|_| [Vec::new(), Vec::new()]);
+async fn page_times(env: &Environment, pages: &[Page]) -> Result<Vec<[f64; 2]>> {
+    let mut times = vec![[Vec::new(), Vec::new()]; pages.len()];
     for _ in 0..5 {
         let console = Console::start(env).await?;
-        for (times, (_, path, expected)) in times.iter_mut().zip(PAGES) {
+        for (times, (_, path, expected)) in times.iter_mut().zip(pages) {
             for column in [0, 1, 1] {
                 times[column].push(console.load(path, expected).await?);
             }

@@ -12,6 +12,7 @@
 mod admin;
 mod arguments;
 mod browser;
+mod columns;
 mod commands;
 mod configuration;
 mod confirm;
@@ -189,7 +190,7 @@ async fn dispatch(
         Command::Relay(relay) => commands::relay::run(configuration, relay, format).await,
         Command::Worker(worker) => Box::pin(commands::worker::run(configuration, worker)).await,
         Command::Subscribers { command } => {
-            commands::subscribers::run(configuration, command, format).await
+            commands::subscribers::run(configuration, command.as_ref(), format).await
         }
         Command::Status(status) => commands::status::run(configuration, status, format).await,
         Command::Show(show) => Box::pin(commands::show::run(configuration, show, format)).await,

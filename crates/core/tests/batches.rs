@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use sendoff_core::backend::Store;
 use sendoff_core::barrier::{
-    BarrierAdmin, Barriers, Change, OnDeadline, Outcome, PlanBuilder, Reason, Which,
+    Ack, AckBatch, BarrierAdmin, Barriers, Change, MemberName, OnDeadline, Outcome, PlanBuilder,
+    Reason, Which,
 };
 use sendoff_core::consumer::HandlerError;
 use sendoff_core::memory::MemoryStore;
@@ -70,6 +71,19 @@ impl Shop {
                     ),
                     "cancel" => {
                         drop(Barriers::new().change(&mut transaction, "b", &Change::Cancel).await?)
+                    }
+                    "early" => {
+                        let barriers = Barriers::new();
+                        barriers.add(&mut transaction, "other", &messages("ok")).await?;
+                        let other = barriers.plan("other").unwrap().members(["a"]).build().unwrap();
+                        barriers.create(&mut transaction, &other).await?;
+                    }
+                    "late" => {
+                        let ack =
+                            Ack { member: MemberName::new("a").unwrap(), outcome: Outcome::ok() };
+                        let acks = AckBatch::new(Barriers::new().id("other").unwrap(), vec![ack]);
+                        let acked = Barriers::new().ack_all(&mut transaction, &acks).await?;
+                        assert_eq!(acked.refused(), 1);
                     }
                     _ => {}
                 }
@@ -165,4 +179,24 @@ async fn a_deadline_waits_five_minutes_at_most_and_not_for_members() {
         (tokio::join!(before, shop.run(">", 370)).0, shop.reason().await),
         (None, Some(Reason::Deadline))
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handler_adds_to_a_batch_that_is_not_created_yet() {
+    let shop = Shop::with(plan(), &messages("early")).await;
+    shop.run(">", 30).await;
+    let other = shop.memory.barrier_status(&Barriers::new().id("other").unwrap()).await;
+    assert_eq!(other.unwrap().map(|status| (status.total, status.resolved)), Some((2, 1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_list_of_acknowledgements_does_not_fail_its_handler() {
+    let shop = Shop::with(plan(), &messages("late")).await;
+    let (barriers, mut transaction) = (Barriers::new(), shop.memory.begin());
+    let other = barriers.plan("other").unwrap().members(["a"]).build().unwrap();
+    barriers.create(&mut transaction, &other).await.unwrap();
+    barriers.change(&mut transaction, "other", &Change::Cancel).await.unwrap();
+    transaction.commit().await.unwrap();
+    shop.run(">", 30).await;
+    assert_eq!((shop.reason().await, shop.errors().await), (Some(Reason::All), vec![]));
 }

@@ -7,6 +7,7 @@ mod feed;
 mod memory;
 mod reactor;
 mod relay;
+mod subscriber_states;
 #[cfg(feature = "opentelemetry")]
 mod tracing;
 mod worker;

@@ -1,6 +1,6 @@
-// Draws the overview's charts from the points in #history. Each has the highest values of its step.
+// Draws a page's charts from the points in #history.
 
-/** @typedef {[atMs: number, throughput: number | null, backlog: number | null, lagMs: number | null]} Point */
+/** @typedef {[atMs: number, ...byChart: (number | null)[]]} Point */
 
 const compact = new Intl.NumberFormat("en", { notation: "compact", maximumFractionDigits: 1 }).format;
 /** @type {Map<HTMLElement, uPlot>} */
@@ -27,8 +27,8 @@ function clock(chart, seconds) {
  * @param {uPlot.AlignedData} data
  */
 function create(element, data) {
-  const isLag = element.dataset.chart === "lag";
-  const format = isLag ? duration : compact;
+  const isTime = element.dataset.chart === "lag" || element.dataset.chart === "duration";
+  const format = isTime ? duration : compact;
   /** @param {string} name */
   const color = (name) => getComputedStyle(element).getPropertyValue(name).trim();
   const axis = { stroke: () => color("--muted"), font: `11px ${color("font-family")}`, ticks: { show: false } };
@@ -48,18 +48,18 @@ function create(element, data) {
     hooks: { setCursor: [showValue] },
     scales: {
       x: { range: (_, min, max) => [Math.min(min, max - 30), max] },
-      y: { range: (_chart, _min, max) => [0, Math.max(max * 1.15, isLag ? 1000 : 10)] },
+      y: { range: (_chart, _min, max) => [0, Math.max(max * 1.15, element.dataset.chart === "lag" ? 1000 : 2)] },
     },
     axes: [
       { ...axis, size: 24, space: 70, grid: { show: false }, values: (chart, ticks) => ticks.map((tick) => clock(chart, tick)) },
       {
         ...axis,
-        size: isLag ? 50 : 38,
+        size: isTime ? 50 : 38,
         grid: { stroke: () => color("--line"), width: 1 },
         values: (_, ticks) => ticks.map((tick) => format(tick)),
       },
     ],
-    series: [{}, { stroke: () => color("--tone"), fill: () => `${color("--tone")}22`, width: 2, points: { show: false } }],
+    series: [{}, { stroke: () => color("--tone"), fill: () => `${color("--tone")}22`, width: 2, spanGaps: element.dataset.chart === "duration", points: { show: false } }],
   };
   return new uPlot(options, data, element);
 }

@@ -93,12 +93,12 @@ async fn every_admin_route_refuses_a_missing_or_too_weak_token() {
         for header in [String::new(), bearer(""), bearer(&TOKEN[1..]), bearer(BARRIERS)] {
             service.checked(operation, service.raw(&method, &url, &header, "").await, 401);
         }
-        let found = if path.contains("{id}") { 404 } else { 200 };
+        let found = if path.contains('{') { 404 } else { 200 };
         service.checked(operation, as_reader, if method == "GET" { found } else { 403 });
         assert!([405, 418].contains(&off.raw(&method, &url, &bearer(BARRIERS), "").await.status));
         checked += 1;
     }
-    assert_eq!(checked, 24 + usize::from(cfg!(feature = "script")));
+    assert_eq!(checked, 26 + usize::from(cfg!(feature = "script")));
     assert_eq!(off.raw("GET", "/console/login", "", "").await.status, 418);
     for (name, token) in [("short", "guessable"), ("twice", READER), ("", BARRIERS)] {
         let api = api().admin(admin(&store).operator_token(name, token));

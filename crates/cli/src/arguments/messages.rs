@@ -27,7 +27,7 @@ pub(crate) enum MessagesCommand {
         #[command(flatten)]
         message: ShowMessageArguments,
         /// Show its quarantine record: headers, reason, error and time, but no body
-        #[arg(long, conflicts_with = "bodies")]
+        #[arg(long, conflicts_with_all = ["bodies", "subscriber"])]
         quarantined: bool,
         #[command(flatten)]
         inbox: InboxArguments,
@@ -39,7 +39,13 @@ pub(crate) enum MessagesCommand {
     /// Publish waiting or quarantined messages now, in key order
     Retry(ChangeArguments),
     /// Retry only quarantined messages, also those of a consumer or an external table
-    Requeue(ResolveArguments),
+    Requeue {
+        #[command(flatten)]
+        which: ResolveArguments,
+        /// Only this subscriber's deliveries
+        #[arg(long, value_name = "NAME", conflicts_with = "inbox")]
+        subscriber: Option<String>,
+    },
     /// Move messages to the quarantine; their keys continue without them
     Quarantine(ChangeArguments),
     /// Delete unpublished messages permanently; their keys continue without them
@@ -56,10 +62,11 @@ pub(crate) enum MessagesCommand {
 }
 
 /// Which messages.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Filters")]
 pub(crate) struct FilterArguments {
-    /// ready, delayed, retrying, held, postponed, paused or quarantined; `list` also takes published
+    /// ready, delayed, retrying, held, postponed, paused or quarantined; `list` also takes published,
+    /// and for deliveries ended, handled, duplicate, discarded or skipped
     #[arg(long)]
     pub(crate) state: Option<String>,
     /// Only topics that match: orders.placed, orders.*, orders.>
@@ -75,6 +82,9 @@ pub(crate) struct FilterArguments {
     #[arg(long, value_parser =
         ["undecodable", "permanent", "too_large", "attempts", "no_route", "operator"])]
     pub(crate) reason: Option<String>,
+    /// Only this subscriber's deliveries
+    #[arg(long, value_name = "NAME")]
+    pub(crate) subscriber: Option<String>,
     /// Only this source
     #[arg(long)]
     pub(crate) source: Option<String>,
@@ -97,18 +107,18 @@ pub(crate) struct ListMessagesArguments {
 }
 
 /// `sendoff messages retry`, `quarantine`, `discard` and `cancel`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 #[command(group = ArgGroup::new("which").required(true).multiple(true)
-    .args(["id", "seq", "all", "source"]).args(FILTERS))]
+    .args(["id", "seq", "all", "source", "subscriber"]).args(FILTERS))]
 pub(crate) struct ChangeArguments {
-    /// One message's id; add --source if several sources use it
+    /// One message's id; add --source or --subscriber if several have it
     #[arg(conflicts_with_all = ["seq", "all", "topic", "key", "error", "reason"])]
     pub(crate) id: Option<String>,
     /// These messages, by the seq that `list` shows; with a filter, those that still match
     #[arg(long, value_name = "SEQ,...", value_delimiter = ',')]
     pub(crate) seq: Vec<i64>,
     /// Every message that the action applies to
-    #[arg(long, conflicts_with_all = FILTERS, conflicts_with = "source")]
+    #[arg(long, conflicts_with_all = FILTERS, conflicts_with_all = ["source", "subscriber"])]
     pub(crate) all: bool,
     /// Leave out messages with a higher seq, which were sent after you looked
     #[arg(long, value_name = "SEQ")]

@@ -96,10 +96,10 @@ pub(crate) enum Command {
     Relay(RelayArguments),
     /// Relay to the subscribers of the parent process; a client's Worker starts this
     Worker(WorkerArguments),
-    /// List or remove the subscribers of workers
+    /// Show how each subscriber is doing, or remove one
     Subscribers {
         #[command(subcommand)]
-        command: SubscribersCommand,
+        command: Option<SubscribersCommand>,
     },
     /// Post a broker's messages to your application, in key order
     Consume,
@@ -218,8 +218,19 @@ pub(crate) struct WorkerArguments {
 /// `sendoff subscribers`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SubscribersCommand {
-    /// List the subscribers and their topics
+    /// List the subscribers with their backlogs, rates and failures (the default)
     List,
+    /// Show a subscriber's topics, workers, running deliveries and errors
+    Show {
+        /// The subscriber's name
+        name: String,
+    },
+    /// Show or set how long the outcomes of deliveries are kept
+    Retention {
+        /// Keep them for this long; with 0s, none is recorded
+        #[arg(long, value_name = "DURATION")]
+        keep: Option<String>,
+    },
     /// Stop copying messages for a subscriber that no worker runs any more
     Remove {
         /// The subscriber's name
@@ -281,7 +292,10 @@ pub(crate) struct ConsoleArguments {
 pub(crate) struct ShowMessageArguments {
     #[command(flatten)]
     pub(crate) show: ShowArguments,
-    /// Also show the headers, and the start of the body and of the receiver's response
+    /// Leave out the other subscribers
+    #[arg(long, value_name = "NAME")]
+    pub(crate) subscriber: Option<String>,
+    /// Also show the headers, the start of the body, and the response or the handler's whole error
     #[arg(long)]
     pub(crate) bodies: bool,
 }

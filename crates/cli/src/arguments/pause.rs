@@ -12,8 +12,8 @@ pub(crate) struct PauseArguments {
     /// Pause this key
     #[arg(long)]
     pub(crate) key: Option<String>,
-    /// Pause this target; the target of --to is named `default`
-    #[arg(long, value_name = "NAME")]
+    /// Pause this target or subscriber; the target of --to is named `default`
+    #[arg(long, value_name = "NAME", visible_alias = "subscriber")]
     pub(crate) target: Option<String>,
     /// Reason to show in `sendoff pauses`
     #[arg(long, value_name = "TEXT", default_value = "")]
@@ -30,8 +30,8 @@ pub(crate) struct ResumeArguments {
     /// The key that was paused
     #[arg(long)]
     pub(crate) key: Option<String>,
-    /// The target that was paused
-    #[arg(long, value_name = "NAME")]
+    /// The target or subscriber that was paused
+    #[arg(long, value_name = "NAME", visible_alias = "subscriber")]
     pub(crate) target: Option<String>,
     /// End all pauses
     #[arg(long)]

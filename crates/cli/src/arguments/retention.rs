@@ -50,6 +50,9 @@ pub(crate) struct ResendArguments {
     /// Only this id
     #[arg(long)]
     pub(crate) id: Option<String>,
+    /// Run this subscriber's handler again, and send the messages nowhere else
+    #[arg(long, value_name = "NAME")]
+    pub(crate) subscriber: Option<String>,
     /// At most this many messages
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,

@@ -1,11 +1,13 @@
 //! Shows what an action on messages would change, or has changed.
 
+use sendoff::server::operations::display::{handler_of, own_name};
 use sendoff::server::operations::messages::{self, Affected, Changed};
 use sendoff::store::{ActionOutcome, MessageAction};
 
+use crate::columns;
 use crate::confirm::{SHOWN_MAX, ask};
 use crate::exit::Failure;
-use crate::output::{cell, grouped, table};
+use crate::output::{cell, grouped};
 
 pub(super) fn confirm(action: MessageAction, preview: &Changed) -> Result<(), Failure> {
     ask(&(text(action, preview, true) + messages::effect(action)))
@@ -18,10 +20,11 @@ pub(super) fn text(action: MessageAction, result: &Changed, dry_run: bool) -> St
         vec![
             message.seq.to_string(),
             message.id.clone(),
-            message.source.clone(),
+            own_name(&message.source).to_owned(),
+            cell(handler_of(&message.source).as_deref()),
             message.state.to_string(),
-            message.topic.clone(),
-            cell(message.key.as_deref()),
+            own_name(&message.topic).to_owned(),
+            cell(message.key.as_deref().map(own_name)),
             cell(note.or(message.last_error.as_deref())),
         ]
     };
@@ -29,7 +32,10 @@ pub(super) fn text(action: MessageAction, result: &Changed, dry_run: bool) -> St
     let rows: Vec<_> = listed.take(SHOWN_MAX).map(row).collect();
     let mut text = String::new();
     if !rows.is_empty() {
-        text = table(&["seq", "id", "source", "state", "topic", "key", "note"], &rows);
+        text = columns::messages(
+            &["seq", "id", "source", "subscriber", "state", "topic", "key", "note"],
+            &rows,
+        );
     }
     if dry_run && result.matched > SHOWN_MAX as u64 {
         text.push_str(&format!("and {} more\n", grouped(result.matched - SHOWN_MAX as u64)));

@@ -1,7 +1,7 @@
 //! `sendoff resend`: copies retained messages back into the outbox.
 
 use sendoff::Error;
-use sendoff::server::operations::resend::{Selection, not_retained, wanted};
+use sendoff::server::operations::resend::{Selection, not_retained, step, wanted};
 use sendoff::store::{Resend, Resending};
 use serde_json::json;
 
@@ -24,6 +24,7 @@ pub(crate) async fn run(
         to: arguments.to.clone(),
         topic: arguments.topic.clone(),
         key: arguments.key.clone(),
+        subscriber: arguments.subscriber.clone(),
         after: arguments.after.clone(),
         limit: arguments.limit,
         dry_run: arguments.dry_run,
@@ -38,8 +39,7 @@ pub(crate) async fn run(
         resend = resend.dry();
     }
     let is_whole = loop {
-        let more = resend
-            .step(&*store.retention()?)
+        let more = step(&store, &mut resend, arguments.subscriber.as_deref())
             .await
             .map_err(|error| interrupted(&store, &resend, error))?;
         if !more {
@@ -59,7 +59,7 @@ pub(crate) async fn run(
     };
     let progress = *resend.progress();
     if let (true, 0, Some(id)) = (is_whole, progress.wanted, &arguments.id) {
-        return Err(not_retained(id).subject(&store.shown).into());
+        return Err(not_retained(id, arguments.subscriber.as_deref()).subject(&store.shown).into());
     }
     let at_limit = arguments.limit.is_some_and(|limit| progress.wanted >= limit);
     let value = json!({

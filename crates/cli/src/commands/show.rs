@@ -1,8 +1,8 @@
 //! `sendoff messages show ID`: a message's state, what it is waiting for, and what to do about it.
 
-use sendoff::message::split_subscriber;
+use sendoff::server::operations::display::{handler_of, own_name};
 use sendoff::server::operations::inbox::InboxMessage;
-use sendoff::server::operations::messages::{self, Conditions, Message};
+use sendoff::server::operations::messages::{self, Conditions, Message, Outcome};
 use sendoff::store::{ListedMessage, MessageStatus, Place, RetainedMessage};
 use sendoff::{Error, ErrorKind, Headers, TableId, TableQuery, TableRow};
 use serde_json::{Value, json};
@@ -20,7 +20,7 @@ use crate::store::{Store, quoted};
 /// Prints every message with the id.
 pub(crate) async fn run(
     configuration: &Configuration,
-    ShowMessageArguments { show: arguments, bodies }: &ShowMessageArguments,
+    ShowMessageArguments { show: arguments, subscriber, bodies }: &ShowMessageArguments,
     format: Format,
 ) -> CommandResult {
     if let Some(layout) = configuration.layout()? {
@@ -40,9 +40,15 @@ pub(crate) async fn run(
     }
     let store = Store::open(configuration, false)?;
     store.check_schema().await?;
-    let found = messages::find(&store, &arguments.id, arguments.source.as_deref()).await;
+    let found =
+        messages::find(&store, &arguments.id, arguments.source.as_deref(), subscriber.as_deref())
+            .await;
     let mut found = found.map_err(|error| store.explain(error))?;
-    if found.messages.is_empty() && found.retained.is_empty() && found.inbox.is_empty() {
+    if found.messages.is_empty()
+        && found.retained.is_empty()
+        && found.inbox.is_empty()
+        && found.outcomes.is_empty()
+    {
         let advice = messages::why_unknown(&store).await;
         return Err(not_found(&store.shown, arguments).advice(advice).into());
     }
@@ -63,13 +69,19 @@ pub(crate) async fn run(
     let is_retained = |one: &Message| {
         one.state == Place::Gone && found.retained.iter().any(|copy| copy.source == one.source)
     };
-    let text = explained.iter().filter(|one| !is_retained(one)).map(|one| text(one, &store));
+    let listed = explained.iter().filter(|one| {
+        !is_retained(one) && !messages::is_superseded(one, &explained, &found.outcomes)
+    });
+    let text = listed
+        .map(|one| text(one, &store))
+        .chain(found.outcomes.iter().map(|one| outcome_text(one, &found.retained)));
     let text = text.chain(found.retained.iter().map(retained_text));
     let text: Vec<String> = text.chain(found.inbox.iter().map(delivery_text)).collect();
     let statuses = found.messages.iter().map(|details| &details.message.status);
     let value = json!({
         "messages": statuses.zip(&explained).map(as_json).collect::<Vec<_>>(),
         "kept": found.retained,
+        "outcomes": found.outcomes,
         "inbox": found.inbox.into_iter().map(InboxMessage::from).collect::<Vec<_>>(),
     });
     format.answer(&value, &text.join("\n"))?;
@@ -134,20 +146,44 @@ fn row_text(row: &TableRow, table: &Table) -> String {
     text
 }
 
+fn add_field(text: &mut String, name: &str, value: Option<&str>) {
+    // A body or response keeps its lines, each indented so that it cannot pass for a field.
+    let lines = value.into_iter().flat_map(str::lines);
+    for (name, line) in [name].into_iter().chain(std::iter::repeat("")).zip(lines) {
+        text.push_str(&format!("{name:<9}{}\n", shown(line)));
+    }
+}
+
+fn outcome_text(one: &Outcome, retained: &[RetainedMessage]) -> String {
+    let mut text = String::new();
+    let mut field = |name, value: Option<&str>| add_field(&mut text, name, value);
+    field("message", Some(&one.id));
+    field("for", Some(&one.subscriber));
+    field("source", Some(&one.source));
+    field("topic", Some(&one.topic));
+    field("key", one.key.as_deref());
+    field("outcome", Some(&format!("{} at {:.0}", one.outcome, one.ended_at)));
+    field("why", Some(&one.meaning()));
+    field("host", one.host.as_deref());
+    field("failed", one.last_error.as_deref());
+    let again = format!(
+        "`sendoff messages resend --id {} --subscriber {} --yes` runs it again",
+        quoted(&one.id),
+        quoted(&one.subscriber)
+    );
+    field("next", retained.iter().any(|kept| kept.source == one.source).then_some(&again));
+    text
+}
+
 fn text(message: &Message, store: &Store) -> String {
     let mut text = String::new();
-    let mut field = |name: &str, value: Option<&str>| {
-        // A body or response keeps its lines, each indented so that it cannot pass for a field.
-        let lines = value.into_iter().flat_map(str::lines);
-        for (name, line) in [name].into_iter().chain(std::iter::repeat("")).zip(lines) {
-            text.push_str(&format!("{name:<9}{}\n", shown(line)));
-        }
-    };
+    let mut field = |name, value: Option<&str>| add_field(&mut text, name, value);
     let number = |count: u64| (count > 0).then(|| grouped(count));
     field("message", Some(&message.id));
-    field("source", Some(&message.source));
-    field("topic", Some(&message.topic));
-    field("key", message.key.as_deref());
+    field("for", handler_of(&message.source).as_deref());
+    field("source", Some(own_name(&message.source)));
+    field("topic", Some(own_name(&message.topic)));
+    field("key", message.key.as_deref().map(own_name));
     field("sent", message.sent_at.map(|time| time.to_string()).as_deref());
     field("body", message.body_bytes.map(|bytes| counted(bytes, "byte")).as_deref());
     field("seq", message.seq.map(|seq| seq.to_string()).as_deref());
@@ -162,11 +198,14 @@ fn text(message: &Message, store: &Store) -> String {
     for failure in &message.failures {
         field("failed", Some(&format!("{:.0}  {}", failure.at, failure.error)));
     }
+    field("detail", message.error_detail.as_deref());
     for (name, value) in message.headers.iter().flatten() {
         field("header", Some(&format!("{name}={value}")));
     }
-    let is_copy = split_subscriber(&message.source).is_some();
-    field(if is_copy { "stack" } else { "response" }, message.response.as_deref());
+    field(
+        if message.subscriber.is_some() { "stack" } else { "response" },
+        message.response.as_deref(),
+    );
     field("content", message.body.as_deref().map(String::from_utf8_lossy).as_deref());
     field("next", next(message, store).as_deref());
     text
@@ -180,7 +219,12 @@ fn held(count: u64) -> String {
 /// The commands that would move the message on.
 fn next(message: &Message, store: &Store) -> Option<String> {
     let either = |actions: [&str; 2]| {
-        let flags = [("source", message.source.as_str())];
+        let flags = match message.subscriber.as_deref() {
+            Some(name) if message.subscriber == handler_of(&message.source) => {
+                vec![("source", own_name(&message.source)), ("subscriber", name)]
+            }
+            _ => vec![("source", message.source.as_str())],
+        };
         actions
             .map(|action| command(&format!("messages {action}"), &message.id, &flags))
             .join(" or ")
@@ -188,6 +232,7 @@ fn next(message: &Message, store: &Store) -> Option<String> {
     Some(match (message.waiting_cause?, &message.held_behind) {
         ("message", Some(id)) => command("messages show", id, &[]),
         ("pause", _) => "`sendoff pauses`, then `sendoff resume`".to_owned(),
+        ("worker", _) => command("subscribers show", message.subscriber.as_deref()?, &[]),
         ("no_relay", _) => "start `sendoff relay`".to_owned(),
         ("target" | "stall", _) => "`sendoff doctor`".to_owned(),
         _ if !messages::can_change(store, message.state) => return None,

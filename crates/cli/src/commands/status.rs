@@ -7,6 +7,8 @@ use std::time::Duration;
 use sendoff::relay::StallDetector;
 use sendoff::server::operations::health::{Conditions, Health};
 use sendoff::server::operations::sample::{self, Sample};
+use sendoff::server::operations::subscribers;
+use sendoff::store::doctor::COUNT_MAX;
 use sendoff::store::{Finding, Holder, PauseStatus, SlotStatus, Stall, StallCause, Stats};
 use sendoff::{ErrorKind, Result, TableQuery};
 use serde::Serialize;
@@ -164,8 +166,14 @@ async fn counts(counted: &Counted) -> Result<(Counts, String, Conditions)> {
     let inbox_quarantined = sample::inbox_quarantined(store).await;
     let sample = Sample { inbox_quarantined, ..Sample::from(&stats) };
     let (lacks_relay, delayed) = (stats.relays == 0, sample.delayed.unwrap_or(0));
-    let conditions =
-        Conditions { sample, lacks_relay, pauses: pauses.len(), ..Conditions::default() };
+    let subscribers = subscribers::if_readable(store, COUNT_MAX).await?;
+    let conditions = Conditions {
+        sample,
+        lacks_relay,
+        subscribers,
+        pauses: pauses.len(),
+        ..Conditions::default()
+    };
     let status =
         Status { store: store.shown.clone(), stats, delayed, inbox_quarantined, holders, pauses };
     let text = text::counts(&status);

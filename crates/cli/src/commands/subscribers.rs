@@ -1,60 +1,148 @@
-//! `sendoff subscribers`: lists the subscribers of workers, or removes one.
+//! `sendoff subscribers`: shows how the subscribers are doing, or removes one.
 
-use sendoff::message::{SUBSCRIBER_PREFIX, TopicPattern};
-use sendoff::store::delivery::Subscribers;
-use sendoff::{Error, ErrorKind, worker};
+use std::time::Duration;
+
+use sendoff::message::SUBSCRIBER_PREFIX;
+use sendoff::server::operations::display::duration_text;
+use sendoff::server::operations::subscribers::{self, Subscriber};
+use sendoff::store::delivery::{SubscriberStatus, Subscribers};
+use sendoff::{Error, worker};
 use serde_json::json;
 
+use super::retention::in_words;
 use crate::arguments::SubscribersCommand;
-use crate::configuration::Configuration;
+use crate::configuration::{Configuration, parse_duration};
 use crate::exit::{CommandResult, Exit};
 use crate::log;
-use crate::output::{Format, cell, table};
+use crate::output::{Format, cell, grouped, shown, table};
 use crate::store::Store;
+
+const COUNT_MAX: u32 = 1_000_000;
 
 pub(crate) async fn run(
     configuration: &Configuration,
-    command: &SubscribersCommand,
+    command: Option<&SubscribersCommand>,
     format: Format,
 ) -> CommandResult {
     let store = Store::open(configuration, false)?;
     store.check_schema().await?;
 
-    match command {
+    match command.unwrap_or(&SubscribersCommand::List) {
         SubscribersCommand::List => list(&store, format).await,
+        SubscribersCommand::Show { name } => show(&store, name, format).await,
+        SubscribersCommand::Retention { keep } => retention(&store, keep.as_deref(), format).await,
         SubscribersCommand::Remove { name } => remove(&store, name, format).await,
     }
 }
 
-async fn list(store: &Store, format: Format) -> CommandResult {
-    let (mut values, mut rows) = (Vec::new(), Vec::new());
-    let all = worker::subscribers(store).await?;
-    for (name, topics) in all.iter() {
-        let topics: Vec<&str> = topics.iter().map(TopicPattern::as_str).collect();
-        values.push(json!({ "name": name, "topics": topics }));
-        rows.push(vec![name.to_owned(), cell(Some(&topics.join(", ")))]);
-    }
-    let text = if rows.is_empty() {
-        "no subscribers".to_owned()
-    } else if all.has_targets() {
-        format!(
-            "{}\n\nMessages also wait for a relay or worker with a target. If that is gone for good, run \
-             `sendoff subscribers remove {}`.",
-            table(&["NAME", "TOPICS"], &rows),
-            Subscribers::RELAYS
-        )
-    } else {
-        table(&["NAME", "TOPICS"], &rows)
+async fn read(store: &Store) -> Result<(Subscribers, Vec<SubscriberStatus>), Error> {
+    let registered = worker::subscribers(store).await?;
+    let all = SubscriberStatus::read(&*store.deliveries()?, &registered, COUNT_MAX).await?;
+    Ok((registered, all))
+}
+
+/// A row for each, and then the advice.
+fn rows(all: &[Subscriber]) -> String {
+    let row = |one: &Subscriber| {
+        let counts = [one.workers, one.running, one.waiting, one.retrying, one.quarantined]
+            .map(|count| grouped(count) + if count >= COUNT_MAX.into() { "+" } else { "" });
+        let figures = one.figures().map(|figure| cell(figure.as_deref()));
+        [one.name.clone(), one.label()].into_iter().chain(counts).chain(figures).collect()
     };
-    format.answer(&json!({ "subscribers": values }), &text)?;
+    let headings = [
+        "name",
+        "state",
+        "workers",
+        "running",
+        "waiting",
+        "retrying",
+        "quarantined",
+        "oldest",
+        "rate",
+        "failed",
+        "time",
+    ];
+    let mut text = table(&headings, &Vec::from_iter(all.iter().map(row)));
+    text.extend(
+        all.iter().filter_map(|one| Some(format!("{}: {}\n", one.name, one.advice.as_ref()?))),
+    );
+    text
+}
+
+async fn list(store: &Store, format: Format) -> CommandResult {
+    let (registered, all) = read(store).await?;
+    let all = Vec::from_iter(all.iter().map(Subscriber::from));
+    let mut text = if all.is_empty() { "no subscribers".to_owned() } else { rows(&all) };
+    if !all.is_empty() && registered.has_targets() {
+        text.push_str(&format!(
+            "\nMessages also wait for a relay or worker with a target. If that is gone for good, run\n\
+             `sendoff subscribers remove {}`.",
+            Subscribers::RELAYS
+        ));
+    }
+    let (removed, listed): (Vec<_>, Vec<_>) = all.iter().partition(|one| one.topics.is_empty());
+    format.answer(
+        &json!({ "subscribers": listed, "removed": removed, "count_max": COUNT_MAX }),
+        &text,
+    )?;
+    Ok(Exit::Done)
+}
+
+async fn show(store: &Store, name: &str, format: Format) -> CommandResult {
+    let details =
+        subscribers::details(store, subscribers::named(&read(store).await?.1, name)?).await?;
+    let [topics, hosts] =
+        [&details.subscriber.topics, &details.hosts].map(|all| shown(&all.join(", ")));
+    let mut parts = vec![
+        rows(std::slice::from_ref(&details.subscriber)),
+        format!("topics  {topics}\nhosts   {hosts}\n"),
+    ];
+    let running = details.running.iter().map(|one| {
+        vec![
+            one.id.clone(),
+            one.topic.clone(),
+            one.attempt.to_string(),
+            one.host.clone(),
+            duration_text(Duration::from_millis(one.age_ms)),
+        ]
+    });
+    let errors = details.errors.iter().map(|one| {
+        vec![grouped(one.retrying), grouped(one.quarantined), one.id.clone(), one.error.clone()]
+    });
+    for (headings, rows) in [
+        (&["running", "topic", "attempt", "host", "for"][..], Vec::from_iter(running)),
+        (&["retrying", "quarantined", "latest", "error"], Vec::from_iter(errors)),
+    ] {
+        parts.extend((!rows.is_empty()).then(|| table(headings, &rows)));
+    }
+    format.answer(&details, &parts.join("\n"))?;
+    Ok(Exit::Done)
+}
+
+async fn retention(store: &Store, keep: Option<&str>, format: Format) -> CommandResult {
+    let wanted = keep
+        .map(parse_duration)
+        .transpose()
+        .map_err(|why| Error::invalid("reading --keep", why))?;
+    if wanted.is_some_and(|time| time.subsec_nanos() > 0) {
+        return Err(Error::invalid("reading --keep", "it must be a whole number of seconds").into());
+    }
+    let kept_for = store
+        .deliveries()?
+        .history_retention(wanted)
+        .await
+        .map_err(|error| store.explain(error))?;
+    let text = match kept_for {
+        Duration::ZERO => "outcomes are not recorded".to_owned(),
+        time => format!("outcomes are kept for {}", in_words(time)),
+    };
+    format.answer(&json!({ "store": store.shown, "keep_for_ms": kept_for.as_millis() }), &text)?;
     Ok(Exit::Done)
 }
 
 async fn remove(store: &Store, name: &str, format: Format) -> CommandResult {
     if !worker::remove_subscriber(store, name).await? {
-        let error = Error::new(ErrorKind::NotFound, "removing a subscriber");
-        let error = error.detail("there is none with this name");
-        return Err(error.advice("`sendoff subscribers list` lists them").into());
+        return Err(Subscribers::not_found("removing a subscriber").into());
     }
     log::change("remove_subscriber", json!({ "name": name }), 1);
     if name.contains('.') {
@@ -67,7 +155,7 @@ async fn remove(store: &Store, name: &str, format: Format) -> CommandResult {
     let topics = format!("{SUBSCRIBER_PREFIX}{name}.>");
     let text = format!(
         "removed {name}; to delete the messages that still wait for it, run \
-         `sendoff messages discard --topic '{topics}'`"
+         `sendoff messages discard --subscriber {name}`"
     );
     format.answer(&json!({ "removed": name, "topics": topics.as_str() }), &text)?;
     Ok(Exit::Done)

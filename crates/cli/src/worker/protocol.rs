@@ -55,6 +55,7 @@ pub(super) struct Answer {
     outcome: Outcome,
     error: Option<String>,
     stack: Option<String>,
+    detail: Option<String>,
     after_ms: Option<u64>,
 }
 
@@ -142,7 +143,9 @@ impl Answer {
             Outcome::Unavailable => PublishError::unreachable(error),
         };
         worker::Outcome::Failed(
-            failure.with_response(self.stack.as_deref().unwrap_or_default().as_bytes()),
+            failure
+                .with_response(self.stack.as_deref().unwrap_or_default().as_bytes())
+                .with_full_text(self.detail.as_deref().unwrap_or_default()),
         )
     }
 }

@@ -81,6 +81,27 @@ def watch_a_barrier(page: Page, base: str) -> None:
     expect(tab).to_be_focused()
 
 
+def break_a_subscriber(page: Page, root: str) -> None:
+    sendoff("retention", "--keep", "1h")
+    click(page, "Overview", "Break the mailer")
+    shows(page, "#demo", "Repair the mailer")
+    orders = [page.request.post(f"{root}/orders", data={"customer": name}).json()["id"] for name in "abc"]
+    shows(page, "#health", "Subscriber email keeps failing")
+    click(page, "Open the subscriber")
+    expect(page.locator("#errors tbody tr")).to_have_count(1)
+    expect(page.locator("canvas")).to_have_count(3)
+    click(page, "Pause", "Pause the subscriber", "Resume", "Resume the subscriber", "Overview", "Repair the mailer")
+    expect(page.locator("#health .good")).to_be_visible()
+    page.get_by_label("Find a message").fill("a")
+    click(page, "Search")
+    expect(page.locator("#outcomes .good")).to_have_count(2)
+    page.get_by_role("link", name=orders[0]).first.click()
+    page.get_by_role("row", name="email").get_by_role("link", name="Run again").click()
+    click(page, "Run the handler again")
+    expect(page.get_by_role("row", name="email Handled")).to_have_count(2)
+    expect(page.get_by_role("row", name="shipping")).to_have_count(1)
+
+
 def demo(page: Page) -> None:
     Path("sendoff.toml").write_text('store = "sqlite:demo/shop.db"\nrelay = { backoff_max = "1s", cancel_after = "50s" }')
     with server("up", "--data", "demo", "--port", "0", "--rate", "0") as link:
@@ -93,6 +114,7 @@ def demo(page: Page) -> None:
         assert Path("demo/api-token").read_text().strip() not in LOG.read_text()
         requeue_a_bad_message(page)
         watch_a_barrier(page, base)
+        break_a_subscriber(page, root)
 
         click(page, "Overview", "Take the target down")
         shows(page, "#demo", "Bring the target back")

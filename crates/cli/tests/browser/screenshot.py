@@ -9,7 +9,7 @@ from scenarios import ADMIN, OPERATOR, STORE, log_in, shows
 
 
 def overview(page: Page) -> None:
-    with server("up", "--port", "0", "--rate", "100") as link:
+    with server("up", "--port", "0", "--rate", "50") as link:
         page.goto(link)
         for label, wait_s in [
             ("Overview", 20),
@@ -21,6 +21,9 @@ def overview(page: Page) -> None:
             page.wait_for_timeout(wait_s * 1000)
         page.mouse.move(0, 0)
         page.screenshot(path=f"{sys.argv[2]}/console.png", full_page=True)
+        click(page, "Break the mailer", "email")
+        page.wait_for_timeout(40_000)
+        page.screenshot(path=f"{sys.argv[2]}/console-subscriber.png", full_page=True)
 
 
 def messages(page: Page) -> None:

@@ -76,4 +76,5 @@ mod wal;
 mod webhook;
 mod worker;
 mod worker_features;
+mod worker_on_call;
 mod worker_sharing;

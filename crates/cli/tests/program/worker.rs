@@ -12,7 +12,7 @@ use crate::program::http::{log_in, text_with};
 use crate::program::monitoring::listening_port;
 use crate::program::stores::on_each;
 
-const TOKEN: &str = "a-read-only-token-of-the-tests";
+pub(crate) const TOKEN: &str = "a-read-only-token-of-the-tests";
 
 fn start(changes: &Value) -> Value {
     let mut billing = json!({ "name": "billing", "topics": ["orders.>"], "timeout_ms": 60_000 });
@@ -55,7 +55,7 @@ impl Application {
         writeln!(self.input, "{line}").unwrap();
     }
 
-    fn read(&mut self) -> Value {
+    pub(crate) fn read(&mut self) -> Value {
         until("the relay writes a line", || self.relay.out().lines().count() > self.lines_read);
         self.lines_read += 1;
         serde_json::from_str(self.relay.out().lines().nth(self.lines_read - 1).unwrap()).unwrap()
@@ -71,7 +71,7 @@ impl Application {
         let delivery = self.read();
         self.write(&json!({
             "type": "result", "id": delivery["id"], "outcome": outcome,
-            "error": "no <amount>", "stack": "at <charge>",
+            "error": "no <amount>", "stack": "at <charge>", "detail": "no amount in\n<a-body> at pg://me:hunter2@db",
         }));
         delivery["messages"][0].clone()
     }

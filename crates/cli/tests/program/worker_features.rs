@@ -118,8 +118,10 @@ fn alerts_metrics_and_stalls_count_deliveries() {
             metrics.lines().any(|line| line.contains("held") && line.ends_with(" 2")),
             "{metrics}"
         );
-        send(folder, "b1");
-        application.answer("failed");
+        for id in ["b1", "c1"] {
+            send(folder, id);
+            application.answer("failed");
+        }
         for logged in
             [r#""alert":"held""#, r#""alert":"quarantined""#, "lagging", "billing keeps failing"]
         {
@@ -127,7 +129,7 @@ fn alerts_metrics_and_stalls_count_deliveries() {
         }
         application.stop();
         run(folder, "messages discard a1 --yes");
-        until("it is stalled", || folder.run(&["status"]).out.contains("no worker takes"));
+        until("it is stalled", || folder.run(&["status"]).out.contains("billing has no worker"));
     });
 }
 

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use sendoff_core::Result;
 use sendoff_core::store::delivery::DeliveryState::{Quarantined, Retrying};
-use sendoff_core::store::delivery::{Change, GiveUp, Release, Subscribers, Update, Want};
+use sendoff_core::store::delivery::{
+    Change, GiveUp, Release, Subscribers, Update, Want, WorkerReport,
+};
 use sendoff_core::time::Timestamp;
 use tokio::time::sleep;
 
@@ -50,10 +52,13 @@ pub async fn a_dead_workers_claim_is_taken_over<S: Subject>() -> Result<()> {
     let store = &client.deliveries;
     client.append("a1 a2 b1").await?;
     let stale = client.claim(&[]).await?;
-    assert_eq!(ids(&store.heartbeat("other", HOUR).await?), "");
-    assert_eq!(ids(&store.heartbeat("worker", Duration::ZERO).await?), "a1 b1");
+    assert_eq!(ids(&store.heartbeat("other", HOUR, &WorkerReport::default()).await?), "");
+    assert_eq!(
+        ids(&store.heartbeat("worker", Duration::ZERO, &WorkerReport::default()).await?),
+        "a1 b1"
+    );
     assert_eq!(store.update(&[Update::new(&stale[1], Change::Complete)]).await?, [true]);
-    let orphans = store.heartbeat("other", HOUR).await?;
+    let orphans = store.heartbeat("other", HOUR, &WorkerReport::default()).await?;
     assert_eq!((ids(&orphans).as_str(), &orphans[0].worker), ("a1", &None));
     let taken = client.claim(&[(&orphans[0], Release::default().into())]).await?;
 

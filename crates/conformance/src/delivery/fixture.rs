@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use sendoff_core::backend::Store;
 use sendoff_core::store::delivery::{
     Change, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore, Exchange, Original, Release,
-    Subscribers, Update, Want,
+    Subscribers, Update, Want, WorkerReport,
 };
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Message, Result};
@@ -43,7 +43,7 @@ impl Client {
     pub(super) async fn new(store: Store) -> Result<Self> {
         store.admin().migrate().await?;
         let deliveries = store.deliveries()?;
-        deliveries.heartbeat("worker", HOUR).await?;
+        deliveries.heartbeat("worker", HOUR, &WorkerReport::default()).await?;
         Ok(Self { store, deliveries })
     }
 

@@ -8,6 +8,7 @@
     reason = "a case panics where the store breaks its contract, and fails where the store fails"
 )]
 
+pub mod admin;
 pub mod batch;
 pub mod batch_model;
 pub mod claim;
@@ -18,7 +19,7 @@ pub mod model;
 pub use fixture::Subject;
 
 /// The number of cases in the suite.
-pub const CASES: usize = 19;
+pub const CASES: usize = 22;
 
 /// Checks a generated list of cases against the committed count and the source files.
 pub fn check_the_list(listed: &[&str]) {
@@ -26,6 +27,7 @@ pub fn check_the_list(listed: &[&str]) {
         listed,
         CASES,
         &[
+            include_str!("admin.rs"),
             include_str!("batch.rs"),
             include_str!("batch_model.rs"),
             include_str!("claim.rs"),
@@ -40,6 +42,11 @@ pub fn check_the_list(listed: &[&str]) {
 macro_rules! delivery_suite {
     ($subject:ident) => {
         $crate::__suite_tests! { delivery check_the_list $subject []
+            admin {
+                an_outcome_is_recorded_once_and_expires
+                a_backlog_hides_no_other_subscriber_or_key
+                the_reports_of_workers_add_up
+            }
             batch {
                 a_long_report_keeps_every_name
                 a_bad_result_or_header_stops_nothing

@@ -6,7 +6,7 @@ use std::time::Duration;
 use sendoff_core::Result;
 use sendoff_core::backend::Store;
 use sendoff_core::memory::MemoryStore;
-use sendoff_core::store::delivery::{Change, DeliveryState, Release, Update};
+use sendoff_core::store::delivery::{Change, DeliveryState, HistoryOf, Release, Update};
 
 use super::fixture::{Client, HOUR, Subject, behind, ids, release, start};
 use crate::cases::scaled;
@@ -34,7 +34,8 @@ async fn call(client: &Client, seed: u64) -> Result<String> {
     let change = match random.u8(..9) {
         0 | 1 => return Ok(ids(&client.claim(&[]).await?)),
         2 => return Ok(ids(&client.want(behind(row, 3)).await?)),
-        3 | 4 => Change::Complete,
+        3 => Change::Complete,
+        4 => [Change::Duplicate, Change::Discard, Change::Skip][random.usize(..3)].clone(),
         5 => Release::requeue().into(),
         6 if row.claim.is_some() => Change::Suspect(3),
         _ => release(
@@ -65,7 +66,15 @@ async fn state(client: &Client) -> Result<Vec<String>> {
         )
     });
     let counts = client.deliveries.count(1_000).await?.into_iter();
+    let snapshot = client.deliveries.snapshot(1_000).await?;
+    let ended = client.deliveries.history(HistoryOf::All, i64::MAX, 2).await?.into_iter();
     Ok(rows
+        .chain([format!("{:?}", (snapshot.counts, snapshot.waiting_since.len()))])
+        .chain(
+            ended.map(|one| {
+                format!("{:?}", (one.names, one.outcome, one.failed_attempts, one.worker))
+            }),
+        )
         .chain(
             counts.map(|one| format!("{:?}", (one.state, one.deliveries, one.ready, one.behind))),
         )

@@ -4,6 +4,7 @@ use super::Answer;
 use super::answer::{Change, Changed, Created};
 use super::facade::Barriers;
 use super::failed::Failed;
+use super::late::is_in_handler;
 use super::plan::{Plan, PlanBuilder};
 use super::port::{BarrierTransaction, BlockingBarrierTransaction};
 use super::refusal::{Refusal, RefusalCode};
@@ -180,9 +181,11 @@ fn commands<E>(
     names: &[&str],
     grown: Result<Changed, Failed<E>>,
 ) -> Result<Option<Vec<Message>>, Failed<E>> {
-    use RefusalCode::{Cancelled, Conflict};
+    use RefusalCode::{Cancelled, Conflict, NotFound};
     match grown {
         Ok(_) if action == BatchAction::Add => return Ok(None),
+        // On MySQL and SQLite, a member can run before the command that creates its batch.
+        Err(Failed::Refused(refusal)) if refusal.code() == NotFound && is_in_handler() => {}
         Err(error) if !matches!(error.refusal().map(Refusal::code), Some(Conflict | Cancelled)) => {
             return Err(error);
         }

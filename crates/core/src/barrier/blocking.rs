@@ -3,7 +3,7 @@
 use super::answer::{Ack, AckBatch, Acked, AckedBatch, Change, Changed, Created};
 use super::facade::Barriers;
 use super::failed::{Failed, answered};
-use super::late::unless_ignored;
+use super::late::{unless_all_ignored, unless_ignored};
 use super::name::MemberName;
 use super::outcome::Outcome;
 use super::plan::Plan;
@@ -54,7 +54,7 @@ impl Barriers {
         transaction: &T,
         batch: &AckBatch,
     ) -> Result<AckedBatch, Failed<T::Error>> {
-        answered(transaction.ack_members(batch))
+        answered(transaction.ack_members(batch)).or_else(|error| unless_all_ignored(batch, error))
     }
 
     /// [`Barriers::change`] for blocking drivers.

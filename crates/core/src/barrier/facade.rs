@@ -2,7 +2,7 @@
 
 use super::answer::{Ack, AckBatch, Acked, AckedBatch, Change, Changed, Created};
 use super::failed::{Failed, answered};
-use super::late::unless_ignored;
+use super::late::{unless_all_ignored, unless_ignored};
 use super::name::{BarrierId, MemberName};
 use super::outcome::Outcome;
 use super::plan::{Plan, PlanBuilder};
@@ -113,6 +113,7 @@ impl Barriers {
         batch: &AckBatch,
     ) -> Result<AckedBatch, Failed<T::Error>> {
         answered(transaction.ack_members(batch).await)
+            .or_else(|error| unless_all_ignored(batch, error))
     }
 
     /// Adds members, resolves pending ones, or seals, cancels or reopens a barrier.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use super::answer::Acked;
+use super::answer::{AckBatch, Acked, AckedBatch, MemberAnswer};
 use super::failed::Failed;
 use super::refusal::{Refusal, RefusalCode};
 
@@ -57,4 +57,19 @@ pub(super) fn unless_ignored<E>(error: Failed<E>) -> Result<Acked, Failed<E>> {
         });
     }
     Err(error)
+}
+
+/// An ignored refusal becomes the answer for each member, as it is after a deadline.
+pub(super) fn unless_all_ignored<E>(
+    batch: &AckBatch,
+    error: Failed<E>,
+) -> Result<AckedBatch, Failed<E>> {
+    let Some(refusal) = error.refusal().cloned() else { return Err(error) };
+    unless_ignored(error)?;
+    let answers = vec![MemberAnswer::Refused(refusal); batch.acks.len()];
+    Ok(AckedBatch { answers, complete: false, closing: false, remaining: None })
+}
+
+pub(super) fn is_in_handler() -> bool {
+    LATE_ACKS.try_with(|_| ()).is_ok()
 }

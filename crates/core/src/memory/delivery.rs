@@ -16,7 +16,7 @@ use crate::inbox::ConsumerName;
 use crate::store::delivery::{
     Change, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
     Exchange, GiveUp, MessageNames, NewDelivery, Original, Queues, Release, Subscribers, Update,
-    Want,
+    Want, WorkerReport, queue,
 };
 use crate::store::{FailedAttempt, PauseScope};
 use crate::time::Timestamp;
@@ -112,7 +112,12 @@ impl DeliveryStore for MemoryDeliveries {
         Ok(takers)
     }
 
-    async fn heartbeat(&self, worker: &str, lease: Duration) -> Result<Vec<DeliveryRow>> {
+    async fn heartbeat(
+        &self,
+        worker: &str,
+        lease: Duration,
+        report: &WorkerReport,
+    ) -> Result<Vec<DeliveryRow>> {
         let (mut state, now) = self.lock()?;
         let tables = &mut state.deliveries;
         // The clock was set back.
@@ -122,6 +127,7 @@ impl DeliveryStore for MemoryDeliveries {
             waiting.for_each(|row| row.run_at = row.run_at.min(now));
         }
         tables.workers.insert(worker.to_owned(), (now, lease));
+        tables.add_report(worker, report, now);
         let claimed = tables.rows.values().filter(|row| row.claim.is_some());
         let claimed = claimed.map(|row| tables.read(row, 0, now));
         Ok(claimed.filter(|row| row.worker.as_ref().is_none_or(|owner| owner == worker)).collect())
@@ -155,6 +161,11 @@ impl DeliveryStore for MemoryDeliveries {
             tables.rows.range(filter.after.saturating_add(1)..).map(|(_, row)| row).filter(|row| {
                 (filter.seqs.is_empty() || filter.seqs.contains(&row.seq))
                     && filter.id.as_ref().is_none_or(|id| *id == row.names.id)
+                    && (filter.key.is_none() || filter.key == row.names.key)
+                    && filter
+                        .subscriber
+                        .as_ref()
+                        .is_none_or(|name| name == queue::owner(&row.subscriber))
                     && filter.state.is_none_or(|state| state == row.state)
             });
         let listed = |row: &DeliveryRow| {
@@ -181,7 +192,9 @@ impl DeliveryStore for MemoryDeliveries {
             group.ready += u64::from(is_ready);
             group.behind += tables.held_by(row, count_max);
             if is_ready || row.state == DeliveryState::Retrying {
-                group.oldest = group.oldest.max(Some(between(row.sent_at, now)));
+                let is_postponed = row.state == DeliveryState::Retrying && row.attempts == 0;
+                let since = if is_postponed { row.run_at } else { row.sent_at };
+                group.oldest = group.oldest.max(Some(between(since, now)));
             }
         }
         Ok(groups.into_values().collect())
@@ -207,7 +220,7 @@ impl State {
         let mut found = Vec::new();
         for update in updates {
             let is_found = self.deliveries.apply(update, now);
-            self.published += u64::from(is_found && update.change == Change::Complete);
+            self.published += u64::from(is_found && update.change.is_success());
             if let Some((member, error)) = update.failure().filter(|_| is_found) {
                 self.report(member, Some(&error), now);
             }
@@ -232,7 +245,7 @@ impl DeliveryTables {
         self.ready.iter().map(|seq| &self.rows[seq])
     }
 
-    fn line(&self, line: Option<i64>, after: i64) -> impl Iterator<Item = &DeliveryRow> {
+    pub(super) fn line(&self, line: Option<i64>, after: i64) -> impl Iterator<Item = &DeliveryRow> {
         let rest = move |line| self.lines.range((line, after + 1)..=(line, i64::MAX));
         line.into_iter().flat_map(rest).map(|(_, seq)| &self.rows[seq])
     }
@@ -265,7 +278,7 @@ impl DeliveryTables {
         row
     }
 
-    fn append(
+    pub(super) fn append(
         &mut self,
         message: &Stored,
         new: NewDelivery<'_>,
@@ -361,7 +374,9 @@ impl DeliveryTables {
         match change {
             Change::Suspect(suspicion) => row.suspicion = *suspicion,
             Change::Delay(delay) => row.run_at = later(now, *delay),
-            Change::Complete | Change::Discard | Change::Skip => drop(self.rows.remove(seq)),
+            Change::Complete | Change::Duplicate | Change::Discard | Change::Skip => {
+                self.end(*seq, change, now)
+            }
             Change::Release(change) => {
                 release(row, change, now);
                 change.give_up.iter().for_each(|give_up| self.give_up(*seq, give_up, now));
@@ -391,4 +406,6 @@ fn release(row: &mut DeliveryRow, change: &Release, now: Timestamp) {
     row.suspicion = change.suspicion.unwrap_or(row.suspicion);
     change.failures.as_ref().inspect(|json| row.failures = FailedAttempt::parse_list(json));
     row.stack = change.stack.clone().or(row.stack.take()).filter(|stack| !stack.is_empty());
+    row.error_detail =
+        change.error_detail.clone().or(row.error_detail.take()).filter(|text| !text.is_empty());
 }

@@ -29,6 +29,7 @@ mod settle;
 mod shared;
 mod state;
 mod store;
+mod subscribers;
 mod tables;
 mod tail;
 mod transaction;

@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::row::Stored;
 use crate::inbox::{ConsumerName, INBOX_KEEP_DEFAULT};
 use crate::message::Message;
-use crate::store::delivery::DeliveryRow;
+use crate::store::delivery::{DeliveryRow, EndedDelivery, Period, Running};
 use crate::store::{QuarantineReason, RetainedCursor, Retention};
 use crate::time::Timestamp;
 
@@ -91,6 +91,13 @@ pub(super) struct DeliveryTables {
     /// Line and seq.
     pub(super) lines: BTreeSet<(i64, i64)>,
     pub(super) ready: BTreeSet<i64>,
+    /// By worker, and then by subscriber.
+    pub(super) running: BTreeMap<String, BTreeMap<String, Running>>,
+    /// By subscriber and length, oldest first.
+    pub(super) periods: BTreeMap<(String, Duration), Vec<Period>>,
+    /// By seq.
+    pub(super) outcomes: BTreeMap<i64, EndedDelivery>,
+    pub(super) outcomes_kept_for: Option<Duration>,
     /// By barrier and member, and then by subscriber.
     pub(super) results: BTreeMap<(String, String), BTreeMap<String, String>>,
     pub(super) seq_last: i64,

@@ -58,8 +58,11 @@ pub fn clean_error(text: &str) -> String {
             c => Some(c),
         })
         .collect();
-    let mut clean = String::with_capacity(spaced.len());
-    let mut rest = spaced.as_str();
+    without_credentials(&spaced).chars().take(ERROR_CHARS_MAX).collect()
+}
+
+pub(super) fn without_credentials(mut rest: &str) -> String {
+    let mut clean = String::with_capacity(rest.len());
     while let Some(at) = rest.find("://") {
         let (before, after) = rest.split_at(at + 3);
         clean.push_str(before);
@@ -71,6 +74,5 @@ pub fn clean_error(text: &str) -> String {
             rest = &after[end..];
         }
     }
-    clean.push_str(rest);
-    clean.chars().take(ERROR_CHARS_MAX).collect()
+    clean + rest
 }

@@ -216,12 +216,13 @@ pub struct PublishError {
     ambiguous: bool,
     is_outcome_unknown: bool,
     response: Option<ResponseExcerpt>,
+    full_text: Option<ResponseExcerpt>,
     source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
 /// It may quote the message, so `Debug` hides it.
 #[derive(Clone)]
-struct ResponseExcerpt(Arc<str>);
+struct ResponseExcerpt(Arc<String>);
 
 impl fmt::Debug for ResponseExcerpt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -246,7 +247,15 @@ impl PublishError {
     pub fn new(class: PublishClass, detail: impl AsRef<str>) -> Self {
         let detail = clean_error(detail.as_ref());
         let is_outcome_unknown = matches!(class, PublishClass::Lost | PublishClass::TimedOut);
-        Self { class, detail, ambiguous: false, is_outcome_unknown, response: None, source: None }
+        Self {
+            class,
+            detail,
+            ambiguous: false,
+            is_outcome_unknown,
+            response: None,
+            full_text: None,
+            source: None,
+        }
     }
 
     /// A [`PublishClass::Permanent`] error.
@@ -298,14 +307,29 @@ impl PublishError {
         while text.len() > Self::RESPONSE_BYTES_MAX {
             text.pop();
         }
-        self.response = Some(ResponseExcerpt(text.trim().into()));
+        self.response = Some(ResponseExcerpt(text.trim().to_owned().into()));
         self
+    }
+
+    /// Attaches the first 8 KiB of a handler's whole error, with its causes. It may quote the message, so
+    /// it is never logged, and only those who may see bodies see it.
+    #[must_use]
+    pub fn with_full_text(mut self, text: &str) -> Self {
+        let mut text = failure::without_credentials(text.trim()).replace('\t', " ");
+        text.retain(|c| c == '\n' || !c.is_control());
+        text.truncate(text.floor_char_boundary(8 << 10));
+        self.full_text = (text != self.detail).then(|| ResponseExcerpt(text.into()));
+        self
+    }
+
+    pub(crate) fn full_text(&self) -> Option<&str> {
+        self.full_text.as_ref().map(|text| text.0.as_str())
     }
 
     /// The start of the target's response, if the publisher attached it.
     #[must_use]
     pub fn response(&self) -> Option<&str> {
-        self.response.as_ref().map(|response| &*response.0).filter(|text| !text.is_empty())
+        self.response.as_ref().map(|response| response.0.as_str()).filter(|text| !text.is_empty())
     }
 
     /// Whether the target or a gateway before it responded, even without a body.

@@ -7,6 +7,7 @@ use serde_json::value::RawValue;
 
 use super::attempt::FailedAttempt;
 use super::browse::{ListedMessage, MessageStatus, Place};
+use super::lease::RelayId;
 use super::pause::{ParkedFor, PauseScope, PauseStatus};
 use super::stall::{Stall, StallCause};
 use crate::message::RESERVED_PREFIX;
@@ -34,6 +35,8 @@ pub struct MessageDetails {
     pub headers: Vec<(String, String)>,
     /// For a delivery, its subscriber. Its owner is then the worker that has claimed it.
     pub subscriber: Option<String>,
+    /// The whole text of a handler's latest error, with its causes. Treat it like a body.
+    pub error_detail: Option<String>,
 }
 
 impl MessageDetails {
@@ -53,6 +56,7 @@ impl MessageDetails {
             response: None,
             headers: Vec::new(),
             subscriber: None,
+            error_detail: None,
         }
     }
 
@@ -234,7 +238,7 @@ impl fmt::Display for WaitsFor {
             Self::NoRelay => f.write_str("Waiting for a relay: none leases its lane."),
             Self::Relay(id) => write!(f, "Waiting for its turn at relay {id}, or in flight."),
             Self::Worker(name) => write!(f, "Waiting for a worker with a free handler for {name}."),
-            Self::Handler(id) => write!(f, "Running at worker {id}."),
+            Self::Handler(id) => write!(f, "Running on {}.", RelayId::host_of(id)),
         }
     }
 }

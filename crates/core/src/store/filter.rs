@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::browse::{ListedMessage, MessageStatus, Place};
 use super::retention::{RetainedCursor, RetainedMessage, RetentionAdmin};
 use crate::error::{Error, Result};
-use crate::message::TopicPattern;
+use crate::message::{TopicPattern, split_subscriber};
 
 /// The most rows that a scan holds in memory at once.
 pub(crate) const SCAN_STEP: u32 = 1_000;
@@ -28,6 +28,8 @@ pub struct MessageFilter {
     pub reason: Option<String>,
     /// Only messages from this source.
     pub source: Option<String>,
+    /// Only this subscriber's deliveries.
+    pub subscriber: Option<String>,
     /// Only messages with this key.
     pub key: Option<String>,
     /// Only messages with this exact topic.
@@ -55,6 +57,7 @@ impl Default for MessageFilter {
             quarantined: false,
             reason: None,
             source: None,
+            subscriber: None,
             key: None,
             topic: None,
             topics: None,
@@ -108,6 +111,9 @@ impl MessageFilter {
             && (!self.quarantined || status.place == Place::Quarantined)
             && (self.reason.is_none() || self.reason == message.reason)
             && self.source.as_ref().is_none_or(|source| *source == status.source)
+            && self.subscriber.as_ref().is_none_or(|name| {
+                split_subscriber(&status.source).is_some_and(|(own, _)| own == name)
+            })
             && (self.key.is_none() || self.key == status.key)
             && self.topic.as_ref().is_none_or(|topic| *topic == status.topic)
             && self.topics.as_ref().is_none_or(|pattern| pattern.matches(&status.topic))

@@ -19,9 +19,23 @@ impl RelayId {
         Self(format!("{}-{}", std::process::id(), uuid::Uuid::now_v7().simple()))
     }
 
-    /// The id of a worker and its relay.
+    /// The id of a worker and its relay. It has the host's name, so that a claim shows where it runs.
     pub(crate) fn of_worker() -> Self {
-        Self(Self::new().0 + Self::WORKER_SUFFIX)
+        let host = whoami::hostname().unwrap_or_default();
+        let host = host.chars().filter(|c| c.is_ascii_alphanumeric() || "-_.".contains(*c));
+        Self(format!(
+            "{}@{}{}",
+            Self::new(),
+            String::from_iter(host.take(100)),
+            Self::WORKER_SUFFIX
+        ))
+    }
+
+    /// The host in a worker's id. Any other id is returned whole.
+    #[must_use]
+    pub fn host_of(id: &str) -> &str {
+        let parts = id.strip_suffix(Self::WORKER_SUFFIX).and_then(|id| id.split_once('@'));
+        parts.map(|(_, host)| host).filter(|host| !host.is_empty()).unwrap_or(id)
     }
 
     /// The id as text.

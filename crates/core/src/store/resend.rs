@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use super::delivery::{DeliveryStore, Subscribers, prefixed};
 use super::{Resent, RetainedCursor, RetainedMessage, RetainedQuery, RetentionAdmin};
 use crate::error::Result;
 use crate::message::TopicPattern;
@@ -102,6 +103,45 @@ impl Resend {
     /// [`crate::ErrorKind::Timeout`] or [`crate::ErrorKind::Unreachable`] the outcome is unknown: a
     /// retry skips resent messages that are still in the outbox, and resends the others again.
     pub async fn step(&mut self, admin: &dyn RetentionAdmin) -> Result<bool> {
+        let (messages, mut next) = self.select(admin, |_| true).await?;
+        if !messages.is_empty() {
+            next.resent =
+                admin.resend(&Vec::from_iter(messages.iter().map(|one| one.mark))).await?;
+        }
+        Ok(self.add(&next))
+    }
+
+    /// Like [`Self::step`], but only this subscriber gets the messages, if it takes their topics. Its
+    /// handler runs even if it has handled them before.
+    ///
+    /// # Errors
+    /// [`crate::ErrorKind::NotFound`] if there is no such subscriber, or database errors.
+    pub async fn step_for(
+        &mut self,
+        admin: &dyn RetentionAdmin,
+        store: &dyn DeliveryStore,
+        subscriber: &str,
+    ) -> Result<bool> {
+        let all = store.subscribers().await?;
+        if all.iter().all(|(name, _)| name != subscriber) {
+            return Err(Subscribers::not_found("resending messages"));
+        }
+        let (messages, mut next) =
+            self.select(admin, |one| all.takes(subscriber, &one.topic)).await?;
+        let lines = messages
+            .iter()
+            .map(|one| (one, one.key.as_ref().map(|key| prefixed::line(subscriber, key))));
+        next.resent.sent = store.redeliver(subscriber, &Vec::from_iter(lines)).await?;
+        next.resent.waiting = (messages.len() as u64).saturating_sub(next.resent.sent);
+        Ok(self.add(&next))
+    }
+
+    /// Reads a page, and returns the messages to send and the step's progress.
+    async fn select(
+        &self,
+        admin: &dyn RetentionAdmin,
+        is_taken: impl Fn(&RetainedMessage) -> bool,
+    ) -> Result<(Vec<RetainedMessage>, Resending)> {
         let query = RetainedQuery {
             from: self.wanted.from,
             until: self.wanted.until,
@@ -111,25 +151,20 @@ impl Resend {
         };
         let page = admin.kept(&query).await?;
         let capacity = self.capacity();
-        let mut marks = Vec::new();
+        let mut messages = Vec::new();
         let mut next = Resending { after: self.progress.after, ..Resending::default() };
-        for retained in &page {
-            if marks.len() == capacity {
+        for retained in page {
+            if messages.len() == capacity {
                 break;
             }
             next.looked_at += 1;
             next.after = Some(retained.mark);
-            if self.is_wanted(retained) {
-                marks.push(retained.mark);
+            if self.is_wanted(&retained) && is_taken(&retained) {
+                messages.push(retained);
             }
         }
-        let is_whole = next.looked_at < u64::from(STEP_ROWS);
-        next.wanted = u64::try_from(marks.len()).unwrap_or(u64::MAX);
-        if !self.dry && !marks.is_empty() {
-            next.resent = admin.resend(&marks).await?;
-        }
-        self.add(&next);
-        Ok(!is_whole && self.capacity() > 0)
+        next.wanted = messages.len() as u64;
+        Ok((if self.dry { Vec::new() } else { messages }, next))
     }
 
     /// How many more may be sent.
@@ -144,7 +179,8 @@ impl Resend {
             && wanted.key.as_ref().is_none_or(|key| retained.key.as_ref() == Some(key))
     }
 
-    fn add(&mut self, step: &Resending) {
+    /// Returns whether more may remain.
+    fn add(&mut self, step: &Resending) -> bool {
         let progress = &mut self.progress;
         progress.looked_at += step.looked_at;
         progress.wanted += step.wanted;
@@ -152,5 +188,6 @@ impl Resend {
         progress.resent.waiting += step.resent.waiting;
         progress.resent.gone += step.resent.gone;
         progress.after = step.after;
+        step.looked_at >= u64::from(STEP_ROWS) && self.capacity() > 0
     }
 }

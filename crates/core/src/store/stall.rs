@@ -22,6 +22,9 @@ pub struct Stall {
     pub blocker: Option<LockHolder>,
     /// The lock blocks reads too, so admin queries would wait for it.
     pub blocks_reads: bool,
+    /// The subscriber, if only its deliveries are stalled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subscriber: Option<String>,
 }
 
 /// The category of a [`Stall`].
@@ -51,8 +54,10 @@ pub enum StallCause {
     NoRelay,
     /// A pause may be holding the due messages.
     Paused,
-    /// None of the above was observed.
+    /// No other cause was observed.
     Unknown,
+    /// A subscriber keeps failing, or has no worker.
+    Subscriber,
 }
 
 /// A session that holds a lock.
@@ -85,6 +90,8 @@ pub struct ProgressCheck {
     pub fault: Option<Stall>,
     /// The likely cause, should it turn out that nothing progresses.
     pub hint: Option<Stall>,
+    /// A subscriber's stall, which the outbox's progress does not end.
+    pub(crate) subscriber: Option<Stall>,
 }
 
 impl ProgressCheck {
@@ -118,6 +125,7 @@ impl StallCause {
         Self::NoRelay,
         Self::Paused,
         Self::Unknown,
+        Self::Subscriber,
     ];
 
     /// The stable name used in logs, metrics and JSON.
@@ -136,6 +144,7 @@ impl StallCause {
             Self::NoRelay => "no_relay",
             Self::Paused => "paused",
             Self::Unknown => "unknown",
+            Self::Subscriber => "subscriber",
         }
     }
 
@@ -158,6 +167,7 @@ impl StallCause {
             Self::NoRelay => "start `sendoff relay`, or check its log if it is running",
             Self::Paused => "see `sendoff pauses`",
             Self::Unknown => "check the target and the log of each relay",
+            Self::Subscriber => "see `sendoff subscribers`",
         }
     }
 }
@@ -167,7 +177,14 @@ impl Stall {
     #[must_use]
     pub fn new(cause: StallCause, detail: impl Into<String>) -> Self {
         let advice = cause.advice().to_owned();
-        Self { cause, detail: detail.into(), advice, blocker: None, blocks_reads: false }
+        Self {
+            cause,
+            detail: detail.into(),
+            advice,
+            blocker: None,
+            blocks_reads: false,
+            subscriber: None,
+        }
     }
 
     /// The stall as an error of the store at `address`.

@@ -75,11 +75,12 @@ pub(super) async fn run(parts: &Arc<Parts>, stop: impl Future<Output = ()>) {
         // Handlers and stores that never wait must not starve the relay, which shares this task.
         tokio::task::coop::consume_budget().await;
     }
+    let report = engine.heartbeat.report(&engine.slots, Instant::now());
     drop(engine);
     // Otherwise its lease expires.
     let _ = timeout(
         Duration::from_secs(1),
-        parts.deliveries.heartbeat(parts.id.as_str(), Duration::ZERO),
+        parts.deliveries.heartbeat(parts.id.as_str(), Duration::ZERO, &report),
     )
     .await;
 }
@@ -138,7 +139,9 @@ impl Engine {
                 self.calls.push(call.map(|call| Event::Exchanged(call.into())).boxed());
             }
         }
-        self.calls.extend(self.heartbeat.begin(now).map(|call| call.map(Event::Beat).boxed()));
+        self.calls.extend(
+            self.heartbeat.begin(&self.slots, now).map(|call| call.map(Event::Beat).boxed()),
+        );
         if self.next_poll.take_if(|at| *at <= now).is_some() && !is_stopping {
             let parts = Arc::clone(&self.parts);
             self.calls.push(async move { Event::Polled(now, poll(&parts).await) }.boxed());
@@ -214,7 +217,7 @@ impl Engine {
         decision: Decision,
         now: Instant,
     ) -> Option<DeliveryRow> {
-        let is_complete = matches!(decision.change, Change::Complete | Change::Skip);
+        let is_complete = decision.change.outcome().is_some();
         self.results.add(row, decision, now);
         if !is_complete {
             for behind in self.buffer.break_line(row) {
@@ -247,6 +250,7 @@ impl Engine {
         } else if run.jobs.len() > 1 && matches!(outcome, Outcome::Failed(_)) {
             return self.buffer.split(run.subscriber, run.jobs);
         }
+        self.heartbeat.count(&run, outcome, now);
         for job in run.jobs {
             if matches!(outcome, Outcome::Applied) {
                 let lag = self.parts.clock.now().duration_since(job.row.sent_at);

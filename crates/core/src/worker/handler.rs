@@ -110,7 +110,8 @@ pub(super) fn classify(error: &HandlerError) -> PublishError {
         (None, Some(wait)) => PublishClass::Throttled { wait },
         (None, None) => PublishClass::Failed,
     };
-    PublishError::new(class, error.to_string())
+    let text = error.to_string();
+    PublishError::new(class, &text).with_full_text(&text)
 }
 
 /// See [`super::WorkerBuilder::around`].

@@ -47,13 +47,14 @@ pub(super) fn stored(parts: &Parts, updates: &[Update]) {
 pub(super) async fn abandon(store: &dyn DeliveryStore, subscriber: &str) -> Result<()> {
     let error =
         quarantine_error(QuarantineReason::NoRoute.as_str(), Some("its subscriber was removed"));
-    let mut page = DeliveryFilter::first(1_000);
+    let mut page =
+        DeliveryFilter { subscriber: Some(subscriber.to_owned()), ..DeliveryFilter::first(1_000) };
     loop {
         let rows = store.list(&page).await?;
         let Some(last) = rows.last() else { return Ok(()) };
         page.after = last.seq;
-        let own = rows.into_iter().filter(|row| row.subscriber == subscriber);
-        let failed = Vec::from_iter(own.filter_map(|row| Some((*row.member?, error.clone()))));
+        let failed =
+            Vec::from_iter(rows.into_iter().filter_map(|row| Some((*row.member?, error.clone()))));
         store.fail(&failed).await?;
     }
 }

@@ -29,8 +29,6 @@ impl From<Release> for Decision {
     }
 }
 
-const COMPLETE: Decision = Decision { change: Change::Complete, report: None };
-
 /// Returns the message if its handler may run. `all` must have been read after the claim if the
 /// subscriber does not take its topic.
 pub(super) fn screen(
@@ -82,7 +80,7 @@ pub(super) fn screen(
 
 pub(super) fn decide(parts: &Parts, row: &DeliveryRow, outcome: &Outcome) -> Decision {
     match outcome {
-        Outcome::Applied => COMPLETE,
+        Outcome::Applied => Decision { change: Change::Complete, report: None },
         Outcome::Duplicate => duplicate(parts, row),
         Outcome::Failed(error) => failed(parts, row, error),
         Outcome::Cancelled => {
@@ -96,9 +94,9 @@ pub(super) fn decide(parts: &Parts, row: &DeliveryRow, outcome: &Outcome) -> Dec
 
 fn duplicate(parts: &Parts, row: &DeliveryRow) -> Decision {
     parts.progress.duplicate_delivery();
-    let cause = match row.suspicion > 0 || !row.failures.is_empty() {
-        true => "an interrupted attempt may have committed",
-        false => "its id may have been used again",
+    let (change, cause) = match row.suspicion > 0 || !row.failures.is_empty() {
+        true => (Change::Complete, "an interrupted attempt may have committed"),
+        false => (Change::Duplicate, "its id may have been used again"),
     };
     tracing::warn!(
         event = "duplicate",
@@ -108,7 +106,7 @@ fn duplicate(parts: &Parts, row: &DeliveryRow) -> Decision {
         topic = row.names.topic,
         "skipped a message that the subscriber has handled before; {cause}"
     );
-    COMPLETE
+    Decision { change, report: None }
 }
 
 /// Bounds a wait that a handler asks for, which uses no attempt.
@@ -202,6 +200,7 @@ fn with_failure(
             FailedAttempt::new(parts.clock.now(), error.detail()).prepend_to(&row.failures),
         ),
         stack: Some(error.response().unwrap_or_default().to_owned()),
+        error_detail: Some(error.full_text().unwrap_or_default().to_owned()),
         ..release
     }
 }

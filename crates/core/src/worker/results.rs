@@ -138,7 +138,7 @@ impl Results {
         let mut waits = Vec::new();
         for Update { seq, claim, change, .. } in &call.request.updates {
             match change {
-                Change::Complete => self.parts.progress.settled(1),
+                Change::Complete | Change::Duplicate => self.parts.progress.settled(1),
                 Change::Release(release) => waits.push(release.wait),
                 Change::Skip => {}
                 _ => continue,

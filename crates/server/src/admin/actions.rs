@@ -58,7 +58,7 @@ impl QuarantineSelection {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PauseSelection {
-    /// `topic`, `key` or `target`.
+    /// `topic`, `key`, `target` or `subscriber`. A subscriber is listed as a target.
     kind: String,
     /// The topic pattern, key or target name.
     name: String,
@@ -72,8 +72,8 @@ impl PauseSelection {
         Ok(match self.kind.as_str() {
             "topic" => PauseScope::Topic(self.name.parse()?),
             "key" => PauseScope::key(&self.name)?,
-            "target" => PauseScope::target(&self.name)?,
-            _ => return Err(Failure::invalid("kind must be topic, key or target")),
+            "target" | "subscriber" => PauseScope::target(&self.name)?,
+            _ => return Err(Failure::invalid("kind must be topic, key, target or subscriber")),
         })
     }
 }
@@ -280,11 +280,12 @@ impl Service {
         }
         let mut has_more = true;
         while has_more && started.elapsed() < RESEND_TIME {
-            has_more = run.step(&*retention).await?;
+            has_more =
+                resend::step(self.store()?, &mut run, selection.subscriber.as_deref()).await?;
         }
         let (matched, resent) = (run.progress().wanted, run.progress().resent);
         if let (0, false, Some(id)) = (matched, has_more, &selection.id) {
-            return Err(resend::not_retained(id).into());
+            return Err(resend::not_retained(id, selection.subscriber.as_deref()).into());
         }
         let next = run.progress().after.filter(|_| has_more || selection.limit == Some(matched));
         let next_after = next.map(|mark| mark.to_string());

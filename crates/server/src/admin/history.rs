@@ -18,7 +18,7 @@ pub(crate) struct Range {
     /// Its name in a URL.
     pub(crate) name: &'static str,
     pub(crate) label: &'static str,
-    span_ms: i64,
+    pub(super) span_ms: i64,
     step_ms: i64,
 }
 

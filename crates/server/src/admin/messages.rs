@@ -12,7 +12,7 @@ use crate::operations::messages::{
 impl Service {
     pub(crate) async fn messages(&self, user: &User, query: MessageQuery) -> Result<Messages> {
         match (&query.id, self.store()) {
-            (Some(id), _) => self.read(self.find(user, id, query.source.as_deref())).await,
+            (Some(id), _) => self.read(self.find(user, id, &query)).await,
             (None, Ok(store)) => self.read(messages::list(store, &query)).await,
             (None, Err(_)) => {
                 self.read(messages::list_unpublished(&*self.config.outbox, &query)).await
@@ -58,14 +58,15 @@ impl Service {
         &self,
         user: &User,
         id: &str,
-        source: Option<&str>,
+        query: &MessageQuery,
     ) -> sendoff_core::Result<Messages> {
+        let source = query.source.as_deref();
         let Ok(store) = self.store() else {
             let rows = self.config.outbox.find(id, source).await?;
             let messages = rows.into_iter().map(Message::from).collect();
             return Ok(Messages { messages, ..Messages::default() });
         };
-        let found = messages::find(store, id, source).await?;
+        let found = messages::find(store, id, source, query.subscriber.as_deref()).await?;
         let conditions = Conditions {
             stall: self.outage().or_else(|| self.stall()),
             row_locks: self.config.row_locks,
@@ -77,7 +78,7 @@ impl Service {
         });
         messages.extend(found.retained.into_iter().map(Message::from));
         let inbox = found.inbox.into_iter().map(Into::into).collect();
-        Ok(Messages { messages, inbox, ..Messages::default() })
+        Ok(Messages { messages, inbox, outcomes: found.outcomes, ..Messages::default() })
     }
 
     /// An outage of every target of this process's relay, which no message can avoid.

@@ -18,6 +18,7 @@ mod routes;
 pub(crate) mod sampler;
 mod service;
 pub(crate) mod status;
+mod subscribers;
 
 pub use builder::{Admin, DemoControls};
 pub(crate) use failure::{Failure, Result, query};

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use sendoff_core::Wake;
 use sendoff_core::backend::Store;
+use sendoff_core::store::delivery::SubscriberStatus;
 use sendoff_core::store::{Finding, MessageCounts, PauseStatus, Stall};
 use sendoff_core::time::Timestamp;
 
@@ -28,6 +29,7 @@ pub(crate) struct Service {
     pub(super) counts: Cache<Counts>,
     history: Mutex<History>,
     pub(super) groups: Cache<Groups>,
+    pub(super) subscribers: Cache<Vec<SubscriberStatus>>,
     pub(super) message_counts: Cache<MessageCounts>,
     pauses: Cache<Vec<PauseStatus>>,
     pub(super) findings: Cache<(Timestamp, Vec<Finding>)>,
@@ -54,6 +56,7 @@ impl Service {
             is_billed,
             counts: Cache::new(min_s..=10),
             history: Mutex::default(),
+            subscribers: Cache::new(1..=2),
             groups: Cache::new(min_s..=30),
             message_counts: Cache::new(min_s..=30),
             pauses: Cache::new(min_s..=60),
@@ -86,6 +89,7 @@ impl Service {
     pub(super) fn invalidate(&self) {
         self.counts.invalidate();
         self.groups.invalidate();
+        self.subscribers.invalidate();
         self.message_counts.invalidate();
         self.pauses.invalidate();
         self.findings.invalidate();

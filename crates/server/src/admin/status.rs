@@ -57,6 +57,7 @@ impl Service {
             wal_gap,
             lacks_relay: !has_own_relay && relays.is_some_and(|relays| relays.is_empty()),
             pauses: pauses.len(),
+            subscribers: self.subscribers().await?,
         };
         let hidden = self.monitor.as_ref().and_then(|monitor| monitor.hidden()?.1);
         Ok(OutboxStatus {

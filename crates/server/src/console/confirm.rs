@@ -5,14 +5,14 @@
 use axum::response::{IntoResponse, Redirect, Response};
 use maud::{Markup, html};
 use sendoff_core::barrier::{BarrierId, Change, MemberName};
-use sendoff_core::store::{MessageAction, Place, Which};
+use sendoff_core::store::{MessageAction, PauseScope, Place, Which};
 
 use super::context::{Context, Submission, with};
 use super::widgets::{name, post_button};
 use super::{change, layout};
 use crate::admin::actions::{Action, Done, QuarantineSelection};
 use crate::admin::{Failure, Result, query};
-use crate::operations::display::counted;
+use crate::operations::display::{counted, qualified};
 use crate::operations::messages::{Selection, effect};
 use crate::operations::quarantine::{Resolution, which};
 use crate::problem::Code;
@@ -40,6 +40,10 @@ fn action_name(context: &Context) -> &str {
     context.path().trim_start_matches("/confirm/")
 }
 
+fn is_of_subscriber(context: &Context) -> bool {
+    context.parameter("kind") == "subscriber"
+}
+
 fn parse(context: &Context) -> Result<Action> {
     context.user.require_operator()?;
     let barrier = || BarrierId::of_tenant(context.parameter("tenant"), context.parameter("id"));
@@ -49,6 +53,7 @@ fn parse(context: &Context) -> Result<Action> {
         "discard" => Action::Resolve(Resolution::Discard, query(uri)?),
         "pause" => Action::Pause(query(uri)?),
         "resume" => Action::Resume(query(uri)?),
+        "rerun" if !context.bytes("subscriber").is_empty() => Action::Resend(query(uri)?),
         "reconcile" => Action::Reconcile(barrier()?),
         "exclude" => {
             Action::Barrier(barrier()?, Change::Exclude(MemberName::new(context.bytes("member"))?))
@@ -65,6 +70,10 @@ fn origin(context: &Context, action: &Action) -> String {
     match action {
         Action::Resolve(_, selection) if selection.consumer.is_some() => context.url("/inbox", &[]),
         Action::Resolve(..) => context.url("/quarantine", &[]),
+        Action::Resend(_) => context.url("/messages", &[("id", &context.parameter("id"))]),
+        _ if is_of_subscriber(context) => {
+            context.url("/subscribers", &[("name", &context.parameter("name"))])
+        }
         Action::Pause(_) | Action::Resume(_) => context.url("/pauses", &[]),
         Action::Barrier(id, _) | Action::Reconcile(id) => {
             context.url("/barriers", &[("id", id.id()), ("tenant", id.tenant())])
@@ -110,14 +119,29 @@ async fn question(context: &Context) -> Result<Markup> {
 async fn describe(context: &Context, action: &Action) -> Result<Question> {
     let (label, subject, effect) = match action {
         Action::Resolve(resolution, group) => return resolve(context, *resolution, group).await,
+        Action::Resend(_) => (
+            "Run the handler again",
+            format!("{} for {}", context.parameter("id"), context.parameter("subscriber")),
+            "Its writes and other effects are repeated. No other subscriber or target gets the message.",
+        ),
+        Action::Pause(_) if is_of_subscriber(context) => (
+            "Pause the subscriber",
+            context.parameter("name"),
+            "Running handlers finish. Its other messages wait, in all workers.",
+        ),
+        Action::Resume(_) if is_of_subscriber(context) => (
+            "Resume the subscriber",
+            context.parameter("name"),
+            "Its messages are handled in key order.",
+        ),
         Action::Pause(which) => (
             "Pause publishing",
-            which.scope()?.to_string(),
+            scope(&which.scope()?),
             "Senders can still commit. Matching messages wait in the outbox.",
         ),
         Action::Resume(which) => (
             "Resume publishing",
-            which.scope()?.to_string(),
+            scope(&which.scope()?),
             "The paused messages are published in order.",
         ),
         Action::Reconcile(id) => (
@@ -143,6 +167,10 @@ async fn describe(context: &Context, action: &Action) -> Result<Question> {
         _ => return Err(Failure::invalid("use the buttons on the overview")),
     };
     Ok(Question { label: label.to_owned(), subject, effect: effect.to_owned(), at_most: None })
+}
+
+fn scope(scope: &PauseScope) -> String {
+    scope.to_string().replace(scope.name(), &qualified(scope.name()))
 }
 
 async fn resolve(

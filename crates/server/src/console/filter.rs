@@ -29,16 +29,25 @@ impl Filter {
 
     /// Whether it has a condition besides the state and the quarantine reason.
     pub(super) fn is_narrowed(&self) -> bool {
-        let MessageQuery { id, source, topic, key, error, .. } = &self.query;
-        [id, source, topic, key, error].into_iter().any(Option::is_some)
+        let MessageQuery { id, source, subscriber, topic, key, error, .. } = &self.query;
+        [id, source, subscriber, topic, key, error].into_iter().any(Option::is_some)
     }
 
     /// The same search in another state, from its first page.
     pub(super) fn in_state(&self, state: Option<&str>) -> Self {
-        let MessageQuery { source, topic, key, error, .. } = self.query.clone();
-        let error = error.filter(|_| state != Some(PUBLISHED));
+        let MessageQuery { source, subscriber, topic, key, error, .. } = self.query.clone();
+        let [subscriber, error] =
+            [subscriber, error].map(|text| text.filter(|_| state != Some(PUBLISHED)));
         let state = state.map(str::to_owned);
-        let query = MessageQuery { source, state, topic, key, error, ..MessageQuery::default() };
+        let query = MessageQuery {
+            source,
+            subscriber,
+            state,
+            topic,
+            key,
+            error,
+            ..MessageQuery::default()
+        };
         Self { query, consumer: None }
     }
 
@@ -50,11 +59,13 @@ impl Filter {
 
     /// Its conditions, as URL parameters.
     pub(super) fn conditions(&self) -> Vec<(&'static str, &str)> {
-        let MessageQuery { id, source, state, topic, key, error, reason, .. } = &self.query;
+        let MessageQuery { id, source, subscriber, state, topic, key, error, reason, .. } =
+            &self.query;
         let state = self.state().map(Place::name).or(state.as_deref());
         let all = [
             ("id", id.as_deref()),
             ("source", source.as_deref()),
+            ("subscriber", subscriber.as_deref()),
             ("state", state),
             ("topic", topic.as_deref()),
             ("key", key.as_deref()),
@@ -79,14 +90,25 @@ impl Filter {
     }
 
     pub(super) fn selection(&self) -> Selection {
-        let MessageQuery { id, source, state, topic, key, error, reason, .. } = self.query.clone();
-        Selection { id, source, state, topic, key, error, reason, ..Selection::default() }
+        let MessageQuery { id, source, subscriber, state, topic, key, error, reason, .. } =
+            self.query.clone();
+        Selection {
+            id,
+            source,
+            subscriber,
+            state,
+            topic,
+            key,
+            error,
+            reason,
+            ..Selection::default()
+        }
     }
 
     /// The first page of the matches that consumers have quarantined.
     pub(super) fn inbox(&self) -> InboxQuery {
         let MessageQuery { id, source, topic, key, error, reason, limit, .. } = self.query.clone();
-        let consumer = self.consumer.clone();
+        let consumer = self.consumer.clone().or_else(|| self.query.subscriber.clone());
         InboxQuery { consumer, id, source, topic, key, error, reason, after: None, limit }
     }
 }

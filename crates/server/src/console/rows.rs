@@ -6,7 +6,8 @@ use sendoff_core::text::escape;
 
 use super::context::Context;
 use super::widgets::{badge, capitalised, name, or_dash};
-use crate::operations::messages::{applies_to, can_change};
+use crate::operations::display::{handler_of, own_name, subscriber_of};
+use crate::operations::messages::{Message, applies_to, can_change};
 
 /// Leads to `/confirm/LIST/ACTION`.
 #[derive(Clone, Copy)]
@@ -20,7 +21,7 @@ impl Button {
     pub(super) const REQUEUE: Self = Self { action: "requeue", verb: "Requeue" };
     pub(super) const DISCARD: Self = Self { action: "discard", verb: "Discard" };
     pub(super) const RESEND: Self = Self { action: "resend", verb: "Resend" };
-    const RETRY: Self = Self { action: "retry", verb: "Retry" };
+    pub(super) const RETRY: Self = Self { action: "retry", verb: "Retry" };
     const QUARANTINE: Self = Self { action: "quarantine", verb: "Quarantine" };
     const CANCEL: Self = Self { action: "cancel", verb: "Cancel" };
 
@@ -105,7 +106,8 @@ pub(super) fn entry(
                 }
             }
             div {
-                a href=(context.url("/messages", &identity(id, source))) { (name(id)) }
+                a href=(context.url("/messages", &identity(id, if subscriber_of(source).is_some() { "" } else { source }))) { (name(id)) }
+                @if let Some(handler) = handler_of(source) { small { "for " (escape(&handler)) } }
                 @if let Some(error) = error { small.clamp { (escape(error)) } }
             }
         }
@@ -114,7 +116,7 @@ pub(super) fn entry(
 
 /// A link to every message with this topic or key.
 pub(super) fn filter_link(context: &Context, parameter: &str, value: Option<&str>) -> Markup {
-    or_dash(value.map(|value| {
+    or_dash(value.map(own_name).map(|value| {
         html! { a href=(context.url("/messages", &[(parameter, value)])) { (name(value)) } }
     }))
 }
@@ -131,4 +133,15 @@ pub(super) fn state_tone(state: Place) -> &'static str {
 
 pub(super) fn state_badge(state: Place) -> Markup {
     badge(state_tone(state), &capitalised(state.name()))
+}
+
+pub(super) fn message_badge(message: &Message) -> Markup {
+    badge(
+        if message.is_running() { "info" } else { state_tone(message.state) },
+        &capitalised(message.label()),
+    )
+}
+
+pub(super) fn subscriber_link(context: &Context, subscriber: &str, label: &str) -> Markup {
+    html! { a href=(context.url("/subscribers", &[("name", subscriber)])) { (name(label)) } }
 }

@@ -7,6 +7,7 @@ use sendoff_core::time::{Clock, Timestamp};
 
 use super::context::Context;
 use crate::operations::display::grouped;
+use crate::operations::health::Health;
 
 /// A name from the store, with control characters made visible.
 pub(super) fn name(text: &str) -> Markup {
@@ -74,6 +75,14 @@ pub(super) fn banner(tone: &str, title: &str, detail: &Markup, actions: &Markup)
             div.actions { (actions) }
         }
     }
+}
+
+pub(super) fn health_banner(health: &Health, actions: &Markup) -> Markup {
+    let detail = html! {
+        (prose(&health.detail))
+        @if let Some(advice) = &health.advice { @if !health.detail.is_empty() { br; } (prose(advice)) }
+    };
+    banner(tone(health.grade), &health.summary, &detail, actions)
 }
 
 pub(super) fn empty(title: &str, hint: &str) -> Markup {

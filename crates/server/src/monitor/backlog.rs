@@ -5,11 +5,15 @@ use std::time::Duration;
 
 use sendoff_core::Result;
 use sendoff_core::backend::Store;
+use sendoff_core::store::delivery::SubscriberStatus;
 use sendoff_core::store::{ClaimStore, SlotStatus};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::operations::sample::Sample;
+use crate::operations::subscribers;
+
+type Backlog = (Sample, Vec<SubscriberStatus>);
 
 /// How long a count is cached.
 const CACHE_TTL: Duration = Duration::from_secs(10);
@@ -23,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Backlogs {
     source: Source,
     /// The last count. The inner `None` means that the query failed.
-    last: Mutex<Option<(Instant, Option<Sample>)>>,
+    last: Mutex<Option<(Instant, Option<Backlog>)>>,
     slots: Mutex<Option<(Instant, Vec<SlotStatus>)>>,
 }
 
@@ -36,10 +40,13 @@ pub(super) enum Source {
 }
 
 impl Source {
-    async fn backlog(&self) -> Result<Sample> {
+    async fn backlog(&self) -> Result<Backlog> {
         match self {
-            Self::Store(store) => Sample::read(store, COUNT_MAX).await,
-            Self::Table(table) => table.backlog(COUNT_MAX).await.map(Sample::from),
+            Self::Store(store) => Ok((
+                Sample::read(store, COUNT_MAX).await?,
+                subscribers::if_readable(store, COUNT_MAX).await?,
+            )),
+            Self::Table(table) => Ok((table.backlog(COUNT_MAX).await?.into(), Vec::new())),
         }
     }
 }
@@ -68,12 +75,12 @@ impl Backlogs {
     }
 
     /// Returns the backlog, at most [`CACHE_TTL`] old. Concurrent callers share one query.
-    pub(super) async fn read(&self) -> Option<Sample> {
+    pub(super) async fn read(&self) -> Option<Backlog> {
         let mut last = self.last.lock().await;
-        if let Some((at, backlog)) = *last
+        if let Some((at, backlog)) = &*last
             && at.elapsed() < CACHE_TTL
         {
-            return backlog;
+            return backlog.clone();
         }
         let backlog = match timeout(TIMEOUT, self.source.backlog()).await {
             Ok(Ok(backlog)) => Some(backlog),
@@ -86,7 +93,7 @@ impl Backlogs {
             }
             Err(_) => None,
         };
-        *last = Some((Instant::now(), backlog));
+        *last = Some((Instant::now(), backlog.clone()));
         backlog
     }
 }

@@ -2,6 +2,7 @@
 
 use sendoff_core::consumer::ConsumerStatus;
 use sendoff_core::relay::{RelayCounters, Timings};
+use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus};
 use sendoff_core::store::{AgeFrom, SlotStatus, StallCause};
 
 use super::exposition::{Kind, Metric, Page};
@@ -151,6 +152,36 @@ const HIDDEN: Metric = gauge(
     "Rows of an external table found to be neither pending, published nor quarantined.",
 );
 
+type OfSubscriber = (Metric, fn(&SubscriberStatus) -> f64);
+
+const OF_SUBSCRIBER: [OfSubscriber; 9] = [
+    (gauge("sendoff_subscriber_workers", "Live workers that run it."), |s| s.workers.len() as f64),
+    (gauge("sendoff_subscriber_running_deliveries", "Deliveries being handled."), |s| {
+        s.running() as f64
+    }),
+    (gauge("sendoff_subscriber_waiting_deliveries", "Deliveries that have not started."), |s| {
+        s.waiting as f64
+    }),
+    (gauge("sendoff_subscriber_retrying_deliveries", "Retrying deliveries."), |s| {
+        s.retrying as f64
+    }),
+    (gauge("sendoff_subscriber_quarantined_deliveries", "Quarantined deliveries."), |s| {
+        s.quarantined as f64
+    }),
+    (gauge("sendoff_subscriber_oldest_wait_seconds", "Longest current wait for a handler."), |s| {
+        s.oldest_wait.as_secs_f64()
+    }),
+    (counter("sendoff_subscriber_handled_total", "Successful attempts."), |s| {
+        s.total.handled as f64
+    }),
+    (counter("sendoff_subscriber_failed_total", "Failed attempts."), |s| s.total.failed as f64),
+    (counter("sendoff_subscriber_handler_seconds_total", "Time that all attempts took."), |s| {
+        s.total.busy.as_secs_f64()
+    }),
+];
+const SUBSCRIBER_STATE: Metric =
+    gauge("sendoff_subscriber_state", "1 for its current state, else 0.");
+
 type OfSlot = (Metric, fn(&SlotStatus) -> f64);
 
 const OF_SLOT: [OfSlot; 4] = [
@@ -280,6 +311,25 @@ pub(super) fn outbox(page: &mut Page, sample: Option<&Sample>) {
     page.head(&INBOX_QUARANTINED);
     if let Some(count) = sample.inbox_quarantined {
         page.count(&INBOX_QUARANTINED, &[], count);
+    }
+}
+
+pub(super) fn subscribers(page: &mut Page, all: &[SubscriberStatus]) {
+    page.head(&SUBSCRIBER_STATE);
+    for one in all {
+        for state in SubscriberState::ALL {
+            page.value(
+                &SUBSCRIBER_STATE,
+                &[("subscriber", &one.name), ("state", state.as_str())],
+                one.state() == *state,
+            );
+        }
+    }
+    for (metric, of) in &OF_SUBSCRIBER {
+        page.head(metric);
+        for one in all {
+            page.value(metric, &[("subscriber", &one.name)], of(one));
+        }
     }
 }
 

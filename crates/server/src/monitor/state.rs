@@ -158,7 +158,9 @@ impl Monitor {
             metrics::relay(&mut page, target, &relay.progress.tally(), &relay.timings, known);
             metrics::duplicates(&mut page, target, relay.progress.duplicates());
         }
-        metrics::outbox(&mut page, backlog.as_ref());
+        let (sample, subscribers) = backlog.unzip();
+        metrics::outbox(&mut page, sample.as_ref());
+        metrics::subscribers(&mut page, &subscribers.unwrap_or_default());
         metrics::hidden(&mut page, self.hidden().map(|(count, _)| count));
         metrics::slots(&mut page, &slots);
         page.text()

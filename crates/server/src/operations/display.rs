@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use sendoff_core::message::split_subscriber;
 use sendoff_core::text::is_unprintable;
 pub use sendoff_core::text::{counted, grouped, plural};
+use sendoff_core::worker::GiveUp;
 use serde_json::Value;
 
 /// Makes untrusted text safe for one terminal line by replacing unprintable characters.
@@ -48,4 +50,33 @@ pub fn logged(mut selection: Value) -> Value {
         }
     }
     selection
+}
+
+/// A delivery's source, topic or key as its application wrote it.
+pub fn own_name(name: &str) -> &str {
+    split_subscriber(name).map_or(name, |(_, own)| own)
+}
+
+/// The subscriber in a delivery's source, topic or key, also for a give-up delivery.
+pub fn subscriber_of(name: &str) -> Option<&str> {
+    split_subscriber(name).map(|(subscriber, _)| subscriber.trim_end_matches(GiveUp::SUFFIX))
+}
+
+/// Like [`subscriber_of`], but it tells the two handlers apart.
+pub fn handler_of(name: &str) -> Option<String> {
+    split_subscriber(name).map(|(subscriber, _)| subscriber.replace(GiveUp::SUFFIX, " (giving up)"))
+}
+
+/// A rate, with decimals only if it is low.
+pub fn rate_text(rate: f64) -> String {
+    match format!("{rate:.0}").parse::<u64>() {
+        Ok(whole @ 10..) => grouped(whole),
+        _ => ((rate * 100.0).round() / 100.0).to_string(),
+    }
+}
+
+/// Such as "orders.placed for email", if it is a delivery's source, topic or key.
+pub fn qualified(name: &str) -> String {
+    handler_of(name)
+        .map_or_else(|| name.to_owned(), |handler| format!("{} for {handler}", own_name(name)))
 }

@@ -1,6 +1,7 @@
 //! Runs a store's diagnostic checks.
 
 use sendoff_core::backend::Store;
+use sendoff_core::store::delivery::SubscriberStatus;
 use sendoff_core::store::doctor::{BeginWith, Limits, judge_capped_stats};
 use sendoff_core::store::{Finding, Grade, Stall, StallCause, Stats};
 
@@ -9,6 +10,7 @@ use super::display::grouped;
 use super::health::{inbox_quarantine, messages_are};
 use super::pauses::{is_capped, list_capped};
 use super::sample::Sample;
+use super::subscribers;
 
 /// Examines a reachable store. This waits for table locks, so check for a stall first.
 pub async fn examine(store: &Store, limits: &Limits) -> Vec<Finding> {
@@ -37,6 +39,9 @@ pub async fn examine(store: &Store, limits: &Limits) -> Vec<Finding> {
         Finding::warning("inbox-quarantined", inbox_quarantine(count), next)
     }));
     findings.extend(pauses(store).await);
+    let subscribers = subscribers::if_readable(store, COUNT_MAX).await.unwrap_or_default();
+    let problems = subscribers.iter().filter_map(SubscriberStatus::problem);
+    findings.extend(problems.map(|one| Finding::warning("subscriber", one.detail, one.advice)));
     findings
 }
 

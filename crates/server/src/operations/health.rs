@@ -2,13 +2,20 @@
 
 use std::time::Duration;
 
+use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus};
 use sendoff_core::store::doctor::Limits;
 use sendoff_core::store::{Finding, Grade, Stall, StallCause};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::COUNT_MAX;
 use super::display::{counted, duration_text, plural};
 use super::sample::{INBOX_COUNT_MAX, Sample};
+
+/// The address of a worker's relay that has no target, and the start of each subscriber's.
+pub(crate) const WORKER: &str = "worker:";
+/// As in a stall check, so that a deploy or a short outage is no failure.
+const STALLED_AFTER: Duration = Duration::from_secs(30);
 
 /// What is known about an outbox.
 #[derive(Debug, Clone, Default)]
@@ -27,6 +34,8 @@ pub struct Conditions {
     pub lacks_relay: bool,
     /// The number of active pauses.
     pub pauses: usize,
+    /// Its subscribers.
+    pub subscribers: Vec<SubscriberStatus>,
 }
 
 /// The most serious current condition.
@@ -46,6 +55,8 @@ pub struct Health {
     pub advice: Option<String>,
     /// The id of the message that keeps failing, if that is the cause.
     pub message_id: Option<String>,
+    /// The subscriber that it is about.
+    pub subscriber: Option<String>,
 }
 
 impl Health {
@@ -60,7 +71,44 @@ impl Health {
 
     fn new(grade: Grade, cause: &'static str, summary: impl Into<String>, detail: &str) -> Self {
         let (summary, detail) = (summary.into(), sentence(detail));
-        Self { grade, cause: Some(cause), summary, detail, advice: None, message_id: None }
+        Self {
+            grade,
+            cause: Some(cause),
+            summary,
+            detail,
+            advice: None,
+            message_id: None,
+            subscriber: None,
+        }
+    }
+
+    /// `None` unless the subscriber needs attention.
+    pub(crate) fn of_subscriber(one: &SubscriberStatus) -> Option<Self> {
+        let problem = one.problem()?;
+        let counts = [
+            (one.waiting, "waiting"),
+            (one.retrying, "retrying"),
+            (one.quarantined, "quarantined"),
+        ];
+        let counts = counts.into_iter().filter(|(count, _)| *count > 0);
+        let mut notes = Vec::from_iter(
+            counts.map(|(count, state)| sentence(&messages_are(count, Some(COUNT_MAX), state))),
+        );
+        if one.oldest_wait.as_secs() > 0 {
+            notes.push(format!(
+                "The longest wait for a handler is {}.",
+                duration_text(one.oldest_wait)
+            ));
+        }
+        let grade =
+            if one.stalled_for() >= STALLED_AFTER { Grade::Failure } else { Grade::Warning };
+        let cause =
+            if one.state() == SubscriberState::Behind { "lagging" } else { problem.cause.as_str() };
+        Some(Self {
+            advice: Some(sentence(&problem.advice)),
+            subscriber: Some(one.name.clone()),
+            ..Self::new(grade, cause, capitalised(&problem.detail), &notes.join(" "))
+        })
     }
 
     fn of_stall(summary: impl Into<String>, stall: &Stall) -> Self {
@@ -79,15 +127,33 @@ impl Conditions {
     /// Picks the most serious condition.
     #[must_use]
     pub fn health(&self) -> Health {
-        self.stopped().or_else(|| self.needs_attention()).unwrap_or_else(|| self.healthy())
+        let subscribers = self
+            .subscribers
+            .iter()
+            .filter_map(|one| Some((one.state(), Health::of_subscriber(one)?)));
+        let worst =
+            subscribers.min_by_key(|(state, health)| (health.grade != Grade::Failure, *state));
+        self.stopped()
+            .or(worst.map(|(_, health)| health))
+            .or_else(|| self.needs_attention())
+            .unwrap_or_else(|| self.healthy())
     }
 
     fn stopped(&self) -> Option<Health> {
         if let Some((name, error)) = &self.outage {
             let stall = Stall::new(StallCause::Target, error);
-            return Some(Health::of_stall(format!("Target {name} is down"), &stall));
+            let summary = match name.as_str() {
+                WORKER => "Messages wait for a relay".to_owned(),
+                _ if self.subscribers.iter().any(|one| one.name == *name) => {
+                    format!("Subscriber {name} cannot start its handlers")
+                }
+                _ => format!("Target {name} is down"),
+            };
+            return Some(Health::of_stall(summary, &stall));
         }
-        let lacks_relay = match self.stall.as_ref().map(|stall| (stall.cause, stall)) {
+        // The subscribers' own states are more recent than their stall.
+        let stall = self.stall.as_ref().filter(|stall| stall.subscriber.is_none());
+        let lacks_relay = match stall.map(|stall| (stall.cause, stall)) {
             Some((StallCause::NoRelay, _)) => true,
             None | Some((StallCause::Paused, _)) => self.lacks_relay && !self.is_flowing(),
             Some((StallCause::Publish, stall)) if self.sample.retrying == Some(1) => {
@@ -100,9 +166,18 @@ impl Conditions {
         }
         lacks_relay.then(|| {
             let due = self.sample.due;
-            let stall = Stall::new(StallCause::NoRelay, self.are(due, "due"));
+            let mut stall = Stall::new(StallCause::NoRelay, self.are(due, "due"));
+            let mut summary = "No relay is running";
+            if !self.subscribers.is_empty()
+                && self.subscribers.iter().all(|one| one.workers.is_empty())
+            {
+                (summary, stall.advice) = (
+                    "No worker or relay is running",
+                    "start the application, or check its log if it is running".to_owned(),
+                );
+            }
             let grade = if due > 0 { Grade::Failure } else { Grade::Warning };
-            Health { grade, ..Health::of_stall("No relay is running", &stall) }
+            Health { grade, ..Health::of_stall(summary, &stall) }
         })
     }
 

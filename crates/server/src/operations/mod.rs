@@ -6,6 +6,7 @@
 pub mod barriers;
 pub mod display;
 pub mod doctor;
+pub mod errors;
 pub mod headers;
 pub mod health;
 pub mod inbox;
@@ -14,6 +15,7 @@ pub mod pauses;
 pub mod quarantine;
 pub mod resend;
 pub mod sample;
+pub mod subscribers;
 pub mod why;
 
 pub(crate) use sendoff_core::store::doctor::COUNT_MAX;

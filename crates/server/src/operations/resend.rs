@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use sendoff_core::backend::parse_duration;
+use sendoff_core::backend::{Store, parse_duration};
 use sendoff_core::message::TopicPattern;
-use sendoff_core::store::{RetainedCursor, Wanted};
+use sendoff_core::store::{Resend, RetainedCursor, Wanted};
 use sendoff_core::time::{Clock, Timestamp};
 use sendoff_core::{Error, ErrorKind};
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,8 @@ pub struct Selection {
     /// A topic pattern.
     pub topic: Option<String>,
     pub key: Option<String>,
+    /// Run this subscriber's handler again, and send the messages nowhere else.
+    pub subscriber: Option<String>,
     pub limit: Option<u64>,
     /// The cursor at which an earlier request stopped.
     pub after: Option<String>,
@@ -37,9 +39,23 @@ pub struct Selection {
     pub dry_run: bool,
 }
 
-pub fn not_retained(id: &str) -> Error {
+/// Runs one step, and returns whether more may remain.
+pub async fn step(
+    store: &Store,
+    run: &mut Resend,
+    subscriber: Option<&str>,
+) -> Result<bool, Error> {
+    match subscriber {
+        Some(name) => run.step_for(&*store.retention()?, &*store.deliveries()?, name).await,
+        None => run.step(&*store.retention()?).await,
+    }
+}
+
+pub fn not_retained(id: &str, subscriber: Option<&str>) -> Error {
+    let topic =
+        subscriber.map(|name| format!(" with a topic of {}", shown(name))).unwrap_or_default();
     Error::new(ErrorKind::NotFound, "resending a message")
-        .detail(format!("no message {} is retained", shown(id)))
+        .detail(format!("no message {}{topic} is retained", shown(id)))
         .advice(
             "`sendoff messages show ID` says where it is; `sendoff retention` shows the retention period",
         )
@@ -47,8 +63,8 @@ pub fn not_retained(id: &str) -> Error {
 
 /// The messages that a selection names, in the order of their first publish.
 pub(crate) fn marks(selection: &Selection) -> Result<Vec<RetainedCursor>, Error> {
-    let Selection { id, from, to, topic, key, after, .. } = selection;
-    let has_filter = [id, from, to, topic, key, after].into_iter().any(Option::is_some);
+    let Selection { id, from, to, topic, key, subscriber, after, .. } = selection;
+    let has_filter = [id, from, to, topic, key, subscriber, after].into_iter().any(Option::is_some);
     if has_filter || selection.limit.is_some() || selection.marks.len() > 1_000 {
         return Err(Error::invalid("reading the marks", "give at most 1,000, and no filter"));
     }

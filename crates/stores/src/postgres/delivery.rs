@@ -93,6 +93,7 @@ async fn pipeline<T, E>(requests: Vec<impl Future<Output = Result<T, E>>>) -> Re
 
 async fn read(
     checkout: &Checkout<'_>,
+    purpose: Purpose,
     queries: &[Bound<'_>],
 ) -> Result<Vec<Vec<Fields>>, tokio_postgres::Error> {
     if queries.is_empty() {
@@ -101,7 +102,11 @@ async fn read(
     let requests = Vec::from_iter(
         queries.iter().map(|(query, params)| query.query(checkout.client(), params)),
     );
-    let results = checkout.autocommit(pipeline(requests)).await?;
+    let results = match purpose {
+        // The statistics do not know of a sudden backlog.
+        Purpose::Inspect => transaction(checkout, sql::browse::BY_INDEX, requests).await?,
+        Purpose::Work | Purpose::Durable => checkout.autocommit(pipeline(requests)).await?,
+    };
     results.iter().map(|rows| rows.iter().map(fields).collect()).collect()
 }
 
@@ -114,14 +119,23 @@ async fn write(
         return Ok(Vec::new());
     }
     let lock = sql::delivery::lock(checkout.schema(), purpose == Purpose::Durable);
-    let (begin, client) = (format!("{}; {lock}", checkout.begin()), checkout.client());
-    let requests =
-        Vec::from_iter(statements.iter().map(|(one, params)| one.execute(client, params)));
+    let requests = Vec::from_iter(
+        statements.iter().map(|(one, params)| one.execute(checkout.client(), params)),
+    );
+    transaction(checkout, &lock, requests).await
+}
+
+async fn transaction<T>(
+    checkout: &Checkout<'_>,
+    start: &str,
+    requests: Vec<impl Future<Output = Result<T, tokio_postgres::Error>>>,
+) -> Result<Vec<T>, tokio_postgres::Error> {
+    let (begin, client) = (format!("{}; {start}", checkout.begin()), checkout.client());
     // After a failure the later statements do nothing, and `COMMIT` rolls back.
-    let (begun, counts, committed) =
+    let (begun, results, committed) =
         join3(client.batch_execute(&begin), pipeline(requests), client.batch_execute(sql::COMMIT))
             .await;
-    begun.and(counts).and_then(|counts| committed.map(|()| counts))
+    begun.and(results).and_then(|results| committed.map(|()| results))
 }
 
 impl Pools {
@@ -140,7 +154,7 @@ impl Pools {
             let queries = prepare(&mut checkout, queries).await?;
             let (counts, rows) = {
                 let (write, read) =
-                    (write(&checkout, purpose, &statements), read(&checkout, &queries));
+                    (write(&checkout, purpose, &statements), read(&checkout, purpose, &queries));
                 // A pooler may switch servers at the commit.
                 if checkout.is_behind_pooler() {
                     (write.await, read.await)

@@ -164,6 +164,15 @@ pub(super) const RELATIONS: &[&str] = &[
     "outbox_delivery_claim",
     "outbox_delivery_state",
     "outbox_delivery_id",
+    "outbox_delivery_key",
+    "outbox_delivery_subscriber",
+    "outbox_outcome",
+    "outbox_outcome_id",
+    "outbox_outcome_key",
+    "outbox_outcome_topic",
+    "outbox_outcome_subscriber",
+    "outbox_outcome_retention",
+    "outbox_activity",
     "barrier_result",
 ];
 

@@ -162,7 +162,7 @@ pub(super) const OBJECTS: &str =
     r"SELECT name FROM sqlite_schema WHERE name LIKE 'sendoff\_%' ESCAPE '\'";
 
 /// The objects that the migrations create, in display order.
-pub(super) const OBJECTS_NEEDED: [&str; 59] = [
+pub(super) const OBJECTS_NEEDED: [&str; 68] = [
     "sendoff_schema_version",
     "sendoff_outbox",
     "sendoff_outbox_ready",
@@ -220,6 +220,15 @@ pub(super) const OBJECTS_NEEDED: [&str; 59] = [
     "sendoff_outbox_delivery_claim",
     "sendoff_outbox_delivery_state",
     "sendoff_outbox_delivery_id",
+    "sendoff_outbox_delivery_key",
+    "sendoff_outbox_delivery_subscriber",
+    "sendoff_outbox_outcome",
+    "sendoff_outbox_outcome_id",
+    "sendoff_outbox_outcome_key",
+    "sendoff_outbox_outcome_topic",
+    "sendoff_outbox_outcome_subscriber",
+    "sendoff_outbox_outcome_retention",
+    "sendoff_outbox_activity",
     "sendoff_barrier_result",
     "sendoff_outbox_cancel",
 ];

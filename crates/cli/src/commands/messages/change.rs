@@ -5,7 +5,7 @@ use sendoff::server::operations::messages::{self, Affected, Changed, Selection};
 use sendoff::store::{ActionOutcome, MessageAction, Place};
 use serde_json::json;
 
-use crate::arguments::ChangeArguments;
+use crate::arguments::{ChangeArguments, FilterArguments, ResolveArguments};
 use crate::commands::change_view::{confirm, text};
 use crate::configuration::parse_duration;
 use crate::confirm::{CONFIRMING, SHOWN_MAX, has_terminal};
@@ -51,12 +51,36 @@ pub(super) async fn run(
     Ok(if arguments.dry_run { Exit::Done } else { exit(&selection, &result) })
 }
 
+/// Retries one subscriber's quarantined deliveries.
+pub(super) async fn requeue(
+    store: &Store,
+    which: &ResolveArguments,
+    subscriber: &str,
+    format: Format,
+) -> CommandResult {
+    let ResolveArguments { id, source, reason, .. } = which.clone();
+    let [state, subscriber] =
+        [Place::Quarantined.as_str(), subscriber].map(|text| Some(text.to_owned()));
+    let filter =
+        FilterArguments { state, reason, subscriber, source, ..FilterArguments::default() };
+    let arguments = ChangeArguments {
+        id,
+        filter,
+        limit: Selection::LIMIT_MAX,
+        wait: "1s".to_owned(),
+        yes: true,
+        ..ChangeArguments::default()
+    };
+    run(store, MessageAction::Retry, &arguments, format).await
+}
+
 fn selection(arguments: &ChangeArguments) -> Selection {
     let filter = &arguments.filter;
     Selection {
         id: arguments.id.clone(),
         seqs: arguments.seq.clone(),
         source: filter.source.clone(),
+        subscriber: filter.subscriber.clone(),
         state: filter.state.clone(),
         topic: filter.topic.clone(),
         key: filter.key.clone(),

@@ -1,12 +1,14 @@
 //! `sendoff messages list` and `count`.
 
 use sendoff::Error;
-use sendoff::server::operations::messages::{self, Message, MessageQuery, SCAN_MAX};
+use sendoff::server::operations::display::{handler_of, own_name, qualified};
+use sendoff::server::operations::messages::{self, Message, MessageQuery, Outcome, SCAN_MAX};
 use sendoff::store::{MessageCounts, Place, Retention};
 use sendoff::time::Timestamp;
 use serde_json::json;
 
 use crate::arguments::{FilterArguments, ListMessagesArguments};
+use crate::columns;
 use crate::exit::{CommandResult, Exit};
 use crate::output::{Format, cell, grouped, table};
 use crate::store::Store;
@@ -19,6 +21,7 @@ fn query(filter: &FilterArguments, scan: u32) -> MessageQuery {
     topic::warn_of_literal_wildcard(filter.topic.as_deref());
     MessageQuery {
         source: filter.source.clone(),
+        subscriber: filter.subscriber.clone(),
         state: filter.state.clone(),
         topic: filter.topic.clone(),
         key: filter.key.clone(),
@@ -46,10 +49,17 @@ pub(super) async fn list(
         (true, true) if store.retention()?.retention().await? == Retention::DeleteBehind => {
             "no message matches; `sendoff retention --keep 7d` retains published ones\n".to_owned()
         }
+        (true, _) if !page.outcomes.is_empty() => String::new(),
         (true, _) => "no message matches\n".to_owned(),
         (false, true) => published(&page.messages),
         (false, false) => unpublished(&page.messages),
     };
+    if !page.outcomes.is_empty() {
+        text = [text, outcomes(&page.outcomes)].join("\n").trim_start().to_owned();
+    }
+    if page.more_outcomes {
+        text.push_str("for earlier outcomes, add --state ended\n");
+    }
     match &page.next_after {
         Some(next) if page.capped => {
             text.push_str(&format!("the search stopped early; continue with --after {next}\n"));
@@ -57,8 +67,10 @@ pub(super) async fn list(
         Some(next) => text.push_str(&format!("there may be more: --after {next}\n")),
         None => {}
     }
-    let value =
-        json!({ "messages": page.messages, "next_after": page.next_after, "capped": page.capped });
+    let value = json!({
+        "messages": page.messages, "next_after": page.next_after, "capped": page.capped,
+        "outcomes": page.outcomes, "more_outcomes": page.more_outcomes,
+    });
     format.answer(&value, &text)?;
     Ok(Exit::Done)
 }
@@ -77,18 +89,38 @@ fn unpublished(messages: &[Message]) -> String {
         vec![
             message.seq.unwrap_or_default().to_string(),
             message.id.clone(),
-            message.source.clone(),
+            own_name(&message.source).to_owned(),
+            cell(handler_of(&message.source).as_deref()),
             message.label().to_owned(),
-            message.topic.clone(),
-            cell(message.key.as_deref()),
+            own_name(&message.topic).to_owned(),
+            cell(message.key.as_deref().map(own_name)),
             message.attempts.to_string(),
             time(next),
             cell(message.last_error.as_deref()),
         ]
     };
-    let headings = ["seq", "id", "source", "state", "topic", "key", "attempts", "due", "error"];
-    table(&headings, &messages.iter().map(row).collect::<Vec<_>>())
+    let headings =
+        ["seq", "id", "source", "subscriber", "state", "topic", "key", "attempts", "due", "error"];
+    columns::messages(&headings, &Vec::from_iter(messages.iter().map(row)))
         + "next: `sendoff messages show ID`, or `sendoff messages retry|quarantine|discard|cancel`\n"
+}
+
+fn outcomes(outcomes: &[Outcome]) -> String {
+    let row = |one: &Outcome| {
+        vec![
+            time(Some(one.ended_at)),
+            one.id.clone(),
+            one.subscriber.clone(),
+            one.outcome.clone(),
+            one.topic.clone(),
+            cell(one.key.as_deref()),
+            one.attempts.to_string(),
+        ]
+    };
+    columns::messages(
+        &["ended", "id", "subscriber", "outcome", "topic", "key", "attempts"],
+        &Vec::from_iter(outcomes.iter().map(row)),
+    )
 }
 
 fn published(messages: &[Message]) -> String {
@@ -102,7 +134,7 @@ fn published(messages: &[Message]) -> String {
         ]
     };
     let headings = ["published", "id", "source", "topic", "key"];
-    table(&headings, &messages.iter().map(row).collect::<Vec<_>>())
+    columns::messages(&headings, &Vec::from_iter(messages.iter().map(row)))
         + "next: `sendoff messages resend` takes --id, --key and --topic\n"
 }
 
@@ -144,7 +176,7 @@ fn by_topic(counts: &MessageCounts) -> String {
     for topic in counts.groups.chunk_by(|a, b| a.topic == b.topic) {
         let count =
             |state| topic.iter().find(|one| one.state == state).map_or(0, |one| one.messages);
-        rows.push(row(&topic[0].topic, &count));
+        rows.push(row(&qualified(&topic[0].topic), &count));
     }
     if rows.len() > 1 {
         rows.push(row("(all)", &|state| counts.of(state)));

@@ -44,7 +44,10 @@ pub(crate) async fn run(
             topic::warn_of_literal_wildcard(arguments.topic.as_deref());
             resend::run(configuration, arguments, format).await
         }
-        MessagesCommand::Requeue(which) => {
+        MessagesCommand::Requeue { which, subscriber: Some(name) } => {
+            change::requeue(&outbox(configuration).await?, which, name, format).await
+        }
+        MessagesCommand::Requeue { which, subscriber: None } => {
             quarantine::run(configuration, &QuarantineCommand::Requeue(which.clone()), format).await
         }
         MessagesCommand::Retry(which) => act(MessageAction::Retry, which).await,

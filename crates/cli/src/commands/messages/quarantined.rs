@@ -91,7 +91,7 @@ fn selection(inbox: &InboxArguments, arguments: &ChangeArguments) -> Result<Reso
 }
 
 fn refuse_filters(inbox: &InboxArguments, filter: &FilterArguments) -> Result<()> {
-    let FilterArguments { state, topic, key, error, reason: _, source: _ } = filter;
+    let FilterArguments { state, topic, key, error, subscriber, reason: _, source: _ } = filter;
     let flags = [
         (
             "a --state other than quarantined",
@@ -99,6 +99,7 @@ fn refuse_filters(inbox: &InboxArguments, filter: &FilterArguments) -> Result<()
         ),
         ("--topic", topic.is_some()),
         ("--key", key.is_some()),
+        ("--subscriber", subscriber.is_some()),
         ("--error", error.is_some()),
     ];
     refuse(inbox, &flags)

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use sendoff::external::HiddenRows;
+use sendoff::server::operations::display::qualified;
 use sendoff::server::operations::health::Health;
 use sendoff::server::operations::sample::INBOX_COUNT_MAX;
 use sendoff::store::{Finding, Holder, Place, SlotStatus, Stall, Stats};
@@ -16,6 +17,9 @@ pub(super) fn health(health: &Health, is_stalled: bool) -> String {
     let mut text = format!("health       {}\n", shown(&health.summary));
     if !is_stalled && !health.detail.is_empty() {
         text.push_str(&format!("             {}\n", shown(&health.detail)));
+    }
+    if let (false, Some(_), Some(advice)) = (is_stalled, &health.subscriber, &health.advice) {
+        text.push_str(&format!("             -> {}\n", shown(advice)));
     }
     text
 }
@@ -125,7 +129,10 @@ fn holder(holder: &Holder) -> String {
         0 => "the first to be tried again is".to_owned(),
         count => format!("{} behind", grouped(count)),
     };
-    let key = holder.key.as_deref().map_or(String::new(), |key| format!(" of key {}", shown(key)));
+    let key = holder
+        .key
+        .as_deref()
+        .map_or(String::new(), |key| format!(" of key {}", shown(&qualified(key))));
     let state = match (holder.place, holder.retry_at) {
         (Place::Retrying, Some(at)) if holder.attempts > 0 => {
             format!("retrying at {at} after {}", counted(holder.attempts.into(), "failed attempt"))

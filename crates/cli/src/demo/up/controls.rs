@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
+use sendoff::backend::Store;
 use sendoff::file::FilePublisher;
 use sendoff::publisher::{RunLimits, RunResult};
 use sendoff::server::DemoControls;
@@ -81,11 +82,21 @@ impl Publisher for FaultyTarget {
 
 pub(super) struct Controls {
     pub(super) target: Arc<FaultyTarget>,
-    pub(super) outbox: Arc<dyn OutboxAdmin>,
-    pub(super) metrics: Arc<Metrics>,
+    pub(super) is_mailer_broken: Arc<AtomicBool>,
+    outbox: Arc<dyn OutboxAdmin>,
+    metrics: Arc<Metrics>,
 }
 
 impl Controls {
+    pub(super) fn new(target: &Arc<FaultyTarget>, store: &Store, metrics: &Arc<Metrics>) -> Self {
+        Self {
+            target: target.clone(),
+            is_mailer_broken: Arc::default(),
+            outbox: store.admin(),
+            metrics: metrics.clone(),
+        }
+    }
+
     /// Sends a message that the target rejects, and two more with its key.
     async fn send_bad_message(&self) -> Result<()> {
         let key = format!("invoice-{}", fastrand::u32(100_000..1_000_000));
@@ -108,12 +119,17 @@ impl DemoControls for Controls {
             true => ("up", "Bring the target back"),
             false => ("down", "Take the target down"),
         };
-        vec![outage, ("bad", "Send a bad message"), ("batch", "Start a batch")]
+        let mailer = match self.is_mailer_broken.load(Ordering::Relaxed) {
+            true => ("repair", "Repair the mailer"),
+            false => ("break", "Break the mailer"),
+        };
+        vec![mailer, outage, ("bad", "Send a bad message"), ("batch", "Start a batch")]
     }
 
     async fn press(&self, name: &str) -> Result<Option<String>> {
         match name {
             "up" | "down" => self.target.set_down(name == "down"),
+            "break" | "repair" => self.is_mailer_broken.store(name == "break", Ordering::Relaxed),
             "bad" => self.send_bad_message().await?,
             "batch" => return Ok(Some(self.metrics.send_batch(NewBatch::default()).await?.id)),
             _ => return Err(Error::invalid("running the demo", "there is no such button")),

@@ -1,15 +1,18 @@
 //! The demo's live counters, from this run and from the store, shown every second.
 
+use std::fs::File;
 use std::future::Future;
-use std::sync::Arc;
+use std::io::{BufRead, BufReader};
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use sendoff::Result;
 use sendoff::barrier::{BarrierAdmin, BarrierId, Status};
 use sendoff::server::Signer;
 use sendoff::sqlite::SqliteStore;
 use sendoff::store::{MessageStatus, OutboxAdmin, Stats};
+use sendoff::{Error, ErrorKind, Result};
 use serde::Serialize;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
@@ -32,6 +35,8 @@ pub(super) struct Metrics {
     rolled_back: AtomicU64,
     failed: AtomicU64,
     scripts: Arc<Counts>,
+    /// The deliveries file, and its lines so far. The store's own count includes the subscribers'.
+    delivered: Mutex<(BufReader<File>, u64)>,
 }
 
 /// A snapshot of the counters.
@@ -61,8 +66,14 @@ pub(super) struct Snapshot {
 }
 
 impl Metrics {
-    pub(super) async fn begin(shop: Shop, store: Arc<SqliteStore>, signer: Signer) -> Result<Self> {
+    pub(super) async fn begin(
+        shop: Shop,
+        store: Arc<SqliteStore>,
+        signer: Signer,
+        delivered: &Path,
+    ) -> Result<Self> {
         Ok(Self {
+            delivered: Mutex::new((BufReader::new(File::open(delivered).map_err(unreadable)?), 0)),
             committed_before: shop.count().await?,
             shop,
             store,
@@ -114,6 +125,16 @@ impl Metrics {
         self.store.stats().await
     }
 
+    fn count_delivered(&self) -> Result<u64> {
+        let (file, lines) = &mut *self.delivered.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut line = Vec::new();
+        while file.read_until(b'\n', &mut line).map_err(unreadable)? > 0 {
+            *lines += u64::from(line.ends_with(b"\n"));
+            line.clear();
+        }
+        Ok(*lines)
+    }
+
     pub(super) async fn read(&self) -> Result<Snapshot> {
         let stats = self.store.stats().await?;
         let committed_now = self.committed.load(Ordering::Relaxed);
@@ -123,7 +144,7 @@ impl Metrics {
             committed_now,
             rolled_back_now: self.rolled_back.load(Ordering::Relaxed),
             failed_now: self.failed.load(Ordering::Relaxed),
-            delivered: stats.published,
+            delivered: self.count_delivered()?,
             pending: stats.pending,
             held: stats.held,
             paused: stats.paused,
@@ -133,6 +154,10 @@ impl Metrics {
             scripts_ended,
         })
     }
+}
+
+fn unreadable(error: std::io::Error) -> Error {
+    Error::new(ErrorKind::Unexpected, "counting the deliveries").caused_by(error)
 }
 
 /// Shows the counters every second until `stop` completes. On a terminal it redraws one line.

@@ -1,7 +1,7 @@
 //! `sendoff up`: the whole demo in one process that needs no server.
 //!
 //! Orders come from HTTP and a load generator. [`crate::demo::shop`] commits each with its message,
-//! and a relay delivers the messages to a file.
+//! and a relay delivers the messages to a file and to two subscribers.
 
 mod barriers;
 mod controls;
@@ -11,6 +11,7 @@ mod load;
 mod metrics;
 mod partner;
 mod scripts;
+mod subscribers;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,25 +61,25 @@ pub(crate) async fn run(
     let folder = DataFolder::make(&arguments.data)?;
     // Open this first: its lock detects another `up` in the same directory.
     let publisher = Arc::new(FaultyTarget::new(FilePublisher::open(folder.delivered())?));
-    let options =
-        SqliteOptions { create: true, ..SqliteOptions::from_options(&configuration.options())? };
-    let store = SqliteStore::open(&folder.database(), options)?;
-    let store = Arc::new(store.with_key_source(Arc::new(FolderKeys)));
-    store.migrate().await?;
+    let store = open_store(configuration, &folder).await?;
     let listener = loopback::on(arguments.port).await?;
     let wake = Wake::new();
     let (shop, writer) = Shop::open(&folder.database(), wake.clone())?;
     let stop = Stop::listen()?;
     let secrets = Secrets::of(configuration, &folder)?;
     let counts = Arc::new(Counts::default());
-    let metrics = Metrics::begin(shop.clone(), store.clone(), secrets.signer.clone()).await?;
+    let metrics =
+        Metrics::begin(shop.clone(), store.clone(), secrets.signer.clone(), &folder.delivered())
+            .await?;
     let metrics = Arc::new(metrics.with_scripts(counts.clone()));
     let partner = Partner::new(&folder, listener.port, secrets.token.clone(), shop.clone());
-    let backend = Store::full(store.clone());
+    let backend = store.clone().into_store();
     let monitor = Monitor::relay(&backend);
     let bounds = crate::http::Bounds::of(configuration)?;
     let tenants = Tenants::default();
-    let admin = console(configuration, &backend, &publisher, &metrics, tenants.clone())?;
+    let controls = Controls::new(&publisher, &backend, &metrics);
+    let worker = subscribers::register(&backend, controls.is_mailer_broken.clone()).await?;
+    let admin = console(configuration, &backend, controls, tenants.clone())?;
     let admin = admin.operator_token(TOKEN_NAME, &secrets.token);
     let login = admin.login_path(TOKEN_NAME).unwrap_or_default();
     let api = secrets.api().barriers(&backend).admin(admin).wake(wake.clone());
@@ -91,6 +92,7 @@ pub(crate) async fn run(
         .report(log::reports(publisher.address(), log::QUARANTINE))
         .build()?;
     monitor.watch(&relay, publisher.address());
+    let worker = tokio::spawn(subscribers::run(worker, relay.readiness(), stop.clone()));
     let relay = Running::begin(relay);
     let endpoint = Endpoint { port: listener.port, folder: &folder, rate: arguments.rate, login };
     endpoint.announce(arguments.port, metrics.read().await?.committed, format)?;
@@ -106,7 +108,7 @@ pub(crate) async fn run(
     publisher.set_down(false);
     // Stop the producers before draining.
     let _ = tokio::time::timeout(patience, async {
-        (load.await, partner.await, server.await, scripts.await)
+        (load.await, partner.await, server.await, scripts.await, worker.await)
     })
     .await;
     let drained = drain(&store, patience).await;
@@ -120,17 +122,26 @@ pub(crate) async fn run(
     Ok(if drained { Exit::Done } else { Exit::GaveUp })
 }
 
+async fn open_store(
+    configuration: &Configuration,
+    folder: &DataFolder,
+) -> Result<Arc<SqliteStore>> {
+    let options =
+        SqliteOptions { create: true, ..SqliteOptions::from_options(&configuration.options())? };
+    let store =
+        SqliteStore::open(&folder.database(), options)?.with_key_source(Arc::new(FolderKeys));
+    store.migrate().await?;
+    Ok(Arc::new(store))
+}
+
 fn console(
     configuration: &Configuration,
     store: &Store,
-    target: &Arc<FaultyTarget>,
-    metrics: &Arc<Metrics>,
+    controls: Controls,
     tenants: Tenants,
 ) -> Result<Admin> {
-    let controls =
-        Controls { target: target.clone(), outbox: store.admin(), metrics: metrics.clone() };
     Ok(crate::admin::with_access(Admin::new(store), &configuration.options())?
-        .target(TARGET_DEFAULT, target.address())
+        .target(TARGET_DEFAULT, controls.target.address())
         .tenants(move || tenants.get().map_or_else(Vec::new, |stats| stats()))
         .demo(Arc::new(controls)))
 }

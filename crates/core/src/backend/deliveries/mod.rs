@@ -138,7 +138,7 @@ impl OutboxAdmin for WithDeliveries<dyn OutboxAdmin> {
 
     async fn browse(&self, filter: &MessageFilter) -> Result<MessagePage> {
         // The outbox's cursors use the highest seq to skip a range.
-        if (SEQ_OFFSET..i64::MAX).contains(&filter.after) {
+        if (SEQ_OFFSET..i64::MAX).contains(&filter.after) || filter.subscriber.is_some() {
             return self.view().await?.browse(filter, Vec::new()).await;
         }
         let (page, mut from_start) = (self.outbox.browse(filter).await?, filter.clone());
@@ -150,7 +150,10 @@ impl OutboxAdmin for WithDeliveries<dyn OutboxAdmin> {
     }
 
     async fn count_messages(&self, filter: &MessageFilter) -> Result<MessageCounts> {
-        let so_far = self.outbox.count_messages(filter).await?;
+        let so_far = match filter.subscriber {
+            Some(_) => MessageCounts::default(),
+            None => self.outbox.count_messages(filter).await?,
+        };
         self.view().await?.count(filter, so_far).await
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::error::Result;
-use crate::message::Headers;
+use crate::message::{Headers, split_subscriber};
 use crate::store::delivery::prefixed::{self, SEQ_OFFSET};
 use crate::store::delivery::{DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore, queue};
 use crate::store::{
@@ -134,14 +134,19 @@ impl<'a> View<'a> {
         if seqs.is_empty() && !filter.seqs.is_empty() {
             return Ok(None);
         }
-        let (mut page, mut left) =
-            (DeliveryFilter { state, seqs, after, ..DeliveryFilter::default() }, filter.scan_max);
+        let key = filter.key.clone().filter(|key| split_subscriber(key).is_none());
+        let mut filter = filter.clone();
+        let subscriber = filter.subscriber.take();
+        let (mut page, mut left) = (
+            DeliveryFilter { state, seqs, key, subscriber, after, ..DeliveryFilter::default() },
+            filter.scan_max,
+        );
         while left > 0 {
             page.rows_max = (page.rows_max * 4).max(filter.rows_max).clamp(1, SCAN_STEP).min(left);
             let rows = self.store.list(&page).await?;
             for row in &rows {
                 page.after = row.seq;
-                if self.matches(filter, row) && !take(row) {
+                if self.matches(&filter, row) && !take(row) {
                     return Ok(Some(row.seq));
                 }
             }
@@ -168,9 +173,11 @@ impl<'a> View<'a> {
         let next =
             self.scan(filter, take).await?.map(|seq| SEQ_OFFSET + if room > 0 { seq } else { 0 });
         let capped = next.is_some() && seqs.len() < room;
+        let mut filter = filter.clone();
+        filter.subscriber = None;
         let rows = self.by_seqs(seqs, 0).await?;
         messages.extend(
-            rows.iter().filter(|row| self.matches(filter, row)).map(|row| self.listed(row)),
+            rows.iter().filter(|row| self.matches(&filter, row)).map(|row| self.listed(row)),
         );
         Ok(MessagePage::new(messages, next.map(Into::into), capped))
     }
@@ -211,7 +218,7 @@ impl<'a> View<'a> {
         details.set_headers(&row.headers);
         (details.quarantined_at, details.attempts, details.response) =
             (row.quarantined_at, row.failures, row.stack);
-        details.subscriber = Some(row.subscriber);
+        (details.subscriber, details.error_detail) = (Some(row.subscriber), row.error_detail);
         Ok(Some(details))
     }
 

@@ -56,7 +56,11 @@ impl History {
         if check.fault.is_some() && locked_for.is_none_or(|time| time >= window) {
             return check.fault;
         }
-        (is_overdue && now - since >= window).then(|| explain(check, relay, now - since))
+        if is_overdue && now - since >= window {
+            Some(explain(check, relay, now - since))
+        } else {
+            check.subscriber
+        }
     }
 
     fn has_progressed(

@@ -15,8 +15,8 @@ use self::history::{History, RelayView};
 pub(super) use self::watchdog::Watchdog;
 use crate::error::{Error, ErrorKind, Result};
 use crate::relay::report::Report;
-use crate::store::delivery::Totals;
-use crate::store::{ClaimStore, OutboxStore, ProgressCheck, Stall};
+use crate::store::delivery::SubscriberStatus;
+use crate::store::{ClaimStore, OutboxStore, ProgressCheck, Stall, StallCause};
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
@@ -33,7 +33,8 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(250);
 ///
 /// An outbox is stalled if messages are due and none is published for three intervals (30 s by
 /// default), if a lock blocks due messages for that long, or if the database is set up in a way
-/// that hides rows or breaks their order.
+/// that hides rows or breaks their order. A subscriber stalls it by failing, or by having deliveries
+/// and no worker, for as long.
 #[derive(Debug, Clone)]
 pub struct StallDetector {
     source: Source,
@@ -48,12 +49,16 @@ enum Source {
     Claims(Arc<dyn ClaimStore>),
 }
 
-async fn check_outbox(store: &dyn OutboxStore) -> Result<ProgressCheck> {
+async fn check_outbox(store: &dyn OutboxStore, overdue: Duration) -> Result<ProgressCheck> {
     let mut check = store.check_progress().await?;
-    // The outbox's own due messages come first, because they have not reached any subscriber.
-    let is_clear = check.fault.is_none() && check.has_due == Some(false);
-    if let Some(deliveries) = store.subscribed().filter(|_| is_clear) {
-        Totals::read(&*deliveries, ProgressCheck::COUNT_MAX).await?.add_to_check(&mut check);
+    if let Some(deliveries) = store.subscribed().filter(|_| check.fault.is_none()) {
+        let all = deliveries.subscribers().await?;
+        let all = SubscriberStatus::read(&*deliveries, &all, ProgressCheck::COUNT_MAX).await?;
+        let stalls = all
+            .iter()
+            .filter(|one| one.stalled_for() >= overdue)
+            .filter_map(SubscriberStatus::problem);
+        check.subscriber = stalls.min_by_key(|stall| stall.cause != StallCause::Subscriber);
     }
     Ok(check)
 }
@@ -102,10 +107,12 @@ impl StallDetector {
             let check = self.check().await?;
             // A sample is shorter than a stall, so it can miss the progress that a relay saw.
             if check.fault.is_none() && check.progressed_within.is_some_and(|ago| ago < overdue) {
-                return Ok(None);
+                return Ok(check.subscriber);
             }
+            // The outbox's own stall comes first, and may need a longer sample.
+            let subscriber = check.subscriber.clone();
             let stall = self.history.observe(check, None, SAMPLE.min(overdue), overdue);
-            if stall.is_some() || !self.history.is_undecided || started.elapsed() > SAMPLE * 2 {
+            if stall != subscriber || !self.history.is_undecided || started.elapsed() > SAMPLE * 2 {
                 return Ok(stall);
             }
             sleep(SAMPLE_EVERY).await;
@@ -144,7 +151,7 @@ impl StallDetector {
 
     async fn check(&self) -> Result<ProgressCheck> {
         let check = match &self.source {
-            Source::Outbox(store) => Box::pin(check_outbox(&**store)),
+            Source::Outbox(store) => Box::pin(check_outbox(&**store, self.overdue())),
             Source::Claims(store) => store.check_progress(),
         };
         timeout(CHECK_TIMEOUT, check).await.unwrap_or_else(|_| {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::give_up::GiveUp;
+use super::history::EndedDelivery;
 use super::member::{BatchMember, quarantine_error};
 use super::row::{DeliveryRow, DeliveryState};
 use crate::store::pause::PauseScope;
@@ -112,7 +113,7 @@ impl Update {
     /// The member to report as successful if it has no delivery left after all updates.
     #[must_use]
     pub fn success(&self) -> Option<&BatchMember> {
-        self.member.as_deref().filter(|_| self.change == Change::Complete)
+        self.member.as_deref().filter(|_| self.change.is_success())
     }
 }
 
@@ -122,6 +123,8 @@ impl Update {
 pub enum Change {
     /// Delete it, and count it as published.
     Complete,
+    /// The same, for a message that the subscriber had handled before.
+    Duplicate,
     /// Delete it.
     Discard,
     /// Delete it, because its batch is cancelled.
@@ -132,6 +135,26 @@ pub enum Change {
     Suspect(u32),
     /// Keep its claim, and allow no further one for this long.
     Delay(Duration),
+}
+
+impl Change {
+    /// Whether it counts the delivery as published.
+    #[must_use]
+    pub fn is_success(&self) -> bool {
+        matches!(self, Self::Complete | Self::Duplicate)
+    }
+
+    /// The outcome to record, if it deletes the delivery.
+    #[must_use]
+    pub fn outcome(&self) -> Option<&'static str> {
+        match self {
+            Self::Complete => Some(EndedDelivery::HANDLED),
+            Self::Duplicate => Some(EndedDelivery::DUPLICATE),
+            Self::Discard => Some(EndedDelivery::DISCARDED),
+            Self::Skip => Some(EndedDelivery::SKIPPED),
+            Self::Release(_) | Self::Suspect(_) | Self::Delay(_) => None,
+        }
+    }
 }
 
 /// What a release changes. The default changes nothing.
@@ -162,6 +185,8 @@ pub struct Release {
     pub failures: Option<String>,
     /// The new stack trace, which is empty for none.
     pub stack: Option<String>,
+    /// The new [`DeliveryRow::error_detail`], which is empty for none.
+    pub error_detail: Option<String>,
 }
 
 impl Release {

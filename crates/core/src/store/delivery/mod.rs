@@ -5,13 +5,17 @@
 //! deliveries from their *queue* once [`DeliveryRow::run_at`] has passed. A queue has its
 //! subscriber's name, and a suffix if a worker has set its deliveries aside.
 
+mod activity;
+mod admin;
 mod command;
 mod exchange;
 mod give_up;
+mod history;
 mod member;
 pub(crate) mod prefixed;
 pub(crate) mod queue;
 mod row;
+mod status;
 mod subscribers;
 mod totals;
 mod wrapped;
@@ -22,12 +26,16 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
+pub use activity::{Attempts, Period, Running, RunningDelivery, WorkerReport};
+pub use admin::{Snapshot, SubscriberAdmin};
 pub use command::{BatchAction, BatchCommand};
 pub use exchange::{Change, Claims, Exchange, Queues, Release, Update, Want};
 pub use give_up::GiveUp;
+pub use history::{EndedDelivery, HistoryOf};
 pub(crate) use member::quarantine_error;
 pub use member::{BATCH_HEADER, BatchMember, MemberResult, MemberStore, UndeliveredMember};
 pub use row::{DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, MessageNames};
+pub use status::{SubscriberState, SubscriberStatus};
 pub use subscribers::{NewDelivery, Original, Subscribers};
 pub(crate) use totals::Totals;
 pub use wrapped::announce;
@@ -41,7 +49,7 @@ use crate::error::Result;
 /// the end of its last delivery. A write must not wait for its caller once it has begun, or a frozen
 /// process would stop the others. All times use the database's clock.
 #[async_trait]
-pub trait DeliveryStore: MemberStore + fmt::Debug + 'static {
+pub trait DeliveryStore: MemberStore + SubscriberAdmin + fmt::Debug + 'static {
     /// Reads the subscribers.
     ///
     /// # Errors
@@ -69,12 +77,17 @@ pub trait DeliveryStore: MemberStore + fmt::Debug + 'static {
         messages: &[Original],
     ) -> Result<BTreeSet<String>>;
 
-    /// Keeps a worker's claims for `lease` from now. Returns the deliveries that it or a dead worker
-    /// has claimed, without their content.
+    /// Keeps a worker's claims for `lease` from now, and stores its report. Returns the deliveries that
+    /// it or a dead worker has claimed, without their content.
     ///
     /// # Errors
     /// Database errors.
-    async fn heartbeat(&self, worker: &str, lease: Duration) -> Result<Vec<DeliveryRow>>;
+    async fn heartbeat(
+        &self,
+        worker: &str,
+        lease: Duration,
+        report: &WorkerReport,
+    ) -> Result<Vec<DeliveryRow>>;
 
     /// Lists the queues that have ready deliveries, at a cost that does not depend on their length.
     ///

@@ -11,6 +11,11 @@ pub(crate) fn subscriber(queue: &str) -> &str {
     queue.split(' ').next().unwrap_or_default()
 }
 
+/// The subscriber as its application names it, also for a queue of give-up deliveries.
+pub(crate) fn owner(queue: &str) -> &str {
+    subscriber(queue).trim_end_matches(GiveUp::SUFFIX)
+}
+
 pub(crate) fn of_pause(subscriber: &str, pause: &PauseScope) -> String {
     format!("{subscriber} {}", ParkedFor::Pause(pause.clone()).mark())
 }
@@ -48,7 +53,7 @@ pub(crate) fn pause_for<'a>(
     key: Option<&str>,
 ) -> Option<&'a PauseScope> {
     pauses.iter().find(|pause| match pause {
-        PauseScope::Target(name) => name == subscriber.trim_end_matches(GiveUp::SUFFIX),
+        PauseScope::Target(name) => name == owner(subscriber),
         PauseScope::Topic(topics) => {
             topics.matches(topic) || topics.matches(&prefixed::name(subscriber, topic))
         }

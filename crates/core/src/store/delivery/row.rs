@@ -115,6 +115,8 @@ pub struct DeliveryRow {
     pub failures: Vec<FailedAttempt>,
     /// The stack trace of the latest failure.
     pub stack: Option<String>,
+    /// In a list with content, the whole text of that failure. Treat it like the body.
+    pub error_detail: Option<String>,
     /// When it was quarantined.
     pub quarantined_at: Option<Timestamp>,
     /// Why it was quarantined.
@@ -191,6 +193,10 @@ pub struct DeliveryFilter {
     pub seqs: Vec<i64>,
     /// Only those of messages with this id.
     pub id: Option<String>,
+    /// Only those of messages with this key.
+    pub key: Option<String>,
+    /// Only this subscriber's, including its give-up deliveries.
+    pub subscriber: Option<String>,
     /// Only those in this state.
     pub state: Option<DeliveryState>,
     /// Start after this seq.
@@ -227,7 +233,8 @@ pub struct DeliveryCount {
     pub ready: u64,
     /// How many waiting deliveries are behind them, unless they are just waiting themselves.
     pub behind: u64,
-    /// The age of the oldest one that is ready or retrying.
+    /// The age of the oldest one that is ready or retrying. A wait that its handler asked for, without
+    /// failing, does not count.
     pub oldest: Option<Duration>,
     /// The lowest seq.
     pub first_seq: i64,

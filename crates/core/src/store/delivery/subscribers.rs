@@ -6,6 +6,7 @@ use super::exchange::Release;
 use super::give_up::GiveUp;
 use super::prefixed;
 use super::row::MessageNames;
+use crate::error::{Error, ErrorKind};
 use crate::message::{RESERVED_PREFIX, TopicPattern};
 
 /// The topics of each subscriber.
@@ -31,6 +32,14 @@ impl Subscribers {
     #[must_use]
     pub fn one(name: &str, topics: Vec<TopicPattern>) -> Self {
         Self { topics: BTreeMap::from([(name.to_owned(), topics)]), has_copies: false }
+    }
+
+    /// The error for a name that no subscriber has.
+    #[must_use]
+    pub fn not_found(operation: &'static str) -> Error {
+        Error::new(ErrorKind::NotFound, operation)
+            .detail("there is no subscriber with this name")
+            .advice("`sendoff subscribers` lists them")
     }
 
     /// Adds a stored topic, unless this version cannot parse it or it is [`GiveUp::TOPIC`].
@@ -77,8 +86,7 @@ impl Subscribers {
     pub fn deliveries<'a>(&'a self, message: &'a MessageNames) -> Vec<NewDelivery<'a>> {
         let delivery = |subscriber, prefix_bytes: usize| {
             let key = message.key.as_ref().map(|key| &key[prefix_bytes..]);
-            // The odd line beside it is for the topics that the subscriber has dropped.
-            let line = key.map(|key| prefixed::hash(&prefixed::key(subscriber, key)) & !1);
+            let line = key.map(|key| prefixed::line(subscriber, key));
             NewDelivery { subscriber, line, prefix_bytes }
         };
         if let Some((subscriber, prefix_bytes)) = message.copy_for() {

@@ -6,7 +6,6 @@ use super::row::DeliveryState;
 use super::{DeliveryStore, queue};
 use crate::error::Result;
 use crate::store::backlog::Backlog;
-use crate::store::stall::{ProgressCheck, Stall, StallCause};
 
 /// A delivery is *held* behind one that has failed or is parked. Behind any other it is due.
 #[derive(Debug, Default)]
@@ -20,8 +19,6 @@ pub(crate) struct Totals {
     pub(crate) quarantined: u64,
     /// A first attempt that is running has no age, however long it takes.
     pub(crate) oldest_due: Option<Duration>,
-    /// The subscriber of that delivery, and whether it has failed.
-    slowest: Option<(String, bool)>,
 }
 
 impl Totals {
@@ -43,12 +40,8 @@ impl Totals {
                 DeliveryState::Quarantined => &mut totals.quarantined,
             } += count.deliveries;
             totals.held += count.behind;
-            if !is_paused && count.oldest > totals.oldest_due {
-                totals.oldest_due = count.oldest;
-                totals.slowest = Some((
-                    queue::subscriber(&count.queue).to_owned(),
-                    count.state == DeliveryState::Retrying,
-                ));
+            if !is_paused {
+                totals.oldest_due = totals.oldest_due.max(count.oldest);
             }
         }
         totals.due =
@@ -61,22 +54,5 @@ impl Totals {
         backlog.due += self.due;
         backlog.held += self.held;
         backlog.quarantined += self.quarantined;
-    }
-
-    pub(crate) fn add_to_check(self, check: &mut ProgressCheck) {
-        let Some((name, has_failed)) = self.slowest else {
-            return;
-        };
-        (check.has_due, check.oldest_due) = (Some(true), self.oldest_due);
-        check.hint = Some(match has_failed {
-            true => Stall::new(StallCause::Publish, format!("the subscriber {name} keeps failing")),
-            false => Stall {
-                advice: "start a worker that runs it, or raise the workers' concurrency".to_owned(),
-                ..Stall::new(
-                    StallCause::Target,
-                    format!("no worker takes the deliveries of the subscriber {name}"),
-                )
-            },
-        });
     }
 }

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::Result;
-use sendoff_core::store::PauseScope;
 use sendoff_core::store::delivery::{
-    BatchMember, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryStore, Exchange,
-    MemberResult, MemberStore, Original, Queues, Subscribers, UndeliveredMember, Update,
+    BatchMember, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryStore, EndedDelivery,
+    Exchange, HistoryOf, MemberResult, MemberStore, Original, Period, Queues, Snapshot,
+    SubscriberAdmin, Subscribers, UndeliveredMember, Update, WorkerReport,
 };
+use sendoff_core::store::{PauseScope, RetainedMessage};
 use sendoff_core::time::Timestamp;
 
 use super::audit::job;
@@ -59,8 +60,13 @@ impl DeliveryStore for Link {
         self.ask(statement).await
     }
 
-    async fn heartbeat(&self, worker: &str, lease: Duration) -> Result<Vec<DeliveryRow>> {
-        self.ask(self.store.deliveries().heartbeat(worker, lease)).await
+    async fn heartbeat(
+        &self,
+        worker: &str,
+        lease: Duration,
+        report: &WorkerReport,
+    ) -> Result<Vec<DeliveryRow>> {
+        self.ask(self.store.deliveries().heartbeat(worker, lease, report)).await
     }
 
     async fn queues(&self) -> Result<Queues> {
@@ -124,5 +130,37 @@ impl MemberStore for Link {
 
     async fn backlog(&self, within: Duration) -> Result<BTreeMap<String, Timestamp>> {
         self.ask(self.store.deliveries().backlog(within)).await
+    }
+}
+
+#[async_trait]
+impl SubscriberAdmin for Link {
+    async fn snapshot(&self, count_max: u32) -> Result<Snapshot> {
+        self.ask(self.store.deliveries().snapshot(count_max)).await
+    }
+
+    async fn periods(&self, subscriber: &str, length: Duration) -> Result<Vec<Period>> {
+        self.ask(self.store.deliveries().periods(subscriber, length)).await
+    }
+
+    async fn history(
+        &self,
+        of: HistoryOf<'_>,
+        before: i64,
+        rows_max: u32,
+    ) -> Result<Vec<EndedDelivery>> {
+        self.ask(self.store.deliveries().history(of, before, rows_max)).await
+    }
+
+    async fn history_retention(&self, new: Option<Duration>) -> Result<Duration> {
+        self.ask(self.store.deliveries().history_retention(new)).await
+    }
+
+    async fn redeliver(
+        &self,
+        subscriber: &str,
+        messages: &[(&RetainedMessage, Option<i64>)],
+    ) -> Result<u64> {
+        self.ask(self.store.deliveries().redeliver(subscriber, messages)).await
     }
 }

@@ -33,6 +33,8 @@ pub(super) fn routes() -> Routes {
 struct CountQuery {
     /// Only this source
     source: Option<String>,
+    /// Only this subscriber's deliveries
+    subscriber: Option<String>,
     /// Only this state
     state: Option<String>,
     /// Only topics that match this pattern, such as `orders.*`
@@ -81,9 +83,19 @@ async fn list_quarantine(call: Call) -> Result<Json<Messages>> {
     responses((status = 200, description = "Success", body = schema::MessageCounts)),
 )]
 async fn counts(call: Call) -> Result<Json<MessageCounts>> {
-    let CountQuery { source, state, topic, key, error, reason, scan } = query(&call.uri)?;
-    let query =
-        MessageQuery { source, state, topic, key, error, reason, scan, ..Default::default() };
+    let CountQuery { source, subscriber, state, topic, key, error, reason, scan } =
+        query(&call.uri)?;
+    let query = MessageQuery {
+        source,
+        subscriber,
+        state,
+        topic,
+        key,
+        error,
+        reason,
+        scan,
+        ..Default::default()
+    };
     call.service.message_counts(&query).await.map(Json)
 }
 

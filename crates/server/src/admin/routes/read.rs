@@ -13,8 +13,10 @@ use crate::admin::status::OutboxStatus;
 use crate::admin::{Result, query};
 use crate::barriers::IdParameter;
 use crate::json::StatusWithState;
+use crate::operations::COUNT_MAX;
 use crate::operations::pauses::is_capped;
 use crate::operations::quarantine::Groups;
+use crate::operations::subscribers::{Subscriber, SubscriberDetails};
 use crate::operations::why::Explained;
 
 pub(super) fn routes() -> Routes {
@@ -24,6 +26,8 @@ pub(super) fn routes() -> Routes {
     routes
         .routes(routes!(status))
         .routes(routes!(relays))
+        .routes(routes!(subscribers))
+        .routes(routes!(subscriber))
         .routes(routes!(groups))
         .routes(routes!(inbox))
         .routes(routes!(pauses))
@@ -51,6 +55,30 @@ async fn relays(call: Call) -> Result<Json<Value>> {
     let all = call.service.counts().await?.relays.unwrap_or_default();
     let (relays, next_after) = query::<Paging>(&call.uri)?.of(all)?;
     Ok(Json(json!({ "relays": relays, "next_after": next_after })))
+}
+
+/// List the subscribers, over all workers
+#[utoipa::path(
+    get, path = "/v1/subscribers", operation_id = "listSubscribers", tag = "admin", params(Paging),
+    responses((status = 200, description = "Success", body = schema::Subscribers)),
+)]
+async fn subscribers(call: Call) -> Result<Json<Value>> {
+    let (page, next_after) = query::<Paging>(&call.uri)?.of(call.service.subscribers().await?)?;
+    let subscribers = Vec::from_iter(page.iter().map(Subscriber::from));
+    Ok(Json(
+        json!({ "subscribers": subscribers, "count_max": COUNT_MAX, "next_after": next_after }),
+    ))
+}
+
+/// Get a subscriber with its running deliveries and its errors
+#[utoipa::path(
+    get, path = "/v1/subscribers/{name}", operation_id = "getSubscriber", tag = "admin",
+    params(("name" = String, Path, description = "The subscriber's name")),
+    responses((status = 200, description = "Success", body = SubscriberDetails)),
+)]
+async fn subscriber(call: Call) -> Result<Json<SubscriberDetails>> {
+    let name = crate::url::segments(call.uri.path()).pop().unwrap_or_default();
+    Ok(Json(call.service.subscriber(&String::from_utf8_lossy(&name)).await?.1))
 }
 
 /// Count the oldest 2,000 quarantined messages by reason

@@ -25,6 +25,14 @@ pub(super) struct Relay {
 }
 
 #[derive(ToSchema)]
+pub(super) struct Subscribers {
+    subscribers: Vec<crate::operations::subscribers::Subscriber>,
+    /// A count that reaches this is a lower bound.
+    count_max: u32,
+    next_after: Option<u64>,
+}
+
+#[derive(ToSchema)]
 pub(super) struct MessageCounts {
     /// The counts that are not zero, by topic.
     groups: Vec<TopicCount>,

@@ -6,7 +6,7 @@ use crate::console::context::{Context, with};
 use crate::console::filter::Filter;
 use crate::console::rows::{Button, entry, filter_link};
 use crate::console::widgets::{banner, name, table};
-use crate::operations::display::{counted, grouped};
+use crate::operations::display::{counted, grouped, qualified};
 
 pub(super) struct Row {
     pub(super) id: String,
@@ -54,7 +54,7 @@ impl Proposal {
             section.card.confirm {
                 h2 #question { @if self.picked.is_empty() { "Nothing to " (button.action) } @else { (label) "?" } }
                 @if !conditions.is_empty() {
-                    p.subject { @for (condition, value) in conditions { span { span.muted { (condition) } " " (name(value)) } } }
+                    p.subject { @for (condition, value) in conditions { span { span.muted { (condition) } " " (name(&qualified(value))) } } }
                 }
                 @if !self.picked.is_empty() || !self.rows.is_empty() {
                     p { (self.notes.join(" ")) }

@@ -1,11 +1,14 @@
 //! One module per section of the console.
 
 mod barriers;
+mod charts;
 mod consumer;
 mod doctor;
 mod messages;
 mod overview;
 mod pauses;
+mod search;
+mod subscribers;
 #[cfg(feature = "script")]
 mod tenants;
 
@@ -34,6 +37,8 @@ pub(super) fn routes() -> Router<Arc<Service>> {
     #[cfg(feature = "script")]
     let routes = routes.route("/console/tenants", page!("Tenants", tenants));
     routes
+        .route("/console/search", get(search::redirect))
+        .route("/console/subscribers", page!("Subscribers", subscribers))
         .route("/console/messages", page!("Messages", messages))
         .route("/console/quarantine", page!("Quarantine", messages))
         .route("/console/inbox", page!("Quarantine", messages))

@@ -1,24 +1,25 @@
-//! Health, charts, targets and relays.
+//! Health, subscribers, charts, targets and relays.
 
 use std::time::Duration;
 
 use maud::{Markup, html};
-use sendoff_core::store::{LiveRelay, Place};
+use sendoff_core::store::{LiveRelay, Place, RelayId};
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::admin::history::{RANGES, Range};
+use super::{charts, search, subscribers};
+use crate::admin::Result;
+use crate::admin::history::Range;
 use crate::admin::paging::Paging;
 use crate::admin::status::Target;
-use crate::admin::{Failure, Result};
 use crate::console::context::Context;
 use crate::console::widgets::{
-    action, at_least, badge, banner, capped, empty, facts, name, or_dash, pager, post_button,
-    prose, table, time, tone,
+    action, at_least, badge, capped, empty, facts, health_banner, name, or_dash, pager,
+    post_button, table, time,
 };
 use crate::operations::COUNT_MAX;
-use crate::operations::display::{duration_text, grouped};
-use crate::operations::health::Health;
+use crate::operations::display::{duration_text, grouped, rate_text};
+use crate::operations::health::{Health, WORKER};
 use crate::operations::sample::{INBOX_COUNT_MAX, Sample};
 
 #[derive(Deserialize)]
@@ -37,14 +38,18 @@ pub(super) async fn content(context: &Context) -> Result<Markup> {
         return super::consumer::content(context, &status, monitor.is_consumer_ready()).await;
     }
     let Query { range, after, limit } = context.filters()?;
-    let range = RANGES.iter().find(|one| one.name == range.as_deref().unwrap_or("24h"));
-    let range = range.ok_or_else(|| Failure::invalid("range must be 10m, 1h or 24h"))?;
-    let status = context.service.status().await?;
+    let range = charts::range(range.as_deref().unwrap_or("24h"))?;
+    let mut status = context.service.status().await?;
+    status
+        .targets
+        .retain(|target| !target.address.starts_with(WORKER) && !target.name.contains(WORKER));
+    let subscribers = context.service.subscribers().await?;
     let live = context.service.counts().await?.relays;
     let now = status.counts;
     Ok(html! {
         div #health data-live role="status" { (health(context, &status.health, &now)) }
         (demo(context))
+        @if !subscribers.is_empty() { (search::form(context)) (subscribers::list(context, subscribers)) }
         (charts(context, &now, range))
         section.card.totals #totals data-live { (totals(context, &now)) }
         @if !status.targets.is_empty() {
@@ -60,6 +65,10 @@ fn health(context: &Context, health: &Health, now: &Sample) -> Markup {
     let is_retrying = now.retrying.is_some_and(|count| count > 0);
     let page = |path, label| Some((context.url(path, &[]), label));
     let next = match (&health.message_id, health.cause) {
+        _ if health.subscriber.is_some() => health
+            .subscriber
+            .as_ref()
+            .map(|name| (context.url("/subscribers", &[("name", name)]), "Open the subscriber")),
         (Some(id), _) => Some((context.url("/messages", &[("id", id)]), "Open the message")),
         (_, None | Some("publish" | "lagging")) if is_retrying => {
             Some((list(context, Place::Retrying), "See the retrying messages"))
@@ -71,12 +80,9 @@ fn health(context: &Context, health: &Health, now: &Sample) -> Markup {
         (_, Some(_)) => page("/doctor", "Run doctor"),
         (_, None) => None,
     };
-    let detail = html! {
-        (prose(&health.detail))
-        @if let Some(advice) = &health.advice { br; (prose(advice)) }
-    };
+
     let link = html! { @if let Some((url, label)) = next { a.button href=(url) { (label) } } };
-    banner(tone(health.grade), &health.summary, &detail, &link)
+    health_banner(health, &link)
 }
 
 /// The URL of the messages in a state.
@@ -134,34 +140,14 @@ fn demo(context: &Context) -> Markup {
 
 fn charts(context: &Context, now: &Sample, shown: &Range) -> Markup {
     let points = context.service.history().points(shown, now.at_ms);
-    let rate = now.published_per_s.map(|rate| match format!("{rate:.0}").parse::<u64>() {
-        Ok(whole @ 10..) => grouped(whole),
-        _ => rate.to_string(),
-    });
+
     let lag = now.lag_ms.map(|ms| duration_text(Duration::from_millis(ms)));
-    html! {
-        div #history data-live hidden { (json!(points)) }
-        nav.tabs.ranges aria-label="Period of the charts" {
-            @for range in &RANGES {
-                a href=(context.url("", &[("range", range.name)])) aria-current=[(range == shown).then_some("true")] {
-                    (range.label)
-                }
-            }
-        }
-        div.charts {
-            @for (id, title, value, unit) in [
-                ("throughput", "Throughput", rate, "messages/s"),
-                ("backlog", "Backlog", Some(capped(now.due, COUNT_MAX)), "due"),
-                ("lag", "Lag", lag, "oldest due"),
-            ] {
-                section.card {
-                    h2 { (title) }
-                    p.value id=(id) data-live { (value.as_deref().unwrap_or("–")) " " small { (unit) } }
-                    div.chart data-chart=(id) role="img" aria-label={ (title) " over time" } {}
-                }
-            }
-        }
-    }
+    let charts = [
+        ("throughput", "Throughput", now.published_per_s.map(rate_text), "messages/s"),
+        ("backlog", "Backlog", Some(capped(now.due, COUNT_MAX)), "due"),
+        ("lag", "Lag", lag, "oldest due"),
+    ];
+    charts::row(context, shown, &json!(points), charts)
 }
 
 fn targets(context: &Context, targets: &[Target]) -> Markup {
@@ -186,10 +172,10 @@ fn relays(context: &Context, paging: &Paging, all: Vec<LiveRelay>) -> Result<Mar
     let rows = relays.iter().map(|relay| {
         [
             html! {
-                (name(&relay.id))
+                (name(RelayId::host_of(&relay.id)))
                 small {
                     @if let Some(version) = &relay.version { "Version " (version) }
-                    @if let Some(target) = &relay.target { " → " (target) }
+                    @if let Some(target) = &relay.target { " → " (if target == WORKER { "subscribers" } else { target }) }
                 }
             },
             if relay.lanes > 0 { badge("good", "Active") } else { badge("", "Standby") },

@@ -6,18 +6,23 @@ use crate::admin::Result;
 use crate::admin::paging::Paging;
 use crate::console::context::Context;
 use crate::console::widgets::{action, at_least, badge, empty, name, pager, table, time};
+use crate::operations::display::qualified;
 use crate::operations::pauses::is_capped;
 
 pub(super) async fn content(context: &Context) -> Result<Markup> {
     let (pauses, next) = context.filters::<Paging>()?.of(context.service.pauses().await?)?;
+    let subscribers = context.service.subscribers().await?;
     let rows = pauses.iter().map(|pause| {
+        let is_subscriber =
+            pause.kind == "target" && subscribers.iter().any(|one| one.name == pause.name);
+        let kind = if is_subscriber { "subscriber" } else { pause.kind };
         [
-            html! { (name(&pause.name)) small { (pause.reason) } },
-            badge("warn", pause.kind),
+            html! { (name(&qualified(&pause.name))) small { (pause.reason) } },
+            badge("warn", kind),
             html! { (at_least(pause.parked, is_capped(pause))) },
             html! { (at_least(pause.held, is_capped(pause))) },
             time(pause.paused_at),
-            action(context, "resume", "Resume", &[("kind", pause.kind), ("name", &pause.name)]),
+            action(context, "resume", "Resume", &[("kind", kind), ("name", &pause.name)]),
         ]
     });
     let none =

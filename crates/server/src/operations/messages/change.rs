@@ -90,7 +90,7 @@ async fn round(
     Ok(())
 }
 
-/// Logs each `[source, id, topic]`. The log is the only record of a deleted message.
+/// Logs each `[source, id, topic]`. Only a delivery leaves another record.
 pub fn log_deleted(action: MessageAction, deleted: impl Iterator<Item = Value>) {
     for messages in Vec::from_iter(deleted).chunks(LOGGED_PER_LINE) {
         let (count, messages) = (messages.len(), json!(messages));

@@ -8,6 +8,7 @@ use sendoff_core::{Error, Result};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::history::{self, Outcome};
 use super::message::Message;
 use super::query::MessageQuery;
 use crate::operations::inbox::InboxMessage;
@@ -26,6 +27,11 @@ pub struct Messages {
     /// In a lookup by id, the copies that consumers have quarantined.
     #[schema(inline)]
     pub inbox: Vec<InboxMessage>,
+    /// Deliveries that have ended, newest first. Without such a `state`, the latest ones come with a
+    /// lookup by id, and with the first page of a search by key, topic or subscriber.
+    pub outcomes: Vec<Outcome>,
+    /// Those are not all: repeat the search with `state=ended`.
+    pub more_outcomes: bool,
 }
 
 /// Where the next page starts. It is a number if the listing is in the order of `seq`.
@@ -51,10 +57,27 @@ impl fmt::Display for Cursor {
     }
 }
 
-/// A page of the outbox, or of the retained messages.
+/// A page of the outbox, of the outcomes or of the retained messages.
 pub async fn list(store: &Store, query: &MessageQuery) -> Result<Messages> {
-    if !query.is_of_published() {
-        return list_unpublished(&*store.admin(), query).await;
+    if query.is_of_outcomes() {
+        let history::Page { outcomes, next, capped } = history::read(store, query).await?;
+        return Ok(Messages {
+            outcomes,
+            next_after: next.map(Cursor::Seq),
+            capped,
+            ..Messages::default()
+        });
+    } else if !query.is_of_published() {
+        let mut page = list_unpublished(&*store.admin(), query).await?;
+        let has = |conditions: [&Option<String>; 3]| conditions.into_iter().any(Option::is_some);
+        if has([&query.key, &query.topic, &query.subscriber])
+            && !has([&query.state, &query.reason, &query.after])
+        {
+            let latest =
+                history::read(store, &MessageQuery { scan: None, ..query.clone() }).await?;
+            (page.outcomes, page.more_outcomes) = (latest.outcomes, latest.next.is_some());
+        }
+        return Ok(page);
     }
     let (filter, before) = (query.filter()?, query.after.as_deref().map(str::parse).transpose()?);
     let page = RetainedPage::read(&*store.retention()?, &filter, before).await?;
@@ -62,7 +85,7 @@ pub async fn list(store: &Store, query: &MessageQuery) -> Result<Messages> {
         messages: page.messages.into_iter().map(Message::from).collect(),
         next_after: page.next.map(|mark| Cursor::Text(mark.to_string())),
         capped: page.capped,
-        inbox: Vec::new(),
+        ..Messages::default()
     })
 }
 
@@ -75,7 +98,7 @@ pub async fn list_unpublished(admin: &dyn OutboxAdmin, query: &MessageQuery) -> 
         messages: page.messages.into_iter().map(Message::from).collect(),
         next_after: page.next.map(Cursor::from),
         capped: page.capped,
-        inbox: Vec::new(),
+        ..Messages::default()
     })
 }
 

@@ -3,13 +3,16 @@
 use sendoff_core::Result;
 use sendoff_core::backend::Store;
 use sendoff_core::inbox::QuarantinedDelivery;
-use sendoff_core::message::split_subscriber;
+
 use sendoff_core::store::{
     ListedMessage, MessageDetails, MessageFilter, MessageStatus, OutboxAdmin, PauseStatus, Place,
     RetainedMessage, RetainedQuery, Stall, WaitsFor,
 };
 
+use super::history::{self, Outcome};
 use super::message::{Attempt, Message};
+use super::query::MessageQuery;
+use crate::operations::display::{own_name, subscriber_of};
 use crate::operations::headers::masked_header;
 use crate::operations::inbox;
 
@@ -26,6 +29,8 @@ pub struct Found {
     pub retained: Vec<RetainedMessage>,
     /// The copies that consumers have quarantined.
     pub inbox: Vec<QuarantinedDelivery>,
+    /// The deliveries that have ended, newest first.
+    pub outcomes: Vec<Outcome>,
 }
 
 /// What the caller knows that the store does not.
@@ -38,12 +43,28 @@ pub struct Conditions {
     pub shows_bodies: bool,
 }
 
-pub async fn find(store: &Store, id: &str, source: Option<&str>) -> Result<Found> {
+pub async fn find(
+    store: &Store,
+    id: &str,
+    source: Option<&str>,
+    subscriber: Option<&str>,
+) -> Result<Found> {
     let admin = store.admin();
     let mut messages = Vec::new();
     for status in admin.find(id, source).await? {
-        messages.push(details(&*admin, status).await?);
+        if subscriber.zip(subscriber_of(&status.source)).is_none_or(|(wanted, own)| wanted == own) {
+            messages.push(details(&*admin, status).await?);
+        }
     }
+    // After the deliveries, so that one that ends meanwhile is not missed.
+    let ended = MessageQuery {
+        id: Some(id.to_owned()),
+        source: source.map(|source| own_name(source).to_owned()),
+        subscriber: subscriber.or(source.and_then(subscriber_of)).map(str::to_owned),
+        limit: Some(1_000),
+        ..MessageQuery::default()
+    };
+    let outcomes = history::read(store, &ended).await?.outcomes;
     let query = RetainedQuery {
         id: Some(id.to_owned()),
         rows_max: RETAINED_MAX,
@@ -55,7 +76,17 @@ pub async fn find(store: &Store, id: &str, source: Option<&str>) -> Result<Found
     };
     retained.retain(|one| source.is_none_or(|source| source == one.source));
     let inbox = inbox::if_readable(store, inbox::find(store, None, id, source)).await?;
-    Ok(Found { messages, retained, inbox })
+    Ok(Found { messages, retained, inbox, outcomes })
+}
+
+/// Whether a message has left the outbox, and its deliveries or outcomes say more than that.
+pub fn is_superseded(message: &Message, all: &[Message], outcomes: &[Outcome]) -> bool {
+    let deliveries =
+        all.iter().filter(|one| one.subscriber.is_some()).map(|one| own_name(&one.source));
+    let mut sources = deliveries.chain(outcomes.iter().map(|one| one.source.as_str()));
+    message.state == Place::Gone
+        && message.published_at.is_none()
+        && sources.any(|source| source == message.source)
 }
 
 /// Why [`find`] may have found nothing, in lower case.
@@ -142,9 +173,10 @@ fn explained(details: &MessageDetails, pauses: &[PauseStatus], conditions: &Cond
             (name.clone(), masked_header(&message.topic, name, value))
         };
         message.headers = Some(details.headers.iter().map(masked).collect());
+        message.error_detail.clone_from(&details.error_detail);
     }
     // A subscriber's response is a stack trace, which has no payload.
-    if message.headers.is_some() || split_subscriber(&message.source).is_some() {
+    if message.headers.is_some() || message.subscriber.is_some() {
         message.response.clone_from(&details.response);
     }
     message

@@ -10,12 +10,15 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::query::PUBLISHED;
+use crate::operations::display::subscriber_of;
 
 /// A message's status. The fields from `waiting_for` on are set only in a lookup by id.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Message {
     pub id: String,
     pub source: String,
+    /// Set for a delivery. Its source, topic and key then begin with `_subscriber.NAME.`.
+    pub subscriber: Option<String>,
     /// `ready`, `due_later`, `retrying`, `postponed`, `paused`, `held`, `quarantined` or `gone`.
     #[schema(value_type = String)]
     pub state: Place,
@@ -31,7 +34,7 @@ pub struct Message {
     pub held: u64,
     /// The id of the message it waits for.
     pub held_behind: Option<String>,
-    /// The relay that leases its lane.
+    /// The relay that leases its lane, or the worker that runs a delivery.
     pub relay: Option<String>,
     #[schema(value_type = Option<String>, format = DateTime)]
     pub sent_at: Option<Timestamp>,
@@ -48,7 +51,7 @@ pub struct Message {
     /// What has to happen before it is published, as a sentence.
     pub waiting_for: Option<String>,
     /// `nothing`, `operator`, `message`, `pause`, `due_time`, `backoff`, `target`, `stall`,
-    /// `no_relay`, `relay` or `action`.
+    /// `no_relay`, `relay`, `worker`, `handler` or `action`.
     pub waiting_cause: Option<&'static str>,
     #[schema(value_type = Option<String>, format = DateTime)]
     pub quarantined_at: Option<Timestamp>,
@@ -60,6 +63,8 @@ pub struct Message {
     /// The start of the receiver's last response, for those who may see bodies, or of a subscriber's
     /// stack trace.
     pub response: Option<String>,
+    /// A handler's whole error with its causes, for those who may see bodies.
+    pub error_detail: Option<String>,
     /// The first 16 KiB. Only for operators, and only if the server shows bodies.
     #[serde(rename = "body_base64", serialize_with = "base64")]
     #[schema(value_type = Option<String>)]
@@ -80,13 +85,25 @@ fn base64<S: serde::Serializer>(body: &Option<Vec<u8>>, to: S) -> Result<S::Ok, 
 impl Message {
     /// Its state, for people.
     pub fn label(&self) -> &'static str {
-        if self.published_at.is_some() { PUBLISHED } else { self.state.name() }
+        if self.published_at.is_some() {
+            PUBLISHED
+        } else if self.is_running() {
+            "running"
+        } else {
+            self.state.name()
+        }
+    }
+
+    /// Whether it is a delivery that a worker has claimed.
+    pub fn is_running(&self) -> bool {
+        self.subscriber.is_some() && self.relay.is_some()
     }
 }
 
 impl From<MessageStatus> for Message {
     fn from(status: MessageStatus) -> Self {
         Self {
+            subscriber: subscriber_of(&status.source).map(str::to_owned),
             id: status.id,
             source: status.source,
             state: status.place,
@@ -111,6 +128,7 @@ impl From<MessageStatus> for Message {
             failures: Vec::new(),
             headers: None,
             response: None,
+            error_detail: None,
             body: None,
         }
     }

@@ -1,5 +1,6 @@
 //! The filter that an operator writes, and its validation.
 
+use sendoff_core::store::delivery::EndedDelivery;
 use sendoff_core::store::{MessageFilter, Place};
 use sendoff_core::{Error, Result};
 use serde::Deserialize;
@@ -9,6 +10,8 @@ use utoipa::IntoParams;
 pub const SCAN_MAX: u32 = 1_000_000;
 /// The `state` that selects retained messages.
 pub const PUBLISHED: &str = "published";
+/// The `state` that selects deliveries with any outcome.
+pub const ENDED: &str = "ended";
 
 const READING: &str = "reading the filter";
 
@@ -16,12 +19,15 @@ const READING: &str = "reading the filter";
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct MessageQuery {
-    /// Look up this id, even if it was published. Of the other filters only `source` applies
+    /// Look up this id, even if it was published. Of the other filters only `source` and `subscriber` apply
     pub id: Option<String>,
     /// Only this source
     pub source: Option<String>,
+    /// Only this subscriber's deliveries
+    pub subscriber: Option<String>,
     /// `ready`, `delayed` (or `due_later`), `retrying`, `held`, `postponed`, `paused`,
-    /// `quarantined`, or `published` for retained messages
+    /// `quarantined`, or `published` for retained messages. For `outcomes`: `ended`, `handled`,
+    /// `duplicate`, `discarded` or `skipped`
     pub state: Option<String>,
     /// Only topics that match this pattern, such as `orders.*`
     pub topic: Option<String>,
@@ -42,13 +48,27 @@ pub struct MessageQuery {
 }
 
 impl MessageQuery {
+    pub fn is_of_outcomes(&self) -> bool {
+        self.state
+            .as_deref()
+            .is_some_and(|state| state == ENDED || EndedDelivery::OUTCOMES.contains(&state))
+    }
+
     pub fn is_of_published(&self) -> bool {
         self.state.as_deref() == Some(PUBLISHED)
     }
 
     /// The store's filter, without the id. Retained messages have a cursor of their own.
     pub(crate) fn filter(&self) -> Result<MessageFilter> {
-        let texts = [&self.id, &self.source, &self.topic, &self.key, &self.error, &self.reason];
+        let texts = [
+            &self.id,
+            &self.source,
+            &self.subscriber,
+            &self.topic,
+            &self.key,
+            &self.error,
+            &self.reason,
+        ];
         // PostgreSQL rejects a NUL in text, which would look like a failure of the store.
         if texts.into_iter().flatten().any(|text| text.contains('\0')) {
             return Err(Error::invalid(READING, "it contains a NUL character"));
@@ -59,15 +79,25 @@ impl MessageQuery {
         }
         let mut filter = MessageFilter::default();
         filter.source.clone_from(&self.source);
+        filter.subscriber.clone_from(&self.subscriber);
         filter.key.clone_from(&self.key);
         filter.error.clone_from(&self.error);
         filter.reason.clone_from(&self.reason);
         filter.topics = self.topic.as_deref().map(str::parse).transpose()?;
         filter.rows_max = in_range("limit", self.limit.unwrap_or(filter.rows_max), 1_000)?;
         filter.scan_max = in_range("scan", self.scan.unwrap_or(filter.scan_max), SCAN_MAX)?;
+        if self.is_of_outcomes() {
+            return Err(Error::invalid(
+                READING,
+                "deliveries that have ended can only be listed or resent",
+            ));
+        }
         if self.is_of_published() {
-            if self.error.is_some() || self.reason.is_some() {
-                return Err(Error::invalid(READING, "a published message has no error or reason"));
+            if self.error.is_some() || self.reason.is_some() || self.subscriber.is_some() {
+                return Err(Error::invalid(
+                    READING,
+                    "a published message has no subscriber, error or reason",
+                ));
             }
             return Ok(filter);
         }

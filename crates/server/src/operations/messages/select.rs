@@ -17,7 +17,7 @@ use utoipa::ToSchema;
 
 use super::query::{MessageQuery, in_range};
 use super::report::{Affected, Changed};
-use crate::operations::display::{quoted, shown};
+use crate::operations::display::{quoted, shown, subscriber_of};
 
 const SELECTING: &str = "selecting messages";
 const PAGE_ROWS: u32 = 1_000;
@@ -33,13 +33,15 @@ const BLOCKER_LOOKUPS_MAX: usize = 100;
 #[serde(deny_unknown_fields)]
 #[schema(as = MessageSelection)]
 pub struct Selection {
-    /// One message. Of the filters, only `source` and `state` apply to it.
+    /// One message. Of the filters, only `source`, `subscriber` and `state` apply to it.
     pub id: Option<String>,
     /// Up to 10,000 messages, as a listing or a dry run returned them.
     #[serde(default)]
     pub seqs: Vec<i64>,
     /// Needed with `id` if several sources have it.
     pub source: Option<String>,
+    /// Only this subscriber's deliveries.
+    pub subscriber: Option<String>,
     pub state: Option<String>,
     /// A topic pattern.
     pub topic: Option<String>,
@@ -75,7 +77,8 @@ impl Selection {
     fn filter(&self) -> Result<MessageFilter> {
         let narrows = [&self.topic, &self.key, &self.error, &self.reason];
         let narrows = narrows.into_iter().any(Option::is_some);
-        let has_filter = narrows || self.state.is_some() || self.source.is_some();
+        let has_filter =
+            narrows || self.state.is_some() || self.source.is_some() || self.subscriber.is_some();
         let is_valid = match (&self.id, self.all) {
             (Some(_), all) => !all && !narrows && self.seqs.is_empty(),
             (None, true) => !has_filter,
@@ -90,10 +93,22 @@ impl Selection {
         if self.seqs.len() > Self::LIMIT_DEFAULT as usize {
             return Err(Error::invalid(SELECTING, "at most 10,000 seqs can be given at once"));
         }
-        let Self { id, source, state, topic, key, error, reason, after, .. } = self.clone();
+        let Self { id, source, subscriber, state, topic, key, error, reason, after, .. } =
+            self.clone();
         let (limit, scan) = (Some(PAGE_ROWS), Some(PAGE_SCAN));
-        let query =
-            MessageQuery { id, source, state, topic, key, error, reason, after, limit, scan };
+        let query = MessageQuery {
+            id,
+            source,
+            subscriber,
+            state,
+            topic,
+            key,
+            error,
+            reason,
+            after,
+            limit,
+            scan,
+        };
         if query.is_of_published() {
             return Err(Error::invalid(SELECTING, "published messages can only be resent"));
         }
@@ -162,19 +177,32 @@ async fn by_id(
     let mut found = admin.find(id, filter.source.as_deref()).await?;
     let is_known = !found.is_empty();
     found.retain(|one| one.place != Place::Gone);
+    found.retain(|one| {
+        filter.subscriber.is_none() || filter.subscriber.as_deref() == subscriber_of(&one.source)
+    });
     let detail = match (is_known, found.first()) {
         (false, _) => "is not in the outbox".to_owned(),
+        (true, None) if filter.subscriber.is_some() => {
+            "does not wait for this subscriber".to_owned()
+        }
         (true, None) => "was already published or discarded".to_owned(),
         (true, Some(other)) => format!("is {}", other.place),
     };
     found.retain(|one| filter.state.is_none_or(|state| state == one.place));
     let sources: BTreeSet<String> = found.iter().map(|one| quoted(&shown(&one.source))).collect();
+    let subscribers =
+        BTreeSet::from_iter(found.iter().filter_map(|one| subscriber_of(&one.source)));
     if sources.is_empty() {
         let slot =
             if is_known { "" } else { "; in WAL mode, pause its key to take it out of the slot" };
         return Err(Error::new(ErrorKind::NotFound, SELECTING)
             .detail(format!("message {} {detail}", shown(id)))
             .advice(format!("`sendoff messages list` lists the unpublished messages{slot}")));
+    } else if subscribers.len() > 1 {
+        let what = format!("{} subscribers have a message {}", subscribers.len(), shown(id));
+        let names = shown(&Vec::from_iter(subscribers).join(" or "));
+        return Err(Error::invalid(SELECTING, what)
+            .advice(format!("choose one with --subscriber: {names}")));
     } else if sources.len() > 1 {
         let what = format!("{} sources have a message {}", sources.len(), shown(id));
         let sources = Vec::from_iter(sources).join(" or ");

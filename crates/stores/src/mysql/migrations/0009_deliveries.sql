@@ -12,7 +12,9 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_subscriber (
 CREATE TABLE IF NOT EXISTS sendoff_outbox_worker (
     id       VARBINARY(255) NOT NULL PRIMARY KEY,
     seen_at  BIGINT NOT NULL,
-    lease_us BIGINT NOT NULL
+    lease_us BIGINT NOT NULL,
+    -- JSON: its running handlers, by subscriber.
+    running  LONGBLOB
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
 
 -- The messages in the outbox that have their deliveries.
@@ -51,6 +53,7 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_delivery (
     `key`             VARBINARY(1025),
     failures          LONGBLOB,
     stack             LONGBLOB,
+    error_detail      LONGBLOB,
     -- JSON. Set in a delivery that tells its subscriber of another one's quarantine.
     give_up           LONGBLOB,
     headers           LONGBLOB NOT NULL,
@@ -59,7 +62,50 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_delivery (
     INDEX by_line (line),
     INDEX by_claim (claim),
     INDEX by_state (state),
-    INDEX by_id (id)
+    INDEX by_id (id),
+    INDEX by_key (`key`),
+    INDEX by_subscriber (state, subscriber)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
+
+-- What became of each delivery, without its content.
+CREATE TABLE IF NOT EXISTS sendoff_outbox_outcome (
+    seq        BIGINT NOT NULL AUTO_INCREMENT PRIMARY KEY,
+    ended_at   BIGINT NOT NULL,
+    sent_at    BIGINT NOT NULL,
+    attempts   BIGINT NOT NULL,
+    -- handled, duplicate, discarded or skipped
+    outcome    VARBINARY(80) NOT NULL,
+    subscriber VARBINARY(80) NOT NULL,
+    id         VARBINARY(256) NOT NULL,
+    source     VARBINARY(256) NOT NULL,
+    topic      VARBINARY(256) NOT NULL,
+    `key`      VARBINARY(1025),
+    worker     VARBINARY(256),
+    failures   LONGBLOB,
+    INDEX by_id (id),
+    INDEX by_key (`key`),
+    INDEX by_topic (topic),
+    INDEX by_subscriber (subscriber)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
+
+-- Without a row, outcomes are kept for a day.
+CREATE TABLE IF NOT EXISTS sendoff_outbox_outcome_retention (
+    one     BIGINT NOT NULL PRIMARY KEY,
+    keep_us BIGINT NOT NULL
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
+
+-- Each subscriber's attempts, summed over all workers, in periods of several lengths.
+CREATE TABLE IF NOT EXISTS sendoff_outbox_activity (
+    length_us     BIGINT NOT NULL,
+    start_at      BIGINT NOT NULL,
+    handled       BIGINT NOT NULL,
+    failed        BIGINT NOT NULL,
+    busy_us       BIGINT NOT NULL,
+    -- The failures since the last success, and the time of the first.
+    streak        BIGINT NOT NULL,
+    failing_since BIGINT,
+    subscriber    VARBINARY(80) NOT NULL,
+    PRIMARY KEY (length_us, start_at, subscriber)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
 
 -- The results of a batch's handlers, until their members are resolved.

@@ -13,7 +13,9 @@ CREATE TABLE IF NOT EXISTS sendoff.outbox_subscriber (
 CREATE TABLE IF NOT EXISTS sendoff.outbox_worker (
     id       text COLLATE "C" NOT NULL PRIMARY KEY,
     seen_at  bigint NOT NULL,
-    lease_us bigint NOT NULL
+    lease_us bigint NOT NULL,
+    -- JSON: its running handlers, by subscriber.
+    running  text
 ) WITH (fillfactor = 25);
 
 -- The messages in the outbox that have their deliveries.
@@ -52,6 +54,7 @@ CREATE TABLE IF NOT EXISTS sendoff.outbox_delivery (
     key               text COLLATE "C",
     failures          text,
     stack             text,
+    error_detail      text,
     -- JSON. Set in a delivery that tells its subscriber of another one's quarantine.
     give_up           text,
     headers           text NOT NULL,
@@ -62,6 +65,49 @@ CREATE INDEX IF NOT EXISTS outbox_delivery_line ON sendoff.outbox_delivery (line
 CREATE INDEX IF NOT EXISTS outbox_delivery_claim ON sendoff.outbox_delivery (claim) WHERE claim IS NOT NULL;
 CREATE INDEX IF NOT EXISTS outbox_delivery_state ON sendoff.outbox_delivery (state, seq);
 CREATE INDEX IF NOT EXISTS outbox_delivery_id ON sendoff.outbox_delivery (id, seq);
+CREATE INDEX IF NOT EXISTS outbox_delivery_key ON sendoff.outbox_delivery (key, seq) WHERE key IS NOT NULL;
+CREATE INDEX IF NOT EXISTS outbox_delivery_subscriber ON sendoff.outbox_delivery (state, subscriber, seq);
+
+-- What became of each delivery, without its content.
+CREATE TABLE IF NOT EXISTS sendoff.outbox_outcome (
+    seq        bigint NOT NULL PRIMARY KEY,
+    ended_at   bigint NOT NULL,
+    sent_at    bigint NOT NULL,
+    attempts   bigint NOT NULL,
+    -- handled, duplicate, discarded or skipped
+    outcome    text COLLATE "C" NOT NULL,
+    subscriber text COLLATE "C" NOT NULL,
+    id         text COLLATE "C" NOT NULL,
+    source     text COLLATE "C" NOT NULL,
+    topic      text COLLATE "C" NOT NULL,
+    key        text COLLATE "C",
+    worker     text COLLATE "C",
+    failures   text
+) WITH (vacuum_truncate = false);
+CREATE INDEX IF NOT EXISTS outbox_outcome_id ON sendoff.outbox_outcome (id, seq);
+CREATE INDEX IF NOT EXISTS outbox_outcome_key ON sendoff.outbox_outcome (key, seq) WHERE key IS NOT NULL;
+CREATE INDEX IF NOT EXISTS outbox_outcome_topic ON sendoff.outbox_outcome (topic, seq);
+CREATE INDEX IF NOT EXISTS outbox_outcome_subscriber ON sendoff.outbox_outcome (subscriber, seq);
+
+-- Without a row, outcomes are kept for a day.
+CREATE TABLE IF NOT EXISTS sendoff.outbox_outcome_retention (
+    one     bigint NOT NULL PRIMARY KEY,
+    keep_us bigint NOT NULL
+);
+
+-- Each subscriber's attempts, summed over all workers, in periods of several lengths.
+CREATE TABLE IF NOT EXISTS sendoff.outbox_activity (
+    length_us     bigint NOT NULL,
+    start_at      bigint NOT NULL,
+    handled       bigint NOT NULL,
+    failed        bigint NOT NULL,
+    busy_us       bigint NOT NULL,
+    -- The failures since the last success, and the time of the first.
+    streak        bigint NOT NULL,
+    failing_since bigint,
+    subscriber    text COLLATE "C" NOT NULL,
+    PRIMARY KEY (length_us, start_at, subscriber)
+);
 
 -- Starts a handler's transaction: has the server end it after limit_ms, unless its own limits are lower, and records
 -- its messages in the inbox. The names are the consumer and each message's source and id, as hexadecimal UTF-8, so
@@ -153,20 +199,23 @@ BEGIN
         IF g.added = 'read' THEN
             EXECUTE format('GRANT SELECT ON sendoff.outbox_subscriber, sendoff.outbox_worker, sendoff.outbox_fanned_out TO %s', g.grantee);
             EXECUTE format('GRANT SELECT ON sendoff.outbox_delivery, sendoff.outbox_delivery_seq_seq TO %s', g.grantee);
+            EXECUTE format('GRANT SELECT ON sendoff.outbox_outcome, sendoff.outbox_outcome_retention, sendoff.outbox_activity TO %s', g.grantee);
             EXECUTE format('GRANT EXECUTE ON FUNCTION sendoff.outbox_has_copies() TO %s', g.grantee);
         ELSIF g.added = 'publish' THEN
             EXECUTE format('GRANT INSERT, UPDATE, DELETE ON sendoff.outbox_subscriber TO %s', g.grantee);
             EXECUTE format('GRANT INSERT, DELETE ON sendoff.outbox_fanned_out TO %s', g.grantee);
             EXECUTE format('GRANT INSERT, UPDATE (run_at, ready_at) ON sendoff.outbox_delivery TO %s', g.grantee);
-            EXECUTE format('GRANT DELETE ON sendoff.outbox_worker TO %s', g.grantee);
+            EXECUTE format('GRANT DELETE ON sendoff.outbox_worker, sendoff.outbox_outcome, sendoff.outbox_activity TO %s', g.grantee);
         ELSIF g.added = 'act' THEN
-            EXECUTE format('GRANT DELETE ON sendoff.outbox_subscriber TO %s', g.grantee);
+            EXECUTE format('GRANT DELETE ON sendoff.outbox_subscriber, sendoff.inbox TO %s', g.grantee);
+            EXECUTE format('GRANT INSERT, UPDATE ON sendoff.outbox_outcome_retention TO %s', g.grantee);
         ELSIF g.added = 'work' THEN
-            EXECUTE format('GRANT INSERT, UPDATE ON sendoff.outbox_worker TO %s', g.grantee);
+            EXECUTE format('GRANT INSERT, UPDATE ON sendoff.outbox_worker, sendoff.outbox_activity TO %s', g.grantee);
         END IF;
         IF g.added IN ('act', 'work') THEN
+            EXECUTE format('GRANT INSERT ON sendoff.outbox_outcome TO %s', g.grantee);
             EXECUTE format('GRANT INSERT, DELETE, UPDATE (line, run_at, ready_at, claim, attempts, disconnects, suspicion,
-                quarantined_at, queue, state, worker, quarantine_reason, failures, stack) ON sendoff.outbox_delivery TO %s', g.grantee);
+                quarantined_at, queue, state, worker, quarantine_reason, failures, stack, error_detail) ON sendoff.outbox_delivery TO %s', g.grantee);
         ELSIF g.added IN ('read', 'handle') THEN
             EXECUTE format('GRANT EXECUTE ON FUNCTION sendoff.delivery_begin, sendoff.delivery_check_claim TO %s', g.grantee);
         END IF;

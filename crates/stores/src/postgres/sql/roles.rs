@@ -178,7 +178,7 @@ GRANT UPDATE ON sendoff.lane, sendoff.total TO ",
             ";
 GRANT DELETE ON sendoff.outbox, sendoff.message_key, sendoff.resent, sendoff.inbox,
     sendoff.inbox_claim,
-    sendoff.outbox_fanned_out, sendoff.outbox_worker TO ",
+    sendoff.outbox_fanned_out, sendoff.outbox_worker, sendoff.outbox_outcome, sendoff.outbox_activity TO ",
             $role,
             ";
 GRANT INSERT, UPDATE (run_at, ready_at) ON sendoff.outbox_delivery TO ",
@@ -217,7 +217,9 @@ macro_rules! delivering {
     ($role:literal) => {
         concat!(
             "GRANT INSERT, DELETE, UPDATE (line, run_at, ready_at, claim, attempts, disconnects, suspicion, quarantined_at,
-    queue, state, worker, quarantine_reason, failures, stack) ON sendoff.outbox_delivery TO ",
+    queue, state, worker, quarantine_reason, failures, stack, error_detail) ON sendoff.outbox_delivery TO ",
+            $role,
+            ";\nGRANT INSERT ON sendoff.outbox_outcome TO ",
             $role,
             ";\n"
         )
@@ -232,7 +234,7 @@ pub(in crate::postgres) const HOST: &str = concat!(
     "\
 GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox TO sendoff_host;
 GRANT INSERT ON sendoff.inbox, sendoff.barrier_result TO sendoff_host;
-GRANT INSERT, UPDATE ON sendoff.outbox_worker TO sendoff_host;
+GRANT INSERT, UPDATE ON sendoff.outbox_worker, sendoff.outbox_activity TO sendoff_host;
 GRANT SELECT, INSERT, UPDATE, DELETE ON sendoff.item TO sendoff_host;
 ",
     functions!("sendoff_host", except "'emit', 'emit_bytes', 'resend'")
@@ -248,8 +250,8 @@ GRANT USAGE ON SCHEMA sendoff TO sendoff_operator;
 GRANT SELECT ON sendoff.item TO sendoff_operator;
 GRANT INSERT, UPDATE, DELETE ON sendoff.pause, sendoff.action_request TO sendoff_operator;
 GRANT UPDATE (owner, epoch, lease_until) ON sendoff.lane TO sendoff_operator;
-GRANT INSERT, UPDATE ON sendoff.retention, sendoff.inbox_retention TO sendoff_operator;
-GRANT DELETE ON sendoff.outbox, sendoff.outbox_subscriber TO sendoff_operator;
+GRANT INSERT, UPDATE ON sendoff.retention, sendoff.inbox_retention, sendoff.outbox_outcome_retention TO sendoff_operator;
+GRANT DELETE ON sendoff.outbox, sendoff.outbox_subscriber, sendoff.inbox TO sendoff_operator;
 GRANT UPDATE, DELETE ON sendoff.inbox_quarantine TO sendoff_operator;
 GRANT UPDATE (held, holds, parked, attempts, retry_at, quarantined_at, quarantine_reason, last_error,
     due_at) ON sendoff.outbox TO sendoff_operator;

@@ -180,20 +180,16 @@ impl Sql {
 
     /// The deliveries through one index, whatever the statistics say of a table that is often empty.
     pub(super) fn deliveries(&self, alias: &str, index: &str) -> String {
+        self.indexed("sendoff_outbox_delivery", alias, index)
+    }
+
+    pub(super) fn indexed(&self, table: &str, alias: &str, index: &str) -> String {
         match (self.dialect, index) {
-            (Dialect::Postgres, _) => format!("sendoff_outbox_delivery AS {alias}"),
-            (Dialect::MySql, "seq") => {
-                format!("sendoff_outbox_delivery AS {alias} FORCE INDEX (PRIMARY)")
-            }
-            (Dialect::MySql, _) => {
-                format!("sendoff_outbox_delivery AS {alias} FORCE INDEX (by_{index})")
-            }
-            (Dialect::Sqlite, "seq") => format!("sendoff_outbox_delivery AS {alias} NOT INDEXED"),
-            (Dialect::Sqlite, _) => {
-                format!(
-                    "sendoff_outbox_delivery AS {alias} INDEXED BY sendoff_outbox_delivery_{index}"
-                )
-            }
+            (Dialect::Postgres, _) => format!("{table} AS {alias}"),
+            (Dialect::MySql, "seq") => format!("{table} AS {alias} FORCE INDEX (PRIMARY)"),
+            (Dialect::MySql, _) => format!("{table} AS {alias} FORCE INDEX (by_{index})"),
+            (Dialect::Sqlite, "seq") => format!("{table} AS {alias} NOT INDEXED"),
+            (Dialect::Sqlite, _) => format!("{table} AS {alias} INDEXED BY {table}_{index}"),
         }
     }
 

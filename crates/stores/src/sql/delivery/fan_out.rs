@@ -3,6 +3,7 @@
 //! `sendoff_outbox_fanned_out` lists the messages that have their deliveries. It has each one's time too,
 //! because a seq can be used again after a restore or `TRUNCATE`.
 
+use sendoff_core::store::RetainedMessage;
 use sendoff_core::store::delivery::{MessageNames, NewDelivery, Original};
 
 use super::dialect::{Dialect, Param, Sql, Statement};
@@ -107,6 +108,12 @@ fn insert(sql: &Sql, messages: &[Planned<'_>]) -> String {
             sql.int()
         )
     });
+    let copy = copy(sql, "v.subscriber", "v.line", &sql.time(SENT_AT), &names.join(", "));
+    format!("{copy} FROM {table} {} ORDER BY v.n", unseen(sql))
+}
+
+/// Precedes `FROM`, and makes a delivery of each message `o`. `names` are its source, topic and key.
+fn copy(sql: &Sql, subscriber: &str, line: &str, sent_at: &str, names: &str) -> String {
     let headers = headers(sql);
     let body = match sql.dialect {
         Dialect::Postgres => "o.body",
@@ -116,14 +123,44 @@ fn insert(sql: &Sql, messages: &[Planned<'_>]) -> String {
     format!(
         "INSERT INTO sendoff_outbox_delivery (subscriber, queue, line, run_at, ready_at, message_seq, sent_at,
                 id, source, topic, `key`, size, headers, body)
-         SELECT v.subscriber, v.subscriber, v.line, {now}, CASE WHEN v.line IS NULL THEN {now} END, o.seq, {},
-                o.id, {}, octet_length({headers}) + octet_length({body}), {headers}, {body}
-           FROM {table} {} ORDER BY v.n",
-        sql.time(SENT_AT),
-        names.join(", "),
-        unseen(sql),
+         SELECT {subscriber}, {subscriber}, {line}, {now}, CASE WHEN {line} IS NULL THEN {now} END, o.seq, {sent_at}, o.id, {names},
+                octet_length({headers}) + octet_length({body}), {headers}, {body}",
         now = sql.now(),
     )
+}
+
+/// Delivers a retained message again, with the second statement. MySQL retains none.
+pub(super) fn redeliver(
+    dialect: Dialect,
+    subscriber: &str,
+    message: &RetainedMessage,
+    line: Option<i64>,
+) -> [Statement; 2] {
+    let kept = |sql: &Sql| {
+        let own = format!("AND f.source = o.source AND f.subscriber = {}", sql.text(subscriber));
+        format!(
+            "sendoff_kept o WHERE o.id = {} AND o.seq = {} AND {} = {} AND (SELECT 1 FROM {} LIMIT 1) IS NULL",
+            sql.text(message.id.as_str()),
+            sql.integer(message.mark.seq),
+            sql.time("o.published_at"),
+            sql.integer(message.published_at.as_microsecond()),
+            sql.in_order("id", "o.id", "0", &own)
+        )
+    };
+    let forget = |sql: &Sql| {
+        let [name, source, id] =
+            [subscriber, &message.source, &message.id].map(|text| sql.text(text));
+        format!(
+            "DELETE FROM sendoff_inbox WHERE consumer = {name} AND source = {source} AND id = {id} AND EXISTS (SELECT 1 FROM {})",
+            kept(sql)
+        )
+    };
+    let insert = |sql: &Sql| {
+        let (name, line) = (sql.text(subscriber), sql.integer(line));
+        let copy = copy(sql, &name, &line, sql.now(), "o.source, o.topic, o.key");
+        format!("{copy} FROM {}", kept(sql))
+    };
+    [dialect.statement(forget), dialect.statement(insert)]
 }
 
 fn mark(sql: &Sql, messages: &[Planned<'_>]) -> String {

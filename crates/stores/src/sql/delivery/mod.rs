@@ -1,7 +1,10 @@
 //! The [`DeliveryStore`] of all three databases. Each only supplies a [`Database`].
 
+mod activity;
+mod admin;
 mod dialect;
 mod fan_out;
+mod history;
 mod member;
 mod read;
 mod report;
@@ -16,7 +19,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sendoff_core::store::delivery::{
     Change, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
-    Exchange, Original, Queues, Subscribers, Update,
+    Exchange, Original, Queues, Subscribers, Update, WorkerReport,
 };
 use sendoff_core::{ErrorKind, Result};
 
@@ -109,6 +112,7 @@ impl Deliveries {
             return Ok(());
         }
         sweep.record("lines", self.repair(rows_max).await.map(|()| 0))?;
+        sweep.record("outcomes", self.expire_outcomes(rows_max).await)?;
         sweep.record("fanned_out", self.forget(rows_max).await)
     }
 
@@ -125,7 +129,7 @@ impl Deliveries {
         self.write(Purpose::Work, Vec::from_iter(promote)).await.map(drop)
     }
 
-    /// Forgets dead workers, and that messages which have left the outbox were fanned out.
+    /// Forgets dead workers, old periods, and that messages which have left the outbox were fanned out.
     async fn forget(&self, rows_max: u32) -> Result<u64> {
         let (mut gone, mut after) = (Vec::new(), self.swept_to.load(SeqCst));
         // Several pages, because some messages stay for as long as their target is down.
@@ -146,7 +150,12 @@ impl Deliveries {
             gone.chunks(1_000).map(|seqs| self.dialect.statement(|sql| fan_out::unmark(sql, seqs)));
         self.write(
             Purpose::Work,
-            unmark.chain([self.dialect.statement(fan_out::forget_workers)]).collect(),
+            unmark
+                .chain(
+                    [fan_out::forget_workers, activity::expire]
+                        .map(|text| self.dialect.statement(text)),
+                )
+                .collect(),
         )
         .await?;
         Ok(gone.len() as u64)
@@ -245,8 +254,16 @@ impl DeliveryStore for Deliveries {
         Ok(takers.into_iter().map(str::to_owned).collect())
     }
 
-    async fn heartbeat(&self, worker: &str, lease: Duration) -> Result<Vec<DeliveryRow>> {
-        if self.write(Purpose::Work, write::heartbeat(self.dialect, worker, lease)).await?[0] > 0 {
+    async fn heartbeat(
+        &self,
+        worker: &str,
+        lease: Duration,
+        report: &WorkerReport,
+    ) -> Result<Vec<DeliveryRow>> {
+        if self.write(Purpose::Work, write::heartbeat(self.dialect, worker, lease, report)).await?
+            [0]
+            > 0
+        {
             self.write(Purpose::Work, vec![self.dialect.statement(write::rewind)]).await?;
         }
         let mut rows = in_seq_order(

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sendoff_core::store::delivery::{
-    BatchMember, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, MessageNames, Queues,
+    BatchMember, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, GiveUp, MessageNames,
+    Queues,
 };
 use sendoff_core::store::{FailedAttempt, PauseScope};
 use sendoff_core::time::Timestamp;
@@ -130,7 +131,9 @@ pub(super) fn to_row(mut fields: Fields) -> DeliveryRow {
     row.body = from.maybe_bytes().unwrap_or_default().into();
     (row.behind, row.is_applied) = (number(from), integer(from).is_some());
     let first = integer(from).filter(|first| *first != row.seq);
-    row.ahead = first.map(|seq| (seq, text(from), DeliveryState::parse(&text(from))));
+    let (id, state) = (text(from), DeliveryState::parse(&text(from)));
+    row.ahead = first.map(|seq| (seq, id, state));
+    row.error_detail = from.lossy_text().filter(|text| !text.is_empty());
     row
 }
 
@@ -178,12 +181,25 @@ pub(super) fn list(sql: &Sql, filter: &DeliveryFilter) -> String {
     if !filter.seqs.is_empty() {
         and += &format!(" AND f.seq {}", sql.is_in(Param::integers(filter.seqs.iter().copied())));
     }
-    let page = match (&filter.id, state.filter(|_| filter.seqs.is_empty())) {
-        (Some(id), _) => sql.in_order("id", &sql.text(id.as_str()), &after, &and),
-        (None, Some(state)) => sql.in_order("state", &state, &after, &and),
-        (None, None) => {
-            format!("{} WHERE f.seq > {after} {and} ORDER BY f.seq", sql.deliveries("f", "seq"))
+    let key = filter.key.as_deref().map(|key| sql.text(key));
+    and.extend(key.iter().map(|key| format!(" AND coalesce(f.key, '') = {key}")));
+    let names = filter.subscriber.as_ref().map(|name| {
+        [name.clone(), format!("{name}{}", GiveUp::SUFFIX)].map(|name| sql.text(name.as_str()))
+    });
+    and.extend(
+        names
+            .iter()
+            .map(|names| format!(" AND coalesce(f.subscriber, '') IN ({})", names.join(", "))),
+    );
+    let limit = sql.count(filter.rows_max);
+    let page = match (&filter.id, key, names, state) {
+        (Some(id), ..) => sql.in_order("id", &sql.text(id.as_str()), &after, &and),
+        (_, Some(key), ..) if filter.seqs.is_empty() => sql.in_order("key", &key, &after, &and),
+        (.., Some(names), state) if filter.seqs.is_empty() => {
+            of_subscriber(sql, &names, state, &after, &limit)
         }
+        (.., Some(state)) if filter.seqs.is_empty() => sql.in_order("state", &state, &after, &and),
+        _ => format!("{} WHERE f.seq > {after} {and} ORDER BY f.seq", sql.deliveries("f", "seq")),
     };
     let content = ["headers", "body"].map(|column| match filter.content_bytes.min(1 << 30) {
         0 => "NULL".to_owned(),
@@ -191,13 +207,32 @@ pub(super) fn list(sql: &Sql, filter: &DeliveryFilter) -> String {
     });
     let first = ["seq", "id", "state"].map(|column| first_in_line(sql, column));
     format!(
-        "{COLUMNS}, {}, {}, NULL, NULL, {} FROM (SELECT f.seq FROM {page} LIMIT {}) p {}",
+        "{COLUMNS}, {}, {}, NULL, NULL, {}, {} FROM (SELECT f.seq FROM {page} LIMIT {limit}) p {}",
         live_worker(sql),
         content.join(", "),
         first.join(", "),
-        sql.count(filter.rows_max),
+        if filter.content_bytes > 0 { "d.error_detail" } else { "NULL" },
         sql.join(&sql.deliveries("d", "seq"), "d", "d.seq = p.seq"),
     )
+}
+
+/// Merges the first deliveries of each name and state.
+fn of_subscriber(
+    sql: &Sql,
+    names: &[String],
+    state: Option<String>,
+    after: &str,
+    limit: &str,
+) -> String {
+    let all = || DeliveryState::ALL.iter().map(|state| format!("'{}'", state.as_str())).collect();
+    let mut parts = Vec::new();
+    for state in state.map_or_else(all, |state| vec![state]) {
+        for name in names {
+            let rows = sql.in_order("subscriber", name, after, &format!("AND f.state = {state}"));
+            parts.push(format!("SELECT seq FROM (SELECT f.seq FROM {rows} LIMIT {limit}) s"));
+        }
+    }
+    format!("({}) f ORDER BY f.seq", parts.join(" UNION ALL "))
 }
 
 /// Returns each delivery's seq, and its line if it should be ready and is not.
@@ -209,7 +244,7 @@ pub(super) fn stuck(sql: &Sql, after: i64, rows_max: u32) -> String {
     )
 }
 
-fn first_in_line(sql: &Sql, column: &str) -> String {
+pub(super) fn first_in_line(sql: &Sql, column: &str) -> String {
     format!("(SELECT f.{column} FROM {} LIMIT 1)", sql.in_order("line", "d.line", "0", ""))
 }
 
@@ -228,7 +263,9 @@ pub(super) fn counts(sql: &Sql, count_max: u32) -> String {
     let count = |kind: &str, of: &str, from: &str| {
         format!(
             "SELECT {GROUP}, '{kind}', count(*), {now} - min(sent_at), min(seq) FROM (
-                SELECT {of}.state, {of}.queue, {of}.quarantine_reason, {of}.sent_at, {of}.seq FROM {from} LIMIT {limit}
+                SELECT {of}.state, {of}.queue, {of}.quarantine_reason, {of}.seq,
+                       CASE WHEN {of}.state = 'retrying' AND {of}.attempts = 0 THEN {of}.run_at ELSE {of}.sent_at END AS sent_at
+                  FROM {from} LIMIT {limit}
              ) c GROUP BY {GROUP}"
         )
     };
@@ -242,7 +279,7 @@ pub(super) fn counts(sql: &Sql, count_max: u32) -> String {
         parts.push(count("all", "f", &rows));
         if *state != DeliveryState::Waiting {
             let first = format!(
-                "(SELECT * FROM (SELECT {GROUP}, sent_at, seq, line FROM {rows} LIMIT {limit}) d
+                "(SELECT * FROM (SELECT {GROUP}, sent_at, run_at, attempts, seq, line FROM {rows} LIMIT {limit}) d
                    WHERE d.seq = {} LIMIT {limit}) h",
                 first_in_line(sql, "seq")
             );

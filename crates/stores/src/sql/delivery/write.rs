@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use sendoff_core::store::delivery::{
-    Change, DeliveryState, Exchange, GiveUp, Release, Subscribers, Update, Want,
+    Change, DeliveryState, Exchange, GiveUp, Release, Subscribers, Update, Want, WorkerReport,
 };
 use sendoff_core::{Error, Result};
 
 use super::dialect::{Dialect, Param, Sql, Statement};
+use super::{activity, history};
 
 fn unsupported() -> Error {
     Error::invalid("changing deliveries", "this version of the store does not know the request")
@@ -44,19 +45,29 @@ pub(super) fn register(dialect: Dialect, all: &Subscribers, keep: Duration) -> V
 }
 
 /// The first statement finds a row only if the clock was set back.
-pub(super) fn heartbeat(dialect: Dialect, worker: &str, lease: Duration) -> Vec<Statement> {
+pub(super) fn heartbeat(
+    dialect: Dialect,
+    worker: &str,
+    lease: Duration,
+    report: &WorkerReport,
+) -> Vec<Statement> {
     let future = |sql: &Sql| {
         format!("DELETE FROM sendoff_outbox_worker WHERE seen_at > {} + 1000000", sql.now())
     };
     let renew = |sql: &Sql| {
         let (id, lease, now) = (sql.text(worker), sql.micros(lease), sql.now());
+        let running = sql.text(serde_json::json!(report.running).to_string().as_str());
         format!(
-            "INSERT INTO sendoff_outbox_worker (id, seen_at, lease_us) VALUES ({id}, {now}, {lease})
-             {} seen_at = {now}, lease_us = {lease}",
+            "INSERT INTO sendoff_outbox_worker (id, seen_at, lease_us, running) VALUES ({id}, {now}, {lease}, {running})
+             {} seen_at = {now}, lease_us = {lease}, running = {running}",
             sql.on_conflict("id")
         )
     };
-    vec![dialect.statement(future), dialect.statement(renew)]
+    let attempts = report
+        .attempts
+        .iter()
+        .map(|(name, one)| dialect.statement(|sql| activity::add(sql, name, one)));
+    [dialect.statement(future), dialect.statement(renew)].into_iter().chain(attempts).collect()
 }
 
 /// After the clock was set back, makes the deliveries due again that were due before.
@@ -139,11 +150,15 @@ pub(super) fn change(dialect: Dialect, updates: &[&Update]) -> Result<Vec<Statem
     let delete = |sql: &Sql| {
         format!("DELETE {} FROM {}", if dialect == Dialect::MySql { "d" } else { "" }, rows(sql))
     };
-    Ok(match &updates[0].change {
-        Change::Complete => {
-            [count_published(dialect, rows), vec![dialect.statement(delete)]].concat()
-        }
-        Change::Discard | Change::Skip => vec![dialect.statement(delete)],
+    let change = &updates[0].change;
+    if let Some(outcome) = change.outcome() {
+        let mut statements =
+            if change.is_success() { count_published(dialect, rows) } else { Vec::new() };
+        statements.push(dialect.statement(|sql| history::record(sql, outcome, &rows(sql))));
+        statements.push(dialect.statement(delete));
+        return Ok(statements);
+    }
+    Ok(match change {
         Change::Release(change) => {
             let copy = change
                 .give_up
@@ -203,8 +218,8 @@ pub(super) fn release(sql: &Sql, change: &Release) -> String {
     let [attempts, disconnects, suspicion] =
         [change.attempts, change.disconnects, change.suspicion]
             .map(|count| sql.integer(count.map(i64::from)));
-    let [reason, queue, failures, stack] =
-        [&change.reason, &change.queue, &change.failures, &change.stack]
+    let [reason, queue, failures, stack, detail] =
+        [&change.reason, &change.queue, &change.failures, &change.stack, &change.error_detail]
             .map(|text| sql.text(text.as_deref()));
     format!(
         "claim = NULL, worker = NULL, ready_at = NULL, run_at = {}({}, {now} + {}), line = {},
@@ -213,7 +228,8 @@ pub(super) fn release(sql: &Sql, change: &Release) -> String {
          quarantine_reason = CASE WHEN {state} IS NULL THEN quarantine_reason ELSE {reason} END,
          attempts = coalesce({attempts}, attempts), disconnects = coalesce({disconnects}, disconnects),
          suspicion = coalesce({suspicion}, suspicion),
-         failures = coalesce({failures}, failures), stack = coalesce({stack}, stack)",
+         failures = coalesce({failures}, failures), stack = coalesce({stack}, stack),
+         error_detail = coalesce({detail}, error_detail)",
         sql.greatest(),
         if change.hastens { "0" } else { "run_at" },
         sql.micros(change.wait),

@@ -12,7 +12,9 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_subscriber (
 CREATE TABLE IF NOT EXISTS sendoff_outbox_worker (
     id       TEXT NOT NULL PRIMARY KEY,
     seen_at  INTEGER NOT NULL,
-    lease_us INTEGER NOT NULL
+    lease_us INTEGER NOT NULL,
+    -- JSON: its running handlers, by subscriber.
+    running  TEXT
 ) WITHOUT ROWID;
 
 -- The messages in the outbox that have their deliveries.
@@ -51,6 +53,7 @@ CREATE TABLE IF NOT EXISTS sendoff_outbox_delivery (
     key               TEXT,
     failures          TEXT,
     stack             TEXT,
+    error_detail      TEXT,
     -- JSON. Set in a delivery that tells its subscriber of another one's quarantine.
     give_up           TEXT,
     headers           TEXT NOT NULL,
@@ -61,6 +64,49 @@ CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_line ON sendoff_outbox_delive
 CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_claim ON sendoff_outbox_delivery (claim) WHERE claim IS NOT NULL;
 CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_state ON sendoff_outbox_delivery (state);
 CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_id ON sendoff_outbox_delivery (id);
+CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_key ON sendoff_outbox_delivery (key) WHERE key IS NOT NULL;
+CREATE INDEX IF NOT EXISTS sendoff_outbox_delivery_subscriber ON sendoff_outbox_delivery (state, subscriber);
+
+-- What became of each delivery, without its content.
+CREATE TABLE IF NOT EXISTS sendoff_outbox_outcome (
+    seq        INTEGER PRIMARY KEY,
+    ended_at   INTEGER NOT NULL,
+    sent_at    INTEGER NOT NULL,
+    attempts   INTEGER NOT NULL,
+    -- handled, duplicate, discarded or skipped
+    outcome    TEXT NOT NULL,
+    subscriber TEXT NOT NULL,
+    id         TEXT NOT NULL,
+    source     TEXT NOT NULL,
+    topic      TEXT NOT NULL,
+    key        TEXT,
+    worker     TEXT,
+    failures   TEXT
+);
+CREATE INDEX IF NOT EXISTS sendoff_outbox_outcome_id ON sendoff_outbox_outcome (id);
+CREATE INDEX IF NOT EXISTS sendoff_outbox_outcome_key ON sendoff_outbox_outcome (key) WHERE key IS NOT NULL;
+CREATE INDEX IF NOT EXISTS sendoff_outbox_outcome_topic ON sendoff_outbox_outcome (topic);
+CREATE INDEX IF NOT EXISTS sendoff_outbox_outcome_subscriber ON sendoff_outbox_outcome (subscriber);
+
+-- Without a row, outcomes are kept for a day.
+CREATE TABLE IF NOT EXISTS sendoff_outbox_outcome_retention (
+    one     INTEGER NOT NULL PRIMARY KEY,
+    keep_us INTEGER NOT NULL
+) WITHOUT ROWID;
+
+-- Each subscriber's attempts, summed over all workers, in periods of several lengths.
+CREATE TABLE IF NOT EXISTS sendoff_outbox_activity (
+    length_us     INTEGER NOT NULL,
+    start_at      INTEGER NOT NULL,
+    handled       INTEGER NOT NULL,
+    failed        INTEGER NOT NULL,
+    busy_us       INTEGER NOT NULL,
+    -- The failures since the last success, and the time of the first.
+    streak        INTEGER NOT NULL,
+    failing_since INTEGER,
+    subscriber    TEXT NOT NULL,
+    PRIMARY KEY (length_us, start_at, subscriber)
+) WITHOUT ROWID;
 
 -- The results of a batch's handlers, until their members are resolved.
 CREATE TABLE IF NOT EXISTS sendoff_barrier_result (

@@ -12,8 +12,8 @@ use crate::console::filter::Filter;
 use crate::console::rows::state_tone;
 use crate::console::widgets::{at_least, capitalised, capped, name};
 use crate::operations::COUNT_MAX;
-use crate::operations::display::counted;
-use crate::operations::messages::PUBLISHED;
+use crate::operations::display::{counted, own_name, qualified, subscriber_of};
+use crate::operations::messages::{ENDED, PUBLISHED};
 use crate::operations::sample::{INBOX_COUNT_MAX, Sample};
 use crate::problem::Code;
 
@@ -40,7 +40,7 @@ pub(super) fn content(
         @if context.service.store().is_ok() {
             nav.tabs.states #states data-live aria-label="States" { (tabs(context, filter, counts)) }
         }
-        @if !filter.query.is_of_published() && context.path() != "/inbox" {
+        @if !filter.query.is_of_published() && !filter.query.is_of_outcomes() && context.path() != "/inbox" {
             details.card open[is_start] {
                 summary { "Counts by topic" }
                 div #topics data-live { @if let Some(counts) = counts { (topics(context, filter, counts)) } }
@@ -73,6 +73,9 @@ fn tabs(context: &Context, filter: &Filter, counts: Option<&MessageCounts>) -> M
                 "Consumers "
                 @if in_inbox > 0 && !filter.is_narrowed() { span.count.bad { (capped(in_inbox, INBOX_COUNT_MAX)) } }
             }
+        }
+        @if context.service.store().is_ok_and(|store| store.deliveries().is_ok()) {
+            (tab(Some(ENDED), filter.query.is_of_outcomes(), "History", html! {}))
         }
         @if context.service.store().is_ok_and(|store| store.retention().is_ok()) {
             (tab(Some(PUBLISHED), filter.query.is_of_published(), "Published", html! {}))
@@ -125,7 +128,8 @@ fn topics(context: &Context, filter: &Filter, counts: &MessageCounts) -> Markup 
     let states: Vec<_> = states.map(|state| (state, capitalised(state.name()))).collect();
     let url = |topic: &str, state: Option<Place>| {
         let mut filter = filter.in_state(state.map(Place::as_str));
-        filter.query.topic = Some(topic.to_owned());
+        filter.query.topic = Some(own_name(topic).to_owned());
+        filter.query.subscriber = subscriber_of(topic).map(str::to_owned);
         filter.list_url(context)
     };
     html! {
@@ -135,7 +139,7 @@ fn topics(context: &Context, filter: &Filter, counts: &MessageCounts) -> Markup 
                 tbody {
                     @for (topic, groups) in topics.iter().take(TOPICS_MAX) {
                         tr {
-                            td data-label="Topic" { a href=(url(topic, None)) { (name(topic)) } }
+                            td data-label="Topic" { a href=(url(topic, None)) { (name(&qualified(topic))) } }
                             @for (state, label) in &states {
                                 td data-label=(label) {
                                     @if let Some(group) = groups.iter().find(|group| group.state == *state) {

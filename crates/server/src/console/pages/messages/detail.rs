@@ -1,25 +1,32 @@
 //! Everything that is known under one id.
 
+use std::collections::BTreeSet;
+
 use maud::{Markup, html};
-use sendoff_core::message::split_subscriber;
+
 use sendoff_core::store::{ListedMessage, Place};
 use sendoff_core::text::escape;
 
-use super::consumers;
+use super::{consumers, outcomes};
 use crate::admin::Result;
 use crate::console::context::Context;
 use crate::console::filter::Filter;
-use crate::console::rows::{Button, filter_link, identity, state_badge};
+use crate::console::rows::{Button, filter_link, identity, message_badge};
 use crate::console::widgets::{
-    action, badge, capitalised, capped, empty, facts, field, name, prose, time,
+    action, capitalised, capped, empty, facts, field, name, prose, time,
 };
-use crate::operations::display::counted;
+use crate::operations::display::{counted, handler_of, own_name};
 use crate::operations::inbox::InboxMessage;
-use crate::operations::messages::{BODY_BYTES_MAX, Message, why_unknown};
+use crate::operations::messages::{BODY_BYTES_MAX, Message, is_superseded, why_unknown};
 
 pub(super) async fn content(context: &Context, filter: &Filter) -> Result<Markup> {
     let found = context.service.messages(&context.user, filter.query.clone()).await?;
-    let is_unknown = found.messages.is_empty() && found.inbox.is_empty();
+    let is_unknown =
+        found.messages.is_empty() && found.inbox.is_empty() && found.outcomes.is_empty();
+    let sources = found.messages.iter().map(|one| own_name(&one.source));
+    let sources = BTreeSet::from_iter(sources.chain(found.outcomes.iter().map(|one| &*one.source)));
+    let shown =
+        found.messages.iter().filter(|one| !is_superseded(one, &found.messages, &found.outcomes));
     let hint = match context.service.store() {
         Ok(store) if is_unknown => why_unknown(store).await,
         _ => "it was never committed here, or it has been published",
@@ -32,7 +39,8 @@ pub(super) async fn content(context: &Context, filter: &Filter) -> Result<Markup
             a.button href=(context.url("/messages", &[])) { "All messages" }
         }
         div.stack #messages data-live {
-            @for message in &found.messages { (of_outbox(context, message)) }
+            @for source in sources { (outcomes::of_message(context, &found, source)) }
+            @for message in shown { (of_outbox(context, message)) }
             @for message in &found.inbox { (of_consumer(context, message)) }
             @if is_unknown {
                 section.card { (empty("No message has this id", &hint)) }
@@ -45,19 +53,21 @@ fn of_outbox(context: &Context, message: &Message) -> Markup {
     let is_published = message.published_at.is_some();
     let is_known = message.state != Place::Gone || is_published;
     let mut behind = vec![("state", Place::Held.as_str())];
-    behind.extend(message.key.as_deref().map(|key| ("key", key)));
+    behind.extend(message.key.as_deref().map(|key| ("key", own_name(key))));
+    behind.extend(message.subscriber.as_deref().map(|name| ("subscriber", name)));
+    // The card of its message has these.
+    let own = |fact: Option<Markup>| fact.filter(|_| message.subscriber.is_none());
     let held = html! {
         a href=(context.url("/messages", &behind)) { (capped(message.held, ListedMessage::HELD_MAX)) }
     };
     let facts = facts([
-        ("Subscriber", split_subscriber(&message.source).map(|(subscriber, _)| name(subscriber))),
-        ("Topic", is_known.then(|| filter_link(context, "topic", Some(&message.topic)))),
-        ("Key", message.key.as_deref().map(|key| filter_link(context, "key", Some(key)))),
-        ("Source", Some(name(&message.source))),
+        ("Topic", own(is_known.then(|| filter_link(context, "topic", Some(&message.topic))))),
+        ("Key", own(message.key.as_deref().map(|key| filter_link(context, "key", Some(key))))),
+        ("Source", own(Some(name(&message.source)))),
         ("Attempts", is_known.then(|| html! { (message.attempts) })),
         ("Reason", message.reason.as_deref().map(name)),
         ("Held behind it", (message.held > 0).then_some(held)),
-        ("Sent", message.sent_at.map(time)),
+        ("Sent", own(message.sent_at.map(time))),
         ("Due", message.due_at.filter(|_| message.state == Place::DueLater).map(time)),
         (
             "Next attempt due",
@@ -70,8 +80,8 @@ fn of_outbox(context: &Context, message: &Message) -> Markup {
     html! {
         article.card {
             header {
-                h2 { (name(&message.id)) }
-                @if is_published { (badge("good", "Published")) } @else { (state_badge(message.state)) }
+                h2 { (name(&message.id)) @if let Some(handler) = handler_of(&message.source) { " for " (name(&handler)) } }
+                (message_badge(message))
                 @if context.is_operator() { div.actions { (buttons(context, message)) } }
             }
             @if !is_published { div.part { p { (waits_for(context, message)) } } }
@@ -142,9 +152,11 @@ fn failures(message: &Message) -> Markup {
 fn contents(context: &Context, message: &Message) -> Markup {
     let text = |text: &str| html! { pre { @for line in text.lines() { (escape(line)) "\n" } } };
     let hidden = "Hidden. Operators see them if `admin.bodies` is `operators`.";
-    let is_copy = split_subscriber(&message.source).is_some();
-    let heading = if is_copy { "Start of the stack trace" } else { "Start of the last response" };
+    let is_delivery = message.subscriber.is_some();
+    let heading =
+        if is_delivery { "Start of the stack trace" } else { "Start of the last response" };
     html! {
+        @if let Some(error) = &message.error_detail { div.part { h3 { "Whole error, with its causes" } (text(error)) } }
         @if let Some(response) = &message.response {
             div.part { h3 { (heading) } (text(response)) }
         }
@@ -156,7 +168,7 @@ fn contents(context: &Context, message: &Message) -> Markup {
         }
         div.part {
             @if !context.service.shows_bodies_to(&context.user) {
-                h3 { "Headers, body and response" } p.muted { (prose(hidden)) }
+                h3 { "Headers, body and " @if is_delivery { "whole error" } @else { "response" } } p.muted { (prose(hidden)) }
             } @else {
                 h3 { "Body" }
                 @match message.body.as_deref() {

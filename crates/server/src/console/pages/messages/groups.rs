@@ -61,7 +61,7 @@ fn card(
 ) -> Markup {
     let reason = group.reason.as_str();
     let title = match reason {
-        "permanent" => "Rejected by the target",
+        "permanent" => "Rejected by the target or handler",
         "attempts" => "Too many failed attempts",
         "too_large" => "Too large for the target",
         "undecodable" => "Cannot be decoded",

@@ -1,16 +1,15 @@
-//! A page of the outbox, or of the retained messages.
+//! A page of the outbox, of the outcomes or of the retained messages.
 
 use maud::{Markup, html};
 use sendoff_core::store::{ListedMessage, MessageCounts, Place};
 
 use super::card::Card;
+use super::outcomes;
 use crate::admin::Result;
 use crate::console::context::{Context, with};
 use crate::console::filter::Filter;
-use crate::console::rows::{Button, entry, filter_link, state_badge};
-use crate::console::widgets::{
-    badge, capitalised, capped, empty, name, or_dash, pager, table, time,
-};
+use crate::console::rows::{Button, entry, filter_link, message_badge};
+use crate::console::widgets::{capitalised, capped, empty, name, or_dash, pager, table, time};
 use crate::operations::messages::{Message, Messages, SCAN_MAX};
 
 pub(super) async fn content(
@@ -19,6 +18,17 @@ pub(super) async fn content(
     counts: Option<&MessageCounts>,
 ) -> Result<Markup> {
     let page = read(context, filter, counts).await?;
+    if filter.query.is_of_outcomes() {
+        return Ok(outcomes::list(context, filter, &page, &more(context, filter, &page)));
+    }
+    let has_outcomes = !page.outcomes.is_empty() || page.more_outcomes;
+    Ok(html! {
+        @if page.outcomes.is_empty() || !page.messages.is_empty() || page.capped { (messages(context, filter, &page)) }
+        @if has_outcomes { (outcomes::list(context, filter, &page, &html! {})) }
+    })
+}
+
+fn messages(context: &Context, filter: &Filter, page: &Messages) -> Markup {
     let is_published = filter.query.is_of_published();
     let buttons = if !context.is_operator() || context.service.store().is_err() {
         Vec::new()
@@ -55,11 +65,12 @@ pub(super) async fn content(
         _ => "Nothing is waiting here.",
     };
     let headings = ["Message", "State", "Topic", "Key", "Attempts", "Sent"];
-    let rows = html! { (table(headings, rows, empty("No messages found", hint))) (more(context, filter, &page)) };
+    let rows = html! { (table(headings, rows, empty("No messages found", hint)))
+    (more(context, filter, page)) };
     // No single button changes the whole outbox.
     let all = (filter.is_narrowed() || filter.state().is_some()).then_some(filter);
     let list = if is_published { "published" } else { "messages" };
-    Ok(Card { list, title: &title, note, buttons: &buttons, all }.around(context, &rows))
+    Card { list, title: &title, note, buttons: &buttons, all }.around(context, &rows)
 }
 
 async fn read(
@@ -90,7 +101,7 @@ fn state(message: &Message) -> Markup {
         _ => message.published_at.map(|at| ("", at)),
     };
     html! {
-        @if message.published_at.is_some() { (badge("good", "Published")) } @else { (state_badge(message.state)) }
+        (message_badge(message))
         @if let Some(reason) = &message.reason { small { (name(reason)) } }
         @if let Some((what, at)) = next { small.short { (what) (time(at)) } }
         @if message.held > 0 { small.short { "holds " (capped(message.held, ListedMessage::HELD_MAX)) } }

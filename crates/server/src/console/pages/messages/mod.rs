@@ -6,6 +6,7 @@ mod counts;
 mod detail;
 mod groups;
 mod list;
+mod outcomes;
 
 use maud::{Markup, html};
 use sendoff_core::store::Place;
@@ -36,7 +37,12 @@ fn search(context: &Context, filter: &Filter) -> Markup {
             (field(context, "id", "Id", ""))
             (field(context, "topic", "Topic", "orders.*"))
             (field(context, "key", "Key", ""))
-            @if !filter.query.is_of_published() { (field(context, "error", "Error contains", "")) }
+            @if !filter.query.is_of_published() {
+                @if context.service.store().is_ok_and(|store| store.deliveries().is_ok()) {
+                    (field(context, "subscriber", "Subscriber", ""))
+                }
+                (field(context, "error", "Error contains", ""))
+            }
             @for (name, value) in kept {
                 @if !value.is_empty() { input type="hidden" name=(name) value=(value); }
             }

@@ -1,0 +1,111 @@
+//! What workers report with their heartbeats, so that any process can show all of them together.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::time::Timestamp;
+
+/// A worker's report. Start from the default.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct WorkerReport {
+    /// An entry for each of its subscribers. It replaces the last report's.
+    pub running: BTreeMap<String, Running>,
+    /// By subscriber, the attempts that have ended since the last report.
+    pub attempts: BTreeMap<String, Attempts>,
+}
+
+/// The running handlers of one subscriber in one worker.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Running {
+    /// How many deliveries they have.
+    pub deliveries: u64,
+    /// Up to [`Self::LISTED_MAX`] of those, oldest first.
+    pub oldest: Vec<RunningDelivery>,
+}
+
+impl Running {
+    /// Keeps a heartbeat small.
+    pub const LISTED_MAX: usize = 20;
+}
+
+/// A delivery whose handler is running.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RunningDelivery {
+    /// The message's id.
+    pub id: String,
+    /// The message's topic.
+    pub topic: String,
+    /// It counts from 1.
+    pub attempt: u32,
+    /// How long the handler had run at the heartbeat.
+    pub age_ms: u64,
+}
+
+/// A count of ended attempts. A retry that the handler asked for is none. Start from the default.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Attempts {
+    /// Those that succeeded.
+    pub handled: u64,
+    /// Those that failed.
+    pub failed: u64,
+    /// The time that both took.
+    pub busy: Duration,
+}
+
+impl Attempts {
+    /// The share that failed, from 0 to 1.
+    #[must_use]
+    pub fn failure_share(&self) -> Option<f64> {
+        self.each(self.failed as f64)
+    }
+
+    /// The mean time of an attempt, in milliseconds.
+    #[must_use]
+    pub fn mean_ms(&self) -> Option<f64> {
+        self.each(self.busy.as_secs_f64() * 1e3)
+    }
+
+    fn each(&self, total: f64) -> Option<f64> {
+        let attempts = self.handled + self.failed;
+        (attempts > 0).then(|| total / attempts as f64)
+    }
+
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.handled += other.handled;
+        self.failed += other.failed;
+        self.busy += other.busy;
+    }
+}
+
+/// A subscriber's attempts in one period. Start from the default.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Period {
+    /// A multiple of its length.
+    pub start: Timestamp,
+    /// The sum of all workers' reports.
+    pub attempts: Attempts,
+    /// The failures since its last report with a success.
+    pub failures_in_a_row: u64,
+    /// When the first of those was reported.
+    pub failing_since: Option<Timestamp>,
+}
+
+impl Period {
+    /// Its length for the last hour.
+    pub const SHORT: Duration = Duration::from_secs(10);
+    /// Its length for the last day.
+    pub const LONG: Duration = Duration::from_secs(240);
+    /// The length of the one period that has the totals: it starts in 1970, and does not end.
+    pub const TOTAL: Duration = Duration::from_secs(10_000_000_000);
+    /// Each report is added to a period of each of these lengths.
+    pub const LENGTHS: [Duration; 3] = [Self::SHORT, Self::LONG, Self::TOTAL];
+    /// How many periods of each length are kept.
+    pub const KEPT: u32 = 360;
+}

@@ -1,0 +1,131 @@
+//! A subscriber's state and stall, in virtual time.
+
+#![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sendoff_core::backend::Store;
+use sendoff_core::consumer::HandlerError;
+use sendoff_core::memory::MemoryStore;
+use sendoff_core::relay::Progress;
+use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus};
+use sendoff_core::store::{PauseScope, StallCause, Which};
+use sendoff_core::time::Clock;
+use sendoff_core::worker::{Delivery, Subscriber, subscribers};
+use sendoff_core::{Message, Worker};
+use tokio::time::sleep;
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// The subscriber `email` does what a message's topic says. Another one keeps the outbox moving.
+struct Shop {
+    store: Store,
+    progress: Progress,
+    email: tokio::task::AbortHandle,
+}
+
+async fn handle(delivery: Delivery) -> Result<(), HandlerError> {
+    match delivery.message.topic() {
+        _ if delivery.subscriber != "email" => {}
+        "fail" => return Err(HandlerError::retry("refused")),
+        "reject" => return Err(HandlerError::permanent("refused")),
+        "snooze" => return Err(HandlerError::retry_after(HOUR)),
+        "slow" => sleep(HOUR / 2).await,
+        _ => {}
+    }
+    Ok(())
+}
+
+impl Shop {
+    async fn start() -> Self {
+        let clock = Clock::tokio();
+        let memory = Arc::new(MemoryStore::with_clock(clock.clone()));
+        let store = Store::new(memory.clone())
+            .with_pauses(memory.clone())
+            .with_deliveries(memory.deliveries());
+        let [email, other] = ["email", "other"].map(|name| {
+            let one = Subscriber::without_transaction(name, [">"], |delivery, _| handle(delivery))
+                .unwrap();
+            Worker::builder(&store)
+                .unwrap()
+                .clock(clock.clone())
+                .subscribe(one.timeout(HOUR).concurrency(1))
+                .build()
+                .unwrap()
+        });
+        let progress = other.progress();
+        let [email, _] =
+            [email, other].map(|worker| tokio::spawn(worker.run(std::future::pending())));
+        sleep(Duration::from_secs(1)).await;
+        Self { store, progress, email: email.abort_handle() }
+    }
+
+    /// Sends messages at even intervals over this time.
+    async fn after(
+        &self,
+        seconds: u64,
+        count: u32,
+        topic: &str,
+    ) -> (SubscriberState, Option<StallCause>) {
+        for _ in 0..count {
+            self.store
+                .admin()
+                .send_all(&[Message::builder("shop", topic).build().unwrap()])
+                .await
+                .unwrap();
+            sleep(Duration::from_secs(seconds) / count).await;
+        }
+        let all = subscribers(&self.store).await.unwrap();
+        let all =
+            SubscriberStatus::read(&*self.store.deliveries().unwrap(), &all, 100).await.unwrap();
+        assert_eq!(all[1].state(), SubscriberState::Ok);
+        (all[0].state(), self.progress.stall().map(|stall| stall.cause))
+    }
+}
+
+const OK: (SubscriberState, Option<StallCause>) = (SubscriberState::Ok, None);
+const STALLED: Option<StallCause> = Some(StallCause::Subscriber);
+
+#[tokio::test(start_paused = true)]
+async fn failing_everything_is_a_stall_until_a_success_or_a_pause() {
+    for topic in ["fail", "reject"] {
+        let shop = Shop::start().await;
+        assert_eq!(shop.after(20, 10, topic).await, (SubscriberState::Failing, None));
+        assert_eq!(shop.after(30, 10, topic).await, (SubscriberState::Failing, STALLED));
+        assert_eq!(shop.after(20, 10, "ok").await, OK);
+        shop.store
+            .pauses()
+            .unwrap()
+            .pause(&PauseScope::target("email").unwrap(), "")
+            .await
+            .unwrap();
+        assert_eq!(shop.after(90, 10, topic).await, (SubscriberState::Paused, None));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_bad_message_is_not_blamed_on_the_subscriber() {
+    let shop = Shop::start().await;
+    assert_eq!(shop.after(60, 2, "reject").await, OK);
+    shop.store.admin().discard(&Which::All).await.unwrap();
+    assert_eq!(shop.after(60, 1, "fail").await.1, Some(StallCause::Publish));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_or_postponed_handler_is_healthy_until_others_wait_for_it() {
+    let shop = Shop::start().await;
+    assert_eq!(shop.after(90, 5, "snooze").await, OK);
+    assert_eq!(shop.after(90, 1, "slow").await, OK);
+    assert_eq!(shop.store.admin().stats().await.unwrap().oldest_due_ms.unwrap_or(0), 0);
+    assert_eq!(shop.after(55, 1, "ok").await, OK);
+    assert_eq!(shop.after(10, 1, "ok").await, (SubscriberState::Behind, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn deliveries_without_a_worker_are_a_stall() {
+    let shop = Shop::start().await;
+    shop.email.abort();
+    assert_eq!(shop.after(20, 10, "ok").await, (SubscriberState::NoWorker, None));
+    assert_eq!(shop.after(30, 10, "ok").await, (SubscriberState::NoWorker, STALLED));
+}

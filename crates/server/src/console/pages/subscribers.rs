@@ -1,0 +1,230 @@
+//! The list of subscribers, and one subscriber with its running deliveries and errors.
+
+use std::time::Duration;
+
+use maud::{Markup, html};
+use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::{charts, search};
+use crate::admin::Result;
+use crate::console::context::{Context, with};
+use crate::console::rows::{Button, entry, filter_link, subscriber_link};
+use crate::console::widgets::{
+    action, badge, capitalised, capped, empty, facts, health_banner, name, or_dash, table, time,
+};
+use crate::operations::COUNT_MAX;
+use crate::operations::display::{counted, duration_text, grouped};
+use crate::operations::errors::GROUPED_MAX;
+use crate::operations::health::Health;
+use crate::operations::messages::ENDED;
+use crate::operations::subscribers::{Subscriber, SubscriberDetails};
+
+/// For each table of a subscriber's page.
+const ROWS_MAX: usize = 20;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Query {
+    name: Option<String>,
+    range: Option<String>,
+}
+
+pub(super) async fn content(context: &Context) -> Result<Markup> {
+    let Query { name, range } = context.filters()?;
+    let Some(name) = name else {
+        let all = context.service.subscribers().await?;
+        return Ok(html! { (search::form(context)) (list(context, all)) });
+    };
+    let range = charts::range(range.as_deref().unwrap_or("1h"))?;
+    let (status, details) = context.service.subscriber(&name).await?;
+    let points = context.service.subscriber_points(&name, range).await?;
+    let [_, rate, share, took] = details.subscriber.figures();
+    let charts = [
+        ("throughput", "Handled per second", rate, "in the last minute"),
+        ("failures", "Failures per second", share, "of attempts"),
+        ("duration", "Handler time", took, "on average"),
+    ];
+    Ok(html! {
+        div.stack #health data-live role="status" {
+            @if let Some(health) = Health::of_subscriber(&status) { (health_banner(&health, &html! {})) }
+        }
+        section.card #subscriber data-live { (summary(context, &status, &details)) }
+        (charts::row(context, range, &json!(points), charts))
+        section.card #errors data-live { (errors(context, &details)) }
+        section.card #running data-live { (running(context, &details)) }
+    })
+}
+
+/// One row for each subscriber, worst first.
+pub(super) fn list(context: &Context, mut all: Vec<SubscriberStatus>) -> Markup {
+    all.sort_by_key(SubscriberStatus::state);
+    let rows = all.iter().map(|status| {
+        let [workers, running, waiting, retrying, quarantined] = counts(context, status);
+        let [wait, rate, share, took] = Subscriber::from(status).figures().map(figure);
+        [
+            subscriber_link(context, &status.name, &status.name),
+            state(status),
+            workers,
+            running,
+            waiting,
+            retrying,
+            quarantined,
+            wait,
+            rate,
+            share,
+            took,
+        ]
+    });
+    let headings = [
+        "Subscriber",
+        "State",
+        "Workers",
+        "Running",
+        "Waiting",
+        "Retrying",
+        "Quarantined",
+        "Oldest wait",
+        "Rate",
+        "Failures",
+        "Handler time",
+    ];
+    let none = empty("No subscribers", "A subscriber appears here when its first worker starts.");
+    html! {
+        section.card #subscribers data-live {
+            header { h2 { "Subscribers" } span.muted { "Over all workers. Rate, failures and handler time cover the last minute." } }
+            (table(headings, rows, none))
+        }
+    }
+}
+
+fn figure(text: Option<String>) -> Markup {
+    or_dash(text.map(|text| html! { span.short { (text) } }))
+}
+
+fn state(status: &SubscriberStatus) -> Markup {
+    let label = capitalised(&Subscriber::from(status).label());
+    match status.state() {
+        SubscriberState::Ok => badge("good", "OK"),
+        SubscriberState::Failing | SubscriberState::NoWorker => badge("bad", &label),
+        _ => badge("warn", &label),
+    }
+}
+
+fn url(context: &Context, path: &str, subscriber: &str, state: Option<&str>) -> String {
+    let all = context.url(path, &[("subscriber", subscriber)]);
+    state.into_iter().fold(all, |url, state| with(&url, "state", state))
+}
+
+/// Its workers, and its running, waiting, retrying and quarantined deliveries.
+fn counts(context: &Context, one: &SubscriberStatus) -> [Markup; 5] {
+    let link = |url: String, count| html! { @if count > 0 { a href=(url) { (capped(count, COUNT_MAX)) } } @else { "0" } };
+    let list = |state| url(context, "/messages", &one.name, state);
+    [
+        html! { (one.workers.len()) },
+        link(context.url("/subscribers", &[("name", &one.name)]) + "#running", one.running()),
+        link(list(None), one.waiting),
+        link(list(Some("retrying")), one.retrying),
+        link(list(Some("quarantined")), one.quarantined),
+    ]
+}
+
+fn summary(context: &Context, one: &SubscriberStatus, details: &SubscriberDetails) -> Markup {
+    let (toggle, label) = if one.state() == SubscriberState::Paused {
+        ("resume", "Resume")
+    } else {
+        ("pause", "Pause")
+    };
+    let ([workers, running, waiting, retrying, quarantined], [wait, ..]) =
+        (counts(context, one), details.subscriber.figures());
+    let mut hosts = details.hosts.clone();
+    hosts.dedup();
+    let facts = facts([
+        ("Workers", Some(html! { (workers) small.clamp { (hosts.join(", ")) } })),
+        ("Running", Some(running)),
+        ("Waiting", Some(waiting)),
+        ("Retrying", Some(retrying)),
+        ("Quarantined", Some(quarantined)),
+        ("Oldest wait", Some(figure(wait))),
+    ]);
+    html! {
+        header {
+            h2 { (name(&one.name)) }
+            (state(one))
+            span.muted { (name(&details.subscriber.topics.join(", "))) }
+            div.actions {
+                a.button href=(url(context, "/messages", &one.name, Some(ENDED))) { "History" }
+                (action(context, toggle, label, &[("kind", "subscriber"), ("name", &one.name)]))
+            }
+        }
+        (facts)
+    }
+}
+
+fn errors(
+    context: &Context,
+    SubscriberDetails { subscriber: one, errors, .. }: &SubscriberDetails,
+) -> Markup {
+    let rows = errors.iter().take(ROWS_MAX).map(|kind| {
+        let link = |state, count| {
+            let url =
+                with(&url(context, "/messages", &one.name, Some(state)), "error", &kind.contains);
+            or_dash((count > 0).then(|| html! { a href=(url) { (grouped(count)) } }))
+        };
+        [
+            name(&kind.error),
+            link("retrying", kind.retrying),
+            link("quarantined", kind.quarantined),
+            html! { (entry(context, None, (&kind.id, ""), None)) small { (time(kind.at)) } },
+        ]
+    });
+    let buttons = [
+        (one.retrying, "retrying", Button::RETRY, "Retry now"),
+        (one.retrying, "retrying", Button::DISCARD, "Discard retrying"),
+        (one.quarantined, "quarantined", Button::REQUEUE, "Requeue quarantined"),
+        (one.quarantined, "quarantined", Button::DISCARD, "Discard quarantined"),
+    ];
+    html! {
+        header {
+            h2 { "Errors" }
+            @if one.retrying.max(one.quarantined) > GROUPED_MAX.into() {
+                span.muted { "Of the oldest " (GROUPED_MAX) " messages in each state." }
+            }
+            div.actions {
+                @for (count, state, button, label) in buttons {
+                    @if count > 0 && context.is_operator() {
+                        (button.link(&url(context, &button.path("messages"), &one.name, Some(state)), label))
+                    }
+                }
+            }
+        }
+        (table(["Error", "Retrying", "Quarantined", "Latest"], rows, empty("No waiting message has an error", "")))
+        (more(errors.len() as u64, "rarer kind"))
+    }
+}
+
+fn running(context: &Context, details: &SubscriberDetails) -> Markup {
+    let rows = details.running.iter().take(ROWS_MAX).map(|one| {
+        [
+            entry(context, None, (&one.id, ""), None),
+            filter_link(context, "topic", Some(&one.topic)),
+            html! { (one.attempt) },
+            name(&one.host),
+            figure(Some(duration_text(Duration::from_millis(one.age_ms)))),
+        ]
+    });
+    html! {
+        header { h2 { "Running" } span.muted { "Longest first. Workers report every two seconds." } }
+        (table(["Message", "Topic", "Attempt", "Host", "Running for"], rows, empty("No handler is running", "")))
+        (more(details.subscriber.running, "newer message"))
+    }
+}
+
+fn more(total: u64, noun: &str) -> Markup {
+    html! {
+        @if let left @ 1.. = total.saturating_sub(ROWS_MAX as u64) {
+            footer.pager { span.muted { "And " (counted(left, noun)) "." } }
+        }
+    }
+}

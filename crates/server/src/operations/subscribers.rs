@@ -1,0 +1,148 @@
+//! Subscribers as operators see them.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use sendoff_core::backend::Store;
+use sendoff_core::store::RelayId;
+use sendoff_core::store::delivery::{SubscriberStatus, Subscribers};
+use sendoff_core::{ErrorKind as Kind, Result};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::display::{duration_text, rate_text};
+use super::errors::{self, ErrorKind};
+
+/// One subscriber, over all workers.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Subscriber {
+    pub name: String,
+    pub topics: Vec<String>,
+    /// `failing`, `no_worker`, `behind`, `removed`, `paused` or `ok`.
+    pub state: &'static str,
+    /// What to do about that state.
+    pub advice: Option<String>,
+    pub workers: u64,
+    pub running: u64,
+    /// Deliveries that have not started, including held and paused ones.
+    pub waiting: u64,
+    pub retrying: u64,
+    pub quarantined: u64,
+    /// The longest wait for a handler.
+    pub oldest_wait_ms: u64,
+    /// In the last minute.
+    pub handled_per_s: f64,
+    /// The share of the last minute's attempts that failed, from 0 to 1.
+    pub failure_share: Option<f64>,
+    /// The mean time of those attempts.
+    pub handler_ms: Option<f64>,
+}
+
+impl From<&SubscriberStatus> for Subscriber {
+    fn from(one: &SubscriberStatus) -> Self {
+        Self {
+            name: one.name.clone(),
+            topics: one.topics.iter().map(ToString::to_string).collect(),
+            state: one.state().as_str(),
+            advice: one.problem().map(|problem| problem.advice),
+            workers: one.workers.len() as u64,
+            running: one.running(),
+            waiting: one.waiting,
+            retrying: one.retrying,
+            quarantined: one.quarantined,
+            oldest_wait_ms: one.oldest_wait.as_millis().try_into().unwrap_or(u64::MAX),
+            handled_per_s: one.rate,
+            failure_share: one.recent.failure_share(),
+            handler_ms: one.recent.mean_ms(),
+        }
+    }
+}
+
+impl Subscriber {
+    /// Its state, for people.
+    pub fn label(&self) -> String {
+        self.state.replace('_', " ")
+    }
+
+    /// Its oldest wait, rate, failure share and handler time, for people.
+    pub fn figures(&self) -> [Option<String>; 4] {
+        let percent = |share: f64| {
+            if share > 0.0 && share < 0.01 {
+                "<1%".to_owned()
+            } else {
+                format!("{:.0}%", share * 100.0)
+            }
+        };
+        [
+            (self.oldest_wait_ms > 0)
+                .then(|| duration_text(Duration::from_millis(self.oldest_wait_ms))),
+            Some(rate_text(self.handled_per_s) + "/s"),
+            self.failure_share.map(percent),
+            self.handler_ms
+                .and_then(|ms| Duration::try_from_secs_f64(ms / 1e3).ok())
+                .map(duration_text),
+        ]
+    }
+}
+
+/// A subscriber with its running deliveries and its errors.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct SubscriberDetails {
+    pub subscriber: Subscriber,
+    /// The host of each worker.
+    pub hosts: Vec<String>,
+    /// Each worker's 20 oldest at its last heartbeat, oldest first.
+    #[schema(inline)]
+    pub running: Vec<RunningDelivery>,
+    /// Of its 200 oldest retrying deliveries, and as many quarantined ones.
+    #[schema(inline)]
+    pub errors: Vec<ErrorKind>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub struct RunningDelivery {
+    pub id: String,
+    pub topic: String,
+    pub attempt: u32,
+    pub host: String,
+    pub worker: String,
+    pub age_ms: u64,
+}
+
+/// Every subscriber; none if the store does not support them, or this role may not read them.
+pub async fn if_readable(store: &Store, count_max: u32) -> Result<Vec<SubscriberStatus>> {
+    let Ok(deliveries) = store.deliveries() else { return Ok(Vec::new()) };
+    let read = async {
+        SubscriberStatus::read(&*deliveries, &deliveries.subscribers().await?, count_max).await
+    };
+    match read.await {
+        Err(error) if error.kind() == Kind::Denied => Ok(Vec::new()),
+        all => all,
+    }
+}
+
+pub fn named<'a>(all: &'a [SubscriberStatus], name: &str) -> Result<&'a SubscriberStatus> {
+    all.iter()
+        .find(|one| one.name == name)
+        .ok_or_else(|| Subscribers::not_found("looking for a subscriber"))
+}
+
+pub async fn details(store: &Store, status: &SubscriberStatus) -> Result<SubscriberDetails> {
+    let (mut hosts, mut running) = (Vec::new(), Vec::new());
+    for (worker, own) in &status.workers {
+        let host = RelayId::host_of(worker);
+        hosts.push(host.to_owned());
+        running.extend(own.oldest.iter().cloned().map(|one| RunningDelivery {
+            id: one.id,
+            topic: one.topic,
+            attempt: one.attempt,
+            host: host.to_owned(),
+            worker: worker.clone(),
+            age_ms: one.age_ms,
+        }));
+    }
+    hosts.sort_unstable();
+    running.sort_by_key(|one| Reverse(one.age_ms));
+    let errors = errors::read(&*store.deliveries()?, &status.name).await?;
+    Ok(SubscriberDetails { subscriber: status.into(), hosts, running, errors })
+}

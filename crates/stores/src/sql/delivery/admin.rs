@@ -1,0 +1,166 @@
+//! The [`SubscriberAdmin`] of all three databases.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use sendoff_core::Result;
+use sendoff_core::store::RetainedMessage;
+use sendoff_core::store::delivery::{
+    DeliveryState, EndedDelivery, HistoryOf, Period, Snapshot, SubscriberAdmin,
+};
+
+use super::dialect::{Dialect, Sql};
+use super::read::{first_in_line, integer, number, text, time};
+use super::{Deliveries, Purpose, activity, fan_out, history, write};
+
+/// How far the search for the oldest waiting delivery goes past claimed and held ones.
+const SEARCHED_MAX: u32 = 1_000;
+/// Workers wait for each transaction.
+const EXPIRED_AT_ONCE: u32 = 1_000;
+const REDELIVERED_AT_ONCE: usize = 50;
+
+#[async_trait]
+impl SubscriberAdmin for Deliveries {
+    async fn snapshot(&self, count_max: u32) -> Result<Snapshot> {
+        let queries = [workers, activity::recent, groups].map(|text| self.dialect.statement(text));
+        let results = self.database.read(Purpose::Inspect, queries.into()).await?;
+        let [workers, periods, groups] = <[_; 3]>::try_from(results).unwrap_or_default();
+        let mut all = Snapshot::default();
+        for mut row in workers {
+            all.now = time(&mut row).unwrap_or_default();
+            all.workers.extend(row.lossy_text().zip(serde_json::from_str(&text(&mut row)).ok()));
+        }
+        all.periods.extend(periods.into_iter().map(activity::to_period));
+
+        let groups = Vec::from_iter(
+            groups
+                .into_iter()
+                .map(|mut row| (text(&mut row), DeliveryState::parse(&text(&mut row)))),
+        );
+        if groups.is_empty() {
+            return Ok(all);
+        }
+        let counts = groups
+            .iter()
+            .map(|(name, state)| self.dialect.statement(|sql| count(sql, name, *state, count_max)));
+        let counts = self.database.read(Purpose::Inspect, counts.collect()).await?;
+        for (group, mut row) in groups.into_iter().zip(counts.into_iter().flatten()) {
+            let (count, claimed): (u64, u64) = (number(&mut row), number(&mut row));
+            all.waiting_since.extend(time(&mut row).map(|at| (group.0.clone(), at)));
+            all.counts.insert(
+                group,
+                if count < count_max.into() { count.saturating_sub(claimed) } else { count },
+            );
+        }
+        Ok(all)
+    }
+
+    async fn periods(&self, subscriber: &str, length: Duration) -> Result<Vec<Period>> {
+        let rows =
+            self.query(Purpose::Inspect, |sql| activity::of(sql, subscriber, length)).await?;
+        Ok(rows.into_iter().map(|row| activity::to_period(row).1).collect())
+    }
+
+    async fn history(
+        &self,
+        of: HistoryOf<'_>,
+        before: i64,
+        rows_max: u32,
+    ) -> Result<Vec<EndedDelivery>> {
+        let rows =
+            self.query(Purpose::Inspect, |sql| history::list(sql, of, before, rows_max)).await?;
+        Ok(rows.into_iter().map(history::to_ended).collect())
+    }
+
+    async fn history_retention(&self, new: Option<Duration>) -> Result<Duration> {
+        let set = new.map(|time| self.dialect.statement(|sql| history::set_retention(sql, time)));
+        self.write(Purpose::Durable, Vec::from_iter(set)).await?;
+        let mut rows =
+            self.query(Purpose::Inspect, |_| format!("SELECT {}", history::retention())).await?;
+        Ok(Duration::from_micros(rows.first_mut().map_or(0, number)))
+    }
+
+    async fn redeliver(
+        &self,
+        subscriber: &str,
+        messages: &[(&RetainedMessage, Option<i64>)],
+    ) -> Result<u64> {
+        let mut made = 0;
+        for messages in messages.chunks(REDELIVERED_AT_ONCE) {
+            let pairs = messages
+                .iter()
+                .flat_map(|(one, line)| fan_out::redeliver(self.dialect, subscriber, one, *line));
+            let promote =
+                write::promote_lines(self.dialect, messages.iter().filter_map(|(_, line)| *line));
+            let counts = self.write(Purpose::Durable, pairs.chain(promote).collect()).await?;
+            made += counts.iter().skip(1).step_by(2).sum::<u64>();
+        }
+        Ok(made)
+    }
+}
+
+impl Deliveries {
+    pub(super) async fn expire_outcomes(&self, rows_max: u32) -> Result<u64> {
+        let mut deleted = 0;
+        for _ in 0..rows_max.div_ceil(EXPIRED_AT_ONCE) {
+            let mut range = self
+                .query(Purpose::Work, |sql| history::expired(sql, EXPIRED_AT_ONCE.min(rows_max)))
+                .await?;
+            let Some((first, last)) =
+                range.first_mut().and_then(|row| integer(row).zip(integer(row)))
+            else {
+                break;
+            };
+            deleted += self
+                .write(
+                    Purpose::Work,
+                    vec![self.dialect.statement(|sql| history::delete(sql, first, last))],
+                )
+                .await?[0];
+        }
+        Ok(deleted)
+    }
+}
+
+/// Returns the time in at least one row, with each live worker's id and running handlers.
+fn workers(sql: &Sql) -> String {
+    format!(
+        "SELECT {0}, w.id, w.running FROM (SELECT 1) one LEFT JOIN sendoff_outbox_worker w ON abs({0} - w.seen_at) < w.lease_us",
+        sql.now()
+    )
+}
+
+/// Returns each subscriber and state that has a delivery, by skipping through the index.
+fn groups(sql: &Sql) -> String {
+    let table = sql.deliveries("f", "subscriber");
+    if sql.dialect == Dialect::MySql {
+        return format!("SELECT subscriber, state FROM {table} GROUP BY state, subscriber");
+    }
+    let collate = if sql.dialect == Dialect::Postgres { "COLLATE \"C\"" } else { "" };
+    let starts =
+        DeliveryState::ALL.iter().map(|state| format!("('' {collate}, '{}')", state.as_str()));
+    format!(
+        "WITH RECURSIVE g (name, state) AS (
+             VALUES {} UNION ALL
+             SELECT (SELECT f.subscriber FROM {table} WHERE f.state = g.state AND f.subscriber > g.name ORDER BY f.subscriber LIMIT 1), state
+               FROM g WHERE name IS NOT NULL)
+         SELECT name, state FROM g WHERE name <> ''",
+        Vec::from_iter(starts).join(", ")
+    )
+}
+
+/// Returns the deliveries, the claimed ones among them, and [`Snapshot::waiting_since`].
+fn count(sql: &Sql, subscriber: &str, state: DeliveryState, count_max: u32) -> String {
+    let (name, stored) = (sql.text(subscriber), sql.text(state.as_str()));
+    let rows = sql.in_order("subscriber", &name, "0", &format!("AND f.state = {stored}"));
+    format!(
+        "SELECT (SELECT count(*) FROM (SELECT 1 AS one FROM {rows} LIMIT {}) c),
+                (SELECT count(CASE WHEN d.subscriber = {name} AND d.state = {stored} THEN 1 END) FROM {} WHERE d.claim IS NOT NULL),
+                (SELECT d.sent_at FROM (SELECT f.sent_at, f.claim, f.line FROM {rows} LIMIT {}) d
+                  WHERE d.claim IS NULL AND coalesce({}, 'waiting') = 'waiting' LIMIT 1)",
+        sql.count(count_max),
+        sql.deliveries("d", "claim"),
+        sql.count(if state == DeliveryState::Waiting { SEARCHED_MAX } else { 0 }),
+        first_in_line(sql, "state"),
+    )
+}

@@ -1,0 +1,106 @@
+//! The statements on outcomes.
+
+use std::time::Duration;
+
+use sendoff_core::store::FailedAttempt;
+use sendoff_core::store::delivery::{EndedDelivery, HistoryOf};
+
+use super::dialect::{Dialect, Sql};
+use super::read::{names, number, text, time};
+use crate::sql::value::Fields;
+
+const TABLE: &str = "sendoff_outbox_outcome";
+/// The columns that come from the delivery.
+const COPIED: &str = "sent_at, attempts, subscriber, id, source, topic, `key`, worker, failures";
+
+/// An expression, in microseconds.
+pub(super) fn retention() -> String {
+    format!(
+        "coalesce((SELECT keep_us FROM {TABLE}_retention WHERE one = 1), {})",
+        EndedDelivery::KEPT_FOR.as_micros()
+    )
+}
+
+pub(super) fn set_retention(sql: &Sql, time: Duration) -> String {
+    format!(
+        "INSERT INTO {TABLE}_retention VALUES (1, {0}) {1} keep_us = {0}",
+        sql.micros(time),
+        sql.on_conflict("one")
+    )
+}
+
+/// Precedes the deletion of the deliveries `d`.
+pub(super) fn record(sql: &Sql, outcome: &str, rows: &str) -> String {
+    let seq = match sql.dialect {
+        // Logical replication would leave a sequence behind its rows. Writers take turns, so none is needed.
+        Dialect::Postgres => format!(
+            "coalesce((SELECT seq FROM {TABLE} ORDER BY seq DESC LIMIT 1), 0) + row_number() OVER (ORDER BY d.seq)"
+        ),
+        Dialect::MySql | Dialect::Sqlite => "NULL".to_owned(),
+    };
+    format!(
+        "INSERT INTO {TABLE} (seq, ended_at, outcome, {COPIED})
+         SELECT {seq}, {}, {}, {COPIED} FROM {rows} AND d.give_up IS NULL AND {} > 0",
+        sql.now(),
+        sql.text(outcome),
+        retention(),
+    )
+}
+
+pub(super) fn list(sql: &Sql, of: HistoryOf<'_>, before: i64, rows_max: u32) -> String {
+    let (column, value) = match of {
+        HistoryOf::Id(id) => ("id", Some(id)),
+        HistoryOf::Key(key) => ("key", Some(key)),
+        HistoryOf::Topic(topic) => ("topic", Some(topic)),
+        HistoryOf::Subscriber(name) => ("subscriber", Some(name)),
+        _ => ("seq", None),
+    };
+    let before = sql.integer(before);
+    let rows = match (value.map(|value| sql.text(value)), sql.dialect) {
+        (None, _) => format!("f.seq < {before} ORDER BY"),
+        // As in `Sql::in_order`.
+        (Some(value), Dialect::Postgres) => format!(
+            "(f.{column}, f.seq) < ({value}, {before}) AND f.{column} >= {value} ORDER BY f.{column} DESC,"
+        ),
+        (Some(value), _) => format!("f.{column} = {value} AND f.seq < {before} ORDER BY"),
+    };
+    format!(
+        "SELECT seq, ended_at, outcome, {COPIED} FROM {} WHERE {rows} f.seq DESC LIMIT {}",
+        sql.indexed(TABLE, "f", column),
+        sql.count(rows_max)
+    )
+}
+
+pub(super) fn to_ended(mut fields: Fields) -> EndedDelivery {
+    let (mut one, row) = (EndedDelivery::default(), &mut fields);
+    (one.seq, one.ended_at, one.outcome) = (number(row), time(row).unwrap_or_default(), text(row));
+    (one.sent_at, one.failed_attempts) = (time(row).unwrap_or_default(), number(row));
+    (one.subscriber, one.names, one.worker) = (text(row), names(row), row.lossy_text());
+    one.last_error =
+        FailedAttempt::parse_list(&text(row)).into_iter().next().map(|last| last.error);
+    one
+}
+
+/// Returns the first and last seq of the expired ones among the oldest outcomes.
+pub(super) fn expired(sql: &Sql, rows_max: u32) -> String {
+    format!(
+        "SELECT min(seq), max(seq) FROM (SELECT seq, ended_at FROM {TABLE} ORDER BY seq LIMIT {}) o WHERE {}",
+        sql.count(rows_max),
+        is_expired(sql)
+    )
+}
+
+/// It checks again, because an empty table starts its seqs anew.
+pub(super) fn delete(sql: &Sql, first: i64, last: i64) -> String {
+    format!(
+        "DELETE FROM {TABLE} WHERE seq BETWEEN {} AND {} AND {}",
+        sql.integer(first),
+        sql.integer(last),
+        is_expired(sql)
+    )
+}
+
+/// A time in the future, from a clock that was wrong, must not keep the later rows for ever.
+fn is_expired(sql: &Sql) -> String {
+    format!("abs({} - ended_at) >= {}", sql.now(), retention())
+}
