@@ -4,6 +4,7 @@ import builtins
 import json
 import sys
 from http import HTTPStatus
+from pathlib import Path
 
 import drivers
 import pytest
@@ -73,6 +74,9 @@ def test_pydantic_errors_have_codes_and_paths(case):
     ("call", "expected"),
     [
         (int, "ValueError: invalid literal for int() with base 10: ..."),
+        (lambda value: {}[value], "KeyError: ..."),
+        (lambda _: {}["amount"], "KeyError: 'amount'"),
+        (lambda value: Path(value[:20]).stat(), "FileNotFoundError: [Errno 2] No such file or directory: ..."),
         (HTTPStatus, "ValueError: ... is not a valid HTTPStatus"),
         (json.loads, "JSONDecodeError: Expecting value: line 1 column 1 (char 0)"),
         (models.IntegerField(name="n").get_prep_value, "ValueError: Field 'n' expected a number but got ...."),

@@ -59,7 +59,7 @@ function create(element, data) {
         values: (_, ticks) => ticks.map((tick) => format(tick)),
       },
     ],
-    series: [{}, { stroke: () => color("--tone"), fill: () => `${color("--tone")}22`, width: 2, spanGaps: element.dataset.chart === "duration", points: { show: false } }],
+    series: [{}, { stroke: () => color("--tone"), fill: () => `${color("--tone")}22`, width: 2, spanGaps: ["duration", "failures"].includes(element.dataset.chart ?? ""), points: { show: false } }],
   };
   return new uPlot(options, data, element);
 }

@@ -29,6 +29,8 @@ groups:
             max(sendoff_outbox_retrying_messages{job="sendoff"})
             <= sum(max by (subscriber) (sendoff_subscriber_retrying_deliveries{job="sendoff"}))
           )
+        # As a stall ends, one check may find another cause.
+        for: 15s
         labels: { severity: critical }
         annotations: { summary: "Delivery has stalled: {{ $labels.cause }}" }
       - alert: OutboxTargetDown
@@ -57,7 +59,7 @@ groups:
         annotations: { summary: "Subscriber {{ $labels.subscriber }} has no worker" }
       - alert: SubscriberLags
         expr: >-
-          max by (subscriber) (sendoff_subscriber_oldest_wait_seconds{job="sendoff"}) > 300
+          max by (subscriber) (sendoff_subscriber_lag_seconds{job="sendoff"}) > 300
           unless on (subscriber) sendoff_subscriber_state{job="sendoff", state=~"removed|paused|no_worker"} > 0
         for: 2m
         labels: { severity: warning }

@@ -215,11 +215,12 @@ def snoozing(outbox: Outbox) -> Steps:
     yield
 
 
-@fires()
+@fires("SubscriberLags:mail", "OutboxLags")
 def throttled(outbox: Outbox) -> Steps:
     outbox.worker()
-    outbox.send(*["throttle"] * 20)
+    outbox.send(*["throttle"] * 100)
     yield
+    outbox.fix_handler()
 
 
 def fail_everything(outbox: Outbox, body: str, error: str) -> Steps:

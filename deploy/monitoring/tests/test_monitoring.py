@@ -50,9 +50,9 @@ def play(prometheus: Prometheus, job: str) -> float:
         # Otherwise useless advice would pass. Only RelayIsFenced is meant to clear by itself.
         assert outbox.alerts() >= alerts - {"RelayIsFenced"}, f"only {outbox.alerts()} kept firing"
         assert outbox.alerts("pending|firing") <= alerts, f"found {outbox.alerts('pending|firing')}"
-        assert outbox.alerts(ever=True) == alerts, f"{outbox.alerts(ever=True) - alerts} fired too"
         next(steps, None)
         expect(outbox, "after the advice", set())
+        assert outbox.alerts(ever=True) == alerts, f"{outbox.alerts(ever=True) - alerts} fired too"
         return fired_at
 
 

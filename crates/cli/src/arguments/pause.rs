@@ -4,7 +4,7 @@ use clap::{ArgGroup, Args};
 
 /// `sendoff pause`.
 #[derive(Debug, Args)]
-#[command(group = ArgGroup::new("scope").required(true).args(["topic", "key", "target"]))]
+#[command(group = ArgGroup::new("scope").required(true).args(["topic", "key", "target", "subscriber"]))]
 pub(crate) struct PauseArguments {
     /// Pause topics that match: orders.placed, orders.*, orders.>
     #[arg(long, value_name = "PATTERN")]
@@ -12,9 +12,12 @@ pub(crate) struct PauseArguments {
     /// Pause this key
     #[arg(long)]
     pub(crate) key: Option<String>,
-    /// Pause this target or subscriber; the target of --to is named `default`
-    #[arg(long, value_name = "NAME", visible_alias = "subscriber")]
+    /// Pause this target; the target of --to is named `default`
+    #[arg(long, value_name = "NAME")]
     pub(crate) target: Option<String>,
+    /// Pause this subscriber, in all workers
+    #[arg(long, value_name = "NAME")]
+    pub(crate) subscriber: Option<String>,
     /// Reason to show in `sendoff pauses`
     #[arg(long, value_name = "TEXT", default_value = "")]
     pub(crate) reason: String,

@@ -3,6 +3,7 @@
 use sendoff::Error;
 use sendoff::relay::TARGET_DEFAULT;
 use sendoff::server::operations::pauses;
+use sendoff::store::delivery::Subscribers;
 use sendoff::store::{PauseScope, PauseStatus};
 use serde_json::json;
 
@@ -17,11 +18,19 @@ pub(crate) async fn pause(
     arguments: &PauseArguments,
     format: Format,
 ) -> CommandResult {
-    let PauseArguments { topic, key, target, reason, .. } = arguments;
-    let scope = scope(topic.as_deref(), key.as_deref(), target.as_deref())?;
+    let PauseArguments { topic, key, target, subscriber, reason } = arguments;
+    let scope =
+        scope(topic.as_deref(), key.as_deref(), target.as_deref().or(subscriber.as_deref()))?;
     warn_of_polled_table(configuration).await;
     let store = Store::open(configuration, false)?;
     store.check_schema().await?;
+    let mut paused = scope.to_string();
+    if let Some(name) = subscriber {
+        if !sendoff::worker::subscribers(&store).await?.topics.contains_key(name) {
+            return Err(Subscribers::not_found("pausing a subscriber").into());
+        }
+        paused = format!("subscriber {name}");
+    }
     warn_if_unknown(configuration, &store, &scope).await;
     let begun =
         store.pauses()?.pause(&scope, reason).await.map_err(|error| store.explain(error))?;
@@ -32,7 +41,7 @@ pub(crate) async fn pause(
     };
     format.answer(
         &json!({ "done": "paused", "kind": scope.kind(), "name": scope.name(), "was_paused": !begun }),
-        &format!("{words} {}", shown(&scope.to_string())),
+        &format!("{words} {}", shown(&paused)),
     )?;
     Ok(Exit::Done)
 }

@@ -1,6 +1,7 @@
 //! `sendoff messages show ID`: a message's state, what it is waiting for, and what to do about it.
 
 use sendoff::server::operations::display::{handler_of, own_name};
+use sendoff::server::operations::health::WORKER;
 use sendoff::server::operations::inbox::InboxMessage;
 use sendoff::server::operations::messages::{self, Conditions, Message, Outcome};
 use sendoff::store::{ListedMessage, MessageStatus, Place, RetainedMessage};
@@ -246,7 +247,10 @@ fn next(message: &Message, store: &Store) -> Option<String> {
 
 /// Formats a retained message.
 fn retained_text(retained: &RetainedMessage) -> String {
-    let target = retained.target.as_deref().map_or("an unknown target".to_owned(), shown);
+    let target = match retained.target.as_deref() {
+        Some(WORKER) => "its subscribers".to_owned(),
+        target => shown(target.unwrap_or("an unknown target")),
+    };
     format!(
         "kept     {}\nsource   {}\ntopic    {}\nkey      {}\nbody     {}\n\
          place    published at {} to {target}, after {}\n\

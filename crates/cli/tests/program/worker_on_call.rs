@@ -55,6 +55,9 @@ fn each_subscribers_outcome_is_found_by_id_key_and_topic() {
         let email = run(folder, "subscribers")["subscribers"][1].take();
         assert_eq!(json!([email["state"], email["waiting"]]), json!(["no_worker", 2]));
         assert_eq!(run(folder, "status")["health"]["subscriber"], "email");
+        assert!(folder.run(&["pause", "--subscriber", "emial"]).err.contains("no subscriber"));
+        run(folder, "pause --subscriber email");
+        assert_eq!(run(folder, "subscribers show email")["subscriber"]["state"], "paused");
     });
 }
 

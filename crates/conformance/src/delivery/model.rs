@@ -69,7 +69,10 @@ async fn state(client: &Client) -> Result<Vec<String>> {
     let snapshot = client.deliveries.snapshot(1_000).await?;
     let ended = client.deliveries.history(HistoryOf::All, i64::MAX, 2).await?.into_iter();
     Ok(rows
-        .chain([format!("{:?}", (snapshot.counts, snapshot.waiting_since.len()))])
+        .chain([format!(
+            "{:?}",
+            (snapshot.counts, snapshot.waiting_since.len(), snapshot.lagging_since.len())
+        )])
         .chain(
             ended.map(|one| {
                 format!("{:?}", (one.names, one.outcome, one.failed_attempts, one.worker))

@@ -24,8 +24,15 @@ impl SubscriberAdmin for MemoryDeliveries {
             *all.counts.entry((row.subscriber.clone(), row.state)).or_default() +=
                 u64::from(row.claim.is_none());
             let first = tables.line(row.line, 0).next().unwrap_or(row);
-            if row.claim.is_none() && [row.state, first.state] == [DeliveryState::Waiting; 2] {
-                all.waiting_since.entry(row.subscriber.clone()).or_insert(row.sent_at);
+            if row.claim.is_some() || row.state == DeliveryState::Quarantined {
+                continue;
+            }
+            all.waiting_since.entry(row.subscriber.clone()).or_insert(row.sent_at);
+            if [row.state, first.state] == [DeliveryState::Waiting; 2]
+                && row.suspicion == 0
+                && row.failures.is_empty()
+            {
+                all.lagging_since.entry(row.subscriber.clone()).or_insert(row.sent_at);
             }
         }
         all.workers.clone_from(&tables.running);

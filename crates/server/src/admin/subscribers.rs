@@ -12,8 +12,8 @@ use super::service::Service;
 use crate::operations::COUNT_MAX;
 use crate::operations::subscribers::{self, SubscriberDetails};
 
-/// The start of a period, its successes and failures per second, and their mean time.
-type Point = (i64, f64, f64, Option<f64>);
+/// The start of a period, its successes per second, the percentage of failures, and the mean time.
+type Point = (i64, f64, Option<f64>, Option<f64>);
 
 impl Service {
     pub(crate) async fn subscribers(&self) -> Result<Vec<SubscriberStatus>> {
@@ -52,7 +52,7 @@ impl Service {
             (
                 step * step_ms,
                 attempts.handled as f64 / seconds,
-                attempts.failed as f64 / seconds,
+                attempts.failure_share().map(|share| share * 100.0),
                 attempts.mean_ms(),
             )
         };

@@ -154,7 +154,10 @@ const HIDDEN: Metric = gauge(
 
 type OfSubscriber = (Metric, fn(&SubscriberStatus) -> f64);
 
-const OF_SUBSCRIBER: [OfSubscriber; 9] = [
+const OF_SUBSCRIBER: [OfSubscriber; 10] = [
+    (gauge("sendoff_subscriber_lag_seconds", "Longest wait for a free handler."), |s| {
+        s.lag.as_secs_f64()
+    }),
     (gauge("sendoff_subscriber_workers", "Live workers that run it."), |s| s.workers.len() as f64),
     (gauge("sendoff_subscriber_running_deliveries", "Deliveries being handled."), |s| {
         s.running() as f64
@@ -168,9 +171,13 @@ const OF_SUBSCRIBER: [OfSubscriber; 9] = [
     (gauge("sendoff_subscriber_quarantined_deliveries", "Quarantined deliveries."), |s| {
         s.quarantined as f64
     }),
-    (gauge("sendoff_subscriber_oldest_wait_seconds", "Longest current wait for a handler."), |s| {
-        s.oldest_wait.as_secs_f64()
-    }),
+    (
+        gauge(
+            "sendoff_subscriber_oldest_wait_seconds",
+            "Age of the oldest waiting or retrying delivery.",
+        ),
+        |s| s.oldest_wait.as_secs_f64(),
+    ),
     (counter("sendoff_subscriber_handled_total", "Successful attempts."), |s| {
         s.total.handled as f64
     }),

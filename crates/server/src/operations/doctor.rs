@@ -20,13 +20,15 @@ pub async fn examine(store: &Store, limits: &Limits) -> Vec<Finding> {
         Ok(doctor) => doctor.examine(limits).await,
         Err(_) => without_own_checks(&sample, limits),
     };
+    let subscribers = subscribers::if_readable(store, COUNT_MAX).await.unwrap_or_default();
     // A store's own checks do not count deliveries.
     for problem in
         without_own_checks(&sample, limits).into_iter().filter(|one| one.grade != Grade::Ok)
     {
-        if let Some(own) =
-            findings.iter_mut().find(|own| own.check == problem.check && own.grade == Grade::Ok)
-        {
+        if let Some(own) = findings.iter_mut().find(|own| {
+            own.check == problem.check
+                && (own.grade == Grade::Ok || own.grade == problem.grade && !subscribers.is_empty())
+        }) {
             *own = problem;
         }
     }
@@ -39,7 +41,7 @@ pub async fn examine(store: &Store, limits: &Limits) -> Vec<Finding> {
         Finding::warning("inbox-quarantined", inbox_quarantine(count), next)
     }));
     findings.extend(pauses(store).await);
-    let subscribers = subscribers::if_readable(store, COUNT_MAX).await.unwrap_or_default();
+
     let problems = subscribers.iter().filter_map(SubscriberStatus::problem);
     findings.extend(problems.map(|one| Finding::warning("subscriber", one.detail, one.advice)));
     findings

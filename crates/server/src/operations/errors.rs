@@ -10,7 +10,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 /// How many deliveries of each state are grouped.
-pub const GROUPED_MAX: u32 = 200;
+pub const GROUPED_MAX: u32 = 100;
 
 /// The deliveries whose errors differ only in numbers, ids and addresses.
 #[derive(Debug, Default, Serialize, ToSchema)]

@@ -13,7 +13,7 @@ use super::display::{counted, duration_text, plural};
 use super::sample::{INBOX_COUNT_MAX, Sample};
 
 /// The address of a worker's relay that has no target, and the start of each subscriber's.
-pub(crate) const WORKER: &str = "worker:";
+pub const WORKER: &str = "worker:";
 /// As in a stall check, so that a deploy or a short outage is no failure.
 const STALLED_AFTER: Duration = Duration::from_secs(30);
 
@@ -95,10 +95,7 @@ impl Health {
             counts.map(|(count, state)| sentence(&messages_are(count, Some(COUNT_MAX), state))),
         );
         if one.oldest_wait.as_secs() > 0 {
-            notes.push(format!(
-                "The longest wait for a handler is {}.",
-                duration_text(one.oldest_wait)
-            ));
+            notes.push(format!("The oldest has waited {}.", duration_text(one.oldest_wait)));
         }
         let grade =
             if one.stalled_for() >= STALLED_AFTER { Grade::Failure } else { Grade::Warning };

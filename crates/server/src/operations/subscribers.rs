@@ -28,7 +28,7 @@ pub struct Subscriber {
     pub waiting: u64,
     pub retrying: u64,
     pub quarantined: u64,
-    /// The longest wait for a handler.
+    /// The age of the oldest waiting or retrying delivery.
     pub oldest_wait_ms: u64,
     /// In the last minute.
     pub handled_per_s: f64,
@@ -94,7 +94,7 @@ pub struct SubscriberDetails {
     /// Each worker's 20 oldest at its last heartbeat, oldest first.
     #[schema(inline)]
     pub running: Vec<RunningDelivery>,
-    /// Of its 200 oldest retrying deliveries, and as many quarantined ones.
+    /// Of its 100 oldest retrying deliveries, and as many quarantined ones.
     #[schema(inline)]
     pub errors: Vec<ErrorKind>,
 }

@@ -87,6 +87,7 @@ pub async fn explain(store: &Store, id: &BarrierId) -> Result<Option<Explained>>
         && silence > SILENCE
         && why.waiting_for.iter().any(has_none)
         && is_batch(store, id).await?;
+    why.acks_per_s.take_if(|_| is_silent);
     // The rate says nothing about when these will end.
     if is_silent || lacks_messages || messages.iter().any(|one| one.place != Place::Ready) {
         why.estimated_at = None;

@@ -4,6 +4,7 @@ import dis
 import re
 import sys
 from contextlib import suppress
+from traceback import walk_tb
 from typing import Any
 
 from .._drivers import DB_API_PACKAGES, package_names
@@ -58,9 +59,16 @@ def _reason(error: Any) -> str:
         return _VALUE.sub(r"\1...\2", line)
     if not _HTTP_PACKAGES.isdisjoint(packages):
         return _URL.sub(r"\1\2/...", line)
-    if type(error) in (ValueError, LookupError) and _raised_by(error) in _CONVERTERS:
+    if _quotes_input(error) and _raised_by(error) in _CONVERTERS:
         return _QUOTED.sub("...", line)
     return line
+
+
+def _quotes_input(error: BaseException) -> bool:
+    if type(error) is KeyError:
+        # A key that is written in the code is a field's name.
+        return all(error.args[0] not in frame.f_code.co_consts for frame, _ in walk_tb(error.__traceback__))
+    return type(error) in (ValueError, LookupError) or isinstance(error, OSError) and error.filename is not None
 
 
 def _issues(issues: list[tuple[str, list[object]]]) -> str:

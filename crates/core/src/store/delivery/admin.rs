@@ -64,8 +64,10 @@ pub struct Snapshot {
     pub now: Timestamp,
     /// The deliveries that are not claimed, by subscriber and state.
     pub counts: BTreeMap<(String, DeliveryState), u64>,
-    /// By subscriber, when the oldest waiting one of those was sent that is not held.
+    /// By subscriber, when the oldest of those was sent that is not quarantined.
     pub waiting_since: BTreeMap<String, Timestamp>,
+    /// The same, for those that have never run and are not held.
+    pub lagging_since: BTreeMap<String, Timestamp>,
     /// The running handlers of each live worker, by its id and then by subscriber.
     pub workers: BTreeMap<String, BTreeMap<String, Running>>,
     /// Each subscriber's totals, and its short periods that began within [`Self::RECENT`].

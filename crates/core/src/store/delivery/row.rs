@@ -138,6 +138,7 @@ pub struct DeliveryRow {
     /// How many waiting deliveries are behind it. In an exchange, 1 if any delivery is.
     pub behind: u64,
     /// In a list, the seq, id and state of the first delivery in its line, if that is another one.
+    /// Unless it is waiting, that may need [`DeliveryFilter::behind_max`].
     pub ahead: Option<(i64, String, DeliveryState)>,
     /// In an exchange, whether the subscriber's inbox has the message.
     pub is_applied: bool,

@@ -73,8 +73,11 @@ pub struct SubscriberStatus {
     pub retrying: u64,
     /// Those that wait for an operator.
     pub quarantined: u64,
-    /// The longest wait for a handler. A backoff, a pause or a failed predecessor is not one.
+    /// The age of its oldest waiting or retrying delivery.
     pub oldest_wait: Duration,
+    /// The longest wait for a handler. A backoff, a pause, or a predecessor that has failed or is
+    /// still running, is not one.
+    pub lag: Duration,
     /// All its attempts.
     pub total: Attempts,
     /// Those of about the last minute.
@@ -125,11 +128,23 @@ impl SubscriberStatus {
                 .filter_map(|(id, all)| Some((id.clone(), all.get(name)?.clone()))),
         );
 
-        let ready =
-            queues.ready.iter().filter(|(queue, ..)| !queue::is_paused(queue, &queues.pauses));
-        let waits = ready.map(|(queue, at, _)| (queue, at)).chain(&snapshot.waiting_since);
-        let own = waits.filter(|(queue, _)| queue::owner(queue) == name && !self.is_paused);
-        self.oldest_wait = own.map(|(_, at)| age(*at)).max().unwrap_or_default();
+        let own_age =
+            |(of, at): (&String, &Timestamp)| (queue::owner(of) == name).then(|| age(*at));
+        let oldest =
+            |all: &BTreeMap<_, _>| all.iter().filter_map(own_age).max().unwrap_or_default();
+        self.oldest_wait = oldest(&snapshot.waiting_since);
+        if !self.is_paused {
+            // Only the first of a key is in a queue, so the backlog of a busy key does not show there.
+            let running =
+                self.workers.values().filter_map(|one| Some(one.oldest.first()?.age_ms)).max();
+            let in_line = oldest(&snapshot.lagging_since)
+                .saturating_sub(Duration::from_millis(running.unwrap_or(0)));
+            let ready =
+                queues.ready.iter().filter(|(queue, ..)| !queue::is_paused(queue, &queues.pauses));
+            self.lag = ready
+                .filter_map(|(queue, at, _)| own_age((queue, at)))
+                .fold(in_line, Duration::max);
+        }
 
         let mut span = Period::SHORT;
         for (_, period) in snapshot.periods.iter().filter(|(of, _)| of == name) {
@@ -169,7 +184,7 @@ impl SubscriberStatus {
             && self.failing_for >= FAILING_AFTER
         {
             SubscriberState::Failing
-        } else if self.oldest_wait >= BEHIND_AFTER {
+        } else if self.lag >= BEHIND_AFTER {
             SubscriberState::Behind
         } else {
             SubscriberState::Ok
@@ -181,7 +196,7 @@ impl SubscriberStatus {
     pub fn problem(&self) -> Option<Stall> {
         let name = &self.name;
         let (detail, advice) = match self.state() {
-SubscriberState::Failing => ("keeps failing", format!("fix the cause of its errors (`sendoff subscribers show {name}`), then retry or discard its messages")),
+SubscriberState::Failing => ("keeps failing", "fix the cause of its errors, then retry or discard its messages".to_owned()),
 SubscriberState::NoWorker => ("has no worker", format!("start the application that runs it; if it is gone for good, run `sendoff subscribers remove {name}`")),
 SubscriberState::Behind => ("is behind", "look for handlers that hang; otherwise raise its concurrency, or start more workers".to_owned()),
 SubscriberState::Removed => ("was removed, and has messages left", format!("run `sendoff messages discard --subscriber {name}`")),
@@ -205,7 +220,7 @@ SubscriberState::Paused | SubscriberState::Ok => return None,
     pub fn stalled_for(&self) -> Duration {
         match self.state() {
             SubscriberState::Failing => self.failing_for,
-            SubscriberState::NoWorker => self.oldest_wait,
+            SubscriberState::NoWorker => self.lag,
             _ => Duration::ZERO,
         }
     }

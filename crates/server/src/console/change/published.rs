@@ -41,8 +41,8 @@ pub(super) async fn propose(
     }
     let picked = messages.iter().filter_map(|message| message.mark.clone()).collect();
     let rows = messages.into_iter().take(NAMED_MAX).map(|one| row(one, badge("good", "Published")));
-    let effect =
-        "They are published again with their ids, so a target may drop them as duplicates.";
+    let effect = "They are published again with their ids, so a target may drop them as duplicates. \
+         Handlers without a transaction run again.";
     Ok(Proposal { picked, notes: vec![effect.to_owned()], rows: rows.collect() })
 }
 

@@ -42,8 +42,8 @@ pub(super) async fn content(context: &Context) -> Result<Markup> {
     let points = context.service.subscriber_points(&name, range).await?;
     let [_, rate, share, took] = details.subscriber.figures();
     let charts = [
-        ("throughput", "Handled per second", rate, "in the last minute"),
-        ("failures", "Failures per second", share, "of attempts"),
+        ("throughput", "Handled", rate, "in the last minute"),
+        ("failures", "Failures", share, "of attempts"),
         ("duration", "Handler time", took, "on average"),
     ];
     Ok(html! {
@@ -141,7 +141,12 @@ fn summary(context: &Context, one: &SubscriberStatus, details: &SubscriberDetail
     let mut hosts = details.hosts.clone();
     hosts.dedup();
     let facts = facts([
-        ("Workers", Some(html! { (workers) small.clamp { (hosts.join(", ")) } })),
+        (
+            "Workers",
+            Some(
+                html! { (workers) small.clamp { @if !hosts.is_empty() { "on " (hosts.join(", ")) } } },
+            ),
+        ),
         ("Running", Some(running)),
         ("Waiting", Some(waiting)),
         ("Retrying", Some(retrying)),
@@ -210,7 +215,7 @@ fn running(context: &Context, details: &SubscriberDetails) -> Markup {
             entry(context, None, (&one.id, ""), None),
             filter_link(context, "topic", Some(&one.topic)),
             html! { (one.attempt) },
-            name(&one.host),
+            html! { span title=(one.worker) { (name(&one.host)) } },
             figure(Some(duration_text(Duration::from_millis(one.age_ms)))),
         ]
     });

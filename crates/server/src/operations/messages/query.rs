@@ -86,6 +86,10 @@ impl MessageQuery {
         filter.topics = self.topic.as_deref().map(str::parse).transpose()?;
         filter.rows_max = in_range("limit", self.limit.unwrap_or(filter.rows_max), 1_000)?;
         filter.scan_max = in_range("scan", self.scan.unwrap_or(filter.scan_max), SCAN_MAX)?;
+        if self.state.as_deref() == Some("running") {
+            return Err(Error::invalid(READING, "a running delivery is `ready` or `retrying`")
+                .advice("`sendoff subscribers show NAME` lists the running ones"));
+        }
         if self.is_of_outcomes() {
             return Err(Error::invalid(
                 READING,

@@ -13,7 +13,7 @@ use super::dialect::{Dialect, Sql};
 use super::read::{first_in_line, integer, number, text, time};
 use super::{Deliveries, Purpose, activity, fan_out, history, write};
 
-/// How far the search for the oldest waiting delivery goes past claimed and held ones.
+/// How far the search for the oldest waiting delivery goes past held ones.
 const SEARCHED_MAX: u32 = 1_000;
 /// Workers wait for each transaction.
 const EXPIRED_AT_ONCE: u32 = 1_000;
@@ -46,7 +46,13 @@ impl SubscriberAdmin for Deliveries {
         let counts = self.database.read(Purpose::Inspect, counts.collect()).await?;
         for (group, mut row) in groups.into_iter().zip(counts.into_iter().flatten()) {
             let (count, claimed): (u64, u64) = (number(&mut row), number(&mut row));
-            all.waiting_since.extend(time(&mut row).map(|at| (group.0.clone(), at)));
+            if let Some(at) = time(&mut row).filter(|_| group.1 != DeliveryState::Quarantined) {
+                all.waiting_since
+                    .entry(group.0.clone())
+                    .and_modify(|other| *other = at.min(*other))
+                    .or_insert(at);
+            }
+            all.lagging_since.extend(time(&mut row).map(|at| (group.0.clone(), at)));
             all.counts.insert(
                 group,
                 if count < count_max.into() { count.saturating_sub(claimed) } else { count },
@@ -149,15 +155,19 @@ fn groups(sql: &Sql) -> String {
     )
 }
 
-/// Returns the deliveries, the claimed ones among them, and [`Snapshot::waiting_since`].
+/// Returns the deliveries, the claimed ones among them, [`Snapshot::waiting_since`] and
+/// [`Snapshot::lagging_since`].
 fn count(sql: &Sql, subscriber: &str, state: DeliveryState, count_max: u32) -> String {
     let (name, stored) = (sql.text(subscriber), sql.text(state.as_str()));
-    let rows = sql.in_order("subscriber", &name, "0", &format!("AND f.state = {stored}"));
+    let [rows, unclaimed] = ["", "AND f.claim IS NULL"].map(|and| {
+        sql.in_order("subscriber", &name, "0", &format!("AND f.state = {stored} {and}"))
+    });
     format!(
         "SELECT (SELECT count(*) FROM (SELECT 1 AS one FROM {rows} LIMIT {}) c),
                 (SELECT count(CASE WHEN d.subscriber = {name} AND d.state = {stored} THEN 1 END) FROM {} WHERE d.claim IS NOT NULL),
-                (SELECT d.sent_at FROM (SELECT f.sent_at, f.claim, f.line FROM {rows} LIMIT {}) d
-                  WHERE d.claim IS NULL AND coalesce({}, 'waiting') = 'waiting' LIMIT 1)",
+                (SELECT f.sent_at FROM {unclaimed} LIMIT 1),
+                (SELECT d.sent_at FROM (SELECT f.sent_at, f.line, f.suspicion, f.failures IS NULL AS is_new FROM {unclaimed} LIMIT {}) d
+                  WHERE d.is_new AND d.suspicion = 0 AND coalesce({}, 'waiting') = 'waiting' LIMIT 1)",
         sql.count(count_max),
         sql.deliveries("d", "claim"),
         sql.count(if state == DeliveryState::Waiting { SEARCHED_MAX } else { 0 }),

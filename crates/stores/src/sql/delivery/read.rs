@@ -205,7 +205,10 @@ pub(super) fn list(sql: &Sql, filter: &DeliveryFilter) -> String {
         0 => "NULL".to_owned(),
         bytes => format!("substr(d.{column}, 1, {}{})", sql.count(bytes), sql.int()),
     });
-    let first = ["seq", "id", "state"].map(|column| first_in_line(sql, column));
+    let needs_first =
+        filter.behind_max > 0 || filter.state.is_none_or(|state| state == DeliveryState::Waiting);
+    let first = ["seq", "id", "state"]
+        .map(|column| if needs_first { first_in_line(sql, column) } else { "NULL".to_owned() });
     format!(
         "{COLUMNS}, {}, {}, NULL, NULL, {}, {} FROM (SELECT f.seq FROM {page} LIMIT {limit}) p {}",
         live_worker(sql),

@@ -64,7 +64,11 @@ fn of_outbox(context: &Context, message: &Message) -> Markup {
         ("Topic", own(is_known.then(|| filter_link(context, "topic", Some(&message.topic))))),
         ("Key", own(message.key.as_deref().map(|key| filter_link(context, "key", Some(key))))),
         ("Source", own(Some(name(&message.source)))),
-        ("Attempts", is_known.then(|| html! { (message.attempts) })),
+        (
+            "Failed attempts",
+            (message.attempts > 0 || !is_published && is_known)
+                .then(|| html! { (message.attempts) }),
+        ),
         ("Reason", message.reason.as_deref().map(name)),
         ("Held behind it", (message.held > 0).then_some(held)),
         ("Sent", own(message.sent_at.map(time))),
