@@ -300,6 +300,18 @@ BEGIN
     RETURN true;
 END $$;
 
+-- Lets a subscriber handle a retained message again. Operators may delete no other row of the inbox.
+CREATE OR REPLACE FUNCTION sendoff.delivery_allow_again(subscriber text, source text, id text) RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    DELETE FROM sendoff.inbox i
+     WHERE i.consumer = $1 AND i.source = $2 AND i.id = $3
+       AND EXISTS (SELECT FROM sendoff.outbox_subscriber s WHERE s.name = $1)
+       AND EXISTS (SELECT FROM sendoff.kept k WHERE k.source = $2 AND k.id = $3);
+END
+$$;
+
 -- A barrier is kept while its continuation waits, for a subscriber too.
 CREATE OR REPLACE FUNCTION sendoff.barrier_has_left(p_message text) RETURNS boolean
     LANGUAGE sql STABLE
@@ -359,10 +371,13 @@ BEGIN
             EXECUTE format('GRANT INSERT, UPDATE (run_at, ready_at) ON sendoff.outbox_delivery TO %s', g.grantee);
             EXECUTE format('GRANT DELETE ON sendoff.outbox_worker, sendoff.outbox_outcome, sendoff.outbox_activity TO %s', g.grantee);
         ELSIF g.added = 'act' THEN
-            EXECUTE format('GRANT DELETE ON sendoff.outbox_subscriber, sendoff.inbox TO %s', g.grantee);
+            EXECUTE format('GRANT DELETE ON sendoff.outbox_subscriber TO %s', g.grantee);
             EXECUTE format('GRANT INSERT, UPDATE ON sendoff.outbox_outcome_retention TO %s', g.grantee);
         ELSIF g.added = 'work' THEN
             EXECUTE format('GRANT INSERT, UPDATE ON sendoff.outbox_worker, sendoff.outbox_activity TO %s', g.grantee);
+        END IF;
+        IF g.added IN ('act', 'publish') THEN
+            EXECUTE format('GRANT EXECUTE ON FUNCTION sendoff.delivery_allow_again TO %s', g.grantee);
         END IF;
         IF g.added IN ('act', 'work') THEN
             EXECUTE format('GRANT INSERT ON sendoff.outbox_outcome TO %s', g.grantee);
@@ -599,9 +614,9 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
             'barrier_unusable', 'barrier_change', 'barrier_check', 'barrier_name_folded', 'barrier_name_json',
             'barrier_record_refusal', 'barrier_results', 'barrier_has_failed', 'barrier_compact', 'barrier_outcome',
             'inbox_admit', 'inbox_prune', 'keep_turn', 'resend(timestamp with time zone[], bigint[])', 'skip_recorded_version',
-            'replace_on_copy', 'lanes_assign', 'delivery_begin', 'delivery_check_claim', 'outbox_has_copies',
-            'outbox_refuse_old_relay', 'barrier_wait_longer', 'barrier_extend', 'barrier_report', 'barrier_apply',
-            'barrier_ascend', 'index_roots()']::text[]
+            'replace_on_copy', 'lanes_assign', 'delivery_begin', 'delivery_check_claim', 'delivery_allow_again',
+            'outbox_has_copies', 'outbox_refuse_old_relay', 'barrier_wait_longer', 'barrier_extend', 'barrier_report',
+            'barrier_apply', 'barrier_ascend', 'index_roots()']::text[]
         AND pg_has_role(p.proowner, 'USAGE') AND current_setting('transaction_read_only') = 'off'
         AND (a.grantee = 0 AND a.ordinality = 1 AND p.proname NOT IN ('send', 'send_json', 'send_text', 'replace_on_copy')
              OR a.grantee <> p.proowner AND p.proname = 'record_keys')
@@ -612,7 +627,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (13, '04ab8f2dc39757021015d27dcf8cf30a', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (13, '8a670f067d12adb4c261dbad3c913ad9', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN
@@ -641,9 +656,9 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
             'barrier_unusable', 'barrier_change', 'barrier_check', 'barrier_name_folded', 'barrier_name_json',
             'barrier_record_refusal', 'barrier_results', 'barrier_has_failed', 'barrier_compact', 'barrier_outcome',
             'inbox_admit', 'inbox_prune', 'keep_turn', 'resend(timestamp with time zone[], bigint[])', 'skip_recorded_version',
-            'replace_on_copy', 'lanes_assign', 'delivery_begin', 'delivery_check_claim', 'outbox_has_copies',
-            'outbox_refuse_old_relay', 'barrier_wait_longer', 'barrier_extend', 'barrier_report', 'barrier_apply',
-            'barrier_ascend', 'index_roots()']::text[]
+            'replace_on_copy', 'lanes_assign', 'delivery_begin', 'delivery_check_claim', 'delivery_allow_again',
+            'outbox_has_copies', 'outbox_refuse_old_relay', 'barrier_wait_longer', 'barrier_extend', 'barrier_report',
+            'barrier_apply', 'barrier_ascend', 'index_roots()']::text[]
         AND pg_has_role(p.proowner, 'USAGE') AND current_setting('transaction_read_only') = 'off'
         AND (a.grantee = 0 AND a.ordinality = 1 AND p.proname NOT IN ('send', 'send_json', 'send_text', 'replace_on_copy')
              OR a.grantee <> p.proowner AND p.proname = 'record_keys')

@@ -12,7 +12,7 @@ use sendoff_core::relay::Progress;
 use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus};
 use sendoff_core::store::{PauseScope, StallCause, Which};
 use sendoff_core::time::Clock;
-use sendoff_core::worker::{Delivery, Subscriber, subscribers};
+use sendoff_core::worker::{Delivery, Subscriber};
 use sendoff_core::{Message, Worker};
 use tokio::time::sleep;
 
@@ -76,9 +76,7 @@ impl Shop {
                 .unwrap();
             sleep(Duration::from_secs(seconds) / count).await;
         }
-        let all = subscribers(&self.store).await.unwrap();
-        let all =
-            SubscriberStatus::read(&*self.store.deliveries().unwrap(), &all, 100).await.unwrap();
+        let all = SubscriberStatus::read(&*self.store.deliveries().unwrap(), 100).await.unwrap();
         assert_eq!(all[1].state(), SubscriberState::Ok);
         (all[0].state(), self.progress.stall().map(|stall| stall.cause))
     }

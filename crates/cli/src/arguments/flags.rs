@@ -44,6 +44,9 @@ pub(super) fn add(root: Command) -> Command {
         };
         if subcommand.is_subcommand_required_set() {
             subcommand.mut_subcommands(add)
+        } else if name == "subscribers" {
+            // Its subcommand is optional.
+            add(subcommand).mut_args(|flag| flag.global(true))
         } else {
             add(subcommand)
         }

@@ -37,7 +37,14 @@ pub(crate) async fn run(
 
 async fn read(store: &Store) -> Result<(Subscribers, Vec<SubscriberStatus>), Error> {
     let registered = worker::subscribers(store).await?;
-    let all = SubscriberStatus::read(&*store.deliveries()?, &registered, COUNT_MAX).await?;
+    let mut all = SubscriberStatus::read(&*store.deliveries()?, COUNT_MAX).await?;
+    // Those of 0.1.3 have no status until they are upgraded.
+    for (name, topics) in registered.iter() {
+        if let Err(at) = all.binary_search_by_key(&name, |one| &one.name) {
+            all.insert(at, SubscriberStatus::default());
+            (all[at].name, all[at].topics) = (name.to_owned(), topics.to_vec());
+        }
+    }
     Ok((registered, all))
 }
 

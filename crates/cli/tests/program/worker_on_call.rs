@@ -52,6 +52,14 @@ fn each_subscribers_outcome_is_found_by_id_key_and_topic() {
         assert_eq!(outcomes(folder, "list --state handled --limit 1"), json!([handled]));
         assert_eq!(outcomes(folder, "list --key a --subscriber email"), json!([]));
         assert_eq!(run(folder, "messages list --key a")["messages"][1]["subscriber"], "email");
+        for line in
+            ["subscribers --store x:", "subscribers --store x: list", "subscribers list --store x:"]
+        {
+            assert!(
+                folder.run(&Vec::from_iter(line.split(' '))).err.contains("store's URL"),
+                "{line}"
+            );
+        }
         let email = run(folder, "subscribers")["subscribers"][1].take();
         assert_eq!(json!([email["state"], email["waiting"]]), json!(["no_worker", 2]));
         assert_eq!(run(folder, "status")["health"]["subscriber"], "email");

@@ -57,7 +57,8 @@ pub async fn a_backlog_hides_no_other_subscriber_or_key<S: Subject>() -> Result<
     let (store, email) = (&client.deliveries, subscribers(&[("email", ">")]));
     client.append("a1 a2 a3 a4 b1").await?;
     store.fan_out(&email, &[client.send(message("b2")?).await?]).await?;
-    let all = SubscriberStatus::read(&**store, &email, 3).await?;
+    store.register(&email, HOUR).await?;
+    let all = SubscriberStatus::read(&**store, 3).await?;
     let seen = Vec::from_iter(
         all.iter().map(|one| (&*one.name, one.state().as_str(), one.waiting.min(3))),
     );
@@ -103,9 +104,9 @@ pub async fn the_reports_of_workers_add_up<S: Subject>() -> Result<()> {
         );
     }
     store.register(&subscribers(&[("billing", ">")]), HOUR).await?;
-    let registered = store.subscribers().await?;
+    store.subscribers().await?;
     client.store.outbox().sweep(100).await?;
-    let billing = SubscriberStatus::read(&**store, &registered, 10).await?.remove(0);
+    let billing = SubscriberStatus::read(&**store, 10).await?.remove(0);
     assert_eq!((billing.workers.len(), billing.running(), billing.recent), (2, 6, billing.total));
     assert_eq!(
         (billing.total.failure_share(), billing.total.mean_ms()),

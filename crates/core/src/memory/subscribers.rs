@@ -20,6 +20,7 @@ impl SubscriberAdmin for MemoryDeliveries {
     async fn snapshot(&self, _: u32) -> Result<Snapshot> {
         let (state, now) = self.lock()?;
         let (tables, mut all) = (&state.deliveries, Snapshot { now, ..Snapshot::default() });
+        tables.topics.keys().for_each(|(name, topic)| all.subscribers.add(name, topic));
         for row in tables.rows.values() {
             *all.counts.entry((row.subscriber.clone(), row.state)).or_default() +=
                 u64::from(row.claim.is_none());

@@ -112,10 +112,7 @@ pub struct RunningDelivery {
 /// Every subscriber; none if the store does not support them, or this role may not read them.
 pub async fn if_readable(store: &Store, count_max: u32) -> Result<Vec<SubscriberStatus>> {
     let Ok(deliveries) = store.deliveries() else { return Ok(Vec::new()) };
-    let read = async {
-        SubscriberStatus::read(&*deliveries, &deliveries.subscribers().await?, count_max).await
-    };
-    match read.await {
+    match SubscriberStatus::read(&*deliveries, count_max).await {
         Err(error) if error.kind() == Kind::Denied => Ok(Vec::new()),
         all => all,
     }

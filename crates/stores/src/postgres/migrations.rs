@@ -252,6 +252,7 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "lanes_assign",
     "delivery_begin",
     "delivery_check_claim",
+    "delivery_allow_again",
     "outbox_has_copies",
     "outbox_refuse_old_relay",
     "barrier_wait_longer",

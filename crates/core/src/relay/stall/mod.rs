@@ -52,8 +52,7 @@ enum Source {
 async fn check_outbox(store: &dyn OutboxStore, overdue: Duration) -> Result<ProgressCheck> {
     let mut check = store.check_progress().await?;
     if let Some(deliveries) = store.subscribed().filter(|_| check.fault.is_none()) {
-        let all = deliveries.subscribers().await?;
-        let all = SubscriberStatus::read(&*deliveries, &all, ProgressCheck::COUNT_MAX).await?;
+        let all = SubscriberStatus::read(&*deliveries, ProgressCheck::COUNT_MAX).await?;
         let stalls = all
             .iter()
             .filter(|one| one.stalled_for() >= overdue)

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use super::activity::{Period, Running};
 use super::history::{EndedDelivery, HistoryOf};
 use super::row::DeliveryState;
+use super::subscribers::Subscribers;
 use crate::error::Result;
 use crate::store::retention::RetainedMessage;
 use crate::time::Timestamp;
@@ -62,6 +63,8 @@ pub trait SubscriberAdmin: Send + Sync {
 pub struct Snapshot {
     /// The database's time.
     pub now: Timestamp,
+    /// The registered subscribers.
+    pub subscribers: Subscribers,
     /// The deliveries that are not claimed, by subscriber and state.
     pub counts: BTreeMap<(String, DeliveryState), u64>,
     /// By subscriber, when the oldest of those was sent that is not quarantined.

@@ -7,7 +7,6 @@ use super::activity::{Attempts, Period, Running};
 use super::admin::Snapshot;
 use super::exchange::Queues;
 use super::row::DeliveryState;
-use super::subscribers::Subscribers;
 use super::{DeliveryStore, queue};
 use crate::error::Result;
 use crate::message::TopicPattern;
@@ -90,18 +89,14 @@ pub struct SubscriberStatus {
 }
 
 impl SubscriberStatus {
-    /// Reads these subscribers, and any others that have deliveries, in order of name.
+    /// Reads the registered subscribers, and any others that have deliveries, in order of name.
     ///
     /// # Errors
     /// Database errors.
-    pub async fn read(
-        store: &dyn DeliveryStore,
-        registered: &Subscribers,
-        count_max: u32,
-    ) -> Result<Vec<Self>> {
+    pub async fn read(store: &dyn DeliveryStore, count_max: u32) -> Result<Vec<Self>> {
         let snapshot = store.snapshot(count_max).await?;
         let mut all = BTreeMap::<_, Self>::new();
-        for (name, topics) in registered.iter() {
+        for (name, topics) in snapshot.subscribers.iter() {
             all.entry(name).or_default().topics = topics.to_vec();
         }
         for ((name, state), count) in &snapshot.counts {

@@ -148,6 +148,18 @@ BEGIN
     RETURN true;
 END $$;
 
+-- Lets a subscriber handle a retained message again. Operators may delete no other row of the inbox.
+CREATE OR REPLACE FUNCTION sendoff.delivery_allow_again(subscriber text, source text, id text) RETURNS void
+    LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+    DELETE FROM sendoff.inbox i
+     WHERE i.consumer = $1 AND i.source = $2 AND i.id = $3
+       AND EXISTS (SELECT FROM sendoff.outbox_subscriber s WHERE s.name = $1)
+       AND EXISTS (SELECT FROM sendoff.kept k WHERE k.source = $2 AND k.id = $3);
+END
+$$;
+
 -- A barrier is kept while its continuation waits, for a subscriber too.
 CREATE OR REPLACE FUNCTION sendoff.barrier_has_left(p_message text) RETURNS boolean
     LANGUAGE sql STABLE
@@ -207,10 +219,13 @@ BEGIN
             EXECUTE format('GRANT INSERT, UPDATE (run_at, ready_at) ON sendoff.outbox_delivery TO %s', g.grantee);
             EXECUTE format('GRANT DELETE ON sendoff.outbox_worker, sendoff.outbox_outcome, sendoff.outbox_activity TO %s', g.grantee);
         ELSIF g.added = 'act' THEN
-            EXECUTE format('GRANT DELETE ON sendoff.outbox_subscriber, sendoff.inbox TO %s', g.grantee);
+            EXECUTE format('GRANT DELETE ON sendoff.outbox_subscriber TO %s', g.grantee);
             EXECUTE format('GRANT INSERT, UPDATE ON sendoff.outbox_outcome_retention TO %s', g.grantee);
         ELSIF g.added = 'work' THEN
             EXECUTE format('GRANT INSERT, UPDATE ON sendoff.outbox_worker, sendoff.outbox_activity TO %s', g.grantee);
+        END IF;
+        IF g.added IN ('act', 'publish') THEN
+            EXECUTE format('GRANT EXECUTE ON FUNCTION sendoff.delivery_allow_again TO %s', g.grantee);
         END IF;
         IF g.added IN ('act', 'work') THEN
             EXECUTE format('GRANT INSERT ON sendoff.outbox_outcome TO %s', g.grantee);

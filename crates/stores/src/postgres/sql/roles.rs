@@ -251,7 +251,7 @@ GRANT SELECT ON sendoff.item TO sendoff_operator;
 GRANT INSERT, UPDATE, DELETE ON sendoff.pause, sendoff.action_request TO sendoff_operator;
 GRANT UPDATE (owner, epoch, lease_until) ON sendoff.lane TO sendoff_operator;
 GRANT INSERT, UPDATE ON sendoff.retention, sendoff.inbox_retention, sendoff.outbox_outcome_retention TO sendoff_operator;
-GRANT DELETE ON sendoff.outbox, sendoff.outbox_subscriber, sendoff.inbox TO sendoff_operator;
+GRANT DELETE ON sendoff.outbox, sendoff.outbox_subscriber TO sendoff_operator;
 GRANT UPDATE, DELETE ON sendoff.inbox_quarantine TO sendoff_operator;
 GRANT UPDATE (held, holds, parked, attempts, retry_at, quarantined_at, quarantine_reason, last_error,
     due_at) ON sendoff.outbox TO sendoff_operator;

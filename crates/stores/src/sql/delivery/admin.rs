@@ -10,7 +10,7 @@ use sendoff_core::store::delivery::{
 };
 
 use super::dialect::{Dialect, Sql};
-use super::read::{first_in_line, integer, number, text, time};
+use super::read::{self, first_in_line, integer, number, text, time};
 use super::{Deliveries, Purpose, activity, fan_out, history, write};
 
 /// How far the search for the oldest waiting delivery goes past held ones.
@@ -22,10 +22,13 @@ const REDELIVERED_AT_ONCE: usize = 50;
 #[async_trait]
 impl SubscriberAdmin for Deliveries {
     async fn snapshot(&self, count_max: u32) -> Result<Snapshot> {
-        let queries = [workers, activity::recent, groups].map(|text| self.dialect.statement(text));
+        let queries = [read::subscribers, workers, activity::recent, groups]
+            .map(|text| self.dialect.statement(text));
         let results = self.database.read(Purpose::Inspect, queries.into()).await?;
-        let [workers, periods, groups] = <[_; 3]>::try_from(results).unwrap_or_default();
+        let [subscribers, workers, periods, groups] =
+            <[_; 4]>::try_from(results).unwrap_or_default();
         let mut all = Snapshot::default();
+        all.subscribers = read::to_subscribers(subscribers);
         for mut row in workers {
             all.now = time(&mut row).unwrap_or_default();
             all.workers.extend(row.lossy_text().zip(serde_json::from_str(&text(&mut row)).ok()));

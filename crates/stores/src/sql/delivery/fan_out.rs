@@ -150,6 +150,12 @@ pub(super) fn redeliver(
     let forget = |sql: &Sql| {
         let [name, source, id] =
             [subscriber, &message.source, &message.id].map(|text| sql.text(text));
+        if dialect == Dialect::Postgres {
+            return format!(
+                "SELECT sendoff_delivery_allow_again({name}, {source}, {id}) FROM {}",
+                kept(sql)
+            );
+        }
         format!(
             "DELETE FROM sendoff_inbox WHERE consumer = {name} AND source = {source} AND id = {id} AND EXISTS (SELECT 1 FROM {})",
             kept(sql)

@@ -204,13 +204,7 @@ fn in_seq_order(rows: Vec<Fields>) -> Vec<DeliveryRow> {
 #[async_trait]
 impl DeliveryStore for Deliveries {
     async fn subscribers(&self) -> Result<Subscribers> {
-        let mut all = Subscribers::default();
-        for mut row in self.query_anywhere(read::subscribers).await? {
-            match read::text(&mut row).as_str() {
-                "" => all.has_copies = true,
-                name => all.add(name, &read::text(&mut row)),
-            }
-        }
+        let all = read::to_subscribers(self.query_anywhere(read::subscribers).await?);
         self.has_subscribers.fetch_or(all != Subscribers::default(), SeqCst);
         self.has_checked.store(true, SeqCst);
         Ok(all)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sendoff_core::store::delivery::{
     BatchMember, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, GiveUp, MessageNames,
-    Queues,
+    Queues, Subscribers,
 };
 use sendoff_core::store::{FailedAttempt, PauseScope};
 use sendoff_core::time::Timestamp;
@@ -60,6 +60,17 @@ pub(super) fn subscribers(sql: &Sql) -> String {
          UNION ALL SELECT '', '' FROM (SELECT 1) one WHERE {} ORDER BY 1, 2",
         has_copies(sql.dialect)
     )
+}
+
+pub(super) fn to_subscribers(rows: Vec<Fields>) -> Subscribers {
+    let mut all = Subscribers::default();
+    for mut row in rows {
+        match text(&mut row).as_str() {
+            "" => all.has_copies = true,
+            name => all.add(name, &text(&mut row)),
+        }
+    }
+    all
 }
 
 pub(super) const PAUSES: &str = "SELECT kind, name, 0, 0 FROM sendoff_pause";
