@@ -1,0 +1,169 @@
+package sendoff
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"sendoff/internal/driver"
+)
+
+// attemptKey finds the attempt of a handler without a transaction.
+type attemptKey struct{}
+
+// attempt is one delivery of the relay.
+type attempt[Tx any] struct {
+	transaction[Tx]
+	run           *run[Tx]
+	subscription  *Subscription[Tx]
+	inTransaction bool
+
+	// For Complete.
+	mutex       sync.Mutex
+	ctx         context.Context
+	hasReturned bool
+	completion  error
+}
+
+// deliver runs an attempt and answers it.
+func (r *run[Tx]) deliver(from *relay, line incoming) {
+	s, first := r.subscriptions[line.Subscriber], line.Messages[0]
+	a := &attempt[Tx]{run: r, subscription: s, inTransaction: s.inTransaction || first.GiveUp != nil,
+		transaction: transaction[Tx]{Client: r.worker.client, consumer: line.Consumer, messages: line.Messages, hasClaims: true}}
+	for _, message := range line.Messages {
+		message.Subscriber = line.Subscriber
+	}
+	timeout := s.timeout()
+	if first.GiveUp != nil {
+		timeout = defaultTimeout
+	}
+	ctx, cancel := context.WithTimeoutCause(from.ctx, timeout, ErrTimeout)
+	defer cancel()
+	a.ctx = ctx
+
+	// These are copied before the handler can change them.
+	logger, about := a.config.Logger, []any{"subscriber", line.Subscriber, "topic", first.Topic, "id", first.ID, "attempt", first.Attempt}
+	err := a.await(spawn(a.handle), from, func() {
+		logger.WarnContext(ctx, "sendoff: a handler has timed out and is still running, so its key waits; pass on its context", about...)
+		from.send(outgoing{Type: "overdue", ID: &line.ID})
+	})
+	result := a.result(err)
+	result.Type, result.ID = "result", &line.ID
+	// The messages of a failed batch come again, one at a time. So do those of a relay that has ended.
+	if err != nil && result.AfterMs == 0 && len(line.Messages) == 1 && from.ctx.Err() == nil {
+		if result.Stack != "" {
+			about = append(about, "stack", result.Stack)
+		}
+		logger.ErrorContext(ctx, "sendoff: a handler failed", append(about, "outcome", result.Outcome, "error", err)...)
+	}
+	if err != nil {
+		offer(r.failures.Load().(chan error), err)
+	}
+	from.send(result)
+}
+
+// await returns the attempt's error. It abandons a transaction at its timeout, but waits for a handler without one.
+func (a *attempt[Tx]) await(done <-chan error, from *relay, overdue func()) (err error) {
+	select {
+	case err = <-done:
+	case <-a.ctx.Done():
+		select {
+		case err = <-done:
+		case <-time.After(cleanupTime):
+			if !a.inTransaction && from.ctx.Err() == nil {
+				overdue()
+				select {
+				case err = <-done:
+				case <-from.ctx.Done():
+				}
+			}
+		}
+	}
+	// A handler may have returned early, because of its context.
+	cause := context.Cause(a.ctx)
+	if cause == nil || a.committed.Load() || errors.Is(err, ErrRejected) {
+		return err
+	} else if err == nil {
+		return cause
+	}
+	return fmt.Errorf("%w: %v", cause, err)
+}
+
+func (a *attempt[Tx]) result(err error) outgoing {
+	if err == nil || a.committed.Load() {
+		return outgoing{Outcome: "applied"}
+	}
+	result := outgoing{Outcome: "failed", Error: fmt.Sprint(err), Detail: fmt.Sprintf("%+v", err)}
+	var later *RetryAfterError
+	var panicked *panicError
+	switch {
+	case errors.As(err, &panicked):
+		result.Stack = panicked.stack
+	case errors.Is(err, ErrRejected):
+		result.Outcome = "rejected"
+	case errors.As(err, &later):
+		result.Outcome, result.AfterMs = "postponed", min(max(later.Delay, time.Millisecond), 24*time.Hour).Milliseconds()
+		if later.Pause {
+			result.Outcome = "throttled"
+		}
+	case a.inTransaction && !a.called.Load():
+		result.Outcome = "unavailable"
+	case a.lost.Load() && a.ctx.Err() == nil:
+		result.Outcome = "disconnected"
+	}
+	return result
+}
+
+func (a *attempt[Tx]) handle() error {
+	if a.inTransaction {
+		return a.transact(a.ctx, a.call)
+	}
+	var none Tx
+	message := a.messages[0]
+	err := a.call(context.WithValue(context.WithValue(a.ctx, attemptKey{}, a), inHandler{}, true), none, message)
+	if err == nil && message.result != nil && !a.committed.Load() {
+		_ = a.complete(a.ctx, func(context.Context, Tx) error { return nil })
+	}
+	a.mutex.Lock()
+	defer a.mutex.Unlock()
+	a.hasReturned = true
+	return cmp.Or(err, a.completion) // The handler may have ignored that error.
+}
+
+func (a *attempt[Tx]) call(ctx context.Context, tx Tx, message *claimed) error {
+	d := &message.Delivery
+	handler := func(ctx context.Context) error {
+		if message.GiveUp == nil {
+			return a.subscription.handle(ctx, tx, d)
+		}
+		defer func() { d.result = nil }() // The member has already failed.
+		return a.subscription.giveUp(ctx, tx, d, *message.GiveUp)
+	}
+	around := a.run.worker.config.Around
+	if around == nil {
+		return handler(ctx)
+	}
+	inner := errors.New("the option Around must call next, and let it finish")
+	var once sync.Once
+	outer := around(ctx, d, func(ctx context.Context) error {
+		once.Do(func() { inner = handler(ctx) })
+		return inner
+	})
+	return cmp.Or(outer, inner)
+}
+
+// transact makes a completing transaction wait for its turn. On SQLite all do, since it has one writer.
+func (a *attempt[Tx]) transact(ctx context.Context, work func(context.Context, Tx, *claimed) error) error {
+	if !a.inTransaction || a.dialect == driver.SQLite {
+		select {
+		case a.run.turns <- struct{}{}:
+			defer func() { <-a.run.turns }()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return a.transaction.run(ctx, work)
+}

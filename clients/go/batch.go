@@ -1,0 +1,101 @@
+package sendoff
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+
+	"sendoff/internal/driver"
+)
+
+// Longer lists are split, so that each command is small and quickly applied.
+const commandMembersMax = 1000
+
+// FanOut creates the barrier as a batch, sends the messages as its members and returns their ids.
+// Workers resolve each member when its message ends. The barrier must not exist.
+func (b Barrier[Tx]) FanOut(ctx context.Context, tx Tx, messages []Message, plan Plan) ([]string, error) {
+	return b.sendMembers(ctx, tx, messages, func(ids []string) error {
+		create := b.createByCommands
+		if b.client.dialect == driver.Postgres {
+			create, plan.Strict = b.create, true
+		}
+		if existed, err := create(ctx, tx, ids, plan); err != nil {
+			return err
+		} else if existed {
+			return &RefusedError{Code: "conflict", Detail: fmt.Sprintf("the barrier %q already exists", b.id)}
+		}
+		return b.nest(ctx, tx, plan.Parent)
+	})
+}
+
+// Add sends further members of a batch, and returns their ids. Call it in a member's handler, or before the
+// batch is sealed, so that it cannot finish in between.
+func (b Barrier[Tx]) Add(ctx context.Context, tx Tx, messages []Message) ([]string, error) {
+	return b.sendMembers(ctx, tx, messages, func(ids []string) error { return b.extend(ctx, tx, "add", ids) })
+}
+
+func (b Barrier[Tx]) sendMembers(ctx context.Context, tx Tx, messages []Message, enrol func(ids []string) error) ([]string, error) {
+	members, ids, err := b.client.buildAll(ctx, messages)
+	if err = cmp.Or(err, b.checkID(), checkMembers(ids)); err != nil {
+		return nil, err
+	}
+	for _, member := range members {
+		member.Headers[batchHeader] = b.id
+	}
+	if err := enrol(ids); err != nil {
+		return nil, err
+	}
+	return ids, b.client.insert(ctx, b.client.driver.Executor(tx), members...)
+}
+
+func (b Barrier[Tx]) createByCommands(ctx context.Context, tx Tx, ids []string, plan Plan) (existed bool, err error) {
+	db := b.client.driver.Executor(tx)
+	f, err := plan.fields(b.id, ids)
+	if err == nil && b.client.dialect == driver.SQLite {
+		// A transaction that begins with a read cannot wait for the write lock.
+		_, err = db.Exec(ctx, "DELETE FROM sendoff_outbox WHERE 0")
+	}
+	if err != nil {
+		return false, err
+	}
+	if _, err := b.Status(ctx, tx); !isRefusal(err, "not_found") {
+		return true, err
+	}
+	// The first command may have fewer members than AtLeast.
+	first, sealsLater := min(len(ids), commandMembersMax), !plan.Unsealed && plan.AtLeast > commandMembersMax
+	f["members"], f["sealed"] = ids[:first], !plan.Unsealed && !sealsLater
+	// Until the relay has applied it, the command's id shows that the barrier exists.
+	command := b.command("create", f)
+	command.Source, command.ID = "sendoff.barrier", fmt.Sprintf("batch-%x", sha256.Sum256([]byte(b.id)))
+	if sent, err := b.client.insertOnce(ctx, db, command); !sent {
+		return true, err
+	}
+	if err := b.extend(ctx, tx, "add", ids[first:]); err != nil || !sealsLater {
+		return false, err
+	}
+	return false, b.Seal(ctx, tx)
+}
+
+func (b Barrier[Tx]) nest(ctx context.Context, tx Tx, parent string) error {
+	if parent == "" {
+		return nil
+	}
+	return b.client.Barrier(parent).extend(ctx, tx, "nest", []string{b.id})
+}
+
+// extend adds members, even to a sealed barrier.
+func (b Barrier[Tx]) extend(ctx context.Context, tx Tx, action string, members []string) error {
+	if b.client.dialect == driver.Postgres {
+		// An unsealed one grows at once, or Seal would overtake the command.
+		if err := b.Grow(ctx, tx, members); !isRefusal(err, "conflict", "cancelled") && (err != nil || action == "add") {
+			return err
+		}
+	}
+	var commands []Message
+	for some := range slices.Chunk(members, commandMembersMax) {
+		commands = append(commands, b.command(action, fields{"members": some}))
+	}
+	return b.client.insert(ctx, b.client.driver.Executor(tx), commands...)
+}

@@ -1,0 +1,58 @@
+package sendoff
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+)
+
+// Delivery is a message as its handler sees it. Source and ID stay the same when it is delivered again.
+type Delivery struct {
+	ID, Source, Topic, Key string
+	Headers                map[string]string
+	Body                   []byte
+
+	// Only a worker sets these.
+	Subscriber  string
+	Attempt     int  // One more than the attempts that have failed.
+	LastAttempt bool `json:"last_attempt"` // Whether a failure quarantines the message.
+
+	result []byte
+}
+
+// GiveUp tells why a message was quarantined.
+type GiveUp struct {
+	Reason   string // Such as "attempts", "permanent" or "operator".
+	Error    string // The last error, as operators see it.
+	Attempts int    // How many failed.
+}
+
+// Batch returns the id of the message's batch, if it is in one.
+func (d *Delivery) Batch() string { return d.Headers[batchHeader] }
+
+// Decode reads a JSON body into target, or gives a *[]byte the body as it is. Its error rejects the message.
+func (d *Delivery) Decode(target any) error {
+	if raw, ok := target.(*[]byte); ok {
+		*raw = d.Body
+		return nil
+	}
+	err := json.Unmarshal(d.Body, target)
+	if err == nil {
+		return nil
+	}
+	// The decoder's own text can quote the body.
+	if mismatch := new(json.UnmarshalTypeError); errors.As(err, &mismatch) && mismatch.Field != "" {
+		return Reject(fmt.Errorf("the body does not decode into %T, at %s", target, mismatch.Field))
+	}
+	return Reject(fmt.Errorf("the body does not decode into %T", target))
+}
+
+// SetResult gives a batch's member a small JSON result, which commits with a worker's handler.
+// Outside a batch it is dropped.
+func (d *Delivery) SetResult(value any) error {
+	success, err := succeeded(value)
+	if err == nil && d.Batch() != "" {
+		d.result = success.Result
+	}
+	return err
+}

@@ -1,0 +1,88 @@
+package sendoff
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+)
+
+const (
+	membersMax    = 1_000_000
+	stateBytesMax = 256 << 10
+	deadlineMax   = 601_200 * time.Second
+)
+
+// Plan says when a barrier ends, and what happens then. By default it waits for all members and sends nothing.
+type Plan struct {
+	// ContinueWith is the topic of the continuation.
+	ContinueWith string
+	// State is a JSON value for the continuation's handler to read with Status.
+	State any
+	// Deadline counts from the creation, in whole seconds. It only marks the barrier, unless ContinueAtDeadline is set.
+	Deadline           time.Duration
+	ContinueAtDeadline bool
+	// AtLeast completes the barrier after this many members, or with CountSuccessful after this many successes.
+	AtLeast          int
+	CountSuccessful  bool
+	FirstFailureEnds bool
+	// Unsealed lets the barrier grow, and keeps it from completing until Seal.
+	Unsealed bool
+	// Strict refuses a barrier that exists with other members or options, as MySQL and SQLite always do.
+	Strict bool
+	// Parent is the barrier of which this one becomes a member, named by its id.
+	Parent string
+}
+
+// fields is the body of a barrier command.
+type fields map[string]any
+
+// fields checks all that it can, because on MySQL and SQLite the caller sees no later refusal.
+func (p Plan) fields(id string, members []string) (fields, error) {
+	state, err := encodeStored("the state", p.State)
+	err = cmp.Or(err, checkSize("the state", len(state), stateBytesMax), checkMembers(members))
+	f := fields{"members": append([]string{}, members...), "sealed": !p.Unsealed, "first_failure_ends": p.FirstFailureEnds}
+	if state != nil {
+		f["state"] = state
+	}
+	if p.ContinueWith != "" {
+		f["continue_with"], err = p.ContinueWith, cmp.Or(err, checkTopic(p.ContinueWith))
+	}
+	if p.Deadline > 0 {
+		f["deadline_s"] = int64((p.Deadline + time.Second - 1) / time.Second)
+	}
+	if p.ContinueAtDeadline {
+		f["on_deadline"] = "continue"
+	}
+	if p.AtLeast > 0 {
+		f["at_least"] = p.AtLeast
+	}
+	if p.CountSuccessful {
+		f["counting"] = "successful"
+	}
+	switch {
+	case p.Deadline < 0 || p.Deadline > deadlineMax || p.Deadline == 0 && p.ContinueAtDeadline:
+		return nil, invalid("the deadline must be above 0 and at most %v", deadlineMax)
+	case p.AtLeast < 0 || !p.Unsealed && len(members) > 0 && p.AtLeast > len(members):
+		return nil, invalid("AtLeast is negative, or exceeds the number of members")
+	case p.Parent != "" && (p.Parent == id || checkName("the parent", p.Parent) != nil):
+		return nil, invalid("the parent must be the id of another barrier")
+	}
+	return f, err
+}
+
+func checkMembers(members []string) error {
+	if len(members) > membersMax {
+		return fmt.Errorf("%w: the limit is %d members", ErrTooLarge, membersMax)
+	}
+	seen := make(map[string]bool, len(members))
+	for _, member := range members {
+		if err := checkID("a member", member); err != nil {
+			return err
+		}
+		if seen[member] {
+			return &RefusedError{Code: "duplicate_name", Detail: fmt.Sprintf("the member %q is listed twice", member)}
+		}
+		seen[member] = true
+	}
+	return nil
+}

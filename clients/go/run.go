@@ -1,0 +1,91 @@
+package sendoff
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	restartFirst = 250 * time.Millisecond
+	restartMax   = 30 * time.Second
+)
+
+// run keeps a worker supplied with a relay, from its start to its stop.
+type run[Tx any] struct {
+	worker        *Worker[Tx]
+	subscriptions map[string]*Subscription[Tx]
+	turns         chan struct{} // Limits the transactions that the relay does not count.
+	attempts      sync.WaitGroup
+	failures      atomic.Value // The chan error of the latest Drain.
+	first         *relay
+	current       atomic.Pointer[relay]
+	stopping      context.Context
+	askToStop     context.CancelFunc
+	supervised    chan struct{} // Closed once no further relay will start.
+}
+
+func startRun[Tx any](ctx context.Context, w *Worker[Tx], p program, failures chan error) (_ *run[Tx], err error) {
+	r := &run[Tx]{worker: w, subscriptions: map[string]*Subscription[Tx]{},
+		turns: make(chan struct{}, p.start.Concurrency), supervised: make(chan struct{})}
+	r.failures.Store(failures)
+	for _, s := range w.subscriptions {
+		r.subscriptions[s.options.Name] = s
+	}
+	if r.first, err = r.launch(ctx, p); err != nil {
+		return nil, err
+	}
+	r.stopping, r.askToStop = context.WithCancel(ctx)
+	go r.supervise(ctx, p)
+	return r, nil
+}
+
+func (r *run[Tx]) launch(ctx context.Context, p program) (*relay, error) {
+	launched, err := launch(ctx, p, func(from *relay, line incoming) {
+		r.attempts.Add(1)
+		go func() {
+			defer r.attempts.Done()
+			r.deliver(from, line)
+		}()
+	})
+	if err == nil {
+		r.current.Store(launched)
+		r.worker.client.relays.Store(launched, nil)
+		context.AfterFunc(launched.ctx, func() { r.worker.client.relays.Delete(launched) })
+	}
+	return launched, err
+}
+
+// supervise restarts a relay that ends unasked.
+func (r *run[Tx]) supervise(ctx context.Context, p program) {
+	defer close(r.supervised)
+	current, err := r.first, error(nil)
+	for delay := restartFirst; ; delay = min(2*delay, restartMax) {
+		if since := time.Now(); err == nil {
+			select {
+			case <-current.ctx.Done():
+			case <-r.stopping.Done():
+				return
+			}
+			if err = context.Cause(current.ctx); time.Since(since) > restartMax {
+				delay = restartFirst
+			}
+		}
+		select {
+		case <-time.After(delay):
+		case <-r.stopping.Done():
+			return
+		}
+		r.worker.client.config.Logger.ErrorContext(ctx, "sendoff: starting the relay again", "error", err)
+		current, err = r.launch(ctx, p)
+	}
+}
+
+func (r *run[Tx]) stop(ctx context.Context) error {
+	r.askToStop()
+	<-r.supervised
+	err := r.current.Load().stop(ctx)
+	r.attempts.Wait() // Their contexts have ended, so each gives its handler cleanupTime at most.
+	return err
+}

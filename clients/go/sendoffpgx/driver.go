@@ -1,0 +1,73 @@
+// Package sendoffpgx connects Sendoff to pgx 5. Its transactions are pgx.Tx.
+package sendoffpgx
+
+import (
+	"context"
+	"errors"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"sendoff/internal/driver"
+)
+
+// New returns the driver for sendoff.NewClient.
+func New(pool *pgxpool.Pool) driver.Driver[pgx.Tx] { return poolDriver{pool: pool} }
+
+// NewConn is New for a single connection. Handle closes it if its context ends, and it cannot run a worker.
+func NewConn(conn *pgx.Conn) driver.Driver[pgx.Tx] { return connDriver{conn: conn} }
+
+type common struct{}
+
+func (common) Dialect() driver.Dialect            { return driver.Postgres }
+func (common) Executor(tx pgx.Tx) driver.Executor { return executor{tx} }
+
+type poolDriver struct {
+	common
+	pool *pgxpool.Pool
+}
+
+func (d poolDriver) Pool(context.Context) (driver.Pool, error) {
+	config := d.pool.Config()
+	return driver.Pool{URL: connString(config), Size: int(config.MaxConns)}, nil
+}
+
+func (d poolDriver) Acquire(ctx context.Context) (driver.Session[pgx.Tx], error) {
+	pooled, err := d.pool.Acquire(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return newSession(pooled.Conn(), pooled), nil
+}
+
+type connDriver struct {
+	common
+	conn *pgx.Conn
+}
+
+func (connDriver) Pool(context.Context) (driver.Pool, error) {
+	return driver.Pool{}, errors.New("a worker needs a pool, not a single connection")
+}
+
+func (d connDriver) Acquire(context.Context) (driver.Session[pgx.Tx], error) {
+	if d.conn.PgConn().TxStatus() != idle {
+		return nil, errors.New("sendoff: the connection is in another transaction, so the handler cannot commit")
+	}
+	return newSession(d.conn, nil), nil
+}
+
+type executor struct{ tx pgx.Tx }
+
+func (e executor) Exec(ctx context.Context, sql string, args ...any) (int64, error) {
+	tag, err := e.tx.Exec(ctx, sql, args...)
+	return tag.RowsAffected(), err
+}
+
+func (e executor) Query(ctx context.Context, sql string, args ...any) ([][]string, error) {
+	rows, err := e.tx.Query(ctx, sql, args...)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	return driver.Collect(rows, len(rows.FieldDescriptions()))
+}

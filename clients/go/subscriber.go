@@ -1,0 +1,89 @@
+package sendoff
+
+import (
+	"cmp"
+	"context"
+	"time"
+)
+
+const defaultTimeout = time.Minute
+
+// Subscriber needs a Name, which identifies it in the database, and Topics. The relay checks it when the worker starts.
+type Subscriber struct {
+	Name string
+	// Topics are patterns, in which * matches one token and a final > one or more.
+	Topics []string
+	// AttemptsMax quarantines a message after this many failures. The default is to retry without limit.
+	AttemptsMax int
+	// The wait after a failure doubles from BackoffFirst to BackoffMax.
+	BackoffFirst, BackoffMax time.Duration
+	// Timeout fails an attempt and ends its context. The default is a minute.
+	Timeout time.Duration
+	// Concurrency limits its handlers in this worker. The default is the worker's, or 10 without a transaction.
+	Concurrency int
+	// BatchMax lets up to this many messages of a backlog share a transaction.
+	BatchMax int
+}
+
+// Subscription is a subscriber with its handlers.
+type Subscription[Tx any] struct {
+	options       Subscriber
+	inTransaction bool
+	handle        func(context.Context, Tx, *Delivery) error
+	giveUp        func(context.Context, Tx, *Delivery, GiveUp) error
+}
+
+// Subscribe calls handler in a transaction for each matching message, in order per key. Its writes through tx are
+// applied once. An error or a panic rolls back and is retried. The body is decoded as Delivery.Decode does.
+func Subscribe[Tx, Body any](w *Worker[Tx], s Subscriber, handler func(ctx context.Context, tx Tx, d *Delivery, body Body) error) *Subscription[Tx] {
+	added := &Subscription[Tx]{options: s, inTransaction: true, handle: func(ctx context.Context, tx Tx, d *Delivery) error {
+		var body Body
+		if err := d.Decode(&body); err != nil {
+			return err
+		}
+		return handler(ctx, tx, d, body)
+	}}
+	w.mutex.Lock()
+	defer w.mutex.Unlock()
+	if w.run != nil {
+		panic("sendoff: subscribe before starting the worker")
+	}
+	w.subscriptions = append(w.subscriptions, added)
+	return added
+}
+
+// SubscribeWithoutTx is Subscribe for a handler that calls another service, and holds no connection.
+// Each message is delivered at least once. To record the answer, call Worker.Complete.
+func SubscribeWithoutTx[Tx, Body any](w *Worker[Tx], s Subscriber, handler func(ctx context.Context, d *Delivery, body Body) error) *Subscription[Tx] {
+	added := Subscribe(w, s, func(ctx context.Context, _ Tx, d *Delivery, body Body) error { return handler(ctx, d, body) })
+	added.inTransaction = false
+	return added
+}
+
+// OnGiveUp sets the handler that is applied once for each quarantine, in a transaction of its own.
+// Call it before the worker starts.
+func (s *Subscription[Tx]) OnGiveUp(handler func(ctx context.Context, tx Tx, d *Delivery, why GiveUp) error) {
+	s.giveUp = handler
+}
+
+// registration is a subscriber's entry in the line `start`.
+type registration struct {
+	Name         string   `json:"name"`
+	Topics       []string `json:"topics"`
+	Transaction  bool     `json:"transaction"`
+	GiveUp       bool     `json:"give_up"`
+	Timeout      int64    `json:"timeout_ms"`
+	BackoffFirst int64    `json:"backoff_first_ms,omitempty"`
+	BackoffMax   int64    `json:"backoff_max_ms,omitempty"`
+	AttemptsMax  int      `json:"attempts_max,omitempty"`
+	Concurrency  int      `json:"concurrency,omitempty"`
+	BatchMax     int      `json:"batch_max,omitempty"`
+}
+
+func (s *Subscription[Tx]) registration() registration {
+	o := s.options
+	return registration{o.Name, append([]string{}, o.Topics...), s.inTransaction, s.giveUp != nil, s.timeout().Milliseconds(),
+		o.BackoffFirst.Milliseconds(), o.BackoffMax.Milliseconds(), o.AttemptsMax, o.Concurrency, o.BatchMax}
+}
+
+func (s *Subscription[Tx]) timeout() time.Duration { return cmp.Or(s.options.Timeout, defaultTimeout) }

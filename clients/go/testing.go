@@ -1,0 +1,78 @@
+package sendoff
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"sendoff/internal/driver"
+)
+
+// Drain is for tests. It runs the subscribers until no committed message is left for them now, or returns a handler's
+// first error. If the worker is not running, Drain starts and stops it.
+func (w *Worker[Tx]) Drain(ctx context.Context) (err error) {
+	w.draining.Lock()
+	defer w.draining.Unlock()
+	failures := make(chan error, 1)
+	r, isNew, err := w.running(ctx, failures)
+	if err != nil {
+		return err
+	}
+	if isNew {
+		defer func() { err = cmp.Or(err, w.Stop(ctx)) }()
+	}
+	current := r.current.Load()
+	current.drains++
+	current.send(outgoing{Type: "drain"})
+	for current.drained.Load() < current.drains || len(failures) > 0 {
+		select {
+		case <-current.progress:
+		case err := <-failures:
+			return err
+		case <-current.ctx.Done():
+			return fmt.Errorf("sendoff: %w", context.Cause(current.ctx))
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// Sent is for tests. It lists the outbox's messages in send order. A running relay removes them.
+func (c *Client[Tx]) Sent(ctx context.Context, tx Tx) ([]Message, error) {
+	columns := "`key`, headers, due_at"
+	if c.dialect == driver.Postgres {
+		columns = "key, headers::text, (extract(epoch FROM due_at) * 1000000)::bigint::text"
+	}
+	rows, err := c.driver.Executor(tx).Query(ctx, "SELECT id, source, topic, body, "+columns+" FROM "+c.prefix+"outbox ORDER BY seq")
+	var messages []Message
+	for _, row := range rows {
+		m := Message{ID: row[0], Source: row[1], Topic: row[2], Body: []byte(row[3]), Key: row[4]}
+		_ = json.Unmarshal([]byte(row[5]), &m.Headers) // Plain SQL can send other values than strings. They stay empty.
+		if dueAt, err := strconv.ParseInt(row[6], 10, 64); err == nil {
+			m.DueAt = time.UnixMicro(dueAt)
+		}
+		if !strings.HasPrefix(m.Topic, "$sendoff.") {
+			messages = append(messages, m)
+		}
+	}
+	return messages, err
+}
+
+// ResetForTests deletes all messages, deliveries, outcomes, used ids, inbox rows and barriers. Stop the workers first.
+func (c *Client[Tx]) ResetForTests(ctx context.Context, tx Tx) error {
+	const common = `outbox message_key inbox inbox_claim inbox_quarantine outbox_fanned_out outbox_delivery outbox_outcome
+		outbox_activity barrier_result barrier_evidence barrier_member`
+	own := [...]string{driver.Postgres: "barrier", driver.MySQL: "barrier_state barrier barrier_lock blocker", driver.SQLite: "barrier_group barrier"}
+	for _, table := range slices.Concat(strings.Fields(common), strings.Fields(own[c.dialect])) {
+		if _, err := c.driver.Executor(tx).Exec(ctx, "DELETE FROM "+c.prefix+table); err != nil {
+			return err
+		}
+	}
+	return nil
+}
