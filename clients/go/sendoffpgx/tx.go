@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// handlerTx is the pgx.Tx of a handler. pgx's own cannot read a result in the round trip of its BEGIN,
+// handlerTx is the pgx.Tx of a handler. pgx's own cannot share the round trip of its COMMIT with prepared checks,
 // and would let writes autocommit after a ROLLBACK statement.
 type handlerTx struct {
 	pgx.Tx // pgx's own, once adopted.
@@ -108,7 +108,8 @@ func (t *handlerTx) Prepare(ctx context.Context, name, sql string) (*pgconn.Stat
 	return t.conn.Prepare(ctx, name, sql)
 }
 
-type closedBatch struct{}
+// These embed their interfaces, to which pgx adds methods.
+type closedBatch struct{ pgx.BatchResults }
 
 func (closedBatch) Exec() (pgconn.CommandTag, error) { return pgconn.CommandTag{}, pgx.ErrTxClosed }
 func (closedBatch) Query() (pgx.Rows, error)         { return closedRows{}, pgx.ErrTxClosed }

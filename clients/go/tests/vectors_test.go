@@ -1,0 +1,193 @@
+package tests
+
+import (
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"sendoff"
+)
+
+// vectors is clients/vectors.json, but for the descriptions of errors, which the binary cuts for this client.
+var vectors struct {
+	Secret   string
+	Now      int64
+	Messages []struct {
+		Name, Error string
+		Message     struct {
+			ID, Source, Topic, Key, Body string
+			Headers                      map[string]string
+		}
+	}
+	Outcomes []struct {
+		Name, Error string
+		Outcome     struct {
+			OK     bool
+			Error  string
+			Result any
+		}
+		Stored struct {
+			Bytes  int
+			Ends   string
+			Result bool
+		}
+	}
+	Times      []struct{ Time, Microseconds, Error string }
+	Secrets    []struct{ Name, Text, Error string }
+	Deliveries []struct {
+		Name, Error string
+		Headers     map[string]string
+		BodyHex     string `json:"body_hex"`
+		Message     sendoff.Delivery
+	}
+	Signatures []struct {
+		Name, Secrets, ID, Timestamp, Signature string
+		BodyHex                                 string `json:"body_hex"`
+		Now                                     int64
+		Valid                                   bool
+	}
+}
+
+var errorsByCode = map[string]error{"invalid": sendoff.ErrInvalid, "too_large": sendoff.ErrTooLarge, "corrupt": sendoff.ErrCorrupt}
+
+func init() {
+	var tree any
+	must(0, json.Unmarshal(must(os.ReadFile("../../vectors.json")), &tree))
+	must(0, json.Unmarshal(must(json.Marshal(expand(tree))), &vectors))
+}
+
+func expand(value any) any {
+	switch value := value.(type) {
+	case []any:
+		for i := range value {
+			value[i] = expand(value[i])
+		}
+	case map[string]any:
+		if text, ok := value["repeat"].(string); ok {
+			return strings.Repeat(text, int(value["times"].(float64)))
+		}
+		for name := range value {
+			value[name] = expand(value[name])
+		}
+	}
+	return value
+}
+
+func TestMessageVectors(t *testing.T) { on(t, allDrivers, messageVectors, messageVectors) }
+
+func messageVectors[Tx any](a *app[Tx]) {
+	for _, vector := range vectors.Messages {
+		v := vector.Message
+		if a.kind == "mysql" && len(v.Body) == 16<<20 {
+			v.Body = v.Body[:4<<20] // The row must fit in max_allowed_packet.
+		}
+		message := sendoff.Message{ID: v.ID, Source: v.Source, Topic: v.Topic, Key: v.Key, Headers: v.Headers, Body: []byte(v.Body)}
+		tx := must(a.begin())
+		id, err := a.client.Send(a.ctx, tx, message)
+		sent := must(a.client.Sent(a.ctx, tx))
+		is(a.T, a.rollback(tx), nil)
+		// In Go, an empty id or source asks for the default.
+		if v.ID == "" || v.Source == "" {
+			message.ID, message.Source, vector.Error = id, "shop", ""
+		}
+		if message.Headers == nil {
+			message.Headers = map[string]string{}
+		}
+		if !errors.Is(err, errorsByCode[vector.Error]) {
+			a.Fatalf("%s: %v", vector.Name, err)
+		} else if err == nil {
+			equal(a.T, sent, []sendoff.Message{message})
+		}
+	}
+}
+
+func TestTimeVectors(t *testing.T) { on(t, allDrivers, timeVectors, timeVectors) }
+
+func timeVectors[Tx any](a *app[Tx]) {
+	for _, v := range vectors.Times {
+		dueAt, err := time.Parse(time.RFC3339, v.Time)
+		if err != nil { // A time.Time always has a zone.
+			equal(a.T, v.Error, "invalid")
+			continue
+		}
+		a.do(func(tx Tx) error {
+			_, err := a.client.Send(a.ctx, tx, sendoff.Message{Topic: "later", DueAt: dueAt})
+			if is(a.T, err, errorsByCode[v.Error]); err == nil {
+				equal(a.T, string(must(json.Marshal(must(a.client.Sent(a.ctx, tx))[0].DueAt.UnixMicro()))), v.Microseconds)
+			}
+			return a.client.ResetForTests(a.ctx, tx)
+		})
+	}
+}
+
+func TestOutcomeVectors(t *testing.T) { on(t, mainDrivers, outcomeVectors, outcomeVectors) }
+
+func outcomeVectors[Tx any](a *app[Tx]) {
+	barrier, members := a.client.Barrier("b"), numbered(len(vectors.Outcomes))
+	a.do(func(tx Tx) error {
+		is(a.T, barrier.Create(a.ctx, tx, members, sendoff.Plan{}), nil)
+		for i, v := range vectors.Outcomes {
+			if o := v.Outcome; !o.OK {
+				is(a.T, barrier.Fail(a.ctx, tx, members[i], o.Error, o.Result), nil)
+			} else if o.Error == "" { // A success has no error in Go.
+				is(a.T, barrier.Ack(a.ctx, tx, members[i], o.Result), errorsByCode[v.Error])
+			}
+		}
+		return nil
+	})
+	is(a.T, a.drain(a.recorder(sendoff.WorkerConfig{})), nil)
+	a.do(func(tx Tx) error {
+		for i, result := range must(barrier.Results(a.ctx, tx)) {
+			v := vectors.Outcomes[i]
+			equal(a.T, []any{v.Name, result.Status == "pending", len(result.Error), strings.HasSuffix(result.Error, v.Stored.Ends), string(result.Result) != "null"},
+				[]any{v.Name, v.Error != "", v.Stored.Bytes, true, v.Stored.Result})
+		}
+		return nil
+	})
+}
+
+func TestSecretVectors(t *testing.T) {
+	for _, v := range vectors.Secrets {
+		t.Run(v.Name, func(t *testing.T) { is(t, errorOf(sendoff.NewVerifier(v.Text)), errorsByCode[v.Error]) })
+	}
+}
+
+func verifyAt(t *testing.T, now int64, secrets string, headers map[string]string, bodyHex string) (d *sendoff.Delivery, err error) {
+	header := http.Header{}
+	for name, value := range headers {
+		header.Set(name, value)
+	}
+	synctest.Test(t, func(*testing.T) {
+		time.Sleep(time.Until(time.Unix(now, 0)))
+		d, err = must(sendoff.NewVerifier(secrets)).Verify(header, must(hex.DecodeString(bodyHex)))
+	})
+	return d, err
+}
+
+func TestDeliveryVectors(t *testing.T) {
+	for _, v := range vectors.Deliveries {
+		t.Run(v.Name, func(t *testing.T) {
+			d, err := verifyAt(t, vectors.Now, vectors.Secret, v.Headers, v.BodyHex)
+			if is(t, err, errorsByCode[v.Error]); err == nil {
+				v.Message.Body = must(hex.DecodeString(v.BodyHex))
+				equal(t, *d, v.Message)
+			}
+		})
+	}
+}
+
+func TestSignatureVectors(t *testing.T) {
+	for _, v := range vectors.Signatures {
+		t.Run(v.Name, func(t *testing.T) {
+			_, err := verifyAt(t, v.Now, v.Secrets, map[string]string{"webhook-id": v.ID, "webhook-timestamp": v.Timestamp,
+				"webhook-signature": v.Signature, "sendoff-id": "1", "sendoff-source": "shop", "sendoff-topic": "t"}, v.BodyHex)
+			is(t, err, map[bool]error{false: sendoff.ErrSignature}[v.Valid])
+		})
+	}
+}
