@@ -108,6 +108,8 @@ async fn one_bad_message_is_not_blamed_on_the_subscriber() {
     assert_eq!(shop.after(60, 2, "reject").await, OK);
     shop.store.admin().discard(&Which::All).await.unwrap();
     assert_eq!(shop.after(60, 1, "fail").await.1, Some(StallCause::Publish));
+    let all = SubscriberStatus::read(&*shop.store.deliveries().unwrap(), 100).await.unwrap();
+    assert!(all[0].failing_id.is_some() && all[1].failing_id.is_none());
 }
 
 #[tokio::test(start_paused = true)]

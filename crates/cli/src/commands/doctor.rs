@@ -61,7 +61,7 @@ pub(crate) async fn run(
         blame_target(stall, &targets);
     }
     findings.extend(labelled(configuration, targets));
-    findings.extend(stall.as_ref().filter(|stall| stall.subscriber.is_none()).map(stalled));
+    findings.extend(stall.as_ref().map(stalled));
     let worst = findings.iter().map(|finding| finding.grade).max().unwrap_or(Grade::Ok);
     format.answer(
         &json!({ "worst": worst, "findings": findings, "stall": stall }),

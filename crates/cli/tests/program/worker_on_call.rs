@@ -153,3 +153,19 @@ fn a_reader_sees_no_internal_name_and_no_whole_error() {
         );
     });
 }
+
+#[test]
+fn a_handler_that_runs_past_its_timeout_counts_as_lag() {
+    let folder = Folder::with_store();
+    let options = json!({ "transaction": false, "timeout_ms": 1 });
+    let mut billing = Application::start_with(&folder, &options);
+    send(&folder, "a1");
+    billing.read();
+    let port = listening_port(&billing.relay);
+    until("the subscriber lags", || {
+        let metrics = text(port, "/metrics");
+        let name = "sendoff_subscriber_lag_seconds{subscriber=\"billing\"} ";
+        let lag = metrics.lines().find_map(|line| line.strip_prefix(name));
+        lag.is_some_and(|seconds| seconds.parse::<f64>().unwrap() > 1.0)
+    });
+}

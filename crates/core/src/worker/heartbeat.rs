@@ -73,12 +73,17 @@ impl Heartbeat {
         for run in slots.runs() {
             let own = running.entry(name(run.subscriber)).or_default();
             own.deliveries += run.jobs.len() as u64;
+            let age = now - run.started_at;
+            let [age_ms, overdue_ms] =
+                [age, age.saturating_sub(self.parts.subscribers[run.subscriber].timeout)]
+                    .map(|time| time.as_millis().try_into().unwrap_or(u64::MAX));
             let listed = run.jobs.iter().take(Running::LISTED_MAX - own.oldest.len());
             own.oldest.extend(listed.map(|job| RunningDelivery {
                 id: job.message.id().to_owned(),
                 topic: job.message.topic().to_owned(),
                 attempt: job.row.attempts.saturating_add(1),
-                age_ms: (now - run.started_at).as_millis().try_into().unwrap_or(u64::MAX),
+                age_ms,
+                overdue_ms,
             }));
         }
         let attempts = std::mem::take(&mut self.attempts).into_iter();

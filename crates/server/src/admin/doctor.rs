@@ -33,8 +33,7 @@ impl Service {
         let stall =
             self.stall().filter(|stall| outages.is_empty() || stall.cause != StallCause::Target);
         findings.extend(outages);
-        findings
-            .extend(stall.as_ref().filter(|stall| stall.subscriber.is_none()).map(doctor::stalled));
+        findings.extend(stall.as_ref().map(doctor::stalled));
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.grade));
         Ok((at, findings))
     }

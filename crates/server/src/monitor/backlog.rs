@@ -3,17 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sendoff_core::Result;
 use sendoff_core::backend::Store;
 use sendoff_core::store::delivery::SubscriberStatus;
 use sendoff_core::store::{ClaimStore, SlotStatus};
+use sendoff_core::{Error, Result};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::operations::sample::Sample;
 use crate::operations::subscribers;
-
-type Backlog = (Sample, Vec<SubscriberStatus>);
 
 /// How long a count is cached.
 const CACHE_TTL: Duration = Duration::from_secs(10);
@@ -26,9 +24,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Backlogs {
     source: Source,
-    /// The last count. The inner `None` means that the query failed.
-    last: Mutex<Option<(Instant, Option<Backlog>)>>,
-    slots: Mutex<Option<(Instant, Vec<SlotStatus>)>>,
+    sample: Cached<Sample>,
+    subscribers: Cached<Vec<SubscriberStatus>>,
+    slots: Cached<Vec<SlotStatus>>,
 }
 
 /// The store or table to count.
@@ -39,21 +37,35 @@ pub(super) enum Source {
     Table(Arc<dyn ClaimStore>),
 }
 
-impl Source {
-    async fn backlog(&self) -> Result<Backlog> {
-        match self {
-            Self::Store(store) => Ok((
-                Sample::read(store, COUNT_MAX).await?,
-                subscribers::if_readable(store, COUNT_MAX).await?,
-            )),
-            Self::Table(table) => Ok((table.backlog(COUNT_MAX).await?.into(), Vec::new())),
+/// The last reading and its time. The inner `None` means that the query failed.
+#[derive(Debug, Default)]
+struct Cached<T>(Mutex<Option<(Instant, Option<T>)>>);
+
+impl<T: Clone> Cached<T> {
+    /// Returns a reading that is at most `ttl` old. Concurrent callers share one query.
+    async fn get(&self, ttl: Duration, read: impl Future<Output = Result<T>>) -> Option<T> {
+        let mut last = self.0.lock().await;
+        if let Some((at, value)) = &*last
+            && at.elapsed() < ttl
+        {
+            return value.clone();
         }
+        let value = timeout(TIMEOUT, read).await.ok().and_then(Result::ok);
+        last.insert((Instant::now(), value)).1.clone()
     }
+}
+
+fn warn(error: &Error) {
+    tracing::warn!(
+        event = "backlog_not_counted", kind = error.kind().as_str(), %error,
+        "counting the backlog failed"
+    );
 }
 
 impl Backlogs {
     pub(super) fn of(source: Source) -> Self {
-        Self { source, last: Mutex::new(None), slots: Mutex::new(None) }
+        let (sample, subscribers, slots) = Default::default();
+        Self { source, sample, subscribers, slots }
     }
 
     pub(super) fn is_external(&self) -> bool {
@@ -63,37 +75,25 @@ impl Backlogs {
     /// The replication slots, at most a second old; none if the store did not respond.
     pub(super) async fn slots(&self) -> Vec<SlotStatus> {
         let Source::Store(store) = &self.source else { return Vec::new() };
-        let mut last = self.slots.lock().await;
-        if let Some((at, slots)) = &*last
-            && at.elapsed() < Duration::from_secs(1)
-        {
-            return slots.clone();
-        }
-        let slots =
-            timeout(TIMEOUT, store.outbox().replication_slots()).await.ok().and_then(Result::ok);
-        last.insert((Instant::now(), slots.unwrap_or_default())).1.clone()
+        let read = async { store.outbox().replication_slots().await };
+        self.slots.get(Duration::from_secs(1), read).await.unwrap_or_default()
     }
 
-    /// Returns the backlog, at most [`CACHE_TTL`] old. Concurrent callers share one query.
-    pub(super) async fn read(&self) -> Option<Backlog> {
-        let mut last = self.last.lock().await;
-        if let Some((at, backlog)) = &*last
-            && at.elapsed() < CACHE_TTL
-        {
-            return backlog.clone();
-        }
-        let backlog = match timeout(TIMEOUT, self.source.backlog()).await {
-            Ok(Ok(backlog)) => Some(backlog),
-            Ok(Err(error)) => {
-                tracing::warn!(
-                    event = "backlog_not_counted", kind = error.kind().as_str(), %error,
-                    "counting the backlog failed"
-                );
-                None
+    pub(super) async fn sample(&self) -> Option<Sample> {
+        let read = async {
+            match &self.source {
+                Source::Store(store) => Sample::read(store, COUNT_MAX).await,
+                Source::Table(table) => table.backlog(COUNT_MAX).await.map(Into::into),
             }
-            Err(_) => None,
+            .inspect_err(warn)
         };
-        *last = Some((Instant::now(), backlog.clone()));
-        backlog
+        self.sample.get(CACHE_TTL, read).await
+    }
+
+    /// It is read on its own, so that a slow count of the outbox does not clear the subscribers' alerts.
+    pub(super) async fn subscribers(&self) -> Vec<SubscriberStatus> {
+        let Source::Store(store) = &self.source else { return Vec::new() };
+        let read = async { subscribers::if_readable(store, COUNT_MAX).await.inspect_err(warn) };
+        self.subscribers.get(CACHE_TTL, read).await.unwrap_or_default()
     }
 }

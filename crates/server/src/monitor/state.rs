@@ -148,9 +148,10 @@ impl Monitor {
             metrics::consumer(&mut page, &status);
             return page.text();
         }
-        // If a table is locked, all three time out. In sequence they would outlast the scrape.
-        let (ready, backlog, slots) =
-            tokio::join!(self.ready(), self.0.backlogs.read(), self.slots());
+        // If a table is locked, all of them time out. In sequence they would outlast the scrape.
+        let backlogs = &self.0.backlogs;
+        let (ready, sample, subscribers, slots) =
+            tokio::join!(self.ready(), backlogs.sample(), backlogs.subscribers(), self.slots());
         metrics::process(&mut page, ready.is_ok());
         metrics::stall(&mut page, self.stall().map(|stall| stall.cause));
         if let Some((relay, target)) = self.watched().as_deref() {
@@ -158,9 +159,8 @@ impl Monitor {
             metrics::relay(&mut page, target, &relay.progress.tally(), &relay.timings, known);
             metrics::duplicates(&mut page, target, relay.progress.duplicates());
         }
-        let (sample, subscribers) = backlog.unzip();
         metrics::outbox(&mut page, sample.as_ref());
-        metrics::subscribers(&mut page, &subscribers.unwrap_or_default());
+        metrics::subscribers(&mut page, &subscribers);
         metrics::hidden(&mut page, self.hidden().map(|(count, _)| count));
         metrics::slots(&mut page, &slots);
         page.text()

@@ -103,6 +103,7 @@ impl Health {
             if one.state() == SubscriberState::Behind { "lagging" } else { problem.cause.as_str() };
         Some(Self {
             advice: Some(sentence(&problem.advice)),
+            message_id: one.failing_id.clone(),
             subscriber: Some(one.name.clone()),
             ..Self::new(grade, cause, capitalised(&problem.detail), &notes.join(" "))
         })

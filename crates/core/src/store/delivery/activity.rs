@@ -44,6 +44,9 @@ pub struct RunningDelivery {
     pub attempt: u32,
     /// How long the handler had run at the heartbeat.
     pub age_ms: u64,
+    /// How much of that time was after its timeout.
+    #[serde(default)]
+    pub overdue_ms: u64,
 }
 
 /// A count of ended attempts. A retry that the handler asked for is none. Start from the default.

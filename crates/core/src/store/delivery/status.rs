@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::activity::{Attempts, Period, Running};
 use super::admin::Snapshot;
 use super::exchange::Queues;
-use super::row::DeliveryState;
+use super::row::{DeliveryFilter, DeliveryState};
 use super::{DeliveryStore, queue};
 use crate::error::Result;
 use crate::message::TopicPattern;
@@ -75,8 +75,10 @@ pub struct SubscriberStatus {
     /// The age of its oldest waiting or retrying delivery.
     pub oldest_wait: Duration,
     /// The longest wait for a handler. A backoff, a pause, or a predecessor that has failed or is
-    /// still running, is not one.
+    /// still running, is not one. A handler that runs past its timeout is.
     pub lag: Duration,
+    /// The id of its message that keeps failing, if there is just one.
+    pub failing_id: Option<String>,
     /// All its attempts.
     pub total: Attempts,
     /// Those of about the last minute.
@@ -108,7 +110,14 @@ impl SubscriberStatus {
             } += count;
         }
         let queues = if all.is_empty() { Queues::default() } else { store.queues().await? };
-        Ok(all.into_iter().map(|(name, one)| one.complete(name, &snapshot, &queues)).collect())
+        let all = all.into_iter().map(|(name, one)| one.complete(name, &snapshot, &queues));
+        let mut all = Vec::from_iter(all);
+        for one in all.iter_mut().filter(|one| one.is_one_message()) {
+            let (subscriber, state) = (Some(one.name.clone()), Some(DeliveryState::Retrying));
+            let filter = DeliveryFilter { subscriber, state, ..DeliveryFilter::first(1) };
+            one.failing_id = store.list(&filter).await?.pop().map(|row| row.names.id);
+        }
+        Ok(all)
     }
 
     fn complete(mut self, name: &str, snapshot: &Snapshot, queues: &Queues) -> Self {
@@ -134,11 +143,14 @@ impl SubscriberStatus {
                 self.workers.values().filter_map(|one| Some(one.oldest.first()?.age_ms)).max();
             let in_line = oldest(&snapshot.lagging_since)
                 .saturating_sub(Duration::from_millis(running.unwrap_or(0)));
+            let overdue =
+                self.workers.values().flat_map(|one| &one.oldest).map(|one| one.overdue_ms);
+            let overdue = Duration::from_millis(overdue.max().unwrap_or(0));
             let ready =
                 queues.ready.iter().filter(|(queue, ..)| !queue::is_paused(queue, &queues.pauses));
             self.lag = ready
                 .filter_map(|(queue, at, _)| own_age((queue, at)))
-                .fold(in_line, Duration::max);
+                .fold(in_line.max(overdue), Duration::max);
         }
 
         let mut span = Period::SHORT;
@@ -186,23 +198,43 @@ impl SubscriberStatus {
         }
     }
 
+    /// Alert rules do not page for one bad message.
+    fn is_one_message(&self) -> bool {
+        self.state() == SubscriberState::Failing
+            && self.retrying <= 1
+            && self.quarantined < FAILURES_IN_A_ROW
+            && self.waiting <= 10
+    }
+
     /// What is wrong with it, and what to do about that.
     #[must_use]
     pub fn problem(&self) -> Option<Stall> {
         let name = &self.name;
         let (detail, advice) = match self.state() {
-SubscriberState::Failing => ("keeps failing", "fix the cause of its errors, then retry or discard its messages".to_owned()),
-SubscriberState::NoWorker => ("has no worker", format!("start the application that runs it; if it is gone for good, run `sendoff subscribers remove {name}`")),
-SubscriberState::Behind => ("is behind", "look for handlers that hang; otherwise raise its concurrency, or start more workers".to_owned()),
-SubscriberState::Removed => ("was removed, and has messages left", format!("run `sendoff messages discard --subscriber {name}`")),
-SubscriberState::Paused | SubscriberState::Ok => return None,
-};
-        // Alert rules do not page for one bad message.
-        let is_one_message = self.state() == SubscriberState::Failing
-            && self.retrying <= 1
-            && self.quarantined < FAILURES_IN_A_ROW
-            && self.waiting <= 10;
-        let cause = if is_one_message { StallCause::Publish } else { StallCause::Subscriber };
+            SubscriberState::Failing => {
+                let advice = "fix the cause of its errors, then retry or discard its messages";
+                ("keeps failing", advice.to_owned())
+            }
+            SubscriberState::NoWorker => {
+                let advice = format!(
+                    "start the application that runs it; if it is gone for good, run \
+                     `sendoff subscribers remove {name}`"
+                );
+                ("has no worker", advice)
+            }
+            SubscriberState::Behind => {
+                let advice = "look for handlers that hang; otherwise raise its concurrency, or \
+                              start more workers";
+                ("is behind", advice.to_owned())
+            }
+            SubscriberState::Removed => {
+                let advice = format!("run `sendoff messages discard --subscriber {name}`");
+                ("was removed, and has messages left", advice)
+            }
+            SubscriberState::Paused | SubscriberState::Ok => return None,
+        };
+        let cause =
+            if self.is_one_message() { StallCause::Publish } else { StallCause::Subscriber };
         Some(Stall {
             advice,
             subscriber: Some(name.clone()),
