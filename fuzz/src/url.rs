@@ -101,3 +101,25 @@ fn secrets(data: &[u8]) {
         Err(error) => assert_no_secret(&error, &error.to_string()),
     }
 }
+
+/// Another driver's connection string.
+pub(crate) const DSN: Target = Target {
+    name: "driver_dsn",
+    run: dsn,
+    seeds: &[
+        b"|@tcp(host:3306)/shop?parseTime=true&tls=skip-verify",
+        b"|@unix(/run/mysql)/shop",
+        b"jdbc:mysql://host/shop?user=me&password=|&sslMode=REQUIRED",
+        b"host=a password='|' TimeZone=UTC",
+        b"postgresql+asyncpg://|@host/shop?ssl=require",
+    ],
+};
+
+fn dsn(data: &[u8]) {
+    let given = with_secret(data);
+    let opened =
+        PostgresStore::new(&sendoff_stores::translate_url(&given), PostgresOptions::default());
+    if let Some(error) = opened.err().filter(|_| has_login(&given)) {
+        assert_no_secret(&error, &error.to_string());
+    }
+}

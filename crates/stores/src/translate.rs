@@ -1,6 +1,6 @@
 //! Translates the URLs of applications' drivers and ORMs.
 
-use percent_encoding::percent_decode_str;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 /// A parameter with one of these in its name may protect or select the connection, so it is never dropped.
 const ESSENTIAL: [&str; 13] = [
@@ -8,7 +8,7 @@ const ESSENTIAL: [&str; 13] = [
     "binding", "dsn",
 ];
 /// Except for these.
-const HARMLESS: [&str; 9] = [
+const HARMLESS: [&str; 15] = [
     "sockettimeout",
     "sqlmode",
     "defaultqueryexecmode",
@@ -18,6 +18,12 @@ const HARMLESS: [&str; 9] = [
     "authplugin",
     "ssldisabled",
     "timezone",
+    "allownativepasswords",
+    "allowoldpasswords",
+    "readonlymode",
+    "escapesyntaxcallmode",
+    "hostrecheckseconds",
+    "loadbalancehosts",
 ];
 
 /// Weakest first.
@@ -34,20 +40,25 @@ const POSTGRES_MODES: [&str; 5] = ["disable", "prefer", "require", "verify-ca", 
 const MYSQL_MODES: [&str; 5] =
     ["disabled", "preferred", "required", "verify_ca", "verify_identity"];
 
-/// Translates a URL for another driver, such as node-postgres, Prisma, SQLAlchemy or JDBC, to one for
-/// [`store_drivers`](crate::store_drivers).
+/// Translates a URL for another driver, such as node-postgres, Prisma, SQLAlchemy or JDBC, or a Go
+/// driver's DSN, to one for [`store_drivers`](crate::store_drivers).
 ///
 /// Parameters that only tune that driver are dropped, and the strongest request for TLS applies. Other
 /// parameters that concern security or the address stay, so that the store refuses those that it lacks.
 #[must_use]
 pub fn translate_url(url: &str) -> String {
+    let converted = from_pairs(url).or_else(|| from_mysql_dsn(url));
+    let url = converted.as_deref().unwrap_or(url);
     let (base, query) = url.split_once('?').unwrap_or((url, ""));
     let (scheme, rest) = base.trim_start_matches("jdbc:").split_once(':').unwrap_or_default();
     match scheme.split('+').next().unwrap_or_default() {
         "postgres" | "postgresql" | "postgis" => {
             format!("postgres:{rest}{}", translate_query(query, true))
         }
-        "mysql" | "mysql2" | "mariadb" => format!("mysql:{rest}{}", translate_query(query, false)),
+        "mysql" | "mysql2" | "mariadb" => {
+            let (rest, query) = with_login(rest, query);
+            format!("mysql:{rest}{}", translate_query(&query, false))
+        }
         "file" => format!("sqlite:{rest}"),
         // For SQLAlchemy, the path follows the third slash.
         "sqlite" if scheme.contains('+') => {
@@ -55,6 +66,58 @@ pub fn translate_url(url: &str) -> String {
         }
         _ => url.to_owned(),
     }
+}
+
+fn encode(text: &str) -> String {
+    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
+}
+
+/// Reads libpq's `host=... dbname=...`, to which pgx and GORM add their own parameters.
+fn from_pairs(text: &str) -> Option<String> {
+    #[cfg(feature = "postgres")]
+    if crate::postgres::is_key_value(text) {
+        // A later pair replaces an earlier one.
+        let pairs = std::collections::BTreeMap::from_iter(crate::postgres::split_pairs(text).ok()?);
+        let is_word =
+            |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || "_.".contains(c));
+        let query = pairs
+            .iter()
+            .map(|(name, value)| is_word(name).then(|| format!("{name}={}", encode(value))));
+        return Some(format!("postgres://?{}", query.collect::<Option<Vec<_>>>()?.join("&")));
+    }
+    let _ = text;
+    None
+}
+
+/// Reads `user:password@tcp(host:port)/database?parameters` as go-sql-driver does. Nothing in the login is escaped.
+fn from_mysql_dsn(dsn: &str) -> Option<String> {
+    let (start, path) = dsn.rsplit_once('/')?;
+    let (login, network) = start.trim_start_matches("mysql://").rsplit_once('@')?;
+    let (user, password) = login.split_once(':').unwrap_or((login, ""));
+    let (database, query) = path.split_once('?').unwrap_or((path, ""));
+    let (host, socket) = match network.strip_suffix(')').and_then(|text| text.split_once('(')) {
+        Some(("tcp" | "tcp4" | "tcp6", host)) => (host, String::new()),
+        Some(("unix", path)) => ("localhost", format!("socket={}&", encode(path))),
+        None if ["", "tcp"].contains(&network) && !start.contains("://") => {
+            ("127.0.0.1", String::new())
+        }
+        _ => return None,
+    };
+    Some(format!("mysql://{}:{}@{host}/{database}?{socket}{query}", encode(user), encode(password)))
+}
+
+/// Moves JDBC's `user` and `password` from the query to before the host.
+fn with_login(rest: &str, query: &str) -> (String, String) {
+    let value = |name| query.rsplit('&').find_map(|pair| pair.strip_prefix(name));
+    let (Some(user), Some(address)) = (value("user="), rest.strip_prefix("//")) else {
+        return (rest.to_owned(), query.to_owned());
+    };
+    let [user, password] = [user, value("password=").unwrap_or_default()]
+        .map(|text| encode(&percent_decode_str(text).decode_utf8_lossy()));
+    let others = query
+        .split('&')
+        .filter(|pair| !pair.starts_with("user=") && !pair.starts_with("password="));
+    (format!("//{user}:{password}@{address}"), Vec::from_iter(others).join("&"))
 }
 
 fn translate_query(query: &str, is_postgres: bool) -> String {
@@ -113,6 +176,7 @@ fn asks_for(name: &str, value: &str) -> Option<Tls> {
             "allow" | "prefer" | "preferred" => Tls::Optional,
             "require"
             | "required"
+            | "trust"
             | "noverify"
             | "skipverify"
             | r#"{"rejectunauthorized":false}"# => Tls::Required,
@@ -199,6 +263,26 @@ mod tests {
         }
         for url in ["file:./shop.db?connection_limit=1", "sqlite+aiosqlite:///./shop.db"] {
             assert_eq!(translate_url(url), "sqlite:./shop.db");
+        }
+    }
+
+    #[tokio::test]
+    async fn go_and_jdbc_logins_are_translated() {
+        for (given, expected) in [
+            ("u:p@/:?@tcp(h:1)/d?parseTime=true&loc=A%2FB", "mysql://u:p%40%2F%3A%3F@h:1/d"),
+            ("u@unix(/m)/d?allowNativePasswords=true", "mysql://u:@localhost/d?socket=%2Fm"),
+            ("u:p@/d?tls=true", "mysql://u:p@127.0.0.1/d?sslmode=verify_identity"),
+            ("mysql://u:p@tcp(h)/d", "mysql://u:p@h/d"),
+            ("jdbc:mysql://h/d?user=a&user=u&password=p%26@", "mysql://u:p%26%40@h/d"),
+            ("jdbc:mariadb://h/d?sslMode=trust&user=u", "mysql://u:@h/d?sslmode=required"),
+            ("jdbc:postgresql://h/d?user=u&password=p", "postgres://h/d?user=u&password=p"),
+            (
+                "host=g host=h user=u password='p &' sslmode=require TimeZone=A/B search_path=s",
+                "postgres://?host=h&password=p%20%26&user=u&sslmode=require",
+            ),
+        ] {
+            assert_eq!(translate_url(given), expected);
+            check(expected).unwrap();
         }
     }
 

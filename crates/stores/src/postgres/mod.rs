@@ -66,7 +66,7 @@ mod wal;
 mod wire;
 mod within;
 
-pub(crate) use connect::is_parameter;
+pub(crate) use connect::{is_key_value, is_parameter, split_pairs};
 pub(crate) use driver::PostgresDriver;
 pub use engine::{PostgresEngine, PostgresEnvelopes};
 pub use error::error_kind;

@@ -20,4 +20,4 @@ pub(super) use race::find;
 pub(super) use replication::replication_handshake;
 pub(super) use settings::{Fit, Settings};
 pub(super) use stream::Transport;
-pub(super) use syntax::is_key_value;
+pub(crate) use syntax::{is_key_value, split_pairs};

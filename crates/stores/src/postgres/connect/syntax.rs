@@ -44,22 +44,27 @@ fn unknown(name: &str, position: usize, maybe_password: bool) -> Error {
 }
 
 fn pairs(text: &str) -> Result<Parameters> {
-    let mut parameters = Parameters::default();
-    let (mut rest, mut position, mut after_password) = (text, 0, false);
-    while !rest.trim_ascii().is_empty() {
-        position += 1;
-        let (name, after) = rest
-            .split_once('=')
-            .ok_or_else(|| malformed(&format!("parameter number {position} has no `=`")))?;
-        let name = name.trim_ascii();
-        let (value, after) = value(after.trim_ascii_start())?;
+    let (mut parameters, mut after_password) = (Parameters::default(), false);
+    for (position, (name, value)) in (1..).zip(split_pairs(text)?) {
         if !parameters.set(name, value.as_bytes())? {
             return Err(unknown(name, position, after_password));
         }
         after_password = name.ends_with("password");
-        rest = after;
     }
     Ok(parameters)
+}
+
+pub(crate) fn split_pairs(mut rest: &str) -> Result<Vec<(&str, String)>> {
+    let mut pairs = Vec::new();
+    while !rest.trim_ascii().is_empty() {
+        let (name, after) = rest.split_once('=').ok_or_else(|| {
+            malformed(&format!("parameter number {} has no `=`", pairs.len() + 1))
+        })?;
+        let (value, after) = value(after.trim_ascii_start())?;
+        pairs.push((name.trim_ascii(), value));
+        rest = after;
+    }
+    Ok(pairs)
 }
 
 /// A plain or quoted value, and what follows it.
