@@ -21,6 +21,7 @@ mod signature;
 mod text;
 mod url;
 mod wal;
+mod worker;
 
 /// A decoder and its seed inputs.
 #[derive(Debug, Clone, Copy)]
@@ -68,6 +69,8 @@ pub const TARGETS: &[Target] = &[
     amqp::AMQP,
     nats::NATS_PULL,
     url::SECRETS,
+    url::DSN,
+    worker::LINE,
 ];
 
 /// Finds a target by name.

@@ -46,7 +46,7 @@ pub(crate) async fn run(
     let relay_settings = relay_settings(configuration)?;
     let start = tokio::task::block_in_place(worker::read_start)?;
     let wake = Wake::new();
-    let application = Application::start(wake.clone());
+    let application = Application::start(&start, wake.clone());
     tokio::spawn(supervise(Arc::clone(&application), Stop::listen()?, parent));
 
     // The application decides how long a stop waits for its handlers.
@@ -72,16 +72,19 @@ pub(crate) async fn run(
     let detector = stall::of_store(configuration, &store);
     tokio::select! {
         checked = Box::pin(stall::check_at_startup(detector, Some(&monitor), register)) => checked?,
-        _ = application.reaches(Phase::Stopping) => return Ok(Exit::Done),
+        _ = application.reaches(Phase::Stopping) => return Ok(application.check().map(|()| Exit::Done)?),
     }
     monitor.watch(&worker, "worker:");
     let server = listen(configuration, &store, &monitor, &targets).await?;
     tracing::info!(event = "started", relay = %worker.id(), mode = "worker", from = store.shown, "the worker starts");
     application.ready();
-    run_until_stopped(worker, application).await;
+    let names = start.subscribers.into_iter().map(|one| one.name).collect();
+    tokio::spawn(worker::answer_drains(Arc::clone(&application), (*store).clone(), names));
+    run_until_stopped(worker, Arc::clone(&application)).await;
     if let Some(server) = server {
         server.end().await;
     }
+    application.check()?;
     Ok(Exit::Done)
 }
 

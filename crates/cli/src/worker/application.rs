@@ -8,11 +8,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sendoff::inbox::ConsumerName;
 use sendoff::worker::{Delivery, Handler, Outcome, Subscriber};
-use sendoff::{Result, Wake};
-use tokio::sync::{oneshot, watch};
+use sendoff::{Error, Result, Wake};
+use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::hints;
-use super::protocol::{self, Delivered, Incoming, Outgoing, Subscription};
+use super::protocol::{self, Delivered, Incoming, Outgoing, Start, Subscription};
 
 /// How long after its timeout a delivery may go unanswered.
 const GRACE: Duration = Duration::from_secs(30);
@@ -24,7 +24,7 @@ pub(crate) enum Phase {
     Running,
     /// No delivery starts, and running ones may finish.
     Stopping,
-    /// The application asked to stop, and answers no more.
+    /// The application asked to stop or broke the protocol, and answers no more.
     Closed,
     /// The application ended or froze without asking.
     Crashed,
@@ -42,17 +42,27 @@ pub(crate) struct Application {
     phase: watch::Sender<Phase>,
     unanswered: Mutex<HashMap<u64, Unanswered>>,
     last_id: AtomicU64,
+    /// A permit for each `drain` line that has no answer yet.
+    pub(super) drains: Semaphore,
+    /// How the application broke the protocol.
+    violation: Mutex<Option<Error>>,
     /// Holds at most the unanswered deliveries.
     output: mpsc::Sender<Vec<u8>>,
 }
 
 impl Application {
     /// Takes over standard input and output. Both have threads, because their calls block.
-    pub(crate) fn start(wake: Wake) -> Arc<Self> {
+    pub(crate) fn start(start: &Start, wake: Wake) -> Arc<Self> {
         let (output, lines) = mpsc::channel::<Vec<u8>>();
         let phase = watch::Sender::new(Phase::Running);
-        let application =
-            Arc::new(Self { phase, unanswered: Mutex::default(), last_id: 0.into(), output });
+        let application = Arc::new(Self {
+            phase,
+            unanswered: Mutex::default(),
+            last_id: 0.into(),
+            drains: Semaphore::new(0),
+            violation: Mutex::default(),
+            output,
+        });
         std::thread::spawn(move || {
             lines.iter().try_for_each(|mut bytes| {
                 while bytes.len() < WRITE_BYTES
@@ -63,8 +73,8 @@ impl Application {
                 protocol::write(&bytes)
             })
         });
-        let reader = Arc::clone(&application);
-        std::thread::spawn(move || reader.read(&hints::spawn(wake)));
+        let (reader, protocol) = (Arc::clone(&application), start.protocol);
+        std::thread::spawn(move || reader.read(protocol, &hints::spawn(wake)));
         application
     }
 
@@ -97,25 +107,29 @@ impl Application {
         }
     }
 
-    fn read(&self, hints: &mpsc::SyncSender<()>) {
+    fn read(&self, protocol: u64, hints: &mpsc::SyncSender<()>) {
         loop {
             match protocol::read() {
                 Ok(Some(Incoming::Result(answer))) => {
                     // The worker may have cancelled the delivery.
                     self.unanswered()
                         .remove(&answer.id)
-                        .map(|one| one.reply.send(answer.outcome()));
+                        .map(|one| one.reply.send(answer.outcome(protocol)));
                 }
                 Ok(Some(Incoming::Overdue { id })) => {
                     self.unanswered().entry(id).and_modify(|one| one.is_overdue = true);
                 }
                 // One waiting hint is enough.
                 Ok(Some(Incoming::Sent)) => hints.try_send(()).unwrap_or_default(),
+                Ok(Some(Incoming::Drain)) => self.drains.add_permits(1),
                 Ok(Some(Incoming::Stop)) => self.stop(),
                 Ok(Some(Incoming::Start(_) | Incoming::Unknown)) => {}
                 Ok(None) => return self.close(),
                 Err(error) => {
                     tracing::error!(event = "worker_lost", %error, "the application broke the protocol");
+                    *self.violation.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+                    // The fault is the client's, so no message counts a crash.
+                    self.stop();
                     return self.close();
                 }
             }
@@ -123,12 +137,22 @@ impl Application {
     }
 
     /// The reader notices an application that is gone.
-    fn write(&self, line: &Outgoing<'_>) {
+    pub(super) fn write(&self, line: &Outgoing<'_>) {
         let _ = self.output.send(line.line());
     }
 
     pub(crate) fn ready(&self) {
         self.write(&Outgoing::Ready);
+    }
+
+    /// Fails if the application has broken the protocol.
+    pub(crate) fn check(&self) -> Result<()> {
+        self.violation.lock().unwrap_or_else(PoisonError::into_inner).take().map_or(Ok(()), Err)
+    }
+
+    /// How many deliveries it has been given.
+    pub(super) fn deliveries(&self) -> u64 {
+        self.last_id.load(Ordering::Relaxed)
     }
 
     /// Waits for this phase or a later one.

@@ -1,7 +1,7 @@
 //! The lines exchanged with the parent process, as in `docs/reference/worker-protocol.md`.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, Read, Write};
+use std::io::Write;
 use std::time::Duration;
 
 use base64::Engine;
@@ -11,8 +11,9 @@ use sendoff::worker::{self, Delivery, GiveUp};
 use sendoff::{Error, PublishError, Result};
 use serde::{Deserialize, Serialize};
 
-const VERSION: u32 = 1;
-const LINE_BYTES_MAX: u64 = 1 << 20;
+use super::text;
+
+const VERSION: u64 = 2;
 const OPERATION: &str = "reading from the application";
 
 #[derive(Debug, Deserialize)]
@@ -24,6 +25,7 @@ pub(super) enum Incoming {
         id: u64,
     },
     Sent,
+    Drain,
     Stop,
     #[serde(other)]
     Unknown,
@@ -31,6 +33,7 @@ pub(super) enum Incoming {
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Start {
+    pub(super) protocol: u64,
     pub(crate) concurrency: usize,
     pub(crate) subscribers: Vec<Subscription>,
 }
@@ -75,6 +78,7 @@ enum Outcome {
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum Outgoing<'a> {
     Ready,
+    Drained,
     Deliver { id: u64, subscriber: &'a str, consumer: &'a str, messages: Vec<Delivered<'a>> },
     Error { error: String },
 }
@@ -130,8 +134,11 @@ impl Outgoing<'_> {
 }
 
 impl Answer {
-    pub(super) fn outcome(&self) -> worker::Outcome {
+    pub(super) fn outcome(&self, protocol: u64) -> worker::Outcome {
         let error = self.error.as_deref().unwrap_or("the handler failed");
+        // Clients of version 1 remove the values themselves.
+        let cleaned = (protocol > 1 && self.error.is_some()).then(|| text::without_values(error));
+        let error = cleaned.as_deref().unwrap_or(error);
         let wait = Duration::from_millis(self.after_ms.unwrap_or(1_000));
         let failure = match self.outcome {
             Outcome::Applied => return worker::Outcome::Applied,
@@ -152,35 +159,17 @@ impl Answer {
 
 /// Blocks until the next line. Returns `None` at the end of the input.
 pub(super) fn read() -> Result<Option<Incoming>> {
-    let mut line = Vec::new();
-    let read = std::io::stdin().lock().take(LINE_BYTES_MAX + 1).read_until(b'\n', &mut line);
-    if read.is_ok_and(|bytes| bytes as u64 > LINE_BYTES_MAX) {
-        return Err(Error::invalid(OPERATION, "a line is longer than 1 MiB"));
-    }
-    // A parent that was killed may leave half a line.
-    if !line.ends_with(b"\n") {
-        return Ok(None);
-    }
+    let line = text::read_line(std::io::stdin().lock())
+        .map_err(|_| Error::invalid(OPERATION, "a line is longer than 1 MiB"))?;
     // The parser's own text could quote the line.
-    serde_json::from_str(&well_formed(&line)).map(Some).map_err(|error| {
-        Error::invalid(OPERATION, format!("a line is malformed at column {}", error.column()))
+    line.as_deref().map(serde_json::from_str).transpose().map_err(|error| {
+        let what = if error.is_data() {
+            "a line lacks a field, or has an invalid value".to_owned()
+        } else {
+            format!("a line is malformed at column {}", error.column())
+        };
+        Error::invalid(OPERATION, what)
     })
-}
-
-/// Replaces invalid UTF-8 and lone surrogates, which a client makes when it truncates an error.
-fn well_formed(line: &[u8]) -> String {
-    let mut line = String::from_utf8_lossy(line).into_owned();
-    let mut from = 0;
-    while let Some(at) = line.get(from..).and_then(|rest| Some(from + rest.find('\\')?)) {
-        let unit = |at| u16::from_str_radix(line.get(at..at + 6)?.strip_prefix("\\u")?, 16).ok();
-        from = at + 2;
-        match (unit(at), unit(at + 6)) {
-            (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => from = at + 12,
-            (Some(0xd800..=0xdfff), _) => line.replace_range(from..at + 6, "fffd"),
-            _ => {}
-        }
-    }
-    line
 }
 
 /// Blocks until the first line, and checks its version.
@@ -189,7 +178,7 @@ pub(crate) fn read_start() -> Result<Start> {
     let Some(Incoming::Start(start)) = read()? else {
         return Err(refuse("the first line must have the type `start`".to_owned()));
     };
-    if start["protocol"] != VERSION {
+    if !start["protocol"].as_u64().is_some_and(|asked| (1..=VERSION).contains(&asked)) {
         let (asked, own) = (&start["protocol"], env!("CARGO_PKG_VERSION"));
         return Err(refuse(format!("it needs protocol {asked}, and sendoff {own} has {VERSION}"))
             .advice("install the same version of the client and of sendoff-cli"));

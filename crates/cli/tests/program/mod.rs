@@ -77,4 +77,5 @@ mod webhook;
 mod worker;
 mod worker_features;
 mod worker_on_call;
+mod worker_protocol;
 mod worker_sharing;

@@ -19,12 +19,13 @@ fn start(changes: &Value) -> Value {
     for (name, value) in changes.as_object().unwrap() {
         billing[name] = value.clone();
     }
-    json!({ "type": "start", "protocol": 1, "concurrency": 1, "subscribers": [billing] })
+    let protocol = changes.get("protocol").unwrap_or(&json!(1)).clone();
+    json!({ "type": "start", "protocol": protocol, "concurrency": 1, "subscribers": [billing] })
 }
 
 pub(crate) struct Application {
     pub(crate) relay: Process,
-    input: ChildStdin,
+    pub(crate) input: ChildStdin,
     lines_read: usize,
 }
 
@@ -33,7 +34,7 @@ impl Application {
         Self::start_with(folder, &json!({}))
     }
 
-    /// Changes the options of its subscriber.
+    /// Changes the options of its subscriber, or the `protocol`.
     pub(crate) fn start_with(folder: &Folder, changes: &Value) -> Self {
         let mut command = folder.command(&["worker", "--log-format", "json"]);
         command.env("SENDOFF_RELAY_LISTEN", "127.0.0.1:0");
@@ -51,7 +52,7 @@ impl Application {
         self.relay.wait().ok();
     }
 
-    fn write(&mut self, line: &Value) {
+    pub(crate) fn write(&mut self, line: &Value) {
         writeln!(self.input, "{line}").unwrap();
     }
 
@@ -164,11 +165,11 @@ fn any_text_passes_the_pipes() {
 fn a_bad_start_gets_one_error_line() {
     let folder = Folder::with_store();
     let mut newer = start(&json!({}));
-    newer["protocol"] = 2.into();
+    newer["protocol"] = 3.into();
     for (line, expected) in [
         ("{\"secret\n".to_owned(), "malformed"),
         (json!({ "type": "stop" }).to_string(), "the first line"),
-        (newer.to_string(), "protocol 2"),
+        (newer.to_string(), "protocol 3"),
         (start(&json!({ "name": "a.b" })).to_string(), "name must be"),
         (start(&json!({ "topics": [] })).to_string(), "needs a topic"),
         (start(&json!({ "batch_max": 101 })).to_string(), "batch_max"),

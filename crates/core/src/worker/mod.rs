@@ -12,6 +12,7 @@ mod demand;
 mod engine;
 mod handler;
 mod heartbeat;
+mod idle;
 mod in_process;
 mod members;
 mod outcome;
@@ -32,6 +33,7 @@ use futures_util::FutureExt;
 
 pub use context::in_context;
 pub use handler::{Delivery, Handler, Outcome};
+pub use idle::has_work;
 pub use in_process::Completion;
 pub use subscriber::Subscriber;
 pub use upgrade::{remove_subscriber, subscribers};

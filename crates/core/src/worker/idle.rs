@@ -1,0 +1,37 @@
+//! Tells whether subscribers have anything to do now.
+
+use crate::backend::Store;
+use crate::error::Result;
+use crate::store::delivery::{DeliveryFilter, queue};
+
+const ROWS_MAX: u32 = 10_000;
+
+/// Returns whether a message waits for a relay, or one of these subscribers has a delivery that is
+/// running or could start. Delays, backoffs and pauses do not count. It is meant for tests' small outboxes.
+///
+/// # Errors
+/// Database errors.
+pub async fn has_work(store: &Store, subscribers: &[String]) -> Result<bool> {
+    let (outbox, deliveries) = (store.admin().relay_stats().await?, store.deliveries()?);
+    if outbox.due > outbox.retrying + outbox.postponed {
+        return Ok(true);
+    }
+    let is_own = |queue: &str| subscribers.iter().any(|name| name == queue::owner(queue));
+    let queues = deliveries.queues().await?;
+    let is_throttled = |own: &str| {
+        queues.ready.iter().any(|(other, _, due_in)| {
+            queue::throttles(other) && !due_in.is_zero() && queue::subscriber(other) == own
+        })
+    };
+    let can_start = queues.ready.iter().any(|(queue, _, due_in)| {
+        due_in.is_zero()
+            && is_own(queue)
+            && !queue::is_paused(queue, &queues.pauses)
+            && !is_throttled(queue::subscriber(queue))
+    });
+    if can_start {
+        return Ok(true);
+    }
+    let rows = deliveries.list(&DeliveryFilter::first(ROWS_MAX)).await?;
+    Ok(rows.iter().any(|row| row.claim.is_some() && is_own(&row.subscriber)))
+}
