@@ -160,7 +160,10 @@ func (a *attempt[Tx]) transact(ctx context.Context, work func(context.Context, T
 	if !a.inTransaction || a.dialect == driver.SQLite {
 		select {
 		case a.run.turns <- struct{}{}:
-			defer func() { <-a.run.turns }()
+			// An abandoned transaction gives up its turn, even if its handler runs on.
+			held, release := context.WithCancel(ctx)
+			context.AfterFunc(held, func() { <-a.run.turns })
+			defer release()
 		case <-ctx.Done():
 			return ctx.Err()
 		}

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"sendoff/internal/driver"
@@ -107,8 +108,13 @@ func (s *session) Release(ctx context.Context) bool {
 	if s.committed {
 		return false
 	}
-	if s.tx != nil && errors.Is(s.tx.Rollback(), sql.ErrTxDone) {
-		_, _ = s.conn.ExecContext(ctx, "ROLLBACK") // The guard may have begun another, and SQLite's survives a failed commit.
+	if s.tx != nil {
+		switch err := s.tx.Rollback(); {
+		case errors.Is(err, sql.ErrTxDone):
+			_, _ = s.conn.ExecContext(ctx, "ROLLBACK") // The guard may have begun another, and SQLite's survives a failed commit.
+		case err != nil && strings.Contains(err.Error(), "unexpected transaction status"):
+			return false // lib/pq drops a sound connection after a handler's COMMIT or ROLLBACK statement.
+		}
 	}
 	_, err := s.conn.ExecContext(ctx, "SELECT 1")
 	return err != nil

@@ -129,7 +129,8 @@ func throughWorker[Tx any](a *app[Tx], c handlerCase) {
 		want = "disconnected"
 	}
 	equal(a.T, outcome, want)
-	equal(a.T, shared.Load(), isBatch)
+	// If the message came first in its batch and failed, it ran once more, alone.
+	equal(a.T, isBatch && !shared.Load() && calls.Load() < 3, false)
 	equal(a.T, len(a.quarantined()) == 1, want == "rejected")
 	a.checkAfter(c)
 }

@@ -107,7 +107,7 @@ func TestPauseHoldsTheSubscribersOtherMessages(t *testing.T) {
 	})
 	a.start(worker)
 	a.send("pauses")
-	a.await("SELECT count(*) FROM sendoff.outbox_delivery WHERE run_at > now() + interval '30 minutes'", "1")
+	a.await("SELECT count(*) FROM sendoff.outbox_delivery WHERE run_at > 1e6 * extract(epoch FROM now() + interval '30 minutes')", "1")
 	a.send("held")
 	is(t, a.drain(worker), nil)
 	equal(t, a.effects(), []string{})
@@ -188,13 +188,15 @@ func TestAnOverdueCallKeepsItsKeyAndFails(t *testing.T) {
 func TestAHandlerCannotCommitWithoutItsClaim(t *testing.T) { on(t, allDrivers, losesClaim, losesClaim) }
 
 func losesClaim[Tx any](a *app[Tx]) {
-	worker := a.worker(sendoff.WorkerConfig{})
+	worker, completed := a.worker(sendoff.WorkerConfig{}), make(chan error, 10)
 	sendoff.SubscribeWithoutTx(worker, subscriber(sendoff.Subscriber{}), func(ctx context.Context, _ *sendoff.Delivery, name string) error {
 		a.column("DELETE FROM sendoff.outbox_delivery")
-		return worker.Complete(ctx, func(_ context.Context, tx Tx) error { return a.write(tx, name) })
+		completed <- worker.Complete(ctx, func(_ context.Context, tx Tx) error { return a.write(tx, name) })
+		return nil
 	})
 	a.send("m")
-	contains(a.T, a.drain(worker), "taken over or discarded")
+	a.start(worker)
+	contains(a.T, receive(a.T, completed), "taken over or discarded")
 	equal(a.T, a.effects(), []string{})
 }
 
