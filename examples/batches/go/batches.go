@@ -3,70 +3,77 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
-	"batches/sendoff"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
-	"github.com/jackc/pgx/v5/pgxpool"
+
+	"sendoff"
 )
 
-// errInvalid marks a message that no retry can fix.
-var errInvalid = errors.New("invalid message")
+type printer struct{ client *sendoff.Client[pgx.Tx] }
 
-// send commits the batch, its barrier and one message per document, or nothing.
-func send(ctx context.Context, db *pgxpool.Pool, batch string, documents []string) error {
-	return pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
-		if _, err := tx.Exec(ctx, `INSERT INTO batches VALUES ($1)`, batch); err != nil {
-			return err
-		}
-		for _, document := range documents {
-			body := map[string]string{"batch": batch, "document": document}
-			if err := sendoff.Send(ctx, tx, sendoff.Message{Topic: "documents.sent", Key: document, JSON: body}); err != nil {
-				return err
-			}
-		}
-		_, err := tx.Exec(ctx, `SELECT sendoff.barrier_check(sendoff.barrier_create($1, $2::text[],
-			continue_with => 'batches.done', deadline => interval '1 hour', on_deadline => 'continue'))`, batch, documents)
+// send writes the batch, its barrier and one message per document.
+func (p printer) send(ctx context.Context, tx pgx.Tx, batch string, documents []string) error {
+	if _, err := tx.Exec(ctx, `INSERT INTO batches VALUES ($1)`, batch); err != nil {
 		return err
-	})
-}
-
-// handle applies a message once, however often it is delivered.
-func handle(ctx context.Context, db *pgxpool.Pool, id, topic string, body []byte) error {
-	return sendoff.Handle(ctx, db, "batches", "webhook", id, func(tx pgx.Tx) error {
-		return apply(ctx, tx, topic, body)
-	})
-}
-
-func apply(ctx context.Context, tx pgx.Tx, topic string, body []byte) (err error) {
-	var message struct{ Batch, Document, Barrier string }
-	if err := json.Unmarshal(body, &message); err != nil {
-		return fmt.Errorf("%w: %v", errInvalid, err)
 	}
-	switch topic {
-	case "documents.sent":
-		_, err = tx.Exec(ctx, `INSERT INTO printed VALUES ($1, $2)`, message.Batch, message.Document)
-		if err == nil {
-			_, err = tx.Exec(ctx, `SELECT sendoff.barrier_check(sendoff.barrier_ack($1, $2))`, message.Batch, message.Document)
-		}
-	case "batches.done":
-		_, err = tx.Exec(ctx, `INSERT INTO reports
-			SELECT $1::text, member, status FROM sendoff.barrier_results($1)`, message.Barrier)
+	var messages []sendoff.Message
+	for _, document := range documents {
+		body := map[string]string{"batch": batch, "document": document}
+		messages = append(messages, sendoff.Message{Topic: "documents.sent", Key: document, JSON: body})
+	}
+	if _, err := p.client.SendAll(ctx, tx, messages); err != nil {
+		return err
+	}
+	plan := sendoff.Plan{ContinueWith: "batches.done", Deadline: time.Hour, ContinueAtDeadline: true}
+	return p.client.Barrier(batch).Create(ctx, tx, documents, plan)
+}
+
+// apply runs once for each message, however often it is delivered.
+func (p printer) apply(ctx context.Context, tx pgx.Tx, d *sendoff.Delivery) error {
+	var body struct{ Batch, Document, Barrier string }
+	err := d.Decode(&body)
+	switch {
+	case err != nil:
+	case d.Topic == "documents.sent":
+		err = p.print(ctx, tx, body.Batch, body.Document)
+	case d.Topic == "batches.done":
+		err = p.report(ctx, tx, body.Barrier)
 	default:
-		err = fmt.Errorf("%w: unknown topic %q", errInvalid, topic)
+		err = sendoff.Reject(fmt.Errorf("unknown topic %q", d.Topic))
+	}
+	if isPermanent(err) {
+		return sendoff.Reject(err)
 	}
 	return err
 }
 
-// isPermanent reports bad data, a violated constraint, a barrier's refusal or a missing barrier.
+func (p printer) print(ctx context.Context, tx pgx.Tx, batch, document string) error {
+	if _, err := tx.Exec(ctx, `INSERT INTO printed VALUES ($1, $2)`, batch, document); err != nil {
+		return err
+	}
+	return p.client.Barrier(batch).Ack(ctx, tx, document, nil)
+}
+
+func (p printer) report(ctx context.Context, tx pgx.Tx, batch string) error {
+	results, err := p.client.Barrier(batch).Results(ctx, tx)
+	for _, result := range results {
+		if _, err := tx.Exec(ctx, `INSERT INTO reports VALUES ($1, $2, $3)`, batch, result.Member, result.Status); err != nil {
+			return err
+		}
+	}
+	return err
+}
+
+// isPermanent reports bad data, a violated constraint or a barrier's refusal.
 func isPermanent(err error) bool {
 	var failure *pgconn.PgError
 	if errors.As(err, &failure) {
-		class := failure.Code[:2]
-		return class == "22" || class == "23" || failure.Code == "SB000" || failure.Code == "P0002"
+		return failure.Code[:2] == "22" || failure.Code[:2] == "23"
 	}
-	return errors.Is(err, errInvalid)
+	var refused *sendoff.RefusedError
+	return errors.As(err, &refused) || errors.Is(err, sendoff.ErrInvalid) || errors.Is(err, sendoff.ErrTooLarge)
 }
