@@ -65,12 +65,16 @@ fn well_formed(line: &[u8]) -> String {
     line
 }
 
-/// Returns an error's first line without the values that it quotes.
-///
-/// A value may itself contain quotes, so everything from the first value to the last quote is
-/// dropped, apart from a final name.
+/// Returns an error's first line, without the values that it and its causes quote.
 pub(super) fn without_values(error: &str) -> String {
+    const CAUSED_BY: &str = "; caused by ";
     let line = error.trim_start().lines().next().unwrap_or_default();
+    Vec::from_iter(line.split(CAUSED_BY).map(without_quoted)).join(CAUSED_BY)
+}
+
+/// A value may itself contain quotes, so this drops everything from the first value to the last
+/// quote, apart from a final name.
+fn without_quoted(line: &str) -> String {
     let mut quotes = line.match_indices(['"', '\'']).map(|(at, _)| at).filter(|at| {
         let is_apostrophe = line[*at..].starts_with('\'')
             && line[..*at].ends_with(char::is_alphabetic)
@@ -133,6 +137,7 @@ mod tests {
             (r#"Post "https://a/?token=b": refused"#, "Post ...: refused"),
             (r#"column "a" refuses "b"#, r#"column "a" refuses ..."#),
             ("For input string: \"it' s\nmine\"", "For input string: ..."),
+            ("A: bad 'a'; caused by B: no 'a' here", "A: bad ...; caused by B: no ... here"),
             (r#"no key "ada@example.com""#, "no key ..."),
         ] {
             assert_eq!(without_values(error), expected);
