@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::program::folder::{Folder, until};
 use crate::program::http::{log_in, text, text_with};
 use crate::program::monitoring::listening_port;
-use crate::program::stores::{on_each, on_each_with_retention};
+use crate::program::stores::{on_each, on_each_with_retention, postgres};
 use crate::program::worker::{Application, TOKEN, await_counts, configure, run, send};
 
 fn outcomes(folder: &Folder, command: &str) -> Value {
@@ -168,4 +168,20 @@ fn a_handler_that_runs_past_its_timeout_counts_as_lag() {
         let lag = metrics.lines().find_map(|line| line.strip_prefix(name));
         lag.is_some_and(|seconds| seconds.parse::<f64>().unwrap() > 1.0)
     });
+}
+
+#[test]
+fn running_again_frees_no_other_row_of_the_inbox() {
+    let folder = postgres();
+    run(&folder, "retention --keep 1h");
+    let mut billing = Application::start(&folder);
+    send(&folder, "a1");
+    billing.answer("applied");
+    await_counts(&folder, &[("pending", 0)]);
+    folder.sql(
+        "INSERT INTO sendoff_inbox (consumer, source, id)
+         VALUES ('billing', 'shop', 'a1'), ('billing', 'shop', 'not-retained'), ('no-subscriber', 'shop', 'a1');
+         SELECT sendoff_delivery_allow_again(consumer, source, id) FROM sendoff_inbox;
+         DO $$ BEGIN ASSERT (SELECT count(*) FROM sendoff_inbox) = 2; END $$",
+    );
 }
