@@ -11,6 +11,9 @@ import { WORKLOADS } from "./workloads.ts";
 
 type Runs = Map<string, Figures[]>;
 
+/** These run in go/, and are compared with each other. */
+const GO_SIDES = ["sendoff-go", "river"];
+
 const [flag, text] = [{ type: "boolean" }, { type: "string" }] as const;
 const options = { quick: flag, json: flag, idle: flag, only: text, rounds: text };
 const { values, positionals } = parseArgs({ options, allowPositionals: true });
@@ -24,17 +27,24 @@ if (values.idle) {
   process.exit(0);
 }
 
+function beside(file: string): string {
+  return fileURLToPath(new URL(file, import.meta.url));
+}
+
 async function measure(workload: string): Promise<Runs> {
-  const all = values.only?.split(",") ?? Object.keys(SIDES).filter((name) => !name.startsWith("baseline"));
+  const all = values.only?.split(",") ?? [...Object.keys(SIDES).filter((name) => !name.startsWith("baseline")), ...GO_SIDES];
   const names = all.filter((name) => WORKLOADS[workload].inTransaction || !/^baseline|^sendoff-batches|\+/.test(name));
   const runs: Runs = new Map(names.map((name) => [name, []]));
   for (let round = 0; round < rounds; round++) {
     for (const index of names.keys()) {
       const name = names[(round + index) % names.length];
       await admin.query("CREATE DATABASE round");
-      const words = [fileURLToPath(new URL("round.js", import.meta.url)), name, workload, new URL("round", url).href, String(samples)];
+      const words = [name, workload, new URL("round", url).href, String(samples)];
+      const [program, ...rest] = GO_SIDES.includes(name)
+        ? [beside("go-round"), ...words, String(WORKLOADS[workload].backlog)]
+        : [process.execPath, beside("round.js"), ...words];
       const env = { SENDOFF_LOG_LEVEL: "warn", ...process.env };
-      runs.get(name)?.push(JSON.parse(execFileSync(process.execPath, words, { env, encoding: "utf8" })) as Figures);
+      runs.get(name)?.push(JSON.parse(execFileSync(program, rest, { env, encoding: "utf8" })) as Figures);
       await admin.query("DROP DATABASE round");
     }
   }
@@ -59,7 +69,8 @@ function print(workload: string, runs: Runs): void {
   console.log(`| ${workload} | messages/s | ratio | with the start | p50 ms | ratio | p99 ms | child MiB |\n|---${"|--:".repeat(7)}|`);
   for (const [name, own] of runs) {
     const of = (figure: keyof Figures, digits = 0): string => summary(own.map((run) => run[figure]), digits);
-    const [drain, latency] = [ratios(runs, own, "per_s", Math.max, rival), ratios(runs, own, "p50_ms", Math.min)];
+    const alike: Runs = new Map([...runs].filter(([other]) => GO_SIDES.includes(other) === GO_SIDES.includes(name)));
+    const [drain, latency] = [ratios(alike, own, "per_s", Math.max, rival), ratios(alike, own, "p50_ms", Math.min)];
     console.log(`| ${[name, of("per_s"), drain, of("whole_per_s"), of("p50_ms", 1), latency, of("p99_ms", 1), of("child_mib")].join(" | ")} |`);
   }
   console.log(`\nTarget: ${target}.\n`);
