@@ -3,7 +3,7 @@
   <groupId>sendoff</groupId>
   <artifactId>sendoff</artifactId>
   <version>0.1.4</version>
-  <description>Transactional outbox, inbox and barriers for JDBC and Spring Boot</description>
+  <description>Transactional outbox, worker, inbox and barriers for JDBC and Spring Boot</description>
   <licenses>
     <license><name>MIT</name></license>
     <license><name>Apache-2.0</name></license>
@@ -44,10 +44,25 @@
       <groupId>org.flywaydb</groupId><artifactId>flyway-core</artifactId><optional>true</optional>
     </dependency>
     <dependency>
+      <groupId>io.micrometer</groupId><artifactId>micrometer-tracing</artifactId><optional>true</optional>
+    </dependency>
+    <dependency>
       <groupId>org.springframework.boot</groupId><artifactId>spring-boot-starter-data-jpa</artifactId><scope>test</scope>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId><artifactId>spring-boot-starter-web</artifactId><scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.boot</groupId><artifactId>spring-boot-starter-actuator</artifactId><scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.boot</groupId><artifactId>spring-boot-test-autoconfigure</artifactId><scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework</groupId><artifactId>spring-test</artifactId><scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>io.micrometer</groupId><artifactId>micrometer-tracing-bridge-otel</artifactId><scope>test</scope>
     </dependency>
     <dependency>
       <groupId>org.junit.jupiter</groupId><artifactId>junit-jupiter</artifactId><scope>test</scope>
@@ -107,6 +122,20 @@
         </dependency>
         <dependency>
           <groupId>com.fasterxml.jackson.core</groupId><artifactId>jackson-databind</artifactId><scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.springframework.boot</groupId><artifactId>spring-boot-micrometer-tracing-opentelemetry</artifactId><scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.springframework.boot</groupId><artifactId>spring-boot-data-jpa-test</artifactId><scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.springframework.boot</groupId><artifactId>spring-boot-data-jdbc-test</artifactId><scope>test</scope>
+          <exclusions><exclusion><groupId>org.springframework.data</groupId><artifactId>spring-data-jdbc</artifactId></exclusion></exclusions>
+        </dependency>
+        <dependency>
+          <groupId>org.springframework.boot</groupId><artifactId>spring-boot-jooq-test</artifactId><scope>test</scope>
+          <exclusions><exclusion><groupId>org.jooq</groupId><artifactId>jooq</artifactId></exclusion></exclusions>
         </dependency>
       </dependencies>
     </profile>

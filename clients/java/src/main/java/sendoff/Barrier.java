@@ -33,18 +33,30 @@ public final class Barrier {
 
     /** A repeat changes nothing. It is refused if its members or options differ. */
     public Optional<Reply> create(Collection<?> members, Plan plan) {
-        var fields = new TreeMap<>(plan.options);
-        fields.put("members", names(members));
-        boolean isFixed = !members.isEmpty() && !fields.containsKey("sealed");
-        Check.that(!isFixed || (int) fields.getOrDefault("at_least", 0) <= members.size(), "atLeast exceeds the number of members");
-        return change("create", fields);
+        return change("create", creation(members, plan));
+    }
+
+    /** Creates the barrier with a member for each message, and sends them. Workers resolve the members. Returns their ids. */
+    public List<String> fanOut(Collection<Message> messages, Plan plan) {
+        return new Batch(sendoff, this, id, messages).create(plan);
+    }
+
+    /** Sends further members of a batch. Call it in a member's handler, or before the batch is sealed. */
+    public List<String> add(Collection<Message> messages) {
+        return new Batch(sendoff, this, id, messages).add();
     }
 
     /** Success and failure both resolve a member, and its first outcome stands. */
     public Optional<Reply> ack(Object member, Outcome outcome) {
         var fields = outcome.fields();
         fields.put("member", Check.filled("member", member));
-        return change("ack", fields);
+        try {
+            return change("ack", fields);
+        } catch (SendoffException refusal) {
+            // Only PostgreSQL refuses a late one, and no retry of the handler could succeed.
+            if (Attempt.isOnThisThread() && refusal.code().matches("conflict|cancelled|expired")) return Optional.empty();
+            throw refusal;
+        }
     }
 
     public Optional<Reply> grow(Collection<?> members) {
@@ -82,7 +94,15 @@ public final class Barrier {
             row -> new Result(text(row, 1), text(row, 2), text(row, 3), text(row, 4)), id));
     }
 
-    private static List<String> names(Collection<?> members) {
+    static Map<String, Object> creation(Collection<?> members, Plan plan) {
+        var fields = new TreeMap<>(plan.options);
+        fields.put("members", names(members));
+        boolean isFixed = !members.isEmpty() && !fields.containsKey("sealed");
+        Check.that(!isFixed || (int) fields.getOrDefault("at_least", 0) <= members.size(), "atLeast exceeds the number of members");
+        return fields;
+    }
+
+    static List<String> names(Collection<?> members) {
         var names = members.stream().map(member -> Check.filled("member", member)).toList();
         if (new HashSet<>(names).size() < names.size()) throw new SendoffException("duplicate_name", "a member is listed twice");
         return names;
@@ -91,14 +111,12 @@ public final class Barrier {
     private Optional<Reply> change(String action, Map<String, Object> fields) {
         return sendoff.write(db -> {
             if (db.isPostgres()) return Optional.of(call(db, action, fields));
-            byte[] body = Check.utf8("barrier command", Json.write(fields));
-            Check.size("barrier command", body.length, Check.BODY_BYTES_MAX);
-            sendoff.insert(db, Message.to("$sendoff.barrier." + action).key("barrier:" + id).body(body));
+            Outbox.insert(db, List.of(Outbox.command(sendoff.source(), action, id, fields)));
             return Optional.empty();
         });
     }
 
-    private Reply call(Database db, String action, Map<String, Object> fields) throws SQLException {
+    Reply call(Database db, String action, Map<String, Object> fields) throws SQLException {
         var arguments = new TreeMap<>(fields);
         arguments.put("id", id);
         String function = action.equals("create") || action.equals("ack") ? action : "change";

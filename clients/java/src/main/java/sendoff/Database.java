@@ -32,6 +32,10 @@ record Database(Transactions transactions, Connection connection, String schema,
         return row.getObject(column) instanceof byte[] bytes ? new String(bytes, UTF_8) : row.getString(column);
     }
 
+    String table(String name) {
+        return (isPostgres ? "sendoff." : "sendoff_") + name;
+    }
+
     int update(String sql, Object... values) throws SQLException {
         return run(sql, values, PreparedStatement::executeUpdate);
     }

@@ -2,18 +2,22 @@ package sendoff;
 
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.time.Instant;
-import java.time.temporal.ChronoUnit;
-import java.util.UUID;
+import java.util.Collection;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Function;
+import java.util.function.Supplier;
 import sendoff.Transactions.Call;
 
 /** The outbox, inbox and barriers, in the application's transaction. Spring Boot provides a thread-safe bean. */
 public final class Sendoff {
     static final System.Logger LOG = System.getLogger("sendoff");
-    private static final int MYSQL_DUPLICATE = 1062;
-    private final Transactions transactions;
+    final Transactions transactions;
+    final String schema;
     private final String source;
-    private final String schema;
+    private final Function<Object, String> encoder;
+    private final Supplier<Map<String, String>> trace;
 
     @FunctionalInterface
     public interface Handler<E extends Exception> {
@@ -22,10 +26,17 @@ public final class Sendoff {
 
     /** The source is the default for messages. Only PostgreSQL uses the schema. */
     public Sendoff(Transactions transactions, String source, String schema) {
+        this(transactions, source, schema, null, Map::of);
+    }
+
+    private Sendoff(Transactions transactions, String source, String schema, Function<Object, String> encoder,
+            Supplier<Map<String, String>> trace) {
         Check.that(schema.matches("\\w+"), "the schema must consist of ASCII letters, digits and underscores");
         this.transactions = transactions;
         this.source = Check.name("source", source);
         this.schema = schema;
+        this.encoder = encoder;
+        this.trace = trace;
     }
 
     /** For plain JDBC. Under Spring, use the bean instead. */
@@ -37,31 +48,56 @@ public final class Sendoff {
         return new Sendoff(new JdbcTransactions(connection), source, schema);
     }
 
+    /** Returns a copy whose {@link #toJson} uses this function. */
+    public Sendoff withJson(Function<Object, String> value) {
+        return new Sendoff(transactions, source, schema, value, trace);
+    }
+
+    /** Returns a copy that adds the current trace's headers to each message that has no {@code traceparent}. */
+    public Sendoff withTrace(Supplier<Map<String, String>> headers) {
+        return new Sendoff(transactions, source, schema, encoder, headers);
+    }
+
+    /** Serializes with the application's mapper. */
+    public String toJson(Object value) {
+        Check.that(encoder != null, "this Sendoff has no JSON mapper; call withJson, or use Spring Boot's bean");
+        return encoder.apply(value);
+    }
+
     /** Returns the message's id. A repeated id throws {@code duplicate} and leaves the transaction usable. */
     public String send(Message message) {
-        if (message.id() == null) return write(db -> insert(db, message.checked()));
+        if (message.id() == null) return sendAll(List.of(message)).get(0);
         if (!sendOnce(message)) throw new SendoffException("duplicate", "the source has already used the id " + message.id());
         return message.id();
     }
 
+    /** Sends an object as JSON. The key may be null. */
+    public String sendJson(String topic, Object key, Object body) {
+        return send((key == null ? Message.to(topic) : Message.to(topic).key(key)).json(toJson(body)));
+    }
+
     /** Like {@link #send}, but returns false for a repeated id. On PostgreSQL, an id of your own costs a savepoint. */
     public boolean sendOnce(Message message) {
-        Check.that(message.checked().id() != null, "sendOnce needs a message with an id");
-        return write(db -> {
-            // After an error, PostgreSQL turns COMMIT into a rollback, and pgJDBC reports success.
-            // Not setSavepoint(), whose numbered names would flood the server's statement statistics.
-            if (db.isPostgres()) db.update("SAVEPOINT sendoff_send");
-            boolean isNew = true;
-            try {
-                insert(db, message);
-            } catch (SQLException error) {
-                if (!isRepeatedId(db, error)) throw error;
-                if (db.isPostgres()) db.update("ROLLBACK TO SAVEPOINT sendoff_send");
-                isNew = false;
-            }
-            if (db.isPostgres()) db.update("RELEASE SAVEPOINT sendoff_send");
-            return isNew;
-        });
+        Check.that(message.id() != null, "sendOnce needs a message with an id");
+        var rows = List.of(complete(message));
+        return write(db -> Outbox.unlessRepeated(db, db.isPostgres(), () -> Outbox.insert(db, rows)));
+    }
+
+    /** Sends the messages in order, with one JPA flush, and returns their ids. If an id is repeated, it sends none. */
+    public List<String> sendAll(Collection<Message> messages) {
+        var rows = messages.stream().map(this::complete).toList();
+        boolean hasOwnIds = messages.stream().anyMatch(message -> message.id() != null);
+        if (!write(db -> Outbox.unlessRepeated(db, hasOwnIds, () -> Outbox.insert(db, rows)))) throw Outbox.repeated();
+        return rows.stream().map(Message::id).toList();
+    }
+
+    /** Withdraws a delayed message if the transaction commits. Returns false if there is no such message, or if it is due. */
+    public boolean cancel(Object id) {
+        return cancel(id, source);
+    }
+
+    public boolean cancel(Object id, String messageSource) {
+        return write(db -> Outbox.cancel(db, Check.name("id", id), Check.name("source", messageSource)));
     }
 
     /** Returns whether the message is new. If so, do the work in the same transaction. Prefer {@link #handle}. */
@@ -118,29 +154,15 @@ public final class Sendoff {
         }
     }
 
-    String insert(Database db, Message message) throws SQLException {
-        String id = message.id() == null ? newId() : message.id();
-        String sql = db.isPostgres()
-            ? "INSERT INTO sendoff.outbox (id, source, topic, key, headers, body, due_at) VALUES (?, ?, ?, ?, ?::jsonb, ?, ?::timestamptz)"
-            : "INSERT INTO sendoff_outbox (id, source, topic, `key`, headers, body, due_at) VALUES (?, ?, ?, ?, ?, ?, ?)";
-        db.update(sql, id, message.source() == null ? source : message.source(), message.topic(), message.key(),
-            Json.write(message.headers()), message.body(), message.dueAt() == null ? null : time(db, message.dueAt()));
-        return id;
+    /** Checks an application's message, and fills in its defaults. */
+    Message complete(Message message) {
+        var headers = new HashMap<>(message.headers());
+        if (headers.keySet().stream().noneMatch("traceparent"::equalsIgnoreCase)) headers.putAll(trace.get());
+        return new Message(message.id() == null ? Outbox.newId() : message.id(), message.source() == null ? source : message.source(),
+            message.topic(), message.key(), headers, message.body(), message.dueAt()).checked();
     }
 
-    private static Object time(Database db, Instant time) {
-        return db.isPostgres() ? time.truncatedTo(ChronoUnit.MICROS).toString() : time.getEpochSecond() * 1_000_000 + time.getNano() / 1000;
-    }
-
-    private static boolean isRepeatedId(Database db, SQLException error) {
-        if (!db.isPostgres()) return error.getErrorCode() == MYSQL_DUPLICATE;
-        return "23505".equals(error.getSQLState()) && error.getMessage().contains("message_key_pkey");
-    }
-
-    /** A UUIDv7. Ids that grow with time keep their index compact. */
-    private static String newId() {
-        var random = UUID.randomUUID();
-        long high = System.currentTimeMillis() << 16 | 0x7000 | random.getMostSignificantBits() & 0xfff;
-        return new UUID(high, random.getLeastSignificantBits()).toString();
+    String source() {
+        return source;
     }
 }

@@ -12,7 +12,7 @@ public final class SendoffException extends RuntimeException {
         this.code = code;
     }
 
-    /** Throw this in a webhook's handler to have the message quarantined instead of retried. */
+    /** Throw this in a handler to have the message quarantined instead of retried. */
     public static SendoffException reject(String reason) {
         return new SendoffException("rejected", reason);
     }
@@ -20,6 +20,10 @@ public final class SendoffException extends RuntimeException {
     /** Stable, unlike the text. For {@code database}, the cause is an {@link SQLException}. */
     public String code() {
         return code;
+    }
+
+    static boolean isRejection(Throwable error) {
+        return error instanceof SendoffException own && own.code.equals("rejected");
     }
 
     static SendoffException of(SQLException error) {

@@ -2,6 +2,7 @@ package sendoff;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import javax.sql.DataSource;
 
 /** Where {@link Sendoff} finds the application's transaction. */
 public interface Transactions {
@@ -29,6 +30,16 @@ public interface Transactions {
     /** The time until the transaction's timeout, rounded up, or 0 if it has none. Throws if the timeout has passed. */
     default int secondsLeft() {
         return 0;
+    }
+
+    /** The pool in which {@link #atomically} begins a transaction for each thread. A {@link Worker} needs one. */
+    default DataSource dataSource() {
+        return null;
+    }
+
+    /** Whether this thread is known to be in a transaction. */
+    default boolean isOpen() {
+        return false;
     }
 
     /** Returns the exception to throw for a {@code database} error. */

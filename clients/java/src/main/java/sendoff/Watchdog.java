@@ -27,7 +27,12 @@ final class Watchdog {
         long limitMs = (seconds + GRACE_SECONDS) * 1000;
         timer.completeOnTimeout(db.connection(), limitMs, TimeUnit.MILLISECONDS)
             .thenAccept(connection -> new Thread(() -> abort(connection), "sendoff-watchdog").start());
+        limitOnServer(db, limitMs);
+    }
+
+    static Void limitOnServer(Database db, long limitMs) throws SQLException {
         if (db.isPostgres()) db.query(LIMITS, row -> true, limitMs, limitMs);
+        return null;
     }
 
     /** Waits for an abort in progress, so that none can reach the connection's next user. */
@@ -39,6 +44,10 @@ final class Watchdog {
     private synchronized void abort(Connection connection) {
         if (isStopped) return;
         Sendoff.LOG.log(WARNING, "a handler outlasted its transaction's timeout; closing its connection");
+        disconnect(connection);
+    }
+
+    static void disconnect(Connection connection) {
         try {
             connection.abort(Runnable::run);
         } catch (SQLException error) {

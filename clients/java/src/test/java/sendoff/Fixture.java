@@ -32,6 +32,7 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 abstract class Fixture {
     enum Manager { JPA, JDBC }
 
+    static final String BINARY = System.getenv("SENDOFF_TEST_BINARY");
     private static final String HIBERNATE = "org.springframework.boot.autoconfigure.orm.jpa.HibernateJpaAutoConfiguration," // Boot 3
         + "org.springframework.boot.hibernate.autoconfigure.HibernateJpaAutoConfiguration"; // Boot 4
     final Manager manager;
@@ -67,7 +68,7 @@ abstract class Fixture {
         Files.writeString(folder.resolve("V1__sendoff.sql"), schema);
         Files.writeString(Path.of(getClass().getResource("/changelog.yaml").toURI()).resolveSibling("sendoff.sql"), schema);
         System.setProperty("liquibase.analytics.enabled", "false");
-        context = new SpringApplicationBuilder(Shop.class, ReleasedController.class).run(
+        context = application().run(
             "--spring.datasource.url=" + url, "--sendoff.webhook.secrets=" + VectorsTest.vectors("secret").asText(),
             "--spring.flyway.enabled=" + tool.equals("flyway"), "--spring.flyway.locations=filesystem:" + folder,
             "--spring.liquibase.enabled=" + tool.equals("liquibase"), "--spring.liquibase.change-log=classpath:changelog.yaml",
@@ -78,6 +79,11 @@ abstract class Fixture {
         jdbc = context.getBean(JdbcTemplate.class);
         jdbc.execute("CREATE TABLE orders (id bigint PRIMARY KEY, item text)");
         jdbc.execute("CREATE TABLE invoices (topic text, size int)");
+    }
+
+    /** It has no listener, so it must start without a binary. */
+    SpringApplicationBuilder application() {
+        return new SpringApplicationBuilder(Shop.class, ReleasedController.class).properties("sendoff.worker.binary=/missing");
     }
 
     @BeforeEach
@@ -93,6 +99,16 @@ abstract class Fixture {
 
     void assertRows(int expected, String... tables) {
         for (String table : tables) assertEquals(expected, jdbc.queryForObject("SELECT count(*) FROM " + table, int.class), table);
+    }
+
+    void commitAll(Message... messages) {
+        assertDoesNotThrow(() -> shop.transactional(() -> sendoff.sendAll(List.of(messages))));
+    }
+
+    /** Whether the message is in the outbox, or has a delivery. One statement sees it in either place. */
+    boolean isPending(String id) {
+        return !jdbc.queryForList("SELECT 1 FROM " + outbox + " WHERE id = ? UNION SELECT 1 FROM " + outbox + "_delivery WHERE id = ?",
+            id, id).isEmpty();
     }
 
     void relay(int status) throws Exception {
@@ -134,7 +150,7 @@ abstract class Fixture {
 
     String run(int status, String... arguments) throws Exception {
         var command = new ProcessBuilder(arguments).redirectErrorStream(true);
-        command.command().add(0, System.getenv("SENDOFF_TEST_BINARY"));
+        command.command().add(0, BINARY);
         // A warning about a stray variable would end up in the printed schema.
         command.environment().keySet().removeIf(name -> name.startsWith("SENDOFF_"));
         command.environment().put("SENDOFF_STORE", store.toString());

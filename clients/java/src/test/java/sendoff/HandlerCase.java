@@ -33,25 +33,25 @@ import org.springframework.transaction.support.TransactionTemplate;
 import sendoff.spring.SpringTransactions;
 
 /** Runs one case of handler-cases.json, with a table and a pool of its own. */
-final class HandlerCase {
+class HandlerCase {
     enum Access { PLAIN, JDBC, JPA }
 
     /** Less than the minute that a slow statement would take. */
-    private static final int LIMIT_SECONDS = 45;
+    static final int LIMIT_SECONDS = 45;
     private static final int POOL_SIZE = 2;
-    private final String table = "case_" + UUID.randomUUID().toString().replace("-", "");
-    private final HikariDataSource pool = new HikariDataSource();
+    final String table = "case_" + UUID.randomUUID().toString().replace("-", "");
+    final HikariDataSource pool = new HikariDataSource();
     private final ExecutorService threads = Executors.newCachedThreadPool();
     private final CompletableFuture<Void> stuck = new CompletableFuture<>();
-    private final CompletableFuture<Void> retried = new CompletableFuture<>();
-    private final Fixture fixture;
-    private final Access access;
-    private final JsonNode spec;
-    private final JdbcTemplate observer;
-    private AbstractPlatformTransactionManager manager;
+    final CompletableFuture<Void> retried = new CompletableFuture<>();
+    final Fixture fixture;
+    final Access access;
+    final JsonNode spec;
+    final JdbcTemplate observer;
+    AbstractPlatformTransactionManager manager;
     private Sendoff sendoff;
     private EntityManager entities;
-    private JdbcTemplate jdbc;
+    JdbcTemplate jdbc;
 
     HandlerCase(Fixture fixture, Access access, JsonNode spec) {
         this.fixture = fixture;
@@ -62,14 +62,18 @@ final class HandlerCase {
     }
 
     boolean applies() {
-        return !list("needs").stream().map(need -> switch (need) {
+        return !list("needs").stream().map(this::has).toList().contains(false);
+    }
+
+    boolean has(String need) {
+        return switch (need) {
             case "postgres" -> fixture.isPostgres;
             case "not postgres" -> !fixture.isPostgres;
             case "server", "reject", "outer transaction" -> true;
             case "timeout", "commit callbacks" -> access != Access.PLAIN;
             case "deferred commits", "batches" -> false;
             default -> throw new AssertionError("unknown need: " + need);
-        }).toList().contains(false);
+        };
     }
 
     Void run() throws Exception {
@@ -110,10 +114,8 @@ final class HandlerCase {
         sendoff = new Sendoff(new SpringTransactions(manager), "shop", "sendoff");
     }
 
-    private void check() throws Exception {
-        // The one exception to the table: JPA requires a rollback after any failed statement.
-        boolean isDoomedByJpa = access == Access.JPA && list("steps").contains("swallow error");
-        String expected = isDoomedByJpa ? "failed" : spec.get("first").asText();
+    void check() throws Exception {
+        String expected = expected();
         if (list("needs").contains("timeout")) manager.setDefaultTimeout(3);
         var first = CompletableFuture.supplyAsync(this::deliverFirst, threads);
         CompletableFuture.anyOf(first, stuck).get(LIMIT_SECONDS, SECONDS);
@@ -124,7 +126,20 @@ final class HandlerCase {
         retried.complete(null);
         assertEquals(expected, first.get(LIMIT_SECONDS, SECONDS));
         if (!expected.equals("rejected")) assertEquals("applied", deliver(List.of("throw")));
-        assertEquals(isDoomedByJpa ? List.of("retry") : list("rows"),
+        assertRows();
+    }
+
+    /** The one exception to the table: JPA requires a rollback after any failed statement. */
+    private boolean isDoomedByJpa() {
+        return access == Access.JPA && list("steps").contains("swallow error");
+    }
+
+    String expected() {
+        return isDoomedByJpa() ? "failed" : spec.get("first").asText();
+    }
+
+    void assertRows() {
+        assertEquals(isDoomedByJpa() ? List.of("retry") : list("rows"),
             observer.queryForList("SELECT name FROM " + table + " ORDER BY name", String.class));
     }
 
@@ -153,7 +168,7 @@ final class HandlerCase {
         return Map.of(204, "applied", 422, "rejected", 500, "failed").get(response.status());
     }
 
-    private void perform(String step) throws Exception {
+    void perform(String step) throws Exception {
         switch (step.startsWith("write ") ? "write" : step) {
             case "write" -> insert("(name) VALUES ('" + step.substring("write ".length()) + "')");
             case "throw" -> throw new IllegalStateException();
@@ -205,7 +220,7 @@ final class HandlerCase {
         Fixture.await(() -> observer.queryForList("SELECT 1 FROM " + session + id).isEmpty());
     }
 
-    private List<String> list(String field) {
+    List<String> list(String field) {
         return List.of(VectorsTest.JSON.convertValue(spec.get(field), String[].class));
     }
 }

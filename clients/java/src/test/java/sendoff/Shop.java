@@ -31,6 +31,8 @@ class Shop {
         String item;
     }
 
+    record OrderPlaced(long id, String item) {}
+
     record Plain(Runnable work) {}
 
     record Event(Runnable beforeCommit, Runnable afterCommit) {}
@@ -45,6 +47,12 @@ class Shop {
     public void place(long order, String json) {
         jdbc.update("INSERT INTO orders (id) VALUES (?)", order);
         sendoff.send(Message.to("orders.placed").key(order).json(json));
+    }
+
+    @Transactional
+    public void place(OrderPlaced order) {
+        jdbc.update("INSERT INTO orders (id, item) VALUES (?, ?)", order.id(), order.item());
+        sendoff.sendJson("orders.placed", order.id(), order);
     }
 
     @PostMapping("/messages")

@@ -118,6 +118,7 @@ class VectorsTest {
                 continue;
             }
             assertEquals(expected, strict.readTree(Json.parse(text.toString()).text()));
+            assertEquals(expected, strict.readTree(Json.write(Json.read(text.toString()))));
         }
     }
 

@@ -6,11 +6,13 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
+import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Lazy;
 import org.springframework.core.env.Environment;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.util.ClassUtils;
 import sendoff.Sendoff;
 import sendoff.SendoffException;
 import sendoff.Webhooks;
@@ -26,9 +28,20 @@ public class SendoffAutoConfiguration {
     @Lazy(false) // It has to see each transaction begin.
     @ConditionalOnMissingBean
     @ConditionalOnBean(PlatformTransactionManager.class)
-    Sendoff sendoff(ObjectProvider<PlatformTransactionManager> managers, Environment settings) {
-        return new Sendoff(new SpringTransactions(choose(managers)),
+    Sendoff sendoff(ObjectProvider<PlatformTransactionManager> managers, ApplicationContext context) {
+        return create(choose(managers), context);
+    }
+
+    /** For a bean of your own, on another transaction manager. It has the application's properties, mapper and tracer. */
+    public static Sendoff create(PlatformTransactionManager manager, ApplicationContext context) {
+        Environment settings = context.getEnvironment();
+        var sendoff = new Sendoff(new SpringTransactions(manager),
             settings.getProperty("sendoff.source", "app"), settings.getProperty("sendoff.schema", "sendoff"));
+        return (hasTracing() ? sendoff.withTrace(new Tracing(context)::headers) : sendoff).withJson(new Jackson(context)::write);
+    }
+
+    static boolean hasTracing() {
+        return ClassUtils.isPresent("io.micrometer.tracing.Tracer", null);
     }
 
     @Bean

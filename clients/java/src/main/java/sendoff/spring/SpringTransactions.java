@@ -141,6 +141,16 @@ public final class SpringTransactions implements Transactions {
     }
 
     @Override
+    public DataSource dataSource() {
+        return dataSource;
+    }
+
+    @Override
+    public boolean isOpen() {
+        return TransactionSynchronizationManager.isActualTransactionActive();
+    }
+
+    @Override
     public RuntimeException translate(SendoffException error) {
         boolean isConflict = error.getCause() instanceof SQLException cause
             && (String.valueOf(cause.getSQLState()).matches("40001|40P01") || cause.getErrorCode() == MARIADB_RECORD_CHANGED);

@@ -1,0 +1,88 @@
+package sendoff;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.security.MessageDigest;
+import java.security.NoSuchAlgorithmException;
+import java.sql.SQLException;
+import java.util.Collection;
+import java.util.HexFormat;
+import java.util.List;
+import java.util.Map;
+import sendoff.Transactions.Call;
+
+/** Sends messages as members of a barrier. */
+final class Batch {
+    static final String HEADER = "sendoff-batch";
+    private static final int MEMBERS_MAX = 1_000_000;
+    private static final int COMMAND_MEMBERS_MAX = 1000;
+    private final Sendoff sendoff;
+    private final Barrier barrier;
+    private final String id;
+    private final List<Message> members;
+    private final List<String> names;
+
+    Batch(Sendoff sendoff, Barrier barrier, String id, Collection<Message> messages) {
+        if (messages.size() > MEMBERS_MAX) throw new SendoffException("too_large", "a batch has at most " + MEMBERS_MAX + " messages");
+        this.sendoff = sendoff;
+        this.barrier = barrier;
+        this.id = id;
+        members = messages.stream().map(message -> sendoff.complete(message.header(HEADER, id))).toList();
+        names = Barrier.names(members.stream().map(Message::id).toList());
+    }
+
+    List<String> create(Plan plan) {
+        var fields = Barrier.creation(names, plan);
+        return sendAfter(db -> {
+            if (db.isPostgres() ? barrier.call(db, "create", fields).duplicate() : barrier.status().isPresent()) throw exists();
+            if (db.isPostgres()) return null;
+            int first = Math.min(names.size(), Math.max(COMMAND_MEMBERS_MAX, (int) fields.getOrDefault("at_least", 0)));
+            fields.put("members", names.subList(0, first));
+            // Until the relay has applied it, the command's id shows that the barrier exists.
+            var command = List.of(Outbox.command("sendoff.barrier", "create", id, fields).id("batch-" + sha256(id)));
+            if (!Outbox.unlessRepeated(db, false, () -> Outbox.insert(db, command))) throw exists();
+            return addByCommands(db, first);
+        });
+    }
+
+    List<String> add() {
+        return sendAfter(db -> {
+            try {
+                // An unsealed one grows at once, or a seal would overtake the command.
+                if (db.isPostgres()) return barrier.call(db, "grow", Map.of("members", names));
+            } catch (SendoffException refusal) {
+                if (!refusal.code().matches("conflict|cancelled")) throw refusal;
+            }
+            return addByCommands(db, 0);
+        });
+    }
+
+    private List<String> sendAfter(Call<Database, ?> change) {
+        boolean isNew = sendoff.write(db -> Outbox.unlessRepeated(db, true, () -> {
+            change.on(db);
+            return Outbox.insert(db, members);
+        }));
+        if (!isNew) throw Outbox.repeated();
+        return names;
+    }
+
+    private Void addByCommands(Database db, int first) throws SQLException {
+        for (int from = first; from < names.size(); from += COMMAND_MEMBERS_MAX) {
+            var some = names.subList(from, Math.min(names.size(), from + COMMAND_MEMBERS_MAX));
+            Outbox.insert(db, List.of(Outbox.command(sendoff.source(), "add", id, Map.of("members", some))));
+        }
+        return null;
+    }
+
+    private SendoffException exists() {
+        return new SendoffException("conflict", "the barrier " + id + " already exists");
+    }
+
+    private static String sha256(String text) {
+        try {
+            return HexFormat.of().formatHex(MessageDigest.getInstance("SHA-256").digest(text.getBytes(UTF_8)));
+        } catch (NoSuchAlgorithmException error) {
+            throw new IllegalStateException("every JDK supports SHA-256", error);
+        }
+    }
+}

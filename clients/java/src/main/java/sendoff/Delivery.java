@@ -1,0 +1,95 @@
+package sendoff;
+
+import static sendoff.Json.field;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.Base64;
+
+/** One message, as a worker's handler gets it. Use it only on the handler's thread. */
+public final class Delivery {
+    private final Attempt owner;
+    private final Object fields;
+    private final Message message;
+    private String result;
+
+    /** The reason is usually {@code attempts}, {@code permanent} or {@code operator}. The error may be null. */
+    public record GiveUp(String reason, String error, int attempts) {}
+
+    Delivery(Attempt owner, Object fields) {
+        this.owner = owner;
+        this.fields = fields;
+        message = new Message(field(fields, "id"), field(fields, "source"), field(fields, "topic"), field(fields, "key"),
+            Outbox.headers(field(fields, "headers")), Base64.getDecoder().decode(Json.<String>field(fields, "body")), null);
+    }
+
+    public Message message() {
+        return message;
+    }
+
+    public String subscriber() {
+        return field(owner.line, "subscriber");
+    }
+
+    /** Counts from 1. */
+    public int attempt() {
+        return (int) Json.number(fields, "attempt");
+    }
+
+    /** Whether a failure quarantines the message. */
+    public boolean isLastAttempt() {
+        return field(fields, "last_attempt");
+    }
+
+    /** Why the message was quarantined. It is null except in {@link Subscriber#onGiveUp}. */
+    public GiveUp giveUp() {
+        Object why = field(fields, "give_up");
+        return why == null ? null : new GiveUp(field(why, "reason"), field(why, "error"), (int) Json.number(why, "attempts"));
+    }
+
+    /** The connection of the handler's transaction. Do not commit, roll back or close it. */
+    public Connection connection() {
+        return owner.connection();
+    }
+
+    /** Sends and changes barriers in the handler's transaction. */
+    public Sendoff sendoff() {
+        return owner.sendoff;
+    }
+
+    /** For a handler without a transaction: runs one that also completes the delivery, so that its writes are applied once. */
+    public void transaction(Worker.Step work) throws Exception {
+        owner.complete(work);
+    }
+
+    /** The id of the message's batch, or null. */
+    public String batch() {
+        return message.headers().get(Batch.HEADER);
+    }
+
+    /** Sets the member's result, which commits with this attempt. Outside a batch it is dropped. */
+    public void setResult(String json) {
+        Check.that(!owner.isCommitted(), "set the result before the handler's transaction ends");
+        Object checked = new Outcome(true, null, json).fields().get("result");
+        if (batch() != null && giveUp() == null) result = checked == null ? "null" : Json.write(checked);
+    }
+
+    boolean hasResult() {
+        return result != null;
+    }
+
+    int storeResult(Database db) throws SQLException {
+        String row = " INTO " + db.table("barrier_result") + " VALUES (?, ?, ?, ?)";
+        String sql = db.isPostgres() ? "INSERT" + row + " ON CONFLICT DO NOTHING" : "REPLACE" + row;
+        return db.update(sql, batch(), message.id(), subscriber(), result);
+    }
+
+    /** Its lock makes a takeover wait, so it comes after the last handler. */
+    void checkClaim(Database db) throws SQLException {
+        String sql = db.isPostgres() ? "SELECT sendoff.delivery_check_claim(?, ?)"
+            : "SELECT 1 FROM sendoff_outbox_delivery WHERE seq = ? AND claim = ? LOCK IN SHARE MODE";
+        if (db.query(sql, row -> true, Json.number(fields, "seq"), Json.number(fields, "claim")).isEmpty()) {
+            throw new SendoffException("claim_lost", "the delivery was taken over or discarded");
+        }
+    }
+}

@@ -1,0 +1,37 @@
+package sendoff;
+
+import static java.util.stream.Collectors.joining;
+
+import java.sql.SQLException;
+import java.util.Arrays;
+import java.util.Map;
+import java.util.Objects;
+import java.util.stream.Stream;
+
+/** Describes an exception to the relay, which removes values and cuts long strings. */
+final class Failure {
+    /** Causes can form a cycle. */
+    private static final int CAUSES_MAX = 16;
+
+    private Failure() {}
+
+    static Map<String, Object> describe(Throwable error) {
+        return Map.of(
+            "error", chain(error).limit(4).map(each -> text(each).lines().findFirst().orElse("")).collect(joining("; caused by ")),
+            "detail", chain(error).map(Failure::text).collect(joining("\ncaused by ")),
+            "stack", Arrays.stream(error.getStackTrace()).map(frame -> "at " + frame).collect(joining("\n")));
+    }
+
+    static boolean isLostConnection(Throwable error) {
+        return chain(error).anyMatch(each -> each instanceof SQLException sql && String.valueOf(sql.getSQLState()).matches("08.*|57P0.*"));
+    }
+
+    /** Not toString(), which may print fields. */
+    private static String text(Throwable error) {
+        return error.getClass().getName() + (error.getMessage() == null ? "" : ": " + error.getMessage());
+    }
+
+    private static Stream<Throwable> chain(Throwable error) {
+        return Stream.iterate(error, Objects::nonNull, Throwable::getCause).limit(CAUSES_MAX);
+    }
+}

@@ -1,0 +1,119 @@
+package sendoff;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.concurrent.TimeUnit.SECONDS;
+
+import java.io.IOException;
+import java.util.Map;
+import java.util.Queue;
+import java.util.Set;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentLinkedQueue;
+import java.util.concurrent.CopyOnWriteArraySet;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.function.Consumer;
+
+/** One {@code sendoff worker} process, and the lines of docs/reference/worker-protocol.md. */
+final class Relay {
+    static final int EXIT_SECONDS = 15;
+    private static final int LINES_MAX = 100_000;
+    private static final long HINT_NS = 1_000_000;
+    private static final String END = "";
+    private static final Set<Relay> RUNNING = new CopyOnWriteArraySet<>();
+    final CompletableFuture<Boolean> ready = new CompletableFuture<>();
+    final CompletableFuture<SendoffException> ended = new CompletableFuture<>();
+    private final Process process;
+    /** A thread of its own writes these, so that a frozen relay blocks no sender. */
+    private final BlockingQueue<String> lines = new LinkedBlockingQueue<>(LINES_MAX);
+    private final Queue<CompletableFuture<Void>> drains = new ConcurrentLinkedQueue<>();
+    private volatile long hintedAt = System.nanoTime();
+
+    Relay(ProcessBuilder command, Map<String, Object> start) {
+        try {
+            process = command.redirectError(ProcessBuilder.Redirect.INHERIT).start();
+        } catch (IOException error) {
+            throw Binary.cannotRun(command.command().get(0), error);
+        }
+        send(start);
+        var writer = new Thread(this::write, "sendoff-writer");
+        writer.setDaemon(true);
+        writer.start();
+    }
+
+    /** Has this process's relays look for a message that is about to commit. */
+    static void hintAll() {
+        for (Relay relay : RUNNING) {
+            long now = System.nanoTime();
+            if (now - relay.hintedAt < HINT_NS || !relay.lines.isEmpty()) continue;
+            relay.hintedAt = now;
+            relay.send(Map.of("type", "sent"));
+        }
+    }
+
+    void send(Map<String, Object> line) {
+        if (!lines.offer(Json.write(line) + "\n")) kill();
+    }
+
+    CompletableFuture<Void> drain() {
+        var drained = new CompletableFuture<Void>();
+        drains.add(drained);
+        send(Map.of("type", "drain"));
+        return drained;
+    }
+
+    void closeInput() {
+        if (!lines.offer(END)) kill();
+    }
+
+    void kill() {
+        process.toHandle().destroyForcibly();
+    }
+
+    /** Reads until the process has ended, and returns why it did. */
+    SendoffException serve(Consumer<Object> deliver) {
+        String reason = null;
+        RUNNING.add(this);
+        try (var output = process.inputReader(UTF_8)) {
+            for (String text = output.readLine(); text != null; text = output.readLine()) {
+                Object line = parse(text);
+                switch (String.valueOf(Json.<Object>field(line, "type"))) {
+                    case "deliver" -> deliver.accept(line);
+                    case "ready" -> ready.complete(true);
+                    case "drained" -> drains.remove().complete(null);
+                    case "error" -> reason = Json.field(line, "error");
+                    default -> { }
+                }
+            }
+            if (process.waitFor(EXIT_SECONDS, SECONDS) && reason == null) reason = "the relay ended with code " + process.exitValue();
+        } catch (Throwable error) {
+            reason = "cannot read from the relay: " + error.getClass().getName();
+        }
+        RUNNING.remove(this);
+        kill();
+        closeInput();
+        ended.complete(new SendoffException("relay", reason == null ? "the relay closed its output" : reason));
+        return ended.join();
+    }
+
+    /** A killed relay can leave half a line. */
+    private static Object parse(String text) {
+        try {
+            return Json.read(text);
+        } catch (SendoffException error) {
+            Sendoff.LOG.log(System.Logger.Level.WARNING, "ignoring a line of the relay that is not JSON");
+            return Map.of();
+        }
+    }
+
+    private void write() {
+        try (var input = process.getOutputStream()) {
+            for (String line = lines.take(); !line.equals(END); line = lines.take()) {
+                input.write(line.getBytes(UTF_8));
+                if (lines.isEmpty()) input.flush();
+            }
+        } catch (IOException | InterruptedException error) {
+            lines.clear(); // The reader reports the relay's end.
+        }
+    }
+}

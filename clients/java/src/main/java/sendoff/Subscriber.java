@@ -1,0 +1,64 @@
+package sendoff;
+
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.TreeMap;
+
+/** A subscriber's options. Set them before the worker starts, which is when the relay checks them. */
+public final class Subscriber {
+    static final long TIMEOUT_MS = 60_000;
+    /** Its entry in the line {@code start}. */
+    final Map<String, Object> options = new TreeMap<>(Map.of("transaction", true, "timeout_ms", TIMEOUT_MS));
+    final Worker.Handler handler;
+    Worker.Handler onGiveUp;
+
+    Subscriber(String name, List<String> topics, Worker.Handler handler) {
+        this.handler = handler;
+        set("name", name).set("topics", List.copyOf(topics));
+    }
+
+    /** The handler holds no connection, and each message is delivered at least once. See {@link Delivery#transaction}. */
+    public Subscriber withoutTransaction() {
+        return set("transaction", false);
+    }
+
+    /** How many of its handlers run at once in each worker. */
+    public Subscriber concurrency(int value) {
+        return set("concurrency", value);
+    }
+
+    /** After this long, the handler's connection is closed and its thread is interrupted. The default is a minute. */
+    public Subscriber timeout(Duration value) {
+        return set("timeout_ms", value.toMillis());
+    }
+
+    /** The failures that quarantine a message. By default there is no limit. */
+    public Subscriber attemptsMax(int value) {
+        return set("attempts_max", value);
+    }
+
+    public Subscriber backoffFirst(Duration value) {
+        return set("backoff_first_ms", value.toMillis());
+    }
+
+    public Subscriber backoffMax(Duration value) {
+        return set("backoff_max_ms", value.toMillis());
+    }
+
+    /** Lets this many messages of a backlog share a transaction. */
+    public Subscriber batchMax(int value) {
+        return set("batch_max", value);
+    }
+
+    /** Is applied once for each quarantine, in a transaction of its own. See {@link Delivery#giveUp}. */
+    public Subscriber onGiveUp(Worker.Handler value) {
+        onGiveUp = value;
+        return set("give_up", value != null);
+    }
+
+    private Subscriber set(String name, Object value) {
+        options.put(name, value);
+        return this;
+    }
+}

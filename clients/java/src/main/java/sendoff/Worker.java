@@ -1,0 +1,216 @@
+package sendoff;
+
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicReference;
+import javax.sql.DataSource;
+
+/** Runs handlers in this process, fed by a relay that runs as its child. Subscribe and set the options before starting it. */
+public final class Worker implements AutoCloseable {
+    private static final Duration STOP_WAIT = Duration.ofSeconds(30);
+    private static final Duration DRAIN_WAIT = Duration.ofMinutes(1);
+    final Sendoff sendoff;
+    final Map<String, Subscriber> subscribers = new LinkedHashMap<>();
+    /** For {@link #drain}. */
+    final AtomicReference<CompletableFuture<Throwable>> firstError = new AtomicReference<>();
+    private final Map<String, String> variables = new HashMap<>();
+    private final List<Around> wrappers = new ArrayList<>();
+    private Integer concurrency;
+    private String binary;
+    private volatile Supervisor supervisor;
+
+    /** Throw {@link RetryAfter} or {@link SendoffException#reject}, or anything else to use an attempt. */
+    @FunctionalInterface
+    public interface Handler {
+        void apply(Delivery delivery) throws Exception;
+    }
+
+    @FunctionalInterface
+    public interface Step {
+        void run() throws Exception;
+    }
+
+    /** Must run the handler once, on this thread. It can replace the handler's error, but not hide it. */
+    @FunctionalInterface
+    public interface Around {
+        void wrap(Delivery delivery, Step handler) throws Exception;
+    }
+
+    /** For plain JDBC. The source is the default for the messages that handlers send. */
+    public Worker(DataSource dataSource, String source) {
+        this(dataSource, source, "sendoff");
+    }
+
+    public Worker(DataSource dataSource, String source, String schema) {
+        this(new Sendoff(new PoolTransactions(dataSource, new ThreadLocal<>()), source, schema));
+    }
+
+    /** Runs handlers in that bean's transactions. */
+    public Worker(Sendoff sendoff) {
+        this.sendoff = sendoff;
+    }
+
+    /** Calls the handler for each message whose topic matches, in a transaction in which it is applied once. */
+    public Subscriber subscribe(String name, String topic, Handler handler) {
+        return subscribe(name, List.of(topic), handler);
+    }
+
+    public Subscriber subscribe(String name, List<String> topics, Handler handler) {
+        Check.that(supervisor == null, "subscribe before starting the worker");
+        var added = new Subscriber(Check.name("subscriber's name", name), topics, handler);
+        Check.that(subscribers.putIfAbsent(name, added) == null, "two subscribers are called " + name + "; give one several topics");
+        return added;
+    }
+
+    /** How many handlers hold a transaction at once. The default is half of the pool, and at most 8. */
+    public Worker concurrency(int value) {
+        concurrency = value;
+        return this;
+    }
+
+    /** The URL of the pool's database. The default is {@code SENDOFF_STORE}, then the configuration file, then the pool's own. */
+    public Worker store(String url) {
+        return set("SENDOFF_STORE", url);
+    }
+
+    /** The target of topics that have no subscriber. */
+    public Worker to(String url) {
+        return set("SENDOFF_TO", url);
+    }
+
+    /** The address of the console, health checks and metrics. */
+    public Worker listen(String address) {
+        return set("SENDOFF_RELAY_LISTEN", address);
+    }
+
+    /** The relay's configuration file. */
+    public Worker config(String path) {
+        return set("SENDOFF_CONFIG", path);
+    }
+
+    /** The default is {@code SENDOFF_BINARY}, then the jar sendoff-cli, then the PATH. */
+    public Worker binary(String path) {
+        binary = path;
+        return this;
+    }
+
+    /** Wraps every handler. The first one that is added is the outermost. */
+    public Worker around(Around wrapper) {
+        wrappers.add(wrapper);
+        return this;
+    }
+
+    /**
+     * Returns once the subscribers are registered: they get every message that commits after that.
+     * If the database is unreachable, it returns after 10 seconds with a warning, and the relay keeps trying.
+     */
+    public synchronized void start() {
+        Check.that(supervisor == null, "the worker has already been started");
+        Check.that(!subscribers.isEmpty(), "the worker has no subscriber");
+        firstError.set(new CompletableFuture<>());
+        var starting = new Supervisor(this, pool().concurrency(concurrency));
+        starting.start();
+        supervisor = starting;
+    }
+
+    /** Whether the relay is running, and has registered the subscribers. */
+    public boolean isReady() {
+        Supervisor current = supervisor;
+        return current != null && current.isReady();
+    }
+
+    /** Waits for running handlers, and then rolls back the rest. Their messages are delivered again. */
+    public synchronized void stop(Duration wait) {
+        if (supervisor != null) supervisor.stop(wait);
+        supervisor = null;
+    }
+
+    /** Stops, and waits for up to 30 seconds. */
+    @Override
+    public void close() {
+        stop(STOP_WAIT);
+    }
+
+    /** Drains for up to a minute. */
+    public void drain() throws Exception {
+        drain(DRAIN_WAIT);
+    }
+
+    /**
+     * For tests: handles the committed messages that are due, and throws the first error of a handler since the last drain.
+     * A worker that is not running is started for the call, and then stopped.
+     */
+    public void drain(Duration limit) throws Exception {
+        Check.that(!sendoff.transactions.isOpen(), "drain sees only committed messages, so it cannot run inside a transaction;"
+            + " remove @Transactional from the test, or commit first");
+        boolean wasRunning = supervisor != null;
+        if (!wasRunning) start();
+        try {
+            Relay relay = supervisor.relay();
+            var late = new SendoffException("timeout", "the worker has not drained in " + limit.toMillis() + " ms; see the relay's log");
+            Object first = CompletableFuture.anyOf(firstError.get(), relay.drain(), relay.ended)
+                .completeOnTimeout(late, limit.toMillis(), MILLISECONDS).get();
+            if (first != null) firstError.set(new CompletableFuture<>());
+            rethrow((Throwable) first);
+        } finally {
+            if (!wasRunning) close();
+        }
+    }
+
+    /** Reads the pool's settings each time, because its password may have been rotated. */
+    ProcessBuilder command() {
+        var command = new ProcessBuilder(Binary.find(binary), "worker");
+        var environment = command.environment();
+        // The relay would warn of Spring's properties, which are not its settings.
+        environment.keySet().removeIf(name -> name.matches("SENDOFF_(WORKER_.*|SCHEMA|POOL_URL)"));
+        environment.putAll(variables);
+        environment.put("SENDOFF_POSTGRES_SCHEMA", sendoff.schema);
+        pool().url().ifPresent(url -> environment.put("SENDOFF_POOL_URL", url));
+        return command;
+    }
+
+    void call(Handler handler, Delivery delivery) throws Exception {
+        wrapped(0, delivery, () -> handler.apply(delivery));
+    }
+
+    private void wrapped(int depth, Delivery delivery, Step handler) throws Exception {
+        if (depth == wrappers.size()) {
+            handler.run();
+            return;
+        }
+        var outcome = new CompletableFuture<Throwable>();
+        wrappers.get(depth).wrap(delivery, () -> {
+            try {
+                if (!outcome.isDone()) wrapped(depth + 1, delivery, handler);
+                outcome.complete(null);
+            } catch (Throwable error) {
+                outcome.complete(error);
+            }
+            rethrow(outcome.join());
+        });
+        Check.that(outcome.isDone(), "around must run the handler before it returns");
+        rethrow(outcome.join());
+    }
+
+    private static void rethrow(Throwable error) throws Exception {
+        if (error instanceof Error fatal) throw fatal;
+        if (error != null) throw error instanceof Exception usual ? usual : new Exception(error);
+    }
+
+    private Pool pool() {
+        Check.that(sendoff.transactions.dataSource() != null, "a worker needs a DataSource, not a single connection");
+        return Pool.of(sendoff.transactions.dataSource());
+    }
+
+    private Worker set(String variable, String value) {
+        if (value != null) variables.put(variable, value);
+        return this;
+    }
+}

@@ -1,0 +1,39 @@
+package sendoff.spring;
+
+import java.lang.annotation.Documented;
+import java.lang.annotation.ElementType;
+import java.lang.annotation.Retention;
+import java.lang.annotation.RetentionPolicy;
+import java.lang.annotation.Target;
+
+/**
+ * Makes a bean's method the handler of a subscriber. It returns void, and takes any of a {@link sendoff.Delivery}, a
+ * {@link sendoff.Message} and the body: a {@code byte[]}, a {@code String}, or another type that Jackson decodes.
+ * Strings may have placeholders, and durations are written like {@code 30s}. See {@link sendoff.Subscriber} for the options.
+ */
+@Documented
+@Retention(RetentionPolicy.RUNTIME)
+@Target(ElementType.METHOD)
+public @interface SendoffListener {
+    /** Identifies the subscriber in the database, so keep it across deploys. */
+    String name();
+
+    String[] topics();
+
+    boolean transaction() default true;
+
+    int concurrency() default 0;
+
+    int attemptsMax() default 0;
+
+    int batchMax() default 0;
+
+    String timeout() default "";
+
+    String backoffFirst() default "";
+
+    String backoffMax() default "";
+
+    /** The name of another method of the bean, which takes the same kinds of parameters. */
+    String onGiveUp() default "";
+}

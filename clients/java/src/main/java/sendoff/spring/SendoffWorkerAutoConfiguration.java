@@ -1,0 +1,43 @@
+package sendoff.spring;
+
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
+import org.springframework.boot.sql.init.dependency.DependsOnDatabaseInitialization;
+import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Lazy;
+import org.springframework.core.env.Environment;
+import sendoff.Sendoff;
+import sendoff.Worker;
+
+/** Runs the methods that have {@link SendoffListener}. Test slices leave this out. */
+@AutoConfiguration(after = SendoffAutoConfiguration.class)
+public class SendoffWorkerAutoConfiguration {
+    /** It is lazy and has no condition, so that a listener without a Sendoff bean fails the start, and nothing else does. */
+    @Bean
+    @Lazy
+    @DependsOnDatabaseInitialization
+    Worker sendoffWorker(Sendoff sendoff, Environment settings, ObjectProvider<Worker.Around> wrappers, BeanFactory beans) {
+        var worker = new Worker(sendoff).store(settings.getProperty("sendoff.worker.store")).to(settings.getProperty("sendoff.worker.to"))
+            .listen(settings.getProperty("sendoff.worker.listen")).config(settings.getProperty("sendoff.worker.config"))
+            .binary(settings.getProperty("sendoff.worker.binary"));
+        Integer concurrency = settings.getProperty("sendoff.worker.concurrency", Integer.class);
+        if (concurrency != null) worker.concurrency(concurrency);
+        if (SendoffAutoConfiguration.hasTracing()) worker.around(new Tracing(beans));
+        wrappers.orderedStream().forEach(worker::around);
+        return worker;
+    }
+
+    @Bean
+    Listeners sendoffListeners(ConfigurableApplicationContext context) {
+        return new Listeners(context.getBeanFactory(), context.getEnvironment());
+    }
+
+    @Bean
+    @ConditionalOnProperty(name = "management.health.sendoff.enabled", matchIfMissing = true)
+    static WorkerHealth sendoffWorkerHealthIndicator(BeanFactory beans) {
+        return new WorkerHealth(beans);
+    }
+}

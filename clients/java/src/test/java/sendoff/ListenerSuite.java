@@ -1,0 +1,335 @@
+package sendoff;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.concurrent.TimeUnit.SECONDS;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static sendoff.VectorsTest.refused;
+
+import io.micrometer.tracing.Tracer;
+import io.opentelemetry.api.trace.Span;
+import io.opentelemetry.api.trace.SpanKind;
+import io.opentelemetry.sdk.trace.ReadableSpan;
+import jakarta.persistence.EntityManagerFactory;
+import java.io.IOException;
+import java.lang.invoke.MethodHandles;
+import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.stream.Stream;
+import javax.tools.ToolProvider;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.boot.autoconfigure.AutoConfigurationPackage;
+import org.springframework.boot.builder.SpringApplicationBuilder;
+import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.context.annotation.AnnotationConfigApplicationContext;
+import org.springframework.context.annotation.Bean;
+import org.springframework.core.NestedExceptionUtils;
+import org.springframework.core.env.MapPropertySource;
+import org.springframework.orm.jpa.SharedEntityManagerCreator;
+import org.springframework.scheduling.annotation.Async;
+import org.springframework.test.context.TestContextManager;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.annotation.Propagation;
+import org.springframework.transaction.annotation.Transactional;
+import org.springframework.transaction.support.TransactionTemplate;
+import org.springframework.util.ClassUtils;
+import sendoff.Shop.OrderPlaced;
+import sendoff.spring.SendoffListener;
+import sendoff.spring.SendoffWorkerAutoConfiguration;
+
+/** Listeners in a whole Spring Boot application, whose beans are lazy and whose schema does not exist before it starts. */
+@Timeout(value = 180, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
+abstract class ListenerSuite extends Fixture {
+    private static final BlockingQueue<Object> SEEN = new LinkedBlockingQueue<>();
+    private static volatile Worker.Handler work;
+    private Worker worker;
+
+    static class Listening {
+        @Transactional
+        @SendoffListener(name = "proxied", topics = {"work", "${more:more.>}"}, backoffFirst = "1d", backoffMax = "1d", concurrency = 1)
+        public void proxied(Delivery delivery) throws Exception {
+            work.apply(delivery);
+        }
+
+        @SendoffListener(name = "call", topics = "call", transaction = false, attemptsMax = 1, onGiveUp = "gaveUp")
+        public void call(Delivery delivery) throws Exception {
+            work.apply(delivery);
+        }
+
+        @SendoffListener(name = "typed", topics = "typed", onGiveUp = "gaveUp")
+        public void typed(Message message, List<OrderPlaced> orders) {
+            SEEN.add(message.id() + " " + orders.get(0).item());
+        }
+
+        public void gaveUp(String body, Delivery delivery) {
+            SEEN.add(body + " " + delivery.giveUp().reason());
+            SEEN.add(delivery.giveUp().error());
+        }
+
+        @Bean
+        static Worker.Around wrapper() {
+            return (delivery, handler) -> {
+                if (delivery.message().topic().equals("more.wrapped")) SEEN.add("wrapped");
+                handler.run();
+            };
+        }
+    }
+
+    ListenerSuite(String server, String driver, Manager manager, String tool) {
+        super(server, driver, manager, tool);
+    }
+
+    @Override
+    SpringApplicationBuilder application() {
+        return new SpringApplicationBuilder(Shop.class, Billing.class, Listening.class).lazyInitialization(true).properties(
+            "sendoff.worker.binary=" + BINARY, "management.endpoint.health.show-components=always",
+            "management.tracing.sampling.probability=1", "spring.jackson.property-naming-strategy=UPPER_CAMEL_CASE");
+    }
+
+    @BeforeEach
+    void prepare() {
+        SEEN.clear();
+        worker = context.getBean(Worker.class);
+    }
+
+    /** Another application on the same pool, with only this listener. */
+    private AnnotationConfigApplicationContext other(Object bean, Map<String, Object> properties) {
+        var beans = new AnnotationConfigApplicationContext();
+        beans.getEnvironment().getPropertySources().addLast(new MapPropertySource("given", properties));
+        beans.getEnvironment().getPropertySources().addLast(new MapPropertySource("usual", Map.of("sendoff.worker.binary", BINARY)));
+        beans.getBeanFactory().registerSingleton("sendoff", sendoff);
+        beans.getBeanFactory().registerSingleton("listener", bean);
+        beans.register(SendoffWorkerAutoConfiguration.class);
+        beans.refresh();
+        return beans;
+    }
+
+    private void assertStartFails(String reason, Object bean, Map<String, Object> properties) {
+        var error = NestedExceptionUtils.getMostSpecificCause(assertThrows(RuntimeException.class, () -> other(bean, properties)));
+        assertTrue(error.getMessage().contains(reason), error.getMessage());
+    }
+
+    private String health() {
+        var request = HttpRequest.newBuilder(URI.create(address("/actuator/health"))).build();
+        String body = assertDoesNotThrow(() -> HttpClient.newHttpClient().send(request, HttpResponse.BodyHandlers.ofString()).body());
+        return assertDoesNotThrow(() -> VectorsTest.JSON.readTree(body)).at("/components/sendoffWorker/status").asText();
+    }
+
+    @Test
+    void anObjectIsSentAndReceived() throws Exception {
+        shop.place(new OrderPlaced(7, "tent"));
+        worker.drain();
+        assertEquals(List.of("tent"), jdbc.queryForList("SELECT topic FROM invoices", String.class));
+    }
+
+    @Test
+    void theApplicationsMapperDecodesAndABadBodyIsRejected() throws Exception {
+        String json = sendoff.toJson(List.of(new OrderPlaced(7, "tent")));
+        assertEquals("[{\"Id\":7,\"Item\":\"tent\"}]", json);
+        commitAll(Message.to("typed").id("good").json(json));
+        worker.drain();
+        assertEquals("good tent", SEEN.remove());
+        for (String body : List.of("[{\"Id\":\"hush\"}]", "null", "")) {
+            commitAll(Message.to("typed").json(body));
+            refused("rejected", worker::drain);
+            assertEquals(body + " permanent", SEEN.poll(60, SECONDS));
+            String error = (String) SEEN.poll(60, SECONDS);
+            assertTrue(error.contains("not JSON for") && !error.contains("hush"), error);
+        }
+    }
+
+    @Test
+    void helpersAndEntitiesJoinTheHandlersTransaction() throws Exception {
+        work = delivery -> {
+            long id = Long.parseLong(delivery.message().id());
+            shop.place(new OrderPlaced(id, "tent"));
+            var order = new Shop.Order();
+            order.id = -id;
+            if (manager == Manager.JDBC) jdbc.update("INSERT INTO orders (id) VALUES (?)", order.id);
+            else SharedEntityManagerCreator.createSharedEntityManager(context.getBean(EntityManagerFactory.class)).persist(order);
+            if (id == 1) throw new IOException("checked, so @Transactional alone would commit");
+        };
+        commitAll(Message.to("work").id(1));
+        assertThrows(IOException.class, worker::drain);
+        commitAll(Message.to("more.wrapped").id(2));
+        worker.drain();
+        assertEquals(List.of(-2L, 2L), jdbc.queryForList("SELECT id FROM orders ORDER BY id", Long.class));
+        assertRows(1, "invoices");
+        assertEquals(List.of("wrapped"), List.copyOf(SEEN));
+    }
+
+    @Test
+    void aCallCompletesInSpringsTransactionButNotInsideAnother() throws Exception {
+        work = delivery -> {
+            refused("no_transaction", () -> sendoff.send(Message.to("t")));
+            refused("invalid", () -> shop.transactional(() -> {
+                delivery.transaction(() -> SEEN.add("nested"));
+                return null;
+            }));
+            delivery.transaction(() -> {
+                shop.bill(delivery.message());
+                if (delivery.message().text().equals("bad")) throw new IOException();
+            });
+        };
+        commitAll(Message.to("call"), Message.to("call").body("bad".getBytes(UTF_8)));
+        assertEquals("bad attempts", SEEN.poll(60, SECONDS));
+        assertThrows(IOException.class, worker::drain);
+        worker.drain();
+        assertRows(1, "invoices");
+    }
+
+    @Test
+    @SuppressWarnings("try")
+    void theHandlersSpanIsAChildOfTheSenders() throws Exception {
+        work = delivery -> {
+            SEEN.add(Span.current());
+            if (delivery.message().topic().equals("work")) sendoff.send(Message.to("more.traced"));
+        };
+        Tracer tracer = context.getBean(Tracer.class);
+        var sender = tracer.nextSpan().start();
+        try (var scope = tracer.withSpan(sender)) {
+            commitAll(Message.to("work"));
+        }
+        worker.drain();
+        var first = (ReadableSpan) SEEN.remove();
+        assertEquals(List.of("process work", SpanKind.CONSUMER, true), List.of(first.getName(), first.getKind(), first.hasEnded()));
+        assertEquals(sender.context().traceId(), first.getSpanContext().getTraceId());
+        assertEquals(sender.context().spanId(), first.getParentSpanContext().getSpanId());
+        assertEquals(first.getSpanContext().getSpanId(), ((ReadableSpan) SEEN.remove()).getParentSpanContext().getSpanId());
+    }
+
+    @Test
+    void theHealthIndicatorFollowsTheRelay() {
+        assertEquals("UP", health());
+        worker.close();
+        assertEquals("DOWN", health());
+        worker.start();
+        assertEquals("UP", health());
+    }
+
+    @Test
+    void aProxyOfAnInterfaceListensAndAShutdownWaitsForIt() throws Exception {
+        var gate = new CompletableFuture<Void>();
+        var proxy = new ProxyFactory(new Runnable() {
+            @Override
+            @SendoffListener(name = "slow", topics = "slow")
+            public void run() {
+                SEEN.add("running");
+                gate.join();
+                shop.bill(Message.to("slow"));
+            }
+        }).getProxy();
+        var beans = other(proxy, Map.of());
+        Worker closing = beans.getBean(Worker.class);
+        commitAll(Message.to("slow").id("slow"));
+        assertEquals("running", SEEN.poll(60, SECONDS));
+        var closed = CompletableFuture.runAsync(beans::close);
+        await(() -> !closing.isReady());
+        gate.complete(null);
+        closed.get();
+        assertRows(1, "invoices");
+        assertFalse(isPending("slow"));
+    }
+
+    @Test
+    void aDisabledWorkerRunsOnlyInDrain() throws Exception {
+        var listener = new Object() {
+            @SendoffListener(name = "idle", topics = "idle")
+            void listen(byte[] body) {
+                SEEN.add(body.length);
+            }
+        };
+        try (var beans = other(listener, Map.of("sendoff.worker.enabled", false))) {
+            assertFalse(beans.getBean(Worker.class).isReady());
+            assertTrue(beans.getBean("sendoffWorkerHealthIndicator").equals(null));
+            commitAll(Message.to("idle").json("{}"));
+            beans.getBean(Worker.class).drain();
+            assertEquals(2, SEEN.remove());
+        }
+        assertStartFails("cannot run /missing", listener, Map.of("sendoff.worker.binary", "/missing"));
+        assertStartFails("pool's size", listener, Map.of("sendoff.worker.concurrency", 9));
+    }
+
+    @Test
+    void anInvalidListenerFailsTheStart() {
+        Map.of("listen: it must return void", new Object() {
+            @SendoffListener(name = "a", topics = "a")
+            Object listen() {
+                return null;
+            }
+        }, "@Async", new Object() {
+            @Async
+            @SendoffListener(name = "a", topics = "a")
+            void listen() {}
+        }, "must join", new Object() {
+            @Transactional(propagation = Propagation.REQUIRES_NEW)
+            @SendoffListener(name = "a", topics = "a")
+            void listen() {}
+        }, "only one body", new Object() {
+            @SendoffListener(name = "a", topics = "a")
+            void listen(String one, byte[] two) {}
+        }, "Jackson", new Object() {
+            @SendoffListener(name = "a", topics = "a")
+            void listen(OrderPlaced order) {}
+        }, "onGiveUp", new Object() {
+            @SendoffListener(name = "a", topics = "a", onGiveUp = "missing")
+            void listen() {}
+        }, "a.>.b", new Object() {
+            @SendoffListener(name = "a", topics = "a.>.b")
+            void listen() {}
+        }).forEach((reason, bean) -> assertStartFails(reason, bean, Map.of()));
+    }
+
+    /** The annotations moved in Boot 4, so the test class is compiled here. */
+    @ParameterizedTest
+    @CsvSource({"DataJpaTest, orm.jpa, data.jpa", "JdbcTest, jdbc, jdbc", "DataJdbcTest, data.jdbc, data.jdbc", "JooqTest, jooq, jooq"})
+    void aSliceSendsAndStartsNoWorker(String slice, String boot3, String boot4, @TempDir Path folder) throws Exception {
+        String annotation = Stream.of("test.autoconfigure." + boot3, boot4 + ".test.autoconfigure")
+            .map(place -> "org.springframework.boot." + place + "." + slice).filter(name -> ClassUtils.isPresent(name, null))
+            .findFirst().orElseThrow();
+        String name = slice + System.nanoTime();
+        Path source = Files.writeString(folder.resolve(name + ".java"), """
+            package sendoff;
+            @%s(properties = {"spring.datasource.url=%s", "spring.test.database.replace=none", "spring.flyway.enabled=false",
+                "spring.liquibase.enabled=false"})
+            @org.springframework.test.context.ContextConfiguration(classes = {ListenerSuite.Sliced.class, Billing.class})
+            class %s {}""".formatted(annotation, url, name));
+        assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, "-proc:none", source.toString()));
+        Class<?> test = MethodHandles.lookup().defineClass(Files.readAllBytes(folder.resolve(name + ".class")));
+        var framework = new TestContextManager(test).getTestContext();
+        var beans = (ConfigurableApplicationContext) framework.getApplicationContext();
+        try {
+            assertEquals(0, beans.getBeanNamesForType(Worker.class).length);
+            Sendoff own = beans.getBean(Sendoff.class);
+            var sent = new TransactionTemplate(beans.getBean(PlatformTransactionManager.class)).execute(status -> {
+                status.setRollbackOnly();
+                own.sendJson("sliced", null, new OrderPlaced(7, "tent"));
+                return Testing.sent(own).stream().filter(message -> message.topic().equals("sliced")).map(Message::text).toList();
+            });
+            assertEquals(List.of("{\"id\":7,\"item\":\"tent\"}"), sent);
+        } finally {
+            framework.markApplicationContextDirty(null);
+        }
+    }
+
+    @AutoConfigurationPackage
+    static class Sliced {}
+}

@@ -1,0 +1,84 @@
+package sendoff;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CopyOnWriteArrayList;
+import org.springframework.context.annotation.AnnotationConfigApplicationContext;
+import org.springframework.core.env.MapPropertySource;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.SingleConnectionDataSource;
+import org.springframework.transaction.PlatformTransactionManager;
+import sendoff.spring.SendoffAutoConfiguration;
+import sendoff.spring.SendoffListener;
+import sendoff.spring.SendoffWorkerAutoConfiguration;
+
+/** Runs one case of handler-cases.json through a plain worker or a listener, with a relay of its own. */
+final class WorkerCase extends HandlerCase {
+    /** The attempt of each call for the case's own message. */
+    private final List<Integer> attempts = new CopyOnWriteArrayList<>();
+    private volatile boolean hasGivenUp;
+
+    WorkerCase(Fixture fixture, Access access, JsonNode spec) {
+        super(fixture, access, spec);
+    }
+
+    @Override
+    boolean has(String need) {
+        return need.matches("timeout|batches") || !need.equals("outer transaction") && super.has(need);
+    }
+
+    @Override
+    void check() throws Exception {
+        boolean isBatch = list("needs").contains("batches");
+        var timeout = Duration.ofSeconds(list("needs").contains("timeout") ? 8 : LIMIT_SECONDS);
+        var message = Message.to(table).id(table);
+        try (var worker = new Worker(pool, "shop"); var beans = new AnnotationConfigApplicationContext()) {
+            if (access == Access.PLAIN) {
+                worker.subscribe(table, table, this::listen).timeout(timeout).batchMax(3).onGiveUp(delivery -> giveUp());
+                worker.binary(Fixture.BINARY).start();
+            } else {
+                beans.getEnvironment().getPropertySources().addFirst(new MapPropertySource("case",
+                    Map.of("table", table, "timeout", timeout.toString(), "sendoff.worker.binary", Fixture.BINARY)));
+                beans.registerBean(PlatformTransactionManager.class, () -> manager);
+                beans.registerBean(WorkerCase.class, () -> this);
+                beans.register(SendoffAutoConfiguration.class, SendoffWorkerAutoConfiguration.class);
+                beans.refresh();
+            }
+            if (isBatch) fixture.commitAll(message.id(table + "before"), message, message.id(table + "after"));
+            else fixture.commitAll(message);
+            Fixture.await(() -> hasGivenUp || List.of("before", "", "after").stream().noneMatch(end -> fixture.isPending(table + end)));
+            retried.complete(null);
+            assertEquals(expected().equals("rejected"), hasGivenUp);
+            // Neither a batch's failure nor a first lost connection uses an attempt.
+            var failed = isBatch ? List.of(1, 1, 2) : List.of(1, list("steps").contains("lose connection") ? 1 : 2);
+            if (!hasGivenUp) {
+                observer.update("DELETE FROM " + fixture.outbox.replace("outbox", "message_key") + " WHERE id = ?", table);
+                fixture.commitAll(message);
+                Fixture.await(() -> !fixture.isPending(table));
+            }
+            assertEquals(expected().equals("failed") ? failed : List.of(1), attempts);
+        }
+        assertRows();
+    }
+
+    @SendoffListener(name = "${table}", topics = "${table}", timeout = "${timeout}", batchMax = 3, onGiveUp = "giveUp")
+    void listen(Delivery delivery) throws Exception {
+        if (access == Access.PLAIN) jdbc = new JdbcTemplate(new SingleConnectionDataSource(delivery.connection(), true));
+        String neighbour = delivery.message().id().substring(table.length());
+        if (!neighbour.isEmpty()) {
+            perform("write " + neighbour);
+            return;
+        }
+        attempts.add(delivery.attempt());
+        boolean isFirst = list("needs").contains("batches") ? delivery.attempt() == 1 : attempts.size() == 1;
+        for (String step : isFirst ? list("steps") : List.of("write retry")) perform(step);
+    }
+
+    void giveUp() {
+        hasGivenUp = true;
+    }
+}
