@@ -1,9 +1,10 @@
-"""Builds the portable binary and finds out what it needs from the system."""
+"""Builds the portable binaries and finds out what they need from the system."""
 
 import json
 import os
 import platform
 import re
+import shutil
 import subprocess
 import sys
 from dataclasses import dataclass
@@ -12,7 +13,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 ARCH = platform.machine().replace("arm64", "aarch64")
 IS_LINUX = sys.platform == "linux"
-TARGET = f"{ARCH}-unknown-linux-gnu" if IS_LINUX else f"{ARCH}-apple-darwin"
+GNU, MUSL, MACOS = (f"{ARCH}-{system}" for system in ("unknown-linux-gnu", "unknown-linux-musl", "apple-darwin"))
+TARGETS = (GNU, MUSL) if IS_LINUX else (MACOS,)
 OLDEST_GLIBC = (2, 17)
 OLDEST_MACOS = "11.0"
 GLIBC_LIBRARIES = re.compile(r"(lib(c|m|dl|rt|pthread|util)|ld-linux-[\w-]+)\.so\.\d")
@@ -28,8 +30,9 @@ class PackagingError(Exception):
 class Binary:
     path: Path
     version: str
-    # The oldest glibc it runs on, such as "2.17". None on macOS.
-    glibc: str | None
+    target: str
+    # The oldest glibc it runs on, such as "2.17", if it needs one.
+    glibc: str | None = None
 
 
 def output(*command: str | Path, env: dict[str, str] | None = None) -> str:
@@ -40,21 +43,23 @@ def dotted(version: tuple[int, ...]) -> str:
     return ".".join(map(str, version))
 
 
-def build() -> Path:
+def build(target: str) -> Path:
     env = PORTABLE | {"LIBZ_SYS_STATIC": "1"}
+    if target == MUSL and shutil.which("rustup"):
+        output("rustup", "--quiet", "target", "add", target)
     if IS_LINUX:
-        command = ["zigbuild", "--target", f"{TARGET}.{dotted(OLDEST_GLIBC)}"]
+        command = ["zigbuild", "--target", f"{target}.{dotted(OLDEST_GLIBC)}" if target == GNU else target]
         # Zig emits debug info by default.
         env |= {"CFLAGS": "-g0", "CXXFLAGS": "-g0"}
         if ARCH == "aarch64":
             # jemalloc aborts on pages larger than it was built for, and some Arm kernels use 64 KiB.
             env["JEMALLOC_SYS_WITH_LG_PAGE"] = "16"
     else:
-        command = ["build", "--target", TARGET]
+        command = ["build", "--target", target]
         env |= {"MACOSX_DEPLOYMENT_TARGET": OLDEST_MACOS, "CARGO_PROFILE_RELEASE_STRIP": "symbols"}
     output("cargo", *command, "--release", "--locked", "--package", "sendoff-cli", env=env)
     metadata = json.loads(output("cargo", "metadata", "--format-version", "1", "--no-deps"))
-    return Path(metadata["target_directory"], TARGET, "release", "sendoff")
+    return Path(metadata["target_directory"], target, "release", "sendoff")
 
 
 def inspect(path: Path) -> Binary:
@@ -63,12 +68,14 @@ def inspect(path: Path) -> Binary:
     if not IS_LINUX:
         libraries = re.findall(r"^\t(\S+)", output("otool", "-L", path), re.MULTILINE)
         refuse(path, [name for name in libraries if not name.startswith(("/usr/lib/", "/System/"))])
-        return Binary(path, version, None)
+        return Binary(path, version, MACOS)
     elf = output("readelf", "--wide", "--dynamic", "--version-info", path, env={"LC_ALL": "C"})
     libraries = re.findall(r"\(NEEDED\).*\[(.+)\]", elf)
+    if not libraries:
+        return Binary(path, version, MUSL)
     refuse(path, [name for name in libraries if not GLIBC_LIBRARIES.fullmatch(name)])
     needed = [(int(major), int(minor)) for major, minor in re.findall(r"GLIBC_(\d+)\.(\d+)", elf)]
-    return Binary(path, version, dotted(max([OLDEST_GLIBC, *needed])))
+    return Binary(path, version, GNU, dotted(max([OLDEST_GLIBC, *needed])))
 
 
 def refuse(path: Path, libraries: list[str]) -> None:

@@ -1,4 +1,4 @@
-"""Packs one binary as a tarball, a Debian package, a wheel and npm packages."""
+"""Packs one binary as a tarball, a Debian package, a wheel, npm packages and a jar."""
 
 import gzip
 import json
@@ -6,10 +6,11 @@ import os
 import shutil
 import sys
 import tarfile
+import zipfile
 from pathlib import Path
 
 import notices
-from binary import ARCH, OLDEST_MACOS, ROOT, TARGET, Binary, output
+from binary import ARCH, GNU, MACOS, MUSL, OLDEST_MACOS, ROOT, Binary, output
 
 SUMMARY = "Transactional outbox relay, HTTP API and admin tools"
 LICENCE = "MIT OR Apache-2.0"
@@ -21,15 +22,24 @@ COMPLETIONS = {
     "zsh": ("_sendoff", "zsh/vendor-completions/_sendoff"),
     "fish": ("sendoff.fish", "fish/vendor_completions.d/sendoff.fish"),
 }
-NPM_PLATFORMS = ("darwin-arm64", "darwin-x64", "linux-arm64", "linux-x64")
+NPM_PLATFORMS = ("darwin-arm64", "darwin-x64", "linux-arm64", "linux-x64", "linuxmusl-arm64", "linuxmusl-x64")
+POM = """<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>sendoff</groupId>
+  <artifactId>sendoff-cli</artifactId>
+  <version>{version}</version>
+</project>
+"""
 
 
 def pack(binary: Binary, work: Path, out: Path, *, for_registry: bool) -> None:
     os.umask(0o022)
-    files = gather(binary, work / f"sendoff-{binary.version}-{TARGET}")
-    tarball(files, out)
-    if binary.glibc:
+    files = gather(binary, work / f"sendoff-{binary.version}-{binary.target}")
+    tarball(files, out / f"{files.name}.tar.gz")
+    if binary.target == GNU:
         deb(binary, files, work / "deb", out)
+    else:
+        jar(binary, files, out)
     wheel(binary, files, work / "wheel", out)
     npm_platform(binary, files, work / "npm-platform", out)
     npm_launcher(binary, files, work / "npm-launcher", out, for_registry=for_registry)
@@ -50,21 +60,21 @@ def gather(binary: Binary, files: Path) -> Path:
     copy(binary.path, files / "sendoff", executable=True)
     for name in ("README.md", "LICENSE-APACHE", "LICENSE-MIT", f"deploy/{UNIT}"):
         copy(ROOT / name, files / Path(name).name)
-    write(files / "LICENSE-THIRD-PARTY", notices.collect())
+    write(files / "LICENSE-THIRD-PARTY", notices.collect(binary.target))
     for shell, (name, _) in COMPLETIONS.items():
         write(files / "completions" / name, output(binary.path, "completions", shell))
     output(binary.path, "man", files / "man")
     return files
 
 
-def tarball(files: Path, out: Path) -> None:
+def tarball(files: Path, path: Path) -> None:
     def owned_by_root(member: tarfile.TarInfo) -> tarfile.TarInfo:
         member.uid = member.gid = 0
         member.uname = member.gname = "root"
         member.mtime = int(member.mtime)
         return member
 
-    with tarfile.open(out / f"{files.name}.tar.gz", "w:gz", compresslevel=6) as archive:
+    with tarfile.open(path, "w:gz", compresslevel=6) as archive:
         archive.add(files, files.name, filter=owned_by_root)
 
 
@@ -94,10 +104,11 @@ def deb(binary: Binary, files: Path, stage: Path, out: Path) -> None:
 
 def wheel(binary: Binary, files: Path, stage: Path, out: Path) -> None:
     """The binary itself is the wheel's script, so no Python process stands in front of it."""
-    if binary.glibc:
-        platform = f"manylinux_{binary.glibc}_{ARCH}"
-    else:
-        platform = f"macosx_{OLDEST_MACOS}_{ARCH.replace('aarch64', 'arm64')}"
+    platform = {
+        GNU: f"manylinux_{binary.glibc}_{ARCH}",
+        MUSL: f"musllinux_1_1_{ARCH}",
+        MACOS: f"macosx_{OLDEST_MACOS}_{ARCH.replace('aarch64', 'arm64')}",
+    }[binary.target]
     # Python writes 1.0.0-rc.1 as 1.0.0rc.1.
     version = binary.version.replace("-", "")
     info = stage / f"sendoff_cli-{version}.dist-info"
@@ -118,15 +129,28 @@ def wheel(binary: Binary, files: Path, stage: Path, out: Path) -> None:
     output(sys.executable, "-m", "wheel", "pack", "--dest-dir", out, stage)
 
 
+def jar(binary: Binary, files: Path, out: Path) -> None:
+    """Linux has one jar, with the static binary. Platforms have os-maven-plugin's names."""
+    platform = f"{'osx' if binary.target == MACOS else 'linux'}-{ARCH.replace('aarch64', 'aarch_64')}"
+    with zipfile.ZipFile(out / f"sendoff-cli-{binary.version}-{platform}.jar", "w", zipfile.ZIP_DEFLATED) as archive:
+        archive.writestr("META-INF/MANIFEST.MF", "Manifest-Version: 1.0\n")
+        # `mvn install:install-file` reads the coordinates from it.
+        archive.writestr("META-INF/maven/sendoff/sendoff-cli/pom.xml", POM.format(version=binary.version))
+        for name in LICENCE_FILES:
+            archive.write(files / name, f"META-INF/{name}")
+        archive.write(files / "sendoff", f"sendoff/bin/{platform}/sendoff")
+
+
 def npm_platform(binary: Binary, files: Path, stage: Path, out: Path) -> None:
     cpu = {"x86_64": "x64", "aarch64": "arm64"}[ARCH]
     for name in ("sendoff", *LICENCE_FILES):
         copy(files / name, stage / name, executable=name == "sendoff")
-    fields: dict[str, object] = {"name": f"sendoff-cli-{sys.platform}-{cpu}", "os": [sys.platform], "cpu": [cpu]}
+    system = "linuxmusl" if binary.target == MUSL else sys.platform
+    fields: dict[str, object] = {"name": f"sendoff-cli-{system}-{cpu}", "os": [sys.platform], "cpu": [cpu]}
     # Yarn would otherwise be free to keep the binary in a zip file.
     fields["preferUnplugged"] = True
-    if binary.glibc:
-        fields["libc"] = ["glibc"]
+    if binary.target != MACOS:
+        fields["libc"] = ["glibc" if binary.glibc else "musl"]
     npm_pack(binary, fields, stage, out)
 
 

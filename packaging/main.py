@@ -19,7 +19,13 @@ def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="scripts/package", description=__doc__)
     parser.add_argument("parts", nargs="*", metavar="cli|clients", help="what to build (default: both)")
     parser.add_argument("--out", type=Path, default=binary.ROOT / "dist", metavar="DIR", help="default: dist")
-    parser.add_argument("--binary", type=Path, metavar="FILE", help="pack this portable binary instead of building one")
+    parser.add_argument(
+        "--binary",
+        type=Path,
+        action="append",
+        metavar="FILE",
+        help="pack this portable binary instead of building any; may be repeated",
+    )
     parser.add_argument(
         "--for-registry",
         action="store_true",
@@ -35,6 +41,8 @@ def parse_arguments() -> argparse.Namespace:
 def require_programs(arguments: argparse.Namespace) -> None:
     """Reports a missing program before the long build instead of after it."""
     needed = ["npm"]
+    if "clients" in arguments.parts:
+        needed += ["mvn"]
     if "cli" in arguments.parts:
         needed += ["cargo"] if arguments.binary else ["cargo", "cc", "cmake", "make", "perl"]
         needed += ["dpkg-deb", "readelf"] if sys.platform == "linux" else []
@@ -59,8 +67,9 @@ def main() -> None:
     out.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as work:
         if "cli" in arguments.parts:
-            program = binary.inspect(arguments.binary.resolve() if arguments.binary else binary.build())
-            formats.pack(program, Path(work), out, for_registry=arguments.for_registry)
+            for path in arguments.binary or map(binary.build, binary.TARGETS):
+                program = binary.inspect(path.resolve())
+                formats.pack(program, Path(work, program.target), out, for_registry=arguments.for_registry)
         if "clients" in arguments.parts:
             clients.pack(Path(work), out)
     write_checksums(out)

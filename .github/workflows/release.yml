@@ -63,16 +63,19 @@ jobs:
       - run: scripts/package cli
       - if: matrix.clients
         run: scripts/package clients
-      - name: Run the demo from the tarball
+      - name: Run the demo from each tarball
         working-directory: ${{ runner.temp }}
         timeout-minutes: 5
         run: |
-          tar -xzf "$GITHUB_WORKSPACE"/dist/sendoff-*.tar.gz --strip-components 1
-          ./sendoff up --data demo --port 0 &
-          until [ -s demo/delivered.jsonl ]; do kill -0 $!; sleep 1; done
-          kill -TERM $!
-          wait $!
-          ./sendoff verify --data demo
+          for tarball in "$GITHUB_WORKSPACE"/dist/sendoff-[0-9]*.tar.gz; do
+            cd "$(mktemp -d)"
+            tar -xzf "$tarball" --strip-components 1
+            ./sendoff up --data demo --port 0 &
+            until [ -s demo/delivered.jsonl ]; do kill -0 $!; sleep 1; done
+            kill -TERM $!
+            wait $!
+            ./sendoff verify --data demo
+          done
       # Every runner builds these, and merging files of the same name can corrupt them.
       - if: ${{ !matrix.clients }}
         run: rm dist/SHA256SUMS dist/sendoff-cli-[0-9]*.tgz

@@ -9,6 +9,8 @@ from pathlib import Path
 DIST = Path(os.environ["SENDOFF_TEST_DIST"]).resolve()
 NPM_INSTALL = ("npm", "install", "--offline", "--ignore-scripts", "--no-audit")
 TIMEOUT_S = 300
+ISOLATED_SHELL = ("unshare", "--map-root-user", "--mount", "sh", "-c")
+CHROOT = [*ISOLATED_SHELL, 'mount --rbind /dev root/dev && exec unshare --root root /sendoff "$@"', "sh"]
 
 
 def package(pattern: str) -> Path:

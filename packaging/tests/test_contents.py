@@ -51,10 +51,11 @@ def test_the_deb_has_man_pages_and_completions(deb: Path) -> None:
     assert "sendoff" in run("bash", "-c", 'source "$0"; complete -p', share / "bash-completion/completions/sendoff")
 
 
-def test_the_licences_of_the_static_libraries_are_included(tarball: Path) -> None:
-    headings = [line for line in (tarball.parent / "LICENSE-THIRD-PARTY").read_text().splitlines() if line[:5] == "==== "]
+def test_the_licences_of_the_static_libraries_are_included(binary: Path, static: Path) -> None:
+    headings = [line for line in (binary.parent / "LICENSE-THIRD-PARTY").read_text().splitlines() if line[:5] == "==== "]
     for name in ("openssl-src", "rdkafka-sys", "libz-sys", "tikv-jemalloc-sys", "luau0-src"):
         assert any(name in heading for heading in headings), name
+    assert ("==== musl ====" in headings) == (binary == static)
 
 
 def test_the_client_libraries_load_beside_the_command(wheel: Path, npm: Path) -> None:
@@ -62,8 +63,10 @@ def test_the_client_libraries_load_beside_the_command(wheel: Path, npm: Path) ->
     run("node", "--input-type", "module", "--eval", "import { send } from 'sendoff'", cwd=npm.parents[2])
 
 
-def test_a_worker_finds_the_binary_of_the_npm_package(npm: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize("packages", ["npm", "musl_npm"])
+def test_a_worker_finds_the_binary_of_the_npm_package(packages: str, request: pytest.FixtureRequest, tmp_path: Path) -> None:
     """The PATH has no `sendoff`, and the working directory is outside the project."""
+    npm = request.getfixturevalue(packages)
     app = npm.parents[2] / "app.mjs"
     app.write_text("""import { Worker } from "sendoff";
         const idle = { dialect: "sqlite", execute() {}, transaction() {} };

@@ -1,11 +1,9 @@
 """The binary brings its own TLS and compression, and trusts the system's certificates."""
 
 import base64
-import json
 import os
 import secrets
 import shutil
-import socket
 import ssl
 import sys
 import threading
@@ -14,13 +12,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
-from support import TIMEOUT_S, package, run
+from kafka_support import KAFKA, KAFKA_URL, relay_postgres_to_kafka
+from support import CHROOT, ISOLATED_SHELL, package, run
 
-KAFKA = Path(os.environ["SENDOFF_TEST_KAFKA_FOLDER"])
-PORTS = json.loads((KAFKA / "ports.json").read_text())
-KAFKA_URL = f"kafkas://shop:hush@127.0.0.1:{PORTS['SASLTLS']}?sasl.mechanism=SCRAM-SHA-512"
-POSTGRES_URL = os.environ["SENDOFF_TEST_POSTGRES_URL"]
-ISOLATED_SHELL = ("unshare", "--map-root-user", "--mount", "sh", "-c")
 BUNDLES = {
     "debian": "ssl/certs/ca-certificates.crt",
     "rhel": "pki/tls/certs/ca-bundle.crt",
@@ -28,34 +22,6 @@ BUNDLES = {
     "suse": "ssl/ca-bundle.pem",
     "alpine": "ssl/cert.pem",
 }
-
-
-def kafka(*words: str) -> list:
-    """Calls Kafka's Java clients through Broker.java."""
-    with socket.create_connection(("127.0.0.1", PORTS["control"]), TIMEOUT_S) as connection:
-        connection.sendall(json.dumps(words).encode())
-        connection.shutdown(socket.SHUT_WR)
-        reply = json.load(connection.makefile())
-    assert "Ok" in reply, reply
-    return reply["Ok"]
-
-
-@pytest.fixture
-def topic() -> str:
-    name = f"package_{secrets.token_hex(6)}"
-    kafka("create", name, "1")
-    return name
-
-
-def relay_postgres_to_kafka(command: list[str | Path], name: str, ca: Path, compression: str) -> None:
-    store = ("--store", POSTGRES_URL, "--schema", name)
-    run(*command, "migrate", *store)
-    send = f"SELECT {name}.send_json('{name}', key => 'ada', body => to_jsonb(n)) FROM generate_series(1, 200) n"
-    run("psql", "-X", POSTGRES_URL, "-c", send)
-    url = f"{KAFKA_URL}&ca={ca}&compression.type={compression}"
-    run(*command, "relay", *store, "--to", url, "--once", "--max-wait", "120s")
-    assert [record[3] for record in kafka("consume", name)] == [str(n) for n in range(1, 201)]
-    run("psql", "-X", POSTGRES_URL, "-c", f"DROP SCHEMA {name} CASCADE")
 
 
 def test_postgres_is_relayed_to_kafka_over_tls(sendoff: Path, topic: str) -> None:
@@ -72,12 +38,11 @@ def test_glibc_2_17_is_the_only_library_needed(tarball: Path, topic: str) -> Non
     shutil.copy(tarball, "root")
     shutil.copy(KAFKA / "ca.pem", "root")
     Path("root/dev").mkdir()
-    script = 'mount --rbind /dev root/dev && exec unshare --root root /sendoff "$@"'
-    relay_postgres_to_kafka([*ISOLATED_SHELL, script, "sh"], topic, Path("/ca.pem"), "gzip")
+    relay_postgres_to_kafka(CHROOT, topic, Path("/ca.pem"), "gzip")
 
 
 def test_auditwheel_agrees_with_the_wheels_tag() -> None:
-    wheel = package("sendoff_cli-*.whl")
+    wheel = package("sendoff_cli-*manylinux*.whl")
     tag = wheel.stem.split("-")[-1]
     assert tag.startswith("manylinux_2_17_")
     report = " ".join(run(sys.executable, "-m", "auditwheel", "show", wheel).split())
@@ -119,17 +84,17 @@ def relay_with_etc(binary: Path, topic: str, url: str, bundle: str, pem: Path, *
 
 
 @pytest.mark.parametrize("system", BUNDLES)
-def test_the_systems_certificates_are_found(tarball: Path, topic: str, target: str, system: str) -> None:
-    relayed = relay_with_etc(tarball, topic, target, BUNDLES[system], KAFKA / "ca.pem", wait="120s", code=0)
+def test_the_systems_certificates_are_found(binary: Path, topic: str, target: str, system: str) -> None:
+    relayed = relay_with_etc(binary, topic, target, BUNDLES[system], KAFKA / "ca.pem", wait="120s", code=0)
     assert "1 published" in relayed
 
 
-def test_an_unknown_authority_is_refused(tarball: Path, topic: str, target: str) -> None:
-    relayed = relay_with_etc(tarball, topic, target, BUNDLES["debian"], KAFKA / "client.pem", wait="10s", code=4)
+def test_an_unknown_authority_is_refused(binary: Path, topic: str, target: str) -> None:
+    relayed = relay_with_etc(binary, topic, target, BUNDLES["debian"], KAFKA / "client.pem", wait="10s", code=4)
     assert "certificate" in relayed
 
 
-def test_ssl_cert_file_takes_precedence(tarball: Path, topic: str, target: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ssl_cert_file_takes_precedence(binary: Path, topic: str, target: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", str(KAFKA / "ca.pem"))
-    relayed = relay_with_etc(tarball, topic, target, BUNDLES["debian"], KAFKA / "client.pem", wait="120s", code=0)
+    relayed = relay_with_etc(binary, topic, target, BUNDLES["debian"], KAFKA / "client.pem", wait="120s", code=0)
     assert "1 published" in relayed

@@ -421,3 +421,13 @@ if drivers.FULL:
             send(store, *[{"topic": "t"}] * 8)
             eventually(lambda: is_empty(store))
             assert (len(counts), max(counts)) == (8, 2)
+
+
+def test_a_platform_without_a_binary_is_named(monkeypatch):
+    monkeypatch.setattr("platform.system", lambda: "Windows")
+    monkeypatch.setattr("shutil.which", lambda *_, **__: None)
+    monkeypatch.delenv("SENDOFF_BINARY", raising=False)
+    worker = sendoff.Worker(pytest.fail, store="sqlite:shop.db")
+    worker.subscribe("s", "t", pytest.fail)
+    with pytest.raises(sendoff.SendoffError, match="there is none for Windows"):
+        worker.start()

@@ -266,3 +266,11 @@ test("a missing or old binary, or a missing store, gives one clear error", async
   const hidden = new Worker({ dialect: "postgres", execute: assert.fail, transaction: assert.fail }, { binary });
   await assert.rejects(hidden.subscribe("s", ">", () => {}).start(), { code: "relay", message: /no store is configured/ });
 });
+
+test("a platform without a binary is named", async (t) => {
+  const [platform, env] = [Object.getOwnPropertyDescriptor(process, "platform")!, process.env];
+  t.after(() => void Object.assign(Object.defineProperty(process, "platform", platform), { env }));
+  Object.assign(Object.defineProperty(process, "platform", { value: "freebsd" }), { env: { PATH: folder(t) } });
+  const worker = new Worker({ dialect: "postgres", execute: assert.fail, transaction: assert.fail }, { store: "sqlite:shop.db" });
+  await assert.rejects(worker.subscribe("s", ">", () => {}).start(), { code: "binary", message: /there is none for freebsd/ });
+});

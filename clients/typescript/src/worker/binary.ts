@@ -8,9 +8,13 @@ import { SendoffError } from "../errors.js";
 
 export async function findBinary(given: string | undefined, versionMin: string): Promise<string> {
   const advice = `install sendoff-cli ${versionMin} or later, or set SENDOFF_BINARY`;
-  const binary = given ?? (process.env["SENDOFF_BINARY"] || packaged() || "sendoff");
+  // Some package managers install both of Linux's. The static one runs with any C library.
+  const binary = given ?? (process.env["SENDOFF_BINARY"] || packaged(`${process.platform}musl`) || packaged(process.platform) || "sendoff");
   const name = JSON.stringify(binary);
   const { stdout } = await promisify(execFile)(binary, ["--version"], { timeout: 30_000 }).catch((error: { code: unknown }) => {
+    if (binary === "sendoff" && !isPackaged()) {
+      throw new SendoffError("binary", `a worker needs the sendoff binary, and there is none for ${process.platform} on ${process.arch}`);
+    }
     const what = error.code === "ENOENT" ? "was not found" : `cannot be run (${String(error.code)})`;
     throw new SendoffError("binary", `the program ${name} ${what}; ${advice}`);
   });
@@ -21,9 +25,13 @@ export async function findBinary(given: string | undefined, versionMin: string):
   return binary;
 }
 
+function isPackaged(): boolean {
+  return ["linux", "darwin"].includes(process.platform) && ["x64", "arm64"].includes(process.arch);
+}
+
 /** Looks from the application's files, because a bundle does not know where this module was. */
-function packaged(): string | undefined {
-  const name = `sendoff-cli-${process.platform}-${process.arch}/sendoff`;
+function packaged(system: string): string | undefined {
+  const name = `sendoff-cli-${system}-${process.arch}/sendoff`;
   for (const from of [resolve(process.argv[1] ?? "package.json"), resolve("package.json")]) {
     const find = createRequire(from).resolve;
     // pnpm and Yarn show a package only to those that depend on it.

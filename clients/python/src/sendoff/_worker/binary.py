@@ -1,6 +1,7 @@
 """Finds the `sendoff` binary, and prepares its environment."""
 
 import os
+import platform
 import re
 import shutil
 import subprocess
@@ -23,6 +24,9 @@ def find(given: Path | None, version_min: tuple[int, ...]) -> str:
         # A service often runs a virtual environment's Python without having it on the PATH.
         path = shutil.which("sendoff", path=sysconfig.get_path("scripts")) or shutil.which("sendoff")
     if path is None:
+        system, machine = platform.system(), platform.machine()
+        if not named and (system not in ("Linux", "Darwin") or machine not in ("x86_64", "aarch64", "arm64")):
+            raise SendoffError(f"a worker needs the sendoff binary, and there is none for {system} on {machine}", "binary")
         raise SendoffError(f"cannot find the program {named or 'sendoff'}; {_ADVICE}", "binary")
     try:
         printed = subprocess.check_output([path, "--version"], stdin=subprocess.DEVNULL, timeout=_VERSION_SECONDS_MAX)
