@@ -65,6 +65,9 @@
       <groupId>io.micrometer</groupId><artifactId>micrometer-tracing-bridge-otel</artifactId><scope>test</scope>
     </dependency>
     <dependency>
+      <groupId>org.springframework.data</groupId><artifactId>spring-data-jdbc</artifactId><scope>test</scope>
+    </dependency>
+    <dependency>
       <groupId>org.junit.jupiter</groupId><artifactId>junit-jupiter</artifactId><scope>test</scope>
     </dependency>
     <dependency>
@@ -131,7 +134,6 @@
         </dependency>
         <dependency>
           <groupId>org.springframework.boot</groupId><artifactId>spring-boot-data-jdbc-test</artifactId><scope>test</scope>
-          <exclusions><exclusion><groupId>org.springframework.data</groupId><artifactId>spring-data-jdbc</artifactId></exclusion></exclusions>
         </dependency>
         <dependency>
           <groupId>org.springframework.boot</groupId><artifactId>spring-boot-jooq-test</artifactId><scope>test</scope>

@@ -191,8 +191,10 @@ class HandlerCase {
             });
             case "take 6 s" -> SECONDS.sleep(6);
             case "outlast timeout" -> {
+                JdbcTemplate own = jdbc; // A plain retry replaces it.
                 stuck.complete(null);
                 retried.join();
+                jdbc = own;
             }
             case "outlast timeout in a statement" -> {
                 String sql = fixture.isPostgres ? "SELECT 1 FROM pg_sleep(60)" : "SELECT SLEEP(60)";
@@ -200,7 +202,7 @@ class HandlerCase {
                 else jdbc.execute(sql);
             }
             case "fill pool" -> {
-                var waiter = threads.submit(() -> jdbc.execute("ALTER TABLE " + table + " ADD waited int"));
+                var waiter = threads.submit(() -> new JdbcTemplate(pool).execute("ALTER TABLE " + table + " ADD waited int"));
                 Fixture.await(() -> waiter.isDone() || pool.getHikariPoolMXBean().getActiveConnections() == POOL_SIZE);
             }
             default -> throw new AssertionError("unknown step: " + step);

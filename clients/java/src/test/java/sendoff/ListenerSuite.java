@@ -15,7 +15,6 @@ import io.opentelemetry.api.trace.SpanKind;
 import io.opentelemetry.sdk.trace.ReadableSpan;
 import jakarta.persistence.EntityManagerFactory;
 import java.io.IOException;
-import java.lang.invoke.MethodHandles;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -257,12 +256,15 @@ abstract class ListenerSuite extends Fixture {
                 SEEN.add(body.length);
             }
         };
+        worker.close(); // It would quarantine the message, which has no subscriber yet.
         try (var beans = other(listener, Map.of("sendoff.worker.enabled", false))) {
             assertFalse(beans.getBean(Worker.class).isReady());
             assertTrue(beans.getBean("sendoffWorkerHealthIndicator").equals(null));
             commitAll(Message.to("idle").json("{}"));
             beans.getBean(Worker.class).drain();
             assertEquals(2, SEEN.remove());
+        } finally {
+            worker.start();
         }
         assertStartFails("cannot run /missing", listener, Map.of("sendoff.worker.binary", "/missing"));
         assertStartFails("pool's size", listener, Map.of("sendoff.worker.concurrency", 9));
@@ -310,10 +312,11 @@ abstract class ListenerSuite extends Fixture {
             package sendoff;
             @%s(properties = {"spring.datasource.url=%s", "spring.test.database.replace=none", "spring.flyway.enabled=false",
                 "spring.liquibase.enabled=false"})
-            @org.springframework.test.context.ContextConfiguration(classes = {ListenerSuite.Sliced.class, Billing.class})
+            @org.springframework.test.context.ContextConfiguration(classes = {ListenerSuite.Sliced.class, ListenerSuite.Listening.class})
             class %s {}""".formatted(annotation, url, name));
-        assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, "-proc:none", source.toString()));
-        Class<?> test = MethodHandles.lookup().defineClass(Files.readAllBytes(folder.resolve(name + ".class")));
+        String classes = Path.of(getClass().getResource("/changelog.yaml").toURI()).getParent().toString();
+        assertEquals(0, ToolProvider.getSystemJavaCompiler().run(null, null, null, "-proc:none", "-d", classes, source.toString()));
+        Class<?> test = Class.forName("sendoff." + name);
         var framework = new TestContextManager(test).getTestContext();
         var beans = (ConfigurableApplicationContext) framework.getApplicationContext();
         try {

@@ -1,11 +1,13 @@
 package sendoff;
 
+import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.core.env.MapPropertySource;
@@ -20,6 +22,9 @@ import sendoff.spring.SendoffWorkerAutoConfiguration;
 final class WorkerCase extends HandlerCase {
     /** The attempt of each call for the case's own message. */
     private final List<Integer> attempts = new CopyOnWriteArrayList<>();
+    private final CompletableFuture<Void> busy = new CompletableFuture<>();
+    private final CompletableFuture<Void> backlog = new CompletableFuture<>();
+    private final CompletableFuture<Void> firstEnded = new CompletableFuture<>();
     private volatile boolean hasGivenUp;
 
     WorkerCase(Fixture fixture, Access access, JsonNode spec) {
@@ -48,10 +53,11 @@ final class WorkerCase extends HandlerCase {
                 beans.register(SendoffAutoConfiguration.class, SendoffWorkerAutoConfiguration.class);
                 beans.refresh();
             }
-            if (isBatch) fixture.commitAll(message.id(table + "before"), message, message.id(table + "after"));
+            if (isBatch) sendBehindBusyHandler(message.id(table + "before"), message, message.id(table + "after"));
             else fixture.commitAll(message);
             Fixture.await(() -> hasGivenUp || List.of("before", "", "after").stream().noneMatch(end -> fixture.isPending(table + end)));
             retried.complete(null);
+            firstEnded.get(LIMIT_SECONDS, SECONDS);
             assertEquals(expected().equals("rejected"), hasGivenUp);
             // Neither a batch's failure nor a first lost connection uses an attempt.
             var failed = isBatch ? List.of(1, 1, 2) : List.of(1, list("steps").contains("lose connection") ? 1 : 2);
@@ -65,17 +71,38 @@ final class WorkerCase extends HandlerCase {
         assertRows();
     }
 
+    /** Only a backlog is batched, so the worker's one handler is kept busy until there is one. */
+    private void sendBehindBusyHandler(Message... batch) throws Exception {
+        fixture.commitAll(Message.to(table).id(table + "busy"));
+        busy.get(LIMIT_SECONDS, SECONDS);
+        fixture.commitAll(batch);
+        String count = "SELECT count(*) FROM " + fixture.outbox + "_delivery WHERE id LIKE ?";
+        Fixture.await(() -> observer.queryForObject(count, int.class, table + "%") == batch.length + 1);
+        backlog.complete(null);
+    }
+
     @SendoffListener(name = "${table}", topics = "${table}", timeout = "${timeout}", batchMax = 3, onGiveUp = "giveUp")
     void listen(Delivery delivery) throws Exception {
         if (access == Access.PLAIN) jdbc = new JdbcTemplate(new SingleConnectionDataSource(delivery.connection(), true));
         String neighbour = delivery.message().id().substring(table.length());
-        if (!neighbour.isEmpty()) {
+        if (neighbour.equals("busy")) {
+            busy.complete(null);
+            backlog.get(LIMIT_SECONDS, SECONDS);
+        } else if (neighbour.isEmpty()) {
+            performSteps(delivery);
+        } else {
             perform("write " + neighbour);
-            return;
         }
+    }
+
+    private void performSteps(Delivery delivery) throws Exception {
         attempts.add(delivery.attempt());
         boolean isFirst = list("needs").contains("batches") ? delivery.attempt() == 1 : attempts.size() == 1;
-        for (String step : isFirst ? list("steps") : List.of("write retry")) perform(step);
+        try {
+            for (String step : isFirst ? list("steps") : List.of("write retry")) perform(step);
+        } finally {
+            if (isFirst) firstEnded.complete(null);
+        }
     }
 
     void giveUp() {

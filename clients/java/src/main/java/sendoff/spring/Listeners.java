@@ -6,8 +6,10 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.function.Consumer;
+import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.aop.framework.autoproxy.AutoProxyUtils;
 import org.springframework.aop.scope.ScopedProxyUtils;
+import org.springframework.aop.support.AopUtils;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.convert.DurationStyle;
@@ -97,7 +99,7 @@ final class Listeners implements SmartInitializingSingleton, SmartLifecycle {
         var found = new ArrayList<Found>();
         for (String name : beans.getBeanNamesForType(Object.class)) {
             try {
-                Class<?> target = ScopedProxyUtils.isScopedTarget(name) ? null : AutoProxyUtils.determineTargetClass(beans, name);
+                Class<?> target = ScopedProxyUtils.isScopedTarget(name) ? null : targetClass(name);
                 if (target == null || target.getName().startsWith("org.springframework.")) continue;
                 Class<?> type = ClassUtils.getUserClass(target);
                 MethodIntrospector.selectMethods(type, ANNOTATED)
@@ -108,6 +110,12 @@ final class Listeners implements SmartInitializingSingleton, SmartLifecycle {
             }
         }
         return found;
+    }
+
+    /** Spring records the target's class only for the proxies that it makes itself. */
+    private Class<?> targetClass(String name) {
+        Object made = beans.getSingleton(name);
+        return AopUtils.isAopProxy(made) ? AopProxyUtils.ultimateTargetClass(made) : AutoProxyUtils.determineTargetClass(beans, name);
     }
 
     private void subscribe(Object bean, Found found, Jackson jackson) {
