@@ -30,6 +30,6 @@ def collect(target: str) -> str:
                 users_by_text[file.read_text("utf-8", "replace").strip()].add(name)
     if target == MUSL:
         musl = importlib.metadata.distribution("ziglang").locate_file("ziglang/lib/libc/musl/COPYRIGHT")
-        users_by_text[musl.read_text("utf-8").strip()].add("musl")
+        users_by_text[Path(str(musl)).read_text("utf-8").strip()].add("musl")
     texts = [f"==== {', '.join(sorted(users))} ====\n\n{text}\n" for text, users in users_by_text.items()]
     return "\n".join(["Sendoff is built from these crates and the C libraries they contain.\n", *index, "", *texts])
