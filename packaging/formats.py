@@ -106,7 +106,7 @@ def wheel(binary: Binary, files: Path, stage: Path, out: Path) -> None:
     """The binary itself is the wheel's script, so no Python process stands in front of it."""
     platform = {
         GNU: f"manylinux_{binary.glibc}_{ARCH}",
-        MUSL: f"musllinux_1_1_{ARCH}",
+        MUSL: f"musllinux_1_2_{ARCH}",
         MACOS: f"macosx_{OLDEST_MACOS}_{ARCH.replace('aarch64', 'arm64')}",
     }[binary.target]
     # Python writes 1.0.0-rc.1 as 1.0.0rc.1.

@@ -86,7 +86,7 @@ func (w *Worker[Tx]) Start(ctx context.Context) error {
 }
 
 // Stop waits for running handlers until ctx ends, or for 30 seconds if it has no deadline. It then rolls them back,
-// and returns the context's error. Their messages are delivered again.
+// gives them three seconds to return, and returns the context's error. Their messages are delivered again.
 func (w *Worker[Tx]) Stop(ctx context.Context) error {
 	w.mutex.Lock()
 	r := w.run

@@ -38,7 +38,9 @@ def postgres() -> Iterator[tuple[int, Path]]:
 
         as_owner(programs / "initdb", "--no-sync", "-U", "postgres", "-E", "UTF8", "--no-locale", "-A", "trust", "data")
         names = ("-subj", "/CN=db.test", "-addext", "subjectAltName=DNS:db.test")
-        as_owner("openssl", "req", "-x509", "-nodes", *names, "-keyout", "data/server.key", "-out", "data/server.crt")
+        # That user cannot read the folder on the PATH.
+        openssl = Path(shutil.which("openssl")).resolve()
+        as_owner(openssl, "req", "-x509", "-nodes", *names, "-keyout", "data/server.key", "-out", "data/server.crt")
         Path(folder, "data/pg_hba.conf").write_text("hostssl all all 127.0.0.1/32 trust\n")
         options = f"-p {port} -h 127.0.0.1 -c ssl=on -c unix_socket_directories="
         as_owner(programs / "pg_ctl", "-D", "data", "-l", "log", "-o", options, "start")
