@@ -26,7 +26,9 @@ def find(given: Path | None, version_min: tuple[int, ...]) -> str:
     if path is None:
         system, machine = platform.system(), platform.machine()
         if not named and (system not in ("Linux", "Darwin") or machine not in ("x86_64", "aarch64", "arm64")):
-            raise SendoffError(f"a worker needs the sendoff binary, and there is none for {system} on {machine}", "binary")
+            raise SendoffError(
+                f"a worker needs the sendoff binary, and there is none for {system} on {machine}", "binary"
+            )
         raise SendoffError(f"cannot find the program {named or 'sendoff'}; {_ADVICE}", "binary")
     try:
         printed = subprocess.check_output([path, "--version"], stdin=subprocess.DEVNULL, timeout=_VERSION_SECONDS_MAX)
