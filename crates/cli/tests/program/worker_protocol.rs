@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::program::folder::Folder;
 use crate::program::stores::on_each;
-use crate::program::worker::{Application, await_counts, run, send};
+use crate::program::worker::{Application, await_counts, configure, run, send};
 
 #[test]
 fn a_long_error_is_cut_and_from_version_2_loses_its_values() {
@@ -53,6 +53,7 @@ fn a_broken_line_gets_an_error_and_costs_its_message_nothing() {
 #[test]
 fn a_drain_waits_for_what_handlers_send_but_not_for_a_retry() {
     on_each(|folder| {
+        configure(folder, "");
         let mut application =
             Application::start_with(folder, &json!({ "backoff_first_ms": 600_000 }));
         send(folder, "a1 a2");
