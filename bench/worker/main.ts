@@ -32,7 +32,7 @@ function beside(file: string): string {
 }
 
 async function measure(workload: string): Promise<Runs> {
-  const all = values.only?.split(",") ?? [...Object.keys(SIDES).filter((name) => !name.startsWith("baseline")), ...GO_SIDES];
+  const all = values.only?.split(",") ?? [...Object.keys(SIDES).filter((name) => !/^baseline|^sendoff-other/.test(name)), ...GO_SIDES];
   const names = all.filter((name) => WORKLOADS[workload].inTransaction || !/^baseline|^sendoff-batches|\+/.test(name));
   const runs: Runs = new Map(names.map((name) => [name, []]));
   for (let round = 0; round < rounds; round++) {
@@ -83,5 +83,5 @@ for (const workload of positionals.length > 0 ? positionals : Object.keys(WORKLO
   if (!values.json) print(workload, runs);
 }
 await admin.end();
-const TARGETS = "Other targets: a child under 64 MiB; to the baseline, a rate of 0.9 and a p50 of 1.1; beside a million deliveries, a rate of 0.8.";
+const TARGETS = "Other targets: a child under 64 MiB; to the baseline, a rate of 0.9 and a p50 of 1.1; beside a million deliveries, a rate of 0.8; the static binary, a rate of 0.9.";
 console.log(values.json ? JSON.stringify({ worker: results }) : TARGETS);

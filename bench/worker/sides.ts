@@ -102,6 +102,10 @@ async function graphileWorker(pool: pg.Pool, connectionString: string, batches: 
 export const SIDES: Record<string, Open> = {
   sendoff: (pool, url) => sendoff(pool, url, 1),
   "sendoff-batches": (pool, url) => sendoff(pool, url, 10),
+  "sendoff-other"(pool, url) {
+    process.env["SENDOFF_BINARY"] = String(process.env["OTHER_BINARY"]);
+    return sendoff(pool, url, 1);
+  },
   baseline: (pool, url) => sendoff(pool, url, 1, "baseline"),
   "baseline-batches": (pool, url) => sendoff(pool, url, 10, "baseline"),
   "pg-boss": pgBoss,
