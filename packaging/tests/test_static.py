@@ -94,4 +94,5 @@ def test_a_worker_delivers(postgres: tuple[int, Path]) -> None:
         assert ask(type="result", id=delivery["id"], outcome="applied") == {"type": "drained"}
         relay.communicate('{"type": "stop"}\n', TIMEOUT_S)
     assert relay.returncode == 0
-    assert json.loads(run(*CHROOT, "messages", "show", "o-1", *store, "--json"))["outcomes"][0]["outcome"] == "handled"
+    shown = run(*CHROOT, "messages", "show", "o-1", *store, "--json").splitlines()[0]
+    assert json.loads(shown)["outcomes"][0]["outcome"] == "handled"
