@@ -97,7 +97,7 @@ async fn step(url: &str) -> sqlx::Result<Arc<dyn Step>> {
 
 async fn encode(message: &Message) -> Result<(), HandlerError> {
     println!("handling {}", message.id());
-    let seconds = serde_json::from_slice(message.body()).map_err(HandlerError::permanent)?;
+    let seconds = serde_json::from_slice(message.body()).map_err(HandlerError::undecodable)?;
     tokio::time::sleep(Duration::from_secs(seconds)).await;
     Ok(())
 }

@@ -104,6 +104,43 @@ async fn a_stopping_worker_finishes_its_handler() {
     assert_eq!((done, admin.stats().await.unwrap().pending), (vec!["v".to_owned()], 0));
 }
 
+#[tokio::test]
+async fn a_worker_applies_each_message_once_through_a_restart_and_a_kill() {
+    let mut server = servers::Postgres::start().unwrap();
+    let url = server.create_database("shop").unwrap();
+    let admin = sendoff::store_drivers().open(&url, &Default::default()).unwrap().admin();
+    admin.migrate().await.unwrap();
+    // The videos of one key take a second each, so both faults find work in progress.
+    let messages = (0..105).map(|n| {
+        let topic = if n < 5 { "videos.uploaded" } else { "orders.placed" };
+        sendoff::Message::builder("shop", topic).key("ada").body("1").build().unwrap()
+    });
+    admin.send_all(&Vec::from_iter(messages)).await.unwrap();
+    let start = || {
+        let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_worker_sqlx"));
+        let command = command.env("DATABASE_URL", &url).stdout(Stdio::null());
+        command.kill_on_drop(true).spawn().unwrap()
+    };
+    let counts = "SELECT count(*) || ' ' || count(DISTINCT id) FROM done";
+    let await_rows = |server: &servers::Postgres, rows: u32| {
+        let is_reached = |_| {
+            std::thread::sleep(std::time::Duration::from_millis(100));
+            let answer = server.execute("shop", &format!("SELECT count(*) >= {rows} FROM done"));
+            answer.is_ok_and(|answer| answer.trim() == "t")
+        };
+        assert!((0..1_200).any(is_reached), "{:?}", server.execute("shop", counts));
+    };
+    let mut first = start();
+    await_rows(&server, 1);
+    server.kill().unwrap();
+    server.restart().unwrap();
+    await_rows(&server, 103);
+    first.kill().await.unwrap();
+    let _second = start();
+    await_rows(&server, 105);
+    assert_eq!(server.execute("shop", counts).unwrap().trim(), "105 105");
+}
+
 #[test]
 fn a_custom_publisher_deduplicates_a_repeated_message() {
     assert_eq!(

@@ -3,6 +3,7 @@
 #[path = "../../crates/cli/src/worker/text.rs"]
 mod text;
 
+use sendoff_core::worker::without_values;
 use serde_json::Value;
 
 use crate::{SECRET, Target};
@@ -25,6 +26,6 @@ fn line(data: &[u8]) {
         assert_eq!(serde_json::from_str::<Value>(&line).ok(), Some(value));
     }
     let value = String::from_utf8_lossy(first);
-    text::without_values(&value);
-    assert!(!text::without_values(&format!("bad input: \"{SECRET}{value}\"")).contains(SECRET));
+    drop(without_values(&value, [data]));
+    assert!(!without_values(&format!("bad input: \"{SECRET}{value}\""), []).contains(SECRET));
 }

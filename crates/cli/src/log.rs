@@ -1,15 +1,19 @@
 //! Structured logs, to standard error. No password and no body is ever logged.
 
 mod escape;
+mod redirect;
 
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use sendoff::message::split_subscriber;
 use sendoff::relay::{Alert, Hold, Report};
 use sendoff::server::operations::display;
-use sendoff::{Error, Message};
+use sendoff::{Error, Message, PublishError};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::layer::SubscriberExt;
 
+pub(crate) use self::redirect::{Record, redirect};
 use crate::configuration::{Configuration, settings};
 use crate::terminal::LogWriter;
 
@@ -47,8 +51,13 @@ pub(crate) fn begin(configuration: &Configuration, quiet_scripts: bool) {
                 .finish(),
         )
     } else {
-        tracing::subscriber::set_global_default(builder.fmt_fields(escape::Fields).finish())
+        tracing::subscriber::set_global_default(
+            builder.fmt_fields(escape::Fields).finish().with(redirect::Redirect),
+        )
     };
+}
+
+pub(crate) fn stray_variables(configuration: &Configuration) {
     for variable in &configuration.unknown_vars {
         tracing::warn!(event = "stray_variable", variable, "this variable is not a setting");
     }
@@ -71,16 +80,9 @@ fn log(report: &Report, target: &str, quarantine: &str) {
             let details = (message.as_ref(), reason.as_str(), error.as_str());
             quarantined((*seq, *holds), details, target, quarantine);
         }
-        Report::PublishFailed { seq, message, error, holds } => tracing::warn!(
-            event = "publish_failed", seq, id = message.id(), source = message.source(),
-            topic = message.topic(), target_address = target, %error, holds = holds.as_str(),
-            "publish failed and will be retried{}",
-            match holds {
-                Hold::None => "",
-                Hold::Key => ", and the later messages of its key wait for it",
-                Hold::All => ", and every later message waits for it",
-            }
-        ),
+        Report::PublishFailed { seq, message, error, holds } => {
+            publish_failed((*seq, *holds), message, error, target)
+        }
         Report::TargetDown { target, error } => tracing::error!(
             event = "target_down", target_address = target, %error,
             "target unavailable; waiting for it"
@@ -168,6 +170,29 @@ fn waiting(error: &Error) {
     );
 }
 
+fn publish_failed(
+    (seq, holds): (i64, Hold),
+    message: &Message,
+    error: &PublishError,
+    target: &str,
+) {
+    let delivery = split_subscriber(message.topic());
+    let what = delivery.map_or("publish failed and".to_owned(), |(subscriber, topic)| {
+        format!("subscriber {subscriber} failed on a message of topic {topic}; the message")
+    });
+    tracing::warn!(
+        event = "publish_failed", subscriber = delivery.map(|(subscriber, _)| subscriber),
+        seq, id = message.id(), source = message.source(), topic = message.topic(),
+        target_address = target, %error, holds = holds.as_str(),
+        "{what} will be retried{}",
+        match holds {
+            Hold::None => "",
+            Hold::Key => ", and the later messages of its key wait for it",
+            Hold::All => ", and every later message waits for it",
+        }
+    );
+}
+
 fn quarantined(
     (seq, holds): (i64, Hold),
     (message, reason, error): (Option<&Message>, &str, &str),
@@ -176,8 +201,13 @@ fn quarantined(
 ) {
     let (id, source, topic) =
         message.map_or(("", "", ""), |message| (message.id(), message.source(), message.topic()));
+    let delivery = split_subscriber(topic);
+    let what = delivery.map_or("a message".to_owned(), |(subscriber, topic)| {
+        format!("a message of topic {topic} for subscriber {subscriber}")
+    });
     tracing::error!(
         event = "quarantined",
+        subscriber = delivery.map(|(subscriber, _)| subscriber),
         seq,
         id,
         source,
@@ -186,7 +216,7 @@ fn quarantined(
         reason,
         error,
         holds = holds.as_str(),
-        "a message was quarantined{}; see `{quarantine}`",
+        "{what} was quarantined{}; see `{quarantine}`",
         match holds {
             Hold::None => ", and later messages continue",
             Hold::Key | Hold::All => " and holds the later messages of its key",

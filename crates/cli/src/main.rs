@@ -140,6 +140,10 @@ fn run(arguments: &Arguments, flags: Vec<Value>, format: Format) -> CommandResul
     // Script logs would clutter the demo's live counters.
     let quiet_scripts = matches!(arguments.command, Command::Up(_));
     log::begin(&configuration, quiet_scripts);
+    // A worker first learns from its application where the log goes.
+    if !matches!(arguments.command, Command::Worker(_)) {
+        log::stray_variables(&configuration);
+    }
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(|error| {
             Error::new(ErrorKind::Unexpected, "starting the runtime").caused_by(error)

@@ -124,12 +124,33 @@ where
 
 /// Returns the configured store's URL.
 pub(crate) fn named(configuration: &Configuration) -> Result<&str, Error> {
-    configuration.text(&settings::STORE).ok_or_else(|| {
+    check_table_schema(configuration)?;
+    configuration.store_url().ok_or_else(|| {
         Error::invalid(OPERATION, "no store is configured").advice(format!(
             "pass --store, set SENDOFF_STORE, or set `store` in {FILE_DEFAULT}; supported URLs: {}",
             store_drivers().examples()
         ))
     })
+}
+
+/// Translating a URL drops the application's schema. An external table's name could then mean another table.
+fn check_table_schema(configuration: &Configuration) -> Result<(), Error> {
+    let given = configuration.text(&settings::STORE);
+    let mut pairs =
+        given.unwrap_or_default().split(['?', '&', ' ']).filter_map(|pair| pair.split_once('='));
+    let schema = pairs.find(|(name, value)| {
+        ["schema", "currentSchema", "search_path"].contains(name) && *value != "public"
+    });
+    match (schema, configuration.named_layout()) {
+        (Some((name, _)), Ok(Some(_))) if given != configuration.store_url() => {
+            Err(Error::invalid(
+                OPERATION,
+                format!("`{name}` does not select an external table's schema"),
+            )
+            .advice("replace it with options=-csearch_path%3DNAME"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Rejects flags that belong to another store's driver.

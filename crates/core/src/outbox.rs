@@ -1,10 +1,13 @@
 //! The transactional outbox: writes messages in the caller's database transaction.
 
+mod trace;
+
 use std::future::Future;
 use std::sync::Arc;
 
 use tokio::sync::Notify;
 
+use self::trace::SendSpan;
 use crate::message::{Limits, Message, MessageBuilder};
 
 /// Sends messages on behalf of one source (a service).
@@ -48,7 +51,7 @@ impl Outbox {
         transaction: &mut T,
         message: &Message,
     ) -> Result<(), T::Error> {
-        transaction.append(std::slice::from_ref(message)).await
+        self.send_all(transaction, std::slice::from_ref(message)).await
     }
 
     /// Writes messages into the caller's transaction, in this order, with one statement.
@@ -60,7 +63,8 @@ impl Outbox {
         transaction: &mut T,
         messages: &[Message],
     ) -> Result<(), T::Error> {
-        transaction.append(messages).await
+        let span = SendSpan::begin(messages);
+        span.end(transaction.append(messages).await)
     }
 
     /// [`Outbox::send`] for blocking drivers such as rusqlite.
@@ -72,7 +76,7 @@ impl Outbox {
         transaction: &T,
         message: &Message,
     ) -> Result<(), T::Error> {
-        transaction.append(std::slice::from_ref(message))
+        self.send_all_blocking(transaction, std::slice::from_ref(message))
     }
 
     /// [`Outbox::send_all`] for blocking drivers such as rusqlite.
@@ -84,7 +88,8 @@ impl Outbox {
         transaction: &T,
         messages: &[Message],
     ) -> Result<(), T::Error> {
-        transaction.append(messages)
+        let span = SendSpan::begin(messages);
+        span.end(transaction.append(messages))
     }
 
     /// Cancels a delayed message of this source if the caller's transaction commits.

@@ -226,3 +226,38 @@ async fn another_worker_takes_what_was_claimed_ahead_of_a_slow_call() {
     };
     assert_eq!(tokio::join!(later, shop.run(&email, 10)).0, 8);
 }
+
+fn old_version(shop: &Shop) -> Subscriber {
+    let email =
+        shop.email(async |_, _, _| Err(HandlerError::undecodable("unknown variant 'REFUNDED'")));
+    email.on_give_up(Arc::new(shop.clone()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_body_that_old_replicas_cannot_decode_outlasts_a_rolling_deploy() {
+    let shop = Shop::with("a-1 a-2").await;
+    let (old, new) = (old_version(&shop), shop.email(async |_, _, _| Ok(())));
+    let replica = async |subscriber, from: u32, until: u32| {
+        sleep(SECOND * from).await;
+        shop.run(subscriber, until - from).await;
+    };
+    // No worker starts after the last old one has stopped.
+    tokio::join!(replica(&old, 0, 20), replica(&old, 5, 60), replica(&new, 40, 80));
+    assert_eq!(shop.calls(), "a-1/1 a-1/1 a-1/1 a-2/1");
+    assert!(shop.seconds_between(0, 2) >= 59);
+    assert_eq!(*shop.commits.lock().unwrap(), ["permanent 1 unknown variant ..."]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_body_that_no_version_decodes_stays_quarantined() {
+    let shop = Shop::with("a").await;
+    let counts = || (shop.calls.lock().unwrap().len(), shop.commits.lock().unwrap().len());
+    for _ in 0..30 {
+        shop.run(&old_version(&shop), 3).await;
+        sleep(SECOND * 86_400).await;
+    }
+    assert_eq!(counts(), (26, 1));
+    shop.store.admin().requeue(&Which::All).await.unwrap();
+    shop.run(&old_version(&shop), 3).await;
+    assert_eq!(counts(), (27, 2));
+}

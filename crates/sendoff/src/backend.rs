@@ -13,4 +13,6 @@ pub use sendoff_core::store::{
     ResumeResult, Row, Settled, Share, TargetCapacity, clean_error,
 };
 pub use sendoff_core::{lane, publisher, step};
-pub use sendoff_stores::{StoreContext, StoreDriver, TimedClaim, store_drivers};
+pub use sendoff_stores::{
+    LoginSource, StoreContext, StoreDriver, TimedClaim, resolve_url, store_drivers,
+};

@@ -134,6 +134,18 @@ pub struct StoreContext {
     pub file: Option<PathBuf>,
     /// Where barrier probes list keys.
     pub key_source: Option<Arc<dyn KeySource>>,
+    /// Where a PostgreSQL or MySQL store gets a new login when it cannot connect.
+    pub login_source: Option<Arc<dyn LoginSource>>,
+}
+
+/// A connection string whose user and password may be rotated, such as that of an application's pool.
+#[async_trait]
+pub trait LoginSource: std::fmt::Debug + Send + Sync {
+    /// The string at the time that the store is opened. A store with another login ignores this source.
+    fn first_url(&self) -> &str;
+
+    /// The string now, if it is known. The store asks after each failed connection, and waits for the answer.
+    async fn current_url(&self) -> Option<String>;
 }
 
 impl StoreContext {

@@ -27,6 +27,8 @@ pub mod postgres;
 mod printed;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod race;
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod rotation;
 #[cfg_attr(
     not(any(feature = "mysql", feature = "sqlite")),
     allow(dead_code, reason = "PostgreSQL only compares")
@@ -47,7 +49,7 @@ mod translate;
 use sendoff_core::backend::Registry;
 use sendoff_core::register_driver;
 
-pub use driver::{ExternalTable, StoreContext, StoreDriver};
+pub use driver::{ExternalTable, LoginSource, StoreContext, StoreDriver};
 pub use external::admin::{TableAdmin, TableId, TableQuery, TableRow};
 pub use external::catalog::{ColumnDescription, IndexDescription, TableDescription, ValueKind};
 pub use external::emit::{EmitError, Emitting};
@@ -58,7 +60,7 @@ pub use external::layout::{Layout, Mapping, Rules, Sharing, StatusWords};
 pub use external::preview::{PreviewRow, TablePreview};
 pub use external::time::TimeFormat;
 pub use seen::TimedClaim;
-pub use translate::translate_url;
+pub use translate::{resolve_url, translate_url};
 
 // The name released in 0.1.0.
 #[cfg_attr(not(sendoff_semver), doc(hidden))]

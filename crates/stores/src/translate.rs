@@ -1,5 +1,7 @@
 //! Translates the URLs of applications' drivers and ORMs.
 
+mod jdbc;
+
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 /// A parameter with one of these in its name may protect or select the connection, so it is never dropped.
@@ -8,7 +10,9 @@ const ESSENTIAL: [&str; 13] = [
     "binding", "dsn",
 ];
 /// Except for these.
-const HARMLESS: [&str; 15] = [
+const HARMLESS: [&str; 17] = [
+    "sslresponsetimeout",
+    "failovermode",
     "sockettimeout",
     "sqlmode",
     "defaultqueryexecmode",
@@ -40,6 +44,22 @@ const POSTGRES_MODES: [&str; 5] = ["disable", "prefer", "require", "verify-ca", 
 const MYSQL_MODES: [&str; 5] =
     ["disabled", "preferred", "required", "verify_ca", "verify_identity"];
 
+/// Returns the URL under which [`store_drivers`](crate::store_drivers) opens a connection string.
+///
+/// A string that a store takes as it is stays unchanged. Any other is [translated](translate_url).
+#[must_use]
+pub fn resolve_url(url: &str) -> String {
+    if is_native(url) { url.to_owned() } else { translate_url(url) }
+}
+
+fn is_native(url: &str) -> bool {
+    #[cfg(feature = "postgres")]
+    if url.starts_with("postgres") || crate::postgres::is_key_value(url) {
+        return crate::postgres::is_valid_url(url);
+    }
+    crate::store_drivers().driver(url).and_then(|driver| driver.check(url)).is_ok()
+}
+
 /// Translates a URL for another driver, such as node-postgres, Prisma, SQLAlchemy or JDBC, or a Go
 /// driver's DSN, to one for [`store_drivers`](crate::store_drivers).
 ///
@@ -47,10 +67,10 @@ const MYSQL_MODES: [&str; 5] =
 /// parameters that concern security or the address stay, so that the store refuses those that it lacks.
 #[must_use]
 pub fn translate_url(url: &str) -> String {
-    let converted = from_pairs(url).or_else(|| from_mysql_dsn(url));
+    let converted = jdbc::to_url(url).or_else(|| from_pairs(url)).or_else(|| from_mysql_dsn(url));
     let url = converted.as_deref().unwrap_or(url);
     let (base, query) = url.split_once('?').unwrap_or((url, ""));
-    let (scheme, rest) = base.trim_start_matches("jdbc:").split_once(':').unwrap_or_default();
+    let (scheme, rest) = base.split_once(':').unwrap_or_default();
     match scheme.split('+').next().unwrap_or_default() {
         "postgres" | "postgresql" | "postgis" => {
             format!("postgres:{rest}{}", translate_query(query, true))
@@ -122,6 +142,7 @@ fn with_login(rest: &str, query: &str) -> (String, String) {
 
 fn translate_query(query: &str, is_postgres: bool) -> String {
     let (mut kept, mut tls) = (Vec::new(), None);
+    let has = |name| query.split('&').any(|pair| normalize(pair).starts_with(name));
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (written, value) = pair.split_once('=').unwrap_or((pair, ""));
         let name = normalize(written);
@@ -133,8 +154,13 @@ fn translate_query(query: &str, is_postgres: bool) -> String {
             "database" | "db" => "dbname",
             "username" => "user",
             "user" | "port" => written,
+            "channelbinding" => "channel_binding",
+            "gssencmode" if value == "allow" => continue,
+            "gssencmode" | "sslnegotiation" => &name,
+            "enabledtlsprotocols" | "tlsversions" | "enabledsslprotocolsuites" => "tls-version",
+            "serversslcert" => "ssl-ca",
             // To Prisma, it is the server's certificate.
-            "sslcert" if !normalize(query).contains("sslkey=") => {
+            "sslcert" if !["sslkey=", "sslrootcert=", "sslca="].into_iter().any(has) => {
                 if is_postgres {
                     "sslrootcert"
                 } else {
@@ -255,6 +281,37 @@ mod tests {
                 "sslmode=verify_identity",
             ),
             ("mysql+pymysql", "unix_socket=/run/m&connect_timeout=3", "unix_socket=/run/m"),
+            (
+                "jdbc:postgresql",
+                "channelBinding=require&gssEncMode=disable",
+                "channel_binding=require&gssencmode=disable",
+            ),
+            (
+                "jdbc:aws-wrapper:postgresql",
+                "ApplicationName=a@b&options=-c+a%3Db",
+                "options=-c%20a%3Db",
+            ),
+            (
+                "jdbc:p6spy:postgresql",
+                "ssl&sslfactory=org.postgresql.ssl.NonValidatingFactory",
+                "sslmode=require",
+            ),
+            (
+                "jdbc:postgresql",
+                "sslmode=verify-full&sslfactory=org.postgresql.ssl.NonValidatingFactory",
+                "sslmode=verify-full",
+            ),
+            (
+                "jdbc:otel:postgresql",
+                "sslmode=require&sslfactory=org.postgresql.ssl.DefaultJavaSSLFactory",
+                "sslmode=verify-full",
+            ),
+            ("jdbc:mysql:replication", "enabledTLSProtocols=TLSv1.3", "tls-version=TLSv1.3"),
+            (
+                "jdbc:mariadb:sequential",
+                "tlsVersions=TLSv1.2,TLSv1.3",
+                "tls-version=TLSv1.2,TLSv1.3",
+            ),
             ("jdbc:mysql", "useSSL=true&serverTimezone=UTC", "sslmode=required"),
         ] {
             let url = translate_url(&format!("{scheme}://u:p@h/d?{query}"));
@@ -290,6 +347,7 @@ mod tests {
     async fn what_cannot_be_translated_is_refused_without_the_password() {
         for scheme in ["postgres", "mysql"] {
             for query in [
+                "sslfactory=com.example.Pinning",
                 "sslidentity=a.p12",
                 "slmode=require",
                 "sslmode=verfy",

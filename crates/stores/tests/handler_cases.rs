@@ -1,4 +1,4 @@
-//! Runs `clients/handler-cases.json` on the consumer steps of every driver.
+//! Runs `clients/handler-cases.json` on the consumer steps of every driver, alone or in a worker.
 #![cfg(all(
     feature = "deadpool-postgres-0_14",
     feature = "sqlx-0_9-mysql",
@@ -7,16 +7,21 @@
 ))]
 #![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use sendoff_conformance::cases::scaled;
-use sendoff_conformance::servers::{fresh_database, fresh_mysql_database};
-use sendoff_core::Message;
+use sendoff_conformance::servers::{fresh_database, fresh_mysql_database, mysql_execute};
+use sendoff_core::backend::{Options, Store};
+use sendoff_core::barrier::{Barriers, Change, Outcome};
 use sendoff_core::consumer::{DeliveryClaim, Handled, HandlerError, Step, StepError};
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::store::OutboxAdmin;
+use sendoff_core::store::delivery::HistoryOf;
+use sendoff_core::worker::{Isolation, Subscriber};
+use sendoff_core::{Message, Worker};
 use sendoff_stores::mysql::{self, MySqlOptions, MySqlStore};
 use sendoff_stores::postgres::{self, PostgresOptions, PostgresStore, SchemaName};
 use sendoff_stores::sqlite::{self, SqliteOptions, SqliteStore};
@@ -26,17 +31,102 @@ use sqlx::{AssertSqlSafe, Executor};
 const TABLE: &str = "CREATE TABLE work (name varchar(20) NOT NULL)";
 const ROWS: &str = "SELECT name FROM work ORDER BY name";
 
+/// An application's own error type.
+#[derive(Debug)]
+struct Wrapper(HandlerError);
+
+impl std::fmt::Display for Wrapper {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("billing failed")
+    }
+}
+
+impl std::error::Error for Wrapper {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(self.0.cause())
+    }
+}
+
+/// Runs SQL on another connection to the message's database. Returns `None` if it fails.
+fn elsewhere(message: &Message, sql: &str) -> Option<String> {
+    let url = message.headers().get("url").unwrap();
+    if message.topic() == "mysql" {
+        return mysql_execute(url, sql).ok();
+    }
+    let output = Command::new("psql").args([url, "-XAtc", sql]).output().unwrap();
+    output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+}
+
+fn end_sessions(message: &Message) {
+    let statements = match message.topic() {
+        "mysql" => {
+            "SELECT concat('KILL ', id) FROM information_schema.processlist WHERE db = database() AND id <> connection_id()"
+        }
+        _ => {
+            "SELECT format('SELECT pg_terminate_backend(%s, 60000)', pid) FROM pg_stat_activity
+              WHERE datname = current_database() AND pid <> pg_backend_pid()"
+        }
+    };
+    for statement in elsewhere(message, statements).unwrap().lines() {
+        elsewhere(message, statement);
+    }
+}
+
+/// A plain read that fails unless the condition holds, because its subquery then has two rows.
+fn expect(condition: &str) -> (String, bool) {
+    (format!("SELECT (SELECT 1 UNION SELECT 2 FROM (SELECT 1) one WHERE NOT ({condition}))"), false)
+}
+
+/// The steps of this delivery. A worker's retry has the same message as its first attempt.
+fn steps(message: &Message) -> Vec<String> {
+    static BEGUN: std::sync::Mutex<Vec<String>> = std::sync::Mutex::new(Vec::new());
+    let steps = String::from_utf8_lossy(message.body());
+    // After a late acknowledgement, the handler runs again within the same attempt.
+    if message.source() == "worker" && !steps.contains("acknowledge late") {
+        let mut begun = BEGUN.lock().unwrap();
+        if begun.iter().any(|id| id == message.id()) {
+            return vec!["write retry".to_owned()];
+        }
+        begun.push(message.id().to_owned());
+    }
+    serde_json::from_str(
+        &steps.replace(r#""expect serializable""#, r#""read", "expect serializable""#),
+    )
+    .unwrap()
+}
+
 /// A step's statement, and whether the handler ignores its error.
-fn statement(step: &str, database: &str) -> Result<(String, bool), HandlerError> {
+fn statement(step: &str, message: &Message) -> Result<(String, bool), HandlerError> {
     if let Some(name) = step.strip_prefix("write ") {
         return Ok((format!("INSERT INTO work VALUES ('{name}')"), false));
     }
-    let sql = match (step, database) {
+    let sql = match (step, message.topic()) {
         ("throw", _) => return Err(HandlerError::retry("not now")),
         ("throw connection error", _) => {
             return Err(std::io::Error::from(std::io::ErrorKind::ConnectionReset).into());
         }
         ("reject", _) => return Err(HandlerError::permanent("never")),
+        ("reject, wrapped", _) => return Err(Wrapper(HandlerError::permanent("never")).into()),
+        ("postpone, wrapped", _) => {
+            return Err(Wrapper(HandlerError::retry_after(Duration::from_millis(50))).into());
+        }
+        ("see a later commit", _) => {
+            elsewhere(message, "INSERT INTO work VALUES ('other')").unwrap();
+            return Ok(expect("EXISTS (SELECT 1 FROM work WHERE name = 'other')"));
+        }
+        ("read", _) => "SELECT * FROM company",
+        ("expect serializable", "postgres") => {
+            return Ok(expect("current_setting('transaction_isolation') = 'serializable'"));
+        }
+        // Only at this level does a plain read lock its rows.
+        ("expect serializable", "mysql") => {
+            let is_locked = elsewhere(message, "SELECT * FROM company FOR UPDATE NOWAIT").is_none();
+            return Ok(expect(&is_locked.to_string()));
+        }
+        ("lose every connection", _) => {
+            end_sessions(message);
+            "SELECT 1"
+        }
         ("real commit", _) => "COMMIT",
         ("rollback" | "real rollback", _) => "ROLLBACK",
         ("swallow error", _) => "INSERT INTO work VALUES (NULL)",
@@ -54,9 +144,20 @@ fn statement(step: &str, database: &str) -> Result<(String, bool), HandlerError>
 
 /// A handler's body. The message's topic names the database, and its body lists the steps.
 macro_rules! run_steps {
-    ($message:ident, |$sql:ident| $execute:expr) => {{
-        for step in serde_json::from_slice::<Vec<String>>($message.body())? {
-            let ($sql, ignores_error) = statement(&step, $message.topic())?;
+    ($tx:ident, $message:ident, |$sql:ident| $execute:expr) => {
+        run_steps!(
+            $message,
+            |$sql| $execute,
+            Barriers::new().ack($tx, "ended", "a", Outcome::ok()).await
+        )
+    };
+    ($message:ident, |$sql:ident| $execute:expr, $ack:expr) => {{
+        for step in steps($message) {
+            if step == "acknowledge late" {
+                $ack?;
+                continue;
+            }
+            let ($sql, ignores_error) = statement(&step, $message)?;
             let result = $execute;
             if !ignores_error {
                 result?;
@@ -71,10 +172,9 @@ fn holds(need: &Value, database: &str) -> bool {
         "postgres" => database == "postgres",
         "not postgres" => database != "postgres",
         "server" => database != "sqlite",
-        "reject" => true,
-        "deferred commits" | "commit callbacks" | "timeout" | "batches" | "outer transaction" => {
-            false
-        }
+        "reject" | "worker" | "serializable" => true,
+        "context" | "deferred commits" | "commit callbacks" | "timeout" | "batches"
+        | "outer transaction" => false,
         other => panic!("unknown need {other}"),
     }
 }
@@ -111,15 +211,48 @@ async fn check_claims(
     }
 }
 
+/// Runs a worker until the message is applied, and returns what its first attempt reported.
+async fn in_worker(store: &Store, billing: Subscriber, message: Message) -> &'static str {
+    let id = message.id().to_owned();
+    store.admin().send_all(&[message]).await.unwrap();
+    let deliveries = store.deliveries().unwrap();
+    let mut ended = None;
+    let until_ended = async {
+        while ended.is_none() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            ended =
+                deliveries.history(HistoryOf::Id(&id), i64::MAX, 1).await.unwrap_or_default().pop();
+        }
+    };
+    let worker = Worker::builder(store).unwrap().subscribe(billing).build().unwrap();
+    tokio::time::timeout(Duration::from_secs(120), worker.run(until_ended)).await.unwrap();
+    match ended.unwrap().last_error {
+        None => "applied",
+        Some(error) if error.starts_with("the handler asked for a retry") => "postponed",
+        Some(_) => "failed",
+    }
+}
+
+async fn with_cancelled_barrier(url: &str) -> Store {
+    let store = sendoff_stores::store_drivers().open(url, &Options::default()).unwrap();
+    let (admin, barriers) = (store.barriers().unwrap(), Barriers::new());
+    let plan = barriers.plan("ended").unwrap().members(["a"]).build().unwrap();
+    admin.create_barrier(&plan).await.unwrap().unwrap();
+    admin.change_barrier(&barriers.id("ended").unwrap(), &Change::Cancel).await.unwrap().unwrap();
+    store
+}
+
 async fn run_cases(
-    database: &str,
+    url: &str,
     drivers: &[Arc<dyn Step>],
     query: impl AsyncFn(&'static str) -> Vec<String>,
 ) {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/handler-cases.json");
     let table: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
     let consumer = ConsumerName::new("billing").unwrap();
+    let (database, store) = (url.split(':').next().unwrap(), with_cancelled_barrier(url).await);
     query(TABLE).await;
+    query("CREATE TABLE company AS SELECT 1 AS id").await;
     check_claims(database, drivers, &query).await;
     for (index, driver) in drivers.iter().enumerate() {
         for case in table["cases"].as_array().unwrap() {
@@ -127,6 +260,19 @@ async fn run_cases(
                 continue;
             }
             let id = format!("driver {index} {}", case["name"]);
+            let needs = |need: &str| case["needs"].as_array().unwrap().contains(&need.into());
+            if needs("worker") || needs("serializable") {
+                let mut billing = Subscriber::new("billing", [">"], Arc::clone(driver)).unwrap();
+                if needs("serializable") {
+                    billing = billing.isolation(Isolation::Serializable);
+                }
+                let message = Message::builder("worker", database).header("url", url);
+                let message = message.body(case["steps"].to_string()).build().unwrap();
+                assert_eq!(in_worker(&store, billing, message).await, case["first"], "{id}");
+                assert_eq!(Value::from(query(ROWS).await), case["rows"], "{id}");
+                query("DELETE FROM work").await;
+                continue;
+            }
             // The one exception. Refusing a COMMIT statement needs a held cursor, which the store
             // avoids for poolers' sake. A Rust handler cannot call `commit`.
             let is_exception = id.contains("has its commit refused");
@@ -135,7 +281,10 @@ async fn run_cases(
                 false => ("applied", &case["rows"]),
             };
             let deliver = async |steps: &str| {
-                let message = Message::builder("shop", database).id(&id).body(steps.to_owned());
+                let message = Message::builder("shop", database)
+                    .header("url", url)
+                    .id(&id)
+                    .body(steps.to_owned());
                 match driver.handle(&consumer, &message.build().unwrap()).await {
                     Ok(Handled::First) => "applied",
                     Ok(Handled::Repeat) => "skipped",
@@ -169,19 +318,21 @@ async fn on_postgres() {
     let deadpool = deadpool_postgres::Pool::builder(manager).build().unwrap();
     let drivers = [
         store.steps(1, |tx, message| {
-            Box::pin(async move { run_steps!(message, |sql| tx.batch_execute(&sql).await) })
+            Box::pin(async move { run_steps!(tx, message, |sql| tx.batch_execute(&sql).await) })
         }),
         postgres::step::steps_by_deadpool(deadpool, SchemaName::default(), |tx, message| {
-            Box::pin(async move { run_steps!(message, |sql| tx.batch_execute(&sql).await) })
+            Box::pin(async move { run_steps!(tx, message, |sql| tx.batch_execute(&sql).await) })
         }),
         postgres::step::steps_by_sqlx(connect().await, SchemaName::default(), |tx, message| {
-            Box::pin(async move { run_steps!(message, |sql| tx.execute(AssertSqlSafe(sql)).await) })
+            Box::pin(
+                async move { run_steps!(tx, message, |sql| tx.execute(AssertSqlSafe(sql)).await) },
+            )
         }),
     ];
     let pool = connect().await;
     let query = async |sql| sqlx::query_scalar(sql).fetch_all(&pool).await.unwrap();
     query("CREATE TABLE deferred (n int UNIQUE INITIALLY DEFERRED)").await;
-    run_cases("postgres", &drivers, query).await;
+    run_cases(&url, &drivers, query).await;
 }
 
 #[tokio::test]
@@ -191,15 +342,17 @@ async fn on_mysql() {
     let connect = async || sqlx::MySqlPool::connect(&url).await.unwrap();
     let drivers = [
         mysql::steps_by_mysql_async(mysql_async::Pool::new(url.as_str()), |tx, message| {
-            Box::pin(async move { run_steps!(message, |sql| tx.query_drop(sql).await) })
+            Box::pin(async move { run_steps!(tx, message, |sql| tx.query_drop(sql).await) })
         }),
         mysql::steps_by_sqlx(connect().await, |tx, message| {
-            Box::pin(async move { run_steps!(message, |sql| tx.execute(AssertSqlSafe(sql)).await) })
+            Box::pin(
+                async move { run_steps!(tx, message, |sql| tx.execute(AssertSqlSafe(sql)).await) },
+            )
         }),
     ];
     let pool = connect().await;
     let query = async |sql| sqlx::query_scalar(sql).fetch_all(&pool).await.unwrap();
-    run_cases("mysql", &drivers, query).await;
+    run_cases(&url, &drivers, query).await;
 }
 
 #[tokio::test]
@@ -211,13 +364,19 @@ async fn on_sqlite() {
     let connect = async || sqlx::SqlitePool::connect(path.to_str().unwrap()).await.unwrap();
     let drivers = [
         sqlite::steps_by_rusqlite(&path, |tx, message| {
-            run_steps!(message, |sql| tx.execute_batch(&sql))
+            run_steps!(
+                message,
+                |sql| tx.execute_batch(&sql),
+                Barriers::new().ack_blocking(tx, "ended", "a", Outcome::ok())
+            )
         }),
         sqlite::steps_by_sqlx(connect().await, |tx, message| {
-            Box::pin(async move { run_steps!(message, |sql| tx.execute(AssertSqlSafe(sql)).await) })
+            Box::pin(
+                async move { run_steps!(tx, message, |sql| tx.execute(AssertSqlSafe(sql)).await) },
+            )
         }),
     ];
     let pool = connect().await;
     let query = async |sql| sqlx::query_scalar(sql).fetch_all(&pool).await.unwrap();
-    run_cases("sqlite", &drivers, query).await;
+    run_cases(&format!("sqlite:{}", path.display()), &drivers, query).await;
 }

@@ -18,9 +18,9 @@ use crate::listen::Server;
 use crate::log;
 use crate::stall;
 use crate::stop::Stop;
-use crate::store::{Store, context, named, open_failure, until_reachable};
+use crate::store::{Store, until_reachable};
 use crate::target::Targets;
-use crate::worker::{self, Application, Phase};
+use crate::worker::{self, Application, Phase, Probe, open_store};
 
 const OPERATION: &str = "starting a worker";
 /// How long the worker may take to store its results once the application is gone.
@@ -31,8 +31,9 @@ pub(crate) async fn run(
     arguments: &WorkerArguments,
 ) -> CommandResult {
     let parent = parent_id();
-    let store = open_store(configuration)?;
     if arguments.run_tasks {
+        log::stray_variables(configuration);
+        let store = open_store(configuration, None)?;
         store.check_schema().await?;
         worker::run_tasks(store.outbox().as_ref()).await?;
         return Ok(Exit::Done);
@@ -46,9 +47,25 @@ pub(crate) async fn run(
     let relay_settings = relay_settings(configuration)?;
     let start = tokio::task::block_in_place(worker::read_start)?;
     let wake = Wake::new();
-    let application = Application::start(&start, wake.clone());
+    let application = Application::start(start, wake.clone());
     tokio::spawn(supervise(Arc::clone(&application), Stop::listen()?, parent));
+    // Whoever chose a format reads the log from standard error.
+    if application.start.log == Some(true) && configuration.set(&settings::LOG_FORMAT).is_none() {
+        application.forward_log();
+    }
+    log::stray_variables(configuration);
+    let result = Box::pin(serve(configuration, &application, relay_settings, wake)).await;
+    application.flush().await;
+    result
+}
 
+async fn serve(
+    configuration: &Configuration,
+    application: &Arc<Application>,
+    relay_settings: RelaySettings,
+    wake: Wake,
+) -> CommandResult {
+    let (start, store) = (&application.start, open_store(configuration, Some(application))?);
     // The application decides how long a stop waits for its handlers.
     let mut builder =
         Worker::builder(&store)?.stop_timeout(Duration::MAX).concurrency(start.concurrency);
@@ -65,7 +82,12 @@ pub(crate) async fn run(
     let worker = builder.settings(relay_settings).wake(wake).report(log).build()?;
 
     let monitor = Monitor::relay(&store);
+    let probe = Probe::start(application, configuration, &store)?;
     let register = until_reachable(|| async {
+        // A test's handlers must not use up the messages of another database.
+        if start.is_for_test() {
+            probe.check().await?;
+        }
         store.check_schema().await?;
         worker.register().await
     });
@@ -78,47 +100,17 @@ pub(crate) async fn run(
     let server = listen(configuration, &store, &monitor, &targets).await?;
     tracing::info!(event = "started", relay = %worker.id(), mode = "worker", from = store.shown, "the worker starts");
     application.ready();
-    let names = start.subscribers.into_iter().map(|one| one.name).collect();
-    tokio::spawn(worker::answer_drains(Arc::clone(&application), (*store).clone(), names));
-    run_until_stopped(worker, Arc::clone(&application)).await;
+    let names = start.subscribers.iter().map(|one| one.name.clone()).collect();
+    tokio::spawn(worker::answer_drains(Arc::clone(application), (*store).clone(), names, probe));
+    if start.pool.is_some() {
+        tokio::spawn(worker::report_health(Arc::clone(application), worker.readiness()));
+    }
+    run_until_stopped(worker, Arc::clone(application)).await;
     if let Some(server) = server {
         server.end().await;
     }
     application.check()?;
     Ok(Exit::Done)
-}
-
-/// The configured store, or else the one of the application's pool.
-fn open_store(configuration: &Configuration) -> Result<Store, Failure> {
-    let pool = std::env::var("SENDOFF_POOL_URL").ok();
-    let url = named(configuration).or_else(|error| pool.as_deref().ok_or_else(|| {
-        error.advice("give the worker the option `store`, or set SENDOFF_STORE; its pool does not show how to connect")
-    }))?;
-    let open = |url: &str| Store::open_url(configuration, url, context(false));
-    let (url, store) = match open(url) {
-        Ok(store) => (url, store),
-        Err(_) => {
-            // The client appends to its pool's URL what that means to the driver.
-            let is_same =
-                |pool: &&str| pool.strip_prefix(url).is_some_and(|rest| rest.starts_with('&'));
-            let url = pool.as_deref().filter(is_same).unwrap_or(url);
-            (url, open(&sendoff::translate_url(url)).map_err(open_failure)?)
-        }
-    };
-    if pool.as_deref().and_then(tls_level) > tls_level(url) {
-        tracing::warn!(
-            event = "weaker_tls",
-            "the store's URL asks for weaker TLS than the application's pool; set its `sslmode`, or leave the store unset to use the pool's settings"
-        );
-    }
-    Ok(store)
-}
-
-/// `None` if the URL does not require TLS.
-fn tls_level(url: &str) -> Option<usize> {
-    let url = sendoff::translate_url(url).replace('_', "-");
-    let (_, mode) = url.rsplit_once("sslmode=")?;
-    ["require", "verify-ca", "verify"].iter().position(|level| mode.starts_with(level))
 }
 
 /// The file's routes also get the subscribers' topics, and `to` only the others.

@@ -78,11 +78,8 @@ impl Configuration {
         let Some(first) = debezium::SETTINGS.iter().find_map(|setting| self.set(setting)) else {
             return Ok(None);
         };
-        let has_scheme = |setting, schemes: &[&str]| {
-            self.text(setting).map(|url| schemes.iter().any(|scheme| url.starts_with(scheme)))
-        };
-        let polls =
-            !self.is_wal() && has_scheme(&settings::STORE, &["mysql", "mariadb"]) == Some(true);
+        let is_mysql = |url: &str| url.starts_with("mysql") || url.starts_with("mariadb");
+        let polls = !self.is_wal() && self.store_url().is_some_and(is_mysql);
         if !(self.is_wal() || polls) || self.text(&settings::LAYOUT_NAME) != Some("debezium") {
             return Err(wrong(
                 first,
@@ -109,7 +106,9 @@ impl Configuration {
             "layout.headers" => !polls,
             "layout.topic_prefix" | "layout.event_type" => !polls || text != "none",
             // Other targets have no partitions, and would see the topic as a stored message's key.
-            "debezium.order" => !polls && has_scheme(&settings::TO, &["kafka"]) != Some(false),
+            "debezium.order" => {
+                !polls && self.text(&settings::TO).is_none_or(|url| url.starts_with("kafka"))
+            }
             _ => true,
         });
         if polls && self.text(&settings::LAYOUT_TOPIC_PREFIX) != Some("none") {

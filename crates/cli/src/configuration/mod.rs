@@ -15,9 +15,10 @@ mod value;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
-use sendoff::backend::{Options, Setting};
+use sendoff::backend::{Options, Setting, resolve_url};
 use sendoff::relay::{AlertSettings, Backoff, RelaySettings};
 use sendoff::{Error, Limits, Result};
 
@@ -80,6 +81,8 @@ pub(crate) struct Configuration {
     routes: RouteTable,
     /// Unknown `SENDOFF_*` variables.
     pub(crate) unknown_vars: Vec<String>,
+    /// Resolved on first use, because that can log warnings.
+    store_url: OnceLock<String>,
 }
 
 impl Configuration {
@@ -103,7 +106,8 @@ impl Configuration {
         values.extend(environment.values);
         values.extend(flags);
         let unknown_vars = environment.unknown_vars;
-        let configuration = Self { values, items, file, file_named, routes, unknown_vars };
+        let configuration =
+            Self { values, items, file, file_named, routes, unknown_vars, ..Self::default() };
         configuration.check()?;
         Ok(configuration)
     }
@@ -137,6 +141,12 @@ impl Configuration {
             .or(setting.default)
     }
 
+    /// The store's URL. The setting may have the form that an application's driver takes.
+    pub(crate) fn store_url(&self) -> Option<&str> {
+        let given = self.text(&settings::STORE)?;
+        Some(self.store_url.get_or_init(|| resolve_url(given)))
+    }
+
     pub(crate) fn origin(&self, setting: &Setting) -> Origin {
         self.set(setting).map_or(Origin::Default, |value| value.origin.clone())
     }
@@ -160,6 +170,7 @@ impl Configuration {
             file_named: self.file_named,
             routes: RouteTable::default(),
             unknown_vars: Vec::new(),
+            store_url: self.store_url.clone(),
         }
     }
 

@@ -12,12 +12,13 @@ use sendoff::{Error, Result, Wake};
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::hints;
-use super::protocol::{self, Delivered, Incoming, Outgoing, Start, Subscription};
+use super::output::Output;
+use super::protocol::{self, Answer, Delivered, Incoming, Outgoing, Start, Subscription};
+use super::question::Question;
+use crate::log;
 
 /// How long after its timeout a delivery may go unanswered.
 const GRACE: Duration = Duration::from_secs(30);
-/// Waiting lines share a write of about what a pipe holds.
-const WRITE_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
@@ -32,13 +33,14 @@ pub(crate) enum Phase {
 
 #[derive(Debug)]
 struct Unanswered {
-    reply: oneshot::Sender<Outcome>,
+    reply: oneshot::Sender<Answer>,
     /// The application has noticed the timeout, and waits for the handler to return.
     is_overdue: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct Application {
+    pub(crate) start: Start,
     phase: watch::Sender<Phase>,
     unanswered: Mutex<HashMap<u64, Unanswered>>,
     last_id: AtomicU64,
@@ -46,35 +48,28 @@ pub(crate) struct Application {
     pub(super) drains: Semaphore,
     /// How the application broke the protocol.
     violation: Mutex<Option<Error>>,
-    /// Holds at most the unanswered deliveries.
-    output: mpsc::Sender<Vec<u8>>,
+    pub(super) output: Output,
+    pub(super) probe: Question,
+    pub(super) credentials: Question,
 }
 
 impl Application {
     /// Takes over standard input and output. Both have threads, because their calls block.
-    pub(crate) fn start(start: &Start, wake: Wake) -> Arc<Self> {
-        let (output, lines) = mpsc::channel::<Vec<u8>>();
+    pub(crate) fn start(start: Start, wake: Wake) -> Arc<Self> {
         let phase = watch::Sender::new(Phase::Running);
         let application = Arc::new(Self {
+            start,
             phase,
             unanswered: Mutex::default(),
             last_id: 0.into(),
             drains: Semaphore::new(0),
             violation: Mutex::default(),
-            output,
+            output: Output::start(),
+            probe: Question::default(),
+            credentials: Question::default(),
         });
-        std::thread::spawn(move || {
-            lines.iter().try_for_each(|mut bytes| {
-                while bytes.len() < WRITE_BYTES
-                    && let Ok(next) = lines.try_recv()
-                {
-                    bytes.extend(next);
-                }
-                protocol::write(&bytes)
-            })
-        });
-        let (reader, protocol) = (Arc::clone(&application), start.protocol);
-        std::thread::spawn(move || reader.read(protocol, &hints::spawn(wake)));
+        let reader = Arc::clone(&application);
+        std::thread::spawn(move || reader.read(&hints::spawn(wake)));
         application
     }
 
@@ -107,18 +102,18 @@ impl Application {
         }
     }
 
-    fn read(&self, protocol: u64, hints: &mpsc::SyncSender<()>) {
+    fn read(&self, hints: &mpsc::SyncSender<()>) {
         loop {
             match protocol::read() {
                 Ok(Some(Incoming::Result(answer))) => {
                     // The worker may have cancelled the delivery.
-                    self.unanswered()
-                        .remove(&answer.id)
-                        .map(|one| one.reply.send(answer.outcome(protocol)));
+                    self.unanswered().remove(&answer.id).map(|one| one.reply.send(answer).is_ok());
                 }
                 Ok(Some(Incoming::Overdue { id })) => {
                     self.unanswered().entry(id).and_modify(|one| one.is_overdue = true);
                 }
+                Ok(Some(Incoming::Probe { value })) => self.probe.answer(value),
+                Ok(Some(Incoming::Credentials { url })) => self.credentials.answer(url),
                 // One waiting hint is enough.
                 Ok(Some(Incoming::Sent)) => hints.try_send(()).unwrap_or_default(),
                 Ok(Some(Incoming::Drain)) => self.drains.add_permits(1),
@@ -136,13 +131,28 @@ impl Application {
         }
     }
 
-    /// The reader notices an application that is gone.
-    pub(super) fn write(&self, line: &Outgoing<'_>) {
-        let _ = self.output.send(line.line());
+    /// Sends the log to the application, for as long as the application reads it.
+    pub(crate) fn forward_log(self: &Arc<Self>) {
+        let application = Arc::clone(self);
+        log::redirect(move |mut record| {
+            // The client has logged a handler's failure already, with the exception.
+            if record.fields.contains_key("subscriber")
+                && record.fields.get("event").is_some_and(|event| event == "publish_failed")
+            {
+                record.level = "debug";
+            }
+            *application.phase.borrow() < Phase::Closed
+                && application.output.offer(&Outgoing::Log(record))
+        });
+    }
+
+    /// Gives the last lines a moment to be written before the process exits.
+    pub(crate) async fn flush(&self) {
+        self.output.flush().await;
     }
 
     pub(crate) fn ready(&self) {
-        self.write(&Outgoing::Ready);
+        self.output.write(&Outgoing::Ready);
     }
 
     /// Fails if the application has broken the protocol.
@@ -210,7 +220,7 @@ impl Handler for Pipe {
             (application.last_id.fetch_add(1, Ordering::Relaxed) + 1, oneshot::channel());
         application.unanswered().insert(id, Unanswered { reply, is_overdue: false });
         let messages = deliveries.iter().map(Delivered::of).collect();
-        application.write(&Outgoing::Deliver {
+        application.output.write(&Outgoing::Deliver {
             id,
             subscriber: &self.subscriber,
             consumer: consumer.as_str(),
@@ -218,13 +228,13 @@ impl Handler for Pipe {
         });
         tokio::select! {
             biased;
-            Ok(outcome) = answer => outcome,
+            Ok(answer) = answer => answer.outcome(&application.start, &deliveries),
             phase = application.reaches(Phase::Closed) => {
                 if phase == Phase::Crashed { Outcome::Crashed } else { Outcome::Cancelled }
             }
             () = application.freezes(id, timeout) => {
-                tracing::error!(event = "worker_lost", "the application no longer answers; giving up its deliveries");
                 application.close();
+                tracing::error!(event = "worker_lost", "the application no longer answers; giving up its deliveries");
                 Outcome::Crashed
             }
         }

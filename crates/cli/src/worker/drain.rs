@@ -6,15 +6,24 @@ use std::time::Duration;
 use sendoff::backend::Store;
 use sendoff::worker::has_work;
 
-use super::Application;
 use super::protocol::Outgoing;
+use super::{Application, Probe};
 
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// Answers each `drain` line. The client bounds the wait, and the worker logs an outage.
-pub(crate) async fn answer_drains(application: Arc<Application>, store: Store, names: Vec<String>) {
+pub(crate) async fn answer_drains(
+    application: Arc<Application>,
+    store: Store,
+    names: Vec<String>,
+    probe: Probe,
+) {
     while let Ok(request) = application.drains.acquire().await {
         request.forget();
+        if let Err(error) = probe.check().await {
+            application.output.write(&Outgoing::Drained { error: Some(error.to_string()) });
+            continue;
+        }
         // Work can move between a check's reads, so two in a row must agree.
         let mut idle_at = None;
         loop {
@@ -26,6 +35,6 @@ pub(crate) async fn answer_drains(application: Arc<Application>, store: Store, n
             idle_at = is_idle.then_some(before);
             tokio::time::sleep(CHECK_EVERY).await;
         }
-        application.write(&Outgoing::Drained);
+        application.output.write(&Outgoing::Drained { error: None });
     }
 }

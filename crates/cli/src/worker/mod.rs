@@ -2,12 +2,20 @@
 
 mod application;
 mod drain;
+mod health;
 mod hints;
+mod output;
+mod probe;
 mod protocol;
+mod question;
+mod store;
 mod tasks;
 mod text;
 
 pub(crate) use application::{Application, Phase};
 pub(crate) use drain::answer_drains;
+pub(crate) use health::report_health;
+pub(crate) use probe::Probe;
 pub(crate) use protocol::{read_start, report_to_parent};
+pub(crate) use store::open_store;
 pub(crate) use tasks::run_tasks;

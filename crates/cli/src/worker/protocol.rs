@@ -12,17 +12,25 @@ use sendoff::{Error, PublishError, Result};
 use serde::{Deserialize, Serialize};
 
 use super::text;
+use crate::log::Record;
 
 const VERSION: u64 = 2;
 const OPERATION: &str = "reading from the application";
 
-#[derive(Debug, Deserialize)]
+/// It has no `Debug`, since it may hold a password.
+#[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum Incoming {
     Start(serde_json::Value),
     Result(Answer),
     Overdue {
         id: u64,
+    },
+    Probe {
+        value: Option<String>,
+    },
+    Credentials {
+        url: Option<String>,
     },
     Sent,
     Drain,
@@ -36,6 +44,23 @@ pub(crate) struct Start {
     pub(super) protocol: u64,
     pub(crate) concurrency: usize,
     pub(crate) subscribers: Vec<Subscription>,
+    pub(crate) pool: Option<Pool>,
+    pub(crate) log: Option<bool>,
+}
+
+impl Start {
+    /// Whether the worker runs only for a test's drain.
+    pub(crate) fn is_for_test(&self) -> bool {
+        self.pool.as_ref().is_some_and(|pool| pool.must_match == Some(true))
+    }
+}
+
+/// The application's connection pool.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Pool {
+    pub(super) dialect: String,
+    pub(super) schema: Option<String>,
+    must_match: Option<bool>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -60,6 +85,7 @@ pub(super) struct Answer {
     stack: Option<String>,
     detail: Option<String>,
     after_ms: Option<u64>,
+    undecodable: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -78,9 +104,27 @@ enum Outcome {
 #[serde(tag = "type", rename_all = "snake_case")]
 pub(super) enum Outgoing<'a> {
     Ready,
-    Drained,
-    Deliver { id: u64, subscriber: &'a str, consumer: &'a str, messages: Vec<Delivered<'a>> },
-    Error { error: String },
+    Health {
+        ready: bool,
+    },
+    Probe {
+        sql: &'a str,
+    },
+    Credentials,
+    Log(Record),
+    Drained {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        error: Option<String>,
+    },
+    Deliver {
+        id: u64,
+        subscriber: &'a str,
+        consumer: &'a str,
+        messages: Vec<Delivered<'a>>,
+    },
+    Error {
+        error: String,
+    },
 }
 
 #[derive(Serialize)]
@@ -134,15 +178,21 @@ impl Outgoing<'_> {
 }
 
 impl Answer {
-    pub(super) fn outcome(&self, protocol: u64) -> worker::Outcome {
+    pub(super) fn outcome(&self, start: &Start, deliveries: &[Delivery]) -> worker::Outcome {
         let error = self.error.as_deref().unwrap_or("the handler failed");
         // Clients of version 1 remove the values themselves.
-        let cleaned = (protocol > 1 && self.error.is_some()).then(|| text::without_values(error));
+        let cleaned = (start.protocol > 1 && self.error.is_some()).then(|| {
+            worker::without_values(error, deliveries.iter().map(|one| &one.message.body()[..]))
+        });
         let error = cleaned.as_deref().unwrap_or(error);
         let wait = Duration::from_millis(self.after_ms.unwrap_or(1_000));
         let failure = match self.outcome {
             Outcome::Applied => return worker::Outcome::Applied,
             Outcome::Failed => PublishError::failed(error),
+            // Each drain starts a new worker, which is no deploy.
+            Outcome::Rejected if self.undecodable == Some(true) && !start.is_for_test() => {
+                PublishError::undecodable(error)
+            }
             Outcome::Rejected => PublishError::permanent(error),
             Outcome::Disconnected => PublishError::new(PublishClass::Lost, error),
             Outcome::Postponed => PublishError::new(PublishClass::Postponed { wait }, error),

@@ -1,23 +1,9 @@
-//! Makes an application's text safe to parse and to show. The fuzzer includes this file.
+//! Makes an application's text safe to parse. The fuzzer includes this file.
 
 use std::io::{BufRead, Read};
 
 const LINE_BYTES_MAX: usize = 1 << 20;
 const STRING_BYTES_MAX: usize = 64 << 10;
-/// What is quoted after one of these words is a name, not a value.
-const NAMING: [&str; 11] = [
-    "class",
-    "column",
-    "constraint",
-    "field",
-    "key",
-    "parameter",
-    "property",
-    "relation",
-    "schema",
-    "table",
-    "type",
-];
 
 #[derive(Debug)]
 pub(super) struct TooLong;
@@ -65,44 +51,6 @@ fn well_formed(line: &[u8]) -> String {
     line
 }
 
-/// Returns an error's first line, without the values that it and its causes quote.
-pub(super) fn without_values(error: &str) -> String {
-    const CAUSED_BY: &str = "; caused by ";
-    let line = error.trim_start().lines().next().unwrap_or_default();
-    Vec::from_iter(line.split(CAUSED_BY).map(without_quoted)).join(CAUSED_BY)
-}
-
-/// A value may itself contain quotes, so this drops everything from the first value to the last
-/// quote, apart from a final name.
-fn without_quoted(line: &str) -> String {
-    let mut quotes = line.match_indices(['"', '\'']).map(|(at, _)| at).filter(|at| {
-        let is_apostrophe = line[*at..].starts_with('\'')
-            && line[..*at].ends_with(char::is_alphabetic)
-            && line[at + 1..].starts_with(char::is_alphabetic);
-        !is_apostrophe
-    });
-    let is_name = |open: usize, close: usize| {
-        let word = line[..open].trim_end().rsplit(' ').next().unwrap_or_default();
-        NAMING.iter().any(|naming| word.eq_ignore_ascii_case(naming))
-            && line[open + 1..close].chars().all(|c| c.is_alphanumeric() || "_.$".contains(c))
-    };
-    while let Some(open) = quotes.next() {
-        let Some(close) = quotes.next() else { return format!("{}...", &line[..open]) };
-        if !is_name(open, close) {
-            let mut rest = Vec::from_iter([close].into_iter().chain(quotes));
-            while let [_, .., name, end] = rest[..]
-                && is_name(name, end)
-            {
-                rest.truncate(rest.len() - 2);
-            }
-            // If the last quote is of another kind, the line ends inside the value.
-            let end = rest.last().filter(|at| line.as_bytes()[**at] == line.as_bytes()[open]);
-            return format!("{}...{}", &line[..open], end.map_or("", |at| &line[at + 1..]));
-        }
-    }
-    line.to_owned()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -125,22 +73,5 @@ mod tests {
     fn a_line_has_a_limit() {
         let line = |bytes| read_line((" ".repeat(bytes - 1) + "\n").as_bytes());
         assert!(line(LINE_BYTES_MAX).is_ok() && line(LINE_BYTES_MAX + 1).is_err());
-    }
-
-    #[test]
-    fn values_are_dropped_and_names_stay() {
-        for (error, expected) in [
-            ("can't reach the mailer\nDetail: (a)=(b)", "can't reach the mailer"),
-            (r#"relation "orders" does not exist"#, r#"relation "orders" does not exist"#),
-            (r#"bad integer: "a"b" (SQLSTATE 22P02)"#, "bad integer: ... (SQLSTATE 22P02)"),
-            ("Duplicate entry 'O'Brien' for key 'u.name'", "Duplicate entry ... for key 'u.name'"),
-            (r#"Post "https://a/?token=b": refused"#, "Post ...: refused"),
-            (r#"column "a" refuses "b"#, r#"column "a" refuses ..."#),
-            ("For input string: \"it' s\nmine\"", "For input string: ..."),
-            ("A: bad 'a'; caused by B: no 'a' here", "A: bad ...; caused by B: no ... here"),
-            (r#"no key "ada@example.com""#, "no key ..."),
-        ] {
-            assert_eq!(without_values(error), expected);
-        }
     }
 }

@@ -77,5 +77,6 @@ mod webhook;
 mod worker;
 mod worker_features;
 mod worker_on_call;
+mod worker_pool;
 mod worker_protocol;
 mod worker_sharing;

@@ -1,7 +1,7 @@
 //! `sendoff worker`, with the test as its application. The clients' tests cover the rest.
 
 use std::io::Write;
-use std::process::ChildStdin;
+use std::process::{ChildStdin, Command};
 use std::time::Duration;
 
 use sendoff::backend::Options;
@@ -14,7 +14,7 @@ use crate::program::stores::on_each;
 
 pub(crate) const TOKEN: &str = "a-read-only-token-of-the-tests";
 
-fn start(changes: &Value) -> Value {
+pub(crate) fn start(changes: &Value) -> Value {
     let mut billing = json!({ "name": "billing", "topics": ["orders.>"], "timeout_ms": 60_000 });
     for (name, value) in changes.as_object().unwrap() {
         billing[name] = value.clone();
@@ -39,11 +39,22 @@ impl Application {
         let mut command = folder.command(&["worker", "--log-format", "json"]);
         command.env("SENDOFF_RELAY_LISTEN", "127.0.0.1:0");
         command.env("SENDOFF_ADMIN_READ_TOKENS", format!("on-call:{TOKEN}"));
-        let (relay, input) = Process::spawn_with_input(command);
-        let mut application = Self { relay, input, lines_read: 0 };
-        application.write(&start(changes));
+        let mut application = Self::spawn(command, &start(changes));
         assert_eq!(application.read()["type"], "ready");
         application
+    }
+
+    pub(crate) fn spawn(command: Command, start: &Value) -> Self {
+        let (relay, input) = Process::spawn_with_input(command);
+        let mut application = Self { relay, input, lines_read: 0 };
+        application.write(start);
+        application
+    }
+
+    /// Skips the lines of other types.
+    pub(crate) fn next(&mut self, kind: &str) -> Value {
+        let mut lines = std::iter::repeat_with(|| self.read()).take(100);
+        lines.find(|line| line["type"] == kind).unwrap()
     }
 
     pub(crate) fn stop(mut self) {

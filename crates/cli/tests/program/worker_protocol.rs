@@ -4,9 +4,9 @@ use std::io::Write;
 
 use serde_json::json;
 
-use crate::program::folder::Folder;
+use crate::program::folder::{Folder, until};
 use crate::program::stores::on_each;
-use crate::program::worker::{Application, await_counts, configure, run, send};
+use crate::program::worker::{Application, await_counts, configure, run, send, start};
 
 #[test]
 fn a_long_error_is_cut_and_from_version_2_loses_its_values() {
@@ -70,5 +70,73 @@ fn a_drain_waits_for_what_handlers_send_but_not_for_a_retry() {
         application.write(&json!({ "type": "drain" }));
         assert_eq!(application.read()["type"], "drained");
         assert_eq!(run(folder, "status")["quarantined"], 1);
+    });
+}
+
+#[test]
+fn the_log_reaches_the_application_once_unless_it_has_a_format() {
+    let (folder, mut line) = (Folder::with_store(), start(&json!({ "protocol": 2 })));
+    line["log"] = true.into();
+    let mut application = Application::spawn(folder.command(&["worker"]), &line);
+    application.next("ready");
+    send(&folder, "a1");
+    for (outcome, event, level) in
+        [("failed", "publish_failed", "debug"), ("rejected", "quarantined", "error")]
+    {
+        let id = application.next("deliver")["id"].take();
+        application.write(
+            &json!({ "type": "result", "id": id, "outcome": outcome, "error": "bad zone: a-body" }),
+        );
+        let mut records = std::iter::repeat_with(|| application.next("log"));
+        let record = records.find(|record| record["fields"]["event"] == event).unwrap();
+        let (text, fields) = (record["message"].as_str().unwrap(), &record["fields"]);
+        assert!(
+            text.contains("subscriber billing") && text.contains("topic orders.placed"),
+            "{text}"
+        );
+        assert_eq!(
+            [&record["level"], &fields["subscriber"], &fields["topic"], &fields["error"]],
+            [level, "billing", "_subscriber.billing.orders.placed", "bad zone: ..."]
+        );
+    }
+    assert_eq!(application.relay.err(), "");
+
+    let mut application =
+        Application::spawn(folder.command(&["worker", "--log-format", "text"]), &line);
+    assert_eq!(application.read()["type"], "ready");
+    until("it logs to standard error", || application.relay.err().contains("started"));
+}
+
+#[test]
+fn a_result_for_a_lost_claim_is_not_logged() {
+    on_each(|folder| {
+        let mut application = Application::start(folder);
+        send(folder, "lost");
+        let id = application.read()["id"].take();
+        folder.sql("DELETE FROM sendoff_outbox_delivery");
+        application.write(&json!({ "type": "result", "id": id, "outcome": "rejected" }));
+        send(folder, "kept");
+        assert_eq!(application.answer("rejected"), "kept");
+        until("that quarantine is logged", || application.relay.err().contains(r#""id":"kept""#));
+        assert!(!application.relay.err().contains(r#""id":"lost""#));
+    });
+}
+
+#[test]
+fn the_next_version_gets_a_body_that_did_not_decode() {
+    on_each(|folder| {
+        let mut old = Application::start(folder);
+        send(folder, "b1");
+        assert_eq!(old.answer("rejected"), "b1");
+        send(folder, "a1 a2");
+        let id = old.read()["id"].take();
+        old.write(
+            &json!({ "type": "result", "id": id, "outcome": "rejected", "undecodable": true }),
+        );
+        await_counts(folder, &[("quarantined", 2)]);
+        old.stop();
+        let mut new = Application::start(folder);
+        assert_eq!([new.answer("applied"), new.answer("applied")], ["a1", "a2"]);
+        await_counts(folder, &[("quarantined", 1)]);
     });
 }

@@ -18,6 +18,7 @@ mod background;
 mod crashes;
 mod engine;
 mod feed;
+mod isolation;
 mod outage;
 mod port;
 mod progress;
@@ -36,6 +37,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use feed::{Feed, FeedSubscription, Fetched};
+pub use isolation::Isolation;
 pub use port::{Delivery, DeliveryContent, Outstanding, Receipt, Subscription};
 pub use progress::{ConsumerProgress, ConsumerStatus};
 pub use settings::{ConsumerSettings, KeyOrder};

@@ -9,6 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 
+use super::isolation::Isolation;
 use crate::error::{Error, ErrorKind};
 use crate::inbox::ConsumerName;
 use crate::message::Message;
@@ -54,6 +55,8 @@ pub struct DeliveryClaim {
     pub seq: i64,
     /// The value of its `claim` column.
     pub token: i64,
+    /// The level that the subscriber asks for. Without one, the connection's default applies.
+    pub isolation: Option<Isolation>,
     has_begun: Arc<AtomicBool>,
     result: Arc<Mutex<Option<Box<MemberResult>>>>,
 }
@@ -62,7 +65,7 @@ impl DeliveryClaim {
     /// A claim whose handler has not been called.
     #[must_use]
     pub fn new(seq: i64, token: i64) -> Self {
-        Self { seq, token, has_begun: Arc::default(), result: Arc::default() }
+        Self { seq, token, isolation: None, has_begun: Arc::default(), result: Arc::default() }
     }
 
     /// Records that the handler is being called, so a lost connection may be its fault.
@@ -153,6 +156,13 @@ impl HandlerError {
         Self(Box::new(Permanent::of(cause)))
     }
 
+    /// The body does not fit this version of the handler. The message is quarantined, and a
+    /// [`Worker`](crate::Worker) tries it again after a deploy.
+    #[must_use]
+    pub fn undecodable(cause: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
+        Self(Box::new(Undecodable(Permanent::of(cause))))
+    }
+
     /// An error with this text. The message is retried.
     #[must_use]
     pub fn retry(cause: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
@@ -191,12 +201,23 @@ impl HandlerError {
 
     /// The cause of an [`unpublished`](Self::unpublished) error that a retry may fix.
     pub(crate) fn publish_error(&self) -> Option<&PublishError> {
-        self.0.downcast_ref::<Unpublished>().map(|error| &error.0)
+        self.find::<Unpublished>().map(|error| &error.0)
     }
 
     /// The pause of an [`unavailable`](Self::unavailable) error.
     pub(crate) fn pause(&self) -> Option<Duration> {
-        self.0.downcast_ref::<Unavailable>().map(|error| error.pause)
+        self.find::<Unavailable>().map(|error| error.pause)
+    }
+
+    pub(crate) fn is_undecodable(&self) -> bool {
+        self.find::<Undecodable>().is_some()
+    }
+
+    /// Searches the causes too, because an application's own error type may wrap this one.
+    fn find<E: StdError + 'static>(&self) -> Option<&E> {
+        let first: &(dyn StdError + 'static) = self.cause();
+        std::iter::successors(Some(first), |&error| error.source())
+            .find_map(|error| error.downcast_ref())
     }
 
     /// Whether retrying cannot fix it.
@@ -274,6 +295,21 @@ impl fmt::Display for Unpublished {
 }
 
 impl StdError for Unpublished {
+    fn source(&self) -> Option<&(dyn StdError + 'static)> {
+        Some(&self.0)
+    }
+}
+
+#[derive(Debug)]
+struct Undecodable(Permanent);
+
+impl fmt::Display for Undecodable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.0, f)
+    }
+}
+
+impl StdError for Undecodable {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
         Some(&self.0)
     }

@@ -38,7 +38,12 @@ impl MemoryDeliveries {
 
     fn claim(&self, exchange: &Exchange) -> Result<Claims> {
         let ((mut state, now), mut seqs) = (self.lock()?, BTreeSet::new());
-        state.update_deliveries(&exchange.updates, now);
+        let found = state.update_deliveries(&exchange.updates, now);
+        let lost = exchange
+            .updates
+            .iter()
+            .zip(found)
+            .filter_map(|(one, found)| (!found).then_some(one.seq));
         let tables = &mut state.deliveries;
         for want in &exchange.wants {
             let mut bytes = 0;
@@ -65,7 +70,7 @@ impl MemoryDeliveries {
             let behind = tables.behind(row).take(1).count() as u64;
             rows.push(DeliveryRow { is_applied, behind, ..tables.read(row, usize::MAX, now) });
         }
-        Ok(Claims { rows, pauses: state.pause_scopes() })
+        Ok(Claims { rows, pauses: state.pause_scopes(), lost: lost.collect() })
     }
 }
 

@@ -340,7 +340,7 @@ impl MessageBuilder {
     #[cfg(feature = "opentelemetry")]
     fn with_current_span(mut self) -> Self {
         if self.traced {
-            trace_context::add_current(&mut self.headers);
+            trace_context::add_current(&mut self.headers, &self.topic, self.due_at.is_some());
         }
         self
     }

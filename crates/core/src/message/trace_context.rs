@@ -10,14 +10,20 @@ use super::Headers;
 const PARENT: &str = "traceparent";
 const STATE: &str = "tracestate";
 
+/// In a handler's context, the topic of the message that it handles.
+pub(crate) struct HandledTopic(pub(crate) String);
+
 /// Adds the current span's context, if any, unless the sender has already set `traceparent`.
-pub(super) fn add_current(headers: &mut Headers) {
+pub(super) fn add_current(headers: &mut Headers, topic: &str, is_delayed: bool) {
     let is_parent = |name: &str| name.eq_ignore_ascii_case(PARENT);
     if headers.iter().any(|(name, _)| is_parent(name)) {
         return;
     }
     Context::map_current(|context| {
-        if context.has_active_span() {
+        // A message that reschedules itself would make one endless trace.
+        let may_repeat =
+            context.get::<HandledTopic>().is_some_and(|handled| is_delayed || handled.0 == topic);
+        if context.has_active_span() && !may_repeat {
             write(headers, context.span().span_context());
         }
     });

@@ -215,6 +215,7 @@ pub struct PublishError {
     detail: String,
     ambiguous: bool,
     is_outcome_unknown: bool,
+    pub(crate) is_undecodable: bool,
     response: Option<ResponseExcerpt>,
     full_text: Option<ResponseExcerpt>,
     source: Option<Arc<dyn std::error::Error + Send + Sync>>,
@@ -252,6 +253,7 @@ impl PublishError {
             detail,
             ambiguous: false,
             is_outcome_unknown,
+            is_undecodable: false,
             response: None,
             full_text: None,
             source: None,
@@ -262,6 +264,13 @@ impl PublishError {
     #[must_use]
     pub fn permanent(detail: impl AsRef<str>) -> Self {
         Self::new(PublishClass::Permanent, detail)
+    }
+
+    /// A [`PublishClass::Permanent`] error of a handler that cannot decode the body. Workers try the
+    /// message again after a deploy.
+    #[must_use]
+    pub fn undecodable(detail: impl AsRef<str>) -> Self {
+        Self { is_undecodable: true, ..Self::permanent(detail) }
     }
 
     /// A [`PublishClass::TooLarge`] error.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::publisher::PublishError;
@@ -17,6 +17,18 @@ pub struct FailedAttempt {
     pub at: Timestamp,
     /// The error.
     pub error: String,
+    /// Set if a handler could not decode the body.
+    #[serde(skip)]
+    pub(crate) undecodable: Option<Box<Undecodable>>,
+}
+
+/// What workers need to know to try a body again after a deploy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Undecodable {
+    /// The worker that could not decode the body. `None` once another worker has requeued the delivery.
+    pub(crate) worker: Option<String>,
+    /// How often workers have requeued the delivery.
+    pub(crate) requeues: u32,
 }
 
 impl FailedAttempt {
@@ -26,7 +38,7 @@ impl FailedAttempt {
     /// Creates an entry.
     #[must_use]
     pub fn new(at: Timestamp, error: impl Into<String>) -> Self {
-        Self { at, error: error.into() }
+        Self { at, error: error.into(), undecodable: None }
     }
 
     /// Reads the stored form, skipping invalid entries. It is a JSON array, newest first, of
@@ -36,7 +48,8 @@ impl FailedAttempt {
         let entries: Vec<Value> = serde_json::from_str(json).unwrap_or_default();
         let parse = |entry: &Value| {
             let at = Timestamp::from_microsecond(entry["at"].as_i64()?).ok()?;
-            Some(Self::new(at, entry["error"].as_str()?))
+            let undecodable = Deserialize::deserialize(&entry["undecodable"]).ok().flatten();
+            Some(Self { undecodable, ..Self::new(at, entry["error"].as_str()?) })
         };
         entries.iter().filter_map(parse).take(Self::KEPT_MAX).collect()
     }
@@ -45,7 +58,13 @@ impl FailedAttempt {
     #[must_use]
     pub fn prepend_to(&self, earlier: &[Self]) -> String {
         let kept = std::iter::once(self).chain(earlier).take(Self::KEPT_MAX);
-        let entry = |one: &Self| json!({ "at": one.at.as_microsecond(), "error": one.error });
+        let entry = |one: &Self| {
+            let mut entry = json!({ "at": one.at.as_microsecond(), "error": one.error });
+            if let Some(undecodable) = &one.undecodable {
+                entry["undecodable"] = json!(undecodable);
+            }
+            entry
+        };
         Value::Array(kept.map(entry).collect()).to_string()
     }
 }

@@ -46,6 +46,7 @@ pub use action_request::ActionRequest;
 pub use admin::{
     Holder, OutboxAdmin, QuarantinedMessage, RepairResult, Schema, SchemaState, Stats, Which,
 };
+pub(crate) use attempt::Undecodable;
 pub use attempt::{FailedAttempt, PublishFailure};
 pub use backlog::Backlog;
 pub use browse::{Activity, ListedMessage, LiveRelay, MessageStatus, Place, QuarantineGroup};

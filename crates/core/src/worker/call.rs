@@ -25,7 +25,7 @@ pub(super) fn call(
     jobs: &[Job],
     before: Option<Update>,
 ) -> impl Future<Output = Outcome> + use<> {
-    let deliveries = Vec::from_iter(jobs.iter().map(|job| delivery(parts, job)));
+    let deliveries = Vec::from_iter(jobs.iter().map(|job| delivery(parts, subscriber, job)));
     let parts = Arc::clone(parts);
     parts.progress.begun(jobs.len() as u64);
     async move {
@@ -75,10 +75,12 @@ async fn keep_results(parts: &Parts, claims: &[DeliveryClaim]) -> Outcome {
     Outcome::Applied
 }
 
-fn delivery(parts: &Parts, Job { row, message, .. }: &Job) -> Delivery {
+fn delivery(parts: &Parts, subscriber: usize, Job { row, message, .. }: &Job) -> Delivery {
+    let mut claim = DeliveryClaim::new(row.seq, row.claim.unwrap_or_default());
+    claim.isolation = parts.subscribers[subscriber].isolation;
     Delivery {
         message: message.clone(),
-        claim: DeliveryClaim::new(row.seq, row.claim.unwrap_or_default()),
+        claim,
         subscriber: row.subscriber.trim_end_matches(GiveUp::SUFFIX).to_owned(),
         attempt: row.attempts.saturating_add(1),
         is_last_attempt: parts.is_last_attempt(row),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::sync::Semaphore;
 
+use super::values::without_values;
 use crate::barrier::{self, Json};
 use crate::consumer::{DeliveryClaim, HandlerError, Handling};
 use crate::inbox::ConsumerName;
@@ -102,7 +103,7 @@ pub enum Outcome {
 }
 
 /// The error of [`Outcome::Failed`] for a handler in this process.
-pub(super) fn classify(error: &HandlerError) -> PublishError {
+pub(super) fn classify(error: &HandlerError, message: &Message) -> PublishError {
     let class = match (error.publish_error(), error.pause()) {
         _ if error.is_permanent() => PublishClass::Permanent,
         (Some(cause), _) => return cause.clone(),
@@ -111,7 +112,12 @@ pub(super) fn classify(error: &HandlerError) -> PublishError {
         (None, None) => PublishClass::Failed,
     };
     let text = error.to_string();
-    PublishError::new(class, &text).with_full_text(&text)
+    let shown = without_values(&text, [&message.body()[..]]);
+    let failure = match error.is_undecodable() {
+        true => PublishError::undecodable(shown),
+        false => PublishError::new(class, shown),
+    };
+    failure.with_full_text(&text)
 }
 
 /// See [`super::WorkerBuilder::around`].

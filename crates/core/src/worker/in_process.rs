@@ -72,7 +72,8 @@ impl Completion {
                 error.to_string(),
             )),
         });
-        *self.verdict.get() = Some(result.as_ref().copied().map_err(classify));
+        *self.verdict.get() =
+            Some(result.as_ref().copied().map_err(|error| classify(error, &self.message)));
         result.map(drop)
     }
 }
@@ -141,7 +142,10 @@ impl Handler for InProcess {
             let result =
                 tolerating(run, |late, error| inner.get().is_none() && failed_late(late, error))
                     .await;
-            inner.get().get_or_insert(result.as_ref().map(|()| Handled::First).map_err(classify));
+            let handled = result.as_ref().map(|()| Handled::First);
+            inner
+                .get()
+                .get_or_insert_with(|| handled.map_err(|error| classify(error, &given.message)));
             result
         };
         if !self.holds_transaction {
@@ -149,19 +153,27 @@ impl Handler for InProcess {
         }
         // No rollback fences a call, so its key waits for a handler that blocks its thread.
         let ends_within = if self.holds_transaction { ENDS_WITHIN } else { Duration::MAX };
-        match run_within(timeout, ends_within, context::run(delivery, handler.boxed())).await {
+        let attempt = context::run(delivery.clone(), handler.boxed());
+        #[cfg(feature = "opentelemetry")]
+        let span = super::trace::begin(&delivery);
+        #[cfg(feature = "opentelemetry")]
+        let attempt = opentelemetry::trace::FutureExt::with_context(attempt, span.clone());
+        match run_within(timeout, ends_within, attempt).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => verdict.fail(classify(&error)),
+            Ok(Err(error)) => verdict.fail(classify(&error, &delivery.message)),
             Err(error) => verdict.fail(interrupted(&claim, PublishClass::Failed, error)),
         }
-        match verdict.get().take() {
+        let outcome = match verdict.get().take() {
             Some(Ok(Handled::First)) => Outcome::Applied,
             Some(Ok(Handled::Repeat)) => Outcome::Duplicate,
             Some(Err(error)) => Outcome::Failed(error),
             None => {
                 Outcome::Failed(PublishError::failed("the `around` hook did not run the handler"))
             }
-        }
+        };
+        #[cfg(feature = "opentelemetry")]
+        super::trace::end(&span, &outcome);
+        outcome
     }
 }
 

@@ -24,7 +24,11 @@ mod slots;
 mod slow;
 mod subscriber;
 mod suspects;
+#[cfg(feature = "opentelemetry")]
+mod trace;
+mod undecodable;
 mod upgrade;
+mod values;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,11 +41,13 @@ pub use idle::has_work;
 pub use in_process::Completion;
 pub use subscriber::Subscriber;
 pub use upgrade::{remove_subscriber, subscribers};
+pub use values::without_values;
 
 use self::handler::Around;
 use self::parts::Parts;
 use crate::backend::Store;
 use crate::consumer::Handling;
+pub use crate::consumer::Isolation;
 use crate::error::{Error, Result};
 use crate::outbox::Wake;
 use crate::relay::{

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::handler::Outcome;
 use super::parts::Parts;
 use super::subscriber::Subscriber;
-use super::suspects;
+use super::{suspects, undecodable};
 use crate::message::Message;
 use crate::publisher::{PublishClass, PublishError};
 use crate::relay::{Hold, Report};
@@ -170,10 +170,12 @@ fn quarantine(
         holds if holds == Hold::None || row.member.is_some() => (Hold::None, Some(None)),
         holds => (holds, None),
     };
+    // The give-up handler has heard of this body already, and must not run again at every deploy.
+    let is_repeat = error.is_undecodable && undecodable::record(parts, row).requeues > 0;
     let release = Release {
         state: Some(DeliveryState::Quarantined),
         reason: Some(reason.as_str().to_owned()),
-        give_up: Some(GiveUp {
+        give_up: (!is_repeat).then(|| GiveUp {
             reason: reason.as_str().to_owned(),
             error: Some(error.detail().to_owned()),
             attempts: release.attempts.unwrap_or(row.attempts),
@@ -193,12 +195,14 @@ fn with_failure(
     error: &PublishError,
     release: Release,
 ) -> Release {
+    let failure = FailedAttempt {
+        undecodable: error.is_undecodable.then(|| undecodable::record(parts, row).into()),
+        ..FailedAttempt::new(parts.clock.now(), error.detail())
+    };
     Release {
         state: Some(DeliveryState::Retrying),
         queue: Some(row.subscriber.clone()),
-        failures: Some(
-            FailedAttempt::new(parts.clock.now(), error.detail()).prepend_to(&row.failures),
-        ),
+        failures: Some(failure.prepend_to(&row.failures)),
         stack: Some(error.response().unwrap_or_default().to_owned()),
         error_detail: Some(error.full_text().unwrap_or_default().to_owned()),
         ..release

@@ -10,6 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::members::Sweep;
 use super::parts::Parts;
+use super::undecodable::DeployWatch;
 use super::{requeue, upgrade};
 use crate::error::Result;
 use crate::message::{Message, TopicPattern};
@@ -121,6 +122,7 @@ pub(super) async fn run(parts: &Parts, stop: Shared<impl Future<Output = ()> + S
         up_since: now,
         requeues: 2,
         members: Sweep::default(),
+        deploys: DeployWatch::default(),
     };
     while stop.peek().is_none() {
         let is_relaying = matches!(watch.role, Some(Role::Relaying { .. }));
@@ -151,6 +153,7 @@ struct Watch<'a> {
     /// Twice, because another relay may have been quarantining a message at the first time.
     requeues: u32,
     members: Sweep,
+    deploys: DeployWatch,
 }
 
 impl Watch<'_> {
@@ -210,6 +213,9 @@ impl Watch<'_> {
         if self.requeues == 2 || (is_due && self.requeues > 0) {
             requeue::unwanted(parts, &all).await?;
             self.requeues -= 1;
+        }
+        if is_due {
+            self.deploys.check(parts).await.unwrap_or_else(|error| parts.store_failed(error));
         }
         // After the requeue, which may have found their subscriber.
         self.members

@@ -4,14 +4,18 @@ use super::parts::Parts;
 use crate::error::Result;
 use crate::relay::subscribers::{NO_SUBSCRIBER, NO_TOPIC};
 use crate::store::delivery::{
-    DeliveryFilter, DeliveryState, Original, Release, Subscribers, Update,
+    DeliveryFilter, DeliveryRow, DeliveryState, Original, Release, Subscribers, Update,
 };
 use crate::store::{MessageFilter, QuarantineReason, Which};
 
 const PAGE: u32 = 500;
 
 pub(super) async fn unwanted(parts: &Parts, all: &Subscribers) -> Result<()> {
-    deliveries(parts, all).await?;
+    let is_wanted_again = |row: &DeliveryRow| {
+        row.reason.as_deref() == Some(QuarantineReason::NoRoute.as_str())
+            && all.takes(&row.subscriber, &row.names.topic)
+    };
+    deliveries(parts, &|row| is_wanted_again(row).then(Release::requeue)).await?;
     let (admin, mut filter) = (parts.store.outbox_admin(), MessageFilter::default());
     (filter.quarantined, filter.error, filter.rows_max) =
         (true, Some(NO_SUBSCRIBER.to_owned()), PAGE);
@@ -35,20 +39,18 @@ pub(super) async fn unwanted(parts: &Parts, all: &Subscribers) -> Result<()> {
     }
 }
 
-async fn deliveries(parts: &Parts, all: &Subscribers) -> Result<()> {
+/// Offers each quarantined delivery to `release`, and stores the changes that it returns.
+pub(super) async fn deliveries(
+    parts: &Parts,
+    release: &(dyn Fn(&DeliveryRow) -> Option<Release> + Sync),
+) -> Result<()> {
     let mut filter =
         DeliveryFilter { state: Some(DeliveryState::Quarantined), ..DeliveryFilter::first(PAGE) };
     loop {
         let rows = parts.deliveries.list(&filter).await?;
         let Some(last) = rows.last() else { return Ok(()) };
         filter.after = last.seq;
-        let unwanted = rows
-            .iter()
-            .filter(|row| row.reason.as_deref() == Some(QuarantineReason::NoRoute.as_str()));
-        let taken = unwanted.filter(|row| all.takes(&row.subscriber, &row.names.topic));
-        parts
-            .deliveries
-            .update(&Vec::from_iter(taken.map(|row| Update::new(row, Release::requeue().into()))))
-            .await?;
+        let updates = rows.iter().filter_map(|row| Some(Update::new(row, release(row)?.into())));
+        parts.deliveries.update(&Vec::from_iter(updates)).await?;
     }
 }

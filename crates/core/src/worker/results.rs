@@ -29,7 +29,7 @@ pub(super) struct Results {
     open: BTreeMap<(i64, Option<i64>), usize>,
     bytes: usize,
     updates: Vec<Update>,
-    reports: Vec<Report>,
+    reports: Vec<PendingReport>,
     since: Instant,
     /// The token of the running exchange.
     running: Option<i64>,
@@ -37,10 +37,18 @@ pub(super) struct Results {
     not_before: Instant,
 }
 
+/// A report that waits until its result is stored.
+struct PendingReport {
+    seq: i64,
+    report: Box<Report>,
+    /// An exchange has failed with this result. That exchange may have stored it, and so ended the claim.
+    may_be_stored: bool,
+}
+
 /// A finished call. It has read the subscribers again if it claimed a topic that this worker lacks.
 pub(super) struct Exchanged {
     pub(super) request: Exchange,
-    reports: Vec<Report>,
+    reports: Vec<PendingReport>,
     pub(super) result: Result<(Claims, Option<Subscribers>)>,
 }
 
@@ -91,7 +99,11 @@ impl Results {
         }
         self.open.entry((row.seq, row.claim)).or_default();
         self.updates.push(Update::new(row, change));
-        self.reports.extend(report.map(|report| *report));
+        self.reports.extend(report.map(|report| PendingReport {
+            seq: row.seq,
+            report,
+            may_be_stored: false,
+        }));
     }
 
     pub(super) fn deadline(&self) -> Option<Instant> {
@@ -129,11 +141,14 @@ impl Results {
             self.failures += 1;
             self.not_before = now + STORE_BACKOFF.wait_with_jitter(self.failures);
             self.updates.splice(..0, call.request.updates.drain(..));
+            call.reports.iter_mut().for_each(|one| one.may_be_stored = true);
             self.reports.splice(..0, call.reports.drain(..));
             return None;
         };
         self.failures = 0;
-        call.reports.iter().for_each(|report| self.parts.emit(report));
+        let stored =
+            call.reports.iter().filter(|one| one.may_be_stored || !claims.lost.contains(&one.seq));
+        stored.for_each(|one| self.parts.emit(&one.report));
         members::stored(&self.parts, &call.request.updates);
         let mut waits = Vec::new();
         for Update { seq, claim, change, .. } in &call.request.updates {

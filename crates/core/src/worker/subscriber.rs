@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use super::handler::{Delivery, Handler};
 use super::in_process::{Completion, InProcess};
 use crate::backoff::Backoff;
-use crate::consumer::{HandlerError, Step};
+use crate::consumer::{HandlerError, Isolation, Step};
 use crate::error::{Error, Result};
 use crate::inbox::ConsumerName;
 use crate::message::TopicPattern;
@@ -31,6 +31,7 @@ pub struct Subscriber {
     pub(super) handler: Arc<dyn Handler>,
     pub(super) timeout: Duration,
     pub(super) on_give_up: Option<Arc<dyn Handler>>,
+    pub(super) isolation: Option<Isolation>,
     concurrency: Option<usize>,
     attempts_max: Option<u32>,
     backoff_first: Option<Duration>,
@@ -99,6 +100,7 @@ impl Subscriber {
             handler,
             timeout: Duration::from_secs(60),
             on_give_up: None,
+            isolation: None,
             concurrency: None,
             attempts_max: None,
             backoff_first: None,
@@ -110,6 +112,12 @@ impl Subscriber {
     /// a transaction.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
+    }
+
+    /// Sets the isolation level of its transactions, including those of a [`Completion`] and of
+    /// [`Self::on_give_up`]. The default is the connection's own level.
+    pub fn isolation(self, isolation: Isolation) -> Self {
+        Self { isolation: Some(isolation), ..self }
     }
 
     /// Quarantines a delivery after this many failed attempts. The default is the worker's setting.
@@ -147,7 +155,8 @@ impl Subscriber {
     /// The subscriber that takes this one's give-up deliveries.
     pub(super) fn for_give_ups(&self) -> Option<Result<Self>> {
         let name = format!("{}{}", self.name, GiveUp::SUFFIX);
-        Some(Self::with_defaults(&name, vec![TopicPattern::any()], self.on_give_up.clone()?))
+        let one = Self::with_defaults(&name, vec![TopicPattern::any()], self.on_give_up.clone()?);
+        Some(one.map(|one| Self { isolation: self.isolation, ..one }))
     }
 
     pub(super) fn is_for_give_ups(&self) -> bool {

@@ -158,7 +158,13 @@ async fn a_handler_and_its_sends_continue_the_trace() {
     shop.store.admin().send_all(&[message]).await.expect("it is taken");
     let (sent, received) = std::sync::mpsc::channel();
     let email = shop.email(move |_, _, _| {
-        let next = std::thread::spawn(sendoff_core::worker::in_context(order))
+        assert_eq!(
+            order().headers().get("traceparent"),
+            None,
+            "a message that repeats itself starts a new trace"
+        );
+        let receipt = || Outbox::new("shop").message("receipts.sent").build().expect("valid");
+        let next = std::thread::spawn(sendoff_core::worker::in_context(receipt))
             .join()
             .expect("it is built");
         sent.send(next).expect("the test waits");
@@ -176,5 +182,33 @@ async fn a_handler_and_its_sends_continue_the_trace() {
     assert_eq!(
         received.try_recv().expect("it ran").headers().get("traceparent"),
         Some(parent(&span.span_context).as_str())
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_send_a_timeout_and_a_give_up_each_have_a_span() {
+    let context = Context::current_with_span(SPANS.1.tracer("test").start("place an order"));
+    let (sender, shop) =
+        (context.span().span_context().span_id(), crate::worker::Shop::with("").await);
+    let send = async {
+        let (message, store) = (order(), MemoryStore::default());
+        Outbox::new("shop").send(&mut store.begin(), &message).await.expect("it is taken");
+        message
+    };
+    let message = opentelemetry::trace::FutureExt::with_context(send, context).await;
+    shop.store.admin().send_all(&[message]).await.expect("it is taken");
+    let email = shop.email(|_, _, _| std::future::pending()).timeout(Duration::from_secs(1));
+    shop.run(&email.attempts_max(1).on_give_up(Arc::new(shop.clone())), 5).await;
+    let spans = SPANS.0.get_finished_spans().expect("spans");
+    let own = spans
+        .iter()
+        .filter(|span| span.parent_span_id == sender && !span.name.starts_with("publish"));
+    assert_eq!(
+        Vec::from_iter(own.map(|span| (&*span.name, span.status != Status::Unset))),
+        [
+            ("send orders.placed", false),
+            ("process orders.placed", true),
+            ("give_up orders.placed", false)
+        ]
     );
 }

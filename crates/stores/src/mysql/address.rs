@@ -11,6 +11,7 @@ use sendoff_core::{Error, Result};
 
 use super::login::{Host, Login};
 use super::parameters::{Name, Parameters, invalid};
+use crate::rotation::Credentials;
 
 const PORT_DEFAULT: u16 = 3306;
 
@@ -121,6 +122,18 @@ impl Address {
     pub(super) fn login_with(&self, password: &str) -> Result<Login> {
         let mut completed = self.completed();
         completed.set(Name::Password, password);
+        Login::new(&completed, &self.database)
+    }
+
+    pub(super) fn credentials(&self) -> Credentials {
+        let user = self.given.get(Name::User).unwrap_or_default().to_owned();
+        Credentials { user, password: self.given.get(Name::Password).map(Vec::from) }
+    }
+
+    pub(super) fn login_as(&self, Credentials { user, password }: Credentials) -> Result<Login> {
+        let mut completed = self.completed();
+        completed.set(Name::User, &user);
+        completed.set(Name::Password, &String::from_utf8_lossy(&password.unwrap_or_default()));
         Login::new(&completed, &self.database)
     }
 

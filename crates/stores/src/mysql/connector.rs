@@ -30,6 +30,7 @@ use super::sql::server as sql;
 use crate::connections::{CONNECTIONS_MIN, Connections, Pooled};
 use crate::password::PasswordCommand;
 use crate::race::race;
+use crate::rotation::Rotation;
 
 /// How long a call waits before each probe.
 const STALL: Duration = Duration::from_secs(2);
@@ -43,6 +44,7 @@ pub(super) struct Connector {
     pub(super) options: MySqlOptions,
     pub(super) connections: Arc<Connections<Session>>,
     password_command: Option<PasswordCommand>,
+    pub(super) rotation: Rotation,
     routes: Mutex<Routes>,
     /// Whether to try the URL's own login before the completed one.
     prefers_url: AtomicBool,
@@ -131,6 +133,7 @@ impl Connector {
             options: options.clone(),
             connections: Connections::new(options.connections_max.max(CONNECTIONS_MIN)),
             password_command: options.password_command.as_deref().map(PasswordCommand::new),
+            rotation: Rotation::default(),
             routes: Mutex::default(),
             probes: Arc::new(Semaphore::new(1)),
             kills: Semaphore::new(KILLS_MAX),
@@ -208,6 +211,10 @@ impl Connector {
 
     async fn find(&self, search: &Search<'_>) -> Result<Session> {
         self.refresh_password().await?;
+        self.rotation.connect(|| self.try_hosts(search).boxed()).await
+    }
+
+    async fn try_hosts(&self, search: &Search<'_>) -> Result<Session> {
         let mut hosts: Vec<&Host> = self.address.hosts.iter().collect();
         hosts.sort_by_key(|host| search.rank(|endpoint| endpoint.host == **host));
         let mut attempts = Vec::new();
@@ -299,6 +306,9 @@ impl Connector {
         if let Some(command) = &self.password_command {
             let login = self.address.login_with(&command.password())?;
             return self.log_in_as(operation, endpoint, &login).await;
+        }
+        if let Some(rotated) = self.rotation.current() {
+            return self.log_in_as(operation, endpoint, &self.address.login_as(rotated)?).await;
         }
         let as_written = &self.address.login;
         let Some(completed) = self.address.completed_login() else {

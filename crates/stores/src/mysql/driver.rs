@@ -7,6 +7,7 @@ use sendoff_core::backend::{Driver, Options, Setting, SettingKind, Store};
 use sendoff_core::store::ReadRow;
 
 use super::address::Address;
+use super::connector::Connector;
 use super::{MySqlEngine, MySqlOptions, MySqlStore};
 use crate::Layout;
 use crate::connections::connections_max;
@@ -34,7 +35,12 @@ impl Driver for MySqlDriver {
     }
 
     fn open(&self, url: &str, options: &Options) -> Result<Store> {
-        let mut store = MySqlStore::open(url, &MySqlOptions::from_options(options)?)?;
+        let connector = Connector::new(url, &MySqlOptions::from_options(options)?)?;
+        if let Some(source) = StoreContext::of(options).login_source {
+            let parse = |url: &str| Some(Address::parse(url).ok()?.credentials());
+            connector.rotation.follow(source, connector.address.credentials(), parse);
+        }
+        let mut store = MySqlStore::of(&connector);
         if let Some(keys) = StoreContext::of(options).key_source {
             store = store.with_key_source(keys);
         }

@@ -17,7 +17,7 @@ use super::executor::Executor;
 use super::fields::{execute, query};
 use super::inbox::admit;
 use crate::sql::inbox::guard::{CHECK_CLAIM, Guard, KEEP_RESULT, RENAME, claim_lost, rolled_back};
-use crate::sql::step::Transact;
+use crate::sql::step::{Transact, set_isolation};
 use crate::sql::value::Value;
 
 const HANDLING: &str = "handling a message";
@@ -48,7 +48,11 @@ type DriverError<P> = <<P as Pool>::Transaction as Executor>::Error;
 trait Pool: Send + Sync + 'static {
     type Transaction: Executor;
 
-    fn start(&self) -> impl Future<Output = Result<Self::Transaction, DriverError<Self>>> + Send;
+    /// The statement `isolation` applies only to the transaction that follows it.
+    fn start(
+        &self,
+        isolation: Option<&str>,
+    ) -> impl Future<Output = Result<Self::Transaction, DriverError<Self>>> + Send;
 
     fn end(
         transaction: Self::Transaction,
@@ -61,8 +65,13 @@ trait Pool: Send + Sync + 'static {
 impl Pool for mysql_async::Pool {
     type Transaction = mysql_async::Transaction<'static>;
 
-    async fn start(&self) -> mysql_async::Result<Self::Transaction> {
-        self.start_transaction(TxOpts::default()).await
+    async fn start(&self, isolation: Option<&str>) -> mysql_async::Result<Self::Transaction> {
+        let mut transaction = self.start_transaction(TxOpts::default()).await?;
+        if let Some(isolation) = isolation {
+            // One round trip, so that a cancelled start cannot leave the level to the connection's next user.
+            transaction.command(&format!("ROLLBACK; {isolation}; BEGIN")).await?;
+        }
+        Ok(transaction)
     }
 
     async fn end(transaction: Self::Transaction, commit: bool) -> mysql_async::Result<()> {
@@ -78,8 +87,13 @@ impl Pool for mysql_async::Pool {
 impl Pool for sqlx::MySqlPool {
     type Transaction = sqlx::Transaction<'static, sqlx::MySql>;
 
-    async fn start(&self) -> sqlx::Result<Self::Transaction> {
-        self.begin().await
+    async fn start(&self, isolation: Option<&str>) -> sqlx::Result<Self::Transaction> {
+        match isolation {
+            Some(isolation) => {
+                self.begin_with(sqlx::AssertSqlSafe(format!("{isolation}; BEGIN"))).await
+            }
+            None => self.begin().await,
+        }
     }
 
     async fn end(transaction: Self::Transaction, commit: bool) -> sqlx::Result<()> {
@@ -115,7 +129,7 @@ where
     ) -> Result<Handled, StepError> {
         let failed =
             |error| StepError::Store(Error::new(P::kind(&error), HANDLING).caused_by(error));
-        let mut transaction = self.pool.start().await.map_err(failed)?;
+        let mut transaction = self.pool.start(set_isolation(claim)).await.map_err(failed)?;
         let (source, id) = (message.source(), message.id());
         if !admit(&mut transaction, consumer, source, id).await.map_err(failed)? {
             return P::end(transaction, false).await.map(|()| Handled::Repeat).map_err(failed);

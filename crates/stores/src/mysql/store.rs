@@ -56,13 +56,17 @@ impl MySqlStore {
     /// # Errors
     /// [`sendoff_core::ErrorKind::Invalid`] if the URL is malformed.
     pub fn open(url: &str, options: &MySqlOptions) -> Result<Self> {
-        let connector = Connector::new(url, options)?;
-        let pool = |role, timeout, priority| Pool::new(&connector, role, timeout, priority);
+        Ok(Self::of(&Connector::new(url, options)?))
+    }
+
+    pub(super) fn of(connector: &Arc<Connector>) -> Self {
+        let options = &connector.options;
+        let pool = |role, timeout, priority| Pool::new(connector, role, timeout, priority);
         let relay = |priority| Arc::new(pool(Role::Primary, options.query_timeout, priority));
         let checks = pool(Role::Any, options.query_timeout, Priority::Urgent);
         let admin = Arc::new(pool(Role::Any, options.admin_timeout, Priority::Admin));
         let pools = Pools { work: relay(Priority::Work), inspect: Arc::clone(&admin) };
-        Ok(Self {
+        Self {
             deliveries: Deliveries::new(Dialect::MySql, pools, Arc::default()),
             fetches: relay(Priority::Work),
             writes: relay(Priority::Work),
@@ -76,7 +80,7 @@ impl MySqlStore {
             keys: None,
             barrier_cursor: AtomicI64::new(0),
             has_quiet_lane: AtomicBool::new(false),
-        })
+        }
     }
 
     /// Sets the source for barriers whose probe is a key prefix.

@@ -187,7 +187,7 @@ impl Database for Pools {
         statements: Vec<Statement>,
         _: usize,
         queries: Vec<Statement>,
-    ) -> Result<Vec<Vec<Fields>>> {
-        Ok(self.run(Purpose::Work, &statements, &queries).await?.1)
+    ) -> Result<(Vec<u64>, Vec<Vec<Fields>>)> {
+        self.run(Purpose::Work, &statements, &queries).await
     }
 }

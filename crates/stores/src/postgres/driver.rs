@@ -6,7 +6,7 @@ use sendoff_core::backend::{Driver, Options, Setting, SettingKind as Kind, Store
 use sendoff_core::store::ReadRow;
 use sendoff_core::{Error, Result};
 
-use super::connect::is_key_value;
+use super::connect::{Settings, is_key_value};
 use super::session::Connector;
 use super::{Pooler, PostgresEngine, PostgresOptions, PostgresStore, PostgresWaker, SchemaName};
 use crate::Layout;
@@ -125,8 +125,20 @@ fn configure(connector: &Connector, options: &Options) -> Result<()> {
     connector.connections.set_max(connections_max(options, &CONNECTIONS)?);
     if let Some(command) = options.text(&PASSWORD_COMMAND) {
         connector.settings.password_command.get_or_init(|| PasswordCommand::new(command));
+    } else if let Some(source) = StoreContext::of(options).login_source {
+        let parse = |url: &str| Some(settings_of(url)?.credentials());
+        connector.settings.rotation.follow(source, connector.settings.credentials(), parse);
     }
     Ok(())
+}
+
+fn settings_of(url: &str) -> Option<Settings> {
+    Settings::read(url, &PostgresOptions::default()).ok()
+}
+
+/// Unlike [`StoreDriver::check`], this also reads the parameters.
+pub(crate) fn is_valid_url(url: &str) -> bool {
+    settings_of(url).is_some()
 }
 
 impl PostgresOptions {

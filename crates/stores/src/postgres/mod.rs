@@ -67,7 +67,7 @@ mod wire;
 mod within;
 
 pub(crate) use connect::{is_key_value, is_parameter, split_pairs};
-pub(crate) use driver::PostgresDriver;
+pub(crate) use driver::{PostgresDriver, is_valid_url};
 pub use engine::{PostgresEngine, PostgresEnvelopes};
 pub use error::error_kind;
 pub use inbox::{PostgresClaims, PostgresSeen};

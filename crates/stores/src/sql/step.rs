@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use sendoff_core::Message;
-use sendoff_core::consumer::{DeliveryClaim, Handled, Step, StepError};
+use sendoff_core::consumer::{DeliveryClaim, Handled, Isolation, Step, StepError};
 use sendoff_core::inbox::ConsumerName;
 
 #[async_trait]
@@ -43,4 +43,17 @@ impl<T: Transact> Step for Driver<T> {
     ) -> Result<Handled, StepError> {
         self.0.handle(consumer, message, Some(claim)).await
     }
+}
+
+/// The statement that gives a handler's transaction the level that its subscriber asks for.
+#[cfg_attr(
+    not(any(feature = "mysql", feature = "postgres")),
+    allow(dead_code, reason = "SQLite has one level")
+)]
+pub(crate) fn set_isolation(claim: Option<&DeliveryClaim>) -> Option<&'static str> {
+    Some(match claim?.isolation? {
+        Isolation::ReadCommitted => "SET TRANSACTION ISOLATION LEVEL READ COMMITTED",
+        Isolation::RepeatableRead => "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+        _ => "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE",
+    })
 }

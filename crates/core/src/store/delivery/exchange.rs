@@ -60,6 +60,8 @@ pub struct Claims {
     pub rows: Vec<DeliveryRow>,
     /// The pauses, if anything was claimed.
     pub pauses: Vec<PauseScope>,
+    /// The seqs of updates that changed nothing, because their claim was gone. The list may be incomplete.
+    pub lost: Vec<i64>,
 }
 
 /// The result of [`super::DeliveryStore::queues`]. Start from the default.

@@ -11,6 +11,7 @@ mod command;
 mod exchange;
 mod give_up;
 mod history;
+mod location;
 mod member;
 pub(crate) mod prefixed;
 pub(crate) mod queue;
@@ -32,6 +33,7 @@ pub use command::{BatchAction, BatchCommand};
 pub use exchange::{Change, Claims, Exchange, Queues, Release, Update, Want};
 pub use give_up::GiveUp;
 pub use history::{EndedDelivery, HistoryOf};
+pub use location::LocationQuery;
 pub(crate) use member::quarantine_error;
 pub use member::{BATCH_HEADER, BatchMember, MemberResult, MemberStore, UndeliveredMember};
 pub use row::{DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, MessageNames};
@@ -119,4 +121,17 @@ pub trait DeliveryStore: MemberStore + SubscriberAdmin + fmt::Debug + 'static {
     /// # Errors
     /// Database errors.
     async fn count(&self, count_max: u32) -> Result<Vec<DeliveryCount>>;
+
+    /// The query that tells whether another connection reaches this store's database, if there is one.
+    fn location_query(&self) -> Option<LocationQuery> {
+        None
+    }
+
+    /// Runs [`Self::location_query`] on the store's own connection.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn location(&self) -> Result<String> {
+        Ok(String::new())
+    }
 }

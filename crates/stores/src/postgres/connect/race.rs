@@ -25,6 +25,14 @@ pub(crate) async fn find<T: Send>(
     if let Some(command) = settings.password_command.get() {
         command.refresh(&settings.address).await?;
     }
+    settings.rotation.connect(|| try_hosts(settings, last, connect).boxed()).await
+}
+
+async fn try_hosts<T: Send>(
+    settings: &Settings,
+    last: Option<&Endpoint>,
+    connect: &Connect<'_, T>,
+) -> Result<T> {
     let mut attempts = Vec::new();
     for host in ordered(settings, settings.hosts.clone(), last.map(|last| &last.host)) {
         attempts.push(try_host(settings, host, last, connect).boxed());

@@ -17,6 +17,7 @@ use super::tls::Tls;
 use super::{files, syntax};
 use crate::password::PasswordCommand;
 use crate::postgres::options::PostgresOptions;
+use crate::rotation::{Credentials, Rotation};
 
 /// Everything needed to connect.
 pub(crate) struct Settings {
@@ -28,6 +29,7 @@ pub(crate) struct Settings {
     pub(crate) timeout: Duration,
     /// Replaces any other password.
     pub(crate) password_command: OnceLock<PasswordCommand>,
+    pub(crate) rotation: Rotation,
     pub(super) hosts: Vec<Host>,
     pub(super) shuffle: bool,
     pub(super) socket: SocketSettings,
@@ -109,6 +111,7 @@ impl Settings {
             wanted: wanted(&given, hosts.len())?,
             passfile: given.text("passfile").map(PathBuf::from).or(passfile),
             password_command: OnceLock::new(),
+            rotation: Rotation::default(),
             hosts,
             login,
         })
@@ -127,11 +130,20 @@ impl Settings {
         }
     }
 
+    pub(crate) fn credentials(&self) -> Credentials {
+        let (user, _) = user_and_database(&self.login);
+        Credentials { user: user.to_owned(), password: self.login.get_password().map(Vec::from) }
+    }
+
     /// Rereads the password file, so that a password can be rotated without a restart.
     pub(super) fn login(&self, host: &Host) -> Config {
         let mut login = self.login.clone();
         if let Some(command) = self.password_command.get() {
             login.password(command.password());
+        } else if let Some(Credentials { user, password }) = self.rotation.current() {
+            // The database's name defaults to the user's, and must not change with it.
+            let (_, database) = user_and_database(&self.login);
+            login.dbname(database).user(user).password(password.unwrap_or_default());
         } else if login.get_password().is_none()
             && let Some(file) = self.passfile.as_deref().and_then(read_passfile)
         {

@@ -44,7 +44,7 @@ use super::session::Use;
 use super::sql;
 use super::store::PostgresStore;
 use super::within::Within;
-use crate::sql::step::Transact;
+use crate::sql::step::{Transact, set_isolation};
 
 #[cfg(feature = "deadpool-postgres-0_14")]
 pub use with_deadpool::steps_by_deadpool;
@@ -104,6 +104,9 @@ where
         let mut checkout = self.pool.checkout(OPERATION).await.map_err(StepError::Store)?;
         let handled = {
             let transaction = checkout.transaction().await.map_err(failed)?;
+            if let Some(statement) = set_isolation(claim) {
+                transaction.batch_execute(statement).await.map_err(failed)?;
+            }
             // The handler's statements run with the default settings.
             transaction.batch_execute(sql::STEP_SETTINGS).await.map_err(failed)?;
             let mut transaction = self.schema.on(transaction);

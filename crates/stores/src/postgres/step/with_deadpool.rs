@@ -14,7 +14,7 @@ use crate::postgres::error::from_driver;
 use crate::postgres::schema_name::SchemaName;
 use crate::postgres::sql;
 use crate::postgres::within::Within;
-use crate::sql::step::Transact;
+use crate::sql::step::{Transact, set_isolation};
 
 struct Steps<H> {
     pool: Pool,
@@ -58,6 +58,9 @@ where
             StepError::Store(Error::new(ErrorKind::Unreachable, OPERATION).caused_by(error))
         })?;
         let transaction = client.transaction().await.map_err(failed)?;
+        if let Some(statement) = set_isolation(claim) {
+            transaction.batch_execute(statement).await.map_err(failed)?;
+        }
         let mut transaction = self.schema.on(transaction);
         if !Inbox::admit(&mut transaction, consumer, message).await.map_err(failed)? {
             transaction.into_inner().rollback().await.map_err(failed)?;

@@ -14,7 +14,7 @@ use super::{OPERATION, ended_early};
 use crate::postgres::schema_name::SchemaName;
 use crate::postgres::sql;
 use crate::postgres::within::Within;
-use crate::sql::step::Transact;
+use crate::sql::step::{Transact, set_isolation};
 
 struct Steps<H> {
     pool: PgPool,
@@ -84,7 +84,10 @@ where
         message: &Message,
         claim: Option<&DeliveryClaim>,
     ) -> Result<Handled, StepError> {
-        let transaction = self.pool.begin().await.map_err(failed)?;
+        let mut transaction = self.pool.begin().await.map_err(failed)?;
+        if let Some(statement) = set_isolation(claim) {
+            transaction.execute(statement).await.map_err(failed)?;
+        }
         let mut transaction = self.schema.on(transaction);
         if !Inbox::admit(&mut transaction, consumer, message).await.map_err(failed)? {
             transaction.into_inner().rollback().await.map_err(failed)?;

@@ -5,6 +5,7 @@ mod admin;
 mod dialect;
 mod fan_out;
 mod history;
+mod location;
 mod member;
 mod read;
 mod report;
@@ -19,7 +20,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sendoff_core::store::delivery::{
     Change, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
-    Exchange, Original, Queues, Subscribers, Update, WorkerReport,
+    Exchange, LocationQuery, Original, Queues, Subscribers, Update, WorkerReport,
 };
 use sendoff_core::{ErrorKind, Result};
 
@@ -63,12 +64,12 @@ pub(crate) trait Database: fmt::Debug + Send + Sync + 'static {
         statements: Vec<Statement>,
         claims: usize,
         queries: Vec<Statement>,
-    ) -> Result<Vec<Vec<Fields>>> {
+    ) -> Result<(Vec<u64>, Vec<Vec<Fields>>)> {
         let counts = self.write(Purpose::Work, statements).await?;
         if counts.iter().rev().take(claims).all(|count| *count == 0) {
-            return Ok(Vec::new());
+            return Ok((counts, Vec::new()));
         }
-        self.read(Purpose::Work, queries).await
+        Ok((counts, self.read(Purpose::Work, queries).await?))
     }
 }
 
@@ -274,6 +275,16 @@ impl DeliveryStore for Deliveries {
         Ok(rows)
     }
 
+    fn location_query(&self) -> Option<LocationQuery> {
+        Some(location::query(self.dialect))
+    }
+
+    async fn location(&self) -> Result<String> {
+        let mut rows =
+            self.query(Purpose::Work, |sql| location::query(sql.dialect).sql.to_owned()).await?;
+        Ok(rows.first_mut().map(read::text).unwrap_or_default())
+    }
+
     async fn queues(&self) -> Result<Queues> {
         self.query_anywhere(read::queues).await.map(read::to_queues)
     }
@@ -282,11 +293,17 @@ impl DeliveryStore for Deliveries {
         let mut statements = report::failures(self.dialect, &exchange.updates);
         let mut updates = Vec::from_iter(&exchange.updates);
         updates.sort_by_key(|one| (one.claim, one.change == Change::Complete));
+        let mut places = Vec::new();
         for alike in
             updates.chunk_by(|one, next| (one.claim, &one.change) == (next.claim, &next.change))
         {
             statements.extend(write::change(self.dialect, alike)?);
+            places.push((statements.len() - 1, alike));
         }
+        let lost = |counts: &[u64]| {
+            let unmatched = places.iter().filter(|(place, _)| counts[*place] == 0);
+            Vec::from_iter(unmatched.flat_map(|(_, alike)| alike.iter().map(|one| one.seq)))
+        };
         statements.extend(report::successes(self.dialect, &exchange.updates));
         statements.extend(write::promote_after(self.dialect, &exchange.updates));
         for want in &exchange.wants {
@@ -294,12 +311,14 @@ impl DeliveryStore for Deliveries {
         }
         let mut claims = Claims::default();
         if exchange.wants.is_empty() {
-            return self.write(Purpose::Work, statements).await.map(|_| claims);
+            claims.lost = lost(&self.write(Purpose::Work, statements).await?);
+            return Ok(claims);
         }
         let rows = self.dialect.statement(|sql| read::claimed(sql, exchange.claim));
         let pauses = self.dialect.statement(|_| read::PAUSES.to_owned());
-        let mut results =
+        let (counts, mut results) =
             self.database.claim(statements, exchange.wants.len(), vec![rows, pauses]).await?;
+        claims.lost = lost(&counts);
         claims.pauses = read::to_queues(results.pop().unwrap_or_default()).pauses;
         claims.rows = in_seq_order(results.pop().unwrap_or_default());
         self.mark_cancelled(&mut claims.rows).await?;
