@@ -33,6 +33,9 @@ func (r *run[Tx]) deliver(from *relay, line incoming) {
 	s, first := r.subscriptions[line.Subscriber], line.Messages[0]
 	a := &attempt[Tx]{run: r, subscription: s, inTransaction: s.inTransaction || first.GiveUp != nil,
 		transaction: transaction[Tx]{Client: r.worker.client, consumer: line.Consumer, messages: line.Messages, hasClaims: true}}
+	if a.dialect != driver.SQLite { // SQLite is always serializable.
+		a.isolation = s.options.Isolation
+	}
 	for _, message := range line.Messages {
 		message.Subscriber = line.Subscriber
 	}
@@ -43,11 +46,12 @@ func (r *run[Tx]) deliver(from *relay, line incoming) {
 	ctx, cancel := context.WithTimeoutCause(from.ctx, timeout, ErrTimeout)
 	defer cancel()
 	a.ctx = ctx
+	endSpans := a.traceAttempt(ctx, line.Messages)
 
 	// These are copied before the handler can change them.
-	logger, about := a.config.Logger, []any{"subscriber", line.Subscriber, "topic", first.Topic, "id", first.ID, "attempt", first.Attempt}
+	logger, about := a.logger, []any{"subscriber", line.Subscriber, "topic", first.Topic, "id", first.ID, "attempt", first.Attempt}
 	err := a.await(spawn(a.handle), from, func() {
-		logger.WarnContext(ctx, "sendoff: a handler has timed out and is still running, so its key waits; pass on its context", about...)
+		logger.WarnContext(first.ctx, "sendoff: a handler has timed out and is still running, so its key waits; pass on its context", about...)
 		from.send(outgoing{Type: "overdue", ID: &line.ID})
 	})
 	result := a.result(err)
@@ -57,7 +61,12 @@ func (r *run[Tx]) deliver(from *relay, line incoming) {
 		if result.Stack != "" {
 			about = append(about, "stack", result.Stack)
 		}
-		logger.ErrorContext(ctx, "sendoff: a handler failed", append(about, "outcome", result.Outcome, "error", err)...)
+		logger.ErrorContext(first.ctx, "sendoff: a handler failed", append(about, "outcome", result.Outcome, "error", err)...)
+	}
+	if result.Outcome == "applied" || result.AfterMs > 0 {
+		endSpans(nil)
+	} else {
+		endSpans(err)
 	}
 	if err != nil {
 		offer(r.failures.Load().(chan error), err)
@@ -99,16 +108,18 @@ func (a *attempt[Tx]) result(err error) outgoing {
 	result := outgoing{Outcome: "failed", Error: fmt.Sprint(err), Detail: fmt.Sprintf("%+v", err)}
 	var later *RetryAfterError
 	var panicked *panicError
-	switch {
-	case errors.As(err, &panicked):
+	if errors.As(err, &panicked) {
 		result.Stack = panicked.stack
+	}
+	switch {
 	case errors.Is(err, ErrRejected):
-		result.Outcome = "rejected"
+		result.Outcome, result.Undecodable = "rejected", errors.As(err, new(*decodeError))
 	case errors.As(err, &later):
 		result.Outcome, result.AfterMs = "postponed", min(max(later.Delay, time.Millisecond), 24*time.Hour).Milliseconds()
 		if later.Pause {
 			result.Outcome = "throttled"
 		}
+	case panicked != nil: // A panic counts as a failure, whatever became of the connection.
 	case a.inTransaction && !a.called.Load():
 		result.Outcome = "unavailable"
 	case a.lost.Load() && a.ctx.Err() == nil:
@@ -118,14 +129,15 @@ func (a *attempt[Tx]) result(err error) outgoing {
 }
 
 func (a *attempt[Tx]) handle() error {
+	message := a.messages[0]
 	if a.inTransaction {
-		return a.transact(a.ctx, a.call)
+		// Each message of a batch has its own span.
+		return a.transact(message.ctx, func(_ context.Context, tx Tx, m *claimed) error { return a.call(m.ctx, tx, m) })
 	}
 	var none Tx
-	message := a.messages[0]
-	err := a.call(context.WithValue(context.WithValue(a.ctx, attemptKey{}, a), inHandler{}, true), none, message)
+	err := a.call(context.WithValue(message.ctx, attemptKey{}, a), none, message)
 	if err == nil && message.result != nil && !a.committed.Load() {
-		_ = a.complete(a.ctx, func(context.Context, Tx) error { return nil })
+		_ = a.complete(message.ctx, func(context.Context, Tx) error { return nil })
 	}
 	a.mutex.Lock()
 	defer a.mutex.Unlock()
@@ -135,7 +147,11 @@ func (a *attempt[Tx]) handle() error {
 
 func (a *attempt[Tx]) call(ctx context.Context, tx Tx, message *claimed) error {
 	d := &message.Delivery
+	ctx = context.WithValue(ctx, handledTopic{}, d.Topic)
 	handler := func(ctx context.Context) error {
+		if a.inTransaction {
+			tx = a.driver.ForHandler(ctx, tx)
+		}
 		if message.GiveUp == nil {
 			return a.subscription.handle(ctx, tx, d)
 		}

@@ -82,7 +82,7 @@ func (b Barrier[Tx]) resolve(ctx context.Context, tx Tx, member string, o outcom
 		outcome
 		Member string `json:"member"`
 	}{o, member})
-	if ctx.Value(inHandler{}) != nil && isRefusal(err, "conflict", "cancelled", "expired") {
+	if ctx.Value(handledTopic{}) != nil && isRefusal(err, "conflict", "cancelled", "expired") {
 		return nil
 	}
 	return err

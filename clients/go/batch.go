@@ -47,7 +47,7 @@ func (b Barrier[Tx]) sendMembers(ctx context.Context, tx Tx, messages []Message,
 	if err := enrol(ids); err != nil {
 		return nil, err
 	}
-	return ids, b.client.insert(ctx, b.client.driver.Executor(tx), members...)
+	return ids, b.client.insertTraced(ctx, b.client.driver.Executor(tx), members)
 }
 
 func (b Barrier[Tx]) createByCommands(ctx context.Context, tx Tx, ids []string, plan Plan) (existed bool, err error) {
@@ -60,7 +60,7 @@ func (b Barrier[Tx]) createByCommands(ctx context.Context, tx Tx, ids []string, 
 	if err != nil {
 		return false, err
 	}
-	if _, err := b.Status(ctx, tx); !isRefusal(err, "not_found") {
+	if err := b.find(ctx, db); !isRefusal(err, "not_found") {
 		return true, err
 	}
 	// The first command may have fewer members than AtLeast.
@@ -76,6 +76,21 @@ func (b Barrier[Tx]) createByCommands(ctx context.Context, tx Tx, ids []string, 
 		return false, err
 	}
 	return false, b.Seal(ctx, tx)
+}
+
+// find returns the error of Status. On MySQL, a plain read would fix a handler's snapshot, and a locking read would
+// block the relay. So a handler looks on another connection, unless the pool has none to spare.
+func (b Barrier[Tx]) find(ctx context.Context, db driver.Executor) error {
+	if b.client.dialect == driver.MySQL && ctx.Value(handledTopic{}) != nil && !b.client.driver.IsExhausted() {
+		limited, cancel := context.WithTimeout(ctx, cleanupTime)
+		defer cancel()
+		err := b.client.apart(limited, func(other driver.Executor) error { _, err := b.status(limited, other); return err })
+		if err == nil || isRefusal(err, "not_found") {
+			return err
+		}
+	}
+	_, err := b.status(ctx, db)
+	return err
 }
 
 func (b Barrier[Tx]) nest(ctx context.Context, tx Tx, parent string) error {

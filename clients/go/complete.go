@@ -29,7 +29,9 @@ func (a *attempt[Tx]) complete(ctx context.Context, work func(context.Context, T
 	defer cancel()
 	a.called.Store(false)
 	a.completion = errors.New("the completing transaction panicked")
-	a.completion = a.transact(ctx, func(ctx context.Context, tx Tx, _ *claimed) error { return work(ctx, tx) })
+	a.completion = a.transact(ctx, func(ctx context.Context, tx Tx, _ *claimed) error {
+		return work(ctx, a.driver.ForHandler(ctx, tx))
+	})
 	if !a.called.Load() {
 		a.lost.Store(true) // The call has had its effect, so this is not "unavailable", which is retried without limit.
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 )
 
 // Delivery is a message as its handler sees it. Source and ID stay the same when it is delivered again.
@@ -22,7 +23,7 @@ type Delivery struct {
 
 // GiveUp tells why a message was quarantined.
 type GiveUp struct {
-	Reason   string // Such as "attempts", "permanent" or "operator".
+	Reason   string // Usually one of the GiveUp constants.
 	Error    string // The last error, as operators see it.
 	Attempts int    // How many failed.
 }
@@ -31,20 +32,27 @@ type GiveUp struct {
 func (d *Delivery) Batch() string { return d.Headers[batchHeader] }
 
 // Decode reads a JSON body into target, or gives a *[]byte the body as it is. Its error rejects the message.
+// An empty body also fits an interface and a struct without fields.
 func (d *Delivery) Decode(target any) error {
 	if raw, ok := target.(*[]byte); ok {
 		*raw = d.Body
 		return nil
 	}
 	err := json.Unmarshal(d.Body, target)
-	if err == nil {
+	if err == nil || len(d.Body) == 0 && needsNoBody(target) {
 		return nil
 	}
 	// The decoder's own text can quote the body.
+	text := fmt.Sprintf("the body does not decode into %T", target)
 	if mismatch := new(json.UnmarshalTypeError); errors.As(err, &mismatch) && mismatch.Field != "" {
-		return Reject(fmt.Errorf("the body does not decode into %T, at %s", target, mismatch.Field))
+		text += ", at " + mismatch.Field
 	}
-	return Reject(fmt.Errorf("the body does not decode into %T", target))
+	return Reject(&decodeError{text})
+}
+
+func needsNoBody(target any) bool {
+	value := reflect.Indirect(reflect.ValueOf(target))
+	return value.Kind() == reflect.Interface || value.Kind() == reflect.Struct && value.NumField() == 0
 }
 
 // SetResult gives a batch's member a small JSON result, which commits with a worker's handler.

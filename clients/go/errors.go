@@ -21,6 +21,8 @@ var (
 	ErrTimeout = errors.New("timed out")
 	// ErrTxEnded means that a handler ended its transaction, or ignored an error that did.
 	ErrTxEnded = driver.ErrTxEnded
+	// ErrClaimLost means that a handler could not commit, because its worker no longer has the delivery.
+	ErrClaimLost = errors.New("the delivery was taken over or discarded")
 	// ErrSignature means that a request is not signed with any of the secrets, or is too old.
 	ErrSignature = errors.New("sendoff: bad signature")
 	// ErrCorrupt means that a signed request is not a delivery.
@@ -34,6 +36,11 @@ func Reject(cause error) error {
 	}
 	return fmt.Errorf("%w: %w", ErrRejected, cause)
 }
+
+// decodeError means that a body does not fit a type. The application's next version may be able to decode it.
+type decodeError struct{ text string }
+
+func (e *decodeError) Error() string { return e.text }
 
 // RetryAfterError has a worker call the handler again later, at most in a day, without using an attempt.
 type RetryAfterError struct {

@@ -4,9 +4,11 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"database/sql"
 	"errors"
 	"fmt"
 	"strconv"
+	"time"
 
 	"sendoff/internal/driver"
 )
@@ -14,16 +16,27 @@ import (
 const (
 	whereKey           = " WHERE consumer = ? AND source = ? AND id = ?"
 	admissionsPerSweep = 10
+	sweepTime          = 5 * time.Second
 )
 
 // Handle applies a message once, however often it is delivered. It records the message in the consumer's inbox and calls
 // apply in the same transaction, or skips a duplicate. An error, a panic or the end of ctx rolls back.
 func (c *Client[Tx]) Handle(ctx context.Context, consumer, source, id string, apply func(context.Context, Tx) error) error {
+	return c.handle(ctx, consumer, source, id, "", apply)
+}
+
+func (c *Client[Tx]) handle(ctx context.Context, consumer, source, id, topic string, apply func(context.Context, Tx) error) error {
 	if err := cmp.Or(checkName("the consumer", consumer), checkText("the source", source, keyBytesMax), checkID("the id", id)); err != nil {
 		return err
 	}
 	t := transaction[Tx]{Client: c, consumer: consumer, messages: []*claimed{{Delivery: Delivery{Source: source, ID: id}}}}
-	err := t.run(ctx, func(ctx context.Context, tx Tx, _ *claimed) error { return apply(ctx, tx) })
+	err := t.run(ctx, func(ctx context.Context, tx Tx, _ *claimed) error {
+		ctx = context.WithValue(ctx, handledTopic{}, topic)
+		return searchable(apply(ctx, c.driver.ForHandler(ctx, tx)))
+	})
+	if err == nil {
+		c.sweep(ctx)
+	}
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		return fmt.Errorf("%w: %w", ctx.Err(), err)
 	}
@@ -32,14 +45,17 @@ func (c *Client[Tx]) Handle(ctx context.Context, consumer, source, id string, ap
 
 // admitGuarded calls the handler of a new message on MySQL and SQLite, which cannot refuse a commit. So the inbox row
 // has another name meanwhile, and an early commit does not mark the message as applied.
-func (s *store) admitGuarded(ctx context.Context, db driver.Executor, consumer string, d *Delivery, call func() error) error {
+func (t *transaction[Tx]) admitGuarded(ctx context.Context, db driver.Executor, d *Delivery, call func() error) error {
 	const savepoint = "SAVEPOINT sendoff_handler"
-	onConflict, begin := "ON CONFLICT (consumer, source, id) DO NOTHING", savepoint
-	if s.dialect == driver.MySQL {
+	onConflict, begin := "ON CONFLICT (consumer, source, id) DO NOTHING", []string{savepoint}
+	if t.dialect == driver.MySQL {
 		// The update must change the row: with clientFoundRows, an unchanged one counts as 1, like a new one.
-		onConflict, begin = "ON DUPLICATE KEY UPDATE handled_at = handled_at + 1", "BEGIN"
+		onConflict, begin = "ON DUPLICATE KEY UPDATE handled_at = handled_at + 1", []string{"BEGIN"}
+		if t.isolation != sql.LevelDefault {
+			begin = []string{"COMMIT", "SET TRANSACTION ISOLATION LEVEL " + t.isolation.String(), "BEGIN"}
+		}
 	}
-	count, err := db.Exec(ctx, "INSERT INTO sendoff_inbox (consumer, source, id) VALUES (?, ?, ?) "+onConflict, consumer, d.Source, d.ID)
+	count, err := db.Exec(ctx, "INSERT INTO sendoff_inbox (consumer, source, id) VALUES (?, ?, ?) "+onConflict, t.consumer, d.Source, d.ID)
 	if err != nil || count != 1 {
 		return err
 	}
@@ -51,7 +67,7 @@ func (s *store) admitGuarded(ctx context.Context, db driver.Executor, consumer s
 		return err
 	}
 	alias := "_running." + rand.Text()
-	if err := rename(consumer, alias); err != nil {
+	if err := rename(t.consumer, alias); err != nil {
 		return err
 	}
 	if _, err := db.Exec(ctx, savepoint); err != nil {
@@ -60,24 +76,39 @@ func (s *store) admitGuarded(ctx context.Context, db driver.Executor, consumer s
 	if err := call(); err != nil {
 		return err
 	}
-	if err := rename(alias, consumer); err != nil {
+	if err := rename(alias, t.consumer); err != nil {
 		return err
 	}
 	if _, err := db.Exec(ctx, "RELEASE "+savepoint); err == nil {
 		return nil
 	}
 	// The rest of a batch needs a transaction, as does SQLite's COMMIT.
-	if _, err := db.Exec(ctx, begin); err != nil {
-		return err
+	for _, statement := range begin {
+		if _, err := db.Exec(ctx, statement); err != nil {
+			return err
+		}
 	}
-	s.config.Logger.WarnContext(ctx, "sendoff: a handler committed, so a retry would repeat its work", "consumer", consumer, "id", d.ID)
+	t.logger.WarnContext(ctx, "sendoff: a handler committed, so a retry would repeat its work", "consumer", t.consumer, "id", d.ID)
 	return nil
 }
 
-// sweep now and then deletes expired inbox rows on MySQL. The other databases do that themselves.
-func (s *store) sweep(ctx context.Context, db driver.Executor) error {
-	if s.dialect != driver.MySQL || s.admissions.Add(1)%admissionsPerSweep != 1 {
-		return nil
+// sweep now and then deletes expired inbox rows, because no relay may be running. On SQLite, a trigger deletes them.
+func (c *Client[Tx]) sweep(ctx context.Context) {
+	if c.dialect == driver.SQLite || c.admissions.Add(1)%admissionsPerSweep != 1 {
+		return
+	}
+	limited, cancel := context.WithTimeout(ctx, sweepTime)
+	defer cancel()
+	err := c.apart(limited, func(db driver.Executor) error { return c.deleteExpired(limited, db) })
+	if err != nil && ctx.Err() == nil {
+		c.logger.WarnContext(ctx, "sendoff: expired inbox rows could not be deleted", "error", err)
+	}
+}
+
+func (s *store) deleteExpired(ctx context.Context, db driver.Executor) error {
+	if s.dialect == driver.Postgres {
+		_, err := db.Exec(ctx, "SELECT "+s.prefix+"inbox_prune($1::integer)", 10*admissionsPerSweep)
+		return err
 	}
 	rows, err := db.Query(ctx, "SELECT consumer, source, id, handled_at FROM sendoff_inbox WHERE handled_at < "+mysqlNow+
 		" - (SELECT keep_for FROM sendoff_inbox_retention) ORDER BY handled_at LIMIT ?", 2*admissionsPerSweep)

@@ -41,9 +41,7 @@ func (s *store) build(ctx context.Context, m Message) (_ Message, err error) {
 	}
 	m.Source = cmp.Or(m.Source, s.config.Source)
 	headers := make(map[string]string, len(m.Headers)+1)
-	if s.config.Inject != nil && !hasHeader(m.Headers, "traceparent") {
-		s.config.Inject(ctx, headers)
-	}
+	s.inject(ctx, m, headers)
 	maps.Copy(headers, m.Headers)
 	m.Headers = headers
 	if m.JSON != nil {

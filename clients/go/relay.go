@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"sync/atomic"
 	"time"
 )
@@ -19,52 +18,25 @@ const (
 	exitTime       = 15 * time.Second
 )
 
-// incoming is a line from the relay. See docs/reference/worker-protocol.md.
-type incoming struct {
-	Type, Error          string
-	ID                   int64
-	Subscriber, Consumer string
-	Messages             []*claimed
-}
-
-// outgoing is a line to the relay.
-type outgoing struct {
-	Type        string         `json:"type"`
-	Protocol    int            `json:"protocol,omitempty"`
-	Concurrency int            `json:"concurrency,omitempty"`
-	Subscribers []registration `json:"subscribers,omitzero"`
-	ID          *int64         `json:"id,omitempty"`
-	Outcome     string         `json:"outcome,omitempty"`
-	AfterMs     int64          `json:"after_ms,omitempty"`
-	Error       string         `json:"error,omitempty"`
-	Detail      string         `json:"detail,omitempty"`
-	Stack       string         `json:"stack,omitempty"`
-}
-
-// program is how to start a relay.
-type program struct {
-	binary string
-	env    []string
-	start  outgoing
-}
-
 // relay is one `sendoff worker` process.
 type relay struct {
 	// ctx ends with the process, and so do its deliveries. The cause says why.
-	ctx      context.Context
-	ready    chan struct{}
-	drained  atomic.Int64  // Counts the lines `drained`,
-	progress chan struct{} // and tells of each.
-	drains   int64         // Counts the lines `drain`.
-	process  *os.Process
-	input    io.Closer
-	lines    chan outgoing
-	hintedAt atomic.Int64
+	ctx       context.Context
+	ready     chan struct{}
+	isHealthy atomic.Bool
+	mismatch  atomic.Pointer[string] // The error of the latest line `drained`.
+	drained   atomic.Int64           // Counts the lines `drained`,
+	progress  chan struct{}          // and tells of each.
+	drains    int64                  // Counts the lines `drain`.
+	process   *os.Process
+	lines     chan outgoing
+	hintedAt  atomic.Int64
 }
 
-func launch(ctx context.Context, p program, deliver func(*relay, incoming)) (_ *relay, err error) {
-	command := exec.Command(p.binary, "worker")
-	command.Env, command.Stderr = p.env, os.Stderr
+// launch starts a relay. The function receive gets the lines that do not concern the process itself.
+func launch(ctx context.Context, p program, start outgoing, receive func(*relay, incoming)) (_ *relay, err error) {
+	command := p.command(context.Background(), "worker")
+	command.Stderr = os.Stderr
 	if command.SysProcAttr, err = ownSession(); err != nil {
 		return nil, err
 	}
@@ -76,25 +48,23 @@ func launch(ctx context.Context, p program, deliver func(*relay, incoming)) (_ *
 	if err != nil {
 		return nil, err
 	}
-	if err := command.Start(); errors.Is(err, exec.ErrNotFound) || errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("put the sendoff binary on the PATH, or name it in SENDOFF_BINARY or the option Binary: %w", err)
-	} else if err != nil {
-		return nil, err
+	if err := command.Start(); err != nil {
+		return nil, explainMissing(err)
 	}
 	ctx, end := context.WithCancelCause(ctx)
 	r := &relay{ctx: ctx, ready: make(chan struct{}), progress: make(chan struct{}, 1),
-		process: command.Process, input: input, lines: make(chan outgoing, queuedLinesMax)}
-	r.send(p.start)
+		process: command.Process, lines: make(chan outgoing, queuedLinesMax)}
+	r.send(start)
 	go r.write(input)
 	go func() {
-		reported := r.read(output, deliver)
+		reported := r.read(output, receive)
 		end(fmt.Errorf("the relay ended: %w", cmp.Or(reported, command.Wait(), errors.New("it was stopped"))))
 	}()
 	return r, nil
 }
 
 // read returns the relay's own error, if it wrote one. It drops the incomplete last line of a killed relay.
-func (r *relay) read(output io.Reader, deliver func(*relay, incoming)) (reported error) {
+func (r *relay) read(output io.Reader, receive func(*relay, incoming)) (reported error) {
 	reader := bufio.NewReaderSize(output, 64<<10)
 	for {
 		text, err := reader.ReadBytes('\n')
@@ -108,27 +78,34 @@ func (r *relay) read(output io.Reader, deliver func(*relay, incoming)) (reported
 			return errors.New("it wrote a line that is not part of the worker protocol")
 		}
 		switch line.Type {
-		case "deliver":
-			deliver(r, line)
 		case "ready":
+			r.isHealthy.Store(true)
 			close(r.ready)
+		case "health":
+			r.isHealthy.Store(line.Ready)
 		case "error":
 			reported = errors.New(line.Error)
 		case "drained":
+			r.mismatch.Store(&line.Error)
 			r.drained.Add(1)
 			offer(r.progress, struct{}{})
+		default:
+			receive(r, line)
 		}
 	}
 }
 
 // write lets the waiting lines share a write. It ignores a broken pipe, because read reports the exit.
-func (r *relay) write(input io.Writer) {
+func (r *relay) write(input io.WriteCloser) {
 	buffer := bufio.NewWriter(input)
 	encoder := json.NewEncoder(buffer)
 	for {
 		select {
 		case line := <-r.lines:
-			if _ = encoder.Encode(line); len(r.lines) == 0 {
+			if line.isEnd {
+				_ = buffer.Flush()
+				_ = input.Close()
+			} else if _ = encoder.Encode(line); len(r.lines) == 0 {
 				_ = buffer.Flush()
 			}
 		case <-r.ctx.Done():
@@ -153,13 +130,20 @@ func (r *relay) hint() {
 
 // stop waits for the running deliveries until ctx ends, and then has the relay release them.
 func (r *relay) stop(ctx context.Context) error {
-	go r.send(outgoing{Type: "stop"}) // A frozen relay reads nothing.
+	// A frozen relay reads nothing, so these can block. An input that ends before `stop` would count as a crash.
+	go func() {
+		r.send(outgoing{Type: "stop"})
+		select {
+		case <-ctx.Done():
+			r.send(outgoing{isEnd: true})
+		case <-r.ctx.Done():
+		}
+	}()
 	select {
 	case <-r.ctx.Done():
 		return nil
 	case <-ctx.Done():
 	}
-	_ = r.input.Close()
 	defer time.AfterFunc(exitTime, func() { _ = r.process.Kill() }).Stop()
 	<-r.ctx.Done()
 	return ctx.Err()

@@ -1,6 +1,7 @@
 package sendoff
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -15,10 +16,11 @@ const (
 // run keeps a worker supplied with a relay, from its start to its stop.
 type run[Tx any] struct {
 	worker        *Worker[Tx]
+	start         outgoing
 	subscriptions map[string]*Subscription[Tx]
-	turns         chan struct{} // Limits the transactions that the relay does not count.
-	attempts      sync.WaitGroup
-	failures      atomic.Value // The chan error of the latest Drain.
+	turns         chan struct{}  // Limits the transactions that the relay does not count.
+	answers       sync.WaitGroup // Counts the lines that are being answered.
+	failures      atomic.Value   // The chan error of the latest Drain.
 	first         *relay
 	current       atomic.Pointer[relay]
 	stopping      context.Context
@@ -26,9 +28,9 @@ type run[Tx any] struct {
 	supervised    chan struct{} // Closed once no further relay will start.
 }
 
-func startRun[Tx any](ctx context.Context, w *Worker[Tx], p program, failures chan error) (_ *run[Tx], err error) {
-	r := &run[Tx]{worker: w, subscriptions: map[string]*Subscription[Tx]{},
-		turns: make(chan struct{}, p.start.Concurrency), supervised: make(chan struct{})}
+func startRun[Tx any](ctx context.Context, w *Worker[Tx], p program, start outgoing, failures chan error) (_ *run[Tx], err error) {
+	r := &run[Tx]{worker: w, start: start, subscriptions: map[string]*Subscription[Tx]{},
+		turns: make(chan struct{}, start.Concurrency), supervised: make(chan struct{})}
 	r.failures.Store(failures)
 	for _, s := range w.subscriptions {
 		r.subscriptions[s.options.Name] = s
@@ -42,19 +44,33 @@ func startRun[Tx any](ctx context.Context, w *Worker[Tx], p program, failures ch
 }
 
 func (r *run[Tx]) launch(ctx context.Context, p program) (*relay, error) {
-	launched, err := launch(ctx, p, func(from *relay, line incoming) {
-		r.attempts.Add(1)
-		go func() {
-			defer r.attempts.Done()
-			r.deliver(from, line)
-		}()
-	})
+	launched, err := launch(ctx, p, r.start, r.receive)
 	if err == nil {
 		r.current.Store(launched)
 		r.worker.client.relays.Store(launched, nil)
 		context.AfterFunc(launched.ctx, func() { r.worker.client.relays.Delete(launched) })
 	}
 	return launched, err
+}
+
+func (r *run[Tx]) receive(from *relay, line incoming) {
+	answer := func(with func(*relay, incoming)) {
+		r.answers.Add(1)
+		go func() {
+			defer r.answers.Done()
+			with(from, line)
+		}()
+	}
+	switch client := r.worker.client; line.Type {
+	case "deliver":
+		answer(r.deliver)
+	case "probe":
+		answer(client.answerProbe)
+	case "credentials":
+		answer(client.answerCredentials)
+	case "log":
+		client.forwardLog(from.ctx, line)
+	}
 }
 
 // supervise restarts a relay that ends unasked.
@@ -77,7 +93,10 @@ func (r *run[Tx]) supervise(ctx context.Context, p program) {
 		case <-r.stopping.Done():
 			return
 		}
-		r.worker.client.config.Logger.ErrorContext(ctx, "sendoff: starting the relay again", "error", err)
+		r.worker.client.logger.ErrorContext(ctx, "sendoff: starting the relay again", "error", err)
+		// The pool may have a new password by now.
+		pool, _ := r.worker.client.pool(r.stopping)
+		p.poolURL = cmp.Or(pool.URL, p.poolURL)
 		current, err = r.launch(ctx, p)
 	}
 }
@@ -86,6 +105,6 @@ func (r *run[Tx]) stop(ctx context.Context) error {
 	r.askToStop()
 	<-r.supervised
 	err := r.current.Load().stop(ctx)
-	r.attempts.Wait() // Their contexts have ended, so each gives its handler cleanupTime at most.
+	r.answers.Wait() // Their contexts have ended, so each gives its handler cleanupTime at most.
 	return err
 }

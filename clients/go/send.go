@@ -31,7 +31,7 @@ func (c *Client[Tx]) SendAll(ctx context.Context, tx Tx, messages []Message) ([]
 	if err != nil {
 		return nil, err
 	}
-	return ids, c.insert(ctx, c.driver.Executor(tx), built...)
+	return ids, c.insertTraced(ctx, c.driver.Executor(tx), built)
 }
 
 // SendOnce sends the message unless its source and id were sent before, and reports whether it did.
@@ -43,7 +43,17 @@ func (c *Client[Tx]) SendOnce(ctx context.Context, tx Tx, message Message) (bool
 	if err != nil {
 		return false, err
 	}
-	return c.insertOnce(ctx, c.driver.Executor(tx), built)
+	ctx, end := c.traceSend(ctx, []Message{built})
+	sent, err := c.insertOnce(ctx, c.driver.Executor(tx), built)
+	end(err)
+	return sent, err
+}
+
+func (s *store) insertTraced(ctx context.Context, db driver.Executor, messages []Message) error {
+	ctx, end := s.traceSend(ctx, messages)
+	err := s.insert(ctx, db, messages...)
+	end(err)
+	return err
 }
 
 func (s *store) insertOnce(ctx context.Context, db driver.Executor, message Message) (bool, error) {

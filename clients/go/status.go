@@ -12,8 +12,8 @@ import (
 
 // Status is a barrier's state. On MySQL and SQLite, it shows the changes that a relay has applied.
 type Status struct {
-	State  string // "open", "closing", "complete", "deadline", "cancelled" or "expired".
-	Reason string // Why it ended, such as "all" or "first_failure".
+	State  string // One of the State constants.
+	Reason string // Why it ended: one of the Reason constants.
 	Epoch  int
 	Sealed bool
 	Value  json.RawMessage // The plan's State.
@@ -22,14 +22,18 @@ type Status struct {
 // Result is a member with its outcome.
 type Result struct {
 	Member string
-	Status string // "ok", "failed", "pending" or "missing".
+	Status string // One of the Member constants.
 	Error  string
 	Result json.RawMessage
 }
 
 // Status returns a RefusedError with the code "not_found" if there is no such barrier.
 func (b Barrier[Tx]) Status(ctx context.Context, tx Tx) (Status, error) {
-	rows, err := b.client.driver.Executor(tx).Query(ctx, [...]string{
+	return b.status(ctx, b.client.driver.Executor(tx))
+}
+
+func (b Barrier[Tx]) status(ctx context.Context, db driver.Executor) (Status, error) {
+	rows, err := db.Query(ctx, [...]string{
 		driver.Postgres: `SELECT s->>'state', s->>'reason', s->>'epoch', s->>'sealed', (s->'state_value')::text
 			FROM ` + b.client.prefix + `barrier_status(id => $1::text) AS s WHERE s IS NOT NULL`,
 		driver.MySQL: `SELECT b.state, b.reason, b.epoch, b.sealed, s.state_value

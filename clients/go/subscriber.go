@@ -3,7 +3,11 @@ package sendoff
 import (
 	"cmp"
 	"context"
+	"database/sql"
+	"slices"
 	"time"
+
+	"sendoff/internal/driver"
 )
 
 const defaultTimeout = time.Minute
@@ -23,10 +27,13 @@ type Subscriber struct {
 	Concurrency int
 	// BatchMax lets up to this many messages of a backlog share a transaction.
 	BatchMax int
+	// Isolation is the level of its transactions, including those of Complete and OnGiveUp. The default is the pool's.
+	Isolation sql.IsolationLevel
 }
 
 // Subscription is a subscriber with its handlers.
 type Subscription[Tx any] struct {
+	worker        *Worker[Tx]
 	options       Subscriber
 	inTransaction bool
 	handle        func(context.Context, Tx, *Delivery) error
@@ -36,7 +43,7 @@ type Subscription[Tx any] struct {
 // Subscribe calls handler in a transaction for each matching message, in order per key. Its writes through tx are
 // applied once. An error or a panic rolls back and is retried. The body is decoded as Delivery.Decode does.
 func Subscribe[Tx, Body any](w *Worker[Tx], s Subscriber, handler func(ctx context.Context, tx Tx, d *Delivery, body Body) error) *Subscription[Tx] {
-	added := &Subscription[Tx]{options: s, inTransaction: true, handle: func(ctx context.Context, tx Tx, d *Delivery) error {
+	added := &Subscription[Tx]{worker: w, options: s, inTransaction: true, handle: func(ctx context.Context, tx Tx, d *Delivery) error {
 		var body Body
 		if err := d.Decode(&body); err != nil {
 			return err
@@ -45,8 +52,8 @@ func Subscribe[Tx, Body any](w *Worker[Tx], s Subscriber, handler func(ctx conte
 	}}
 	w.mutex.Lock()
 	defer w.mutex.Unlock()
-	if w.run != nil {
-		panic("sendoff: subscribe before starting the worker")
+	if w.run.Load() != nil {
+		panic("sendoff: subscribe before starting the worker: " + s.Name)
 	}
 	w.subscriptions = append(w.subscriptions, added)
 	return added
@@ -63,7 +70,18 @@ func SubscribeWithoutTx[Tx, Body any](w *Worker[Tx], s Subscriber, handler func(
 // OnGiveUp sets the handler that is applied once for each quarantine, in a transaction of its own.
 // Call it before the worker starts.
 func (s *Subscription[Tx]) OnGiveUp(handler func(ctx context.Context, tx Tx, d *Delivery, why GiveUp) error) {
+	if s.worker.run.Load() != nil && s.giveUp == nil {
+		s.worker.client.logger.Warn("sendoff: OnGiveUp has no effect until the worker's next start", "subscriber", s.options.Name)
+	}
 	s.giveUp = handler
+}
+
+func (s Subscriber) checkIsolation(dialect driver.Dialect) error {
+	levels := []sql.IsolationLevel{sql.LevelDefault, sql.LevelReadUncommitted, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable}
+	if dialect != driver.SQLite && !slices.Contains(levels, s.Isolation) {
+		return invalid("the subscriber %q asks for the isolation level %v, which the database does not have", s.Name, s.Isolation)
+	}
+	return nil
 }
 
 // registration is a subscriber's entry in the line `start`.

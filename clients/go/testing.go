@@ -15,6 +15,7 @@ import (
 
 // Drain is for tests. It runs the subscribers until no committed message is left for them now, or returns a handler's
 // first error. If the worker is not running, Drain starts and stops it.
+// It fails if the relay and the pool reach different outboxes.
 func (w *Worker[Tx]) Drain(ctx context.Context) (err error) {
 	w.draining.Lock()
 	defer w.draining.Unlock()
@@ -39,6 +40,9 @@ func (w *Worker[Tx]) Drain(ctx context.Context) (err error) {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+	}
+	if mismatch := *current.mismatch.Load(); mismatch != "" {
+		return fmt.Errorf("sendoff: %s", mismatch)
 	}
 	return nil
 }

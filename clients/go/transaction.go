@@ -2,8 +2,8 @@ package sendoff
 
 import (
 	"context"
+	"database/sql"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"math"
 	"strings"
@@ -20,16 +20,19 @@ const (
 	// The server's limits come this long after ours, which gives the clearer error.
 	serverMargin = 2 * time.Second
 	cleanupTime  = 3 * time.Second
+	// After a restart, a pool can hand out several dead connections in a row.
+	connectionsMax = 10
 )
 
-// inHandler is the key that marks a handler's context.
-type inHandler struct{}
+// handledTopic is the key that marks a handler's context. Its value is the message's topic, or empty if that is unknown.
+type handledTopic struct{}
 
 // claimed is a message with its claim on the delivery. Only a worker's has one.
 type claimed struct {
 	Delivery
 	Seq, Claim int64
-	GiveUp     *GiveUp `json:"give_up"`
+	GiveUp     *GiveUp         `json:"give_up"`
+	ctx        context.Context // Has the span of a worker's attempt.
 }
 
 // transaction applies those of its messages that the consumer's inbox lacks.
@@ -38,16 +41,26 @@ type transaction[Tx any] struct {
 	consumer  string
 	messages  []*claimed
 	hasClaims bool
+	isolation sql.IsolationLevel
 	// A worker reads these while an overdue handler may still be running.
 	called, committed, lost atomic.Bool
 }
 
 // run rolls back on an error, a panic or the end of ctx.
 func (t *transaction[Tx]) run(ctx context.Context, work func(context.Context, Tx, *claimed) error) error {
-	session, err := t.driver.Acquire(ctx)
-	if err != nil {
-		return err
+	for tries := 1; ; tries++ {
+		session, err := t.driver.Acquire(ctx)
+		if err != nil {
+			return err
+		}
+		err = t.runOn(ctx, session, work)
+		if err == nil || t.called.Load() || !t.lost.Load() || tries == connectionsMax {
+			return err
+		}
 	}
+}
+
+func (t *transaction[Tx]) runOn(ctx context.Context, session driver.Session[Tx], work func(context.Context, Tx, *claimed) error) error {
 	keep := context.AfterFunc(ctx, session.Abort)
 	defer func() {
 		if keep() {
@@ -57,21 +70,21 @@ func (t *transaction[Tx]) run(ctx context.Context, work func(context.Context, Tx
 		}
 	}()
 	opening, closing := t.postgresStatements(ctx)
-	tx, added, err := session.Begin(ctx, opening)
+	tx, added, err := session.Begin(ctx, t.isolation, opening)
 	if err != nil {
 		return err
 	}
 	for i, message := range t.messages {
 		call := func() error {
 			t.called.Store(true)
-			if err := work(context.WithValue(ctx, inHandler{}, true), tx, message); err != nil {
+			if err := work(ctx, tx, message); err != nil {
 				return err
 			}
 			return t.storeResult(ctx, session, &message.Delivery)
 		}
 		switch {
 		case t.dialect != driver.Postgres:
-			err = t.admitGuarded(ctx, session, t.consumer, &message.Delivery, call)
+			err = t.admitGuarded(ctx, session, &message.Delivery, call)
 		case added[i] == '1':
 			// After one handler's ROLLBACK, the next one's writes would commit by themselves.
 			if t.called.Load() {
@@ -85,12 +98,32 @@ func (t *transaction[Tx]) run(ctx context.Context, work func(context.Context, Tx
 			return err
 		}
 	}
-	if err := t.finishWithoutPostgres(ctx, session); err != nil {
+	if err := t.checkClaims(ctx, session); err != nil {
 		return err
 	}
 	err = explain(session.Commit(ctx, closing))
 	t.committed.Store(err == nil)
 	return err
+}
+
+// apart runs the client's own statements in a transaction that has no handler.
+func (c *Client[Tx]) apart(ctx context.Context, work func(driver.Executor) error) error {
+	session, err := c.driver.Acquire(ctx)
+	if err != nil {
+		return err
+	}
+	defer session.Release(ctx)
+	isolation := sql.LevelDefault
+	if c.dialect == driver.Postgres {
+		isolation = sql.LevelReadCommitted // A serializable read could fail the handlers' transactions.
+	}
+	if _, _, err := session.Begin(ctx, isolation, nil); err != nil {
+		return err
+	}
+	if err := work(session); err != nil {
+		return err
+	}
+	return session.Commit(ctx, nil)
 }
 
 // postgresStatements go with BEGIN and COMMIT. The opening selects "1" for each new message, or else "0".
@@ -118,19 +151,18 @@ func (t *transaction[Tx]) postgresStatements(ctx context.Context) (opening, clos
 		opening = append(opening, driver.Statement{SQL: begin, Args: []any{"{" + strings.Join(names, ",") + "}", limit}})
 	}
 	if m := t.messages[0]; !t.hasClaims {
-		admit := "SELECT " + t.prefix + "inbox_admit($1::text, $2::text, $3::text)::integer::text"
+		// The function inbox_admit would also sweep.
+		admit := "WITH added AS (INSERT INTO " + t.prefix + `inbox (consumer, source, id) VALUES ($1::text, $2::text, $3::text)
+			ON CONFLICT DO NOTHING RETURNING 1) SELECT count(*)::text FROM added`
 		opening = append(opening, driver.Statement{SQL: admit, Args: []any{t.consumer, m.Source, m.ID}})
 	}
 	return opening, closing
 }
 
-// finishWithoutPostgres does what PostgreSQL's functions do there.
-func (t *transaction[Tx]) finishWithoutPostgres(ctx context.Context, db driver.Executor) error {
-	if t.dialect == driver.Postgres {
+// checkClaims does on MySQL and SQLite what the closing statements do on PostgreSQL.
+func (t *transaction[Tx]) checkClaims(ctx context.Context, db driver.Executor) error {
+	if t.dialect == driver.Postgres || !t.hasClaims {
 		return nil
-	}
-	if !t.hasClaims {
-		return t.sweep(ctx, db)
 	}
 	// One lookup for each, because a scan would lock other deliveries.
 	sql := "SELECT 1 FROM sendoff_outbox_delivery WHERE seq = ? AND claim = ?"
@@ -141,7 +173,7 @@ func (t *transaction[Tx]) finishWithoutPostgres(ctx context.Context, db driver.E
 		if rows, err := db.Query(ctx, sql, m.Seq, m.Claim); err != nil {
 			return err
 		} else if len(rows) == 0 {
-			return errors.New("the delivery was taken over or discarded")
+			return ErrClaimLost
 		}
 	}
 	return nil
@@ -159,10 +191,12 @@ func (s *store) storeResult(ctx context.Context, db driver.Executor, d *Delivery
 	return err
 }
 
-// explain recognises the errors of a failed transaction and of a missing cursor.
+// explain recognises the errors of a failed transaction, a missing cursor and a lost claim.
 func explain(err error) error {
 	if state := sqlState(err); state == "25P02" || state == "34000" {
 		return fmt.Errorf("%w: %w", ErrTxEnded, err)
+	} else if state == "55000" && strings.Contains(err.Error(), ErrClaimLost.Error()) {
+		return fmt.Errorf("%w: %w", ErrClaimLost, err)
 	}
 	return err
 }

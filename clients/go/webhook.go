@@ -25,15 +25,28 @@ func (c *Client[Tx]) Webhook(consumer string, verifier *Verifier, apply func(con
 		} else if err != nil {
 			return http.StatusBadRequest
 		}
-		err = c.Handle(request.Context(), consumer, d.Source, d.ID, func(ctx context.Context, tx Tx) error { return apply(ctx, tx, d) })
+		err = c.handle(request.Context(), consumer, d.Source, d.ID, d.Topic, func(ctx context.Context, tx Tx) (err error) {
+			defer recoverRejection(&err)
+			return apply(ctx, tx, d)
+		})
 		if err == nil {
 			return http.StatusNoContent
 		}
-		c.config.Logger.ErrorContext(request.Context(), "sendoff: a handler failed", "consumer", consumer, "id", d.ID, "error", err)
+		c.logger.ErrorContext(request.Context(), "sendoff: a handler failed", "consumer", consumer, "id", d.ID, "error", err)
 		if errors.Is(err, ErrRejected) {
 			return http.StatusUnprocessableEntity
 		}
 		return http.StatusInternalServerError
 	}
 	return http.HandlerFunc(func(response http.ResponseWriter, request *http.Request) { response.WriteHeader(receive(request)) })
+}
+
+// recoverRejection leaves every other panic to the application's server.
+func recoverRejection(err *error) {
+	value := recover()
+	if cause, _ := value.(error); errors.Is(searchable(cause), ErrRejected) {
+		*err = cause
+	} else if value != nil {
+		panic(value)
+	}
 }

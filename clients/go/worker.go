@@ -5,10 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"slices"
-	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"sendoff/internal/driver"
@@ -22,7 +20,7 @@ const (
 // WorkerConfig has only optional fields.
 type WorkerConfig struct {
 	// Store is the URL or DSN of the pool's database. The default is SENDOFF_STORE, the configuration file, or else
-	// the pool's own, which only pgx and SQLite tell.
+	// the pool's own, which only pgx, GORM and SQLite tell.
 	Store string
 	// Concurrency is how many handlers hold a transaction at once. The default is half of the pool, and at most 8.
 	Concurrency int
@@ -34,8 +32,11 @@ type WorkerConfig struct {
 	ConfigFile string
 	// Binary is the sendoff program. The default is SENDOFF_BINARY, or else the one on the PATH.
 	Binary string
-	// Around wraps every handler, as for tracing. It must call next, and can replace its error but not hide it.
+	// Around wraps every handler, inside its transaction. It must call next, and can replace its error but not hide it.
 	Around func(ctx context.Context, d *Delivery, next func(context.Context) error) error
+	// GracePeriod is how long Run waits for running handlers once its context has ended.
+	// The default is 30 seconds, and a negative one does not wait.
+	GracePeriod time.Duration
 }
 
 // Worker runs handlers in this process, fed by a relay that runs as its child.
@@ -44,7 +45,7 @@ type Worker[Tx any] struct {
 	config        WorkerConfig
 	mutex         sync.Mutex
 	subscriptions []*Subscription[Tx]
-	run           *run[Tx] // Nil while stopped.
+	run           atomic.Pointer[run[Tx]] // Nil while stopped.
 	draining      sync.Mutex
 }
 
@@ -64,7 +65,7 @@ func (w *Worker[Tx]) Run(ctx context.Context) error {
 
 // Start returns once the subscribers are registered: they get every message that commits after that. If the database is
 // unreachable, it returns nil after 10 seconds or when ctx ends, and the relay keeps trying.
-// Handlers see the values of ctx, but only Stop ends the worker.
+// Handlers see the values of ctx, except for OpenTelemetry's span and baggage. Only Stop ends the worker.
 func (w *Worker[Tx]) Start(ctx context.Context) error {
 	r, isNew, err := w.running(ctx, nil)
 	if err != nil {
@@ -76,7 +77,7 @@ func (w *Worker[Tx]) Start(ctx context.Context) error {
 	case <-r.first.ready:
 	case <-ctx.Done():
 	case <-time.After(startTime):
-		w.client.config.Logger.WarnContext(ctx, "sendoff: the relay is not ready, and keeps trying; see its log")
+		w.client.logger.WarnContext(ctx, "sendoff: the relay is not ready, and keeps trying; see its log")
 	case <-r.first.ctx.Done():
 		if r.stopping.Err() == nil {
 			return fmt.Errorf("sendoff: %w", errors.Join(context.Cause(r.first.ctx), w.Stop(context.WithoutCancel(ctx))))
@@ -85,26 +86,32 @@ func (w *Worker[Tx]) Start(ctx context.Context) error {
 	return nil
 }
 
-// Stop waits for running handlers until ctx ends, or for 30 seconds if it has no deadline. It then rolls them back,
+// Ready reports whether the worker has a relay that can work. It is false while the relay cannot log in.
+func (w *Worker[Tx]) Ready() bool {
+	r := w.run.Load()
+	if r == nil || r.stopping.Err() != nil {
+		return false
+	}
+	current := r.current.Load()
+	return current.isHealthy.Load() && current.ctx.Err() == nil
+}
+
+// Stop waits for running handlers until ctx ends, or for the GracePeriod if it has no deadline. It then rolls them back,
 // gives them three seconds to return, and returns the context's error. Their messages are delivered again.
 func (w *Worker[Tx]) Stop(ctx context.Context) error {
-	w.mutex.Lock()
-	r := w.run
+	w.mutex.Lock() // Waits for a start that is under way.
+	r := w.run.Load()
 	w.mutex.Unlock()
 	if r == nil {
 		return nil
 	}
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, stopTime)
+		ctx, cancel = context.WithTimeout(ctx, cmp.Or(w.config.GracePeriod, stopTime))
 		defer cancel()
 	}
 	err := r.stop(ctx)
-	w.mutex.Lock()
-	defer w.mutex.Unlock()
-	if w.run == r {
-		w.run = nil
-	}
+	w.run.CompareAndSwap(r, nil)
 	return err
 }
 
@@ -112,48 +119,47 @@ func (w *Worker[Tx]) Stop(ctx context.Context) error {
 func (w *Worker[Tx]) running(ctx context.Context, failures chan error) (_ *run[Tx], isNew bool, err error) {
 	w.mutex.Lock()
 	defer w.mutex.Unlock()
-	if isNew = w.run == nil; isNew {
-		p, err := w.program(ctx)
-		if err == nil {
-			w.run, err = startRun(context.WithoutCancel(ctx), w, p, failures)
+	if r := w.run.Load(); r != nil {
+		if failures != nil {
+			r.failures.Store(failures)
 		}
-		if err != nil {
-			return nil, false, fmt.Errorf("sendoff: %w", err)
-		}
-	} else if failures != nil {
-		w.run.failures.Store(failures)
+		return r, false, nil
 	}
-	return w.run, isNew, nil
+	r, err := w.newRun(context.WithoutCancel(ctx), failures)
+	if err != nil {
+		return nil, false, fmt.Errorf("sendoff: %w", err)
+	}
+	w.run.Store(r)
+	return r, true, nil
 }
 
-func (w *Worker[Tx]) program(ctx context.Context) (program, error) {
-	pool, err := w.client.driver.Pool(ctx)
+func (w *Worker[Tx]) newRun(ctx context.Context, failures chan error) (*run[Tx], error) {
+	pool, err := w.client.pool(ctx)
 	if err != nil {
-		return program{}, err
+		return nil, err
+	} else if pool.IsSingleConn {
+		return nil, errors.New("a worker needs a pool, not a single connection")
+	} else if pool.Warning != "" {
+		w.client.logger.WarnContext(ctx, "sendoff: "+pool.Warning)
 	}
 	concurrency := cmp.Or(w.config.Concurrency, max(1, min(8, cmp.Or(pool.Size, 8)/2)))
 	if w.client.dialect == driver.SQLite {
 		concurrency = cmp.Or(w.config.Concurrency, 1) // It has one writer at a time.
 	}
 	if concurrency < 1 || concurrency > 1 && pool.Size > 0 && concurrency >= pool.Size {
-		return program{}, invalid("Concurrency must be positive, and below the pool's size")
+		return nil, invalid("Concurrency must be positive, and below the pool's size")
 	}
-	p := program{
-		binary: cmp.Or(w.config.Binary, os.Getenv("SENDOFF_BINARY"), "sendoff"),
-		env:    slices.DeleteFunc(os.Environ(), func(entry string) bool { return strings.HasPrefix(entry, "SENDOFF_POOL_URL=") }),
-		start:  outgoing{Type: "start", Protocol: 2, Concurrency: concurrency, Subscribers: []registration{}},
-	}
-	given := map[string]string{"STORE": w.config.Store, "POOL_URL": pool.URL, "TO": w.config.To, "RELAY_LISTEN": w.config.Listen, "CONFIG": w.config.ConfigFile}
-	if w.client.dialect == driver.Postgres {
-		given["POSTGRES_SCHEMA"] = w.client.config.Schema
-	}
-	for name, value := range given {
-		if value != "" {
-			p.env = append(p.env, "SENDOFF_"+name+"="+value)
-		}
-	}
+	start := outgoing{Type: "start", Protocol: 2, Concurrency: concurrency, Subscribers: []registration{},
+		Pool: w.client.describePool(), Log: w.client.config.Logger != nil}
+	start.Pool.MustMatch = failures != nil // Only Drain collects failures.
 	for _, s := range w.subscriptions {
-		p.start.Subscribers = append(p.start.Subscribers, s.registration())
+		if err := s.options.checkIsolation(w.client.dialect); err != nil {
+			return nil, err
+		}
+		start.Subscribers = append(start.Subscribers, s.registration())
 	}
-	return p, nil
+	p := w.client.program(w.config.Binary, map[string]string{
+		"STORE": w.config.Store, "TO": w.config.To, "RELAY_LISTEN": w.config.Listen, "CONFIG": w.config.ConfigFile})
+	p.poolURL = pool.URL
+	return startRun(withoutTrace{ctx}, w, p, start, failures)
 }

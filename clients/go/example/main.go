@@ -1,4 +1,4 @@
-// Example is a shop. `example work` runs its worker, and `example order ID...` places orders.
+// Example is a shop. `example work` creates Sendoff's tables and runs its worker, and `example order ID...` places orders.
 package main
 
 import (
@@ -34,6 +34,9 @@ func run(arguments []string) error {
 
 	switch {
 	case len(arguments) == 1 && arguments[0] == "work":
+		if err := client.Migrate(ctx, sendoff.MigrateConfig{}); err != nil {
+			return err
+		}
 		return work(ctx, client)
 	case len(arguments) > 1 && arguments[0] == "order":
 		for _, id := range arguments[1:] {

@@ -2,29 +2,91 @@ package sendoffpgx
 
 import (
 	"cmp"
+	"context"
 	"crypto/tls"
+	"net/url"
 	"reflect"
 	"slices"
+	"strings"
+	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// connString returns nothing if the pool connects otherwise than its string says.
-// The relay could then reach another database, or use weaker TLS.
-func connString(config *pgxpool.Config) string {
-	parsed, err := pgxpool.ParseConfig(config.ConnString())
-	if err != nil || config.BeforeConnect != nil {
+const hookTime = 10 * time.Second
+
+// poolConnString describes the pool's next connection. It returns nothing if the pool's hook fails.
+func poolConnString(ctx context.Context, config *pgxpool.Config) string {
+	ctx, cancel := context.WithTimeout(ctx, hookTime)
+	defer cancel()
+	// The pool also calls its hook on a copy, and from any goroutine.
+	next := config.ConnConfig.Copy()
+	if config.BeforeConnect != nil && config.BeforeConnect(ctx, next) != nil {
 		return ""
 	}
-	a, b := &config.ConnConfig.Config, &parsed.ConnConfig.Config
-	if a.User != b.User || a.Password != b.Password || a.Database != b.Database ||
-		!sameFunc(a.DialFunc, b.DialFunc) || !sameFunc(a.LookupFunc, b.LookupFunc) ||
-		!slices.EqualFunc(servers(a), servers(b), sameServer) {
+	return connString(next)
+}
+
+// connString returns nothing if the application changed the server or TLS after parsing its string.
+// The relay could then reach another server, or use weaker TLS.
+func connString(config *pgx.ConnConfig) string {
+	parsed, err := pgconn.ParseConfig(config.ConnString())
+	if err != nil || !sameFunc(config.DialFunc, parsed.DialFunc) || !sameFunc(config.LookupFunc, parsed.LookupFunc) ||
+		!slices.EqualFunc(servers(&config.Config), servers(parsed), sameServer) {
 		return ""
 	}
 	// An empty string takes everything from the PG* variables.
-	return cmp.Or(config.ConnString(), "postgres://")
+	text := escapePlus(cmp.Or(config.ConnString(), "postgres://"))
+	if config.User != parsed.User || config.Password != parsed.Password {
+		text = override(override(text, "user", config.User), "password", config.Password)
+	}
+	if config.Database != parsed.Database {
+		text = override(text, "dbname", config.Database)
+	}
+	// Without a host, pgx searches its own list of folders for a socket.
+	if strings.HasPrefix(config.Host, "/") && len(config.Fallbacks) == 0 {
+		text = override(text, "host", config.Host)
+	}
+	return text
+}
+
+func isURL(text string) bool {
+	return strings.HasPrefix(text, "postgres://") || strings.HasPrefix(text, "postgresql://")
+}
+
+func escape(value string) string { return strings.ReplaceAll(url.QueryEscape(value), "+", "%20") }
+
+// escapePlus spells out each + in a URL's query. Only older versions of pgx read it as a space.
+func escapePlus(text string) string {
+	base, query, _ := strings.Cut(text, "?")
+	if !isURL(text) || !strings.Contains(query, "+") {
+		return text
+	}
+	sample, err := pgconn.ParseConfig(strings.TrimSuffix(text, "&") + "&sample=+")
+	if err != nil {
+		return text
+	}
+	return base + "?" + strings.ReplaceAll(query, "+", escape(sample.RuntimeParams["sample"]))
+}
+
+// override appends a parameter, which replaces any earlier value.
+func override(text, name, value string) string {
+	if !isURL(text) {
+		// The name could pass for the value of a final, empty parameter.
+		if words := strings.Fields(text); len(words) > 0 {
+			if _, last, ok := strings.Cut(words[len(words)-1], "="); ok && last == "" {
+				text += "''"
+			}
+		}
+		return text + " " + name + "='" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(value) + "'"
+	}
+	text, separator := strings.TrimRight(text, "?&"), "?"
+	if strings.Contains(text, "?") {
+		separator = "&"
+	}
+	return text + separator + name + "=" + escape(value)
 }
 
 func servers(c *pgconn.Config) []*pgconn.FallbackConfig {

@@ -8,28 +8,40 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"sendoff"
 	"sendoff/internal/driver"
 )
 
 // New returns the driver for sendoff.NewClient.
-func New(pool *pgxpool.Pool) driver.Driver[pgx.Tx] { return poolDriver{pool: pool} }
+func New(pool *pgxpool.Pool) sendoff.Driver[pgx.Tx] { return poolDriver{pool: pool} }
 
 // NewConn is New for a single connection. Handle closes it if its context ends, and it cannot run a worker.
-func NewConn(conn *pgx.Conn) driver.Driver[pgx.Tx] { return connDriver{conn: conn} }
+func NewConn(conn *pgx.Conn) sendoff.Driver[pgx.Tx] { return connDriver{conn: conn} }
 
 type common struct{}
 
 func (common) Dialect() driver.Dialect            { return driver.Postgres }
 func (common) Executor(tx pgx.Tx) driver.Executor { return executor{tx} }
 
+func (common) ForHandler(_ context.Context, tx pgx.Tx) pgx.Tx { return tx }
+
+func server(config *pgx.ConnConfig) (string, int) { return config.Host, int(config.Port) }
+
 type poolDriver struct {
 	common
 	pool *pgxpool.Pool
 }
 
-func (d poolDriver) Pool(context.Context) (driver.Pool, error) {
+func (d poolDriver) Server() (string, int) { return server(d.pool.Config().ConnConfig) }
+
+func (d poolDriver) IsExhausted() bool {
+	stat := d.pool.Stat()
+	return stat.AcquiredConns() >= stat.MaxConns()
+}
+
+func (d poolDriver) Pool(ctx context.Context) (driver.Pool, error) {
 	config := d.pool.Config()
-	return driver.Pool{URL: connString(config), Size: int(config.MaxConns)}, nil
+	return driver.Pool{URL: poolConnString(ctx, config), Size: int(config.MaxConns)}, nil
 }
 
 func (d poolDriver) Acquire(ctx context.Context) (driver.Session[pgx.Tx], error) {
@@ -45,8 +57,12 @@ type connDriver struct {
 	conn *pgx.Conn
 }
 
-func (connDriver) Pool(context.Context) (driver.Pool, error) {
-	return driver.Pool{}, errors.New("a worker needs a pool, not a single connection")
+func (d connDriver) Server() (string, int) { return server(d.conn.Config()) }
+
+func (d connDriver) IsExhausted() bool { return d.conn.PgConn().TxStatus() != idle }
+
+func (d connDriver) Pool(context.Context) (driver.Pool, error) {
+	return driver.Pool{URL: connString(d.conn.Config()), IsSingleConn: true}, nil
 }
 
 func (d connDriver) Acquire(context.Context) (driver.Session[pgx.Tx], error) {

@@ -2,6 +2,7 @@ package sendoffpgx
 
 import (
 	"context"
+	"database/sql"
 	"net"
 
 	"github.com/jackc/pgx/v5"
@@ -26,14 +27,20 @@ func newSession(conn *pgx.Conn, pooled *pgxpool.Conn) *session {
 	return &session{executor{tx}, tx, conn.PgConn().Conn(), pooled}
 }
 
-func (s *session) Begin(ctx context.Context, opening []driver.Statement) (pgx.Tx, string, error) {
+func (s *session) Begin(ctx context.Context, isolation sql.IsolationLevel, opening []driver.Statement) (pgx.Tx, string, error) {
 	var batch pgx.Batch
 	var value string
-	last := batch.Queue("BEGIN")
+	begin := "BEGIN"
+	if isolation != sql.LevelDefault {
+		begin += " ISOLATION LEVEL " + isolation.String()
+	}
+	last := batch.Queue(begin)
 	for _, statement := range opening {
 		last = batch.Queue(statement.SQL, statement.Args...)
 	}
-	last.QueryRow(func(row pgx.Row) error { return row.Scan(&value) })
+	if len(opening) > 0 {
+		last.QueryRow(func(row pgx.Row) error { return row.Scan(&value) })
+	}
 	err := s.tx.conn.SendBatch(ctx, &batch).Close()
 	return s.tx, value, err
 }

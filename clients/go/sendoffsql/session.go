@@ -32,23 +32,23 @@ func endedByHandler(ctx context.Context, err error) bool {
 }
 
 func (s *session) Exec(ctx context.Context, query string, args ...any) (int64, error) {
-	count, err := executor{s.tx}.Exec(ctx, query, args...)
+	count, err := driver.SQL{On: s.tx}.Exec(ctx, query, args...)
 	if endedByHandler(ctx, err) {
-		return executor{s.conn}.Exec(ctx, query, args...)
+		return driver.SQL{On: s.conn}.Exec(ctx, query, args...)
 	}
 	return count, err
 }
 
 func (s *session) Query(ctx context.Context, query string, args ...any) ([][]string, error) {
-	rows, err := executor{s.tx}.Query(ctx, query, args...)
+	rows, err := driver.SQL{On: s.tx}.Query(ctx, query, args...)
 	if endedByHandler(ctx, err) {
-		return executor{s.conn}.Query(ctx, query, args...)
+		return driver.SQL{On: s.conn}.Query(ctx, query, args...)
 	}
 	return rows, err
 }
 
-func (s *session) Begin(ctx context.Context, opening []driver.Statement) (_ *sql.Tx, value string, err error) {
-	if s.tx, err = s.conn.BeginTx(ctx, nil); err != nil {
+func (s *session) Begin(ctx context.Context, isolation sql.IsolationLevel, opening []driver.Statement) (_ *sql.Tx, value string, err error) {
+	if s.tx, err = s.conn.BeginTx(ctx, &sql.TxOptions{Isolation: isolation}); err != nil {
 		return nil, "", err
 	}
 	for _, statement := range opening {

@@ -59,9 +59,9 @@ func barriers[Tx any](a *app[Tx]) {
 			b("dropped").Create(ctx, tx, []string{"a"}, sendoff.Plan{ContinueWith: "done"}), b("dropped").Cancel(ctx, tx))
 	})
 	is(a.T, a.drain(worker), nil)
-	equal(a.T, a.status("all"), sendoff.Status{State: "open", Epoch: 1, Value: []byte("17")})
+	equal(a.T, a.status("all"), sendoff.Status{State: sendoff.StateOpen, Epoch: 1, Value: []byte("17")})
 	equal(a.T, a.results("all"), []string{"a ok  1", "b pending  null"})
-	equal(a.T, []string{a.status("quorum").State, a.status("brittle").Reason, a.status("dropped").State}, []string{"open", "first_failure", "cancelled"})
+	equal(a.T, []string{a.status("quorum").State, a.status("brittle").Reason, a.status("dropped").State}, []string{sendoff.StateOpen, sendoff.ReasonFirstFailure, sendoff.StateCancelled})
 
 	a.do(func(tx Tx) error {
 		equal(a.T, refusal(errorOf(b("none").Results(ctx, tx))), "not_found")

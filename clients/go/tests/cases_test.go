@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"gorm.io/gorm"
 
 	"sendoff"
 )
@@ -27,13 +28,14 @@ type handlerCase struct {
 	Needs, Steps, Rows []string
 }
 
-func (c handlerCase) appliesTo(driver string, isWorker bool) bool {
+func (c handlerCase) appliesTo(driver string, isWorker, isGORM bool) bool {
 	isSQLite := strings.HasPrefix(driver, "sqlite")
 	isPostgres := !isSQLite && driver != "mysql"
 	needs := map[string]bool{
 		"postgres": isPostgres, "not postgres": !isPostgres, "server": !isSQLite, "timeout": true, "reject": true, "batches": isWorker,
-		// Go's drivers have no commits to defer, no callbacks and no ambient transaction.
-		"deferred commits": false, "commit callbacks": false, "outer transaction": false,
+		"worker": isWorker, "serializable": isWorker, "deferred commits": isGORM,
+		// Go has no context that a handler can change, no callbacks and no ambient transaction.
+		"context": false, "commit callbacks": false, "outer transaction": false,
 	}
 	return !slices.ContainsFunc(c.Needs, func(need string) bool {
 		holds, isKnown := needs[need]
@@ -51,21 +53,40 @@ func (c handlerCase) timeout() time.Duration {
 	return 10 * time.Minute
 }
 
-func eachCase(t *testing.T, isWorker bool, usePgx func(*app[pgx.Tx], handlerCase), useSQL func(*app[*sql.Tx], handlerCase)) {
+func eachCase(t *testing.T, all []string, isWorker, isGORM bool, test func(*testing.T, []string, handlerCase)) {
 	var table struct{ Cases []handlerCase }
 	is(t, json.Unmarshal(must(os.ReadFile("../../handler-cases.json")), &table), nil)
 	t.Parallel()
 	for _, c := range table.Cases {
-		if drivers := slices.DeleteFunc(slices.Clone(allDrivers), func(d string) bool { return !c.appliesTo(d, isWorker) }); len(drivers) > 0 {
+		if drivers := slices.DeleteFunc(slices.Clone(all), func(d string) bool { return !c.appliesTo(d, isWorker, isGORM) }); len(drivers) > 0 {
 			t.Run(c.Name, func(t *testing.T) {
-				on(t, drivers, func(a *app[pgx.Tx]) { usePgx(a, c) }, func(a *app[*sql.Tx]) { useSQL(a, c) })
+				if slices.Contains(c.Steps, "take 6 s") || slices.Contains(c.Needs, "timeout") {
+					onlyInFull(t)
+				}
+				test(t, drivers, c)
 			})
 		}
 	}
 }
 
-func TestHandleCases(t *testing.T) { eachCase(t, false, throughHandle, throughHandle) }
-func TestWorkerCases(t *testing.T) { eachCase(t, true, throughWorker, throughWorker) }
+func TestHandleCases(t *testing.T) {
+	eachCase(t, allDrivers, false, false, func(t *testing.T, drivers []string, c handlerCase) {
+		on(t, drivers, func(a *app[pgx.Tx]) { throughHandle(a, c) }, func(a *app[*sql.Tx]) { throughHandle(a, c) })
+	})
+}
+
+func TestWorkerCases(t *testing.T) {
+	eachCase(t, allDrivers, true, false, func(t *testing.T, drivers []string, c handlerCase) {
+		on(t, drivers, func(a *app[pgx.Tx]) { throughWorker(a, c) }, func(a *app[*sql.Tx]) { throughWorker(a, c) })
+	})
+}
+
+func TestGORMCases(t *testing.T) {
+	onlyInFull(t)
+	eachCase(t, gormDrivers, true, true, func(t *testing.T, drivers []string, c handlerCase) {
+		each(t, drivers, func(d *database) { throughWorker(withGORM(d, &gorm.Config{}), c) })
+	})
+}
 
 func throughHandle[Tx any](a *app[Tx], c handlerCase) {
 	deliver := func(timeout time.Duration, outlasting func(), steps ...string) error {
@@ -98,6 +119,16 @@ func throughWorker[Tx any](a *app[Tx], c handlerCase) {
 	if isBatch {
 		options.BatchMax, ids = 10, []string{"before", "m", "after"}
 	}
+	if slices.Contains(c.Needs, "serializable") {
+		options.Isolation = sql.LevelSerializable
+	}
+	if b := a.client.Barrier("ended"); slices.Contains(c.Steps, "acknowledge late") {
+		a.do(func(tx Tx) error {
+			return errors.Join(b.Create(a.ctx, tx, []string{"a"}, sendoff.Plan{}), b.Cancel(a.ctx, tx))
+		})
+	}
+	var lastAttempt atomic.Int64
+	var firstSpan atomic.Pointer[span]
 	var calls atomic.Int32
 	var handlers sync.WaitGroup
 	var transactions sync.Map
@@ -106,14 +137,22 @@ func throughWorker[Tx any](a *app[Tx], c handlerCase) {
 	sendoff.Subscribe(worker, subscriber(options), func(ctx context.Context, tx Tx, d *sendoff.Delivery, _ string) error {
 		handlers.Add(1)
 		defer handlers.Done()
-		if _, seen := transactions.LoadOrStore(tx, nil); seen {
+		var identity any = tx
+		if db, ok := identity.(*gorm.DB); ok {
+			if identity = db.Statement.ConnPool; d.ID != "m" {
+				must(0, db.Commit().Error)
+			}
+		}
+		if _, seen := transactions.LoadOrStore(identity, nil); seen {
 			shared.Store(true)
 		}
 		if d.ID != "m" {
 			return a.write(tx, d.ID)
 		} else if calls.Add(1) == 1 || isBatch && d.Attempt == 1 {
+			firstSpan.Store(spanOf(ctx))
 			return a.perform(ctx, tx, c.Steps, func() {})
 		}
+		lastAttempt.Store(int64(d.Attempt))
 		return a.write(tx, "retry")
 	})
 	a.send(ids...)
@@ -124,11 +163,14 @@ func throughWorker[Tx any](a *app[Tx], c handlerCase) {
 	outcome, want := "applied", c.First
 	if found := regexp.MustCompile(`outcome=(failed|rejected|disconnected)`).FindStringSubmatch(a.logged()); found != nil {
 		outcome = found[1]
+	} else if lastAttempt.Load() == 1 {
+		outcome = "postponed"
 	}
-	if slices.Contains(c.Steps, "lose connection") {
+	if slices.Contains(c.Steps, "lose connection") || slices.Contains(c.Steps, "lose every connection") {
 		want = "disconnected"
 	}
 	equal(a.T, outcome, want)
+	equal(a.T, firstSpan.Load().errorType != "", c.First == "failed" || c.First == "rejected")
 	// If the message came first in its batch and failed, it ran once more, alone.
 	equal(a.T, isBatch && !shared.Load() && calls.Load() < 3, false)
 	equal(a.T, len(a.quarantined()) == 1, want == "rejected")
@@ -174,6 +216,21 @@ func (a *app[Tx]) step(ctx context.Context, tx Tx, step string, outlasting func(
 		return syscall.ECONNRESET
 	case "reject":
 		return sendoff.Reject(errors.New("no"))
+	case "reject, wrapped":
+		return errors.Join(fmt.Errorf("wrapped: %w", sendoff.Reject(nil)))
+	case "postpone, wrapped":
+		return errors.Join(fmt.Errorf("wrapped: %w", sendoff.RetryAfter(50*time.Millisecond)))
+	case "see a later commit":
+		must(a.observer.Exec("INSERT INTO effects (name) VALUES ('other')"))
+		return errorOf(a.value(tx, "SELECT 1 FROM effects WHERE name = 'other'"))
+	case "expect serializable":
+		if !a.isSerializable(tx) {
+			return errors.New("not serializable")
+		}
+	case "acknowledge late":
+		return a.client.Barrier("ended").Ack(ctx, tx, "a", nil)
+	case "commit":
+		return a.commit(tx)
 	case "rollback":
 		return a.rollback(tx)
 	case "real commit":
@@ -184,11 +241,18 @@ func (a *app[Tx]) step(ctx context.Context, tx Tx, step string, outlasting func(
 		_ = a.exec(a.ctx, tx, "INSERT INTO effects (name) VALUES (NULL)")
 	case "break deferred constraint":
 		return a.exec(a.ctx, tx, "INSERT INTO effects VALUES ('x', 1), ('y', 1)")
-	case "lose connection":
-		id := must(a.value(tx, pick("SELECT pg_backend_pid()", "SELECT CONNECTION_ID()")))
-		must(a.observer.Exec(fmt.Sprintf(pick("SELECT pg_terminate_backend(%d)", "KILL %d"), id)))
-		alive := fmt.Sprint(pick("SELECT 1 FROM pg_stat_activity WHERE pid = ", "SELECT 1 FROM information_schema.processlist WHERE id = "), id)
-		await(func() bool { return len(a.column(alive)) == 0 })
+	case "lose connection", "lose every connection":
+		ids := []string{fmt.Sprint(must(a.value(tx, pick("SELECT pg_backend_pid()", "SELECT CONNECTION_ID()"))))}
+		if step == "lose every connection" {
+			must(0, a.transact(func(Tx) error { return nil })) // Leaves an idle connection.
+			ids = a.column(pick(`SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()
+				AND application_name NOT LIKE 'sendoff%'`, "SELECT id FROM information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID()"))
+		}
+		for _, id := range ids {
+			_, _ = a.observer.Exec(fmt.Sprintf(pick("SELECT pg_terminate_backend(%s)", "KILL %s"), id)) // It may have ended by itself.
+			alive := pick("SELECT 1 FROM pg_stat_activity WHERE pid = ", "SELECT 1 FROM information_schema.processlist WHERE id = ") + id
+			await(func() bool { return len(a.column(alive)) == 0 })
+		}
 	case "take 6 s":
 		time.Sleep(6 * time.Second)
 	case "outlast timeout":

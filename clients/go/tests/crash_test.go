@@ -2,8 +2,6 @@ package tests
 
 import (
 	"context"
-	"database/sql"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,7 +12,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
+	"gorm.io/gorm"
 
 	"sendoff"
 )
@@ -52,7 +50,10 @@ func interrupted[Tx any](a *app[Tx], config sendoff.WorkerConfig, interrupt func
 	equal(a.T, a.effects(), ids)
 }
 
-func TestAKilledRelayIsRestarted(t *testing.T) { on(t, mainDrivers, killsRelay, killsRelay) }
+func TestAKilledRelayIsRestarted(t *testing.T) {
+	onlyInFull(t)
+	on(t, mainDrivers, killsRelay, killsRelay)
+}
 
 func killsRelay[Tx any](a *app[Tx]) {
 	wrapper := script(a.T, `echo $$ >"$0.pid"; `+shortLease+` exec "$SENDOFF_TEST_BINARY" "$@"`)
@@ -64,36 +65,31 @@ func killsRelay[Tx any](a *app[Tx]) {
 }
 
 func TestAWorkerOutlivesItsDatabasesRestart(t *testing.T) {
+	onlyInFull(t)
 	t.Parallel()
-	programs := os.Getenv("SENDOFF_TEST_POSTGRES_BIN")
-	if programs == "" {
-		programs = slices.Max(must(filepath.Glob("/usr/lib/postgresql/*/bin")))
+	for _, name := range []string{"pgx", "stdlib", "pq", "mysql", "gorm"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d, restart := newServer(t, strings.Replace(name, "gorm", "stdlib", 1))
+			cli("migrate", "--store", d.url)
+			switch name {
+			case "pgx":
+				interrupted(withPgx(d), sendoff.WorkerConfig{}, restart)
+			case "gorm":
+				interrupted(withGORM(d, &gorm.Config{}), sendoff.WorkerConfig{}, restart)
+			default:
+				interrupted(withSQL(d), sendoff.WorkerConfig{Store: d.dsn}, restart)
+			}
+			contains(t, d.logged(), "outcome=disconnected")
+		})
 	}
-	folder, port := must(os.MkdirTemp("", "sendoff-go-")), freePort()
-	t.Cleanup(func() { os.RemoveAll(folder) })
-	var asOwner []string
-	if os.Getuid() == 0 { // PostgreSQL refuses to run as root.
-		asOwner = []string{"runuser", "-u", "postgres", "--"}
-		run(t, "chown", "postgres", folder)
-	}
-	control := func(arguments ...string) {
-		run(t, slices.Concat(asOwner, []string{programs + "/pg_ctl", "-D", folder + "/data", "-l", folder + "/log"}, arguments)...)
-	}
-	control("initdb", "-o", "-U postgres -A trust -E UTF8 --no-locale --no-sync")
-	control("start", "-o", fmt.Sprintf("-h 127.0.0.1 -p %d -k %s", port, folder))
-	t.Cleanup(func() { control("stop", "-m", "immediate") })
-	url := fmt.Sprintf("postgres://postgres@127.0.0.1:%d/postgres?sslmode=disable", port)
-	cli("migrate", "--store", url)
-	d := &database{T: t, kind: "postgres", url: url, dsn: url, observer: must(sql.Open("pgx", url))}
-	d.observer.SetMaxIdleConns(0)
-	must(d.observer.Exec("CREATE TABLE effects (name text)"))
-	interrupted[pgx.Tx](withPgx(d), sendoff.WorkerConfig{}, func() { control("restart", "-m", "fast") })
-	contains(t, d.logged(), "outcome=disconnected")
 }
 
-func TestTheExampleAppliesEachMessageOnceThroughKills(t *testing.T) {
+func TestTheExampleAppliesEachMessageOnceThroughARestartAndKills(t *testing.T) {
+	onlyInFull(t)
 	t.Parallel()
-	d, program, ids := newDatabase(t, "pgx"), filepath.Join(t.TempDir(), "example"), numbered(50)
+	d, restart := newServer(t, "pgx")
+	program, ids := filepath.Join(t.TempDir(), "example"), numbered(150)
 	run(t, "go", "build", "-mod=mod", "-buildvcs=false", "-o", program, "sendoff/example")
 	must(d.observer.Exec(read("../example/tables.sql")))
 	start := func(arguments ...string) *exec.Cmd {
@@ -103,21 +99,27 @@ func TestTheExampleAppliesEachMessageOnceThroughKills(t *testing.T) {
 		is(t, command.Start(), nil)
 		return command
 	}
-	is(t, start(append([]string{"order"}, ids...)...).Wait(), nil)
+	worker := start("work")
+	d.await("SELECT count(*) FROM pg_tables WHERE tablename = 'outbox_subscriber'", "1")
+	d.await("SELECT name FROM sendoff.outbox_subscriber WHERE name IN ('billing', 'email') ORDER BY 1", "billing", "email")
 	// A lock stops a handler between its admission and its commit.
-	for _, table := range []string{"invoices", "receipts"} {
+	interrupt := func(table string, orders []string, fault func()) {
 		lock := must(d.observer.Begin())
+		defer lock.Rollback()
 		must(lock.Exec("LOCK " + table))
-		is(t, start("order", table).Wait(), nil)
-		ids = append(ids, table)
-		worker := start("work")
-		d.await("SELECT count(*) > 0 FROM pg_locks WHERE relation = '"+table+"'::regclass AND NOT granted"+
-			" AND database = (SELECT oid FROM pg_database WHERE datname = current_database())", "true")
+		is(t, start(append([]string{"order"}, orders...)...).Wait(), nil)
+		d.await("SELECT count(*) > 0 FROM pg_locks WHERE relation = '"+table+"'::regclass AND NOT granted", "true")
+		fault()
+	}
+	kill := func() {
 		is(t, worker.Process.Kill(), nil)
 		contains(t, worker.Wait(), "killed")
-		is(t, lock.Rollback(), nil)
+		worker = start("work")
 	}
-	worker := start("work")
+	interrupt("invoices", ids[:50], kill)
+	interrupt("receipts", ids[50:100], kill)
+	d.settle()
+	interrupt("invoices", ids[100:], restart)
 	d.settle()
 	is(t, worker.Process.Signal(syscall.SIGTERM), nil)
 	is(t, worker.Wait(), nil)

@@ -37,26 +37,39 @@ const (
 var (
 	allDrivers = []string{"pgx", "pgx-exec", "pgx-simple_protocol", "stdlib", "pq", "mysql", "sqlite", "sqlite3"}
 	// One for each database.
-	mainDrivers = []string{"pgx", "mysql", "sqlite"}
-	binary      = os.Getenv("SENDOFF_TEST_BINARY")
-	postgres    *sql.DB
-	mysql       *sql.DB
-	template    = newName()
+	mainDrivers  = []string{"pgx", "mysql", "sqlite"}
+	binary       = setting("BINARY")
+	isFull       = os.Getenv("SENDOFF_TEST_FULL") != ""
+	postgres     = sync.OnceValue(func() *sql.DB { return must(sql.Open("pgx", setting("POSTGRES_URL"))) })
+	mysql        = sync.OnceValue(func() *sql.DB { return must(sql.Open("mysql", mysqlDSN(""))) })
+	dropTemplate = func() {}
+	template     = sync.OnceValue(func() string {
+		name := newName()
+		must(postgres().Exec("CREATE DATABASE " + name))
+		dropTemplate = func() { must(postgres().Exec("DROP DATABASE " + name)) }
+		cli("migrate", "--store", serverURL("POSTGRES", name))
+		return name
+	})
 )
 
 func TestMain(m *testing.M) {
-	for _, name := range []string{"BINARY", "POSTGRES_URL", "PGBOUNCER_URL", "MYSQL_URL"} {
-		if os.Getenv("SENDOFF_TEST_"+name) == "" {
-			panic("SENDOFF_TEST_" + name + " is not set; run clients/go/test")
-		}
-	}
-	must(0, errors.Join(os.Setenv("SENDOFF_BINARY", binary), os.Setenv("SENDOFF_LOG_LEVEL", "error"), os.Unsetenv("SENDOFF_STORE")))
-	postgres = must(sql.Open("pgx", os.Getenv("SENDOFF_TEST_POSTGRES_URL")))
-	mysql = must(sql.Open("mysql", mysqlDSN("")))
-	must(postgres.Exec("CREATE DATABASE " + template))
-	defer postgres.Exec("DROP DATABASE " + template)
-	cli("migrate", "--store", serverURL("POSTGRES", template))
+	must(0, errors.Join(os.Setenv("SENDOFF_BINARY", binary), os.Setenv("SENDOFF_LOG_LEVEL", "warn"), os.Unsetenv("SENDOFF_STORE")))
 	m.Run()
+	dropTemplate()
+}
+
+func setting(name string) string {
+	value := os.Getenv("SENDOFF_TEST_" + name)
+	if value == "" {
+		panic("SENDOFF_TEST_" + name + " is not set; run clients/go/test")
+	}
+	return value
+}
+
+func onlyInFull(t *testing.T) {
+	if !isFull {
+		t.Skip("it runs in ./test full")
+	}
 }
 
 func must[T any](value T, err error) T {
@@ -120,7 +133,7 @@ func cli(arguments ...string) string {
 }
 
 func serverURL(server, database string) string {
-	parsed := must(url.Parse(os.Getenv("SENDOFF_TEST_" + server + "_URL")))
+	parsed := must(url.Parse(setting(server + "_URL")))
 	if parsed.Path, parsed.RawQuery = "/"+database, "sslmode=disable"; server == "MYSQL" {
 		parsed.RawQuery = ""
 	}
@@ -128,12 +141,12 @@ func serverURL(server, database string) string {
 }
 
 func mysqlDSN(database string) string {
-	parsed := must(url.Parse(os.Getenv("SENDOFF_TEST_MYSQL_URL")))
+	parsed := must(url.Parse(setting("MYSQL_URL")))
 	password, _ := parsed.User.Password()
 	return fmt.Sprintf("%s:%s@tcp(%s)/%s", parsed.User.Username(), password, parsed.Host, database)
 }
 
-// database is a new one with Sendoff's tables and the table effects. It also collects the client's log.
+// database is a new one with Sendoff's tables and the table effects. It also collects the client's log and spans.
 type database struct {
 	*testing.T
 	kind, driver string
@@ -142,21 +155,22 @@ type database struct {
 	observer     *sql.DB
 	mutex        sync.Mutex
 	log          strings.Builder
+	spans        []*span // Those that have ended.
 }
 
 func newDatabase(t *testing.T, driver string) *database {
 	d, name := &database{T: t, driver: driver}, newName()
 	switch driver {
 	case "mysql":
-		must(mysql.Exec("CREATE DATABASE " + name))
-		t.Cleanup(func() { must(mysql.Exec("DROP DATABASE " + name)) })
+		must(mysql().Exec("CREATE DATABASE " + name))
+		t.Cleanup(func() { must(mysql().Exec("DROP DATABASE " + name)) })
 		d.kind, d.url, d.dsn, d.store = "mysql", serverURL("MYSQL", name), mysqlDSN(name), mysqlDSN(name)
 	case "sqlite", "sqlite3":
 		path := filepath.Join(t.TempDir(), "test.db")
 		d.kind, d.url, d.dsn = "sqlite", "sqlite:"+path, "file:"+path+"?_pragma=busy_timeout(30000)&_busy_timeout=30000"
 	default:
-		must(postgres.Exec("CREATE DATABASE " + name + " TEMPLATE " + template))
-		t.Cleanup(func() { must(postgres.Exec("DROP DATABASE " + name + " WITH (FORCE)")) })
+		must(postgres().Exec("CREATE DATABASE " + name + " TEMPLATE " + template()))
+		t.Cleanup(func() { must(postgres().Exec("DROP DATABASE " + name + " WITH (FORCE)")) })
 		d.kind, d.url = "postgres", serverURL("POSTGRES", name)
 		if d.dsn = d.url; driver != "pgx" && driver != "pgx-exec" {
 			d.store = d.url
@@ -174,6 +188,7 @@ func newDatabase(t *testing.T, driver string) *database {
 	}
 	t.Cleanup(func() { d.observer.Close() })
 	must(d.observer.Exec("CREATE TABLE effects (" + columns + ")"))
+	d.observer.SetMaxOpenConns(1) // So that it can end every other session.
 	return d
 }
 
@@ -237,7 +252,7 @@ type app[Tx any] struct {
 }
 
 func (d *database) config() sendoff.Config {
-	return sendoff.Config{Source: "shop", Logger: slog.New(slog.NewTextHandler(d, nil))}
+	return sendoff.Config{Source: "shop", Logger: slog.New(slog.NewTextHandler(d, nil)), Trace: d.trace}
 }
 
 func withPgx(d *database) *app[pgx.Tx] {
@@ -259,7 +274,7 @@ func withSQL(d *database) *app[*sql.Tx] {
 	db := must(sql.Open(strings.NewReplacer("stdlib", "pgx", "pq", "postgres").Replace(d.driver), d.dsn))
 	db.SetMaxOpenConns(poolSize)
 	d.Cleanup(func() { db.Close() })
-	driver := sendoffsql.Postgres(db)
+	var driver sendoff.Driver[*sql.Tx] = sendoffsql.Postgres(db)
 	if d.kind == "mysql" {
 		driver = sendoffsql.MySQL(db)
 	} else if d.kind == "sqlite" {
@@ -277,15 +292,25 @@ func withSQL(d *database) *app[*sql.Tx] {
 
 // on runs a generic test on each driver. Go makes the caller name both of its instances.
 func on(t *testing.T, drivers []string, usePgx func(*app[pgx.Tx]), useSQL func(*app[*sql.Tx])) {
+	each(t, drivers, func(d *database) {
+		if strings.HasPrefix(d.driver, "pgx") {
+			usePgx(withPgx(d))
+		} else {
+			useSQL(withSQL(d))
+		}
+	})
+}
+
+// each runs a test on a new database for each driver. The default run takes only the first driver.
+func each(t *testing.T, drivers []string, test func(*database)) {
 	t.Parallel()
+	if !isFull {
+		drivers = drivers[:1]
+	}
 	for _, driver := range drivers {
 		t.Run(driver, func(t *testing.T) {
 			t.Parallel()
-			if d := newDatabase(t, driver); strings.HasPrefix(driver, "pgx") {
-				usePgx(withPgx(d))
-			} else {
-				useSQL(withSQL(d))
-			}
+			test(newDatabase(t, driver))
 		})
 	}
 }

@@ -60,17 +60,16 @@ func TestStartSaysWhatIsWrong(t *testing.T) {
 	contains(t, a.drain(worker), "100")
 }
 
-func TestOnlyAnUnchangedPoolGivesTheStore(t *testing.T) {
+func TestAPoolGivesTheStoreUnlessItsServerWasChanged(t *testing.T) {
 	for name, change := range map[string]func(*pgxpool.Config){
-		"host":     func(c *pgxpool.Config) { c.ConnConfig.Host = "localhost" },
-		"user":     func(c *pgxpool.Config) { c.ConnConfig.User = "other" },
-		"password": func(c *pgxpool.Config) { c.ConnConfig.Password = "other" },
-		"database": func(c *pgxpool.Config) { c.ConnConfig.Database = "other" },
-		"TLS":      func(c *pgxpool.Config) { c.ConnConfig.TLSConfig = &tls.Config{} },
+		"host": func(c *pgxpool.Config) { c.ConnConfig.Host = "localhost" },
+		"TLS":  func(c *pgxpool.Config) { c.ConnConfig.TLSConfig = &tls.Config{} },
 		"dialer": func(c *pgxpool.Config) {
 			c.ConnConfig.DialFunc = func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }
 		},
-		"hook": func(c *pgxpool.Config) { c.BeforeConnect = func(context.Context, *pgx.ConnConfig) error { return nil } },
+		"hook": func(c *pgxpool.Config) {
+			c.BeforeConnect = func(_ context.Context, c *pgx.ConnConfig) error { c.Host = "localhost"; return nil }
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a := onPgx(t)
@@ -78,11 +77,11 @@ func TestOnlyAnUnchangedPoolGivesTheStore(t *testing.T) {
 			contains(t, a.recorder(sendoff.WorkerConfig{}).Start(a.ctx), "store")
 		})
 	}
-	t.Run("keywords and another size", func(t *testing.T) {
+	t.Run("keywords, another size and another database", func(t *testing.T) {
 		a := onPgx(t)
 		c := must(pgx.ParseConfig(a.dsn))
-		a.dsn = fmt.Sprintf("host=%s port=%d user=%s password='%s' dbname=%s pool_min_conns=1 connect_timeout=20", c.Host, c.Port, c.User, c.Password, c.Database)
-		a.client = sendoff.NewClient(sendoffpgx.New(a.newPool(func(c *pgxpool.Config) { c.MaxConns = 9 })), a.config())
+		a.dsn = fmt.Sprintf("host=%s port=%d user=%s password='%s' dbname=none pool_min_conns=1 connect_timeout=20 options=", c.Host, c.Port, c.User, c.Password)
+		a.client = sendoff.NewClient(sendoffpgx.New(a.newPool(func(p *pgxpool.Config) { p.MaxConns, p.ConnConfig.Database = 9, c.Database })), a.config())
 		a.send("m")
 		is(t, a.drain(a.recorder(sendoff.WorkerConfig{})), nil)
 		equal(t, a.effects(), []string{"m"})
@@ -93,11 +92,13 @@ func TestTheRelayGetsItsOptions(t *testing.T) {
 	a, folder := onPgx(t), t.TempDir()
 	settings, arrived := filepath.Join(folder, "relay.toml"), filepath.Join(folder, "arrived.jsonl")
 	is(t, os.WriteFile(settings, fmt.Appendf(nil, "store = %q\n", a.url), 0o600), nil)
-	migration := script(t, `SENDOFF_POSTGRES_SCHEMA=events exec "$SENDOFF_TEST_BINARY" "$@"`)
-	run(t, migration, "migrate", "--store", a.url)
-	// The hook hides the pool's URL, so the store can only come from the file.
-	pool := a.newPool(func(c *pgxpool.Config) { c.BeforeConnect = func(context.Context, *pgx.ConnConfig) error { return nil } })
+	// The dialer hides the pool's URL, so the store can only come from the file.
+	pool := a.newPool(func(c *pgxpool.Config) {
+		c.ConnConfig.DialFunc = func(_ context.Context, network, address string) (net.Conn, error) { return net.Dial(network, address) }
+	})
 	a.client = sendoff.NewClient(sendoffpgx.New(pool), sendoff.Config{Schema: "events"})
+	contains(t, a.client.Migrate(a.ctx, sendoff.MigrateConfig{}), "option Store")
+	is(t, a.client.Migrate(a.ctx, sendoff.MigrateConfig{ConfigFile: settings}), nil)
 	listen := fmt.Sprint("127.0.0.1:", freePort())
 	worker := a.recorder(sendoff.WorkerConfig{ConfigFile: settings, To: "file:" + arrived, Listen: listen})
 	a.start(worker)

@@ -2,7 +2,6 @@ package tests
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"net/http/httptest"
 	"os/exec"
@@ -10,12 +9,9 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
-	gormpostgres "gorm.io/driver/postgres"
-	"gorm.io/gorm"
 
 	"sendoff"
 	"sendoff/sendoffpgx"
-	"sendoff/sendoffsql"
 )
 
 func (d *database) outbox() []string { return d.column("SELECT id FROM sendoff.outbox ORDER BY seq") }
@@ -67,7 +63,9 @@ func webhook[Tx any](a *app[Tx]) {
 	hasFailed := false
 	server := httptest.NewServer(a.client.Webhook("test", must(sendoff.NewVerifier(vectors.Secret)), func(_ context.Context, tx Tx, d *sendoff.Delivery) error {
 		var name string
-		if err := d.Decode(&name); err != nil {
+		if err := d.Decode(&name); err != nil && d.ID == "panics" {
+			panic(err)
+		} else if err != nil {
 			return err
 		}
 		err := a.write(tx, name)
@@ -80,21 +78,13 @@ func webhook[Tx any](a *app[Tx]) {
 	equal(a.T, must(server.Client().Post(server.URL, "", nil)).StatusCode, 401)
 	a.send("é.1")
 	a.do(func(tx Tx) error {
-		return errorOf(a.client.Send(a.ctx, tx, sendoff.Message{ID: "bad", Topic: "jobs", JSON: 1}))
+		return errorOf(a.client.SendAll(a.ctx, tx, []sendoff.Message{{ID: "bad", Topic: "jobs", JSON: 1}, {ID: "panics", Topic: "jobs", JSON: 1}}))
 	})
 	relay := exec.Command(binary, "relay", "--store", a.url, "--to", server.URL, "--once", "--max-wait", "45s")
 	relay.Env = append(relay.Environ(), "SENDOFF_WEBHOOK_SECRETS="+vectors.Secret)
 	contains(a.T, relay.Run(), "exit status 3") // It has quarantined a message.
 	equal(a.T, a.effects(), []string{"é.1"})
-	equal(a.T, a.outbox(), []string{"bad"})
-}
-
-func TestMySQLsExpiredInboxRowsAreDeleted(t *testing.T) {
-	t.Parallel()
-	a := withSQL(newDatabase(t, "mysql"))
-	must(a.observer.Exec("INSERT INTO sendoff_inbox VALUES ('test', 'shop', 'old', 1)"))
-	is(t, a.client.Handle(a.ctx, "test", "shop", "new", func(context.Context, *sql.Tx) error { return nil }), nil)
-	equal(t, a.column("SELECT id FROM sendoff.inbox"), []string{"new"})
+	equal(a.T, a.outbox(), []string{"bad", "panics"})
 }
 
 func TestASingleConnectionSendsAndHandles(t *testing.T) {
@@ -135,33 +125,4 @@ func TestAHandlersPgxTransactionIsWhole(t *testing.T) {
 		is(t, a.write(tx, "alone"), pgx.ErrTxClosed)
 		return nil
 	}), sendoff.ErrTxEnded)
-}
-
-func TestGORMSendsAndHandles(t *testing.T) {
-	t.Parallel()
-	d, ctx := newDatabase(t, "stdlib"), t.Context()
-	db := must(gorm.Open(gormpostgres.Open(d.dsn)))
-	pool := must(db.DB())
-	defer pool.Close()
-	client := sendoff.NewClient(sendoffsql.Postgres(pool), d.config())
-	is(t, db.Transaction(func(tx *gorm.DB) error {
-		return errorOf(client.SendAll(ctx, tx.Statement.ConnPool.(*sql.Tx), jobs("a")))
-	}), nil)
-
-	type Effect struct{ Name string }
-	failure := errors.New("failure")
-	worker := sendoff.NewWorker(client, sendoff.WorkerConfig{Store: d.dsn})
-	sendoff.Subscribe(worker, subscriber(sendoff.Subscriber{}), func(ctx context.Context, tx *sql.Tx, d *sendoff.Delivery, name string) error {
-		session := db.WithContext(ctx)
-		session.Statement.ConnPool = tx
-		if err := session.Create(&Effect{name}).Error; err != nil || d.Attempt > 1 {
-			return err
-		}
-		return failure
-	})
-	is(t, worker.Start(ctx), nil)
-	d.settle()
-	is(t, worker.Stop(ctx), nil)
-	equal(t, d.effects(), []string{"a"})
-	contains(t, d.logged(), "error=failure")
 }

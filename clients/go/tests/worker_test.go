@@ -30,13 +30,17 @@ func panics[Tx any](a *app[Tx]) {
 			runtime.Goexit()
 		case 3:
 			return (*net.OpError)(nil)
+		case 4:
+			cycle := &net.OpError{}
+			cycle.Err = cycle
+			return cycle
 		}
 		return err
 	})
 	a.send("m")
 	a.start(worker)
 	a.settle()
-	equal(a.T, a.effects(), []string{"attempt 4"})
+	equal(a.T, a.effects(), []string{"attempt 5"})
 	for _, want := range []string{"panic: boom", "runtime.Goexit", `stack="sendoff/tests.panics`} {
 		contains(a.T, a.logged(), want)
 	}
@@ -76,6 +80,7 @@ func TestAHugeErrorCostsOneAttempt(t *testing.T) {
 }
 
 func TestRetryAfterAndBackoffWait(t *testing.T) {
+	onlyInFull(t)
 	a := onPgx(t)
 	const wait = 800 * time.Millisecond
 	calls, answers := make(chan [2]int64, 10), []error{sendoff.RetryAfter(wait), fmt.Errorf("wrapped: %w", sendoff.Pause(wait)), errors.New("failure"), nil}
@@ -165,6 +170,7 @@ func completes[Tx any](a *app[Tx]) {
 }
 
 func TestAnOverdueCallKeepsItsKeyAndFails(t *testing.T) {
+	onlyInFull(t)
 	a := onPgx(t)
 	worker, release, calls := a.worker(sendoff.WorkerConfig{}), make(chan struct{}), make(chan error, 10)
 	sendoff.SubscribeWithoutTx(worker, subscriber(sendoff.Subscriber{Timeout: 100 * time.Millisecond, AttemptsMax: 1}), func(ctx context.Context, _ *sendoff.Delivery, _ string) error {
@@ -196,7 +202,7 @@ func losesClaim[Tx any](a *app[Tx]) {
 	})
 	a.send("m")
 	a.start(worker)
-	contains(a.T, receive(a.T, completed), "taken over or discarded")
+	is(a.T, receive(a.T, completed), sendoff.ErrClaimLost)
 	equal(a.T, a.effects(), []string{})
 }
 
@@ -212,10 +218,10 @@ func TestAroundContinuesTheTraceAndHidesNoError(t *testing.T) {
 		}
 		return nil
 	}})
-	sendoff.Subscribe(worker, subscriber(sendoff.Subscriber{AttemptsMax: 1}), func(ctx context.Context, tx pgx.Tx, _ *sendoff.Delivery, name string) error {
+	sendoff.Subscribe(worker, sendoff.Subscriber{Name: "test", Topics: []string{"*"}, AttemptsMax: 1}, func(ctx context.Context, tx pgx.Tx, _ *sendoff.Delivery, name string) error {
 		switch name {
 		case "first":
-			return errorOf(a.client.SendAll(ctx, tx, jobs("second")))
+			return errorOf(a.client.Send(ctx, tx, sendoff.Message{Topic: "next", JSON: "second"}))
 		case "fails":
 			return failure
 		}
@@ -261,4 +267,74 @@ func stops[Tx any](a *app[Tx]) {
 	time.AfterFunc(200*time.Millisecond, func() { close(release) })
 	is(a.T, receive(a.T, ended), nil)
 	equal(a.T, a.effects(), []string{"m"})
+}
+
+func TestAStopWithoutGraceIsNoCrash(t *testing.T) {
+	a := onPgx(t)
+	worker, began := a.worker(sendoff.WorkerConfig{GracePeriod: -1}), make(chan int, 1)
+	sendoff.SubscribeWithoutTx(worker, subscriber(sendoff.Subscriber{}), func(ctx context.Context, d *sendoff.Delivery, _ string) error {
+		began <- d.Attempt
+		<-ctx.Done()
+		return ctx.Err()
+	})
+	a.send("m")
+	for range 10 { // More than the crashes that quarantine a message.
+		ctx, cancel := context.WithCancel(a.ctx)
+		ended := make(chan error)
+		go func() { ended <- worker.Run(ctx) }()
+		equal(t, receive(t, began), 1)
+		cancel()
+		is(t, receive(t, ended), context.DeadlineExceeded)
+		equal(t, worker.Ready(), false)
+	}
+	equal(t, a.quarantined(), []string{})
+}
+
+func TestAPanicCanPostponeAndReject(t *testing.T) {
+	a := onPgx(t)
+	worker, attempts := a.worker(sendoff.WorkerConfig{}), make(chan int, 10)
+	sendoff.SubscribeWithoutTx(worker, subscriber(sendoff.Subscriber{AttemptsMax: 3}), func(_ context.Context, d *sendoff.Delivery, _ string) error {
+		if attempts <- d.Attempt; len(attempts) == 1 {
+			panic(sendoff.RetryAfter(0))
+		}
+		panic(sendoff.Reject(sendoff.RetryAfter(0)))
+	})
+	a.send("m")
+	a.start(worker)
+	a.settle()
+	equal(t, []int{len(attempts), receive(t, attempts), receive(t, attempts)}, []int{2, 1, 1})
+}
+
+func expectBody[Body any](a *app[pgx.Tx], worker *sendoff.Worker[pgx.Tx], message sendoff.Message, want Body) {
+	got := make(chan Body, 1)
+	message.Topic = newName()
+	sendoff.SubscribeWithoutTx(worker, sendoff.Subscriber{Name: message.Topic, Topics: []string{message.Topic}},
+		func(_ context.Context, _ *sendoff.Delivery, body Body) error { got <- body; return nil })
+	a.do(func(tx pgx.Tx) error { return errorOf(a.client.Send(a.ctx, tx, message)) })
+	a.Cleanup(func() { equal(a.T, len(got), 1); equal(a.T, <-got, want) })
+}
+
+func TestHandlersGetWhatWasSent(t *testing.T) {
+	a := onPgx(t)
+	worker := a.worker(sendoff.WorkerConfig{})
+	expectBody(a, worker, sendoff.Message{JSON: `"<u-1>"`}, `"<u-1>"`)
+	expectBody(a, worker, sendoff.Message{JSON: ""}, "")
+	expectBody(a, worker, sendoff.Message{JSON: uint64(1<<64 - 1)}, uint64(1<<64-1))
+	expectBody(a, worker, sendoff.Message{JSON: (*int)(nil)}, (*int)(nil))
+	expectBody(a, worker, sendoff.Message{JSON: nil}, any(nil))
+	expectBody(a, worker, sendoff.Message{Body: []byte{0, 255}}, []byte{0, 255})
+	expectBody(a, worker, sendoff.Message{}, []byte{})
+	expectBody(a, worker, sendoff.Message{}, struct{}{})
+	is(t, a.drain(worker), nil)
+}
+
+func TestTheNextVersionGetsABodyThatDidNotDecode(t *testing.T) {
+	a := onPgx(t)
+	old := a.worker(sendoff.WorkerConfig{})
+	sendoff.Subscribe(old, subscriber(sendoff.Subscriber{}), func(context.Context, pgx.Tx, *sendoff.Delivery, int) error { return nil })
+	a.send("m")
+	is(t, a.drain(old), sendoff.ErrRejected)
+	equal(t, a.quarantined(), []string{"m"})
+	a.start(a.recorder(sendoff.WorkerConfig{}))
+	a.await("SELECT name FROM effects", "m")
 }

@@ -3,6 +3,7 @@ package driver
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 )
 
@@ -20,14 +21,22 @@ const (
 type Driver[Tx any] interface {
 	Dialect() Dialect
 	Pool(ctx context.Context) (Pool, error)
+	// Server returns zero values if the library does not tell the database's address.
+	Server() (host string, port int)
+	// IsExhausted reports whether Acquire would have to wait for another user's connection.
+	IsExhausted() bool
 	Executor(tx Tx) Executor
+	// ForHandler gives the handler's context to a transaction type that carries one.
+	ForHandler(ctx context.Context, tx Tx) Tx
 	Acquire(ctx context.Context) (Session[Tx], error)
 }
 
 // Pool has zero values for what the library does not tell.
 type Pool struct {
-	URL  string
-	Size int
+	URL          string
+	Size         int
+	IsSingleConn bool
+	Warning      string // About settings that do not suit a worker.
 }
 
 type Executor interface {
@@ -46,7 +55,7 @@ type Statement struct {
 type Session[Tx any] interface {
 	Executor
 	// Begin also runs the statements, and returns the value that the last one selects.
-	Begin(ctx context.Context, opening []Statement) (Tx, string, error)
+	Begin(ctx context.Context, isolation sql.IsolationLevel, opening []Statement) (Tx, string, error)
 	// Commit runs the statements first.
 	Commit(ctx context.Context, closing []Statement) error
 	// Abort frees the transaction's locks after its context has ended, while the handler may still be running.

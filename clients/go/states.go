@@ -1,0 +1,36 @@
+package sendoff
+
+// The values of Status.State.
+const (
+	StateOpen      = "open"
+	StateClosing   = "closing"
+	StateComplete  = "complete"
+	StateDeadline  = "deadline"
+	StateCancelled = "cancelled"
+	StateExpired   = "expired"
+)
+
+// The values of Status.Reason.
+const (
+	ReasonAll          = "all"
+	ReasonPolicy       = "policy"
+	ReasonUnmet        = "unmet"
+	ReasonFirstFailure = "first_failure"
+	ReasonDeadline     = "deadline"
+	ReasonCancelled    = "cancelled"
+)
+
+// The values of Result.Status.
+const (
+	MemberOK      = "ok"
+	MemberFailed  = "failed"
+	MemberPending = "pending"
+	MemberMissing = "missing"
+)
+
+// The usual values of GiveUp.Reason.
+const (
+	GiveUpAttempts  = "attempts"
+	GiveUpPermanent = "permanent"
+	GiveUpOperator  = "operator"
+)
