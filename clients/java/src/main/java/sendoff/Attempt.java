@@ -10,9 +10,12 @@ import java.sql.SQLException;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.Stream;
 
 /** Runs one {@code deliver} line on a thread of its own, and answers it exactly once. */
 final class Attempt {
@@ -28,8 +31,11 @@ final class Attempt {
     private final Worker.Handler handler;
     private final boolean hasTransaction;
     private final long timeoutMs;
+    private final Subscriber.Isolation isolation;
+    private final Map<Delivery, SendoffTracer.Span> spans = new ConcurrentHashMap<>();
     private final AtomicBoolean isAnswered = new AtomicBoolean();
     private final CompletableFuture<Boolean> ended = new CompletableFuture<>();
+    private String handledTopic;
     private Thread thread;
     private Connection connection;
     private Throwable completionError;
@@ -51,22 +57,35 @@ final class Attempt {
         handler = isGivingUp ? subscriber.onGiveUp : subscriber.handler;
         hasTransaction = isGivingUp || (boolean) subscriber.options.get("transaction");
         timeoutMs = isGivingUp ? Subscriber.TIMEOUT_MS : (long) subscriber.options.get("timeout_ms");
+        isolation = isGivingUp && subscriber.giveUpIsolation != null ? subscriber.giveUpIsolation : subscriber.isolation;
     }
 
     static boolean isOnThisThread() {
         return CURRENT.get() != null;
     }
 
+    /** Whether this thread's handler may be rescheduling itself with the message, which would make its trace endless. */
+    static boolean startsNewTrace(Message sent) {
+        return isOnThisThread() && (sent.dueAt() != null || Objects.equals(sent.topic(), CURRENT.get().handledTopic));
+    }
+
     void run() {
         ended.copy().completeOnTimeout(false, timeoutMs, MILLISECONDS).thenAccept(isInTime -> {
-            if (!isInTime) new Thread(this::timeOut, "sendoff-watchdog").start();
+            if (!isInTime) Threads.start("watchdog", this::timeOut);
         });
         Throwable error = null;
         CURRENT.set(this);
         try {
             hold(Thread.currentThread(), null);
-            if (hasTransaction) transact(delivery -> worker.call(handler, delivery));
-            else callFirst(deliveries.get(0));
+            for (Delivery delivery : deliveries) worker.spans.start(delivery).ifPresent(span -> spans.put(delivery, span));
+            Delivery first = deliveries.get(0);
+            if (!hasTransaction) {
+                inSpan(first, () -> callFirst(first));
+            } else if (deliveries.size() == 1) {
+                inSpan(first, () -> transact(this::call)); // Commit callbacks are in the span too.
+            } else {
+                transact(delivery -> inSpan(delivery, () -> call(delivery)));
+            }
         } catch (Throwable thrown) {
             error = thrown;
         }
@@ -87,6 +106,11 @@ final class Attempt {
     synchronized Connection connection() {
         if (connection == null) throw new SendoffException("no_transaction", "this handler has a connection only inside transaction()");
         return connection;
+    }
+
+    synchronized boolean hasCalledExit() {
+        return thread != null && Stream.of(thread.getStackTrace())
+            .anyMatch(frame -> frame.getClassName().equals("java.lang.Runtime") && frame.getMethodName().equals("exit"));
     }
 
     boolean isCommitted() {
@@ -111,18 +135,28 @@ final class Attempt {
         }
     }
 
-    private void callFirst(Delivery delivery) throws Throwable {
-        failure = "failed";
+    private void inSpan(Delivery delivery, Worker.Step work) throws Exception {
+        if (spans.containsKey(delivery)) spans.get(delivery).run(work);
+        else work.run();
+    }
+
+    private void call(Delivery delivery) throws Exception {
+        handledTopic = delivery.message().topic();
         worker.call(handler, delivery);
+    }
+
+    private void callFirst(Delivery delivery) throws Exception {
+        failure = "failed";
+        call(delivery);
         if (isCommitted) return;
-        if (completionError != null) throw completionError; // The handler has ignored it.
+        if (completionError != null) Worker.rethrow(completionError); // The handler has ignored it.
         if (delivery.hasResult()) complete(() -> {});
     }
 
     private void transact(Worker.Handler work) throws Exception {
         var isCommitting = new AtomicBoolean();
         try {
-            sendoff.transactions.atomically(() -> {
+            worker.isolator.atomically(isolation, () -> {
                 Connection own = sendoff.read(Database::connection);
                 hold(Thread.currentThread(), own);
                 try {
@@ -176,7 +210,7 @@ final class Attempt {
         connection = own;
     }
 
-    /** Waits for an abandonment in progress, so that none can reach the thread's next task. */
+    /** Waits for an abandonment in progress, so that none can reach the connection's next user. */
     private synchronized void release(Thread stillRunning) {
         thread = stillRunning;
         connection = null;
@@ -200,16 +234,19 @@ final class Attempt {
 
     void answer(Throwable thrown) {
         if (isAnswered.getAndSet(true)) return;
-        Throwable error = isCommitted || abandonment == null || SendoffException.isRejection(thrown) ? thrown : abandonment;
+        Throwable error = isCommitted || abandonment == null || SendoffException.isRejection(Failure.unwrap(thrown)) ? thrown : abandonment;
+        Throwable reason = Failure.unwrap(error);
+        for (var span : spans.values()) Spans.end(span, reason instanceof RetryAfter ? null : reason);
         var result = new HashMap<>(Map.of("type", "result", "id", Json.<Object>field(line, "id"), "outcome", "applied"));
         if (isCommitted && error != null) {
             Sendoff.LOG.log(ERROR, describe() + " failed after its commit, and will not run again", error);
-        } else if (error instanceof RetryAfter retry) {
-            result.putAll(Failure.describe(error));
+        } else if (reason instanceof RetryAfter retry) {
+            result.putAll(Failure.describe(reason));
             result.putAll(Map.of("outcome", retry.isPause ? "throttled" : "postponed", "after_ms", retry.delayMs));
         } else if (error != null) {
-            result.putAll(Failure.describe(error));
-            result.put("outcome", SendoffException.isRejection(error) ? "rejected" : failure);
+            result.putAll(Failure.describe(reason));
+            result.put("outcome", SendoffException.isRejection(reason) ? "rejected" : failure);
+            if (SendoffException.isUndecodable(reason)) result.put("undecodable", true);
             // The messages of a failed batch come again, one at a time.
             if (deliveries.size() == 1) report(deliveries.get(0), error);
         }
@@ -218,7 +255,7 @@ final class Attempt {
 
     private void report(Delivery delivery, Throwable error) {
         Sendoff.LOG.log(ERROR, describe() + " failed", error);
-        boolean failsMember = delivery.batch() != null && (delivery.isLastAttempt() || SendoffException.isRejection(error));
+        boolean failsMember = delivery.batch() != null && (delivery.isLastAttempt() || SendoffException.isRejection(Failure.unwrap(error)));
         if (!failsMember) worker.firstError.get().complete(error);
     }
 

@@ -58,10 +58,10 @@ final class Batch {
     }
 
     private List<String> sendAfter(Call<Database, ?> change) {
-        boolean isNew = sendoff.write(db -> Outbox.unlessRepeated(db, true, () -> {
+        boolean isNew = sendoff.spans.send(members, () -> sendoff.write(db -> Outbox.unlessRepeated(db, true, () -> {
             change.on(db);
             return Outbox.insert(db, members);
-        }));
+        })));
         if (!isNew) throw Outbox.repeated();
         return names;
     }

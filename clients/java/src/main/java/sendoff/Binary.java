@@ -51,10 +51,19 @@ final class Binary {
         return "sendoff/bin/" + os + "-" + processor.replace("amd64", "x86_64").replace("aarch64", "aarch_64") + "/sendoff";
     }
 
-    static SendoffException cannotRun(String program, IOException error) {
-        String why = (error.getCause() == null ? error : error.getCause()).getMessage();
-        return new SendoffException("binary", "cannot run " + program + " (" + why + "); add the jar sendoff:sendoff-cli for this platform,"
-            + " put sendoff on the PATH, or set SENDOFF_BINARY");
+    static Process start(ProcessBuilder command) {
+        try {
+            return command.start();
+        } catch (IOException error) {
+            String why = (error.getCause() == null ? error : error.getCause()).getMessage();
+            throw new SendoffException("binary", "cannot run " + command.command().get(0) + " (" + why + ");"
+                + " add the jar sendoff:sendoff-cli for this platform, put sendoff on the PATH, or set SENDOFF_BINARY");
+        }
+    }
+
+    /** The program does not know the names of Spring's properties. */
+    static SendoffException error(String code, String text) {
+        return new SendoffException(code, text.replace("the option `store`", "the option `store` (sendoff.worker.store in Spring Boot)"));
     }
 
     /** All of a user's processes share one copy of each version, so that kills leave nothing behind. */

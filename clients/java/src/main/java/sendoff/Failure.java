@@ -22,6 +22,11 @@ final class Failure {
             "stack", Arrays.stream(error.getStackTrace()).map(frame -> "at " + frame).collect(joining("\n")));
     }
 
+    /** Returns the outermost rejection or {@link RetryAfter} among an error and its causes, or else the error itself. */
+    static Throwable unwrap(Throwable error) {
+        return chain(error).filter(each -> each instanceof RetryAfter || SendoffException.isRejection(each)).findFirst().orElse(error);
+    }
+
     static boolean isLostConnection(Throwable error) {
         return chain(error).anyMatch(each -> each instanceof SQLException sql && String.valueOf(sql.getSQLState()).matches("08.*|57P0.*"));
     }

@@ -42,6 +42,21 @@ record JdbcTransactions(Connection connection) implements Transactions {
         return result;
     }
 
+    @Override
+    public <T, E extends Exception> T atomically(Subscriber.Isolation level, Work<T, E> work) throws E {
+        int previous = Database.unchecked(connection::getTransactionIsolation);
+        run(() -> connection.setTransactionIsolation(level.jdbcLevel()));
+        try {
+            return atomically(work);
+        } finally {
+            try {
+                if (!connection.isClosed()) connection.setTransactionIsolation(previous);
+            } catch (SQLException error) {
+                Watchdog.disconnect(connection); // The level must not reach the connection's next user.
+            }
+        }
+    }
+
     private interface Step {
         void run() throws SQLException;
     }

@@ -3,11 +3,16 @@ package sendoff;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.time.Instant;
+import java.util.Base64;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.regex.Pattern;
 
 /** A message. Start with {@link #to}; each setter returns a copy. Source and id stay the same on redelivery. */
 public record Message(String id, String source, String topic, String key, Map<String, String> headers, byte[] body, Instant dueAt) {
+    /** Jackson writes bytes as a Base64 string. This header tells them from an ordinary string. */
+    static final String JSON_TYPE_HEADER = "sendoff-json-type";
+    private static final Pattern JSON_CONTENT = Pattern.compile("(?i)\\s*application/([^;]*\\+)?json\\s*(;.*)?");
     private static final Instant EARLIEST = Instant.parse("0001-01-01T00:00:00Z");
     private static final Instant TOO_LATE = Instant.parse("9999-12-30T22:00:01Z");
 
@@ -55,6 +60,30 @@ public record Message(String id, String source, String topic, String key, Map<St
 
     public String text() {
         return new String(body, UTF_8);
+    }
+
+    /** Like {@link #text}, but decodes a string or null that was sent as JSON. */
+    public String stringValue() {
+        String text = text();
+        boolean isJson = headers.entrySet().stream()
+            .anyMatch(header -> header.getKey().equalsIgnoreCase("content-type") && JSON_CONTENT.matcher(header.getValue()).matches());
+        if (!isJson || !text.strip().startsWith("\"") && !text.strip().equals("null")) return text;
+        try {
+            return (String) Json.read(text);
+        } catch (SendoffException malformed) {
+            return text;
+        }
+    }
+
+    /** Like {@link #body}, but decodes the bytes that were sent with {@link Sendoff#sendJson}. */
+    public byte[] bytesValue() {
+        // A handler may have forwarded the header with another body.
+        if (!"bytes".equals(headers.get(JSON_TYPE_HEADER)) || !text().startsWith("\"")) return body;
+        try {
+            return Base64.getDecoder().decode(stringValue());
+        } catch (IllegalArgumentException malformed) {
+            return body;
+        }
     }
 
     @Override

@@ -1,9 +1,5 @@
 package sendoff;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
-
-import java.net.URLEncoder;
-import java.sql.DriverManager;
 import java.util.LinkedHashMap;
 import java.util.Optional;
 import java.util.Properties;
@@ -33,41 +29,37 @@ record Pool(Object source) {
         return given;
     }
 
+    Optional<JdbcUrl> jdbcUrl() {
+        return Stream.of("getJdbcUrl", "getUrl").map(this::get).filter(String.class::isInstance).findFirst()
+            .map(text -> new JdbcUrl((String) text));
+    }
+
     /** Only for the classes that show all of the driver's properties. With any other, the relay's TLS could be weaker. */
     Optional<String> url() {
-        if (is("HikariConfig") && get("getDataSource") == null) return url("getJdbcUrl", "getUsername", get("getDataSourceProperties"));
-        if (is("AbstractDriverBasedDataSource")) return url("getUrl", "getUsername", get("getConnectionProperties"));
-        return is("PGSimpleDataSource") ? url("getUrl", "getUser", null) : Optional.empty();
+        if (is("HikariConfig") && get("getDataSource") == null) return url(hikariLogin(), "getUsername", get("getDataSourceProperties"));
+        if (is("AbstractDriverBasedDataSource")) return url(this, "getUsername", get("getConnectionProperties"));
+        return is("PGSimpleDataSource") ? url(this, "getUser", null) : Optional.empty();
     }
 
-    private Optional<String> url(String urlGetter, String userGetter, Object properties) {
-        if (!(get(urlGetter) instanceof String base)) return Optional.empty();
+    private Optional<String> url(Pool login, String userGetter, Object properties) {
         var parameters = new LinkedHashMap<Object, Object>();
-        parameters.put("user", get(userGetter));
-        parameters.put("password", get("getPassword"));
+        parameters.put("user", login.get(userGetter));
+        parameters.put("password", login.get("getPassword"));
         if (properties instanceof Properties given) {
-            for (String name : given.stringPropertyNames()) parameters.put(name, given.getProperty(name)); // With its defaults.
-            parameters.putAll(given);
+            given.forEach(parameters::putIfAbsent);
+            for (String name : given.stringPropertyNames()) parameters.putIfAbsent(name, given.getProperty(name)); // Its defaults.
         }
-        var url = new StringBuilder(base);
-        parameters.forEach((name, value) -> {
-            if (value == null || value.equals("")) return;
-            url.append(url.indexOf("?") < 0 ? '?' : '&').append(encode(name)).append('=').append(encode(value));
-        });
-        if (verifiesByDefault(base) && !url.toString().matches("(?is).*[?&](sslMode|useSsl)=.*")) {
-            url.append(url.indexOf("?") < 0 ? '?' : '&').append("sslMode=verify-full");
-        }
-        return Optional.of(url.toString());
+        return jdbcUrl().map(url -> url.forRelay(parameters));
     }
 
-    /** The relay cannot tell the driver's version from the URL. */
-    private static boolean verifiesByDefault(String url) {
-        return url.startsWith("jdbc:mariadb:")
-            && DriverManager.drivers().anyMatch(one -> one.getClass().getName().startsWith("org.mariadb.") && one.getMajorVersion() >= 4);
-    }
-
-    private static String encode(Object value) {
-        return URLEncoder.encode(value.toString(), UTF_8).replace("+", "%20");
+    /** HikariCP gets short-lived logins from a provider, or from a subclass that overrides getCredentials or getPassword. */
+    private Pool hikariLogin() {
+        Object provider = get("getCredentialsProvider");
+        boolean isOverridden = Stream.of(source.getClass().getMethods()).anyMatch(method ->
+            method.getName().equals("getCredentials") && !method.getDeclaringClass().getSimpleName().equals("HikariConfig"));
+        if (provider == null && !isOverridden) return this;
+        Object credentials = (provider == null ? this : new Pool(provider)).get("getCredentials");
+        return credentials == null ? this : new Pool(credentials);
     }
 
     private boolean is(String simpleName) {
@@ -77,7 +69,9 @@ record Pool(Object source) {
 
     private Object get(String getter) {
         try {
-            return source.getClass().getMethod(getter).invoke(source);
+            var method = source.getClass().getMethod(getter);
+            method.trySetAccessible(); // The application's subclass may not be public.
+            return method.invoke(source);
         } catch (ReflectiveOperationException error) {
             return null;
         }

@@ -22,11 +22,19 @@ record PoolTransactions(DataSource dataSource, ThreadLocal<Connection> current) 
 
     @Override
     public <T, E extends Exception> T atomically(Work<T, E> work) throws E {
-        if (isOpen()) return joined(work);
+        return isOpen() ? joined(work) : withConnection(() -> new JdbcTransactions(current.get()).atomically(work));
+    }
+
+    @Override
+    public <T, E extends Exception> T atomically(Subscriber.Isolation level, Work<T, E> work) throws E {
+        return withConnection(() -> new JdbcTransactions(current.get()).atomically(level, work));
+    }
+
+    private <T, E extends Exception> T withConnection(Work<T, E> work) throws E {
         Connection connection = Database.unchecked(dataSource::getConnection);
         current.set(connection);
         try {
-            return new JdbcTransactions(connection).atomically(work);
+            return work.run();
         } finally {
             current.remove();
             release(connection);

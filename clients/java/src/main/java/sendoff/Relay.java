@@ -20,25 +20,22 @@ final class Relay {
     private static final int LINES_MAX = 100_000;
     private static final long HINT_NS = 1_000_000;
     private static final String END = "";
+    private static final String STOP = Json.write(Map.of("type", "stop")) + "\n";
     private static final Set<Relay> RUNNING = new CopyOnWriteArraySet<>();
     final CompletableFuture<Boolean> ready = new CompletableFuture<>();
     final CompletableFuture<SendoffException> ended = new CompletableFuture<>();
     private final Process process;
     /** A thread of its own writes these, so that a frozen relay blocks no sender. */
     private final BlockingQueue<String> lines = new LinkedBlockingQueue<>(LINES_MAX);
-    private final Queue<CompletableFuture<Void>> drains = new ConcurrentLinkedQueue<>();
+    private final Queue<CompletableFuture<SendoffException>> drains = new ConcurrentLinkedQueue<>();
+    private final CompletableFuture<Boolean> stopWritten = new CompletableFuture<>();
+    private volatile boolean isHealthy = true;
     private volatile long hintedAt = System.nanoTime();
 
     Relay(ProcessBuilder command, Map<String, Object> start) {
-        try {
-            process = command.redirectError(ProcessBuilder.Redirect.INHERIT).start();
-        } catch (IOException error) {
-            throw Binary.cannotRun(command.command().get(0), error);
-        }
+        process = Binary.start(command.redirectError(ProcessBuilder.Redirect.INHERIT));
         send(start);
-        var writer = new Thread(this::write, "sendoff-writer");
-        writer.setDaemon(true);
-        writer.start();
+        Threads.start("writer", this::write);
     }
 
     /** Has this process's relays look for a message that is about to commit. */
@@ -55,8 +52,19 @@ final class Relay {
         if (!lines.offer(Json.write(line) + "\n")) kill();
     }
 
-    CompletableFuture<Void> drain() {
-        var drained = new CompletableFuture<Void>();
+    boolean isReady() {
+        return ready.isDone() && isHealthy && !ended.isDone();
+    }
+
+    /** Asks the relay to start no more deliveries. The future completes once the line has been written. */
+    CompletableFuture<Boolean> stop() {
+        if (!lines.offer(STOP)) kill();
+        return stopWritten;
+    }
+
+    /** Completes with the relay's error, or with null. */
+    CompletableFuture<SendoffException> drain() {
+        var drained = new CompletableFuture<SendoffException>();
         drains.add(drained);
         send(Map.of("type", "drain"));
         return drained;
@@ -71,7 +79,7 @@ final class Relay {
     }
 
     /** Reads until the process has ended, and returns why it did. */
-    SendoffException serve(Consumer<Object> deliver) {
+    SendoffException serve(Consumer<Object> deliver, PoolRequests pool) {
         String reason = null;
         RUNNING.add(this);
         try (var output = process.inputReader(UTF_8)) {
@@ -80,7 +88,14 @@ final class Relay {
                 switch (String.valueOf(Json.<Object>field(line, "type"))) {
                     case "deliver" -> deliver.accept(line);
                     case "ready" -> ready.complete(true);
-                    case "drained" -> drains.remove().complete(null);
+                    case "health" -> isHealthy = Json.field(line, "ready");
+                    case "probe" -> pool.probe(this, Json.field(line, "sql"));
+                    case "credentials" -> pool.credentials(this);
+                    case "log" -> Sendoff.LOG.forward(line);
+                    case "drained" -> {
+                        String error = Json.field(line, "error");
+                        drains.remove().complete(error == null ? null : Binary.error("relay", error));
+                    }
                     case "error" -> reason = Json.field(line, "error");
                     default -> { }
                 }
@@ -92,7 +107,7 @@ final class Relay {
         RUNNING.remove(this);
         kill();
         closeInput();
-        ended.complete(new SendoffException("relay", reason == null ? "the relay closed its output" : reason));
+        ended.complete(Binary.error("relay", reason == null ? "the relay closed its output" : reason));
         return ended.join();
     }
 
@@ -110,7 +125,8 @@ final class Relay {
         try (var input = process.getOutputStream()) {
             for (String line = lines.take(); !line.equals(END); line = lines.take()) {
                 input.write(line.getBytes(UTF_8));
-                if (lines.isEmpty()) input.flush();
+                if (lines.isEmpty() || line.equals(STOP)) input.flush();
+                if (line.equals(STOP)) stopWritten.complete(true);
             }
         } catch (IOException | InterruptedException error) {
             lines.clear(); // The reader reports the relay's end.

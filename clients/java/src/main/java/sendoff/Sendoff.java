@@ -6,15 +6,17 @@ import java.util.Collection;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Function;
 import java.util.function.Supplier;
 import sendoff.Transactions.Call;
 
 /** The outbox, inbox and barriers, in the application's transaction. Spring Boot provides a thread-safe bean. */
 public final class Sendoff {
-    static final System.Logger LOG = System.getLogger("sendoff");
+    static final Log LOG = new Log(System.getLogger("sendoff"));
     final Transactions transactions;
     final String schema;
+    final Spans spans;
     private final String source;
     private final Function<Object, String> encoder;
     private final Supplier<Map<String, String>> trace;
@@ -26,17 +28,18 @@ public final class Sendoff {
 
     /** The source is the default for messages. Only PostgreSQL uses the schema. */
     public Sendoff(Transactions transactions, String source, String schema) {
-        this(transactions, source, schema, null, Map::of);
+        this(transactions, source, schema, null, Map::of, Spans.NONE);
     }
 
     private Sendoff(Transactions transactions, String source, String schema, Function<Object, String> encoder,
-            Supplier<Map<String, String>> trace) {
+            Supplier<Map<String, String>> trace, Spans spans) {
         Check.that(schema.matches("\\w+"), "the schema must consist of ASCII letters, digits and underscores");
         this.transactions = transactions;
         this.source = Check.name("source", source);
         this.schema = schema;
         this.encoder = encoder;
         this.trace = trace;
+        this.spans = spans;
     }
 
     /** For plain JDBC. Under Spring, use the bean instead. */
@@ -50,12 +53,17 @@ public final class Sendoff {
 
     /** Returns a copy whose {@link #toJson} uses this function. */
     public Sendoff withJson(Function<Object, String> value) {
-        return new Sendoff(transactions, source, schema, value, trace);
+        return new Sendoff(transactions, source, schema, value, trace, spans);
     }
 
     /** Returns a copy that adds the current trace's headers to each message that has no {@code traceparent}. */
     public Sendoff withTrace(Supplier<Map<String, String>> headers) {
-        return new Sendoff(transactions, source, schema, encoder, headers);
+        return new Sendoff(transactions, source, schema, encoder, headers, spans);
+    }
+
+    /** Returns a copy that gives each send a span. */
+    public Sendoff withTracer(SendoffTracer tracer) {
+        return new Sendoff(transactions, source, schema, encoder, trace, Spans.of(tracer, transactions.dataSource()));
     }
 
     /** Serializes with the application's mapper. */
@@ -73,22 +81,25 @@ public final class Sendoff {
 
     /** Sends an object as JSON. The key may be null. */
     public String sendJson(String topic, Object key, Object body) {
-        return send((key == null ? Message.to(topic) : Message.to(topic).key(key)).json(toJson(body)));
+        var message = (key == null ? Message.to(topic) : Message.to(topic).key(key)).json(toJson(body));
+        return send(body instanceof byte[] ? message.header(Message.JSON_TYPE_HEADER, "bytes") : message);
     }
 
     /** Like {@link #send}, but returns false for a repeated id. On PostgreSQL, an id of your own costs a savepoint. */
     public boolean sendOnce(Message message) {
         Check.that(message.id() != null, "sendOnce needs a message with an id");
         var rows = List.of(complete(message));
-        return write(db -> Outbox.unlessRepeated(db, db.isPostgres(), () -> Outbox.insert(db, rows)));
+        return spans.send(rows, () -> write(db -> Outbox.unlessRepeated(db, db.isPostgres(), () -> Outbox.insert(db, rows))));
     }
 
     /** Sends the messages in order, with one JPA flush, and returns their ids. If an id is repeated, it sends none. */
     public List<String> sendAll(Collection<Message> messages) {
         var rows = messages.stream().map(this::complete).toList();
         boolean hasOwnIds = messages.stream().anyMatch(message -> message.id() != null);
-        if (!write(db -> Outbox.unlessRepeated(db, hasOwnIds, () -> Outbox.insert(db, rows)))) throw Outbox.repeated();
-        return rows.stream().map(Message::id).toList();
+        return spans.send(rows, () -> {
+            if (!write(db -> Outbox.unlessRepeated(db, hasOwnIds, () -> Outbox.insert(db, rows)))) throw Outbox.repeated();
+            return rows.stream().map(Message::id).toList();
+        });
     }
 
     /** Withdraws a delayed message if the transaction commits. Returns false if there is no such message, or if it is due. */
@@ -103,7 +114,9 @@ public final class Sendoff {
     /** Returns whether the message is new. If so, do the work in the same transaction. Prefer {@link #handle}. */
     public boolean admit(String consumer, String messageSource, Object id) {
         transactions.requireRollbackOnException();
-        return write(new Admission(consumer, messageSource, id)::admit);
+        boolean isNew = write(new Admission(consumer, messageSource, id)::admit);
+        if (isNew && InboxSweep.isDue() && !InboxSweep.runAfterCommit(this)) read(InboxSweep::run);
+        return isNew;
     }
 
     /**
@@ -112,8 +125,10 @@ public final class Sendoff {
      */
     public <E extends Exception> boolean handle(String consumer, Message message, Handler<E> handler) throws E {
         var admission = new Admission(consumer, message.source(), message.id());
-        return transactions.atomically(() -> {
+        var needsSweep = new AtomicBoolean();
+        boolean isNew = transactions.atomically(() -> {
             if (!write(admission::admit)) return false;
+            needsSweep.set(InboxSweep.isDue() && !InboxSweep.runAfterCommit(this));
             try (var guard = new Guard(admission)) {
                 write(guard::begin);
                 try {
@@ -131,6 +146,8 @@ public final class Sendoff {
             throw new SendoffException("no_transaction",
                 "the handler's transaction was rolled back; do not commit, roll back or swallow database errors");
         });
+        if (needsSweep.get()) InboxSweep.runInOwnTransaction(this);
+        return isNew;
     }
 
     /** Names a barrier, which need not exist yet. */
@@ -157,7 +174,8 @@ public final class Sendoff {
     /** Checks an application's message, and fills in its defaults. */
     Message complete(Message message) {
         var headers = new HashMap<>(message.headers());
-        if (headers.keySet().stream().noneMatch("traceparent"::equalsIgnoreCase)) headers.putAll(trace.get());
+        boolean hasOwnTrace = headers.keySet().stream().anyMatch("traceparent"::equalsIgnoreCase);
+        if (!hasOwnTrace && !Attempt.startsNewTrace(message)) headers.putAll(trace.get());
         return new Message(message.id() == null ? Outbox.newId() : message.id(), message.source() == null ? source : message.source(),
             message.topic(), message.key(), headers, message.body(), message.dueAt()).checked();
     }

@@ -6,6 +6,7 @@ import java.sql.SQLException;
 public final class SendoffException extends RuntimeException {
     private static final long serialVersionUID = 1;
     private final String code;
+    private boolean isUndecodable;
 
     public SendoffException(String code, String detail) {
         super(code + ": " + detail);
@@ -17,6 +18,13 @@ public final class SendoffException extends RuntimeException {
         return new SendoffException("rejected", reason);
     }
 
+    /** Rejects a message whose body does not decode. The relay tries such a message again after a deploy. */
+    public static SendoffException undecodable(String reason) {
+        var rejection = reject(reason);
+        rejection.isUndecodable = true;
+        return rejection;
+    }
+
     /** Stable, unlike the text. For {@code database}, the cause is an {@link SQLException}. */
     public String code() {
         return code;
@@ -24,6 +32,10 @@ public final class SendoffException extends RuntimeException {
 
     static boolean isRejection(Throwable error) {
         return error instanceof SendoffException own && own.code.equals("rejected");
+    }
+
+    static boolean isUndecodable(Throwable error) {
+        return error instanceof SendoffException own && own.isUndecodable;
     }
 
     static SendoffException of(SQLException error) {

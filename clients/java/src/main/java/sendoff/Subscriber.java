@@ -1,5 +1,6 @@
 package sendoff;
 
+import java.sql.Connection;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -12,6 +13,25 @@ public final class Subscriber {
     final Map<String, Object> options = new TreeMap<>(Map.of("transaction", true, "timeout_ms", TIMEOUT_MS));
     final Worker.Handler handler;
     Worker.Handler onGiveUp;
+    Isolation isolation;
+    Isolation giveUpIsolation;
+
+    public enum Isolation {
+        READ_UNCOMMITTED(Connection.TRANSACTION_READ_UNCOMMITTED),
+        READ_COMMITTED(Connection.TRANSACTION_READ_COMMITTED),
+        REPEATABLE_READ(Connection.TRANSACTION_REPEATABLE_READ),
+        SERIALIZABLE(Connection.TRANSACTION_SERIALIZABLE);
+
+        private final int jdbcLevel;
+
+        Isolation(int jdbcLevel) {
+            this.jdbcLevel = jdbcLevel;
+        }
+
+        public int jdbcLevel() {
+            return jdbcLevel;
+        }
+    }
 
     Subscriber(String name, List<String> topics, Worker.Handler handler) {
         this.handler = handler;
@@ -21,6 +41,12 @@ public final class Subscriber {
     /** The handler holds no connection, and each message is delivered at least once. See {@link Delivery#transaction}. */
     public Subscriber withoutTransaction() {
         return set("transaction", false);
+    }
+
+    /** Applies to the handler, to {@link Delivery#transaction} and to {@link #onGiveUp}. The default, null, is the pool's level. */
+    public Subscriber isolation(Isolation value) {
+        isolation = value;
+        return this;
     }
 
     /** How many of its handlers run at once in each worker. */
@@ -53,7 +79,13 @@ public final class Subscriber {
 
     /** Is applied once for each quarantine, in a transaction of its own. See {@link Delivery#giveUp}. */
     public Subscriber onGiveUp(Worker.Handler value) {
+        return onGiveUp(value, null);
+    }
+
+    /** Gives that transaction an isolation level of its own. Null stands for the subscriber's level. */
+    public Subscriber onGiveUp(Worker.Handler value, Isolation level) {
         onGiveUp = value;
+        giveUpIsolation = level;
         return set("give_up", value != null);
     }
 

@@ -5,15 +5,13 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.Semaphore;
-import java.util.concurrent.SynchronousQueue;
-import java.util.concurrent.ThreadPoolExecutor;
-import java.util.concurrent.atomic.AtomicInteger;
 
 /** Keeps a relay running from a worker's start to its stop, and gives each delivery a thread. */
 final class Supervisor {
@@ -25,7 +23,10 @@ final class Supervisor {
     private final Worker worker;
     private final Map<String, Object> start;
     private final Semaphore turns;
-    private final ThreadPoolExecutor threads;
+    private final int threadsMax;
+    private final boolean isForDrain;
+    private final PoolRequests pool;
+    private final Thread exitHook = new Thread(this::announceExit, "sendoff-exit");
     private final Set<Attempt> attempts = ConcurrentHashMap.newKeySet();
     /** Has the first relay's error, or null once it is ready or has had its time. */
     private final CompletableFuture<RuntimeException> started = new CompletableFuture<>();
@@ -33,19 +34,15 @@ final class Supervisor {
     private final CompletableFuture<Boolean> stopped = new CompletableFuture<>();
     private volatile Relay relay;
 
-    Supervisor(Worker worker, int concurrency) {
+    Supervisor(Worker worker, int concurrency, boolean isForDrain) {
         this.worker = worker;
+        this.isForDrain = isForDrain;
+        pool = new PoolRequests(worker);
         var subscribers = worker.subscribers.values().stream().map(subscriber -> subscriber.options).toList();
-        start = Map.of("type", "start", "protocol", 2, "concurrency", concurrency, "subscribers", subscribers);
+        start = new HashMap<>(Map.of("type", "start", "protocol", 2, "concurrency", concurrency, "log", true, "subscribers", subscribers));
         turns = new Semaphore(concurrency, true);
         int calls = subscribers.stream().mapToInt(options -> (int) options.getOrDefault("concurrency", 10)).sum();
-        var count = new AtomicInteger();
-        int threadsMax = Math.max(0, concurrency + calls) + SPARE_THREADS;
-        threads = new ThreadPoolExecutor(0, threadsMax, 60, SECONDS, new SynchronousQueue<>(), task -> {
-            var thread = new Thread(task, "sendoff-handler-" + count.incrementAndGet());
-            thread.setDaemon(true);
-            return thread;
-        });
+        threadsMax = Math.max(0, concurrency + calls) + SPARE_THREADS;
     }
 
     void start() {
@@ -58,7 +55,7 @@ final class Supervisor {
 
     boolean isReady() {
         Relay current = relay;
-        return current != null && current.ready.isDone() && !current.ended.isDone() && !stopping.isDone();
+        return current != null && current.isReady() && !stopping.isDone();
     }
 
     Relay relay() {
@@ -67,7 +64,7 @@ final class Supervisor {
 
     void stop(Duration wait) {
         stopping.complete(true);
-        if (relay != null) relay.send(Map.of("type", "stop"));
+        if (relay != null) relay.stop();
         if (within(stopped, wait.toMillis())) return;
         if (relay != null) relay.closeInput();
         if (within(stopped, Relay.EXIT_SECONDS * 1000)) return;
@@ -77,6 +74,7 @@ final class Supervisor {
 
     private void supervise() {
         try {
+            unlessExiting(() -> Runtime.getRuntime().addShutdownHook(exitHook));
             for (long delayMs = RESTART_FIRST_MS; ; delayMs = Math.min(2 * delayMs, RESTART_MAX_MS)) {
                 long since = System.nanoTime();
                 RuntimeException error = runRelay();
@@ -89,28 +87,31 @@ final class Supervisor {
             }
         } finally {
             started.complete(new SendoffException("relay", "the worker's thread has died"));
-            threads.shutdown();
+            unlessExiting(() -> Runtime.getRuntime().removeShutdownHook(exitHook));
             stopped.complete(true);
         }
     }
 
     private RuntimeException runRelay() {
         try {
-            var current = new Relay(worker.command(), start);
+            pool.describe(isForDrain).ifPresent(description -> start.put("pool", description));
+            var current = new Relay(worker.command("worker"), start);
             relay = current;
-            if (stopping.isDone()) current.send(Map.of("type", "stop"));
+            if (stopping.isDone()) current.stop();
             current.ready.thenRun(() -> started.complete(null));
             started.completeOnTimeout(null, START_SECONDS, SECONDS);
-            return current.serve(line -> dispatch(new Attempt(worker, current, turns, line)));
+            return current.serve(line -> dispatch(new Attempt(worker, current, turns, line)), pool);
         } catch (RuntimeException error) {
             return error;
         }
     }
 
+    /** Threads are not reused, because nothing else clears the thread-local values that a handler leaves behind. */
     private void dispatch(Attempt attempt) {
         attempts.add(attempt);
         try {
-            threads.execute(() -> {
+            if (attempts.size() > threadsMax) throw new RejectedExecutionException();
+            Threads.start("handler-" + Json.number(attempt.line, "id"), () -> {
                 try {
                     attempt.run();
                 } finally {
@@ -123,16 +124,29 @@ final class Supervisor {
         }
     }
 
+    /** Otherwise the relay would take an exit for a crash. A handler that ends the process does count as a crash. */
+    private void announceExit() {
+        Relay current = relay;
+        if (current == null || current.ended.isDone() || attempts.stream().anyMatch(Attempt::hasCalledExit)) return;
+        within(current.stop(), Attempt.GRACE_SECONDS * 1000);
+    }
+
     private static boolean within(CompletableFuture<Boolean> event, long limitMs) {
         return event.copy().completeOnTimeout(false, limitMs, MILLISECONDS).join();
     }
 
     /** Ctrl-C reaches the relay too, which may then end before a shutdown hook has stopped the worker. */
     private static boolean isShuttingDown() {
+        return !unlessExiting(() -> Runtime.getRuntime().removeShutdownHook(Thread.currentThread()));
+    }
+
+    /** Returns false if the JVM is exiting, when its hooks can no longer be changed. */
+    private static boolean unlessExiting(Runnable changeHooks) {
         try {
-            return Runtime.getRuntime().removeShutdownHook(Thread.currentThread());
-        } catch (IllegalStateException error) {
+            changeHooks.run();
             return true;
+        } catch (IllegalStateException error) {
+            return false;
         }
     }
 }

@@ -24,6 +24,16 @@ public interface Transactions {
     /** Runs work in a transaction that cannot commit if the work throws. */
     <T, E extends Exception> T atomically(Work<T, E> work) throws E;
 
+    /** Runs work in a new transaction at an isolation level. The connection gets its previous level back. */
+    default <T, E extends Exception> T atomically(Subscriber.Isolation level, Work<T, E> work) throws E {
+        throw new SendoffException("invalid", getClass().getName() + " cannot set an isolation level");
+    }
+
+    /** Runs a cleanup in a transaction of its own once the current one has committed. Returns false if that is not supported. */
+    default boolean afterCommit(Call<Connection, ?> cleanup) {
+        return false;
+    }
+
     /** Throws if the current transaction is known to commit after an exception. */
     default void requireRollbackOnException() {}
 

@@ -67,9 +67,10 @@ public final class Webhooks {
         try {
             handler.apply(message);
             return new Response(204, null);
-        } catch (SendoffException error) {
-            if (!error.code().equals("rejected")) throw error;
-            return refuse(422, message, error);
+        } catch (Exception error) {
+            Throwable reason = Failure.unwrap(error);
+            if (!SendoffException.isRejection(reason)) throw error;
+            return refuse(422, message, reason);
         }
     }
 
@@ -97,7 +98,7 @@ public final class Webhooks {
         return message;
     }
 
-    private static Response refuse(int status, Object what, SendoffException error) {
+    private static Response refuse(int status, Object what, Throwable error) {
         Sendoff.LOG.log(System.Logger.Level.WARNING, "refused " + what + ": " + error.getMessage());
         return new Response(status, status == 422 ? error.getMessage().substring("rejected: ".length()) : null);
     }

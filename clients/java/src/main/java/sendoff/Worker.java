@@ -17,9 +17,11 @@ public final class Worker implements AutoCloseable {
     private static final Duration STOP_WAIT = Duration.ofSeconds(30);
     private static final Duration DRAIN_WAIT = Duration.ofMinutes(1);
     final Sendoff sendoff;
+    final Isolator isolator;
     final Map<String, Subscriber> subscribers = new LinkedHashMap<>();
     /** For {@link #drain}. */
     final AtomicReference<CompletableFuture<Throwable>> firstError = new AtomicReference<>();
+    Spans spans;
     private final Map<String, String> variables = new HashMap<>();
     private final List<Around> wrappers = new ArrayList<>();
     private Integer concurrency;
@@ -55,6 +57,8 @@ public final class Worker implements AutoCloseable {
     /** Runs handlers in that bean's transactions. */
     public Worker(Sendoff sendoff) {
         this.sendoff = sendoff;
+        isolator = new Isolator(sendoff);
+        spans = sendoff.spans;
     }
 
     /** Calls the handler for each message whose topic matches, in a transaction in which it is applied once. */
@@ -107,20 +111,38 @@ public final class Worker implements AutoCloseable {
         return this;
     }
 
+    /** Gives each attempt a span. The default is the tracer of the worker's {@link Sendoff}. */
+    public Worker tracer(SendoffTracer tracer) {
+        spans = Spans.of(tracer, sendoff.transactions.dataSource());
+        return this;
+    }
+
+    /** Creates or upgrades Sendoff's tables. The database is that of {@link #store}, or else the pool's, or else the environment's. */
+    public void migrate() {
+        var command = command("migrate");
+        String poolUrl = command.environment().get("SENDOFF_POOL_URL");
+        if (poolUrl != null && variables.getOrDefault("SENDOFF_STORE", "").isEmpty()) command.environment().put("SENDOFF_STORE", poolUrl);
+        Migration.run(command);
+    }
+
     /**
      * Returns once the subscribers are registered: they get every message that commits after that.
      * If the database is unreachable, it returns after 10 seconds with a warning, and the relay keeps trying.
      */
-    public synchronized void start() {
+    public void start() {
+        start(false);
+    }
+
+    private synchronized void start(boolean isForDrain) {
         Check.that(supervisor == null, "the worker has already been started");
         Check.that(!subscribers.isEmpty(), "the worker has no subscriber");
         firstError.set(new CompletableFuture<>());
-        var starting = new Supervisor(this, pool().concurrency(concurrency));
+        var starting = new Supervisor(this, pool().concurrency(concurrency), isForDrain);
         starting.start();
         supervisor = starting;
     }
 
-    /** Whether the relay is running, and has registered the subscribers. */
+    /** Whether the relay is running, has registered the subscribers, and can use the database. */
     public boolean isReady() {
         Supervisor current = supervisor;
         return current != null && current.isReady();
@@ -151,7 +173,7 @@ public final class Worker implements AutoCloseable {
         Check.that(!sendoff.transactions.isOpen(), "drain sees only committed messages, so it cannot run inside a transaction;"
             + " remove @Transactional from the test, or commit first");
         boolean wasRunning = supervisor != null;
-        if (!wasRunning) start();
+        if (!wasRunning) start(true);
         try {
             Relay relay = supervisor.relay();
             var late = new SendoffException("timeout", "the worker has not drained in " + limit.toMillis() + " ms; see the relay's log");
@@ -165,11 +187,11 @@ public final class Worker implements AutoCloseable {
     }
 
     /** Reads the pool's settings each time, because its password may have been rotated. */
-    ProcessBuilder command() {
-        var command = new ProcessBuilder(Binary.find(binary), "worker");
+    ProcessBuilder command(String subcommand) {
+        var command = new ProcessBuilder(Binary.find(binary), subcommand);
         var environment = command.environment();
         // The relay would warn of Spring's properties, which are not its settings.
-        environment.keySet().removeIf(name -> name.matches("SENDOFF_(WORKER_.*|SCHEMA|POOL_URL)"));
+        environment.keySet().removeIf(name -> name.matches("SENDOFF_(WORKER_.*|SCHEMA|MIGRATE|POOL_URL)"));
         environment.putAll(variables);
         environment.put("SENDOFF_POSTGRES_SCHEMA", sendoff.schema);
         pool().url().ifPresent(url -> environment.put("SENDOFF_POOL_URL", url));
@@ -177,7 +199,11 @@ public final class Worker implements AutoCloseable {
     }
 
     void call(Handler handler, Delivery delivery) throws Exception {
-        wrapped(0, delivery, () -> handler.apply(delivery));
+        wrapped(0, delivery, () -> {
+            handler.apply(delivery);
+            // An empty write flushes JPA, so that the wrappers cover its callbacks and see its errors.
+            if (!wrappers.isEmpty() && sendoff.transactions.isOpen()) sendoff.write(db -> null);
+        });
     }
 
     private void wrapped(int depth, Delivery delivery, Step handler) throws Exception {
@@ -199,12 +225,12 @@ public final class Worker implements AutoCloseable {
         rethrow(outcome.join());
     }
 
-    private static void rethrow(Throwable error) throws Exception {
+    static void rethrow(Throwable error) throws Exception {
         if (error instanceof Error fatal) throw fatal;
         if (error != null) throw error instanceof Exception usual ? usual : new Exception(error);
     }
 
-    private Pool pool() {
+    Pool pool() {
         Check.that(sendoff.transactions.dataSource() != null, "a worker needs a DataSource, not a single connection");
         return Pool.of(sendoff.transactions.dataSource());
     }

@@ -5,12 +5,16 @@ import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Instant;
 import java.util.Base64;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
 import java.util.function.BooleanSupplier;
 import javax.crypto.Mac;
@@ -33,6 +37,7 @@ abstract class Fixture {
     enum Manager { JPA, JDBC }
 
     static final String BINARY = System.getenv("SENDOFF_TEST_BINARY");
+    static final boolean IS_FULL = !System.getenv().getOrDefault("SENDOFF_TEST_FULL", "").isEmpty();
     private static final String HIBERNATE = "org.springframework.boot.autoconfigure.orm.jpa.HibernateJpaAutoConfiguration," // Boot 3
         + "org.springframework.boot.hibernate.autoconfigure.HibernateJpaAutoConfiguration"; // Boot 4
     final Manager manager;
@@ -101,6 +106,13 @@ abstract class Fixture {
         for (String table : tables) assertEquals(expected, jdbc.queryForObject("SELECT count(*) FROM " + table, int.class), table);
     }
 
+    /** The level as the server reports it, such as {@code read committed}. */
+    String isolation(JdbcTemplate on) {
+        String sql = isPostgres ? "SELECT 1, current_setting('transaction_isolation')"
+            : "SHOW VARIABLES WHERE Variable_name IN ('tx_isolation', 'transaction_isolation')";
+        return on.query(sql, (row, number) -> row.getString(2)).get(0).toLowerCase(Locale.ROOT).replace('-', ' ');
+    }
+
     void commitAll(Message... messages) {
         assertDoesNotThrow(() -> shop.transactional(() -> sendoff.sendAll(List.of(messages))));
     }
@@ -141,9 +153,15 @@ abstract class Fixture {
         });
     }
 
+    static int freePort() throws IOException {
+        try (var socket = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
+            return socket.getLocalPort();
+        }
+    }
+
     static void await(BooleanSupplier condition) throws InterruptedException {
         for (int round = 0; !condition.getAsBoolean(); round++) {
-            assertTrue(round < 600, "the condition never held");
+            assertTrue(round < 1200, "the condition never held");
             Thread.sleep(100);
         }
     }

@@ -9,6 +9,7 @@ import com.zaxxer.hikari.HikariDataSource;
 import jakarta.persistence.EntityManager;
 import java.io.InputStream;
 import java.net.SocketException;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
@@ -62,7 +63,8 @@ class HandlerCase {
     }
 
     boolean applies() {
-        return !list("needs").stream().map(this::has).toList().contains(false);
+        boolean takesRealTime = list("needs").contains("timeout") || list("steps").contains("take 6 s");
+        return !list("needs").stream().map(this::has).toList().contains(false) && (Fixture.IS_FULL || !takesRealTime);
     }
 
     boolean has(String need) {
@@ -71,7 +73,7 @@ class HandlerCase {
             case "not postgres" -> !fixture.isPostgres;
             case "server", "reject", "outer transaction" -> true;
             case "timeout", "commit callbacks" -> access != Access.PLAIN;
-            case "deferred commits", "batches" -> false;
+            case "deferred commits", "batches", "worker", "serializable", "context" -> false;
             default -> throw new AssertionError("unknown need: " + need);
         };
     }
@@ -174,6 +176,21 @@ class HandlerCase {
             case "throw" -> throw new IllegalStateException();
             case "throw connection error" -> throw new SocketException("Connection reset by peer");
             case "reject" -> throw SendoffException.reject("unwanted");
+            case "reject, wrapped" -> CompletableFuture.failedFuture(SendoffException.reject("unwanted")).get();
+            case "postpone, wrapped" -> CompletableFuture.failedFuture(new RetryAfter(Duration.ofMillis(50))).join();
+            case "see a later commit" -> {
+                observer.update("INSERT INTO " + table + " (name) VALUES ('other')");
+                assertEquals(List.of("other"), jdbc.queryForList("SELECT name FROM " + table, String.class));
+            }
+            case "expect serializable" -> assertEquals("serializable", fixture.isolation(jdbc));
+            case "lose every connection" -> {
+                long idle;
+                try (var other = pool.getConnection()) {
+                    idle = session(new JdbcTemplate(new SingleConnectionDataSource(other, true)));
+                }
+                endSession(idle);
+                endSession(session(jdbc));
+            }
             case "rollback" -> {
                 if (access == Access.PLAIN) jdbc.getDataSource().getConnection().rollback();
                 else new TransactionTemplate(manager).executeWithoutResult(TransactionStatus::setRollbackOnly);
@@ -185,7 +202,7 @@ class HandlerCase {
             case "real rollback" -> jdbc.execute("ROLLBACK");
             case "swallow error" -> assertThrows(RuntimeException.class, () -> insert("(name) VALUES (NULL)"));
             case "break deferred constraint" -> insert("VALUES ('x', 1), ('y', 1)");
-            case "lose connection" -> loseConnection();
+            case "lose connection" -> endSession(session(jdbc));
             case "fail after commit" -> Fixture.afterCommit(() -> {
                 throw new IllegalStateException();
             });
@@ -215,8 +232,11 @@ class HandlerCase {
         else jdbc.update(sql);
     }
 
-    private void loseConnection() throws InterruptedException {
-        long id = jdbc.queryForObject(fixture.isPostgres ? "SELECT pg_backend_pid()" : "SELECT CONNECTION_ID()", long.class);
+    private long session(JdbcTemplate on) {
+        return on.queryForObject(fixture.isPostgres ? "SELECT pg_backend_pid()" : "SELECT CONNECTION_ID()", long.class);
+    }
+
+    private void endSession(long id) throws InterruptedException {
         observer.execute(fixture.isPostgres ? "SELECT pg_terminate_backend(" + id + ")" : "KILL " + id);
         String session = fixture.isPostgres ? "pg_stat_activity WHERE pid = " : "information_schema.processlist WHERE id = ";
         Fixture.await(() -> observer.queryForList("SELECT 1 FROM " + session + id).isEmpty());

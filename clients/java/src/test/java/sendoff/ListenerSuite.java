@@ -7,12 +7,15 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assumptions.assumeTrue;
 import static sendoff.VectorsTest.refused;
 
 import io.micrometer.tracing.Tracer;
 import io.opentelemetry.api.trace.Span;
 import io.opentelemetry.api.trace.SpanKind;
+import io.opentelemetry.api.trace.StatusCode;
 import io.opentelemetry.sdk.trace.ReadableSpan;
+import jakarta.annotation.Nullable;
 import jakarta.persistence.EntityManagerFactory;
 import java.io.IOException;
 import java.net.URI;
@@ -21,31 +24,43 @@ import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.time.Duration;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.stream.Stream;
 import javax.tools.ToolProvider;
 import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.AutoConfigurationPackage;
 import org.springframework.boot.builder.SpringApplicationBuilder;
+import org.springframework.boot.context.event.ApplicationReadyEvent;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.NestedExceptionUtils;
 import org.springframework.core.env.MapPropertySource;
+import org.springframework.dao.DataAccessException;
 import org.springframework.orm.jpa.SharedEntityManagerCreator;
+import org.springframework.samples.Clinic;
 import org.springframework.scheduling.annotation.Async;
 import org.springframework.test.context.TestContextManager;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.annotation.Isolation;
 import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
 import org.springframework.transaction.support.TransactionTemplate;
@@ -78,6 +93,25 @@ abstract class ListenerSuite extends Fixture {
             SEEN.add(message.id() + " " + orders.get(0).item());
         }
 
+        @SendoffListener(name = "text", topics = "text")
+        public void text(String body) {
+            SEEN.add(Optional.ofNullable(body));
+        }
+
+        @SendoffListener(name = "bytes", topics = "bytes")
+        public void bytes(byte[] body) {
+            SEEN.add(HexFormat.of().formatHex(body));
+        }
+
+        @SendoffListener(name = "nullable", topics = "nullable", onGiveUp = "gaveUpOnOrder", isolation = Isolation.SERIALIZABLE)
+        public void nullable(@Nullable OrderPlaced order) {
+            SEEN.add(Optional.ofNullable(order));
+        }
+
+        public void gaveUpOnOrder(OrderPlaced order, Delivery delivery) throws SQLException {
+            SEEN.add(order + " at level " + delivery.connection().getTransactionIsolation());
+        }
+
         public void gaveUp(String body, Delivery delivery) {
             SEEN.add(body + " " + delivery.giveUp().reason());
             SEEN.add(delivery.giveUp().error());
@@ -87,7 +121,12 @@ abstract class ListenerSuite extends Fixture {
         static Worker.Around wrapper() {
             return (delivery, handler) -> {
                 if (delivery.message().topic().equals("more.wrapped")) SEEN.add("wrapped");
-                handler.run();
+                try {
+                    handler.run();
+                } catch (DataAccessException error) {
+                    SEEN.add("the wrapper saw the error");
+                    throw error;
+                }
             };
         }
     }
@@ -105,18 +144,20 @@ abstract class ListenerSuite extends Fixture {
 
     @BeforeEach
     void prepare() {
+        jdbc.update("DELETE FROM " + outbox + "_delivery"); // A new worker would try the undecodable ones again.
         SEEN.clear();
         worker = context.getBean(Worker.class);
     }
 
     /** Another application on the same pool, with only this listener. */
-    private AnnotationConfigApplicationContext other(Object bean, Map<String, Object> properties) {
+    private AnnotationConfigApplicationContext other(Object bean, Map<String, Object> properties, Class<?>... more) {
         var beans = new AnnotationConfigApplicationContext();
         beans.getEnvironment().getPropertySources().addLast(new MapPropertySource("given", properties));
         beans.getEnvironment().getPropertySources().addLast(new MapPropertySource("usual", Map.of("sendoff.worker.binary", BINARY)));
         beans.getBeanFactory().registerSingleton("sendoff", sendoff);
         beans.getBeanFactory().registerSingleton("listener", bean);
         beans.register(SendoffWorkerAutoConfiguration.class);
+        Stream.of(more).forEach(beans::register);
         beans.refresh();
         return beans;
     }
@@ -153,6 +194,70 @@ abstract class ListenerSuite extends Fixture {
             String error = (String) SEEN.poll(60, SECONDS);
             assertTrue(error.contains("not JSON for") && !error.contains("hush"), error);
         }
+    }
+
+    private Object received(Callable<String> send) throws Exception {
+        shop.transactional(send);
+        return SEEN.poll(60, SECONDS);
+    }
+
+    @Test
+    void aListenerGetsWhatWasSent() throws Exception {
+        for (String sent : new String[] {"u-1", "", "null", "\"é\n\\\"", null}) {
+            assertEquals(Optional.ofNullable(sent), received(() -> sendoff.sendJson("text", null, sent)));
+        }
+        assertEquals(Optional.of("{\"a\":1}"), received(() -> sendoff.sendJson("text", null, Map.of("a", 1))));
+        assertEquals(Optional.of("\"raw\""), received(() -> sendoff.send(Message.to("text").body("\"raw\"".getBytes(UTF_8)))));
+        assertEquals("00ff", received(() -> sendoff.sendJson("bytes", null, new byte[] {0, -1})));
+        assertEquals("226161616122", received(() -> sendoff.sendJson("bytes", null, "aaaa")));
+        for (var sent : new OrderPlaced[] {new OrderPlaced(Long.MAX_VALUE, "tent"), null}) {
+            assertEquals(Optional.ofNullable(sent), received(() -> sendoff.sendJson("nullable", null, sent)));
+        }
+        assertEquals(Optional.of(new OrderPlaced(0, "old")), received(() -> sendoff.sendJson("nullable", null, Map.of("Item", "old"))));
+        worker.drain();
+    }
+
+    @Test
+    void aGiveUpHandlerRunsWithoutItsBodyAndAtItsSubscribersLevel() throws Exception {
+        assertEquals("null at level " + Connection.TRANSACTION_SERIALIZABLE, received(() -> sendoff.sendJson("nullable", null, List.of())));
+        refused("rejected", worker::drain);
+        worker.drain();
+    }
+
+    @Test
+    void aWrapperAndTheSpanSeeAFailedFlush() {
+        assumeTrue(manager == Manager.JPA);
+        jdbc.update("INSERT INTO orders (id) VALUES (0)");
+        work = delivery -> {
+            SEEN.add(Span.current());
+            SharedEntityManagerCreator.createSharedEntityManager(context.getBean(EntityManagerFactory.class)).persist(new Shop.Order());
+        };
+        commitAll(Message.to("work"));
+        assertThrows(DataAccessException.class, worker::drain);
+        assertEquals(StatusCode.ERROR, ((ReadableSpan) SEEN.remove()).toSpanData().getStatus().getStatusCode());
+        assertEquals("the wrapper saw the error", SEEN.remove());
+    }
+
+    @Test
+    void theWorkerRunsOnlyWhileItsListenersDependenciesDo() {
+        try (var beans = other(new Object(), Map.of(), Clinic.class, Clinic.Reminders.class, Clinic.Gateway.class)) {
+            assertTrue(beans.getBean(Worker.class).isReady());
+            var gateway = beans.getBean(Clinic.Gateway.class);
+            beans.stop();
+            assertEquals(List.of(false, false), gateway.wasWorkerReady);
+        }
+    }
+
+    @Test
+    void theWorkerCanWaitUntilTheApplicationIsReadyAndStopsFirst() {
+        try (var beans = other(new Clinic(null), Map.of("sendoff.worker.start-when-ready", true))) {
+            Worker waiting = beans.getBean(Worker.class);
+            assertFalse(waiting.isReady());
+            beans.publishEvent(new ApplicationReadyEvent(new SpringApplication(), new String[0], beans, Duration.ZERO));
+            assertTrue(waiting.isReady());
+            beans.addApplicationListener(closed -> SEEN.add(waiting.isReady()));
+        }
+        assertEquals(List.of(false), List.copyOf(SEEN));
     }
 
     @Test
@@ -301,6 +406,7 @@ abstract class ListenerSuite extends Fixture {
     }
 
     /** The annotations moved in Boot 4, so the test class is compiled here. */
+    @Tag("full")
     @ParameterizedTest
     @CsvSource({"DataJpaTest, orm.jpa, data.jpa", "JdbcTest, jdbc, jdbc", "DataJdbcTest, data.jdbc, data.jdbc", "JooqTest, jooq, jooq"})
     void aSliceSendsAndStartsNoWorker(String slice, String boot3, String boot4, @TempDir Path folder) throws Exception {

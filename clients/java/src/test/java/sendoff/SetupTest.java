@@ -6,13 +6,18 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 import static sendoff.VectorsTest.refused;
 
+import com.mysql.cj.conf.ConnectionUrl;
 import com.zaxxer.hikari.HikariDataSource;
 import java.io.IOException;
+import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.attribute.FileTime;
 import java.nio.file.attribute.PosixFilePermissions;
+import java.util.List;
+import java.util.Map;
 import java.util.Optional;
+import java.util.Properties;
 import java.util.Set;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -44,6 +49,36 @@ class SetupTest {
         String url = "jdbc:mariadb://127.0.0.1/shop";
         boolean verifies = org.mariadb.jdbc.Configuration.parse(url).sslMode().name().equals("VERIFY_FULL");
         assertEquals(url + (verifies ? "?sslMode=verify-full" : ""), Pool.of(new DriverManagerDataSource(url)).url().orElseThrow());
+    }
+
+    @Test
+    void theUrlHasThePasswordThatTheDriverWouldUse() throws Exception {
+        String rest = "://127.0.0.1/shop?sslMode=DISABLED&password=a+b%40";
+        var given = new Properties();
+        given.setProperty("password", "property");
+        var passwords = Map.of("postgresql", org.postgresql.Driver.parseURL("jdbc:postgresql" + rest, given).getProperty("password"),
+            "mysql", ConnectionUrl.getConnectionUrlInstance("jdbc:mysql" + rest, given).getMainHost().getPassword(),
+            "mariadb", org.mariadb.jdbc.Configuration.parse("jdbc:mariadb" + rest, given).password());
+        passwords.forEach((driver, password) -> {
+            for (String wrapper : List.of("jdbc:", "jdbc:aws-wrapper:", "jdbc:otel:p6spy:")) {
+                String url = Pool.of(new DriverManagerDataSource(wrapper + driver + rest, null, "property")).url().orElseThrow();
+                assertTrue(url.startsWith(wrapper + driver + "://127.0.0.1/shop?"), url);
+                assertEquals(password, URI.create(url.substring(url.lastIndexOf('=') + 1)).getPath(), url);
+            }
+        });
+    }
+
+    @Test
+    void aSubclassOfThePoolCanSupplyThePassword() {
+        try (var pool = new HikariDataSource() {
+            @Override
+            public String getPassword() {
+                return "token";
+            }
+        }) {
+            pool.setJdbcUrl("jdbc:mysql:replication://127.0.0.1:1,127.0.0.1:2/shop");
+            assertEquals(Optional.of(pool.getJdbcUrl() + "?password=token"), Pool.of(pool).url());
+        }
     }
 
     @Test

@@ -40,11 +40,13 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Phaser;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 import java.util.stream.Stream;
 import org.flywaydb.core.Flyway;
 import org.flywaydb.core.api.FlywayException;
 import org.junit.jupiter.api.DynamicTest;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.TestFactory;
 import org.junit.jupiter.api.io.TempDir;
@@ -56,9 +58,12 @@ import org.springframework.beans.factory.BeanCreationException;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.dao.ConcurrencyFailureException;
 import org.springframework.dao.DataAccessException;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.jdbc.datasource.SingleConnectionDataSource;
+import org.springframework.jdbc.support.JdbcTransactionManager;
 import org.springframework.orm.jpa.SharedEntityManagerCreator;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.UnexpectedRollbackException;
@@ -344,6 +349,7 @@ abstract class Suite extends Fixture {
     }
 
     @Test
+    @Tag("full")
     void blockedStatementsEndAtTheTransactionsTimeout() throws SQLException {
         var message = unique();
         var hurried = template(Propagation.REQUIRED);
@@ -431,12 +437,67 @@ abstract class Suite extends Fixture {
         assertRows(1, "invoices");
     }
 
+    /** One admission in a hundred sweeps, so this repeats one until an expired row is gone. */
+    private void admitUntilSwept(Worker.Step admission) throws Exception {
+        String inbox = outbox.replace("outbox", "inbox");
+        jdbc.update("INSERT INTO " + inbox + " VALUES ('sweep', 'shop', 'expired', " + (isPostgres ? "'epoch')" : "1)"));
+        int before = jdbc.queryForObject("SELECT count(*) FROM " + inbox, int.class);
+        int admitted = 0;
+        while (!jdbc.queryForList("SELECT 1 FROM " + inbox + " WHERE consumer = 'sweep'").isEmpty()) {
+            assertTrue(++admitted < 3000, "the inbox was never swept");
+            admission.run();
+        }
+        assertRows(before - 1 + admitted, inbox);
+    }
+
     @Test
-    void mySqlSweepsTheInbox() {
-        assumeTrue(!isPostgres);
-        jdbc.update("INSERT INTO sendoff_inbox (consumer, source, id, handled_at) VALUES ('sweep', 'shop', 'expired', 1)");
-        commit(() -> Stream.generate(UUID::randomUUID).limit(2000).forEach(id -> sendoff.admit("sweep", "shop", id)));
-        assertRows(2000, "sendoff_inbox WHERE consumer = 'sweep'");
+    void everyEntryPointSweepsWithoutFixingTheSnapshotOrBlockingAnAdmission() throws Exception {
+        jdbc.update("INSERT INTO invoices VALUES ('t', 0)");
+        try (var connection = DriverManager.getConnection(url); var second = DriverManager.getConnection(url)) {
+            var plain = Sendoff.on(connection, "shop");
+            var own = new JdbcTemplate(new SingleConnectionDataSource(connection, true));
+            var other = new JdbcTemplate(new SingleConnectionDataSource(second, true));
+            var size = new AtomicInteger();
+            Consumer<JdbcTemplate> seesLaterCommit = reader -> {
+                other.update("UPDATE invoices SET size = ?", size.incrementAndGet());
+                assertEquals(size.get(), reader.queryForObject("SELECT size FROM invoices", int.class));
+            };
+            admitUntilSwept(() -> sendoff.handle("billing", unique(), message -> {
+                sendoff.send(message);
+                seesLaterCommit.accept(jdbc);
+                assertRows(1, outbox.replace("outbox", "inbox") + " WHERE consumer = 'sweep'");
+            }));
+            admitUntilSwept(() -> plain.handle("billing", unique(), message -> seesLaterCommit.accept(own)));
+            admitUntilSwept(() -> commit(() -> {
+                sendoff.admit("billing", "shop", UUID.randomUUID());
+                seesLaterCommit.accept(jdbc);
+            }));
+            connection.setAutoCommit(false);
+            admitUntilSwept(() -> {
+                plain.admit("billing", "shop", UUID.randomUUID());
+                seesLaterCommit.accept(own);
+                template(Propagation.REQUIRED).executeWithoutResult(status -> {
+                    assertTrue(sendoff.admit("billing", "shop", UUID.randomUUID()));
+                    status.setRollbackOnly();
+                });
+                connection.commit();
+            });
+        }
+    }
+
+    @Test
+    void aHandlerMayReadButNotWriteInAnotherDataSourcesTransaction() {
+        var elsewhere = new Sendoff(new SpringTransactions(new JdbcTransactionManager(new DriverManagerDataSource(url))), "s", "sendoff");
+        var message = unique();
+        Sendoff.Handler<RuntimeException> write = manager == Manager.JDBC ? shop::bill : same ->
+            SharedEntityManagerCreator.createSharedEntityManager(context.getBean(EntityManagerFactory.class)).persist(new Shop.Order());
+        assertThrows(UnexpectedRollbackException.class,
+            () -> commit(() -> refused("no_transaction", () -> elsewhere.handle("billing", message, write))));
+        assertRows(0, "orders", "invoices");
+        commit(() -> {
+            shop.bill(message);
+            assertTrue(elsewhere.handle("billing", message, same -> assertRows(1, "invoices")));
+        });
     }
 
     @Test

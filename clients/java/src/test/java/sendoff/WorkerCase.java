@@ -9,11 +9,14 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
+import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.SingleConnectionDataSource;
 import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.annotation.Isolation;
+import org.springframework.transaction.annotation.Transactional;
 import sendoff.spring.SendoffAutoConfiguration;
 import sendoff.spring.SendoffListener;
 import sendoff.spring.SendoffWorkerAutoConfiguration;
@@ -25,7 +28,17 @@ final class WorkerCase extends HandlerCase {
     private final CompletableFuture<Void> busy = new CompletableFuture<>();
     private final CompletableFuture<Void> backlog = new CompletableFuture<>();
     private final CompletableFuture<Void> firstEnded = new CompletableFuture<>();
+    private final ThreadLocal<String> context = new InheritableThreadLocal<>();
+    private final RecordingTracer tracer = new RecordingTracer();
     private volatile boolean hasGivenUp;
+
+    private final class SerializableListener {
+        @Transactional(isolation = Isolation.SERIALIZABLE)
+        @SendoffListener(name = "${table}", topics = "${table}")
+        void listen(Delivery delivery) throws Exception {
+            WorkerCase.this.listen(delivery);
+        }
+    }
 
     WorkerCase(Fixture fixture, Access access, JsonNode spec) {
         super(fixture, access, spec);
@@ -33,23 +46,36 @@ final class WorkerCase extends HandlerCase {
 
     @Override
     boolean has(String need) {
-        return need.matches("timeout|batches") || !need.equals("outer transaction") && super.has(need);
+        return need.matches("timeout|batches|worker|serializable|context") || !need.equals("outer transaction") && super.has(need);
     }
 
     @Override
     void check() throws Exception {
         boolean isBatch = list("needs").contains("batches");
+        boolean isSerializable = list("needs").contains("serializable");
+        context.set("of the thread that starts the worker");
         var timeout = Duration.ofSeconds(list("needs").contains("timeout") ? 8 : LIMIT_SECONDS);
         var message = Message.to(table).id(table);
+        if (list("steps").contains("acknowledge late")) {
+            fixture.shop.transactional(() -> fixture.sendoff.barrier(table).create(List.of("late"), new Plan()));
+            fixture.shop.transactional(fixture.sendoff.barrier(table)::cancel);
+        }
         try (var worker = new Worker(pool, "shop"); var beans = new AnnotationConfigApplicationContext()) {
             if (access == Access.PLAIN) {
-                worker.subscribe(table, table, this::listen).timeout(timeout).batchMax(3).onGiveUp(delivery -> giveUp());
-                worker.binary(Fixture.BINARY).start();
+                worker.subscribe(table, table, this::listen).timeout(timeout).batchMax(3).onGiveUp(delivery -> giveUp())
+                    .isolation(isSerializable ? Subscriber.Isolation.SERIALIZABLE : null);
+                worker.tracer(tracer).binary(Fixture.BINARY).start();
             } else {
                 beans.getEnvironment().getPropertySources().addFirst(new MapPropertySource("case",
                     Map.of("table", table, "timeout", timeout.toString(), "sendoff.worker.binary", Fixture.BINARY)));
                 beans.registerBean(PlatformTransactionManager.class, () -> manager);
-                beans.registerBean(WorkerCase.class, () -> this);
+                beans.getBeanFactory().registerSingleton("listener", isSerializable ? new SerializableListener() : this);
+                beans.getBeanFactory().addBeanPostProcessor(new BeanPostProcessor() {
+                    @Override
+                    public Object postProcessAfterInitialization(Object bean, String name) {
+                        return bean instanceof Worker springs ? springs.tracer(tracer) : bean;
+                    }
+                });
                 beans.register(SendoffAutoConfiguration.class, SendoffWorkerAutoConfiguration.class);
                 beans.refresh();
             }
@@ -59,16 +85,19 @@ final class WorkerCase extends HandlerCase {
             retried.complete(null);
             firstEnded.get(LIMIT_SECONDS, SECONDS);
             assertEquals(expected().equals("rejected"), hasGivenUp);
-            // Neither a batch's failure nor a first lost connection uses an attempt.
-            var failed = isBatch ? List.of(1, 1, 2) : List.of(1, list("steps").contains("lose connection") ? 1 : 2);
+            // A batch's failure, a postponement and a first lost connection use no attempt.
+            boolean isFree = list("steps").stream().anyMatch(step -> step.matches("lose .*|postpone.*"));
+            var failed = isBatch ? List.of(1, 1, 2) : List.of(1, isFree ? 1 : 2);
             if (!hasGivenUp) {
                 observer.update("DELETE FROM " + fixture.outbox.replace("outbox", "message_key") + " WHERE id = ?", table);
                 fixture.commitAll(message);
                 Fixture.await(() -> !fixture.isPending(table));
             }
-            assertEquals(expected().equals("failed") ? failed : List.of(1), attempts);
+            assertEquals(expected().matches("failed|postponed") ? failed : List.of(1), attempts);
         }
         assertRows();
+        var span = tracer.spans.stream().filter(each -> table.equals(each.attributes().get("messaging.message.id"))).findFirst();
+        assertEquals(expected().matches("failed|rejected"), span.orElseThrow().errorType() != null);
     }
 
     /** Only a backlog is batched, so the worker's one handler is kept busy until there is one. */
@@ -99,7 +128,14 @@ final class WorkerCase extends HandlerCase {
         attempts.add(delivery.attempt());
         boolean isFirst = list("needs").contains("batches") ? delivery.attempt() == 1 : attempts.size() == 1;
         try {
-            for (String step : isFirst ? list("steps") : List.of("write retry")) perform(step);
+            if (context.get() != null) perform("write leaked");
+            for (String step : isFirst ? list("steps") : List.of("write retry")) {
+                switch (step) {
+                    case "set context" -> context.set("of an earlier handler");
+                    case "acknowledge late" -> delivery.sendoff().barrier(table).ack("late", Outcome.success());
+                    default -> perform(step);
+                }
+            }
         } finally {
             if (isFirst) firstEnded.complete(null);
         }

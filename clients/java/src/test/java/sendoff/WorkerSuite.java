@@ -14,8 +14,6 @@ import static sendoff.VectorsTest.refused;
 import com.zaxxer.hikari.HikariDataSource;
 import java.io.File;
 import java.io.IOException;
-import java.net.InetAddress;
-import java.net.ServerSocket;
 import java.net.URI;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -27,8 +25,10 @@ import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
 import java.util.Properties;
+import java.util.Set;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CyclicBarrier;
@@ -36,16 +36,26 @@ import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.jar.JarEntry;
 import java.util.jar.JarOutputStream;
+import java.util.logging.Level;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.slf4j.Logger;
+import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
 import org.springframework.jdbc.datasource.DriverManagerDataSource;
+import org.springframework.jdbc.datasource.SingleConnectionDataSource;
 import org.springframework.jdbc.datasource.UserCredentialsDataSourceAdapter;
+import org.springframework.jdbc.support.JdbcTransactionManager;
+import org.springframework.transaction.TransactionExecution;
+import org.springframework.transaction.TransactionExecutionListener;
+import sendoff.spring.SpringTransactions;
 
 /** The plain worker's options and life cycle, and the sends that go with it. */
 @Timeout(value = 180, threadMode = Timeout.ThreadMode.SEPARATE_THREAD)
@@ -110,12 +120,6 @@ abstract class WorkerSuite extends Fixture {
         return parent.children().filter(child -> child.info().commandLine().orElse("").endsWith(" worker")).toList();
     }
 
-    private static int freePort() throws IOException {
-        try (var socket = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
-            return socket.getLocalPort();
-        }
-    }
-
     @Test
     void aHandlerGetsTheWholeMessageAndSendsInItsTransaction() throws Exception {
         byte[] body = new byte[3 << 20];
@@ -158,7 +162,8 @@ abstract class WorkerSuite extends Fixture {
             bill(delivery);
             seen.add(delivery.giveUp());
         });
-        worker.start();
+        var tracer = new RecordingTracer();
+        worker.tracer(tracer).start();
         commitAll(message(1));
         assertEquals(List.of("1 false", "2 true"), List.of(next(), next()));
         var why = (Delivery.GiveUp) next();
@@ -167,9 +172,15 @@ abstract class WorkerSuite extends Fixture {
         assertFalse(why.error().contains("secret"), why.error());
         worker.close();
         assertRows(1, "invoices");
+        assertEquals(List.of("process " + name, "process " + name, "give_up " + name),
+            tracer.spans.stream().map(RecordingTracer.Ended::name).toList());
+        assertEquals("java.lang.AssertionError", tracer.spans.get(1).errorType());
+        assertEquals(2L, tracer.spans.get(1).attributes().get("messaging.sendoff.attempt"));
+        assertEquals("attempts", tracer.spans.get(2).attributes().get("messaging.sendoff.give_up.reason"));
     }
 
     @Test
+    @Tag("full")
     void aLongBackoffKeepsTheRetryWaiting() throws Exception {
         subscribe(delivery -> {
             seen.add(delivery.attempt());
@@ -227,6 +238,7 @@ abstract class WorkerSuite extends Fixture {
     }
 
     @Test
+    @Tag("full")
     void anOverdueCallIsInterruptedAndKeepsItsKey() throws Exception {
         subscribe(delivery -> {
             if (delivery.attempt() == 1) {
@@ -242,6 +254,7 @@ abstract class WorkerSuite extends Fixture {
     }
 
     @Test
+    @Tag("full")
     void handlersThatNeverReturnLeaveThePoolUsable() throws Exception {
         subscribe(delivery -> {
             bill(delivery);
@@ -325,6 +338,7 @@ abstract class WorkerSuite extends Fixture {
     }
 
     @Test
+    @Tag("full")
     void aBatchCanExceedOneCommand() throws Exception {
         subscribe(delivery -> seen.add(1)).batchMax(100);
         shop.transactional(() -> sendoff.barrier("b").fanOut(messages(1001), new Plan()));
@@ -370,7 +384,7 @@ abstract class WorkerSuite extends Fixture {
         hidden.setTargetDataSource(pool);
         worker = new Worker(hidden, "handlers").binary(BINARY);
         subscribe(delivery -> seen.add(1));
-        assertTrue(refused("relay", worker::start).getMessage().toLowerCase().contains("store"));
+        assertTrue(refused("relay", worker::start).getMessage().contains("sendoff.worker.store"));
         worker.config(Files.writeString(folder.resolve("c.toml"), "store = \"" + store + "\"\n").toString()).drain();
         String address = "127.0.0.1:" + freePort();
         Path file = folder.resolve("out.jsonl");
@@ -387,6 +401,7 @@ abstract class WorkerSuite extends Fixture {
     }
 
     @Test
+    @Tag("full")
     void theRelayIsNoLaxerAboutTlsThanThePool() throws Exception {
         var strict = new DriverManagerDataSource(url);
         strict.setConnectionProperties(new Properties());
@@ -399,6 +414,110 @@ abstract class WorkerSuite extends Fixture {
             assertTrue(error.getMessage().matches("(?is).*(tls|ssl|certificate).*"), error.getMessage());
         }
         assertFalse(worker.isReady());
+    }
+
+    @ParameterizedTest
+    @CsvSource({"SERIALIZABLE, false", "REPEATABLE_READ, false", "SERIALIZABLE, true"})
+    void concurrentHandlersHaveTheirIsolationLevelAndThePoolKeepsItsOwn(Subscriber.Isolation level, boolean beginsWithQuery)
+            throws Exception {
+        String usual = isolation(jdbc);
+        if (beginsWithQuery) {
+            var transactions = new JdbcTransactionManager(pool);
+            transactions.addListener(new TransactionExecutionListener() {
+                @Override
+                public void afterBegin(TransactionExecution transaction, Throwable failure) {
+                    jdbc.execute("SELECT 1");
+                }
+            });
+            worker = new Worker(new Sendoff(new SpringTransactions(transactions), "shop", "sendoff")).binary(BINARY);
+        }
+        jdbc.update("INSERT INTO invoices VALUES ('t', 0)");
+        subscribe(delivery -> delivery.transaction(() -> {
+            var own = new JdbcTemplate(new SingleConnectionDataSource(delivery.connection(), true));
+            seen.add(isolation(own));
+            own.update("UPDATE invoices SET size = size + 1");
+        })).withoutTransaction().isolation(level).backoffFirst(Duration.ofMillis(50));
+        worker.start();
+        commitAll(messages(12).toArray(Message[]::new));
+        await(() -> messages(12).stream().map(Message::id).noneMatch(this::isPending));
+        assertRows(1, "invoices WHERE size = 12");
+        assertEquals(Set.of(level.name().toLowerCase(Locale.ROOT).replace('_', ' ')), Set.copyOf(seen));
+        assertEquals(usual, isolation(jdbc));
+    }
+
+    @Test
+    void migrateCreatesTheTablesAndDrainRefusesAnotherOutbox() throws Exception {
+        var other = new Worker(new DriverManagerDataSource(url.replace(store.getPath(), "/" + name)), "shop").binary(BINARY);
+        assertTrue(refused("migrate", other::migrate).getMessage().contains(name));
+        admin.execute("CREATE DATABASE " + name);
+        try (other) {
+            other.migrate();
+            other.subscribe(name, name, delivery -> seen.add(1));
+            other.drain();
+            commitAll(message(1));
+            assertTrue(refused("relay", other.store(store.toString())::drain).getMessage().contains(name));
+            assertTrue(seen.isEmpty() && isPending("1"));
+            Testing.reset(sendoff);
+            other.start();
+            assertTrue(refused("relay", other::drain).getMessage().contains(name));
+        } finally {
+            admin.execute("DROP DATABASE " + name + (isPostgres ? " WITH (FORCE)" : ""));
+        }
+    }
+
+    @Test
+    void theRelaysLogReachesALoggerThatThrows() throws Exception {
+        var logger = java.util.logging.Logger.getLogger("sendoff");
+        logger.setLevel(Level.WARNING);
+        logger.setFilter(line -> {
+            seen.add(line.getMessage());
+            throw new IllegalStateException();
+        });
+        try {
+            subscribe(delivery -> {
+                throw new IOException();
+            }).attemptsMax(2);
+            worker.start();
+            commitAll(message(1));
+            await(() -> seen.toString().contains("event=\"quarantined\""));
+            assertEquals(2, seen.stream().filter(line -> line.toString().matches("the handler .* failed|.*publish_failed.*")).count());
+        } finally {
+            logger.setLevel(Level.OFF);
+            logger.setFilter(null);
+        }
+    }
+
+    @Test
+    void anUndecodableMessageIsTriedAgainByTheNextWorker() throws Exception {
+        subscribe(delivery -> {
+            if (gate.complete(null)) throw SendoffException.undecodable("an unknown status");
+            seen.add(delivery.message().id());
+        });
+        commitAll(message(1).key("k"), message(2).key("k"));
+        refused("rejected", worker::drain);
+        worker.start();
+        assertEquals(List.of("1", "2"), List.of(next(), next()));
+    }
+
+    @Test
+    void aSendHasASpanAndARescheduledMessageStartsANewTrace() throws Exception {
+        var tracer = new RecordingTracer();
+        var traced = sendoff.withTracer(tracer).withTrace(() -> Map.of("traceparent", "parent"));
+        worker = new Worker(traced).binary(BINARY);
+        worker.subscribe(name, List.of(name, name + ".next"), delivery -> {
+            if (delivery.message().headers().containsKey("traceparent")) seen.add(delivery.message().id());
+            if (!delivery.message().id().equals("first")) return;
+            var next = Message.to(name + ".next");
+            traced.sendAll(List.of(message("same topic"), next.id("delayed").dueAt(Instant.EPOCH), next.id("next")));
+        });
+        shop.transactional(() -> traced.send(message("first")));
+        worker.drain();
+        assertEquals(List.of("first", "next"), List.copyOf(seen));
+        assertEquals(new RecordingTracer.Ended("send " + name, Map.of("messaging.system", "sendoff", "messaging.operation.name", "send",
+            "messaging.operation.type", "send", "messaging.destination.name", name, "messaging.message.id", "first",
+            "server.address", store.getHost(), "server.port", (long) store.getPort()), null), tracer.spans.get(0));
+        assertEquals("send", tracer.spans.get(1).name());
+        assertEquals(3L, tracer.spans.get(1).attributes().get("messaging.batch.message_count"));
     }
 
     @Test
@@ -416,6 +535,7 @@ abstract class WorkerSuite extends Fixture {
     }
 
     @Test
+    @Tag("full")
     void aStartDoesNotWaitForEverOnAnUnreachableDatabase() throws Exception {
         worker = new Worker(new DriverManagerDataSource(url.replace(":" + store.getPort(), ":" + freePort())), "handlers").binary(BINARY);
         subscribe(delivery -> seen.add(1));
@@ -432,7 +552,7 @@ abstract class WorkerSuite extends Fixture {
         worker = new Worker(new DelegatingDataSource(pool) {
             @Override
             public Connection getConnection() throws SQLException {
-                if (refusals.getAndDecrement() > 0) throw new SQLException("the pool is empty");
+                if (Attempt.isOnThisThread() && refusals.getAndDecrement() > 0) throw new SQLException("the pool is empty");
                 return super.getConnection();
             }
         }, "handlers").binary(BINARY).store(store.toString());
@@ -443,6 +563,7 @@ abstract class WorkerSuite extends Fixture {
     }
 
     @Test
+    @Tag("full")
     void aKilledRelayIsRestartedAndItsMessageIsAppliedOnce() throws Exception {
         subscribe(this::billAndWait);
         worker.start();
@@ -456,13 +577,29 @@ abstract class WorkerSuite extends Fixture {
         assertRows(1, "invoices");
     }
 
+    @ParameterizedTest
+    @CsvSource({"other, 0", "handler, 1"})
+    void anExitCountsAsACrashOnlyIfAHandlerCalledIt(String thread, int crashes) throws Exception {
+        commitAll(message(thread));
+        Process program = new ProcessBuilder(System.getProperty("java.home") + "/bin/java", "-XX:TieredStopAtLevel=1",
+            "-cp", System.getProperty("java.class.path"), ExitingProgram.class.getName(), url, name)
+            .redirectErrorStream(true).redirectOutput(ProcessBuilder.Redirect.DISCARD).start();
+        try {
+            assertEquals(0, program.waitFor());
+        } finally {
+            program.destroyForcibly();
+        }
+        await(() -> !jdbc.queryForList("SELECT 1 FROM " + outbox + "_delivery WHERE worker IS NULL").isEmpty());
+        assertRows(crashes, outbox + "_delivery WHERE suspicion > 0");
+    }
+
     @Test
     void aStopWaitsForHandlersButNotForEver() throws Exception {
-        subscribe(this::billAndWait);
+        subscribe(this::billAndWait).attemptsMax(1);
         worker.start();
         commitAll(message(1));
         next();
-        worker.stop(Duration.ofMillis(100));
+        worker.stop(Duration.ZERO);
         assertRows(0, "invoices");
         worker.start();
         assertEquals("running", next());
@@ -475,6 +612,7 @@ abstract class WorkerSuite extends Fixture {
     }
 
     @Test
+    @Tag("full")
     void aProgramWithThePackagedBinaryFinishesItsHandlerWhenBothAreSignalled(@TempDir Path folder) throws Exception {
         Path jar = folder.resolve("cli.jar");
         try (var output = new JarOutputStream(Files.newOutputStream(jar))) {

@@ -9,11 +9,12 @@ import java.util.List;
 import java.util.concurrent.Executors;
 import org.junit.jupiter.api.DynamicTest;
 import org.junit.jupiter.api.Nested;
+import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.TestFactory;
 import org.junit.jupiter.api.condition.EnabledIfEnvironmentVariable;
 
 /** Runs the worker's suites on each database, and the handler cases with each driver and transaction manager. */
-@EnabledIfEnvironmentVariable(named = "SENDOFF_TEST_BINARY", matches = ".+", disabledReason = "needs the servers of ./test full clients")
+@EnabledIfEnvironmentVariable(named = "SENDOFF_TEST_BINARY", matches = ".+", disabledReason = "needs the servers of ./test clients")
 class WorkerTest {
     abstract static class Cases extends Fixture {
         Cases(String server, String driver, Manager manager) {
@@ -46,6 +47,7 @@ class WorkerTest {
     }
 
     @Nested
+    @Tag("full")
     class PgBouncerCases extends Cases {
         PgBouncerCases() {
             super("PGBOUNCER", "postgresql", Manager.JDBC);
@@ -53,6 +55,7 @@ class WorkerTest {
     }
 
     @Nested
+    @Tag("full")
     class MariaDbDriverCases extends Cases {
         MariaDbDriverCases() {
             super("MYSQL", "mariadb", Manager.JPA);
@@ -60,6 +63,7 @@ class WorkerTest {
     }
 
     @Nested
+    @Tag("full")
     class MySqlDriverCases extends Cases {
         MySqlDriverCases() {
             super("MYSQL", "mysql", Manager.JDBC);
@@ -74,6 +78,7 @@ class WorkerTest {
     }
 
     @Nested
+    @Tag("full")
     class MySqlWorker extends WorkerSuite {
         MySqlWorker() {
             super("MYSQL", "mysql", Manager.JDBC);
@@ -88,6 +93,7 @@ class WorkerTest {
     }
 
     @Nested
+    @Tag("full")
     class MariaDbListeners extends ListenerSuite {
         MariaDbListeners() {
             super("MYSQL", "mariadb", Manager.JDBC, "liquibase");

@@ -1,22 +1,30 @@
 package sendoff.spring;
 
+import static java.lang.System.Logger.Level.WARNING;
+
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
-import java.lang.reflect.Type;
-import java.util.ArrayList;
 import java.util.List;
-import java.util.function.Function;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.stream.Stream;
 import org.springframework.aop.support.AopUtils;
-import org.springframework.core.GenericTypeResolver;
+import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.beans.factory.annotation.BeanFactoryAnnotationUtils;
+import org.springframework.context.ApplicationContext;
 import org.springframework.core.annotation.AnnotatedElementUtils;
 import org.springframework.scheduling.annotation.Async;
 import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.annotation.AnnotationTransactionAttributeSource;
+import org.springframework.transaction.interceptor.TransactionAttribute;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.util.Assert;
+import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 import sendoff.Delivery;
-import sendoff.Message;
+import sendoff.Subscriber.Isolation;
 import sendoff.Worker;
 
 /** Calls a bean's method, through its proxy, with the arguments that it asks for. */
@@ -25,9 +33,11 @@ final class ListenerMethod implements Worker.Handler {
         TransactionDefinition.PROPAGATION_SUPPORTS, TransactionDefinition.PROPAGATION_MANDATORY, TransactionDefinition.PROPAGATION_NESTED);
     private final Object bean;
     private final Method invocable;
-    private final List<Function<Delivery, Object>> arguments = new ArrayList<>();
+    private final ListenerArguments arguments;
+    private final Isolation isolation;
 
-    ListenerMethod(Object bean, Class<?> type, Method method, boolean hasTransaction, Jackson jackson) {
+    /** The method's own {@code @Transactional} overrides the subscriber's isolation level. */
+    ListenerMethod(Object bean, Class<?> type, Method method, boolean hasTransaction, Isolation level, ApplicationContext context) {
         // Each of these would let a message count as done apart from its work.
         Assert.state(method.getReturnType() == void.class, "it must return void");
         Assert.state(!AnnotatedElementUtils.hasAnnotation(method, Async.class) && !AnnotatedElementUtils.hasAnnotation(type, Async.class),
@@ -39,28 +49,47 @@ final class ListenerMethod implements Worker.Handler {
         this.bean = bean;
         invocable = AopUtils.selectInvocableMethod(method, bean.getClass());
         ReflectionUtils.makeAccessible(invocable);
-        int bodies = 0;
-        for (Type parameter : method.getGenericParameterTypes()) {
-            if (parameter != Delivery.class && parameter != Message.class) bodies++;
-            arguments.add(argument(GenericTypeResolver.resolveType(parameter, type), jackson));
+        arguments = new ListenerArguments(type, method, new Jackson(context));
+        boolean joins = hasTransaction && declared != null;
+        if (joins && namesAnotherManager(declared, context)) {
+            joins = false;
+            warn(method, "names another transaction manager, so its writes commit apart from the inbox and can be repeated");
         }
-        Assert.state(bodies <= 1, "it can take only one body, beside a Delivery and a Message");
+        if (joins && declared.getTimeout() > 0) warn(method, "has a timeout that is ignored; set the timeout of @SendoffListener");
+        int own = joins ? declared.getIsolationLevel() : TransactionDefinition.ISOLATION_DEFAULT;
+        isolation = isolationOf(own).orElse(level);
+    }
+
+    static Optional<Isolation> isolationOf(int jdbcLevel) {
+        return Stream.of(Isolation.values()).filter(level -> level.jdbcLevel() == jdbcLevel).findFirst();
+    }
+
+    /** Null stands for the pool's level. */
+    Isolation isolation() {
+        return isolation;
     }
 
     @Override
     public void apply(Delivery delivery) throws Exception {
+        // Spring does not know of a level that was set by a statement, and may refuse to let the method join.
+        if (isolation != null && TransactionSynchronizationManager.isActualTransactionActive()) {
+            TransactionSynchronizationManager.setCurrentTransactionIsolationLevel(isolation.jdbcLevel());
+        }
         try {
-            invocable.invoke(bean, arguments.stream().map(argument -> argument.apply(delivery)).toArray());
+            invocable.invoke(bean, arguments.from(delivery));
         } catch (InvocationTargetException error) {
             ReflectionUtils.rethrowException(error.getCause());
         }
     }
 
-    private static Function<Delivery, Object> argument(Type type, Jackson jackson) {
-        if (type == Delivery.class) return delivery -> delivery;
-        if (type == Message.class) return Delivery::message;
-        if (type == byte[].class) return delivery -> delivery.message().body();
-        if (type == String.class) return delivery -> delivery.message().text();
-        return jackson.reader(type).compose(delivery -> delivery.message().body());
+    private static boolean namesAnotherManager(TransactionAttribute declared, ApplicationContext context) {
+        String name = context.getEnvironment().resolvePlaceholders(Objects.toString(declared.getQualifier(), ""));
+        return !name.isEmpty() && BeanFactoryAnnotationUtils
+            .qualifiedBeansOfType((ListableBeanFactory) context.getAutowireCapableBeanFactory(), TransactionManager.class, name)
+            .values().stream().noneMatch(SpringTransactions::isUsedBySendoff);
+    }
+
+    private static void warn(Method method, String problem) {
+        System.getLogger("sendoff").log(WARNING, "the @Transactional of " + ClassUtils.getQualifiedMethodName(method) + " " + problem);
     }
 }

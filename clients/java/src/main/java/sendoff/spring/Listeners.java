@@ -2,23 +2,22 @@ package sendoff.spring;
 
 import java.lang.reflect.Method;
 import java.time.Duration;
-import java.util.ArrayList;
 import java.util.Arrays;
-import java.util.List;
+import java.util.HashSet;
+import java.util.Set;
 import java.util.function.Consumer;
-import org.springframework.aop.framework.AopProxyUtils;
-import org.springframework.aop.framework.autoproxy.AutoProxyUtils;
-import org.springframework.aop.scope.ScopedProxyUtils;
-import org.springframework.aop.support.AopUtils;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.boot.context.event.ApplicationReadyEvent;
 import org.springframework.boot.convert.DurationStyle;
+import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.SmartLifecycle;
-import org.springframework.core.MethodIntrospector;
-import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.context.event.ContextClosedEvent;
+import org.springframework.context.event.EventListener;
+import org.springframework.core.Ordered;
+import org.springframework.core.annotation.Order;
 import org.springframework.core.env.Environment;
 import org.springframework.util.Assert;
-import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 import sendoff.SendoffException;
 import sendoff.Subscriber;
@@ -26,34 +25,37 @@ import sendoff.Worker;
 
 /** Subscribes the beans' listeners, and runs the worker with the application. Without listeners it does nothing. */
 final class Listeners implements SmartInitializingSingleton, SmartLifecycle {
+    private static final String NAME = "sendoffListeners";
     /** Below the web server's, so that no request sends before the subscribers are registered. */
     private static final int PHASE = DEFAULT_PHASE - 4096;
-    private static final MethodIntrospector.MetadataLookup<SendoffListener> ANNOTATED =
-        method -> AnnotatedElementUtils.findMergedAnnotation(method, SendoffListener.class);
+    private final ConfigurableApplicationContext context;
     private final ConfigurableListableBeanFactory beans;
     private final Environment settings;
     private final Duration stopWait;
     private volatile Worker worker;
     private volatile boolean isRunning;
+    private volatile boolean awaitsReadyEvent;
 
-    private record Found(String bean, Class<?> type, Method method, SendoffListener listener) {}
-
-    Listeners(ConfigurableListableBeanFactory beans, Environment settings) {
-        this.beans = beans;
-        this.settings = settings;
+    Listeners(ConfigurableApplicationContext context) {
+        this.context = context;
+        beans = context.getBeanFactory();
+        settings = context.getEnvironment();
+        awaitsReadyEvent = settings.getProperty("sendoff.worker.start-when-ready", Boolean.class, false);
         stopWait = DurationStyle.detectAndParse(settings.getProperty("sendoff.worker.stop-timeout", "30s"));
     }
 
     @Override
     public void afterSingletonsInstantiated() {
-        var jackson = new Jackson(beans);
-        for (Found found : find()) {
+        var dependencies = new HashSet<>(Set.of(NAME));
+        for (var found : DeclaredListener.findAll(beans)) {
             worker = beans.getBean("sendoffWorker", Worker.class);
-            Object bean = beans.getBean(found.bean);
+            Object bean = beans.getBean(found.bean());
+            dependOn(found.bean(), dependencies);
+            dependOn("sendoffWorker", dependencies);
             try {
-                subscribe(bean, found, jackson);
+                subscribe(bean, found);
             } catch (IllegalStateException | IllegalArgumentException | SendoffException error) {
-                throw new SendoffException("invalid", "@SendoffListener on " + found.type.getName() + "." + found.method.getName()
+                throw new SendoffException("invalid", "@SendoffListener on " + found.type().getName() + "." + found.method().getName()
                     + ": " + error.getMessage());
             }
         }
@@ -61,7 +63,7 @@ final class Listeners implements SmartInitializingSingleton, SmartLifecycle {
 
     @Override
     public void start() {
-        if (worker == null || !isEnabled()) return;
+        if (worker == null || !isEnabled() || awaitsReadyEvent) return;
         worker.start();
         isRunning = true;
     }
@@ -82,8 +84,22 @@ final class Listeners implements SmartInitializingSingleton, SmartLifecycle {
         return PHASE;
     }
 
+    @EventListener
+    void onReady(ApplicationReadyEvent event) {
+        if (event.getApplicationContext() != context || !awaitsReadyEvent) return;
+        awaitsReadyEvent = false;
+        start();
+    }
+
+    /** A listener may use beans that it does not inject, such as the executor of {@code @Async}. Some stop at this event. */
+    @EventListener
+    @Order(Ordered.HIGHEST_PRECEDENCE)
+    void onClose(ContextClosedEvent event) {
+        if (event.getApplicationContext() == context) stop();
+    }
+
     boolean willRun() {
-        return isEnabled() && !find().isEmpty();
+        return isEnabled() && !DeclaredListener.findAll(beans).isEmpty();
     }
 
     boolean isReady() {
@@ -94,35 +110,19 @@ final class Listeners implements SmartInitializingSingleton, SmartLifecycle {
         return settings.getProperty("sendoff.worker.enabled", Boolean.class, true);
     }
 
-    /** Looks at types, so that it finds lazy beans too. */
-    private List<Found> find() {
-        var found = new ArrayList<Found>();
-        for (String name : beans.getBeanNamesForType(Object.class)) {
-            try {
-                Class<?> target = ScopedProxyUtils.isScopedTarget(name) ? null : targetClass(name);
-                if (target == null || target.getName().startsWith("org.springframework.")) continue;
-                Class<?> type = ClassUtils.getUserClass(target);
-                MethodIntrospector.selectMethods(type, ANNOTATED)
-                    .forEach((method, listener) -> found.add(new Found(name, type, method, listener)));
-            } catch (RuntimeException | LinkageError error) {
-                // As for @EventListener: a library's bean may mention classes that are not there.
-                System.getLogger("sendoff").log(System.Logger.Level.DEBUG, "cannot look for listeners in the bean " + name, error);
-            }
-        }
-        return found;
+    /** Spring starts a lifecycle bean after its dependencies and stops it before them, but follows only direct dependencies. */
+    private void dependOn(String name, Set<String> visited) {
+        if (!visited.add(name)) return;
+        beans.registerDependentBean(name, NAME);
+        for (String dependency : beans.getDependenciesForBean(name)) dependOn(dependency, visited);
     }
 
-    /** Spring records the target's class only for the proxies that it makes itself. */
-    private Class<?> targetClass(String name) {
-        Object made = beans.getSingleton(name);
-        return AopUtils.isAopProxy(made) ? AopProxyUtils.ultimateTargetClass(made) : AutoProxyUtils.determineTargetClass(beans, name);
-    }
-
-    private void subscribe(Object bean, Found found, Jackson jackson) {
-        SendoffListener given = found.listener;
+    private void subscribe(Object bean, DeclaredListener found) {
+        SendoffListener given = found.options();
+        var level = ListenerMethod.isolationOf(given.isolation().value()).orElse(null);
+        var handler = new ListenerMethod(bean, found.type(), found.method(), given.transaction(), level, context);
         Subscriber subscriber = worker.subscribe(settings.resolveRequiredPlaceholders(given.name()),
-            Arrays.stream(given.topics()).map(settings::resolveRequiredPlaceholders).toList(),
-            new ListenerMethod(bean, found.type, found.method, given.transaction(), jackson));
+            Arrays.stream(given.topics()).map(settings::resolveRequiredPlaceholders).toList(), handler).isolation(handler.isolation());
         if (!given.transaction()) subscriber.withoutTransaction();
         if (given.concurrency() != 0) subscriber.concurrency(given.concurrency());
         if (given.attemptsMax() != 0) subscriber.attemptsMax(given.attemptsMax());
@@ -131,9 +131,10 @@ final class Listeners implements SmartInitializingSingleton, SmartLifecycle {
         duration(given.backoffFirst(), subscriber::backoffFirst);
         duration(given.backoffMax(), subscriber::backoffMax);
         if (given.onGiveUp().isEmpty()) return;
-        Method[] named = ReflectionUtils.getUniqueDeclaredMethods(found.type, each -> each.getName().equals(given.onGiveUp()));
+        Method[] named = ReflectionUtils.getUniqueDeclaredMethods(found.type(), each -> each.getName().equals(given.onGiveUp()));
         Assert.state(named.length == 1, "onGiveUp must name exactly one method of the bean");
-        subscriber.onGiveUp(new ListenerMethod(bean, found.type, named[0], true, jackson));
+        var giveUp = new ListenerMethod(bean, found.type(), named[0], true, handler.isolation(), context);
+        subscriber.onGiveUp(giveUp, giveUp.isolation());
     }
 
     private void duration(String text, Consumer<Duration> option) {

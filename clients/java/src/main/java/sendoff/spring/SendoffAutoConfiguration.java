@@ -37,7 +37,14 @@ public class SendoffAutoConfiguration {
         Environment settings = context.getEnvironment();
         var sendoff = new Sendoff(new SpringTransactions(manager),
             settings.getProperty("sendoff.source", "app"), settings.getProperty("sendoff.schema", "sendoff"));
-        return (hasTracing() ? sendoff.withTrace(new Tracing(context)::headers) : sendoff).withJson(new Jackson(context)::write);
+        if (settings.getProperty("sendoff.migrate", Boolean.class, false)) {
+            SendoffWorkerAutoConfiguration.configuredWorker(sendoff, settings).migrate();
+        }
+        if (hasTracing()) {
+            var tracing = new Tracing(context);
+            sendoff = sendoff.withTrace(tracing::headers).withTracer(tracing);
+        }
+        return sendoff.withJson(new Jackson(context)::write);
     }
 
     static boolean hasTracing() {

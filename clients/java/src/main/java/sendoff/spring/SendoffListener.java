@@ -5,6 +5,7 @@ import java.lang.annotation.ElementType;
 import java.lang.annotation.Retention;
 import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
+import org.springframework.transaction.annotation.Isolation;
 
 /**
  * Makes a bean's method the handler of a subscriber. It returns void, and takes any of a {@link sendoff.Delivery}, a
@@ -22,6 +23,9 @@ public @interface SendoffListener {
 
     boolean transaction() default true;
 
+    /** A level in the method's {@code @Transactional} overrides this one. */
+    Isolation isolation() default Isolation.DEFAULT;
+
     int concurrency() default 0;
 
     int attemptsMax() default 0;
@@ -34,6 +38,6 @@ public @interface SendoffListener {
 
     String backoffMax() default "";
 
-    /** The name of another method of the bean, which takes the same kinds of parameters. */
+    /** The name of another method of the bean, which takes the same kinds of parameters. A body that does not decode is null. */
     String onGiveUp() default "";
 }

@@ -20,19 +20,24 @@ public class SendoffWorkerAutoConfiguration {
     @Lazy
     @DependsOnDatabaseInitialization
     Worker sendoffWorker(Sendoff sendoff, Environment settings, ObjectProvider<Worker.Around> wrappers, BeanFactory beans) {
+        var worker = configuredWorker(sendoff, settings);
+        if (SendoffAutoConfiguration.hasTracing()) worker.tracer(new Tracing(beans));
+        wrappers.orderedStream().forEach(worker::around);
+        return worker;
+    }
+
+    static Worker configuredWorker(Sendoff sendoff, Environment settings) {
         var worker = new Worker(sendoff).store(settings.getProperty("sendoff.worker.store")).to(settings.getProperty("sendoff.worker.to"))
             .listen(settings.getProperty("sendoff.worker.listen")).config(settings.getProperty("sendoff.worker.config"))
             .binary(settings.getProperty("sendoff.worker.binary"));
         Integer concurrency = settings.getProperty("sendoff.worker.concurrency", Integer.class);
         if (concurrency != null) worker.concurrency(concurrency);
-        if (SendoffAutoConfiguration.hasTracing()) worker.around(new Tracing(beans));
-        wrappers.orderedStream().forEach(worker::around);
         return worker;
     }
 
     @Bean
     Listeners sendoffListeners(ConfigurableApplicationContext context) {
-        return new Listeners(context.getBeanFactory(), context.getEnvironment());
+        return new Listeners(context);
     }
 
     @Bean

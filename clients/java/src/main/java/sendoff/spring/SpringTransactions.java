@@ -5,7 +5,9 @@ import static java.lang.System.Logger.Level.WARNING;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.ArrayList;
 import java.util.Collections;
+import java.util.List;
 import java.util.Set;
 import java.util.WeakHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -21,6 +23,7 @@ import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionExecution;
 import org.springframework.transaction.TransactionExecutionListener;
+import org.springframework.transaction.TransactionManager;
 import org.springframework.transaction.TransactionStatus;
 import org.springframework.transaction.UnexpectedRollbackException;
 import org.springframework.transaction.interceptor.TransactionAspectSupport;
@@ -29,6 +32,7 @@ import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.util.ClassUtils;
 import sendoff.SendoffException;
+import sendoff.Subscriber;
 import sendoff.Transactions;
 
 /** Joins the transactions of one JDBC or JPA transaction manager. Create it once, before any of them begins. */
@@ -93,14 +97,33 @@ public final class SpringTransactions implements Transactions {
 
     @Override
     public <T, E extends Exception> T atomically(Work<T, E> work) throws E {
-        TransactionStatus transaction = isAfterCompletion()
-            ? manager.getTransaction(new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_REQUIRES_NEW)) : join();
+        int propagation = isAfterCompletion() ? TransactionDefinition.PROPAGATION_REQUIRES_NEW : TransactionDefinition.PROPAGATION_REQUIRED;
+        return run(new DefaultTransactionDefinition(propagation), work);
+    }
+
+    @Override
+    public <T, E extends Exception> T atomically(Subscriber.Isolation level, Work<T, E> work) throws E {
+        var definition = new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_REQUIRES_NEW);
+        definition.setIsolationLevel(level.jdbcLevel());
+        return run(definition, work);
+    }
+
+    @Override
+    public boolean afterCommit(Call<Connection, ?> cleanup) {
+        requireWritable().cleanups.add(cleanup);
+        return true;
+    }
+
+    private <T, E extends Exception> T run(TransactionDefinition definition, Work<T, E> work) throws E {
+        TransactionStatus transaction = manager.getTransaction(definition);
         Writable mark;
         T result;
         try {
             mark = requireWritable();
             boolean wasRollbackOnly = mark.outermost.isRollbackOnly();
+            var others = OtherTransaction.findAll(holder());
             result = work.run();
+            others.forEach(OtherTransaction::requireNoWrites);
             // If the outermost transaction is the caller's, Spring may roll it back without an exception.
             if (!wasRollbackOnly && mark.outermost.isRollbackOnly()) {
                 throw new UnexpectedRollbackException("the handler marked its transaction as rollback-only");
@@ -208,6 +231,12 @@ public final class SpringTransactions implements Transactions {
             + " or move this call out of another manager's nested transaction, such as Kafka's");
     }
 
+    /** Recognizes the listener that the constructor adds. */
+    static boolean isUsedBySendoff(TransactionManager manager) {
+        return manager instanceof ConfigurableTransactionManager configurable && configurable.getTransactionExecutionListeners().stream()
+            .anyMatch(listener -> listener.getClass().getEnclosingClass() == SpringTransactions.class);
+    }
+
     /** Returns null unless it is a JDBC or JPA manager. */
     static DataSource dataSourceOf(PlatformTransactionManager manager) {
         if (manager instanceof DataSourceTransactionManager jdbc) return jdbc.getDataSource();
@@ -220,6 +249,7 @@ public final class SpringTransactions implements Transactions {
         private final PlatformTransactionManager owner = manager;
         private final ConnectionHolder connection = holder();
         private final TransactionExecution outermost;
+        private final List<Call<Connection, ?>> cleanups = new ArrayList<>();
         private boolean isOpen = true;
         private boolean isCommitted;
 
@@ -241,6 +271,11 @@ public final class SpringTransactions implements Transactions {
         public void afterCommit() {
             isCommitted = true;
             finished.add(connection);
+            try {
+                for (var cleanup : cleanups) commitAlone(connection.getConnection(), cleanup);
+            } catch (SQLException | RuntimeException error) {
+                LOG.log(WARNING, "a cleanup failed after the commit", error);
+            }
         }
 
         @Override

@@ -1,0 +1,47 @@
+package sendoff;
+
+import static java.lang.System.Logger.Level.INFO;
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.concurrent.TimeUnit.MINUTES;
+import static java.util.concurrent.TimeUnit.SECONDS;
+
+import java.io.IOException;
+import java.io.OutputStream;
+
+/** Runs {@code sendoff migrate}. */
+final class Migration {
+    private static final int LIMIT_MINUTES = 30;
+    private static final int OUTPUT_BYTES_MAX = 16 << 10;
+
+    private Migration() {}
+
+    static void run(ProcessBuilder command) {
+        Process process = Binary.start(command.redirectErrorStream(true));
+        try {
+            var output = Threads.supply("migrate", () -> read(process));
+            if (!process.waitFor(LIMIT_MINUTES, MINUTES)) {
+                throw new SendoffException("timeout", "the migration has not finished in " + LIMIT_MINUTES + " minutes");
+            }
+            String text = output.completeOnTimeout("", Relay.EXIT_SECONDS, SECONDS).join();
+            if (process.exitValue() != 0) {
+                throw Binary.error("migrate", "cannot migrate the database of the pool or of the option `store`: " + text);
+            }
+            Sendoff.LOG.log(INFO, text);
+        } catch (InterruptedException error) {
+            Thread.currentThread().interrupt();
+            throw new SendoffException("migrate", "the migration was interrupted");
+        } finally {
+            process.destroyForcibly();
+        }
+    }
+
+    private static String read(Process process) {
+        try (var output = process.getInputStream()) {
+            String text = new String(output.readNBytes(OUTPUT_BYTES_MAX), UTF_8).strip();
+            output.transferTo(OutputStream.nullOutputStream());
+            return text;
+        } catch (IOException error) {
+            return "cannot read the output of sendoff migrate";
+        }
+    }
+}

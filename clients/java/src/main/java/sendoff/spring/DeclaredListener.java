@@ -1,0 +1,61 @@
+package sendoff.spring;
+
+import static java.lang.System.Logger.Level.DEBUG;
+
+import java.io.IOException;
+import java.lang.reflect.Method;
+import java.util.ArrayList;
+import java.util.List;
+import org.springframework.aop.framework.AopProxyUtils;
+import org.springframework.aop.framework.autoproxy.AutoProxyUtils;
+import org.springframework.aop.scope.ScopedProxyUtils;
+import org.springframework.aop.support.AopUtils;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.core.MethodIntrospector;
+import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.core.type.classreading.SimpleMetadataReaderFactory;
+import org.springframework.util.ClassUtils;
+import sendoff.SendoffException;
+
+/** A bean's method that has {@link SendoffListener}. */
+record DeclaredListener(String bean, Class<?> type, Method method, SendoffListener options) {
+    private static final MethodIntrospector.MetadataLookup<SendoffListener> ANNOTATED =
+        method -> AnnotatedElementUtils.findMergedAnnotation(method, SendoffListener.class);
+
+    /** Looks at types, so that it finds lazy beans too. */
+    static List<DeclaredListener> findAll(ConfigurableListableBeanFactory beans) {
+        var found = new ArrayList<DeclaredListener>();
+        for (String name : beans.getBeanNamesForType(Object.class)) {
+            Class<?> target = null;
+            try {
+                target = ScopedProxyUtils.isScopedTarget(name) ? null : targetClass(beans, name);
+                if (target == null) continue;
+                Class<?> type = ClassUtils.getUserClass(target);
+                MethodIntrospector.selectMethods(type, ANNOTATED)
+                    .forEach((method, options) -> found.add(new DeclaredListener(name, type, method, options)));
+            } catch (RuntimeException | LinkageError error) {
+                if (target != null && hasListenerInClassFile(ClassUtils.getUserClass(target))) {
+                    throw new SendoffException("invalid", "@SendoffListener on " + target.getName() + ": " + error);
+                }
+                // As for @EventListener: a library's bean may mention classes that are not there.
+                System.getLogger("sendoff").log(DEBUG, "cannot look for listeners in the bean " + name, error);
+            }
+        }
+        return found;
+    }
+
+    /** Spring records the target's class only for the proxies that it makes itself. */
+    private static Class<?> targetClass(ConfigurableListableBeanFactory beans, String name) {
+        Object made = beans.getSingleton(name);
+        return AopUtils.isAopProxy(made) ? AopProxyUtils.ultimateTargetClass(made) : AutoProxyUtils.determineTargetClass(beans, name);
+    }
+
+    private static boolean hasListenerInClassFile(Class<?> type) {
+        try {
+            return new SimpleMetadataReaderFactory(type.getClassLoader()).getMetadataReader(type.getName()).getAnnotationMetadata()
+                .hasAnnotatedMethods(SendoffListener.class.getName());
+        } catch (IOException noClassFile) {
+            return false;
+        }
+    }
+}
