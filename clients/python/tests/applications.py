@@ -1,12 +1,16 @@
 """Each driver as an application sets it up: with its default settings, and with its pool if it has one."""
 
+import asyncio
 import importlib
-from contextlib import AsyncExitStack, closing
+import time
+from contextlib import AsyncExitStack, closing, suppress
+from datetime import timedelta
 from urllib.parse import urlsplit
 
 import django
 import drivers
 from drivers import address, resolve, wait
+from processes import eventually
 
 import sendoff.django
 from sendoff._drivers import run
@@ -46,6 +50,12 @@ class Application:
                 await resolve(connection.commit())
 
         self.run(self.using(use))
+
+    def drop_dead_connections(self):
+        """By default, a pool finds a dead connection only when a request fails on it."""
+        for _ in range(self.pool_size or 1):
+            with suppress(Exception):
+                self.execute("DELETE FROM effects WHERE n < 0")
 
     def _own(self, make, size, close="close"):
         async def on_loop():
@@ -110,3 +120,35 @@ class Application:
             if driver.session
             else engine.connect
         )
+
+
+class Shop(Application):
+    def __init__(self, driver, store, stack):
+        super().__init__(driver, store.url, stack)
+        self.store, self.own = store, self.worker(None if self.pool_size else store.url)
+        stack.callback(lambda: wait(self.own.stop(timedelta(0))))
+
+    def handler(self, apply):
+        return apply if self.driver.is_async else lambda db, message, context: self.run(apply(db, message, context))
+
+    def subscribe(self, name, topic, apply, **options):
+        self.own.subscribe(name, topic, self.handler(apply), **options)
+
+    def send(self, topic, *ids, **options):
+        self.store.query("BEGIN")
+        sendoff.send_all(self.store.connection, [{"topic": topic, "id": id, **options} for id in ids])
+        self.store.query("COMMIT")
+
+    async def write(self, connection, n, succeeds=True):
+        await resolve(self.driver.execute(connection, f"INSERT INTO effects VALUES ({n})"))
+        assert succeeds
+
+    async def complete(self, context, n, succeeds=True):
+        await resolve(context.transaction(self.adapt(lambda connection: self.write(connection, n, succeeds))))
+
+    async def until(self, condition):
+        while not condition():
+            await resolve((asyncio if self.driver.is_async else time).sleep(0.05))
+
+    def left(self, rows):
+        eventually(lambda: len(self.store.query(f"SELECT 1 FROM {self.store.unfinished}")) == rows)

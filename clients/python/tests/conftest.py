@@ -11,6 +11,10 @@ import django
 import django.conf
 import drivers
 import pytest
+from opentelemetry import trace
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 import sendoff
 import sendoff.testing
@@ -20,7 +24,11 @@ os.environ["SENDOFF_BINARY"] = os.environ["SENDOFF_TEST_BINARY"]
 django.conf.settings.configure(USE_TZ=True)
 django.setup()
 
-collect_ignore = [] if drivers.FULL else ["test_sqlalchemy.py", "test_outages.py", "test_forks.py"]
+collect_ignore = (
+    []
+    if drivers.FULL
+    else ["test_sqlalchemy.py", "test_outages.py", "test_forks.py", "test_restarts.py", "test_urls.py"]
+)
 
 
 class Store:
@@ -31,6 +39,10 @@ class Store:
         with closing(self.connection.cursor()) as cursor:
             cursor.execute(sql)
             return [tuple(row) for row in cursor.fetchall()] if cursor.description else []
+
+    def reconnect(self):
+        self.connection.close()
+        self.connection = drivers.plain_connection(self.url)
 
     def prepare(self):
         self.run("migrate")
@@ -66,19 +78,26 @@ class Store:
         return [json.loads(line) for line in lines if line.startswith("{")]
 
 
+def query(url, sql):
+    """Uses a connection of its own."""
+    with closing(drivers.plain_connection(url)) as connection:
+        return Store(None, url, connection).query(sql)
+
+
 @contextmanager
-def empty_store(dialect, folder):
+def empty_store(dialect, folder, server=None):
     name = f"python_{uuid4().hex}"
     with ExitStack() as stack:
         if dialect == "sqlite":
             url = f"sqlite:{folder / name}.db"
         else:
-            server = os.environ[f"SENDOFF_TEST_{dialect.upper()}_URL"]
-            admin = Store(dialect, server, stack.enter_context(closing(drivers.plain_connection(server))))
-            admin.query(f"CREATE DATABASE {name}" + (" CHARACTER SET utf8mb4" if dialect == "mysql" else ""))
-            stack.callback(admin.query, f"DROP DATABASE {name}" + (" WITH (FORCE)" if dialect == "postgres" else ""))
+            server = server or os.environ[f"SENDOFF_TEST_{dialect.upper()}_URL"]
+            query(server, f"CREATE DATABASE {name}" + (" CHARACTER SET utf8mb4" if dialect == "mysql" else ""))
+            stack.callback(query, server, f"DROP DATABASE {name}" + (" WITH (FORCE)" if dialect == "postgres" else ""))
             url = urlsplit(server)._replace(path=f"/{name}").geturl()
-        yield Store(dialect, url, stack.enter_context(closing(drivers.plain_connection(url))))
+        store = Store(dialect, url, drivers.plain_connection(url))
+        stack.callback(lambda: store.connection.close())
+        yield store
 
 
 @pytest.fixture
@@ -134,6 +153,24 @@ def configure():
     before = vars(sendoff._settings.settings).copy()
     yield sendoff.configure
     sendoff.configure(**before)
+
+
+@pytest.fixture
+def shop(driver, new_store):
+    # The oldest released client lacks what this module imports.
+    from applications import Shop
+
+    with ExitStack() as stack:
+        yield Shop(driver, new_store(driver.dialect).prepare(), stack)
+
+
+@pytest.fixture
+def spans(monkeypatch):
+    """Sets up OpenTelemetry, and returns a function that lists the finished spans."""
+    provider, exporter = TracerProvider(), InMemorySpanExporter()
+    provider.add_span_processor(SimpleSpanProcessor(exporter))
+    monkeypatch.setattr(trace, "_TRACER_PROVIDER", provider)
+    return exporter.get_finished_spans
 
 
 def pytest_terminal_summary(terminalreporter):

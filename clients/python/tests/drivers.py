@@ -1,6 +1,7 @@
 """Every supported driver behind one blocking interface, so that each test is written once."""
 
 import asyncio
+import builtins
 import importlib
 import inspect
 import json
@@ -35,6 +36,11 @@ def slow(test):
 def with_sqlalchemy_2(test):
     """Leaves a test to the run with the newest drivers."""
     return None if SQLALCHEMY_1 else test
+
+
+def group(*errors):
+    # On Python 3.10, pytest imports the package.
+    return sys.modules.get("exceptiongroup", builtins).ExceptionGroup("all", errors)
 
 
 async def resolve(value):
@@ -209,6 +215,17 @@ def subscribe(worker, name, topics, apply, **options):
 
 async def add_effect(driver, connection, n):
     await resolve(driver.execute(connection, f"INSERT INTO effects VALUES ({n})"))
+
+
+async def is_serializable(connection, url, table):
+    """The table needs a row."""
+    db = await sendoff._drivers.database(connection)
+    if db.dialect == "postgres":
+        return await db.query("SELECT current_setting('transaction_isolation')") == [("serializable",)]
+    # MySQL's variable shows only the session's level. At SERIALIZABLE, a plain read locks its rows.
+    await db.query(f"SELECT * FROM {table}")
+    with plain_connection(url) as other:
+        return other.cursor().execute(f"SELECT * FROM {table} FOR UPDATE SKIP LOCKED") == 0
 
 
 def deliver_together(worker, subscriber, bodies):

@@ -1,15 +1,16 @@
 """Batches, and acknowledging by hand in a handler."""
 
 import time
-from contextlib import ExitStack, nullcontext
+from contextlib import nullcontext
 from datetime import timedelta
 from itertools import repeat
 
+import drivers
 import pytest
 from applications import DRIVERS
 from drivers import resolve, wait
 from processes import eventually
-from test_calls import Shop, each_driver, each_kind
+from test_calls import each_driver, each_kind
 
 import sendoff
 from sendoff import barrier
@@ -17,12 +18,6 @@ from sendoff.testing import sent
 
 DATABASES = {one.dialect: one for one in reversed(DRIVERS) if not one.is_async}
 each_database = pytest.mark.parametrize("driver", DATABASES.values(), ids=list(DATABASES))
-
-
-@pytest.fixture
-def shop(driver, new_store):
-    with ExitStack() as stack:
-        yield Shop(driver, new_store(driver.dialect).prepare(), stack)
 
 
 def commit(shop, call, *arguments, **options):
@@ -199,6 +194,7 @@ def test_waiting_for_a_siblings_acknowledgement_uses_no_attempt(shop):
     assert len(calls) == 2
 
 
+@drivers.slow
 @each_database
 def test_a_deadline_waits_for_answers_that_were_sent_in_time(shop):
     def answer(db, message):

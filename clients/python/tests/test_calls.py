@@ -1,72 +1,29 @@
-"""Handlers without a transaction, retries in code, giving up, tracing and the pool's URL."""
+"""Handlers without a transaction, retries in code, giving up and tracing."""
 
 import asyncio
 import functools
 import os
-import ssl
 import subprocess
 import sys
 import threading
 import time
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
 
 import drivers
 import pytest
-from applications import DRIVERS, Application
+from applications import DRIVERS
 from drivers import resolve, wait
 from opentelemetry import trace
-from opentelemetry.sdk.trace import TracerProvider
-from opentelemetry.sdk.trace.export import SimpleSpanProcessor
-from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from processes import eventually
 
 import sendoff
-from sendoff._worker.urls import of_pool
 
 QUICK = {"transaction": False, "backoff_first": timedelta(milliseconds=1)}
 each_driver = pytest.mark.parametrize("driver", DRIVERS, ids=lambda driver: driver.name)
 KINDS = list({one.is_async: one for one in reversed(DRIVERS) if one.dialect == "postgres"}.values())
 each_kind = pytest.mark.parametrize("driver", KINDS, ids=lambda driver: driver.name)
-
-
-class Shop(Application):
-    def __init__(self, driver, store, stack):
-        super().__init__(driver, store.url, stack)
-        self.store, self.own = store, self.worker(None if self.pool_size else store.url)
-        stack.callback(lambda: wait(self.own.stop(timedelta(0))))
-
-    def handler(self, apply):
-        return apply if self.driver.is_async else lambda db, message, context: self.run(apply(db, message, context))
-
-    def subscribe(self, name, topic, apply, **options):
-        self.own.subscribe(name, topic, self.handler(apply), **options)
-
-    def send(self, topic, *ids, **options):
-        self.store.query("BEGIN")
-        sendoff.send_all(self.store.connection, [{"topic": topic, "id": id, **options} for id in ids])
-        self.store.query("COMMIT")
-
-    async def write(self, connection, n, succeeds=True):
-        await resolve(self.driver.execute(connection, f"INSERT INTO effects VALUES ({n})"))
-        assert succeeds
-
-    async def complete(self, context, n, succeeds=True):
-        await resolve(context.transaction(self.adapt(lambda connection: self.write(connection, n, succeeds))))
-
-    async def until(self, condition):
-        while not condition():
-            await resolve((asyncio if self.driver.is_async else time).sleep(0.05))
-
-    def left(self, rows):
-        eventually(lambda: len(self.store.query(f"SELECT 1 FROM {self.store.unfinished}")) == rows)
-
-
-@pytest.fixture
-def shop(driver, new_store):
-    with ExitStack() as stack:
-        yield Shop(driver, new_store(driver.dialect).prepare(), stack)
 
 
 @each_driver
@@ -119,7 +76,7 @@ def test_django_handlers_that_read_first_do_not_exhaust_the_pool(shop):
 
 
 @each_kind
-def test_a_handler_that_ignores_its_timeout_keeps_its_key_and_is_reported(shop, capfd):
+def test_a_handler_that_ignores_its_timeout_keeps_its_key_and_is_reported(shop, caplog):
     is_reported, ended = threading.Event(), []
 
     async def mail(_, message, context):
@@ -134,7 +91,7 @@ def test_a_handler_that_ignores_its_timeout_keeps_its_key_and_is_reported(shop, 
     shop.subscribe("email", "placed", mail, **QUICK, timeout=timedelta(seconds=1))
     wait(shop.own.start())
     shop.send("placed", "a", "b", key="k")
-    eventually(lambda: "handler_overdue" in capfd.readouterr().err)
+    eventually(lambda: "handler_overdue" in caplog.text)
     is_reported.set()
     shop.left(0)
     assert (ended, shop.store.effects()) == ([("a", 1, True), ("a", 2, False), ("b", 1, False)], [])
@@ -162,10 +119,8 @@ def test_a_transaction_that_finds_no_connection_uses_an_attempt_from_the_second_
 
 
 @each_kind
-def test_a_trace_and_around_reach_every_handler(shop, monkeypatch):
-    provider, exporter, seen = TracerProvider(), InMemorySpanExporter(), []
-    provider.add_span_processor(SimpleSpanProcessor(exporter))
-    monkeypatch.setattr(trace, "_TRACER_PROVIDER", provider)
+def test_a_trace_and_around_reach_every_handler(shop, spans):
+    seen = []
 
     @contextmanager
     def around(context):
@@ -177,11 +132,11 @@ def test_a_trace_and_around_reach_every_handler(shop, monkeypatch):
     shop.subscribe("billing", "placed", lambda connection, _, __: sendoff.aio.send(connection, "paid"))
     shop.subscribe("email", "paid", lambda _, __, context: shop.complete(context, 1, context.attempt > 1), **QUICK)
     wait(shop.own.start())
-    with provider.get_tracer("test").start_as_current_span("request") as request:
+    with trace.get_tracer("test").start_as_current_span("request") as request:
         shop.send("placed", "a")
     shop.left(0)
     assert seen == [("billing", 1), ("email", 1), ("email", 2)]
-    spans = [span for span in exporter.get_finished_spans() if span.kind == trace.SpanKind.CONSUMER]
+    spans = sorted((span for span in spans() if span.kind == trace.SpanKind.CONSUMER), key=lambda span: span.start_time)
     assert [(span.name, span.status.is_ok, span.parent.span_id) for span in spans] == [
         ("process placed", True, request.context.span_id),
         ("process paid", False, spans[0].context.span_id),
@@ -228,6 +183,7 @@ def test_a_third_parameter_of_a_released_handler_is_left_alone(new_store):
         {"backoff_first": timedelta(hours=2), "backoff_max": timedelta(hours=1)},
         {"backoff_max": 5},
         {"transaction": "no"},
+        {"isolation": "strict"},
         {"on_give_up": 1},
         {"max_attempts": 1},
     ],
@@ -240,17 +196,6 @@ def test_a_bad_option_is_refused_by_name(options):
 
 
 if drivers.FULL:
-
-    def test_an_engines_connect_args_keep_their_tls():
-        from sqlalchemy import create_engine
-
-        def url(scheme, **connect_args):
-            return of_pool(create_engine(f"{scheme}://u:p%40@127.0.0.1/d", connect_args=connect_args))
-
-        assert "sslmode=verify-full" in url("postgresql+psycopg2", sslmode="verify-full")
-        assert "ssl=verify-full" in url("postgresql+asyncpg", ssl=True)
-        assert "ssl_check_hostname=True" in url("mysql+pymysql", ssl={"ca": "ca.pem"})
-        assert url("postgresql+pg8000", ssl_context=ssl.create_default_context()) is None
 
     def test_psycopg2s_pool_and_sqlalchemys_url_are_taken(new_store):
         from psycopg2.pool import ThreadedConnectionPool

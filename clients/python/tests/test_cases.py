@@ -5,13 +5,15 @@ import json
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager, nullcontext, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from contextvars import ContextVar
 from datetime import timedelta
 from pathlib import Path
 
 import drivers
 import pytest
 from applications import DRIVERS, Application
+from conftest import query
 from drivers import PATIENCE_SECONDS, resolve, wait
 from processes import QUICK, eventually
 
@@ -29,6 +31,12 @@ WAITING = {
     "postgres": "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'",
     "mysql": "SELECT 1 FROM information_schema.processlist WHERE db = DATABASE() AND info LIKE 'UPDATE stock%'",
 }
+ALL_SESSIONS = {
+    "postgres": "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND backend_type = 'client backend'",
+    "mysql": "SELECT id FROM information_schema.processlist WHERE db = DATABASE()",
+}
+OWN_SESSION = {"postgres": "SELECT pg_backend_pid()", "mysql": "SELECT CONNECTION_ID()"}
+TENANT = ContextVar("tenant", default=None)
 TAKE_STOCK = "UPDATE stock SET n = 1"
 
 
@@ -42,6 +50,9 @@ def applies(case, driver, entry):
         # `drain` raises every error, so that the application's test fails.
         "commit callbacks": (is_django or getattr(driver, "session", False)) and entry != "drain",
         "reject": True,
+        "worker": entry == "worker",
+        "serializable": entry == "worker",
+        "context": True,
         "timeout": entry == "worker" and drivers.FULL,
         "batches": entry == "worker",
         # Only Django's transactions are implicit.
@@ -74,8 +85,15 @@ class Run:
             self.applied.set()
 
     def query(self, sql):
-        with closing(drivers.plain_connection(self.store.url)) as connection:
-            return type(self.store)(self.driver.dialect, self.store.url, connection).query(sql)
+        return query(self.store.url, sql)
+
+    def end_sessions(self, numbers):
+        dialect = self.driver.dialect
+        for number in numbers:
+            # It may have ended by itself.
+            with suppress(Exception):
+                self.query(f"SELECT pg_terminate_backend({number})" if dialect == "postgres" else f"KILL {number}")
+        eventually(lambda: not any(self.query(SESSIONS[dialect].format(number)) for number in numbers))
 
     async def apply(self, connection, message):
         if message.id != self.name:
@@ -83,6 +101,8 @@ class Run:
             steps = [*commit, f"write {message.json()}"]
         else:
             steps = ["write retry"] if self.outcomes else self.case["steps"]
+        if TENANT.get():
+            steps = ["write leaked", *steps]
         self.calls += 1
         self.running += 1
         try:
@@ -108,6 +128,19 @@ class Run:
                 raise ConnectionResetError(104, "Connection reset by peer")
             case "reject":
                 raise sendoff.Reject
+            case "reject, wrapped":
+                raise RuntimeError from drivers.group(sendoff.Reject())
+            case "postpone, wrapped":
+                raise drivers.group(sendoff.RetryAfter(timedelta(milliseconds=50)))
+            case "see a later commit":
+                self.query("INSERT INTO written VALUES ('other')")
+                assert await (await database(connection)).query("SELECT 1 FROM written WHERE name = 'other'")
+            case "expect serializable":
+                assert await drivers.is_serializable(connection, self.store.url, "stock")
+            case "set context":
+                TENANT.set(self.name)
+            case "acknowledge late":
+                await resolve(self.driver.module.barrier.ack(connection, "cancelled", "member"))
             case "rollback" if isinstance(self.driver, drivers.Asyncpg):
                 await execute("ROLLBACK")
             case "commit" | "rollback" if hasattr(connection, step):
@@ -124,10 +157,11 @@ class Run:
             case "break deferred constraint":
                 await execute("INSERT INTO deferred VALUES (1), (1)")
             case "lose connection":
-                db = await database(connection)
-                [(number,)] = await db.query("SELECT pg_backend_pid()" if is_postgres else "SELECT CONNECTION_ID()")
-                self.query(f"SELECT pg_terminate_backend({number})" if is_postgres else f"KILL {number}")
-                await self.block(eventually, lambda: not self.query(SESSIONS[db.dialect].format(number)))
+                [own] = await (await database(connection)).query(OWN_SESSION[self.driver.dialect])
+                await self.block(self.end_sessions, own)
+            case "lose every connection":
+                numbers = {number for (number,) in self.query(ALL_SESSIONS[self.driver.dialect])}
+                await self.block(self.end_sessions, numbers - {self.store.session})
             case "fail after commit":
                 drivers.after_commit(connection, lambda: 1 / 0)
             case "take 6 s":
@@ -175,6 +209,8 @@ class Run:
         for request in self.requests:
             request.result(PATIENCE_SECONDS)
         assert (self.unknown, self.outcomes[0]) == ([], self.case["first"])
+        if "lose every connection" in self.case["steps"]:
+            self.app.drop_dead_connections()
         if self.case["first"] != "rejected":
             calls = self.calls
             assert (self.outcomes[-1], self.post(), self.calls) == ("applied", "applied", calls)
@@ -206,6 +242,13 @@ def store(new_store, driver):
         store.query(f"SET lock_timeout = '{PATIENCE_SECONDS}s'")
     elif driver.dialect == "mysql":
         store.query(f"SET lock_wait_timeout = {PATIENCE_SECONDS}")
+    if driver.dialect != "sqlite":
+        [(store.session,)] = store.query(OWN_SESSION[driver.dialect])
+    store.query("BEGIN")
+    sendoff.barrier.create(store.connection, "cancelled", ["member"])
+    sendoff.barrier.cancel(store.connection, "cancelled")
+    store.query("COMMIT")
+    store.relay()
     return store
 
 
@@ -231,33 +274,36 @@ def run_drain(run, worker):
 
 
 def watch_answers(monkeypatch, runs):
-    def watched(subscriber, line, send):
+    def watched(subscriber, line, send, server):
         run, ids = runs[subscriber.name], [message["id"] for message in line["messages"]]
 
         def answer(fields):
             outcome = fields["outcome"]
-            if outcome == "disconnected" and "lose connection" in run.case["steps"]:
+            if outcome == "disconnected" and any(step.startswith("lose ") for step in run.case["steps"]):
                 outcome = "failed"
             if run.name in ids and outcome != "unavailable" and (len(ids) == 1 or outcome == "applied"):
                 run.report(outcome)
             send(fields)
 
-        return real(subscriber, line, answer)
+        return real(subscriber, line, answer, server)
 
     real = relay.Delivery
     monkeypatch.setattr(relay, "Delivery", watched)
 
 
 @pytest.mark.parametrize("driver", DRIVERS if drivers.FULL else drivers.PLAIN[::2], ids=lambda driver: driver.name)
-def test_the_table(driver, store, app, monkeypatch, subtests):
+def test_the_table(driver, store, app, monkeypatch, subtests, spans):
     for name, value in QUICK.items():
         monkeypatch.setenv(name, value)
+    monkeypatch.setattr(sendoff._inbox, "_SWEEP_CHANCE", 1)
     entries = {"webhook": run_webhook, "drain": run_drain, "worker": run_worker}
-    for entry in entries if drivers.FULL else ["worker" if driver.dialect == "sqlite" else "webhook"]:
+    for entry in entries if drivers.FULL else ["webhook" if driver.dialect == "sqlite" else "worker"]:
         chosen = {f"{entry}{n}": case for n, case in enumerate(CASES) if applies(case, driver, entry)}
         runs, worker = {name: Run(name, case, app, store) for name, case in chosen.items()}, app.worker(store.url)
         for name, run in runs.items():
             options = {"timeout": timedelta(seconds=2)} if "timeout" in run.case["needs"] else {}
+            if "serializable" in run.case["needs"]:
+                options["isolation"] = sendoff.Isolation.SERIALIZABLE
             worker.subscribe(name, name, app.adapt(run.apply), **options)
             app.stack.callback(run.applied.set)
         if entry == "worker":
@@ -269,3 +315,6 @@ def test_the_table(driver, store, app, monkeypatch, subtests):
                 store.query("DELETE FROM written")
                 entries[entry](run, worker)
                 run.check()
+                if entry == "worker" and "batches" not in run.case["needs"]:
+                    first = next(span for span in spans() if span.name == f"process {run.name}")
+                    assert first.status.is_ok == (run.case["first"] not in ("failed", "rejected"))

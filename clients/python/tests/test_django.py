@@ -6,7 +6,10 @@ import sys
 from importlib.resources import files
 
 import drivers
-from django.db import connections, transaction
+import pytest
+from django.core.handlers.base import BaseHandler
+from django.db import IntegrityError, connections, transaction
+from django.test import RequestFactory
 from django.utils import timezone, translation
 from processes import eventually, running
 
@@ -94,3 +97,20 @@ def test_a_handlers_time_zone_and_language_reach_no_other(new_store):
     worker.drain()
     look()
     assert seen == [("America/Chicago", "en-us")] * 3
+
+
+def test_a_view_commits_other_atomic_databases_before_the_inbox(new_store, monkeypatch):
+    store, second = new_store("sqlite").prepare(), new_store("sqlite")
+    second.query("CREATE TABLE staff (id integer PRIMARY KEY, boss REFERENCES staff DEFERRABLE INITIALLY DEFERRED)")
+    own, other = (drivers.Django("django", "sqlite").connect(one.url) for one in (store, second))
+    monkeypatch.setitem(other.settings_dict, "ATOMIC_REQUESTS", True)
+
+    @sendoff.django.handler("billing", using=own.alias)
+    def view(*_):
+        other.cursor().execute("INSERT INTO staff VALUES (1, 1)")
+        other.cursor().execute("INSERT INTO staff VALUES (2, 3)")
+
+    headers, body = sendoff.testing.delivery("t")
+    with pytest.raises(IntegrityError):
+        BaseHandler().make_view_atomic(view)(RequestFactory().post("/", body, "text/plain", headers=headers))
+    assert store.query("SELECT 1 FROM sendoff_inbox") == second.query("SELECT 1 FROM staff") == []

@@ -1,16 +1,20 @@
 """What operators see of a handler's error."""
 
-import builtins
 import json
-import sys
+import os
+import re
 from http import HTTPStatus
 from pathlib import Path
 
 import drivers
+import pymysql
 import pytest
 from django.core.validators import RegexValidator
 from django.db import models
+from processes import eventually
+from test_calls import each_driver
 from test_vectors import cases
+from test_worker import SQLITE, among, quarantined
 
 from sendoff._worker.detail import detail
 from sendoff._worker.summary import summary
@@ -26,14 +30,6 @@ class Error(Exception):
 
 def throw(error):
     raise error
-
-
-def caught(call, *arguments):
-    try:
-        call(*arguments)
-    except Exception as error:  # noqa: BLE001
-        return error
-    pytest.fail("nothing was raised")
 
 
 @cases("errors")
@@ -54,8 +50,7 @@ def test_detail_survives_a_cycle_and_an_unreadable_error():
 
 
 def test_a_group_shows_its_first_members():
-    # On Python 3.10, pytest imports the package.
-    group = sys.modules.get("exceptiongroup", builtins).ExceptionGroup("all", [Error("no") for _ in range(99)])
+    group = drivers.group(*(Error("no") for _ in range(99)))
     first = "ExceptionGroup: all (99 sub-exceptions)"
     assert summary(group) == f"{first}; caused by Error: no"
     assert detail(group) == first + "\nincludes Error: no" * 15 + "\nand more errors"
@@ -70,25 +65,63 @@ def test_pydantic_errors_have_codes_and_paths(case):
     assert summary(ValidationError.from_exception_data("Order", issues)) == f"ValidationError: {case['reason']}"
 
 
-@pytest.mark.parametrize(
-    ("call", "expected"),
-    [
-        (int, "ValueError: invalid literal for int() with base 10: ..."),
-        (lambda value: {}[value], "KeyError: ..."),
-        (lambda _: {}["amount"], "KeyError: 'amount'"),
-        (lambda value: Path(value[:20]).stat(), "FileNotFoundError: [Errno 2] No such file or directory: ..."),
-        (HTTPStatus, "ValueError: ... is not a valid HTTPStatus"),
-        (json.loads, "JSONDecodeError: Expecting value: line 1 column 1 (char 0)"),
-        (models.IntegerField(name="n").get_prep_value, "ValueError: Field 'n' expected a number but got ...."),
-        (RegexValidator("^$", "%(value)s is wrong."), "ValidationError: %(value)s is wrong"),
-        (lambda _: throw(ValueError("no 'plan' at http://a/b?c")), "ValueError: no 'plan' at http://a/b?c"),
-    ],
-)
-def test_only_a_library_s_quotes_are_left_out(call, expected):
-    assert summary(caught(call, 'secret\'s "secret" ' * 20)) == expected
+STORED = [
+    (int, "ValueError: invalid literal for int() with base 10: ..."),
+    (lambda value: int(value[:6].encode()), "ValueError: invalid literal for int() with base 10: ..."),
+    (lambda value: {}[value], "KeyError: ..."),
+    (lambda _: {}["amount"], "KeyError: amount"),
+    (lambda _: None.amount, "AttributeError: NoneType object has no attribute amount"),
+    (lambda value: Path(value[:20]).stat(), "FileNotFoundError: [Errno 2] No such file or directory: ..."),
+    (HTTPStatus, "ValueError: ..."),
+    (json.loads, "JSONDecodeError: Expecting value: line 1 column 1 (char 0)"),
+    (models.IntegerField(name="n").get_prep_value, "ValueError: Field "),
+    (RegexValidator("^$", "%(value)s is wrong."), "ValidationError: %(value)s is wrong"),
+    (lambda value: throw(ValueError(f"can't find {value!r}")), "ValueError: can't find ..."),
+    (
+        lambda value: throw(pymysql.DataError(1062, f"Duplicate entry '{value}'")),
+        "DataError: 1062: Duplicate entry ...",
+    ),
+]
+
+
+@among(SQLITE)
+@pytest.mark.parametrize("version", ["0.1.3", "0.1.4"])
+def test_either_protocol_stores_errors_without_values(shop, tmp_path, version):
+    # The client chooses the protocol by the version, and today's binary has both protocols.
+    binary = shop.own.binary = tmp_path / "sendoff"
+    real = os.environ["SENDOFF_TEST_BINARY"]
+    binary.write_text(f'#!/bin/sh\n[ "$1" = --version ] && echo sendoff {version} || exec "{real}" "$@"\n')
+    binary.chmod(0o755)
+    value = 'secret\'s "secret" ' * 20
+    shop.own.subscribe("s", "t", lambda _, message: STORED[int(message.id)][0](value), attempts_max=1)
+    shop.send("t", *range(len(STORED)))
+    shop.own.start()
+    eventually(lambda: len(quarantined(shop.store)) == len(STORED))
+    errors = quarantined(shop.store)
+    for error, (_, expected) in zip(errors, STORED, strict=True):
+        assert expected in error and "secret" not in error
+    # Only the relay's filter keeps names and the text after a value.
+    assert ("Field 'n' expected a number" in "".join(errors)) == (version != "0.1.3")
+
+
+@drivers.slow
+@each_driver
+def test_the_relay_keeps_the_reason_of_a_database_error(shop):
+    shop.store.query("CREATE TABLE people (name varchar(20) UNIQUE, age integer CHECK (age < 200))")
+    rows = ["('it''s secret', 1), ('it''s secret', 2)", "('a', 'secret')", "('secret', 200)"]
+
+    async def insert(connection, message, _):
+        await drivers.resolve(shop.driver.execute(connection, f"INSERT INTO people VALUES {rows[int(message.id)]}"))
+
+    shop.subscribe("s", "t", insert, attempts_max=1)
+    shop.send("t", 0, 1, 2)
+    drivers.wait(shop.own.start())
+    eventually(lambda: len(quarantined(shop.store)) == 3)
+    for error in quarantined(shop.store):
+        assert re.search("(?i)duplicate|integer|constraint", error) and "secret" not in error
 
 
 def test_an_http_error_keeps_only_the_host():
     error = type("HTTPError", (OSError,), {"__module__": "requests.exceptions"})
-    assert summary(error("500 for url 'http://me:pw@api:81/a?b=c'")) == "HTTPError: 500 for url 'http://api:81/...'"
+    assert summary(error("500 for url 'http://me:pw@api:81/a?b=c'")) == "HTTPError: 500 for url http://api:81/..."
     assert summary(error("with url: /a?b=c (refused)")) == "HTTPError: with url: /... (refused)"

@@ -13,7 +13,7 @@ from django.test import RequestFactory, override_settings
 
 import sendoff
 import sendoff.django
-from sendoff._worker.summary import summary
+from sendoff._worker.summary import summary, until_quote
 from sendoff.testing import delivery
 
 
@@ -121,7 +121,10 @@ def test_a_stored_error_has_no_values(driver, store):
             drivers.handler(
                 driver, store.url, lambda given, _, sql=insert: drivers.resolve(driver.execute(given, sql))
             )(*delivery("t"))
-        assert re.search("(?i)duplicate|integer|constraint", text := summary(raised.value)) and "secret" not in text
+        assert (
+            re.search("(?i)duplicate|integer|constraint", text := until_quote(summary(raised.value)))
+            and "secret" not in text
+        )
 
 
 def test_mysql_removes_expired_inbox_rows(stores, monkeypatch):

@@ -62,6 +62,31 @@ asyncio.run(worker.run())
     assert sendoff.testing.sent(store.connection) == []
 
 
+@pytest.mark.parametrize("ending", ["pass", "await worker.stop(timedelta(0))", "await cancel_stop()"])
+def test_the_end_of_an_event_loop_is_neither_an_attempt_nor_a_crash(store, ending):
+    text = f"""
+from datetime import timedelta
+worker, entered = sendoff.aio.Worker(lambda: sqlite3.connect(path, timeout=60)), asyncio.Event()
+@worker.subscribe("s", "t", transaction=False, attempts_max=1)
+async def apply(db, message):
+    entered.set()
+    await asyncio.sleep(1000)
+async def cancel_stop():
+    stop = asyncio.create_task(worker.stop())
+    while not stop.done():
+        await asyncio.sleep(0)
+        stop.cancel()
+async def main():
+    await worker.start()
+    await entered.wait()
+    {ending}
+asyncio.run(main())
+"""
+    with program(store, text) as app:
+        assert app.wait(PATIENCE_SECONDS) == 0
+    assert store.query("SELECT attempts, suspicion, quarantined_at FROM sendoff_outbox_delivery") == [(0, 0, None)]
+
+
 @pytest.mark.parametrize("hangs", [False, *[True] * drivers.FULL])
 def test_an_exit_without_stop_waits_for_a_handler_within_a_limit(store, hangs):
     text = f"""

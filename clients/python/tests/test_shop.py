@@ -68,7 +68,7 @@ class Shop:
 
 
 class Mail(BaseHTTPRequestHandler):
-    """It is slow and takes 30 mails a second. In the full run it also fails for its first minute."""
+    """It is slow and takes 30 mails a second. It also fails for its first minute."""
 
     def do_POST(self):
         self.rfile.read(int(self.headers["Content-Length"]))
@@ -87,13 +87,14 @@ class Mail(BaseHTTPRequestHandler):
 def mail():
     with ThreadingHTTPServer(("127.0.0.1", 0), Mail) as server:
         server.socket.listen(100)
-        server.mailed, server.up_at = {}, time.monotonic() + 60 * bool(drivers.FULL)
+        server.mailed, server.up_at = {}, time.monotonic() + 60
         threading.Thread(target=server.serve_forever).start()
         yield server
         server.shutdown()
 
 
-@pytest.mark.parametrize("dialect", DIALECTS if drivers.FULL else ["postgres"])
+@drivers.slow
+@pytest.mark.parametrize("dialect", DIALECTS)
 def test_every_effect_is_applied_once_despite_kills(dialect, new_store, mail):
     shop = Shop(new_store(dialect))
     shop.variables["MAIL_URL"] = f"http://127.0.0.1:{mail.server_port}/"

@@ -1,6 +1,6 @@
 """What is particular to SQLAlchemy's ORM sessions."""
 
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 
 import drivers
 import pytest
@@ -141,6 +141,32 @@ def test_an_asynchronous_begin_block_is_a_savepoint(driver, store):
     assert [message.topic for message in sent(store.connection)] == ["kept"]
 
 
+def test_around_covers_the_flush(sessions):
+    order, seen = Order(), []
+
+    @contextmanager
+    def around(_):
+        yield
+        seen.append(order.id)
+
+    worker = sendoff.Worker(sessions, around=around)
+    worker.subscribe("s", "t", lambda session, _: session.add(order))
+    with sessions() as session:
+        sendoff.send(session, "t")
+        worker.drain(session)
+    assert seen == [1]
+
+
+def test_a_scoped_session_keeps_nothing_for_the_next_message(new_store):
+    store, seen = new_store("sqlite").prepare(), []
+    worker = sendoff.Worker(scoped_session(sessionmaker(drivers.SqlAlchemy("sqlite", "sqlite").engine(store.url))))
+    worker.subscribe("s", "t", lambda session, message: seen.append(session.info.setdefault("tenant", message.id)))
+    with worker:
+        for id in "ab":
+            drivers.deliver_together(worker, "s", {id: None})
+    assert seen == ["a", "b"]
+
+
 def test_an_engine_is_refused():
     with pytest.raises(sendoff.InvalidInput, match="not Engine"):
         sendoff.send(create_engine("sqlite://"), "t")
@@ -161,7 +187,7 @@ def test_a_session_with_binds_needs_a_single_database(sessions):
 
 
 def test_the_documented_sqlite_setting_keeps_a_savepoint_in_its_transaction(sessions):
-    event.listen(sessions.kw["bind"], "begin", lambda connection: connection.exec_driver_sql("BEGIN"))
+    event.listen(sessions.kw["bind"], "begin", lambda connection: connection.exec_driver_sql("BEGIN IMMEDIATE"))
     with sessions() as session:
         with session.begin_nested():
             sendoff.send(session, "t")

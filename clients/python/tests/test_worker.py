@@ -366,7 +366,10 @@ def test_bad_subscriptions_are_refused():
         *({"name": name} for name in ("taken", "a.b", "", "x" * 65)),
         *({"topics": topics} for topics in ([], "", "a.>.b", "$sendoff.barrier")),
         *({"timeout": timeout} for timeout in (60, timedelta(0), timedelta(hours=1))),
-        *({"handler": handler} for handler in (add_effect, 5)),
+        *(
+            {"handler": handler}
+            for handler in (add_effect, 5, lambda message: None, lambda db, message, *, context: None)
+        ),
         {"attempts_max": 0},
         {"batch_max": 101},
     ]:

@@ -1,7 +1,7 @@
 """Send, admit and acknowledge messages in your own database transaction. `sendoff.aio` is the asyncio version."""
 
 from . import _inbox, _outbox, _schema, aio, barrier
-from ._drivers import blocking
+from ._drivers import Isolation, blocking
 from ._errors import BarrierRefused, InvalidDelivery, InvalidInput, NotInTransaction, Reject, RetryAfter, SendoffError
 from ._handler import handler
 from ._message import Message
@@ -16,6 +16,7 @@ __all__ = [
     "Context",
     "InvalidDelivery",
     "InvalidInput",
+    "Isolation",
     "Message",
     "NotInTransaction",
     "Reject",

@@ -2,7 +2,6 @@
 
 import functools
 import json
-import logging
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass, fields, replace
@@ -12,6 +11,7 @@ from typing import Any, Literal, TypeVar
 from . import _hints, _late, _outcome, _values
 from ._drivers import Database, writable
 from ._errors import BarrierRefused, InvalidInput
+from ._log import log
 from ._message import command
 from ._outbox import insert
 from ._settings import settings
@@ -204,7 +204,7 @@ async def _change(
 
 @functools.cache
 def _warn_of_missing_ok() -> None:
-    logging.getLogger("sendoff").warning(
+    log.warning(
         "barrier.ack: an error without ok counts as a failure here, but as a success in SQL and HTTP; pass ok=False"
     )
 

@@ -13,6 +13,7 @@ from ._drivers import Database, writable
 from ._errors import BarrierRefused, InvalidInput
 from ._message import BATCH_HEADER, Message
 from ._outbox import build_from, insert, is_duplicate, lock_for_writing
+from ._spans import sending
 from ._values import Identifier
 
 
@@ -32,7 +33,8 @@ async def fan_out(
         _refuse_existing(id, created and created.existing)
     else:
         await _create_by_commands(connection, db, id, names, options)
-    await insert(db, *members)
+    with sending(db, members):
+        await insert(db, *members)
     return names
 
 
@@ -44,7 +46,8 @@ async def add(connection: Any, /, id: Identifier, messages: Iterable[Mapping[str
     members, names = _members(id, messages)
     db = await writable(connection)
     await _barrier.extend(db, "add", id, names)
-    await insert(db, *members)
+    with sending(db, members):
+        await insert(db, *members)
     return names
 
 

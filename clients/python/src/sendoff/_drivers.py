@@ -10,6 +10,7 @@ import re
 from base64 import b64encode
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
+from enum import Enum
 from typing import Any, ClassVar, Concatenate, Literal, ParamSpec, TypeVar
 
 from ._errors import InvalidInput, NotInTransaction
@@ -35,6 +36,15 @@ DB_API_PACKAGES: dict[str, Dialect] = {
     "aiosqlite": "sqlite",
 }
 _MYSQL_NO_SUCH_SAVEPOINT = 1305
+
+
+class Isolation(Enum):
+    """The isolation level of a subscriber's transactions."""
+
+    READ_UNCOMMITTED = "READ UNCOMMITTED"
+    READ_COMMITTED = "READ COMMITTED"
+    REPEATABLE_READ = "REPEATABLE READ"
+    SERIALIZABLE = "SERIALIZABLE"
 
 
 async def resolve(value: Any) -> Any:
@@ -91,6 +101,7 @@ class Database:
         self.connection = connection
         self.dialect = dialect
         self.writing = False
+        self._has_sent_begin = False
         # Whether `transaction` has really committed. Inside a caller's transaction it may only release a savepoint.
         self.committed = False
         self.errors_after_commit: list[Exception] = []
@@ -181,8 +192,8 @@ class Database:
             return bool(getattr(driver, "_in_transaction", True))
         await _sync_pipeline(driver)
         if not driver.info.transaction_status:
-            # Within `with connection`, psycopg2 begins at the first statement.
-            await self.query("SELECT 1")
+            # Within `with connection`, psycopg2 begins at the first statement. SHOW takes no snapshot.
+            await self.query("SHOW transaction_isolation")
         return bool(driver.info.transaction_status)
 
     async def _savepoints_work(self) -> bool:
@@ -205,7 +216,7 @@ class Database:
     async def transaction(self) -> AsyncIterator[None]:
         """Commits at the end of the block, or rolls back on an exception."""
         # In autocommit mode, some drivers ignore `commit()`.
-        explicit = await self._begin()
+        explicit = self._has_sent_begin = await self._begin()
         try:
             yield
             await resolve(self.execute("COMMIT") if explicit else self._commit())
@@ -216,6 +227,16 @@ class Database:
             with suppress(Exception):
                 await resolve(self.execute("ROLLBACK") if explicit else self._rollback())
             raise
+
+    async def isolate(self, level: Isolation | None) -> None:
+        """Sets the level of the transaction that `transaction` has just begun. SQLite is always serializable."""
+        if level is None or self.dialect == "sqlite":
+            return
+        statement = f"SET TRANSACTION ISOLATION LEVEL {level.value}"
+        # MySQL accepts the statement only before BEGIN.
+        begins_again = self.dialect == "mysql" and self._has_sent_begin
+        for sql in ["ROLLBACK", statement, "BEGIN"] if begins_again else [statement]:
+            await self.execute(sql)
 
     async def _commit(self) -> None:
         await resolve(self.connection.commit())
@@ -261,7 +282,9 @@ class _Psycopg(Database):
         return result
 
     async def _begin(self) -> bool:
-        await super()._begin()
+        if await super()._begin() and (level := self.connection.isolation_level):
+            # psycopg applies its setting only to the transactions that it begins itself.
+            await self.isolate(Isolation[level.name])
         # Its `commit()` and `rollback()` work in every mode.
         return False
 

@@ -1,6 +1,9 @@
 """The library's exceptions. Drivers' exceptions pass through unchanged."""
 
+from collections.abc import Sequence
 from datetime import timedelta
+
+_WRAPPERS_MAX = 16
 
 
 class SendoffError(Exception):
@@ -42,6 +45,7 @@ class Reject(SendoffError):
     """Raise this in a handler to roll back and have the message quarantined instead of retried."""
 
     code = "rejected"
+    _is_undecodable = False
 
 
 class RetryAfter(SendoffError):
@@ -62,3 +66,24 @@ class RetryAfter(SendoffError):
 
     def __str__(self) -> str:
         return f"the handler asked for a {'pause of' if self.pause else 'retry after'} {self.delay.total_seconds():g} s"
+
+
+def members(error: BaseException) -> Sequence[BaseException]:
+    """Goes by the name, because Python 3.10 has exception groups only as a package."""
+    is_group = any(base.__name__ == "BaseExceptionGroup" for base in type(error).__mro__)
+    return getattr(error, "exceptions", ()) if is_group else ()
+
+
+def verdict(error: BaseException | None, depth: int = _WRAPPERS_MAX) -> Reject | RetryAfter | None:
+    """Finds the outermost `Reject` or `RetryAfter`. A group that also has an ordinary error has no verdict."""
+    if isinstance(error, Reject | RetryAfter):
+        return error
+    if error is None or depth == 0:
+        return None
+    first = None
+    # `__context__` is not a wrapper: it only says which error was being handled.
+    for inner in members(error) or (error.__cause__,):
+        if (found := verdict(inner, depth - 1)) is None:
+            return None
+        first = first or found
+    return first

@@ -1,6 +1,5 @@
 """Notices a transaction that ends inside a handler, as by a COMMIT statement, DDL on MySQL or an ignored deadlock."""
 
-import logging
 import secrets
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
@@ -8,9 +7,8 @@ from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppres
 from ._claims import Claims, check_claims
 from ._drivers import Database
 from ._errors import NotInTransaction, SendoffError
+from ._log import log
 from ._message import Message
-
-_log = logging.getLogger("sendoff")
 
 # PostgreSQL runs a held cursor's query at COMMIT. This one fails, which turns that COMMIT into a rollback.
 _FORBID_COMMIT = (
@@ -53,13 +51,13 @@ async def _hide_record(db: Database, consumer: str, message: Message, claims: Cl
     except Exception:
         with suppress(Exception):
             if await _has_ended(db) and await db.query(f"SELECT 1 FROM sendoff_inbox {_RECORD}", running, *key):
-                _log.error(f"{_COMMITTED}, and then failed; a retry would repeat the committed work", *names)
+                log.error(f"{_COMMITTED}, and then failed; a retry would repeat the committed work", *names)
         raise
     has_ended = await _has_ended(db)
     if await db.execute(_RENAME, consumer, running, *key) != 1:
         raise NotInTransaction(_ROLLED_BACK)
     if has_ended:
-        _log.error(f"{_COMMITTED}; a crash there would repeat the committed work", *names)
+        log.error(f"{_COMMITTED}; a crash there would repeat the committed work", *names)
     await check_claims(db, claims)
 
 

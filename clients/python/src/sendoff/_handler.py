@@ -1,13 +1,15 @@
 """Wraps a function so that it applies each webhook delivery once."""
 
 import inspect
-import logging
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from typing import Any
 
 from ._calls import Apply, AsyncApply
-from ._drivers import run
-from ._errors import InvalidDelivery, InvalidInput, Reject
+from ._drivers import Database, database, run
+from ._errors import InvalidDelivery, InvalidInput, Reject, verdict
+from ._inbox import is_sweep_due, sweep
+from ._log import log
 from ._once import Attempt, Consumer, Enter, entering, entering_async
 from ._webhook import RequestHeaders, Secrets, parse_secrets, verify
 
@@ -15,8 +17,8 @@ Handler = Callable[[RequestHeaders, bytes], int]
 AsyncHandler = Callable[[RequestHeaders, bytes], Coroutine[Any, Any, int]]
 # The status, and the reason for a 422.
 Response = tuple[int, str]
-
-_log = logging.getLogger("sendoff")
+# Begins the transactions on other databases, which must commit before the inbox does.
+BeginOthers = Callable[[], AbstractContextManager[object]]
 
 
 def handler(consumer: str, connect: Callable[[], Any], *, secrets: Secrets | None = None) -> Callable[[Apply], Handler]:
@@ -51,16 +53,16 @@ def async_handler(
 
 
 def responder(
-    consumer: str, connect: Callable[[], Any], apply: Apply, secrets: Secrets | None
+    consumer: str, connect: Callable[[], Any], apply: Apply, secrets: Secrets | None, others: BeginOthers = nullcontext
 ) -> Callable[[RequestHeaders, bytes], Response]:
     if inspect.iscoroutinefunction(apply):
         raise InvalidInput("the function is asynchronous; use sendoff.aio.handler")
-    respond = _wrap(Consumer(consumer, apply), entering(connect, "sendoff.aio.handler"), secrets)
+    respond = _wrap(Consumer(consumer, apply), entering(connect, "sendoff.aio.handler"), secrets, others)
     return lambda headers, body: run(respond(headers, body))
 
 
 def _wrap(
-    consumer: Consumer, enter: Enter, secrets: Secrets | None
+    consumer: Consumer, enter: Enter, secrets: Secrets | None, others: BeginOthers = nullcontext
 ) -> Callable[[RequestHeaders, bytes], Coroutine[Any, Any, Response]]:
     if secrets is not None:
         parse_secrets(secrets)
@@ -70,13 +72,42 @@ def _wrap(
         try:
             message = verify(headers, body, secrets=secrets)
         except InvalidDelivery as error:
-            _log.warning("consumer %s refused a request: %s", name, error)
+            log.warning("consumer %s refused a request: %s", name, error)
             return 401 if error.code == "signature" else 400, ""
+        attempt = _Request(others)
         try:
-            await consumer.apply_once(enter, [message], Attempt())
-        except Reject as error:
-            _log.warning("consumer %s rejected message %r from %r: %s", name, message.id, message.source, error)
-            return 422, str(error)
+            await consumer.apply_once(enter, [message], attempt)
+        except Exception as error:
+            if not isinstance(reject := verdict(error), Reject):
+                raise
+            log.warning("consumer %s rejected message %r from %r: %s", name, message.id, message.source, reject)
+            return 422, str(reject)
+        if attempt.is_sweep_due:
+            await _sweep(enter)
         return 204, ""
 
     return respond
+
+
+class _Request(Attempt):
+    def __init__(self, others: BeginOthers) -> None:
+        self._others = others
+        self.is_sweep_due = False
+
+    @asynccontextmanager
+    async def transaction(self, db: Database) -> AsyncIterator[None]:
+        async with db.transaction():
+            with self._others():
+                yield
+        self.is_sweep_due = is_sweep_due(db)
+
+
+async def _sweep(enter: Enter) -> None:
+    """The receiver's database may have no relay, which would delete the expired records."""
+    try:
+        async with AsyncExitStack() as stack:
+            db = await database(await enter(stack))
+            async with db.transaction():
+                await sweep(db)
+    except Exception as error:  # noqa: BLE001
+        log.warning("cannot delete expired inbox records: %s", type(error).__name__)

@@ -5,6 +5,7 @@ import os
 import sys
 import time
 from collections.abc import Mapping
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
@@ -19,6 +20,9 @@ from ._values import Identifier
 UNSET: Any = object()
 
 BATCH_HEADER = "sendoff-batch"
+
+# Set while a subscriber's handler runs.
+handled_topic: ContextVar[str | None] = ContextVar("sendoff.topic", default=None)
 
 
 @dataclass(frozen=True)
@@ -38,7 +42,9 @@ class Message:
         try:
             return _json.loads(self.body)
         except (ValueError, RecursionError):
-            raise Reject("the body is not JSON") from None
+            reject = Reject("the body is not JSON")
+            reject._is_undecodable = True
+            raise reject from None
 
 
 def new_id() -> str:
@@ -89,7 +95,9 @@ def build(
             raise InvalidInput(f"json_encoder must return str or bytes, not {type(body).__name__}")
         if "content-type" not in names:
             headers["content-type"] = "application/json"
-    if "traceparent" not in names:
+    # A message that reschedules itself would otherwise make one endless trace.
+    starts_trace = (handled := handled_topic.get()) is not None and (due_at is not None or topic == handled)
+    if "traceparent" not in names and not starts_trace:
         headers.update(_trace_headers())
     _values.check_headers(headers)
 

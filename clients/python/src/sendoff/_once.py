@@ -2,7 +2,6 @@
 
 import copy
 import inspect
-import logging
 import threading
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, suppress
@@ -12,11 +11,12 @@ from . import _values
 from ._calls import Apply, call, check_runs
 from ._claims import Claims, check_claims
 from ._commits import defer_commits
-from ._drivers import Database, check_synchronous, database, resolve
+from ._drivers import Database, check_synchronous, database, resolve, writable
 from ._errors import InvalidInput
 from ._guard import guard
-from ._inbox import admit
+from ._inbox import record
 from ._late import tolerating
+from ._log import log
 from ._message import Message
 from ._stand_in import Bypassed
 
@@ -24,7 +24,6 @@ Enter = Callable[[AsyncExitStack], Awaitable[Any]]
 # Runs in the transaction, once the handler is known not to have ended it.
 After = Callable[[Database, Message], Awaitable[None]]
 
-_log = logging.getLogger("sendoff")
 
 _FIRST_CONNECTION_SECONDS_MAX = 5
 
@@ -66,6 +65,8 @@ class Attempt:
     """One try at applying messages. Subclasses change its transaction, and watch the calls of the handler."""
 
     claims: Claims = ()
+    # The transaction could not begin, and the pool's next connection may work.
+    has_stale_connection = False
 
     def transaction(self, db: Database) -> AbstractAsyncContextManager[None]:
         return db.transaction()
@@ -74,7 +75,7 @@ class Attempt:
         """Runs before each call of the handler."""
 
     def failed_after_commit(self, consumer: str, first: Message, error: BaseException) -> None:
-        _log.error(
+        log.error(
             "consumer %s: a delivery that begins with message %r from %r is applied, but failed after its commit; "
             "that part does not run again",
             *(consumer, first.id, first.source),
@@ -100,7 +101,7 @@ class Consumer:
     async def apply_once(self, enter: Enter, messages: Sequence[Message], attempt: Attempt) -> None:
         with suppress(Bypassed):
             return await tolerating(lambda: self._try(enter, messages, attempt))
-        _log.warning("consumer %s needs the real connection; its handler runs again, and must not commit", self.name)
+        log.warning("consumer %s needs the real connection; its handler runs again, and must not commit", self.name)
         self._needs_real_connection.set()
         await tolerating(lambda: self._try(enter, messages, attempt))
 
@@ -122,7 +123,7 @@ class Consumer:
     async def _apply_new(self, connection: Any, db: Database, messages: Sequence[Message], attempt: Attempt) -> None:
         for message in messages:
             claims = attempt.claims if message is messages[-1] else ()
-            if not await admit(db.connection, self.name, message.source, message.id):
+            if not await record(await writable(db.connection), self.name, message.source, message.id):
                 await check_claims(db, claims)
                 continue
             guarded = guard(db, self.name, message, claims)

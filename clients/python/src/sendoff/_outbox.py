@@ -12,6 +12,7 @@ from ._drivers import Database, Row, mysql_code, writable
 from ._errors import InvalidInput
 from ._message import BATCH_HEADER, UNSET, Message, build, command
 from ._settings import settings
+from ._spans import sending
 from ._values import EPOCH, MICROSECOND, Identifier
 
 NOW = {
@@ -55,14 +56,17 @@ async def send(
     due_at = _values.due_time(due_at, delay)
     message = build(topic, key=key, json=json, body=body, headers=headers, id=id, source=source, due_at=due_at)
     db = await writable(connection)
-    await insert(db, message)
+    with sending(db, [message]):
+        await insert(db, message)
     return message.id
 
 
 async def send_all(connection: Any, /, messages: Iterable[Mapping[str, Any]]) -> list[str]:
     """Sends messages in order with one statement, and returns their ids. Each is a mapping of `send`'s arguments."""
     built = [build_from(arguments) for arguments in messages]
-    await insert(await writable(connection), *built)
+    db = await writable(connection)
+    with sending(db, built):
+        await insert(db, *built)
     return [message.id for message in built]
 
 
@@ -94,6 +98,11 @@ async def send_once(
     id, due_at = _values.name("id", id), _values.due_time(due_at, delay)
     message = build(topic, key=key, json=json, body=body, headers=headers, id=id, source=source, due_at=due_at)
     db = await writable(connection)
+    with sending(db, [message]):
+        return await _insert_once(db, message)
+
+
+async def _insert_once(db: Database, message: Message) -> bool:
     # The other databases undo only the statement that failed.
     needs_savepoint = db.dialect == "postgres"
     if needs_savepoint:

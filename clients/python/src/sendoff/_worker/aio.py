@@ -24,12 +24,14 @@ class Worker(BaseWorker):
     async def start(self) -> None:
         """Returns once the subscribers are registered, or after 10 s if the database is unreachable."""
         program = await asyncio.to_thread(self._program)
+        environment = await self._relay_environment()
         self._check_stopped()
-        limits = self._limits()
+        limits = self._limits(environment)
         turns = asyncio.Semaphore(limits.concurrency)
-        resources = Resources(entering_async(self._connect), self._lend_pool, self.around, True, lambda: turns)
+        enter = entering_async(self._connect)
+        resources = Resources(enter, self._lend_pool, self.around, True, lambda: turns, self._forget_session)
         self._tasks = {kind: Tasks(resources, limits) for kind in (True, False)}
-        self._relay = self._new_relay(program, limits, self._tasks)
+        self._relay = self._new_relay(program, environment, resources, self._tasks)
         try:
             await asyncio.to_thread(self._relay.start)
         except BaseException:
@@ -48,9 +50,11 @@ class Worker(BaseWorker):
             if self._stopped:
                 self._stopped.set()
             try:
-                await asyncio.gather(*(tasks.close() for tasks in self._tasks.values()))
+                if rollbacks := [task for tasks in self._tasks.values() for task in tasks.close()]:
+                    await asyncio.wait(rollbacks, timeout=1)
             finally:
-                await asyncio.to_thread(relay.stop)
+                # The relay must stop even if this call is cancelled again.
+                await asyncio.shield(asyncio.get_running_loop().run_in_executor(None, relay.stop))
 
     async def run(self) -> None:
         """Starts the worker, and stops it at SIGINT or SIGTERM. Call it from the main thread."""
@@ -71,6 +75,7 @@ class Worker(BaseWorker):
             self._subscribers,
             advance,
             attempt,
+            self._drained_store,
             lambda url: asyncio.to_thread(self._run_tasks, url),
         )
 

@@ -1,6 +1,7 @@
 """What the worker with threads and the worker with tasks share."""
 
 import json
+import os
 import subprocess
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, nullcontext
@@ -8,11 +9,14 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from .._calls import check_runs
+from .._drivers import Database
 from .._errors import InvalidInput, SendoffError
 from .._settings import settings
 from . import binary as _binary
 from . import pools, urls
-from .handling import Around
+from .drained_store import drained_store
+from .handling import Around, Resources
+from .pool_link import PoolLink
 from .relay import Relay, Runners
 from .subscriber import Handler, Options, Subscriber
 
@@ -58,6 +62,11 @@ class BaseWorker:
         """Whether this process has started the worker and not stopped it."""
         return self._relay is not None and not self._relay.is_inherited
 
+    @property
+    def is_ready(self) -> bool:
+        """Whether the subscribers are registered and the relay can work. Use it for a readiness check."""
+        return (relay := self._relay) is not None and relay.is_ready
+
     @overload
     def subscribe(
         self, name: str, topics: str | Iterable[str], **options: "Unpack[Options]"
@@ -94,28 +103,36 @@ class BaseWorker:
         return check_runs(handler)
 
     def _lend_pool(self) -> AbstractContextManager[Any]:
-        return pools.lent(self._pool)
+        return nullcontext(self._pool)
 
     def _test_pool(self) -> AbstractContextManager[Any]:
         return nullcontext(self._pool)
 
-    def _program(self) -> str:
+    def _forget_session(self) -> object:
+        return pools.forget_session(self._pool)
+
+    def _program(self) -> _binary.Program:
         has_new_options = any(subscriber.has_new_options for subscriber in self._subscribers)
         return _binary.find(self.binary, (0, 1, 4 if has_new_options else 3))
 
-    def _pool_url(self) -> str | None:
-        return urls.of_pool(pools.owner(self._pool))
+    async def _pool_url(self, calls_hooks: bool = True) -> str | None:
+        return await urls.of_pool(pools.owner(self._pool), calls_hooks)
 
-    def _default_store(self) -> str | None:
-        return None
+    def _store(self) -> str | None:
+        return urls.text(self.store) or os.environ.get("SENDOFF_STORE")
 
     def _pool_size(self) -> int | None:
         return pools.size(self._pool)
 
-    def _environment(self, store: str | None = None) -> dict[str, str]:
+    async def _relay_environment(self) -> dict[str, str]:
+        store = self._store()
+        # A hook may be slow, so the start calls it only if the relay has no other login.
+        return self._environment(store, await self._pool_url(calls_hooks=not store))
+
+    def _environment(self, store: str | None, pool_url: str | None = None) -> dict[str, str]:
         variables = {
-            "SENDOFF_STORE": store or urls.text(self.store) or self._default_store(),
-            "SENDOFF_POOL_URL": self._pool_url(),
+            "SENDOFF_STORE": store,
+            "SENDOFF_POOL_URL": pool_url,
             "SENDOFF_POSTGRES_SCHEMA": settings.schema,
             "SENDOFF_TO": self.to,
             "SENDOFF_RELAY_LISTEN": self.listen,
@@ -123,8 +140,7 @@ class BaseWorker:
         }
         return _binary.environment(variables)
 
-    def _limits(self) -> pools.Limits:
-        environment = self._environment()
+    def _limits(self, environment: dict[str, str]) -> pools.Limits:
         is_sqlite = (environment.get("SENDOFF_STORE") or environment.get("SENDOFF_POOL_URL", "")).startswith("sqlite:")
         return pools.limits(self.concurrency, self._pool_size(), is_sqlite)
 
@@ -132,11 +148,17 @@ class BaseWorker:
         if self.running:
             raise InvalidInput("the worker is already running")
 
-    def _new_relay(self, binary: str, limits: pools.Limits, runners: Runners) -> Relay:
-        return Relay(binary, self._environment(), limits.concurrency, self._subscribers, runners)
+    def _new_relay(
+        self, program: _binary.Program, environment: dict[str, str], resources: Resources, runners: Runners
+    ) -> Relay:
+        pool = PoolLink(environment, self._pool_url, resources, runners[True])
+        return Relay(program, pool, self._limits(environment).concurrency, self._subscribers, runners)
 
-    def _run_tasks(self, store: str | None) -> None:
-        command = [self._program(), "worker", "--run-tasks"]
+    async def _drained_store(self, db: Database) -> str:
+        return await drained_store(db, [self._store(), await self._pool_url(calls_hooks=False)])
+
+    def _run_tasks(self, store: str) -> None:
+        command = [self._program().path, "worker", "--run-tasks"]
         try:
             subprocess.check_output(
                 command, stdin=subprocess.DEVNULL, env=self._environment(store), timeout=_TASKS_SECONDS_MAX

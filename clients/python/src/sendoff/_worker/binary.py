@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sysconfig
 from collections.abc import Mapping
+from typing import NamedTuple
 
 from .._errors import SendoffError
 
@@ -16,7 +17,12 @@ _VERSION_SECONDS_MAX = 10
 _ADVICE = "install the sendoff-cli package of this client's version, or set SENDOFF_BINARY"
 
 
-def find(given: Path | None, version_min: tuple[int, ...]) -> str:
+class Program(NamedTuple):
+    path: str
+    protocol: int
+
+
+def find(given: Path | None, version_min: tuple[int, ...]) -> Program:
     named = os.fspath(given or os.environ.get("SENDOFF_BINARY", ""))
     if named:
         path = shutil.which(named)
@@ -34,10 +40,10 @@ def find(given: Path | None, version_min: tuple[int, ...]) -> str:
         printed = subprocess.check_output([path, "--version"], stdin=subprocess.DEVNULL, timeout=_VERSION_SECONDS_MAX)
     except (OSError, subprocess.SubprocessError) as error:
         raise SendoffError(f"cannot run {path} ({error}); {_ADVICE}", "binary") from None
-    version = re.match(rb"sendoff (\d+)\.(\d+)\.(\d+)", printed)
-    if version is None or tuple(map(int, version.groups())) < version_min:
+    match = re.match(rb"sendoff (\d+)\.(\d+)\.(\d+)", printed)
+    if match is None or (version := tuple(map(int, match.groups()))) < version_min:
         raise SendoffError(f"{path} is not sendoff {'.'.join(map(str, version_min))} or later; {_ADVICE}", "binary")
-    return os.path.abspath(path)
+    return Program(os.path.abspath(path), protocol=2 if version >= (0, 1, 4) else 1)
 
 
 def environment(variables: Mapping[str, Path | None]) -> dict[str, str]:

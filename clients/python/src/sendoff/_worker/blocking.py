@@ -2,7 +2,6 @@
 
 import atexit
 import inspect
-import logging
 import queue
 import threading
 from collections.abc import Iterator
@@ -13,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from .. import _values
 from .._drivers import check_synchronous, run
 from .._errors import InvalidInput
+from .._log import log
 from .._once import entering
 from . import forks, pools
 from .base import STOP_TIMEOUT, BaseWorker
@@ -25,7 +25,6 @@ from .threads import Threads
 if TYPE_CHECKING:
     from typing_extensions import Self
 
-_log = logging.getLogger("sendoff")
 
 # gunicorn and Kubernetes kill a process 30 s after asking it to stop.
 _EXIT_TIMEOUT = timedelta(seconds=25)
@@ -40,13 +39,14 @@ class Worker(BaseWorker):
         """Returns once the subscribers are registered, or after 10 s if the database is unreachable."""
         self._check_stopped()
         if "db" in getattr(getattr(self._pool, "session_factory", None), "kw", {}):
-            _log.warning("Flask-SQLAlchemy's session needs an application context; use sendoff.flask.Worker")
-        limits, program = self._limits(), self._program()
+            log.warning("Flask-SQLAlchemy's session needs an application context; use sendoff.flask.Worker")
+        environment = run(self._relay_environment())
+        limits, program = self._limits(environment), self._program()
         # `on_give_up` has a minute.
         shortest_timeout = min([60, *(subscriber.timeout for subscriber in self._subscribers)])
         resources = self._resources(limits)
         self._threads = {kind: Threads(resources, limits, shortest_timeout, self._clean_up) for kind in (True, False)}
-        self._relay = self._new_relay(program, limits, self._threads)
+        self._relay = self._new_relay(program, environment, resources, self._threads)
         try:
             self._relay.start()
         except BaseException:
@@ -87,7 +87,9 @@ class Worker(BaseWorker):
         """
         check_synchronous(connection)
         resources = Resources(using(connection), self._test_pool, self.around, is_async=False)
-        return run(drain(connection, resources, self._subscribers, advance, attempt, self._run_tasks))
+        return run(
+            drain(connection, resources, self._subscribers, advance, attempt, self._drained_store, self._run_tasks)
+        )
 
     def __enter__(self) -> "Self":
         self.start()
@@ -106,7 +108,8 @@ class Worker(BaseWorker):
             with waiting, forks.delayed() if limits.is_sqlite else nullcontext():
                 yield
 
-        return Resources(entering(self._connect, "sendoff.aio.Worker"), self._lend_pool, self.around, False, turn)
+        enter = entering(self._connect, "sendoff.aio.Worker")
+        return Resources(enter, self._lend_pool, self.around, False, turn, self._forget_session)
 
     def _release_connection(self) -> bool:
         """Returns false if this thread keeps a connection, as a session with uncommitted work must."""

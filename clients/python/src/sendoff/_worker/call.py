@@ -37,8 +37,11 @@ class Call(Delivery):
     async def transaction(self, db: Database) -> AsyncIterator[None]:
         self._check()
         self.session = Session()
+        # SQLAlchemy drops all dead connections at once, and its session may have lost the handler's earlier writes.
+        self.has_stale_connection = db.dialect != "sqlite" and not hasattr(db, "bound")
         try:
             async with super().transaction(db):
+                self.has_stale_connection = False
                 yield
         finally:
             self.is_ending = False

@@ -31,16 +31,15 @@ class Child:
         self._hinted_at = 0.0
 
     def lines(self) -> Iterator[dict[str, Any]]:
-        for line in io.BufferedReader(self.process.stdout):
-            # A relay that is killed can leave half a line.
-            if line.endswith(b"\n"):
-                yield json.loads(line)
+        # A relay that is killed can leave half a line. Unlike a generator, `map` does not keep the last line.
+        return map(json.loads, filter(lambda line: line.endswith(b"\n"), io.BufferedReader(self.process.stdout)))
 
     def send(self, fields: Mapping[str, object]) -> None:
         """Does nothing if the relay is gone, and kills one that has stopped reading."""
         if self.process.stdin.closed:
             return
-        rest = json.dumps(fields, ensure_ascii=False).encode(errors="replace") + b"\n"
+        known = {name: value for name, value in fields.items() if value is not None}
+        rest = json.dumps(known, ensure_ascii=False).encode(errors="replace") + b"\n"
         deadline = time.monotonic() + GRACE_SECONDS
         with self._writing, suppress(OSError, ValueError):
             while rest := rest[self.process.stdin.write(rest) or 0 :]:
@@ -63,6 +62,8 @@ class Child:
 
     def end(self) -> int:
         """Closes the relay's input, and returns its exit status."""
+        # Without this line, the relay would count a crash against the running messages.
+        self.send({"type": "stop"})
         with self._writing, forks.lock:
             self.process.stdin.close()
             forks.pipes.discard(self.process.stdin)

@@ -1,14 +1,16 @@
 """What a handler is told besides its message."""
 
 import threading
-from collections.abc import Callable
-from contextvars import ContextVar
+import types
+from collections.abc import Callable, Coroutine, Generator
+from contextvars import ContextVar, copy_context
 from dataclasses import dataclass, field
 from typing import Any
 
-from .. import _outcome
+from .. import _outcome, _spans
 from .._errors import InvalidInput
 from .._message import BATCH_HEADER, Message
+from .._sockets import Server
 
 Work = Callable[[Any], object]
 
@@ -62,3 +64,24 @@ class Context:
 
 
 current: ContextVar[Context | None] = ContextVar("sendoff", default=None)
+
+
+def start_span(context: Context, server: Server | None = None) -> _spans.Span:
+    return _spans.of_attempt(context.message, context.subscriber, context.attempt, context.reason, server)
+
+
+@types.coroutine
+def isolated(work: Coroutine[Any, Any, None]) -> Generator[Any, Any, None]:
+    """Awaits `work` with a copy of the context variables. Unlike a task, this needs no event loop."""
+    variables = copy_context()
+    resume: Callable[[Any], Any] = work.send
+    value = None
+    while True:
+        try:
+            awaited = variables.run(resume, value)
+        except StopIteration:
+            return
+        try:
+            resume, value = work.send, (yield awaited)
+        except BaseException as error:  # noqa: BLE001
+            resume, value = work.throw, error

@@ -6,15 +6,17 @@ import time
 import traceback
 from base64 import b64decode
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from types import FrameType
 from typing import Any
 
-from .._drivers import Database, database
-from .._errors import Reject, RetryAfter
+from .._drivers import Database, database, resolve
+from .._errors import Reject, RetryAfter, SendoffError, verdict
+from .._log import log
 from .._message import Message
 from .._once import Attempt
-from .context import Context
+from .._sockets import Server
+from .context import Context, start_span
 from .detail import detail
 from .handling import Handling, Resources
 from .pools import ABANDONED_MAX, Limits
@@ -24,7 +26,6 @@ from .summary import TEXT_MAX, summary
 
 Frames = Iterable[tuple[FrameType, int]]
 
-_log = logging.getLogger("sendoff")
 
 # The relay waits 30 s beyond the timeout.
 _COMMIT_SECONDS = 10
@@ -33,7 +34,11 @@ _HANGS_PER_MESSAGE = 2
 
 class Delivery(Attempt):
     def __init__(
-        self, subscriber: Subscriber, line: Mapping[str, Any], send: Callable[[Mapping[str, object]], None]
+        self,
+        subscriber: Subscriber,
+        line: Mapping[str, Any],
+        send: Callable[[Mapping[str, object]], None],
+        server: Server | None,
     ) -> None:
         self.subscriber = subscriber
         self.deadline = time.monotonic() + subscriber.timeout
@@ -51,6 +56,7 @@ class Delivery(Attempt):
         self._cancelled = threading.Event()
         self._consumer = line.get("consumer", subscriber.name)
         self._contexts = [self._context(*pair) for pair in zip(self._messages, line["messages"], strict=True)]
+        self._spans = [start_span(context, server) for context in self._contexts]
         # The binary of 0.1.3 sends none.
         self.claims = [(one["seq"], one["claim"]) for one in line["messages"] if "claim" in one]
         self._send = send
@@ -81,9 +87,14 @@ class Delivery(Attempt):
 
     async def apply(self, resources: Resources) -> BaseException | None:
         try:
-            await Handling(resources, self.subscriber, self._consumer, self._contexts, self).run()
+            # The statements of a shared transaction appear under its first message.
+            with self._spans[0].active():
+                await Handling(resources, self.subscriber, self._consumer, self._contexts, self._spans, self).run()
         except BaseException as error:  # noqa: BLE001
             return error
+        finally:
+            with suppress(Exception):
+                await resolve(resources.forget())
         return None
 
     @asynccontextmanager
@@ -93,7 +104,7 @@ class Delivery(Attempt):
         try:
             with self.session.held(db):
                 self._check()
-                async with db.transaction(), self.session.limited(db, seconds):
+                async with db.transaction(), self.session.limited(db, seconds, self.subscriber.isolation):
                     self._check()
                     try:
                         yield
@@ -133,20 +144,31 @@ class Delivery(Attempt):
     def abandon(self) -> bool:
         """Gives up without an answer, because the worker stops. Returns false if it has already timed out."""
         with self._lock:
-            if self.abandoned:
-                return False
-            self.abandoned = True
+            has_timed_out, self.abandoned = self.abandoned, True
+            has_answered, self._answered = self._answered, True
+        if not has_answered:
+            self._end_spans(TimeoutError() if has_timed_out else SendoffError())
+        if has_timed_out:
+            return False
         self._cancelled.set()
         self.session.cut()
         first = self._messages[0]
-        _log.warning(
+        log.warning(
             "subscriber %s: the worker stops, and abandons a delivery that begins with message %r from %r",
             *(self.subscriber.name, first.id, first.source),
         )
         return True
 
+    def release(self, error: BaseException) -> None:
+        """Leaves the delivery to any worker without using an attempt, because this process cannot run it."""
+        self._failure = "unavailable"
+        self._answer(error, ())
+
     def finish(self, error: BaseException | None) -> None:
-        if not self.abandoned:
+        # While the worker stops at exit, Python refuses new threads and futures.
+        if type(error) is RuntimeError and str(error).endswith("interpreter shutdown"):
+            self.release(error)
+        elif not self.abandoned:
             self._answer(error, reversed(list(traceback.walk_tb(None if error is None else error.__traceback__))))
 
     def _answer(self, error: BaseException | None, frames: Frames) -> None:
@@ -158,26 +180,42 @@ class Delivery(Attempt):
             # A callback has hung, or raised something such as SystemExit.
             self.failed_after_commit(self.subscriber.name, self._messages[0], error)
             error = None
-        if error is None:
-            self._send({"type": "result", "id": self._id, "outcome": "applied"})
-            return
-        if isinstance(error, RetryAfter) and self.claims:
-            retry = {"outcome": "throttled" if error.pause else "postponed", "error": summary(error)}
-            self._send(
-                {"type": "result", "id": self._id, "after_ms": round(error.delay.total_seconds() * 1000), **retry}
-            )
-            return
-        outcome = "rejected" if isinstance(error, Reject) else self._failure
+        self._end_spans(error)
+        result = {"outcome": "applied"} if error is None else self._report(error, frames)
+        self._send({"type": "result", "id": self._id, **result})
+
+    def _end_spans(self, error: BaseException | None) -> None:
+        for span in self._spans:
+            # The application's span processors run here.
+            with suppress(Exception):
+                span.end(error)
+
+    def _report(self, error: BaseException, frames: Frames) -> Mapping[str, object]:
+        """Logs a failure, and returns the fields of its result."""
+        asked = verdict(error)
+        if isinstance(asked, RetryAfter) and self.claims:
+            after_ms = round(asked.delay.total_seconds() * 1000)
+            return {
+                "outcome": "throttled" if asked.pause else "postponed",
+                "after_ms": after_ms,
+                "error": summary(asked),
+            }
+        outcome = "rejected" if isinstance(asked, Reject) else self._failure
         stack = "\n".join(f"{frame.f_code.co_filename}:{line} in {frame.f_code.co_name}" for frame, line in frames)
         first = self._messages[0]
-        _log.log(
+        log.write(
             logging.ERROR if outcome == "failed" else logging.WARNING,
             "subscriber %s: a delivery that begins with message %r from %r ended as %s",
             *(self.subscriber.name, first.id, first.source, outcome),
             exc_info=error,
         )
-        details = {"error": summary(error), "detail": detail(error), "stack": stack[:TEXT_MAX]}
-        self._send({"type": "result", "id": self._id, "outcome": outcome, **details})
+        return {
+            "outcome": outcome,
+            "undecodable": isinstance(asked, Reject) and asked._is_undecodable,
+            "error": summary(asked or error),
+            "detail": detail(error),
+            "stack": stack[:TEXT_MAX],
+        }
 
 
 async def _is_disconnected(db: Database) -> bool:

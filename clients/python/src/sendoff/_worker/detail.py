@@ -1,8 +1,10 @@
 """The whole text of an error and its causes. It may quote the payload, so only those who may see bodies get it."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
+
+from .._errors import members
 
 _ERRORS_MAX = 16
 # The relay keeps 8 KiB. The rest is for line feeds and the last line.
@@ -14,12 +16,6 @@ def detail(error: BaseException) -> str:
     """Reads only known attributes, because others may hold credentials, as an HTTP error's request does."""
     texts = [text.encode(errors="replace") for text in islice(_texts(error, "", set()), _ERRORS_MAX + 1)]
     return _fit(texts[:_ERRORS_MAX]) + ("\nand more errors" if len(texts) > _ERRORS_MAX else "")
-
-
-def members(error: BaseException) -> Sequence[BaseException]:
-    """Goes by the name, because Python 3.10 has exception groups only as a package."""
-    is_group = any(base.__name__ == "BaseExceptionGroup" for base in type(error).__mro__)
-    return getattr(error, "exceptions", ()) if is_group else ()
 
 
 def _texts(error: BaseException, label: str, seen: set[int]) -> Iterator[str]:

@@ -1,7 +1,7 @@
 """Runs subscribers on a test's connection, without a relay."""
 
 import json
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import replace
 from datetime import timedelta
@@ -9,21 +9,22 @@ from typing import Any
 
 from .. import _values
 from .._barrier_read import find
-from .._drivers import Database, database, decode, resolve
-from .._errors import InvalidInput, Reject, RetryAfter, SendoffError
+from .._drivers import Database, Isolation, database, resolve
+from .._errors import InvalidInput, Reject, RetryAfter, SendoffError, verdict
 from .._message import BATCH_HEADER, Message, command, new_id
 from .._once import Attempt, Enter
 from .._outbox import NOW, insert
 from .._testing import outbox
 from .._values import MICROSECOND, RESERVED_PREFIX
-from .context import Context
+from .context import Context, isolated, start_span
 from .handling import Handling, Resources
 from .nesting import is_inside_transaction, savepoint
 from .subscriber import Subscriber
 from .summary import summary
 
-# Applies barrier commands in the given store, or else in the worker's.
-RunTasks = Callable[[str | None], object]
+FindStore = Callable[[Database], Awaitable[str]]
+# Applies barrier commands in the given store.
+RunTasks = Callable[[str], object]
 
 _ROUNDS_MAX = 1000
 _CALLS_MAX = 100_000
@@ -45,12 +46,13 @@ async def drain(
     subscribers: Sequence[Subscriber],
     advance: timedelta | None,
     attempt: int,
+    find_store: FindStore,
     run_tasks: RunTasks,
 ) -> int:
     left = 0 if advance is None else _values.duration("advance", advance) // MICROSECOND
     if left < 0:
         raise InvalidInput("advance must not be negative")
-    state = _Drain(connection, resources, attempt, await is_inside_transaction(connection), run_tasks)
+    state = _Drain(connection, resources, attempt, await is_inside_transaction(connection), find_store, run_tasks)
     rounds = 0
     while rounds < _ROUNDS_MAX and state.calls <= _CALLS_MAX:
         # Before the round, or a message that comes due just after it would be in neither.
@@ -68,7 +70,13 @@ async def drain(
 
 class _Drain(Attempt):
     def __init__(
-        self, connection: Any, resources: Resources, attempt: int, is_nested: bool, run_tasks: RunTasks
+        self,
+        connection: Any,
+        resources: Resources,
+        attempt: int,
+        is_nested: bool,
+        find_store: FindStore,
+        run_tasks: RunTasks,
     ) -> None:
         self.calls = 0
         self._has_called = False
@@ -76,10 +84,19 @@ class _Drain(Attempt):
         self._attempt = _values.count("attempt", attempt, 2**31 - 1)
         self._connection = connection
         self._is_nested = is_nested
+        self._isolation: Isolation | None = None
+        self._find_store = find_store
         self._run_tasks = run_tasks
         self._applied: set[int] = set()
 
-    def transaction(self, db: Database) -> AbstractAsyncContextManager[None]:
+    @asynccontextmanager
+    async def transaction(self, db: Database) -> AsyncIterator[None]:
+        async with self._begin(db):
+            # The level of a test's open transaction cannot change.
+            await db.isolate(None if self._is_nested else self._isolation)
+            yield
+
+    def _begin(self, db: Database) -> AbstractAsyncContextManager[None]:
         return savepoint(db) if self._is_nested else db.transaction()
 
     def calling(self) -> None:
@@ -93,7 +110,7 @@ class _Drain(Attempt):
     async def _step(self) -> AsyncIterator[Database]:
         db = await database(self._connection)
         self._dialect = db.dialect
-        async with self.transaction(db):
+        async with self._begin(db):
             yield db
 
     async def round(self, subscribers: Sequence[Subscriber]) -> bool:
@@ -154,10 +171,13 @@ class _Drain(Attempt):
 
     async def _call(self, subscriber: Subscriber, consumer: str, context: Context) -> str | None:
         """Returns the error of a member that has failed for good, and raises any other."""
-        handling, self._has_called = Handling(self._resources, subscriber, consumer, [context], self), False
+        self._has_called, self._isolation, span = False, subscriber.isolation, start_span(context)
+        handling = Handling(self._resources, subscriber, consumer, [context], [span], self)
         try:
-            await handling.run()
-        except Exception as error:
+            with span.ending():
+                await isolated(handling.run())
+        except Exception as raised:
+            error = verdict(raised) or raised
             is_final = isinstance(error, Reject) or (context.is_last_attempt and not isinstance(error, RetryAfter))
             if not is_final or handling.has_committed or context.reason:
                 raise
@@ -183,17 +203,12 @@ class _Drain(Attempt):
                 "uncommitted",
             )
         if tasks.keys() <= self._applied:
-            raise SendoffError("barrier commands were not applied; is the worker's store this database?", "relay")
+            raise SendoffError("barrier commands were not applied; see standard error", "relay")
         self._applied = set(tasks)
-        await resolve(self._run_tasks(await self._sqlite_store() if self._dialect == "sqlite" else None))
-        return True
-
-    async def _sqlite_store(self) -> str:
         async with self._step() as db:
-            path = decode((await db.query("PRAGMA database_list"))[0][2])
-        if not path:
-            raise SendoffError("barriers need a SQLite database in a file, not in memory", "uncommitted")
-        return f"sqlite:{path}"
+            store = await self._find_store(db)
+        await resolve(self._run_tasks(store))
+        return True
 
 
 async def _delete(db: Database, seq: int) -> None:

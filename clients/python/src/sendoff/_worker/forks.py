@@ -6,7 +6,6 @@ two processes on one connection read each other's results.
 
 import gc
 import inspect
-import logging
 import os
 import socket
 import sys
@@ -16,7 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
-_log = logging.getLogger("sendoff")
+from .._log import log
 
 _SQLITE_SECONDS_MAX = 10
 
@@ -53,7 +52,7 @@ def _before() -> None:
     deadline = time.monotonic() + _SQLITE_SECONDS_MAX
     while _sqlite_threads and threading.get_ident() not in _sqlite_threads:
         if time.monotonic() > deadline:
-            _log.warning("the process forks during a handler, so the child cannot write to the SQLite database")
+            log.warning("the process forks during a handler, so the child cannot write to the SQLite database")
             _sqlite_threads.clear()
         time.sleep(0.01)
 
@@ -73,7 +72,7 @@ def _in_child() -> None:
     if has_worker:
         has_worker = False
         if (gevent := sys.modules.get("gevent.monkey")) and gevent.is_module_patched("threading"):
-            _log.warning("under gevent, running handlers continue in a forked process; start the worker after the fork")
+            log.warning("under gevent, running handlers continue in a forked process; start the worker after the fork")
         _empty_pools()
 
 
@@ -108,7 +107,7 @@ def _empty_pools() -> None:
         try:
             kinds[type(pool)](pool)
         except Exception as error:  # noqa: BLE001
-            _log.error("cannot empty a %s after a fork: %s", type(pool).__name__, type(error).__name__)
+            log.error("cannot empty a %s after a fork: %s", type(pool).__name__, type(error).__name__)
 
 
 def _empty_sqlalchemy(engine: Any) -> None:

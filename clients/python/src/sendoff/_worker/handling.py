@@ -3,6 +3,7 @@
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, AsyncExitStack, nullcontext
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from .._batch import keep_result
@@ -10,14 +11,16 @@ from .._calls import call
 from .._drivers import Database, resolve, run
 from .._errors import InvalidInput
 from .._late import tolerating
-from .._message import Message
+from .._message import Message, handled_topic
 from .._once import Attempt, Enter, StrictStack
-from .context import Context, Work, current
+from .._spans import Span
+from .context import Context, Work, current, isolated
 from .subscriber import Subscriber
-from .trace import traced
 
 # Returns a context manager, which may be asynchronous in `sendoff.aio`.
 Around = Callable[[Context], Any]
+
+_STALE_CONNECTIONS_MAX = 32
 
 
 @dataclass(frozen=True)
@@ -29,6 +32,8 @@ class Resources:
     is_async: bool
     # Limits the transactions of such handlers, which the relay does not count.
     turn: Callable[[], Any] = nullcontext
+    # Runs after each delivery. Its result may be awaitable.
+    forget: Callable[[], object] = lambda: None
 
 
 @dataclass
@@ -37,6 +42,8 @@ class Handling:
     subscriber: Subscriber
     consumer: str
     contexts: Sequence[Context]
+    # One for each context.
+    spans: Sequence[Span]
     attempt: Attempt
     has_committed: bool = False
     # The handler must not hide it.
@@ -44,6 +51,8 @@ class Handling:
 
     async def run(self) -> None:
         """Returns only if the messages are done."""
+        if len(self.contexts) > 1:
+            return await self._apply_once(self._call_isolated)
         if self.subscriber.transaction:
             return await self._apply_once(self._call)
         [context] = self.contexts
@@ -73,15 +82,23 @@ class Handling:
     def _context(self, message: Message) -> Context:
         return next(one for one in self.contexts if one.message is message)
 
+    async def _call_isolated(self, db: Any, message: Message) -> None:
+        await isolated(self._call(db, message))
+
     async def _call(self, db: Any, message: Message) -> None:
         context = self._context(message)
-        arguments = (message, context) if self.subscriber.takes_context else (message,)
-        with traced(context):
-            async with StrictStack() as stack:
-                stack.callback(current.reset, current.set(context))
-                if self.resources.around:
-                    await self._enter(stack, self.resources.around(context))
-                await call(self.subscriber.handler, db, *arguments, is_async=self.resources.is_async)
+        [span] = (span for span, one in zip(self.spans, self.contexts, strict=True) if one is context)
+        handler = partial(call, self.subscriber.handler, db, message, is_async=self.resources.is_async)
+        async with StrictStack() as stack:
+            stack.enter_context(span.active())
+            stack.callback(current.reset, current.set(context))
+            stack.callback(handled_topic.reset, handled_topic.set(message.topic))
+            if self.resources.around:
+                await self._enter(stack, self.resources.around(context))
+            await self.subscriber.parameters.call(handler, context)
+            if self.subscriber.transaction and hasattr(db, "autoflush"):
+                # So that `around` covers SQLAlchemy's pending writes.
+                await resolve(db.flush())
 
     def _begin(self, work: Work) -> Any:
         self.contexts[0]._transact = None
@@ -95,10 +112,21 @@ class Handling:
         try:
             async with AsyncExitStack() as stack:
                 await self._enter(stack, self.resources.turn())
-                await self._apply_once(apply)
+                await self._apply_on_live_connection(apply)
         except BaseException as error:
             self._failure, self.contexts[0]._transact = error, self._begin
             raise
+
+    async def _apply_on_live_connection(self, apply: Callable[[Any, Message], object]) -> None:
+        """After a database restart, each dead connection in the pool would otherwise repeat the handler's call."""
+        for _ in range(_STALE_CONNECTIONS_MAX):
+            self.attempt.has_stale_connection = False
+            try:
+                return await self._apply_once(apply)
+            except Exception:
+                if not self.attempt.has_stale_connection:
+                    raise
+        await self._apply_once(apply)
 
     async def _enter(self, stack: AsyncExitStack, manager: Any) -> None:
         awaits = self.resources.is_async and hasattr(manager, "__aenter__")

@@ -1,6 +1,5 @@
 """Finds out how to take a connection from a pool, and how many the worker may take."""
 
-import inspect
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -45,21 +44,18 @@ def _from_psycopg2(pool: Any) -> Iterator[Any]:
         pool.putconn(connection)
 
 
-@contextmanager
-def lent(pool: Any) -> Iterator[Any]:
-    """A scoped session would keep the connection that a handler without a transaction has used."""
-    try:
-        yield pool
-    finally:
-        if hasattr(pool, "session_factory") and not inspect.iscoroutinefunction(pool.remove):
-            pool.remove()
+def forget_session(pool: Any) -> object:
+    """A scoped session's registry would keep the session of each thread or task, with its `info` and connection."""
+    return pool.remove() if hasattr(pool, "session_factory") else None
 
 
 def owner(connect: Any) -> Any:
     """The pool or engine behind a method, a sessionmaker or a scoped session."""
     found = getattr(connect, "__self__", connect)
     found = getattr(found, "session_factory", found)
-    return getattr(found, "kw", {}).get("bind", found)
+    options = getattr(found, "kw", {})
+    binds = set((options.get("binds") or {}).values())
+    return options.get("bind") or (binds.pop() if len(binds) == 1 else found)
 
 
 def size(connect: Any) -> int | None:

@@ -1,6 +1,7 @@
 """Keeps a relay running."""
 
 import atexit
+import json
 import logging
 import os
 import threading
@@ -11,20 +12,23 @@ from typing import Any
 
 from .. import _hints
 from .._errors import SendoffError
+from .._log import log
 from . import forks
+from .binary import Program
 from .call import Call
 from .child import GRACE_SECONDS, Child
 from .delivery import Delivery
+from .pool_link import PoolLink
 from .subscriber import Subscriber
+from .summary import until_quote
 from .tasks import Tasks
 from .threads import Threads
-
-_log = logging.getLogger("sendoff")
 
 # gunicorn kills a process that takes 30 s to boot.
 _START_SECONDS_MAX = 10
 _RESTART_SECONDS_FIRST = 0.2
 _RESTART_SECONDS_MAX = 10
+_LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warn": logging.WARNING, "error": logging.ERROR}
 
 
 # By whether their handlers hold a transaction. Threads that do may keep a connection each.
@@ -36,16 +40,23 @@ class Relay:
 
     def __init__(
         self,
-        binary: str,
-        environment: Mapping[str, str],
+        program: Program,
+        pool: PoolLink,
         concurrency: int,
         subscribers: Sequence[Subscriber],
         runners: Runners,
     ) -> None:
-        self._spawn = partial(Child, [binary, "worker"], environment)
+        self._is_healthy = False
+        self._program = program
+        self._pool = pool
         self._subscribers = {subscriber.name: subscriber for subscriber in subscribers}
-        registrations = [subscriber.registration for subscriber in subscribers]
-        self._greeting = {"type": "start", "protocol": 1, "concurrency": concurrency, "subscribers": registrations}
+        self._greeting = {
+            "type": "start",
+            "protocol": program.protocol,
+            "concurrency": concurrency,
+            "pool": pool.description if pool.description["dialect"] else None,
+            "subscribers": [subscriber.registration for subscriber in subscribers],
+        }
         self._runners = runners
         self._pid = os.getpid()
         self._child: Child | None = None
@@ -63,6 +74,10 @@ class Relay:
         """Whether this process is a fork of the one that runs the relay."""
         return self._pid != os.getpid()
 
+    @property
+    def is_ready(self) -> bool:
+        return self._is_healthy and not self._stopping.is_set() and not self.is_inherited
+
     def start(self) -> None:
         forks.has_worker = True
         self._thread.start()
@@ -74,7 +89,7 @@ class Relay:
         if (failure := self._failure) is not None:
             raise SendoffError(f"the relay did not start: {failure}", "relay")
         if not is_settled:
-            _log.warning("the worker is not ready, and keeps trying in the background; is the database reachable?")
+            log.warning("the worker is not ready, and keeps trying in the background; is the database reachable?")
 
     def finish(self, seconds: float) -> None:
         """Asks for no more deliveries, and waits so long for the answers to running ones."""
@@ -94,6 +109,7 @@ class Relay:
         if self._child is not None:
             self._child.end()
             self._thread.join(GRACE_SECONDS)
+        self._pool.close()
         atexit.unregister(self.stop)
 
     def _supervise(self) -> None:
@@ -114,8 +130,9 @@ class Relay:
             self._runners[False].abandon()
             if time.monotonic() - began > _RESTART_SECONDS_MAX:
                 delay = _RESTART_SECONDS_FIRST
-            _log.error("the relay ended (%s); starting another in %.1f s", failure, delay)
-            self._stopping.wait(delay)
+            log.error("the relay ended (%s); starting another in %.1f s", failure, delay)
+            if not self._stopping.wait(delay):
+                self._pool.refresh_url()
             delay = min(delay * 2, _RESTART_SECONDS_MAX)
 
     def _run(self) -> str:
@@ -123,18 +140,21 @@ class Relay:
         with self._spawning:
             if self._stopping.is_set():
                 return "the worker was stopped"
-            child = self._child = self._spawn()
-            child.send(self._greeting)
+            child = self._child = Child([self._program.path, "worker"], self._pool.environment)
+            child.send({**self._greeting, "log": log.is_configured})
         failure = None
         _hints.listeners.add(child.hint)
         try:
             for line in child.lines():
                 failure = self._receive(child, line) or failure
+                # An idle worker must not keep its last message in memory.
+                del line
         finally:
+            self._is_healthy = False
             _hints.listeners.discard(child.hint)
             status = child.end()
             child.close_output()
-        return failure or f"exit status {status}; see its log on standard error"
+        return failure or f"exit status {status}; see its log"
 
     def _receive(self, child: Child, line: dict[str, Any]) -> str | None:
         match line.get("type"):
@@ -142,11 +162,31 @@ class Relay:
                 subscriber = self._subscribers[line["subscriber"]]
                 if "give_up" in line["messages"][0]:
                     subscriber = subscriber.giving_up or subscriber
-                delivery = (Delivery if subscriber.transaction else Call)(subscriber, line, child.send)
+                send = child.send if self._program.protocol > 1 else partial(_send_without_values, child)
+                delivery = (Delivery if subscriber.transaction else Call)(subscriber, line, send, self._pool.server)
                 self._runners[subscriber.transaction].deliver(delivery)
             case "ready":
-                self._has_started = True
+                self._has_started = self._is_healthy = True
                 self._settled.set()
+            case "health":
+                self._is_healthy = line["ready"]
+            case "probe":
+                self._pool.probe(line["sql"], child.send)
+            case "credentials":
+                child.send({"type": "credentials", "url": self._pool.refresh_url()})
+            case "log":
+                _forward(line["level"], line["message"], line.get("fields", {}))
             case "error":
                 return str(line["error"])
         return None
+
+
+def _send_without_values(child: Child, fields: Mapping[str, Any]) -> None:
+    """With protocol 1, the relay stores an error as it is."""
+    child.send({**fields, "error": until_quote(fields["error"])} if "error" in fields else fields)
+
+
+def _forward(level: str, message: str, fields: Mapping[str, object]) -> None:
+    # Most formatters print only a record's text.
+    pairs = "".join(f" {name}={json.dumps(value, ensure_ascii=False)}" for name, value in fields.items())
+    log.write(_LEVELS.get(level, logging.INFO), message + pairs, extra={"sendoff": fields})

@@ -1,7 +1,6 @@
 """Ends the database session of an abandoned handler, to release its locks. Python cannot stop the handler itself."""
 
 import asyncio
-import logging
 import socket
 import threading
 from abc import ABC, abstractmethod
@@ -10,12 +9,11 @@ from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmana
 from typing import Any
 
 from .. import _sockets
-from .._drivers import Database, database, is_asynchronous, mysql_code, package_names, resolve
+from .._drivers import Database, Isolation, database, is_asynchronous, mysql_code, package_names, resolve
+from .._log import log
 from .._once import Enter
 from . import forks
-from .summary import summary
-
-_log = logging.getLogger("sendoff")
+from .summary import summary, until_quote
 
 END_SECONDS_MAX = 30
 _SERVER_MARGIN_SECONDS = 2
@@ -65,8 +63,9 @@ class Session:
                 socket.close(self._socket)
 
     @asynccontextmanager
-    async def limited(self, db: Database, seconds: float) -> AsyncIterator[None]:
+    async def limited(self, db: Database, seconds: float, isolation: Isolation | None) -> AsyncIterator[None]:
         """Encloses the handlers, inside the transaction."""
+        await db.isolate(isolation)
         driver = db.driver
         if db.dialect == "postgres":
             await db.execute(_LIMIT_POSTGRES.format(ms=int((seconds + _SERVER_MARGIN_SECONDS) * 1000)))
@@ -105,7 +104,8 @@ class Session:
                 await self._mysql.kill(enter)
         except Exception as error:  # noqa: BLE001
             if mysql_code(error) != _MYSQL_NO_SUCH_SESSION:
-                _log.error("an abandoned handler cannot commit, but may keep its locks for now: %s", summary(error))
+                reason = until_quote(summary(error))
+                log.error("an abandoned handler cannot commit, but may keep its locks for now: %s", reason)
 
 
 class _MySql:

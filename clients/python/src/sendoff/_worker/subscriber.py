@@ -1,15 +1,15 @@
 """A handler, its topics and its limits."""
 
-import inspect
 import re
 from collections.abc import Callable, Iterable
 from datetime import timedelta
 from typing import TypedDict
 
 from .. import _values
+from .._drivers import Isolation
 from .._errors import InvalidInput
 from .._once import Consumer
-from .context import Context
+from .parameters import Parameters
 
 Handler = Callable[..., object]
 
@@ -21,6 +21,7 @@ _WILDCARDS = {"*": r"[^.]*", ">": r".*"}
 
 class Options(TypedDict, total=False):
     transaction: bool
+    isolation: Isolation | None
     concurrency: int | None
     timeout: timedelta
     batch_max: int
@@ -55,9 +56,11 @@ class Subscriber(Consumer):
         self.attempts_max = fields.get("attempts_max")
         # The binary of 0.1.3 would ignore them.
         self.has_new_options = bool(fields.keys() - {"timeout_ms", "batch_max", "attempts_max"})
-        self.takes_context = _needs_context(handler, may_be_released=self.transaction)
+        self.isolation = options.get("isolation")
+        self.parameters = Parameters(name, handler, self.transaction)
+        inherited = Options(isolation=self.isolation)
         on_give_up = options.get("on_give_up")
-        self.giving_up = Subscriber(name, patterns, on_give_up, {}, adopt) if on_give_up else None
+        self.giving_up = Subscriber(name, patterns, on_give_up, inherited, adopt) if on_give_up else None
 
     def matches(self, topic: str) -> bool:
         return self._topics.fullmatch(topic) is not None
@@ -69,6 +72,8 @@ def _fields(options: Options) -> dict[str, int]:
         raise TypeError(f"subscribe has no option {min(unknown)}; expected {', '.join(Options.__annotations__)}")
     if not isinstance(transaction := options.get("transaction", True), bool):
         raise InvalidInput("transaction must be True or False")
+    if not isinstance(options.get("isolation"), Isolation | None):
+        raise InvalidInput("isolation must be a member of sendoff.Isolation")
     fields: dict[str, int] = {"timeout_ms": 60_000} | ({} if transaction else {"transaction": False})
     for name, most in {"concurrency": 1000, "batch_max": 100, "attempts_max": 2**31 - 1}.items():
         if (value := options.get(name)) is not None:
@@ -88,18 +93,6 @@ def _fields(options: Options) -> dict[str, int]:
             raise InvalidInput("on_give_up must be a function")
         fields["give_up"] = True
     return fields
-
-
-def _needs_context(handler: Handler, may_be_released: bool) -> bool:
-    """Whether it requires a third argument. In a handler for 0.1.3, a decorator may supply that."""
-    for follows in (False, True):
-        try:
-            third = list(inspect.signature(handler, follow_wrapped=follows).parameters.values())[2]
-        except (IndexError, TypeError, ValueError):
-            continue
-        if third.kind <= third.POSITIONAL_OR_KEYWORD and third.default is third.empty:
-            return not (follows and may_be_released) or third.annotation in (Context, "sendoff.Context")
-    return False
 
 
 def _expression(pattern: str) -> str:

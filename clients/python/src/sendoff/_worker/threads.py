@@ -1,13 +1,16 @@
 """Runs deliveries on threads. They are daemons, so that a handler that hangs cannot keep the application alive."""
 
+import contextvars
 import queue
 import sys
 import threading
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass
+from typing import Any
 
 from .._drivers import run
 from . import forks
@@ -39,12 +42,30 @@ class Threads:
         self._closed = threading.Event()
         self._spawn(self._watch)
 
+    @property
+    def is_full(self) -> bool:
+        return len(self._jobs) >= self._limits.concurrency
+
+    def submit(self, work: Callable[[], Coroutine[Any, Any, str | None]]) -> Future[str | None]:
+        """Runs `work` where a handler would run. It must not raise."""
+        future = Future[str | None]()
+
+        def main() -> None:
+            with forks.delayed() if self._limits.is_sqlite else nullcontext():
+                future.set_result(run(work()))
+
+        self._spawn(main)
+        return future
+
     def deliver(self, delivery: Delivery) -> None:
         with self._lock:
             if self._closed.is_set() or delivery.is_refused(self._jobs, self._limits):
                 return
             if len(self._threads) <= len(self._jobs):
-                self._threads.append(self._spawn(self._work))
+                try:
+                    self._threads.append(self._spawn(self._work))
+                except RuntimeError as error:
+                    return delivery.release(error)
             job = self._jobs[delivery] = _Job()
             self._queue.put((delivery, job))
 
@@ -80,35 +101,42 @@ class Threads:
 
     def _work(self) -> None:
         while taken := self._queue.get():
-            delivery, job = taken
-            job.thread_id = threading.get_ident()
-            with forks.delayed() if self._limits.is_sqlite and delivery.subscriber.transaction else nullcontext():
-                error = run(delivery.apply(self._resources))
+            contextvars.Context().run(self._run, *taken)
+            # An idle thread must not keep its last message in memory.
+            del taken
+
+    def _run(self, delivery: Delivery, job: _Job) -> None:
+        job.thread_id = threading.get_ident()
+        with forks.delayed() if self._limits.is_sqlite and delivery.subscriber.transaction else nullcontext():
+            error = run(delivery.apply(self._resources))
+        with self._lock:
+            ender = job.ender
+            if ender is None:
+                # Before the answer, so that the next delivery finds this thread free.
+                del self._jobs[delivery]
+        if ender is not None:
+            ender.join(END_SECONDS_MAX)
             with self._lock:
-                ender = job.ender
-                if ender is None:
-                    # Before the answer, so that the next delivery finds this thread free.
-                    del self._jobs[delivery]
-            if ender is not None:
-                ender.join(END_SECONDS_MAX)
-                with self._lock:
-                    del self._jobs[delivery]
-            delivery.finish(error)
+                del self._jobs[delivery]
+        delivery.finish(error)
 
     def _watch(self) -> None:
         # A delivery that arrives during the wait cannot expire before it ends.
         wait = self._shortest_timeout
         while not self._closed.wait(max(wait, 0.01)):
-            with self._lock:
-                frames = sys._current_frames()
-                for delivery, job in self._jobs.items():
-                    frame = frames.get(job.thread_id)
-                    if delivery.expire(traceback.walk_stack(frame) if frame else ()):
-                        self._end(delivery, job)
-                # They would keep every thread's variables alive.
-                frames.clear()
-                left = [delivery.deadline - time.monotonic() for delivery in self._jobs if not delivery.abandoned]
-            wait = min([self._shortest_timeout, *left])
+            wait = min([self._shortest_timeout, *self._expire()])
+
+    def _expire(self) -> list[float]:
+        """Returns the seconds that each of the other deliveries has left."""
+        with self._lock:
+            frames = sys._current_frames()
+            for delivery, job in self._jobs.items():
+                frame = frames.get(job.thread_id)
+                if delivery.expire(traceback.walk_stack(frame) if frame else ()):
+                    self._end(delivery, job)
+            # They would keep every thread's variables alive.
+            frames.clear()
+            return [delivery.deadline - time.monotonic() for delivery in self._jobs if not delivery.abandoned]
 
     def _end(self, delivery: Delivery, job: _Job) -> None:
         # Connecting must not delay other timeouts. Python 3.12 starts no thread during its exit.

@@ -2,16 +2,32 @@
 
 import inspect
 import os
+import re
 import ssl
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from importlib import import_module
 from typing import Any
-from urllib.parse import quote, urlencode
+from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit
 
-from .._drivers import package_names
+from .._drivers import Dialect, package_names, resolve
+from .._errors import InvalidInput
+from .._sockets import Server
+from . import mysql_options
 
 _NAMES = {"database": "dbname", "db": "dbname", "passwd": "password", "ssl_context": "ssl"}
+# Those of Django's parameters that say where and how to connect. The others are for the driver.
+_DJANGO_POSTGRES = (
+    *("host", "hostaddr", "port", "user", "password", "service", "passfile", "options", "target_session_attrs"),
+    *("sslmode", "sslrootcert", "sslcert", "sslkey", "sslpassword", "sslcrl", "channel_binding"),
+)
+_DJANGO_MYSQL = ("host", "port", "user", "password", "dbname", "unix_socket", "read_default_file", "ssl_mode")
+_DJANGO_MYSQL_TLS = ("ca", "capath", "cert", "key", "cipher")
+
+
+class Inexpressible(Exception):
+    """A setting selects or protects the connection, and a URL cannot express it."""
 
 
 def text(store: Any) -> Any:
@@ -19,38 +35,120 @@ def text(store: Any) -> Any:
     return store.render_as_string(hide_password=False) if hasattr(store, "render_as_string") else store
 
 
-def of_pool(pool: Any) -> str | None:
+def dialect(url: str) -> Dialect | None:
+    if re.match(r"sqlite|file:", url):
+        return "sqlite"
+    if re.match(r"(jdbc:)?(mysql|mariadb)", url):
+        return "mysql"
+    return "postgres" if re.match(r"(jdbc:)?postg|\w+ *=", url) else None
+
+
+def server(url: str) -> Server | None:
+    """None unless the URL names exactly one server."""
+    with suppress(ValueError):
+        parts = urlsplit(url)
+        query = dict(parse_qsl(parts.query))
+        if path := next((value for name, value in query.items() if re.search(r"(?i)socket(.?path)?$", name)), None):
+            return Server(path, None)
+        host = query.get("host") or unquote(parts.hostname or "")
+        if host and "," not in host and dialect(url) != "sqlite":
+            return Server(host, int(query.get("port") or parts.port or (3306 if dialect(url) == "mysql" else 5432)))
+    return None
+
+
+async def of_pool(pool: Any, calls_hooks: bool = True) -> str | None:
     """None if the pool hides its settings, or has some that a URL cannot express."""
     packages = package_names(pool)
     with suppress(Exception):
         if "sqlalchemy" in packages:
-            return _of_engine(getattr(pool, "sync_engine", pool))
+            return await _of_engine(getattr(pool, "sync_engine", pool), calls_hooks)
         if "psycopg_pool" in packages:
-            parse = import_module("psycopg.conninfo").conninfo_to_dict
-            return _postgres(parse(pool.conninfo) | (pool.kwargs or {}))
+            conninfo, given = [await _value(one, calls_hooks) for one in (pool.conninfo, pool.kwargs)]
+            return _postgres(import_module("psycopg.conninfo").conninfo_to_dict(conninfo or "") | _named(given or {}))
         if "psycopg2" in packages:
-            given = dict(zip(["dsn"], pool._args, strict=False)) | pool._kwargs
+            given = _named(dict(zip(["dsn"], pool._args, strict=False)) | pool._kwargs)
             return _postgres(import_module("psycopg2.extensions").parse_dsn(given.pop("dsn", "")) | given)
         if "asyncpg" in packages and getattr(pool, "_connect", None) in (None, import_module("asyncpg").connect):
-            return _postgres(pool._connect_kwargs, pool._connect_args[0] or "postgres://")
+            return await _of_asyncpg({"dsn": pool._connect_args[0], **pool._connect_kwargs}, calls_hooks)
         if "aiomysql" in packages:
-            return _mysql(pool._conn_kwargs)
+            return mysql(mysql_options.resolved("aiomysql", _named(pool._conn_kwargs)))
     return None
 
 
-def _of_engine(engine: Any) -> str | None:
+def of_django(connection: Any) -> str:
+    if connection.vendor == "sqlite":
+        if connection.is_in_memory_db():
+            raise InvalidInput("a relay cannot read a database in memory; in tests, use drain or set TEST's NAME")
+        return f"sqlite:{connection.settings_dict['NAME']}"
+    if connection.vendor not in ("postgresql", "mysql"):
+        raise InvalidInput(f"Sendoff runs on PostgreSQL, MySQL and SQLite, not on {connection.vendor}")
+    # A backend that logs in with tokens overrides this method.
+    given = _named(connection.get_connection_params())
+    if connection.vendor == "mysql":
+        driver = {"MySQLdb": "mysqldb", "mysql.connector": "mysqlconnector"}.get(
+            connection.Database.__name__, "pymysql"
+        )
+        given = _named(mysql_options.resolved(driver, given))
+        tls = {f"ssl_{name}": (given.get("ssl") or {}).get(name) for name in _DJANGO_MYSQL_TLS}
+        return mysql({name: given.get(name) for name in _DJANGO_MYSQL} | tls)
+    if role := connection.settings_dict["OPTIONS"].get("assume_role"):
+        escaped = role.replace("\\", "\\\\").replace(" ", "\\ ")
+        given["options"] = f"{given.get('options', '')} -c role={escaped}"
+    base = f"postgres:///{quote(given.get('dbname', ''), safe='')}"
+    return _with_query(base, {name: given[name] for name in _DJANGO_POSTGRES if name in given})
+
+
+async def _value(setting: Any, calls_hooks: bool) -> Any:
+    if not callable(setting):
+        return setting
+    if not calls_hooks:
+        raise Inexpressible
+    return await resolve(setting())
+
+
+async def _of_engine(engine: Any, calls_hooks: bool) -> str | None:
     # Unlike the engine's URL, these include `connect_args`.
     variables = inspect.getclosurevars(engine.pool._creator).nonlocals
-    given, name = variables["cparams"], engine.url.database
-    if engine.dialect.dispatch.do_connect:
-        return None
+    positional, given = list(variables.get("cargs_tup") or variables.get("cargs", ())), dict(variables["cparams"])
+    for hook in engine.dialect.dispatch.do_connect:
+        if (opened := await _value(partial(hook, engine.dialect, None, positional, given), calls_hooks)) is not None:
+            # The hook connects in a way of its own.
+            opened.close()
+            return None
     if engine.dialect.name == "sqlite":
-        return None if name in (None, "", ":memory:") or given.get("uri") else f"sqlite:{os.path.abspath(name)}"
-    return _postgres(given) if engine.dialect.name == "postgresql" else _mysql(given)
+        return None if positional[0] == ":memory:" or given.get("uri") else f"sqlite:{os.path.abspath(positional[0])}"
+    if any(positional):
+        return None
+    if engine.dialect.name != "postgresql":
+        return mysql(mysql_options.resolved(engine.driver, _named(given)))
+    if engine.driver == "asyncpg":
+        return await _of_asyncpg(given, calls_hooks)
+    return _of_pg8000(_named(given)) if engine.driver == "pg8000" else _postgres(given)
+
+
+async def _of_asyncpg(given: dict[str, Any], calls_hooks: bool) -> str:
+    base, _, query = (given.pop("dsn", None) or "postgres://").partition("?")
+    given["password"] = await _value(given.get("password"), calls_hooks)
+    for name in ("host", "port"):
+        if isinstance(given.get(name), list | tuple):
+            given[name] = ",".join(map(str, given[name]))
+    # Unlike libpq, asyncpg reads `+` as a space.
+    return _postgres(_named(dict(parse_qsl(query))) | _named(given), base)
+
+
+def _of_pg8000(given: dict[str, Any]) -> str:
+    if path := given.pop("unix_sock", None):
+        given["host"], given["port"] = path.rsplit("/.s.PGSQL.", 1)
+    # It ignores libpq's variables, such as PGHOST.
+    return _postgres({"host": "localhost", "port": 5432, "dbname": given["user"]} | given)
+
+
+def _named(given: Mapping[str, Any]) -> dict[str, Any]:
+    return {_NAMES.get(name, name): value for name, value in given.items() if value is not None and value != ""}
 
 
 def _parameters(given: Mapping[str, Any]) -> dict[str, Any]:
-    found = {_NAMES.get(name, name): value for name, value in given.items() if value is not None and value != ""}
+    found = _named(given)
     tls = found.pop("ssl", None)
     if isinstance(tls, ssl.SSLContext) and tls.verify_mode == ssl.CERT_NONE:
         found["ssl"] = "require"
@@ -61,8 +159,10 @@ def _parameters(given: Mapping[str, Any]) -> dict[str, Any]:
     elif tls:
         found["ssl"] = "verify-full" if tls is True else tls
     plain = {name: value for name, value in found.items() if isinstance(value, str | bytes | int | os.PathLike)}
-    if any(name.startswith(("ssl", "host", "port", "password")) for name in found.keys() - plain.keys()):
-        raise TypeError
+    if any(
+        name.startswith(("ssl", "host", "port", "password", "sock", "failover")) for name in found.keys() - plain.keys()
+    ):
+        raise Inexpressible
     return plain
 
 
@@ -70,9 +170,12 @@ def _postgres(given: Mapping[str, Any], base: str = "postgres://") -> str:
     return _with_query(base, _parameters(given))
 
 
-def _mysql(given: Mapping[str, Any]) -> str:
+def mysql(given: Mapping[str, Any]) -> str:
     found = _parameters(given)
     user, password, name = (quote(found.pop(part, ""), safe="") for part in ("user", "password", "dbname"))
+    if not (user or password or found.keys() & {"host", "port"}):
+        # The relay takes the address and the user from the option file.
+        return _with_query(f"mysql:///{name}", found)
     host, port = found.pop("host", "localhost"), found.pop("port", 3306)
     address = f"[{host}]" if ":" in host else host
     return _with_query(f"mysql://{user}{password and ':'}{password}@{address}:{port}/{name}", found)

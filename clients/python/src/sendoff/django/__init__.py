@@ -1,7 +1,7 @@
 """Django's worker, and a view for webhooks. In INSTALLED_APPS, it makes `manage.py migrate` migrate Sendoff's tables."""
 
-from collections.abc import Callable
-from contextlib import nullcontext
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, nullcontext
 
 from django.core.exceptions import RequestDataTooBig
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
@@ -22,8 +22,16 @@ worker = Worker()
 def handler(consumer: str, *, using: str = DEFAULT_DB_ALIAS, secrets: Secrets | None = None) -> Callable[[Apply], View]:
     """Turns `apply(connection, message)` into a view that applies each delivery once, in `transaction.atomic`."""
 
+    @contextmanager
+    def others() -> Iterator[None]:
+        with ExitStack() as stack:
+            for alias, database in connections.settings.items():
+                if alias != using and database["ATOMIC_REQUESTS"]:
+                    stack.enter_context(transaction.atomic(alias))
+            yield
+
     def wrap(apply: Apply) -> View:
-        respond = _handler.responder(consumer, lambda: nullcontext(connections[using]), apply, secrets)
+        respond = _handler.responder(consumer, lambda: nullcontext(connections[using]), apply, secrets, others)
 
         def view(request: HttpRequest) -> HttpResponse:
             if request.method != "POST":
@@ -39,8 +47,9 @@ def handler(consumer: str, *, using: str = DEFAULT_DB_ALIAS, secrets: Secrets | 
 
         # The signature authenticates the request.
         vars(view).update(csrf_exempt=True, login_required=False)
-        # With ATOMIC_REQUESTS, the commit and its callbacks would follow the answer.
-        transaction.non_atomic_requests(using)(view)
+        # With ATOMIC_REQUESTS, a commit could fail after the inbox has recorded the message.
+        for alias in {using, *connections}:
+            transaction.non_atomic_requests(alias)(view)
         return view
 
     return wrap

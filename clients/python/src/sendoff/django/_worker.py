@@ -1,24 +1,17 @@
 """A worker that uses Django's connections."""
 
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from datetime import timedelta
 from typing import Any
-from urllib.parse import quote, urlencode
 
 from django.db import DEFAULT_DB_ALIAS, close_old_connections, connections, reset_queries
 from django.utils import timezone, translation
 from django.utils.module_loading import autodiscover_modules
 
 from .._errors import InvalidInput, SendoffError
-from .._worker import blocking
+from .._worker import blocking, urls
 from .._worker.subscriber import Handler
-
-# The OPTIONS that say where and how to connect. The others are for the driver or for Django.
-_POSTGRES_OPTIONS = ("host", "hostaddr", "port", "service", "passfile", "options", "target_session_attrs")
-_POSTGRES_TLS_OPTIONS = ("sslmode", "sslrootcert", "sslcert", "sslkey", "sslpassword", "sslcrl", "channel_binding")
-_MYSQL_OPTIONS = {"unix_socket": "socket", "read_default_file": "defaults-file", "ssl_mode": "ssl-mode"}
-_MYSQL_TLS_OPTIONS = ("ca", "capath", "cert", "key", "cipher")
 
 
 class Worker(blocking.Worker):
@@ -88,34 +81,17 @@ class Worker(blocking.Worker):
     def _pool_size(self) -> int | None:
         return getattr(getattr(connections[self.using], "pool", None), "max_size", None)
 
-    def _default_store(self) -> str:
-        connection = connections[self.using]
-        database = connection.settings_dict
-        options = database["OPTIONS"]
-        if connection.vendor == "sqlite":
-            if connection.is_in_memory_db():
-                raise InvalidInput("a relay cannot read a database in memory; in tests, use drain or set TEST's NAME")
-            return f"sqlite:{database['NAME']}"
-        host, port = database["HOST"], database["PORT"]
-        if connection.vendor == "postgresql":
-            # libpq's parameters can also name a socket's folder, or several hosts.
-            query = {"host": host, "port": port, "user": database["USER"], "password": database["PASSWORD"]}
-            query |= {name: options[name] for name in _POSTGRES_OPTIONS + _POSTGRES_TLS_OPTIONS if name in options}
-            if role := options.get("assume_role"):
-                escaped = role.replace("\\", "\\\\").replace(" ", "\\ ")
-                query["options"] = f"{options.get('options', '')} -c role={escaped}"
-            return _url("postgres://", database["NAME"], query)
-        if connection.vendor != "mysql":
-            raise InvalidInput(f"Sendoff runs on PostgreSQL, MySQL and SQLite, not on {connection.vendor}")
-        query = {ours: options.get(theirs) for theirs, ours in _MYSQL_OPTIONS.items()}
-        query["ssl-mode"] = (query["ssl-mode"] or "").lower()
-        query |= {f"ssl-{name}": (options.get("ssl") or {}).get(name) for name in _MYSQL_TLS_OPTIONS}
-        if host.startswith("/"):
-            query["socket"], host = host, ""
-        login = ":".join(quote(part, safe="") for part in (database["USER"], database["PASSWORD"]) if part)
-        address = (f"[{host}]" if ":" in host else host or "localhost") + (f":{port}" if port else "")
-        authority = f"{login}@{address}" if login else address if host else ""
-        return _url(f"mysql://{authority}", database["NAME"], query)
+    async def _pool_url(self, calls_hooks: bool = True) -> str | None:
+        with suppress(Exception):
+            return urls.of_django(connections[self.using])
+        return None
+
+    async def _relay_environment(self) -> dict[str, str]:
+        if self.store:
+            return await super()._relay_environment()
+        # DATABASES takes precedence over SENDOFF_STORE and the configuration file.
+        url = urls.of_django(connections[self.using])
+        return self._environment(url, url)
 
 
 @contextmanager
@@ -133,8 +109,3 @@ def locale_restored() -> Iterator[None]:
             translation.deactivate_all()
         elif translation.get_language() != language:
             translation.activate(language)
-
-
-def _url(start: str, name: str, query: dict[str, Any]) -> str:
-    given = urlencode({key: value for key, value in query.items() if value}, quote_via=quote)
-    return f"{start}/{quote(name or '', safe='')}?{given}".removesuffix("?")

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from django import VERSION
 from django.apps import AppConfig
 from django.db import connections, router
 from django.db.backends.signals import connection_created
@@ -30,3 +31,6 @@ def _begin_immediately(connection: Any, **_: object) -> None:
     is_unset = connection.vendor == "sqlite" and "transaction_mode" not in connection.settings_dict["OPTIONS"]
     if is_unset and router.allow_migrate(connection.alias, SendoffConfig.label):
         connection.transaction_mode = "IMMEDIATE"
+        if VERSION < (5, 1):
+            # These versions have no such setting.
+            connection._start_transaction_under_autocommit = lambda: connection.cursor().execute("BEGIN IMMEDIATE")
