@@ -14,7 +14,6 @@ interface Batch {
 }
 
 const pool = new Pool({ connectionString: process.env["DATABASE_URL"] });
-pool.on("error", console.error);
 
 // Invoices, receipts and shipments have no unique constraints: only the inbox prevents duplicates.
 await pool.query(`

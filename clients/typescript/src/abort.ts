@@ -31,3 +31,10 @@ export function unlessAborted<T>(promise: Promise<T>, abort: Abort | undefined):
     promise.then(resolve, reject);
   });
 }
+
+/** Resolves without a value if the promise takes longer. */
+export function within<T>(ms: number, promise: Promise<T>): Promise<T | undefined> {
+  let timer: NodeJS.Timeout;
+  const late = new Promise<undefined>((resolve) => (timer = setTimeout(() => resolve(undefined), ms)));
+  return Promise.race([promise, late]).finally(() => clearTimeout(timer));
+}

@@ -7,7 +7,7 @@ import { driverFor } from "./drivers/detect.js";
 import type { Driver } from "./drivers/driver.js";
 import { invalid } from "./errors.js";
 import { checkCursor, Guard } from "./guard.js";
-import { type InboxKey, record, recordAll, sweep } from "./inbox.js";
+import { type InboxKey, record, recordAll } from "./inbox.js";
 import { type Operation, run } from "./operation.js";
 import { Supervisor } from "./supervisor.js";
 
@@ -59,7 +59,7 @@ export async function applyOnce(driver: Driver, { consumer, deliveries, work }: 
         const guard = run(tx as SyncConnection, () => admitGuarded(driver, keyOf(delivery)));
         if (!guard) continue;
         checkSyncResult(call(tx, delivery));
-        run(tx as SyncConnection, () => guard.finish());
+        run(tx as SyncConnection, () => guard.finish(supervisor.log));
       }
       run(tx as SyncConnection, (dialect) => checkClaims(dialect, supervisor.claims));
     }, supervisor);
@@ -79,8 +79,7 @@ export async function applyOnce(driver: Driver, { consumer, deliveries, work }: 
       const guard = await run(tx, () => admitGuarded(driver, keyOf(delivery)));
       if (!guard) continue;
       await callAsync(tx, delivery);
-      await run(tx, () => guard.finish());
-      await run(tx, sweep);
+      await run(tx, () => guard.finish(supervisor.log));
     }
   });
 }

@@ -20,7 +20,7 @@ export function withJson<M extends Omit<Delivery, "json">>(message: M): M & Deli
       return JSON.parse(decoder.decode(message.body));
     } catch {
       // The parser's error quotes the body.
-      throw new Reject("the body is not JSON");
+      throw new Reject("the body is not JSON", { undecodable: true });
     }
   }
   // Not enumerable, so that tests can compare a delivery with a plain object.

@@ -38,9 +38,12 @@ export class InvalidDelivery extends SendoffError<"signature" | "corrupt"> {
 /** Throw this in a handler to have the message quarantined instead of retried. */
 export class Reject extends SendoffError<"rejected"> {
   override name = "Reject";
+  /** This version cannot read the body, so a worker tries the message again after a deploy. */
+  readonly undecodable: boolean;
 
-  constructor(message = "the handler rejected the message", options?: { cause?: unknown }) {
+  constructor(message = "the handler rejected the message", options?: { cause?: unknown; undecodable?: boolean | undefined }) {
     super("rejected", message, options);
+    this.undecodable = Boolean(options?.undecodable);
   }
 }
 

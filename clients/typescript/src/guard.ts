@@ -6,6 +6,7 @@ import type { Driver } from "./drivers/driver.js";
 import { COMMIT_REFUSED } from "./drivers/session.js";
 import { NotInTransaction } from "./errors.js";
 import { bind, type InboxKey, WHERE_KEY } from "./inbox.js";
+import type { Log } from "./log.js";
 import { bindText, execute, type Operation, query } from "./operation.js";
 
 /** PostgreSQL runs a held cursor's query at COMMIT. This one fails, which turns that COMMIT into a rollback. */
@@ -57,15 +58,16 @@ export class Guard {
   }
 
   /** Throws if the commit that follows would lack the handler's work. */
-  *finish(): Operation<void> {
+  *finish(log: Log): Operation<void> {
     yield* this.#rename(this.#alias, this.#key[0]);
     try {
       if (this.#hasSavepoints) yield* execute(`RELEASE ${SAVEPOINT}`);
     } catch {
       // The rest of a batch needs a transaction, as does SQLite's COMMIT.
       yield* execute(this.#driver.dialect === "mysql" ? "BEGIN" : SAVEPOINT);
-      const report = "sendoff: consumer %j committed inside its handler, as COMMIT or DDL does, for source %j and message %j";
-      console.error(`${report}; after a failure there, the retry would repeat that work`, ...this.#key);
+      const [consumer, source, id] = this.#key.map((name) => JSON.stringify(name));
+      const report = `consumer ${consumer} committed inside its handler, as COMMIT or DDL does, for source ${source} and message ${id}`;
+      log("warn", `${report}; after a failure there, the retry would repeat that work`);
     }
   }
 

@@ -6,8 +6,11 @@ import type { Connection, SyncConnection, TransactionOf } from "./connection.js"
 import type { Delivery } from "./delivery.js";
 import { InvalidDelivery, Reject } from "./errors.js";
 import { type Answer, fetchHandler, type FetchHandler, nodeHandler, type NodeHandler, type Receive } from "./http.js";
+import { sweep } from "./inbox.js";
+import { print } from "./log.js";
 import { parseSecrets } from "./signature.js";
 import { checkName, checkOptions } from "./validate.js";
+import { verdictOf } from "./verdict.js";
 import { verify, type VerifyOptions } from "./webhook.js";
 
 export interface HandlerOptions extends VerifyOptions {
@@ -53,9 +56,12 @@ export function handler<D extends Connection>(
     try {
       await tolerating(() => applyOnce(driver, { consumer, deliveries: [delivery], work: work as Work }));
     } catch (error) {
-      if (error instanceof Reject) return { status: 422, reason: error.message };
+      const verdict = verdictOf(error);
+      if (verdict instanceof Reject) return { status: 422, reason: verdict.message };
       throw error;
     }
+    // No relay may be running on this database.
+    if (!driver.sync) await sweep(driver).catch((err: unknown) => print("warn", "deleting expired inbox records failed", { err }));
     return { status: 204 };
   };
   const receive: Receive = async (headers, body) => (await answer(headers, body)).status;

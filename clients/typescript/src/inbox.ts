@@ -1,8 +1,8 @@
 // Records which messages a consumer has applied.
 
 import type { Connection, Returned } from "./connection.js";
-import type { Dialect, Value } from "./drivers/driver.js";
-import { bindText, execute, type Operation, qualified, query, readBytes, write } from "./operation.js";
+import type { AsyncDriver, Dialect, Value } from "./drivers/driver.js";
+import { bindText, execute, type Operation, qualified, query, readBytes, run, write } from "./operation.js";
 import { checkName, checkNonEmpty, checkText, type Identifier, integerAsText } from "./validate.js";
 
 export type InboxKey = [consumer: string, source: string, id: string];
@@ -27,7 +27,8 @@ export function admit<C extends Connection>(
       checkText("the source", source, ID_BYTES_MAX),
       checkNonEmpty("the id", integerAsText(id), ID_BYTES_MAX),
     ]);
-    if (admitted) yield* sweep(dialect);
+    // The other databases sweep as they insert.
+    if (admitted && dialect === "mysql" && isSweepDue()) yield* sweepMysql();
     return admitted;
   });
 }
@@ -53,15 +54,16 @@ export function* record(dialect: Dialect, key: InboxKey): Operation<boolean> {
   return (yield* query(sql, values)).length === 1;
 }
 
-/** Records messages on PostgreSQL, in one statement. Returns whether each record is new. */
+/** Records a handler's messages on PostgreSQL, without the sweep of `inbox_admit`. Returns whether each record is new. */
 export function* recordAll(keys: InboxKey[]): Operation<boolean[]> {
-  if (keys.length === 1) return [yield* record("postgres", keys[0]!)];
-  const sql = `SELECT ${qualified("postgres", "inbox_admit")}(k ->> 0, k ->> 1, k ->> 2)::text AS admitted
-    FROM json_array_elements(?::text::json) AS k`;
-  return (yield* query(sql, [JSON.stringify(keys)])).map((row) => row["admitted"] === "true");
+  const sql = `INSERT INTO ${qualified("postgres", "inbox")} (consumer, source, id) VALUES (?::text, ?::text, ?::text)
+    ON CONFLICT DO NOTHING RETURNING 1 AS admitted`;
+  const isNew: boolean[] = [];
+  for (const key of keys) isNew.push((yield* query(sql, key)).length === 1);
+  return isNew;
 }
 
-/** The same for a worker, whose relay deletes the expired records. It also sets the server's time limits. */
+/** The same for a worker, in one call. It also sets the server's time limits. */
 export function recordingCall(keys: InboxKey[], limitMs: number): string {
   const names = [keys[0]![0], ...keys.flatMap((key) => key.slice(1))].map((name) => `"${Buffer.from(name).toString("hex")}"`);
   return `${qualified("postgres", "delivery_begin")}('{${names.join()}}', ${limitMs})`;
@@ -69,20 +71,28 @@ export function recordingCall(keys: InboxKey[], limitMs: number): string {
 
 let admissions = 0;
 
-/** Now and then deletes expired records on MySQL. The other databases do that themselves. */
-export function* sweep(dialect: Dialect): Operation<void> {
-  if (dialect !== "mysql" || admissions++ % ADMISSIONS_PER_SWEEP !== 0) return;
-  const expired = `handled_at < TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))
-    - (SELECT keep_for FROM sendoff_inbox_retention)`;
-  const rows = yield* query(
-    `SELECT consumer, source, id, CAST(handled_at AS CHAR) AS handled FROM sendoff_inbox
-      WHERE ${expired} ORDER BY handled_at LIMIT ${2 * ADMISSIONS_PER_SWEEP}`,
+function isSweepDue(): boolean {
+  return admissions++ % ADMISSIONS_PER_SWEEP === 0;
+}
+
+/** Now and then deletes expired records, in a transaction of its own. SQLite has a trigger for that. */
+export async function sweep(pool: AsyncDriver): Promise<void> {
+  if (pool.dialect === "sqlite" || !isSweepDue()) return;
+  if (pool.dialect === "mysql") return pool.transaction!(async (tx) => run(tx as Connection, sweepMysql));
+  const sql = `SELECT ${qualified("postgres", "inbox_prune")}(${10 * ADMISSIONS_PER_SWEEP})::text AS deleted`;
+  await pool.execute({ sql, values: [], returnsRows: true });
+}
+
+/** Both reads lock, because a plain one would fix the transaction's snapshot. New records sort after the locked range. */
+function* sweepMysql(): Operation<void> {
+  const [retention] = yield* query(
+    `SELECT CAST(TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) - keep_for AS CHAR) AS expiry
+      FROM sendoff_inbox_retention LOCK IN SHARE MODE`,
   );
-  // Deleting a range would take gap locks, which block other consumers.
-  for (const { consumer, source, id, handled } of rows) {
-    yield* execute(`DELETE FROM sendoff_inbox ${WHERE_KEY} AND handled_at = CAST(? AS SIGNED)`, [
-      ...[consumer, source, id].map(readBytes),
-      String(handled),
-    ]);
-  }
+  const rows = yield* query(
+    `SELECT consumer, source, id FROM sendoff_inbox FORCE INDEX (sweep)
+      WHERE handled_at < CAST(? AS SIGNED) ORDER BY handled_at LIMIT ${2 * ADMISSIONS_PER_SWEEP} FOR UPDATE SKIP LOCKED`,
+    [String(retention?.["expiry"] ?? 0)],
+  );
+  for (const { consumer, source, id } of rows) yield* execute(`DELETE FROM sendoff_inbox ${WHERE_KEY}`, [consumer, source, id].map(readBytes));
 }

@@ -82,14 +82,14 @@ function newId(): string {
   return `${time.slice(0, 8)}-${time.slice(8)}-7${randomUUID().slice(15)}`;
 }
 
-function buildHeaders({ headers, json }: Message): Record<string, string> {
+function buildHeaders({ topic, headers, json, dueAt, delayMs }: Message): Record<string, string> {
   if (headers !== undefined && (typeof headers !== "object" || Symbol.iterator in Object(headers))) {
     throw invalid("the headers must be a plain object");
   }
   const entries = Object.entries(headers ?? {});
   const has = (wanted: string): boolean => entries.some(([name]) => name.toLowerCase() === wanted);
   if (json !== undefined && !has("content-type")) entries.push(["content-type", "application/json"]);
-  if (!has("traceparent")) entries.push(...traceHeaders());
+  if (!has("traceparent")) entries.push(...traceHeaders(topic, Boolean(dueAt ?? delayMs)));
 
   let bytes = 0;
   for (const [name, value] of entries) {

@@ -30,9 +30,9 @@ export function write<C extends Connection, T>(tx: C, start: (dialect: Dialect) 
     const operation = start(dialect);
     let step = operation.next();
     while (!step.done) {
-      if (driver.inTransaction() === false) throw transactionEnded();
       let result: Result;
       try {
+        if (driver.inTransaction() === false) throw transactionEnded();
         result = yield { needsTransaction: true, ...step.value };
       } catch (error) {
         step = operation.throw(error);
@@ -96,6 +96,11 @@ export function bindText(dialect: Dialect, text: string | null): Value {
 /** Reads a column that the driver returns as text or bytes. */
 export function readBytes(column: unknown): Buffer {
   return Buffer.from((column ?? "") as string | Uint8Array);
+}
+
+/** Reads a column of bytes. On PostgreSQL, select it as hex, because Prisma 8 returns every column as text. */
+export function readBinary(dialect: Dialect, column: unknown): Buffer {
+  return dialect === "postgres" ? Buffer.from(String(column ?? ""), "hex") : readBytes(column);
 }
 
 export function readText(column: unknown): string | null {

@@ -6,6 +6,7 @@ import { invalid, transactionEnded } from "./errors.js";
 import { BATCH_HEADER, buildCommand, buildMessage, type Message, type ValidMessage } from "./message.js";
 import { bindText, execute, type Operation, qualified, query, readText, write } from "./operation.js";
 import { settings } from "./settings.js";
+import { tracedSend } from "./trace.js";
 import { checkName, checkOptions, type Identifier, integerAsText } from "./validate.js";
 
 const INSERT = "INSERT INTO sendoff_outbox (id, source, topic, `key`, headers, body, due_at)";
@@ -28,7 +29,7 @@ const HAS_NO_TRIGGER = `SELECT 1 AS found FROM information_schema.statistics
 export function send<C extends Connection>(tx: C, message: Message): Returned<C, string> {
   return write(tx, function* (dialect) {
     const valid = buildMessage(message);
-    yield* insert(dialect, valid);
+    yield* tracedSend(tx, [valid], insert(dialect, valid));
     return valid.id;
   });
 }
@@ -38,7 +39,7 @@ export function sendAll<C extends Connection>(tx: C, messages: Iterable<Message>
   return write(tx, function* (dialect) {
     if (!(Symbol.iterator in Object(messages))) throw invalid("the messages must be an array or another iterable");
     const valid = Array.from(messages, buildMessage);
-    yield* insertAll(dialect, valid);
+    yield* tracedSend(tx, valid, insertAll(dialect, valid));
     return valid.map(({ id }) => id);
   });
 }
@@ -48,7 +49,7 @@ export function sendOnce<C extends Connection>(tx: C, message: Message & { id: I
   return write(tx, function* (dialect) {
     const valid = buildMessage(message);
     if (valid.id !== integerAsText(message.id)) throw invalid("sendOnce needs the message's id");
-    return yield* insertOnce(dialect, valid);
+    return yield* tracedSend(tx, [valid], insertOnce(dialect, valid));
   });
 }
 

@@ -1,26 +1,31 @@
-// Reads the messages that are in the outbox, for tests.
+// Reads and removes the messages that are in the outbox, for tests.
 
 import { type Delivery, withJson } from "./delivery.js";
 import type { Dialect, Row } from "./drivers/driver.js";
-import { type Operation, qualified, query, readBytes, readText } from "./operation.js";
+import { bindText, execute, type Operation, qualified, query, readBinary, readBytes, readText } from "./operation.js";
 
 export interface SentMessage extends Delivery {
   readonly dueAt: Date | null;
 }
 
 const SELECTED: Record<Dialect, string> = {
-  postgres: "key, headers::text, floor(extract(epoch FROM due_at) * 1000)::text AS due",
-  mysql: "`key`, headers, CAST(due_at DIV 1000 AS CHAR) AS due",
-  sqlite: "key, headers, CAST(due_at / 1000 AS TEXT) AS due",
+  postgres: "encode(body, 'hex') AS body, key, headers::text, floor(extract(epoch FROM due_at) * 1000)::text AS due",
+  mysql: "body, `key`, headers, CAST(due_at DIV 1000 AS CHAR) AS due",
+  sqlite: "body, key, headers, CAST(due_at / 1000 AS TEXT) AS due",
 };
 
 /** Returns the messages in the order they were sent. */
 export function* readOutbox(dialect: Dialect, condition = "TRUE"): Operation<SentMessage[]> {
   const from = `${qualified(dialect, "outbox")} WHERE ${condition} ORDER BY seq`;
-  return (yield* query(`SELECT id, source, topic, body, ${SELECTED[dialect]} FROM ${from}`)).map(readMessage);
+  return (yield* query(`SELECT id, source, topic, ${SELECTED[dialect]} FROM ${from}`)).map((row) => readMessage(dialect, row));
 }
 
-function readMessage({ id, source, topic, key, headers, body, due }: Row): SentMessage {
+export function* remove(dialect: Dialect, { id, source }: Pick<Delivery, "id" | "source">): Operation<void> {
+  const values = [id, source].map((text) => bindText(dialect, text));
+  yield* execute(`DELETE FROM ${qualified(dialect, "outbox")} WHERE id = ? AND source = ?`, values);
+}
+
+function readMessage(dialect: Dialect, { id, source, topic, key, headers, body, due }: Row): SentMessage {
   // A row that was inserted with SQL can have numbers, booleans and nulls as headers.
   const stored = Object.entries(JSON.parse(readText(headers) ?? "{}") as Row).filter(([, value]) => value !== null);
   return withJson({
@@ -29,7 +34,7 @@ function readMessage({ id, source, topic, key, headers, body, due }: Row): SentM
     topic: readBytes(topic).toString(),
     key: readText(key),
     headers: Object.fromEntries(stored.map(([name, value]) => [name, String(value)])),
-    body: readBytes(body),
+    body: readBinary(dialect, body),
     dueAt: due === null ? null : new Date(Number(readText(due))),
   });
 }

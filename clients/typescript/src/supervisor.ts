@@ -4,17 +4,25 @@ import { setTimeout } from "node:timers/promises";
 import { type Abort, unlessAborted } from "./abort.js";
 import { checkClaims, type Claim, postgresCheck } from "./claim.js";
 import type { Connection } from "./connection.js";
-import type { AsyncDriver, Row, Supervision } from "./drivers/driver.js";
+import { type AsyncDriver, type Isolation, type Row, setIsolation, type Supervision } from "./drivers/driver.js";
 import { MYSQL_IDENTITY, type Session } from "./drivers/session.js";
 import { invalid } from "./errors.js";
 import { ALLOW_COMMIT, checkCursor, endedEarly, failedCommit, FORBID_COMMIT } from "./guard.js";
 import { type InboxKey, recordingCall } from "./inbox.js";
+import { type Log, print } from "./log.js";
 import { execute, type Operation, query, readText, run } from "./operation.js";
 
 export interface Deadline {
   timeoutMs: number;
   /** Aborted at the timeout, or sooner. */
   abort: Abort;
+}
+
+export interface SupervisorOptions {
+  deadline?: Deadline;
+  claims?: Claim[];
+  isolation?: Isolation | undefined;
+  log?: Log;
 }
 
 /** The limits of the server and the driver come this long after ours, which gives the clearer error. */
@@ -27,6 +35,8 @@ export class Supervisor implements Supervision {
   readonly savepoint = { isSet: false };
   readonly limitMs: number | undefined;
   readonly claims: Claim[];
+  readonly isolation: Isolation | undefined;
+  readonly log: Log;
   hasCommitted = false;
   closesAtCommit = false;
   /** Undefined if the driver hides its connection. */
@@ -39,7 +49,9 @@ export class Supervisor implements Supervision {
   #isRunning = false;
   #ending: Promise<void> | undefined;
 
-  constructor(deadline?: Deadline, claims: Claim[] = []) {
+  constructor({ deadline, claims = [], isolation, log = print }: SupervisorOptions = {}) {
+    this.isolation = isolation;
+    this.log = log;
     this.claims = claims;
     this.#abort = deadline?.abort;
     this.limitMs = deadline && deadline.timeoutMs + MARGIN_MS;
@@ -47,7 +59,7 @@ export class Supervisor implements Supervision {
   }
 
   get opening(): string {
-    return this.limitMs ? `${FORBID_COMMIT}; ${this.#limiting(this.limitMs)}` : FORBID_COMMIT;
+    return [this.isolation && setIsolation(this.isolation), FORBID_COMMIT, this.limitMs && this.#limiting(this.limitMs)].filter(Boolean).join("; ");
   }
 
   get closing(): string {
@@ -111,7 +123,7 @@ export class Supervisor implements Supervision {
     } catch (error) {
       // The error of a rollback would hide the handler's.
       if (!this.hasCommitted) throw failure ? failure.error : failedCommit(error);
-      console.error("sendoff: a callback failed after the commit, so the message is applied and will not be retried:", error);
+      this.log("error", "a callback failed after the commit, so the message is applied and will not be retried", { err: error });
     } finally {
       this.#isRunning = false;
       this.hold(undefined);
@@ -125,6 +137,7 @@ export class Supervisor implements Supervision {
   }
 
   *#open({ dialect }: AsyncDriver): Operation<Row | undefined> {
+    if (dialect === "postgres" && this.isolation) yield* execute(setIsolation(this.isolation));
     if (dialect === "postgres") yield* execute(FORBID_COMMIT);
     if (!this.limitMs || dialect === "sqlite") return undefined;
     return (yield* query(dialect === "postgres" ? this.#limiting(this.limitMs) : MYSQL_IDENTITY))[0];
@@ -140,7 +153,7 @@ export class Supervisor implements Supervision {
     if (!held) return;
     this.#held = undefined;
     this.wasDisconnected = held.unwatch();
-    this.#ending = Promise.resolve(held.session.end(this.#identity));
+    this.#ending = Promise.resolve(held.session.end(this.#identity)).catch((error: Error) => this.log("warn", `KILL failed: ${error.message}`));
   }
 }
 

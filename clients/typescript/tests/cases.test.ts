@@ -3,11 +3,13 @@
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { describe, mock, test, type TestContext } from "node:test";
-import { type Connection, type Delivery, handler, Reject } from "sendoff";
+import { SpanStatusCode } from "@opentelemetry/api";
+import { barrier, type Connection, type Delivery, handler, Reject } from "sendoff";
 import { delivery } from "sendoff/testing";
 import { type Case, cases, compile, type Entry, holds } from "./cases.ts";
 import { allDrivers, type Driver } from "./drivers.ts";
 import { count, isFull, scratch, until } from "./support.ts";
+import { exporter } from "./tracing.ts";
 import { shop } from "./worker-support.ts";
 
 /** Outcomes that a driver cannot have. */
@@ -22,7 +24,8 @@ mock.method(console, "warn", () => {});
 const isTimed = ({ steps }: Case): boolean => steps.some((step) => step.startsWith("outlast"));
 /** The default run leaves to the worker only what a webhook cannot show. */
 const isQuick = (one: Case, entry: Entry): boolean =>
-  entry === "webhook" ? !one.steps.includes("take 6 s") : isTimed(one) || one.needs.includes("batches");
+  entry === "webhook" ? !one.steps.includes("take 6 s") : isTimed(one) || one.needs.some((need) => ["batches", "worker", "serializable"].includes(need));
+const spansOf = (id: string) => exporter.getFinishedSpans().filter(({ attributes }) => attributes["messaging.message.id"] === id);
 const drivers = await allDrivers();
 
 // A synchronous handler that takes long would stall the others' timeouts.
@@ -36,18 +39,20 @@ for (const isSqlite of [false, true]) {
 
 async function runAll(t: TestContext, driver: Driver): Promise<void> {
   const { name, dialect } = driver;
-  const { db, client, worker, send, outbox, stops } = await shop(t, driver);
+  const { db, client, worker, send, outbox, deliveries, stops } = await shop(t, driver);
   await db.query(`CREATE TABLE stock (id integer PRIMARY KEY, units integer ${dialect === "postgres" ? "UNIQUE INITIALLY DEFERRED" : ""})`);
   await db.query("INSERT INTO stock VALUES (1, 0)");
+  await client.transaction((tx) => barrier.create(tx, "cancelled", ["a"]));
+  await client.transaction((tx) => barrier.cancel(tx, "cancelled"));
   const otherDb = await scratch(dialect);
   const other = await driver.open(otherDb.url);
   stops.push(() => Promise.resolve(other.close()).then(otherDb.drop));
 
-  let work: (tx: Connection, message: Delivery) => unknown;
+  let work: (tx: Connection, message: Delivery, attempt?: number) => unknown;
   let report: (error: unknown) => void;
   const running = worker({ concurrency: 1, onError: (error, { message }) => message && report(error) });
-  for (const [topic, options] of Object.entries({ plain: { batchMax: 3 }, timed: { timeoutMs: 500 } })) {
-    running.subscribe(topic, topic, (tx, message) => work(tx, message) as never, options);
+  for (const [topic, options] of Object.entries({ plain: { batchMax: 3 }, timed: { timeoutMs: 500 }, strict: { isolation: "serializable" as const } })) {
+    running.subscribe(topic, topic, (tx, message, { attempt }) => work(tx, message, attempt) as never, options);
   }
 
   async function inOtherTransaction(deliver: () => Promise<unknown>): Promise<void> {
@@ -65,14 +70,16 @@ async function runAll(t: TestContext, driver: Driver): Promise<void> {
     const retried = Promise.withResolvers<void>();
     const scene = { dialect, db, client, retried: retried.promise, background: [] };
     const steps = compile(one.steps, scene);
-    const topic = isTimed(one) ? "timed" : "plain";
+    const topic = isTimed(one) ? "timed" : one.needs.includes("serializable") ? "strict" : "plain";
     const isBatch = one.needs.includes("batches");
     // Messages get their roles as they arrive. The relay delivers the first at once, by itself.
     const roles = isBatch ? ["idle", "before", "steps", "after"] : ["steps"];
     const messages = roles.map(() => ({ topic, id: randomUUID() }));
     const seen: { tx: Connection; id: string }[] = [];
     let first = "applied";
-    work = (tx, { id }) => {
+    work = (tx, { id }, attempt) => {
+      // A postponement is not reported, and uses no attempt.
+      if (first === "applied" && !isBatch && attempt === 1 && spansOf(id).length > 0 && seen.length > 0) first = "postponed";
       if (!seen.some((call) => call.id === id)) seen.push({ tx, id });
       const role = roles[seen.findIndex((call) => call.id === id)];
       if (role !== "steps") return compile(role === "idle" ? [] : ["commit", `write ${role}`], scene)(tx);
@@ -90,6 +97,11 @@ async function runAll(t: TestContext, driver: Driver): Promise<void> {
     if (entry !== "webhook") await send(...messages);
     const deliverFirst = (): Promise<void> => (entry === "worker" ? deliver() : deliver().catch(report));
     await (one.needs.includes("outer transaction") ? inOtherTransaction(deliverFirst) : deliverFirst());
+    if (entry === "worker") {
+      const { id } = seen[roles.indexOf("steps")];
+      if ((await count(db, `${deliveries} WHERE id = '${id}' AND quarantined_at IS NOT NULL`)) > 0) first = "rejected";
+      assert.equal(spansOf(id)[0].status.code === SpanStatusCode.ERROR, ["failed", "rejected"].includes(one.first));
+    }
     assert.equal(first, one.first);
     if (first === "failed") await deliver();
     retried.resolve();

@@ -1,9 +1,10 @@
 // Reads clients/handler-cases.json, and gives its steps and needs their meaning.
 
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { readFileSync } from "node:fs";
 import { setTimeout } from "node:timers/promises";
-import { type Connection, type Dialect, Reject } from "sendoff";
+import { barrier, type Connection, type Dialect, Reject, RetryAfter } from "sendoff";
 import type { Client } from "./drivers.ts";
 import { count, type Scratch, until } from "./support.ts";
 
@@ -27,6 +28,7 @@ export interface Scene {
   background: unknown[];
 }
 
+const storage = new AsyncLocalStorage<true>();
 const FAILS = { first: "failed", rows: ["retry"] };
 
 export const cases: Case[] = [
@@ -39,6 +41,7 @@ export const cases: Case[] = [
     steps: ["write a", "ignore a cancelled statement", "outlast timeout in a statement"],
     ...FAILS,
   },
+  { name: "leaves a value in a batch", needs: ["batches"], steps: ["set context"], first: "applied", rows: ["after", "before"] },
   { name: "writes after its commit was refused", needs: ["pg"], steps: ["real commit", "write b"], ...FAILS },
   { name: "writes after it was rolled back", needs: ["pg"], steps: ["real rollback", "write b"], ...FAILS },
   { name: "writes after a deadlock", needs: ["mysql2"], steps: ["swallow deadlock", "write b"], ...FAILS },
@@ -54,6 +57,9 @@ export function holds(need: string, entry: Entry, name: string, dialect: Dialect
     reject: entry !== "drain",
     // Nothing can interrupt a synchronous handler.
     timeout: entry === "worker" && !client.sync,
+    worker: entry === "worker",
+    serializable: entry === "worker",
+    context: true,
     batches: entry === "worker",
     "outer transaction": entry !== "worker",
     promises: !client.sync,
@@ -67,6 +73,11 @@ function fail(error = new Error("on purpose")): never {
   throw error;
 }
 
+/** Drivers return rows in different shapes, but all of them report a subquery that has two. */
+export function failingUnless(condition: string): string {
+  return `SELECT (SELECT n FROM (SELECT 1 AS n UNION ALL SELECT 2) AS two WHERE NOT (${condition})) AS n`;
+}
+
 /** Returns a handler, which is synchronous if the driver is. */
 export function compile(steps: string[], { dialect, db, client, retried, background }: Scene): (tx: Connection) => unknown {
   const isPostgres = dialect === "postgres";
@@ -76,6 +87,30 @@ export function compile(steps: string[], { dialect, db, client, retried, backgro
     throw: () => fail(),
     "throw connection error": () => fail(Object.assign(new Error("read ECONNRESET"), { code: "ECONNRESET" })),
     reject: () => fail(new Reject()),
+    "reject, wrapped": () => fail(new Error("wrapped", { cause: new AggregateError([new Reject()]) })),
+    "postpone, wrapped": () => fail(new Error("wrapped", { cause: new AggregateError([new RetryAfter(50)]) })),
+    async "see a later commit"(tx) {
+      await db.query("INSERT INTO effects (id) VALUES ('other')");
+      await client.execute(tx, failingUnless("EXISTS (SELECT 1 FROM effects WHERE id = 'other')"));
+    },
+    async "expect serializable"(tx) {
+      if (isPostgres) return client.execute(tx, failingUnless("current_setting('transaction_isolation') = 'serializable'"));
+      // Only at this level does a plain read lock the row.
+      await client.execute(tx, "SELECT * FROM stock");
+      return assert.deepEqual(await db.query("SELECT * FROM stock FOR UPDATE SKIP LOCKED"), []);
+    },
+    "set context": () => storage.enterWith(true),
+    "acknowledge late": (tx) => barrier.ack(tx, "cancelled", "a"),
+    async "lose every connection"() {
+      // This leaves idle connections in the pool.
+      await Promise.all([1, 2, 3].map(() => client.transaction(() => setTimeout(20))));
+      const sessions = isPostgres
+        ? "(SELECT pid AS id FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()) AS sessions"
+        : "(SELECT id FROM information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID()) AS sessions";
+      const ids = (await db.query(`SELECT id FROM ${sessions}`)).map(({ id }) => id);
+      for (const id of ids) await ignoring(() => db.query(isPostgres ? `SELECT pg_terminate_backend(${id})` : `KILL ${id}`));
+      await until("the sessions are gone", async () => (await count(db, `${sessions} WHERE id IN (${ids})`)) === 0);
+    },
     commit: (tx) => client.commits?.[0](tx),
     rollback: (tx) => (client.rollback ? client.rollback(tx) : client.execute(tx, "ROLLBACK")),
     "real commit": (tx) => ignoring(() => client.execute(tx, "COMMIT /* not recognized */")),
@@ -125,9 +160,12 @@ export function compile(steps: string[], { dialect, db, client, retried, backgro
   const calls = steps.map((step) =>
     step.startsWith("write ") ? (tx: Connection) => write(tx, step.slice(6)) : (known[step] ?? assert.fail(`unknown step: ${step}`)),
   );
-  if (client.sync) return (tx) => calls.forEach((call) => call(tx));
   return (tx) => {
-    const done = calls.reduce((before: Promise<unknown>, call) => before.then(() => call(tx)), Promise.resolve());
+    if (storage.getStore()) return write(tx, "leaked");
+    if (client.sync) return calls.forEach((call) => call(tx));
+    const done = (async () => {
+      for (const call of calls) await call(tx);
+    })();
     background.push(done.catch(() => {}));
     return done;
   };

@@ -96,3 +96,6 @@ export const drivers: Driver[] = [
     },
   },
 ];
+
+/** For tests of the relay's behaviour, which only the full run repeats on each database. */
+export const relayDrivers = isFull ? drivers : drivers.slice(0, 1);

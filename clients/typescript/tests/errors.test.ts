@@ -3,8 +3,10 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
+import { Reject, RetryAfter } from "sendoff";
 
-// The package does not export this.
+// The package does not export these.
+const { verdictOf } = await import(new URL("verdict.js", import.meta.resolve("sendoff")).href);
 const { describe } = await import(new URL("worker/describe.js", import.meta.resolve("sendoff")).href);
 const vectors = JSON.parse(readFileSync(new URL("../../vectors.json", import.meta.url), "utf8"), (key, value) => {
   if (key === "thrown" || key === "cause") return error(value);
@@ -54,4 +56,14 @@ test("Prisma's reason follows the call, without values", () => {
   }
   const message = "\nInvalid `tx.a.update()` invocation in\napp.js:10:1\n\n   9 \n→ 10 tx.a.update(\nNo record was found\nsecret";
   assert.equal(describe(error({ message, code: "P2025", clientVersion: "7" })).error, "Error: No record was found (P2025)");
+});
+
+test("the outermost verdict wins, and a group with an ordinary error has none", () => {
+  const later = new RetryAfter(1);
+  const reject = new Reject("no", { cause: later });
+  const cycle = new AggregateError([]);
+  cycle.errors = Array(99).fill(cycle);
+  assert.equal(verdictOf(new Error("outer", { cause: reject })), reject);
+  assert.equal(verdictOf(new AggregateError([reject, later])), later);
+  for (const thrown of [new AggregateError([reject, new Error()]), cycle, null]) assert.equal(verdictOf(thrown), undefined);
 });

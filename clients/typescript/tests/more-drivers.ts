@@ -3,6 +3,8 @@
 import { PrismaBetterSqlite3 } from "@prisma/adapter-better-sqlite3";
 import { PrismaMariaDb } from "@prisma/adapter-mariadb";
 import { PrismaPg } from "@prisma/adapter-pg";
+import { defineContract, postgres15, postgresDriver } from "@prisma/orm-postgres/contract-builder";
+import prisma8 from "@prisma/orm-postgres/runtime";
 import Sqlite from "better-sqlite3";
 import { sql as drizzleSql } from "drizzle-orm";
 import { drizzle as drizzleSqlite } from "drizzle-orm/better-sqlite3";
@@ -70,6 +72,22 @@ function openPrisma(db: PrismaPostgres): Client {
   });
 }
 
+function openPrisma8(url: string): Client {
+  const contract = defineContract({ requiredCapabilities: [...postgres15, ...postgresDriver] }, ({ field, model, type }) => ({
+    models: { Effect: model("Effect", { fields: { id: field.column(type.String()).id() } }).sql({ table: "effects" }) },
+  }));
+  const db = prisma8({ contract, url, verifyContractSignature: false });
+  return client(db, {
+    transaction: (work) => db.transaction(async (tx) => work(tx)),
+    execute: (tx, sql) => tx.execute(tx.raw.sql(Object.assign([sql], { raw: [sql] })).affectedCount().build()),
+    builders: [
+      async (tx, late) => tx.orm.public.Effect.create({ id: await late() }),
+      (tx, late) => tx.transaction(async (inner) => inner.orm.public.Effect.create({ id: await late() })),
+    ],
+    close: () => db.close(),
+  });
+}
+
 async function openTypeOrm(options: DataSourceOptions): Promise<Client> {
   const db = await new DataSource(options).initialize();
   return client(db, {
@@ -119,6 +137,7 @@ function openAdapter(url: string): Client {
 
 export const drivers: Driver[] = [
   { name: "An adapter", dialect: "postgres", open: openAdapter },
+  { name: "Prisma 8", dialect: "postgres", open: openPrisma8 },
   { name: "TypeORM", dialect: "postgres", open: (url) => openTypeOrm({ type: "postgres", url }) },
   { name: "TypeORM", dialect: "mysql", open: (url) => openTypeOrm({ type: "mysql", url }) },
   { name: "TypeORM", dialect: "sqlite", open: (url) => openTypeOrm({ type: "better-sqlite3", database: sqlitePath(url) }) },

@@ -1,4 +1,4 @@
-// Programs written against releases 0.1.2 and 0.1.3. If one fails, fix the library: they stand for what users already have.
+// Programs written against releases 0.1.2 to 0.1.4. If one fails, fix the library: they stand for what users already have.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -130,5 +130,38 @@ for (const dialect of ["postgres", "mysql", "sqlite"] as const) {
     await until("all are handled", async () => failed.length === 2 && (await count(db, "effects")) === 3);
     await worker.stop({ timeoutMs: 60_000 });
     assert.match(await cli("quarantine", "list", "--store", db.url), /not an order/);
+  });
+
+  test(`a program for 0.1.4 runs on ${dialect}`, async (t) => {
+    const db = await scratch(dialect);
+    const { pool, tx, run, close } = await open(dialect, db.url);
+    const [wrapped, attempts, told] = [new Set<string>(), [] as unknown[], [] as unknown[]];
+    const around: sendoff.Around = (next, { subscriber }) => (wrapped.add(subscriber), next());
+    const worker = new sendoff.Worker(pool, { binary, around, onError() {} });
+    t.after(() => worker.stop().then(close).then(db.drop));
+    await cli("migrate", "--store", db.url);
+    await db.query("CREATE TABLE effects (n integer)");
+    const write = (inner: any): any => run(inner, "INSERT INTO effects VALUES (1)");
+    async function mail(_: unknown, { id }: sendoff.Delivery, { attempt, isLastAttempt, batch, setResult, transaction }: sendoff.CallContext): Promise<void> {
+      if (id === "bad") throw attempts.push([attempt, isLastAttempt]) === 1 ? new sendoff.RetryAfter(50, { pause: true }) : new Error("down");
+      setResult(batch);
+      await transaction(write);
+    }
+    const onGiveUp = (inner: any, _: unknown, { reason, error }: sendoff.GiveUpContext): any => (told.push([reason, error]), write(inner));
+    worker.subscribe("email", "mail", mail, { transaction: false, concurrency: 5, attemptsMax: 2, backoffFirstMs: 1, backoffMaxMs: 2, onGiveUp });
+    worker.subscribe("done", "done", write);
+    async function fanOut(id: string, members: string[]): Promise<void> {
+      await run(tx, "BEGIN");
+      await barrier.fanOut(tx, { id, continueWith: "done", messages: members.map((member) => ({ topic: "mail", id: member })) });
+      await run(tx, "COMMIT");
+    }
+
+    await fanOut("drained", ["first"]);
+    assert.equal(await worker.drain(pool, { attempt: 2 }), 2);
+    await fanOut("b", ["bad", "good"]);
+    await worker.start();
+    await until("all are handled", async () => (await count(db, "effects")) === 5);
+    assert.deepEqual([attempts, told, [...wrapped]], [[[1, false], [1, false], [2, true]], [["attempts", "Error: down"]], ["email", "done"]]);
+    assert.deepEqual((await barrier.results(pool, "b")).map(({ status, result }) => [status, result]), [["failed", null], ["ok", "b"]]);
   });
 }

@@ -1,4 +1,4 @@
-// Kills the example shop and its relay at the worst moments.
+// Kills the example shop and its relay at the worst moments. The full run also restarts its database.
 
 import assert from "node:assert/strict";
 import { type ChildProcess, spawn } from "node:child_process";
@@ -7,13 +7,15 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
+import { startServer } from "./server.ts";
 import { binary, count, environment, isFull, scratch, serve, until } from "./support.ts";
 
 const SHOP = fileURLToPath(new URL("../example/shop.ts", import.meta.url));
 const ITEMS = ["tent", "stove", "lamp", "map"];
 
 test("every effect is applied once although the shop and the relay are killed", async (t) => {
-  const db = await scratch("postgres");
+  const server = isFull ? await startServer("postgres") : undefined;
+  const db = server ?? (await scratch("postgres"));
   let shop: ChildProcess | undefined;
   let closed: Promise<unknown> | undefined;
   let url = "";
@@ -35,7 +37,7 @@ test("every effect is applied once although the shop and the relay are killed", 
     (await count(db, `(SELECT FROM sendoff.outbox UNION ALL SELECT FROM sendoff.outbox_delivery WHERE ${condition}) AS unfinished`)) === 0);
 
   async function startShop(): Promise<void> {
-    const env = { ...environment, MAIL_URL, DATABASE_URL: db.url, PORT: "0", SENDOFF_BINARY: "./shop-relay" };
+    const env = { ...environment, SENDOFF_RELAY_LEASE: "3s", SENDOFF_RELAY_PUBLISH_TIMEOUT: "2s", MAIL_URL, DATABASE_URL: db.url, PORT: "0", SENDOFF_BINARY: "./shop-relay" };
     const child = (shop = spawn(process.execPath, [SHOP], { env, stdio: ["ignore", "pipe", "pipe"] }));
     child.stderr.on("data", (text) => (log += text));
     closed = once(child, "close");
@@ -52,7 +54,7 @@ test("every effect is applied once although the shop and the relay are killed", 
   const batches: string[] = [];
 
   /** Places a batch, and kills a process while a handler has admitted a message and waits to write to the table. */
-  async function killAt(table: string, victim: "shop" | "relay"): Promise<void> {
+  async function killAt(table: string, victim: "shop" | "relay" | "database"): Promise<void> {
     const batch = String(100 + batches.length);
     batches.push(batch);
     await db.query(`BEGIN; LOCK ${table}`);
@@ -61,7 +63,7 @@ test("every effect is applied once although the shop and the relay are killed", 
     const waiting = `pg_locks WHERE relation = '${table}'::regclass AND NOT granted`;
     await until(`a handler waits for ${table}`, async () => (await count(db, waiting)) > 0);
     // Without its relay the handler still commits, so the next relay delivers a message that has been applied.
-    await (victim === "shop" ? signalShop("SIGKILL") : killRelay());
+    await { shop: () => signalShop("SIGKILL"), relay: killRelay, database: () => server!.restart() }[victim]();
     await db.query("COMMIT");
     if (victim === "shop") await startShop();
     await finished("subscriber <> 'email'");
@@ -74,6 +76,7 @@ test("every effect is applied once although the shop and the relay are killed", 
     await killAt(round === 0 ? "invoices" : "shipments", "relay");
   }
   await until("the mail server is up", () => Date.now() > upAt);
+  if (server) await killAt("invoices", "database");
   await killAt("receipts", "shop");
   await finished("true");
   assert.deepEqual(await signalShop("SIGTERM"), [0, null], log);

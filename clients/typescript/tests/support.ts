@@ -111,12 +111,12 @@ export async function scratch(dialect: Dialect): Promise<Scratch> {
   };
 }
 
-async function connect(dialect: Dialect, url: string): Promise<Pick<Scratch, "query"> & { end(): Promise<void> }> {
+export async function connect(dialect: Dialect, url: string): Promise<Pick<Scratch, "query"> & { end(): Promise<void> }> {
   if (dialect === "mysql") {
     const connection = await mysql.createConnection(url);
     return { query: async (sql) => (await connection.query<mysql.RowDataPacket[]>(sql))[0], end: () => connection.end() };
   }
-  const client = new pg.Client(url);
+  const client = new pg.Client(url).on("error", () => {});
   await client.connect();
   return { query: async (sql) => (await client.query(sql)).rows, end: () => client.end() };
 }

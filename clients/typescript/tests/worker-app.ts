@@ -16,6 +16,7 @@ if (process.env["REPLICAS"] && cluster.isPrimary) {
   const worker = new Worker(client.pool, { store, binary });
   for (const name of names) {
     worker.subscribe(name, "orders.>", (tx, { id, key, topic }) => {
+      if (topic === "orders.exit") process.exit();
       if (topic === "orders.fatal") {
         // As when a container is killed.
         lastRelay().kill("SIGKILL");

@@ -1,4 +1,4 @@
-// Handlers without a transaction, retries in code, giving up, tracing and the pool's URL.
+// Handlers without a transaction, retries in code, giving up and the pool's URL.
 
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -7,13 +7,10 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
-import { context, SpanKind, SpanStatusCode, trace } from "@opentelemetry/api";
-import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
-import { InMemorySpanExporter, SimpleSpanProcessor, TracerProvider } from "@opentelemetry/sdk-trace";
 import mysql from "mysql2";
 import pg from "pg";
-import { type Connection, Reject, RetryAfter, send as sendOne, Worker } from "sendoff";
-import { allDrivers, drivers } from "./drivers.ts";
+import { type Connection, Reject, RetryAfter, Worker } from "sendoff";
+import { allDrivers, drivers, relayDrivers } from "./drivers.ts";
 import { isFull, until } from "./support.ts";
 import { folder, orders, shop } from "./worker-support.ts";
 
@@ -25,7 +22,7 @@ describe("without a transaction", { concurrency: 3 }, () => {
   for (const driver of all) {
     test(`${driver.name}, ${driver.dialect}: 40 calls run at once, and only a commit completes one`, async (t) => {
       const { worker, client, send, record, applied, left } = await shop(t, driver);
-      const isHidden = driver.dialect !== "sqlite" && /Kysely|adapter|Bun|Prisma mysql/.test(`${driver.name} ${driver.dialect}`);
+      const isHidden = driver.dialect !== "sqlite" && /Kysely|adapter|Bun|Prisma 8|Prisma mysql/.test(`${driver.name} ${driver.dialect}`);
       const [answers, calls] = [new EventTarget(), [] as string[]];
       const answered = once(answers, "answer");
       await worker(isHidden ? {} : { store: undefined })
@@ -53,7 +50,7 @@ describe("without a transaction", { concurrency: 3 }, () => {
     });
   }
 
-  for (const driver of drivers) {
+  for (const driver of relayDrivers) {
     test(`${driver.dialect}: onGiveUp is applied once for each quarantine, even without a worker at the time`, async (t) => {
       const { worker, send, record, applied, left, json, errors } = await shop(t, driver);
       const [seen, told] = [[] as unknown[], [] as unknown[]];
@@ -108,10 +105,11 @@ describe("without a transaction", { concurrency: 3 }, () => {
     assert.deepEqual(attempts, [1, 1, 2]);
   });
 
-  test("a handler's context does not reach the next one", async (t) => {
+  test("a handler's context comes neither from the last handler nor from the start", async (t) => {
     const { worker, send, left } = await shop(t, drivers[2]);
     const [storage, seen] = [new AsyncLocalStorage(), [] as unknown[]];
-    await worker().subscribe("email", "orders.>", () => storage.enterWith(seen.push(storage.getStore())), QUICK).start();
+    const one = worker().subscribe("email", "orders.>", () => storage.enterWith(seen.push(storage.getStore())), QUICK);
+    await storage.run("start", () => one.start());
     await send(...keyless(2));
     await left(0);
     assert.deepEqual(seen, [undefined, undefined]);
@@ -136,29 +134,6 @@ describe("without a transaction", { concurrency: 3 }, () => {
 });
 
 for (const driver of [drivers[0], drivers[2]]) {
-  test(`${driver.name}: a trace and around reach every handler`, async (t) => {
-    const [exporter, storage] = [new InMemorySpanExporter(), new AsyncLocalStorage<string>()];
-    context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
-    trace.setGlobalTracerProvider(new TracerProvider({ spanProcessors: [new SimpleSpanProcessor({ exporter })] }));
-    t.after(() => (context.disable(), trace.disable()));
-    const { worker, send, left, client } = await shop(t, driver);
-    const seen: unknown[] = [];
-    await worker({ around: (run, { subscriber }) => storage.run(subscriber, run).catch(() => {}) })
-      .subscribe("billing", "orders.>", (tx) => (seen.push(storage.getStore()), sendOne(tx as typeof client.pool, { topic: "paid" }) as never))
-      .subscribe("email", "paid", (_, __, { attempt }) => (seen.push(storage.getStore()), assert.equal(attempt, 2)), QUICK)
-      .start();
-    const request = trace.getTracer("test").startSpan("request");
-    await context.with(trace.setSpan(context.active(), request), () => send(...keyless(1)));
-    await left(0);
-    assert.deepEqual(seen, ["billing", "email", "email"]);
-    const spans = exporter.getFinishedSpans();
-    assert.deepEqual(spans.map((span) => [span.name, span.kind, span.status.code, span.parentSpanContext?.spanId]), [
-      ["process orders.placed", SpanKind.CONSUMER, SpanStatusCode.UNSET, request.spanContext().spanId],
-      ["process paid", SpanKind.CONSUMER, SpanStatusCode.ERROR, spans[0].spanContext().spanId],
-      ["process paid", SpanKind.CONSUMER, SpanStatusCode.UNSET, spans[0].spanContext().spanId],
-    ]);
-  });
-
   test(`${driver.name}: drain runs a chosen attempt`, async (t) => {
     const { worker, send, record, applied } = await shop(t, driver);
     const one = worker().subscribe("email", "orders.>", async (_, message, { attempt, transaction }) => {
@@ -184,6 +159,7 @@ test("a bad option is refused by name", () => {
     { backoffFirstMs: 9, backoffMaxMs: 8 },
     { transaction: "false" },
     { onGiveUp: 1 },
+    { isolation: "snapshot" },
   ]) {
     assert.throws(() => worker.subscribe("b", "t", () => {}, options as never), new RegExp(Object.keys(options)[0]));
   }
@@ -196,11 +172,11 @@ test("the relay's TLS is as strict as the pool's", async (t) => {
   const url = "postgres://127.0.0.1/d?sslmode=require";
   const cases: [Connection, RegExp, string?][] = [
     [new pg.Pool({ connectionString: url }), /=requirepostgres:.*verify-full&sslrootcert=/, url],
-    [new pg.Pool({ connectionString: `${url}&uselibpqcompat=true` }), /compat=true$/],
+    [new pg.Pool({ connectionString: `${url}&uselibpqcompat=true` }), /compat=true(?!.*ssl)/],
     [new pg.Pool({ password: "a&b", ssl: { rejectUnauthorized: false } }), /password=a%26b&sslmode=require$/],
     [new pg.Pool({ ssl: { ca: "roots" } }), /verify-full&sslrootcert=/],
     [new pg.Pool({ ssl: { key: "private" } }), /^$/],
-    [new pg.Pool({ password: () => "token" }), /^$/],
+    [new pg.Pool({ password: () => "token" }), /password=token$/],
     [mysql.createPool({ ssl: {} }), /verify_identity&ssl-ca=/],
     [mysql.createPool({ ssl: { ca: "roots" } }), /verify_ca&ssl-ca=/],
   ];

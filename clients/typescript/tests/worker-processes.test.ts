@@ -10,6 +10,8 @@ import { count, isFull, until } from "./support.ts";
 import { orders, shop } from "./worker-support.ts";
 
 const APPLICATION = fileURLToPath(new URL("worker-app.ts", import.meta.url));
+// The default run has the kills of the example shop.
+const FULL = { skip: !isFull && "runs in ./test full" };
 
 type Shop = Awaited<ReturnType<typeof shop>>;
 
@@ -31,8 +33,8 @@ async function start(...given: Parameters<typeof launch>): Promise<ChildProcess 
   return Object.assign(child, { relay: Number(String(pid)) });
 }
 
-for (const driver of isFull ? drivers : drivers.slice(0, 1)) {
-  describe(driver.dialect, { concurrency: true }, () => {
+for (const driver of drivers) {
+  describe(driver.dialect, { ...FULL, concurrency: true }, () => {
     test("kills of either process lose and repeat nothing, and the relay ends with its parent", async (t) => {
       const state = await shop(t, driver);
       const { db, send, left, json, checkOnce } = state;
@@ -96,7 +98,15 @@ for (const driver of isFull ? drivers : drivers.slice(0, 1)) {
   });
 }
 
-test("the replicas of a cluster share the work", async (t) => {
+test("a normal exit is not a crash", FULL, async (t) => {
+  const state = await shop(t, drivers[0]);
+  await state.send({ topic: "orders.exit" });
+  // Eight crashes would quarantine the message, and the last process would not exit.
+  for (let exits = 0; exits < 9; exits++) await once(launch(state, ["a"]), "close", { signal: AbortSignal.timeout(120_000) });
+  assert.equal(await count(state.db, `${state.outbox} WHERE attempts = 0 AND quarantined_at IS NULL`), 1);
+});
+
+test("the replicas of a cluster share the work", FULL, async (t) => {
   const state = await shop(t, drivers[0]);
   const { db, send, left } = state;
   await start(state, ["a"], { REPLICAS: "2" });

@@ -72,6 +72,12 @@ export function folder(t: TestContext): string {
   return path;
 }
 
+export function recordingLogger() {
+  const lines: Record<string, unknown>[] = [];
+  const at = (level: string) => (message: string, fields: object) => lines.push({ level, message, ...fields });
+  return { lines, logger: { debug: at("debug"), info: at("info"), warn: at("warn"), error: at("error") } };
+}
+
 export function orders(from: number, to: number) {
   return Array.from({ length: to - from }, (_, n) => ({ topic: "orders.placed", id: `m${from + n}`, key: `k${(from + n) % 10}` }));
 }

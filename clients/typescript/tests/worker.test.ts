@@ -8,7 +8,7 @@ import { setTimeout } from "node:timers/promises";
 import pg from "pg";
 import { barrier, type Connection, Reject, Worker } from "sendoff";
 import { reset } from "sendoff/testing";
-import { drivers } from "./drivers.ts";
+import { drivers, relayDrivers } from "./drivers.ts";
 import { binary, cli, count, isFull, until } from "./support.ts";
 import { folder, lastRelay, orders, shop } from "./worker-support.ts";
 
@@ -72,7 +72,7 @@ for (const driver of [...drivers, ...more]) {
   });
 }
 
-for (const driver of drivers) {
+for (const driver of relayDrivers) {
   describe(driver.dialect, () => {
     test("delays and barriers' deadlines work, and the relay is restarted if it dies", async (t) => {
       const { worker, client, record, send, applied, errors } = await shop(t, driver);
@@ -145,6 +145,19 @@ test("a slow subscriber leaves transactions for the others, and all stay below t
   gate.resolve();
   await left(0);
   assert.throws(() => new Worker(new pg.Pool({ max: 4 }), { concurrency: 4 }), /below the pool's size, 4/);
+});
+
+test("a body that only the next version can read is handled after the deploy", async (t) => {
+  const { worker, send, left, record, applied } = await shop(t, postgres);
+  const old = worker().subscribe("s", ">", (_, message) => message.json());
+  assert.equal(old.isReady, false);
+  await old.start();
+  await send({ topic: "t", id: "xml", key: "k", body: "<order/>" }, { topic: "t", id: "next", key: "k", json: 1 });
+  await left(1, "quarantined_at IS NOT NULL");
+  assert.deepEqual([old.isReady, await old.stop().then(() => old.isReady)], [true, false]);
+  await worker().subscribe("s", ">", record("s")).start();
+  await left(0);
+  assert.deepEqual(await applied("s"), ["xml", "next"]);
 });
 
 test("a send wakes the relay", async (t) => {

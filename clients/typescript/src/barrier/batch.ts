@@ -7,6 +7,7 @@ import { BarrierRefused, invalid, InvalidInput } from "../errors.js";
 import { BATCH_HEADER, buildCommand, buildMessage, type Message, type ValidMessage } from "../message.js";
 import { execute, type Operation, write } from "../operation.js";
 import { insert, insertAll, insertOnce } from "../outbox.js";
+import { tracedSend } from "../trace.js";
 import { checkOptions, type Identifier } from "../validate.js";
 import { COMMAND_MEMBERS_MAX, creation, extend } from "./change.js";
 import { type Address, checkAddress, checkMembers, checkParent, checkPlan, CREATE_OPTIONS, type CreateOptions, MEMBERS_MAX } from "./input.js";
@@ -27,7 +28,7 @@ export function fanOut<C extends Connection>(tx: C, batch: Batch): Returned<C, s
     const [members, names] = toMembers(address, batch.messages);
     if (dialect !== "postgres") yield* createByCommands(dialect, address, names, batch);
     else if ((yield* creation(dialect, address, names, { ...batch, strict: true }, { nestsExisting: false }))?.existing) throw exists(address);
-    yield* insertAll(dialect, members);
+    yield* tracedSend(tx, members, insertAll(dialect, members));
     return names;
   });
 }
@@ -41,7 +42,7 @@ export function add<C extends Connection>(tx: C, id: Identifier, messages: Itera
     const address = checkAddress(dialect, id, {});
     const [members, names] = toMembers(address, messages);
     yield* extend(dialect, "add", address.id, names);
-    yield* insertAll(dialect, members);
+    yield* tracedSend(tx, members, insertAll(dialect, members));
     return names;
   });
 }

@@ -3,7 +3,7 @@
 import type { Connection, Returned } from "../connection.js";
 import type { Dialect, Row } from "../drivers/driver.js";
 import { BarrierRefused } from "../errors.js";
-import { bindText, type Operation, qualified, query, readText, run } from "../operation.js";
+import { bindText, type Operation, qualified, query, readBinary, readText, run } from "../operation.js";
 import type { Identifier } from "../validate.js";
 import { type Address, checkAddress, type Scope } from "./input.js";
 
@@ -66,14 +66,14 @@ export function results<C extends Connection>(db: C, id: Identifier, options: Sc
     yield* existing(dialect, address);
     const rows = yield* dialect === "postgres"
       ? query(
-          `SELECT member_bytes AS name, status, jsonb_build_object('error', error, 'result', result)::text AS outcome
+          `SELECT encode(member_bytes, 'hex') AS name, status, jsonb_build_object('error', error, 'result', result)::text AS outcome
             FROM ${qualified(dialect, "barrier_results")}(id => ?::text, tenant => ?::text)`,
           [address.id, address.tenant],
         )
       : query(RESULTS[dialect], [bindText(dialect, address.id)]);
     return rows.map((row) => {
       const { error = null, result = null } = (readJson(row["outcome"]) ?? {}) as Row;
-      return { member: readText(row["name"]), status: readText(row["status"]), error, result } as MemberResult;
+      return { member: String(readBinary(dialect, row["name"])), status: readText(row["status"]), error, result } as MemberResult;
     });
   });
 }
@@ -98,7 +98,7 @@ export function* isBatchCancelled(dialect: Dialect, batch: string): Operation<bo
 function* find(dialect: Dialect, { id, tenant }: Address): Operation<Row | undefined> {
   const [row] = yield* dialect === "postgres"
     ? query(
-        `SELECT s->>'state' AS state, s->>'reason' AS reason, s->>'epoch' AS epoch, (s->'sealed')::boolean AS sealed,
+        `SELECT s->>'state' AS state, s->>'reason' AS reason, s->>'epoch' AS epoch, (s->'sealed')::boolean::int AS sealed,
             (s->'state_value')::text AS value, s->'parent'->>'id' AS parent_id
           FROM ${qualified(dialect, "barrier_status")}(id => ?::text, tenant => ?::text) AS s WHERE s IS NOT NULL`,
         [id, tenant],

@@ -1,7 +1,7 @@
 // The public way to support another database library.
 
 import { invalid } from "../errors.js";
-import { type AsyncDriver, type Dialect, guarded, nativeSql, type Result, type Statement, type Transact } from "./driver.js";
+import { type AsyncDriver, type Dialect, guarded, type Isolation, nativeSql, type Result, type Statement, type Transact } from "./driver.js";
 import { fence } from "./fence.js";
 
 /** Stands for a pool if it has `transaction`, and otherwise for one transaction. */
@@ -9,8 +9,11 @@ export interface Adapter<Tx extends object = object> {
   dialect: Dialect;
   /** Runs `sql` with `values`. Placeholders are `$1`, `$2` on PostgreSQL and `?` elsewhere. */
   execute(statement: Statement): Promise<Result>;
-  /** Begins, calls `work` with a connection or adapter for the transaction, and commits, or rolls back if it throws. */
-  transaction?: (<T>(work: (tx: Tx) => Promise<T>) => Promise<T>) | undefined;
+  /**
+   * Begins, calls `work` with a connection or adapter for the transaction, and commits, or rolls back if it throws.
+   * On MySQL, it must apply `isolation` if a subscriber has that option.
+   */
+  transaction?: (<T>(work: (tx: Tx) => Promise<T>, isolation?: Isolation) => Promise<T>) | undefined;
   /** The most connections that the pool opens. */
   poolSize?: number | undefined;
   /** Whether the transaction is still open. If that is unknown, PostgreSQL is asked, and elsewhere it is assumed. */
@@ -22,12 +25,16 @@ export type OwnAdapter = Omit<Adapter, "transaction"> & { transaction?: Transact
 
 /** Nothing is known of an application's handles, so a handler that can be abandoned gets a fenced one. */
 export function custom(adapter: Adapter): AsyncDriver {
-  const transaction: Transact = (work, supervision) =>
-    adapter.transaction!(async (tx) => {
+  const isMysql = adapter.dialect === "mysql";
+  const transaction: Transact = (work, supervision) => {
+    async function fenced(tx: object): ReturnType<typeof work> {
       let isOpen = true;
       return work(supervision?.limitMs ? fence(tx, () => isOpen) : tx).finally(() => (isOpen = false));
-    });
-  return { ...adapted(adapter), transaction: adapter.transaction && transaction };
+    }
+    return isMysql && supervision?.isolation ? adapter.transaction!(fenced, supervision.isolation) : adapter.transaction!(fenced);
+  };
+  const ignoresIsolation = isMysql && adapter.transaction?.length === 1;
+  return { ...adapted(adapter as OwnAdapter), ignoresIsolation, transaction: adapter.transaction && transaction };
 }
 
 export function adapted(adapter: OwnAdapter): AsyncDriver {

@@ -1,30 +1,71 @@
-// Finds the settings with which a pool connects. Kysely, Bun.SQL and Prisma's MariaDB adapter hide theirs.
+// Finds the settings with which a pool connects. Kysely, Bun.SQL, Prisma 8 and Prisma's MariaDB adapter hide theirs.
+
+import { parsePgUrl } from "./pg-url.js";
 
 /** As pg and mysql2 name them. */
 export interface Address extends Record<string, unknown> {
   connectionString?: string | undefined;
+  /** Further parameters, which only Postgres.js has. */
+  libpq?: Record<string, unknown>;
 }
 
 function at(value: unknown, ...path: string[]): Address | undefined {
   return path.reduce((inner, name) => Object(inner)[name], value) as Address | undefined;
 }
 
-export function addressOf(db: unknown): Address | undefined {
+/** Returns the settings of the pool's next connection. It calls the same functions and hooks as the pool would. */
+export async function currentAddress(db: unknown): Promise<Address | undefined> {
+  const address = await afterHooks(db);
+  if (!address) return undefined;
+  const { host, port, database } = address;
+  const user: unknown = typeof address["user"] === "function" ? await address["user"]() : address["user"];
+  const password: unknown = typeof address["password"] === "function" ? await address["password"]({ host, port, user, database }) : address["password"];
+  return { ...address, user, password };
+}
+
+async function afterHooks(db: unknown): Promise<Address | undefined> {
+  const { client, runHooks, connectionManager } = Object(db);
+  // Knex
+  if (client?.connectionConfigProvider && client.connectionConfigExpirationChecker?.()) return client.connectionConfigProvider();
+  if (!runHooks || !connectionManager) return addressOf(db);
+  // Sequelize
+  const config = { ...connectionManager.config };
+  await runHooks.call(db, "beforeConnect", config);
+  return sequelize(config);
+}
+
+/** Returns the host and port of a pool or connection, if it shows them and has only one. */
+export function serverOf(db: unknown): { host: string; port: number | undefined } | undefined {
+  const address = addressOf(db);
+  const url = address?.connectionString || address?.["uri"];
+  const { host, port, socketPath }: Address = (url ? parsePgUrl(String(url))?.fields : address) ?? {};
+  if (socketPath) return { host: String(socketPath), port: undefined };
+  return host && !String(host).includes(",") ? { host: String(host), port: Number(port) || undefined } : undefined;
+}
+
+function addressOf(db: unknown): Address | undefined {
   if (at(db, "$queryRawUnsafe")) return at(db, "_engineConfig", "adapter", "config");
   // Drizzle and TypeORM
   const inner = at(db, "session", "client") ?? at(db, "driver", "master") ?? at(db, "driver", "pool");
   if (inner) return addressOf(inner);
   if (at(db, "totalCount") !== undefined) return at(db, "options");
-  if (at(db, "typed")) return postgresJs(at(db, "options"));
+  if (at(db, "escapeLiteral")) return at(db, "connectionParameters");
+  if (at(db, "typed")) return at(db, "options") && postgresJs(at(db, "options"));
   if (at(db, "getDialect")) return sequelize(at(db, "config"));
+  if (at(db, "beginTransaction")) return at(db, "config");
   // Knex and mysql2
   return at(db, "client", "connectionSettings") ?? at(at(db, "pool") ?? db, "config", "connectionConfig");
 }
 
-function postgresJs({ host, port, user, pass, database, ssl, socket, connection }: Address = {}): Address {
+function postgresJs(options: Address = {}): Address | undefined {
+  const { path, user, pass, database, ssl, socket, connection, target_session_attrs, channel_binding } = options;
+  // A URL names a socket by its folder and port.
+  const [host, port] = path ? (/^(\/.*)\/\.s\.PGSQL\.(\d+)$/.exec(String(path))?.slice(1) ?? []) : [options["host"], options["port"]];
+  if (!host) return undefined;
   // Without a mode, the relay prefers TLS.
   const tls = ssl === "require" ? "no-verify" : ssl !== "prefer" && ssl !== "allow" && ssl;
-  return { host: String(host), port: String(port), user, password: pass, database, ssl: tls, stream: socket, options: at(connection, "options") };
+  const libpq = { target_session_attrs, channel_binding };
+  return { host: String(host), port: String(port), user, password: pass, database, ssl: tls, stream: socket, options: at(connection, "options"), libpq };
 }
 
 function sequelize({ host, port, username, password, database, replication, dialectOptions }: Address = {}): Address | undefined {

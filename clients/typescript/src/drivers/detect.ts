@@ -12,6 +12,7 @@ import { type Mysql2Connection, mysql2Connection, type Mysql2Pool, mysql2Pool } 
 import { type PgClient, pgClient, type PgPool, pgPool } from "./pg.js";
 import { type PGlite, pglite, type PGliteTransaction, pgliteTransaction } from "./pglite.js";
 import { type PostgresJs, postgresJs } from "./postgres-js.js";
+import { type Prisma8, prisma8 } from "./prisma-8.js";
 import { type Prisma, prisma } from "./prisma.js";
 import { type Sequelize, sequelize, type SequelizeTransaction, sequelizeTransaction } from "./sequelize.js";
 import { type DataSource, dataSource, type EntityManager, type QueryRunner, queryRunner } from "./typeorm.js";
@@ -21,13 +22,14 @@ export function driverFor(connection: unknown): Driver {
   if (driver) return driver;
   throw invalid(
     "unsupported connection; pass one of pg, Postgres.js, mysql2, better-sqlite3, Bun or PGlite, of Drizzle, TypeORM " +
-      "or Sequelize on one of these, of Knex, Kysely or Prisma on PostgreSQL, MySQL or SQLite, or an adapter",
+      "or Sequelize on one of these, of Knex, Kysely or Prisma 6 or 7 on PostgreSQL, MySQL or SQLite, of Prisma 8 on PostgreSQL, or an adapter",
   );
 }
 
 function detect(db: unknown): Driver | undefined {
   // Prisma comes first, since its models can have any name.
   if (has<Prisma>(db, "$queryRawUnsafe")) return prisma(db);
+  if (has<Prisma8>(db, "orm", "raw", "nativeEnums")) return prisma8(db);
   if (has<Drizzle>(db, "session", "dialect")) {
     const inner = detect(db.session.client);
     return inner && drizzle(db, inner);

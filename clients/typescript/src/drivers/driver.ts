@@ -6,6 +6,9 @@ import type { Session } from "./session.js";
 
 export type Dialect = "postgres" | "mysql" | "sqlite";
 
+export const ISOLATIONS = ["read uncommitted", "read committed", "repeatable read", "serializable"] as const;
+export type Isolation = (typeof ISOLATIONS)[number];
+
 /** Drivers convert other types in different ways, so statements cast from text. */
 export type Value = string | Buffer | null;
 export type Row = Record<string, unknown>;
@@ -31,6 +34,8 @@ interface Common {
   inTransaction(): boolean | undefined;
   /** Set if it prepares every statement, which MySQL does not allow for CREATE TRIGGER or SAVEPOINT. */
   alwaysPrepares?: true;
+  /** Set if it has no way to begin a transaction at a given level. */
+  ignoresIsolation?: boolean;
   /** The most connections that a pool opens, if that can be seen. */
   poolSize?: number | undefined;
 }
@@ -42,6 +47,8 @@ export interface Supervision {
   /** PostgreSQL statements. A driver that sends them with its COMMIT sets `closesAtCommit` before it calls `work`. */
   readonly closing: string;
   closesAtCommit: boolean;
+  /** Never set on SQLite. On MySQL the driver must apply it. On PostgreSQL the supervisor does so too. */
+  readonly isolation: Isolation | undefined;
   /** How long the transaction may last, if it has a deadline. */
   readonly limitMs: number | undefined;
   /** Whether the handler of the current message has made a deferred commit. */
@@ -75,6 +82,11 @@ export function nativeSql(dialect: Dialect, { sql, values }: Statement): string 
   if (dialect !== "postgres" || values.length === 0) return sql;
   let count = 0;
   return sql.replace(/"[^"]*"|\?/g, (match) => (match === "?" ? `$${++count}` : match));
+}
+
+/** It affects one transaction. MySQL takes it just before BEGIN, and PostgreSQL just after. */
+export function setIsolation(isolation: Isolation): string {
+  return `SET TRANSACTION ISOLATION LEVEL ${isolation}`;
 }
 
 /** Reads the first element of what mysql2 returns. */

@@ -12,7 +12,7 @@ export interface Knex {
   isTransaction?: boolean;
   isCompleted?(): boolean;
   raw(sql: string, values?: Value[]): Promise<unknown>;
-  transaction<T>(work: (tx: { commit: unknown }) => Promise<T>, options: { connection: unknown }): Promise<T>;
+  transaction<T>(work: (tx: { commit: unknown }) => Promise<T>, options: { connection: unknown; isolationLevel: unknown }): Promise<T>;
 }
 
 const DIALECTS: Record<string, Dialect> = { postgresql: "postgres", mysql: "mysql", sqlite3: "sqlite" };
@@ -25,7 +25,7 @@ export function knex(db: Knex): AsyncDriver | undefined {
     try {
       supervision?.hold(sessionOf(connection));
       // Its `rollback` ends everything, so a deferred commit needs no savepoint.
-      return await db.transaction((tx) => without(tx, "commit", () => work(tx)), { connection });
+      return await db.transaction((tx) => without(tx, "commit", () => work(tx)), { connection, isolationLevel: supervision?.isolation });
     } finally {
       db.client.releaseConnection(connection);
     }

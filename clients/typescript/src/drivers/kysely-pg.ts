@@ -1,6 +1,10 @@
-// Kysely keeps its pg client in a private field, and does not listen for its errors, so a lost connection ends the process.
+// Kysely keeps its pg pool and clients in private fields, and does not listen for their errors, so a lost connection ends the process.
 
+import { EventEmitter } from "node:events";
+import { type PgPool, surviveLostConnections } from "./pg.js";
 import type { PgWire } from "./session.js";
+
+type Method = (...values: unknown[]) => unknown;
 
 const wires = new WeakMap<object, PgWire | undefined>();
 
@@ -14,7 +18,10 @@ export async function pgWireOf(connection: object): Promise<PgWire | undefined> 
 async function find(connection: object): Promise<PgWire | undefined> {
   // The connection's own method would log the query. Kysely's class, unlike other dialects', has a symbol for a method.
   const methods = Object.getPrototypeOf(connection) as { executeQuery(query: object): Promise<unknown> };
-  if (Object.getOwnPropertySymbols(methods).length === 0) return undefined;
+  const symbols = Object.getOwnPropertySymbols(methods);
+  if (symbols.length === 0) return undefined;
+  // One of these methods releases the client.
+  for (const symbol of symbols) protectPoolAtRelease(connection as Record<symbol, Method>, symbol);
   let wire: PgWire | undefined;
   let finish: (result: object) => void;
   const sql = Object.assign(new Promise((resolve) => (finish = resolve)), {
@@ -31,6 +38,24 @@ async function find(connection: object): Promise<PgWire | undefined> {
   });
   await methods.executeQuery.call(connection, { sql, parameters: [] });
   return wire;
+}
+
+/** The pool is visible only as the emitter of its event `release`. So watch all emitters, for one synchronous call. */
+function protectPoolAtRelease(connection: Record<symbol, Method>, release: symbol): void {
+  connection[release] = (...given) => {
+    delete connection[release];
+    const { emit } = EventEmitter.prototype;
+    function watching(this: object, ...values: unknown[]): boolean {
+      if (values[0] === "release" && "totalCount" in this) surviveLostConnections(this as PgPool);
+      return Reflect.apply(emit, this, values);
+    }
+    Reflect.set(EventEmitter.prototype, "emit", watching);
+    try {
+      return connection[release]!(...given);
+    } finally {
+      Reflect.set(EventEmitter.prototype, "emit", emit);
+    }
+  };
 }
 
 /** The client throws its unheard error from these events, after it has failed its queries with it. */

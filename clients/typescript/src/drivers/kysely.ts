@@ -1,5 +1,5 @@
 import { transactionEnded } from "../errors.js";
-import { type AsyncDriver, type Dialect, ended, nativeSql, type Row, type Transact } from "./driver.js";
+import { type AsyncDriver, type Dialect, ended, type Isolation, nativeSql, type Row, type Transact } from "./driver.js";
 import { pgWireOf } from "./kysely-pg.js";
 import { sessionOf } from "./session.js";
 
@@ -10,8 +10,12 @@ export interface Kysely {
   executeQuery(query: object): Promise<{ rows: Row[]; numAffectedRows?: bigint }>;
   withPlugin(plugin: object): Kysely;
   getExecutor(): { provideConnection<T>(work: (connection: object) => Promise<T>): Promise<T> };
-  connection(): ReturnType<Kysely["transaction"]>;
-  transaction(): { execute<T>(work: (tx: Kysely) => Promise<T>): Promise<T> };
+  connection(): Builder;
+  transaction(): Builder & { setIsolationLevel(level: Isolation): Builder };
+}
+
+interface Builder {
+  execute<T>(work: (tx: Kysely) => Promise<T>): Promise<T>;
 }
 
 export function kysely(db: Kysely): AsyncDriver | undefined {
@@ -22,7 +26,8 @@ export function kysely(db: Kysely): AsyncDriver | undefined {
   const transaction: Transact = (work, supervision) =>
     db.connection().execute(async (single) => {
       if (dialect === "postgres") supervision?.hold(sessionOf(await single.getExecutor().provideConnection(pgWireOf)));
-      return single.transaction().execute((tx) => untilEnded(tx, work));
+      const builder = single.transaction();
+      return (supervision?.isolation ? builder.setIsolationLevel(supervision.isolation) : builder).execute((tx) => untilEnded(tx, work));
     });
   return {
     sync: false,
@@ -31,6 +36,8 @@ export function kysely(db: Kysely): AsyncDriver | undefined {
     poolSize: dialect === "sqlite" ? 1 : undefined,
     async execute(statement) {
       if (ended.has(db)) throw transactionEnded();
+      // This protects the pool of a worker that has not yet had a message.
+      if (dialect === "postgres" && !db.isTransaction) await db.getExecutor().provideConnection(pgWireOf);
       const sql = nativeSql(dialect, statement);
       const { rows, numAffectedRows } = await plain.executeQuery({
         sql,

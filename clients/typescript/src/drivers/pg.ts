@@ -1,3 +1,4 @@
+import { shared } from "../shared.js";
 import { type AsyncDriver, ended, guarded, nativeSql, type Result, type Value } from "./driver.js";
 import { pooledTransaction } from "./pooled.js";
 import { sessionOf } from "./session.js";
@@ -14,7 +15,8 @@ export interface PgClient {
 export interface PgPool extends PgClient {
   options?: { max?: number };
   totalCount: number;
-  _clients?: unknown[];
+  _clients?: NodeJS.EventEmitter[];
+  on?: NodeJS.EventEmitter["on"];
   connect(): Promise<PgClient & NodeJS.EventEmitter & { release(broken: boolean): void }>;
 }
 
@@ -39,9 +41,22 @@ function isIdleInTransaction(client: PgClient): boolean {
   return isIdle && client.getTransactionStatus?.() === "T";
 }
 
-function ignore(): void {}
+const heard = shared("heardEmitters", new WeakSet<object>());
+
+function ignoreErrors(emitter: Pick<PgPool, "on">): void {
+  if (!heard.has(emitter)) emitter.on?.("error", () => {});
+  heard.add(emitter);
+}
+
+/** Without listeners, a lost connection ends the process. The pool replaces an idle one, and the next query reports any other. */
+export function surviveLostConnections(pool: PgPool): void {
+  if (heard.has(pool)) return;
+  for (const emitter of [pool, ...(pool["_clients"] ?? [])]) ignoreErrors(emitter);
+  pool.on?.("connect", ignoreErrors);
+}
 
 export function pgPool(pool: PgPool): AsyncDriver {
+  surviveLostConnections(pool);
   return {
     ...pgClient(pool),
     inTransaction: () => false,
@@ -52,13 +67,9 @@ export function pgPool(pool: PgPool): AsyncDriver {
       // By default, a new connection waits for a silent server for ever, and keeps its place in the pool.
       if (pool.totalCount > totalCount) supervision?.hold(sessionOf(pool["_clients"]?.at(-1)));
       const client = await connecting;
-      // Without a listener, losing the connection would end the process. The next query reports the loss.
-      client.on("error", ignore);
-      const release = (broken: boolean): void => {
-        client.release(broken);
-        client.off("error", ignore);
-      };
-      return pooledTransaction("postgres", client, work, release, supervision);
+      // A wrapper of the pool may not pass on its events.
+      ignoreErrors(client);
+      return pooledTransaction("postgres", client, work, (broken) => client.release(broken), supervision);
     },
   };
 }

@@ -1,4 +1,4 @@
-import type { Adapter } from "./adapter.js";
+import type { OwnAdapter } from "./adapter.js";
 import { ended, type Result, type Value } from "./driver.js";
 import { fence } from "./fence.js";
 
@@ -13,7 +13,7 @@ export interface PGlite extends PGliteTransaction {
   transaction<T>(work: (tx: object) => Promise<T>): Promise<T>;
 }
 
-export function pgliteTransaction(tx: PGliteTransaction): Adapter {
+export function pgliteTransaction(tx: PGliteTransaction): OwnAdapter {
   return {
     dialect: "postgres",
     execute: ({ sql, values }) => tx.query(sql, values),
@@ -22,7 +22,7 @@ export function pgliteTransaction(tx: PGliteTransaction): Adapter {
   };
 }
 
-export function pglite(db: PGlite): Adapter {
+export function pglite(db: PGlite): OwnAdapter {
   // After a BEGIN, the database stands for that transaction.
   if (db.ready && db.isInTransaction()) return pgliteTransaction(db);
   return {

@@ -2,7 +2,7 @@
 
 import { transactionEnded } from "../errors.js";
 import { deferCommits } from "./commits.js";
-import { type Dialect, ended, type Result, type Row, type Supervision } from "./driver.js";
+import { type Dialect, ended, type Result, type Row, setIsolation, type Supervision } from "./driver.js";
 import { fence } from "./fence.js";
 import { sessionOf } from "./session.js";
 
@@ -28,6 +28,7 @@ export async function pooledTransaction<T>(
   let isBroken = false;
   try {
     supervision?.hold(sessionOf(connection));
+    if (dialect === "mysql" && supervision?.isolation) await connection.query(setIsolation(supervision.isolation));
     const begun = await connection.query(opening ? `BEGIN; ${opening}` : "BEGIN");
     const opened = opening ? ([begun as Result | Result[]].flat().at(-1)?.rows[0] ?? {}) : undefined;
     const result = await work(tx, opened).finally(() => ended.add(tx));

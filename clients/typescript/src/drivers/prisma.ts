@@ -1,5 +1,5 @@
 import { setImmediate } from "node:timers/promises";
-import { type AsyncDriver, type Dialect, nativeSql, type Row, type Value } from "./driver.js";
+import { type AsyncDriver, type Dialect, nativeSql, type Row, type Supervision, type Transact, type Value } from "./driver.js";
 
 type Limits = Record<"maxWait" | "timeout", number>;
 
@@ -14,6 +14,7 @@ export interface Prisma {
 }
 
 const DIALECTS: Record<string, Dialect> = { postgresql: "postgres", mysql: "mysql", sqlite: "sqlite" };
+const LEVELS = { "read uncommitted": "ReadUncommitted", "read committed": "ReadCommitted", "repeatable read": "RepeatableRead", serializable: "Serializable" };
 const DEFAULTS: Limits = { maxWait: 2000, timeout: 5000 };
 const LIMIT_MS = 1_800_000;
 
@@ -21,6 +22,7 @@ export function prisma(db: Prisma): AsyncDriver | undefined {
   const dialect = DIALECTS[db["_activeProvider"]];
   if (!dialect) return undefined;
   const inTransaction = db.$connect === undefined;
+  const transaction: Transact = (work, supervision) => db.$transaction(work, { ...limits(db, supervision?.limitMs), ...isolationOption(supervision) });
   return {
     sync: false,
     dialect,
@@ -33,8 +35,12 @@ export function prisma(db: Prisma): AsyncDriver | undefined {
       if (statement.returnsRows) return { rows: await db.$queryRawUnsafe(sql, ...statement.values) };
       return { rows: [], affectedRows: await db.$executeRawUnsafe(sql, ...statement.values) };
     },
-    transaction: inTransaction ? undefined : (work, supervision) => db.$transaction(work, limits(db, supervision?.limitMs)),
+    transaction: inTransaction ? undefined : transaction,
   };
+}
+
+export function isolationOption(supervision: Supervision | undefined): { isolationLevel: string } | undefined {
+  return supervision?.isolation && { isolationLevel: LEVELS[supervision.isolation] };
 }
 
 /** Prisma's defaults would fail a slow handler every time. Without a deadline, limits that the application chose apply. */

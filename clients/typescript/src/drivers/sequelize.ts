@@ -1,7 +1,7 @@
 // Statements run on the underlying connection, because Sequelize's errors and logs quote their parameters.
 
 import { invalid, transactionEnded } from "../errors.js";
-import type { Adapter, OwnAdapter } from "./adapter.js";
+import type { OwnAdapter } from "./adapter.js";
 import { without } from "./commits.js";
 import type { Dialect, Driver, Supervision } from "./driver.js";
 import { sessionOf } from "./session.js";
@@ -13,7 +13,7 @@ export interface Sequelize {
     getConnection(options: { type: "write" }): Promise<unknown>;
     releaseConnection(connection: unknown): unknown;
   };
-  Sequelize: { Transaction: new (db: Sequelize) => SequelizeTransaction; _clsRun<T>(work: () => T): T };
+  Sequelize: { Transaction: new (db: Sequelize, options?: object) => SequelizeTransaction; _clsRun<T>(work: () => T): T };
 }
 
 export interface SequelizeTransaction {
@@ -72,7 +72,7 @@ async function transact<T>(db: Sequelize, work: (tx: object) => Promise<T>, supe
       supervision?.hold(undefined);
       super.cleanup();
     }
-  })(db);
+  })(db, supervision?.isolation && { isolationLevel: supervision.isolation.toUpperCase() });
   try {
     return await db.Sequelize["_clsRun"](async () => {
       await tx.prepareEnvironment();
@@ -113,7 +113,7 @@ function isOpen({ finished, parent }: SequelizeTransaction): boolean {
   return !finished && (!parent || isOpen(parent));
 }
 
-export function sequelizeTransaction(tx: SequelizeTransaction, driverFor: (connection: unknown) => Driver): Adapter {
+export function sequelizeTransaction(tx: SequelizeTransaction, driverFor: (connection: unknown) => Driver): OwnAdapter {
   return {
     dialect: dialectOf(tx.sequelize),
     async execute(statement) {

@@ -77,7 +77,7 @@ function mysql2Session(core: Mysql2Core): Session {
     async end(identity) {
       if (isLost()) return;
       destroy(core);
-      if (identity) await kill(core, identity).catch((error: Error) => console.error("sendoff: KILL failed: %s", error.message));
+      if (identity) await kill(core, identity);
     },
     watch(onTransactionEnd) {
       const { handlePacket } = core;

@@ -3,7 +3,7 @@
 
 import { invalid, transactionEnded } from "../errors.js";
 import { shared } from "../shared.js";
-import type { Adapter, OwnAdapter } from "./adapter.js";
+import type { OwnAdapter } from "./adapter.js";
 import { without } from "./commits.js";
 import type { Dialect, Driver, Supervision } from "./driver.js";
 import { sessionOf } from "./session.js";
@@ -27,7 +27,7 @@ export interface QueryRunner {
   isReleased: boolean;
   transactionDepth: number;
   manager: EntityManager;
-  startTransaction(): Promise<void>;
+  startTransaction(isolation?: string): Promise<void>;
   commitTransaction(): Promise<void>;
   rollbackTransaction(): Promise<void>;
   connect(): Promise<unknown>;
@@ -43,7 +43,7 @@ function dialectOf({ options }: DataSource): Dialect {
   return dialect;
 }
 
-export function queryRunner(runner: QueryRunner, driverFor: (connection: unknown) => Driver): Adapter {
+export function queryRunner(runner: QueryRunner, driverFor: (connection: unknown) => Driver): OwnAdapter {
   return {
     dialect: dialectOf(runner.connection),
     async execute(statement) {
@@ -73,7 +73,7 @@ export function dataSource(db: DataSource, driverFor: (connection: unknown) => D
 async function transact<T>(runner: QueryRunner, work: () => Promise<T>, supervision?: Supervision): Promise<T> {
   let isCommitting = false;
   try {
-    await runner.startTransaction();
+    await runner.startTransaction(supervision?.isolation?.toUpperCase());
     // With a nested transaction still open, TypeORM would end only that. After an early commit, it would end nothing.
     const result = await work().finally(() => Object.assign(runner, { transactionDepth: 1, isTransactionActive: true }));
     isCommitting = true;

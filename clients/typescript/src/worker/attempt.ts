@@ -1,13 +1,13 @@
 // Runs one delivery of the relay, and abandons it at its timeout.
 
-import { Abort, unlessAborted } from "../abort.js";
+import { Abort, unlessAborted, within } from "../abort.js";
 import { applyOnce, type Work } from "../apply.js";
 import type { Connection } from "../connection.js";
 import type { Driver } from "../drivers/driver.js";
 import { Reject, RetryAfter, SendoffError } from "../errors.js";
 import { query, run } from "../operation.js";
 import { Supervisor } from "../supervisor.js";
-import { describe } from "./describe.js";
+import { verdictOf } from "../verdict.js";
 import { handle, type Handling } from "./handle.js";
 import type { Batch, Result } from "./relay.js";
 import { type Subscriber, TRANSACTION_MS_MAX } from "./subscriber.js";
@@ -16,6 +16,7 @@ import type { Turns } from "./turns.js";
 const CLEANUP_MS = 3000;
 
 export interface Outcome extends Result {
+  /** What was thrown, possibly after the commit. */
   cause?: unknown;
 }
 
@@ -70,13 +71,22 @@ export class Attempt {
     }, subscriber.timeoutMs);
     // The relay keeps the process alive until the stop.
     if (!subscriber.transaction) timer.unref();
+    const applied: Outcome = { outcome: "applied" };
+    const conclude = async (handled: Promise<void>): Promise<void> => {
+      try {
+        await handled;
+        // It may have returned early, because of the signal.
+        if (!this.#hasCommitted) this.#abort.throwIfAborted();
+      } catch (cause) {
+        if (!this.#hasCommitted) throw verdictOf(cause) instanceof Reject || subscriber.transaction ? cause : (this.#abort.reason ?? cause);
+        applied.cause = cause;
+      }
+    };
     try {
-      await handle({ subscriber, driver, pool, contexts: this.#contexts(), transact: (work) => (this.#transaction = this.#inTurn(work)) });
-      // It may have returned early, because of the signal.
-      return this.#abort.reason && !this.#hasCommitted ? this.#failed(this.#abort.reason) : { outcome: "applied" };
+      await handle({ subscriber, driver, pool, contexts: this.#contexts(), conclude, transact: (work) => (this.#transaction = this.#inTurn(work)) });
+      return applied;
     } catch (cause) {
-      if (this.#hasCommitted) return { outcome: "applied", cause };
-      return this.#failed(cause instanceof Reject || subscriber.transaction ? cause : (this.#abort.reason ?? cause));
+      return this.#failed(cause);
     } finally {
       clearTimeout(timer);
     }
@@ -88,10 +98,11 @@ export class Attempt {
   }
 
   #failed(cause: unknown): Outcome {
-    if (cause instanceof RetryAfter && this.batch.claims.length > 0) {
-      return { outcome: cause.pause ? "throttled" : "postponed", after_ms: cause.delayMs, ...describe(cause) };
+    const verdict = verdictOf(cause);
+    if (verdict instanceof RetryAfter && this.batch.claims.length > 0) {
+      return { outcome: verdict.pause ? "throttled" : "postponed", after_ms: verdict.delayMs, cause };
     }
-    return { outcome: cause instanceof Reject ? "rejected" : this.#failure, cause, ...describe(cause) };
+    return verdict instanceof Reject ? { outcome: "rejected", undecodable: verdict.undecodable, cause } : { outcome: this.#failure, cause };
   }
 
   #inTurn(work: Work): Promise<void> {
@@ -103,7 +114,8 @@ export class Attempt {
   async #transact(work: Work): Promise<void> {
     const abort = this.#abort;
     const { consumer, deliveries, claims } = this.batch;
-    const supervisor = new Supervisor({ timeoutMs: Math.min(this.subscriber.timeoutMs, TRANSACTION_MS_MAX), abort }, claims);
+    const { timeoutMs, isolation, log } = this.subscriber;
+    const supervisor = new Supervisor({ deadline: { timeoutMs: Math.min(timeoutMs, TRANSACTION_MS_MAX), abort }, claims, isolation, log });
     let hasBegun = false;
     // A call has had its effect, so it must not be repeated for ever.
     const unstarted = this.subscriber.transaction ? "unavailable" : "disconnected";
@@ -117,22 +129,15 @@ export class Attempt {
     } catch (thrown) {
       const wasAbandoned = Boolean(abort.reason);
       // A commit that was under way may still succeed.
-      if (!(await briefly(applied.then(() => true, () => false))) && !supervisor.hasCommitted) {
-        if (thrown instanceof Reject || thrown instanceof RetryAfter) throw thrown;
-        const isLost = hasBegun && !wasAbandoned && (supervisor.wasDisconnected ?? (await briefly(isUnreachable(this.#resources.database))));
+      if (!(await within(CLEANUP_MS, applied.then(() => true, () => false))) && !supervisor.hasCommitted) {
+        if (verdictOf(thrown)) throw thrown;
+        const isLost = hasBegun && !wasAbandoned && (supervisor.wasDisconnected ?? (await within(CLEANUP_MS, isUnreachable(this.#resources.database))));
         this.#failure = isLost ? "disconnected" : hasBegun ? "failed" : unstarted;
         throw supervisor.serverTimeout ?? thrown;
       }
     }
     this.#hasCommitted = true;
   }
-}
-
-/** Resolves without a value if the promise takes too long. */
-function briefly<T>(promise: Promise<T>): Promise<T | undefined> {
-  let timer: NodeJS.Timeout;
-  const late = new Promise<undefined>((resolve) => (timer = setTimeout(() => resolve(undefined), CLEANUP_MS)));
-  return Promise.race([promise, late]).finally(() => clearTimeout(timer));
 }
 
 async function isUnreachable(database: Connection): Promise<boolean> {

@@ -6,7 +6,12 @@ import { resolve } from "node:path";
 import { promisify } from "node:util";
 import { SendoffError } from "../errors.js";
 
-export async function findBinary(given: string | undefined, versionMin: string): Promise<string> {
+export interface Binary {
+  path: string;
+  protocol: 1 | 2;
+}
+
+export async function findBinary(given: string | undefined, versionMin: string): Promise<Binary> {
   const advice = `install sendoff-cli ${versionMin} or later, or set SENDOFF_BINARY`;
   // Some package managers install both of Linux's. The static one runs with any C library.
   const binary = given ?? (process.env["SENDOFF_BINARY"] || packaged(`${process.platform}musl`) || packaged(process.platform) || "sendoff");
@@ -22,7 +27,7 @@ export async function findBinary(given: string | undefined, versionMin: string):
   if (!version || version.localeCompare(versionMin, "en", { numeric: true }) < 0) {
     throw new SendoffError("binary", `the program ${name} is ${version ? `version ${version}` : "not Sendoff"}; ${advice}`);
   }
-  return binary;
+  return { path: binary, protocol: version === "0.1.3" ? 1 : 2 };
 }
 
 function isPackaged(): boolean {

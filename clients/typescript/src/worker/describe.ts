@@ -19,8 +19,6 @@ const BEFORE_VALUES = /^(\b(relation|table|column|constraint|field|schema|parame
 const STATEMENT = /^\s*((insert|replace)( \w+)* into|update \S+ set|delete from|select (?=.*\bfrom\b)|with \S+ as).* - /is;
 /** The call, its file and numbered lines of source. */
 const PRISMA_CALL = /^\s*Invalid `.*` invocation(:| in\n.*)\n+([→ ] +\d+.*\n)*/;
-/** The part of a reason that follows the value. */
-const AFTER_VALUES = / for (key|column) [\w.'`]+(?=( at row \d+)?$)| is out of range for type \w+$/;
 
 interface DatabaseError extends Partial<Record<"name" | "code" | "message" | "sqlMessage" | "sqlState" | "routine", string>> {
   /** Sequelize */
@@ -31,11 +29,14 @@ interface DatabaseError extends Partial<Record<"name" | "code" | "message" | "sq
   cause?: { originalMessage?: string };
 }
 
-export function describe(thrown: unknown): Pick<Result, "error" | "detail" | "stack"> {
+/** `isFiltered` says that the relay will remove quoted values from `error`, as it does in protocol 2. */
+export function describe(thrown: unknown, isFiltered = false): Pick<Result, "error" | "detail" | "stack"> {
   try {
     const { stack, message } = Object(thrown) as Error;
     const frames = String(stack).replace(message, "").split("\n").filter((line) => /^\s+at /.test(line));
-    return { error: clean(summary(thrown, CAUSES_MAX)), detail: detail(thrown), stack: clean(frames.map((line) => line.trim()).join("\n")) };
+    const error = summary(thrown, CAUSES_MAX, isFiltered);
+    // The relay would not recognize a value that is cut short.
+    return { error: isFiltered ? error : clean(error), detail: detail(thrown), stack: clean(frames.map((line) => line.trim()).join("\n")) };
   } catch {
     // A getter has thrown.
     return { error: "the handler threw a value that cannot be read", detail: detail(thrown) };
@@ -43,15 +44,15 @@ export function describe(thrown: unknown): Pick<Result, "error" | "detail" | "st
 }
 
 /** Drivers put a statement's values on later lines of the message, so only the first is used. */
-function summary(thrown: unknown, causesMax: number): string {
+function summary(thrown: unknown, causesMax: number, isFiltered: boolean): string {
   const { message, cause, errors } = Object(thrown) as Record<string, unknown>;
-  const text = typeof thrown === "string" ? thrown : (databaseMessage(Object(thrown)) ?? zodMessage(Object(thrown)) ?? runtimeMessage(Object(thrown)) ?? message);
+  const text = typeof thrown === "string" ? thrown : (databaseMessage(Object(thrown), isFiltered) ?? zodMessage(Object(thrown)) ?? runtimeMessage(Object(thrown)) ?? message);
   if (typeof text !== "string") return `a value of type ${thrown === null ? "null" : typeof thrown} was thrown`;
   const own = [thrown instanceof Error && thrown.name, text.trimStart().split("\n", 1)[0]].filter(Boolean).join(": ");
   const inner: unknown = cause ?? (Array.isArray(errors) ? errors[0] : undefined);
   // The cause of a rejection may quote the body, as JSON.parse does.
   const hasCause = inner instanceof Error && causesMax > 0 && !(thrown instanceof Reject);
-  return hasCause ? `${own}; caused by ${summary(inner, causesMax - 1)}` : own;
+  return hasCause ? `${own}; caused by ${summary(inner, causesMax - 1, isFiltered)}` : own;
 }
 
 function runtimeMessage({ name, message }: Error): string | undefined {
@@ -77,8 +78,8 @@ function prismaReason({ name, message }: DatabaseError): string {
   return reason.replace(/((?:argument|fields?|constraint|column|table|model|mean):? \(?`[\w.]+`(?:, ?`\w+`)*)|`.*|(?<=value )-?\d\S*/gi, (_, name?: string) => name ?? "...");
 }
 
-/** Returns the message of a driver's or ORM's error without the statement and the values, and undefined for other errors. */
-function databaseMessage(error: DatabaseError): string | undefined {
+/** Returns the message of a driver's or ORM's error without the statement, and undefined for other errors. */
+function databaseMessage(error: DatabaseError, isFiltered: boolean): string | undefined {
   // Drizzle's message is the statement, and its cause is the driver's error.
   if (error.cause && /^Failed (query:|to run the query)/.test(error.message ?? "")) return "a query failed";
   const { code, message, sqlMessage, sqlState, routine, clientVersion } = error.original ?? error;
@@ -87,10 +88,10 @@ function databaseMessage(error: DatabaseError): string | undefined {
   if (!isFromServer && !clientVersion && !STATEMENT.test(message ?? "")) return undefined;
   const reason = clientVersion ? prismaReason(error) : String(message);
   // Knex puts the statement and a dash first. A value at the end of PostgreSQL's message may have a dash too.
-  const text = adapted ?? sqlMessage ?? reason.replace(/(: |\bvalue )".*/s, '$1"').split(" - ").at(-1)!;
-  const safe = BEFORE_VALUES.exec(text.trimStart())![0];
-  const rest = safe === text ? "" : `...${AFTER_VALUES.exec(adapted ?? sqlMessage ?? reason)?.[0] ?? ""}`;
-  return safe + rest + (code ? ` (${code})` : "");
+  const text = adapted ?? sqlMessage ?? reason.replace(/(: |\bvalue )"(.*"|.*)/s, "$1...").split(" - ").at(-1)!;
+  // The relay reads one line, so it cannot tell where a value of several lines ends.
+  const safe = isFiltered && !(adapted ?? sqlMessage ?? String(message)).includes("\n") ? text : BEFORE_VALUES.exec(text.trimStart())![0];
+  return safe + (safe === text ? "" : "...") + (code ? ` (${code})` : "");
 }
 
 /** A lone surrogate is not valid in the protocol. */

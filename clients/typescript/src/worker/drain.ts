@@ -6,13 +6,15 @@ import { isBatchCancelled } from "../barrier/read.js";
 import type { Connection } from "../connection.js";
 import { without } from "../drivers/commits.js";
 import { driverFor } from "../drivers/detect.js";
-import type { Dialect, Driver } from "../drivers/driver.js";
+import { type Dialect, type Driver, setIsolation, type Supervision } from "../drivers/driver.js";
 import { lend } from "../drivers/pooled.js";
-import { invalid, Reject, RetryAfter, SendoffError } from "../errors.js";
+import { invalid, Reject, SendoffError } from "../errors.js";
 import { BATCH_HEADER, buildCommand } from "../message.js";
-import { bindText, execute, type Operation, qualified, query, readText, run } from "../operation.js";
+import { execute, type Operation, qualified, query, readText, run } from "../operation.js";
 import { insert } from "../outbox.js";
-import { readOutbox, type SentMessage } from "../stored.js";
+import { readOutbox, remove, type SentMessage } from "../stored.js";
+import { Supervisor } from "../supervisor.js";
+import { verdictOf } from "../verdict.js";
 import type { GiveUp } from "./context.js";
 import { describe } from "./describe.js";
 import { handle } from "./handle.js";
@@ -61,12 +63,15 @@ export async function drain({ connection, subscribers, advanceMs, attempt, runTa
         pool: "afterCommit" in connection ? Reflect.get(connection, "sequelize") : connection,
         contexts: new Map([[message, { signal: new AbortController().signal, attempt, isLastAttempt, ...giveUp }]]),
         async transact(work: Work) {
-          await applyOnce(transactions, { consumer, deliveries: [message], work });
+          // A savepoint has the level of the test's own transaction.
+          const supervisor = new Supervisor({ isolation: isNested ? undefined : one.isolation, log: one.log });
+          await applyOnce(transactions, { consumer, deliveries: [message], work }, supervisor);
           hasCommitted = true;
         },
       });
     } catch (error) {
-      const reason = error instanceof Reject ? "permanent" : isLastAttempt && !(error instanceof RetryAfter) && "attempts";
+      const verdict = verdictOf(error);
+      const reason = verdict instanceof Reject ? "permanent" : isLastAttempt && !verdict && "attempts";
       if (!reason || giveUp || hasCommitted) throw error;
       const text = describe(error).error ?? null;
       if (one.options.onGiveUp) await call(givingUp(one), message, { reason, error: text, attempts: attempt });
@@ -126,7 +131,8 @@ function withTransactions(connection: Connection, driver: Driver, isNested: bool
     driver.alwaysPrepares && driver.dialect === "mysql" ? undefined : driver.execute({ sql, values: [], returnsRows: false });
   return {
     ...driver,
-    async transaction<T>(work: (tx: object) => Promise<T>): Promise<T> {
+    async transaction<T>(work: (tx: object) => Promise<T>, supervision?: Supervision): Promise<T> {
+      if (driver.dialect === "mysql" && supervision?.isolation) await control(setIsolation(supervision.isolation));
       await control(begin);
       try {
         const result = await deferringCommits(driver.dialect, connection, work);
@@ -146,11 +152,6 @@ function deferringCommits<T>(dialect: Dialect, connection: object, work: (tx: ob
   if (isOrm && "commit" in connection) return without(connection, "commit", () => work(connection));
   const isPlain = "escapeLiteral" in connection || ("beginTransaction" in connection && !("promise" in connection));
   return work(isPlain ? lend(dialect, connection as never) : connection);
-}
-
-function* remove(dialect: Dialect, { id, source }: SentMessage): Operation<void> {
-  const values = [id, source].map((text) => bindText(dialect, text));
-  yield* execute(`DELETE FROM ${qualified(dialect, "outbox")} WHERE id = ? AND source = ?`, values);
 }
 
 /** Returns milliseconds. */

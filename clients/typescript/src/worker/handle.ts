@@ -1,11 +1,12 @@
 // Calls a subscriber's handler, inside its transaction or before it, for the worker and for `drain`.
 
+import { AsyncResource } from "node:async_hooks";
 import { checkSyncResult, checkWork, refuseGenerator, type Work } from "../apply.js";
 import { tolerating } from "../barrier/late.js";
 import type { Delivery } from "../delivery.js";
 import type { Driver } from "../drivers/driver.js";
 import { invalid } from "../errors.js";
-import { traced } from "../trace.js";
+import { type AttemptSpan, startAttemptSpan } from "../trace.js";
 import type { AttemptContext, CallContext, GiveUp, MemberContext } from "./context.js";
 import { Results } from "./result.js";
 import type { Subscriber } from "./subscriber.js";
@@ -18,10 +19,27 @@ export interface Handling {
   contexts: Map<Delivery, Omit<AttemptContext, keyof MemberContext> & Partial<GiveUp>>;
   /** Calls `work` for each message that is new, in one transaction. */
   transact(work: Work): Promise<void>;
+  /** Has the last word on the attempt's outcome, which the spans record. */
+  conclude?(handled: Promise<void>): Promise<void>;
 }
 
-/** Resolves only if the messages are done. */
+/** Resolves only if the messages are done. Each has a span, from before the transaction until the outcome is known. */
 export async function handle(handling: Handling): Promise<void> {
+  const { subscriber, pool, contexts, conclude = (handled) => handled } = handling;
+  const spans = new Map<Delivery, AttemptSpan>();
+  for (const [message, { attempt, reason }] of contexts) spans.set(message, startAttemptSpan(message, { subscriber: subscriber.name, attempt, reason, pool }));
+  const [first] = spans.values();
+  try {
+    await conclude(first!.run(() => callAll(handling, spans)));
+  } catch (error) {
+    for (const span of spans.values()) span.fail(error);
+    throw error;
+  } finally {
+    for (const span of spans.values()) span.end();
+  }
+}
+
+async function callAll(handling: Handling, spans: Map<Delivery, AttemptSpan>): Promise<void> {
   const { subscriber, driver, contexts } = handling;
   const results = new Results(driver.dialect, subscriber.name);
   function contextOf(message: Delivery): AttemptContext {
@@ -35,7 +53,9 @@ export async function handle(handling: Handling): Promise<void> {
     await tolerating(() => handling.transact(withResult));
     results.isCommitted = true;
   }
-  if (subscriber.transaction) return transact((tx, message) => (driver.sync ? callSync : call)(subscriber, tx, message, contextOf(message)));
+  if (subscriber.transaction) {
+    return transact((tx, message) => spans.get(message)!.run(() => (driver.sync ? callSync : call)(subscriber, tx, message, contextOf(message))));
+  }
   const message = contexts.keys().next().value!;
   await tolerating(() => callFirst({ ...handling, transact }, message, contextOf(message)), () => !results.isCommitted);
   if (results.needTransaction) await transact(() => {});
@@ -78,7 +98,8 @@ function call({ name, work, around }: Subscriber, db: object, message: Delivery,
     }
     return running;
   }
-  return traced(around ? wrapped : handler, name, message, context.attempt);
+  // Otherwise a handler's `enterWith` would last into the next message.
+  return new AsyncResource("sendoff").runInAsyncScope(around ? wrapped : handler);
 }
 
 /** The transaction cannot wait, so `around` must call the handler before its first `await`. */
@@ -95,7 +116,7 @@ function callSync(subscriber: Subscriber, tx: object, message: Delivery, context
     }
   }
   call({ ...subscriber, work }, tx, message, context).catch((error: unknown) => {
-    if (error !== ended?.error) console.error("sendoff: around failed:", error);
+    if (error !== ended?.error) subscriber.log("error", "around failed", { err: error });
   });
   ended ??= { error: invalid("this driver's transactions cannot wait, so around must call its first argument at once") };
   if ("error" in ended) throw ended.error;

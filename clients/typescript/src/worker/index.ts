@@ -6,16 +6,19 @@ import type { Connection, SyncConnection, TransactionOf } from "../connection.js
 import type { Delivery } from "../delivery.js";
 import type { Driver } from "../drivers/driver.js";
 import { invalid, SendoffError } from "../errors.js";
-import { writeListeners } from "../operation.js";
+import { type Log, type Logger, logTo, print } from "../log.js";
+import { readText, writeListeners } from "../operation.js";
 import { settings } from "../settings.js";
 import { checkOptions } from "../validate.js";
 import { Attempt, type Resources } from "./attempt.js";
 import { findBinary } from "./binary.js";
 import type { Around, AttemptContext, CallContext } from "./context.js";
+import { describe } from "./describe.js";
 import { drain } from "./drain.js";
 import { type Batch, type Program, Relay, type Result } from "./relay.js";
-import { storeVariables } from "./store.js";
+import { poolUrl } from "./store.js";
 import { checkCount, givingUp, hasNewOptions, type Options, registration, type SubscribeOptions, type Subscriber, subscriber } from "./subscriber.js";
+import { runTasks } from "./tasks.js";
 import { Turns } from "./turns.js";
 
 export interface WorkerOptions {
@@ -33,7 +36,9 @@ export interface WorkerOptions {
   binary?: string | undefined;
   /** Wraps every handler, for logging, error reports or a context. */
   around?: Around | undefined;
-  /** Receives handlers' errors, and the relay's if it ends. Default: print them. */
+  /** Receives handlers' errors and the relay's log. Default: standard error. */
+  logger?: Logger | undefined;
+  /** Receives handlers' errors, and the relay's if it ends. They are then not printed, but `logger` still gets them. */
   onError?: ((error: unknown, context: { subscriber?: string; message?: Delivery }) => void) | undefined;
 }
 
@@ -44,7 +49,7 @@ export interface DrainOptions {
   attempt?: number | undefined;
 }
 
-const OPTIONS = ["store", "concurrency", "to", "listen", "config", "binary", "around", "onError"];
+const OPTIONS = ["store", "concurrency", "to", "listen", "config", "binary", "around", "logger", "onError"];
 const START_MS = 10_000;
 const RESTART_MS = { first: 250, max: 30_000 };
 
@@ -58,6 +63,7 @@ interface Run {
 export class Worker<D extends Connection = Connection> {
   readonly #resources: Resources;
   readonly #options: WorkerOptions;
+  readonly #log: Log;
   readonly #concurrency: number;
   readonly #subscribers = new Map<string, Subscriber>();
   /** The attempts that hold a transaction, and the others by their row. */
@@ -70,8 +76,14 @@ export class Worker<D extends Connection = Connection> {
     if (options.around !== undefined && typeof options.around !== "function") throw invalid("around must be a function");
     const driver = poolDriver(database);
     this.#options = { ...options };
+    this.#log = options.logger === undefined ? print : logTo(options.logger);
     this.#concurrency = concurrency(driver, options.concurrency);
     this.#resources = { database, driver, turns: new Turns(this.#concurrency) };
+  }
+
+  /** Whether the subscribers are registered and the relay can work. Use it for a readiness check. */
+  get isReady(): boolean {
+    return Boolean(this.#run?.relay?.isReady && !this.#run.stopping.signal.aborted);
   }
 
   /**
@@ -97,7 +109,7 @@ export class Worker<D extends Connection = Connection> {
   subscribe(name: string, topics: string | readonly string[], work: unknown, options: Options = {}): this {
     if (this.#run) throw invalid("subscribe before starting the worker");
     const { around } = this.#options;
-    const added = subscriber(this.#resources.driver, { name, topics: [topics].flat(), work: work as Subscriber["work"], options, around });
+    const added = subscriber(this.#resources.driver, { name, topics: [topics].flat(), work: work as Subscriber["work"], options, around, log: this.#log });
     if (this.#subscribers.has(name)) throw invalid(`two subscribers are called ${name}; give one several topics instead`);
     this.#subscribers.set(name, added);
     return this;
@@ -113,6 +125,8 @@ export class Worker<D extends Connection = Connection> {
     const run: Run = (this.#run = { stopping: new AbortController() });
     try {
       const program = await this.#program();
+      program.env["SENDOFF_POOL_URL"] = await this.#poolUrl();
+      await this.#checkSqlite();
       if (!run.stopping.signal.aborted) await this.#awaitReady(this.#launch(run, program));
       run.ended ??= this.#keepRunning(run, program);
     } catch (error) {
@@ -147,7 +161,7 @@ export class Worker<D extends Connection = Connection> {
       subscribers: [...this.#subscribers.values()],
       advanceMs: checkCount("advanceMs", options.advanceMs ?? 0, 1e12, 0),
       attempt: checkCount("attempt", options.attempt ?? 1, 2 ** 31 - 1),
-      runTasks: async () => new Relay(await this.#program(), ["--run-tasks"]).finish(),
+      runTasks: async () => runTasks(connection, await this.#program()),
     });
   }
 
@@ -156,16 +170,49 @@ export class Worker<D extends Connection = Connection> {
     const given = { SENDOFF_STORE: store, SENDOFF_TO: to, SENDOFF_RELAY_LISTEN: listen, SENDOFF_CONFIG: config };
     const env: NodeJS.ProcessEnv = { ...process.env };
     for (const [name, value] of Object.entries(given)) if (value !== undefined) env[name] = value;
-    const { database, driver } = this.#resources;
-    if (driver.dialect === "postgres") env["SENDOFF_POSTGRES_SCHEMA"] = settings.schema;
-    Object.assign(env, await storeVariables(database, driver.dialect, env["SENDOFF_STORE"]));
+    if (this.#resources.driver.dialect === "postgres") env["SENDOFF_POSTGRES_SCHEMA"] = settings.schema;
     return { binary: await findBinary(binary, [...this.#subscribers.values()].some(hasNewOptions) ? "0.1.4" : "0.1.3"), env };
   }
 
+  /** The relay may have a store of its own, so a password function that fails is only logged. */
+  #poolUrl(): Promise<string | undefined> {
+    const { database, driver } = this.#resources;
+    // The error's text may have a secret.
+    return poolUrl(database, driver.dialect).catch((error: unknown) => void this.#log("warn", `reading the pool's login failed with ${Object(error).name}`));
+  }
+
+  /** Returns the query's one value, or undefined if it fails. */
+  async #probe(sql: string): Promise<string | undefined> {
+    try {
+      const { rows } = await this.#resources.driver.execute({ sql, values: [], returnsRows: true });
+      const [value] = Object.values(rows[0]!);
+      return value instanceof Uint8Array ? readText(value)! : value?.toString();
+    } catch {
+      return undefined;
+    }
+  }
+
+  async #checkSqlite(): Promise<void> {
+    if (this.#resources.driver.dialect !== "sqlite" || (await this.#probe("SELECT * FROM pragma_busy_timeout")) !== "0") return;
+    this.#log("warn", "the SQLite connection has no busy timeout, so its writes fail whenever the relay writes; run PRAGMA busy_timeout = 5000");
+  }
+
   #launch(run: Run, program: Program): Relay {
-    const relay: Relay = new Relay(program, [], (name, batch) => this.#deliver(relay, this.#subscribers.get(name)!, batch));
-    const subscribers = [...this.#subscribers.values()].map(registration);
-    relay.send({ type: "start", protocol: 1, concurrency: this.#concurrency, subscribers });
+    const relay: Relay = new Relay(program, [], {
+      deliver: (name, batch) => this.#deliver(relay, this.#subscribers.get(name)!, batch),
+      probe: (sql) => this.#probe(sql),
+      poolUrl: () => this.#poolUrl(),
+      log: this.#log,
+    });
+    const { dialect } = this.#resources.driver;
+    relay.send({
+      type: "start",
+      protocol: relay.protocol,
+      concurrency: this.#concurrency,
+      pool: { dialect, schema: dialect === "postgres" ? settings.schema : undefined },
+      log: Boolean(this.#options.logger),
+      subscribers: [...this.#subscribers.values()].map(registration),
+    });
     writeListeners.add(relay.hint);
     void relay.ended.then(() => writeListeners.delete(relay.hint));
     return (run.relay = relay);
@@ -187,6 +234,7 @@ export class Worker<D extends Connection = Connection> {
       if (Date.now() - since > RESTART_MS.max) delay = RESTART_MS.first;
       void this.#report(new SendoffError("relay", `${error?.message ?? "the relay was stopped"}; starting it again in ${delay} ms`), {});
       await setTimeout(delay, undefined, { signal }).catch(() => {});
+      if (!signal.aborted) program.env["SENDOFF_POOL_URL"] = (await this.#poolUrl()) ?? program.env["SENDOFF_POOL_URL"];
       if (signal.aborted) return;
       this.#launch(run, program);
     }
@@ -202,10 +250,11 @@ export class Worker<D extends Connection = Connection> {
       void this.#report(new SendoffError("timeout", "the handler has timed out and is still running, so its key waits; pass on its signal"), context);
     });
     release();
+    if (!("cause" in outcome)) return outcome;
     const { cause, ...result } = outcome;
-    // The messages of a failed batch come again, one at a time.
-    if ("cause" in outcome && batch.deliveries.length === 1) void this.#report(cause, context);
-    return result;
+    // A postponement is no failure. The messages of a failed batch come again, one at a time.
+    if (result.after_ms === undefined && batch.deliveries.length === 1) void this.#report(cause, context);
+    return result.outcome === "applied" ? result : { ...result, ...describe(cause, relay.protocol === 2) };
   }
 
   /** A relay that was restarted does not know of its predecessor's deliveries. Returns what to call at the attempt's end. */
@@ -223,13 +272,16 @@ export class Worker<D extends Connection = Connection> {
 
   async #report(error: unknown, context: { subscriber?: string; message?: Delivery }): Promise<void> {
     const { subscriber: name, message } = context;
+    const { onError, logger } = this.#options;
     try {
-      if (this.#options.onError) return await this.#options.onError(error, context);
-    } catch (failure) {
-      console.error("sendoff: onError failed:", failure);
+      if (onError) await onError.call(this.#options, error, context);
+      if (onError && !logger) return;
+    } catch (err) {
+      this.#log("error", "onError failed", { err });
     }
-    if (message) console.error("sendoff: subscriber %s failed on message %j:", name, message.id, error);
-    else console.error("sendoff: %s", (error as Error).message);
+    if (!message) return this.#log("error", (error as Error).message);
+    const { id, source, topic } = message;
+    this.#log("error", `subscriber ${name} failed on message ${JSON.stringify(id)}`, { subscriber: name, id, source, topic, err: error });
   }
 }
 

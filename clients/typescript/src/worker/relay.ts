@@ -6,16 +6,19 @@ import type { Readable, Writable } from "node:stream";
 import type { Claim } from "../claim.js";
 import { type Delivery, withJson } from "../delivery.js";
 import { SendoffError } from "../errors.js";
+import type { Fields, Level, Log } from "../log.js";
+import type { Binary } from "./binary.js";
 import type { GiveUp } from "./context.js";
 
 export interface Program {
-  binary: string;
+  binary: Binary;
   env: NodeJS.ProcessEnv;
 }
 
 export interface Result {
   outcome: "applied" | "failed" | "rejected" | "unavailable" | "disconnected" | "postponed" | "throttled";
   after_ms?: number;
+  undecodable?: boolean;
   error?: string;
   detail?: string;
   stack?: string;
@@ -31,7 +34,13 @@ export interface Batch {
   claims: Claim[];
 }
 
-export type Deliver = (subscriber: string, batch: Batch) => Promise<Result>;
+/** What the relay asks of its worker. No method rejects. */
+export interface Application {
+  deliver(subscriber: string, batch: Batch): Promise<Result>;
+  probe(sql: string): Promise<string | undefined>;
+  poolUrl(): Promise<string | undefined>;
+  log: Log;
+}
 
 type Delivered = Omit<Delivery, "body" | "json"> & {
   body: string;
@@ -44,13 +53,28 @@ type Delivered = Omit<Delivery, "body" | "json"> & {
 
 type Line =
   | { type: "ready" }
+  | { type: "health"; ready: boolean }
+  | { type: "probe"; sql: string }
+  | { type: "credentials" }
+  | { type: "log"; level: Level; message: string; fields: Fields }
   | { type: "error"; error: string }
   | { type: "deliver"; id: number; subscriber: string; consumer?: string; messages: Delivered[] };
 
 const FINISH_MS = 30_000;
 const EXIT_MS = 15_000;
 
+/** Lines are handled in the context that loaded this module, so that none inherits from whatever started the worker. */
+const root = new AsyncResource("sendoff");
+const running = new Set<Relay>();
+
+/** Without a stop, a relay would take `process.exit()` for a crash, and blame the running messages. */
+function stopAtExit(code: number): void {
+  if (code === 0) for (const relay of running) void relay.stop(0);
+}
+
 export class Relay {
+  isReady = false;
+  readonly protocol: Binary["protocol"];
   /** Rejects if the process ends first. */
   readonly ready: Promise<void>;
   /** Resolves once the process has ended, with an error unless it ended normally. */
@@ -59,15 +83,20 @@ export class Relay {
   #error: string | undefined;
   #hintedAt = 0;
 
-  constructor({ binary, env }: Program, options: string[], deliver?: Deliver) {
+  constructor({ binary, env }: Program, options: string[], application?: Application) {
     // Detached, so that Ctrl-C or a kill of the process group leaves it time to release its claims.
-    const child = spawn(binary, ["worker", ...options], { env, detached: true, stdio: ["pipe", "pipe", "inherit"] });
+    const child = spawn(binary.path, ["worker", ...options], { env, detached: true, stdio: ["pipe", "pipe", "inherit"] });
     this.#child = child;
+    this.protocol = binary.protocol;
+    if (running.add(this).size === 1) process.on("exit", stopAtExit);
     // `ended` reports a broken pipe.
     child.stdin.on("error", () => {});
     child.on("error", (error) => (this.#error ??= error.message));
     this.ended = new Promise((resolve) => {
       child.on("close", (code, signal) => {
+        this.isReady = false;
+        running.delete(this);
+        if (running.size === 0) process.off("exit", stopAtExit);
         resolve(code === 0 ? undefined : new SendoffError("relay", this.#error ?? `the relay ended with ${signal ?? `code ${code}`}`));
       });
     });
@@ -77,14 +106,30 @@ export class Relay {
         const line = parse(text);
         if (line?.type === "error") this.#error = line.error;
         if (line?.type === "ready") resolve();
-        if (line?.type === "deliver") {
-          // Otherwise a handler's `enterWith` would last into later deliveries.
-          const handled = new AsyncResource("sendoff").runInAsyncScope(() => deliver?.(line.subscriber, batchOf(line)));
-          void handled?.then((result) => this.#answer({ type: "result", id: line.id, ...result }));
-        }
+        // The inner scope keeps an `enterWith` from changing the root.
+        if (application) root.runInAsyncScope(() => new AsyncResource("sendoff").runInAsyncScope(() => void this.#serve(application, line)));
       });
     });
     this.ready.catch(() => {});
+  }
+
+  async #serve(application: Application, line: Line | undefined): Promise<void> {
+    switch (line?.type) {
+      case "ready":
+      case "health":
+        this.isReady = line.type === "ready" || line.ready;
+        return;
+      case "deliver":
+        return this.#answer({ type: "result", id: line.id, ...(await application.deliver(line.subscriber, batchOf(line))) });
+      case "probe":
+        return this.send({ type: "probe", value: await application.probe(line.sql) });
+      case "credentials":
+        return this.send({ type: "credentials", url: await application.poolUrl() });
+      case "log":
+        return application.log(line.level, line.message, line.fields);
+      case undefined:
+        return application.log("warn", "ignoring a line of the relay that is not JSON");
+    }
   }
 
   send(line: object): void {
@@ -122,6 +167,8 @@ export class Relay {
   /** Gives running deliveries this long to be answered. */
   async stop(timeoutMs: number): Promise<void> {
     this.send({ type: "stop" });
+    // The process may exit before the next tick.
+    this.#child.stdin.uncork();
     const timers = [
       setTimeout(() => this.#child.stdin.end(), timeoutMs),
       setTimeout(() => this.#child.kill("SIGKILL"), timeoutMs + EXIT_MS),
@@ -157,7 +204,6 @@ function parse(text: string): Line | undefined {
   try {
     return JSON.parse(text) as Line;
   } catch {
-    console.error("sendoff: ignoring a line of the relay that is not JSON");
     return undefined;
   }
 }

@@ -4,9 +4,11 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import * as tls from "node:tls";
+import { within } from "../abort.js";
 import type { Connection } from "../connection.js";
-import { type Address, addressOf } from "../drivers/address.js";
+import { type Address, currentAddress } from "../drivers/address.js";
 import type { Dialect } from "../drivers/driver.js";
+import { parsePgUrl } from "../drivers/pg-url.js";
 import { query, run } from "../operation.js";
 
 type Parameters = Record<string, unknown>;
@@ -14,23 +16,33 @@ type Parameters = Record<string, unknown>;
 /** With any other, such as a client's key or a check of its own, the relay's TLS could be weaker. */
 const TLS_OPTIONS = ["ca", "rejectUnauthorized", "require", "verifyIdentity"];
 
-export async function storeVariables(database: Connection, dialect: Dialect, given: string | undefined): Promise<NodeJS.ProcessEnv> {
+const PASSWORD_MS = 10_000;
+
+/** Returns the URL with the current login, or undefined if a URL cannot say how the pool connects. */
+export async function poolUrl(database: Connection, dialect: Dialect): Promise<string | undefined> {
   if (dialect === "sqlite") {
-    const [main] = given ? [] : await run(database, () => query("SELECT file FROM pragma_database_list WHERE name = 'main'"));
-    return main?.["file"] ? { SENDOFF_POOL_URL: `sqlite:${String(main["file"])}` } : {};
+    const [main] = await run(database, () => query("SELECT file FROM pragma_database_list WHERE name = 'main'"));
+    return main?.["file"] ? `sqlite:${String(main["file"])}` : undefined;
   }
-  const address = addressOf(database);
-  if (!address) return {};
-  if (["user", "password", "stream"].some((name) => typeof address[name] === "function")) return {};
-  const url = dialect === "postgres" ? postgresUrl(address) : mysqlUrl(address);
-  return url ? { SENDOFF_POOL_URL: url } : {};
+  const address = await within(PASSWORD_MS, currentAddress(database));
+  if (!address || address["stream"]) return undefined;
+  return dialect === "postgres" ? postgresUrl(address) : mysqlUrl(address);
 }
 
-function postgresUrl({ connectionString, host, port, user, password, database, options, ssl }: Address): string | undefined {
-  const fields = { host: host || process.env["PGHOST"] || "localhost", port, user, dbname: database, password };
-  const url = connectionString || withQuery("postgres://", fields);
-  const own = new URLSearchParams(url.split("?")[1]);
-  const usual = { options: own.has("options") ? undefined : options };
+/** It only appends to a connection string, so that the relay can recognize a `store` with the same text. */
+function postgresUrl(address: Address): string | undefined {
+  const { connectionString, password, options, ssl, libpq } = address;
+  const parsed = parsePgUrl(connectionString || "postgres://");
+  if (!parsed) return undefined;
+  const { query: own } = parsed;
+  // To the driver, a + is a space.
+  const spaced = Object.fromEntries([...own].filter(([, value]) => value.includes(" ")));
+  const added: Parameters = { ...spaced, ...(connectionString ? withDefaults(parsed.fields) : { ...withDefaults(address), password }) };
+  // The relay reads a repeated host or port as a list.
+  for (const name of ["host", "port"]) if (own.has(name)) delete added[name];
+  // The driver ignores PGHOSTADDR, which would send the relay elsewhere.
+  const url = withQuery(parsed.url, added) + (process.env["PGHOSTADDR"] && !own.has("hostaddr") ? "&hostaddr=" : "");
+  const usual = { ...libpq, options: own.has("options") ? undefined : options };
   if (own.get("uselibpqcompat") === "true" && own.has("sslmode")) return withQuery(url, usual);
   const hasFiles = own.has("sslrootcert") || own.has("sslcert");
   const asked = own.get("sslmode") ?? (hasFiles || own.get("ssl")) ?? ssl ?? process.env["PGSSLMODE"];
@@ -42,10 +54,22 @@ function postgresUrl({ connectionString, host, port, user, password, database, o
   return sslrootcert && withQuery(url, { ...usual, sslmode: "verify-full", sslrootcert });
 }
 
+/** The relay has other defaults, such as a socket, and would also read PGSERVICE. */
+function withDefaults({ host, port, user, database }: Address): Parameters {
+  const { PGHOST, PGPORT, PGUSER, PGDATABASE, USER } = process.env;
+  const login = user || PGUSER || USER;
+  return { host: host || PGHOST || "localhost", port: port || PGPORT || 5432, user: login, dbname: database || PGDATABASE || login };
+}
+
+/** As in mysql2, a setting beside `uri` overrides it. */
 function mysqlUrl({ uri, host, port, user, password, database, socketPath, ssl }: Address): string | undefined {
-  const [login, secret, name] = [user, password, database].map((part) => encodeURIComponent(String(part ?? "")));
-  const server = String(host || "localhost").replace(/^[^[]*:.*/, "[$&]");
-  const url = String(uri ?? withQuery(`mysql://${login}${secret && `:${secret}`}@${server}:${Number(port || 3306)}/${name}`, { socket: socketPath }));
+  const own = new URL(String(uri ?? "mysql://"));
+  const [login, secret, name] = [[user, own.username], [password, own.password], [database, own.pathname.slice(1)]]
+    .map(([given, escaped]) => (given ? encodeURIComponent(String(given)) : escaped));
+  const server = String(host || own.hostname || "localhost").replace(/^[^[]*:.*/, "[$&]");
+  const { socketPath: ownSocket, ...others } = Object.fromEntries(own.searchParams);
+  const base = `mysql://${login}${secret && `:${secret}`}@${server}:${Number(port || own.port || 3306)}/${name}`;
+  const url = withQuery(base, { ...others, socket: socketPath || ownSocket });
   if (!ssl) return url;
   const { ca, rejectUnauthorized = true, verifyIdentity } = Object(ssl);
   if (!isTranslatable(ssl)) return undefined;

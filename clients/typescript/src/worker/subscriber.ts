@@ -2,8 +2,9 @@
 
 import { checkWork } from "../apply.js";
 import type { Delivery } from "../delivery.js";
-import type { Driver } from "../drivers/driver.js";
+import { type Driver, type Isolation, ISOLATIONS } from "../drivers/driver.js";
 import { invalid } from "../errors.js";
+import type { Log } from "../log.js";
 import { checkName, checkOptions } from "../validate.js";
 import type { Around, AttemptContext, GiveUpContext } from "./context.js";
 
@@ -20,6 +21,8 @@ export interface SubscribeOptions<Tx = unknown> {
   concurrency?: number | undefined;
   /** Lets this many messages of a backlog share a transaction. If one fails, all run again, alone. Default 1. */
   batchMax?: number | undefined;
+  /** The level of its transactions, including that of `onGiveUp`. Default: the pool's. SQLite is always serializable. */
+  isolation?: Isolation | undefined;
   /** Runs in a transaction of its own, once each time that a message is quarantined. */
   onGiveUp?: ((tx: Tx, message: Delivery, context: GiveUpContext) => unknown) | undefined;
 }
@@ -31,6 +34,8 @@ export interface Subscriber {
   topics: string[];
   work: (db: object, delivery: Delivery, context: AttemptContext) => unknown;
   around: Around | undefined;
+  log: Log;
+  isolation: Isolation | undefined;
   transaction: boolean;
   timeoutMs: number;
   options: Options;
@@ -40,7 +45,7 @@ export const TRANSACTION_MS_MAX = 1_800_000;
 const TIMEOUT_MS = 60_000;
 const DAY_MS = 86_400_000;
 
-export function subscriber(driver: Driver, given: Omit<Subscriber, "transaction" | "timeoutMs">): Subscriber {
+export function subscriber(driver: Driver, given: Omit<Subscriber, "isolation" | "transaction" | "timeoutMs">): Subscriber {
   const { name, topics, work, options } = given;
   if (typeof name !== "string" || !/^[\w-]{1,64}$/.test(name)) {
     throw invalid("a subscriber's name must be 1 to 64 ASCII letters, digits, hyphens and underscores");
@@ -53,18 +58,21 @@ export function subscriber(driver: Driver, given: Omit<Subscriber, "transaction"
   const { transaction = true, timeoutMs = TIMEOUT_MS, onGiveUp } = options;
   checkWork({ sync: driver.sync && transaction }, work);
   if (onGiveUp) checkWork(driver, onGiveUp);
-  return { ...given, options: { ...options }, transaction, timeoutMs };
+  const isolation = driver.dialect === "sqlite" ? undefined : options.isolation;
+  if (isolation && driver.ignoresIsolation) throw invalid(`subscriber ${name} sets isolation, so the adapter's transaction must take it as its second parameter`);
+  return { ...given, options: { ...options }, isolation, transaction, timeoutMs };
 }
 
 function checkSubscribeOptions(options: Options): void {
   const limits = { attemptsMax: 2 ** 31 - 1, timeoutMs: DAY_MS, batchMax: 100, concurrency: 1000, backoffFirstMs: DAY_MS, backoffMaxMs: DAY_MS };
-  checkOptions("the subscriber's options", options, [...Object.keys(limits), "transaction", "onGiveUp"]);
-  const { transaction = true, batchMax = 1, backoffFirstMs = 1, backoffMaxMs = DAY_MS, onGiveUp } = options;
+  checkOptions("the subscriber's options", options, [...Object.keys(limits), "transaction", "isolation", "onGiveUp"]);
+  const { transaction = true, batchMax = 1, backoffFirstMs = 1, backoffMaxMs = DAY_MS, isolation, onGiveUp } = options;
   if (typeof transaction !== "boolean") throw invalid("transaction must be true or false");
   if (transaction) limits.timeoutMs = TRANSACTION_MS_MAX;
   for (const name of Object.keys(limits) as (keyof typeof limits)[]) {
     if (options[name] !== undefined) checkCount(name, options[name], limits[name]);
   }
+  if (isolation !== undefined && !ISOLATIONS.includes(isolation)) throw invalid(`isolation must be one of ${ISOLATIONS.join(", ")}`);
   if (batchMax > 1 && !transaction) throw invalid("batchMax needs a transaction");
   if (backoffFirstMs > backoffMaxMs) throw invalid("backoffFirstMs must not exceed backoffMaxMs");
   if (onGiveUp !== undefined && typeof onGiveUp !== "function") throw invalid("onGiveUp must be a function");
