@@ -54,11 +54,15 @@ has_postgres() {
     return 1
 }
 
-# For librdkafka.
-missing_build_packages() {
-    has cmake || echo cmake
+missing_openssl_packages() {
     has pkg-config || echo pkg-config
     pkg-config --exists openssl 2>/dev/null || echo libssl-dev
+}
+
+# For librdkafka.
+missing_build_packages() {
+    missing_openssl_packages
+    has cmake || echo cmake
     pkg-config --exists zlib 2>/dev/null || echo zlib1g-dev
 }
 
@@ -74,15 +78,20 @@ missing_lint_packages() {
     has javac || echo default-jdk-headless
 }
 
-missing_server_packages() {
+missing_database_packages() {
     local name
     has_postgres || echo postgresql
     has psql || echo postgresql-client
     has mariadbd || echo mariadb-server-core
     has mariadb-dump || echo mariadb-client
-    has redis-server || echo redis-server
-    for name in pgbouncer nats-server sqlite3 curl jq openssl; do has "$name" || echo "$name"; done
+    for name in pgbouncer sqlite3 curl jq openssl; do has "$name" || echo "$name"; done
     /usr/bin/python3 -c 'import psycopg' 2>/dev/null || echo python3-psycopg
+}
+
+missing_server_packages() {
+    missing_database_packages
+    has nats-server || echo nats-server
+    has redis-server || echo redis-server
     [ -x /usr/lib/rabbitmq/bin/rabbitmq-server ] || echo rabbitmq-server
 }
 
@@ -347,14 +356,18 @@ need_selene() {
         install_with "selene $version" install_selene "$folder" "$version"
 }
 
-need_linters() {
+need_client_linters() {
     need_go
-    need_selene
-    need_actionlint
-    need_playwright
     need_javascript_linters
     need_packages lint
     need_python_tools lint ruff==0.17.8 mypy==2.5.0
+}
+
+need_linters() {
+    need_client_linters
+    need_selene
+    need_actionlint
+    need_playwright
 }
 
 # conda-forge's build installs in seconds; compiling it takes minutes.

@@ -208,6 +208,14 @@ fn the_program_runs_a_command_with_the_servers_and_ends_with_its_code() {
     assert_eq!(output.status.code(), Some(3));
 }
 
+#[test]
+fn the_databases_flag_starts_no_broker() {
+    let output = program(&["--databases"]).wait_with_output().unwrap();
+    let exported = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && exported.contains("POSTGRES_URL"), "{output:?}");
+    assert!(!exported.contains("NATS_URL") && !exported.contains("AWS_URL"), "{exported}");
+}
+
 /// Starts an echo server and returns its port.
 fn echo() -> u16 {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

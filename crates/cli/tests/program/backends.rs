@@ -64,6 +64,7 @@ fn write_host(folder: &Folder, url: &str, more: &str) {
     folder.write("host.toml", text);
 }
 
+#[cfg(feature = "script")]
 #[test]
 fn the_host_runs_in_its_own_schema_behind_pgbouncer() {
     let (folder, direct) = (Folder::new(), fresh_database().unwrap());
@@ -94,6 +95,7 @@ fn the_host_runs_in_its_own_schema_behind_pgbouncer() {
     }
 }
 
+#[cfg(feature = "script")]
 #[test]
 fn the_host_takes_a_sqlite_path_literally_as_released() {
     let folder = Folder::new();
@@ -106,6 +108,7 @@ fn the_host_takes_a_sqlite_path_literally_as_released() {
     assert!(folder.path("host.db?mode=rwc").exists());
 }
 
+#[cfg(feature = "script")]
 #[test]
 fn host_distinguishes_missing_changed_and_newer_schemas() {
     for (change, kind) in [
@@ -124,6 +127,7 @@ fn host_distinguishes_missing_changed_and_newer_schemas() {
     }
 }
 
+#[cfg(feature = "script")]
 #[test]
 fn a_bad_store_setting_in_the_hosts_file_is_reported_with_its_line() {
     let folder = Folder::new();

@@ -40,6 +40,7 @@ fn a_malformed_store_url_is_refused_with_an_example_and_no_password() {
     assert_eq!(std::fs::read_dir(folder.path("")).unwrap().count(), 0);
 }
 
+#[cfg(feature = "nats")]
 #[test]
 fn a_malformed_target_url_is_refused_with_an_example_and_no_password() {
     let folder = Folder::with_store();

@@ -104,6 +104,7 @@ fn each_target_of_the_file_is_examined() {
     );
 }
 
+#[cfg(feature = "nats")]
 #[test]
 fn stream_problems_are_reported() {
     let folder = Folder::with_store();
@@ -169,6 +170,7 @@ fn a_webhook_that_is_down_or_unsigned_and_a_file_that_cannot_be_written_are_name
     is(&output, "target", "failure");
 }
 
+#[cfg(feature = "nats")]
 #[tokio::test(flavor = "multi_thread")]
 async fn short_inbox_retention_is_a_finding_and_nothing_is_created() {
     let nats = servers::Nats::start().unwrap();

@@ -22,6 +22,7 @@ fn closed() -> Stdio {
     std::io::pipe().unwrap().1.into()
 }
 
+#[cfg(feature = "script")]
 #[test]
 fn long_running_commands_need_neither_their_log_nor_their_output() {
     for (broken, format) in [(full as fn() -> Stdio, "text"), (closed, "json")] {

@@ -98,12 +98,14 @@ else:
         relays(&folder, "sqlite:shop.db", &folder.path("shop.db").display().to_string());
     }
 
+    #[cfg(feature = "nats")]
     #[test]
     fn what_python_commits_on_postgres_is_relayed_to_a_file() {
         let url = fresh_database().unwrap();
         relays(&Folder::new(), &url, &url);
     }
 
+    #[cfg(feature = "nats")]
     #[tokio::test]
     async fn what_python_commits_on_postgres_is_relayed_to_nats() {
         use futures_util::StreamExt;

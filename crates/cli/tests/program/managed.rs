@@ -67,6 +67,7 @@ fn an_ordinary_owner_sets_up_wal_mode_and_outlives_its_password() {
     });
 }
 
+#[cfg(feature = "script")]
 #[test]
 fn the_host_runs_the_password_command_of_the_environment_unless_it_has_a_password() {
     let (_server, folder) = postgres("replica");

@@ -80,6 +80,7 @@ fn relay_serves_health_and_metrics() {
     relay.wait().ok();
 }
 
+#[cfg(feature = "nats")]
 #[test]
 fn layout_relay_omits_metrics_that_its_table_lacks() {
     let folder = Folder::new();
@@ -156,6 +157,7 @@ fn a_relay_whose_database_cannot_be_reached_lives_and_is_not_ready() {
     assert!(!page.contains("secret") && !relay.err().contains("secret"), "{page}");
 }
 
+#[cfg(feature = "nats")]
 #[test]
 fn readiness_depends_on_the_database_but_not_the_target() {
     let folder = Folder::with_store();

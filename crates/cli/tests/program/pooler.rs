@@ -41,6 +41,7 @@ fn words(command: &str) -> Vec<&str> {
     command.split(' ').collect()
 }
 
+#[cfg(feature = "script")]
 #[test]
 fn commands_work_and_leave_nothing_on_the_poolers_connections() {
     let direct = fresh_database().unwrap();

@@ -114,6 +114,7 @@ fn it_ends_once_nobody_reads_its_standard_output_any_more() {
     assert_eq!(folder.run(&["status", "--json"]).ok().json()["pending"], 1);
 }
 
+#[cfg(feature = "nats")]
 #[test]
 fn it_gives_up_after_max_wait_with_its_own_code_and_loses_nothing() {
     let folder = Folder::with_store();
@@ -198,6 +199,7 @@ fn a_killed_relay_is_followed_by_another_that_repeats_only_under_the_same_id() {
     assert_eq!(ids.len(), 3_000);
 }
 
+#[cfg(feature = "nats")]
 #[test]
 fn a_stop_ends_in_time_beside_a_backlog_that_the_target_does_not_take() {
     let folder = Folder::with_store();

@@ -111,6 +111,7 @@ fn every_kind_of_relay_reports_a_locked_row_and_stays_ready() {
     }
 }
 
+#[cfg(feature = "nats")]
 #[test]
 fn serve_reports_a_missing_relay_and_status_an_unavailable_target() {
     for url in ["sqlite:shop.db".to_owned(), fresh_database().unwrap()] {
@@ -130,6 +131,7 @@ fn serve_reports_a_missing_relay_and_status_an_unavailable_target() {
     }
 }
 
+#[cfg(feature = "script")]
 #[test]
 fn a_host_reports_a_trigger_that_is_dropped_while_it_runs() {
     let folder = folder("sqlite:shop.db");
@@ -248,6 +250,7 @@ fn a_move_to_another_cluster_keeps_key_order_and_is_refused_without_the_sequence
     assert_eq!(ids, ["1", "2", "3"]);
 }
 
+#[cfg(feature = "nats")]
 #[test]
 fn a_resend_that_nats_drops_is_counted_as_a_duplicate() {
     let folder = folder("sqlite:shop.db");

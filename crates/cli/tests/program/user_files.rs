@@ -27,6 +27,7 @@ fn host(script: &str) -> Folder {
     folder
 }
 
+#[cfg(feature = "dynamodb")]
 #[test]
 fn an_unreadable_answer_stays_pending_and_why_names_the_file() {
     let test = |folder: &Folder| {
@@ -114,6 +115,7 @@ fn an_ack_that_has_ok_may_have_extra_fields_and_any_error() {
     assert_eq!((acked.code, counts(&folder)), (8, json!([2, 2, 1])), "{}", acked.out);
 }
 
+#[cfg(feature = "script")]
 #[test]
 fn a_host_file_that_a_release_ran_starts_with_warnings() {
     let folder = host("print('handled')");
@@ -139,6 +141,7 @@ fn a_host_file_that_a_release_ran_starts_with_warnings() {
     }
 }
 
+#[cfg(feature = "script")]
 #[test]
 fn an_event_that_only_resembles_a_message_or_an_object_is_passed_on() {
     let folder = host("print(ev.bucket or ev.topic)");
@@ -153,6 +156,7 @@ fn an_event_that_only_resembles_a_message_or_an_object_is_passed_on() {
     }
 }
 
+#[cfg(feature = "script")]
 #[test]
 fn files_saved_on_windows_give_the_same_result() {
     for form in 0..2 {
@@ -179,6 +183,7 @@ fn files_saved_on_windows_give_the_same_result() {
     }
 }
 
+#[cfg(feature = "script")]
 #[test]
 fn an_oversized_file_is_refused_with_the_limit() {
     for name in ["sendoff.toml", "host.toml", "default.lua"] {
@@ -190,6 +195,7 @@ fn an_oversized_file_is_refused_with_the_limit() {
     }
 }
 
+#[cfg(feature = "script")]
 #[test]
 fn a_script_reads_a_result_that_an_earlier_version_stored() {
     let folder = host("print('got ' .. native.barrier.hydrate({ barrier = 'b' }):get('a').result)");
@@ -202,6 +208,7 @@ fn a_script_reads_a_result_that_an_earlier_version_stored() {
     until("the script has read the result", || running.err().contains("got [1e999]"));
 }
 
+#[cfg(feature = "script")]
 #[test]
 fn text_cannot_forge_a_line_or_an_escape() {
     const TEXT: &str = "x\u{1b}[2J\u{9b}\u{2028}\r\nFORGED";

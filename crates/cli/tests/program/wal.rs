@@ -133,6 +133,7 @@ fn a_huge_transaction_is_relayed_in_bounded_memory() {
 }
 
 /// The numbers of the events in the stream.
+#[cfg(feature = "nats")]
 #[tokio::main(flavor = "current_thread")]
 async fn stream(nats: &Nats) -> Vec<usize> {
     let context = async_nats::jetstream::new(async_nats::connect(nats.url()).await.unwrap());
@@ -146,6 +147,7 @@ async fn stream(nats: &Nats) -> Vec<usize> {
     tokio::time::timeout(TIMEOUT, numbers.collect()).await.unwrap()
 }
 
+#[cfg(feature = "nats")]
 #[test]
 fn killing_relays_the_database_and_the_broker_loses_and_reorders_nothing() {
     let mut nats = Nats::start().unwrap();

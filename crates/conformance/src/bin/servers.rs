@@ -1,6 +1,7 @@
 //! `sendoff-servers`: private servers shared by a whole test run.
 //!
-//! Starts PostgreSQL, NATS and moto, plus Kafka, RabbitMQ and MySQL if they are installed.
+//! Starts PostgreSQL, NATS and moto, plus Kafka, RabbitMQ and MySQL if they are installed. With
+//! `--databases` as its first argument, it starts only PostgreSQL and MySQL.
 //!
 //! `sendoff-servers COMMAND [ARGUMENT]...` runs the command with the variables that point the tests
 //! at the servers, and exits with the command's exit code. Without a command it prints the
@@ -10,6 +11,7 @@
 use std::io::{self, Read, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, ExitCode, ExitStatus};
+use std::thread::{JoinHandle, spawn};
 
 use rustix::process::{Pid, Signal, kill_process};
 use sendoff_conformance::servers::{
@@ -35,25 +37,16 @@ fn run() -> io::Result<ExitCode> {
     let (mut term, mut interrupt) = runtime.block_on(async {
         io::Result::Ok((signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?))
     })?;
+    let mut arguments = std::env::args_os().skip(1).peekable();
+    let only_databases = arguments.next_if(|argument| argument == "--databases").is_some();
     // The slow servers start in parallel.
-    let rabbitmq = std::thread::spawn(|| optional(RABBITMQ, RabbitMq::start));
-    let moto = std::thread::spawn(Moto::start);
-    let kafka = std::thread::spawn(|| optional(KAFKA_FOLDER, Kafka::start));
-    let mysql = std::thread::spawn(|| optional(MYSQL_URL, MySql::start));
+    let others = spawn(move || (!only_databases).then(Others::start).transpose());
+    let mysql = spawn(|| optional(MYSQL_URL, MySql::start));
     let postgres = Postgres::start_with(many_databases())?;
-    let nats = Nats::start()?;
-    let moto = moto.join().map_err(|_| io::Error::other("starting moto panicked"))??;
-    let kafka = kafka.join().map_err(|_| io::Error::other("starting Kafka panicked"))??;
-    let mut variables =
-        vec![(POSTGRES_URL, postgres.url()), (NATS_URL, nats.url()), (AWS_URL, moto.url())];
-    variables
-        .extend(kafka.iter().map(|kafka| (KAFKA_FOLDER, kafka.folder().display().to_string())));
-    let rabbitmq =
-        rabbitmq.join().map_err(|_| io::Error::other("starting RabbitMQ panicked"))??;
-    variables.extend(rabbitmq.iter().map(|node| (RABBITMQ, node.to_variable())));
-    let mysql = mysql.join().map_err(|_| io::Error::other("starting MySQL panicked"))??;
+    let (others, mysql) = (started(others)?, started(mysql)?);
+    let mut variables = vec![(POSTGRES_URL, postgres.url())];
+    variables.extend(others.iter().flat_map(Others::variables));
     variables.extend(mysql.iter().map(|server| (MYSQL_URL, server.url())));
-    let mut arguments = std::env::args_os().skip(1);
     let mut command = None;
     let ended = if let Some(program) = arguments.next() {
         let mut child = Command::new(program).args(arguments).envs(variables).spawn()?;
@@ -84,6 +77,42 @@ fn run() -> io::Result<ExitCode> {
         let _ = kill_process(command, Signal::TERM);
         code_of(ended.await)
     })
+}
+
+/// The servers that `--databases` leaves out.
+struct Others {
+    nats: Nats,
+    moto: Moto,
+    kafka: Option<Kafka>,
+    rabbitmq: Option<RabbitMq>,
+}
+
+impl Others {
+    fn start() -> io::Result<Self> {
+        let rabbitmq = spawn(|| optional(RABBITMQ, RabbitMq::start));
+        let moto = spawn(Moto::start);
+        let kafka = spawn(|| optional(KAFKA_FOLDER, Kafka::start));
+        let nats = Nats::start()?;
+        Ok(Self {
+            nats,
+            moto: started(moto)?,
+            kafka: started(kafka)?,
+            rabbitmq: started(rabbitmq)?,
+        })
+    }
+
+    fn variables(&self) -> Vec<(&'static str, String)> {
+        let mut variables = vec![(NATS_URL, self.nats.url()), (AWS_URL, self.moto.url())];
+        if let Some(kafka) = &self.kafka {
+            variables.push((KAFKA_FOLDER, kafka.folder().display().to_string()));
+        }
+        variables.extend(self.rabbitmq.iter().map(|node| (RABBITMQ, node.to_variable())));
+        variables
+    }
+}
+
+fn started<S>(starting: JoinHandle<io::Result<S>>) -> io::Result<S> {
+    starting.join().map_err(|_| io::Error::other("starting a server panicked"))?
 }
 
 /// Starts a server unless `variable` is set or the server is not installed. Tests that need a
@@ -118,6 +147,6 @@ fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> tokio::sync::oneshot::Receiver<T> {
     let (done, ended) = tokio::sync::oneshot::channel();
-    std::thread::spawn(move || drop(done.send(work())));
+    spawn(move || drop(done.send(work())));
     ended
 }

@@ -51,6 +51,7 @@ fn printing_opens_nothing_and_bad_requests_are_refused() {
     );
     for (arguments, complaint) in [
         ("--print", "no store is configured"),
+        #[cfg(feature = "dynamodb")]
         ("--print --store dynamodb:", "no SQL schema"),
         ("--print --store postgres: --from 99", "there is no version 99"),
         ("--print --store postgres: --schema pg_x", "reserved"),

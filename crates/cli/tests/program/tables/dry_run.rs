@@ -60,6 +60,7 @@ fn a_table_is_previewed_with_routes_marks_and_bad_rows() {
     }
 }
 
+#[cfg(feature = "kafka")]
 #[test]
 fn the_target_s_own_rules_apply_and_text_is_escaped() {
     let folder = Folder::with_store();
@@ -68,6 +69,7 @@ fn the_target_s_own_rules_apply_and_text_is_escaped() {
     assert!(out.contains("row 1: quarantine: ") && out.contains(r"red\u{1b}[31m\nline"), "{out}");
 }
 
+#[cfg(all(feature = "kafka", feature = "nats", feature = "redis"))]
 #[test]
 fn the_topic_is_the_one_that_the_target_uses() {
     let folder = Folder::with_store();
