@@ -36,6 +36,12 @@ pub trait OutboxSubject: Send + Sync + 'static {
         Lane::of(key, Self::facts().lanes)
     }
 
+    /// Whether the store implements the methods that have defaults, such as `fetch_held` and
+    /// `browse`. If so, a case that finds one missing fails. Otherwise that case ends early.
+    fn has_optional_methods(&self) -> bool {
+        false
+    }
+
     /// Creates a database without a schema.
     async fn empty() -> Result<Self>
     where
@@ -89,6 +95,10 @@ pub trait OutboxSubject: Send + Sync + 'static {
 impl<S: Subject> OutboxSubject for S {
     fn facts() -> Facts {
         S::FACTS
+    }
+
+    fn has_optional_methods(&self) -> bool {
+        Subject::has_optional_methods(self)
     }
 
     async fn empty() -> Result<Self> {
@@ -181,6 +191,10 @@ impl OutboxSubject for AnySubject {
 
     fn lane_of(key: &str) -> Lane {
         (FACTORY.get().lane_of)(key)
+    }
+
+    fn has_optional_methods(&self) -> bool {
+        self.0.has_optional_methods()
     }
 
     async fn empty() -> Result<Self> {

@@ -19,6 +19,10 @@ struct Memory {
 impl Subject for Memory {
     const FACTS: Facts = Facts { lanes: 64, one_writer: false, draws_first: true };
 
+    fn has_optional_methods(&self) -> bool {
+        true
+    }
+
     async fn empty() -> Result<Self> {
         let clock = Clock::manual();
         let store = MemoryStore::unmigrated(clock.clone());

@@ -54,6 +54,10 @@ fn micros(time: Timestamp) -> i64 {
 impl<P: Environment> Subject for Database<P> {
     const FACTS: Facts = Facts { lanes: 64, one_writer: false, draws_first: true };
 
+    fn has_optional_methods(&self) -> bool {
+        true
+    }
+
     async fn empty() -> Result<Self> {
         let url = tokio::task::spawn_blocking(fresh_database)
             .await

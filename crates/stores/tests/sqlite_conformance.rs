@@ -42,6 +42,10 @@ impl Sqlite {
 impl Subject for Sqlite {
     const FACTS: Facts = Facts { lanes: 1, one_writer: true, draws_first: false };
 
+    fn has_optional_methods(&self) -> bool {
+        true
+    }
+
     async fn empty() -> Result<Self> {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("shop.db");

@@ -42,7 +42,7 @@ pub async fn browsing_is_paged_and_bounded<S: OutboxSubject>() -> Result<()> {
     // A store that keeps the default lists only its quarantine.
     if let Err(error) = admin.browse(&MessageFilter::default()).await {
         assert!(error.kind() == ErrorKind::Invalid && error.to_string().contains("only by id"));
-        return Ok(());
+        return fixture.skip_without("browse");
     }
     for (rows_max, scan_max, expected) in [(1, 100, ["4", "5", ""]), (100, 2, ["", "4", "5"])] {
         let mut filter = MessageFilter::default();
@@ -69,7 +69,9 @@ pub async fn relays_are_listed_with_their_version_and_target<S: OutboxSubject>()
     request.target = Some("nats://broker/orders".to_owned());
     relay.store.outbox().lease(&request).await?;
     // A store that keeps the default lists no relays.
-    let Some(relays) = fixture.store.admin().activity().await?.relays else { return Ok(()) };
+    let Some(relays) = fixture.store.admin().activity().await?.relays else {
+        return fixture.skip_without("activity");
+    };
     let listed: Vec<_> = relays.iter().map(|one| (one.version.is_some(), &one.target)).collect();
     assert_eq!(listed, [(true, &request.target)]);
     Ok(())
@@ -160,7 +162,7 @@ pub async fn messages_are_listed_and_counted_by_state<S: OutboxSubject>() -> Res
     let fixture = in_every_state::<S>().await?;
     let admin = &*fixture.store.admin();
     if !lists_states(admin).await {
-        return Ok(());
+        return fixture.skip_without("browse");
     }
     let counts = admin.count_messages(&MessageFilter::default()).await?;
     for (state, ids) in STATES {
@@ -214,7 +216,7 @@ pub async fn details_say_what_a_message_waits_for<S: OutboxSubject>() -> Result<
     };
     // A store that keeps the default has no details.
     if !lists_states(&*admin).await {
-        return Ok(());
+        return fixture.skip_without("details");
     }
     let Some(failing) = details("r1").await? else { panic!("r1 has no details") };
     assert_eq!((failing.message.held, &failing.headers), (2, &vec![("trace".into(), "r1".into())]));
@@ -248,7 +250,7 @@ pub async fn a_failing_message_is_found_among_delayed_ones<S: OutboxSubject>() -
     let fixture = Fixture::<S>::new().await?;
     let admin = &*fixture.store.admin();
     if !lists_states(admin).await {
-        return Ok(());
+        return fixture.skip_without("browse");
     }
     let (total, due_at) = (scaled(300, 10_000), fixture.time_in(LONG).await?);
     let delayed = (0..total).map(|n| message(&n.to_string()).due_at(due_at).build());
@@ -307,7 +309,7 @@ pub async fn retained_messages_are_searched_newest_first<S: OutboxSubject>() -> 
     }
     // A store that keeps the default finds them only by id.
     if admin.newest_kept(None, 1).await.is_err_and(|error| error.kind() == ErrorKind::Invalid) {
-        return Ok(());
+        return fixture.skip_without("newest_kept");
     }
     let mut filter = MessageFilter::default();
     (filter.key, filter.topics) = (Some("a".to_owned()), Some("suite.*".parse()?));

@@ -32,6 +32,13 @@ pub(crate) struct Fixture<S> {
 }
 
 impl<S: OutboxSubject> Fixture<S> {
+    /// Ends a case that needs an optional method which the store lacks.
+    pub(crate) fn skip_without(&self, method: &str) -> Result<()> {
+        assert!(!self.subject.has_optional_methods(), "the store does not implement {method}");
+        eprintln!("SKIP: the store does not implement {method}");
+        Ok(())
+    }
+
     pub(crate) async fn new() -> Result<Self> {
         let subject = S::migrated().await?;
         let store = subject.open().await?;

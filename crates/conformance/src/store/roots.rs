@@ -43,7 +43,7 @@ pub async fn of_each_root_the_first_ready_rows_are_given<S: OutboxSubject>() -> 
     let fetched = owner.store.outbox().look(&fetch_request(&owner, 3)).await?;
     if !owner.store.outbox().reads_roots() {
         assert_eq!(fetched.rows.len(), 43);
-        return Ok(());
+        return fixture.skip_without("reads_roots");
     }
     assert_eq!(ids_of(&fetched.rows), ["a00", "b00", "c00", "a01", "b01", "a02"]);
     assert!(fetched.truncated && fetched.horizon.is_none());
@@ -73,7 +73,7 @@ pub async fn of_each_root_the_first_waiting_rows_are_given<S: OutboxSubject>() -
     assert!(fetched.rows.iter().all(|row| row.waiting));
     if !owner.store.outbox().reads_roots() {
         assert_eq!(fetched.rows.len(), 42);
-        return Ok(());
+        return fixture.skip_without("reads_roots");
     }
     assert_eq!(ids_of(&fetched.rows), ["a00", "b00", "c00", "a01"]);
     assert!(fetched.truncated);
@@ -97,7 +97,7 @@ pub async fn known_rows_and_bytes_use_up_a_roots_share<S: OutboxSubject>() -> Re
     let fetched = owner.store.outbox().look(&fetch_request).await?;
     if !owner.store.outbox().reads_roots() {
         assert_eq!(fetched.rows.len(), 10);
-        return Ok(());
+        return fixture.skip_without("reads_roots");
     }
     assert_eq!(ids_of(&fetched.rows), ["b00", "c00", "a02"]);
     fetch_request.known.clear();

@@ -16,7 +16,7 @@ async fn fixture<S: OutboxSubject>() -> Result<Option<Fixture<S>>> {
     let fixture = Fixture::<S>::new().await?;
     let is_supported = fixture.store.outbox().reads_held();
     if !is_supported {
-        eprintln!("SKIP: the store does not implement OutboxStore::fetch_held");
+        fixture.skip_without("fetch_held")?;
     }
     Ok(is_supported.then_some(fixture))
 }

@@ -72,6 +72,12 @@ pub trait Subject: Sized + Send + Sync + 'static {
     /// The store's properties.
     const FACTS: Facts;
 
+    /// Whether the store implements the methods that have defaults, such as `fetch_held` and
+    /// `browse`. If so, a case that finds one missing fails. Otherwise that case ends early.
+    fn has_optional_methods(&self) -> bool {
+        false
+    }
+
     /// Creates a database or file without a schema. Dropping the subject removes it.
     async fn empty() -> Result<Self>;
 

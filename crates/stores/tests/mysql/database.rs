@@ -64,6 +64,10 @@ impl OutboxSubject for Database {
         Lane(u16::try_from(crc % 64).unwrap())
     }
 
+    fn has_optional_methods(&self) -> bool {
+        true
+    }
+
     async fn empty() -> Result<Self> {
         Ok(Self::at(&tokio::task::spawn_blocking(fresh_mysql_database).await.unwrap().unwrap()))
     }

@@ -298,10 +298,8 @@ mod tests {
         let path = folder.path().join("host.toml");
         std::fs::write(&path, text).unwrap();
         let file = HostFile::read(&path)?;
-        let store = file.open_store(&Configuration::default(), &[], None)?;
-        assert!(folder.path().join("host.db").exists() || store.address().starts_with("dynamodb:"));
+        file.open_store(&Configuration::default(), &[], None).map(drop)?;
         file.residents(&mut Resources::default()).await.map(drop)?;
-        assert!(folder.path().join("buckets/In").is_dir());
         Ok(file)
     }
 
@@ -322,9 +320,24 @@ mod tests {
     "#;
 
     #[tokio::test]
-    async fn parses_every_key_with_paths_relative_to_the_file() {
-        read(WHOLE).await.unwrap();
-        read(&WHOLE.replace("sqlite:host.db", "dynamodb://eu-central-1/scripts")).await.unwrap();
+    async fn paths_are_relative_to_the_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let beside = |name: &str| folder.path().join(name);
+        std::fs::write(beside("host.toml"), WHOLE).unwrap();
+        let file = HostFile::read(&beside("host.toml")).unwrap();
+        let _store = file.open_store(&Configuration::default(), &[], None).unwrap();
+        let residents = file.residents(&mut Resources::default()).await.unwrap();
+        assert!(beside("host.db").is_file());
+        assert!(beside("buckets/In").is_dir() && beside("buckets/Acks").is_dir());
+        assert_eq!(residents[0].scripts, beside("scripts"));
+    }
+
+    #[tokio::test]
+    async fn a_dynamodb_url_is_not_taken_for_a_path() {
+        let text = WHOLE.replace("sqlite:host.db", "dynamodb://eu-central-1/scripts");
+        let file = read(&text).await.unwrap();
+        let store = file.open_store(&Configuration::default(), &[], None).unwrap();
+        assert!(store.address().starts_with("dynamodb:"));
     }
 
     #[tokio::test]
