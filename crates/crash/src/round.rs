@@ -150,6 +150,10 @@ fn wait_for(
         };
         let waited = begun.elapsed();
         let good_enough = match wanted {
+            // A new relay may need seconds to begin its first run.
+            Phase::InRun if fault == Fault::KillRelay && waited < IDLE_MAX / 2 => {
+                relays.live[at].log.is_in_run()
+            }
             _ if waited > 4 * WANTED_MAX => counts.any(),
             Phase::Read => counts.any(),
             Phase::InRun => relays.live[at].log.is_in_run(),

@@ -234,12 +234,30 @@ impl<'a> Run<'a> {
                 self.outcome.struck_nothing += 1;
             }
         }
+        if self.settings.runs && self.faults.contains(&Fault::KillRelay) {
+            self.kill_until_a_run_is_hit()?;
+        }
         let wrote = writers.stop()?;
         self.outcome.rolled_back += wrote.rolled_back;
         self.outcome.broken += wrote.broken;
         self.drain()?;
         self.relays.stop_all()?;
         self.compare(report_line)
+    }
+
+    /// An ordered run can end just before the kill that was aimed at it. These further kills do not
+    /// count as rounds.
+    fn kill_until_a_run_is_hit(&mut self) -> io::Result<()> {
+        let (begun, lease) = (Instant::now(), Duration::from_millis(self.settings.lease_ms));
+        let Self { env, relays, random, .. } = self;
+        while self.outcome.killed_in_run == 0
+            && !relays.dead.iter().any(|relay| relay.log.is_in_run())
+            && begun.elapsed() < Duration::from_secs(self.settings.patience)
+        {
+            let injection = inject(Fault::KillRelay, Phase::InRun, env, relays, lease, random)?;
+            self.injections.push(injection);
+        }
+        Ok(())
     }
 
     /// Faults and phases that have not been hit come first, so that a short run covers them all.

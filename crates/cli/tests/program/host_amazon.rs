@@ -205,7 +205,7 @@ async fn a_host_starts_and_warns_of_buckets_that_cannot_work_as_written() {
     message.send().await.unwrap();
     fixture.wait("the script runs", async || fixture.log().contains("order ")).await;
     for part in ["NoSuchBucket", "directory buckets", "Silent: without", "Off: with `events"] {
-        assert!(fixture.log().contains(part), "{part}: {}", fixture.log());
+        fixture.wait(part, async || fixture.log().contains(part)).await;
     }
 }
 

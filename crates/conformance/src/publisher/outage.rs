@@ -68,8 +68,12 @@ pub async fn what_was_confirmed_before_a_kill_is_there_after_it<S: Breakable>() 
     let messages = numbered(ROUNDS * S::CROWD)?;
     let mut outcomes = Vec::new();
     let mut cut_short = 0;
-    for round in messages.chunks(S::CROWD) {
+    for (number, round) in (1..).zip(messages.chunks(S::CROWD)) {
         confirmed(soon("a publish", publisher.publish(&round[0])).await);
+        // On a busy machine, every kill may come too late. A paused target cannot finish first.
+        if number == ROUNDS && cut_short == 0 {
+            subject.pause().await?;
+        }
         let publishes = begin(&publisher, round);
         // A random delay, so that the kill lands in the middle of the publishes.
         tokio::time::sleep(Duration::from_millis(fastrand::u64(1..60))).await;

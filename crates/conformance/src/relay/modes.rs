@@ -75,18 +75,31 @@ pub async fn one_relay_with_row_locks_publishes_in_seq_order_and_a_failure_holds
 
 pub async fn several_relays_with_row_locks_share_the_rows<S: OutboxSubject>() -> Result<()> {
     let harness = Harness::<S>::new().await?;
-    let ids: Vec<String> = (0..60).map(|n| n.to_string()).collect();
-    let messages = ids.iter().map(|id| message(id).build()).collect::<Result<Vec<_>>>()?;
-    harness.send_all(&messages).await?;
     let pause = Act::Delay(std::time::Duration::from_millis(5));
     harness.target.always(On::Any, pause);
     let one = harness.run(Kind::RowLocks, &Settings::default()).await?;
     let other = harness.run(Kind::RowLocks, &Settings { batch: 3, ..Settings::default() }).await?;
-    harness.published(60).await?;
+    // One relay can publish a whole round before the other has connected.
+    let mut sent = 0_u64;
+    for _ in 0..50 {
+        let messages = (sent..sent + 60).map(|n| message(&n.to_string()).build());
+        harness.send_all(&messages.collect::<Result<Vec<_>>>()?).await?;
+        sent += 60;
+        harness.published(sent).await?;
+        let have_both_worked =
+            [&one, &other].iter().all(|relay| relay.progress.tally().settled > 0);
+        if have_both_worked || S::facts().one_writer {
+            break;
+        }
+    }
     let counters = harness.target.tally();
-    assert_eq!((harness.target.ids().len(), counters.repeated), (60, 0), "each was claimed by one");
+    assert_eq!(
+        (harness.target.ids().len() as u64, counters.repeated),
+        (sent, 0),
+        "each was claimed by one"
+    );
     let (one, other) = (one.ended().await.0.settled, other.ended().await.0.settled);
-    assert_eq!(one + other, 60);
+    assert_eq!(one + other, sent);
     if !S::facts().one_writer {
         assert!(one > 0 && other > 0, "one of them did nothing: {one} and {other}");
     }

@@ -56,7 +56,7 @@ pub async fn a_transient_failure_is_reported_each_time_and_never_quarantines<S: 
         assert!(relay.readiness.is_ready(), "{kind:?}");
         assert_eq!(harness.fixture.store.admin().stats().await?.quarantined, 0, "{kind:?}");
         let reports = relay.reports();
-        assert_eq!(relay.reports_of("failed").len(), reports.len(), "{kind:?}: {reports:?}");
+        assert!(reports.iter().all(|one| one.what.starts_with("failed")), "{kind:?}: {reports:?}");
         let one = &reports[0];
         assert_eq!((one.id.as_deref(), one.error.as_str()), (Some("1"), "busy"), "{kind:?}");
         assert_eq!(one.cause.as_deref(), Some("what is behind it"), "{kind:?}");

@@ -176,6 +176,7 @@ async fn corrupt_headers_are_quarantined_and_the_next_row_is_published(db: Datab
     let target = MemoryPublisher::new();
     let relay = run(table.claims(), &target);
     until("it is published", || async { !target.ids().is_empty() }).await;
+    until("both are reported", || async { relay.reports("quarantined").len() >= 2 }).await;
     let reported = relay.reports("quarantined");
     relay.stop().await;
     assert_eq!((target.tally().begun, table.counts().await), (1, (0, 2)));
@@ -200,6 +201,7 @@ async fn the_relay_is_not_ready_while_the_table_is_missing(db: Database) {
     until("1 is published", || async { table.counts().await.0 == 0 }).await;
     db.execute("ALTER TABLE messaging_outbox RENAME TO away").await;
     until("it is not ready", || async { !relay.ready.is_ready() }).await;
+    until("it is reported", || async { !relay.reports("store").is_empty() }).await;
     assert!(
         relay.reports("store")[0].error.contains("messaging_outbox"),
         "{:?}",

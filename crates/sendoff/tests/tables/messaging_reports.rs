@@ -32,6 +32,7 @@ async fn a_permanent_failure_is_quarantined_and_reported_once(db: Database) {
     db.emit(&table, &["1", "2", "3"]).await;
     let relay = run(table.claims(), &target);
     until("3 is published", || async { table.counts().await == (0, 1) }).await;
+    until("it is reported", || async { !relay.reports("quarantined").is_empty() }).await;
     tokio::time::sleep(Duration::from_millis(100)).await;
     let reported = relay.reports("quarantined");
     relay.stop().await;

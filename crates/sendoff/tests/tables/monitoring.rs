@@ -26,6 +26,7 @@ async fn quarantines_after_max_attempts_without_an_attempts_column(db: Database)
     until("one is quarantined and the next has left", || async { table.counts().await == (0, 1) })
         .await;
     assert_eq!(target.ids(), ["2"]);
+    until("it is reported", || async { !relay.reports("quarantined").is_empty() }).await;
     assert_eq!((relay.reports("failed").len(), relay.reports("quarantined").len()), (2, 1));
     // Requeuing resets the attempt count.
     db.execute("UPDATE messaging_outbox SET quarantined_at = NULL, quarantine_reason = NULL").await;

@@ -39,6 +39,17 @@ fn two() -> Race {
     )
 }
 
+/// A bug shows only if the two transactions overlap, which is rare on a busy machine.
+async fn race_until_a_completion_is_lost(url: &str, client: &Client) {
+    for _ in 0..100 {
+        if two().run_on(url).await.lost > 0 {
+            return;
+        }
+        client.batch_execute("TRUNCATE sendoff.barrier, sendoff.outbox").await.unwrap();
+    }
+    panic!("the races did not catch the bug");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn catches_a_pending_check_that_does_not_wait() {
     let (_store, url, client) = setup().await;
@@ -59,8 +70,7 @@ async fn catches_a_pending_check_that_does_not_wait() {
          END IF; RETURN 'open';",
     )
     .await;
-    let audit = two().run_on(&url).await;
-    assert!(audit.lost > 0, "{audit:?}");
+    race_until_a_completion_is_lost(&url, &client).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -77,8 +87,7 @@ async fn catches_a_handover_only_to_unlocked_members() {
          RETURN sendoff.barrier_evaluate(p_no, false);",
     )
     .await;
-    let audit = two().run_on(&url).await;
-    assert!(audit.lost > 0, "{audit:?}");
+    race_until_a_completion_is_lost(&url, &client).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -93,26 +102,27 @@ async fn killed_backends_lose_and_duplicate_nothing() {
     }
     let pids: Arc<Vec<AtomicI32>> = Arc::new((0..SESSIONS).map(|_| AtomicI32::new(0)).collect());
     let over = Arc::new(AtomicBool::new(false));
+    let (kills, killed) = tokio::sync::watch::channel(0);
     let killer = tokio::spawn({
         let (pids, over, client) = (Arc::clone(&pids), Arc::clone(&over), connect(&url).await);
         async move {
-            let mut killed = 0;
             while !over.load(Ordering::Relaxed) {
                 tokio::time::sleep(Duration::from_micros(fastrand::u64(0..20_000))).await;
                 let pid = pids[fastrand::usize(0..SESSIONS)].load(Ordering::Relaxed);
                 if client.execute("SELECT pg_terminate_backend($1)", &[&pid]).await.is_ok() {
-                    killed += usize::from(pid != 0);
+                    kills.send_modify(|count| *count += usize::from(pid != 0));
                 }
             }
-            killed
         }
     });
     let sessions: Vec<_> = (0..SESSIONS)
         .map(|session| {
-            let (pids, url) = (Arc::clone(&pids), url.clone());
+            let (pids, url, mut killed) = (Arc::clone(&pids), url.clone(), killed.clone());
             tokio::spawn(async move {
                 let mut held: Option<Client> = None;
                 for round in 0..rounds {
+                    // The sessions must not finish before the kills have begun.
+                    killed.wait_for(|count| *count >= round.min(6)).await.map(drop).unwrap();
                     let acks = [(format!("member-{session}"), Outcome::ok())];
                     let batch = batch(&format!("round-{round}"), &acks);
                     // Retry until the commit is confirmed.
@@ -137,7 +147,8 @@ async fn killed_backends_lose_and_duplicate_nothing() {
         session.await.unwrap();
     }
     over.store(true, Ordering::Relaxed);
-    let killed = killer.await.unwrap();
+    killer.await.unwrap();
+    let killed = *killed.borrow();
     assert_eq!(Audit::of(&client).await, Audit::clean(rounds));
     assert!(killed > 5, "only {killed} were killed");
 }

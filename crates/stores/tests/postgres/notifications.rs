@@ -147,10 +147,11 @@ async fn many_wake_ups_are_a_burst_and_then_one_notification_a_millisecond() {
         }
     }
     let most = u64::try_from(begun.elapsed().as_millis()).unwrap() + 2 + 8;
+    eventually("another", || async { (received.load(Ordering::SeqCst) > 1).then_some(()) }).await;
     // Let the last notification arrive.
     tokio::time::sleep(Duration::from_millis(50)).await;
     let received = received.load(Ordering::SeqCst) - 1;
-    assert!(received >= 1 && received <= most, "{received} of {called} calls, at most {most}");
+    assert!(received <= most, "{received} of {called} calls, at most {most}");
     assert!(called > 2 * most, "the calls did not wait: {called}");
 }
 

@@ -62,6 +62,7 @@ fn a_running_relay_reports_a_hidden_row_until_it_is_corrected() {
     counts(0);
     database.execute("INSERT INTO outbox (id, status) VALUES (2, 'RETRYING')");
     counts(1);
+    until("it is logged", || relay.err().contains("whose status is RETRYING"));
     let authorization = format!("Authorization: Bearer {token}\r\n");
     let status = http::request_with(port, "GET", "/v1/status", &authorization, b"").value;
     assert_eq!(status["health"]["cause"], "hidden", "{status}");
