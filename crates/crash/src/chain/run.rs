@@ -63,10 +63,10 @@ pub fn run(settings: &ChainSettings, program: &Path) -> io::Result<ChainResult> 
     runtime.block_on(env.kill_consumers(KillPoint::AfterCommit))?;
     runtime.block_on(env.kill_consumers(KillPoint::BeforeCommit))?;
     let end = Instant::now() + Duration::from_secs(settings.seconds);
-    let mut kills = 2;
+    let mut kills = 2_u32;
     // Restarts can use up the time on a busy machine. At least a quarter of the kills still happen.
-    let kills_min = kills + settings.seconds * 1_000 / settings.between_ms.max(100) / 4;
-    while Instant::now() < end || kills < kills_min {
+    let kills_min = u64::from(kills) + settings.seconds * 1_000 / settings.between_ms.max(100) / 4;
+    while Instant::now() < end || u64::from(kills) < kills_min {
         let wait = settings.between_ms / 2 + random.u64(..=settings.between_ms / 2);
         std::thread::sleep(Duration::from_millis(wait));
         env.kill_random(&mut random)?;
