@@ -21,7 +21,8 @@ use crate::trace::{self, note};
 use crate::world::{Mode, World, millis, seconds, simulate};
 use crate::{reach, workers};
 
-const SEEDS_DEFAULT: u64 = 1_000;
+/// Enough to reach every mechanism. `./test simulation` runs far more, in an optimised build.
+const SEEDS_DEFAULT: u64 = 200;
 const WORKER_SEEDS_DEFAULT: u64 = 150;
 
 /// How many failures are listed.
