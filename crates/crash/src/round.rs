@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use serde::Serialize;
 
 use crate::environment::{Environment, StoreKind, TargetKind};
-use crate::marks::{Counts, Phase, now};
+use crate::marks::{Counts, Log, Phase, now};
 use crate::relays::Relays;
 
 /// The fault that a round injects.
@@ -150,10 +150,6 @@ fn wait_for(
         };
         let waited = begun.elapsed();
         let good_enough = match wanted {
-            // A new relay may need seconds to begin its first run.
-            Phase::InRun if fault == Fault::KillRelay && waited < IDLE_MAX / 2 => {
-                relays.live[at].log.is_in_run()
-            }
             _ if waited > 4 * WANTED_MAX => counts.any(),
             Phase::Read => counts.any(),
             Phase::InRun => relays.live[at].log.is_in_run(),
@@ -179,17 +175,27 @@ fn wait_for(
 /// Waits for a live relay with a failure that it has not yet settled. If frozen now, it will write
 /// that result after losing the lane. Returns `None` on timeout.
 fn wait_for_failing(relays: &mut Relays) -> io::Result<Option<usize>> {
+    wait_for_log(relays, |log| log.failing() > 0)
+}
+
+/// Returns the index of a live relay whose log meets the condition, or `None` on timeout.
+fn wait_for_log(relays: &mut Relays, holds: fn(&Log) -> bool) -> io::Result<Option<usize>> {
     let begun = Instant::now();
     while begun.elapsed() < 4 * WANTED_MAX {
         for (at, relay) in relays.live.iter_mut().enumerate() {
             relay.log.counts(u64::MAX)?;
-            if relay.log.failing() > 0 {
+            if holds(&relay.log) {
                 return Ok(Some(at));
             }
         }
         std::thread::sleep(Duration::from_micros(200));
     }
     Ok(None)
+}
+
+/// Kills the first relay that is seen in an ordered run. Returns `None` on timeout.
+pub(crate) fn kill_in_run(relays: &mut Relays) -> io::Result<Option<Injection>> {
+    wait_for_log(relays, Log::is_in_run)?.map(|at| kill_relay(relays, at)).transpose()
 }
 
 fn kill_relay(relays: &mut Relays, at: usize) -> io::Result<Injection> {

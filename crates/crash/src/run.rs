@@ -17,7 +17,7 @@ use crate::marks::Phase;
 use crate::outcome::Outcome;
 use crate::relay::Mode;
 use crate::relays::Relays;
-use crate::round::{Fault, Injection, inject};
+use crate::round::{Fault, Injection, inject, kill_in_run};
 use crate::writers::{KEYS, Writers};
 
 /// Settings of a run.
@@ -248,14 +248,15 @@ impl<'a> Run<'a> {
     /// An ordered run can end just before the kill that was aimed at it. These further kills do not
     /// count as rounds.
     fn kill_until_a_run_is_hit(&mut self) -> io::Result<()> {
-        let (begun, lease) = (Instant::now(), Duration::from_millis(self.settings.lease_ms));
-        let Self { env, relays, random, .. } = self;
+        let (begun, admin) = (Instant::now(), self.env.admin());
         while self.outcome.killed_in_run == 0
-            && !relays.dead.iter().any(|relay| relay.log.is_in_run())
+            && !self.relays.dead.iter().any(|relay| relay.log.is_in_run())
             && begun.elapsed() < Duration::from_secs(self.settings.patience)
         {
-            let injection = inject(Fault::KillRelay, Phase::InRun, env, relays, lease, random)?;
-            self.injections.push(injection);
+            // Poison messages may hold all the hot keys by now. The next pass repeats a failed requeue.
+            fs::write(healed(&self.env), "")?;
+            let _ = self.env.block_on(admin.requeue(&Which::All));
+            self.injections.extend(kill_in_run(&mut self.relays)?);
         }
         Ok(())
     }
