@@ -1,6 +1,7 @@
 package sendoff;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.concurrent.TimeUnit.SECONDS;
 
 import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
@@ -16,6 +17,7 @@ final class Batch {
     static final String HEADER = "sendoff-batch";
     private static final int MEMBERS_MAX = 1_000_000;
     private static final int COMMAND_MEMBERS_MAX = 1000;
+    private static final int LOOKUP_SECONDS = 2;
     private final Sendoff sendoff;
     private final Barrier barrier;
     private final String id;
@@ -34,7 +36,7 @@ final class Batch {
     List<String> create(Plan plan) {
         var fields = Barrier.creation(names, plan);
         return sendAfter(db -> {
-            if (db.isPostgres() ? barrier.call(db, "create", fields).duplicate() : barrier.status().isPresent()) throw exists();
+            if (db.isPostgres() ? barrier.call(db, "create", fields).duplicate() : existsOnMySql()) throw exists();
             if (db.isPostgres()) return null;
             int first = Math.min(names.size(), Math.max(COMMAND_MEMBERS_MAX, (int) fields.getOrDefault("at_least", 0)));
             fields.put("members", names.subList(0, first));
@@ -55,6 +57,16 @@ final class Batch {
             }
             return addByCommands(db, 0);
         });
+    }
+
+    /**
+     * A plain read would fix a handler's snapshot, and a locking read would block the relay.
+     * So a worker looks on another connection, unless the pool has none to spare.
+     */
+    private boolean existsOnMySql() {
+        Boolean isFound = !Attempt.isOnThisThread() ? null : Threads.supply("pool", () -> barrier.status().isPresent())
+            .orTimeout(LOOKUP_SECONDS, SECONDS).exceptionally(error -> null).join();
+        return isFound == null ? barrier.status().isPresent() : isFound;
     }
 
     private List<String> sendAfter(Call<Database, ?> change) {

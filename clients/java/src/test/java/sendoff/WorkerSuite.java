@@ -370,6 +370,21 @@ abstract class WorkerSuite extends Fixture {
     }
 
     @Test
+    void aHandlersSendsDoNotFixItsSnapshot() throws Exception {
+        subscribe(delivery -> {
+            var barrier = delivery.sendoff().barrier("b");
+            barrier.fanOut(List.of(message("member").dueAt(Instant.now().plus(DAY))), new Plan());
+            barrier.ack("member", Outcome.success());
+            shop.bill(delivery.message()); // On another connection.
+            var own = new JdbcTemplate(new SingleConnectionDataSource(delivery.connection(), true));
+            seen.add(own.queryForObject("SELECT count(*) FROM invoices", int.class));
+        });
+        commitAll(message(1));
+        worker.drain();
+        assertEquals(List.of(1), List.copyOf(seen));
+    }
+
+    @Test
     void onlyADelayedMessageIsCancelled() throws Exception {
         commitAll(message("due"), message("later").source("other").dueAt(Instant.now().plus(DAY)));
         refused("no_transaction", () -> sendoff.cancel("later", "other"));
@@ -494,7 +509,9 @@ abstract class WorkerSuite extends Fixture {
             seen.add(delivery.message().id());
         });
         commitAll(message(1).key("k"), message(2).key("k"));
-        refused("rejected", worker::drain);
+        worker.start();
+        gate.get();
+        worker.close();
         worker.start();
         assertEquals(List.of("1", "2"), List.of(next(), next()));
     }
