@@ -70,7 +70,7 @@ def test_a_decorated_handler_gets_the_context_unless_its_decorator_supplies_the_
 def test_the_outermost_verdict_wins_unless_a_group_has_an_ordinary_error():
     reject, retry, cycle, handling = sendoff.Reject(), sendoff.RetryAfter(timedelta(0)), KeyError(), KeyError()
     retry.__cause__, cycle.__cause__, handling.__context__ = reject, cycle, reject
-    assert verdict(group(group(retry))) is retry
+    assert verdict(group(reject, group(retry))) is verdict(group(retry, reject)) is retry
     assert [verdict(error) for error in (group(reject, KeyError()), cycle, handling)] == [None] * 3
 
 

@@ -75,6 +75,7 @@ def test_django_handlers_that_read_first_do_not_exhaust_the_pool(shop):
     assert shop.store.effects() == [1] * 30
 
 
+@drivers.slow
 @each_kind
 def test_a_handler_that_ignores_its_timeout_keeps_its_key_and_is_reported(shop, caplog):
     is_reported, ended = threading.Event(), []

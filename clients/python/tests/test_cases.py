@@ -77,12 +77,16 @@ class Run:
         self.name, self.case, self.app, self.store, self.driver = name, case, app, store, app.driver
         self.outcomes, self.requests, self.unknown = [], [], []
         self.calls = self.running = 0
+        self.has_given_up = False
         self.applied = threading.Event()
 
     def report(self, outcome):
         self.outcomes.append(outcome)
         if outcome == "applied":
             self.applied.set()
+
+    def give_up(self, *_):
+        self.has_given_up = True
 
     def query(self, sql):
         return query(self.store.url, sql)
@@ -202,7 +206,7 @@ class Run:
                     self.report(once())
             except Exception as error:  # noqa: BLE001
                 print(self.case["name"], repr(error))
-                self.report("rejected" if isinstance(error, sendoff.Reject) else "failed")
+                self.report("failed")
 
     def check(self):
         eventually(lambda: not self.running)
@@ -265,7 +269,13 @@ def run_webhook(run, worker):
 
 def run_drain(run, worker):
     def drain():
-        run.app.run(run.app.using(lambda connection: resolve(worker.drain(connection))))
+        try:
+            run.app.run(run.app.using(lambda connection: resolve(worker.drain(connection))))
+        except Exception:
+            # `drain` raises every error, but gives up only after a rejection.
+            if run.has_given_up:
+                return "rejected"
+            raise
         return "applied"
 
     run.send("")
@@ -304,6 +314,8 @@ def test_the_table(driver, store, app, monkeypatch, subtests, spans):
             options = {"timeout": timedelta(seconds=2)} if "timeout" in run.case["needs"] else {}
             if "serializable" in run.case["needs"]:
                 options["isolation"] = sendoff.Isolation.SERIALIZABLE
+            if entry == "drain":
+                options["on_give_up"] = run.give_up
             worker.subscribe(name, name, app.adapt(run.apply), **options)
             app.stack.callback(run.applied.set)
         if entry == "worker":

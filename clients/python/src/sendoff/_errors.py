@@ -80,10 +80,12 @@ def verdict(error: BaseException | None, depth: int = _WRAPPERS_MAX) -> Reject |
         return error
     if error is None or depth == 0:
         return None
-    first = None
+    chosen = None
     # `__context__` is not a wrapper: it only says which error was being handled.
     for inner in members(error) or (error.__cause__,):
         if (found := verdict(inner, depth - 1)) is None:
             return None
-        first = first or found
-    return first
+        # In a group with both, the retry wins, because part of the work may still succeed.
+        if chosen is None or (isinstance(chosen, Reject) and isinstance(found, RetryAfter)):
+            chosen = found
+    return chosen
