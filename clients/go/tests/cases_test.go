@@ -245,8 +245,8 @@ func (a *app[Tx]) step(ctx context.Context, tx Tx, step string, outlasting func(
 		ids := []string{fmt.Sprint(must(a.value(tx, pick("SELECT pg_backend_pid()", "SELECT CONNECTION_ID()"))))}
 		if step == "lose every connection" {
 			must(0, a.transact(func(Tx) error { return nil })) // Leaves an idle connection.
-			ids = a.column(pick(`SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()
-				AND application_name NOT LIKE 'sendoff%'`, "SELECT id FROM information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID()"))
+			ids = append(ids, a.column(pick(`SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()
+				AND application_name NOT LIKE 'sendoff%'`, "SELECT id FROM information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID()"))...)
 		}
 		for _, id := range ids {
 			_, _ = a.observer.Exec(fmt.Sprintf(pick("SELECT pg_terminate_backend(%s)", "KILL %s"), id)) // It may have ended by itself.

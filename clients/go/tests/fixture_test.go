@@ -391,7 +391,7 @@ func (a *app[Tx]) start(worker *sendoff.Worker[Tx]) {
 }
 
 func (a *app[Tx]) drain(worker *sendoff.Worker[Tx]) error {
-	ctx, cancel := context.WithTimeout(a.ctx, patience)
+	ctx, cancel := context.WithTimeout(a.ctx, 10*time.Minute) // A large drain takes thousands of round trips.
 	defer cancel()
 	return worker.Drain(ctx)
 }
