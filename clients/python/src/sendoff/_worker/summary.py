@@ -75,7 +75,8 @@ def _database_text(error: Any) -> str:
         # MySQL's drivers print a tuple, which quotes the whole text.
         case [int(code), str(text)]:
             return f"{code}: {text}"
-    return str(error)
+    # Older versions of SQLAlchemy quote the class of asyncpg's error.
+    return re.sub(r"<class '([\w.]+)'>", r"\1", str(error), count=1)
 
 
 def _quotes_names(error: BaseException) -> bool:
