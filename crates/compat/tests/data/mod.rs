@@ -3,6 +3,7 @@
 
 mod restore;
 mod wal;
+mod worker;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -171,7 +172,7 @@ async fn retained(store: &Arc<impl OutboxStore + OutboxDesk + KeptDesk>) {
 }
 
 /// Pending, held and quarantined messages.
-async fn counts(store: &impl OutboxDesk) -> [u64; 3] {
+async fn counts(store: &(impl OutboxDesk + ?Sized)) -> [u64; 3] {
     let stats = store.stats().await.unwrap();
     [stats.pending, stats.held, stats.quarantined]
 }

@@ -41,9 +41,12 @@ fn aged(release: &str, name: &str, age: Duration) -> String {
 
 pub(super) fn sqlite(release: &str, folder: &Path, age: Duration) -> SqliteStore {
     let path = folder.join("store.db");
-    let dump = aged(release, "sqlite.sql", age);
-    rusqlite::Connection::open(&path).unwrap().execute_batch(&dump).unwrap();
+    load_sqlite(&path, release, "sqlite.sql", age);
     SqliteStore::open(&path, SqliteOptions::default()).unwrap()
+}
+
+pub(super) fn load_sqlite(path: &Path, release: &str, name: &str, age: Duration) {
+    rusqlite::Connection::open(path).unwrap().execute_batch(&aged(release, name, age)).unwrap();
 }
 
 pub(super) async fn postgres(release: &str, age: Duration) -> PostgresStore {
@@ -69,12 +72,16 @@ pub(super) async fn load_postgres(url: &str, release: &str, name: &str, age: Dur
 
 pub(super) fn mysql(release: &str, age: Duration) -> MySqlStore {
     let url = fresh_mysql_database().unwrap();
+    load_mysql(&url, release, "mysql.sql", age);
+    MySqlStore::open(&url, &MySqlOptions::default()).unwrap()
+}
+
+pub(super) fn load_mysql(url: &str, release: &str, name: &str, age: Duration) {
     let (schema, rows) =
-        (released(release, "mysql/migrations/").concat(), aged(release, "mysql.sql", age));
+        (released(release, "mysql/migrations/").concat(), aged(release, name, age));
     // The dump already has the trigger's rows. Running the migrations again restores the trigger.
     let sql = format!("{schema}\nDROP TRIGGER sendoff_outbox_record_key;\n{rows}{schema}");
-    mysql_execute(&url, &sql).unwrap();
-    MySqlStore::open(&url, &MySqlOptions::default()).unwrap()
+    mysql_execute(url, &sql).unwrap();
 }
 
 pub(super) async fn dynamodb(release: &str, moto: &Calls, age: Duration) -> DynamoDbStore {

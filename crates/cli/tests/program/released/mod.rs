@@ -1,4 +1,4 @@
-//! The subcommands, flags, settings and variables of 0.1.0 to 0.1.3 are still accepted.
+//! The subcommands, flags, settings and variables of 0.1.0 to 0.1.4 are still accepted.
 //!
 //! The lists come from those releases' `--help` and `config show`. Never remove an entry.
 
