@@ -38,6 +38,7 @@ fn show(folder: &Folder, variables: &[(&str, &str)]) -> Value {
     settings.map(|setting| (setting["key"].as_str().unwrap(), setting.clone())).collect()
 }
 
+#[cfg(feature = "default")]
 #[test]
 fn released_settings_keep_their_defaults() {
     let shown = show(&Folder::new(), &[]);
@@ -49,6 +50,7 @@ fn released_settings_keep_their_defaults() {
     }
 }
 
+#[cfg(feature = "default")]
 #[test]
 fn released_settings_are_read_from_variables_and_from_the_file() {
     let all = ["default", "example"].map(settings).concat();
