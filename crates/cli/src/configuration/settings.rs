@@ -340,6 +340,7 @@ mod tests {
         }
     }
 
+    #[cfg(feature = "default")]
     #[test]
     fn the_reference_table_equals_the_declarations() {
         let mut table = format!("{HEADER}\n| --- | --- | --- | --- | --- |");
