@@ -106,7 +106,6 @@ else:
     }
 
     #[cfg(feature = "nats")]
-    #[cfg(feature = "nats")]
     #[tokio::test]
     async fn what_python_commits_on_postgres_is_relayed_to_nats() {
         use futures_util::StreamExt;

@@ -93,3 +93,10 @@ barrier_transaction!(
     tokio_postgres::Transaction<'_>,
     |transaction, schema, _named| ClientExecutor { client: transaction.client(), schema }
 );
+
+#[cfg(feature = "deadpool-postgres-0_14")]
+barrier_transaction!(
+    crate::postgres::send::Deadpool,
+    deadpool_postgres::Transaction<'_>,
+    |transaction, schema, _named| ClientExecutor { client: transaction.client(), schema }
+);
