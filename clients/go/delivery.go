@@ -1,6 +1,7 @@
 package sendoff
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -31,11 +32,15 @@ type GiveUp struct {
 // Batch returns the id of the message's batch, if it is in one.
 func (d *Delivery) Batch() string { return d.Headers[batchHeader] }
 
-// Decode reads a JSON body into target, or gives a *[]byte the body as it is. Its error rejects the message.
+// Decode reads a JSON body into target, or gives a *[]byte the bytes that were sent. Its error rejects the message.
 // An empty body also fits an interface and a struct without fields.
 func (d *Delivery) Decode(target any) error {
 	if raw, ok := target.(*[]byte); ok {
-		*raw = d.Body
+		// A handler may have forwarded the header with another body.
+		isEncoded := d.Headers[jsonTypeHeader] == "bytes" && !bytes.HasPrefix(d.Body, []byte("["))
+		if !isEncoded || json.Unmarshal(d.Body, raw) != nil {
+			*raw = d.Body
+		}
 		return nil
 	}
 	err := json.Unmarshal(d.Body, target)

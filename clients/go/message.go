@@ -11,6 +11,9 @@ import (
 	"github.com/google/uuid"
 )
 
+// JSON writes bytes as a Base64 string. This header tells them from an ordinary string.
+const jsonTypeHeader = "sendoff-json-type"
+
 const (
 	headersBytesMax = 64 << 10
 	bodyBytesMax    = 16 << 20
@@ -53,6 +56,9 @@ func (s *store) build(ctx context.Context, m Message) (_ Message, err error) {
 		}
 		if !hasHeader(headers, "content-type") {
 			headers["content-type"] = "application/json"
+		}
+		if _, isBytes := m.JSON.([]byte); isBytes {
+			headers[jsonTypeHeader] = "bytes"
 		}
 	}
 	if m.DueAt.Before(time.Time{}) || m.DueAt.After(latestDueAt) {

@@ -323,6 +323,8 @@ func TestHandlersGetWhatWasSent(t *testing.T) {
 	expectBody(a, worker, sendoff.Message{JSON: (*int)(nil)}, (*int)(nil))
 	expectBody(a, worker, sendoff.Message{JSON: nil}, any(nil))
 	expectBody(a, worker, sendoff.Message{Body: []byte{0, 255}}, []byte{0, 255})
+	expectBody(a, worker, sendoff.Message{JSON: []byte{0, 255}}, []byte{0, 255})
+	expectBody(a, worker, sendoff.Message{JSON: "aaaa"}, []byte(`"aaaa"`))
 	expectBody(a, worker, sendoff.Message{}, []byte{})
 	expectBody(a, worker, sendoff.Message{}, struct{}{})
 	is(t, a.drain(worker), nil)
