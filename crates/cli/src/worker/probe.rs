@@ -108,8 +108,10 @@ impl Sides {
             let what = format!("the application's pool uses {pool}, but the worker uses {own}");
             Some(Verdict::Different(format!("{what} ({})", self.store)))
         };
-        if pool.dialect != query.dialect {
-            return differ(&pool.dialect, &query.dialect);
+        if let Some(dialect) = &pool.dialect
+            && dialect != query.dialect
+        {
+            return differ(dialect, &query.dialect);
         }
         if let Some(schema) = &pool.schema
             && query.dialect == "postgres"

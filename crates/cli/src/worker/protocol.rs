@@ -58,7 +58,7 @@ impl Start {
 /// The application's connection pool.
 #[derive(Debug, Clone, Deserialize)]
 pub(crate) struct Pool {
-    pub(super) dialect: String,
+    pub(super) dialect: Option<String>,
     pub(super) schema: Option<String>,
     must_match: Option<bool>,
 }

@@ -93,7 +93,7 @@ fn check_rotation(folder: &Folder, [old, new]: [&str; 2], revoke: impl Fn()) {
     let empty = Folder::new();
     let mut command = empty.command(&["worker"]);
     command.env("SENDOFF_POOL_URL", url(old));
-    let mut application = with_pool(command, json!({ "dialect": dialect }));
+    let mut application = with_pool(command, json!({}));
     application.next("ready");
     revoke();
     for (user, ready) in [(old, false), (new, true)] {

@@ -96,7 +96,7 @@ class PoolLink:
 
     async def _find_problem(self, db: Database) -> str | None:
         # A function that opens connections shows its dialect only now.
-        if db.dialect != (assumed := self.description["dialect"]):
+        if (assumed := self.description["dialect"]) not in (None, db.dialect):
             return f"the application's pool uses {db.dialect}, but the worker's store uses {assumed}; correct `store`"
         if db.dialect == "sqlite" and (_defers(db) or await db.query("PRAGMA busy_timeout") == [(0,)]):
             return (

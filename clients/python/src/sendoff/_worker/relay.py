@@ -54,7 +54,7 @@ class Relay:
             "type": "start",
             "protocol": program.protocol,
             "concurrency": concurrency,
-            "pool": pool.description if pool.description["dialect"] else None,
+            "pool": pool.description,
             "subscribers": [subscriber.registration for subscriber in subscribers],
         }
         self._runners = runners
