@@ -256,7 +256,7 @@ final class Attempt {
     private void report(Delivery delivery, Throwable error) {
         Sendoff.LOG.log(ERROR, describe() + " failed", error);
         boolean failsMember = delivery.batch() != null && (delivery.isLastAttempt() || SendoffException.isRejection(Failure.unwrap(error)));
-        if (!failsMember) worker.firstError.get().complete(error);
+        if (!failsMember) worker.failDrain(delivery, error);
     }
 
     private String describe() {

@@ -74,6 +74,10 @@ public final class Delivery {
         if (batch() != null && giveUp() == null) result = checked == null ? "null" : Json.write(checked);
     }
 
+    long seq() {
+        return Json.number(fields, "seq");
+    }
+
     boolean hasResult() {
         return result != null;
     }
@@ -88,7 +92,7 @@ public final class Delivery {
     void checkClaim(Database db) throws SQLException {
         String sql = db.isPostgres() ? "SELECT sendoff.delivery_check_claim(?, ?)"
             : "SELECT 1 FROM sendoff_outbox_delivery WHERE seq = ? AND claim = ? LOCK IN SHARE MODE";
-        if (db.query(sql, row -> true, Json.number(fields, "seq"), Json.number(fields, "claim")).isEmpty()) {
+        if (db.query(sql, row -> true, seq(), Json.number(fields, "claim")).isEmpty()) {
             throw new SendoffException("claim_lost", "the delivery was taken over or discarded");
         }
     }

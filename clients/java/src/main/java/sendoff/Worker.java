@@ -8,7 +8,9 @@ import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicReference;
 import javax.sql.DataSource;
 
@@ -16,12 +18,14 @@ import javax.sql.DataSource;
 public final class Worker implements AutoCloseable {
     private static final Duration STOP_WAIT = Duration.ofSeconds(30);
     private static final Duration DRAIN_WAIT = Duration.ofMinutes(1);
+    private static final int UNDECODABLE_MAX = 1000;
     final Sendoff sendoff;
     final Isolator isolator;
     final Map<String, Subscriber> subscribers = new LinkedHashMap<>();
-    /** For {@link #drain}. */
-    final AtomicReference<CompletableFuture<Throwable>> firstError = new AtomicReference<>();
     Spans spans;
+    /** For {@link #drain}. */
+    private final AtomicReference<CompletableFuture<Throwable>> firstError = new AtomicReference<>();
+    private final Set<Long> undecodable = ConcurrentHashMap.newKeySet();
     private final Map<String, String> variables = new HashMap<>();
     private final List<Around> wrappers = new ArrayList<>();
     private Integer concurrency;
@@ -184,6 +188,13 @@ public final class Worker implements AutoCloseable {
         } finally {
             if (!wasRunning) close();
         }
+    }
+
+    /** A restart tries undecodable messages again. Their repeated errors must not fail the drain of a later test. */
+    void failDrain(Delivery delivery, Throwable error) {
+        if (undecodable.size() >= UNDECODABLE_MAX) undecodable.clear();
+        boolean isRepeat = SendoffException.isUndecodable(Failure.unwrap(error)) && !undecodable.add(delivery.seq());
+        if (!isRepeat) firstError.get().complete(error);
     }
 
     /** Reads the pool's settings each time, because its password may have been rotated. */

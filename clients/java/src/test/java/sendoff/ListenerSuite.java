@@ -144,7 +144,6 @@ abstract class ListenerSuite extends Fixture {
 
     @BeforeEach
     void prepare() {
-        jdbc.update("DELETE FROM " + outbox + "_delivery"); // A new worker would try the undecodable ones again.
         SEEN.clear();
         worker = context.getBean(Worker.class);
     }
