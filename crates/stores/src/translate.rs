@@ -73,8 +73,9 @@ pub fn translate_url(url: &str) -> String {
     let (scheme, rest) = base.split_once(':').unwrap_or_default();
     match scheme.split('+').next().unwrap_or_default() {
         "postgres" | "postgresql" | "postgis" => {
-            format!("postgres:{rest}{}", translate_query(query, true))
+            format!("postgres:{}{}", escape_login(rest), translate_query(query, true))
         }
+        "socket" => from_socket_url(rest, query).unwrap_or_else(|| url.to_owned()),
         "mysql" | "mysql2" | "mariadb" => {
             let (rest, query) = with_login(rest, query);
             format!("mysql:{rest}{}", translate_query(&query, false))
@@ -90,6 +91,26 @@ pub fn translate_url(url: &str) -> String {
 
 fn encode(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
+}
+
+/// Unlike libpq, node-postgres and pgx end the login at the last `@` before the path.
+fn escape_login(rest: &str) -> String {
+    match rest.strip_prefix("//").and_then(|rest| rest.rsplit_once('@')) {
+        Some((login, address)) if !login.contains('/') => {
+            format!("//{}@{address}", login.replace('@', "%40"))
+        }
+        _ => rest.to_owned(),
+    }
+}
+
+/// Reads node-postgres's `socket://user:password@/directory?db=name`.
+fn from_socket_url(rest: &str, query: &str) -> Option<String> {
+    let rest = escape_login(rest);
+    let rest = rest.strip_prefix("//").unwrap_or(&rest);
+    let (login, directory) = rest.split_at(rest.find('/')?);
+    let is_valid = (login.is_empty() || login.ends_with('@')) && !directory.contains('@');
+    let host = encode(&percent_decode_str(directory).decode_utf8_lossy());
+    is_valid.then(|| format!("postgres://{login}{host}/{}", translate_query(query, true)))
 }
 
 /// Reads libpq's `host=... dbname=...`, to which pgx and GORM add their own parameters.
@@ -324,8 +345,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn go_and_jdbc_logins_are_translated() {
+    async fn other_drivers_logins_are_translated() {
         for (given, expected) in [
+            ("postgres://u@a:p@b@h/d", "postgres://u%40a:p%40b@h/d"),
+            ("socket://u:p@/run/pg?db=d&encoding=utf8", "postgres://u:p@%2Frun%2Fpg/?dbname=d"),
+            ("socket:/run?user=u&port=1", "postgres://%2Frun/?user=u&port=1"),
             ("u:p@/:?@tcp(h:1)/d?parseTime=true&loc=A%2FB", "mysql://u:p%40%2F%3A%3F@h:1/d"),
             ("u@unix(/m)/d?allowNativePasswords=true", "mysql://u:@localhost/d?socket=%2Fm"),
             ("u:p@/d?tls=true", "mysql://u:p@127.0.0.1/d?sslmode=verify_identity"),
@@ -358,8 +382,10 @@ mod tests {
                     check(&translate_url(&format!("{scheme}://u:secret@h/d?{query}"))).unwrap_err();
                 assert!(!error.to_string().contains("secret"), "{error}");
             }
-            let unescaped = format!("{scheme}://u:se?cr=et@h/d");
-            assert_eq!(translate_url(&unescaped), unescaped);
+            for password in ["se?cr=et", "se@cr/et"] {
+                let unescaped = format!("{scheme}://u:{password}@h/d");
+                assert_eq!(translate_url(&unescaped), unescaped);
+            }
         }
     }
 }
