@@ -350,7 +350,7 @@ class _Django(Database):
 class _SqlAlchemy(Database):
     """`connection` is the caller's session or connection, and `bound` the connection that it uses."""
 
-    advice = "begin a transaction, with an isolation level other than AUTOCOMMIT"
+    advice = "begin a transaction, on an engine whose `isolation_level` is not AUTOCOMMIT"
 
     def __init__(self, connection: Any, bound: Any) -> None:
         super().__init__(connection, _dialect(bound.dialect.name))
