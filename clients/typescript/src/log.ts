@@ -25,6 +25,8 @@ export const print: Log = (_, message, fields = {}) => {
 export function logTo(logger: Logger): Log {
   if (LEVELS.some((level) => typeof Object(logger)[level] !== "function")) throw invalid(`the logger needs the methods ${LEVELS.join(", ")}`);
   return async (level, message, fields = {}) => {
+    // The console prints every level, and the worker has already logged this failure.
+    if (logger === console && level === "debug" && fields["event"] === "publish_failed") return;
     try {
       await Reflect.apply(logger[level] as () => unknown, logger, argumentsFor(logger, message, fields));
     } catch {

@@ -37,7 +37,8 @@ function installed(path: string): string {
 describe("integrations", { skip: !isFull }, () => {
   test("Bun's drivers do what every driver must", async () => {
     const bun = installed(`@oven/bun-${process.platform}-${process.arch.replace("arm64", "aarch64")}/bin/bun`);
-    assert.match(await run(".", bun, ["test", "--timeout=300000", "./tests/drivers.test.ts", "./tests/cases.test.ts"], process.env), /\d{3} pass\s+0 fail/);
+    const files = ["drivers", "cases", "worker-restart"].map((name) => `./tests/${name}.test.ts`);
+    assert.match(await run(".", bun, ["test", "--timeout=300000", ...files], process.env), /\d{3} pass\s+0 fail/);
   });
 
   for (const format of ["esm", "cjs"] as const) {

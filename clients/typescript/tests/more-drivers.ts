@@ -28,6 +28,8 @@ import { PrismaClient as PrismaSqlite } from "./generated/sqlite/client.ts";
 import { sqlitePath } from "./support.ts";
 
 const INSERT = "INSERT INTO effects (id) VALUES ('late')";
+// Without a timeout, Postgres.js 3 waits for ever for a connection that was lost during a query.
+const END = { timeout: 5 };
 const pgEffects = pgTable("effects", { id: pgText("id") });
 const mysqlEffects = mysqlCore.mysqlTable("effects", { id: mysqlCore.text("id") });
 
@@ -190,7 +192,7 @@ export const drivers: Driver[] = [
         transaction: (work) => db.transaction(async (tx) => work(tx)),
         execute: (tx, sql) => tx.execute(sql),
         builders: [async (tx, late) => tx.insert(pgEffects).values({ id: await late() })],
-        close: () => db.$client.end(),
+        close: () => db.$client.end(END),
       });
     },
   },
@@ -262,7 +264,7 @@ export const drivers: Driver[] = [
           (tx, late) => lazily(tx`INSERT INTO effects (id) VALUES ('late')`, late),
           (tx, late) => tx.savepoint((inner) => lazily(inner.unsafe(INSERT), late)),
         ],
-        close: () => db.end(),
+        close: () => db.end(END),
       });
     },
   },

@@ -27,7 +27,7 @@ for (const [name, open] of Object.entries(loggers)) {
   test(`${name}: the relay's log and a handler's failure each appear once`, async (t) => {
     const { worker, send, left } = await shop(t, sqlite);
     const lines: string[] = [];
-    for (const level of ["warn", "error"] as const) t.mock.method(console, level, (...values: unknown[]) => lines.push(format(...values)));
+    for (const level of ["debug", "warn", "error"] as const) t.mock.method(console, level, (...values: unknown[]) => lines.push(format(...values)));
     const logger = await open(new PassThrough().on("data", (line) => lines.push(String(line))));
     const one = worker({ logger }).subscribe("billing", "t", (_, __, { attempt }) => assert.ok(attempt > 1, "no amount"));
     await one.start();

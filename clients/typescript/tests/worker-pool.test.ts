@@ -94,8 +94,15 @@ describe("on a server with a socket and passwords", { skip: !isFull && "runs in 
       return [pool, () => pool.end()];
     },
     async Knex() {
-      const knex = (await import("knex")).default({ client: "pg", connection: () => ({ ...login(), password, expirationChecker: () => true }) });
+      let issued: string;
+      const connection = () => ({ ...login(), password: (issued = password), expirationChecker: () => issued !== password });
+      const knex = (await import("knex")).default({ client: "pg", connection });
       return [knex, () => knex.destroy()];
+    },
+    async "Knex on a pool of pg"() {
+      const connectionPool = new pg.Pool({ ...login(), password: () => password });
+      const knex = (await import("knex")).default({ client: "pg", connectionPool });
+      return [knex, () => knex.destroy().then(() => connectionPool.end())];
     },
     async Sequelize() {
       const sequelize = new (await import("sequelize")).Sequelize({ ...login(), username: "shop", dialect: "postgres", logging: false });

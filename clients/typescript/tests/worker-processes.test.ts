@@ -100,10 +100,20 @@ for (const driver of drivers) {
 
 test("a normal exit is not a crash", FULL, async (t) => {
   const state = await shop(t, drivers[0]);
-  await state.send({ topic: "orders.exit" });
+  await state.send({ topic: "orders.interrupted" });
   // Eight crashes would quarantine the message, and the last process would not exit.
   for (let exits = 0; exits < 9; exits++) await once(launch(state, ["a"]), "close", { signal: AbortSignal.timeout(120_000) });
   assert.equal(await count(state.db, `${state.outbox} WHERE attempts = 0 AND quarantined_at IS NULL`), 1);
+});
+
+test("a message whose handler calls process.exit is quarantined", FULL, async (t) => {
+  const state = await shop(t, drivers[0]);
+  await state.send({ topic: "orders.exit" });
+  let application = launch(state, ["a"]);
+  await until("it is quarantined", async () => {
+    if (application.exitCode === 0) application = launch(state, ["a"]);
+    return (await count(state.db, `${state.outbox} WHERE quarantined_at IS NOT NULL`)) === 1;
+  });
 });
 
 test("the replicas of a cluster share the work", FULL, async (t) => {

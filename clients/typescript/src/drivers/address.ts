@@ -25,8 +25,11 @@ export async function currentAddress(db: unknown): Promise<Address | undefined> 
 
 async function afterHooks(db: unknown): Promise<Address | undefined> {
   const { client, runHooks, connectionManager } = Object(db);
-  // Knex
-  if (client?.connectionConfigProvider && client.connectionConfigExpirationChecker?.()) return client.connectionConfigProvider();
+  if (client?.connectionConfigProvider && client.connectionConfigExpirationChecker?.()) {
+    const { expirationChecker, ...connectionSettings } = await client.connectionConfigProvider();
+    // Knex must get the result too, because its checker may now say that nothing has expired.
+    Object.assign(client, { connectionSettings, connectionConfigExpirationChecker: expirationChecker });
+  }
   if (!runHooks || !connectionManager) return addressOf(db);
   // Sequelize
   const config = { ...connectionManager.config };
@@ -45,8 +48,8 @@ export function serverOf(db: unknown): { host: string; port: number | undefined 
 
 function addressOf(db: unknown): Address | undefined {
   if (at(db, "$queryRawUnsafe")) return at(db, "_engineConfig", "adapter", "config");
-  // Drizzle and TypeORM
-  const inner = at(db, "session", "client") ?? at(db, "driver", "master") ?? at(db, "driver", "pool");
+  // Drizzle, TypeORM, and Knex on a pool of the application
+  const inner = at(db, "session", "client") ?? at(db, "driver", "master") ?? at(db, "driver", "pool") ?? at(db, "client", "config", "connectionPool");
   if (inner) return addressOf(inner);
   if (at(db, "totalCount") !== undefined) return at(db, "options");
   if (at(db, "escapeLiteral")) return at(db, "connectionParameters");

@@ -1,10 +1,12 @@
 import { without } from "./commits.js";
 import { type AsyncDriver, type Dialect, mysqlResult, type Result, type Row, type Transact, type Value } from "./driver.js";
+import { type PgPool, surviveLostConnections } from "./pg.js";
 import { sessionOf } from "./session.js";
 
 export interface Knex {
   client: {
     dialect: string;
+    config?: { connectionPool?: object };
     pool?: { max?: number };
     acquireConnection(): Promise<unknown>;
     releaseConnection(connection: unknown): unknown;
@@ -20,6 +22,8 @@ const DIALECTS: Record<string, Dialect> = { postgresql: "postgres", mysql: "mysq
 export function knex(db: Knex): AsyncDriver | undefined {
   const dialect = DIALECTS[db.client.dialect];
   if (!dialect) return undefined;
+  const given = db.client.config?.connectionPool;
+  if (given && "totalCount" in given) surviveLostConnections(given as PgPool);
   const transaction: Transact = async (work, supervision) => {
     const connection = await db.client.acquireConnection();
     try {

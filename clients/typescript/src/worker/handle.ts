@@ -7,6 +7,7 @@ import type { Delivery } from "../delivery.js";
 import type { Driver } from "../drivers/driver.js";
 import { invalid } from "../errors.js";
 import { type AttemptSpan, startAttemptSpan } from "../trace.js";
+import { marker } from "./caller.js";
 import type { AttemptContext, CallContext, GiveUp, MemberContext } from "./context.js";
 import { Results } from "./result.js";
 import type { Subscriber } from "./subscriber.js";
@@ -87,7 +88,7 @@ async function callFirst({ subscriber, driver, pool, transact }: Handling, messa
 }
 
 function call({ name, work, around }: Subscriber, db: object, message: Delivery, context: AttemptContext): Promise<unknown> {
-  const handler = async (): Promise<unknown> => refuseGenerator(await work(db, message, context));
+  const handler = async (): Promise<unknown> => refuseGenerator(await marker.sendoffHandler(() => work(db, message, context)));
   async function wrapped(): Promise<unknown> {
     let running: Promise<unknown> | undefined;
     const start = (promise: Promise<unknown>): Promise<unknown> => (promise.catch(() => {}), promise);

@@ -8,6 +8,7 @@ import { type Delivery, withJson } from "../delivery.js";
 import { SendoffError } from "../errors.js";
 import type { Fields, Level, Log } from "../log.js";
 import type { Binary } from "./binary.js";
+import { isCalledByHandler } from "./caller.js";
 import type { GiveUp } from "./context.js";
 
 export interface Program {
@@ -67,9 +68,9 @@ const EXIT_MS = 15_000;
 const root = new AsyncResource("sendoff");
 const running = new Set<Relay>();
 
-/** Without a stop, a relay would take `process.exit()` for a crash, and blame the running messages. */
+/** Without a stop, a relay takes an exit for a crash. That is right for a failure, and for a handler that exits. */
 function stopAtExit(code: number): void {
-  if (code === 0) for (const relay of running) void relay.stop(0);
+  if (code === 0 && !isCalledByHandler()) for (const relay of running) void relay.stop(0);
 }
 
 export class Relay {
