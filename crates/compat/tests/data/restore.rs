@@ -126,6 +126,9 @@ fn attribute(typed: &Value) -> AttributeValue {
             AttributeValue::B(BASE64_STANDARD.decode(text).unwrap().into())
         }
         ("BOOL", Value::Bool(flag)) => AttributeValue::Bool(flag),
+        ("M", Value::Object(map)) => AttributeValue::M(
+            map.into_iter().map(|(name, value)| (name, attribute(&value))).collect(),
+        ),
         _ => panic!("unknown attribute type {kind}"),
     }
 }
