@@ -245,7 +245,7 @@ async fn a_body_that_old_replicas_cannot_decode_outlasts_a_rolling_deploy() {
     tokio::join!(replica(&old, 0, 20), replica(&old, 5, 60), replica(&new, 40, 80));
     assert_eq!(shop.calls(), "a-1/1 a-1/1 a-1/1 a-2/1");
     assert!(shop.seconds_between(0, 2) >= 59);
-    assert_eq!(*shop.commits.lock().unwrap(), ["permanent 1 unknown variant ..."]);
+    assert_eq!(*shop.commits.lock().unwrap(), ["permanent 1 permanent: unknown variant ..."]);
 }
 
 #[tokio::test(start_paused = true)]

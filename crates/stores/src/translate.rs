@@ -196,7 +196,10 @@ fn translate_query(query: &str, is_postgres: bool) -> String {
             }
             // It may be part of a password, which must not pass for the address.
             _ if pair.contains('@') => return format!("?{query}"),
-            _ => continue,
+            _ => {
+                warn_of_typo(&name);
+                continue;
+            }
         };
         kept.push(format!("{own}={value}"));
     }
@@ -206,6 +209,16 @@ fn translate_query(query: &str, is_postgres: bool) -> String {
         tls.map(|tls| if has_roots && tls > Tls::Off { tls.max(Tls::Authority) } else { tls });
     kept.extend(tls.map(|tls| format!("sslmode={}", modes[tls as usize])));
     if kept.is_empty() { String::new() } else { format!("?{}", kept.join("&")) }
+}
+
+/// Without one of these parameters, a command would silently use the default server or database.
+fn warn_of_typo(ignored: &str) {
+    let names = ["dbname", "database", "host", "port", "service", "socket", "user"];
+    if let Some(meant) = names.iter().find(|name| strsim::osa_distance(name, ignored) == 1) {
+        tracing::warn!(
+            "the connection string has a parameter that is ignored; did you mean `{meant}`?"
+        );
+    }
 }
 
 fn normalize(text: &str) -> String {

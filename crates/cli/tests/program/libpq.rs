@@ -150,11 +150,13 @@ fn strings_variables_and_files_mean_what_they_mean_to_psql() {
         postgres   | target_session_attrs=prefer-standby
         refused    | target_session_attrs=standby
         refused    | postgres:// | PGTARGETSESSIONATTRS=read-only
-        refused    | nonsense=1",
+        refused    | sslnonsense=1",
     );
-    // psql rejects the first, and has `require_auth` only from version 16.
+    // psql rejects the first three, and has `require_auth` only from version 16.
     for (string, expected) in [
         ("postgres://?schema=public&pgbouncer=true&connection_limit=1&serverVersion=16", "<<postg"),
+        ("pool_max_conns=5 TimeZone=UTC", "<<postg"),
+        ("dbnme=shop", "did you mean `dbname`?"),
         ("user=scram passfile=pass require_auth=md5,scram-sha-256", "<<scram"),
         ("user=scram passfile=pass require_auth=!scram-sha-256", "method is not allowed"),
         ("require_auth=scram-sha-256 sslmode=disable", "method is not allowed"),
