@@ -1,7 +1,8 @@
 //! The connections that all calls of a store share.
 //!
 //! Two are enough: one does the work, and one stays free for urgent calls. More are opened while
-//! calls have to wait, and closed when they are little used.
+//! calls have to wait, and closed when they are little used. A store that makes one call at a time, and
+//! no urgent one, keeps a single connection.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +16,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The connections that are opened without hesitation, and stay open.
+/// The connections that are opened without hesitation.
 pub(crate) const CONNECTIONS_MIN: usize = 2;
 pub(crate) const CONNECTIONS_DEFAULT: usize = 16;
 
@@ -81,6 +82,8 @@ struct State<S> {
     window: Instant,
     /// How long connections were held since the last trim.
     busy: Duration,
+    /// Since the last trim, a call was urgent or came while another had a connection.
+    needs_second: bool,
     trimmer: Option<JoinHandle<()>>,
 }
 
@@ -111,6 +114,7 @@ impl<S> Connections<S> {
             waited: Duration::ZERO,
             window: Instant::now(),
             busy: Duration::ZERO,
+            needs_second: false,
             trimmer: None,
         };
         Arc::new(Self { state: Mutex::new(state), changed: Notify::new() })
@@ -234,7 +238,14 @@ impl<S> State<S> {
         let busy = std::mem::take(&mut self.busy) * HEADROOM;
         let needed = usize::try_from(busy.as_millis().div_ceil(TRIM_EVERY.as_millis()));
         let keep = needed.unwrap_or(self.max).max(self.working()) + 1;
-        let spare = self.open().saturating_sub(keep.max(CONNECTIONS_MIN));
+        let keep = if std::mem::take(&mut self.needs_second)
+            || self.held(Priority::Urgent) + self.working() > 0
+        {
+            keep.max(CONNECTIONS_MIN)
+        } else {
+            1
+        };
+        let spare = self.open().saturating_sub(keep);
         self.idle.drain(..spare.min(self.idle.len()));
     }
 }
@@ -261,6 +272,7 @@ impl<'a, S: Pooled> Call<'a, S> {
     fn new(connections: &'a Arc<Connections<S>>, priority: Priority) -> Self {
         let mut state = connections.state();
         state.tickets += 1;
+        state.needs_second |= priority == Priority::Urgent || state.working() > 0;
         let (ticket, since) = (state.tickets, Instant::now());
         Self { connections, priority, ticket, since, is_opening: false, has_queued: false }
     }
@@ -323,9 +335,7 @@ impl<'a, S: Pooled> Call<'a, S> {
             Err(error) => return Err(error),
         }
         // A store can outlive the runtime that started the task.
-        if state.open() > CONNECTIONS_MIN
-            && state.trimmer.as_ref().is_none_or(JoinHandle::is_finished)
-        {
+        if state.open() > 1 && state.trimmer.as_ref().is_none_or(JoinHandle::is_finished) {
             state.trimmer = Some(tokio::spawn(keep_trimming(Arc::downgrade(self.connections))));
         }
         self.connections.changed.notify_waiters();

@@ -1,24 +1,21 @@
 //! The parent process: writes deliveries to it, and matches its answers to them.
 
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff::inbox::ConsumerName;
 use sendoff::worker::{Delivery, Handler, Outcome, Subscriber};
-use sendoff::{Error, Result, Wake};
-use tokio::sync::{Semaphore, oneshot, watch};
+use sendoff::{Error, PublishError, Result, Wake};
+use tokio::sync::{Semaphore, watch};
 
 use super::hints;
 use super::output::Output;
-use super::protocol::{self, Answer, Delivered, Incoming, Outgoing, Start, Subscription};
+use super::protocol::{self, Delivered, Incoming, Outgoing, Start, Subscription};
 use super::question::Question;
+use super::unanswered::Unanswered;
 use crate::log;
-
-/// How long after its timeout a delivery may go unanswered.
-const GRACE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Phase {
@@ -32,17 +29,10 @@ pub(crate) enum Phase {
 }
 
 #[derive(Debug)]
-struct Unanswered {
-    reply: oneshot::Sender<Answer>,
-    /// The application has noticed the timeout, and waits for the handler to return.
-    is_overdue: bool,
-}
-
-#[derive(Debug)]
 pub(crate) struct Application {
     pub(crate) start: Start,
     phase: watch::Sender<Phase>,
-    unanswered: Mutex<HashMap<u64, Unanswered>>,
+    unanswered: Unanswered,
     last_id: AtomicU64,
     /// A permit for each `drain` line that has no answer yet.
     pub(super) drains: Semaphore,
@@ -60,7 +50,7 @@ impl Application {
         let application = Arc::new(Self {
             start,
             phase,
-            unanswered: Mutex::default(),
+            unanswered: Unanswered::default(),
             last_id: 0.into(),
             drains: Semaphore::new(0),
             violation: Mutex::default(),
@@ -94,24 +84,11 @@ impl Application {
         Ok(if of.give_up == Some(true) { one.on_give_up_with_handler(pipe(1, true)) } else { one })
     }
 
-    /// Returns if a delivery's timeout passes without a sign of life.
-    async fn freezes(&self, id: u64, timeout: Duration) {
-        tokio::time::sleep(timeout + GRACE).await;
-        if self.unanswered().get(&id).is_none_or(|one| one.is_overdue) {
-            std::future::pending::<()>().await;
-        }
-    }
-
     fn read(&self, hints: &mpsc::SyncSender<()>) {
         loop {
             match protocol::read() {
-                Ok(Some(Incoming::Result(answer))) => {
-                    // The worker may have cancelled the delivery.
-                    self.unanswered().remove(&answer.id).map(|one| one.reply.send(answer).is_ok());
-                }
-                Ok(Some(Incoming::Overdue { id })) => {
-                    self.unanswered().entry(id).and_modify(|one| one.is_overdue = true);
-                }
+                Ok(Some(Incoming::Result(answer))) => self.unanswered.answer(answer),
+                Ok(Some(Incoming::Overdue { id })) => self.unanswered.mark_overdue(id),
                 Ok(Some(Incoming::Probe { value })) => self.probe.answer(value),
                 Ok(Some(Incoming::Credentials { url })) => self.credentials.answer(url),
                 // One waiting hint is enough.
@@ -160,7 +137,7 @@ impl Application {
         self.violation.lock().unwrap_or_else(PoisonError::into_inner).take().map_or(Ok(()), Err)
     }
 
-    /// How many deliveries it has been given.
+    /// How many deliveries the application has been given.
     pub(super) fn deliveries(&self) -> u64 {
         self.last_id.load(Ordering::Relaxed)
     }
@@ -181,10 +158,6 @@ impl Application {
             Phase::Stopping => *phase = Phase::Closed,
             Phase::Closed | Phase::Crashed => {}
         });
-    }
-
-    fn unanswered(&self) -> MutexGuard<'_, HashMap<u64, Unanswered>> {
-        self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -216,9 +189,12 @@ impl Handler for Pipe {
         if *application.phase.borrow() != Phase::Running {
             return Outcome::Cancelled;
         }
-        let (id, (reply, answer)) =
-            (application.last_id.fetch_add(1, Ordering::Relaxed) + 1, oneshot::channel());
-        application.unanswered().insert(id, Unanswered { reply, is_overdue: false });
+        if application.unanswered.is_silent() {
+            let error = "the application does not answer; a handler may be blocking its event loop";
+            return Outcome::Failed(PublishError::unreachable(error));
+        }
+        let id = application.last_id.fetch_add(1, Ordering::Relaxed) + 1;
+        let answer = application.unanswered.add(id, timeout);
         let messages = deliveries.iter().map(Delivered::of).collect();
         application.output.write(&Outgoing::Deliver {
             id,
@@ -232,7 +208,7 @@ impl Handler for Pipe {
             phase = application.reaches(Phase::Closed) => {
                 if phase == Phase::Crashed { Outcome::Crashed } else { Outcome::Cancelled }
             }
-            () = application.freezes(id, timeout) => {
+            () = application.unanswered.freezes(id) => {
                 application.close();
                 tracing::error!(event = "worker_lost", "the application no longer answers; giving up its deliveries");
                 Outcome::Crashed

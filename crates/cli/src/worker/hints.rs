@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use sendoff::Wake;
 
-/// From then on, the relay's own polls are as quick.
+/// How long a hint causes wake-ups. After that, the relay's own polls are as frequent.
 const WAKE_FOR: Duration = Duration::from_millis(200);
-/// About what a commit takes. Tokio's timers would add a millisecond, so this has a thread.
+/// About the time that a commit takes. Tokio's timers would add a millisecond, so a thread does the waiting.
 const DELAY_MIN: Duration = Duration::from_micros(700);
 
 /// Returns where to send the hints.

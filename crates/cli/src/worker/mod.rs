@@ -11,6 +11,7 @@ mod question;
 mod store;
 mod tasks;
 mod text;
+mod unanswered;
 
 pub(crate) use application::{Application, Phase};
 pub(crate) use drain::answer_drains;

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 
 use super::protocol::{self, Outgoing};
 
-/// Waiting lines share a write of about what a pipe holds.
+/// Waiting lines are joined into one write of up to this size, which is about what a pipe holds.
 const WRITE_BYTES: usize = 64 << 10;
 /// An application that reads at all is never this far behind.
 const BACKLOG_LINES: usize = 4_096;
@@ -41,7 +41,7 @@ impl Output {
         output
     }
 
-    /// For lines whose number has a limit of its own, such as unanswered deliveries.
+    /// Queues a line without a limit. The caller must bound such lines, as concurrency bounds deliveries.
     pub(super) fn write(&self, line: &Outgoing<'_>) {
         self.unwritten.send_modify(|unwritten| *unwritten += 1);
         let _ = self.lines.send(line.line());

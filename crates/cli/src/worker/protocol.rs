@@ -80,7 +80,7 @@ pub(crate) struct Subscription {
 #[derive(Debug, Deserialize)]
 pub(super) struct Answer {
     pub(super) id: u64,
-    outcome: Outcome,
+    outcome: ResultKind,
     error: Option<String>,
     stack: Option<String>,
     detail: Option<String>,
@@ -90,7 +90,7 @@ pub(super) struct Answer {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Outcome {
+enum ResultKind {
     Applied,
     Failed,
     Rejected,
@@ -187,17 +187,17 @@ impl Answer {
         let error = cleaned.as_deref().unwrap_or(error);
         let wait = Duration::from_millis(self.after_ms.unwrap_or(1_000));
         let failure = match self.outcome {
-            Outcome::Applied => return worker::Outcome::Applied,
-            Outcome::Failed => PublishError::failed(error),
+            ResultKind::Applied => return worker::Outcome::Applied,
+            ResultKind::Failed => PublishError::failed(error),
             // Each drain starts a new worker, which is no deploy.
-            Outcome::Rejected if self.undecodable == Some(true) && !start.is_for_test() => {
+            ResultKind::Rejected if self.undecodable == Some(true) && !start.is_for_test() => {
                 PublishError::undecodable(error)
             }
-            Outcome::Rejected => PublishError::permanent(error),
-            Outcome::Disconnected => PublishError::new(PublishClass::Lost, error),
-            Outcome::Postponed => PublishError::new(PublishClass::Postponed { wait }, error),
-            Outcome::Throttled => PublishError::new(PublishClass::Throttled { wait }, error),
-            Outcome::Unavailable => PublishError::unreachable(error),
+            ResultKind::Rejected => PublishError::permanent(error),
+            ResultKind::Disconnected => PublishError::new(PublishClass::Lost, error),
+            ResultKind::Postponed => PublishError::new(PublishClass::Postponed { wait }, error),
+            ResultKind::Throttled => PublishError::new(PublishClass::Throttled { wait }, error),
+            ResultKind::Unavailable => PublishError::unreachable(error),
         };
         worker::Outcome::Failed(
             failure

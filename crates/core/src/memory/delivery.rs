@@ -15,8 +15,8 @@ use crate::error::Result;
 use crate::inbox::ConsumerName;
 use crate::store::delivery::{
     Change, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
-    Exchange, GiveUp, MessageNames, NewDelivery, Original, Queues, Release, Subscribers, Update,
-    Want, WorkerReport, queue,
+    Exchange, FanOut, GiveUp, MessageNames, NewDelivery, Original, Queues, Release, Subscribers,
+    Update, Want, WorkerReport,
 };
 use crate::store::{FailedAttempt, PauseScope};
 use crate::time::Timestamp;
@@ -38,21 +38,41 @@ impl MemoryDeliveries {
 
     fn claim(&self, exchange: &Exchange) -> Result<Claims> {
         let ((mut state, now), mut seqs) = (self.lock()?, BTreeSet::new());
+        let was_ready = state.deliveries.ready.clone();
         let found = state.update_deliveries(&exchange.updates, now);
         let lost = exchange
             .updates
             .iter()
             .zip(found)
             .filter_map(|(one, found)| (!found).then_some(one.seq));
+        let (tables, last_old) = (&state.deliveries, state.deliveries.seq_last);
+        let successors =
+            exchange.successors.iter().filter_map(|line| tables.line(Some(*line), 0).next());
+        let share = exchange.bytes_max / exchange.successors.len().max(1);
+        let successors =
+            successors.filter(|row| is_free(row) && row.run_at <= now && size(row) <= share);
+        seqs.extend(successors.map(|row| row.seq).filter(|seq| !was_ready.contains(seq)));
+        if let Some(FanOut { subscribers, messages, claims_max }) = &exchange.fan_out {
+            state.fan_out(subscribers, messages, now);
+            let share = exchange.bytes_max / (messages.len() * claims_max.len()).max(1);
+            for (name, rows_max) in claims_max {
+                let new = state
+                    .deliveries
+                    .ready()
+                    .filter(|row| row.seq > last_old && row.subscriber == *name);
+                seqs.extend(
+                    new.take(*rows_max).filter(|row| size(row) <= share).map(|row| row.seq),
+                );
+            }
+        }
         let tables = &mut state.deliveries;
+        seqs.iter().for_each(|seq| tables.claim(*seq, exchange));
         for want in &exchange.wants {
             let mut bytes = 0;
             for seq in tables.wanted(want, now) {
-                let Some(row) = tables.rows.get_mut(&seq) else { continue };
-                (row.claim, row.worker) = (Some(exchange.claim), Some(exchange.worker.clone()));
-                tables.ready.remove(&seq);
+                tables.claim(seq, exchange);
                 seqs.insert(seq);
-                bytes += row.body.len() + row.headers.len();
+                bytes += size(&tables.rows[&seq]);
                 if bytes >= exchange.bytes_max {
                     break;
                 }
@@ -70,7 +90,13 @@ impl MemoryDeliveries {
             let behind = tables.behind(row).take(1).count() as u64;
             rows.push(DeliveryRow { is_applied, behind, ..tables.read(row, usize::MAX, now) });
         }
-        Ok(Claims { rows, pauses: state.pause_scopes(), lost: lost.collect() })
+        Ok(Claims {
+            rows,
+            pauses: state.pause_scopes(),
+            lost: lost.collect(),
+            locked: BTreeSet::new(),
+            has_fanned_out: exchange.fan_out.is_some(),
+        })
     }
 }
 
@@ -99,22 +125,8 @@ impl DeliveryStore for MemoryDeliveries {
         subscribers: &Subscribers,
         messages: &[Original],
     ) -> Result<BTreeSet<String>> {
-        let ((mut state, now), mut takers) = (self.lock()?, BTreeSet::new());
-        for Original { seq, names: expected, failures } in messages {
-            let Some(row) = state.rows.get(seq).cloned() else { continue };
-            let is_other = expected.as_ref().is_some_and(|names| names.id != row.plain.id);
-            if is_other || state.deliveries.fanned_out.contains(seq) {
-                continue;
-            }
-            for new in subscribers.deliveries(&names(&row, 0)) {
-                takers.insert(new.subscriber.to_owned());
-                state.deliveries.append(&row, new, failures.as_deref(), now);
-                if new.prefix_bytes > 0 {
-                    state.remove(*seq);
-                }
-            }
-        }
-        Ok(takers)
+        let (mut state, now) = self.lock()?;
+        Ok(state.fan_out(subscribers, messages, now))
     }
 
     async fn heartbeat(
@@ -167,10 +179,7 @@ impl DeliveryStore for MemoryDeliveries {
                 (filter.seqs.is_empty() || filter.seqs.contains(&row.seq))
                     && filter.id.as_ref().is_none_or(|id| *id == row.names.id)
                     && (filter.key.is_none() || filter.key == row.names.key)
-                    && filter
-                        .subscriber
-                        .as_ref()
-                        .is_none_or(|name| name == queue::owner(&row.subscriber))
+                    && filter.subscriber.as_ref().is_none_or(|name| name == row.owner())
                     && filter.state.is_none_or(|state| state == row.state)
             });
         let listed = |row: &DeliveryRow| {
@@ -217,6 +226,30 @@ fn names(Stored { plain, .. }: &Stored, prefix_bytes: usize) -> MessageNames {
 }
 
 impl State {
+    fn fan_out(
+        &mut self,
+        subscribers: &Subscribers,
+        messages: &[Original],
+        now: Timestamp,
+    ) -> BTreeSet<String> {
+        let mut takers = BTreeSet::new();
+        for Original { seq, names: expected, failures } in messages {
+            let Some(row) = self.rows.get(seq).cloned() else { continue };
+            let is_other = expected.as_ref().is_some_and(|names| names.id != row.plain.id);
+            if is_other || self.deliveries.fanned_out.contains(seq) {
+                continue;
+            }
+            for new in subscribers.deliveries(&names(&row, 0)) {
+                takers.insert(new.subscriber.to_owned());
+                self.deliveries.append(&row, new, failures.as_deref(), now);
+                if new.prefix_bytes > 0 {
+                    self.remove(*seq);
+                }
+            }
+        }
+        takers
+    }
+
     fn pause_scopes(&self) -> Vec<PauseScope> {
         self.pauses.iter().map(|pause| pause.scope.clone()).collect()
     }
@@ -309,10 +342,7 @@ impl DeliveryTables {
         self.rows.insert(seq, row);
         self.lines.extend(line.map(|line| (line, seq)));
         if let Some(failures) = failures {
-            self.apply(
-                &Update { seq, claim: None, line, member: None, change: failures.clone().into() },
-                now,
-            );
+            self.apply(&Update::new(&self.rows[&seq], failures.clone().into()), now);
         }
         self.promote(seq, line, now);
     }
@@ -320,7 +350,7 @@ impl DeliveryTables {
     fn give_up(&mut self, seq: i64, give_up: &GiveUp, now: Timestamp) {
         let DeliveryRow { subscriber, names, body_bytes, headers, body, .. } =
             self.rows[&seq].clone();
-        let queue = format!("{subscriber}{}", GiveUp::SUFFIX);
+        let queue = GiveUp::subscriber_for(&subscriber);
         if self.topics.contains_key(&(subscriber, GiveUp::TOPIC.to_owned())) {
             self.seq_last += 1;
             let (seq, subscriber, give_up) = (self.seq_last, queue.clone(), Some(give_up.clone()));
@@ -350,6 +380,13 @@ impl DeliveryTables {
                 self.rows.entry(seq).and_modify(|row| row.run_at = row.run_at.max(now));
             }
         }
+    }
+
+    fn claim(&mut self, seq: i64, exchange: &Exchange) {
+        self.ready.remove(&seq);
+        self.rows.entry(seq).and_modify(|row| {
+            (row.claim, row.worker) = (Some(exchange.claim), Some(exchange.worker.clone()))
+        });
     }
 
     fn wanted(&self, want: &Want, now: Timestamp) -> Vec<i64> {
@@ -391,6 +428,10 @@ impl DeliveryTables {
         self.lines.extend(self.rows.get(seq).and_then(|row| Some((row.line?, *seq))));
         true
     }
+}
+
+fn size(row: &DeliveryRow) -> usize {
+    row.body.len() + row.headers.len()
 }
 
 fn is_free(row: &DeliveryRow) -> bool {

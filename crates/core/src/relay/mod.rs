@@ -18,6 +18,7 @@ mod guard;
 mod lanes;
 mod limit;
 mod load;
+pub(crate) mod local_worker;
 mod once;
 pub(crate) mod pace;
 mod periodic;
@@ -119,6 +120,14 @@ pub(crate) struct Parts {
 }
 
 impl Parts {
+    /// Validates the settings, and resolves the policies from them.
+    pub(crate) fn checked(mut self) -> Result<Self> {
+        self.settings.check()?;
+        self.policies = Policies::routed(&self.settings, &self.routes)?;
+        self.settings = self.settings.bounded_by_hold();
+        Ok(self)
+    }
+
     fn detector(&self) -> StallDetector {
         StallDetector::new(Arc::clone(&self.store)).interval(self.settings.alerts.every)
     }
@@ -271,11 +280,7 @@ impl<R> RelayBuilder<R> {
     }
 
     fn checked(self) -> Result<Parts> {
-        let mut parts = self.0;
-        parts.settings.check()?;
-        parts.policies = Policies::routed(&parts.settings, &parts.routes)?;
-        parts.settings = parts.settings.bounded_by_hold();
-        Ok(parts)
+        self.0.checked()
     }
 }
 

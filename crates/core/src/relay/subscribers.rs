@@ -1,19 +1,17 @@
 //! What a relay knows of the outbox's subscribers.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::Notify;
-
 use super::deadlines::Deadlines;
+use super::local_worker::LocalWorker;
 use super::route::Routes;
 use crate::barrier::{InternalTask, TaskKind};
 use crate::error::{Error, Result};
 use crate::message::Message;
 use crate::publisher::{PublishError, Publisher};
-use crate::store::delivery::{DeliveryStore, Subscribers, announced};
+use crate::store::delivery::{DeliveryStore, Listing, Subscribers, TargetsOf, announced};
 use crate::store::{FetchRequest, FetchResult, OutboxStore};
 
 /// The error of a quarantined message that a worker requeues once someone takes it.
@@ -21,12 +19,6 @@ pub(crate) const NO_SUBSCRIBER: &str = "no subscriber or target takes this topic
 
 /// The address of a worker's relay that has no target.
 pub(crate) const NO_TARGET: &str = "worker:";
-
-/// Lists a target that takes no subscribed topic. Subscribers never take internal tasks.
-pub(crate) const NO_TOPIC: &str = "$sendoff.unsubscribed";
-
-/// Marks a listing that a worker made for a relay, without knowing its topics.
-pub(crate) const GUESSED: &str = "$sendoff.guessed";
 
 const SHARING: &str = "sharing the outbox";
 
@@ -54,18 +46,20 @@ impl Subscribers {
 #[derive(Default)]
 pub(crate) struct Registry {
     /// Set if the relay runs in a worker.
-    pub(crate) worker: Option<Arc<Arrivals>>,
-    /// That worker's subscribers, which count even if an operator has just removed them.
-    pub(crate) own: Subscribers,
-    /// As of the latest read of rows.
+    pub(super) worker: Option<LocalWorker>,
+    /// The subscribers as of the latest read of rows.
     latest: Mutex<Arc<Subscribers>>,
     exist: AtomicBool,
-    /// By the latest fetch.
+    /// The store that the latest fetch announced.
     announced: Mutex<Option<Arc<dyn DeliveryStore>>>,
     deadlines: Box<Deadlines>,
 }
 
 impl Registry {
+    pub(crate) fn of_worker(worker: LocalWorker) -> Self {
+        Self { worker: Some(worker), ..Self::default() }
+    }
+
     pub(super) fn exist(&self) -> bool {
         self.exist.load(Relaxed)
     }
@@ -76,8 +70,8 @@ impl Registry {
     }
 
     pub(super) fn store(&self, outbox: &dyn OutboxStore) -> Option<Arc<dyn DeliveryStore>> {
-        outbox
-            .subscribed()
+        let own = self.worker.as_ref().map(|worker| Arc::clone(&worker.deliveries));
+        own.or_else(|| outbox.subscribed())
             .or_else(|| self.announced.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 
@@ -130,20 +124,19 @@ impl Registry {
         }
         let mut all = store.subscribers().await?;
         all.check_lanes()?;
-        for (name, topics) in &self.own.topics {
+        for (name, topics) in self.worker.iter().flat_map(|worker| &worker.subscribers.topics) {
             all.topics.entry(name.clone()).or_insert_with(|| topics.clone());
         }
-        let name = if self.worker.is_some() { Subscribers::WORKERS } else { Subscribers::RELAYS };
-        if let Some(own) = listing(name, routes).filter(|_| !all.is_empty()) {
-            // A relay replaces the listing once. Later it only adds what another has dropped.
-            let listed = all.topics.entry(name.to_owned()).or_default();
-            if !has_registered || listed.iter().any(|topic| topic.as_str() == GUESSED) {
-                listed.clear();
+        let of = if self.worker.is_some() { TargetsOf::Workers } else { TargetsOf::Relays };
+        if let Some(own) = listing(routes).filter(|_| !all.is_empty()) {
+            // A relay replaces the listing once. Later it only adds what another relay has dropped.
+            if !has_registered || all.lists(of, Listing::Guessed) {
+                all.unlist(of);
             }
-            if own.topics[name].iter().any(|topic| !listed.contains(topic)) {
-                let keep = if listed.is_empty() { Duration::ZERO } else { Duration::MAX };
-                store.register(&own, keep).await?;
-                listed.extend_from_slice(&own.topics[name]);
+            if !all.lists(of, own) {
+                let keep = if all.is_listed(of) { Duration::MAX } else { Duration::ZERO };
+                store.register(&Subscribers::listing(of, own), keep).await?;
+                all.list(of, own);
             }
         }
 
@@ -154,31 +147,11 @@ impl Registry {
 }
 
 /// How a relay is listed among the subscribers. `None` if it has no target.
-pub(crate) fn listing(name: &str, routes: &Routes) -> Option<Subscribers> {
+pub(crate) fn listing(routes: &Routes) -> Option<Listing<'_>> {
     routes.targets().find(|(_, address)| *address != NO_TARGET)?;
-    let (mut own, topics) = (Subscribers::default(), &routes.shared);
-    topics.iter().for_each(|topic| own.add(name, topic.as_str()));
-    if topics.is_empty() {
-        own.add(name, NO_TOPIC);
-    }
-    Some(own)
-}
-
-/// Tells a worker for which subscribers its own relay has made deliveries.
-#[derive(Default)]
-pub(crate) struct Arrivals {
-    names: Mutex<BTreeSet<String>>,
-    added: Notify,
-}
-
-impl Arrivals {
-    pub(super) fn add(&self, names: BTreeSet<String>) {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner).extend(names);
-        self.added.notify_one();
-    }
-
-    pub(crate) async fn next(&self) -> BTreeSet<String> {
-        self.added.notified().await;
-        std::mem::take(&mut self.names.lock().unwrap_or_else(PoisonError::into_inner))
-    }
+    Some(if routes.shared.is_empty() {
+        Listing::Unsubscribed
+    } else {
+        Listing::Shared(&routes.shared)
+    })
 }

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::delivery::{DeliveryStore, Subscribers, prefixed};
+use super::delivery::{DeliveryStore, Line, Subscribers};
 use super::{Resent, RetainedCursor, RetainedMessage, RetainedQuery, RetentionAdmin};
 use crate::error::Result;
 use crate::message::TopicPattern;
@@ -130,7 +130,7 @@ impl Resend {
             self.select(admin, |one| all.takes(subscriber, &one.topic)).await?;
         let lines = messages
             .iter()
-            .map(|one| (one, one.key.as_ref().map(|key| prefixed::line(subscriber, key))));
+            .map(|one| (one, one.key.as_ref().map(|key| Line::of(subscriber, key).0)));
         next.resent.sent = store.redeliver(subscriber, &Vec::from_iter(lines)).await?;
         next.resent.waiting = (messages.len() as u64).saturating_sub(next.resent.sent);
         Ok(self.add(&next))

@@ -10,22 +10,23 @@ use super::suspects;
 use crate::message::Message;
 use crate::store::delivery::{DeliveryRow, Want};
 
-/// A delivery that has not started by then is released, so that another worker can take it.
+/// A claimed delivery that has not started within this time is released, so that another worker can take it.
 pub(super) const STARTS_WITHIN: Duration = Duration::from_millis(250);
 
-/// A batch ends with the message that brings it to this size.
+/// A shared transaction ends with the message that brings it to this size.
 const BATCH_BYTES: u64 = 1 << 20;
 
 /// A claimed delivery that can start.
 pub(super) struct Job {
     pub(super) row: DeliveryRow,
     pub(super) message: Message,
-    /// `None` if its batch has failed, so that it gets a transaction of its own.
+    /// When to release the job if it has not started. `None` after a shared transaction has failed: the
+    /// job then stays with this worker, and gets a transaction of its own.
     pub(super) expires_at: Option<Instant>,
 }
 
 /// A line whose first delivery this worker has.
-struct Line {
+struct ClaimedLine {
     subscriber: usize,
     behind: VecDeque<(DeliveryRow, Instant)>,
     /// The seq and claim of the last claimed delivery, if more follow it.
@@ -36,7 +37,7 @@ pub(super) struct Buffer {
     /// By subscriber.
     jobs: Vec<VecDeque<Job>>,
     pub(super) suspects: VecDeque<(usize, Job)>,
-    lines: BTreeMap<i64, Line>,
+    lines: BTreeMap<i64, ClaimedLine>,
     /// The lines of which a delivery was released since the last exchange began.
     broken: BTreeSet<i64>,
 }
@@ -71,7 +72,7 @@ impl Buffer {
         let more_after = row.claim.filter(|_| row.behind > 0).map(|claim| (row.seq, claim));
         match self.lines.entry(line) {
             Entry::Vacant(entry) => {
-                entry.insert(Line { subscriber, behind: VecDeque::new(), more_after });
+                entry.insert(ClaimedLine { subscriber, behind: VecDeque::new(), more_after });
                 Some(row)
             }
             Entry::Occupied(mut line) => {
@@ -116,7 +117,7 @@ impl Buffer {
         });
     }
 
-    /// Puts back a failed batch, to run one at a time.
+    /// Puts back the jobs of a shared transaction that has failed, to run one at a time.
     pub(super) fn split(&mut self, subscriber: usize, batch: Vec<Job>) {
         for job in batch.into_iter().rev() {
             self.jobs[subscriber].push_front(Job { expires_at: None, ..job });
@@ -135,14 +136,15 @@ impl Buffer {
         batch
     }
 
-    /// Removes the deliveries that have waited too long, and all of the subscribers that `give_up`.
+    /// Removes the deliveries that have waited too long, and every delivery of a subscriber that `returns_all`.
     pub(super) fn expire(
         &mut self,
         now: Instant,
-        give_up: impl Fn(usize) -> bool,
+        returns_all: impl Fn(usize) -> bool,
     ) -> Vec<DeliveryRow> {
-        let is_over =
-            |subscriber, at: Option<Instant>| give_up(subscriber) || at.is_some_and(|at| at <= now);
+        let is_over = |subscriber, at: Option<Instant>| {
+            returns_all(subscriber) || at.is_some_and(|at| at <= now)
+        };
         let mut first = Vec::new();
         for (subscriber, jobs) in self.jobs.iter_mut().enumerate() {
             let (over, kept): (_, VecDeque<_>) =
@@ -169,7 +171,8 @@ impl Buffer {
         rows
     }
 
-    /// Shares `rows_max` among the subscriber's first lines, and asks for those that are running low.
+    /// Divides `rows_max` among the subscriber's lines. Asks for more deliveries of up to `lines_max` lines
+    /// that have less than half their share.
     pub(super) fn refills(
         &mut self,
         subscriber: usize,
@@ -181,7 +184,7 @@ impl Buffer {
         let share = rows_max / lines.len().max(1);
         let low =
             lines.into_iter().take(lines_max).filter(|(_, line)| line.behind.len() < share / 2);
-        let want = |(number, line): (&i64, &mut Line)| {
+        let want = |(number, line): (&i64, &mut ClaimedLine)| {
             let (seq, claim) = line.more_after.take()?;
             Some(Want::Behind { line: *number, seq, claim, rows_max: share - line.behind.len() })
         };

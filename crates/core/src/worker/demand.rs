@@ -1,263 +1,231 @@
-//! Decides what to claim: enough for the free handlers, and for quick ones a few milliseconds more.
+//! Decides what to claim: enough for the free handlers, and a few milliseconds of work more for quick ones.
 
-use std::collections::BTreeMap;
-use std::ops::Range;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::buffer::{Buffer, STARTS_WITHIN};
-use super::handler::Outcome;
-use super::outcome::requested;
-use super::parts::Parts;
+use super::attempt::AttemptResult;
+use super::buffer::Buffer;
+use super::poll::Polled;
+use super::results::Results;
+use super::setup::Setup;
 use super::slots::{Run, Slots};
-use crate::backoff::Backoff;
-use crate::publisher::PublishClass;
-use crate::relay::Report;
-use crate::store::delivery::{DeliveryRow, Exchange, Queues, Subscribers, Want, queue};
+use super::supply::{AHEAD, Supply};
+use crate::store::delivery::{DeliveryRow, Exchange, FanOut, Queue, QueueKind, Want};
 use crate::time::Timestamp;
-
-/// How much work is claimed ahead.
-const AHEAD: Duration = Duration::from_millis(50);
 
 /// The most deliveries that one subscriber claims ahead.
 const AHEAD_ROWS_MAX: usize = 500;
 
-/// The delays between the attempts of a subscriber whose handlers cannot start.
-const UNAVAILABLE: Backoff =
-    Backoff { first: Duration::from_millis(200), max: Duration::from_secs(5) };
-
-/// By then, polls show a throttle that this worker has begun.
-const STORED_WITHIN: Duration = Duration::from_secs(2);
+/// Successors overtake other keys' ready deliveries. A smaller claim would save too little for that.
+const SUCCESSORS_FROM: usize = 8;
 
 pub(super) struct Demand {
-    parts: Arc<Parts>,
+    setup: Arc<Setup>,
     /// By subscriber.
-    flows: Vec<Flow>,
-    /// Nothing is claimed before a poll has shown which subscribers are throttled.
-    has_polled: bool,
-}
-
-#[derive(Default)]
-struct Flow {
-    /// The queues that may have due deliveries, and where those start.
-    due: BTreeMap<String, Timestamp>,
-    /// Where the subscriber's own queue started when it was last read.
-    position: Timestamp,
-    /// When a handler last ended, and a moving average of their durations.
-    pace: Option<(Instant, Duration)>,
-    /// The deliveries since the last claim that needed no handler.
-    skipped: usize,
-    outage: Option<Outage>,
-    /// A handler, in any worker, has asked that none start before this.
-    throttled_until: Option<Instant>,
-    /// When one in this worker last did.
-    throttled_at: Option<Instant>,
-}
-
-struct Outage {
-    failures: u32,
-    failed_at: Instant,
-    next_attempt: Instant,
-}
-
-impl Flow {
-    /// How many calls this many handlers would start within [`AHEAD`].
-    fn ahead(&self, handlers: usize, now: Instant) -> usize {
-        let pace = self.pace.filter(|(at, _)| now < *at + STARTS_WITHIN && self.outage.is_none());
-        let each = pace.map_or(0, |(_, took)| AHEAD.as_micros() / took.as_micros().max(100));
-        // Among many slower ones, some are about to end.
-        let ending = pace.filter(|(_, took)| *took < STARTS_WITHIN).map_or(0, |_| handlers / 4);
-        (handlers * usize::try_from(each).unwrap_or(0)).max(ending)
-    }
-
-    fn is_due(&self, now: Instant) -> bool {
-        !self.due.is_empty()
-            && self.throttled_until <= Some(now)
-            && self.outage.as_ref().is_none_or(|one| now >= one.next_attempt)
-    }
+    supplies: Vec<Supply>,
+    /// When the first delivery of each due queue became due, as of the last poll. `None` before the first
+    /// poll, when it is not known yet which subscribers are throttled.
+    polled_heads: Option<BTreeSet<Timestamp>>,
 }
 
 impl Demand {
-    pub(super) fn new(parts: &Arc<Parts>) -> Self {
-        let flows = parts.subscribers.iter().map(|_| Flow::default()).collect();
-        Self { parts: Arc::clone(parts), flows, has_polled: false }
+    pub(super) fn new(setup: &Arc<Setup>) -> Self {
+        let supplies = setup.subscribers.iter().map(|_| Supply::default()).collect();
+        Self { setup: Arc::clone(setup), supplies, polled_heads: None }
     }
 
-    /// The subscriber may have a new due delivery.
+    /// Notes that the subscriber's main queue may have a new due delivery.
     pub(super) fn expect(&mut self, name: &str) {
-        if let Some(flow) = self.parts.index_of(name).map(|index| &mut self.flows[index])
-            && !flow.due.contains_key(name)
+        if let Some(supply) = self.setup.index_of(name).map(|index| &mut self.supplies[index])
+            && !supply.due.contains_key(name)
         {
-            flow.due.insert(name.to_owned(), flow.position);
+            supply.due.insert(name.to_owned(), supply.position);
         }
     }
 
     pub(super) fn skipped(&mut self, subscriber: usize) {
-        self.flows[subscriber].skipped += 1;
+        self.supplies[subscriber].skipped += 1;
     }
 
     pub(super) fn is_throttled(&self, subscriber: usize, now: Instant) -> bool {
-        self.flows[subscriber].throttled_until > Some(now)
+        self.supplies[subscriber].is_throttled(now)
+    }
+
+    pub(super) fn has_due(&self) -> bool {
+        self.supplies.iter().any(|supply| !supply.due.is_empty())
     }
 
     pub(super) fn outages(&self) -> usize {
-        self.flows.iter().filter(|flow| flow.outage.is_some()).count()
+        self.supplies.iter().filter(|supply| supply.has_outage()).count()
     }
 
-    /// Returns whether it found work that was not expected, and how soon more is due.
-    pub(super) fn polled(
-        &mut self,
-        queues: &Queues,
-        all: &Subscribers,
-        during: Range<Instant>,
-    ) -> (bool, Duration) {
-        self.has_polled = true;
-        // An operator ends a throttle by retrying its deliveries.
-        for flow in &mut self.flows {
-            flow.throttled_until
-                .take_if(|_| flow.throttled_at.is_none_or(|at| during.start > at + STORED_WITHIN));
-        }
+    pub(super) fn handler_ended(&mut self, run: &Run, result: &AttemptResult, now: Instant) {
+        self.supplies[run.subscriber].handler_ended(&self.setup, run, result, now);
+    }
+
+    /// Returns whether the poll found work that was not expected, and how soon more work is due.
+    pub(super) fn polled(&mut self, polled: &Polled, now: Instant) -> (bool, Duration) {
+        self.supplies.iter_mut().for_each(|supply| supply.forget_stored_throttle(polled.began_at));
+        let earlier = self.polled_heads.take().unwrap_or_default();
+        let heads = self.polled_heads.insert(BTreeSet::new());
         let (mut is_news, mut next) = (false, Duration::MAX);
-        for (name, at, due_in) in &queues.ready {
-            let Some(index) = self.parts.index_of(queue::subscriber(name)) else { continue };
-            let (own, flow) = (&self.parts.subscribers[index], &mut self.flows[index]);
-            let mut registered = all.topics.get(own.name.as_str()).into_iter().flatten();
+        for head in polled.queues.heads() {
+            let Some(index) = self.setup.index_of(head.queue.subscriber) else { continue };
+            let (own, supply) = (&self.setup.subscribers[index], &mut self.supplies[index]);
+            let mut registered =
+                polled.registry.topics.get(own.name.as_str()).into_iter().flatten();
             let is_for_others = registered.any(|topic| !own.topics.contains(topic))
-                && *name == own.queue_for_others();
-            if is_for_others || queue::is_paused(name, &queues.pauses) {
-                flow.due.remove(name);
-            } else if due_in.is_zero() {
-                is_news |= flow.due.insert(name.clone(), *at).is_none();
+                && head.queue.kind == QueueKind::for_versions_other_than(&own.topics);
+            if is_for_others || head.queue.is_paused(&polled.queues.pauses) {
+                supply.due.remove(head.name);
+            } else if head.due_in.is_zero() {
+                let was_expected = supply.due.insert(head.name.to_owned(), head.due_at).is_some();
+                // A locked delivery shows in every poll, and must not keep the polls quick.
+                is_news |= !was_expected && !earlier.contains(&head.due_at);
+                heads.insert(head.due_at);
             } else {
-                next = next.min(*due_in);
-                flow.throttled_until =
-                    flow.throttled_until.max(queue::throttles(name).then(|| during.end + *due_in));
+                next = next.min(head.due_in);
+                if head.throttles() {
+                    supply.throttle(now + head.due_in);
+                }
             }
         }
         (is_news, next)
     }
 
-    /// What to claim now. Without `has_room`, nothing is claimed ahead.
-    pub(super) fn wants(
+    /// Returns the claims of the next exchange. They include the `offered` fan-out if a handler has room for it.
+    pub(super) fn plan(
         &mut self,
         slots: &Slots,
         buffer: &mut Buffer,
-        has_room: bool,
+        results: &Results,
+        offered: Option<FanOut>,
         now: Instant,
-    ) -> Vec<Want> {
-        if !self.has_polled {
-            return Vec::new();
+    ) -> Exchange {
+        let mut plan = Exchange::default();
+        if self.polled_heads.is_none() {
+            return plan;
         }
-        let free = slots.free_for(|index| self.flows[index].is_due(now));
-        let mut ahead = free.clone();
-        for run in slots.runs().rev().take_while(|run| now < run.started_at + AHEAD) {
-            ahead[run.subscriber] += 1;
-        }
-        for (handlers, flow) in ahead.iter_mut().zip(&self.flows) {
-            *handlers = flow.ahead(*handlers * usize::from(has_room), now);
-        }
-        let shares = |index: usize| self.parts.subscribers[index].holds_transaction();
-        let quick = (0..ahead.len())
-            .filter(|index| ahead[*index] > 0 && shares(*index))
-            .map(|index| slots.of(index))
-            .max();
-        let mut wants = Vec::new();
-        for (index, flow) in self.flows.iter_mut().enumerate() {
-            let (one, running) = (&self.parts.subscribers[index], slots.of(index));
-            let batch = one.handler.batch_max();
-            let rows_ahead = (ahead[index] * batch).min(AHEAD_ROWS_MAX);
-            // A subscriber that claims ahead leaves no slot free, so the others need a place in the queue.
-            let queues = shares(index) && quick > Some(running) && running < one.handlers_max();
-            let starts = free[index].max(queues.into());
-            let (target, has) = (starts * batch + rows_ahead, buffer.len(index));
-            // Without an inbox record, a crash would repeat a call after its successor.
-            if has * 2 < rows_ahead && shares(index) {
-                wants.extend(buffer.refills(
+        let subscribers = &self.setup.subscribers;
+        let is_offered = |index: usize| {
+            offered
+                .as_ref()
+                .is_some_and(|new| new_deliveries(new, subscribers[index].name.as_str()) > 0)
+        };
+        let has_work = Vec::from_iter(self.supplies.iter().enumerate().map(|(index, supply)| {
+            supply.may_claim(now) && (!supply.due.is_empty() || is_offered(index))
+        }));
+        let free = slots.free_for(|index| has_work[index]);
+        let ahead = if results.has_room() {
+            self.calls_ahead(&free, slots, now)
+        } else {
+            vec![0; free.len()]
+        };
+        let claiming_ahead = (0..ahead.len())
+            .filter(|index| ahead[*index] > 0 && subscribers[*index].holds_transaction());
+        let busiest = claiming_ahead.map(|index| slots.of(index)).max();
+        let (mut claims_max, mut takes_offer) = (BTreeMap::new(), false);
+        for (index, (one, supply)) in subscribers.iter().zip(&mut self.supplies).enumerate() {
+            let (running, buffered, per_call) =
+                (slots.of(index), buffer.len(index), one.handler.batch_max());
+            let rows_ahead = (ahead[index] * per_call).min(AHEAD_ROWS_MAX);
+            // Only transactions get several deliveries of a line at once. A call leaves no inbox record, so
+            // a crash would repeat the call after its successor.
+            if buffered * 2 < rows_ahead && one.holds_transaction() {
+                plan.wants.extend(buffer.refills(
                     index,
-                    self.parts.concurrency,
+                    self.setup.concurrency,
                     ahead[index].min(AHEAD_ROWS_MAX),
                 ));
             }
-            let oldest = flow.due.iter().min_by_key(|(_, at)| **at);
-            let Some((queue, &from)) = oldest.filter(|_| flow.is_due(now) && has * 2 < target)
-            else {
+            // A subscriber that claims ahead leaves no slot free. So a subscriber with fewer running
+            // handlers claims for one call, which gets the next slot.
+            let is_owed_a_slot =
+                one.holds_transaction() && busiest > Some(running) && running < slots.limit(index);
+            let target = free[index].max(is_owed_a_slot.into()) * per_call + rows_ahead;
+            // A claim is worth an exchange of its own only once half the buffer is used.
+            let refill_below = if results.is_due(now) { target } else { target.div_ceil(2) };
+            if !has_work[index] || buffered >= refill_below {
+                continue;
+            }
+            takes_offer |= is_offered(index);
+            let mut rows_max =
+                supply.begin_claim(target - buffered + supply.skipped.min(AHEAD_ROWS_MAX), now);
+            let Some((queue, &from)) = supply.due.iter().min_by_key(|(_, at)| **at) else {
+                claims_max.insert(one.name.to_string(), rows_max);
                 continue;
             };
-            let queue = queue.clone();
-            let mut rows_max = target - has + std::mem::take(&mut flow.skipped).min(AHEAD_ROWS_MAX);
-            if let Some(outage) = &mut flow.outage {
-                (rows_max, outage.next_attempt) =
-                    (1, now + UNAVAILABLE.wait_with_jitter(outage.failures));
+            if rows_max >= SUCCESSORS_FROM {
+                let lines = Vec::from_iter(results.lines_to_continue(index).take(rows_max));
+                rows_max -= lines.len();
+                plan.successors.extend(lines);
             }
-            flow.due.remove(&queue);
-            wants.push(Want::Ready { queue, from, rows_max });
+            if rows_max > 0 {
+                let queue = queue.clone();
+                supply.due.remove(&queue);
+                plan.wants.push(Want::Ready { queue, from, rows_max });
+            }
         }
-        wants
+        plan.fan_out = offered.filter(|_| takes_offer).map(|new| FanOut { claims_max, ..new });
+        plan
     }
 
-    /// Advances the queues, and keeps reading those that the claim did not exhaust.
+    /// By subscriber, how many calls to claim for beyond its free handlers.
+    fn calls_ahead(&self, free: &[usize], slots: &Slots, now: Instant) -> Vec<usize> {
+        let mut handlers = free.to_vec();
+        for run in slots.runs().rev().take_while(|run| now < run.started_at + AHEAD) {
+            handlers[run.subscriber] += 1;
+        }
+        handlers
+            .into_iter()
+            .zip(&self.supplies)
+            .map(|(handlers, supply)| supply.ahead(handlers, now))
+            .collect()
+    }
+
+    /// Advances the queues, and keeps reading those that the exchange did not exhaust.
     pub(super) fn claimed(&mut self, exchange: &Exchange, rows: &[DeliveryRow]) {
-        let is_refill = |row: &DeliveryRow| {
+        let is_refilled = |own| {
             exchange
                 .wants
                 .iter()
-                .any(|want| matches!(want, Want::Behind { line, .. } if row.line == Some(*line)))
+                .any(|want| matches!(want, Want::Behind { line, .. } if *line == own))
+        };
+        let was_ready = |row: &DeliveryRow| {
+            row.line.is_none_or(|line| !exchange.successors.contains(&line) && !is_refilled(line))
         };
         for want in &exchange.wants {
             let Want::Ready { queue: name, rows_max, .. } = want else { continue };
-            let Some(index) = self.parts.index_of(queue::subscriber(name)) else { continue };
+            let queue = Queue::parse(name);
+            let Some(index) = self.setup.index_of(queue.subscriber) else { continue };
             let rows =
-                Vec::from_iter(rows.iter().filter(|row| row.queue == *name && !is_refill(row)));
+                Vec::from_iter(rows.iter().filter(|row| row.queue == *name && was_ready(row)));
             let Some(last) = rows.iter().map(|row| row.run_at).max() else { continue };
-            let flow = &mut self.flows[index];
-            if name == queue::subscriber(name) {
-                flow.position = last;
+            let supply = &mut self.supplies[index];
+            if queue.kind == QueueKind::Main {
+                supply.position = last;
             }
             let bytes: usize = rows.iter().map(|row| row.body.len() + row.headers.len()).sum();
-            if rows.len() >= *rows_max || bytes >= exchange.bytes_max || flow.due.contains_key(name)
+            if rows.len() >= *rows_max
+                || bytes >= exchange.bytes_max
+                || supply.due.contains_key(name)
             {
-                flow.due.insert(name.clone(), last);
+                supply.due.insert(name.clone(), last);
+            }
+        }
+        let Some(fan_out) = &exchange.fan_out else { return };
+        for (name, _) in fan_out.subscribers.iter() {
+            if rows.iter().filter(|row| row.queue == name).count() < new_deliveries(fan_out, name) {
+                self.expect(name);
             }
         }
     }
+}
 
-    /// Returns whether the subscriber is unavailable or throttled.
-    pub(super) fn ended(&mut self, run: &Run, outcome: &Outcome, now: Instant) -> bool {
-        let (flow, took) = (&mut self.flows[run.subscriber], now - run.started_at);
-        // It falls quickly, or one long handler would slow down many short ones.
-        let average =
-            flow.pace.map_or(took, |(_, average)| (average.min(AHEAD * 2) * 7 + took) / 8);
-        flow.pace = Some((now, average));
-        let is_news = flow.outage.as_ref().is_none_or(|outage| run.started_at > outage.failed_at);
-        let target = || format!("{0} (worker:{0})", self.parts.subscribers[run.subscriber].name);
-        if let Outcome::Failed(error) = outcome
-            && let PublishClass::Throttled { wait } = error.class()
-        {
-            (flow.throttled_at, flow.throttled_until) =
-                (Some(now), flow.throttled_until.max(Some(now + requested(wait))));
-            return true;
-        }
-        let error = match outcome {
-            Outcome::Failed(error) if error.class() == PublishClass::Unreachable => error,
-            Outcome::Cancelled | Outcome::Crashed => return false,
-            _ => {
-                if flow.outage.take_if(|_| is_news).is_some() {
-                    self.parts.progress.set_outage(&target(), None);
-                    self.parts.emit(&Report::TargetUp { target: target() });
-                }
-                return false;
-            }
-        };
-        let outage = flow.outage.get_or_insert_with(|| {
-            self.parts.progress.set_outage(&target(), Some(error));
-            self.parts.emit(&Report::TargetDown { target: target(), error: error.clone() });
-            Outage { failures: 0, failed_at: now, next_attempt: now }
-        });
-        (outage.failures, outage.failed_at) = (outage.failures.saturating_add(is_news.into()), now);
-        let wait = UNAVAILABLE.wait_with_jitter(outage.failures);
-        outage.next_attempt = outage.next_attempt.max(now + wait);
-        true
-    }
+fn new_deliveries(fan_out: &FanOut, subscriber: &str) -> usize {
+    let names = fan_out.messages.iter().filter_map(|one| one.names.as_ref());
+    names.filter(|names| fan_out.subscribers.takes(subscriber, &names.topic)).count()
 }

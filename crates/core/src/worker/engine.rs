@@ -7,109 +7,107 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
+use super::attempt::AttemptResult;
 use super::buffer::{Buffer, STARTS_WITHIN};
+use super::decide::{self, Decision, PASS_AFTER};
 use super::demand::Demand;
-use super::handler::Outcome;
 use super::heartbeat::Heartbeat;
-use super::outcome::{self, Decision, PASS_AFTER};
-use super::parts::Parts;
+use super::poll::{POLL_MAX, Polled, Poller};
 use super::results::{Exchanged, Results};
+use super::setup::Setup;
 use super::slots::{Run, Slots};
 use super::slow::SlowHandlers;
 use super::suspects;
 use crate::error::Result;
-use crate::relay::pace::Pace;
-use crate::store::delivery::{Change, DeliveryRow, Queues, Release, Subscribers};
+use crate::relay::local_worker::{Arrival, Offer};
+use crate::store::delivery::{DeliveryRow, Exchange, Subscribers, Transition};
 use crate::store::{AgeFrom, PauseScope};
 
 /// How long a stopping worker tries to store its last results. Its claims then expire.
 const EXIT_WITHIN: Duration = Duration::from_secs(5);
 
-/// The longest delay before the end of a pause or another process's fan-out is noticed.
-const POLL_MAX: Duration = Duration::from_secs(1);
+/// How soon an idle worker checks again whether its turn for a store call has come.
+const TURN_RETRY: Duration = Duration::from_millis(25);
 
 /// A finished store call.
 enum Event {
     Exchanged(Box<Exchanged>),
-    Polled(Instant, Result<(Queues, Subscribers)>),
+    Polled(Result<Polled>),
     Beat(Result<Vec<DeliveryRow>>),
 }
 
 struct Engine {
-    parts: Arc<Parts>,
+    setup: Arc<Setup>,
     calls: FuturesUnordered<BoxFuture<'static, Event>>,
-    handlers: FuturesUnordered<BoxFuture<'static, (u64, Outcome)>>,
+    handlers: FuturesUnordered<BoxFuture<'static, (u64, AttemptResult)>>,
     heartbeat: Heartbeat,
+    poller: Poller,
     demand: Demand,
     buffer: Buffer,
     slots: Slots,
     slow: SlowHandlers,
     results: Results,
-    /// Both as of the latest claim that needed them.
+    /// The relay's new messages, until the next exchange takes or declines them.
+    offer: Option<Offer>,
+    /// The pauses, as of the latest claim.
     pauses: Vec<PauseScope>,
-    subscribers: Subscribers,
-    pace: Pace,
-    /// `None` while a poll is running.
-    next_poll: Option<Instant>,
+    /// The registered subscribers, as of the latest claim that needed them.
+    registry: Subscribers,
     next_expiry: Instant,
     /// Set by a stop: when the running handlers are cancelled.
     cancel_at: Option<Instant>,
 }
 
-pub(super) async fn run(parts: &Arc<Parts>, stop: impl Future<Output = ()>) {
-    let _ready = parts.readiness.receiving();
-    let (mut engine, mut stop) = (Engine::new(parts, Instant::now()), pin!(stop.fuse()));
+pub(super) async fn run(
+    setup: &Arc<Setup>,
+    mut arrivals: mpsc::Receiver<Arrival>,
+    stop: impl Future<Output = ()>,
+) {
+    let _ready = setup.readiness.receiving();
+    let (mut engine, mut stop) = (Engine::new(setup, Instant::now()), pin!(stop.fuse()));
     while let Some(deadline) = engine.advance(Instant::now()) {
         tokio::select! {
             biased;
-            () = &mut stop => engine.cancel_at = Some(Instant::now() + parts.stop_timeout),
+            () = &mut stop => engine.cancel_at = Some(Instant::now() + setup.stop_timeout),
             Some(event) = engine.calls.next() => {
-                engine.on_event(event, Instant::now()).unwrap_or_else(|error| parts.store_failed(error));
+                engine.on_event(event, Instant::now()).unwrap_or_else(|error| setup.store_failed(error));
             }
-            names = parts.arrivals.next() => names.iter().for_each(|name| engine.demand.expect(name)),
-            Some((id, outcome)) = engine.handlers.next() => engine.on_handled(id, &outcome, Instant::now()),
+            Some(arrival) = arrivals.recv() => engine.on_arrival(arrival),
+            Some((id, result)) = engine.handlers.next() => engine.on_handled(id, &result, Instant::now()),
             () = sleep_until(deadline) => {}
         }
         // Handlers and stores that never wait must not starve the relay, which shares this task.
         tokio::task::coop::consume_budget().await;
     }
     let report = engine.heartbeat.report(&engine.slots, Instant::now());
-    drop(engine);
-    // Otherwise its lease expires.
+    drop((engine, arrivals));
+    // Ends the lease at once. If this fails, the lease expires.
     let _ = timeout(
         Duration::from_secs(1),
-        parts.deliveries.heartbeat(parts.id.as_str(), Duration::ZERO, &report),
+        setup.deliveries.heartbeat(setup.id.as_str(), Duration::ZERO, &report),
     )
     .await;
 }
 
-/// The subscribers matter only for deliveries that are parked.
-async fn poll(parts: &Parts) -> Result<(Queues, Subscribers)> {
-    let queues = parts.deliveries.queues().await?;
-    if queues.ready.iter().any(|(queue, ..)| queue.contains(" topics:")) {
-        return Ok((queues, parts.deliveries.subscribers().await?));
-    }
-    Ok((queues, Subscribers::default()))
-}
-
 impl Engine {
-    fn new(parts: &Arc<Parts>, now: Instant) -> Self {
+    fn new(setup: &Arc<Setup>, now: Instant) -> Self {
         Self {
-            parts: Arc::clone(parts),
+            setup: Arc::clone(setup),
             calls: FuturesUnordered::new(),
             handlers: FuturesUnordered::new(),
-            heartbeat: Heartbeat::new(parts, now),
-            demand: Demand::new(parts),
-            buffer: Buffer::new(parts.subscribers.len()),
-            slots: Slots::new(parts),
-            slow: SlowHandlers::new(parts),
-            results: Results::new(parts, now),
+            heartbeat: Heartbeat::new(setup, now),
+            poller: Poller::new(setup, now),
+            demand: Demand::new(setup),
+            buffer: Buffer::new(setup.subscribers.len()),
+            slots: Slots::new(setup),
+            slow: SlowHandlers::new(setup),
+            results: Results::new(setup, now),
+            offer: None,
             pauses: Vec::new(),
-            subscribers: Subscribers::default(),
-            pace: Pace::default(),
-            next_poll: Some(now),
+            registry: Subscribers::default(),
             next_expiry: now,
             cancel_at: None,
         }
@@ -121,38 +119,74 @@ impl Engine {
         if is_stopping || now >= self.next_expiry {
             self.next_expiry = now + STARTS_WITHIN / 2;
             self.release_unstarted(|_| is_stopping, now);
-            self.slow.report(&self.parts, &self.slots, now);
+            self.slots.count_hung(now);
+            self.slow.report(&self.setup, &self.slots, now);
         }
         if is_stopping && self.wind_down(now) {
             return None;
         }
         let closed_until = self.start_handlers(now);
+        if self.results.is_failing() {
+            self.offer = None;
+        }
         if self.results.may_begin(now) {
-            let wants = match !is_stopping && closed_until.is_none() && self.heartbeat.is_live {
-                true => {
-                    self.demand.wants(&self.slots, &mut self.buffer, self.results.has_room(), now)
-                }
-                false => Vec::new(),
-            };
-            if let Some(call) = self.results.begin(wants, now) {
-                self.buffer.begin_exchange();
-                self.calls.push(call.map(|call| Event::Exchanged(call.into())).boxed());
-            }
+            self.exchange(
+                !is_stopping && closed_until.is_none() && self.heartbeat.has_lease(now),
+                now,
+            );
         }
-        self.calls.extend(
-            self.heartbeat.begin(&self.slots, now).map(|call| call.map(Event::Beat).boxed()),
-        );
-        if self.next_poll.take_if(|at| *at <= now).is_some() && !is_stopping {
-            let parts = Arc::clone(&self.parts);
-            self.calls.push(async move { Event::Polled(now, poll(&parts).await) }.boxed());
-        }
-        let is_ready = self.heartbeat.is_live && !self.results.is_failing();
-        self.parts.readiness.set(is_ready && self.parts.relay_readiness.is_ready());
-        self.parts.progress.set_worker(self.slots.len() as u64, self.demand.outages() as u64);
+        let periodic = self.beat_and_poll(now);
+        let is_ready = self.heartbeat.is_working() && !self.results.is_failing();
+        self.setup.readiness.set(is_ready && self.setup.relay_readiness.is_ready());
+        self.setup.progress.set_worker(self.slots.len() as u64, self.demand.outages() as u64);
         let expiry = (!self.results.is_done()).then_some(self.next_expiry);
-        let deadlines =
-            [closed_until, expiry, self.results.deadline(), self.heartbeat.next, self.next_poll];
+        let deadlines = [closed_until, expiry, self.results.deadline(), periodic];
         Some(deadlines.into_iter().flatten().fold(now + POLL_MAX, Instant::min))
+    }
+
+    /// Starts an exchange if there is something to claim, or if results have waited long enough.
+    fn exchange(&mut self, may_claim: bool, now: Instant) {
+        let (offered, done) = self.offer.take().map(|offer| (offer.fan_out, offer.done)).unzip();
+        let plan = match may_claim {
+            true => self.demand.plan(&self.slots, &mut self.buffer, &self.results, offered, now),
+            false => Exchange::default(),
+        };
+        if !plan.claims() && !self.results.is_due(now) {
+            return;
+        }
+        self.buffer.begin_exchange();
+        let done = done.filter(|_| plan.fan_out.is_some());
+        let call = self.results.begin(plan, now).map(|call| {
+            if let (Some(done), Ok((claims, _))) = (done, &call.result)
+                && claims.has_fanned_out
+            {
+                // A relay that has stopped waiting repeats the fan-out, which is safe.
+                let _ = done.send(());
+            }
+            Event::Exchanged(call.into())
+        });
+        self.calls.push(call.boxed());
+    }
+
+    /// Starts the heartbeat and the poll if they are due. Returns when to check again.
+    fn beat_and_poll(&mut self, now: Instant) -> Option<Instant> {
+        loop {
+            let next_poll = self.poller.next.filter(|_| self.cancel_at.is_none());
+            let next = self.heartbeat.next.into_iter().chain(next_poll).min()?;
+            if now < next {
+                return Some(next);
+            }
+            // A worker with claims must keep its lease, whatever its other calls wait for.
+            let turn = Arc::clone(&self.setup.idle_turn).try_lock_owned().ok();
+            if turn.is_none() && self.results.is_done() {
+                return Some(now + TURN_RETRY);
+            }
+            let call = match self.heartbeat.next == Some(next) {
+                true => self.heartbeat.begin(&self.slots, now).map(Event::Beat).boxed(),
+                false => self.poller.begin(now).map(Event::Polled).boxed(),
+            };
+            self.calls.push(call.inspect(move |_| drop(turn)).boxed());
+        }
     }
 
     /// Returns whether the stop is complete.
@@ -163,7 +197,7 @@ impl Engine {
             self.slots
                 .ids()
                 .into_iter()
-                .for_each(|id| self.on_handled(id, &Outcome::Cancelled, now));
+                .for_each(|id| self.on_handled(id, &AttemptResult::Cancelled, now));
         }
         self.results.is_done() || self.cancel_at.is_some_and(|at| now >= at + EXIT_WITHIN)
     }
@@ -179,12 +213,13 @@ impl Engine {
                 |run: &Run| run.jobs.iter().any(|job| suspects::is_separated(&job.row));
             let suspect = self.buffer.suspects.iter().position(|(of, _)| self.slots.has_room(*of));
             let (subscriber, jobs) = match suspect.and_then(|at| self.buffer.suspects.remove(at)) {
-                Some((_, job))
+                Some((subscriber, job))
                     if suspects::is_separated(&job.row) && self.slots.runs().any(is_separated) =>
                 {
                     self.finish(
+                        subscriber,
                         &job.row,
-                        Release { wait: PASS_AFTER, ..Release::default() }.into(),
+                        Transition::Return { wait: PASS_AFTER }.into(),
                         now,
                     );
                     continue;
@@ -192,73 +227,89 @@ impl Engine {
                 Some((subscriber, job)) => (subscriber, vec![job]),
                 None => {
                     let next = self.slots.next(|subscriber| self.buffer.len(subscriber) > 0)?;
-                    (next, self.buffer.take(next, self.parts.subscribers[next].handler.batch_max()))
+                    (next, self.buffer.take(next, self.setup.subscribers[next].handler.batch_max()))
                 }
             };
             if let Some(row) = self.slots.join() {
-                let change = Change::Suspect(suspects::while_running(row, false));
-                self.results.add(row, Decision { change, report: None }, now);
+                self.results.add(
+                    row,
+                    Transition::Suspect(suspects::while_running(row, false)),
+                    now,
+                );
             }
             self.handlers.push(self.slots.start(Run { subscriber, jobs, started_at: now }).boxed());
         }
     }
 
-    fn release_unstarted(&mut self, give_up: impl Fn(usize) -> bool, now: Instant) {
-        for row in self.buffer.expire(now, |one| give_up(one) || self.demand.is_throttled(one, now))
+    fn release_unstarted(&mut self, returns_all: impl Fn(usize) -> bool, now: Instant) {
+        for row in
+            self.buffer.expire(now, |one| returns_all(one) || self.demand.is_throttled(one, now))
         {
-            self.results.add(&row, Release::default().into(), now);
+            self.results.add(&row, Transition::RETURN, now);
         }
     }
 
-    /// Records the result of the first delivery of a line. Returns the next one, if that may follow.
+    /// Records the result of a line's first delivery. Returns the next delivery, if it is claimed and may follow.
     fn finish(
         &mut self,
+        subscriber: usize,
         row: &DeliveryRow,
         decision: Decision,
         now: Instant,
     ) -> Option<DeliveryRow> {
-        let is_complete = decision.change.outcome().is_some();
-        self.results.add(row, decision, now);
-        if !is_complete {
+        let has_ended = self.results.add(row, decision, now);
+        if !has_ended {
             for behind in self.buffer.break_line(row) {
-                self.results.add(&behind, Release::default().into(), now);
+                self.results.add(&behind, Transition::RETURN, now);
             }
         }
         let next = self.buffer.advance(row);
         if next.is_none() && row.line.is_some() {
             self.demand.expect(&row.subscriber);
+            if has_ended {
+                self.results.continue_line(subscriber, row, now);
+            }
         }
         next
     }
 
-    /// Queues the first delivery of a line for its handler, or ends it if it needs none.
+    /// Queues the first delivery of a line for its handler, or ends the claim if no handler is needed.
     fn admit(&mut self, subscriber: usize, mut first: Option<DeliveryRow>, now: Instant) {
         while let Some(row) = first {
-            let own = &self.parts.subscribers[subscriber];
-            match outcome::screen(&self.parts, own, &row, &self.pauses, &self.subscribers) {
+            let own = &self.setup.subscribers[subscriber];
+            match decide::before_handler(&self.setup, own, &row, &self.pauses, &self.registry) {
                 Ok(message) => return self.buffer.push(subscriber, row, message, now),
-                Err(decision) => first = self.finish(&row, decision, now),
+                Err(decision) => first = self.finish(subscriber, &row, *decision, now),
             }
             self.demand.skipped(subscriber);
         }
     }
 
-    fn on_handled(&mut self, id: u64, outcome: &Outcome, now: Instant) {
-        let Some(run) = self.slots.end(id) else { return };
-        if self.demand.ended(&run, outcome, now) {
+    fn on_arrival(&mut self, arrival: Arrival) {
+        match arrival {
+            Arrival::FannedOut(names) => names.iter().for_each(|name| self.demand.expect(name)),
+            Arrival::Offered(offer) => self.offer = Some(offer),
+        }
+    }
+
+    fn on_handled(&mut self, id: u64, result: &AttemptResult, now: Instant) {
+        let Some(run) = self.slots.end(id, now) else { return };
+        self.demand.handler_ended(&run, result, now);
+        if matches!(result, AttemptResult::Throttled(..) | AttemptResult::Unavailable(_)) {
             self.release_unstarted(|subscriber| subscriber == run.subscriber, now);
-        } else if run.jobs.len() > 1 && matches!(outcome, Outcome::Failed(_)) {
+        } else if run.jobs.len() > 1 && result.blames_a_message() {
             return self.buffer.split(run.subscriber, run.jobs);
         }
-        self.heartbeat.count(&run, outcome, now);
+        self.heartbeat.count(&run, result, now);
         for job in run.jobs {
-            if matches!(outcome, Outcome::Applied) {
-                let lag = self.parts.clock.now().duration_since(job.row.sent_at);
-                self.parts.timings.arrived(lag.try_into().unwrap_or_default(), AgeFrom::Creation);
-                self.parts.timings.published(now - run.started_at);
-                self.parts.progress.confirmed(1);
+            if matches!(result, AttemptResult::Applied) {
+                let lag = self.setup.clock.now().duration_since(job.row.sent_at);
+                self.setup.timings.arrived(lag.try_into().unwrap_or_default(), AgeFrom::Creation);
+                self.setup.timings.published(now - run.started_at);
+                self.setup.progress.confirmed(1);
             }
-            let next = self.finish(&job.row, outcome::decide(&self.parts, &job.row, outcome), now);
+            let decision = decide::after_handler(&self.setup, &job.row, result);
+            let next = self.finish(run.subscriber, &job.row, decision, now);
             self.admit(run.subscriber, next, now);
         }
     }
@@ -266,23 +317,28 @@ impl Engine {
     fn on_event(&mut self, event: Event, now: Instant) -> Result<()> {
         match event {
             Event::Exchanged(call) => self.on_exchanged(*call, now)?,
-            Event::Polled(started, result) => {
-                self.next_poll = Some(now + POLL_MAX);
-                let ((queues, subscribers), took) = (result?, now - started);
-                let (is_news, due_in) = self.demand.polled(&queues, &subscribers, started..now);
-                if is_news && self.results.may_begin(now) {
-                    self.pace.found(now);
+            Event::Polled(result) => {
+                let polled = result.inspect_err(|_| self.poller.failed(now))?;
+                let (is_news, due_in) = self.demand.polled(&polled, now);
+                if !self.demand.has_due() {
+                    self.results.forget_failed_claims();
                 }
-                let delay = self.pace.delay(now, took, self.parts.settings.poll).min(due_in);
-                // An old snapshot makes polls slow, and they must not crowd out the work.
-                self.next_poll = Some(now + delay.max(took * 5).min(POLL_MAX));
+                self.poller.ended(&polled, is_news && self.results.may_begin(now), due_in, now);
             }
             Event::Beat(result) => {
                 for row in self.heartbeat.ended(result, now)? {
-                    let outcome =
-                        if row.worker.is_some() { Outcome::Cancelled } else { Outcome::Crashed };
+                    // A claim of this worker that it does not know of had its reply lost, and never started.
+                    let result = if row.worker.is_some() {
+                        AttemptResult::Cancelled
+                    } else {
+                        AttemptResult::Crashed
+                    };
                     if !self.results.knows(&row) {
-                        self.results.add(&row, outcome::decide(&self.parts, &row, &outcome), now);
+                        self.results.add(
+                            &row,
+                            decide::after_handler(&self.setup, &row, &result),
+                            now,
+                        );
                     }
                 }
             }
@@ -292,12 +348,12 @@ impl Engine {
 
     fn on_exchanged(&mut self, mut call: Exchanged, now: Instant) -> Result<()> {
         if let Some(due_in) = self.results.ended(&mut call, now) {
-            self.next_poll = self.next_poll.min(Some(now + due_in));
+            self.poller.hasten(now + due_in);
         }
-        let (claims, subscribers) = call.result?;
+        let (claims, registry) = call.result?;
         self.demand.claimed(&call.request, &claims.rows);
-        if let Some(subscribers) = subscribers {
-            self.subscribers = subscribers;
+        if let Some(registry) = registry {
+            self.registry = registry;
         }
         if !claims.rows.is_empty() {
             self.pauses = claims.pauses;
@@ -306,12 +362,11 @@ impl Engine {
             let may_start = |one: &usize| {
                 !self.buffer.would_overtake(&row) && !self.demand.is_throttled(*one, now)
             };
-            match self.parts.index_of(&row.subscriber).filter(may_start) {
-                Some(subscriber) => {
-                    let first = self.buffer.line_up(subscriber, row, now);
-                    self.admit(subscriber, first, now);
-                }
-                None => self.results.add(&row, Release::default().into(), now),
+            if let Some(subscriber) = self.setup.index_of(&row.subscriber).filter(may_start) {
+                let first = self.buffer.line_up(subscriber, row, now);
+                self.admit(subscriber, first, now);
+            } else {
+                self.results.add(&row, Transition::RETURN, now);
             }
         }
         Ok(())

@@ -24,13 +24,13 @@ pub trait Handler: fmt::Debug + Send + Sync + 'static {
         1
     }
 
-    /// If not, it does not count against the worker's concurrency, and its transaction is optional.
+    /// Whether the handler runs inside a transaction. Only such handlers count against the worker's concurrency.
     fn holds_transaction(&self) -> bool {
         true
     }
 
     /// In one transaction, admits each message to the consumer's inbox, handles it if it is new, and
-    /// checks its claim. It enforces the timeout, and must not block its thread.
+    /// checks its claim. This method must enforce the timeout, and must not block its thread.
     async fn handle(
         &self,
         consumer: &ConsumerName,

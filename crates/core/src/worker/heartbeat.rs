@@ -6,56 +6,55 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::handler::Outcome;
-use super::parts::Parts;
+use super::attempt::AttemptResult;
+use super::setup::Setup;
 use super::slots::{Run, Slots};
 use crate::error::Result;
-use crate::publisher::PublishClass::{Postponed, Throttled};
-use crate::store::delivery::{
-    Attempts, DeliveryRow, Running, RunningDelivery, WorkerReport, queue,
-};
+use crate::store::delivery::{Attempts, DeliveryRow, Running, RunningDelivery, WorkerReport};
 
 const EVERY_MAX: Duration = Duration::from_secs(2);
 
 pub(super) struct Heartbeat {
-    parts: Arc<Parts>,
-    /// `None` while a call is running.
+    setup: Arc<Setup>,
+    /// When the next call is due. `None` while a call is running.
     pub(super) next: Option<Instant>,
-    /// The last call succeeded.
-    pub(super) is_live: bool,
+    /// When the latest call began.
+    began_at: Instant,
+    /// When the last finished call began, if it succeeded.
+    renewed_at: Option<Instant>,
     /// Since when each dead worker's claim has been seen.
     orphans: BTreeMap<(i64, Option<i64>), Instant>,
-    /// By subscriber, since the last report. A failed call loses them, since it may have stored them.
+    /// Each subscriber's attempts since the last report. A failed call may have stored its report, so
+    /// no attempt is reported twice.
     attempts: BTreeMap<usize, Attempts>,
 }
 
 impl Heartbeat {
-    pub(super) fn new(parts: &Arc<Parts>, now: Instant) -> Self {
+    pub(super) fn new(setup: &Arc<Setup>, now: Instant) -> Self {
         Self {
-            parts: Arc::clone(parts),
+            setup: Arc::clone(setup),
             next: Some(now),
-            is_live: false,
+            began_at: now,
+            renewed_at: None,
             orphans: BTreeMap::new(),
             attempts: BTreeMap::new(),
         }
     }
 
     fn every(&self) -> Duration {
-        (self.parts.settings.lease / 5).min(EVERY_MAX)
+        (self.setup.settings.lease / 5).min(EVERY_MAX)
     }
 
-    pub(super) fn count(&mut self, run: &Run, outcome: &Outcome, now: Instant) {
-        let (handled, failed) = match outcome {
-            // Its successes would hide that its subscriber is failing.
-            _ if self.parts.subscribers[run.subscriber].is_for_give_ups() => return,
-            Outcome::Failed(error)
-                if matches!(error.class(), Postponed { .. } | Throttled { .. }) =>
-            {
-                return;
-            }
-            Outcome::Cancelled | Outcome::Duplicate => return,
-            Outcome::Applied => (run.jobs.len() as u64, 0),
-            Outcome::Failed(_) | Outcome::Crashed => (0, run.jobs.len() as u64),
+    pub(super) fn count(&mut self, run: &Run, result: &AttemptResult, now: Instant) {
+        let (handled, failed) = match result {
+            // A give-up handler's successes would hide that its subscriber is failing.
+            _ if self.setup.subscribers[run.subscriber].is_for_give_ups() => return,
+            AttemptResult::Postponed(..)
+            | AttemptResult::Throttled(..)
+            | AttemptResult::Cancelled
+            | AttemptResult::Duplicate => return,
+            AttemptResult::Applied => (run.jobs.len() as u64, 0),
+            _ => (0, run.jobs.len() as u64),
         };
         self.attempts.entry(run.subscriber).or_default().add(&Attempts {
             handled,
@@ -65,17 +64,17 @@ impl Heartbeat {
     }
 
     pub(super) fn report(&mut self, slots: &Slots, now: Instant) -> WorkerReport {
-        let name =
-            |index: usize| queue::owner(self.parts.subscribers[index].name.as_str()).to_owned();
+        let name = |index: usize| self.setup.subscribers[index].owner().to_owned();
         let mut running = BTreeMap::from_iter(
-            (0..self.parts.subscribers.len()).map(|index| (name(index), Running::default())),
+            (0..self.setup.subscribers.len()).map(|index| (name(index), Running::default())),
         );
         for run in slots.runs() {
             let own = running.entry(name(run.subscriber)).or_default();
+            own.is_stuck |= slots.is_stuck(run.subscriber);
             own.deliveries += run.jobs.len() as u64;
             let age = now - run.started_at;
             let [age_ms, overdue_ms] =
-                [age, age.saturating_sub(self.parts.subscribers[run.subscriber].timeout)]
+                [age, age.saturating_sub(self.setup.subscribers[run.subscriber].timeout)]
                     .map(|time| time.as_millis().try_into().unwrap_or(u64::MAX));
             let listed = run.jobs.iter().take(Running::LISTED_MAX - own.oldest.len());
             own.oldest.extend(listed.map(|job| RunningDelivery {
@@ -93,28 +92,40 @@ impl Heartbeat {
         }
     }
 
+    /// Whether the lease is certain to be running. Other workers would take over claims made without it.
+    pub(super) fn has_lease(&self, now: Instant) -> bool {
+        self.renewed_at.is_some_and(|at| now < at + self.setup.settings.lease)
+    }
+
+    /// Whether the last call succeeded.
+    pub(super) fn is_working(&self) -> bool {
+        self.renewed_at.is_some()
+    }
+
     pub(super) fn begin(
         &mut self,
         slots: &Slots,
         now: Instant,
-    ) -> Option<impl Future<Output = Result<Vec<DeliveryRow>>> + use<>> {
-        self.next.take_if(|at| *at <= now)?;
-        let (parts, report) = (Arc::clone(&self.parts), self.report(slots, now));
-        Some(async move {
-            parts.deliveries.heartbeat(parts.id.as_str(), parts.settings.lease, &report).await
-        })
+    ) -> impl Future<Output = Result<Vec<DeliveryRow>>> + use<> {
+        (self.next, self.began_at) = (None, now);
+        let (setup, report) = (Arc::clone(&self.setup), self.report(slots, now));
+        async move { setup.deliveries.heartbeat(setup.id.as_str(), setup.settings.lease, &report).await }
     }
 
-    /// Returns this worker's claims, and those to take from dead workers. An outage or a long write
-    /// lock ends every lease, so a worker counts as dead only once it has had time to renew its own.
+    /// Returns this worker's claims, and the claims to take over from dead workers.
+    ///
+    /// An outage or a long lock ends every worker's lease. So another worker counts as dead only once it
+    /// has had time to renew its lease.
     pub(super) fn ended(
         &mut self,
         result: Result<Vec<DeliveryRow>>,
         now: Instant,
     ) -> Result<Vec<DeliveryRow>> {
         let every = self.every();
-        (self.is_live, self.next) = (result.is_ok(), Some(now + every / 4));
+        (self.renewed_at, self.next) =
+            (result.is_ok().then_some(self.began_at), Some(now + every / 4));
         let (mut rows, earlier) = (result?, std::mem::take(&mut self.orphans));
+        let listed = rows.len();
         rows.retain(|row| {
             row.worker.is_some() || {
                 let since = earlier.get(&(row.seq, row.claim)).copied().unwrap_or(now);
@@ -122,8 +133,10 @@ impl Heartbeat {
                 now > since + every
             }
         });
-        if self.orphans.is_empty() {
-            self.next = Some(now + every);
+        if !self.has_lease(now) {
+            self.next = Some(now);
+        } else if rows.len() == listed {
+            self.next = self.next.max(Some(self.began_at + every));
         }
         Ok(rows)
     }

@@ -2,7 +2,7 @@
 
 use crate::backend::Store;
 use crate::error::Result;
-use crate::store::delivery::{DeliveryFilter, queue};
+use crate::store::delivery::DeliveryFilter;
 
 const ROWS_MAX: u32 = 10_000;
 
@@ -16,22 +16,19 @@ pub async fn has_work(store: &Store, subscribers: &[String]) -> Result<bool> {
     if outbox.due > outbox.retrying + outbox.postponed {
         return Ok(true);
     }
-    let is_own = |queue: &str| subscribers.iter().any(|name| name == queue::owner(queue));
+    let is_own = |owner: &str| subscribers.iter().any(|name| name == owner);
     let queues = deliveries.queues().await?;
-    let is_throttled = |own: &str| {
-        queues.ready.iter().any(|(other, _, due_in)| {
-            queue::throttles(other) && !due_in.is_zero() && queue::subscriber(other) == own
-        })
-    };
-    let can_start = queues.ready.iter().any(|(queue, _, due_in)| {
-        due_in.is_zero()
-            && is_own(queue)
-            && !queue::is_paused(queue, &queues.pauses)
-            && !is_throttled(queue::subscriber(queue))
+    let is_throttled =
+        |name: &str| queues.heads().any(|head| head.throttles() && head.queue.subscriber == name);
+    let can_start = queues.heads().any(|head| {
+        head.due_in.is_zero()
+            && is_own(head.queue.owner())
+            && !head.queue.is_paused(&queues.pauses)
+            && !is_throttled(head.queue.subscriber)
     });
     if can_start {
         return Ok(true);
     }
     let rows = deliveries.list(&DeliveryFilter::first(ROWS_MAX)).await?;
-    Ok(rows.iter().any(|row| row.claim.is_some() && is_own(&row.subscriber)))
+    Ok(rows.iter().any(|row| row.claim.is_some() && is_own(row.owner())))
 }

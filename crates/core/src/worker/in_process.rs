@@ -54,7 +54,7 @@ impl Completion {
     }
 
     /// Runs a step in a transaction that also completes the delivery, so that its writes are applied once.
-    /// It waits while as many others run as the worker's concurrency.
+    /// The worker's concurrency limits how many such transactions run at once, so this may wait for a turn.
     ///
     /// # Errors
     /// If the step fails. The attempt then fails too, whatever the handler returns.
@@ -87,7 +87,7 @@ impl Verdict {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Nothing undoes a success.
+    /// Records a failure, unless the message has been applied already.
     fn fail(&self, error: PublishError) {
         match &mut *self.get() {
             Some(Ok(_)) => {
@@ -151,7 +151,7 @@ impl Handler for InProcess {
         if !self.holds_transaction {
             claim.begin();
         }
-        // No rollback fences a call, so its key waits for a handler that blocks its thread.
+        // A call's effects cannot be rolled back, so its key waits until the handler has really returned.
         let ends_within = if self.holds_transaction { ENDS_WITHIN } else { Duration::MAX };
         let attempt = context::run(delivery.clone(), handler.boxed());
         #[cfg(feature = "opentelemetry")]

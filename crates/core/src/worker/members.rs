@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::parts::Parts;
+use super::setup::Setup;
 use crate::barrier::LIVES;
 use crate::error::Result;
 use crate::relay::subscribers::NO_SUBSCRIBER;
@@ -20,7 +20,7 @@ const SUBSCRIBER_GRACE: Duration = Duration::from_secs(300);
 const SWEEP_EVERY: Duration = Duration::from_secs(10);
 
 /// Logs the members that were skipped, and wakes the relay for any reports.
-pub(super) fn stored(parts: &Parts, updates: &[Update]) {
+pub(super) fn stored(setup: &Setup, updates: &[Update]) {
     let mut skipped = BTreeMap::new();
     for member in updates
         .iter()
@@ -39,7 +39,7 @@ pub(super) fn stored(parts: &Parts, updates: &[Update]) {
         );
     }
     if updates.iter().any(|one| one.member.is_some()) {
-        parts.wake.wake();
+        setup.wake.wake();
     }
 }
 
@@ -64,12 +64,12 @@ pub(super) async fn abandon(store: &dyn DeliveryStore, subscriber: &str) -> Resu
 pub(super) struct Sweep {
     after: i64,
     began: Option<Instant>,
-    /// The last whole pass has reported what failed before it began.
+    /// When the last whole pass began. That pass has reported every earlier failure.
     last_began: Option<Instant>,
 }
 
 impl Sweep {
-    /// Reads one page, if that is due.
+    /// Reads the next page of the quarantine, unless a pass has ended recently.
     pub(super) async fn step(&mut self, store: &dyn DeliveryStore) -> Result<()> {
         if self.last_began.is_some_and(|at| at.elapsed() < SWEEP_EVERY) {
             return Ok(());
@@ -77,7 +77,7 @@ impl Sweep {
         self.began.get_or_insert_with(Instant::now);
         let seqs = store.quarantined_seqs(self.after, BatchCommand::MEMBERS_MAX).await?;
         let found = store.members(&seqs).await?;
-        // With a margin for a quarantine that committed late.
+        // The margin covers a quarantine that committed after the last pass had read its page.
         let within = self.last_began.map_or(LIVES, |at| at.elapsed() + SWEEP_EVERY);
         let failure = |one: UndeliveredMember| {
             let (grace, reason) = match one.error.as_deref() {

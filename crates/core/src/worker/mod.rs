@@ -5,9 +5,11 @@
 //! transaction also records the message in the inbox, so its writes are applied once. A handler that calls
 //! another service can run [without a transaction](Subscriber::without_transaction).
 
+mod attempt;
 mod buffer;
 mod call;
 mod context;
+mod decide;
 mod demand;
 mod engine;
 mod handler;
@@ -15,20 +17,24 @@ mod heartbeat;
 mod idle;
 mod in_process;
 mod members;
-mod outcome;
-mod parts;
+mod poll;
+mod register;
 mod relay;
 mod requeue;
 mod results;
+mod role;
+mod setup;
 mod slots;
 mod slow;
 mod subscriber;
+mod supply;
 mod suspects;
 #[cfg(feature = "opentelemetry")]
 mod trace;
 mod undecodable;
 mod upgrade;
 mod values;
+mod watch;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +50,7 @@ pub use upgrade::{remove_subscriber, subscribers};
 pub use values::without_values;
 
 use self::handler::Around;
-use self::parts::Parts;
+use self::setup::Setup;
 use crate::backend::Store;
 use crate::consumer::Handling;
 pub use crate::consumer::Isolation;
@@ -73,12 +79,12 @@ use crate::time::Clock;
 /// ```
 #[must_use = "a worker does nothing until it runs"]
 #[derive(Debug)]
-pub struct Worker(Arc<Parts>);
+pub struct Worker(Arc<Setup>);
 
 /// Builds a [`Worker`].
 #[must_use = "a worker is built by `build`"]
 #[derive(Debug)]
-pub struct WorkerBuilder(Parts);
+pub struct WorkerBuilder(Setup);
 
 impl Worker {
     /// Returns a builder. The handlers' transactions must use the store's database.
@@ -86,7 +92,7 @@ impl Worker {
     /// # Errors
     /// [`crate::ErrorKind::Invalid`] if the store does not support workers.
     pub fn builder(store: &Store) -> Result<WorkerBuilder> {
-        Parts::new(store).map(WorkerBuilder)
+        Setup::new(store).map(WorkerBuilder)
     }
 
     /// The id recorded in its claims and leases.
@@ -119,7 +125,7 @@ impl Worker {
     /// # Errors
     /// Database errors, and [`crate::ErrorKind::Invalid`] while a relay of 0.1.3 or earlier is running.
     pub async fn register(&self) -> Result<()> {
-        relay::register(&self.0).await
+        register::at_start(&self.0).await
     }
 
     /// Runs until `stop` completes, and then waits for the running handlers.
@@ -127,10 +133,11 @@ impl Worker {
     /// Failures go to the report hook and never end the worker. Dropping the future is as safe as a
     /// crash: other workers take over its deliveries once its lease has expired.
     pub async fn run(self, stop: impl Future<Output = ()> + Send) -> RelayCounters {
-        let (parts, stop) = (&self.0, stop.shared());
-        let relay = Box::pin(relay::run(parts, stop.clone()));
-        tokio::join!(relay, Box::pin(engine::run(parts, stop)));
-        parts.progress.tally()
+        let (setup, stop) = (&self.0, stop.shared());
+        let (to_engine, arrivals) = tokio::sync::mpsc::channel(16);
+        let relay = Box::pin(relay::run(setup, to_engine, stop.clone()));
+        tokio::join!(relay, Box::pin(engine::run(setup, arrivals, stop)));
+        setup.progress.tally()
     }
 }
 
@@ -201,23 +208,23 @@ impl WorkerBuilder {
     /// # Errors
     /// [`crate::ErrorKind::Invalid`], naming the invalid setting.
     pub fn build(self) -> Result<Worker> {
-        let mut parts = self.0;
-        drop(relay::build(&parts)?);
-        parts.subscribers.iter().try_for_each(|one| one.check(parts.settings.policy()))?;
+        let mut setup = self.0;
+        relay::check(&setup)?;
+        setup.subscribers.iter().try_for_each(|one| one.check(setup.settings.policy()))?;
         let what =
-            if parts.subscribers.is_empty() || parts.own().topics.len() < parts.subscribers.len() {
+            if setup.subscribers.is_empty() || setup.own().topics.len() < setup.subscribers.len() {
                 "a worker needs subscribers, each with its own name"
-            } else if !(1..=1_000).contains(&parts.concurrency) {
+            } else if !(1..=1_000).contains(&setup.concurrency) {
                 "concurrency must be between 1 and 1,000"
-            } else if parts.settings.hold == Hold::All {
+            } else if setup.settings.hold == Hold::All {
                 "subscribers keep order per key, so `hold` cannot be `all`"
             } else {
-                for one in parts.subscribers.clone() {
-                    one.warn(parts.settings.policy(), parts.concurrency);
-                    parts.subscribers.extend(one.for_give_ups().transpose()?);
+                for one in setup.subscribers.clone() {
+                    one.warn(setup.settings.policy(), setup.concurrency);
+                    setup.subscribers.extend(one.for_give_ups().transpose()?);
                 }
-                parts.completions.add_permits(parts.concurrency);
-                return Ok(Worker(Arc::new(parts)));
+                setup.completions.add_permits(setup.concurrency);
+                return Ok(Worker(Arc::new(setup)));
             };
         Err(Error::invalid("building a worker", what))
     }

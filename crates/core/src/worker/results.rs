@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::decide::Decision;
 use super::members;
-use super::outcome::Decision;
-use super::parts::Parts;
+use super::setup::Setup;
 use crate::backoff::Backoff;
 use crate::error::Result;
 use crate::relay::Report;
-use crate::store::delivery::{Change, Claims, DeliveryRow, Exchange, Subscribers, Update, Want};
+use crate::store::delivery::{Change, Claims, DeliveryRow, Exchange, Subscribers, Update};
 
 /// How long results wait for a claim to share their exchange.
 const LINGER: Duration = Duration::from_millis(25);
@@ -23,52 +23,98 @@ const BYTES_MAX: usize = 4 << 20;
 const STORE_BACKOFF: Backoff =
     Backoff { first: Duration::from_millis(50), max: Duration::from_secs(1) };
 
+/// A line's turn ends after this many deliveries or this time, so that other keys and workers get theirs.
+const TURN_DELIVERIES_MAX: u32 = 16;
+const TURN_LASTS: Duration = Duration::from_millis(500);
+
 pub(super) struct Results {
-    parts: Arc<Parts>,
-    /// The size of each claimed delivery whose result is not stored yet, by seq and claim.
-    open: BTreeMap<(i64, Option<i64>), usize>,
+    setup: Arc<Setup>,
+    /// The claims that this worker will end, by seq and token. The value is `None` for a claim that a
+    /// heartbeat found: a dead worker's, or one whose reply was lost.
+    open: BTreeMap<(i64, Option<i64>), Option<OwnClaim>>,
+    /// The size of all open claims.
     bytes: usize,
-    updates: Vec<Update>,
-    reports: Vec<PendingReport>,
+    /// The results for the next exchange, and when the first was added.
+    pending: Vec<Unstored>,
     since: Instant,
+    /// The lines of pending results whose turn is not over, with their subscribers.
+    continuing: BTreeMap<i64, (usize, Turn)>,
+    /// The results whose rows are locked. They are retried on their own schedule, so that others go on.
+    blocked: Vec<Unstored>,
+    blocked_retry: Retry,
     /// The token of the running exchange.
     running: Option<i64>,
+    store_retry: Retry,
+}
+
+struct OwnClaim {
+    bytes: usize,
+    turn: Turn,
+}
+
+/// The deliveries of one line that a worker claims in a row, each with the completion of the one before.
+#[derive(Clone, Copy)]
+struct Turn {
+    deliveries: u32,
+    began_at: Instant,
+}
+
+struct Unstored {
+    update: Update,
+    /// Emitted once the update is stored.
+    report: Option<Box<Report>>,
+    /// An exchange has failed with this update. That exchange may have stored it, and so ended the claim.
+    may_be_stored: bool,
+}
+
+#[derive(Clone, Copy)]
+struct Retry {
     failures: u32,
     not_before: Instant,
 }
 
-/// A report that waits until its result is stored.
-struct PendingReport {
-    seq: i64,
-    report: Box<Report>,
-    /// An exchange has failed with this result. That exchange may have stored it, and so ended the claim.
-    may_be_stored: bool,
+impl Retry {
+    fn back_off(&mut self, now: Instant) {
+        self.failures = self.failures.saturating_add(1);
+        self.not_before = now + STORE_BACKOFF.wait_with_jitter(self.failures);
+    }
 }
 
-/// A finished call. It has read the subscribers again if it claimed a topic that this worker lacks.
+/// A finished exchange.
 pub(super) struct Exchanged {
     pub(super) request: Exchange,
-    reports: Vec<PendingReport>,
+    sent: Vec<Unstored>,
+    continuing: BTreeMap<i64, (usize, Turn)>,
+    /// The registry is read again if a claimed delivery has a topic that this worker does not take.
     pub(super) result: Result<(Claims, Option<Subscribers>)>,
 }
 
 impl Results {
-    pub(super) fn new(parts: &Arc<Parts>, now: Instant) -> Self {
+    pub(super) fn new(setup: &Arc<Setup>, now: Instant) -> Self {
+        let retry = Retry { failures: 0, not_before: now };
         Self {
-            parts: Arc::clone(parts),
+            setup: Arc::clone(setup),
             open: BTreeMap::new(),
             bytes: 0,
-            updates: Vec::new(),
-            reports: Vec::new(),
+            pending: Vec::new(),
             since: now,
+            continuing: BTreeMap::new(),
+            blocked: Vec::new(),
+            blocked_retry: retry,
             running: None,
-            failures: 0,
-            not_before: now,
+            store_retry: retry,
         }
     }
 
     pub(super) fn is_failing(&self) -> bool {
-        self.failures > 0
+        self.store_retry.failures > 0
+    }
+
+    /// With nothing left to store or claim, no exchange would follow to show that the store works again.
+    pub(super) fn forget_failed_claims(&mut self) {
+        if self.is_done() {
+            self.store_retry.failures = 0;
+        }
     }
 
     pub(super) fn has_room(&self) -> bool {
@@ -80,106 +126,157 @@ impl Results {
     }
 
     pub(super) fn may_begin(&self, now: Instant) -> bool {
-        self.running.is_none() && now >= self.not_before
+        self.running.is_none() && now >= self.store_retry.not_before
     }
 
-    /// Whether this worker will end the claim. It does not know those of a lost response.
+    /// Whether this worker will end the row's claim. A claim whose reply was lost is unknown.
     pub(super) fn knows(&self, row: &DeliveryRow) -> bool {
         row.claim == self.running || self.open.contains_key(&(row.seq, row.claim))
     }
 
+    /// Queues a result. Returns whether it ends the delivery.
     pub(super) fn add(
         &mut self,
         row: &DeliveryRow,
-        Decision { change, report }: Decision,
+        decision: impl Into<Decision>,
         now: Instant,
-    ) {
-        if self.updates.is_empty() {
+    ) -> bool {
+        if self.pending.is_empty() {
             self.since = now;
         }
         self.open.entry((row.seq, row.claim)).or_default();
-        self.updates.push(Update::new(row, change));
-        self.reports.extend(report.map(|report| PendingReport {
-            seq: row.seq,
-            report,
-            may_be_stored: false,
-        }));
+        let Decision { transition, report } = decision.into();
+        let update = transition.of(row);
+        let ends = update.change.outcome().is_some();
+        self.pending.push(Unstored { update, report, may_be_stored: false });
+        ends
     }
 
+    /// Lets the next exchange claim the successor of an ended delivery, unless the line's turn is over.
+    pub(super) fn continue_line(&mut self, subscriber: usize, row: &DeliveryRow, now: Instant) {
+        if let Some(line) = row.line.filter(|_| row.behind > 0)
+            && let Some(Some(OwnClaim { turn, .. })) = self.open.get(&(row.seq, row.claim))
+            && turn.deliveries < TURN_DELIVERIES_MAX
+            && now < turn.began_at + TURN_LASTS
+        {
+            self.continuing.insert(line, (subscriber, *turn));
+        }
+    }
+
+    pub(super) fn lines_to_continue(&self, subscriber: usize) -> impl Iterator<Item = i64> {
+        self.continuing.iter().filter(move |(_, (of, _))| *of == subscriber).map(|(line, _)| *line)
+    }
+
+    /// When the results need an exchange, even if there is nothing to claim.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        (self.running.is_none() && !self.updates.is_empty())
-            .then(|| self.not_before.max(self.since + LINGER))
+        let pending = self.pending.first().map(|_| self.since + LINGER);
+        let blocked = self.blocked.first().map(|_| self.blocked_retry.not_before);
+        let due = pending.into_iter().chain(blocked).min()?;
+        self.running.is_none().then(|| due.max(self.store_retry.not_before))
     }
 
-    /// Starts an exchange if there is something to claim, or if results have waited long enough.
+    pub(super) fn is_due(&self, now: Instant) -> bool {
+        self.deadline().is_some_and(|at| at <= now)
+    }
+
+    /// Starts an exchange with the waiting results and the claims of `plan`.
     pub(super) fn begin(
         &mut self,
-        wants: Vec<Want>,
+        plan: Exchange,
         now: Instant,
-    ) -> Option<impl Future<Output = Exchanged> + use<>> {
-        if wants.is_empty() && self.deadline()? > now {
-            return None;
+    ) -> impl Future<Output = Exchanged> + use<> {
+        let mut sent = Vec::new();
+        if self.blocked.is_empty() {
+            self.blocked_retry.failures = 0;
+        } else if now >= self.blocked_retry.not_before {
+            self.blocked_retry.back_off(now);
+            sent.append(&mut self.blocked);
         }
+        sent.append(&mut self.pending);
+        let kinds = plan.wants.len()
+            + usize::from(!plan.successors.is_empty())
+            + usize::from(plan.fan_out.is_some());
         let request = Exchange {
-            worker: self.parts.id.to_string(),
-            // JavaScript reads it exactly.
+            worker: self.setup.id.to_string(),
+            // JavaScript's numbers are exact up to 2^53.
             claim: *self.running.insert(fastrand::i64(1..1 << 53)),
-            updates: std::mem::take(&mut self.updates),
-            bytes_max: BYTES_MAX / wants.len().max(1),
-            wants,
+            updates: sent.iter().map(|one| one.update.clone()).collect(),
+            bytes_max: BYTES_MAX / kinds.max(1),
+            ..plan
         };
-        let (parts, reports) = (Arc::clone(&self.parts), std::mem::take(&mut self.reports));
-        Some(
-            async move { Exchanged { result: exchange(&parts, &request).await, request, reports } },
-        )
+        let (setup, continuing) = (Arc::clone(&self.setup), std::mem::take(&mut self.continuing));
+        async move { Exchanged { result: exchange(&setup, &request).await, request, sent, continuing } }
     }
 
     /// Returns how soon the stored results make a delivery due.
     pub(super) fn ended(&mut self, call: &mut Exchanged, now: Instant) -> Option<Duration> {
         self.running = None;
         let Ok((claims, _)) = &call.result else {
-            self.failures += 1;
-            self.not_before = now + STORE_BACKOFF.wait_with_jitter(self.failures);
-            self.updates.splice(..0, call.request.updates.drain(..));
-            call.reports.iter_mut().for_each(|one| one.may_be_stored = true);
-            self.reports.splice(..0, call.reports.drain(..));
+            self.store_retry.back_off(now);
+            call.sent.iter_mut().for_each(|one| one.may_be_stored = true);
+            self.pending.splice(..0, call.sent.drain(..));
             return None;
         };
-        self.failures = 0;
-        let stored =
-            call.reports.iter().filter(|one| one.may_be_stored || !claims.lost.contains(&one.seq));
-        stored.for_each(|one| self.parts.emit(&one.report));
-        members::stored(&self.parts, &call.request.updates);
-        let mut waits = Vec::new();
-        for Update { seq, claim, change, .. } in &call.request.updates {
-            match change {
-                Change::Complete | Change::Duplicate => self.parts.progress.settled(1),
-                Change::Release(release) => waits.push(release.wait),
-                Change::Skip => {}
-                _ => continue,
+        self.store_retry.failures = 0;
+        let mut stored = Vec::new();
+        for one in call.sent.drain(..) {
+            if claims.locked.contains(&one.update.seq) {
+                self.block(one);
+                continue;
             }
-            self.bytes -= self.open.remove(&(*seq, *claim)).unwrap_or(0);
+            if let Some(report) = &one.report
+                && (one.may_be_stored || !claims.lost.contains(&one.update.seq))
+            {
+                self.setup.emit(report);
+            }
+            stored.push(one.update);
         }
+        members::stored(&self.setup, &stored);
         for row in &claims.rows {
-            self.bytes += *self
-                .open
-                .entry((row.seq, row.claim))
-                .or_insert(row.body.len() + row.headers.len());
+            let turn = match row.line.and_then(|line| call.continuing.get(&line)) {
+                Some((_, turn)) => Turn { deliveries: turn.deliveries + 1, ..*turn },
+                None => Turn { deliveries: 1, began_at: now },
+            };
+            let bytes = row.body.len() + row.headers.len();
+            self.bytes += bytes;
+            self.open.insert((row.seq, row.claim), Some(OwnClaim { bytes, turn }));
         }
-        self.parts.progress.read(claims.rows.len() as u64);
-        waits.into_iter().min()
+        self.setup.progress.read(claims.rows.len() as u64);
+        stored.iter().filter_map(|update| self.close(update)).min()
+    }
+
+    fn block(&mut self, result: Unstored) {
+        let claim = (result.update.seq, result.update.claim);
+        if matches!(self.open.get(&claim), Some(Some(_))) {
+            self.blocked.push(result);
+        } else {
+            // The claim's worker may come back, so the next heartbeat decides again.
+            self.open.remove(&claim);
+        }
+    }
+
+    /// Forgets the claim that a stored update has ended. Returns the wait of a released delivery.
+    fn close(&mut self, Update { seq, claim, change, .. }: &Update) -> Option<Duration> {
+        let wait = match change {
+            Change::Suspect(_) | Change::Delay(_) => return None,
+            Change::Release(release) => Some(release.wait),
+            _ => None,
+        };
+        self.setup.progress.settled(change.is_success().into());
+        self.bytes -= self.open.remove(&(*seq, *claim)).flatten().map_or(0, |own| own.bytes);
+        wait
     }
 }
 
-async fn exchange(parts: &Parts, request: &Exchange) -> Result<(Claims, Option<Subscribers>)> {
-    let claims = parts.deliveries.exchange(request).await?;
+async fn exchange(setup: &Setup, request: &Exchange) -> Result<(Claims, Option<Subscribers>)> {
+    let claims = setup.deliveries.exchange(request).await?;
     let is_taken = |row: &DeliveryRow| {
-        parts
+        setup
             .index_of(&row.subscriber)
-            .is_some_and(|index| parts.subscribers[index].takes(&row.names.topic))
+            .is_some_and(|index| setup.subscribers[index].takes(&row.names.topic))
     };
     if claims.rows.iter().all(is_taken) {
         return Ok((claims, None));
     }
-    Ok((claims, Some(parts.deliveries.subscribers().await?)))
+    Ok((claims, Some(setup.deliveries.subscribers().await?)))
 }

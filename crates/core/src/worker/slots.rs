@@ -2,16 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::time::Instant;
 
+use super::attempt::AttemptResult;
 use super::buffer::Job;
 use super::call::call;
-use super::handler::Outcome;
-use super::parts::Parts;
+use super::setup::Setup;
 use super::suspects;
-use crate::store::delivery::{Change, DeliveryRow, Update};
+use crate::store::delivery::{DeliveryRow, Transition};
+
+/// A call that is still running this long after its timeout counts as hung.
+const HUNG_AFTER: Duration = Duration::from_secs(2);
 
 /// One call of a handler.
 pub(super) struct Run {
@@ -20,21 +24,39 @@ pub(super) struct Run {
     pub(super) started_at: Instant,
 }
 
+impl Run {
+    /// A transaction is rolled back at its timeout, so only a handler without one can hang.
+    pub(super) fn is_hung(&self, setup: &Setup, now: Instant) -> bool {
+        let subscriber = &setup.subscribers[self.subscriber];
+        !subscriber.holds_transaction() && now >= self.started_at + subscriber.timeout + HUNG_AFTER
+    }
+}
+
+/// One subscriber's part of the running handlers.
+#[derive(Clone, Copy, Default)]
+struct Share {
+    runs: usize,
+    /// How many of the runs are hung.
+    hung: usize,
+    /// The id of the run that started last.
+    latest: u64,
+}
+
 pub(super) struct Slots {
-    parts: Arc<Parts>,
-    /// Oldest first.
+    setup: Arc<Setup>,
+    /// By id, and so oldest first.
     runs: BTreeMap<u64, Run>,
-    /// By subscriber: its number of runs, and its latest one.
-    shares: Vec<(usize, u64)>,
+    /// By subscriber.
+    shares: Vec<Share>,
     last: u64,
-    /// The suspect's run that no other has joined.
+    /// The id of a suspect's run, until another run starts beside it.
     alone: Option<u64>,
 }
 
 impl Slots {
-    pub(super) fn new(parts: &Arc<Parts>) -> Self {
-        let shares = vec![(0, 0); parts.subscribers.len()];
-        Self { parts: Arc::clone(parts), runs: BTreeMap::new(), shares, last: 0, alone: None }
+    pub(super) fn new(setup: &Arc<Setup>) -> Self {
+        let shares = vec![Share::default(); setup.subscribers.len()];
+        Self { setup: Arc::clone(setup), runs: BTreeMap::new(), shares, last: 0, alone: None }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -42,7 +64,24 @@ impl Slots {
     }
 
     pub(super) fn of(&self, subscriber: usize) -> usize {
-        self.shares[subscriber].0
+        self.shares[subscriber].runs
+    }
+
+    /// How many of the subscriber's handlers may run at once.
+    pub(super) fn limit(&self, subscriber: usize) -> usize {
+        self.setup.subscribers[subscriber].handlers_max(self.shares[subscriber].hung)
+    }
+
+    /// Whether hung calls fill all the subscriber's places.
+    pub(super) fn is_stuck(&self, subscriber: usize) -> bool {
+        self.shares[subscriber].hung >= self.limit(subscriber)
+    }
+
+    pub(super) fn count_hung(&mut self, now: Instant) {
+        self.shares.iter_mut().for_each(|share| share.hung = 0);
+        for run in self.runs.values().filter(|run| run.is_hung(&self.setup, now)) {
+            self.shares[run.subscriber].hung += 1;
+        }
     }
 
     pub(super) fn runs(&self) -> impl DoubleEndedIterator<Item = &Run> {
@@ -54,50 +93,48 @@ impl Slots {
         self.next_with(&self.shares, is_waiting)
     }
 
-    /// Whether one more of its handlers may run, if it took a reserved transaction.
+    /// Whether a suspect of this subscriber can start. A suspect may use a transaction that is kept for others.
     pub(super) fn has_room(&self, subscriber: usize) -> bool {
-        let one = &self.parts.subscribers[subscriber];
-        self.of(subscriber) < one.handlers_max()
+        let one = &self.setup.subscribers[subscriber];
+        self.of(subscriber) < self.limit(subscriber)
             && (!one.holds_transaction() || self.transactions(&self.shares).0 > 0)
     }
 
     /// How many transactions are free, and how many are kept for the subscribers that have none.
-    fn transactions(&self, shares: &[(usize, u64)]) -> (usize, usize) {
+    fn transactions(&self, shares: &[Share]) -> (usize, usize) {
         let sharing =
-            self.parts.subscribers.iter().zip(shares).filter(|(one, _)| one.holds_transaction());
-        let used: usize = sharing.clone().map(|(_, (runs, _))| runs).sum();
-        let idle = sharing.filter(|(one, (runs, _))| *runs == 0 && !one.is_for_give_ups()).count();
-        (self.parts.concurrency - used, idle.min(self.parts.concurrency.div_ceil(4)))
+            self.setup.subscribers.iter().zip(shares).filter(|(one, _)| one.holds_transaction());
+        let used: usize = sharing.clone().map(|(_, share)| share.runs).sum();
+        let idle = sharing.filter(|(one, share)| share.runs == 0 && !one.is_for_give_ups()).count();
+        (self.setup.concurrency - used, idle.min(self.setup.concurrency.div_ceil(4)))
     }
 
-    /// It has the fewest runs.
-    fn next_with(
-        &self,
-        shares: &[(usize, u64)],
-        is_waiting: impl Fn(usize) -> bool,
-    ) -> Option<usize> {
+    /// Picks the waiting subscriber with the fewest running handlers. Subscribers with as many take turns.
+    fn next_with(&self, shares: &[Share], is_waiting: impl Fn(usize) -> bool) -> Option<usize> {
         let (free, reserved) = self.transactions(shares);
         let may_start = |index: &usize| {
-            let (one, runs) = (&self.parts.subscribers[*index], shares[*index].0);
+            let (one, runs) = (&self.setup.subscribers[*index], shares[*index].runs);
             is_waiting(*index)
-                && runs < one.handlers_max()
+                && runs < self.limit(*index)
                 && (!one.holds_transaction() || free > reserved * usize::from(runs > 0))
         };
-        (0..shares.len()).filter(may_start).min_by_key(|index| shares[*index])
+        (0..shares.len())
+            .filter(may_start)
+            .min_by_key(|index| (shares[*index].runs, shares[*index].latest))
     }
 
     /// How many of the free slots each of the waiting subscribers would get.
     pub(super) fn free_for(&self, is_waiting: impl Fn(usize) -> bool) -> Vec<usize> {
         let mut shares = self.shares.clone();
         while let Some(next) = self.next_with(&shares, &is_waiting) {
-            let one = &self.parts.subscribers[next];
-            shares[next].0 =
-                if one.holds_transaction() { shares[next].0 + 1 } else { one.handlers_max() };
+            let one = &self.setup.subscribers[next];
+            shares[next].runs =
+                if one.holds_transaction() { shares[next].runs + 1 } else { self.limit(next) };
         }
-        shares.iter().zip(&self.shares).map(|(then, now)| then.0 - now.0).collect()
+        shares.iter().zip(&self.shares).map(|(then, now)| then.runs - now.runs).collect()
     }
 
-    /// Until when nothing starts, because a suspect is alone or is waiting to be.
+    /// Returns until when no handler may start, because a suspect runs alone or waits to run alone.
     pub(super) fn closed_until(&self, has_suspect: bool, now: Instant) -> Option<Instant> {
         let (id, oldest) = self.runs.first_key_value()?;
         let wait = match self.alone == Some(*id) {
@@ -107,26 +144,33 @@ impl Slots {
         Some(oldest.started_at + wait).filter(|until| now < *until)
     }
 
-    /// The suspect that was alone until now.
+    /// Notes that another handler starts. Returns the suspect that was running alone until now.
     pub(super) fn join(&mut self) -> Option<&DeliveryRow> {
         Some(&self.runs.get(&self.alone.take()?)?.jobs.first()?.row)
     }
 
-    pub(super) fn start(&mut self, run: Run) -> impl Future<Output = (u64, Outcome)> + use<> {
+    pub(super) fn start(&mut self, run: Run) -> impl Future<Output = (u64, AttemptResult)> + use<> {
         self.last += 1;
         let (id, subscriber) = (self.last, run.subscriber);
-        self.shares[subscriber] = (self.of(subscriber) + 1, id);
+        self.shares[subscriber].runs += 1;
+        self.shares[subscriber].latest = id;
         let suspect = run.jobs.first().map(|job| &job.row).filter(|row| suspects::is_suspect(row));
         self.alone = suspect.filter(|_| self.runs.is_empty()).map(|_| id);
-        let suspicion = |row| Change::Suspect(suspects::while_running(row, self.alone.is_some()));
-        let before = suspect.map(|row| Update::new(row, suspicion(row)));
-        let running = call(&self.parts, subscriber, &run.jobs, before);
+        let suspicion =
+            |row| Transition::Suspect(suspects::while_running(row, self.alone.is_some()));
+        let before = suspect.map(|row| suspicion(row).of(row));
+        let running = call(&self.setup, subscriber, &run.jobs, before);
         self.runs.insert(id, run);
-        running.map(move |outcome| (id, outcome))
+        running.map(move |result| (id, result))
     }
 
-    pub(super) fn end(&mut self, id: u64) -> Option<Run> {
-        self.runs.remove(&id).inspect(|run| self.shares[run.subscriber].0 -= 1)
+    pub(super) fn end(&mut self, id: u64, now: Instant) -> Option<Run> {
+        let run = self.runs.remove(&id)?;
+        self.shares[run.subscriber].runs -= 1;
+        if run.is_hung(&self.setup, now) {
+            self.count_hung(now);
+        }
+        Some(run)
     }
 
     pub(super) fn ids(&self) -> Vec<u64> {

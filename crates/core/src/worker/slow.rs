@@ -4,27 +4,25 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::parts::Parts;
+use super::setup::Setup;
 use super::slots::Slots;
 
 /// A transaction that lasts this long is probably waiting for another service.
 const LONG_TRANSACTION: Duration = Duration::from_secs(2);
-/// How long after its timeout a handler should have stopped.
-const STOPS_WITHIN: Duration = Duration::from_secs(2);
 const REPEAT_EVERY: Duration = Duration::from_secs(60);
 
 /// When each subscriber was last reported.
 pub(super) struct SlowHandlers(Vec<Option<Instant>>);
 
 impl SlowHandlers {
-    pub(super) fn new(parts: &Parts) -> Self {
-        Self(vec![None; parts.subscribers.len()])
+    pub(super) fn new(setup: &Setup) -> Self {
+        Self(vec![None; setup.subscribers.len()])
     }
 
-    pub(super) fn report(&mut self, parts: &Parts, slots: &Slots, now: Instant) {
+    pub(super) fn report(&mut self, setup: &Setup, slots: &Slots, now: Instant) {
         for run in slots.runs() {
             let (one, last, age) = (
-                &parts.subscribers[run.subscriber],
+                &setup.subscribers[run.subscriber],
                 &mut self.0[run.subscriber],
                 now - run.started_at,
             );
@@ -37,10 +35,7 @@ impl SlowHandlers {
                     subscriber,
                     "a handler has held its transaction for seconds; if it waits for another service, subscribe with `transaction: false`"
                 );
-            } else if !one.holds_transaction()
-                && age >= one.timeout + STOPS_WITHIN
-                && last.is_none_or(|at| now >= at + REPEAT_EVERY)
-            {
+            } else if run.is_hung(setup, now) && last.is_none_or(|at| now >= at + REPEAT_EVERY) {
                 *last = Some(now);
                 tracing::error!(
                     event = "handler_overdue",

@@ -13,13 +13,15 @@ use crate::error::{Error, Result};
 use crate::inbox::ConsumerName;
 use crate::message::TopicPattern;
 use crate::relay::Policy;
-use crate::store::delivery::{GiveUp, prefixed};
+use crate::store::delivery::GiveUp;
 
 /// The defaults of a handler without a transaction, which usually calls another service.
 const CALL_BACKOFF: Backoff =
     Backoff { first: Duration::from_secs(5), max: Duration::from_secs(3_600) };
 const CALL_CONCURRENCY: usize = 10;
-/// Attempts that are spent sooner do not outlast a service's restart.
+/// Hung calls do not count against the default concurrency, up to this many calls in all.
+const CALLS_MAX: usize = 100;
+/// Retries must last this long to outlast a service's restart.
 const RETRIES_LAST: Duration = Duration::from_secs(30);
 
 /// A name, topics and a handler. The name identifies it in the database, so keep it across deploys.
@@ -32,6 +34,8 @@ pub struct Subscriber {
     pub(super) timeout: Duration,
     pub(super) on_give_up: Option<Arc<dyn Handler>>,
     pub(super) isolation: Option<Isolation>,
+    /// If this subscriber takes give-up deliveries, the subscriber whose quarantines they tell of.
+    gives_up_for: Option<ConsumerName>,
     concurrency: Option<usize>,
     attempts_max: Option<u32>,
     backoff_first: Option<Duration>,
@@ -101,6 +105,7 @@ impl Subscriber {
             timeout: Duration::from_secs(60),
             on_give_up: None,
             isolation: None,
+            gives_up_for: None,
             concurrency: None,
             attempts_max: None,
             backoff_first: None,
@@ -125,7 +130,10 @@ impl Subscriber {
         Self { attempts_max: Some(attempts), ..self }
     }
 
-    /// Sets how many of its handlers run at once in one worker, up to 1,000. Default 10 without a transaction.
+    /// Sets how many of its handlers run at once in one worker, up to 1,000.
+    ///
+    /// Without a transaction, the default is 10. Handlers that hang past their timeout do not count against
+    /// that default, up to 100 handlers in all. They do count against a limit that is set here.
     /// Transactions are also limited by [the worker's](super::WorkerBuilder::concurrency).
     pub fn concurrency(self, concurrency: usize) -> Self {
         Self { concurrency: Some(concurrency), ..self }
@@ -154,24 +162,39 @@ impl Subscriber {
 
     /// The subscriber that takes this one's give-up deliveries.
     pub(super) fn for_give_ups(&self) -> Option<Result<Self>> {
-        let name = format!("{}{}", self.name, GiveUp::SUFFIX);
+        let name = GiveUp::subscriber_for(self.name.as_str());
         let one = Self::with_defaults(&name, vec![TopicPattern::any()], self.on_give_up.clone()?);
-        Some(one.map(|one| Self { isolation: self.isolation, ..one }))
+        Some(one.map(|one| Self {
+            isolation: self.isolation,
+            gives_up_for: Some(self.name.clone()),
+            ..one
+        }))
     }
 
     pub(super) fn is_for_give_ups(&self) -> bool {
-        self.name.as_str().ends_with(GiveUp::SUFFIX)
+        self.gives_up_for.is_some()
+    }
+
+    /// The name that the application gave to this subscriber, or to the one that it gives up for.
+    pub(super) fn owner(&self) -> &str {
+        self.gives_up_for.as_ref().unwrap_or(&self.name).as_str()
     }
 
     pub(super) fn holds_transaction(&self) -> bool {
         self.handler.holds_transaction()
     }
 
-    pub(super) fn handlers_max(&self) -> usize {
-        self.concurrency.unwrap_or(if self.holds_transaction() { 1_000 } else { CALL_CONCURRENCY })
+    /// How many handlers may run at once, if `hung` of them are past their timeout.
+    pub(super) fn handlers_max(&self, hung: usize) -> usize {
+        match self.concurrency {
+            Some(limit) => limit,
+            None if self.holds_transaction() => 1_000,
+            None => (CALL_CONCURRENCY + hung).min(CALLS_MAX),
+        }
     }
 
-    /// Applies its options to the worker's policy. A default gives way to the option beside it.
+    /// Applies the subscriber's options to the worker's policy. If only one end of the backoff is set, the
+    /// other end's default is adjusted to fit.
     pub(super) fn policy(&self, base: Policy) -> Policy {
         let usual = if self.holds_transaction() { base.backoff } else { CALL_BACKOFF };
         let first = self
@@ -181,7 +204,7 @@ impl Subscriber {
         Policy { attempts_max: self.attempts_max.or(base.attempts_max), backoff, ..base }
     }
 
-    /// Warns of options that work, but hardly as they were meant.
+    /// Warns of valid options that probably do not do what the user meant.
     pub(super) fn warn(&self, base: Policy, transactions: usize) {
         let (subscriber, backoff) = (self.name.as_str(), self.policy(base).backoff);
         let retries = 1..self.attempts_max.unwrap_or(0).min(100);
@@ -217,7 +240,7 @@ impl Subscriber {
             || self.on_give_up.as_ref().is_some_and(|one| one.batch_max() > 1)
         {
             "batch_max must be between 1 and 100, and only an ordinary transaction can be shared"
-        } else if !(1..=1_000).contains(&self.handlers_max()) {
+        } else if !(1..=1_000).contains(&self.handlers_max(0)) {
             "concurrency must be between 1 and 1,000"
         } else if self.policy(base).backoff.check().is_err() {
             "backoff_first must be at least 1 ms, and backoff_max between that and a day"
@@ -231,12 +254,6 @@ impl Subscriber {
 
     pub(super) fn takes(&self, topic: &str) -> bool {
         self.topics.iter().any(|pattern| pattern.matches(topic))
-    }
-
-    /// Where this version of the subscriber leaves the topics that only other versions take.
-    pub(super) fn queue_for_others(&self) -> String {
-        let topics = Vec::from_iter(self.topics.iter().map(TopicPattern::as_str)).join("\n");
-        format!("{} topics:{:x}", self.name, prefixed::hash(&topics))
     }
 }
 

@@ -1,17 +1,20 @@
 //! Finds the delivery that kills its process, without stopping the others for long.
 //!
-//! A crash adds 1 to the suspicion of each claimed delivery, until it is a suspect. From then on its
-//! suspicion is raised before each start, and only a crash leaves it there. A suspect starts alone if
-//! the running handlers end within a moment. A crash counts for more while it is still alone.
+//! Each delivery has a count, its *suspicion*. A crash adds 1 to the suspicion of every claimed delivery.
+//! From [`SUSPECT`] on, the delivery is a *suspect*, and only a crash during its own attempt counts.
+//! To achieve that, the worker stores a higher suspicion before the attempt, and lowers it afterwards.
+//!
+//! A suspect starts alone if the running handlers end soon. A crash counts three times while it is alone.
 
 use std::time::Duration;
 
 use crate::store::delivery::DeliveryRow;
 
-/// One crash is what any kill leaves.
+/// Any kill of a process leaves a suspicion of 1, so that proves nothing.
 const SUSPECT: u32 = 2;
 
-/// A worker runs one such delivery at a time, so that a long handler is not blamed with its neighbour.
+/// A worker runs only one delivery with this suspicion at a time, so that a slow, healthy suspect is not
+/// blamed for another suspect's crashes.
 const SEPARATE: u32 = 4;
 
 const QUARANTINE: u32 = 8;
@@ -22,7 +25,7 @@ pub(super) const WAITS_FOR: Duration = Duration::from_secs(1);
 /// How long other deliveries wait for a suspect that has started alone.
 pub(super) const ALONE_FOR: Duration = Duration::from_secs(2);
 
-/// Long enough for both.
+/// How long a suspect stays claimed without starting. This covers both waits above.
 pub(super) const STARTS_WITHIN: Duration = Duration::from_secs(4);
 
 pub(super) fn is_suspect(row: &DeliveryRow) -> bool {
@@ -42,7 +45,7 @@ pub(super) fn while_running(row: &DeliveryRow, is_alone: bool) -> u32 {
     row.suspicion + if is_alone { 3 } else { 1 }
 }
 
-/// The new suspicion after a crash. A suspect's is stored already.
+/// The new suspicion after a crash. `None` for a suspect, whose suspicion was raised before it started.
 pub(super) fn after_crash(row: &DeliveryRow) -> Option<u32> {
     (!is_suspect(row)).then_some(row.suspicion + 1)
 }

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::parts::Parts;
 use super::requeue;
+use super::setup::Setup;
 use crate::error::Result;
-use crate::store::delivery::{DeliveryFilter, DeliveryRow, DeliveryState, Release};
+use crate::store::delivery::{DeliveryRow, Transition};
 use crate::store::{FailedAttempt, QuarantineReason, Undecodable};
 
 /// Enough for a deploy of twenty replicas in which every old replica gets a try.
@@ -20,10 +20,10 @@ const REQUEUES_MAX: u32 = 25;
 const SEARCH_EVERY: Duration = Duration::from_secs(300);
 
 /// What to store with this worker's failure to decode the delivery. An operator's retry resets the count.
-pub(super) fn record(parts: &Parts, row: &DeliveryRow) -> Undecodable {
+pub(super) fn record(setup: &Setup, row: &DeliveryRow) -> Undecodable {
     let latest = row.failures.iter().find_map(|failure| failure.undecodable.as_ref());
     let requeues = latest.filter(|one| one.worker.is_none()).map_or(0, |one| one.requeues);
-    Undecodable { worker: Some(parts.id.to_string()), requeues }
+    Undecodable { worker: Some(setup.id.to_string()), requeues }
 }
 
 /// Searches the quarantine when the set of workers changes. A large quarantine is too costly to search at every check.
@@ -34,16 +34,12 @@ pub(super) struct DeployWatch {
 }
 
 impl DeployWatch {
-    pub(super) async fn check(&mut self, parts: &Parts) -> Result<()> {
-        let any =
-            DeliveryFilter { state: Some(DeliveryState::Quarantined), ..DeliveryFilter::first(1) };
-        if parts.deliveries.list(&any).await?.is_empty() {
-            self.searched = None;
-            return Ok(());
-        }
-        let mut workers =
-            BTreeSet::from_iter(parts.deliveries.snapshot(1).await?.workers.into_keys());
-        workers.insert(parts.id.to_string());
+    pub(super) async fn check(
+        &mut self,
+        setup: &Setup,
+        mut workers: BTreeSet<String>,
+    ) -> Result<()> {
+        workers.insert(setup.id.to_string());
         if self
             .searched
             .as_ref()
@@ -51,16 +47,16 @@ impl DeployWatch {
         {
             return Ok(());
         }
-        let is_own = |row: &DeliveryRow| parts.index_of(&row.subscriber).is_some();
-        requeue::deliveries(parts, &|row| another_try(row, &workers).filter(|_| is_own(row)))
+        let is_own = |row: &DeliveryRow| setup.index_of(&row.subscriber).is_some();
+        requeue::deliveries(setup, &|row| another_try(row, &workers).filter(|_| is_own(row)))
             .await?;
         self.searched = Some((Instant::now(), workers));
         Ok(())
     }
 }
 
-fn another_try(row: &DeliveryRow, workers: &BTreeSet<String>) -> Option<Release> {
-    let (latest, earlier) = row.failures.split_first()?;
+fn another_try(row: &DeliveryRow, workers: &BTreeSet<String>) -> Option<Transition> {
+    let latest = row.failures.first()?;
     let Undecodable { worker, requeues } = latest.undecodable.as_deref()?;
     // A batch has already counted its member as failed, and a member does not block its key.
     let is_final = row.member.is_some()
@@ -70,6 +66,5 @@ fn another_try(row: &DeliveryRow, workers: &BTreeSet<String>) -> Option<Release>
         return None;
     }
     let undecodable = Some(Box::new(Undecodable { worker: None, requeues: requeues + 1 }));
-    let failures = FailedAttempt { undecodable, ..latest.clone() }.prepend_to(earlier);
-    Some(Release { failures: Some(failures), ..Release::requeue() })
+    Some(Transition::Requeue { latest: Some(FailedAttempt { undecodable, ..latest.clone() }) })
 }

@@ -1,17 +1,20 @@
 //! What remains of 0.1.3, whose workers kept their subscribers in items and their deliveries as
 //! copies in the outbox.
 //!
-//! The items are still written, so that its relays refuse to start and its workers copy for new
-//! subscribers. A value ends with a space once the copies are converted. A worker of 0.1.3 writes it
-//! again without one, which is how [`Subscribers::has_copies`] is known.
+//! Workers still write those items. That makes relays of 0.1.3 refuse to start, and makes workers of
+//! 0.1.3 copy messages for new subscribers.
+//!
+//! An item's value ends with a space once the copies are converted. A worker of 0.1.3 rewrites the value
+//! without the space, which sets [`Subscribers::has_copies`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::members;
-use super::parts::Parts;
+use super::setup::Setup;
 use crate::backend::Store;
 use crate::error::{Error, Result};
 use crate::message::{TopicPattern, split_subscriber};
@@ -27,10 +30,55 @@ const SUBSCRIBERS: &str = "$sendoff.subscribers";
 /// In the same tenant, all subscribers of a running version of the application.
 const VERSION: &str = "version:";
 
-/// Whether each worker has targets, by its id. Its workers refuse to start beside other relays.
+/// Whether each worker has targets, by its id. Workers of 0.1.3 refuse to start beside a relay that is not listed.
 const WORKERS: &str = "$sendoff.workers";
 
 const TTL: Option<Duration> = Some(Duration::from_secs(60));
+
+const RENEW_EVERY: Duration = Duration::from_secs(25);
+
+/// A running worker's part in the upgrade.
+#[derive(Default)]
+pub(super) struct Upgrade {
+    is_waiting: bool,
+    renewed_at: Option<Instant>,
+}
+
+impl Upgrade {
+    /// Rewrites the items before they expire.
+    pub(super) async fn renew(&mut self, setup: &Setup) -> Result<()> {
+        if self.renewed_at.is_none_or(|at| at.elapsed() >= RENEW_EVERY) {
+            register(setup).await?;
+            self.renewed_at = Some(Instant::now());
+        }
+        Ok(())
+    }
+
+    /// Returns whether workers of 0.1.3 are running. Once they have stopped, this converts their copies.
+    pub(super) async fn must_wait(
+        &mut self,
+        setup: &Setup,
+        relays: &[LiveRelay],
+        registry: &Subscribers,
+    ) -> Result<bool> {
+        let has_copies = registry.has_copies || self.is_waiting;
+        if relays.iter().any(is_old_worker) || (has_copies && old_worker_returns(setup).await?) {
+            if !std::mem::replace(&mut self.is_waiting, true) {
+                tracing::warn!(
+                    event = "upgrade_waiting",
+                    "waiting for the workers of 0.1.3 to stop"
+                );
+            }
+            return Ok(true);
+        }
+        refuse_old_relays(relays)?;
+        if has_copies {
+            convert(setup).await?;
+        }
+        self.is_waiting = false;
+        Ok(false)
+    }
+}
 
 fn parse(value: &str) -> BTreeMap<String, Vec<String>> {
     serde_json::from_str(value).unwrap_or_default()
@@ -81,15 +129,15 @@ pub(super) fn is_old_worker(relay: &LiveRelay) -> bool {
 
 /// Gives a recent worker of 0.1.3 time to get a lease. It may be starting, or have lost its lease to
 /// an outage or to a handler that kept SQLite's write lock.
-pub(super) async fn old_worker_returns(parts: &Parts) -> Result<bool> {
-    let recent = parts.store.items()?.list_items(WORKERS).await?;
+async fn old_worker_returns(setup: &Setup) -> Result<bool> {
+    let recent = setup.store.items()?.list_items(WORKERS).await?;
     if recent.iter().all(|(id, _)| id.ends_with(RelayId::WORKER_SUFFIX)) {
         return Ok(false);
     }
-    // The time counts from when writes succeed.
-    register(parts).await?;
+    // The wait must start when writes succeed again.
+    register(setup).await?;
     tokio::time::sleep(Duration::from_secs(3)).await;
-    Ok(parts.live_relays().await?.iter().any(is_old_worker))
+    Ok(setup.live_relays().await?.iter().any(is_old_worker))
 }
 
 pub(super) fn refuse_old_relays(relays: &[LiveRelay]) -> Result<()> {
@@ -106,14 +154,14 @@ pub(super) fn refuse_old_relays(relays: &[LiveRelay]) -> Result<()> {
     Err(Error::invalid("sharing the outbox", what).advice("upgrade or stop it"))
 }
 
-pub(super) async fn register(parts: &Parts) -> Result<()> {
-    let (Ok(items), own) = (parts.store.items(), parts.own()) else { return Ok(()) };
+pub(super) async fn register(setup: &Setup) -> Result<()> {
+    let (Ok(items), own) = (setup.store.items(), setup.own()) else { return Ok(()) };
     let own = BTreeMap::from_iter(
         own.iter()
             .map(|(name, topics)| (name, Vec::from_iter(topics.iter().map(TopicPattern::as_str)))),
     );
     let all = json!(own).to_string();
-    items.put_item(WORKERS, parts.id.as_str(), &parts.routes.is_some().to_string(), TTL).await?;
+    items.put_item(WORKERS, setup.id.as_str(), &setup.routes.is_some().to_string(), TTL).await?;
     items
         .put_item(SUBSCRIBERS, &format!("{VERSION}{:016x}", prefixed::hash(&all)), &all, TTL)
         .await?;
@@ -128,12 +176,12 @@ pub(super) async fn register(parts: &Parts) -> Result<()> {
 }
 
 /// Turns the copies into deliveries. It can be repeated, and several workers can do it at once.
-pub(super) async fn convert(parts: &Parts) -> Result<()> {
-    let (items, all) = (parts.store.items()?, subscribers(&parts.store).await?);
-    parts.deliveries.register(&all, Duration::MAX).await?;
-    fan_out(parts, &all, |one| split_subscriber(&one.status.topic).is_some()).await?;
-    // A relay would read the later messages of their keys first.
-    fan_out(parts, &all, |one| {
+async fn convert(setup: &Setup) -> Result<()> {
+    let (items, all) = (setup.store.items()?, subscribers(&setup.store).await?);
+    setup.deliveries.register(&all, Duration::MAX).await?;
+    fan_out(setup, &all, |one| split_subscriber(&one.status.topic).is_some()).await?;
+    // Messages that are held or retrying come next, since a relay would read later messages of their keys first.
+    fan_out(setup, &all, |one| {
         !matches!(one.status.place, Place::Ready | Place::DueLater | Place::Quarantined)
     })
     .await?;
@@ -147,42 +195,42 @@ pub(super) async fn convert(parts: &Parts) -> Result<()> {
 }
 
 async fn fan_out(
-    parts: &Parts,
+    setup: &Setup,
     all: &Subscribers,
     is_next: fn(&ListedMessage) -> bool,
 ) -> Result<()> {
     let mut filter = MessageFilter::default();
     filter.rows_max = 1_000;
     loop {
-        let (page, mut originals) = (parts.store.outbox_admin().browse(&filter).await?, Vec::new());
+        let (page, mut originals) = (setup.store.outbox_admin().browse(&filter).await?, Vec::new());
         for message in page.messages.iter().filter(|one| is_next(one)) {
             let Some(seq) = message.status.seq else { continue };
             originals.push(Original {
                 seq,
                 names: None,
-                failures: failures(parts, seq, message).await?,
+                failures: failures(setup, seq, message).await?,
             });
         }
-        parts.deliveries.fan_out(all, &originals).await?;
+        setup.deliveries.fan_out(all, &originals).await?;
         let Some(next) = page.next else { return Ok(()) };
         filter.continue_after(next);
     }
 }
 
-async fn failures(parts: &Parts, seq: i64, copy: &ListedMessage) -> Result<Option<Box<Release>>> {
-    let (ListedMessage { status, reason, .. }, now) = (copy, parts.clock.now());
+async fn failures(setup: &Setup, seq: i64, copy: &ListedMessage) -> Result<Option<Box<Release>>> {
+    let (ListedMessage { status, reason, .. }, now) = (copy, setup.clock.now());
     let has_failed = status.attempts > 0 || reason.is_some();
     let Some((subscriber, topic)) = split_subscriber(&status.topic).filter(|_| has_failed) else {
         return Ok(None);
     };
-    let Some(mut details) = parts.store.outbox_admin().details(seq).await? else { return Ok(None) };
+    let Some(mut details) = setup.store.outbox_admin().details(seq).await? else { return Ok(None) };
     if details.attempts.is_empty() {
         details
             .attempts
             .extend(status.last_error.as_ref().map(|error| FailedAttempt::new(now, error)));
     }
     let holds = reason.as_deref() != Some(QUARANTINED_BY_OPERATOR)
-        && parts.policy(subscriber, topic).hold != Hold::None;
+        && setup.policy(subscriber, topic).hold != Hold::None;
     let retry_at = status.retry_at.filter(|_| status.place == Place::Retrying);
     Ok(Some(Box::new(Release {
         state: Some(if reason.is_some() {

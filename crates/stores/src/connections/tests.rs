@@ -78,8 +78,14 @@ async fn load_opens_connections_up_to_the_limit_and_idleness_closes_them() {
     let server = Server::new(100, 5);
     server.load(20).await;
     assert_eq!(server.open(), 5);
-    sleep(TRIM_EVERY * 2).await;
-    assert_eq!(server.open(), 2);
+    // A relay renews its lease with urgent calls. An idle worker makes none.
+    for (priority, open) in [(Priority::Urgent, 2), (Priority::Work, 1)] {
+        for _ in 0..10 {
+            server.call(priority, 1).await;
+            sleep(TRIM_EVERY / 4).await;
+        }
+        assert_eq!(server.open(), open);
+    }
 }
 
 #[tokio::test(start_paused = true)]

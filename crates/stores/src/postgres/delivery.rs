@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use futures_util::future::{join, join_all, join3};
 use sendoff_core::Result;
 use tokio_postgres::Row;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 
 use super::pool::{Checkout, Pool};
@@ -39,6 +40,9 @@ pub(super) fn open(connector: &Arc<Connector>) -> Arc<Deliveries> {
 fn template(text: &str) -> &'static str {
     static TEMPLATES: Mutex<BTreeMap<String, &str>> = Mutex::new(BTreeMap::new());
     let mut known = TEMPLATES.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(template) = known.get(text) {
+        return template;
+    }
     known.entry(text.to_owned()).or_insert_with(|| sql::delivery::template(text).leak())
 }
 
@@ -49,7 +53,7 @@ async fn prepare<'a>(
     statements: &'a [Statement],
 ) -> Result<Vec<Bound<'a>>> {
     let mut all = Vec::new();
-    for Statement { text, params } in statements {
+    for Statement { text, params, .. } in statements {
         all.push((checkout.statement(template(text)).await?, params.iter().map(bind).collect()));
     }
     Ok(all)
@@ -79,7 +83,7 @@ fn fields(row: &Row) -> Result<Fields, tokio_postgres::Error> {
     values.collect::<Result<_, _>>().map(Fields::new)
 }
 
-/// Sends every request at its first poll, in order. A longer `join_all` would not promise that.
+/// Sends every request at its first poll, in order. `join_all` does not keep that order for a long list.
 async fn pipeline<T, E>(requests: Vec<impl Future<Output = Result<T, E>>>) -> Result<Vec<T>, E> {
     let mut sent = Vec::from_iter(
         requests.into_iter().map(|one| Box::pin(futures_util::future::maybe_done(one))),
@@ -105,7 +109,7 @@ async fn read(
     let results = match purpose {
         // The statistics do not know of a sudden backlog.
         Purpose::Inspect => transaction(checkout, sql::browse::BY_INDEX, requests).await?,
-        Purpose::Work | Purpose::Durable => checkout.autocommit(pipeline(requests)).await?,
+        _ => checkout.autocommit(pipeline(requests)).await?,
     };
     results.iter().map(|rows| rows.iter().map(fields).collect()).collect()
 }
@@ -118,11 +122,13 @@ async fn write(
     if statements.is_empty() {
         return Ok(Vec::new());
     }
-    let lock = sql::delivery::lock(checkout.schema(), purpose == Purpose::Durable);
     let requests = Vec::from_iter(
         statements.iter().map(|(one, params)| one.execute(checkout.client(), params)),
     );
-    transaction(checkout, &lock, requests).await
+    if purpose == Purpose::Lease {
+        return checkout.autocommit(pipeline(requests)).await;
+    }
+    transaction(checkout, &sql::delivery::begin_write(checkout.schema(), purpose), requests).await
 }
 
 async fn transaction<T>(
@@ -162,11 +168,17 @@ impl Pools {
                     join(write, read).await
                 }
             };
-            let results = counts
-                .and_then(|counts| Ok((counts, rows?)))
-                .map_err(|error| checkout.failed(error))?;
+            let results = match counts {
+                // The transaction has rolled back, so the connection can be used again.
+                Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
+                    Err(checkout.rejected(operation, error))
+                }
+                counts => Ok(counts
+                    .and_then(|counts| Ok((counts, rows?)))
+                    .map_err(|error| checkout.failed(error))?),
+            };
             checkout.keep();
-            Ok(results)
+            results
         };
         pool.bounded(operation, Box::pin(call)).await
     }
@@ -184,10 +196,11 @@ impl Database for Pools {
 
     async fn claim(
         &self,
+        purpose: Purpose,
         statements: Vec<Statement>,
         _: usize,
         queries: Vec<Statement>,
     ) -> Result<(Vec<u64>, Vec<Vec<Fields>>)> {
-        self.run(Purpose::Work, &statements, &queries).await
+        self.run(purpose, &statements, &queries).await
     }
 }

@@ -4,7 +4,7 @@
 //! also fails the calls waiting on it. A frozen server causes no errors and so no new connections;
 //! [`Activity`] detects that case, and the connector then opens one as a probe.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
@@ -57,6 +57,8 @@ impl Primary {
 pub(super) struct Activity {
     running: AtomicUsize,
     succeeded: AtomicU64,
+    /// A call has been slow since the last probe, so a frozen session may be blocking it.
+    pub(super) has_slow_call: AtomicBool,
 }
 
 impl Activity {

@@ -1,13 +1,13 @@
 //! The migrations, and the objects that they create.
 
 /// The version that this program needs.
-pub(super) const VERSION: u32 = 13;
+pub(super) const VERSION: u32 = 14;
 
 /// The oldest schema version whose programs can use [`VERSION`].
 pub(super) const USABLE_FROM: u32 = 2;
 
 /// Every migration is idempotent.
-pub(super) const MIGRATIONS: [(u32, &str); 13] = [
+pub(super) const MIGRATIONS: [(u32, &str); 14] = [
     (1, include_str!("migrations/0001_outbox.sql")),
     (
         2,
@@ -87,6 +87,7 @@ pub(super) const MIGRATIONS: [(u32, &str); 13] = [
             include_str!("migrations/0013_batches.sql"),
         ),
     ),
+    (14, include_str!("migrations/0014_deliveries.sql")),
 ];
 
 /// Tables, indexes and sequences in the schema `sendoff`.
@@ -253,6 +254,7 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "delivery_begin",
     "delivery_check_claim",
     "delivery_allow_again",
+    "delivery_is_running",
     "outbox_has_copies",
     "outbox_refuse_old_relay",
     "barrier_wait_longer",

@@ -24,6 +24,7 @@ mod engine;
 mod error;
 mod failover;
 mod fetch;
+mod frozen;
 mod history;
 mod inbox;
 mod insert;

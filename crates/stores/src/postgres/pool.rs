@@ -1,18 +1,21 @@
 //! One kind of call's access to the store's connections, with its settings, timeout and priority.
 
 use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join3;
 use sendoff_core::{Error, Result};
+use tokio::time::{Instant, timeout_at};
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, IsolationLevel, Row, Transaction};
 use tokio_util::sync::CancellationToken;
 
 use super::error::{from_driver, timed_out};
 use super::failover::Counted;
+use super::frozen::SUSPECT_AFTER;
 use super::schema_name::SchemaName;
 use super::session::{Connector, Session, Use, cell};
 use super::sql;
@@ -59,9 +62,19 @@ impl Pool {
         operation: &'static str,
         call: impl Future<Output = Result<T>>,
     ) -> Result<T> {
-        tokio::time::timeout(self.timeout, call)
-            .await
-            .unwrap_or_else(|_| Err(timed_out(operation, self.connector.address(), self.timeout)))
+        let (mut call, deadline) = (pin!(call), Instant::now() + self.timeout);
+        loop {
+            match timeout_at(deadline.min(Instant::now() + SUSPECT_AFTER), &mut call).await {
+                Ok(result) => return result,
+                Err(_) if Instant::now() >= deadline => {
+                    return Err(timed_out(operation, self.connector.address(), self.timeout));
+                }
+                Err(_) if self.usage == Use::Relay => {
+                    self.connector.activity.has_slow_call.store(true, Ordering::Relaxed)
+                }
+                Err(_) => {}
+            }
+        }
     }
 
     /// Runs one statement as its own transaction.

@@ -23,6 +23,7 @@ use super::connect::{
 };
 use super::error::from_driver;
 use super::failover::{Activity, Primary, Route};
+use super::frozen::end_frozen;
 use super::migrations::{VERSION, usable};
 use super::options::{Pooler, PostgresOptions};
 use super::schema_name::SchemaName;
@@ -381,17 +382,22 @@ impl Connector {
     }
 }
 
-/// Looks for a new primary while calls are stuck. Finding the same server changes nothing, so slow
-/// statements and lock waits are not interrupted.
+/// Looks for a new primary or a frozen session while calls are stuck. Finding neither changes nothing, so
+/// slow statements and lock waits are not interrupted.
 async fn probe_when_stalled(connector: Weak<Connector>, activity: Arc<Activity>) {
     loop {
-        if activity.is_stalled().await
+        let is_stalled = activity.is_stalled().await;
+        let has_slow_call = activity.has_slow_call.swap(false, Ordering::Relaxed);
+        if (is_stalled || has_slow_call)
             && let Some(connector) = connector.upgrade()
         {
             // Not the connection string's timeout: a long one would delay the next probe.
             let limit = connector.options.connect_timeout;
             if let Ok(Ok(session)) = timeout(limit, connector.connect_now(Use::Notifications)).await
             {
+                if has_slow_call {
+                    let _ = timeout(limit, end_frozen(&session, connector.schema())).await;
+                }
                 session.close().await;
             }
         }

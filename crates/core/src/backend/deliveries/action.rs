@@ -2,47 +2,34 @@
 
 use super::view::{View, own_seqs};
 use crate::error::Result;
-use crate::store::delivery::{
-    Change, DeliveryFilter, DeliveryRow, DeliveryState, GiveUp, Release, Update,
-};
+use crate::store::delivery::{DeliveryFilter, DeliveryRow, DeliveryState, Transition, Update};
 use crate::store::{
     ActionOutcome, ActionRequest, ActionResult, ListedMessage, MessageAction, MessageRef, Place,
-    QUARANTINED_BY_OPERATOR, RepairResult, Which,
+    RepairResult, Which,
 };
 
 /// Small enough that workers hardly notice the wait.
 const PAGE: u32 = 200;
 
 /// The change to make, and the outcome if it is made.
-fn plan(action: MessageAction, row: &DeliveryRow, place: Place) -> (Option<Change>, ActionOutcome) {
-    let change = match (action, place) {
+fn plan(action: MessageAction, row: &DeliveryRow, place: Place) -> (Option<Update>, ActionOutcome) {
+    let transition = match (action, place) {
         (MessageAction::Cancel, _) => return (None, ActionOutcome::NotDelayed),
         (MessageAction::Quarantine, Place::Quarantined) => return (None, ActionOutcome::Unchanged),
         (MessageAction::Retry, Place::Held) => return (None, ActionOutcome::Held),
         (MessageAction::Retry, Place::Paused) => return (None, ActionOutcome::Paused),
-        (MessageAction::Retry, Place::Quarantined) => Release::requeue().into(),
-        (MessageAction::Retry, _) if row.claim.is_some() => {
-            Change::Delay(std::time::Duration::ZERO)
-        }
-        (MessageAction::Retry, _) => Release { hastens: true, ..Release::default() }.into(),
+        (MessageAction::Retry, Place::Quarantined) => Transition::Requeue { latest: None },
+        (MessageAction::Retry, _) => Transition::Hasten,
         _ if row.worker.is_some() => {
-            return (Some(Change::Delay(ActionRequest::HANDOVER_FOR)), ActionOutcome::InFlight);
+            return (
+                Some(Transition::Reserve(ActionRequest::HANDOVER_FOR).of(row)),
+                ActionOutcome::InFlight,
+            );
         }
-        (MessageAction::Discard, _) => Change::Discard,
-        (MessageAction::Quarantine, _) => Change::from(Release {
-            state: Some(DeliveryState::Quarantined),
-            reason: Some(QUARANTINED_BY_OPERATOR.to_owned()),
-            give_up: Some(GiveUp {
-                reason: QUARANTINED_BY_OPERATOR.to_owned(),
-                error: row.failures.first().map(|failure| failure.error.clone()),
-                attempts: row.attempts,
-            }),
-            queue: Some(row.subscriber.clone()),
-            line: Some(None),
-            ..Release::default()
-        }),
+        (MessageAction::Discard, _) => Transition::Discard,
+        (MessageAction::Quarantine, _) => Transition::Withdraw,
     };
-    (Some(change), ActionOutcome::Done)
+    (Some(transition.of(row)), ActionOutcome::Done)
 }
 
 async fn apply(
@@ -54,12 +41,10 @@ async fn apply(
     for rows in rows.chunks(PAGE as usize) {
         let plans =
             Vec::from_iter(rows.iter().map(|row| (row, plan(action, row, view.place(row)))));
-        let updates = Vec::from_iter(
-            plans.iter().filter_map(|(row, (change, _))| Some(Update::new(row, change.clone()?))),
-        );
+        let updates = Vec::from_iter(plans.iter().filter_map(|(_, (update, _))| update.clone()));
         let mut found = view.store.update(&updates).await?.into_iter();
         for (row, (change, outcome)) in plans {
-            // A worker has claimed or ended it meanwhile.
+            // A worker has claimed or ended the delivery meanwhile, or another session has locked it.
             let is_late = change.is_some() && found.next() != Some(true);
             let outcome = if is_late { ActionOutcome::InFlight } else { outcome };
             if outcome == ActionOutcome::Done && action != MessageAction::Retry {

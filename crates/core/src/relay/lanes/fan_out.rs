@@ -59,7 +59,8 @@ impl FanOut {
         self.deadline().filter(|at| *at <= now)?;
         self.is_running = true;
         let (parts, rows) = (Arc::clone(&self.parts), std::mem::take(&mut self.rows));
-        Some(async move { FannedOut { result: write(&parts, &rows).await, rows } })
+        let is_retry = self.is_failing();
+        Some(async move { FannedOut { result: write(&parts, &rows, is_retry).await, rows } })
     }
 
     pub(super) fn ended(
@@ -76,14 +77,20 @@ impl FanOut {
     }
 }
 
-async fn write(parts: &Parts, rows: &[Original]) -> Result<()> {
-    if let Some((store, subscribers)) =
-        parts.subscribers.store(&*parts.store).zip(parts.subscribers.get())
+async fn write(parts: &Parts, rows: &[Original], is_retry: bool) -> Result<()> {
+    let (registry, worker) = (&parts.subscribers, parts.subscribers.worker.as_ref());
+    let Some((store, subscribers)) = registry.store(&*parts.store).zip(registry.get()) else {
+        return Ok(());
+    };
+    // A fan-out that keeps failing must not fail the worker's results with it.
+    if let Some(worker) = worker.filter(|_| !is_retry)
+        && worker.offer(&subscribers, rows).await
     {
-        let names = store.fan_out(&subscribers, rows).await?;
-        if let Some(worker) = &parts.subscribers.worker {
-            worker.add(names);
-        }
+        return Ok(());
+    }
+    let takers = store.fan_out(&subscribers, rows).await?;
+    if let Some(worker) = worker {
+        worker.announce(takers);
     }
     Ok(())
 }

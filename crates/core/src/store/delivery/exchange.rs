@@ -1,11 +1,16 @@
-//! Claims of deliveries, and changes to them.
+//! What workers ask of a store: claims of deliveries, and changes to their columns.
+//! `lifecycle` names the changes that Sendoff itself makes.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::give_up::GiveUp;
 use super::history::EndedDelivery;
+use super::lifecycle::DeliveryState;
 use super::member::{BatchMember, quarantine_error};
-use super::row::{DeliveryRow, DeliveryState};
+use super::row::DeliveryRow;
+use super::subscribers::{Original, Subscribers};
 use crate::store::pause::PauseScope;
 use crate::time::Timestamp;
 
@@ -23,6 +28,32 @@ pub struct Exchange {
     pub wants: Vec<Want>,
     /// Each want ends with the delivery that brings its bodies and headers to this size.
     pub bytes_max: usize,
+    /// Lines whose next delivery should be claimed, instead of made ready, after the results. That saves
+    /// a write. The delivery must be due, and fit its share of `bytes_max`. A store may ignore this.
+    pub successors: BTreeSet<i64>,
+    /// Messages to fan out after the results, which makes the exchange durable. A store may ignore this.
+    pub fan_out: Option<FanOut>,
+}
+
+impl Exchange {
+    /// Whether the exchange may claim a delivery.
+    #[must_use]
+    pub fn claims(&self) -> bool {
+        !self.wants.is_empty() || !self.successors.is_empty() || self.fan_out.is_some()
+    }
+}
+
+/// A [fan-out](super::DeliveryStore::fan_out) within an exchange. Start from the default.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct FanOut {
+    /// The registered subscribers.
+    pub subscribers: Arc<Subscribers>,
+    /// The messages, in order.
+    pub messages: Vec<Original>,
+    /// By subscriber, the most new deliveries to claim instead of making them ready. Each must fit its
+    /// share of [`Exchange::bytes_max`].
+    pub claims_max: BTreeMap<String, usize>,
 }
 
 /// Deliveries to claim.
@@ -38,7 +69,7 @@ pub enum Want {
         /// How many.
         rows_max: usize,
     },
-    /// The next deliveries of a line, up to one that is claimed, quarantined or not due. The worker
+    /// The next deliveries of a line, up to one that is claimed, quarantined, locked or not due. The worker
     /// starts each only if the one before it was applied.
     Behind {
         /// The line.
@@ -62,6 +93,10 @@ pub struct Claims {
     pub pauses: Vec<PauseScope>,
     /// The seqs of updates that changed nothing, because their claim was gone. The list may be incomplete.
     pub lost: Vec<i64>,
+    /// The seqs of updates that were left out, because another session has locked a row that they need.
+    pub locked: BTreeSet<i64>,
+    /// Whether [`Exchange::fan_out`] was done.
+    pub has_fanned_out: bool,
 }
 
 /// The result of [`super::DeliveryStore::queues`]. Start from the default.
@@ -88,13 +123,23 @@ pub struct Update {
     pub member: Option<Box<BatchMember>>,
     /// The change.
     pub change: Change,
+    /// The handler's process has crashed or frozen, so its transaction may still be open. The delivery
+    /// counts as locked until that transaction ends, because another handler could only wait for it.
+    pub may_be_running: bool,
 }
 
 impl Update {
     /// Changes a delivery, unless its claim has changed since it was read.
     #[must_use]
     pub fn new(row: &DeliveryRow, change: Change) -> Self {
-        Self { seq: row.seq, claim: row.claim, line: row.line, member: row.member.clone(), change }
+        Self {
+            seq: row.seq,
+            claim: row.claim,
+            line: row.line,
+            member: row.member.clone(),
+            change,
+            may_be_running: false,
+        }
     }
 
     /// The member to report as failed if the change is made, and its error.
@@ -123,9 +168,9 @@ impl Update {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
-    /// Delete it, and count it as published.
+    /// Delete it, because its handler succeeded.
     Complete,
-    /// The same, for a message that the subscriber had handled before.
+    /// Delete it, because the subscriber had handled the message before.
     Duplicate,
     /// Delete it.
     Discard,
@@ -140,7 +185,7 @@ pub enum Change {
 }
 
 impl Change {
-    /// Whether it counts the delivery as published.
+    /// Whether the subscriber has handled the message.
     #[must_use]
     pub fn is_success(&self) -> bool {
         matches!(self, Self::Complete | Self::Duplicate)
@@ -177,9 +222,9 @@ pub struct Release {
     pub hastens: bool,
     /// The new line. Only a quarantined delivery moves to another one.
     pub line: Option<Option<i64>>,
-    /// The new count.
+    /// The new number of failed attempts.
     pub attempts: Option<u32>,
-    /// The new count.
+    /// The new number of lost connections.
     pub disconnects: Option<u32>,
     /// The new suspicion.
     pub suspicion: Option<u32>,

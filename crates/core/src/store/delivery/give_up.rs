@@ -20,4 +20,14 @@ impl GiveUp {
     pub const TOPIC: &str = "$sendoff.give-up";
     /// Follows the subscriber's name in its give-up deliveries.
     pub const SUFFIX: &str = ":give-up";
+
+    /// The name under which a subscriber's give-up deliveries are stored.
+    pub(crate) fn subscriber_for(owner: &str) -> String {
+        format!("{owner}{}", Self::SUFFIX)
+    }
+
+    /// The application's own name for a stored subscriber, which may be one for give-up deliveries.
+    pub(crate) fn owner(subscriber: &str) -> &str {
+        subscriber.strip_suffix(Self::SUFFIX).unwrap_or(subscriber)
+    }
 }

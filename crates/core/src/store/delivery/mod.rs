@@ -11,8 +11,12 @@ mod command;
 mod exchange;
 mod give_up;
 mod history;
+mod lifecycle;
+mod line;
+mod listing;
 mod location;
 mod member;
+mod peers;
 pub(crate) mod prefixed;
 pub(crate) mod queue;
 mod row;
@@ -30,13 +34,19 @@ use async_trait::async_trait;
 pub use activity::{Attempts, Period, Running, RunningDelivery, WorkerReport};
 pub use admin::{Snapshot, SubscriberAdmin};
 pub use command::{BatchAction, BatchCommand};
-pub use exchange::{Change, Claims, Exchange, Queues, Release, Update, Want};
+pub use exchange::{Change, Claims, Exchange, FanOut, Queues, Release, Update, Want};
 pub use give_up::GiveUp;
 pub use history::{EndedDelivery, HistoryOf};
+pub use lifecycle::DeliveryState;
+pub(crate) use lifecycle::{Failure, Order, Quarantine, Transition};
+pub(crate) use line::Line;
+pub(crate) use listing::{Listing, TargetsOf};
 pub use location::LocationQuery;
 pub(crate) use member::quarantine_error;
 pub use member::{BATCH_HEADER, BatchMember, MemberResult, MemberStore, UndeliveredMember};
-pub use row::{DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, MessageNames};
+pub use peers::Peers;
+pub(crate) use queue::{Queue, QueueKind};
+pub use row::{DeliveryCount, DeliveryFilter, DeliveryRow, MessageNames};
 pub use status::{SubscriberState, SubscriberStatus};
 pub use subscribers::{NewDelivery, Original, Subscribers};
 pub(crate) use totals::Totals;
@@ -47,9 +57,10 @@ use crate::error::Result;
 
 /// The operations that relays, workers and operators need on deliveries.
 ///
-/// Writes are atomic, and run one at a time across all processes. So an append to a line cannot miss
-/// the end of its last delivery. A write must not wait for its caller once it has begun, or a frozen
-/// process would stop the others. All times use the database's clock.
+/// Writes to deliveries are atomic, and run one at a time across all processes. So an append to a line
+/// cannot miss the end of its last delivery. A write must not wait for its caller once it has begun, or a
+/// frozen process would stop the others. For the same reason, a write leaves out the deliveries that
+/// another session has locked. All times use the database's clock.
 #[async_trait]
 pub trait DeliveryStore: MemberStore + SubscriberAdmin + fmt::Debug + 'static {
     /// Reads the subscribers.
@@ -80,7 +91,7 @@ pub trait DeliveryStore: MemberStore + SubscriberAdmin + fmt::Debug + 'static {
     ) -> Result<BTreeSet<String>>;
 
     /// Keeps a worker's claims for `lease` from now, and stores its report. Returns the deliveries that
-    /// it or a dead worker has claimed, without their content.
+    /// this worker or a dead one has claimed, without their content.
     ///
     /// # Errors
     /// Database errors.
@@ -104,7 +115,8 @@ pub trait DeliveryStore: MemberStore + SubscriberAdmin + fmt::Debug + 'static {
     /// Database errors. Repeating the results is safe, and [`Self::heartbeat`] shows any claims.
     async fn exchange(&self, exchange: &Exchange) -> Result<Claims>;
 
-    /// Applies updates durably, and returns whether each found its delivery with the expected claim.
+    /// Applies updates durably, and returns whether each was applied. An update is not applied if its
+    /// delivery has another claim, or is locked by another session.
     ///
     /// # Errors
     /// Database errors.
@@ -121,6 +133,16 @@ pub trait DeliveryStore: MemberStore + SubscriberAdmin + fmt::Debug + 'static {
     /// # Errors
     /// Database errors.
     async fn count(&self, count_max: u32) -> Result<Vec<DeliveryCount>>;
+
+    /// Lists the live workers and relays. Every idle worker calls this, so it should be one cheap query.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn peers(&self) -> Result<Peers> {
+        let workers = self.snapshot(1).await?.workers.into_iter();
+        let workers = workers.map(|(id, running)| (id, running.into_keys().collect()));
+        Ok(Peers { workers: workers.collect(), relays: None })
+    }
 
     /// The query that tells whether another connection reaches this store's database, if there is one.
     fn location_query(&self) -> Option<LocationQuery> {

@@ -25,11 +25,6 @@ pub(crate) fn key(subscriber: &str, key: &str) -> String {
     within(subscriber, key, Limits::KEY_BYTES_MAX)
 }
 
-/// The line of a key. The odd one beside it is for the topics that the subscriber has dropped.
-pub(crate) fn line(subscriber: &str, own: &str) -> i64 {
-    hash(&key(subscriber, own)) & !1
-}
-
 fn within(subscriber: &str, name: &str, bytes_max: usize) -> String {
     let whole = format!("{SUBSCRIBER_PREFIX}{subscriber}.{name}");
     if whole.len() <= bytes_max {

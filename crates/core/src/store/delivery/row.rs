@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::give_up::GiveUp;
+use super::lifecycle::DeliveryState;
 use super::member::BatchMember;
 use super::prefixed;
 
@@ -13,43 +14,6 @@ use crate::error::Result;
 use crate::message::{Headers, Message, StoredMessage, split_subscriber};
 use crate::store::attempt::FailedAttempt;
 use crate::time::Timestamp;
-
-/// What last happened to a delivery. A claim does not change it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
-pub enum DeliveryState {
-    /// Nothing.
-    #[default]
-    Waiting,
-    /// It failed.
-    Retrying,
-    /// It was set aside, for a pause or for another version of its subscriber.
-    Parked,
-    /// It stays until an operator retries or discards it.
-    Quarantined,
-}
-
-impl DeliveryState {
-    /// Every state.
-    pub const ALL: &[Self] = &[Self::Waiting, Self::Retrying, Self::Parked, Self::Quarantined];
-
-    /// The stored form.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Waiting => "waiting",
-            Self::Retrying => "retrying",
-            Self::Parked => "parked",
-            Self::Quarantined => "quarantined",
-        }
-    }
-
-    /// Parses the stored form. A later version's state reads as waiting.
-    #[must_use]
-    pub fn parse(text: &str) -> Self {
-        Self::ALL.iter().copied().find(|state| state.as_str() == text).unwrap_or_default()
-    }
-}
 
 /// A message's names, which may be invalid. Start from the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -73,11 +37,11 @@ impl From<&Message> for MessageNames {
 }
 
 impl MessageNames {
-    /// For a copy, its subscriber and the length of its prefix.
+    /// If the message is a copy that 0.1.3 made, returns its subscriber and the length of its prefix.
     pub(crate) fn copy_for(&self) -> Option<(&str, usize)> {
         let (subscriber, topic) = split_subscriber(&self.topic)?;
         let prefix = self.topic.strip_suffix(topic)?;
-        // The name is stored in ASCII, with a limit.
+        // A subscriber's name has at most 64 ASCII characters.
         let is_copy = subscriber.is_ascii()
             && subscriber.len() <= 64
             && self.key.iter().chain([&self.source]).all(|name| name.starts_with(prefix));
@@ -99,7 +63,7 @@ pub struct DeliveryRow {
     pub line: Option<i64>,
     /// Its state.
     pub state: DeliveryState,
-    /// It is not claimed before this time, which is raised to the present when it becomes ready.
+    /// The earliest time of its next claim. A past time is set to the present when the delivery becomes ready.
     pub run_at: Timestamp,
     /// The token of the exchange that claimed it.
     pub claim: Option<i64>,
@@ -138,7 +102,7 @@ pub struct DeliveryRow {
     /// How many waiting deliveries are behind it. In an exchange, 1 if any delivery is.
     pub behind: u64,
     /// In a list, the seq, id and state of the first delivery in its line, if that is another one.
-    /// Unless it is waiting, that may need [`DeliveryFilter::behind_max`].
+    /// A list of any state but waiting has this field only with [`DeliveryFilter::behind_max`].
     pub ahead: Option<(i64, String, DeliveryState)>,
     /// In an exchange, whether the subscriber's inbox has the message.
     pub is_applied: bool,
@@ -147,6 +111,11 @@ pub struct DeliveryRow {
 }
 
 impl DeliveryRow {
+    /// The subscriber as its application names it, also for a give-up delivery.
+    pub(crate) fn owner(&self) -> &str {
+        GiveUp::owner(&self.subscriber)
+    }
+
     /// Decodes the message.
     ///
     /// # Errors
@@ -154,7 +123,7 @@ impl DeliveryRow {
     pub fn message(&self) -> Result<Message> {
         let MessageNames { id, source, topic, key } = &self.names;
         let headers = match Headers::from_json(&self.headers) {
-            // They may be why it was quarantined.
+            // The give-up handler must run even if invalid headers caused the quarantine.
             Err(_) if self.give_up.is_some() => Headers::new(),
             headers => headers?,
         };
@@ -168,8 +137,7 @@ impl DeliveryRow {
             body,
             due_at: None,
         })?;
-        Ok(prefixed::original(self.subscriber.trim_end_matches(GiveUp::SUFFIX), &message)
-            .unwrap_or(message))
+        Ok(prefixed::original(self.owner(), &message).unwrap_or(message))
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::exchange::Release;
 use super::give_up::GiveUp;
-use super::prefixed;
+use super::line::Line;
 use super::row::MessageNames;
 use crate::error::{Error, ErrorKind};
 use crate::message::{RESERVED_PREFIX, TopicPattern};
@@ -86,7 +86,7 @@ impl Subscribers {
     pub fn deliveries<'a>(&'a self, message: &'a MessageNames) -> Vec<NewDelivery<'a>> {
         let delivery = |subscriber, prefix_bytes: usize| {
             let key = message.key.as_ref().map(|key| &key[prefix_bytes..]);
-            let line = key.map(|key| prefixed::line(subscriber, key));
+            let line = key.map(|key| Line::of(subscriber, key).0);
             NewDelivery { subscriber, line, prefix_bytes }
         };
         if let Some((subscriber, prefix_bytes)) = message.copy_for() {

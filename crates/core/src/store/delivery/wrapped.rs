@@ -1,5 +1,7 @@
-//! Lets a relay find the subscribers through a wrapper around its store. One that was written for 0.1.3
-//! cannot pass on `OutboxStore::subscribed`, and its relay would take the subscribers' messages.
+//! Lets a plain relay find the subscribers through an application's wrapper around its store.
+//!
+//! A wrapper that was written for 0.1.3 does not pass on `OutboxStore::subscribed`. Without this module,
+//! its relay would take the subscribers' messages. A worker passes its store to its relay instead.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -13,7 +15,7 @@ tokio::task_local! {
 /// Gives the result of [`subscribed`](crate::store::OutboxStore::subscribed) to the relay whose fetch is
 /// running. A store with deliveries calls this at the end of each fetch.
 pub fn announce(subscribed: Option<Arc<dyn DeliveryStore>>) {
-    // Commands fetch too.
+    // A command that fetches has no relay to tell.
     let _ = SUBSCRIBED.try_with(|slot| slot.set(subscribed));
 }
 

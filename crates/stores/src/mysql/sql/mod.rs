@@ -48,8 +48,13 @@ const IS_OF_KEY: &str = "o.seq = k.seq AND o.id = k.id AND o.source = k.source";
 /// When `o` became due.
 const DUE_SINCE: &str = "GREATEST(o.created_at, COALESCE(o.due_at, 0))";
 
-/// Locks a row, because a named lock would outlive the transaction.
-pub(super) const LOCK_DELIVERIES: &str = "INSERT INTO sendoff_outbox_worker (id, seen_at, lease_us) VALUES ('', 0, 0) ON DUPLICATE KEY UPDATE seen_at = 0";
+/// Takes the lock that writes to deliveries share. It is a row, because a named lock would outlive the
+/// transaction. The row's time tells stall checks when a write last succeeded.
+pub(super) fn lock_deliveries() -> String {
+    format!(
+        "INSERT INTO sendoff_outbox_worker (id, seen_at, lease_us) VALUES ('', 0, 0) ON DUPLICATE KEY UPDATE seen_at = {NOW}"
+    )
+}
 
 pub(super) const PACKET_BYTES_MAX: &str = "SELECT @@max_allowed_packet";
 

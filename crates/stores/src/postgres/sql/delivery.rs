@@ -1,6 +1,7 @@
 //! What PostgreSQL adds to the shared statements on deliveries.
 
 use crate::postgres::schema_name::SchemaName;
+use crate::sql::delivery::Purpose;
 
 const LOCK: i64 = 7_236_834_120_711_234_160;
 
@@ -9,13 +10,17 @@ pub(in crate::postgres) fn template(shared: &str) -> String {
     shared.replace("sendoff_", "sendoff.").replace('`', "")
 }
 
-/// Follows `BEGIN`. All writers wait for the holder, so it must not wait long for a row or its client.
-pub(in crate::postgres) fn lock(schema: &SchemaName, is_durable: bool) -> String {
-    let lock = format!("SELECT pg_advisory_xact_lock({})", schema.lock(LOCK));
-    let commit = if is_durable { "" } else { "; SET LOCAL synchronous_commit = off" };
-    format!(
-        "{lock}; SET LOCAL lock_timeout = 1000; SET LOCAL idle_in_transaction_session_timeout = 2000{commit}"
-    )
+/// The commands that follow a write's `BEGIN`. All writers wait for the holder of the lock, so the holder must
+/// not wait long for a row.
+pub(in crate::postgres) fn begin_write(schema: &SchemaName, purpose: Purpose) -> String {
+    let lock = match purpose {
+        Purpose::Chore => "SET LOCAL lock_timeout = 1000".to_owned(),
+        _ => format!(
+            "SELECT pg_advisory_xact_lock({}); SET LOCAL lock_timeout = 200",
+            schema.lock(LOCK)
+        ),
+    };
+    if purpose == Purpose::Durable { lock } else { lock + "; SET LOCAL synchronous_commit = off" }
 }
 
 /// Fails if the claim is lost, or if the transaction was aborted or has ended, which COMMIT would not report.

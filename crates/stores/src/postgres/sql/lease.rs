@@ -10,6 +10,33 @@ pub(in crate::postgres) fn lease_lock(schema: &SchemaName) -> String {
     format!("SELECT pg_advisory_xact_lock({})", schema.lock(LEASE_LOCK))
 }
 
+/// Ends the frozen sessions, and returns their pids. Each has our role, has waited for its client in the middle
+/// of a request for two seconds, and blocks another session.
+///
+/// Each also holds a lock that only relays and workers take, so an application's session is never ended.
+/// A restore takes those locks too, with `COPY`.
+pub(in crate::postgres) fn end_frozen(schema: &SchemaName) -> String {
+    let (leases, deliveries) = (schema.lock(LEASE_LOCK), schema.lock(super::delivery::LOCK));
+    schema.sql_of(format!(
+        "WITH stuck AS MATERIALIZED (
+            SELECT a.pid FROM pg_catalog.pg_stat_activity a
+             WHERE a.datname = current_database() AND a.usename = session_user AND a.backend_type = 'client backend'
+               AND a.state = 'active' AND a.wait_event IN ('ClientRead', 'ClientWrite')
+               AND a.state_change < now() - interval '2 s' AND a.query !~* '(^|[[:space:];])COPY[[:space:]]'
+         ), frozen AS MATERIALIZED (
+            SELECT s.pid FROM stuck s
+             WHERE EXISTS (SELECT FROM pg_catalog.pg_locks w WHERE NOT w.granted AND s.pid = ANY (pg_blocking_pids(w.pid)))
+               AND EXISTS (
+                SELECT FROM pg_catalog.pg_locks l LEFT JOIN pg_catalog.pg_class c ON c.oid = l.relation
+                 WHERE l.pid = s.pid AND l.granted
+                   AND (l.locktype = 'advisory' AND (l.classid::bigint << 32 | l.objid::bigint) IN ({leases}, {deliveries})
+                        OR l.mode IN ('RowShareLock', 'RowExclusiveLock') AND c.relnamespace = to_regnamespace('sendoff')
+                           AND c.relname IN ('lane', 'relay', 'tally', 'item', 'outbox_worker', 'outbox_activity')))
+         )
+         SELECT string_agg(pid::text, ', ') FROM frozen WHERE pg_terminate_backend(pid)"
+    ))
+}
+
 /// After the clock was set back, cuts each heartbeat to its own duration, which also ends the relay's
 /// lanes. Lanes that a relay kept when it left are cut to $1 microseconds.
 pub(in crate::postgres) const SHORTEN_LEASES: &str = "WITH heartbeats AS ( \

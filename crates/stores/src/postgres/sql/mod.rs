@@ -325,7 +325,7 @@ pub(super) use insert::{INSERT_MANY_PLAIN, INSERT_PLAIN};
 pub(super) use insert::{INSERT_ROWS_MAX, insert_rows};
 pub(super) use lease::{
     HAS_OLD_SNAPSHOT, LEASE, RELEASE_ORPHANED_HOLDS, SHORTEN_LEASES, SWEEP_COUNTERS, SWEEP_KEYS,
-    SWEEP_RELAYS, lease_lock,
+    SWEEP_RELAYS, end_frozen, lease_lock,
 };
 pub(super) use pause::{HAS_PAUSES, PAUSE, PAUSE_STATUSES, RESUME, RESUME_PARKED};
 pub(super) use retention::{

@@ -14,7 +14,7 @@ use crate::postgres::store::PostgresStore;
 #[async_trait]
 impl ItemAdmin for PostgresStore {
     async fn list_items(&self, tenant: &str) -> Result<Vec<(String, String)>> {
-        let rows = self.steps.read("reading items", sql::ITEMS_ALL, &[&tenant]).await?;
+        let rows = self.settles.read("reading items", sql::ITEMS_ALL, &[&tenant]).await?;
         let item = |row: &Row| (String::from_utf8_lossy(row.get(0)).into_owned(), row.get(1));
         Ok(rows.iter().map(item).collect())
     }
@@ -29,7 +29,7 @@ impl ItemAdmin for PostgresStore {
         let ttl = ttl.map(|ttl| i64::try_from(whole_micros(ttl)).unwrap_or(i64::MAX));
         let (keys, values, versions, ttls) =
             (vec![key.as_bytes()], vec![value], vec![""], vec![ttl]);
-        self.steps
+        self.settles
             .read("writing an item", sql::ITEMS_PUT, &[&tenant, &keys, &values, &versions, &ttls])
             .await
             .map(drop)
@@ -37,7 +37,7 @@ impl ItemAdmin for PostgresStore {
 
     async fn delete_item(&self, tenant: &str, key: &str) -> Result<()> {
         let keys = vec![key.as_bytes()];
-        self.steps.read("deleting an item", sql::ITEMS_DELETE, &[&tenant, &keys]).await.map(drop)
+        self.settles.read("deleting an item", sql::ITEMS_DELETE, &[&tenant, &keys]).await.map(drop)
     }
 
     async fn delete_expired_items(&self, rows_max: u32) -> Result<u64> {

@@ -45,7 +45,7 @@ impl StepStore for PostgresStore {
     async fn sweep_items(&self, rows_max: u32) -> Result<u64> {
         const OPERATION: &str = "sweeping items";
         let swept = async {
-            let mut checkout = self.steps.checkout(OPERATION).await?;
+            let mut checkout = self.settles.checkout(OPERATION).await?;
             let statement = checkout.statement(sql::ITEMS_SWEEP).await?;
             let rows_max = i64::from(rows_max);
             let params: [&(dyn ToSql + Sync); 1] = [&rows_max];
@@ -54,7 +54,7 @@ impl StepStore for PostgresStore {
             checkout.keep();
             Ok(gone)
         };
-        self.steps.bounded(OPERATION, swept).await
+        self.settles.bounded(OPERATION, swept).await
     }
 }
 

@@ -44,18 +44,25 @@ impl Param {
     }
 }
 
-/// Except on MySQL, its text is one of a fixed set.
+/// Except on MySQL, the text never depends on values, so that connections can cache it.
 #[derive(Debug, Clone)]
 pub(crate) struct Statement {
     pub(crate) text: String,
     #[allow(dead_code, reason = "MySQL has none")]
     pub(crate) params: Vec<Param>,
+    /// A statement to run first, whose result is ignored.
+    #[allow(dead_code, reason = "only MySQL needs one")]
+    pub(crate) prelude: Option<String>,
 }
 
 impl Dialect {
     pub(super) fn statement(self, text: impl FnOnce(&Sql) -> String) -> Statement {
-        let sql = Sql { dialect: self, params: RefCell::default() };
-        Statement { text: text(&sql), params: sql.params.into_inner() }
+        let sql = Sql { dialect: self, params: RefCell::default(), prelude: RefCell::default() };
+        Statement {
+            text: text(&sql),
+            params: sql.params.into_inner(),
+            prelude: sql.prelude.into_inner(),
+        }
     }
 }
 
@@ -63,6 +70,7 @@ impl Dialect {
 pub(super) struct Sql {
     pub(super) dialect: Dialect,
     params: RefCell<Vec<Param>>,
+    prelude: RefCell<Option<String>>,
 }
 
 /// Hexadecimal needs no escaping in any mode or character set.
@@ -96,7 +104,7 @@ impl Sql {
         self.integer(value.try_into().unwrap_or(i64::MAX))
     }
 
-    /// At most a century, so that it can be added to a time.
+    /// A duration, cut to a century so that adding it to a time cannot overflow.
     pub(super) fn micros(&self, time: Duration) -> String {
         self.count(whole_micros(time).min(3_155_760_000_000_000))
     }
@@ -105,7 +113,7 @@ impl Sql {
         self.bind(Param::Text(value.into().map(Into::into)))
     }
 
-    /// Follows a column. The array must not be empty.
+    /// A test for membership, to write after a column. The array must not be empty.
     pub(super) fn is_in(&self, array: Param) -> String {
         match self.dialect {
             Dialect::Postgres => format!("= ANY ({})", self.bind(array)),
@@ -140,7 +148,7 @@ impl Sql {
         format!("({} FROM json_each({rows})) v", select(&|column| format!("value ->> {column}")))
     }
 
-    /// The start of the statement.
+    /// The time at which the statement began.
     pub(super) fn now(&self) -> &'static str {
         match self.dialect {
             Dialect::Postgres => {
@@ -153,7 +161,7 @@ impl Sql {
         }
     }
 
-    /// A time column of the outbox.
+    /// A time column of the outbox, in microseconds.
     pub(super) fn time(&self, column: &str) -> String {
         match self.dialect {
             Dialect::Postgres => format!("(extract(epoch FROM {column}) * 1000000)::bigint"),
@@ -165,12 +173,12 @@ impl Sql {
         if self.dialect == Dialect::Sqlite { "max" } else { "greatest" }
     }
 
-    /// Follows an argument of `substr`.
+    /// The cast that a numeric argument of `substr` needs.
     pub(super) fn int(&self) -> &'static str {
         if self.dialect == Dialect::Postgres { "::integer" } else { "" }
     }
 
-    /// Follows an `INSERT`, and precedes its assignments.
+    /// The words between an upsert's `INSERT` and its assignments.
     pub(super) fn on_conflict(&self, key: &str) -> String {
         match self.dialect {
             Dialect::MySql => "ON DUPLICATE KEY UPDATE".to_owned(),
@@ -193,7 +201,7 @@ impl Sql {
         }
     }
 
-    /// Follows `FROM`: the deliveries `f` with a value in an indexed column, after a seq and in seq order.
+    /// The text after `FROM` that reads the deliveries `f` with one value in an indexed column, in seq order.
     pub(super) fn in_order(&self, column: &str, value: &str, after: &str, and: &str) -> String {
         let table = self.deliveries("f", column);
         match self.dialect {
@@ -204,6 +212,29 @@ impl Sql {
             ),
             _ => format!("{table} WHERE f.{column} = {value} AND f.seq > {after} {and} ORDER BY f.seq"),
         }
+    }
+
+    /// Ends a subquery that must be evaluated once, instead of being merged into the query around it.
+    pub(super) fn fence(&self) -> &'static str {
+        match self.dialect {
+            Dialect::Postgres => "OFFSET 0",
+            Dialect::MySql => "LIMIT 4294967295",
+            Dialect::Sqlite => "LIMIT -1 OFFSET 0",
+        }
+    }
+
+    /// Ends a query that locks its rows, and leaves out those that another session has locked.
+    pub(super) fn skip_locked(&self) -> &'static str {
+        if self.dialect == Dialect::Sqlite { "" } else { "FOR UPDATE SKIP LOCKED" }
+    }
+
+    /// Whether another session has locked the existing delivery with this seq. If not, this locks the delivery.
+    pub(super) fn is_locked(&self, seq: &str) -> String {
+        format!(
+            "(SELECT 1 FROM {} WHERE l.seq = {seq} {}) IS NULL",
+            self.deliveries("l", "seq"),
+            self.skip_locked()
+        )
     }
 
     /// A nested-loop join.
@@ -217,20 +248,25 @@ impl Sql {
         }
     }
 
-    /// Updates the deliveries `d` whose `seq` a query returns.
-    pub(super) fn update(&self, seqs: &str, set: &str, only_if: &str) -> String {
+    /// Updates the deliveries `d` whose `seq` a query returns. It waits for no other row's lock.
+    pub(super) fn update(&self, seqs: &str, set: &str) -> String {
         let table = self.deliveries("d", "seq");
         match self.dialect {
             Dialect::Postgres => {
-                format!("UPDATE {table} SET {set} WHERE d.seq = ANY (ARRAY({seqs})) AND {only_if}")
+                format!("UPDATE {table} SET {set} WHERE d.seq = ANY (ARRAY({seqs}))")
             }
-            // The limit makes it copy the seqs, without which it refuses to read the table that it updates.
-            Dialect::MySql => format!(
-                "UPDATE ({seqs} LIMIT 4294967295) s STRAIGHT_JOIN {table} ON d.seq = s.seq SET {set} WHERE {only_if}"
-            ),
-            Dialect::Sqlite => {
-                format!("UPDATE {table} SET {set} WHERE d.seq IN ({seqs}) AND {only_if}")
+            // Inside an `UPDATE`, InnoDB would lock every row that the query reads.
+            Dialect::MySql => {
+                self.prelude.replace(Some(format!(
+                    "SELECT concat('[', coalesce(group_concat(seq), ''), ']') INTO @sendoff_seqs FROM ({seqs}) s"
+                )));
+                format!(
+                    "UPDATE (SELECT seq FROM JSON_TABLE(CONVERT(@sendoff_seqs USING utf8mb4), '$[*]' COLUMNS (seq BIGINT PATH '$')) j {}) s
+                     STRAIGHT_JOIN {table} ON d.seq = s.seq SET {set}",
+                    self.fence()
+                )
             }
+            Dialect::Sqlite => format!("UPDATE {table} SET {set} WHERE d.seq IN ({seqs})"),
         }
     }
 }

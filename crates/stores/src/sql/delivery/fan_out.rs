@@ -1,19 +1,40 @@
 //! The statements that make deliveries. Their content is copied within the database.
 //!
-//! `sendoff_outbox_fanned_out` lists the messages that have their deliveries. It has each one's time too,
-//! because a seq can be used again after a restore or `TRUNCATE`.
+//! `sendoff_outbox_fanned_out` has a *mark* for each message that has its deliveries. A mark has the
+//! message's time too, because a seq can be used again after a restore or `TRUNCATE`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use sendoff_core::message::SUBSCRIBER_PREFIX;
 use sendoff_core::store::RetainedMessage;
-use sendoff_core::store::delivery::{MessageNames, NewDelivery, Original};
+use sendoff_core::store::delivery::{Exchange, MessageNames, NewDelivery, Original, Subscribers};
 
 use super::dialect::{Dialect, Param, Sql, Statement};
-use super::write;
+use super::{claim, write};
+
+/// About how many deliveries one transaction makes. Other writers wait for that transaction.
+pub(super) const ROWS_MAX: usize = 500;
 
 /// A message with its deliveries.
 pub(super) struct Planned<'a> {
     pub(super) original: &'a Original,
     pub(super) names: &'a MessageNames,
     pub(super) deliveries: Vec<NewDelivery<'a>>,
+}
+
+struct NewRow<'a> {
+    message: &'a Planned<'a>,
+    delivery: &'a NewDelivery<'a>,
+    start: Start,
+}
+
+/// How a delivery is inserted if its line is empty. Each later step would write the row again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Start {
+    /// An earlier message of this fan-out has the same line.
+    Behind,
+    Ready,
+    Claimed,
 }
 
 pub(super) const SENT_AT: &str =
@@ -42,7 +63,7 @@ pub(super) fn names(sql: &Sql, seqs: &[i64]) -> String {
     format!("SELECT seq, id, source, topic, `key` FROM {} WHERE seq {seqs}", outbox(sql))
 }
 
-/// Follows the table `v`, and joins the messages `o` that have no deliveries yet.
+/// Joins the table `v` to those of its messages `o` that have no deliveries yet.
 fn unseen(sql: &Sql) -> String {
     format!(
         "{} WHERE {}",
@@ -58,78 +79,173 @@ pub(super) fn is_unseen(sql: &Sql) -> String {
     )
 }
 
-pub(super) fn statements(dialect: Dialect, messages: &[Planned<'_>]) -> Vec<Statement> {
-    let mut statements = vec![dialect.statement(|sql| insert(sql, messages))];
-    let copies = messages.iter().filter(|one| one.deliveries[0].prefix_bytes > 0);
-    for copy in copies.clone() {
+/// Pairs each message with its deliveries. `stored` has the names of the messages that came without theirs.
+pub(super) fn plan<'a>(
+    subscribers: &'a Subscribers,
+    messages: &'a [Original],
+    stored: &'a BTreeMap<i64, MessageNames>,
+) -> Vec<Planned<'a>> {
+    let mut seen = BTreeSet::new();
+    let plan = |original: &'a Original| {
+        let names = original.names.as_ref().or(stored.get(&original.seq))?;
+        let deliveries = subscribers.deliveries(names);
+        (!deliveries.is_empty() && seen.insert(original.seq)).then_some(Planned {
+            original,
+            names,
+            deliveries,
+        })
+    };
+    messages.iter().filter_map(plan).collect()
+}
+
+/// The statements for [`Exchange::fan_out`]. `None` if there is none, or if it needs a call of its own.
+pub(super) fn within(dialect: Dialect, exchange: &Exchange) -> Option<Vec<Statement>> {
+    let (request, stored) = (exchange.fan_out.as_ref()?, BTreeMap::new());
+    let planned = plan(&request.subscribers, &request.messages, &stored);
+    let rows = planned.iter().map(|one| one.deliveries.len()).sum();
+    let is_plain = request.messages.iter().all(|one| one.names.is_some() && one.failures.is_none());
+    (is_plain && (1..=ROWS_MAX).contains(&rows)).then(|| statements(dialect, &planned, exchange))
+}
+
+/// Makes the deliveries, and claims those that the exchange's fan-out asks for.
+pub(super) fn statements(
+    dialect: Dialect,
+    messages: &[Planned<'_>],
+    exchange: &Exchange,
+) -> Vec<Statement> {
+    let mut claims_left =
+        exchange.fan_out.as_ref().map(|request| request.claims_max.clone()).unwrap_or_default();
+    let (mut rows, mut seen, mut to_promote) = (Vec::new(), BTreeSet::new(), Vec::new());
+    for message in messages {
+        for delivery in &message.deliveries {
+            let start = match claims_left.get_mut(delivery.subscriber) {
+                _ if delivery.line.is_some_and(|line| !seen.insert(line)) => Start::Behind,
+                Some(left) if *left > 0 => {
+                    *left -= 1;
+                    Start::Claimed
+                }
+                _ => Start::Ready,
+            };
+            // The line's earlier message may be skipped, and restoring a copy's failures ends its readiness.
+            if start == Start::Behind || message.original.failures.is_some() {
+                to_promote.extend(delivery.line);
+            }
+            rows.push(NewRow { message, delivery, start });
+        }
+    }
+    let mut statements = vec![
+        dialect.statement(|sql| insert(sql, &rows, exchange)),
+        dialect.statement(|sql| mark(sql, messages)),
+    ];
+    statements.extend(convert_copies(dialect, messages));
+    statements.extend(claim::promote_lines(dialect, to_promote.into_iter()));
+    statements
+}
+
+/// Gives the deliveries of 0.1.3's copies their failures, and deletes the copies from the outbox.
+fn convert_copies(dialect: Dialect, messages: &[Planned<'_>]) -> Vec<Statement> {
+    let copies = Vec::from_iter(messages.iter().filter(|one| one.deliveries[0].prefix_bytes > 0));
+    let mut statements = Vec::new();
+    for copy in &copies {
         let Some(failures) = &copy.original.failures else { continue };
-        let seq = |sql: &Sql| {
+        let row = |sql: &Sql| {
             let (seq, id) = (sql.integer(copy.original.seq), sql.text(copy.names.id.as_str()));
             format!(
-                "SELECT f.seq FROM {} WHERE f.id = {id} AND f.message_seq = (SELECT o.seq FROM {} WHERE o.seq = {seq})",
+                "{} WHERE f.id = {id} AND f.message_seq = (SELECT o.seq FROM {} WHERE o.seq = {seq})",
                 sql.deliveries("f", "id"),
                 outbox(sql)
             )
         };
-        statements.push(
-            dialect.statement(|sql| sql.update(&seq(sql), &write::release(sql, failures), "true")),
-        );
-        statements.push(dialect.statement(|sql| write::promote_alone(sql, &seq(sql))));
+        statements.push(dialect.statement(|sql| {
+            sql.update(&format!("SELECT f.seq FROM {}", row(sql)), &write::release(sql, failures))
+        }));
+        statements.push(dialect.statement(|sql| claim::promote_alone(sql, &row(sql))));
     }
-    statements.push(dialect.statement(|sql| mark(sql, messages)));
-    let copies = Vec::from_iter(copies.map(|copy| copy.original.seq));
     if !copies.is_empty() {
         statements.push(dialect.statement(|sql| {
-            let alias = if dialect == Dialect::MySql { "o" } else { "" };
-            let seqs = sql.is_in(Param::integers(copies));
-            format!("DELETE {alias} FROM {} WHERE o.seq {seqs} AND substr(o.topic, 1, 12) = '_subscriber.'", outbox(sql))
+            format!(
+                "DELETE {} FROM {} WHERE o.seq {} AND substr(o.topic, 1, {}) = '{SUBSCRIBER_PREFIX}'",
+                if dialect == Dialect::MySql { "o" } else { "" },
+                outbox(sql),
+                sql.is_in(Param::integers(copies.iter().map(|copy| copy.original.seq))),
+                SUBSCRIBER_PREFIX.len(),
+            )
         }));
     }
-    let lines = messages.iter().flat_map(|one| &one.deliveries).filter_map(|one| one.line);
-    statements.extend(write::promote_lines(dialect, lines));
     statements
 }
 
-fn insert(sql: &Sql, messages: &[Planned<'_>]) -> String {
-    let rows = || {
-        messages.iter().flat_map(|message| message.deliveries.iter().map(move |one| (message, one)))
-    };
-    let table = sql.table([
-        ("n", Param::integers((0..).take(rows().count()))),
-        ("seq", Param::integers(rows().map(|(message, _)| message.original.seq))),
-        ("id", Param::texts(rows().map(|(message, _)| message.names.id.as_str()))),
-        ("subscriber", Param::texts(rows().map(|(_, one)| one.subscriber))),
-        ("line", Param::integers(rows().map(|(_, one)| one.line))),
-        ("prefix", Param::integers(rows().map(|(_, one)| one.prefix_bytes.try_into().ok()))),
+fn insert(sql: &Sql, rows: &[NewRow<'_>], exchange: &Exchange) -> String {
+    let planned = sql.table([
+        ("n", Param::integers((0..).take(rows.len()))),
+        ("seq", Param::integers(rows.iter().map(|row| row.message.original.seq))),
+        ("id", Param::texts(rows.iter().map(|row| row.message.names.id.as_str()))),
+        ("subscriber", Param::texts(rows.iter().map(|row| row.delivery.subscriber))),
+        ("line", Param::integers(rows.iter().map(|row| row.delivery.line))),
+        (
+            "prefix",
+            Param::integers(rows.iter().map(|row| row.delivery.prefix_bytes.try_into().ok())),
+        ),
+        ("wanted", Param::integers(rows.iter().map(|row| row.start as i64))),
     ]);
+    let (behind, claimed) = (Start::Behind as i64, Start::Claimed as i64);
+    let table = format!(
+        "(SELECT v.*, CASE WHEN v.wanted <> {behind} AND (SELECT 1 FROM {} LIMIT 1) IS NULL THEN v.wanted ELSE {behind} END AS place
+            FROM {planned} ORDER BY v.n {}) v",
+        sql.in_order("line", "v.line", "0", ""),
+        sql.fence(),
+    );
+    let share =
+        exchange.bytes_max / rows.iter().filter(|row| row.start == Start::Claimed).count().max(1);
+    let if_claimed =
+        format!("CASE WHEN v.place = {claimed} AND {} <= {} THEN", size(sql), sql.count(share));
+    let start = format!(
+        "{if_claimed} NULL WHEN v.place <> {behind} THEN {} END, {if_claimed} {} END, {if_claimed} {} END",
+        sql.now(),
+        sql.integer(exchange.claim),
+        sql.text(exchange.worker.as_str()),
+    );
     let names = ["source", "topic", "`key`"].map(|name| {
         format!(
             "CASE v.prefix WHEN 0 THEN o.{name} ELSE substr(o.{name}, v.prefix{} + 1) END",
             sql.int()
         )
     });
-    let copy = copy(sql, "v.subscriber", "v.line", &sql.time(SENT_AT), &names.join(", "));
+    let copy = copy(sql, "v.subscriber", "v.line", &start, &sql.time(SENT_AT), &names.join(", "));
     format!("{copy} FROM {table} {} ORDER BY v.n", unseen(sql))
 }
 
-/// Precedes `FROM`, and makes a delivery of each message `o`. `names` are its source, topic and key.
-fn copy(sql: &Sql, subscriber: &str, line: &str, sent_at: &str, names: &str) -> String {
-    let headers = headers(sql);
-    let body = match sql.dialect {
+fn body(sql: &Sql) -> &'static str {
+    match sql.dialect {
         Dialect::Postgres => "o.body",
         Dialect::MySql => "coalesce(o.body, '')",
         Dialect::Sqlite => "CAST(o.body AS BLOB)",
-    };
+    }
+}
+
+fn size(sql: &Sql) -> String {
+    format!("octet_length({}) + octet_length({})", headers(sql), body(sql))
+}
+
+/// An `INSERT` up to its `FROM`, which makes a delivery of each message `o`. `start` has the values of
+/// `ready_at`, `claim` and `worker`. `names` has the source, topic and key.
+fn copy(
+    sql: &Sql,
+    subscriber: &str,
+    line: &str,
+    start: &str,
+    sent_at: &str,
+    names: &str,
+) -> String {
     format!(
-        "INSERT INTO sendoff_outbox_delivery (subscriber, queue, line, run_at, ready_at, message_seq, sent_at,
+        "INSERT INTO sendoff_outbox_delivery (subscriber, queue, line, run_at, ready_at, claim, worker, message_seq, sent_at,
                 id, source, topic, `key`, size, headers, body)
-         SELECT {subscriber}, {subscriber}, {line}, {now}, CASE WHEN {line} IS NULL THEN {now} END, o.seq, {sent_at}, o.id, {names},
-                octet_length({headers}) + octet_length({body}), {headers}, {body}",
-        now = sql.now(),
+         SELECT {subscriber}, {subscriber}, {line}, {}, {start}, o.seq, {sent_at}, o.id, {names}, {}, {}, {}",
+        sql.now(), size(sql), headers(sql), body(sql),
     )
 }
 
-/// Delivers a retained message again, with the second statement. MySQL retains none.
+/// Removes a retained message from the inbox, and then delivers it again. MySQL retains no messages.
 pub(super) fn redeliver(
     dialect: Dialect,
     subscriber: &str,
@@ -163,7 +279,8 @@ pub(super) fn redeliver(
     };
     let insert = |sql: &Sql| {
         let (name, line) = (sql.text(subscriber), sql.integer(line));
-        let copy = copy(sql, &name, &line, sql.now(), "o.source, o.topic, o.key");
+        let start = format!("CASE WHEN {line} IS NULL THEN {} END, NULL, NULL", sql.now());
+        let copy = copy(sql, &name, &line, &start, sql.now(), "o.source, o.topic, o.key");
         format!("{copy} FROM {}", kept(sql))
     };
     [dialect.statement(forget), dialect.statement(insert)]
@@ -178,31 +295,5 @@ fn mark(sql: &Sql, messages: &[Planned<'_>]) -> String {
     format!(
         "INSERT INTO sendoff_outbox_fanned_out (seq, created_at) SELECT o.seq, {created_at} FROM {table} {}",
         unseen(sql)
-    )
-}
-
-/// Returns the seq of each mark, and again if its message is still in the outbox.
-pub(super) fn marks(sql: &Sql, after: i64, rows_max: u32) -> String {
-    format!(
-        "SELECT m.seq, (SELECT o.seq FROM {} WHERE o.seq = m.seq) FROM sendoff_outbox_fanned_out m
-          WHERE m.seq > {} ORDER BY m.seq LIMIT {}",
-        outbox(sql),
-        sql.integer(after),
-        sql.count(rows_max)
-    )
-}
-
-pub(super) fn unmark(sql: &Sql, seqs: &[i64]) -> String {
-    format!(
-        "DELETE FROM sendoff_outbox_fanned_out WHERE seq {}",
-        sql.is_in(Param::integers(seqs.iter().copied()))
-    )
-}
-
-/// MySQL's lock is the row without an id.
-pub(super) fn forget_workers(sql: &Sql) -> String {
-    format!(
-        "DELETE FROM sendoff_outbox_worker WHERE id <> '' AND seen_at + lease_us + 60000000 < {}",
-        sql.now()
     )
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use sendoff_core::store::FailedAttempt;
 use sendoff_core::store::delivery::{EndedDelivery, HistoryOf};
 
-use super::dialect::{Dialect, Sql};
+use super::dialect::{Dialect, Sql, Statement};
 use super::read::{names, number, text, time};
 use crate::sql::value::Fields;
 
@@ -13,7 +13,7 @@ const TABLE: &str = "sendoff_outbox_outcome";
 /// The columns that come from the delivery.
 const COPIED: &str = "sent_at, attempts, subscriber, id, source, topic, `key`, worker, failures";
 
-/// An expression, in microseconds.
+/// An expression for how long outcomes are kept, in microseconds.
 pub(super) fn retention() -> String {
     format!(
         "coalesce((SELECT keep_us FROM {TABLE}_retention WHERE one = 1), {})",
@@ -29,12 +29,34 @@ pub(super) fn set_retention(sql: &Sql, time: Duration) -> String {
     )
 }
 
-/// Precedes the deletion of the deliveries `d`.
-pub(super) fn record(sql: &Sql, outcome: &str, rows: &str) -> String {
+/// Records the outcome of the deliveries `d`, and deletes them. The last statement counts them.
+pub(super) fn end(
+    dialect: Dialect,
+    outcome: &str,
+    rows: impl Fn(&Sql) -> String,
+) -> Vec<Statement> {
+    if dialect == Dialect::Postgres {
+        return vec![dialect.statement(|sql| {
+            format!(
+                "WITH ended AS (DELETE FROM {} RETURNING seq, give_up, {COPIED}), recorded AS ({}) SELECT FROM ended",
+                rows(sql),
+                record(sql, outcome, "ended d WHERE true"),
+            )
+        })];
+    }
+    let alias = if dialect == Dialect::MySql { "d" } else { "" };
+    vec![
+        dialect.statement(|sql| record(sql, outcome, &rows(sql))),
+        dialect.statement(|sql| format!("DELETE {alias} FROM {}", rows(sql))),
+    ]
+}
+
+fn record(sql: &Sql, outcome: &str, rows: &str) -> String {
     let seq = match sql.dialect {
         // Logical replication would leave a sequence behind its rows. Writers take turns, so none is needed.
+        // The condition is always true. Without it, the planner could read the seqs from any index, and sort them.
         Dialect::Postgres => format!(
-            "coalesce((SELECT seq FROM {TABLE} ORDER BY seq DESC LIMIT 1), 0) + row_number() OVER (ORDER BY d.seq)"
+            "coalesce((SELECT seq FROM {TABLE} WHERE attempts >= 0 ORDER BY seq DESC LIMIT 1), 0) + row_number() OVER (ORDER BY d.seq)"
         ),
         Dialect::MySql | Dialect::Sqlite => "NULL".to_owned(),
     };
@@ -90,8 +112,16 @@ pub(super) fn expired(sql: &Sql, rows_max: u32) -> String {
     )
 }
 
-/// It checks again, because an empty table starts its seqs anew.
-pub(super) fn delete(sql: &Sql, first: i64, last: i64) -> String {
+/// Deletes what [`expired`] found. It checks the times again, because an empty table starts its seqs anew.
+pub(super) fn delete(sql: &Sql, first: i64, last: i64, rows_max: u32) -> String {
+    if sql.dialect == Dialect::Postgres {
+        // The planner could serve a condition on the seq by reading the whole of any index.
+        return format!(
+            "DELETE FROM {TABLE} WHERE ctid = ANY (ARRAY(SELECT ctid FROM {TABLE} ORDER BY seq LIMIT {})) AND {}",
+            sql.count(rows_max),
+            is_expired(sql)
+        );
+    }
     format!(
         "DELETE FROM {TABLE} WHERE seq BETWEEN {} AND {} AND {}",
         sql.integer(first),

@@ -2,13 +2,18 @@
 
 mod activity;
 mod admin;
+mod claim;
 mod dialect;
+mod exchange;
 mod fan_out;
 mod history;
 mod location;
+mod locked;
 mod member;
 mod read;
 mod report;
+mod sweep;
+mod workers;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,33 +24,35 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::store::delivery::{
-    Change, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
-    Exchange, LocationQuery, Original, Queues, Subscribers, Update, WorkerReport,
+    Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore, Exchange,
+    LocationQuery, Original, Peers, Queues, Subscribers, Update, WorkerReport,
 };
-use sendoff_core::{ErrorKind, Result};
+use sendoff_core::{Error, ErrorKind, Result};
 
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 pub(crate) use dialect::Param;
 pub(crate) use dialect::{Dialect, Statement};
 
 use self::dialect::Sql;
-use self::fan_out::Planned;
+use self::exchange::Writer;
+use self::locked::LastLock;
 use super::value::Fields;
-use crate::sweep::Sweep;
-
-/// About how many deliveries one transaction makes. Workers wait for it.
-const FAN_OUT_ROWS: usize = 500;
 
 pub(crate) const READING: &str = "reading deliveries";
 pub(crate) const WRITING: &str = "changing deliveries";
 
-/// What a call is for, which selects its connection and timeout.
+/// What a call is for, which selects its connection, its timeouts and its lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Its writes need not wait for the disk.
+    /// A worker's or a relay's usual call. A write takes the writers' lock, and need not wait for the disk.
     Work,
+    /// A write that takes the writers' lock, and waits for the disk.
     Durable,
-    /// It may be slow, or run on a standby.
+    /// A write that changes no delivery, and so does not take the writers' lock.
+    Chore,
+    /// One statement that renews a worker's lease. It does not take the writers' lock.
+    Lease,
+    /// An operator's read, which may be slow or run on a standby.
     Inspect,
 }
 
@@ -53,20 +60,21 @@ pub(crate) enum Purpose {
 pub(crate) trait Database: fmt::Debug + Send + Sync + 'static {
     async fn read(&self, purpose: Purpose, queries: Vec<Statement>) -> Result<Vec<Vec<Fields>>>;
 
-    /// Sends one transaction whole, which first takes the lock that all such writes share. Returns
-    /// how many rows each statement matched.
+    /// Sends one transaction in one round trip, and returns how many rows each statement matched.
+    /// A wait for a row ends within a second, with [`ErrorKind::Locked`].
     async fn write(&self, purpose: Purpose, statements: Vec<Statement>) -> Result<Vec<u64>>;
 
-    /// Writes, and reads after the commit, since a frozen worker would not take a large result.
-    /// The last `claims` statements claim. If they match nothing, it may return no results.
+    /// Writes, and then reads. The read follows the commit, because a frozen worker would not take a large
+    /// result. The read may be left out if the statements from `claims_from` on have matched no row.
     async fn claim(
         &self,
+        purpose: Purpose,
         statements: Vec<Statement>,
-        claims: usize,
+        claims_from: usize,
         queries: Vec<Statement>,
     ) -> Result<(Vec<u64>, Vec<Vec<Fields>>)> {
-        let counts = self.write(Purpose::Work, statements).await?;
-        if counts.iter().rev().take(claims).all(|count| *count == 0) {
+        let counts = self.write(purpose, statements).await?;
+        if counts.iter().skip(claims_from).all(|count| *count == 0) {
             return Ok((counts, Vec::new()));
         }
         Ok((counts, self.read(Purpose::Work, queries).await?))
@@ -77,12 +85,15 @@ pub(crate) trait Database: fmt::Debug + Send + Sync + 'static {
 pub(crate) struct Deliveries {
     database: Box<dyn Database>,
     dialect: Dialect,
-    /// Set by a fetch that sees a subscriber, so that other relays need no query of their own.
+    /// Set by a fetch that sees a subscriber. An outbox without subscribers so costs its relays no extra query.
     pub(crate) has_subscribers: Arc<AtomicBool>,
-    /// Fetches do not see the subscribers of 0.1.3, whose workers refuse to start beside a relay.
+    /// Whether the subscribers have been read once. Fetches do not see those of 0.1.3. One read is enough,
+    /// because workers of 0.1.3 refuse to start beside a relay.
     has_checked: AtomicBool,
+    /// Where the next sweep continues, among the marks and among the deliveries.
     swept_to: AtomicI64,
     repaired_to: AtomicI64,
+    last_lock: LastLock,
 }
 
 impl Deliveries {
@@ -99,6 +110,7 @@ impl Deliveries {
             has_checked: false.into(),
             swept_to: 0.into(),
             repaired_to: 0.into(),
+            last_lock: LastLock::default(),
         })
     }
 
@@ -106,60 +118,6 @@ impl Deliveries {
     pub(crate) fn if_subscribed(self: &Arc<Self>) -> Option<Arc<dyn DeliveryStore>> {
         (!self.has_checked.load(SeqCst) || self.has_subscribers.load(SeqCst))
             .then(|| Arc::clone(self) as _)
-    }
-
-    pub(crate) async fn sweep(&self, sweep: &mut Sweep, rows_max: u32) -> Result<()> {
-        if !self.has_subscribers.load(SeqCst) {
-            return Ok(());
-        }
-        sweep.record("lines", self.repair(rows_max).await.map(|()| 0))?;
-        sweep.record("outcomes", self.expire_outcomes(rows_max).await)?;
-        sweep.record("fanned_out", self.forget(rows_max).await)
-    }
-
-    /// Frees the lines whose first delivery was deleted by hand.
-    async fn repair(&self, rows_max: u32) -> Result<()> {
-        let after = self.repaired_to.load(SeqCst);
-        let page = self.query(Purpose::Work, |sql| read::stuck(sql, after, rows_max)).await?;
-        let rows = Vec::from_iter(
-            page.into_iter().map(|mut row| (read::number(&mut row), read::integer(&mut row))),
-        );
-        let next = rows.last().filter(|_| rows.len() >= rows_max as usize);
-        self.repaired_to.store(next.map_or(0, |(seq, _)| *seq), SeqCst);
-        let promote = write::promote_lines(self.dialect, rows.iter().filter_map(|(_, line)| *line));
-        self.write(Purpose::Work, Vec::from_iter(promote)).await.map(drop)
-    }
-
-    /// Forgets dead workers, old periods, and that messages which have left the outbox were fanned out.
-    async fn forget(&self, rows_max: u32) -> Result<u64> {
-        let (mut gone, mut after) = (Vec::new(), self.swept_to.load(SeqCst));
-        // Several pages, because some messages stay for as long as their target is down.
-        for _ in 0..10 {
-            let page =
-                self.query(Purpose::Work, |sql| fan_out::marks(sql, after, rows_max)).await?;
-            let is_last = page.len() < rows_max as usize;
-            for mut row in page {
-                after = read::number(&mut row);
-                gone.extend(read::integer(&mut row).is_none().then_some(after));
-            }
-            self.swept_to.store(if is_last { 0 } else { after }, SeqCst);
-            if is_last || gone.len() >= rows_max as usize {
-                break;
-            }
-        }
-        let unmark =
-            gone.chunks(1_000).map(|seqs| self.dialect.statement(|sql| fan_out::unmark(sql, seqs)));
-        self.write(
-            Purpose::Work,
-            unmark
-                .chain(
-                    [fan_out::forget_workers, activity::expire]
-                        .map(|text| self.dialect.statement(text)),
-                )
-                .collect(),
-        )
-        .await?;
-        Ok(gone.len() as u64)
     }
 
     async fn query(
@@ -196,10 +154,8 @@ impl Deliveries {
     }
 }
 
-fn in_seq_order(rows: Vec<Fields>) -> Vec<DeliveryRow> {
-    let mut rows = Vec::from_iter(rows.into_iter().map(read::to_row));
-    rows.sort_unstable_by_key(|row| row.seq);
-    rows
+fn unsupported() -> Error {
+    Error::invalid(WRITING, "this version of the store does not know the request")
 }
 
 #[async_trait]
@@ -212,7 +168,7 @@ impl DeliveryStore for Deliveries {
     }
 
     async fn register(&self, subscribers: &Subscribers, keep: Duration) -> Result<()> {
-        self.write(Purpose::Durable, write::register(self.dialect, subscribers, keep))
+        self.write(Purpose::Durable, workers::register(self.dialect, subscribers, keep))
             .await
             .map(drop)
     }
@@ -231,21 +187,18 @@ impl DeliveryStore for Deliveries {
                 rows.into_iter().map(|mut row| (read::number(&mut row), read::names(&mut row))),
             );
         }
-        let (mut planned, mut seen, mut takers) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-        for original in messages {
-            let Some(names) = original.names.as_ref().or(stored.get(&original.seq)) else {
-                continue;
-            };
-            let deliveries = subscribers.deliveries(names);
-            takers.extend(deliveries.iter().map(|one| one.subscriber));
-            if !deliveries.is_empty() && seen.insert(original.seq) {
-                planned.push(Planned { original, names, deliveries });
-            }
-        }
+        let planned = fan_out::plan(subscribers, messages, &stored);
         let widest = planned.iter().map(|one| one.deliveries.len()).max().unwrap_or(1);
-        for messages in planned.chunks(FAN_OUT_ROWS.div_ceil(widest)) {
-            self.write(Purpose::Durable, fan_out::statements(self.dialect, messages)).await?;
+        for messages in planned.chunks(fan_out::ROWS_MAX.div_ceil(widest)) {
+            self.write(
+                Purpose::Durable,
+                fan_out::statements(self.dialect, messages, &Exchange::default()),
+            )
+            .await?;
         }
+        let takers = BTreeSet::from_iter(
+            planned.iter().flat_map(|one| &one.deliveries).map(|one| one.subscriber),
+        );
         Ok(takers.into_iter().map(str::to_owned).collect())
     }
 
@@ -255,24 +208,15 @@ impl DeliveryStore for Deliveries {
         lease: Duration,
         report: &WorkerReport,
     ) -> Result<Vec<DeliveryRow>> {
-        if self.write(Purpose::Work, write::heartbeat(self.dialect, worker, lease, report)).await?
-            [0]
-            > 0
-        {
-            self.write(Purpose::Work, vec![self.dialect.statement(write::rewind)]).await?;
-        }
-        let mut rows = in_seq_order(
-            self.query(Purpose::Work, |sql| read::own_or_orphaned(sql, worker)).await?,
-        );
-        let orphans =
-            Vec::from_iter(rows.iter().filter(|row| row.worker.is_none()).map(|row| row.seq));
-        if self.dialect == Dialect::MySql && !orphans.is_empty() {
-            let mut unlocked =
-                self.query(Purpose::Work, |sql| read::unlocked(sql, orphans)).await?;
-            let unlocked = BTreeSet::from_iter(unlocked.iter_mut().filter_map(read::integer));
-            rows.retain(|row| row.worker.is_some() || unlocked.contains(&row.seq));
-        }
-        Ok(rows)
+        self.renew_lease(worker, lease, report).await?;
+        self.add_attempts(report).await;
+        self.query(Purpose::Work, |sql| read::own_or_orphaned(sql, worker))
+            .await
+            .map(read::in_seq_order)
+    }
+
+    async fn peers(&self) -> Result<Peers> {
+        self.query(Purpose::Work, workers::peers).await.map(workers::to_peers)
     }
 
     fn location_query(&self) -> Option<LocationQuery> {
@@ -290,56 +234,28 @@ impl DeliveryStore for Deliveries {
     }
 
     async fn exchange(&self, exchange: &Exchange) -> Result<Claims> {
-        let mut statements = report::failures(self.dialect, &exchange.updates);
-        let mut updates = Vec::from_iter(&exchange.updates);
-        updates.sort_by_key(|one| (one.claim, one.change == Change::Complete));
-        let mut places = Vec::new();
-        for alike in
-            updates.chunk_by(|one, next| (one.claim, &one.change) == (next.claim, &next.change))
-        {
-            statements.extend(write::change(self.dialect, alike)?);
-            places.push((statements.len() - 1, alike));
-        }
-        let lost = |counts: &[u64]| {
-            let unmatched = places.iter().filter(|(place, _)| counts[*place] == 0);
-            Vec::from_iter(unmatched.flat_map(|(_, alike)| alike.iter().map(|one| one.seq)))
-        };
-        statements.extend(report::successes(self.dialect, &exchange.updates));
-        statements.extend(write::promote_after(self.dialect, &exchange.updates));
-        for want in &exchange.wants {
-            statements.push(write::claim(self.dialect, exchange, want)?);
-        }
-        let mut claims = Claims::default();
-        if exchange.wants.is_empty() {
-            claims.lost = lost(&self.write(Purpose::Work, statements).await?);
-            return Ok(claims);
-        }
-        let rows = self.dialect.statement(|sql| read::claimed(sql, exchange.claim));
-        let pauses = self.dialect.statement(|_| read::PAUSES.to_owned());
-        let (counts, mut results) =
-            self.database.claim(statements, exchange.wants.len(), vec![rows, pauses]).await?;
-        claims.lost = lost(&counts);
-        claims.pauses = read::to_queues(results.pop().unwrap_or_default()).pauses;
-        claims.rows = in_seq_order(results.pop().unwrap_or_default());
+        let mut claims = self.store_and_claim(exchange, Writer::Worker).await?;
         self.mark_cancelled(&mut claims.rows).await?;
         Ok(claims)
     }
 
     async fn update(&self, updates: &[Update]) -> Result<Vec<bool>> {
-        let (mut statements, mut places) = (report::failures(self.dialect, updates), Vec::new());
-        for update in updates {
-            statements.extend(write::change(self.dialect, &[update])?);
-            places.push(statements.len() - 1);
-        }
-        statements.extend(report::successes(self.dialect, updates));
-        statements.extend(write::promote_after(self.dialect, updates));
-        let counts = self.write(Purpose::Durable, statements).await?;
-        Ok(places.into_iter().map(|place| counts[place] > 0).collect())
+        let mut exchange = Exchange::default();
+        exchange.updates = updates.to_vec();
+        let Claims { mut lost, locked, .. } =
+            self.store_and_claim(&exchange, Writer::Operator).await?;
+        // `lost` is in the order of the updates. Of two updates of one delivery, the later one loses.
+        let mut is_applied = |one: &Update| {
+            lost.pop_if(|seq| *seq == one.seq).is_none() && !locked.contains(&one.seq)
+        };
+        let mut applied = Vec::from_iter(updates.iter().rev().map(&mut is_applied));
+        applied.reverse();
+        Ok(applied)
     }
 
     async fn list(&self, filter: &DeliveryFilter) -> Result<Vec<DeliveryRow>> {
         let mut rows =
-            in_seq_order(self.query(Purpose::Inspect, |sql| read::list(sql, filter)).await?);
+            read::in_seq_order(self.query(Purpose::Inspect, |sql| read::list(sql, filter)).await?);
         let holds = |row: &&mut DeliveryRow| {
             row.line.is_some() && row.ahead.is_none() && row.state != DeliveryState::Waiting
         };

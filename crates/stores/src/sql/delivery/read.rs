@@ -110,7 +110,7 @@ pub(super) fn to_queues(rows: Vec<Fields>) -> Queues {
     queues
 }
 
-/// Follows stored headers. They may not be valid JSON, so only Rust parses them.
+/// A rough test to write after stored headers. Headers may be invalid JSON, so only Rust parses them.
 pub(super) const MAY_BE_MEMBER: &str = "LIKE '%sendoff-batch%'";
 
 /// The start of every query for [`to_row`]. The worker, the content and what follows are optional.
@@ -148,7 +148,14 @@ pub(super) fn to_row(mut fields: Fields) -> DeliveryRow {
     row
 }
 
-fn live_worker(sql: &Sql) -> String {
+pub(super) fn in_seq_order(rows: Vec<Fields>) -> Vec<DeliveryRow> {
+    let mut rows = Vec::from_iter(rows.into_iter().map(to_row));
+    rows.sort_unstable_by_key(|row| row.seq);
+    rows
+}
+
+/// The worker that has claimed `d`, if its lease is running.
+pub(super) fn live_worker(sql: &Sql) -> String {
     format!(
         "(SELECT w.id FROM sendoff_outbox_worker w WHERE w.id = d.worker AND abs({} - w.seen_at) < w.lease_us)",
         sql.now()
@@ -170,15 +177,6 @@ pub(super) fn own_or_orphaned(sql: &Sql, worker: &str) -> String {
     let (live, table, worker) = (live_worker(sql), sql.deliveries("d", "claim"), sql.text(worker));
     format!(
         "{COLUMNS}, {live} FROM {table} WHERE d.claim IS NOT NULL AND coalesce({live}, {worker}) = {worker}"
-    )
-}
-
-/// For MySQL, where a frozen handler's check of its claim would block the takeover, and so all writes.
-pub(super) fn unlocked(sql: &Sql, seqs: Vec<i64>) -> String {
-    let seqs = sql.is_in(Param::integers(seqs));
-    format!(
-        "SELECT seq FROM {} WHERE seq {seqs} FOR UPDATE SKIP LOCKED",
-        sql.deliveries("d", "seq")
     )
 }
 

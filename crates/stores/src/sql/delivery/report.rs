@@ -10,7 +10,7 @@ use super::dialect::{Dialect, Param, Sql, Statement};
 /// A member, its error, and the update that ends its delivery.
 type Ended<'a> = (&'a BatchMember, Option<String>, Option<&'a Update>);
 
-/// Precedes the updates.
+/// Reports the members that these updates fail. It must run before the updates, which end the claims.
 pub(super) fn failures(dialect: Dialect, updates: &[Update]) -> Vec<Statement> {
     let failed = updates
         .iter()
@@ -23,7 +23,7 @@ pub(super) fn failures(dialect: Dialect, updates: &[Update]) -> Vec<Statement> {
     })
 }
 
-/// Follows the updates.
+/// Reports the members that have no delivery left. It must run after the updates.
 pub(super) fn successes(dialect: Dialect, updates: &[Update]) -> Vec<Statement> {
     statements(
         dialect,

@@ -2,16 +2,16 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 
 use super::handler::Around;
 use super::subscriber::Subscriber;
 use crate::backend::Store;
 use crate::error::{Error, Result};
 use crate::outbox::Wake;
-use crate::relay::subscribers::Arrivals;
 use crate::relay::{
     Policy, Progress, Readiness, RelaySettings, Report, ReportHook, Routes, Timings, emit,
 };
@@ -19,31 +19,34 @@ use crate::store::delivery::{BatchMember, DeliveryRow, DeliveryStore, Subscriber
 use crate::store::{LiveRelay, RelayId};
 use crate::time::Clock;
 
-pub(super) struct Parts {
+pub(super) struct Setup {
     pub(super) id: RelayId,
     pub(super) store: Store,
     pub(super) deliveries: Arc<dyn DeliveryStore>,
     pub(super) subscribers: Vec<Subscriber>,
-    /// Of the handlers that hold a transaction.
+    /// How many handlers may hold a transaction at once.
     pub(super) concurrency: usize,
-    /// As many again can complete a call, so that a burst leaves the application some connections.
+    /// Limits the transactions that complete calls, so that a burst leaves the application some connections.
     pub(super) completions: Arc<Semaphore>,
     pub(super) around: Option<Around>,
     pub(super) stop_timeout: Duration,
     pub(super) routes: Option<Routes>,
     pub(super) settings: RelaySettings,
     pub(super) wake: Wake,
-    pub(super) arrivals: Arc<Arrivals>,
+    /// The fewest live workers that run any one of this worker's subscribers.
+    pub(super) replicas: AtomicUsize,
+    /// An idle worker holds this during each store call, so that one connection serves all its calls.
+    pub(super) idle_turn: Arc<Mutex<()>>,
     pub(super) report: ReportHook,
     pub(super) clock: Clock,
     pub(super) readiness: Readiness,
-    /// Also ready while the worker leaves the lanes to others.
+    /// The readiness of the worker's relay. It is true while the worker runs no relay.
     pub(super) relay_readiness: Readiness,
     pub(super) progress: Progress,
     pub(super) timings: Timings,
 }
 
-impl Parts {
+impl Setup {
     pub(super) fn new(store: &Store) -> Result<Self> {
         Ok(Self {
             id: RelayId::of_worker(),
@@ -57,7 +60,8 @@ impl Parts {
             routes: None,
             settings: RelaySettings::default(),
             wake: Wake::new(),
-            arrivals: Arc::default(),
+            replicas: AtomicUsize::new(1),
+            idle_turn: Arc::default(),
             report: Arc::new(|report| tracing::warn!("{report:?}")),
             clock: Clock::system(),
             readiness: Readiness::default(),
@@ -78,7 +82,7 @@ impl Parts {
         self.subscribers.iter().position(|one| one.name.as_str() == name)
     }
 
-    /// An override may name the topic with or without the subscriber's prefix.
+    /// The retry policy of a delivery. An override may name the topic with or without the subscriber's prefix.
     pub(super) fn policy(&self, subscriber: &str, topic: &str) -> Policy {
         let base = self.settings.policy();
         let base =
@@ -112,9 +116,9 @@ impl Parts {
     }
 }
 
-impl fmt::Debug for Parts {
+impl fmt::Debug for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Parts")
+        f.debug_struct("Setup")
             .field("id", &self.id)
             .field("subscribers", &self.subscribers)
             .finish_non_exhaustive()

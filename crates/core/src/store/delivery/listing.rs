@@ -1,0 +1,90 @@
+//! What the registry holds besides subscribers and their topics: the targets of relays, and give-up handlers.
+//!
+//! Both are stored in the subscribers' table, under reserved names and topics that only this module uses.
+
+use super::give_up::GiveUp;
+use super::subscribers::Subscribers;
+use crate::message::TopicPattern;
+
+/// Stored for [`Listing::Unsubscribed`]. No subscriber can take a reserved topic.
+const UNSUBSCRIBED: &str = "$sendoff.unsubscribed";
+/// Stored for [`Listing::Guessed`], beside the pattern for all topics.
+const GUESSED: &str = "$sendoff.guessed";
+
+/// The kind of process that publishes to a target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TargetsOf {
+    Relays,
+    Workers,
+}
+
+impl TargetsOf {
+    fn stored_name(self) -> &'static str {
+        match self {
+            Self::Relays => Subscribers::RELAYS,
+            Self::Workers => Subscribers::WORKERS,
+        }
+    }
+}
+
+/// The topics that a process publishes to its targets.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Listing<'a> {
+    /// These topics, even if a subscriber takes them too.
+    Shared(&'a [TopicPattern]),
+    /// Only the topics that no subscriber takes.
+    Unsubscribed,
+    /// All topics, as a worker must assume of a relay that has not listed its own.
+    Guessed,
+}
+
+impl Listing<'_> {
+    fn stored_topics(&self) -> Vec<&str> {
+        match self {
+            Self::Shared(topics) => topics.iter().map(TopicPattern::as_str).collect(),
+            Self::Unsubscribed => vec![UNSUBSCRIBED],
+            Self::Guessed => vec![">", GUESSED],
+        }
+    }
+}
+
+impl Subscribers {
+    /// A registry with nothing but this listing.
+    pub(crate) fn listing(of: TargetsOf, listing: Listing<'_>) -> Self {
+        let mut registry = Self::default();
+        registry.list(of, listing);
+        registry
+    }
+
+    pub(crate) fn list(&mut self, of: TargetsOf, listing: Listing<'_>) {
+        listing.stored_topics().into_iter().for_each(|topic| self.add(of.stored_name(), topic));
+    }
+
+    pub(crate) fn unlist(&mut self, of: TargetsOf) {
+        self.topics.remove(of.stored_name());
+    }
+
+    pub(crate) fn is_listed(&self, of: TargetsOf) -> bool {
+        self.topics.contains_key(of.stored_name())
+    }
+
+    /// Whether the registry has everything in this listing.
+    pub(crate) fn lists(&self, of: TargetsOf, listing: Listing<'_>) -> bool {
+        self.topics.get(of.stored_name()).is_some_and(|stored| {
+            listing
+                .stored_topics()
+                .into_iter()
+                .all(|topic| stored.iter().any(|one| one.as_str() == topic))
+        })
+    }
+
+    /// Whether any subscriber or target would get a message with this topic.
+    pub(crate) fn has_taker(&self, topic: &str) -> bool {
+        self.topics.values().flatten().any(|one| one.as_str() == UNSUBSCRIBED || one.matches(topic))
+    }
+
+    /// Asks for give-up deliveries in a registration.
+    pub(crate) fn add_give_up_handler(&mut self, subscriber: &str) {
+        self.topics.entry(subscriber.to_owned()).or_default().extend(GiveUp::TOPIC.parse().ok());
+    }
+}

@@ -1,0 +1,195 @@
+//! Chooses the transition of a claimed delivery, before and after its handler.
+
+use std::time::Duration;
+
+use super::attempt::AttemptResult;
+use super::setup::Setup;
+use super::subscriber::Subscriber;
+use super::{suspects, undecodable};
+use crate::message::Message;
+use crate::publisher::PublishError;
+use crate::relay::{Hold, Report};
+use crate::store::delivery::{
+    DeliveryRow, DeliveryState, Failure, Order, Quarantine, QueueKind, Subscribers, Transition,
+    prefixed, queue,
+};
+use crate::store::{FailedAttempt, PauseScope, QuarantineReason};
+
+/// The wait of a delivery that is left to other workers, so that they do not pass it back and forth.
+pub(super) const PASS_AFTER: Duration = Duration::from_secs(1);
+
+/// What to store, and what to report once it is stored.
+pub(super) struct Decision {
+    pub(super) transition: Transition,
+    pub(super) report: Option<Box<Report>>,
+}
+
+impl From<Transition> for Decision {
+    fn from(transition: Transition) -> Self {
+        Self { transition, report: None }
+    }
+}
+
+/// Returns the message if its handler may run. If the subscriber does not take the message's topic,
+/// `registry` must have been read after the claim.
+pub(super) fn before_handler(
+    setup: &Setup,
+    subscriber: &Subscriber,
+    row: &DeliveryRow,
+    pauses: &[PauseScope],
+    registry: &Subscribers,
+) -> Result<Message, Box<Decision>> {
+    let quarantine = |reason, error: &str| {
+        quarantine(setup, row, reason, &PublishError::permanent(error), false)
+    };
+    let park = |queue, wait| {
+        setup.progress.parked(1);
+        Transition::Park { queue, wait }.into()
+    };
+    let message = row
+        .message()
+        .map_err(|error| quarantine(QuarantineReason::Undecodable, &error.to_string()))?;
+    let topic = message.topic();
+    Err(Box::new(if row.is_applied {
+        duplicate(setup, row).into()
+    } else if row.is_cancelled {
+        Transition::Skip.into()
+    } else if let Some(pause) = queue::pause_for(pauses, &row.subscriber, topic, message.key()) {
+        park(QueueKind::Paused(pause.clone()), Duration::ZERO)
+    } else if suspects::is_fatal(row) {
+        quarantine(
+            QuarantineReason::Permanent,
+            "the process kept dying while it handled this message",
+        )
+    } else if subscriber.takes(topic) {
+        return Ok(message);
+    } else if registry.takes(&row.subscriber, topic) {
+        let wait = if row.state == DeliveryState::Parked { PASS_AFTER } else { Duration::ZERO };
+        park(QueueKind::for_versions_other_than(&subscriber.topics), wait)
+    } else {
+        quarantine(QuarantineReason::NoRoute, "its subscriber no longer takes this topic")
+    }))
+}
+
+pub(super) fn after_handler(setup: &Setup, row: &DeliveryRow, result: &AttemptResult) -> Decision {
+    let requested = |error| {
+        let mut failure = failure(setup, row, error);
+        failure.attempt.is_requested = true;
+        failure
+    };
+    Decision::from(match result {
+        AttemptResult::Applied => Transition::Complete,
+        AttemptResult::Duplicate => duplicate(setup, row),
+        AttemptResult::Cancelled => Transition::Interrupt,
+        AttemptResult::Crashed => Transition::Crash { suspicion: suspects::after_crash(row) },
+        AttemptResult::Unavailable(error) => Transition::Excuse(failure(setup, row, error)),
+        AttemptResult::Postponed(error, wait) => Transition::Postpone {
+            failure: requested(error),
+            wait: *wait,
+            order: order(setup, row),
+        },
+        AttemptResult::Throttled(error, wait) => {
+            Transition::Throttle { failure: requested(error), wait: *wait }
+        }
+        AttemptResult::Disconnected(error) if row.disconnects == 0 => {
+            setup.progress.unknown(1);
+            Transition::Reconnect(failure(setup, row, error))
+        }
+        AttemptResult::Rejected(error, reason) => {
+            return quarantine(setup, row, *reason, error, true);
+        }
+        AttemptResult::Failed(error) | AttemptResult::Disconnected(error) => {
+            return failed(setup, row, error);
+        }
+    })
+}
+
+fn duplicate(setup: &Setup, row: &DeliveryRow) -> Transition {
+    setup.progress.duplicate_delivery();
+    let (transition, cause) = match row.suspicion > 0 || !row.failures.is_empty() {
+        true => (Transition::Complete, "an interrupted attempt may have committed"),
+        false => (Transition::Duplicate, "its id may have been used again"),
+    };
+    tracing::warn!(
+        event = "duplicate",
+        subscriber = row.subscriber,
+        id = row.names.id,
+        source = row.names.source,
+        topic = row.names.topic,
+        "skipped a message that the subscriber has handled before; {cause}"
+    );
+    transition
+}
+
+fn failed(setup: &Setup, row: &DeliveryRow, error: &PublishError) -> Decision {
+    if setup.is_last_attempt(row) {
+        return quarantine(setup, row, QuarantineReason::Attempts, error, true);
+    }
+    setup.progress.failed(1);
+    let backoff = setup.policy(&row.subscriber, &row.names.topic).backoff;
+    let (wait, order) =
+        (backoff.wait_with_jitter(row.attempts.saturating_add(1)), order(setup, row));
+    let (seq, holds) = (row.seq + prefixed::SEQ_OFFSET, reported_hold(order));
+    let report = shown(row)
+        .map(|message| Report::PublishFailed { seq, message, error: error.clone(), holds }.into());
+    Decision {
+        transition: Transition::Retry { failure: failure(setup, row, error), wait, order },
+        report,
+    }
+}
+
+fn quarantine(
+    setup: &Setup,
+    row: &DeliveryRow,
+    reason: QuarantineReason,
+    error: &PublishError,
+    counts_attempt: bool,
+) -> Decision {
+    setup.progress.quarantined(1);
+    let order = if reason == QuarantineReason::NoRoute {
+        Order::DroppedTopic
+    } else if row.member.is_some() {
+        // Later members may have the same key, and their batch could not finish while they wait.
+        Order::FreesKey
+    } else {
+        order(setup, row)
+    };
+    let failure = failure(setup, row, error);
+    // A body that is tried again at every deploy must run the give-up handler only the first time.
+    let runs_give_up = failure.attempt.undecodable.as_ref().is_none_or(|one| one.requeues == 0);
+    let report = Report::Quarantined {
+        seq: row.seq + prefixed::SEQ_OFFSET,
+        message: shown(row),
+        reason,
+        error: error.to_string(),
+        holds: reported_hold(order),
+        cause: Box::new(error.clone()),
+    };
+    let quarantine = Quarantine { failure, reason, order, counts_attempt, runs_give_up };
+    Decision { transition: Transition::Quarantine(quarantine), report: Some(report.into()) }
+}
+
+fn failure(setup: &Setup, row: &DeliveryRow, error: &PublishError) -> Failure {
+    Failure {
+        attempt: FailedAttempt {
+            undecodable: error.is_undecodable.then(|| undecodable::record(setup, row).into()),
+            ..FailedAttempt::new(setup.clock.now(), error.detail())
+        },
+        stack: error.response().unwrap_or_default().to_owned(),
+        full_text: error.full_text().unwrap_or_default().to_owned(),
+    }
+}
+
+fn order(setup: &Setup, row: &DeliveryRow) -> Order {
+    let holds =
+        row.line.is_some() && setup.policy(&row.subscriber, &row.names.topic).hold != Hold::None;
+    if holds { Order::HoldsKey } else { Order::FreesKey }
+}
+
+fn reported_hold(order: Order) -> Hold {
+    if order == Order::HoldsKey { Hold::Key } else { Hold::None }
+}
+
+fn shown(row: &DeliveryRow) -> Option<Message> {
+    row.message().ok().map(|message| prefixed::message(&row.subscriber, &message))
+}

@@ -1,0 +1,83 @@
+//! Looks for due deliveries that this worker has not been told of.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::setup::Setup;
+use crate::error::Result;
+use crate::relay::pace::Pace;
+use crate::store::delivery::{QueueKind, Queues, Subscribers};
+
+/// The longest delay before a worker notices a pause's end, a throttle or another process's fan-out.
+pub(super) const POLL_MAX: Duration = Duration::from_secs(1);
+
+/// However many replicas a subscriber has, together they poll about as often as this many would.
+const POLLING_REPLICAS: usize = 2;
+
+pub(super) struct Poller {
+    setup: Arc<Setup>,
+    /// When the next poll is due. `None` while a poll is running.
+    pub(super) next: Option<Instant>,
+    pace: Pace,
+}
+
+pub(super) struct Polled {
+    pub(super) began_at: Instant,
+    pub(super) queues: Queues,
+    /// Empty unless a delivery waits for another version of its subscriber.
+    pub(super) registry: Subscribers,
+}
+
+impl Poller {
+    pub(super) fn new(setup: &Arc<Setup>, now: Instant) -> Self {
+        Self { setup: Arc::clone(setup), next: Some(now), pace: Pace::default() }
+    }
+
+    pub(super) fn begin(&mut self, now: Instant) -> impl Future<Output = Result<Polled>> + use<> {
+        self.next = None;
+        let store = Arc::clone(&self.setup.deliveries);
+        async move {
+            let queues = store.queues().await?;
+            let needs_registry = queues
+                .heads()
+                .any(|head| matches!(head.queue.kind, QueueKind::OtherVersions { .. }));
+            let registry =
+                if needs_registry { store.subscribers().await? } else { Subscribers::default() };
+            Ok(Polled { began_at: now, queues, registry })
+        }
+    }
+
+    pub(super) fn failed(&mut self, now: Instant) {
+        self.next = Some(now + POLL_MAX);
+    }
+
+    /// Schedules the next poll. Polls get quicker while they keep finding work.
+    pub(super) fn ended(
+        &mut self,
+        polled: &Polled,
+        found_work: bool,
+        due_in: Duration,
+        now: Instant,
+    ) {
+        if found_work {
+            self.pace.found(now);
+        }
+        let slowdown = (self.setup.replicas.load(Ordering::Relaxed) / POLLING_REPLICAS).max(1);
+        let interval =
+            self.setup.settings.poll.saturating_mul(slowdown.try_into().unwrap_or(u32::MAX));
+        // The jitter keeps replicas that started together from polling in step.
+        let interval = interval.min(POLL_MAX).mul_f64(0.9 + 0.1 * fastrand::f64());
+        let took = now - polled.began_at;
+        let delay = self.pace.delay(now, took, interval).min(due_in);
+        // An old snapshot makes polls slow, and they must not crowd out the work.
+        self.next = Some(now + delay.max(took * 5).min(POLL_MAX));
+    }
+
+    /// Brings the next poll forward, unless one is running.
+    pub(super) fn hasten(&mut self, at: Instant) {
+        self.next = self.next.min(Some(at));
+    }
+}

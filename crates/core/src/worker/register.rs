@@ -1,0 +1,62 @@
+//! Records a worker's subscribers and targets in the store's registry.
+
+use std::time::Duration;
+
+use super::setup::Setup;
+use super::upgrade;
+use crate::error::Result;
+use crate::relay::Routes;
+use crate::relay::subscribers::listing;
+use crate::store::delivery::{Listing, Subscribers, TargetsOf};
+use crate::store::{LiveRelay, RelayId};
+
+pub(super) async fn at_start(setup: &Setup) -> Result<()> {
+    let relays = setup.live_relays().await?;
+    upgrade::refuse_old_relays(&relays)?;
+    guess_relays(setup, &relays, &mut setup.deliveries.subscribers().await?).await?;
+    renew(setup, Duration::MAX).await?;
+    upgrade::register(setup).await
+}
+
+/// Also forgets the subscribers' other topics, if no worker has renewed those within `keep`.
+pub(super) async fn renew(setup: &Setup, keep: Duration) -> Result<()> {
+    let mut own = setup.own();
+    for one in setup.subscribers.iter().filter(|one| one.on_give_up.is_some()) {
+        own.add_give_up_handler(one.name.as_str());
+    }
+    if let Some(targets) = setup.routes.as_ref().and_then(listing) {
+        own.list(TargetsOf::Workers, targets);
+    }
+    setup.deliveries.register(&own, keep).await
+}
+
+/// Whether the relay runs outside a worker.
+fn is_plain(relay: &LiveRelay) -> bool {
+    !relay.id.ends_with(RelayId::WORKER_SUFFIX) && !upgrade::is_old_worker(relay)
+}
+
+/// Lists a relay that is idle, and so has not noticed the subscribers yet. The relay corrects the guess later.
+pub(super) async fn guess_relays(
+    setup: &Setup,
+    relays: &[LiveRelay],
+    registry: &mut Subscribers,
+) -> Result<()> {
+    if relays.iter().any(is_plain) && !registry.is_listed(TargetsOf::Relays) {
+        let guess = Subscribers::listing(TargetsOf::Relays, Listing::Guessed);
+        setup.deliveries.register(&guess, Duration::MAX).await?;
+        registry.topics.extend(guess.topics);
+    }
+    Ok(())
+}
+
+pub(super) fn warn_of_other_targets(setup: &Setup, relays: &[LiveRelay]) {
+    let Some(own) = setup.routes.as_ref().map(Routes::shown_all) else { return };
+    for relay in relays.iter().filter(|one| is_plain(one) && one.target.as_ref() != Some(&own)) {
+        tracing::warn!(
+            event = "targets_differ",
+            relay = relay.id,
+            "a relay has other targets than this worker, and only one of the two publishes each message; \
+             give the worker the same targets, or none"
+        );
+    }
+}

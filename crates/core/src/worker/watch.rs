@@ -1,0 +1,154 @@
+//! A worker's periodic check: it renews the registration, chooses the role, and requeues what can run again.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::OptionFuture;
+use tokio::time::{Instant, sleep};
+
+use super::members::Sweep;
+use super::role::Role;
+use super::setup::Setup;
+use super::undecodable::DeployWatch;
+use super::upgrade::Upgrade;
+use super::{register, requeue};
+use crate::error::Result;
+use crate::store::delivery::{Peers, Subscribers};
+
+/// The time between checks. A worker without a relay waits the longer, the more workers there are.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY_MAX: Duration = Duration::from_secs(5);
+const WAIT_PER_WORKER: Duration = Duration::from_millis(250);
+
+const REGISTER_EVERY: Duration = Duration::from_secs(10);
+
+/// How long a subscriber keeps a topic that no running worker has, as during a deploy.
+const KEEP_TOPICS: Duration = Duration::from_secs(60);
+
+pub(super) struct Watch<'a> {
+    setup: &'a Setup,
+    pub(super) role: Option<Role>,
+    /// How many workers were live at the last check.
+    workers: u32,
+    next_renewal: Instant,
+    /// Since when every check has succeeded.
+    up_since: Instant,
+    /// Another relay may have been quarantining a message during the first requeue, so a second one follows.
+    owes_requeue: bool,
+    upgrade: Upgrade,
+    members: Sweep,
+    deploys: DeployWatch,
+}
+
+impl<'a> Watch<'a> {
+    pub(super) fn new(setup: &'a Setup) -> Self {
+        Self {
+            setup,
+            role: None,
+            workers: 1,
+            next_renewal: Instant::now(),
+            up_since: Instant::now(),
+            owes_requeue: false,
+            upgrade: Upgrade::default(),
+            members: Sweep::default(),
+            deploys: DeployWatch::default(),
+        }
+    }
+
+    /// Runs checks until one of them changes the role.
+    pub(super) async fn role_changes(&mut self) {
+        let (setup, is_spare) =
+            (self.setup, matches!(self.role, Some(Role::StandingBy | Role::Yielding)));
+        loop {
+            let turn = OptionFuture::from(is_spare.then(|| setup.idle_turn.lock())).await;
+            match Box::pin(self.check()).await {
+                Ok(role) if self.role.replace(role) != Some(role) => return,
+                Ok(_) => {}
+                Err(error) => self.failed(&error),
+            }
+            drop(turn);
+            // The jitter keeps workers that started together from all taking up a relay's place at once.
+            let spare = (WAIT_PER_WORKER * self.workers)
+                .min(CHECK_EVERY_MAX)
+                .mul_f64(0.5 + fastrand::f64());
+            sleep(if is_spare { spare.max(CHECK_EVERY) } else { CHECK_EVERY }).await;
+        }
+    }
+
+    fn failed(&mut self, error: &crate::Error) {
+        self.up_since = Instant::now();
+        tracing::error!(event = "worker_check_failed", %error, "the worker's periodic check failed");
+    }
+
+    async fn check(&mut self) -> Result<Role> {
+        let (setup, is_due) = (self.setup, Instant::now() >= self.next_renewal);
+        if is_due && let Err(error) = self.renew().await {
+            // Once the worker is registered, a locked row of the registry must not keep it from relaying.
+            if self.role.is_none() {
+                return Err(error);
+            }
+            self.failed(&error);
+        }
+        let (mut registry, mut peers) =
+            (setup.deliveries.subscribers().await?, setup.deliveries.peers().await?);
+        let relays = match peers.relays.take() {
+            Some(relays) => relays,
+            None => setup.live_relays().await?,
+        };
+        self.count_replicas(&peers);
+        if self.upgrade.must_wait(setup, &relays, &registry).await? {
+            return Ok(Role::Waiting);
+        }
+        register::guess_relays(setup, &relays, &mut registry).await?;
+        let role = Role::among(&relays, setup, &registry);
+        self.requeue_unwanted(role, is_due, &registry).await?;
+        if is_due {
+            register::warn_of_other_targets(setup, &relays);
+            let workers = BTreeSet::from_iter(peers.workers.into_keys());
+            self.deploys
+                .check(setup, workers)
+                .await
+                .unwrap_or_else(|error| setup.store_failed(error));
+        }
+        // This follows the requeue, which may have found a subscriber for the members.
+        if role != Role::StandingBy {
+            self.members
+                .step(&*setup.deliveries)
+                .await
+                .unwrap_or_else(|error| setup.store_failed(error));
+        }
+        Ok(role)
+    }
+
+    async fn renew(&mut self) -> Result<()> {
+        // After an outage, the other versions of the subscribers get time to register again.
+        let is_steady = self.up_since.elapsed() >= REGISTER_EVERY * 2;
+        register::renew(self.setup, if is_steady { KEEP_TOPICS } else { Duration::MAX }).await?;
+        self.upgrade.renew(self.setup).await?;
+        self.next_renewal = Instant::now() + REGISTER_EVERY;
+        Ok(())
+    }
+
+    fn count_replicas(&mut self, Peers { workers, .. }: &Peers) {
+        let replicas =
+            |name| workers.values().filter(|subscribers| subscribers.contains::<str>(name)).count();
+        let fewest = self.setup.subscribers.iter().map(|one| replicas(one.owner())).min();
+        self.setup.replicas.store(fewest.unwrap_or(1), Ordering::Relaxed);
+        self.workers = workers.len().try_into().unwrap_or(u32::MAX);
+    }
+
+    async fn requeue_unwanted(
+        &mut self,
+        role: Role,
+        is_due: bool,
+        registry: &Subscribers,
+    ) -> Result<()> {
+        let is_new_role = self.role != Some(role);
+        if is_new_role || (is_due && self.owes_requeue) {
+            requeue::unwanted(self.setup, registry).await?;
+            self.owes_requeue = is_new_role;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,123 @@
+//! The statements that make deliveries ready, and that claim them.
+//!
+//! `ready_at` equals `run_at` while a delivery is ready, and is otherwise null.
+
+use std::collections::BTreeSet;
+
+use sendoff_core::Result;
+use sendoff_core::store::delivery::{Change, Exchange, Update, Want};
+
+use super::dialect::{Dialect, Param, Sql, Statement};
+use super::unsupported;
+
+/// Whether the delivery `f` is neither ready, claimed nor quarantined.
+const IS_IDLE: &str = "coalesce(f.ready_at, f.claim, f.quarantined_at) IS NULL";
+
+pub(super) fn want(dialect: Dialect, exchange: &Exchange, want: &Want) -> Result<Statement> {
+    // Claims the candidates in order, up to the size limit or the first candidate that `stops` the run.
+    let statement = |candidates: &dyn Fn(&Sql) -> String| {
+        dialect.statement(|sql| {
+            let seqs = format!(
+                "SELECT seq FROM (SELECT seq, sum(size) OVER w - size AS bytes, sum(stops) OVER w AS stops
+                   FROM ({}) c WINDOW w AS (ORDER BY place, seq ROWS UNBOUNDED PRECEDING)) c
+                  WHERE bytes < {} AND stops = 0",
+                candidates(sql),
+                sql.count(exchange.bytes_max.max(1)),
+            );
+            let (claim, worker) = (sql.integer(exchange.claim), sql.text(exchange.worker.as_str()));
+            sql.update(&seqs, &format!("claim = {claim}, worker = {worker}, ready_at = NULL"))
+        })
+    };
+    match want {
+        Want::Ready { queue, from, rows_max } => Ok(statement(&|sql| {
+            format!(
+                "SELECT seq, size, ready_at AS place, 0 AS stops FROM {}
+                  WHERE queue = {} AND ready_at >= {} AND ready_at <= {} ORDER BY ready_at, seq LIMIT {} {}",
+                sql.deliveries("f", "ready"),
+                sql.text(queue.as_str()),
+                sql.integer(from.as_microsecond()),
+                sql.now(),
+                sql.count(*rows_max),
+                sql.skip_locked(),
+            )
+        })),
+        // Skipping a locked row here would let the next one overtake it.
+        Want::Behind { line, seq, claim, rows_max } => Ok(statement(&|sql| {
+            let (line, seq, claim) = (sql.integer(*line), sql.integer(*seq), sql.integer(*claim));
+            let is_claimed = format!(
+                "AND (SELECT a.claim FROM sendoff_outbox_delivery a WHERE a.seq = {seq}) = {claim}"
+            );
+            format!(
+                "SELECT seq, size, 0 AS place,
+                        CASE WHEN coalesce(claim, quarantined_at) IS NOT NULL OR run_at > {} OR {} THEN 1 ELSE 0 END AS stops
+                   FROM {} LIMIT {}",
+                sql.now(),
+                sql.is_locked("f.seq"),
+                sql.in_order("line", &line, &seq, &is_claimed),
+                sql.count(*rows_max),
+            )
+        })),
+        _ => Err(unsupported()),
+    }
+}
+
+/// Claims the first delivery of each of [`Exchange::successors`], or else makes that delivery ready.
+pub(super) fn successors(sql: &Sql, exchange: &Exchange) -> String {
+    let (at, share) = (due_at(sql), sql.count(exchange.bytes_max / exchange.successors.len()));
+    let if_fits = format!("CASE WHEN run_at <= {} AND size <= {share} THEN", sql.now());
+    let (claim, worker) = (sql.integer(exchange.claim), sql.text(exchange.worker.as_str()));
+    sql.update(
+        &idle_heads(sql, &exchange.successors),
+        &format!("claim = {if_fits} {claim} END, worker = {if_fits} {worker} END, ready_at = {if_fits} NULL ELSE {at} END, run_at = {at}"),
+    )
+}
+
+/// Makes the deliveries ready that these updates have freed, except in the lines of `successors`.
+pub(super) fn promote_after(
+    dialect: Dialect,
+    updates: &[&Update],
+    successors: &BTreeSet<i64>,
+) -> Vec<Statement> {
+    let lines = updates.iter().filter_map(|one| one.line).filter(|line| !successors.contains(line));
+    let mut statements = Vec::from_iter(promote_lines(dialect, lines));
+    let has_no_line = |one: &Update| matches!(&one.change, Change::Release(change) if change.line.unwrap_or(one.line).is_none());
+    let alone = Vec::from_iter(updates.iter().filter(|one| has_no_line(one)).map(|one| one.seq));
+    if !alone.is_empty() {
+        statements.push(dialect.statement(|sql| {
+            let seqs = sql.is_in(Param::integers(alone));
+            promote_alone(sql, &format!("{} WHERE f.seq {seqs}", sql.deliveries("f", "seq")))
+        }));
+    }
+    statements
+}
+
+/// Makes the first delivery of each line ready, unless it is claimed or quarantined.
+pub(super) fn promote_lines(
+    dialect: Dialect,
+    lines: impl Iterator<Item = i64>,
+) -> Option<Statement> {
+    let lines = Some(BTreeSet::from_iter(lines)).filter(|lines| !lines.is_empty())?;
+    Some(dialect.statement(|sql| promote(sql, &idle_heads(sql, &lines))))
+}
+
+/// Makes those of the deliveries `f` ready that have no line. `rows` has their table and a `WHERE` clause.
+pub(super) fn promote_alone(sql: &Sql, rows: &str) -> String {
+    promote(sql, &format!("SELECT f.seq FROM {rows} AND f.line IS NULL AND {IS_IDLE}"))
+}
+
+fn promote(sql: &Sql, seqs: &str) -> String {
+    sql.update(seqs, &format!("ready_at = {0}, run_at = {0}", due_at(sql)))
+}
+
+fn due_at(sql: &Sql) -> String {
+    format!("{}(run_at, {})", sql.greatest(), sql.now())
+}
+
+/// For each line, returns the seq of its first delivery if that one is idle, and otherwise null.
+fn idle_heads(sql: &Sql, lines: &BTreeSet<i64>) -> String {
+    format!(
+        "SELECT (SELECT CASE WHEN {IS_IDLE} THEN f.seq END FROM {} LIMIT 1) AS seq FROM {}",
+        sql.in_order("line", "v.line", "0", ""),
+        sql.table([("line", Param::integers(lines.iter().copied()))]),
+    )
+}

@@ -1,0 +1,114 @@
+//! Assembles the one write that stores results, fans out and claims.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use sendoff_core::store::delivery::{Claims, Exchange, Update};
+use sendoff_core::{ErrorKind, Result};
+
+use super::dialect::{Dialect, Param, Statement};
+use super::{Deliveries, Purpose, claim, fan_out, locked, read, report, write};
+
+/// Who stores the updates.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Writer {
+    /// Equal changes share a statement, so [`Claims::lost`] may be incomplete.
+    Worker,
+    /// Each update has a statement of its own, and the write waits for the disk.
+    Operator,
+}
+
+impl Deliveries {
+    pub(super) async fn store_and_claim(
+        &self,
+        exchange: &Exchange,
+        writer: Writer,
+    ) -> Result<Claims> {
+        let expects_locks =
+            self.last_lock.is_recent() || exchange.updates.iter().any(|one| one.may_be_running);
+        if !expects_locks {
+            match self.try_exchange(exchange, writer, None).await {
+                Err(error)
+                    if error.kind() == ErrorKind::Locked && self.dialect != Dialect::Sqlite => {}
+                result => return result,
+            }
+        }
+        let locked = self.locked(&exchange.updates).await?;
+        let mut rest = Cow::Borrowed(exchange);
+        if !locked.is_empty() {
+            rest.to_mut().updates.retain(|one| !locked.contains(&one.seq));
+        }
+        self.try_exchange(&rest, writer, Some(locked)).await
+    }
+
+    /// `locked` has the updates that were left out, if a search for locks came first.
+    async fn try_exchange(
+        &self,
+        exchange: &Exchange,
+        writer: Writer,
+        locked: Option<BTreeSet<i64>>,
+    ) -> Result<Claims> {
+        let (dialect, mut statements) = (self.dialect, Vec::new());
+        // After a search, a lock is most likely another worker's search, which is worth waiting for.
+        if locked.is_none() && !exchange.updates.is_empty() {
+            statements.extend(locked::fail_if_locked(dialect, |sql| {
+                let seqs = Param::integers(exchange.updates.iter().map(|one| one.seq));
+                format!("{} WHERE d.seq {}", sql.deliveries("d", "seq"), sql.is_in(seqs))
+            }));
+        }
+        let groups = add_updates(&mut statements, dialect, exchange, writer)?;
+        let claims_from = statements.len();
+        if !exchange.successors.is_empty() {
+            statements.push(dialect.statement(|sql| claim::successors(sql, exchange)));
+        }
+        let fan_out = fan_out::within(dialect, exchange);
+        let mut claims = Claims::default();
+        (claims.locked, claims.has_fanned_out) = (locked.unwrap_or_default(), fan_out.is_some());
+        statements.extend(fan_out.into_iter().flatten());
+        for want in &exchange.wants {
+            statements.push(claim::want(dialect, exchange, want)?);
+        }
+
+        let purpose = if writer == Writer::Operator || claims.has_fanned_out {
+            Purpose::Durable
+        } else {
+            Purpose::Work
+        };
+        let (counts, mut results) = if statements.len() == claims_from {
+            (self.write(purpose, statements).await?, Vec::new())
+        } else {
+            let rows = dialect.statement(|sql| read::claimed(sql, exchange.claim));
+            let pauses = dialect.statement(|_| read::PAUSES.to_owned());
+            self.database.claim(purpose, statements, claims_from, vec![rows, pauses]).await?
+        };
+        let unmatched = groups.into_iter().filter(|(place, _)| counts[*place] == 0);
+        claims.lost = unmatched.flat_map(|(_, seqs)| seqs).collect();
+        claims.pauses = read::to_queues(results.pop().unwrap_or_default()).pauses;
+        claims.rows = read::in_seq_order(results.pop().unwrap_or_default());
+        Ok(claims)
+    }
+}
+
+/// Returns each group of updates that share a statement: the statement's index, and their seqs.
+fn add_updates(
+    statements: &mut Vec<Statement>,
+    dialect: Dialect,
+    exchange: &Exchange,
+    writer: Writer,
+) -> Result<Vec<(usize, Vec<i64>)>> {
+    let (mut updates, mut groups) = (Vec::from_iter(&exchange.updates), Vec::new());
+    if writer == Writer::Worker {
+        // The sort is stable, and an outcome is the last change of its delivery.
+        updates.sort_by_key(|one| one.change.outcome());
+    }
+    statements.extend(report::failures(dialect, &exchange.updates));
+    let shares =
+        |one: &&Update, next: &&Update| writer == Writer::Worker && one.change == next.change;
+    for alike in updates.chunk_by(shares) {
+        statements.extend(write::change(dialect, alike)?);
+        groups.push((statements.len() - 1, alike.iter().map(|one| one.seq).collect()));
+    }
+    statements.extend(report::successes(dialect, &exchange.updates));
+    statements.extend(claim::promote_after(dialect, &updates, &exchange.successors));
+    Ok(groups)
+}

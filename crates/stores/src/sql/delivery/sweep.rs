@@ -1,0 +1,106 @@
+//! The periodic cleanup of the delivery tables. Only the repair of lines takes the writers' lock.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use sendoff_core::Result;
+
+use super::dialect::{Param, Sql};
+use super::read::{self, integer, number};
+use super::{Deliveries, Purpose, activity, claim, fan_out, history};
+use crate::sweep::Sweep;
+
+/// The sweep shares its connection with new messages, so each of its statements must be short.
+const PAGE: u32 = 500;
+/// How many times its limit a sweep reads in search of marks. A mark stays while its message's target is down.
+const MARKS_SEARCHED: u32 = 10;
+
+impl Deliveries {
+    pub(crate) async fn sweep(&self, sweep: &mut Sweep, rows_max: u32) -> Result<()> {
+        // Outcomes outlast the last subscriber.
+        sweep.record("outcomes", self.expire_outcomes(rows_max).await)?;
+        sweep.record("fanned_out", self.forget_marks(rows_max).await)?;
+        if !self.has_subscribers.load(SeqCst) {
+            return Ok(());
+        }
+        sweep.record("lines", self.repair(rows_max).await.map(|()| 0))?;
+        let forget = [forget_workers, activity::expire].map(|text| self.dialect.statement(text));
+        sweep.record("workers", self.write(Purpose::Chore, forget.into()).await.map(|_| 0))
+    }
+
+    /// Frees the lines whose first delivery was deleted by hand.
+    async fn repair(&self, rows_max: u32) -> Result<()> {
+        let after = self.repaired_to.load(SeqCst);
+        let page = self.query(Purpose::Work, |sql| read::stuck(sql, after, rows_max)).await?;
+        let rows =
+            Vec::from_iter(page.into_iter().map(|mut row| (number(&mut row), integer(&mut row))));
+        let next = rows.last().filter(|_| rows.len() >= rows_max as usize);
+        self.repaired_to.store(next.map_or(0, |(seq, _)| *seq), SeqCst);
+        let promote = claim::promote_lines(self.dialect, rows.iter().filter_map(|(_, line)| *line));
+        self.write(Purpose::Work, Vec::from_iter(promote)).await.map(drop)
+    }
+
+    async fn expire_outcomes(&self, rows_max: u32) -> Result<u64> {
+        let (page, mut deleted) = (PAGE.min(rows_max), 0);
+        for _ in 0..rows_max.div_ceil(PAGE) {
+            let mut range = self.query(Purpose::Work, |sql| history::expired(sql, page)).await?;
+            let Some((first, last)) =
+                range.first_mut().and_then(|row| integer(row).zip(integer(row)))
+            else {
+                break;
+            };
+            let delete = self.dialect.statement(|sql| history::delete(sql, first, last, page));
+            deleted += self.write(Purpose::Chore, vec![delete]).await?[0];
+        }
+        Ok(deleted)
+    }
+
+    /// Deletes the marks of messages that have left the outbox.
+    async fn forget_marks(&self, rows_max: u32) -> Result<u64> {
+        let (page, mut deleted) = (PAGE.min(rows_max), 0);
+        for _ in 0..rows_max.div_ceil(PAGE) * MARKS_SEARCHED {
+            let (mut after, mut gone) = (self.swept_to.load(SeqCst), Vec::new());
+            let rows = self.query(Purpose::Work, |sql| marks(sql, after, page)).await?;
+            let is_last = rows.len() < page as usize;
+            for mut row in rows {
+                after = number(&mut row);
+                gone.extend(integer(&mut row).is_none().then_some(after));
+            }
+            self.swept_to.store(if is_last { 0 } else { after }, SeqCst);
+            if !gone.is_empty() {
+                deleted += self
+                    .write(Purpose::Chore, vec![self.dialect.statement(|sql| unmark(sql, &gone))])
+                    .await?[0];
+            }
+            if is_last || deleted >= rows_max.into() {
+                break;
+            }
+        }
+        Ok(deleted)
+    }
+}
+
+/// Returns the seq of each mark, and the same seq again if its message is still in the outbox.
+fn marks(sql: &Sql, after: i64, rows_max: u32) -> String {
+    format!(
+        "SELECT m.seq, (SELECT o.seq FROM {} WHERE o.seq = m.seq) FROM sendoff_outbox_fanned_out m
+          WHERE m.seq > {} ORDER BY m.seq LIMIT {}",
+        fan_out::outbox(sql),
+        sql.integer(after),
+        sql.count(rows_max)
+    )
+}
+
+fn unmark(sql: &Sql, seqs: &[i64]) -> String {
+    format!(
+        "DELETE FROM sendoff_outbox_fanned_out WHERE seq {}",
+        sql.is_in(Param::integers(seqs.iter().copied()))
+    )
+}
+
+/// Keeps the row without an id, which is the writers' lock on MySQL.
+fn forget_workers(sql: &Sql) -> String {
+    format!(
+        "DELETE FROM sendoff_outbox_worker WHERE id <> '' AND seen_at + lease_us + 60000000 < {}",
+        sql.now()
+    )
+}

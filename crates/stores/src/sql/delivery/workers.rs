@@ -1,0 +1,152 @@
+//! What workers record about themselves: their subscribers, their leases and their reports.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use sendoff_core::Result;
+use sendoff_core::store::LiveRelay;
+use sendoff_core::store::delivery::{Peers, Subscribers, WorkerReport};
+
+use super::dialect::{Dialect, Param, Sql, Statement};
+use super::read::text;
+use super::{Deliveries, Purpose, activity, locked};
+use crate::sql::value::Fields;
+
+pub(super) fn register(dialect: Dialect, all: &Subscribers, keep: Duration) -> Vec<Statement> {
+    if all.topics.is_empty() {
+        return Vec::new();
+    }
+    let pairs = all
+        .topics
+        .iter()
+        .flat_map(|(name, topics)| topics.iter().map(|topic| (name.as_str(), topic.as_str())));
+    let pairs = BTreeSet::from_iter(pairs);
+    let rows = |sql: &Sql| {
+        let names = sql.is_in(Param::texts(all.topics.keys().map(String::as_str)));
+        format!("sendoff_outbox_subscriber WHERE name {names}")
+    };
+    let forget = |sql: &Sql| {
+        format!(
+            "DELETE FROM {} AND abs({} - seen_at) >= {}",
+            rows(sql),
+            sql.now(),
+            sql.micros(keep)
+        )
+    };
+    let record = |sql: &Sql| {
+        let (names, topics): (Vec<_>, Vec<_>) = pairs.iter().copied().unzip();
+        format!(
+            "INSERT INTO sendoff_outbox_subscriber (name, topic, seen_at)
+             SELECT v.name, v.topic, {now} FROM {} WHERE true {} seen_at = {now}",
+            sql.table([("name", Param::texts(names)), ("topic", Param::texts(topics))]),
+            sql.on_conflict("name, topic"),
+            now = sql.now(),
+        )
+    };
+    let (check, record) = (
+        locked::fail_if_locked(dialect, rows),
+        (!pairs.is_empty()).then(|| dialect.statement(record)),
+    );
+    [check, Some(dialect.statement(forget)), record].into_iter().flatten().collect()
+}
+
+impl Deliveries {
+    /// The usual renewal is one statement on the worker's own row, so that no other worker can delay it.
+    pub(super) async fn renew_lease(
+        &self,
+        worker: &str,
+        lease: Duration,
+        report: &WorkerReport,
+    ) -> Result<()> {
+        let running = serde_json::json!(report.running).to_string();
+        let set = |sql: &Sql| {
+            format!(
+                "seen_at = {}, lease_us = {}, running = {}",
+                sql.now(),
+                sql.micros(lease),
+                sql.text(running.as_str())
+            )
+        };
+        let renew = self.dialect.statement(|sql| {
+            format!(
+                "UPDATE sendoff_outbox_worker SET {} WHERE id = {} AND NOT ({})",
+                set(sql),
+                sql.text(worker),
+                is_in_future(sql)
+            )
+        });
+        if self.write(Purpose::Lease, vec![renew]).await?[0] > 0 {
+            return Ok(());
+        }
+        // Either the worker is new, or the clock was set back.
+        let in_future =
+            |sql: &Sql| format!("FROM sendoff_outbox_worker WHERE {}", is_in_future(sql));
+        if !self
+            .query(Purpose::Work, |sql| format!("SELECT 1 {}", in_future(sql)))
+            .await?
+            .is_empty()
+        {
+            let forget = self.dialect.statement(|sql| format!("DELETE {}", in_future(sql)));
+            self.write(Purpose::Work, vec![forget, self.dialect.statement(rewind)]).await?;
+        }
+        let insert = self.dialect.statement(|sql| {
+            format!(
+                "INSERT INTO sendoff_outbox_worker (id, seen_at, lease_us, running) VALUES ({}, {}, {}, {}) {} {}",
+                sql.text(worker), sql.now(), sql.micros(lease), sql.text(running.as_str()), sql.on_conflict("id"), set(sql),
+            )
+        });
+        self.write(Purpose::Lease, vec![insert]).await.map(drop)
+    }
+
+    /// All workers add to the same rows. A lock on one of those costs some statistics, but no worker its lease.
+    pub(super) async fn add_attempts(&self, report: &WorkerReport) {
+        let add = report
+            .attempts
+            .iter()
+            .map(|(name, one)| self.dialect.statement(|sql| activity::add(sql, name, one)));
+        if let Err(error) = self.write(Purpose::Chore, add.collect()).await {
+            tracing::warn!(%error, "failed to record the handlers' statistics");
+        }
+    }
+}
+
+fn is_in_future(sql: &Sql) -> String {
+    format!("seen_at > {} + 1000000", sql.now())
+}
+
+/// After the clock was set back, makes the deliveries due again that were due before.
+fn rewind(sql: &Sql) -> String {
+    format!(
+        "UPDATE sendoff_outbox_delivery SET run_at = {now}, ready_at = CASE WHEN ready_at IS NOT NULL THEN {now} END
+          WHERE state <> 'retrying' AND run_at > {now}",
+        now = sql.now()
+    )
+}
+
+/// Returns each live worker with its report, and each live relay with its target and version.
+pub(super) fn peers(sql: &Sql) -> String {
+    format!(
+        "SELECT 'worker', id, running, NULL FROM sendoff_outbox_worker WHERE abs({now} - seen_at) < lease_us
+         UNION ALL SELECT 'relay', id, target, version FROM sendoff_relay WHERE {} > {now}",
+        sql.time("lease_until"),
+        now = sql.now(),
+    )
+}
+
+pub(super) fn to_peers(rows: Vec<Fields>) -> Peers {
+    let (mut peers, mut relays) = (Peers::default(), Vec::new());
+    for mut row in rows {
+        let (kind, id) = (text(&mut row), text(&mut row));
+        if kind == "worker" {
+            let running: BTreeMap<String, serde_json::Value> =
+                serde_json::from_str(&text(&mut row)).unwrap_or_default();
+            peers.workers.insert(id, running.into_keys().collect());
+        } else {
+            let mut relay = LiveRelay::new(id, 0);
+            (relay.target, relay.version) = (row.lossy_text(), row.lossy_text());
+            relays.push(relay);
+        }
+    }
+    peers.relays = Some(relays);
+    peers
+}
