@@ -13,6 +13,8 @@ pub(crate) mod delivery;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 pub(crate) mod inbox;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+pub(crate) mod locks;
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(crate) mod nested;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 pub(crate) mod outbox;

@@ -167,6 +167,14 @@ pub trait BarrierAdmin: fmt::Debug + Send + Sync + 'static {
     /// Database errors, and errors of the probe's query or key source.
     async fn reconcile_barrier(&self, id: &BarrierId) -> Result<Answer<AckedBatch>>;
 
+    /// Whether the barrier has a probe. `None` if the barrier does not exist, or the store cannot tell.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn barrier_has_probe(&self, _id: &BarrierId) -> Result<Option<bool>> {
+        Ok(None)
+    }
+
     /// Runs an internal task. Returns `false` if it must run again, because work remains or
     /// something it needs is still in progress.
     ///

@@ -171,6 +171,7 @@ impl DeliveryStore for MemoryDeliveries {
                         .subscriber
                         .as_ref()
                         .is_none_or(|name| name == queue::owner(&row.subscriber))
+                    && (!filter.is_claimed || row.claim.is_some())
                     && filter.state.is_none_or(|state| state == row.state)
             });
         let listed = |row: &DeliveryRow| {
@@ -197,7 +198,9 @@ impl DeliveryStore for MemoryDeliveries {
             group.ready += u64::from(is_ready);
             group.behind += tables.held_by(row, count_max);
             if is_ready || row.state == DeliveryState::Retrying {
-                let is_postponed = row.state == DeliveryState::Retrying && row.attempts == 0;
+                let is_postponed = row.state == DeliveryState::Retrying
+                    && (row.attempts == 0
+                        || row.failures.first().is_some_and(|last| last.is_requested));
                 let since = if is_postponed { row.run_at } else { row.sent_at };
                 group.oldest = group.oldest.max(Some(between(since, now)));
             }
@@ -225,7 +228,6 @@ impl State {
         let mut found = Vec::new();
         for update in updates {
             let is_found = self.deliveries.apply(update, now);
-            self.published += u64::from(is_found && update.change.is_success());
             if let Some((member, error)) = update.failure().filter(|_| is_found) {
                 self.report(member, Some(&error), now);
             }

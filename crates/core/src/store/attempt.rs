@@ -20,6 +20,9 @@ pub struct FailedAttempt {
     /// Set if a handler could not decode the body.
     #[serde(skip)]
     pub(crate) undecodable: Option<Box<Undecodable>>,
+    /// The handler asked for the retry, so the wait that follows is not lag.
+    #[serde(skip)]
+    pub(crate) is_requested: bool,
 }
 
 /// What workers need to know to try a body again after a deploy.
@@ -38,7 +41,7 @@ impl FailedAttempt {
     /// Creates an entry.
     #[must_use]
     pub fn new(at: Timestamp, error: impl Into<String>) -> Self {
-        Self { at, error: error.into(), undecodable: None }
+        Self { at, error: error.into(), undecodable: None, is_requested: false }
     }
 
     /// Reads the stored form, skipping invalid entries. It is a JSON array, newest first, of
@@ -49,7 +52,8 @@ impl FailedAttempt {
         let parse = |entry: &Value| {
             let at = Timestamp::from_microsecond(entry["at"].as_i64()?).ok()?;
             let undecodable = Deserialize::deserialize(&entry["undecodable"]).ok().flatten();
-            Some(Self { undecodable, ..Self::new(at, entry["error"].as_str()?) })
+            let is_requested = entry["asked"] == true;
+            Some(Self { undecodable, is_requested, ..Self::new(at, entry["error"].as_str()?) })
         };
         entries.iter().filter_map(parse).take(Self::KEPT_MAX).collect()
     }
@@ -59,7 +63,10 @@ impl FailedAttempt {
     pub fn prepend_to(&self, earlier: &[Self]) -> String {
         let kept = std::iter::once(self).chain(earlier).take(Self::KEPT_MAX);
         let entry = |one: &Self| {
-            let mut entry = json!({ "at": one.at.as_microsecond(), "error": one.error });
+            // SQL looks for `asked` at the start of the text, so that key must also sort first.
+            let mut entry = if one.is_requested { json!({ "asked": true }) } else { json!({}) };
+            entry["at"] = json!(one.at.as_microsecond());
+            entry["error"] = json!(one.error);
             if let Some(undecodable) = &one.undecodable {
                 entry["undecodable"] = json!(undecodable);
             }

@@ -30,6 +30,8 @@ pub struct MessageFilter {
     pub source: Option<String>,
     /// Only this subscriber's deliveries.
     pub subscriber: Option<String>,
+    /// If `true`, only the deliveries that a live worker has claimed. If `false`, everything else.
+    pub running: Option<bool>,
     /// Only messages with this key.
     pub key: Option<String>,
     /// Only messages with this exact topic.
@@ -58,6 +60,7 @@ impl Default for MessageFilter {
             reason: None,
             source: None,
             subscriber: None,
+            running: None,
             key: None,
             topic: None,
             topics: None,
@@ -107,7 +110,9 @@ impl MessageFilter {
             let error = status.last_error.as_ref();
             error.is_some_and(|error| error.to_lowercase().contains(&wanted.to_lowercase()))
         };
+        let is_running = || status.owner.is_some() && split_subscriber(&status.source).is_some();
         self.state.is_none_or(|state| state == status.place)
+            && self.running.is_none_or(|running| running == is_running())
             && (!self.quarantined || status.place == Place::Quarantined)
             && (self.reason.is_none() || self.reason == message.reason)
             && self.source.as_ref().is_none_or(|source| *source == status.source)
@@ -258,13 +263,21 @@ pub struct TopicCount {
     pub state: Place,
     /// The number of messages.
     pub messages: u64,
+    /// How many of these messages are running deliveries.
+    #[serde(skip)]
+    pub running: u64,
 }
 
 impl MessageCounts {
     /// Adds the counts by topic of one state.
     pub fn add(&mut self, state: Place, topics: BTreeMap<String, u64>, capped: bool) {
         let groups = topics.into_iter();
-        self.groups.extend(groups.map(|(topic, messages)| TopicCount { topic, state, messages }));
+        self.groups.extend(groups.map(|(topic, messages)| TopicCount {
+            topic,
+            state,
+            messages,
+            running: 0,
+        }));
         self.groups.sort_by(|a, b| a.topic.cmp(&b.topic));
         self.capped.extend(capped.then_some(state));
     }

@@ -160,6 +160,15 @@ pub trait OutboxStore: fmt::Debug + Send + Sync + 'static {
         Ok(Vec::new())
     }
 
+    /// The lasting locks that keep workers from deliveries. A lock without a [`Stall::subscriber`]
+    /// blocks every subscriber. Confirming a lock takes a few seconds, and the result may be as old.
+    ///
+    /// # Errors
+    /// Database errors.
+    async fn delivery_locks(&self) -> Result<Vec<Stall>> {
+        Ok(Vec::new())
+    }
+
     /// Where to fan out the fetched rows. `None` if the store has no subscribers, as of its latest
     /// fetch. A store that wraps another one should pass this on.
     ///

@@ -56,7 +56,7 @@ pub enum StallCause {
     Paused,
     /// No other cause was observed.
     Unknown,
-    /// A subscriber keeps failing, or has no worker.
+    /// A subscriber keeps failing, is stuck, or has no worker.
     Subscriber,
 }
 
@@ -64,7 +64,8 @@ pub enum StallCause {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct LockHolder {
-    /// Its process id on the database's machine. A prepared transaction has none.
+    /// Its process id on the database's machine, or on MySQL its connection id. A prepared
+    /// transaction has none.
     pub pid: Option<u32>,
     /// Its transaction: on PostgreSQL, `pg_locks.virtualtransaction`.
     pub transaction: Option<String>,
@@ -84,7 +85,8 @@ pub struct ProgressCheck {
     /// A message has left the outbox within this time. It tells a one-off check that other messages
     /// flow past a failing one.
     pub progressed_within: Option<Duration>,
-    /// Without `published`, any value that changes with progress, such as the first pending id.
+    /// Any value that changes when the oldest due message leaves, such as its id. It shows progress
+    /// if `published` is missing, or also counts the messages that subscribers take.
     pub position: Option<String>,
     /// A problem even while other messages flow. A lock counts only if it persists.
     pub fault: Option<Stall>,
@@ -92,6 +94,8 @@ pub struct ProgressCheck {
     pub hint: Option<Stall>,
     /// A subscriber's stall, which the outbox's progress does not end.
     pub(crate) subscriber: Option<Stall>,
+    /// Subscribers and targets share a busy outbox, so `published` can grow while a target is down.
+    pub(crate) may_hide_outage: bool,
 }
 
 impl ProgressCheck {

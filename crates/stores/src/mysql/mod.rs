@@ -22,6 +22,7 @@ mod claim;
 mod connection;
 mod connector;
 mod delivery;
+mod delivery_locks;
 mod doctor;
 mod driver;
 mod engine;

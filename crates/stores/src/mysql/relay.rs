@@ -9,7 +9,7 @@ use sendoff_core::store::delivery::{DeliveryStore, announce};
 use sendoff_core::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant,
     LeaseRequest, OpenSender, OutboxStore, ProgressCheck, PublishFailure, PublishResult, RelayId,
-    ResumeRequest, ResumeResult, Settled,
+    ResumeRequest, ResumeResult, Settled, Stall,
 };
 use sendoff_core::{Message, PublishError, Result};
 
@@ -48,6 +48,10 @@ impl OutboxStore for MySqlStore {
     async fn is_idle(&self, lanes: &[LaneCursor], within: Duration) -> Result<bool> {
         let query = sql::fetch::is_idle(lanes, micros(within));
         Ok(self.fetches.get("reading the outbox").await?.row(query).await?.bool(0))
+    }
+
+    async fn delivery_locks(&self) -> Result<Vec<Stall>> {
+        self.locks.get(super::delivery_locks::find(self)).await
     }
 
     fn subscribed(&self) -> Option<Arc<dyn DeliveryStore>> {

@@ -13,6 +13,7 @@ use super::options::MySqlOptions;
 use super::pool::Pool;
 use crate::connections::Priority;
 use crate::sql::delivery::{Deliveries, Dialect};
+use crate::sql::locks::LockCache;
 
 /// How long a stall check waits for a lock before it reports it.
 const CHECK_LOCK_WAIT: Duration = Duration::from_secs(1);
@@ -31,6 +32,7 @@ pub struct MySqlStore {
     pub(super) blocker_cursor: Cursor,
     pub(super) keys: Option<Arc<dyn KeySource>>,
     pub(super) deliveries: Arc<Deliveries>,
+    pub(super) locks: LockCache,
     pub(super) barrier_cursor: AtomicI64,
     /// The next fetch reads each lane separately.
     pub(super) has_quiet_lane: AtomicBool,
@@ -67,6 +69,7 @@ impl MySqlStore {
         let admin = Arc::new(pool(Role::Any, options.admin_timeout, Priority::Admin));
         let pools = Pools { work: relay(Priority::Work), inspect: Arc::clone(&admin) };
         Self {
+            locks: LockCache::default(),
             deliveries: Deliveries::new(Dialect::MySql, pools, Arc::default()),
             fetches: relay(Priority::Work),
             writes: relay(Priority::Work),

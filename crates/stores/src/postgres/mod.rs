@@ -18,6 +18,7 @@ mod browse;
 mod claim;
 mod connect;
 mod delivery;
+mod delivery_locks;
 mod doctor;
 mod driver;
 mod engine;

@@ -11,7 +11,7 @@ use sendoff_core::store::delivery::{DeliveryStore, announce};
 use sendoff_core::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LaneCursor, LeaseGrant,
     LeaseRequest, OpenSender, OutboxStore, ProgressCheck, PublishFailure, PublishResult, Reading,
-    RelayId, ResumeRequest, ResumeResult, Settled, SlotStatus,
+    RelayId, ResumeRequest, ResumeResult, Settled, SlotStatus, Stall,
 };
 use sendoff_core::{Message, Result};
 
@@ -70,6 +70,10 @@ impl OutboxStore for PostgresStore {
 
     fn reads_roots(&self) -> bool {
         true
+    }
+
+    async fn delivery_locks(&self) -> Result<Vec<Stall>> {
+        self.locks.get(super::delivery_locks::find(self)).await
     }
 
     fn subscribed(&self) -> Option<Arc<dyn DeliveryStore>> {

@@ -9,6 +9,7 @@ use tokio_postgres::error::SqlState;
 
 use super::admin::count;
 use super::pool::{Checkout, Pool};
+use super::schema_name::SchemaName;
 use super::sql;
 use super::store::PostgresStore;
 
@@ -30,6 +31,12 @@ const TABLES: [&str; 12] = [
     "kept_rest",
     "resent",
 ];
+
+/// The tables that workers write. The deliveries come first.
+pub(super) fn delivery_tables(schema: &SchemaName) -> Vec<String> {
+    let tables = ["delivery", "subscriber", "worker", "fanned_out", "outcome", "activity"];
+    tables.iter().map(|table| format!("{}.outbox_{table}", schema.quoted())).collect()
+}
 
 /// A check in progress, on Sendoff's outbox or an external table.
 pub(super) struct Inspection<'a> {
@@ -91,7 +98,12 @@ impl<'a> Inspection<'a> {
                 format!("{}; {}; {}", sql::ROLLBACK, checkout.begin(), sql::STALL_SETTINGS);
             checkout.client().batch_execute(&restart).await.map_err(failed)?;
         }
-        let rows = checkout.query_unprepared(sql::STALL_LOCKS, &[&tables, &lockers]).await;
+        // Relays take the lease lock all the time, so its holder matters only once the leases have expired.
+        let [_, lease_lock] = sql::advisory_locks(checkout.schema());
+        let lacks_relay = check.hint.as_ref().is_some_and(|hint| hint.cause == StallCause::NoRelay);
+        let lease_lock = lacks_relay.then_some(lease_lock);
+        let rows =
+            checkout.query_unprepared(sql::STALL_LOCKS, &[&tables, &lockers, &lease_lock]).await;
         let found = rows.map_err(failed)?.first().map(|row| (lock(row), row.get::<_, bool>(1)));
         checkout.client().batch_execute(sql::COMMIT).await.map_err(failed)?;
         // A read-only server may be a former primary, so connect again next time.
@@ -126,7 +138,7 @@ fn stall(row: &Row) -> Stall {
     stall
 }
 
-fn lock(row: &Row) -> Stall {
+pub(super) fn lock(row: &Row) -> Stall {
     let mut holder = LockHolder::default();
     holder.pid = row.get::<_, Option<i32>>(4).and_then(|pid| u32::try_from(pid).ok());
     holder.transaction = row.get(5);
@@ -143,6 +155,7 @@ impl PostgresStore {
             let schema = self.connector.schema().quoted();
             inspection.tables = TABLES.iter().map(|table| format!("{schema}.{table}")).collect();
             let read = read(&mut inspection, has_leases).await;
+            inspection.tables.extend(delivery_tables(self.connector.schema()));
             inspection.finish(read).await
         };
         self.checks.bounded(OPERATION, inspect).await
@@ -163,6 +176,7 @@ async fn read(
     let check = &mut inspection.check;
     check.oldest_due = row.get::<_, Option<i64>>(0).map(|_| Duration::from_micros(count(row, 0)));
     check.has_due = Some(check.oldest_due.is_some());
+    check.position = row.get(7);
     check.published = Some(count(row, 3));
     let hint = || crate::stall::hint(row.get(4) || !has_leases, row.get(2), row.get(5));
     check.hint = match check.hint.take() {

@@ -15,6 +15,7 @@ use super::session::{Connector, Use};
 use super::{delivery, fetch, settle};
 use crate::connections::Priority;
 use crate::sql::delivery::Deliveries;
+use crate::sql::locks::LockCache;
 
 /// The most concurrent step snapshots. Each is a transaction that lasts as long as its script.
 const SNAPSHOTS_MAX: usize = 16;
@@ -58,6 +59,7 @@ pub struct PostgresStore {
     pub(super) roots: fetch::RootsIndex,
     pub(super) keys: Option<Arc<dyn KeySource>>,
     pub(super) deliveries: Arc<Deliveries>,
+    pub(super) locks: LockCache,
 }
 
 impl fmt::Debug for PostgresStore {
@@ -95,6 +97,7 @@ impl PostgresStore {
             retention: settle::RetentionCache::default(),
             roots: fetch::RootsIndex::default(),
             keys: None,
+            locks: LockCache::default(),
             deliveries: delivery::open(&connector),
             connector,
         })

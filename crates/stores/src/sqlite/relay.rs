@@ -9,7 +9,7 @@ use sendoff_core::store::delivery::{DeliveryStore, announce};
 use sendoff_core::store::{
     ActionRequest, Backlog, FetchRequest, FetchResult, HeldRequest, LeaseGrant, LeaseRequest,
     OutboxStore, ProgressCheck, PublishFailure, PublishResult, Reading, RelayId, ResumeRequest,
-    ResumeResult, Settled,
+    ResumeResult, Settled, Stall,
 };
 use sendoff_core::{ErrorKind, Message, PublishError, Result};
 
@@ -80,6 +80,10 @@ impl OutboxStore for SqliteStore {
 
     fn reads_roots(&self) -> bool {
         true
+    }
+
+    async fn delivery_locks(&self) -> Result<Vec<Stall>> {
+        self.locks.get(stall::delivery_locks(&self.admin)).await
     }
 
     fn subscribed(&self) -> Option<Arc<dyn DeliveryStore>> {

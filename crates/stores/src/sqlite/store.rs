@@ -15,6 +15,7 @@ use super::options::SqliteOptions;
 use super::value;
 use super::worker::Worker;
 use crate::sql::delivery::{Deliveries, Dialect};
+use crate::sql::locks::LockCache;
 use crate::sql::value::{Fields, Value};
 
 /// An outbox in a SQLite file, serving the relay and the admin API.
@@ -41,6 +42,7 @@ pub struct SqliteStore {
     pub(super) has_roots: AtomicBool,
     pub(super) keys: Option<Arc<dyn KeySource>>,
     pub(super) deliveries: Arc<Deliveries>,
+    pub(super) locks: LockCache,
 }
 
 impl SqliteStore {
@@ -65,6 +67,7 @@ impl SqliteStore {
             fetches: Arc::clone(&threads.fetches),
             writes: Arc::clone(&threads.writes),
             admin: Arc::clone(&threads.admin),
+            locks: LockCache::default(),
             deliveries: Deliveries::new(Dialect::Sqlite, threads, Arc::default()),
             readers: Readers::default(),
             notifier: Notifier::new(&file),

@@ -1,7 +1,8 @@
 //! Shows deliveries among the outbox's messages, so that every command and page covers both.
 //!
-//! They come after the messages, with the names and seqs of [`prefixed`](crate::store::delivery::prefixed).
-//! A filter matches either those names or the message's own.
+//! A listing has the outbox's messages first, and then the deliveries. A delivery is shown with the
+//! names and seq that [`prefixed`](crate::store::delivery::prefixed) gives it. A filter matches both the
+//! prefixed names and the message's own names.
 
 mod action;
 mod members;
@@ -30,12 +31,17 @@ pub(super) struct WithDeliveries<A: ?Sized + fmt::Debug> {
     pub(super) deliveries: Arc<dyn DeliveryStore>,
 }
 
+fn selects_only_deliveries(filter: &MessageFilter) -> bool {
+    filter.subscriber.is_some() || filter.running == Some(true)
+}
+
 impl WithDeliveries<dyn OutboxAdmin> {
     async fn view(&self) -> Result<View<'_>> {
         View::new(&*self.deliveries).await
     }
 
-    /// The outbox is counted first, so that a message cannot pass between the two counts.
+    /// Adds the deliveries to the outbox's counts. Messages move from the outbox to the deliveries, so
+    /// counting in that order misses none.
     async fn add_to(&self, mut stats: Stats, count_max: u32) -> Result<Stats> {
         let totals = Totals::read(&*self.deliveries, count_max).await?;
         stats.pending += totals.due;
@@ -85,7 +91,7 @@ impl OutboxAdmin for WithDeliveries<dyn OutboxAdmin> {
     async fn find(&self, id: &str, source: Option<&str>) -> Result<Vec<MessageStatus>> {
         let (mut found, view) = (self.outbox.find(id, source).await?, self.view().await?);
         for status in view.find(id, source).await?.iter().map(|row| view.listed(row).status) {
-            // The outbox remembers the ids of converted copies.
+            // A delivery of 0.1.3 was a copy in the outbox, which still reports the copy as gone.
             found.retain(|other| other.source != status.source || other.seq > Some(SEQ_OFFSET));
             found.push(status);
         }
@@ -128,7 +134,7 @@ impl OutboxAdmin for WithDeliveries<dyn OutboxAdmin> {
         action: MessageAction,
         messages: &[MessageRef],
     ) -> Result<ActionResult> {
-        // The outbox reports deliveries as gone.
+        // The outbox does not know a delivery's seq, and reports it as gone. `action::act` corrects that.
         let so_far = members::act(&*self.outbox, &*self.deliveries, action, messages).await?;
         if messages.iter().all(|one| one.seq <= SEQ_OFFSET) {
             return Ok(so_far);
@@ -137,8 +143,9 @@ impl OutboxAdmin for WithDeliveries<dyn OutboxAdmin> {
     }
 
     async fn browse(&self, filter: &MessageFilter) -> Result<MessagePage> {
-        // The outbox's cursors use the highest seq to skip a range.
-        if (SEQ_OFFSET..i64::MAX).contains(&filter.after) || filter.subscriber.is_some() {
+        // A cursor above the offset points into the deliveries. `i64::MAX` is the exception, because the
+        // outbox uses that seq to skip a range of its own.
+        if (SEQ_OFFSET..i64::MAX).contains(&filter.after) || selects_only_deliveries(filter) {
             return self.view().await?.browse(filter, Vec::new()).await;
         }
         let (page, mut from_start) = (self.outbox.browse(filter).await?, filter.clone());
@@ -150,9 +157,9 @@ impl OutboxAdmin for WithDeliveries<dyn OutboxAdmin> {
     }
 
     async fn count_messages(&self, filter: &MessageFilter) -> Result<MessageCounts> {
-        let so_far = match filter.subscriber {
-            Some(_) => MessageCounts::default(),
-            None => self.outbox.count_messages(filter).await?,
+        let so_far = match selects_only_deliveries(filter) {
+            true => MessageCounts::default(),
+            false => self.outbox.count_messages(filter).await?,
         };
         self.view().await?.count(filter, so_far).await
     }

@@ -14,7 +14,7 @@ use crate::store::{
 /// How many deliveries of each state are searched for those that hold back the most.
 const HOLDERS_SEARCHED: u32 = 200;
 
-/// Where counting the deliveries behind each of them stops.
+/// The most deliveries that are counted behind one holder.
 const HELD_MAX: u32 = 10_000;
 
 pub(super) struct View<'a> {
@@ -22,7 +22,7 @@ pub(super) struct View<'a> {
     pauses: Vec<PauseScope>,
 }
 
-/// The deliveries among the seqs of a listing.
+/// Picks the deliveries from the seqs of a listing, and returns their stored seqs.
 pub(super) fn own_seqs(seqs: impl Iterator<Item = i64>) -> Vec<i64> {
     seqs.filter(|seq| *seq > SEQ_OFFSET).map(|seq| seq - SEQ_OFFSET).collect()
 }
@@ -114,8 +114,8 @@ impl<'a> View<'a> {
         Ok(rows)
     }
 
-    /// Passes the matches to `take` while it returns `true`. Returns where the scan stopped, unless
-    /// it reached the end.
+    /// Passes each match to `take`, until `take` returns `false` or the scan reaches its bound. Returns
+    /// the last seq that was scanned, or `None` at the end of the deliveries.
     async fn scan(
         &self,
         filter: &MessageFilter,
@@ -141,6 +141,7 @@ impl<'a> View<'a> {
             DeliveryFilter { state, seqs, key, subscriber, after, ..DeliveryFilter::default() },
             filter.scan_max,
         );
+        page.is_claimed = filter.running == Some(true);
         while left > 0 {
             page.rows_max = (page.rows_max * 4).max(filter.rows_max).clamp(1, SCAN_STEP).min(left);
             let rows = self.store.list(&page).await?;
@@ -158,7 +159,7 @@ impl<'a> View<'a> {
         Ok(Some(page.after))
     }
 
-    /// Fills the page that has the outbox's last messages.
+    /// Appends deliveries to `messages`, the last matches of the outbox, until the page is full.
     pub(super) async fn browse(
         &self,
         filter: &MessageFilter,
@@ -188,14 +189,21 @@ impl<'a> View<'a> {
         mut counts: MessageCounts,
     ) -> Result<MessageCounts> {
         for (state, filter) in filter.by_state() {
-            let mut topics = BTreeMap::new();
+            let (mut topics, mut running) = (BTreeMap::new(), BTreeMap::new());
             let add = |row: &DeliveryRow| {
-                *topics.entry(prefixed::name(&row.subscriber, &row.names.topic)).or_default() += 1;
+                let topic = prefixed::name(&row.subscriber, &row.names.topic);
+                if row.worker.is_some() {
+                    *running.entry(topic.clone()).or_default() += 1;
+                }
+                *topics.entry(topic).or_default() += 1;
                 true
             };
             let capped =
                 self.scan(&filter, add).await?.is_some() && !counts.capped.contains(&state);
             counts.add(state, topics, capped);
+            for group in counts.groups.iter_mut().filter(|group| group.state == state) {
+                group.running = running.remove(&group.topic).unwrap_or(0);
+            }
         }
         Ok(counts)
     }

@@ -34,12 +34,17 @@ impl History {
     /// Returns a stall if a lock, or a message older than `overdue`, saw no change for `window`.
     pub(super) fn observe(
         &mut self,
-        check: ProgressCheck,
+        mut check: ProgressCheck,
         relay: Option<RelayView>,
         window: Duration,
         overdue: Duration,
     ) -> Option<Stall> {
         let now = Instant::now();
+        if let Some(relay) = &relay {
+            // A relay knows whether its target is down or only slow.
+            check.may_hide_outage &=
+                relay.failure.as_ref().is_some_and(|failure| failure.cause == StallCause::Target);
+        }
         let is_failing = relay.as_ref().is_some_and(|relay| relay.failure.is_some());
         let settled = relay.as_ref().map_or(0, |relay| relay.settled);
         let progressed = self.has_progressed(&check, settled, is_failing, now);
@@ -71,6 +76,9 @@ impl History {
         now: Instant,
     ) -> bool {
         let Some((at, last)) = &self.last else { return false };
+        if check.may_hide_outage {
+            return last.position != check.position;
+        }
         // The store's count wins: a trigger can discard what the relay believes it has settled.
         if let Some((before, after)) = last.published.zip(check.published) {
             return before != after;
@@ -98,7 +106,12 @@ fn explain(check: ProgressCheck, relay: Option<RelayView>, waited: Duration) -> 
         let detail = format!("messages are due, and none was published in the last {waited:.0?}");
         Stall::new(StallCause::Unknown, detail)
     };
-    let hint = check.fault.or(check.hint);
+    let mut hint = check.fault.or(check.hint);
+    if check.may_hide_outage && hint.as_ref().is_none_or(|hint| hint.cause != StallCause::Target) {
+        let age = check.oldest_due.unwrap_or(waited);
+        let detail = format!("a message has waited {age:.0?} for a target that is down or slow");
+        hint = Some(Stall::new(StallCause::Target, detail));
+    }
     let Some(relay) = relay else { return hint.unwrap_or_else(unknown) };
     match (
         relay.failure,

@@ -33,8 +33,11 @@ const SAMPLE_EVERY: Duration = Duration::from_millis(250);
 ///
 /// An outbox is stalled if messages are due and none is published for three intervals (30 s by
 /// default), if a lock blocks due messages for that long, or if the database is set up in a way
-/// that hides rows or breaks their order. A subscriber stalls it by failing, or by having deliveries
-/// and no worker, for as long.
+/// that hides rows or breaks their order. A subscriber stalls the outbox if it fails, is stuck, or has
+/// deliveries and no worker for that long, or if a lock blocks it.
+///
+/// The messages that subscribers take are no progress for a target. Beside subscribers, a target is
+/// stalled if the oldest due message stays in the outbox for three intervals.
 #[derive(Debug, Clone)]
 pub struct StallDetector {
     source: Source,
@@ -51,14 +54,30 @@ enum Source {
 
 async fn check_outbox(store: &dyn OutboxStore, overdue: Duration) -> Result<ProgressCheck> {
     let mut check = store.check_progress().await?;
-    if let Some(deliveries) = store.subscribed().filter(|_| check.fault.is_none()) {
-        let all = SubscriberStatus::read(&*deliveries, ProgressCheck::COUNT_MAX).await?;
-        let stalls = all
-            .iter()
-            .filter(|one| one.stalled_for() >= overdue)
-            .filter_map(SubscriberStatus::problem);
-        check.subscriber = stalls.min_by_key(|stall| stall.cause != StallCause::Subscriber);
-    }
+    let Some(deliveries) = store.subscribed().filter(|_| check.fault.is_none()) else {
+        return Ok(check);
+    };
+    let snapshot = deliveries.snapshot(ProgressCheck::COUNT_MAX).await?;
+    let mut all = SubscriberStatus::of_snapshot(&*deliveries, &snapshot).await?;
+    SubscriberStatus::add_locks(&mut all, store).await?;
+    let stalls =
+        all.iter().filter(|one| one.stalled_for() >= overdue).filter_map(SubscriberStatus::problem);
+    check.subscriber = stalls.min_by_key(|stall| {
+        (stall.cause != StallCause::Locked, stall.cause != StallCause::Subscriber)
+    });
+
+    // A lock that blocks every subscriber also keeps their messages in the outbox.
+    let shared_lock =
+        all.iter().filter_map(|one| one.lock.clone()).find(|lock| lock.subscriber.is_none());
+    check.hint = shared_lock.or(check.hint);
+    check.may_hide_outage = !all.is_empty()
+        && snapshot.subscribers.has_targets()
+        && check.position.is_some()
+        && check.progressed_within.is_none_or(|ago| ago < overdue)
+        && check
+            .hint
+            .as_ref()
+            .is_none_or(|hint| matches!(hint.cause, StallCause::Target | StallCause::Paused));
     Ok(check)
 }
 
@@ -105,7 +124,10 @@ impl StallDetector {
         loop {
             let check = self.check().await?;
             // A sample is shorter than a stall, so it can miss the progress that a relay saw.
-            if check.fault.is_none() && check.progressed_within.is_some_and(|ago| ago < overdue) {
+            if check.fault.is_none()
+                && !check.may_hide_outage
+                && check.progressed_within.is_some_and(|ago| ago < overdue)
+            {
                 return Ok(check.subscriber);
             }
             // The outbox's own stall comes first, and may need a longer sample.

@@ -11,7 +11,8 @@ use crate::time::Timestamp;
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct WorkerReport {
-    /// An entry for each of its subscribers. It replaces the last report's.
+    /// The running handlers, with an entry for each of the worker's subscribers. This replaces the
+    /// previous report's entries.
     pub running: BTreeMap<String, Running>,
     /// By subscriber, the attempts that have ended since the last report.
     pub attempts: BTreeMap<String, Attempts>,
@@ -21,14 +22,18 @@ pub struct WorkerReport {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Running {
-    /// How many deliveries they have.
+    /// How many deliveries are being handled.
     pub deliveries: u64,
-    /// Up to [`Self::LISTED_MAX`] of those, oldest first.
+    /// Up to [`Self::LISTED_MAX`] of these deliveries, oldest first.
     pub oldest: Vec<RunningDelivery>,
+    /// Calls that are past their timeout fill every place that this worker allows the subscriber, so
+    /// the worker starts no more.
+    #[serde(default)]
+    pub is_stuck: bool,
 }
 
 impl Running {
-    /// Keeps a heartbeat small.
+    /// The most deliveries that a report lists, which keeps a heartbeat small.
     pub const LISTED_MAX: usize = 20;
 }
 
@@ -40,7 +45,7 @@ pub struct RunningDelivery {
     pub id: String,
     /// The message's topic.
     pub topic: String,
-    /// It counts from 1.
+    /// The number of this attempt, starting at 1.
     pub attempt: u32,
     /// How long the handler had run at the heartbeat.
     pub age_ms: u64,
@@ -49,15 +54,16 @@ pub struct RunningDelivery {
     pub overdue_ms: u64,
 }
 
-/// A count of ended attempts. A retry that the handler asked for is none. Start from the default.
+/// A count of ended attempts. A retry that the handler asked for does not count. Start from the
+/// default.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Attempts {
-    /// Those that succeeded.
+    /// Successful attempts.
     pub handled: u64,
-    /// Those that failed.
+    /// Failed attempts.
     pub failed: u64,
-    /// The time that both took.
+    /// The total time of all these attempts.
     pub busy: Duration,
 }
 
@@ -90,20 +96,20 @@ impl Attempts {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Period {
-    /// A multiple of its length.
+    /// When the period began, which is a multiple of the period's length.
     pub start: Timestamp,
     /// The sum of all workers' reports.
     pub attempts: Attempts,
-    /// The failures since its last report with a success.
+    /// The failures since the last report that had a success.
     pub failures_in_a_row: u64,
-    /// When the first of those was reported.
+    /// When the first of these failures was reported.
     pub failing_since: Option<Timestamp>,
 }
 
 impl Period {
-    /// Its length for the last hour.
+    /// The length of the periods that cover the last hour.
     pub const SHORT: Duration = Duration::from_secs(10);
-    /// Its length for the last day.
+    /// The length of the periods that cover the last day.
     pub const LONG: Duration = Duration::from_secs(240);
     /// The length of the one period that has the totals: it starts in 1970, and does not end.
     pub const TOTAL: Duration = Duration::from_secs(10_000_000_000);

@@ -13,6 +13,8 @@ use crate::error::Result;
 use crate::store::retention::RetainedMessage;
 use crate::time::Timestamp;
 
+/// Reads the state and history of subscribers, and runs messages again.
+///
 /// No call's cost depends on the number of deliveries or outcomes.
 #[async_trait]
 pub trait SubscriberAdmin: Send + Sync {
@@ -22,7 +24,7 @@ pub trait SubscriberAdmin: Send + Sync {
     /// Database errors.
     async fn snapshot(&self, count_max: u32) -> Result<Snapshot>;
 
-    /// Reads a subscriber's periods of one length, oldest first. Those without attempts are missing.
+    /// Reads a subscriber's periods of one length, oldest first. A period without attempts is omitted.
     ///
     /// # Errors
     /// Database errors.
@@ -39,17 +41,19 @@ pub trait SubscriberAdmin: Send + Sync {
         rows_max: u32,
     ) -> Result<Vec<EndedDelivery>>;
 
-    /// Returns how long outcomes are kept, after changing that to `new`. With zero, none is recorded.
+    /// Returns how long outcomes are kept, after setting the retention to `new` if given. With a
+    /// retention of zero, no outcome is recorded.
     ///
     /// # Errors
     /// Database errors.
     async fn history_retention(&self, new: Option<Duration>) -> Result<Duration>;
 
     /// Appends a delivery of each retained message to its line, and takes the message out of the
-    /// subscriber's inbox. It skips those that still have a delivery, and returns how many it made.
+    /// subscriber's inbox. A message that still has a delivery is skipped. Returns the number of new
+    /// deliveries.
     ///
     /// # Errors
-    /// Database errors. It may have made the first deliveries.
+    /// Database errors. A failed call may have made some of the deliveries.
     async fn redeliver(
         &self,
         subscriber: &str,
@@ -67,11 +71,11 @@ pub struct Snapshot {
     pub subscribers: Subscribers,
     /// The deliveries that are not claimed, by subscriber and state.
     pub counts: BTreeMap<(String, DeliveryState), u64>,
-    /// By subscriber, when the oldest of those was sent that is not quarantined.
+    /// By subscriber, the send time of the oldest delivery that is neither claimed nor quarantined.
     pub waiting_since: BTreeMap<String, Timestamp>,
-    /// The same, for those that have never run and are not held.
+    /// By subscriber, the send time of the oldest unclaimed delivery that has never run and is not held.
     pub lagging_since: BTreeMap<String, Timestamp>,
-    /// The running handlers of each live worker, by its id and then by subscriber.
+    /// The running handlers of each live worker, by worker id and then by subscriber.
     pub workers: BTreeMap<String, BTreeMap<String, Running>>,
     /// Each subscriber's totals, and its short periods that began within [`Self::RECENT`].
     pub periods: Vec<(String, Period)>,

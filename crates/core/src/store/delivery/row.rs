@@ -200,6 +200,8 @@ pub struct DeliveryFilter {
     pub subscriber: Option<String>,
     /// Only those in this state.
     pub state: Option<DeliveryState>,
+    /// Only deliveries that a worker has claimed.
+    pub is_claimed: bool,
     /// Start after this seq.
     pub after: i64,
     /// The page size.
@@ -234,8 +236,8 @@ pub struct DeliveryCount {
     pub ready: u64,
     /// How many waiting deliveries are behind them, unless they are just waiting themselves.
     pub behind: u64,
-    /// The age of the oldest one that is ready or retrying. A wait that its handler asked for, without
-    /// failing, does not count.
+    /// The age of the oldest one that is ready or retrying. A wait that its handler asked for
+    /// does not count.
     pub oldest: Option<Duration>,
     /// The lowest seq.
     pub first_seq: i64,

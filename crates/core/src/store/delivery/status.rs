@@ -1,5 +1,6 @@
 //! Decides how each subscriber is doing, for pages, metrics and stall checks alike.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -8,10 +9,12 @@ use super::admin::Snapshot;
 use super::exchange::Queues;
 use super::row::{DeliveryFilter, DeliveryState};
 use super::{DeliveryStore, queue};
-use crate::error::Result;
+use crate::error::{ErrorKind, Result};
 use crate::message::TopicPattern;
+use crate::store::OutboxStore;
 use crate::store::pause::PauseScope;
 use crate::store::stall::{Stall, StallCause};
+use crate::text::counted;
 use crate::time::Timestamp;
 
 const FAILURES_IN_A_ROW: u64 = 3;
@@ -19,8 +22,8 @@ const FAILURES_IN_A_ROW: u64 = 3;
 const FAILING_AFTER: Duration = Duration::from_secs(5);
 const BEHIND_AFTER: Duration = Duration::from_secs(60);
 
-/// How a subscriber is doing, worst first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// How a subscriber is doing. A worse state sorts before a better one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SubscriberState {
     /// Its latest attempts have all failed, and their deliveries remain.
@@ -33,14 +36,45 @@ pub enum SubscriberState {
     Removed,
     /// An operator has paused it.
     Paused,
-    /// None of the above.
+    /// No other state applies.
     Ok,
+    /// A database session keeps a lock that some or all of its deliveries need.
+    Blocked,
+    /// A worker starts no more of its handlers, because too many calls are past their timeout.
+    Stuck,
+    /// One of its handlers has paused it for a while.
+    Throttled,
+    /// The pause of a topic or key holds some of its deliveries.
+    PartlyPaused,
+}
+
+impl Ord for SubscriberState {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let rank = |state| Self::ALL.iter().position(|one| one == state);
+        rank(self).cmp(&rank(other))
+    }
+}
+
+impl PartialOrd for SubscriberState {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl SubscriberState {
-    /// Every state.
-    pub const ALL: &[Self] =
-        &[Self::Failing, Self::NoWorker, Self::Behind, Self::Removed, Self::Paused, Self::Ok];
+    /// Every state, worst first.
+    pub const ALL: &[Self] = &[
+        Self::Blocked,
+        Self::Stuck,
+        Self::Failing,
+        Self::NoWorker,
+        Self::Behind,
+        Self::Removed,
+        Self::Throttled,
+        Self::Paused,
+        Self::PartlyPaused,
+        Self::Ok,
+    ];
 
     /// The stable name used in metrics and JSON.
     #[must_use]
@@ -52,6 +86,10 @@ impl SubscriberState {
             Self::Removed => "removed",
             Self::Paused => "paused",
             Self::Ok => "ok",
+            Self::Blocked => "blocked",
+            Self::Stuck => "stuck",
+            Self::Throttled => "throttled",
+            Self::PartlyPaused => "partly_paused",
         }
     }
 }
@@ -62,29 +100,37 @@ impl SubscriberState {
 pub struct SubscriberStatus {
     /// Its name.
     pub name: String,
-    /// It has none once it is removed.
+    /// Its topics. A removed subscriber has none.
     pub topics: Vec<TopicPattern>,
     /// The live workers that run it, by id.
     pub workers: BTreeMap<String, Running>,
     /// The deliveries that have not started, including held and paused ones.
     pub waiting: u64,
-    /// Those that wait for another attempt.
+    /// The deliveries that wait for another attempt.
     pub retrying: u64,
-    /// Those that wait for an operator.
+    /// The deliveries that wait for an operator.
     pub quarantined: u64,
     /// The age of its oldest waiting or retrying delivery.
     pub oldest_wait: Duration,
-    /// The longest wait for a handler. A backoff, a pause, or a predecessor that has failed or is
-    /// still running, is not one. A handler that runs past its timeout is.
+    /// The longest time that a delivery has waited for a free handler, or a handler has run past its
+    /// timeout. Waiting for a backoff, a pause, or a failed or running predecessor does not count.
     pub lag: Duration,
     /// The id of its message that keeps failing, if there is just one.
     pub failing_id: Option<String>,
     /// All its attempts.
     pub total: Attempts,
-    /// Those of about the last minute.
+    /// The attempts of about the last minute.
     pub recent: Attempts,
     /// The successes per second in that time.
     pub rate: f64,
+    /// When the pause that one of its handlers asked for ends.
+    pub throttled_until: Option<Timestamp>,
+    /// The time left until then.
+    pub throttled_for: Duration,
+    /// The lock that blocks it. Only [`Self::add_locks`] sets this.
+    pub lock: Option<Stall>,
+    /// An operator's pause that holds some of its deliveries.
+    held_by: Option<PauseScope>,
     failures_in_a_row: u64,
     failing_for: Duration,
     is_paused: bool,
@@ -96,7 +142,13 @@ impl SubscriberStatus {
     /// # Errors
     /// Database errors.
     pub async fn read(store: &dyn DeliveryStore, count_max: u32) -> Result<Vec<Self>> {
-        let snapshot = store.snapshot(count_max).await?;
+        Self::of_snapshot(store, &store.snapshot(count_max).await?).await
+    }
+
+    pub(crate) async fn of_snapshot(
+        store: &dyn DeliveryStore,
+        snapshot: &Snapshot,
+    ) -> Result<Vec<Self>> {
         let mut all = BTreeMap::<_, Self>::new();
         for (name, topics) in snapshot.subscribers.iter() {
             all.entry(name).or_default().topics = topics.to_vec();
@@ -110,7 +162,7 @@ impl SubscriberStatus {
             } += count;
         }
         let queues = if all.is_empty() { Queues::default() } else { store.queues().await? };
-        let all = all.into_iter().map(|(name, one)| one.complete(name, &snapshot, &queues));
+        let all = all.into_iter().map(|(name, one)| one.complete(name, snapshot, &queues));
         let mut all = Vec::from_iter(all);
         for one in all.iter_mut().filter(|one| one.is_one_message()) {
             let (subscriber, state) = (Some(one.name.clone()), Some(DeliveryState::Retrying));
@@ -118,6 +170,30 @@ impl SubscriberStatus {
             one.failing_id = store.list(&filter).await?.pop().map(|row| row.names.id);
         }
         Ok(all)
+    }
+
+    /// Gives each subscriber the [lock](OutboxStore::delivery_locks) that blocks it. It finds none on a
+    /// standby, or if the role may not look for locks.
+    ///
+    /// # Errors
+    /// Other database errors.
+    pub async fn add_locks(all: &mut [Self], outbox: &dyn OutboxStore) -> Result<()> {
+        if all.is_empty() {
+            return Ok(());
+        }
+        let locks = match outbox.delivery_locks().await {
+            Err(error) if matches!(error.kind(), ErrorKind::Denied | ErrorKind::ReadOnly) => {
+                Vec::new()
+            }
+            locks => locks?,
+        };
+        for one in all {
+            let applies = |lock: &&Stall| {
+                lock.subscriber.as_ref().is_none_or(|name| queue::owner(name) == one.name)
+            };
+            one.lock = locks.iter().find(applies).cloned();
+        }
+        Ok(())
     }
 
     fn complete(mut self, name: &str, snapshot: &Snapshot, queues: &Queues) -> Self {
@@ -132,13 +208,22 @@ impl SubscriberStatus {
                 .filter_map(|(id, all)| Some((id.clone(), all.get(name)?.clone()))),
         );
 
+        for (queue, at, wait) in queues.ready.iter().filter(|(of, ..)| queue::owner(of) == name) {
+            if queue::throttles(queue) && *wait > self.throttled_for {
+                (self.throttled_until, self.throttled_for) = (Some(*at), *wait);
+            } else if queue::is_paused(queue, &queues.pauses) {
+                self.held_by = queue::pause(queue);
+            }
+        }
+
         let own_age =
             |(of, at): (&String, &Timestamp)| (queue::owner(of) == name).then(|| age(*at));
         let oldest =
             |all: &BTreeMap<_, _>| all.iter().filter_map(own_age).max().unwrap_or_default();
         self.oldest_wait = oldest(&snapshot.waiting_since);
-        if !self.is_paused {
-            // Only the first of a key is in a queue, so the backlog of a busy key does not show there.
+        if !self.is_paused && self.throttled_until.is_none() {
+            // A queue has only the first delivery of each key, so a busy key's backlog is measured
+            // apart. The time spent behind a running handler is subtracted.
             let running =
                 self.workers.values().filter_map(|one| Some(one.oldest.first()?.age_ms)).max();
             let in_line = oldest(&snapshot.lagging_since)
@@ -173,6 +258,12 @@ impl SubscriberStatus {
         self.workers.values().map(|one| one.deliveries).sum()
     }
 
+    /// The number of workers on which it [is stuck](Running::is_stuck).
+    #[must_use]
+    pub fn stuck_workers(&self) -> usize {
+        self.workers.values().filter(|one| one.is_stuck).count()
+    }
+
     /// Its state.
     #[must_use]
     pub fn state(&self) -> SubscriberState {
@@ -184,21 +275,29 @@ impl SubscriberStatus {
             SubscriberState::Removed
         } else if self.is_paused {
             SubscriberState::Paused
+        } else if self.lock.is_some() {
+            SubscriberState::Blocked
         } else if self.workers.is_empty() {
             SubscriberState::NoWorker
+        } else if self.stuck_workers() > 0 {
+            SubscriberState::Stuck
         } else if has_failures
             && self.failures_in_a_row >= FAILURES_IN_A_ROW
             && self.failing_for >= FAILING_AFTER
         {
             SubscriberState::Failing
+        } else if self.throttled_until.is_some() {
+            SubscriberState::Throttled
         } else if self.lag >= BEHIND_AFTER {
             SubscriberState::Behind
+        } else if self.held_by.is_some() {
+            SubscriberState::PartlyPaused
         } else {
             SubscriberState::Ok
         }
     }
 
-    /// Alert rules do not page for one bad message.
+    /// Whether a single message explains the failures. The alert rules do not page for one message.
     fn is_one_message(&self) -> bool {
         self.state() == SubscriberState::Failing
             && self.retrying <= 1
@@ -206,48 +305,78 @@ impl SubscriberStatus {
             && self.waiting <= 10
     }
 
-    /// What is wrong with it, and what to do about that.
+    /// Describes its state, such as "subscriber email has no worker". `None` if the state is `Ok`.
+    #[must_use]
+    pub fn detail(&self) -> Option<String> {
+        let detail = match self.state() {
+            SubscriberState::Blocked => format!("is blocked: {}", self.lock.as_ref()?.detail),
+            SubscriberState::Stuck => format!(
+                "is stuck on {} of {}: calls that are past their timeout leave no room for more",
+                self.stuck_workers(),
+                counted(self.workers.len() as u64, "worker"),
+            ),
+            SubscriberState::Failing => "keeps failing".to_owned(),
+            SubscriberState::NoWorker => "has no worker".to_owned(),
+            SubscriberState::Behind => "is behind".to_owned(),
+            SubscriberState::Removed => "was removed, and has messages left".to_owned(),
+            SubscriberState::Throttled => {
+                format!("has paused itself until {:.0}", self.throttled_until?)
+            }
+            SubscriberState::Paused => "was paused by an operator".to_owned(),
+            SubscriberState::PartlyPaused => {
+                format!("has deliveries that wait for the pause of {}", self.held_by.as_ref()?)
+            }
+            SubscriberState::Ok => return None,
+        };
+        Some(format!("subscriber {} {detail}", self.name))
+    }
+
+    /// What is wrong with the subscriber, and what to do. An operator's pause is not a problem.
     #[must_use]
     pub fn problem(&self) -> Option<Stall> {
-        let name = &self.name;
-        let (detail, advice) = match self.state() {
-            SubscriberState::Failing => {
-                let advice = "fix the cause of its errors, then retry or discard its messages";
-                ("keeps failing", advice.to_owned())
-            }
-            SubscriberState::NoWorker => {
-                let advice = format!(
-                    "start the application that runs it; if it is gone for good, run \
-                     `sendoff subscribers remove {name}`"
-                );
-                ("has no worker", advice)
-            }
-            SubscriberState::Behind => {
-                let advice = "look for handlers that hang; otherwise raise its concurrency, or \
-                              start more workers";
-                ("is behind", advice.to_owned())
-            }
-            SubscriberState::Removed => {
-                let advice = format!("run `sendoff messages discard --subscriber {name}`");
-                ("was removed, and has messages left", advice)
-            }
-            SubscriberState::Paused | SubscriberState::Ok => return None,
+        let (name, state) = (&self.name, self.state());
+        let advice = match state {
+            SubscriberState::Blocked => self.lock.as_ref()?.advice.clone(),
+            SubscriberState::Stuck => format!(
+                "restart the application, and give the handler's own calls a timeout; \
+                 `sendoff subscribers show {name}` lists the calls and their hosts"
+            ),
+            SubscriberState::Failing => "fix the cause of its errors, then retry or discard its messages".to_owned(),
+            SubscriberState::NoWorker => format!(
+                "start the application that runs it; if it is gone for good, run \
+                 `sendoff subscribers remove {name}`"
+            ),
+            SubscriberState::Behind => "look for handlers that hang; otherwise raise its concurrency, or start more workers".to_owned(),
+            SubscriberState::Removed => format!("run `sendoff messages discard --subscriber {name}`"),
+            SubscriberState::Throttled => format!(
+                "wait, or end the pause with \
+                 `sendoff messages retry --subscriber {name} --state retrying`"
+            ),
+            SubscriberState::Paused | SubscriberState::PartlyPaused | SubscriberState::Ok => return None,
         };
-        let cause =
-            if self.is_one_message() { StallCause::Publish } else { StallCause::Subscriber };
+        let (cause, blocker) = match state {
+            SubscriberState::Blocked => (StallCause::Locked, self.lock.as_ref()?.blocker.clone()),
+            SubscriberState::Throttled => (StallCause::Paused, None),
+            _ if self.is_one_message() => (StallCause::Publish, None),
+            _ => (StallCause::Subscriber, None),
+        };
         Some(Stall {
             advice,
+            blocker,
             subscriber: Some(name.clone()),
-            ..Stall::new(cause, format!("subscriber {name} {detail}"))
+            ..Stall::new(cause, self.detail()?)
         })
     }
 
-    /// How long it has had deliveries and could not handle any.
+    /// How long it has had deliveries that it could not handle. Databases do not record the age of a
+    /// lock, so a blocked subscriber returns [`Duration::MAX`].
     #[must_use]
     pub fn stalled_for(&self) -> Duration {
         match self.state() {
+            SubscriberState::Blocked => Duration::MAX,
             SubscriberState::Failing => self.failing_for,
             SubscriberState::NoWorker => self.lag,
+            SubscriberState::Stuck if self.stuck_workers() == self.workers.len() => self.lag,
             _ => Duration::ZERO,
         }
     }

@@ -7,17 +7,18 @@ use super::{DeliveryStore, queue};
 use crate::error::Result;
 use crate::store::backlog::Backlog;
 
-/// A delivery is *held* behind one that has failed or is parked. Behind any other it is due.
+/// A waiting delivery is *held* if the first delivery of its line has failed or is parked. Any other
+/// waiting delivery is *due*.
 #[derive(Debug, Default)]
 pub(crate) struct Totals {
-    /// Includes the running, retrying and postponed ones.
+    /// Includes the running, retrying and postponed deliveries.
     pub(crate) due: u64,
     pub(crate) retrying: u64,
     pub(crate) postponed: u64,
     pub(crate) held: u64,
     pub(crate) paused: u64,
     pub(crate) quarantined: u64,
-    /// A first attempt that is running has no age, however long it takes.
+    /// The age of the oldest due delivery. A running first attempt does not count, however long it takes.
     pub(crate) oldest_due: Option<Duration>,
 }
 

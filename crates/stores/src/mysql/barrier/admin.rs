@@ -97,6 +97,12 @@ impl BarrierAdmin for MySqlStore {
         }
     }
 
+    async fn barrier_has_probe(&self, id: &BarrierId) -> Result<Option<bool>> {
+        let header =
+            plain::readable(&mut Ledger::reading(&mut self.admin.get(READING).await?), id).await?;
+        Ok(header.map(|header| header.probe.is_some()))
+    }
+
     async fn run_errand(&self, task: &InternalTask) -> Result<bool> {
         let due = plain::to_probe(&mut Ledger::reading(&mut self.admin.get(READING).await?), task)
             .await?;

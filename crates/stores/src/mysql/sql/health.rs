@@ -98,6 +98,17 @@ pub(in crate::mysql) fn overdue() -> String {
     )
 }
 
+/// The lowest seq among the first due rows: ready, waiting, or parked for a target.
+pub(in crate::mysql) fn first_due() -> String {
+    format!(
+        "SELECT MIN(first) FROM (({FIRST_READY})
+             UNION ALL (SELECT o.seq FROM {BY_STATE} WHERE state = 'waiting' AND place <= {NOW} ORDER BY place, seq LIMIT 256)
+             UNION ALL SELECT o.seq FROM (
+                SELECT seq FROM sendoff_blocker FORCE INDEX (by_mark) WHERE mark IS NULL OR mark >= 'target:' LIMIT 256) b
+                STRAIGHT_JOIN {BY_SEQ} ON o.seq = b.seq WHERE o.state IN ('waiting', 'parked')) due"
+    )
+}
+
 /// Of these rows, returns those that are not locked, and then those that still exist.
 pub(in crate::mysql) fn unlocked(seqs: &[i64]) -> String {
     let rows = format!("SELECT seq FROM {BY_SEQ} WHERE seq IN ({})", list(seqs));

@@ -17,6 +17,7 @@ pub(super) mod holds;
 pub(super) mod inbox;
 pub(super) mod items;
 pub(super) mod lease;
+pub(super) mod locks;
 pub(super) mod pause;
 pub(super) mod schema;
 pub(super) mod sequence;

@@ -92,6 +92,13 @@ impl BarrierAdmin for PostgresStore {
         }
     }
 
+    async fn barrier_has_probe(&self, id: &BarrierId) -> Result<Option<bool>> {
+        let mut executor = self.executor("reading a barrier's probe");
+        let current: Option<CurrentRun> =
+            executor.ask(call(sql::BARRIER_CURRENT_RUN, id, [])).await?;
+        Ok(current.map(|current| current.probe.is_some()))
+    }
+
     async fn run_errand(&self, task: &InternalTask) -> Result<bool> {
         close::run(self, task).await
     }

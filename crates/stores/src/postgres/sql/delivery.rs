@@ -2,7 +2,7 @@
 
 use crate::postgres::schema_name::SchemaName;
 
-const LOCK: i64 = 7_236_834_120_711_234_160;
+pub(super) const LOCK: i64 = 7_236_834_120_711_234_160;
 
 /// Writes a shared statement for the schema `sendoff`.
 pub(in crate::postgres) fn template(shared: &str) -> String {

@@ -226,6 +226,10 @@ impl OutboxStore for WalStore {
         Ok(self.outbox().is_idle(&lanes, within).await? && self.shared.queue().is_empty())
     }
 
+    async fn delivery_locks(&self) -> Result<Vec<Stall>> {
+        self.outbox().delivery_locks().await
+    }
+
     fn subscribed(&self) -> Option<Arc<dyn DeliveryStore>> {
         self.outbox().subscribed()
     }

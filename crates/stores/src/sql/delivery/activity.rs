@@ -46,7 +46,7 @@ pub(super) fn expire(sql: &Sql) -> String {
     )
 }
 
-/// See [`Snapshot::periods`].
+/// Reads each subscriber's totals and recent periods, for [`Snapshot::periods`].
 pub(super) fn recent(sql: &Sql) -> String {
     let [total, short, recent] =
         [Period::TOTAL, Period::SHORT, Snapshot::RECENT].map(|time| time.as_micros());

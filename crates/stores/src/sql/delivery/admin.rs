@@ -1,5 +1,8 @@
 //! The [`SubscriberAdmin`] of all three databases.
 
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+mod overdue;
+
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -13,9 +16,9 @@ use super::dialect::{Dialect, Sql};
 use super::read::{self, first_in_line, integer, number, text, time};
 use super::{Deliveries, Purpose, activity, fan_out, history, write};
 
-/// How far the search for the oldest waiting delivery goes past held ones.
+/// How many of a subscriber's oldest deliveries are searched for one that is not held.
 const SEARCHED_MAX: u32 = 1_000;
-/// Workers wait for each transaction.
+/// These keep each transaction short, because workers wait for it.
 const EXPIRED_AT_ONCE: u32 = 1_000;
 const REDELIVERED_AT_ONCE: usize = 50;
 
@@ -131,7 +134,7 @@ impl Deliveries {
     }
 }
 
-/// Returns the time in at least one row, with each live worker's id and running handlers.
+/// Returns the time, id and running handlers of each live worker. Without workers, one row has the time.
 fn workers(sql: &Sql) -> String {
     format!(
         "SELECT {0}, w.id, w.running FROM (SELECT 1) one LEFT JOIN sendoff_outbox_worker w ON abs({0} - w.seen_at) < w.lease_us",
@@ -158,7 +161,7 @@ fn groups(sql: &Sql) -> String {
     )
 }
 
-/// Returns the deliveries, the claimed ones among them, [`Snapshot::waiting_since`] and
+/// Returns the number of deliveries, the number of claimed ones, [`Snapshot::waiting_since`] and
 /// [`Snapshot::lagging_since`].
 fn count(sql: &Sql, subscriber: &str, state: DeliveryState, count_max: u32) -> String {
     let (name, stored) = (sql.text(subscriber), sql.text(state.as_str()));

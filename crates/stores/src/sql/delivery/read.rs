@@ -192,6 +192,9 @@ pub(super) fn list(sql: &Sql, filter: &DeliveryFilter) -> String {
     if !filter.seqs.is_empty() {
         and += &format!(" AND f.seq {}", sql.is_in(Param::integers(filter.seqs.iter().copied())));
     }
+    if filter.is_claimed {
+        and += " AND f.claim IS NOT NULL";
+    }
     let key = filter.key.as_deref().map(|key| sql.text(key));
     and.extend(key.iter().map(|key| format!(" AND coalesce(f.key, '') = {key}")));
     let names = filter.subscriber.as_ref().map(|name| {
@@ -205,6 +208,11 @@ pub(super) fn list(sql: &Sql, filter: &DeliveryFilter) -> String {
     let limit = sql.count(filter.rows_max);
     let page = match (&filter.id, key, names, state) {
         (Some(id), ..) => sql.in_order("id", &sql.text(id.as_str()), &after, &and),
+        // The sums keep the planner from reading the whole backlog in seq order.
+        _ if filter.is_claimed => format!(
+            "{} WHERE f.seq + 0 > {after} {and} ORDER BY f.seq + 0",
+            sql.deliveries("f", "claim")
+        ),
         (_, Some(key), ..) if filter.seqs.is_empty() => sql.in_order("key", &key, &after, &and),
         (.., Some(names), state) if filter.seqs.is_empty() => {
             of_subscriber(sql, &names, state, &after, &limit)
@@ -270,6 +278,9 @@ pub(super) fn behind(sql: &Sql, row: &DeliveryRow, count_max: u32) -> String {
     format!("SELECT count(*) FROM (SELECT 1 AS one FROM {behind} LIMIT {}) c", sql.count(count_max))
 }
 
+/// Follows stored failures. It is true if the handler asked for the latest retry.
+const WAS_REQUESTED: &str = r#"LIKE '[{"asked":true%'"#;
+
 /// One statement, so that a delivery cannot pass between two counts.
 pub(super) fn counts(sql: &Sql, count_max: u32) -> String {
     const GROUP: &str = "state, queue, quarantine_reason";
@@ -278,7 +289,8 @@ pub(super) fn counts(sql: &Sql, count_max: u32) -> String {
         format!(
             "SELECT {GROUP}, '{kind}', count(*), {now} - min(sent_at), min(seq) FROM (
                 SELECT {of}.state, {of}.queue, {of}.quarantine_reason, {of}.seq,
-                       CASE WHEN {of}.state = 'retrying' AND {of}.attempts = 0 THEN {of}.run_at ELSE {of}.sent_at END AS sent_at
+                       CASE WHEN {of}.state = 'retrying' AND ({of}.attempts = 0 OR {of}.failures {WAS_REQUESTED})
+                            THEN {of}.run_at ELSE {of}.sent_at END AS sent_at
                   FROM {from} LIMIT {limit}
              ) c GROUP BY {GROUP}"
         )
@@ -293,7 +305,7 @@ pub(super) fn counts(sql: &Sql, count_max: u32) -> String {
         parts.push(count("all", "f", &rows));
         if *state != DeliveryState::Waiting {
             let first = format!(
-                "(SELECT * FROM (SELECT {GROUP}, sent_at, run_at, attempts, seq, line FROM {rows} LIMIT {limit}) d
+                "(SELECT * FROM (SELECT {GROUP}, sent_at, run_at, attempts, '' AS failures, seq, line FROM {rows} LIMIT {limit}) d
                    WHERE d.seq = {} LIMIT {limit}) h",
                 first_in_line(sql, "seq")
             );

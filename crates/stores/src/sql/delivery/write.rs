@@ -152,11 +152,8 @@ pub(super) fn change(dialect: Dialect, updates: &[&Update]) -> Result<Vec<Statem
     };
     let change = &updates[0].change;
     if let Some(outcome) = change.outcome() {
-        let mut statements =
-            if change.is_success() { count_published(dialect, rows) } else { Vec::new() };
-        statements.push(dialect.statement(|sql| history::record(sql, outcome, &rows(sql))));
-        statements.push(dialect.statement(delete));
-        return Ok(statements);
+        let record = dialect.statement(|sql| history::record(sql, outcome, &rows(sql)));
+        return Ok(vec![record, dialect.statement(delete)]);
     }
     Ok(match change {
         Change::Release(change) => {
@@ -188,28 +185,6 @@ fn give_up(sql: &Sql, why: &GiveUp, rows: &str) -> String {
         sql.text(serde_json::json!(why).to_string().as_str()),
         sql.text(GiveUp::TOPIC),
     )
-}
-
-fn count_published(dialect: Dialect, rows: impl Fn(&Sql) -> String) -> Vec<Statement> {
-    let count = dialect.statement(|sql| match dialect {
-        Dialect::Postgres => format!("INSERT INTO sendoff_tally (published) SELECT count(*) FROM {}", rows(sql)),
-        // Relays use the slots below.
-        Dialect::MySql => format!(
-            "INSERT INTO sendoff_tally SELECT 32, n FROM (SELECT count(*) AS n FROM {}) c
-             ON DUPLICATE KEY UPDATE published = published + n",
-            rows(sql)
-        ),
-        Dialect::Sqlite => format!(
-            "UPDATE sendoff_total SET published = published + (SELECT count(*) FROM {}), published_at = {}",
-            rows(sql),
-            sql.now()
-        ),
-    });
-    let time = |sql: &Sql| format!("REPLACE INTO sendoff_progress VALUES (32, {})", sql.now());
-    [count]
-        .into_iter()
-        .chain((dialect == Dialect::MySql).then(|| dialect.statement(time)))
-        .collect()
 }
 
 /// The assignments of a release.

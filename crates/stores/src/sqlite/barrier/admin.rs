@@ -88,6 +88,12 @@ impl BarrierAdmin for SqliteStore {
         self.reconcile(id).await
     }
 
+    async fn barrier_has_probe(&self, id: &BarrierId) -> Result<Option<bool>> {
+        let id = id.clone();
+        let header = self.read_barrier(move |admin| now(plain::readable(admin, &id))).await?;
+        Ok(header.map(|header| header.probe.is_some()))
+    }
+
     async fn run_errand(&self, task: &InternalTask) -> Result<bool> {
         let own = task.clone();
         let probe = self.read_barrier(move |admin| now(plain::to_probe(admin, &own))).await?;

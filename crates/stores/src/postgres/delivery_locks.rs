@@ -1,0 +1,108 @@
+//! Finds the sessions that keep workers from deliveries.
+//!
+//! `pg_locks` lists no row locks, but a session that has one also has a weak lock on the table. Rows
+//! are read only if such a lock lasts, so a healthy store costs one or two queries of `pg_locks`.
+
+use std::time::Duration;
+
+use futures_util::future::join;
+use sendoff_core::store::{Stall, clean_error};
+use sendoff_core::{ErrorKind, Result};
+use tokio_postgres::Row;
+use tokio_postgres::types::ToSql;
+
+use super::sql;
+use super::stall::{Inspection, delivery_tables, lock};
+use super::store::PostgresStore;
+use crate::sql::locks::{LASTING, SEARCHING, lasting};
+
+/// How long a row is watched, once a session is known to have kept some row lock.
+const ROW_LASTING: Duration = Duration::from_millis(250);
+
+struct Holder {
+    stall: Stall,
+    blocks_all: bool,
+    transaction_ids: Vec<String>,
+}
+
+impl PartialEq for Holder {
+    /// Ignores the description, which changes with the session's age.
+    fn eq(&self, other: &Self) -> bool {
+        (&self.stall.blocker, self.blocks_all) == (&other.stall.blocker, other.blocks_all)
+    }
+}
+
+pub(super) async fn find(store: &PostgresStore) -> Result<Vec<Stall>> {
+    let holders = lasting(LASTING, || holders(store)).await?;
+    if let Some(holder) = holders.iter().find(|holder| holder.blocks_all) {
+        return Ok(vec![holder.stall.clone()]);
+    }
+    let Some(oldest) = holders.first() else { return Ok(Vec::new()) };
+    let overdue = store.deliveries.overdue().await?;
+    let of_delivery = |seq: i64, holder: &Holder, prefix: &str| {
+        let ((subscriber, id), mut stall) = (overdue.get(&seq)?, holder.stall.clone());
+        stall.detail =
+            clean_error(&format!("{prefix}{} the delivery of message {id}", stall.detail));
+        stall.subscriber = Some(subscriber.clone());
+        Some(stall)
+    };
+
+    let (mut locks, mut unexplained) = (Vec::new(), Vec::new());
+    let seqs = Vec::from_iter(overdue.keys().copied());
+    for row in query(store, sql::DELIVERY_LOCKERS, &[&seqs]).await? {
+        let (seq, xmax): (i64, String) = (row.get(0), row.get(1));
+        match holders.iter().find(|holder| holder.transaction_ids.contains(&xmax)) {
+            Some(holder) => locks.extend(of_delivery(seq, holder, "")),
+            None => unexplained.push(seq),
+        }
+    }
+    // A shared lock or a savepoint hides the holder's transaction id. Only trying the lock tells such a
+    // row from one whose lock has ended.
+    let is_certain = holders.iter().all(|holder| holder == oldest);
+    let prefix = if is_certain { "" } else { "probably " };
+    let locked = lasting(ROW_LASTING, || locked(store, &unexplained)).await?;
+    locks.extend(locked.into_iter().filter_map(|seq| of_delivery(seq, oldest, prefix)));
+    Ok(locks)
+}
+
+async fn holders(store: &PostgresStore) -> Result<Vec<Holder>> {
+    let schema = store.connector.schema();
+    let (tables, [writes, leases]) = (delivery_tables(schema), sql::advisory_locks(schema));
+    let rows = query(store, sql::DELIVERY_HOLDERS, &[&tables, &writes, &leases]).await?;
+    let holder = |row: &Row| Holder {
+        stall: lock(row),
+        blocks_all: row.get(1),
+        transaction_ids: row.get(7),
+    };
+    Ok(rows.iter().map(holder).collect())
+}
+
+/// Finds nothing if the role may only read.
+async fn locked(store: &PostgresStore, seqs: &[i64]) -> Result<Vec<i64>> {
+    match query(store, sql::LOCKED_DELIVERIES, &[&seqs]).await {
+        Err(error) if matches!(error.kind(), ErrorKind::Denied | ErrorKind::ReadOnly) => {
+            Ok(Vec::new())
+        }
+        rows => Ok(rows?.iter().map(|row| row.get(0)).collect()),
+    }
+}
+
+async fn query(
+    store: &PostgresStore,
+    text: &'static str,
+    params: &[&(dyn ToSql + Sync)],
+) -> Result<Vec<Row>> {
+    let query = async {
+        let Inspection { checkout, .. } = Inspection::begin(&store.checks).await?;
+        // The rollback is sent with the query, so that this process cannot keep a row locked.
+        let (rows, ended) = join(
+            checkout.query_unprepared(text, params),
+            checkout.client().batch_execute(sql::ROLLBACK),
+        )
+        .await;
+        let rows = ended.and(rows).map_err(|error| checkout.failed(error))?;
+        checkout.keep();
+        Ok(rows)
+    };
+    store.checks.bounded(SEARCHING, Box::pin(query)).await
+}
