@@ -87,6 +87,17 @@ pub(crate) async fn read<T>(
         // `read` explains a missing schema or privilege better.
         Err(_) => None,
     };
+    Ok(match unless_blocked(detector, read).await {
+        Ok(output) => Read::Done(output, stall),
+        Err(stall) => Read::Blocked(stall),
+    })
+}
+
+/// Runs `read`, and gives up if it turns out to wait for a lock.
+pub(crate) async fn unless_blocked<T>(
+    detector: &mut StallDetector,
+    read: impl Future<Output = T>,
+) -> Result<T, Stall> {
     let blocked = async {
         loop {
             tokio::time::sleep(RECHECK_EVERY).await;
@@ -97,8 +108,8 @@ pub(crate) async fn read<T>(
             }
         }
     };
-    Ok(tokio::select! {
-        output = read => Read::Done(output, stall),
-        stall = blocked => Read::Blocked(stall),
-    })
+    tokio::select! {
+        output = read => Ok(output),
+        stall = blocked => Err(stall),
+    }
 }

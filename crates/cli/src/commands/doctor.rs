@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sendoff::inbox::{ConsumerName, judge_inbox_retention};
 use sendoff::relay::TARGET_DEFAULT;
-use sendoff::server::operations::doctor::{examine, stalled};
+use sendoff::server::operations::doctor::{examine, name_targets, stalled};
 use sendoff::store::doctor::Limits;
 use sendoff::store::{Doctor, Finding, Grade, Stall, StallCause};
 use sendoff::{Error, target_drivers};
@@ -104,7 +104,12 @@ async fn store(
     if store.doctor().is_err() {
         store.check_schema().await?;
     }
-    Ok(stall::read(&mut stall::of_store(configuration, &store), examine(&store, limits)).await?)
+    let mut read =
+        stall::read(&mut stall::of_store(configuration, &store), examine(&store, limits)).await?;
+    if let Read::Done(_, Some(stall)) = &mut read {
+        name_targets(&store, stall).await;
+    }
+    Ok(read)
 }
 
 /// Checks the targets if the store found no cause for a stall. Returns the name and error of the

@@ -2,7 +2,7 @@
 
 use sendoff::Error;
 use sendoff::relay::TARGET_DEFAULT;
-use sendoff::server::operations::pauses;
+use sendoff::server::operations::{pauses, subscribers};
 use sendoff::store::delivery::Subscribers;
 use sendoff::store::{PauseScope, PauseStatus};
 use serde_json::json;
@@ -71,14 +71,25 @@ pub(crate) async fn list(configuration: &Configuration, format: Format) -> Comma
     let store = Store::open(configuration, false)?;
     store.check_schema().await?;
     let pauses = store.active_pauses().await?;
-    format.answer(&json!({ "pauses": pauses }), &text(&pauses))?;
+    let mut text = if pauses.is_empty() { String::new() } else { text(&pauses) };
+    let mut throttled = Vec::new();
+    for one in subscribers::if_readable(&store, 1).await? {
+        let Some(until) = one.throttled_until else { continue };
+        text.push_str(&format!(
+            "subscriber {} has paused itself until {until:.0}\n",
+            shown(&one.name)
+        ));
+        throttled.push(json!({ "subscriber": one.name, "until": until }));
+    }
+    let mut value = json!({ "pauses": pauses });
+    if !throttled.is_empty() {
+        value["throttled"] = throttled.into();
+    }
+    format.answer(&value, if text.is_empty() { "nothing is paused\n" } else { &text })?;
     Ok(Exit::Done)
 }
 
 fn text(pauses: &[PauseStatus]) -> String {
-    if pauses.is_empty() {
-        return "nothing is paused\n".to_owned();
-    }
     let rows: Vec<Vec<String>> = pauses
         .iter()
         .map(|pause| {

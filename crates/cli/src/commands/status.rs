@@ -5,6 +5,7 @@ mod text;
 use std::time::Duration;
 
 use sendoff::relay::StallDetector;
+use sendoff::server::operations::doctor::name_targets;
 use sendoff::server::operations::health::{Conditions, Health};
 use sendoff::server::operations::sample::{self, Sample};
 use sendoff::server::operations::subscribers;
@@ -127,6 +128,9 @@ async fn answer(
         Counted::Table(_) => crate::store::slots_beside_table(configuration).await,
     };
     if let Some(stall) = &mut stall {
+        if let Counted::Store(store) = counted {
+            name_targets(store, stall).await;
+        }
         conditions.outage = doctor::explain(configuration, stall).await;
     }
     conditions.stall.clone_from(&stall);

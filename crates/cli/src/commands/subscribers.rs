@@ -13,9 +13,9 @@ use super::retention::in_words;
 use crate::arguments::SubscribersCommand;
 use crate::configuration::{Configuration, parse_duration};
 use crate::exit::{CommandResult, Exit};
-use crate::log;
 use crate::output::{Format, cell, grouped, shown, table};
 use crate::store::Store;
+use crate::{log, stall};
 
 const COUNT_MAX: u32 = 1_000_000;
 
@@ -28,16 +28,22 @@ pub(crate) async fn run(
     store.check_schema().await?;
 
     match command.unwrap_or(&SubscribersCommand::List) {
-        SubscribersCommand::List => list(&store, format).await,
-        SubscribersCommand::Show { name } => show(&store, name, format).await,
+        SubscribersCommand::List => list(configuration, &store, format).await,
+        SubscribersCommand::Show { name } => show(configuration, &store, name, format).await,
         SubscribersCommand::Retention { keep } => retention(&store, keep.as_deref(), format).await,
         SubscribersCommand::Remove { name } => remove(&store, name, format).await,
     }
 }
 
-async fn read(store: &Store) -> Result<(Subscribers, Vec<SubscriberStatus>), Error> {
+async fn read(
+    configuration: &Configuration,
+    store: &Store,
+) -> Result<(Subscribers, Vec<SubscriberStatus>), Error> {
+    let mut detector = stall::of_store(configuration, store);
+    let all = stall::unless_blocked(&mut detector, subscribers::read(store, COUNT_MAX)).await;
+    let mut all = all.map_err(|stall| stall.to_error(detector.address()))??;
+    // This comes last, because a store that has read its subscribers this way refuses a standby.
     let registered = worker::subscribers(store).await?;
-    let mut all = SubscriberStatus::read(&*store.deliveries()?, COUNT_MAX).await?;
     // Those of 0.1.3 have no status until they are upgraded.
     for (name, topics) in registered.iter() {
         if let Err(at) = all.binary_search_by_key(&name, |one| &one.name) {
@@ -48,7 +54,7 @@ async fn read(store: &Store) -> Result<(Subscribers, Vec<SubscriberStatus>), Err
     Ok((registered, all))
 }
 
-/// A row for each, and then the advice.
+/// A row for each subscriber, and then the details and advice of those that are not `ok`.
 fn rows(all: &[Subscriber]) -> String {
     let row = |one: &Subscriber| {
         let counts = [one.workers, one.running, one.waiting, one.retrying, one.quarantined]
@@ -70,14 +76,15 @@ fn rows(all: &[Subscriber]) -> String {
         "time",
     ];
     let mut text = table(&headings, &Vec::from_iter(all.iter().map(row)));
-    text.extend(
-        all.iter().filter_map(|one| Some(format!("{}: {}\n", one.name, one.advice.as_ref()?))),
-    );
+    for one in all {
+        text.extend(one.detail.iter().map(|detail| format!("{}\n", shown(detail))));
+        text.extend(one.advice.iter().map(|advice| format!("  -> {}\n", shown(advice))));
+    }
     text
 }
 
-async fn list(store: &Store, format: Format) -> CommandResult {
-    let (registered, all) = read(store).await?;
+async fn list(configuration: &Configuration, store: &Store, format: Format) -> CommandResult {
+    let (registered, all) = read(configuration, store).await?;
     let all = Vec::from_iter(all.iter().map(Subscriber::from));
     let mut text = if all.is_empty() { "no subscribers".to_owned() } else { rows(&all) };
     if !all.is_empty() && registered.has_targets() {
@@ -95,9 +102,17 @@ async fn list(store: &Store, format: Format) -> CommandResult {
     Ok(Exit::Done)
 }
 
-async fn show(store: &Store, name: &str, format: Format) -> CommandResult {
-    let details =
-        subscribers::details(store, subscribers::named(&read(store).await?.1, name)?).await?;
+async fn show(
+    configuration: &Configuration,
+    store: &Store,
+    name: &str,
+    format: Format,
+) -> CommandResult {
+    let details = subscribers::details(
+        store,
+        subscribers::named(&read(configuration, store).await?.1, name)?,
+    )
+    .await?;
     let [topics, hosts] =
         [&details.subscriber.topics, &details.hosts].map(|all| shown(&all.join(", ")));
     let mut parts = vec![

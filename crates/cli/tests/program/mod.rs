@@ -109,3 +109,4 @@ mod worker_on_call;
 mod worker_pool;
 mod worker_protocol;
 mod worker_sharing;
+mod worker_stalls;

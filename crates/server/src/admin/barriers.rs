@@ -55,6 +55,12 @@ impl Service {
         Ok(found)
     }
 
+    /// Whether the barrier may have a probe. If the store does not say, reconciling it will.
+    pub(crate) async fn may_have_probe(&self, id: &BarrierId) -> Result<bool> {
+        let has_probe = self.read(self.store()?.barriers()?.barrier_has_probe(id)).await;
+        Ok(!matches!(has_probe, Ok(Some(false))))
+    }
+
     pub(crate) async fn member_messages(
         &self,
         id: &BarrierId,

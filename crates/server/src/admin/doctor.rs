@@ -30,8 +30,9 @@ impl Service {
         let targets = self.targets();
         let outages = targets.iter().filter_map(|one| Some((&one.name, one.error.as_ref()?)));
         let outages: Vec<_> = outages.map(|(name, error)| doctor::outage(name, error)).collect();
-        let stall =
-            self.stall().filter(|stall| outages.is_empty() || stall.cause != StallCause::Target);
+        let stall = Box::pin(self.diagnose())
+            .await
+            .filter(|stall| outages.is_empty() || stall.cause != StallCause::Target);
         findings.extend(outages);
         findings.extend(stall.as_ref().map(doctor::stalled));
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.grade));

@@ -67,8 +67,12 @@ impl Service {
             return Ok(Messages { messages, ..Messages::default() });
         };
         let found = messages::find(store, id, source, query.subscriber.as_deref()).await?;
+        let stall = match self.outage() {
+            None if found.has_due() => Box::pin(self.diagnose()).await,
+            outage => outage,
+        };
         let conditions = Conditions {
-            stall: self.outage().or_else(|| self.stall()),
+            stall,
             row_locks: self.config.row_locks,
             shows_bodies: self.shows_bodies_to(user),
         };

@@ -2,9 +2,11 @@
 
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use sendoff_core::Wake;
 use sendoff_core::backend::Store;
+use sendoff_core::relay::StallDetector;
 use sendoff_core::store::delivery::SubscriberStatus;
 use sendoff_core::store::{Finding, MessageCounts, PauseStatus, Stall};
 use sendoff_core::time::Timestamp;
@@ -15,9 +17,10 @@ use super::failure::{Failure, Result};
 use super::history::History;
 use crate::body::Bodies;
 use crate::monitor::Monitor;
-use crate::operations::pauses;
+use crate::operations::health::STALLED_AFTER;
 use crate::operations::quarantine::Groups;
 use crate::operations::sample::Counts;
+use crate::operations::{doctor, pauses};
 
 pub(crate) struct Service {
     pub(crate) config: Admin,
@@ -33,6 +36,7 @@ pub(crate) struct Service {
     pub(super) message_counts: Cache<MessageCounts>,
     pauses: Cache<Vec<PauseStatus>>,
     pub(super) findings: Cache<(Timestamp, Vec<Finding>)>,
+    diagnosis: Cache<Option<Stall>>,
     pub(super) lock_check: Cache<()>,
     pub(super) was_locked: AtomicBool,
 }
@@ -61,6 +65,7 @@ impl Service {
             message_counts: Cache::new(min_s..=30),
             pauses: Cache::new(min_s..=60),
             findings: Cache::new(5..=300),
+            diagnosis: Cache::new(5..=15),
             lock_check: Cache::new(1..=10),
             was_locked: AtomicBool::new(false),
         }))
@@ -75,6 +80,28 @@ impl Service {
 
     pub(super) fn stall(&self) -> Option<Stall> {
         self.monitor.as_ref()?.stall()
+    }
+
+    /// The stall of the whole store. A worker sees an outage only in the lanes that it leases, so the
+    /// store is asked once a message is overdue.
+    pub(super) async fn diagnose(&self) -> Option<Stall> {
+        let own = self.stall();
+        let Ok(store) = self.store() else { return own };
+        let lag_ms = self.history().last().and_then(|sample| sample.lag_ms).unwrap_or(0);
+        let needs_diagnosis = own.as_ref().is_none_or(|stall| stall.subscriber.is_some())
+            && Duration::from_millis(lag_ms) >= STALLED_AFTER
+            && self.subscribers().await.is_ok_and(|all| !all.is_empty());
+        let mut stall = if needs_diagnosis {
+            let mut detector = StallDetector::new(store.outbox());
+            // The caller's own reads report a failing store.
+            self.diagnosis.get(self.read(detector.diagnose())).await.unwrap_or(own)?
+        } else {
+            own?
+        };
+        if self.targets().iter().all(|target| target.error.is_none()) {
+            doctor::name_targets(store, &mut stall).await;
+        }
+        Some(stall)
     }
 
     pub(crate) async fn pauses(&self) -> Result<Vec<PauseStatus>> {
@@ -92,6 +119,7 @@ impl Service {
         self.subscribers.invalidate();
         self.message_counts.invalidate();
         self.pauses.invalidate();
+        self.diagnosis.invalidate();
         self.findings.invalidate();
     }
 }

@@ -52,7 +52,7 @@ impl Service {
         let conditions = Conditions {
             sample,
             count_max: Some(COUNT_MAX),
-            stall: self.stall(),
+            stall: Box::pin(self.diagnose()).await,
             outage: targets.iter().find_map(|one| Some((one.name.clone(), one.error.clone()?))),
             wal_gap,
             lacks_relay: !has_own_relay && relays.is_some_and(|relays| relays.is_empty()),

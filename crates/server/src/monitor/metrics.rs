@@ -154,7 +154,18 @@ const HIDDEN: Metric = gauge(
 
 type OfSubscriber = (Metric, fn(&SubscriberStatus) -> f64);
 
-const OF_SUBSCRIBER: [OfSubscriber; 10] = [
+const OF_SUBSCRIBER: [OfSubscriber; 13] = [
+    (gauge("sendoff_subscriber_blocker_pid", "The session that blocks it, or 0."), |s| {
+        s.lock.as_ref().and_then(|lock| lock.blocker.as_ref()?.pid).unwrap_or(0).into()
+    }),
+    (
+        gauge("sendoff_subscriber_stuck_workers", "Workers that hung calls keep from running it."),
+        |s| s.stuck_workers() as f64,
+    ),
+    (
+        gauge("sendoff_subscriber_throttled_seconds", "Time left of a pause that it asked for."),
+        |s| s.throttled_for.as_secs_f64(),
+    ),
     (gauge("sendoff_subscriber_lag_seconds", "Longest wait for a free handler."), |s| {
         s.lag.as_secs_f64()
     }),

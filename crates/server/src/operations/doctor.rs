@@ -1,5 +1,7 @@
 //! Runs a store's diagnostic checks.
 
+use std::collections::BTreeSet;
+
 use sendoff_core::backend::Store;
 use sendoff_core::store::delivery::SubscriberStatus;
 use sendoff_core::store::doctor::{BeginWith, Limits, judge_capped_stats};
@@ -7,7 +9,7 @@ use sendoff_core::store::{Finding, Grade, Stall, StallCause, Stats};
 
 use super::COUNT_MAX;
 use super::display::grouped;
-use super::health::{inbox_quarantine, messages_are};
+use super::health::{WORKER, inbox_quarantine, messages_are};
 use super::pauses::{is_capped, list_capped};
 use super::sample::Sample;
 use super::subscribers;
@@ -62,6 +64,26 @@ fn without_own_checks(sample: &Sample, limits: &Limits) -> Vec<Finding> {
 pub(crate) fn outage(name: &str, error: &str) -> Finding {
     let stall = Stall::new(StallCause::Target, format!("target {name} is down: {error}"));
     Finding::failure("target", stall.detail, stall.advice)
+}
+
+/// Adds the relays' targets to a stall of a target that was seen only in the store.
+pub async fn name_targets(store: &Store, stall: &mut Stall) {
+    if stall.cause != StallCause::Target {
+        return;
+    }
+    // The stall is worth reporting without the names.
+    let relays = store.admin().activity().await.ok().and_then(|activity| activity.relays);
+    let mut targets =
+        BTreeSet::from_iter(relays.into_iter().flatten().filter_map(|one| one.target));
+    if targets.remove(WORKER) && targets.is_empty() {
+        "start a relay with a target: only workers without one are running"
+            .clone_into(&mut stall.advice);
+    } else if !targets.is_empty() {
+        stall.advice = format!(
+            "check {}; the log of the relay or worker has the error",
+            Vec::from_iter(targets).join(", ")
+        );
+    }
 }
 
 /// Converts a stall to a finding. It is only a warning unless the cause is certain, because a slow

@@ -15,7 +15,7 @@ use super::sample::{INBOX_COUNT_MAX, Sample};
 /// The address of a worker's relay that has no target, and the start of each subscriber's.
 pub const WORKER: &str = "worker:";
 /// As in a stall check, so that a deploy or a short outage is no failure.
-const STALLED_AFTER: Duration = Duration::from_secs(30);
+pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(30);
 
 /// What is known about an outbox.
 #[derive(Debug, Clone, Default)]
@@ -131,7 +131,10 @@ impl Conditions {
             .filter_map(|one| Some((one.state(), Health::of_subscriber(one)?)));
         let worst =
             subscribers.min_by_key(|(state, health)| (health.grade != Grade::Failure, *state));
+        // A lock that stops the workers also lets their leases expire.
+        let is_blocked = matches!(worst, Some((SubscriberState::Blocked, _)));
         self.stopped()
+            .filter(|health| !is_blocked || health.cause != Some(StallCause::NoRelay.as_str()))
             .or(worst.map(|(_, health)| health))
             .or_else(|| self.needs_attention())
             .unwrap_or_else(|| self.healthy())

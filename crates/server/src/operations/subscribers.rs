@@ -6,6 +6,7 @@ use std::time::Duration;
 use sendoff_core::backend::Store;
 use sendoff_core::store::RelayId;
 use sendoff_core::store::delivery::{SubscriberStatus, Subscribers};
+use sendoff_core::time::Timestamp;
 use sendoff_core::{ErrorKind as Kind, Result};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -18,8 +19,14 @@ use super::errors::{self, ErrorKind};
 pub struct Subscriber {
     pub name: String,
     pub topics: Vec<String>,
-    /// `failing`, `no_worker`, `behind`, `removed`, `paused` or `ok`.
+    /// `blocked`, `stuck`, `failing`, `no_worker`, `behind`, `removed`, `throttled`, `paused`,
+    /// `partly_paused` or `ok`.
     pub state: &'static str,
+    /// The state in words, with the blocking session or the pause. Null if it is `ok`.
+    pub detail: Option<String>,
+    /// When the pause that one of its handlers asked for ends.
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub throttled_until: Option<Timestamp>,
     /// What to do about that state.
     pub advice: Option<String>,
     pub workers: u64,
@@ -44,6 +51,8 @@ impl From<&SubscriberStatus> for Subscriber {
             name: one.name.clone(),
             topics: one.topics.iter().map(ToString::to_string).collect(),
             state: one.state().as_str(),
+            detail: one.detail(),
+            throttled_until: one.throttled_until,
             advice: one.problem().map(|problem| problem.advice),
             workers: one.workers.len() as u64,
             running: one.running(),
@@ -109,10 +118,19 @@ pub struct RunningDelivery {
     pub age_ms: u64,
 }
 
+/// Every subscriber, with any lock that blocks it.
+pub async fn read(store: &Store, count_max: u32) -> Result<Vec<SubscriberStatus>> {
+    let mut all = SubscriberStatus::read(&*store.deliveries()?, count_max).await?;
+    SubscriberStatus::add_locks(&mut all, &*store.outbox()).await?;
+    Ok(all)
+}
+
 /// Every subscriber; none if the store does not support them, or this role may not read them.
 pub async fn if_readable(store: &Store, count_max: u32) -> Result<Vec<SubscriberStatus>> {
-    let Ok(deliveries) = store.deliveries() else { return Ok(Vec::new()) };
-    match SubscriberStatus::read(&*deliveries, count_max).await {
+    if store.deliveries().is_err() {
+        return Ok(Vec::new());
+    }
+    match read(store, count_max).await {
         Err(error) if error.kind() == Kind::Denied => Ok(Vec::new()),
         all => all,
     }

@@ -31,7 +31,8 @@ pub(super) async fn content(context: &Context) -> Result<Markup> {
             time(barrier.created_at),
         ]
     });
-    let none = empty("No barriers found", "To see a tenant's barriers, search for the tenant.");
+    let none =
+        empty("No batches or barriers found", "To see a tenant's barriers, search for the tenant.");
     Ok(html! {
         form.filters role="search" {
             (field(context, "id", "Id", "")) (field(context, "tenant", "Tenant", ""))
@@ -87,6 +88,8 @@ async fn detail(context: &Context, id: BarrierId) -> Result<Markup> {
     let barrier = &why.status;
     let members = members(context, &id, barrier).await?;
     let is_open = barrier.state == BarrierState::Open;
+    let can_reconcile =
+        is_open && context.is_operator() && context.service.may_have_probe(&id).await?;
     let identity = [("id", id.id()), ("tenant", id.tenant())];
     let facts = facts([
         ("Tenant", (!id.tenant().is_empty()).then(|| name(id.tenant()))),
@@ -104,7 +107,7 @@ async fn detail(context: &Context, id: BarrierId) -> Result<Markup> {
                 h2 { (name(id.id())) } (state(barrier))
                 div.actions {
                     @if is_open {
-                        (action(context, "reconcile", "Reconcile", &identity))
+                        @if can_reconcile { (action(context, "reconcile", "Reconcile", &identity)) }
                         (action(context, "cancel", "Cancel", &identity))
                     } @else if barrier.complete && barrier.failed + barrier.missing > 0 {
                         (action(context, "reopen", "Reopen", &identity))

@@ -23,10 +23,14 @@ use crate::admin::Service;
 
 macro_rules! page {
     ($title:literal, $module:ident) => {
+        page!(|_| $title.to_owned(), $module)
+    };
+    ($title:expr, $module:ident) => {
         get(|context: Context| async move {
             // The count in the sidebar, cached. Only the overview fails without it.
             let (content, _) = tokio::join!($module::content(&context), context.service.counts());
-            layout::page(&context, $title, content)
+            let title: fn(&Context) -> String = $title;
+            layout::page(&context, &title(&context), content)
         })
     };
 }
@@ -38,11 +42,11 @@ pub(super) fn routes() -> Router<Arc<Service>> {
     let routes = routes.route("/console/tenants", page!("Tenants", tenants));
     routes
         .route("/console/search", get(search::redirect))
-        .route("/console/subscribers", page!("Subscribers", subscribers))
+        .route("/console/subscribers", page!(subscribers::title, subscribers))
         .route("/console/messages", page!("Messages", messages))
         .route("/console/quarantine", page!("Quarantine", messages))
         .route("/console/inbox", page!("Quarantine", messages))
-        .route("/console/barriers", page!("Barriers", barriers))
+        .route("/console/barriers", page!("Batches and barriers", barriers))
         .route("/console/pauses", page!("Pauses", pauses))
         .route("/console/doctor", page!("Doctor", doctor))
 }

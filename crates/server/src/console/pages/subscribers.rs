@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use maud::{Markup, html};
+use sendoff_core::inbox::ConsumerName;
 use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus};
+use sendoff_core::text::escape;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -12,13 +14,14 @@ use crate::admin::Result;
 use crate::console::context::{Context, with};
 use crate::console::rows::{Button, entry, filter_link, subscriber_link};
 use crate::console::widgets::{
-    action, badge, capitalised, capped, empty, facts, health_banner, name, or_dash, table, time,
+    action, badge, banner, capitalised, capped, empty, facts, health_banner, name, or_dash, table,
+    time,
 };
 use crate::operations::COUNT_MAX;
 use crate::operations::display::{counted, duration_text, grouped};
 use crate::operations::errors::GROUPED_MAX;
 use crate::operations::health::Health;
-use crate::operations::messages::ENDED;
+use crate::operations::messages::{ENDED, RUNNING};
 use crate::operations::subscribers::{Subscriber, SubscriberDetails};
 
 /// For each table of a subscriber's page.
@@ -29,6 +32,14 @@ const ROWS_MAX: usize = 20;
 struct Query {
     name: Option<String>,
     range: Option<String>,
+}
+
+pub(super) fn title(context: &Context) -> String {
+    // Only a valid name is repeated from the URL.
+    match ConsumerName::new(context.parameter("name")) {
+        Ok(name) => format!("Subscriber {name}"),
+        Err(_) => "Subscribers".to_owned(),
+    }
 }
 
 pub(super) async fn content(context: &Context) -> Result<Markup> {
@@ -48,11 +59,16 @@ pub(super) async fn content(context: &Context) -> Result<Markup> {
     ];
     Ok(html! {
         div.stack #health data-live role="status" {
-            @if let Some(health) = Health::of_subscriber(&status) { (health_banner(&health, &html! {})) }
+            @if let Some(health) = Health::of_subscriber(&status) {
+                (health_banner(&health, &html! {}))
+            } @else if let Some(pause) = status.detail() {
+                @let link = html! { a.button href=(context.url("/pauses", &[])) { "Open pauses" } };
+                (banner("warn", &escape(&capitalised(&pause)), &html! {}, &link))
+            }
         }
         section.card #subscriber data-live { (summary(context, &status, &details)) }
-        (charts::row(context, range, &json!(points), charts))
         section.card #errors data-live { (errors(context, &details)) }
+        (charts::row(context, range, &json!(points), charts))
         section.card #running data-live { (running(context, &details)) }
     })
 }
@@ -107,7 +123,14 @@ fn state(status: &SubscriberStatus) -> Markup {
     let label = capitalised(&Subscriber::from(status).label());
     match status.state() {
         SubscriberState::Ok => badge("good", "OK"),
-        SubscriberState::Failing | SubscriberState::NoWorker => badge("bad", &label),
+        SubscriberState::Blocked
+        | SubscriberState::Stuck
+        | SubscriberState::Failing
+        | SubscriberState::NoWorker => badge("bad", &label),
+        SubscriberState::Throttled => html! {
+            (badge("warn", &label))
+            @if let Some(until) = status.throttled_until { small.short { "ends " (time(until)) } }
+        },
         _ => badge("warn", &label),
     }
 }
@@ -119,11 +142,11 @@ fn url(context: &Context, path: &str, subscriber: &str, state: Option<&str>) -> 
 
 /// Its workers, and its running, waiting, retrying and quarantined deliveries.
 fn counts(context: &Context, one: &SubscriberStatus) -> [Markup; 5] {
-    let link = |url: String, count| html! { @if count > 0 { a href=(url) { (capped(count, COUNT_MAX)) } } @else { "0" } };
+    let link = |url: String, count| html! { @if count > 0 { a href=(url) { (capped(count, COUNT_MAX)) } } @else { span.zero { "0" } } };
     let list = |state| url(context, "/messages", &one.name, state);
     [
         html! { (one.workers.len()) },
-        link(context.url("/subscribers", &[("name", &one.name)]) + "#running", one.running()),
+        link(list(Some(RUNNING)), one.running()),
         link(list(None), one.waiting),
         link(list(Some("retrying")), one.retrying),
         link(list(Some("quarantined")), one.quarantined),

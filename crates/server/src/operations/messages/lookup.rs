@@ -3,7 +3,7 @@
 use sendoff_core::Result;
 use sendoff_core::backend::Store;
 use sendoff_core::inbox::QuarantinedDelivery;
-
+use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus};
 use sendoff_core::store::{
     ListedMessage, MessageDetails, MessageFilter, MessageStatus, OutboxAdmin, PauseStatus, Place,
     RetainedMessage, RetainedQuery, Stall, WaitsFor,
@@ -14,7 +14,7 @@ use super::message::{Attempt, Message};
 use super::query::MessageQuery;
 use crate::operations::display::{own_name, subscriber_of};
 use crate::operations::headers::masked_header;
-use crate::operations::inbox;
+use crate::operations::{inbox, subscribers};
 
 /// How much of a body is shown.
 pub const BODY_BYTES_MAX: u32 = 16 << 10;
@@ -55,6 +55,10 @@ pub async fn find(
         if subscriber.zip(subscriber_of(&status.source)).is_none_or(|(wanted, own)| wanted == own) {
             messages.push(details(&*admin, status).await?);
         }
+    }
+    if messages.iter().any(|one| one.subscriber.is_some()) {
+        // The waiting deliveries come before the message that they were made from.
+        messages.sort_by_key(|one| one.message.status.place == Place::Gone);
     }
     // After the deliveries, so that one that ends meanwhile is not missed.
     let ended = MessageQuery {
@@ -134,9 +138,16 @@ impl Found {
             Ok(admin) => admin.pauses_up_to(1).await?,
             Err(_unsupported) => Vec::new(),
         };
+        let subscribers =
+            match self.has_due() && self.messages.iter().any(|one| one.subscriber.is_some()) {
+                true => subscribers::if_readable(store, 1).await?,
+                false => Vec::new(),
+            };
         let mut messages = Vec::new();
         for details in &self.messages {
-            let mut message = explained(details, &pauses, conditions);
+            let subscriber = subscriber_of(&details.message.status.source);
+            let subscriber = subscribers.iter().find(|one| Some(&*one.name) == subscriber);
+            let mut message = explained(details, &pauses, conditions, subscriber);
             if let (true, Some(seq), Ok(tail)) =
                 (conditions.shows_bodies, message.seq, store.tail())
             {
@@ -149,16 +160,38 @@ impl Found {
     }
 }
 
-fn explained(details: &MessageDetails, pauses: &[PauseStatus], conditions: &Conditions) -> Message {
+/// Says what a message waits for, and what keeps its subscriber from running.
+fn waiting_for(waits_for: &WaitsFor, subscriber: Option<&SubscriberStatus>) -> String {
+    use SubscriberState::{Blocked, NoWorker, Removed, Stuck, Throttled};
+
+    let stopped = subscriber
+        .filter(|one| matches!(one.state(), Blocked | NoWorker | Removed | Stuck | Throttled));
+    match (waits_for, stopped.and_then(SubscriberStatus::detail)) {
+        (WaitsFor::Worker(_), Some(detail)) => format!("Waiting while {detail}."),
+        (WaitsFor::Backoff(_) | WaitsFor::Handler(_), Some(detail)) => {
+            format!("{waits_for} The {detail}.")
+        }
+        _ => waits_for.to_string(),
+    }
+}
+
+fn explained(
+    details: &MessageDetails,
+    pauses: &[PauseStatus],
+    conditions: &Conditions,
+    subscriber: Option<&SubscriberStatus>,
+) -> Message {
+    // One subscriber's stall does not hold up the outbox.
+    let stall = conditions.stall.as_ref().filter(|stall| stall.subscriber.is_none());
     let mut message = Message::from(details.message.clone());
-    let waits_for = match (details.waits_for(pauses, conditions.stall.as_ref()), message.retry_at) {
+    let waits_for = match (details.waits_for(pauses, stall), message.retry_at) {
         (WaitsFor::NoRelay, Some(at)) if conditions.row_locks => WaitsFor::Backoff(at),
         (waits_for, _) => waits_for,
     };
     if let WaitsFor::Message { id, .. } = &waits_for {
         message.held_behind = Some(id.clone());
     }
-    message.waiting_for = Some(waits_for.to_string());
+    message.waiting_for = Some(waiting_for(&waits_for, subscriber));
     message.waiting_cause = Some(waits_for.as_str());
     if conditions.row_locks && waits_for == WaitsFor::NoRelay {
         message.waiting_for = Some("Waiting for a relay to claim it.".to_owned());

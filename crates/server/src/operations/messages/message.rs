@@ -9,7 +9,7 @@ use sendoff_core::time::Timestamp;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::query::PUBLISHED;
+use super::query::{PUBLISHED, RUNNING};
 use crate::operations::display::subscriber_of;
 
 /// A message's status. The fields from `waiting_for` on are set only in a lookup by id.
@@ -88,7 +88,7 @@ impl Message {
         if self.published_at.is_some() {
             PUBLISHED
         } else if self.is_running() {
-            "running"
+            RUNNING
         } else {
             self.state.name()
         }

@@ -14,6 +14,6 @@ pub use history::Outcome;
 pub use list::{Cursor, Messages, count, list, list_unpublished};
 pub use lookup::{BODY_BYTES_MAX, Conditions, Found, find, is_superseded, why_unknown};
 pub use message::{Attempt, Message};
-pub use query::{ENDED, MessageQuery, PUBLISHED, SCAN_MAX};
+pub use query::{ENDED, MessageQuery, PUBLISHED, RUNNING, SCAN_MAX};
 pub use report::{Affected, Changed, effect, explain, past_tense};
 pub use select::{Selected, Selection, applies_to, can_change, select};

@@ -12,6 +12,8 @@ pub const SCAN_MAX: u32 = 1_000_000;
 pub const PUBLISHED: &str = "published";
 /// The `state` that selects deliveries with any outcome.
 pub const ENDED: &str = "ended";
+/// The `state` that selects the deliveries that workers have claimed.
+pub const RUNNING: &str = "running";
 
 const READING: &str = "reading the filter";
 
@@ -26,7 +28,8 @@ pub struct MessageQuery {
     /// Only this subscriber's deliveries
     pub subscriber: Option<String>,
     /// `ready`, `delayed` (or `due_later`), `retrying`, `held`, `postponed`, `paused`,
-    /// `quarantined`, or `published` for retained messages. For `outcomes`: `ended`, `handled`,
+    /// `quarantined`, `running` for claimed deliveries, or `published` for retained messages.
+    /// For `outcomes`: `ended`, `handled`,
     /// `duplicate`, `discarded` or `skipped`
     pub state: Option<String>,
     /// Only topics that match this pattern, such as `orders.*`
@@ -45,6 +48,9 @@ pub struct MessageQuery {
     /// The most rows to scan for matches
     #[param(minimum = 1, maximum = 1000000, default = 2000)]
     pub scan: Option<u32>,
+    /// Leave out running deliveries, which the console lists apart from the ready ones
+    #[serde(skip)]
+    pub omits_running: bool,
 }
 
 impl MessageQuery {
@@ -52,6 +58,10 @@ impl MessageQuery {
         self.state
             .as_deref()
             .is_some_and(|state| state == ENDED || EndedDelivery::OUTCOMES.contains(&state))
+    }
+
+    pub fn is_of_running(&self) -> bool {
+        self.state.as_deref() == Some(RUNNING)
     }
 
     pub fn is_of_published(&self) -> bool {
@@ -86,10 +96,6 @@ impl MessageQuery {
         filter.topics = self.topic.as_deref().map(str::parse).transpose()?;
         filter.rows_max = in_range("limit", self.limit.unwrap_or(filter.rows_max), 1_000)?;
         filter.scan_max = in_range("scan", self.scan.unwrap_or(filter.scan_max), SCAN_MAX)?;
-        if self.state.as_deref() == Some("running") {
-            return Err(Error::invalid(READING, "a running delivery is `ready` or `retrying`")
-                .advice("`sendoff subscribers show NAME` lists the running ones"));
-        }
         if self.is_of_outcomes() {
             return Err(Error::invalid(
                 READING,
@@ -105,7 +111,12 @@ impl MessageQuery {
             }
             return Ok(filter);
         }
-        filter.state = self.state.as_deref().map(str::parse).transpose()?;
+        if self.is_of_running() {
+            filter.running = Some(true);
+        } else {
+            filter.running = self.omits_running.then_some(false);
+            filter.state = self.state.as_deref().map(str::parse).transpose()?;
+        }
         // Stores that predate `state` read this field.
         filter.quarantined = filter.only_state() == Some(Place::Quarantined);
         if let Some(after) = &self.after {

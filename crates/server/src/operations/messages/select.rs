@@ -108,7 +108,14 @@ impl Selection {
             after,
             limit,
             scan,
+            omits_running: false,
         };
+        if query.is_of_running() {
+            return Err(Error::invalid(
+                SELECTING,
+                "running deliveries can only be listed or counted",
+            ));
+        }
         if query.is_of_published() {
             return Err(Error::invalid(SELECTING, "published messages can only be resent"));
         }

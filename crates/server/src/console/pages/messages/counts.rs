@@ -13,7 +13,7 @@ use crate::console::rows::state_tone;
 use crate::console::widgets::{at_least, capitalised, capped, name};
 use crate::operations::COUNT_MAX;
 use crate::operations::display::{counted, own_name, qualified, subscriber_of};
-use crate::operations::messages::{ENDED, PUBLISHED};
+use crate::operations::messages::{ENDED, PUBLISHED, RUNNING};
 use crate::operations::sample::{INBOX_COUNT_MAX, Sample};
 use crate::problem::Code;
 
@@ -61,12 +61,22 @@ fn tabs(context: &Context, filter: &Filter, counts: Option<&MessageCounts>) -> M
     let of = |state| Some(in_state(counts?, sample.filter(|_| !filter.is_narrowed()), state));
     let total =
         Place::UNPUBLISHED.into_iter().filter_map(of).reduce(|a, b| (a.0 + b.0, a.1 || b.1));
+    let running =
+        counts.map(|counts| (running_in(&counts.groups), counts.capped.contains(&Place::Ready)));
+    let waiting = |state| {
+        let (count, is_capped) = of(state)?;
+        let groups = counts?.groups.iter().filter(|group| group.state == state);
+        let running = if state == Place::Ready { running_in(groups) } else { 0 };
+        Some((count.saturating_sub(running), is_capped))
+    };
+    let has_deliveries = context.service.store().is_ok_and(|store| store.deliveries().is_ok());
     let in_inbox = sample.and_then(|sample| sample.inbox_quarantined).unwrap_or(0);
     html! {
         (tab(None, filter.query.state.is_none(), "All", count("", total)))
+        @if has_deliveries { (tab(Some(RUNNING), filter.query.is_of_running(), "Running", count("info", running))) }
         @for state in Place::UNPUBLISHED {
             @let label = capitalised(state.name());
-            (tab(Some(state.as_str()), filter.state() == Some(state), &label, count(state_tone(state), of(state))))
+            (tab(Some(state.as_str()), filter.state() == Some(state), &label, count(state_tone(state), waiting(state))))
         }
         @if is_inbox || in_inbox > 0 {
             a href=(filter.in_state(None).url(context, "/inbox")) aria-current=[is_inbox.then_some("true")] {
@@ -74,13 +84,23 @@ fn tabs(context: &Context, filter: &Filter, counts: Option<&MessageCounts>) -> M
                 @if in_inbox > 0 && !filter.is_narrowed() { span.count.bad { (capped(in_inbox, INBOX_COUNT_MAX)) } }
             }
         }
-        @if context.service.store().is_ok_and(|store| store.deliveries().is_ok()) {
+        @if has_deliveries {
             (tab(Some(ENDED), filter.query.is_of_outcomes(), "History", html! {}))
         }
         @if context.service.store().is_ok_and(|store| store.retention().is_ok()) {
             (tab(Some(PUBLISHED), filter.query.is_of_published(), "Published", html! {}))
         }
     }
+}
+
+fn running_in<'a>(groups: impl IntoIterator<Item = &'a TopicCount>) -> u64 {
+    groups.into_iter().map(|group| group.running).sum()
+}
+
+/// A running delivery is not shown as ready. A running retry is still shown as retrying.
+fn shown_in(group: &TopicCount) -> u64 {
+    let running = if group.state == Place::Ready { group.running } else { 0 };
+    group.messages.saturating_sub(running)
 }
 
 /// A count, and whether it is a lower bound. The overview's sample reaches further than `counts`.
@@ -126,8 +146,9 @@ fn topics(context: &Context, filter: &Filter, counts: &MessageCounts) -> Markup 
     });
     let states = Place::UNPUBLISHED.into_iter().filter(|state| counts.of(*state) > 0);
     let states: Vec<_> = states.map(|state| (state, capitalised(state.name()))).collect();
-    let url = |topic: &str, state: Option<Place>| {
-        let mut filter = filter.in_state(state.map(Place::as_str));
+    let has_running = running_in(&counts.groups) > 0;
+    let url = |topic: &str, state: Option<&str>| {
+        let mut filter = filter.in_state(state);
         filter.query.topic = Some(own_name(topic).to_owned());
         filter.query.subscriber = subscriber_of(topic).map(str::to_owned);
         filter.list_url(context)
@@ -135,16 +156,23 @@ fn topics(context: &Context, filter: &Filter, counts: &MessageCounts) -> Markup 
     html! {
         @if !topics.is_empty() {
             table {
-                thead { tr { th { "Topic" } @for (_, label) in &states { th { (label) } } } }
+                thead { tr { th { "Topic" } @if has_running { th { "Running" } } @for (_, label) in &states { th { (label) } } } }
                 tbody {
                     @for (topic, groups) in topics.iter().take(TOPICS_MAX) {
                         tr {
                             td data-label="Topic" { a href=(url(topic, None)) { (name(&qualified(topic))) } }
+                            @if has_running {
+                                td data-label="Running" {
+                                    @if let count @ 1.. = running_in(groups.iter().copied()) {
+                                        a.info href=(url(topic, Some(RUNNING))) { (at_least(count, counts.capped.contains(&Place::Ready))) }
+                                    }
+                                }
+                            }
                             @for (state, label) in &states {
                                 td data-label=(label) {
-                                    @if let Some(group) = groups.iter().find(|group| group.state == *state) {
-                                        a class=(state_tone(*state)) href=(url(topic, Some(*state))) {
-                                            (at_least(group.messages, counts.capped.contains(state)))
+                                    @if let Some(group) = groups.iter().find(|group| group.state == *state && shown_in(group) > 0) {
+                                        a class=(state_tone(*state)) href=(url(topic, Some(state.as_str()))) {
+                                            (at_least(shown_in(group), counts.capped.contains(state)))
                                         }
                                     }
                                 }

@@ -1,7 +1,7 @@
 //! A page of the outbox, of the outcomes or of the retained messages.
 
 use maud::{Markup, html};
-use sendoff_core::store::{ListedMessage, MessageCounts, Place};
+use sendoff_core::store::{ListedMessage, MessageCounts, Place, RelayId};
 
 use super::card::Card;
 use super::outcomes;
@@ -10,7 +10,7 @@ use crate::console::context::{Context, with};
 use crate::console::filter::Filter;
 use crate::console::rows::{Button, entry, filter_link, message_badge};
 use crate::console::widgets::{capitalised, capped, empty, name, or_dash, pager, table, time};
-use crate::operations::messages::{Message, Messages, SCAN_MAX};
+use crate::operations::messages::{Message, MessageQuery, Messages, SCAN_MAX};
 
 pub(super) async fn content(
     context: &Context,
@@ -30,7 +30,10 @@ pub(super) async fn content(
 
 fn messages(context: &Context, filter: &Filter, page: &Messages) -> Markup {
     let is_published = filter.query.is_of_published();
-    let buttons = if !context.is_operator() || context.service.store().is_err() {
+    let buttons = if !context.is_operator()
+        || context.service.store().is_err()
+        || filter.query.is_of_running()
+    {
         Vec::new()
     } else if is_published {
         page.messages.iter().take(1).map(|_| Button::RESEND).collect()
@@ -53,6 +56,9 @@ fn messages(context: &Context, filter: &Filter, page: &Messages) -> Markup {
     let (title, note) = match filter.state() {
         Some(Place::Quarantined) => ("Quarantined in the outbox".to_owned(), ""),
         Some(state) => (capitalised(state.name()), state.meaning()),
+        None if filter.query.is_of_running() => {
+            ("Running".to_owned(), "Claimed by a worker, oldest first.")
+        }
         None if is_published => ("Published".to_owned(), "Newest first."),
         None => ("In the outbox".to_owned(), "Oldest first."),
     };
@@ -61,6 +67,7 @@ fn messages(context: &Context, filter: &Filter, page: &Messages) -> Markup {
         (_, true) => {
             "Published messages are kept only if retention is on. See `sendoff retention`."
         }
+        _ if filter.query.is_of_running() => "No handler is running one.",
         _ if filter.is_narrowed() => "Nothing that matches is waiting here.",
         _ => "Nothing is waiting here.",
     };
@@ -79,7 +86,9 @@ async fn read(
     counts: Option<&MessageCounts>,
 ) -> Result<Messages> {
     let (service, query) = (&context.service, &filter.query);
-    let mut page = service.messages(&context.user, query.clone()).await?;
+    let omits_running = filter.state() == Some(Place::Ready);
+    let mut page =
+        service.messages(&context.user, MessageQuery { omits_running, ..query.clone() }).await?;
     let is_first_try = query.state.is_none() && query.after.is_none() && query.scan.is_none();
     // A backlog in one state must not hide the few matches that the counts found in another.
     if let (true, Some(counts)) = (page.capped && is_first_try, counts) {
@@ -96,12 +105,16 @@ async fn read(
 
 fn state(message: &Message) -> Markup {
     let next = match message.state {
+        _ if message.is_running() => None,
         Place::DueLater => message.due_at.map(|at| ("due ", at)),
         Place::Retrying => message.retry_at.map(|at| ("due ", at)),
         _ => message.published_at.map(|at| ("", at)),
     };
     html! {
         (message_badge(message))
+        @if let Some(worker) = message.relay.as_ref().filter(|_| message.is_running()) {
+            small { "on " (name(RelayId::host_of(worker))) }
+        }
         @if let Some(reason) = &message.reason { small { (name(reason)) } }
         @if let Some((what, at)) = next { small.short { (what) (time(at)) } }
         @if message.held > 0 { small.short { "holds " (capped(message.held, ListedMessage::HELD_MAX)) } }
