@@ -57,10 +57,31 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations: { summary: "Subscriber {{ $labels.subscriber }} has no worker" }
+      - alert: SubscriberIsBlocked
+        expr: >-
+          max by (subscriber) (sendoff_subscriber_blocker_pid{job="sendoff"})
+          and on (subscriber) sendoff_subscriber_state{job="sendoff", state="blocked"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: 'Subscriber {{ $labels.subscriber }} waits for a database lock{{ if $value }} of session {{ printf "%.0f" $value }}{{ end }}'
+      - alert: SubscriberIsStuck
+        expr: max by (subscriber) (sendoff_subscriber_stuck_workers{job="sendoff"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations: { summary: "Hung calls have stopped subscriber {{ $labels.subscriber }} on {{ $value }} of its workers" }
+      - alert: SubscriberIsThrottled
+        # The range bridges the gaps between successive pauses.
+        expr: >-
+          max by (subscriber) (max_over_time(sendoff_subscriber_throttled_seconds{job="sendoff"}[2m])) > 0
+          and on (subscriber) sendoff_subscriber_oldest_wait_seconds{job="sendoff"} > 300
+        for: 2m
+        labels: { severity: warning }
+        annotations: { summary: "Subscriber {{ $labels.subscriber }} has paused itself for up to {{ $value | humanizeDuration }} more" }
       - alert: SubscriberLags
         expr: >-
           max by (subscriber) (sendoff_subscriber_lag_seconds{job="sendoff"}) > 300
-          unless on (subscriber) sendoff_subscriber_state{job="sendoff", state=~"removed|paused|no_worker"} > 0
+          unless on (subscriber) sendoff_subscriber_state{job="sendoff", state=~"removed|paused|no_worker|blocked|stuck"} > 0
         for: 2m
         labels: { severity: warning }
         annotations: { summary: "Subscriber {{ $labels.subscriber }} is {{ $value | humanizeDuration }} behind" }

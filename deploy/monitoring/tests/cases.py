@@ -1,6 +1,8 @@
 """Each case brings about a state, yields while its alerts fire, and then follows the advice in troubleshoot.md."""
 
+import json
 import signal
+import subprocess
 import time
 from collections.abc import Callable, Iterator
 
@@ -215,7 +217,7 @@ def snoozing(outbox: Outbox) -> Steps:
     yield
 
 
-@fires("SubscriberLags:mail", "OutboxLags")
+@fires("SubscriberIsThrottled:mail", "OutboxLags")
 def throttled(outbox: Outbox) -> Steps:
     outbox.worker()
     outbox.send(*["throttle"] * 100)
@@ -315,6 +317,41 @@ def no_relay_beside_worker(outbox: Outbox) -> Steps:
     yield
     assert "no relay with a target is running" in outbox.log()
     outbox.relay()
+
+
+def reported_worker(outbox: Outbox, *, is_stuck: bool) -> subprocess.Popen[str]:
+    """Stores the heartbeat of a worker of `mail` on PostgreSQL, and returns the open session."""
+    outbox.use(url := start_postgres(outbox.stack))
+    psql = subprocess.Popen(["psql", url, "-Xq", "-v", "ON_ERROR_STOP=1"], stdin=subprocess.PIPE, text=True)
+    outbox.stack.enter_context(psql)
+    running = json.dumps({"mail": {"deliveries": 0, "oldest": [], "is_stuck": is_stuck}})
+    print(
+        "INSERT INTO sendoff.outbox_subscriber VALUES ('mail', 'orders', 0);",
+        f"INSERT INTO sendoff.outbox_worker VALUES ('w', extract(epoch FROM now()) * 1e6, 36e8, '{running}');",
+        file=psql.stdin,
+        flush=True,
+    )
+    outbox.relay()
+    return psql
+
+
+@fires("SubscriberIsStuck:mail")
+def stuck_subscriber(outbox: Outbox) -> Steps:
+    psql = reported_worker(outbox, is_stuck=True)
+    yield
+    psql.communicate("UPDATE sendoff.outbox_worker SET running = replace(running, 'true', 'false');")
+
+
+@fires("SubscriberIsBlocked:mail", "OutboxStalled:locked", "OutboxLags")
+def locked_delivery(outbox: Outbox) -> Steps:
+    psql = reported_worker(outbox, is_stuck=False)
+    wait_until("the subscriber exists", lambda: "mail" in outbox.sendoff("subscribers"))
+    outbox.send("204")
+    wait_until("it has a delivery", lambda: "ready" in outbox.sendoff("messages list --subscriber mail"))
+    print("BEGIN; DELETE FROM sendoff.outbox_delivery;", file=psql.stdin, flush=True)
+    yield
+    assert "pg_terminate_backend" in outbox.sendoff("subscribers")
+    psql.communicate("COMMIT;")
 
 
 @fires("MessageKeepsFailing", "OutboxStalled:publish", "OutboxLags")
