@@ -2,22 +2,23 @@
 
 use std::time::Duration;
 
-use super::row::DeliveryState;
-use super::{DeliveryStore, queue};
+use super::lifecycle::DeliveryState;
+use super::{DeliveryStore, Queue};
 use crate::error::Result;
 use crate::store::backlog::Backlog;
 
-/// A delivery is *held* behind one that has failed or is parked. Behind any other it is due.
+/// A waiting delivery is *held* if the first delivery of its line has failed or is parked. Any other
+/// waiting delivery is *due*.
 #[derive(Debug, Default)]
 pub(crate) struct Totals {
-    /// Includes the running, retrying and postponed ones.
+    /// Includes the running, retrying and postponed deliveries.
     pub(crate) due: u64,
     pub(crate) retrying: u64,
     pub(crate) postponed: u64,
     pub(crate) held: u64,
     pub(crate) paused: u64,
     pub(crate) quarantined: u64,
-    /// A first attempt that is running has no age, however long it takes.
+    /// The age of the oldest due delivery. A running first attempt does not count, however long it takes.
     pub(crate) oldest_due: Option<Duration>,
 }
 
@@ -28,7 +29,7 @@ impl Totals {
         let pauses = if has_parked { store.queues().await?.pauses } else { Vec::new() };
         let (mut totals, mut waiting, mut ready) = (Self::default(), 0, 0);
         for count in counts {
-            let is_paused = queue::is_paused(&count.queue, &pauses);
+            let is_paused = Queue::parse(&count.queue).is_paused(&pauses);
             *match count.state {
                 DeliveryState::Waiting => {
                     ready += count.ready;

@@ -1,5 +1,8 @@
 //! The [`SubscriberAdmin`] of all three databases.
 
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+mod overdue;
+
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -10,13 +13,12 @@ use sendoff_core::store::delivery::{
 };
 
 use super::dialect::{Dialect, Sql};
-use super::read::{self, first_in_line, integer, number, text, time};
-use super::{Deliveries, Purpose, activity, fan_out, history, write};
+use super::read::{self, first_in_line, number, text, time};
+use super::{Deliveries, Purpose, activity, fan_out, history, claim};
 
-/// How far the search for the oldest waiting delivery goes past held ones.
+/// How many of a subscriber's oldest deliveries are searched for one that is not held.
 const SEARCHED_MAX: u32 = 1_000;
-/// Workers wait for each transaction.
-const EXPIRED_AT_ONCE: u32 = 1_000;
+/// This keeps each transaction short, because workers wait for it.
 const REDELIVERED_AT_ONCE: usize = 50;
 
 #[async_trait]
@@ -100,7 +102,7 @@ impl SubscriberAdmin for Deliveries {
                 .iter()
                 .flat_map(|(one, line)| fan_out::redeliver(self.dialect, subscriber, one, *line));
             let promote =
-                write::promote_lines(self.dialect, messages.iter().filter_map(|(_, line)| *line));
+                claim::promote_lines(self.dialect, messages.iter().filter_map(|(_, line)| *line));
             let counts = self.write(Purpose::Durable, pairs.chain(promote).collect()).await?;
             made += counts.iter().skip(1).step_by(2).sum::<u64>();
         }
@@ -108,30 +110,7 @@ impl SubscriberAdmin for Deliveries {
     }
 }
 
-impl Deliveries {
-    pub(super) async fn expire_outcomes(&self, rows_max: u32) -> Result<u64> {
-        let mut deleted = 0;
-        for _ in 0..rows_max.div_ceil(EXPIRED_AT_ONCE) {
-            let mut range = self
-                .query(Purpose::Work, |sql| history::expired(sql, EXPIRED_AT_ONCE.min(rows_max)))
-                .await?;
-            let Some((first, last)) =
-                range.first_mut().and_then(|row| integer(row).zip(integer(row)))
-            else {
-                break;
-            };
-            deleted += self
-                .write(
-                    Purpose::Work,
-                    vec![self.dialect.statement(|sql| history::delete(sql, first, last))],
-                )
-                .await?[0];
-        }
-        Ok(deleted)
-    }
-}
-
-/// Returns the time in at least one row, with each live worker's id and running handlers.
+/// Returns the time, id and running handlers of each live worker. Without workers, one row has the time.
 fn workers(sql: &Sql) -> String {
     format!(
         "SELECT {0}, w.id, w.running FROM (SELECT 1) one LEFT JOIN sendoff_outbox_worker w ON abs({0} - w.seen_at) < w.lease_us",
@@ -158,7 +137,7 @@ fn groups(sql: &Sql) -> String {
     )
 }
 
-/// Returns the deliveries, the claimed ones among them, [`Snapshot::waiting_since`] and
+/// Returns the number of deliveries, the number of claimed ones, [`Snapshot::waiting_since`] and
 /// [`Snapshot::lagging_since`].
 fn count(sql: &Sql, subscriber: &str, state: DeliveryState, count_max: u32) -> String {
     let (name, stored) = (sql.text(subscriber), sql.text(state.as_str()));
