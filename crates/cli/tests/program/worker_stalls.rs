@@ -47,7 +47,7 @@ fn session(folder: &Folder, sql: &str) -> (String, Process, ChildStdin) {
 fn add_deliveries(folder: &Folder) {
     for (line, name, ready_at, claim) in [
         (2, "claimed", "NULL", "1"),
-        (4, "first", "NULL", "NULL"),
+        (2, "next", "NULL", "NULL"),
         (6, "ready", "1", "NULL"),
         (8, "unlocked", "1", "NULL"),
     ] {
@@ -110,6 +110,17 @@ fn a_session_that_blocks_deliveries_is_named_on_mysql() {
             ("SELECT epoch FROM sendoff_lane FOR UPDATE", true),
         ],
     );
+}
+
+#[test]
+fn the_open_transaction_of_a_dead_worker_is_named() {
+    for folder in [&postgres(), &Shop::migrated().folder] {
+        add_deliveries(folder);
+        let admit =
+            "INSERT INTO sendoff_inbox (consumer, source, id) VALUES ('claimed', 's', 'claimed')";
+        let (holder, _client, _input) = session(folder, admit);
+        until("it is named", || blocked_by(folder, &holder) == [true, false, false, false]);
+    }
 }
 
 #[cfg(target_os = "linux")]

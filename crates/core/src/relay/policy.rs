@@ -206,7 +206,7 @@ impl Policies {
     }
 
     /// One policy for every message.
-    pub(super) fn same(base: Policy) -> Self {
+    pub(crate) fn same(base: Policy) -> Self {
         Self { base, targets: Vec::new(), overrides: Vec::new() }
     }
 

@@ -22,12 +22,14 @@ const HOLDER_TRIES: u32 = 6;
 pub(super) async fn find(store: &MySqlStore) -> Result<Vec<Stall>> {
     let overdue = store.deliveries.overdue().await?;
     let seqs = Vec::from_iter(overdue.keys().copied());
-    let rows = match lasting(LASTING, || locked_rows(store, &seqs)).await {
+    let mut rows = match lasting(LASTING, || locked_rows(store, &seqs)).await {
         Err(error) if error.kind() == ErrorKind::Locked => {
             return Ok(vec![locked_table(&mut store.checks.get(SEARCHING).await?).await]);
         }
         rows => rows?,
     };
+    let abandoned = store.deliveries.abandoned().await?;
+    rows.extend(abandoned.keys().copied().map(LockedRow::Inbox));
     let Some(&first) = rows.first() else { return Ok(Vec::new()) };
     // Naming a holder can take a second, so it is done for one row only.
     let holder = Box::pin(holder(store, first)).await;
@@ -37,6 +39,13 @@ pub(super) async fn find(store: &MySqlStore) -> Result<Vec<Stall>> {
                 ("holds the lock that all delivery writes share".to_owned(), None)
             }
             LockedRow::Leases => ("holds the lock on the leases".to_owned(), None),
+            LockedRow::Inbox(seq) => {
+                let (subscriber, id) = abandoned.get(&seq)?;
+                (
+                    clean_error(&format!("has locked message {id} for a worker that is gone")),
+                    Some(subscriber.clone()),
+                )
+            }
             LockedRow::Delivery(seq) => {
                 let (subscriber, id) = overdue.get(&seq)?;
                 (
@@ -46,7 +55,7 @@ pub(super) async fn find(store: &MySqlStore) -> Result<Vec<Stall>> {
             }
         };
         let mut stall = held_by(holder.as_ref(), &what, "information_schema.innodb_trx");
-        if row != first && holder.is_some() {
+        if (row != first || matches!(row, LockedRow::Inbox(_))) && holder.is_some() {
             stall.detail.insert_str(0, "probably ");
         }
         stall.subscriber = subscriber;

@@ -33,10 +33,36 @@ impl PartialEq for Holder {
 }
 
 pub(super) async fn find(store: &PostgresStore) -> Result<Vec<Stall>> {
-    let holders = lasting(LASTING, || holders(store)).await?;
+    let tables = delivery_tables(store.connector.schema());
+    let holders = lasting(LASTING, || holders(store, &tables)).await?;
     if let Some(holder) = holders.iter().find(|holder| holder.blocks_all) {
         return Ok(vec![holder.stall.clone()]);
     }
+    let mut locks = of_rows(store, &holders).await?;
+    locks.extend(of_dead_workers(store).await?);
+    Ok(locks)
+}
+
+/// Nothing ties an uncommitted inbox row to its session. A dead worker's transaction soon becomes the oldest.
+async fn of_dead_workers(store: &PostgresStore) -> Result<Vec<Stall>> {
+    let abandoned = store.deliveries.abandoned().await?;
+    if abandoned.is_empty() {
+        return Ok(Vec::new());
+    }
+    let holders = holders(store, &[format!("{}.inbox", store.connector.schema().quoted())]).await?;
+    let describe = |(subscriber, id)| {
+        let mut stall = holders.iter().find(|holder| !holder.blocks_all)?.stall.clone();
+        stall.detail = clean_error(&format!(
+            "probably {} message {id} for a worker that is gone",
+            stall.detail
+        ));
+        stall.subscriber = Some(subscriber);
+        Some(stall)
+    };
+    Ok(abandoned.into_values().filter_map(describe).collect())
+}
+
+async fn of_rows(store: &PostgresStore, holders: &[Holder]) -> Result<Vec<Stall>> {
     let Some(oldest) = holders.first() else { return Ok(Vec::new()) };
     let overdue = store.deliveries.overdue().await?;
     let of_delivery = |seq: i64, holder: &Holder, prefix: &str| {
@@ -65,9 +91,8 @@ pub(super) async fn find(store: &PostgresStore) -> Result<Vec<Stall>> {
     Ok(locks)
 }
 
-async fn holders(store: &PostgresStore) -> Result<Vec<Holder>> {
-    let schema = store.connector.schema();
-    let (tables, [writes, leases]) = (delivery_tables(schema), sql::advisory_locks(schema));
+async fn holders(store: &PostgresStore, tables: &[String]) -> Result<Vec<Holder>> {
+    let [writes, leases] = sql::advisory_locks(store.connector.schema());
     let rows = query(store, sql::DELIVERY_HOLDERS, &[&tables, &writes, &leases]).await?;
     let holder = |row: &Row| Holder {
         stall: lock(row),

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use crate::error::Result;
 use crate::message::Message;
 use crate::store::delivery::prefixed::SEQ_OFFSET;
-use crate::store::delivery::{DeliveryFilter, DeliveryState, DeliveryStore, Totals, Queue};
+use crate::store::delivery::{DeliveryFilter, DeliveryState, DeliveryStore, Queue, Totals};
 use crate::store::{
     ActionResult, Activity, Holder, MessageAction, MessageCounts, MessageDetails, MessageFilter,
     MessagePage, MessageRef, MessageStatus, OutboxAdmin, PauseAdmin, PauseScope, PauseStatus,

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use crate::error::Result;
 use crate::message::{Headers, split_subscriber};
 use crate::store::delivery::prefixed::{self, SEQ_OFFSET};
-use crate::store::delivery::{DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore, queue};
+use crate::store::delivery::{
+    DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore, Queue, queue,
+};
 use crate::store::{
     Holder, ListedMessage, MessageCounts, MessageDetails, MessageFilter, MessagePage,
     MessageStatus, ParkedFor, PauseScope, Place, QuarantinedMessage, SCAN_STEP,

@@ -10,6 +10,8 @@ pub(in crate::mysql) enum LockedRow {
     /// The lanes, which every lease call locks first.
     Leases,
     Delivery(i64),
+    /// The inbox row of the delivery with this seq.
+    Inbox(i64),
 }
 
 impl LockedRow {
@@ -18,6 +20,7 @@ impl LockedRow {
             Self::DeliveryWrites => "sendoff_outbox_worker",
             Self::Leases => "sendoff_lane",
             Self::Delivery(_) => "sendoff_outbox_delivery",
+            Self::Inbox(_) => "sendoff_inbox",
         }
     }
 
@@ -26,6 +29,13 @@ impl LockedRow {
             Self::DeliveryWrites => "id = ''".to_owned(),
             Self::Leases => "true".to_owned(),
             Self::Delivery(seq) => format!("seq = {seq}"),
+            Self::Inbox(seq) => [("consumer", "subscriber"), ("source", "source"), ("id", "id")]
+                .map(|(own, of)| {
+                    format!(
+                        "{own} = (SELECT d.{of} FROM sendoff_outbox_delivery d WHERE d.seq = {seq})"
+                    )
+                })
+                .join(" AND "),
         };
         format!("SELECT 0 FROM {} FORCE INDEX (PRIMARY) WHERE {condition}", self.table())
     }
@@ -41,7 +51,9 @@ impl LockedRow {
         let table = self.table();
         let row = match self {
             Self::Delivery(seq) => format!("lock_data = '{seq}'"),
-            Self::DeliveryWrites | Self::Leases => "lock_type = 'RECORD'".to_owned(),
+            Self::DeliveryWrites | Self::Leases | Self::Inbox(_) => {
+                "lock_type = 'RECORD'".to_owned()
+            }
         };
         format!(
             "SELECT p.id, CONCAT(p.user, '@', p.host, ', open for ',

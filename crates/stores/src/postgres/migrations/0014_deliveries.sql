@@ -50,9 +50,9 @@ BEGIN
 END $$;
 
 -- Whether an open transaction has recorded this message in the inbox. Only an insert can meet an uncommitted row,
--- so this tries one and undoes it.
+-- so this tries one and undoes it. Operators may call it, although they may not insert.
 CREATE OR REPLACE FUNCTION sendoff.delivery_is_running(text, text, text) RETURNS boolean
-LANGUAGE plpgsql SET lock_timeout = '1ms' AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1ms' AS $$
 BEGIN
     INSERT INTO sendoff.inbox (consumer, source, id) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING;
     RAISE no_data_found;

@@ -14,7 +14,7 @@ use sendoff_core::store::delivery::{
 
 use super::dialect::{Dialect, Sql};
 use super::read::{self, first_in_line, number, text, time};
-use super::{Deliveries, Purpose, activity, fan_out, history, claim};
+use super::{Deliveries, Purpose, activity, claim, fan_out, history};
 
 /// How many of a subscriber's oldest deliveries are searched for one that is not held.
 const SEARCHED_MAX: u32 = 1_000;

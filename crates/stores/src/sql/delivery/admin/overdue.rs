@@ -1,17 +1,17 @@
 //! Finds the deliveries that a row lock may be holding up.
 //!
-//! Workers skip a locked row. It therefore stays claimed, stays at the front of its queue, or stays
-//! first in its line without becoming ready.
+//! Workers skip a locked row. It therefore stays claimed, stays at the front of its queue, or keeps
+//! the delivery before it claimed.
 
 use std::collections::BTreeMap;
 
-use sendoff_core::Result;
-use sendoff_core::store::delivery::{DeliveryState, DeliveryStore};
+use sendoff_core::store::delivery::DeliveryStore;
+use sendoff_core::{ErrorKind, Result};
 
-use super::{SEARCHED_MAX, groups};
 use crate::sql::delivery::dialect::Sql;
-use crate::sql::delivery::read::{first_in_line, number, text};
+use crate::sql::delivery::read::{live_worker, number, text};
 use crate::sql::delivery::{Deliveries, Purpose};
+use crate::sql::value::Fields;
 
 /// A delivery that has been due for less time is left alone, so a healthy store has few to test.
 const OVERDUE_MICROS: i64 = 2_000_000;
@@ -23,25 +23,44 @@ const QUEUES_MAX: usize = 200;
 impl Deliveries {
     /// Returns the subscriber and message id of each such delivery, by seq.
     pub(crate) async fn overdue(&self) -> Result<BTreeMap<i64, (String, String)>> {
-        let mut queries = vec![self.dialect.statement(claimed)];
+        let mut queries =
+            vec![self.dialect.statement(claimed), self.dialect.statement(behind_claimed)];
         let queues = self.queues().await?.ready;
         for (queue, ..) in queues.iter().filter(|(.., wait)| wait.is_zero()).take(QUEUES_MAX) {
             queries.push(self.dialect.statement(|sql| ready(sql, queue)));
         }
-        for mut group in self.query(Purpose::Inspect, groups).await? {
-            let (subscriber, state) = (text(&mut group), DeliveryState::parse(&text(&mut group)));
-            if state != DeliveryState::Quarantined {
-                queries.push(self.dialect.statement(|sql| not_promoted(sql, &subscriber, state)));
-            }
-        }
-        let rows = self.database.read(Purpose::Inspect, queries).await?.into_iter().flatten();
-        Ok(rows.map(|mut row| (number(&mut row), (text(&mut row), text(&mut row)))).collect())
+        Ok(by_seq(self.database.read(Purpose::Inspect, queries).await?.into_iter().flatten()))
     }
+
+    /// The same for the claims of dead workers that an open transaction keeps from being taken over.
+    pub(crate) async fn abandoned(&self) -> Result<BTreeMap<i64, (String, String)>> {
+        let mut orphans = by_seq(self.query(Purpose::Inspect, orphaned).await?.into_iter());
+        let running = match self.still_running(&Vec::from_iter(orphans.keys().copied())).await {
+            Err(error) if matches!(error.kind(), ErrorKind::Denied | ErrorKind::ReadOnly) => {
+                Vec::new()
+            }
+            running => running?,
+        };
+        orphans.retain(|seq, _| running.contains(seq));
+        Ok(orphans)
+    }
+}
+
+fn by_seq(rows: impl Iterator<Item = Fields>) -> BTreeMap<i64, (String, String)> {
+    rows.map(|mut row| (number(&mut row), (text(&mut row), text(&mut row)))).collect()
+}
+
+fn orphaned(sql: &Sql) -> String {
+    format!(
+        "SELECT seq, subscriber, id FROM {} WHERE claim IS NOT NULL AND {} IS NULL LIMIT {CLAIMED_MAX}",
+        sql.deliveries("d", "claim"),
+        live_worker(sql),
+    )
 }
 
 fn claimed(sql: &Sql) -> String {
     format!(
-        "SELECT seq, subscriber, id FROM {} WHERE claim IS NOT NULL AND run_at < {} - {OVERDUE_MICROS}
+        "SELECT seq, subscriber, id, line FROM {} WHERE claim IS NOT NULL AND run_at < {} - {OVERDUE_MICROS}
           ORDER BY run_at LIMIT {CLAIMED_MAX}",
         sql.deliveries("d", "claim"),
         sql.now(),
@@ -58,13 +77,12 @@ fn ready(sql: &Sql, queue: &str) -> String {
     )
 }
 
-fn not_promoted(sql: &Sql, subscriber: &str, state: DeliveryState) -> String {
-    let in_state = format!("AND f.state = {}", sql.text(state.as_str()));
+fn behind_claimed(sql: &Sql) -> String {
     format!(
-        "SELECT d.seq, d.subscriber, d.id
-           FROM (SELECT f.seq, f.subscriber, f.id, f.line, f.ready_at, f.claim FROM {} LIMIT {SEARCHED_MAX}) d
-          WHERE coalesce(d.ready_at, d.claim) IS NULL AND d.seq = {}",
-        sql.in_order("subscriber", &sql.text(subscriber), "0", &in_state),
-        first_in_line(sql, "seq"),
+        "SELECT d.seq, d.subscriber, d.id FROM (SELECT (SELECT f.seq FROM {} LIMIT 1) AS seq FROM ({}) c {}) n {}",
+        sql.in_order("line", "c.line", "c.seq", ""),
+        claimed(sql),
+        sql.fence(),
+        sql.join(&sql.deliveries("d", "seq"), "d", "d.seq = n.seq"),
     )
 }
