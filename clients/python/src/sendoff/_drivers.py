@@ -13,6 +13,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppres
 from enum import Enum
 from typing import Any, ClassVar, Concatenate, Literal, ParamSpec, TypeVar
 
+from ._autocommit import Autocommit
 from ._errors import InvalidInput, NotInTransaction
 from ._listeners import connections_begun, intercepted
 from ._settings import settings
@@ -405,30 +406,58 @@ class _SqlAlchemy(Database):
 
     @asynccontextmanager
     async def transaction(self) -> AsyncIterator[None]:
+        self._owner = self.connection
+        if not hasattr(self.connection, "commit"):
+            self._owner = self.bound.get_transaction() or self.bound.begin()
         session = getattr(self.connection, "sync_session", self.connection)
         watching: Any = nullcontext() if self.connection is self.bound else connections_begun(session)
         with watching as begun:
-            async with super().transaction():
+            async with self._without_autocommit(), super().transaction():
                 yield
                 own = getattr(self.bound, "sync_connection", self.bound)
                 # A connection that the session was given belongs to a caller's transaction.
                 if begun and (others := set(begun) - {own, session.bind, *_binds(session)}):
-                    await resolve(self._commit_first(others))
+                    await self._call_sync(lambda: self._commit_first(others))
 
-    def _commit_first(self, others: set[Any]) -> object:
+    @asynccontextmanager
+    async def _without_autocommit(self) -> AsyncIterator[None]:
+        try:
+            # A session of SQLAlchemy 1.4 with `autocommit=True` has not begun, and no mode of the driver changes that.
+            is_autocommit = not await self.in_transaction() and self.bound.in_transaction()
+        except BaseException:
+            with suppress(Exception):
+                await self._rollback()
+            raise
+        if not is_autocommit:
+            yield
+            return
+        own = getattr(self.bound, "sync_connection", self.bound)
+        autocommit = Autocommit(own)
+        try:
+            await self._call_sync(autocommit.suspend)
+            yield
+            if not self.committed:
+                # The session has joined a caller's `begin()`, which commits nothing in AUTOCOMMIT mode.
+                await self._call_sync(own.connection.commit)
+                self.committed = True
+        finally:
+            await self._call_sync(autocommit.resume)
+
+    async def _call_sync(self, call: Callable[[], None]) -> None:
+        """Calls code that uses SQLAlchemy's synchronous objects, even if the driver is asynchronous."""
+        if hasattr(self.connection, "run_sync"):
+            await self.connection.run_sync(lambda _: call())
+        else:
+            call()
+
+    def _commit_first(self, others: set[Any]) -> None:
         """A session commits its engines in any order. With ours last, a failure can repeat work but not lose it."""
-
-        def commit(_: object) -> None:
-            for other in others:
-                if not other.closed and not hasattr(other.get_transaction(), "prepare"):
-                    other.connection.commit()
-
-        return getattr(self.connection, "run_sync", lambda call: call(None))(commit)
+        for other in others:
+            if not other.closed and not hasattr(other.get_transaction(), "prepare"):
+                other.connection.commit()
 
     async def _begin(self) -> bool:
-        self._owner = self.connection
-        if not hasattr(self.connection, "commit"):
-            self._owner = self.bound.get_transaction() or self.bound.begin()
+        # SQLAlchemy sends BEGIN and COMMIT itself.
         return False
 
     async def _commit(self) -> None:
