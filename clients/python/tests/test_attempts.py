@@ -2,6 +2,8 @@
 
 import functools
 import gc
+import sqlite3
+import threading
 import weakref
 from contextvars import ContextVar
 from datetime import timedelta
@@ -16,6 +18,8 @@ from test_calls import each_driver, each_kind
 from test_worker import ASYNC, SQLITE, among
 
 import sendoff
+import sendoff.django
+from sendoff._drivers import database
 from sendoff._errors import verdict
 from sendoff.testing import sent
 
@@ -43,6 +47,44 @@ def test_nothing_reaches_the_next_message_or_stays_in_memory(driver, new_store):
         eventually(lambda: gc.collect() >= 0 and not any(message() for message in messages))
     finally:
         wait(worker.stop())
+
+
+def run_three_attempts(worker):
+    """Returns how many attempts found an earlier attempt's thread-local value, and the connections that they used."""
+    local, leaks, used = threading.local(), [], set()
+
+    async def apply(connection, _):
+        leaks.append(hasattr(local, "tenant"))
+        local.tenant = "a"
+        used.add((await database(connection)).driver)
+
+    worker.concurrency = 1
+    drivers.subscribe(worker, "s", "t", apply)
+    with worker:
+        # The relay's probe must not overlap with a delivery, which would start a second thread.
+        eventually(lambda: worker._relay._pool._pending.get("probe")).result(drivers.PATIENCE_SECONDS)
+        assert [drivers.deliver_together(worker, "s", {id: None}) for id in "abc"] == ["applied"] * 3
+    return sum(leaks), used
+
+
+@among(SQLITE)
+@pytest.mark.parametrize(("is_kept", "is_bound", "leaks"), [(False, True, 0), (True, False, 0), (True, True, 2)])
+def test_a_thread_is_reused_only_for_a_kept_connection_that_is_bound_to_it(shop, is_kept, is_bound, leaks):
+    path = shop.url.removeprefix("sqlite:")
+    connect = functools.partial(sqlite3.connect, path, timeout=drivers.PATIENCE_SECONDS, check_same_thread=is_bound)
+    found, used = run_three_attempts(sendoff.Worker(functools.cache(connect) if is_kept else connect, store=shop.url))
+    assert (found, len(used)) == (leaks, 1 if is_kept else 3)
+
+
+@pytest.mark.parametrize("dialect", ["postgres", "mysql", "sqlite"] if drivers.FULL else ["postgres"])
+def test_djangos_persistent_connection_moves_to_each_new_thread_and_closes_at_the_stop(new_store, dialect):
+    url = new_store(dialect).prepare().url
+    drivers.Django("django", dialect).connect(url).settings_dict["CONN_MAX_AGE"] = None
+    leaks, [used] = run_three_attempts(sendoff.django.Worker(url))
+    assert leaks == 0
+    eventually(lambda: not any(thread.name == "sendoff-worker" for thread in threading.enumerate()))
+    with pytest.raises(used.Error):
+        used.cursor().execute("SELECT 1")
 
 
 @among(SQLITE)

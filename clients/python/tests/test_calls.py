@@ -81,9 +81,7 @@ def test_a_handler_that_ignores_its_timeout_keeps_its_key_and_is_reported(shop, 
     is_reported, ended = threading.Event(), []
 
     async def mail(_, message, context):
-        while not is_reported.is_set():
-            with suppress(asyncio.CancelledError):
-                await shop.until(is_reported.is_set)
+        await hang(shop, is_reported)
         ended.append((message.id, context.attempt, context.cancelled.is_set()))
         if context.cancelled.is_set():
             with suppress(TimeoutError):
@@ -96,6 +94,53 @@ def test_a_handler_that_ignores_its_timeout_keeps_its_key_and_is_reported(shop, 
     is_reported.set()
     shop.left(0)
     assert (ended, shop.store.effects()) == ([("a", 1, True), ("a", 2, False), ("b", 1, False)], [])
+
+
+async def hang(shop, released):
+    while not released.is_set():
+        with suppress(asyncio.CancelledError):
+            await shop.until(released.is_set)
+
+
+@drivers.slow
+@each_kind
+def test_hung_calls_block_neither_other_keys_nor_a_stop(shop):
+    released, hung = threading.Event(), []
+    shop.stack.callback(released.set)
+
+    async def mail(_, message, __):
+        hung.append(message.id)
+        await hang(shop, released)
+
+    shop.subscribe("email", "placed", mail, **QUICK, timeout=timedelta(seconds=1))
+    wait(shop.own.start())
+    shop.send("placed", *range(12))
+    eventually(lambda: len(hung) >= 12)
+    wait(shop.own.stop(timedelta(0)))
+    assert sorted(map(int, hung)) == list(range(12))
+
+
+@drivers.slow
+@each_kind
+def test_a_call_that_hangs_in_its_transaction_loses_its_turn(shop):
+    released, entered = threading.Event(), threading.Event()
+
+    async def work(_):
+        entered.set()
+        await hang(shop, released)
+
+    async def mail(_, __, context):
+        await resolve(context.transaction(shop.adapt(work)))
+
+    shop.stack.callback(released.set)
+    shop.own.concurrency = 1
+    shop.subscribe("email", "placed", mail, **QUICK, timeout=timedelta(seconds=1))
+    shop.subscribe("billing", "paid", lambda _, __, context: shop.complete(context, 1), **QUICK)
+    wait(shop.own.start())
+    shop.send("placed", "a")
+    eventually(entered.is_set)
+    shop.send("paid", "b")
+    assert eventually(shop.store.effects) == [1]
 
 
 @each_kind

@@ -1,16 +1,23 @@
 """What is particular to SQLAlchemy's ORM sessions."""
 
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 
 import drivers
 import pytest
-from sqlalchemy import Column, Integer, create_engine, event
+from applications import Shop
+from processes import eventually
+from sqlalchemy import Column, Integer, create_engine, event, text
 from sqlalchemy.exc import IntegrityError, PendingRollbackError
 from sqlalchemy.orm import Session, declarative_base, scoped_session, sessionmaker
+from sqlalchemy.pool import SingletonThreadPool
+from test_attempts import run_three_attempts
+from test_worker import among
 
 import sendoff
 from sendoff.testing import sent
 
+AUTOCOMMIT = {"isolation_level": "AUTOCOMMIT"}
 Base = declarative_base()
 
 
@@ -165,6 +172,58 @@ def test_a_scoped_session_keeps_nothing_for_the_next_message(new_store):
         for id in "ab":
             drivers.deliver_together(worker, "s", {id: None})
     assert seen == ["a", "b"]
+
+
+@pytest.mark.parametrize(("is_bound", "leaks"), [(False, 0), (True, 2)])
+def test_a_pool_with_a_connection_for_each_thread_does_not_reconnect(new_store, is_bound, leaks):
+    options = {"poolclass": SingletonThreadPool, "connect_args": {"check_same_thread": is_bound}}
+    engine = drivers.SqlAlchemy("sqlite", "sqlite").engine(new_store("sqlite").prepare().url, **options)
+    found, used = run_three_attempts(sendoff.Worker(engine))
+    engine.dispose()
+    assert (found, len(used)) == (leaks, 1)
+
+
+def test_a_scoped_session_that_the_worker_was_not_given_returns_its_connection(new_store):
+    engine = drivers.SqlAlchemy("postgresql+psycopg2", "postgres").engine(new_store("postgres").prepare().url)
+    worker, scoped, kept_from_collection = sendoff.Worker(engine), scoped_session(sessionmaker(engine)), []
+    worker.subscribe("s", "t", lambda *_: kept_from_collection.append(scoped.connection()))
+    with worker:
+        assert drivers.deliver_together(worker, "s", {"a": None}) == "applied"
+        eventually(lambda: engine.pool.checkedout() == 0)
+    engine.dispose()
+
+
+@among(*(one for one in drivers.ALL if isinstance(one, drivers.SqlAlchemy)))
+@pytest.mark.parametrize("options", [AUTOCOMMIT, {"execution_options": AUTOCOMMIT}], ids=["engine", "option"])
+def test_an_autocommit_engine_gives_handlers_a_transaction_and_keeps_its_mode(driver, new_store, monkeypatch, options):
+    async def apply(connection, _, context):
+        await shop.write(connection, context.attempt, succeeds=context.attempt > 1)
+        assert driver.dialect == "sqlite" or await drivers.is_serializable(connection, shop.url, "effects")
+
+    monkeypatch.setattr(driver, "engine", partial(driver.engine, **options))
+    with ExitStack() as stack:
+        shop = Shop(driver, new_store(driver.dialect).prepare(), stack)
+        shop.store.query("INSERT INTO effects VALUES (0)")
+        shop.subscribe("s", "t", apply, isolation=sendoff.Isolation.SERIALIZABLE)
+        drivers.wait(shop.own.start())
+        shop.send("t", "a")
+        shop.left(0)
+        drivers.wait(shop.own.stop())
+        # Nothing commits these writes. The pool has at most two connections, and lends them in turn.
+        for n in (3, 4):
+            shop.run(shop.using(partial(shop.write, n=n)))
+        assert shop.store.effects() == [0, 2, 3, 4]
+
+
+def test_a_handler_commits_on_an_autocommit_connection_that_its_caller_keeps(new_store):
+    store = new_store("postgres").prepare()
+    with drivers.SqlAlchemy("postgresql+psycopg2", "postgres", session=False).connect(store.url, True) as connection:
+        write = text("INSERT INTO effects VALUES (1)")
+        connection.execute(write)
+        handle = sendoff.handler("billing", sessionmaker(connection))(lambda session, _: session.execute(write))
+        assert handle(*sendoff.testing.delivery("t")) == 204
+        connection.execute(write)
+        assert store.effects() == [1, 1, 1]
 
 
 def test_an_engine_is_refused():

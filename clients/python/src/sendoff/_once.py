@@ -67,6 +67,8 @@ class Attempt:
     claims: Claims = ()
     # The transaction could not begin, and the pool's next connection may work.
     has_stale_connection = False
+    # Lets another handler enter `context.transaction` while this one hangs there.
+    end_turn: Callable[[], None] | None = None
 
     def transaction(self, db: Database) -> AbstractAsyncContextManager[None]:
         return db.transaction()

@@ -11,6 +11,7 @@ from .drain import drain, using
 from .handling import Resources
 from .signals import on_signal
 from .tasks import Tasks
+from .turns import Turns
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -27,9 +28,9 @@ class Worker(BaseWorker):
         environment = await self._relay_environment()
         self._check_stopped()
         limits = self._limits(environment)
-        turns = asyncio.Semaphore(limits.concurrency)
+        turns = Turns(asyncio.Semaphore, limits)
         enter = entering_async(self._connect)
-        resources = Resources(enter, self._lend_pool, self.around, True, lambda: turns, self._forget_session)
+        resources = Resources(enter, self._lend_pool, self.around, True, turns.take, self._forget_session)
         self._tasks = {kind: Tasks(resources, limits) for kind in (True, False)}
         self._relay = self._new_relay(program, environment, resources, self._tasks)
         try:

@@ -4,8 +4,8 @@ import atexit
 import inspect
 import queue
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, nullcontext
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
@@ -18,9 +18,11 @@ from . import forks, pools
 from .base import STOP_TIMEOUT, BaseWorker
 from .drain import drain, using
 from .handling import Resources
+from .handover import Handover
 from .signals import on_signal
 from .subscriber import Handler
 from .threads import Threads
+from .turns import EndTurn, Turns
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -44,8 +46,10 @@ class Worker(BaseWorker):
         limits, program = self._limits(environment), self._program()
         # `on_give_up` has a minute.
         shortest_timeout = min([60, *(subscriber.timeout for subscriber in self._subscribers)])
-        resources = self._resources(limits)
-        self._threads = {kind: Threads(resources, limits, shortest_timeout, self._clean_up) for kind in (True, False)}
+        resources, handover = self._resources(limits), Handover()
+        self._threads = {
+            kind: Threads(resources, limits, shortest_timeout, handover, self._clean_up) for kind in (True, False)
+        }
         self._relay = self._new_relay(program, environment, resources, self._threads)
         try:
             self._relay.start()
@@ -99,14 +103,14 @@ class Worker(BaseWorker):
         self.stop()
 
     def _resources(self, limits: pools.Limits) -> Resources:
-        turns = threading.Semaphore(limits.concurrency)
+        turns = Turns(threading.Semaphore, limits)
 
-        @contextmanager
-        def turn() -> Iterator[None]:
+        @asynccontextmanager
+        async def turn() -> AsyncIterator[EndTurn | None]:
             # The thread whose turn it is may be waiting for this one's connection.
-            waiting = turns if self._release_connection() else nullcontext()
-            with waiting, forks.delayed() if limits.is_sqlite else nullcontext():
-                yield
+            async with turns.take() if self._release_connection() else nullcontext() as end:
+                with forks.delayed() if limits.is_sqlite else nullcontext():
+                    yield end
 
         enter = entering(self._connect, "sendoff.aio.Worker")
         return Resources(enter, self._lend_pool, self.around, False, turn, self._forget_session)

@@ -14,7 +14,7 @@ from .._drivers import Database, database, resolve
 from .._errors import Reject, RetryAfter, SendoffError, verdict
 from .._log import log
 from .._message import Message
-from .._once import Attempt
+from .._once import Attempt, Enter
 from .._sockets import Server
 from .context import Context, start_span
 from .detail import detail
@@ -158,6 +158,14 @@ class Delivery(Attempt):
             *(self.subscriber.name, first.id, first.source),
         )
         return True
+
+    async def end_session(self, enter: Enter) -> None:
+        """Follows `expire` or `abandon`. The turn ends last, because the next handler may get the same connection."""
+        try:
+            await self.session.end(enter)
+        finally:
+            if end_turn := self.end_turn:
+                end_turn()
 
     def release(self, error: BaseException) -> None:
         """Leaves the delivery to any worker without using an attempt, because this process cannot run it."""

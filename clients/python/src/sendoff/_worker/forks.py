@@ -4,7 +4,6 @@ A server such as gunicorn with --preload forks from a process that normally has 
 two processes on one connection read each other's results.
 """
 
-import gc
 import inspect
 import os
 import socket
@@ -16,6 +15,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from .._log import log
+from .instances import classes, instances
 
 _SQLITE_SECONDS_MAX = 10
 
@@ -88,21 +88,8 @@ def _disconnect_sockets() -> None:
 
 
 def _empty_pools() -> None:
-    """Handlers may use any pool of the process, and only the garbage collector knows them all."""
-    kinds = {
-        kind: empty
-        for module, name, empty in _POOLS
-        if (base := getattr(sys.modules.get(module), name, None))
-        for kind in (base, *base.__subclasses__())
-    }
-    if not kinds:
-        return
-    was_frozen = gc.get_freeze_count()
-    gc.unfreeze()
-    pools = [found for found in gc.get_referrers(*kinds) if type(found) in kinds]
-    if was_frozen:
-        gc.freeze()
-    for pool in pools:
+    kinds = {kind: empty for module, name, empty in _POOLS for kind in classes(module, name)}
+    for pool in instances(kinds):
         _inherited.append(dict(vars(pool)))
         try:
             kinds[type(pool)](pool)

@@ -1,7 +1,7 @@
 """Calls a subscriber's handler, inside its transaction or before it, for the worker and for `drain`."""
 
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, AsyncExitStack, nullcontext
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, AsyncExitStack, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from typing import Any
@@ -16,6 +16,7 @@ from .._once import Attempt, Enter, StrictStack
 from .._spans import Span
 from .context import Context, Work, current, isolated
 from .subscriber import Subscriber
+from .turns import EndTurn
 
 # Returns a context manager, which may be asynchronous in `sendoff.aio`.
 Around = Callable[[Context], Any]
@@ -31,7 +32,7 @@ class Resources:
     around: Around | None
     is_async: bool
     # Limits the transactions of such handlers, which the relay does not count.
-    turn: Callable[[], Any] = nullcontext
+    turn: Callable[[], AbstractAsyncContextManager[EndTurn | None]] = nullcontext
     # Runs after each delivery. Its result may be awaitable.
     forget: Callable[[], object] = lambda: None
 
@@ -110,8 +111,8 @@ class Handling:
             await call(work, connection)
 
         try:
-            async with AsyncExitStack() as stack:
-                await self._enter(stack, self.resources.turn())
+            async with self.resources.turn() as end_turn:
+                self.attempt.end_turn = end_turn
                 await self._apply_on_live_connection(apply)
         except BaseException as error:
             self._failure, self.contexts[0]._transact = error, self._begin

@@ -65,7 +65,7 @@ class Tasks:
                 await asyncio.sleep(0.01)
             if not delivery.is_ending:
                 task.cancel()
-            await delivery.session.end(self._resources.enter)
+            await delivery.end_session(self._resources.enter)
 
         task = self._tasks[delivery]
         self._loop.call_later(END_SECONDS_MAX, self._spawn(end()).cancel)

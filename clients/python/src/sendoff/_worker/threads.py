@@ -1,4 +1,7 @@
-"""Runs deliveries on threads. They are daemons, so that a handler that hangs cannot keep the application alive."""
+"""Runs deliveries on threads. They are daemons, so that a handler that hangs cannot keep the application alive.
+
+A thread runs one delivery and then starts its replacement, because nothing else clears `threading.local` values.
+"""
 
 import contextvars
 import queue
@@ -6,16 +9,18 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import Future
-from contextlib import nullcontext, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from .._drivers import run
 from . import forks
 from .delivery import Delivery
 from .handling import Resources
+from .handover import Adopt, Handover
 from .pools import Limits
 from .session import END_SECONDS_MAX
 
@@ -28,16 +33,24 @@ class _Job:
 
 class Threads:
     def __init__(
-        self, resources: Resources, limits: Limits, shortest_timeout: float, clean_up: Callable[[], None]
+        self,
+        resources: Resources,
+        limits: Limits,
+        shortest_timeout: float,
+        handover: Handover,
+        clean_up: Callable[[], None],
     ) -> None:
         self._resources = resources
         self._limits = limits
         self._shortest_timeout = shortest_timeout
+        self._handover = handover
         self._clean_up = clean_up
         self._lock = threading.Lock()
         self._jobs: dict[Delivery, _Job] = {}
+        # Counts the unfinished work of `submit`.
+        self._submitted = 0
         # There is a thread for each job, so nothing waits here for long.
-        self._queue: queue.SimpleQueue[tuple[Delivery, _Job] | None] = queue.SimpleQueue()
+        self._queue: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._threads: list[threading.Thread] = []
         self._closed = threading.Event()
         self._spawn(self._watch)
@@ -51,23 +64,29 @@ class Threads:
         future = Future[str | None]()
 
         def main() -> None:
-            with forks.delayed() if self._limits.is_sqlite else nullcontext():
-                future.set_result(run(work()))
+            with self._using_pool():
+                result = run(work())
+            with self._lock:
+                self._submitted -= 1
+            future.set_result(result)
 
-        self._spawn(main)
+        with self._lock:
+            if self._closed.is_set():
+                raise RuntimeError("the worker has stopped")
+            self._enqueue(main)
+            self._submitted += 1
         return future
 
     def deliver(self, delivery: Delivery) -> None:
         with self._lock:
             if self._closed.is_set() or delivery.is_refused(self._jobs, self._limits):
                 return
-            if len(self._threads) <= len(self._jobs):
-                try:
-                    self._threads.append(self._spawn(self._work))
-                except RuntimeError as error:
-                    return delivery.release(error)
-            job = self._jobs[delivery] = _Job()
-            self._queue.put((delivery, job))
+            job = _Job()
+            try:
+                self._enqueue(partial(self._run, delivery, job))
+            except RuntimeError as error:
+                return delivery.release(error)
+            self._jobs[delivery] = job
 
     def abandon(self) -> None:
         with self._lock:
@@ -99,15 +118,44 @@ class Threads:
         thread.start()
         return thread
 
-    def _work(self) -> None:
-        while taken := self._queue.get():
-            contextvars.Context().run(self._run, *taken)
+    def _enqueue(self, work: Callable[[], None]) -> None:
+        """The caller holds the lock."""
+        if len(self._threads) <= len(self._jobs) + self._submitted:
+            self._threads.append(self._spawn(self._work))
+        self._queue.put(work)
+
+    def _work(self, adopt: Adopt = lambda: None) -> None:
+        adopt()
+        while work := self._queue.get():
+            contextvars.Context().run(work)
             # An idle thread must not keep its last message in memory.
-            del taken
+            del work
+            # If the replacement fails, as during Python's exit, this thread must serve the queue.
+            with suppress(Exception):
+                if self._replace_thread():
+                    return
+
+    def _replace_thread(self) -> bool:
+        """Returns whether a new thread has taken over the current thread's place and connections."""
+        current = threading.current_thread()
+        if adopt := self._handover.release():
+            with self._lock, suppress(RuntimeError):
+                if not self._closed.is_set():
+                    self._threads[self._threads.index(current)] = self._spawn(partial(self._work, adopt))
+                    return True
+            adopt()
+        return False
+
+    @contextmanager
+    def _using_pool(self) -> Iterator[None]:
+        with forks.delayed() if self._limits.is_sqlite else nullcontext():
+            if self._limits.is_sqlite:
+                self._handover.inspect_sqlite_pool(self._resources.enter)
+            yield
 
     def _run(self, delivery: Delivery, job: _Job) -> None:
         job.thread_id = threading.get_ident()
-        with forks.delayed() if self._limits.is_sqlite and delivery.subscriber.transaction else nullcontext():
+        with self._using_pool() if delivery.subscriber.transaction else nullcontext():
             error = run(delivery.apply(self._resources))
         with self._lock:
             ender = job.ender
@@ -141,4 +189,4 @@ class Threads:
     def _end(self, delivery: Delivery, job: _Job) -> None:
         # Connecting must not delay other timeouts. Python 3.12 starts no thread during its exit.
         with suppress(RuntimeError):
-            job.ender = self._spawn(lambda: run(delivery.session.end(self._resources.enter)))
+            job.ender = self._spawn(lambda: run(delivery.end_session(self._resources.enter)))

@@ -1,0 +1,34 @@
+"""Limits how many handlers are inside `context.transaction`. The relay does not count those transactions."""
+
+import threading
+from collections.abc import AsyncIterator, Callable
+from contextlib import ExitStack, asynccontextmanager
+from typing import Any
+
+from .._drivers import resolve
+from .pools import Limits
+
+EndTurn = Callable[[], None]
+
+
+class Turns:
+    def __init__(self, semaphore: Callable[[int], Any], limits: Limits) -> None:
+        self._turns = semaphore(limits.concurrency)
+        # A handler that hangs loses its turn, but may keep its place in the pool.
+        self._places = semaphore(limits.concurrency + limits.abandoned)
+
+    @asynccontextmanager
+    async def take(self) -> AsyncIterator[EndTurn]:
+        """Yields a function that ends the turn early."""
+        once = threading.Lock()
+
+        def end() -> None:
+            if once.acquire(blocking=False):
+                self._turns.release()
+
+        with ExitStack() as stack:
+            await resolve(self._places.acquire())
+            stack.callback(self._places.release)
+            await resolve(self._turns.acquire())
+            stack.callback(end)
+            yield end
