@@ -24,6 +24,7 @@ final class Attempt {
     private static final ThreadLocal<Attempt> CURRENT = new ThreadLocal<>();
     final Sendoff sendoff;
     final Object line;
+    final Subscriber subscriber;
     private final Worker worker;
     private final Relay relay;
     private final Semaphore turns;
@@ -34,6 +35,7 @@ final class Attempt {
     private final Subscriber.Isolation isolation;
     private final Map<Delivery, SendoffTracer.Span> spans = new ConcurrentHashMap<>();
     private final AtomicBoolean isAnswered = new AtomicBoolean();
+    private final AtomicBoolean hasTurn = new AtomicBoolean();
     private final CompletableFuture<Boolean> ended = new CompletableFuture<>();
     private String handledTopic;
     private Thread thread;
@@ -52,7 +54,7 @@ final class Attempt {
         this.line = line;
         sendoff = worker.sendoff;
         deliveries = Json.<List<?>>field(line, "messages").stream().map(fields -> new Delivery(this, fields)).toList();
-        Subscriber subscriber = worker.subscribers.get(deliveries.get(0).subscriber());
+        subscriber = worker.subscribers.get(deliveries.get(0).subscriber());
         boolean isGivingUp = deliveries.get(0).giveUp() != null;
         handler = isGivingUp ? subscriber.onGiveUp : subscriber.handler;
         hasTransaction = isGivingUp || (boolean) subscriber.options.get("transaction");
@@ -124,15 +126,20 @@ final class Attempt {
         try {
             failure = "disconnected"; // The call has had its effect, so it must not be repeated for ever.
             turns.acquire();
+            hasTurn.set(true);
             try {
                 transact(delivery -> work.run());
             } finally {
-                turns.release();
+                endTurn();
             }
         } catch (Throwable error) {
             completionError = error;
             throw error;
         }
+    }
+
+    private void endTurn() {
+        if (hasTurn.getAndSet(false)) turns.release();
     }
 
     private void inSpan(Delivery delivery, Worker.Step work) throws Exception {
@@ -227,6 +234,7 @@ final class Attempt {
         if (hasTransaction) {
             answer(abandonment);
         } else {
+            endTurn(); // A call that hangs inside its transaction must not block the transactions of other calls.
             relay.send(Map.of("type", "overdue", "id", Json.<Object>field(line, "id")));
             Sendoff.LOG.log(WARNING, describe() + " has timed out but ignores its interrupt, so its key waits");
         }

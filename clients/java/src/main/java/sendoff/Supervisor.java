@@ -18,12 +18,13 @@ final class Supervisor {
     private static final int START_SECONDS = 10;
     private static final long RESTART_FIRST_MS = 250;
     private static final long RESTART_MAX_MS = 30_000;
-    /** For handlers that ignore their timeout. */
-    private static final int SPARE_THREADS = 100;
+    private static final int CALLS_DEFAULT = 10;
+    /** For each subscriber's handlers that ignore their timeout. It exceeds the 100 hung calls that the relay allows. */
+    private static final int SPARE_THREADS = 128;
     private final Worker worker;
     private final Map<String, Object> start;
     private final Semaphore turns;
-    private final int threadsMax;
+    private final int concurrency;
     private final boolean isForDrain;
     private final PoolRequests pool;
     private final Thread exitHook = new Thread(this::announceExit, "sendoff-exit");
@@ -36,13 +37,12 @@ final class Supervisor {
 
     Supervisor(Worker worker, int concurrency, boolean isForDrain) {
         this.worker = worker;
+        this.concurrency = concurrency;
         this.isForDrain = isForDrain;
         pool = new PoolRequests(worker);
         var subscribers = worker.subscribers.values().stream().map(subscriber -> subscriber.options).toList();
         start = new HashMap<>(Map.of("type", "start", "protocol", 2, "concurrency", concurrency, "log", true, "subscribers", subscribers));
         turns = new Semaphore(concurrency, true);
-        int calls = subscribers.stream().mapToInt(options -> (int) options.getOrDefault("concurrency", 10)).sum();
-        threadsMax = Math.max(0, concurrency + calls) + SPARE_THREADS;
     }
 
     void start() {
@@ -110,7 +110,7 @@ final class Supervisor {
     private void dispatch(Attempt attempt) {
         attempts.add(attempt);
         try {
-            if (attempts.size() > threadsMax) throw new RejectedExecutionException();
+            if (hasTooManyThreads(attempt.subscriber)) throw new RejectedExecutionException();
             Threads.start("handler-" + Json.number(attempt.line, "id"), () -> {
                 try {
                     attempt.run();
@@ -122,6 +122,12 @@ final class Supervisor {
             attempts.remove(attempt);
             attempt.answer(new SendoffException("relay", "there is no free thread; earlier handlers may be stuck"));
         }
+    }
+
+    /** Each subscriber has its own limit, so that its hung handlers cannot stop another subscriber. */
+    private boolean hasTooManyThreads(Subscriber subscriber) {
+        int threadsMax = concurrency + (int) subscriber.options.getOrDefault("concurrency", CALLS_DEFAULT) + SPARE_THREADS;
+        return attempts.size() > threadsMax && attempts.stream().filter(attempt -> attempt.subscriber == subscriber).count() > threadsMax;
     }
 
     /** Otherwise the relay would take an exit for a crash. A handler that ends the process does count as a crash. */

@@ -255,6 +255,35 @@ abstract class WorkerSuite extends Fixture {
 
     @Test
     @Tag("full")
+    void hungCallsBlockNeitherOtherKeysNorAStop() throws Exception {
+        // Together, these subscribers need more spare threads than one subscriber has.
+        for (int index = 0; index < 8; index++) {
+            worker.subscribe(name + "-" + index, name, delivery -> {
+                seen.add(delivery.seq());
+                gate.join();
+            }).withoutTransaction().timeout(Duration.ofSeconds(1));
+        }
+        worker.start();
+        commitAll(messages(30).toArray(Message[]::new));
+        await(() -> seen.size() >= 240);
+        worker.stop(Duration.ZERO);
+        assertEquals(240, Set.copyOf(seen).size());
+    }
+
+    @Test
+    @Tag("full")
+    void aCallThatHangsInItsTransactionLosesItsTurn() throws Exception {
+        subscribe(delivery -> delivery.transaction(() -> {
+            seen.add(delivery.message().id());
+            gate.join();
+        })).withoutTransaction().timeout(Duration.ofSeconds(1)).backoffFirst(Duration.ofMillis(50));
+        worker.concurrency(1).start();
+        commitAll(message(1), message(2));
+        assertEquals(Set.of("1", "2"), Set.of(next(), next()));
+    }
+
+    @Test
+    @Tag("full")
     void handlersThatNeverReturnLeaveThePoolUsable() throws Exception {
         subscribe(delivery -> {
             bill(delivery);
