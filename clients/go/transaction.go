@@ -87,7 +87,7 @@ func (t *transaction[Tx]) runOn(ctx context.Context, session driver.Session[Tx],
 			err = t.admitGuarded(ctx, session, &message.Delivery, call)
 		case added[i] == '1':
 			// After one handler's ROLLBACK, the next one's writes would commit by themselves.
-			if t.called.Load() {
+			if t.called.Load() && !session.SeesOpenTx() {
 				_, err = session.Exec(ctx, "MOVE 0 sendoff_handler")
 			}
 			if err = explain(err); err == nil {
@@ -135,11 +135,13 @@ func (t *transaction[Tx]) postgresStatements(ctx context.Context) (opening, clos
 	var names []string
 	if t.hasClaims {
 		names = append(names, t.consumer)
+		var checks []string
+		var claims []any
 		for _, m := range t.messages {
-			names = append(names, m.Source, m.ID)
-			check := "SELECT " + t.prefix + "delivery_check_claim($1::bigint, $2::bigint)"
-			closing = append(closing, driver.Statement{SQL: check, Args: []any{m.Seq, m.Claim}})
+			names, claims = append(names, m.Source, m.ID), append(claims, m.Seq, m.Claim)
+			checks = append(checks, fmt.Sprintf("%sdelivery_check_claim($%d::bigint, $%d::bigint)", t.prefix, len(claims)-1, len(claims)))
 		}
+		closing = append(closing, driver.Statement{SQL: "SELECT " + strings.Join(checks, " AND "), Args: claims})
 	}
 	for i, name := range names {
 		names[i] = `"` + hex.EncodeToString([]byte(name)) + `"`

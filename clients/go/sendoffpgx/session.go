@@ -11,8 +11,11 @@ import (
 	"sendoff/internal/driver"
 )
 
-// idle is the status of a connection without a transaction.
-const idle = 'I'
+// These are the statuses of a connection without a transaction, and of one whose transaction has not failed.
+const (
+	idle          = 'I'
+	inTransaction = 'T'
+)
 
 // session takes one round trip to begin, and one to commit.
 type session struct {
@@ -43,6 +46,11 @@ func (s *session) Begin(ctx context.Context, isolation sql.IsolationLevel, openi
 	}
 	err := s.tx.conn.SendBatch(ctx, &batch).Close()
 	return s.tx, value, err
+}
+
+func (s *session) SeesOpenTx() bool {
+	conn := s.tx.conn.PgConn()
+	return !s.tx.isClosed() && !conn.IsClosed() && !conn.IsBusy() && conn.TxStatus() == inTransaction
 }
 
 func (s *session) Commit(ctx context.Context, closing []driver.Statement) error {

@@ -63,6 +63,9 @@ func (s *session) Begin(ctx context.Context, isolation sql.IsolationLevel, openi
 	return s.tx, value, nil
 }
 
+// SeesOpenTx is false, because database/sql hides the connection's status.
+func (s *session) SeesOpenTx() bool { return false }
+
 func (s *session) Commit(ctx context.Context, closing []driver.Statement) error {
 	for _, statement := range closing {
 		if _, err := s.Exec(ctx, statement.SQL, statement.Args...); err != nil {

@@ -56,6 +56,8 @@ type Session[Tx any] interface {
 	Executor
 	// Begin also runs the statements, and returns the value that the last one selects.
 	Begin(ctx context.Context, isolation sql.IsolationLevel, opening []Statement) (Tx, string, error)
+	// SeesOpenTx reports whether the library knows, without a round trip, that a transaction is open and has not failed.
+	SeesOpenTx() bool
 	// Commit runs the statements first.
 	Commit(ctx context.Context, closing []Statement) error
 	// Abort frees the transaction's locks after its context has ended, while the handler may still be running.
