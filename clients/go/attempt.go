@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"sendoff/internal/driver"
@@ -20,6 +21,7 @@ type attempt[Tx any] struct {
 	run           *run[Tx]
 	subscription  *Subscription[Tx]
 	inTransaction bool
+	calledSeq     atomic.Int64 // The message of the latest call, which is the one that failed a batch.
 
 	// For Complete.
 	mutex       sync.Mutex
@@ -63,12 +65,17 @@ func (r *run[Tx]) deliver(from *relay, line incoming) {
 		}
 		logger.ErrorContext(first.ctx, "sendoff: a handler failed", append(about, "outcome", result.Outcome, "error", err)...)
 	}
+	if result.Outcome != "applied" && from.ctx.Err() != nil {
+		logger.WarnContext(first.ctx, "sendoff: a handler was cut off, so its message will be delivered again", append(about, "error", context.Cause(from.ctx))...)
+	}
 	if result.Outcome == "applied" || result.AfterMs > 0 {
 		endSpans(nil)
 	} else {
 		endSpans(err)
 	}
-	if err != nil {
+	// A new worker tries undecodable deliveries again. Their repeated errors must not fail the Drain of a later test.
+	isRepeat := result.Undecodable && !a.undecodable.add(a.calledSeq.Load())
+	if err != nil && !isRepeat {
 		offer(r.failures.Load().(chan error), err)
 	}
 	from.send(result)
@@ -146,6 +153,7 @@ func (a *attempt[Tx]) handle() error {
 }
 
 func (a *attempt[Tx]) call(ctx context.Context, tx Tx, message *claimed) error {
+	a.calledSeq.Store(message.Seq)
 	d := &message.Delivery
 	ctx = context.WithValue(ctx, handledTopic{}, d.Topic)
 	handler := func(ctx context.Context) error {

@@ -36,7 +36,8 @@ type Config struct {
 // Client is safe for concurrent use. Tx is its driver's transaction type.
 type Client[Tx any] struct {
 	store
-	driver Driver[Tx]
+	driver      Driver[Tx]
+	undecodable seqSet // The deliveries that this client's workers could not decode.
 }
 
 // store is the part of a client that does not depend on the transaction type.
@@ -58,7 +59,7 @@ func NewClient[Tx any](d Driver[Tx], config Config) *Client[Tx] {
 	if d.Dialect() == driver.Postgres {
 		prefix = `"` + strings.ReplaceAll(config.Schema, `"`, `""`) + `".`
 	}
-	c := &Client[Tx]{store{config: config, logger: guardLogger(config.Logger), dialect: d.Dialect(), prefix: prefix}, d}
+	c := &Client[Tx]{store: store{config: config, logger: guardLogger(config.Logger), dialect: d.Dialect(), prefix: prefix}, driver: d}
 	if config.Trace != nil {
 		c.server = serverAttributes(d.Server())
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"sendoff/internal/driver"
@@ -45,6 +46,24 @@ func (w *Worker[Tx]) Drain(ctx context.Context) (err error) {
 		return fmt.Errorf("sendoff: %s", mismatch)
 	}
 	return nil
+}
+
+const seqsMax = 10_000
+
+// seqSet is a set of deliveries that empties itself when it is full.
+type seqSet struct {
+	mutex sync.Mutex
+	seqs  map[int64]bool
+}
+
+func (s *seqSet) add(seq int64) (isNew bool) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if s.seqs == nil || len(s.seqs) == seqsMax {
+		s.seqs = map[int64]bool{}
+	}
+	isNew, s.seqs[seq] = !s.seqs[seq], true
+	return isNew
 }
 
 // Sent is for tests. It lists the outbox's messages in send order. A running relay removes them.

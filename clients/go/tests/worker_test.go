@@ -191,6 +191,26 @@ func TestAnOverdueCallKeepsItsKeyAndFails(t *testing.T) {
 	equal(t, a.effects(), []string{})
 }
 
+func TestHungCallsBlockNeitherOtherKeysNorAStop(t *testing.T) {
+	onlyInFull(t)
+	a := onPgx(t)
+	worker, release, calls := a.worker(sendoff.WorkerConfig{GracePeriod: -1}), make(chan struct{}), make(chan string, 12)
+	defer close(release)
+	sendoff.SubscribeWithoutTx(worker, subscriber(sendoff.Subscriber{Timeout: 100 * time.Millisecond}), func(_ context.Context, _ *sendoff.Delivery, name string) error {
+		calls <- name
+		<-release
+		return nil
+	})
+	a.send(numbered(12)...)
+	a.start(worker)
+	hung := map[string]bool{}
+	for range 12 {
+		hung[receive(t, calls)] = true
+	}
+	is(t, worker.Stop(context.Background()), context.DeadlineExceeded)
+	equal(t, []int{len(hung), strings.Count(a.logged(), "was cut off")}, []int{12, 12})
+}
+
 func TestAHandlerCannotCommitWithoutItsClaim(t *testing.T) { on(t, allDrivers, losesClaim, losesClaim) }
 
 func losesClaim[Tx any](a *app[Tx]) {
@@ -257,6 +277,7 @@ func stops[Tx any](a *app[Tx]) {
 	ctx, cancel := context.WithTimeout(a.ctx, 100*time.Millisecond)
 	defer cancel()
 	is(a.T, worker.Stop(ctx), context.DeadlineExceeded)
+	contains(a.T, a.logged(), `cut off, so its message will be delivered again" subscriber=test topic=jobs id=m`)
 	equal(a.T, a.effects(), []string{})
 
 	ctx, cancel = context.WithCancel(a.ctx)
@@ -328,6 +349,19 @@ func TestHandlersGetWhatWasSent(t *testing.T) {
 	expectBody(a, worker, sendoff.Message{}, []byte{})
 	expectBody(a, worker, sendoff.Message{}, struct{}{})
 	is(t, a.drain(worker), nil)
+}
+
+func TestAnUndecodableBodyDoesNotFailALaterDrain(t *testing.T) {
+	a := onPgx(t)
+	worker := a.worker(sendoff.WorkerConfig{})
+	sendoff.Subscribe(worker, subscriber(sendoff.Subscriber{}), func(context.Context, pgx.Tx, *sendoff.Delivery, int) error { return nil })
+	a.send("earlier")
+	a.start(worker)
+	a.settle()
+	is(t, worker.Stop(a.ctx), nil)
+	is(t, a.drain(worker), nil)
+	a.send("new")
+	is(t, a.drain(worker), sendoff.ErrRejected)
 }
 
 func TestTheNextVersionGetsABodyThatDidNotDecode(t *testing.T) {
