@@ -131,6 +131,17 @@ describe("without a transaction", { concurrency: 3 }, () => {
     await left(0);
     assert.deepEqual(ended, ["m1/1", "m0/1", "m0/2", "m10/1"]);
   });
+
+  test("hung calls block neither other keys nor a stop", { skip: !isFull }, async (t) => {
+    const { worker, send } = await shop(t, drivers[0]);
+    const hung: string[] = [];
+    const one = worker().subscribe("email", "orders.>", (_, { id }) => new Promise(() => void hung.push(id)), { ...QUICK, timeoutMs: 100 });
+    await one.start();
+    await send(...keyless(12));
+    await until("12 calls hang", () => hung.length >= 12);
+    await one.stop({ timeoutMs: 0 });
+    assert.deepEqual(hung.sort(), keyless(12).map(({ id }) => id).sort());
+  });
 });
 
 for (const driver of [drivers[0], drivers[2]]) {
