@@ -36,8 +36,7 @@ def handler(driver, store, *steps, autocommit=False):
             else:
                 await drivers.resolve(driver.execute(connection, step))
 
-    # A handler refuses SQLAlchemy's autocommit mode.
-    return drivers.handler(driver, store.url, apply, autocommit and not isinstance(driver, drivers.SqlAlchemy))
+    return drivers.handler(driver, store.url, apply, autocommit)
 
 
 def effects(store):

@@ -48,10 +48,6 @@ def test_two_concurrent_deliveries_apply_once(driver, store, first_fails, autoco
                 raise sendoff.Reject
 
     handle, request = drivers.handler(driver, store.url, apply, autocommit), delivery("t", json=7)
-    if autocommit and isinstance(driver, drivers.SqlAlchemy):
-        with pytest.raises(sendoff.NotInTransaction):
-            handle(*request)
-        return
     with ThreadPoolExecutor(2) as pool:
         first = pool.submit(handle, *request)
         first.add_done_callback(lambda _: entered.set())
