@@ -1,29 +1,33 @@
-// Runs the sides in turn, each round in another order, and prints the medians and ranges.
+// Runs the chosen sides in turn, each round in another order.
 
-import { execFileSync } from "node:child_process";
+import assert from "node:assert/strict";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import pg from "pg";
-import { statementsPerSecond } from "./idle.ts";
-import type { Figures } from "./round.ts";
-import { SIDES } from "./sides.ts";
-import { WORKLOADS } from "./workloads.ts";
-
-type Runs = Map<string, Figures[]>;
-
-/** These run in go/, and are compared with each other. */
-const GO_SIDES = ["sendoff-go", "river"];
+import { printIdle } from "./idle.ts";
+import { type Figures, meter } from "./meter.ts";
+import { printRuns, printTargets, type Runs } from "./report.ts";
+import type { Plan } from "./round.ts";
+import { GO_SIDES, SIDES } from "./sides.ts";
+import { isNeeded, type Series } from "./targets.ts";
+import { TRAFFIC, type Traffic, WORKLOADS } from "./workloads.ts";
 
 const [flag, text] = [{ type: "boolean" }, { type: "string" }] as const;
-const options = { quick: flag, json: flag, idle: flag, only: text, rounds: text };
+const options = { quick: flag, json: flag, idle: flag, targets: flag, only: text, rounds: text, traffic: text, rate: text };
 const { values, positionals } = parseArgs({ options, allowPositionals: true });
-const [rounds, samples] = [Number(values.rounds ?? (values.quick ? 1 : 5)), values.quick ? 100 : 200];
+const rounds = Number(values.rounds ?? (values.quick ? 1 : 5));
+const traffics = (values.traffic?.split(",") ?? TRAFFIC) as Traffic[];
+const workloads = positionals.length > 0 ? positionals : Object.keys(WORKLOADS);
+assert.ok(traffics.every((traffic) => TRAFFIC.includes(traffic)), `--traffic takes ${TRAFFIC.join(", ")}`);
+assert.ok(workloads.every((workload) => workload in WORKLOADS), `the workloads are ${Object.keys(WORKLOADS).join(", ")}`);
+assert.ok(rounds > 0 && Number(values.rate ?? 1) > 0, "--rounds and --rate take a positive number");
 const url = new URL(String(process.env["DATABASE_URL"]));
-const admin = new pg.Pool({ connectionString: url.href });
+const admin = new pg.Pool({ connectionString: url.href, idleTimeoutMillis: 0 });
+// The idle measurement locks tables, which every worker would log.
+process.env["SENDOFF_LOG_LEVEL"] ??= values.idle ? "off" : "warn";
 
 if (values.idle) {
-  const [one, fifty] = await Promise.all([1, 50].map((subscribers) => statementsPerSecond(admin, url, subscribers)));
-  console.log(`Statements a second: ${one.toFixed(1)} with one subscriber, ${fifty.toFixed(1)} with 50. Target: no more with 50.`);
+  await printIdle(admin, url, values.quick ? 5 : 30);
   process.exit(0);
 }
 
@@ -31,57 +35,42 @@ function beside(file: string): string {
   return fileURLToPath(new URL(file, import.meta.url));
 }
 
-async function measure(workload: string): Promise<Runs> {
-  const all = values.only?.split(",") ?? [...Object.keys(SIDES).filter((name) => !/^baseline|^sendoff-other/.test(name)), ...GO_SIDES];
-  const names = all.filter((name) => WORKLOADS[workload].inTransaction || !/^baseline|^sendoff-batches|\+/.test(name));
-  const runs: Runs = new Map(names.map((name) => [name, []]));
-  for (let round = 0; round < rounds; round++) {
-    for (const index of names.keys()) {
-      const name = names[(round + index) % names.length];
-      await admin.query("CREATE DATABASE round");
-      const words = [name, workload, new URL("round", url).href, String(samples)];
-      const [program, ...rest] = GO_SIDES.includes(name)
-        ? [beside("go-round"), ...words, String(WORKLOADS[workload].backlog)]
-        : [process.execPath, beside("round.js"), ...words];
-      const env = { SENDOFF_LOG_LEVEL: "warn", ...process.env };
-      runs.get(name)?.push(JSON.parse(execFileSync(program, rest, { env, encoding: "utf8" })) as Figures);
-      await admin.query("DROP DATABASE round");
+function sidesOf(traffic: Traffic, workload: string): string[] {
+  const { inTransaction } = WORKLOADS[workload];
+  if (traffic === "live" && !inTransaction) return [];
+  const usual = Object.keys(SIDES).filter((name) => (name === "sendoff-other" ? process.env["OTHER_BINARY"] : !name.startsWith("baseline")));
+  return (values.only?.split(",") ?? [...usual, ...GO_SIDES])
+    .filter((name) => inTransaction || !/^baseline|^sendoff-batches|\+/.test(name))
+    .filter((name) => !values.targets || isNeeded(`${traffic} ${workload} ${name}`));
+}
+
+async function measure(traffic: Traffic, workload: string, name: string): Promise<Figures> {
+  const isGo = GO_SIDES.includes(name);
+  // Go's target is a p99, which needs more messages than a median.
+  const [samples, rate] = isGo ? [2000, 100] : [values.quick ? 100 : 300, 20];
+  const { backlog } = WORKLOADS[workload];
+  const plan: Plan = { name, workload, traffic, url: new URL("round", url).href, backlog, samples, rate: Number(values.rate ?? rate) };
+  await admin.query("CREATE DATABASE round");
+  const figures = await meter(admin, isGo ? [beside("go-round")] : [process.execPath, beside("round.js")], plan);
+  await admin.query("DROP DATABASE round");
+  return figures;
+}
+
+const results = new Map<Series, Figures[]>();
+for (const workload of workloads) {
+  for (const traffic of traffics) {
+    const names = sidesOf(traffic, workload);
+    const runs: Runs = new Map(names.map((name) => [name, []]));
+    for (let round = 0; round < rounds; round++) {
+      for (const index of names.keys()) {
+        const name = names[(round + index) % names.length];
+        runs.get(name)?.push(await measure(traffic, workload, name));
+      }
     }
+    for (const [name, figures] of runs) results.set(`${traffic} ${workload} ${name}`, figures);
+    if (runs.size > 0 && !values.json) printRuns(traffic, workload, runs);
   }
-  return runs;
-}
-
-function summary(numbers: number[], digits: number): string {
-  if (!numbers.some(Boolean)) return "";
-  const sorted = numbers.toSorted((a, b) => a - b).map((number) => number.toFixed(digits));
-  return `${sorted[sorted.length >> 1]} (${sorted[0]}–${sorted.at(-1)})`;
-}
-
-/** Each round's ratio to the rival, to the best peer, or without peers to the first side. */
-function ratios(runs: Runs, own: Figures[], figure: keyof Figures, best: (...numbers: number[]) => number, rival = ""): string {
-  const others = [...runs].filter(([name]) => (runs.has(rival) ? name === rival : !name.startsWith("sendoff")));
-  const peers = others.length > 0 ? others : [...runs].slice(0, 1);
-  return summary(own.map((run, round) => run[figure] / best(...peers.map(([, theirs]) => theirs[round][figure]))), 2);
-}
-
-function print(workload: string, runs: Runs): void {
-  const { rival, target } = WORKLOADS[workload];
-  console.log(`| ${workload} | messages/s | ratio | with the start | p50 ms | ratio | p99 ms | child MiB |\n|---${"|--:".repeat(7)}|`);
-  for (const [name, own] of runs) {
-    const of = (figure: keyof Figures, digits = 0): string => summary(own.map((run) => run[figure]), digits);
-    const alike: Runs = new Map([...runs].filter(([other]) => GO_SIDES.includes(other) === GO_SIDES.includes(name)));
-    const [drain, latency] = [ratios(alike, own, "per_s", Math.max, rival), ratios(alike, own, "p50_ms", Math.min)];
-    console.log(`| ${[name, of("per_s"), drain, of("whole_per_s"), of("p50_ms", 1), latency, of("p99_ms", 1), of("child_mib")].join(" | ")} |`);
-  }
-  console.log(`\nTarget: ${target}.\n`);
-}
-
-const results: Record<string, object> = {};
-for (const workload of positionals.length > 0 ? positionals : Object.keys(WORKLOADS)) {
-  const runs = await measure(workload);
-  results[workload] = Object.fromEntries(runs);
-  if (!values.json) print(workload, runs);
 }
 await admin.end();
-const TARGETS = "Other targets: a child under 64 MiB; to the baseline, a rate of 0.9 and a p50 of 1.1; beside a million deliveries, a rate of 0.8; the static binary, a rate of 0.9.";
-console.log(values.json ? JSON.stringify({ worker: results }) : TARGETS);
+if (values.json) console.log(JSON.stringify({ worker: Object.fromEntries(results) }));
+else printTargets(results);

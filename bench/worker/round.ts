@@ -1,39 +1,53 @@
-// Measures one side on an empty database, and prints a `Figures`. Arguments: the side, the workload, the URL and the number of latency samples.
+// Runs the `Plan` in its argument on an empty database, and prints its `Timings`.
 
 import assert from "node:assert/strict";
-import type { ChildProcess } from "node:child_process";
-import { subscribe } from "node:diagnostics_channel";
-import { readFileSync } from "node:fs";
+import { once } from "node:events";
 import { setTimeout } from "node:timers/promises";
 import pg from "pg";
 import { CROWDS } from "./crowds.ts";
 import { type Job, SIDES, transaction } from "./sides.ts";
-import { WORKLOADS } from "./workloads.ts";
+import { type Traffic, WORKLOADS } from "./workloads.ts";
 
-export interface Figures {
-  /** After the first tenth of the backlog. */
-  per_s: number;
-  /** From the start of the worker. */
-  whole_per_s: number;
-  p50_ms: number;
-  p99_ms: number;
-  child_mib: number;
+export interface Plan {
+  name: string;
+  workload: string;
+  traffic: Traffic;
+  url: string;
+  backlog: number;
+  /** The number of live messages, and how many are sent each second. */
+  samples: number;
+  rate: number;
 }
 
-const [name, workload, url, samples] = process.argv.slice(2);
+/** A round prints each mark, and waits for a line that says that the meter has read its counters. */
+export type Mark = "filling" | "filled" | "working" | "done";
+
+export interface Timings {
+  /** Leaves out the first tenth of a backlog or burst. */
+  per_s: number;
+  whole_per_s?: number;
+  p50_ms?: number;
+  p99_ms?: number;
+}
+
+const { name, workload, traffic, url, backlog, samples, rate } = JSON.parse(process.argv[2]) as Plan;
 const [system, variant] = name.split("+");
-const { backlog, work, inTransaction } = WORKLOADS[workload];
+const { work, inTransaction } = WORKLOADS[workload];
 const KEYS = variant === "one-key" ? 1 : 1000;
 const pool = new pg.Pool({ connectionString: url, max: 10 });
 pool.on("error", console.error).on("connect", (client) => client.on("error", console.error));
-let child: ChildProcess | undefined;
-subscribe("child_process", (event) => (child = (event as { process: ChildProcess }).process));
 const side = await SIDES[system](pool, url);
 const endCrowd = variant && KEYS > 1 && (await CROWDS[variant](pool, url));
 await pool.query("CREATE TABLE effects (n integer PRIMARY KEY)");
 
 const sentAt: number[] = [];
+const handledAt: number[] = [];
 const latencies: number[] = [];
+
+async function mark(reached: Mark): Promise<void> {
+  console.log(JSON.stringify(reached));
+  await once(process.stdin, "data");
+}
 
 function nextJob(): Job {
   const n = sentAt.push(performance.now()) - 1;
@@ -50,34 +64,58 @@ async function allCommitted(): Promise<void> {
   assert.equal(latencies.length, sentAt.length);
 }
 
-await side.fill(Array.from({ length: backlog }, nextJob));
-await pool.query("VACUUM ANALYZE");
-const began = performance.now();
-let warmAt = began;
-await side.start(async (job, query) => {
-  await work(job, query);
-  if (latencies.push(performance.now() - sentAt[job.n]) === backlog / 10) warmAt = performance.now();
-}, inTransaction);
-await allCommitted();
-const ended = performance.now();
-
-for (let n = 0; inTransaction && n < Number(samples); n++) {
-  if (n === 0) await setTimeout(1000);
-  const job = nextJob();
-  await Promise.all([transaction(pool, (tx) => side.send(tx, job)), setTimeout(25 + 50 * Math.random())]);
+function start(): Promise<unknown> {
+  return side.start(async (job, query) => {
+    await work(job, query);
+    const now = performance.now();
+    handledAt.push(now);
+    latencies.push(now - sentAt[job.n]);
+  }, inTransaction);
 }
-await allCommitted();
-const sorted = latencies.slice(backlog).sort((a, b) => a - b);
-const peak = child && /VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${child.pid}/status`, "utf8"));
+
+function sendOne(): Promise<void> {
+  const job = nextJob();
+  return transaction(pool, (tx) => side.send(tx, job));
+}
+
+async function drain(isBurst: boolean): Promise<Timings> {
+  if (isBurst) {
+    await start();
+    await side.fill(Array.from({ length: backlog / 10 }, nextJob));
+    await allCommitted();
+    await setTimeout(2000);
+    await pool.query("VACUUM ANALYZE");
+  }
+  await mark("filling");
+  await side.fill(Array.from({ length: backlog }, nextJob));
+  await mark("filled");
+  if (!isBurst) await pool.query("VACUUM ANALYZE");
+  await mark("working");
+  const began = performance.now();
+  if (!isBurst) await start();
+  await allCommitted();
+  const [ended, warmAt] = [performance.now(), handledAt.slice(-backlog)[backlog / 10 - 1]];
+  return { per_s: (900 * backlog) / (ended - warmAt), whole_per_s: (1000 * backlog) / (ended - began) };
+}
+
+async function live(): Promise<Timings> {
+  await start();
+  // A whole backlog would warm up too, but the cleanup after it would count as the WAL of live messages.
+  for (let n = 0; n < 500; n++) await sendOne();
+  await allCommitted();
+  await pool.query("VACUUM ANALYZE");
+  await setTimeout(1000);
+  await mark("working");
+  const began = performance.now();
+  for (let n = 0; n < samples; n++) await Promise.all([sendOne(), setTimeout(((0.5 + Math.random()) * 1000) / rate)]);
+  await allCommitted();
+  const sorted = latencies.slice(-samples).sort((a, b) => a - b);
+  return { per_s: (1000 * samples) / (performance.now() - began), p50_ms: sorted[samples >> 1], p99_ms: sorted[Math.floor(samples * 0.99)] };
+}
+
+const timings = await (traffic === "live" ? live() : drain(traffic === "burst"));
+await mark("done");
 await side.stop();
 if (typeof endCrowd === "function") await endCrowd();
 await pool.end();
-
-const figures: Figures = {
-  per_s: (900 * backlog) / (ended - warmAt),
-  whole_per_s: (1000 * backlog) / (ended - began),
-  p50_ms: sorted[Math.floor(sorted.length * 0.5)] ?? 0,
-  p99_ms: sorted[Math.floor(sorted.length * 0.99)] ?? 0,
-  child_mib: Number(peak?.[1] ?? 0) / 1024,
-};
-console.log(JSON.stringify(figures));
+console.log(JSON.stringify(timings));

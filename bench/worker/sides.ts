@@ -1,5 +1,6 @@
 // The systems that are compared. Each has a pool of ten.
 
+import { execFileSync } from "node:child_process";
 import * as graphile from "graphile-worker";
 import type pg from "pg";
 import { PgBoss } from "pg-boss";
@@ -34,14 +35,19 @@ export async function transaction(pool: pg.Pool, work: (tx: pg.PoolClient) => un
   tx.release();
 }
 
+/** Uses the binary and not the client, so that an older binary gets its own schema version. */
+export function migrate(store: string): void {
+  execFileSync(String(process.env["SENDOFF_BINARY"]), ["migrate", "--store", store]);
+}
+
 function on(db: pg.Pool | pg.PoolClient): Query {
   return (sql, values) => db.query(sql, values);
 }
 
 async function sendoff(pool: pg.Pool, store: string, batchMax: number, client = "sendoff"): Promise<Side> {
-  const { migrate, send, sendAll, Worker } = (await import(client)) as typeof Sendoff;
+  const { send, sendAll, Worker } = (await import(client)) as typeof Sendoff;
   if (client === "baseline") process.env["SENDOFF_BINARY"] = `${process.env["SENDOFF_BENCH_BASELINE"]}/target/release/sendoff`;
-  await migrate(pool);
+  migrate(store);
   const worker = new Worker(pool, { store, concurrency: TRANSACTIONS });
   const messageOf = (job: Job): Sendoff.Message => ({ topic: "jobs", key: job.key, json: job });
   return {
@@ -98,6 +104,9 @@ async function graphileWorker(pool: pg.Pool, connectionString: string, batches: 
     stop: async () => runner?.stop(),
   };
 }
+
+/** These run in go/, and are compared with each other. */
+export const GO_SIDES = ["sendoff-go", "river"];
 
 export const SIDES: Record<string, Open> = {
   sendoff: (pool, url) => sendoff(pool, url, 1),

@@ -1,7 +1,10 @@
-// What the handlers do, and how the rates are judged. go/main.go has the same handlers.
+// What the handlers do, and how their messages arrive. go/main.go has the same handlers.
 
 import { setTimeout } from "node:timers/promises";
 import type { Handle } from "./sides.ts";
+
+export const TRAFFIC = ["backlog", "live", "burst"] as const;
+export type Traffic = (typeof TRAFFIC)[number];
 
 export interface Workload {
   backlog: number;
@@ -10,7 +13,6 @@ export interface Workload {
   inTransaction: boolean;
   /** The peer that the target names. Default: the fastest. */
   rival?: string;
-  target: string;
 }
 
 export const WORKLOADS: Record<string, Workload> = {
@@ -19,8 +21,7 @@ export const WORKLOADS: Record<string, Workload> = {
     work: ({ n }, query) => query("INSERT INTO effects VALUES ($1)", [n]),
     inTransaction: true,
     rival: "graphile-batches",
-    target: "0.7 of graphile-batches, and sendoff-batches ahead of every peer; a p50 of at most 1.25; sendoff-go at least level with river",
   },
-  call: { backlog: 4000, work: () => setTimeout(50 + 100 * Math.random()), inTransaction: false, target: "0.95 of the fastest peer" },
-  empty: { backlog: 40_000, work() {}, inTransaction: false, rival: "pg-boss", target: "1.3 times pg-boss" },
+  call: { backlog: 4000, work: () => setTimeout(50 + 100 * Math.random()), inTransaction: false },
+  empty: { backlog: 40_000, work() {}, inTransaction: false, rival: "pg-boss" },
 };

@@ -1,5 +1,4 @@
-// Round measures a Go side as round.ts does the others, and prints the same figures.
-// Arguments: the side, the workload, the URL, the number of latency samples and the backlog.
+// Round runs a Go side as round.ts does the others, with the same argument and output.
 package main
 
 import (
@@ -9,10 +8,7 @@ import (
 	"log"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -45,25 +41,34 @@ func must[T any](value T, err error) T {
 	return value
 }
 
+var plan struct {
+	Name, Workload, Traffic, URL string
+	Backlog, Samples             int
+	Rate                         float64
+}
+
+// mark waits until the meter has read its counters.
+func mark(reached string) {
+	fmt.Printf("%q\n", reached)
+	must(os.Stdin.Read(make([]byte, 1)))
+}
+
 func main() {
-	name, workload, url := os.Args[1], os.Args[2], os.Args[3]
-	samples, backlog := must(strconv.Atoi(os.Args[4])), must(strconv.Atoi(os.Args[5]))
+	check(json.Unmarshal([]byte(os.Args[1]), &plan))
+	name, workload, samples, backlog := plan.Name, plan.Workload, plan.Samples, plan.Backlog
 	ctx, inTransaction := context.Background(), workload == "write"
-	pool := must(pgxpool.New(ctx, url+"?pool_max_conns=10"))
+	pool := must(pgxpool.New(ctx, plan.URL+"?pool_max_conns=10"))
 	defer pool.Close()
 	must(pool.Exec(ctx, "CREATE TABLE effects (n integer PRIMARY KEY)"))
 
 	var mutex sync.Mutex
-	var sentAt []time.Time
+	var sentAt, handledAt []time.Time
 	var latencies []time.Duration
-	var warmAt time.Time
 	s := sides[name](ctx, pool, inTransaction, func(ctx context.Context, tx pgx.Tx, j job) error {
 		err := workloads[workload](ctx, tx, j)
 		mutex.Lock()
 		defer mutex.Unlock()
-		if latencies = append(latencies, time.Since(sentAt[j.N])); len(latencies) == backlog/10 {
-			warmAt = time.Now()
-		}
+		handledAt, latencies = append(handledAt, time.Now()), append(latencies, time.Since(sentAt[j.N]))
 		return err
 	})
 	send := func(count int) {
@@ -92,39 +97,62 @@ func main() {
 		}
 	}
 
-	send(backlog)
-	must(pool.Exec(ctx, "VACUUM ANALYZE"))
-	began := time.Now()
-	check(s.start(ctx))
-	awaitCommits()
-	figures := map[string]float64{
-		"per_s":       0.9 * float64(backlog) / time.Since(warmAt).Seconds(),
-		"whole_per_s": float64(backlog) / time.Since(began).Seconds(),
-		"p50_ms":      0, "p99_ms": 0,
+	drain := func(isBurst bool) map[string]float64 {
+		if isBurst {
+			check(s.start(ctx))
+			send(backlog / 10)
+			awaitCommits()
+			time.Sleep(2 * time.Second)
+			must(pool.Exec(ctx, "VACUUM ANALYZE"))
+		}
+		mark("filling")
+		send(backlog)
+		mark("filled")
+		if !isBurst {
+			must(pool.Exec(ctx, "VACUUM ANALYZE"))
+		}
+		mark("working")
+		began := time.Now()
+		if !isBurst {
+			check(s.start(ctx))
+		}
+		awaitCommits()
+		warmAt := handledAt[len(handledAt)-backlog+backlog/10-1]
+		return map[string]float64{
+			"per_s":       0.9 * float64(backlog) / time.Since(warmAt).Seconds(),
+			"whole_per_s": float64(backlog) / time.Since(began).Seconds(),
+		}
 	}
-	if inTransaction {
+	live := func() map[string]float64 {
+		// A whole backlog comes first, so that the p99 shows any stall from the cleanup after it.
+		send(backlog)
+		must(pool.Exec(ctx, "VACUUM ANALYZE"))
+		check(s.start(ctx))
+		awaitCommits()
 		time.Sleep(time.Second)
+		mark("working")
+		began, gap := time.Now(), time.Duration(float64(time.Second)/plan.Rate)
 		for range samples {
-			next := time.After(25*time.Millisecond + rand.N(50*time.Millisecond))
+			next := time.After(gap/2 + rand.N(gap))
 			send(1)
 			<-next
 		}
 		awaitCommits()
 		sorted := slices.Sorted(slices.Values(latencies[backlog:]))
-		figures["p50_ms"], figures["p99_ms"] = 1000*sorted[samples/2].Seconds(), 1000*sorted[samples*99/100].Seconds()
-	}
-	figures["child_mib"] = childMiB()
-	check(s.stop(ctx))
-	check(json.NewEncoder(os.Stdout).Encode(figures))
-}
-
-func childMiB() float64 {
-	ofChild := regexp.MustCompile(fmt.Sprintf(`(?s)PPid:\s*%d\n.*VmHWM:\s*(\d+)`, os.Getpid()))
-	for _, path := range must(filepath.Glob("/proc/[0-9]*/status")) {
-		status, _ := os.ReadFile(path) // The process may have ended.
-		if peak := ofChild.FindSubmatch(status); peak != nil {
-			return must(strconv.ParseFloat(string(peak[1]), 64)) / 1024
+		return map[string]float64{
+			"per_s":  float64(samples) / time.Since(began).Seconds(),
+			"p50_ms": 1000 * sorted[samples/2].Seconds(),
+			"p99_ms": 1000 * sorted[samples*99/100].Seconds(),
 		}
 	}
-	return 0
+
+	var timings map[string]float64
+	if plan.Traffic == "live" {
+		timings = live()
+	} else {
+		timings = drain(plan.Traffic == "burst")
+	}
+	mark("done")
+	check(s.stop(ctx))
+	check(json.NewEncoder(os.Stdout).Encode(timings))
 }

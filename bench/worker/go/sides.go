@@ -39,7 +39,7 @@ var sides = map[string]func(ctx context.Context, pool *pgxpool.Pool, inTransacti
 }
 
 func openSendoff(ctx context.Context, pool *pgxpool.Pool, inTransaction bool, handle handler) side {
-	url := os.Args[3]
+	url := plan.URL
 	check(exec.Command(os.Getenv("SENDOFF_BINARY"), "migrate", "--store", url).Run())
 	client := sendoff.NewClient(sendoffpgx.New(pool), sendoff.Config{})
 	worker := sendoff.NewWorker(client, sendoff.WorkerConfig{Store: url, Concurrency: transactions})
