@@ -1,4 +1,4 @@
-//! Handlers without a transaction, retries in code, giving up and the `around` hook.
+//! Handlers without a transaction, retries in code, giving up, the `around` hook, and fleets of workers.
 
 #![allow(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
@@ -10,8 +10,9 @@ use sendoff_core::consumer::{Handled, HandlerError, Step, StepError};
 use sendoff_core::inbox::ConsumerName;
 use sendoff_core::memory::MemoryStore;
 use sendoff_core::store::Which;
+use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus};
 use sendoff_core::time::Clock;
-use sendoff_core::worker::{Completion, Delivery, Subscriber, WorkerBuilder};
+use sendoff_core::worker::{Completion, Delivery, Handler, Outcome, Subscriber, WorkerBuilder};
 use sendoff_core::{Message, Worker};
 use tokio::time::{Instant, sleep};
 
@@ -260,4 +261,79 @@ async fn a_body_that_no_version_decodes_stays_quarantined() {
     shop.store.admin().requeue(&Which::All).await.unwrap();
     shop.run(&old_version(&shop), 3).await;
     assert_eq!(counts(), (27, 2));
+}
+
+/// A call that ignores its timeout, as one in another process can. Only the message `later` returns.
+#[async_trait::async_trait]
+impl Handler for Shop {
+    fn holds_transaction(&self) -> bool {
+        false
+    }
+
+    async fn handle(&self, _: &ConsumerName, all: Vec<Delivery>, _: Duration) -> Outcome {
+        self.calls.lock().unwrap().push((Instant::now(), all[0].clone()));
+        if all[0].message.id() == "later" { Outcome::Applied } else { std::future::pending().await }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hung_calls_keep_their_keys_but_stop_others_only_at_the_limit() {
+    for (concurrency, hung, is_stuck) in
+        [(None, 99, false), (None, 100, true), (Some(10), 9, false), (Some(10), 10, true)]
+    {
+        let shop =
+            Shop::with(&Vec::from_iter((0..hung).map(|n| format!("{n}-1 {n}-2"))).join(" ")).await;
+        let email = Subscriber::with_handler("email", [">"], Arc::new(shop.clone())).unwrap();
+        let email = concurrency.into_iter().fold(email.timeout(SECOND), Subscriber::concurrency);
+        let check = async {
+            sleep(SECOND * 40).await;
+            shop.send("later").await;
+            sleep(SECOND * 3).await;
+            let all = SubscriberStatus::read(&*shop.store.deliveries().unwrap(), 1).await.unwrap();
+            assert_eq!(
+                shop.calls.lock().unwrap().len(),
+                hung + usize::from(!is_stuck),
+                "calls beside {hung} hung ones"
+            );
+            assert_eq!(all[0].state() == SubscriberState::Stuck, is_stuck);
+        };
+        shop.worker(&email).stop_timeout(Duration::ZERO).build().unwrap().run(check).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn busy_keys_do_not_keep_another_from_its_turn() {
+    let ids = (0..40).flat_map(|n| (0..30).map(move |key| format!("{key}-{n}")));
+    let shop = Shop::with(&Vec::from_iter(ids).join(" ")).await;
+    let email = shop.email(async |_, _, _| {
+        sleep(SECOND / 10).await;
+        Ok(())
+    });
+    let traffic = async {
+        sleep(SECOND / 2).await;
+        shop.send("later").await;
+        sleep(SECOND * 2).await;
+    };
+    shop.worker(&email.concurrency(20)).build().unwrap().run(traffic).await;
+    assert!(shop.calls().contains("later"), "a key starves");
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_of_many_workers_run_a_relay_and_others_replace_them() {
+    let shop = Shop::with("").await;
+    let email = shop.email(async |_, _, _| Ok(()));
+    let workers = [10, 10, 21, 21, 21, 21].map(|seconds| shop.run(&email, seconds));
+    let check = async {
+        for id in ["before", "after"] {
+            sleep(SECOND * 8).await;
+            assert_eq!(
+                shop.store.admin().activity().await.unwrap().relays.unwrap().len(),
+                2,
+                "relays {id} the stop"
+            );
+            shop.send(id).await;
+        }
+    };
+    tokio::join!(futures_util::future::join_all(workers), check);
+    assert_eq!(shop.calls(), "before/1 after/1");
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 use sendoff_core::Result;
 use sendoff_core::store::delivery::DeliveryState::{Quarantined, Retrying};
 use sendoff_core::store::delivery::{
-    Change, GiveUp, Release, Subscribers, Update, Want, WorkerReport,
+    Change, FanOut, GiveUp, Release, Subscribers, Update, Want, WorkerReport,
 };
 use sendoff_core::time::Timestamp;
 use tokio::time::sleep;
 
 use super::fixture::{
-    Client, HOUR, Subject, behind, exchange, ids, message, ready, release, start,
+    Client, HOUR, Subject, behind, exchange, ids, message, ready, release, start, subscribers,
 };
 
 /// A result frees the next delivery within its own exchange.
@@ -43,6 +43,43 @@ pub async fn a_claim_keeps_to_its_limits<S: Subject>() -> Result<()> {
         exchange.bytes_max = bytes_max;
         assert_eq!(ids(&client.deliveries.exchange(&exchange).await?.rows), expected);
     }
+    Ok(())
+}
+
+/// A store may claim a delivery with its fan-out, or with the end of the delivery before it. A store that
+/// does neither leaves the same deliveries ready.
+pub async fn early_claims_keep_order_and_limits<S: Subject>() -> Result<()> {
+    let (_subject, client) = start::<S>().await?;
+    let store = &client.deliveries;
+    client.append("a1 b1 c1 d1 a2 b2 c2").await?;
+    let first = client.claim(&[]).await?;
+    store.update(&[Update::new(&client.all().await?[5], release(Retrying, HOUR, true))]).await?;
+
+    let (mut request, mut fan_out) = (exchange(ready(0)), FanOut::default());
+    request.updates.extend(first[..3].iter().map(|row| Update::new(row, Change::Complete)));
+    request.updates[2].claim = Some(1);
+    request.successors.extend(first.iter().filter_map(|row| row.line));
+    for id in ["e1", "e2", "1", "f1", "d2"] {
+        fan_out.messages.push(client.send(message(id)?).await?);
+    }
+    fan_out.subscribers = subscribers(&[("billing", ">")]).into();
+    fan_out.claims_max.insert("billing".to_owned(), 2);
+    request.fan_out = Some(fan_out.clone());
+    let early = store.exchange(&request).await?;
+    store.fan_out(&fan_out.subscribers, &fan_out.messages).await?;
+    let late = client.claim(&[]).await?;
+    let expected = if early.has_fanned_out { ["a2 e1 1", "f1"] } else { ["", "a2 e1 1 f1"] };
+    assert_eq!([ids(&early.rows), ids(&late)], expected);
+
+    // Each message has 100 bytes.
+    let mut request = exchange(ready(0));
+    request.updates.push(Update::new(&first[2], Change::Complete));
+    request.successors.extend(first[2].line);
+    fan_out.messages = vec![client.send(message("g1")?).await?];
+    (request.fan_out, request.bytes_max) = (Some(fan_out.clone()), 99);
+    assert_eq!(ids(&store.exchange(&request).await?.rows), "");
+    store.fan_out(&fan_out.subscribers, &fan_out.messages).await?;
+    assert_eq!(ids(&client.claim(&[]).await?), "c2 g1");
     Ok(())
 }
 

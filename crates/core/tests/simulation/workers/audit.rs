@@ -40,6 +40,16 @@ pub(super) struct Record {
     retry_at: Option<Instant>,
 }
 
+/// A claim that has not ended.
+#[derive(Debug)]
+pub(super) struct Claim {
+    pub(super) worker: String,
+    /// The exchange's reply has reached the worker.
+    pub(super) is_known: bool,
+    /// Its handler has returned a result.
+    pub(super) has_result: bool,
+}
+
 /// A worker that is not stopping.
 #[derive(Debug)]
 pub(crate) struct Replica {
@@ -56,6 +66,12 @@ pub(crate) struct Replica {
 pub(crate) struct Audit {
     records: Vec<[Record; 2]>,
     pub(crate) workers: BTreeMap<usize, Replica>,
+    /// By seq and token.
+    pub(super) claims: BTreeMap<(i64, i64), Claim>,
+    /// When each worker's lease ends, as far as that worker knows.
+    pub(super) leases: BTreeMap<String, Instant>,
+    /// The seqs of the deliveries that another session has locked.
+    pub(super) locked: Vec<i64>,
     /// What was claimed during a pause that no exchange has seen the end of.
     pub(super) paused: Vec<DeliveryRow>,
     /// When a handler last paused each subscriber.
@@ -146,15 +162,33 @@ impl Audit {
     }
 
     /// A worker's result takes effect.
-    pub(super) fn stored(&mut self, world: &World, row: &DeliveryRow, change: &Change) {
+    pub(super) fn stored(
+        &mut self,
+        world: &World,
+        worker: &str,
+        row: &DeliveryRow,
+        change: &Change,
+    ) {
         match change {
-            Change::Release(release) => self.released(world, row, release),
+            Change::Release(release) => {
+                self.check_own_release(worker, row, release);
+                self.released(world, row, release);
+            }
             Change::Suspect(_) => {}
             _ => {
                 let is_done = self.of(job(row)).is_done;
                 self.forbid(!is_done, job(row), "deleted before it was applied");
             }
         }
+    }
+
+    fn check_own_release(&mut self, worker: &str, row: &DeliveryRow, release: &Release) {
+        let claim = self.claims.remove(&(row.seq, row.claim.unwrap_or(0)));
+        let Some(claim) = claim.filter(|claim| claim.worker == worker) else { return };
+        let has_failure = release.failures.is_some();
+        self.forbid(claim.has_result && !has_failure, job(row), "its result was dropped");
+        let is_blamed = has_failure || release.suspicion > Some(row.suspicion);
+        self.forbid(!claim.is_known && is_blamed, job(row), "blamed for a lost reply");
     }
 
     fn released(&mut self, world: &World, row: &DeliveryRow, release: &Release) {

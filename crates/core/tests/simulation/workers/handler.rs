@@ -50,7 +50,7 @@ pub(crate) async fn run(
                 Subscriber::with_handler(name, topics, Arc::new(handler)).unwrap().timeout(TIMEOUT);
             let one = one.backoff_first(settings.backoff.first).backoff_max(settings.backoff.max);
             worker = worker.subscribe(
-                application.calls_of(subscriber).into_iter().fold(one, Subscriber::concurrency),
+                application.own_limit(subscriber).into_iter().fold(one, Subscriber::concurrency),
             );
         }
         if application.targets == Targets::Workers {
@@ -139,6 +139,17 @@ impl Handler for Model {
             .1
             .iter()
             .for_each(|job| audit.of(*job).has_failed = matches!(outcome, Outcome::Failed(_)));
+        // The worker retries a failed batch, and may be stopped while it looks into a lost connection.
+        let is_final = match &outcome {
+            Outcome::Failed(error) => deliveries.len() == 1 && error.class() != PublishClass::Lost,
+            outcome => matches!(outcome, Outcome::Applied | Outcome::Duplicate),
+        };
+        for Delivery { claim, .. } in deliveries.iter().filter(|_| is_final) {
+            audit
+                .claims
+                .entry((claim.seq, claim.token))
+                .and_modify(|claim| claim.has_result = true);
+        }
         if let (Outcome::Failed(error), [job]) = (&outcome, &running.1[..]) {
             let record = audit.of(*job);
             record.may_count += u32::from(matches!(
@@ -166,12 +177,16 @@ impl Model {
         if let Some(worker) = audit.workers.get_mut(number) {
             worker.running[self.subscriber] += 1;
             let (used, limit) = world.application().load(worker.running, self.subscriber);
+            let is_over_own = world
+                .application()
+                .own_limit(self.subscriber)
+                .is_some_and(|own| worker.running[self.subscriber] > own);
             let is_unknown = worker.is_old
                 && deliveries
                     .iter()
                     .any(|one| one.message.topic() != SUBSCRIBERS[self.subscriber].1[0]);
             audit.forbid(
-                used > limit || jobs.len() > self.batch_max(),
+                used > limit || is_over_own || jobs.len() > self.batch_max(),
                 jobs[0],
                 "started beyond a limit",
             );

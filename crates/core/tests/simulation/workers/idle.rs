@@ -39,13 +39,15 @@ pub(super) async fn watch(world: &World, fleet: &Fleet, lease: Duration) {
             audit.saw(row);
             let is_throttled = audit.throttled_at[job(row).0]
                 .is_some_and(|at| now < at + seconds(1) + application.clock_error);
+            let is_locked = audit.locked.contains(&row.seq);
             let record = audit.of(job(row));
             // A suspect starts alone, so its worker's other claims wait.
             let has_suspect =
                 || rows.iter().any(|one| one.worker == row.worker && one.suspicion >= 2);
             let is_free = row.claim.is_none()
                 || (application.is_gentle && application.batch_max == 1 && !has_suspect());
-            let is_due = row.ahead.is_none()
+            let is_due = !is_locked
+                && row.ahead.is_none()
                 && row.state != DeliveryState::Quarantined
                 && row.run_at + application.clock_error <= world.clock.now();
             if is_free && is_due && !is_throttled && record.running == 0 && !is_paused(&pauses, row)
@@ -103,6 +105,7 @@ fn could_take(worker: &Replica, row: &DeliveryRow, application: &Application) ->
     worker.subscribers.contains(&subscriber)
         && !(worker.is_old && row.names.topic == "b")
         && used + reserved < limit
+        && application.own_limit(subscriber).is_none_or(|own| worker.running[subscriber] < own)
         && worker.last_end.elapsed() > IDLE_MAX
         && worker.disturbed_at.is_none_or(|at| at.elapsed() > CALL_TIMEOUT + IDLE_MAX)
 }

@@ -3,12 +3,13 @@
 mod audit;
 mod handler;
 mod idle;
+mod locks;
 mod store;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join_all, join3};
+use futures_util::future::{OptionFuture, join_all, join4};
 use sendoff_core::backend::Store;
 use sendoff_core::relay::Hold;
 use sendoff_core::store::delivery::{DeliveryFilter, DeliveryState, Subscribers};
@@ -41,6 +42,8 @@ pub(crate) struct Application {
     concurrency: usize,
     /// If set, `email` holds no transaction, and has this concurrency.
     calls: Option<usize>,
+    /// The limit of `billing`'s own, within the worker's concurrency.
+    billing_max: Option<usize>,
     batch_max: usize,
     /// The usual duration of a handler.
     work: Duration,
@@ -83,7 +86,7 @@ fn draw(dice: &mut Dice) -> Scenario {
     }
     let targets = dice.pick(&[Targets::None, Targets::None, Targets::Workers, Targets::Relay]);
     let workers =
-        (scenario.relays - usize::from(targets == Targets::Relay)).max(dice.pick(&[1, 2]));
+        (scenario.relays - usize::from(targets == Targets::Relay)).max(dice.pick(&[1, 1, 2, 2, 4]));
     scenario.relays = workers + usize::from(targets == Targets::Relay);
     let mut replicas =
         Vec::from_iter((1..workers).map(|_| dice.pick(&[&[0, 1][..], &[0, 1], &[0], &[1]])));
@@ -125,6 +128,7 @@ fn draw(dice: &mut Dice) -> Scenario {
             .map(|(_, by, _)| *by)
             .sum(),
         calls: dice.pick(&[None, None, Some(2), Some(50)]),
+        billing_max: dice.pick(&[None, None, Some(1), Some(2)]),
         replicas,
         targets,
     });
@@ -166,6 +170,9 @@ fn play(
     let actions = Vec::from_iter(
         (0..dice.pick(&[0, 0, 6])).map(|_| (dice.up_to(scenario.lease * 3), dice.pick(&actions))),
     );
+    let lock = dice
+        .percent(25)
+        .then(|| (dice.up_to(scenario.lease), dice.pick(&[millis(300), seconds(8)])));
     simulate(seed, scenario.setup.clone(), records, async |world| {
         note!("{scenario:?}");
         register(world).await;
@@ -182,7 +189,8 @@ fn play(
         );
         let transactions = transactions.into_iter().map(|one| send(world, one));
         let script = async {
-            join3(join_all(faults), join_all(transactions), join_all(actions)).await;
+            let locks = OptionFuture::from(lock.map(|(at, lasts)| locks::hold(world, at, lasts)));
+            join4(join_all(faults), join_all(transactions), join_all(actions), locks).await;
             drain(world).await;
             check_drain(world, scenario).await;
         };
@@ -264,6 +272,10 @@ async fn drain(world: &World) {
 impl Application {
     fn calls_of(&self, subscriber: usize) -> Option<usize> {
         self.calls.filter(|_| subscriber == 1)
+    }
+
+    fn own_limit(&self, subscriber: usize) -> Option<usize> {
+        [self.billing_max, self.calls][subscriber]
     }
 
     /// How many handlers count against the subscriber's limit, and that limit.

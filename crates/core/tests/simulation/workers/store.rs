@@ -12,8 +12,10 @@ use sendoff_core::store::delivery::{
 };
 use sendoff_core::store::{PauseScope, RetainedMessage};
 use sendoff_core::time::Timestamp;
+use tokio::time::Instant;
 
-use super::audit::job;
+use super::audit::{Claim, job};
+use super::locks;
 use crate::link::Link;
 
 pub(super) fn is_paused(pauses: &[PauseScope], row: &DeliveryRow) -> bool {
@@ -66,7 +68,10 @@ impl DeliveryStore for Link {
         lease: Duration,
         report: &WorkerReport,
     ) -> Result<Vec<DeliveryRow>> {
-        self.ask(self.store.deliveries().heartbeat(worker, lease, report)).await
+        let until = Instant::now() + lease;
+        let rows = self.ask(self.store.deliveries().heartbeat(worker, lease, report)).await?;
+        self.process.world.audit().leases.insert(worker.to_owned(), until);
+        Ok(rows)
     }
 
     async fn queues(&self) -> Result<Queues> {
@@ -75,18 +80,34 @@ impl DeliveryStore for Link {
 
     async fn exchange(&self, exchange: &Exchange) -> Result<Claims> {
         let world = &self.process.world;
+        let has_lease =
+            world.audit().leases.get(&exchange.worker).is_some_and(|until| Instant::now() < *until);
         let statement = async {
+            let (mut exchange, locked) = (exchange.clone(), world.audit().locked.clone());
+            let blocked = exchange.updates.extract_if(.., |one| locked.contains(&one.seq));
+            let blocked = BTreeSet::from_iter(blocked.map(|one| one.seq));
             for Update { seq, claim, change, .. } in &exchange.updates {
                 let Some(row) = self.claimed(*seq, *claim).await else { continue };
                 self.note(format_args!("stores {:?}: {change:?}", job(&row)));
-                world.audit().stored(world, &row, change);
+                world.audit().stored(world, &exchange.worker, &row, change);
             }
-            let claims = self.store.deliveries().exchange(exchange).await?;
+            let mut claims = locks::exchange(world, &exchange).await?;
+            claims.locked = blocked;
             world.audit().paused.retain(|row| is_paused(&claims.pauses, row));
             for row in &claims.rows {
                 self.note(format_args!("claims {:?}", job(row)));
+                let is_second_call = world.application().calls_of(job(row).0).is_some()
+                    && self
+                        .claimed(row.seq, row.claim)
+                        .await
+                        .is_some_and(|row| row.ahead.is_some());
                 let mut audit = world.audit();
                 audit.saw(row);
+                audit.forbid(!has_lease, job(row), "claimed without a lease");
+                audit.forbid(is_second_call, job(row), "claimed behind a call");
+                let claim =
+                    Claim { worker: exchange.worker.clone(), is_known: false, has_result: false };
+                audit.claims.insert((row.seq, exchange.claim), claim);
                 audit.paused.extend(is_paused(&claims.pauses, row).then(|| row.clone()));
                 if row.suspicion > 1 {
                     audit.disturb(self.process.number);
@@ -94,7 +115,15 @@ impl DeliveryStore for Link {
             }
             Ok(claims)
         };
-        self.ask(statement).await
+        let claims = self.ask(statement).await?;
+        for row in &claims.rows {
+            world
+                .audit()
+                .claims
+                .entry((row.seq, exchange.claim))
+                .and_modify(|claim| claim.is_known = true);
+        }
+        Ok(claims)
     }
 
     async fn update(&self, updates: &[Update]) -> Result<Vec<bool>> {
