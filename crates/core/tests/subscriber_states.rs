@@ -122,6 +122,12 @@ async fn a_long_or_postponed_handler_is_healthy_until_others_wait_for_it() {
     assert_eq!(shop.after(10, 1, "ok").await, (SubscriberState::Behind, None));
 }
 
+#[test]
+fn worse_states_sort_first() {
+    use SubscriberState::{Blocked, Failing, Ok, PartlyPaused, Throttled};
+    assert!([Blocked, Failing, Throttled, PartlyPaused, Ok].is_sorted());
+}
+
 #[tokio::test(start_paused = true)]
 async fn deliveries_without_a_worker_are_a_stall() {
     let shop = Shop::start().await;

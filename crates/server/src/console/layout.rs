@@ -18,7 +18,7 @@ const SECTIONS: [(&str, &str, &str); 8] = [
     ("/subscribers", "Subscribers", "M3 12h6M9 12l5-7h7M9 12h12M9 12l5 7h7"),
     ("/messages", "Messages", "M3 5h18v14H3zM3 7l9 6 9-6"),
     ("/quarantine", "Quarantine", "M12 4l9 16H3zM12 10v4M12 17v.1"),
-    ("/barriers", "Batches, barriers", "M3 5h4l6 7-6 7H3M3 12h18M18 9l3 3-3 3"),
+    ("/barriers", "Batches", "M3 5h4l6 7-6 7H3M3 12h18M18 9l3 3-3 3"),
     ("/tenants", "Tenants", "M8 7l-5 5 5 5M16 7l5 5-5 5M13.5 5l-3 14"),
     ("/pauses", "Pauses", "M6 5h4v14H6zM14 5h4v14h-4z"),
     ("/doctor", "Doctor", "M9 3h6v6h6v6h-6v6H9v-6H3V9h6z"),

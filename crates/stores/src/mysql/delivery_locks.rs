@@ -55,9 +55,11 @@ pub(super) async fn find(store: &MySqlStore) -> Result<Vec<Stall>> {
     Ok(rows.into_iter().filter_map(describe).collect())
 }
 
-/// The rows that are locked now. Those that block every subscriber come first.
+/// The rows that are locked now. Those that block every subscriber come first. A table lock is an
+/// error of the kind `Locked`.
 async fn locked_rows(store: &MySqlStore, seqs: &[i64]) -> Result<Vec<LockedRow>> {
     let (mut connection, mut rows) = (store.checks.get(SEARCHING).await?, Vec::new());
+    connection.batch(sql::open_delivery_tables()).await?;
     let silences = connection.row(sql::silences()).await?;
     for (column, row) in [LockedRow::DeliveryWrites, LockedRow::Leases].into_iter().enumerate() {
         if silences.bool(column) {

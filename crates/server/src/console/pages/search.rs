@@ -12,7 +12,7 @@ use crate::problem::Code;
 pub(super) fn form(context: &Context) -> Markup {
     html! {
         form.filters role="search" action=(context.url("/search", &[])) {
-            (field(context, "q", "Find a message", "Id, key, topic, subscriber or batch"))
+            (field(context, "q", "Find a message", "Id, key, topic or subscriber"))
             button.primary { "Search" }
         }
     }
