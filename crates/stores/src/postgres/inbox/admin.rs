@@ -57,7 +57,7 @@ impl InboxAdmin for PostgresStore {
 
     async fn sweep_inbox(&self, rows_max: u32) -> Result<u64> {
         let rows = [i64::from(rows_max)];
-        let swept = self.read("sweeping the inbox", sql::SWEEP_INBOX, &[&rows[0]]).await?;
+        let swept = self.read_by_index("sweeping the inbox", sql::SWEEP_INBOX, &[&rows[0]]).await?;
         Ok(swept.first().map_or(0, |row| count(row, 0)))
     }
 

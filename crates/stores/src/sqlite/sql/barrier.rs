@@ -86,16 +86,16 @@ pub(in crate::sqlite) const FIND: &str =
     FROM json_each(?2) j CROSS JOIN sendoff_barrier_member m
     WHERE m.barrier = ?1 AND m.name = unhex(j.value)";
 
-/// Each element is an array of name, ok and outcome. The barrier is a column of the list to force a
-/// lookup per name; with a constant, SQLite scans all members instead.
+/// Each element is an array of name, ok and outcome. Every row conflicts, so nothing is inserted.
+/// `UPDATE FROM` cannot fix its join order, and scans all members if the statistics say there are few.
 pub(in crate::sqlite) const RESOLVE: &str = concat!(
-    "WITH j AS MATERIALIZED (
-        SELECT ?1 AS barrier, unhex(value ->> 0) AS name, value ->> 1 AS ok, value ->> 2 AS outcome
-          FROM json_each(?2))
-     UPDATE sendoff_barrier_member AS m
-        SET resolved_at = ?3, channel = ?4, ok = j.ok, outcome = j.outcome
-       FROM j
-      WHERE m.barrier = j.barrier AND m.name = j.name AND ",
+    "INSERT INTO sendoff_barrier_member (barrier, name, grp, ok, outcome)
+     SELECT m.barrier, m.name, m.grp, j.value ->> 1, j.value ->> 2
+       FROM json_each(?2) j CROSS JOIN sendoff_barrier_member m
+      WHERE m.barrier = ?1 AND m.name = unhex(j.value ->> 0)
+     ON CONFLICT (barrier, name) DO UPDATE
+        SET resolved_at = ?3, channel = ?4, ok = excluded.ok, outcome = excluded.outcome
+      WHERE ",
     is_pending!(),
     " RETURNING name, grp, ok"
 );
