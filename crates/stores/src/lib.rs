@@ -42,6 +42,9 @@ mod sql;
 pub mod sqlite;
 mod stall;
 mod sweep;
+#[cfg(test)]
+#[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+mod tests;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod tls;
 mod translate;

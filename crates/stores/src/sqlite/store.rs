@@ -85,6 +85,19 @@ impl SqliteStore {
         self
     }
 
+    /// Lets a test install hooks on the three threads' connections.
+    #[cfg(test)]
+    #[cfg(all(feature = "mysql", feature = "postgres"))]
+    pub(crate) async fn on_each_connection(&self, install: fn(&rusqlite::Connection)) {
+        for thread in [&self.fetches, &self.writes, &self.admin] {
+            let installed = thread.run("installing a hook", move |session| {
+                install(session.connection);
+                Ok(())
+            });
+            installed.await.unwrap();
+        }
+    }
+
     /// Runs one query on the admin connection.
     pub(super) async fn query(
         &self,

@@ -1,0 +1,149 @@
+//! Counts each statement's work: pages on PostgreSQL, rows on MySQL, and steps on SQLite.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+use rusqlite::trace::{TraceEvent, TraceEventCodes};
+
+use crate::tests::database::Session;
+use crate::tests::statement::fingerprint;
+
+/// Parts of the statements that search up to a fixed limit, which the small backlog does not reach.
+const CAPPED: [&str; 8] = [
+    // A sweep checks 1,000 open barriers, on MySQL and on SQLite.
+    "FORCE INDEX (by_state) WHERE state = 'open' AND no >",
+    "INDEXED BY sendoff_barrier_open WHERE state = 'open' AND sealed",
+    // On PostgreSQL it checks 50. These are the call and the function's body.
+    "sendoff.barrier_findings(",
+    "SELECT min(m.resolved_at) AS failed_at",
+    // A failed publish searches up to 32,768 ready messages for its key, on each database.
+    "follower AS MATERIALIZED",
+    "SELECT seq FROM (SELECT seq, `key` FROM",
+    "SELECT seq, CAST(key AS BLOB) FROM sendoff_outbox INDEXED BY sendoff_outbox_ready",
+    // A snapshot searches 1,000 deliveries for the oldest one that has not failed.
+    "AS is_new FROM",
+];
+
+/// Costs, each with an id of its statement.
+type Log = Vec<(String, Cost)>;
+
+/// SQLite's trace hook is a plain function, so only one test in a process can use this log.
+static SQLITE_LOG: Mutex<Option<Log>> = Mutex::new(None);
+
+thread_local! {
+    /// The steps of the statement that this thread is running.
+    static SQLITE_STEPS: Cell<u64> = const { Cell::new(0) };
+}
+
+pub(super) fn watch_sqlite(connection: &rusqlite::Connection) {
+    fn log(event: TraceEvent<'_>) {
+        let TraceEvent::Profile(statement, _) = event else { return };
+        let work = SQLITE_STEPS.take();
+        if let Some(log) = SQLITE_LOG.lock().unwrap().as_mut() {
+            let sql = statement.sql().into_owned();
+            log.push((sql.clone(), Cost { sql, calls: 1, work }));
+        }
+    }
+    let count = || {
+        SQLITE_STEPS.set(SQLITE_STEPS.get() + 20);
+        false
+    };
+    connection.progress_handler(20, Some(count)).unwrap();
+    connection.trace_v2(TraceEventCodes::SQLITE_TRACE_PROFILE, Some(log));
+}
+
+pub(super) async fn start(session: &mut Session) {
+    match session {
+        Session::Postgres(_) => {
+            session.run("CREATE EXTENSION IF NOT EXISTS pg_stat_statements").await;
+            session.run("SELECT FROM pg_stat_statements_reset()").await;
+        }
+        Session::MySql(_) => {
+            session.run("TRUNCATE mysql.slow_log").await;
+            session.run("SET GLOBAL log_output = 'TABLE'").await;
+        }
+        Session::Sqlite(_) => *SQLITE_LOG.lock().unwrap() = Some(Vec::new()),
+    }
+}
+
+pub(super) async fn finish(session: &mut Session) -> Costs {
+    let (unit, slack, log) = match session {
+        Session::Postgres(_) => {
+            let sql = "SELECT query, calls, shared_blks_hit + shared_blks_read, queryid
+                         FROM pg_stat_statements";
+            ("pages", 10, read_log(session, sql).await)
+        }
+        Session::MySql(_) => {
+            session.run("SET GLOBAL log_output = 'NONE'").await;
+            let sql = "SELECT sql_text, 1, rows_examined FROM mysql.slow_log";
+            ("rows", 100, read_log(session, sql).await)
+        }
+        Session::Sqlite(_) => ("steps", 500, SQLITE_LOG.lock().unwrap().take().unwrap()),
+    };
+    let mut statements = BTreeMap::new();
+    for (id, Cost { sql, calls, work }) in log {
+        let sum = statements.entry(id).or_insert(Cost { sql, calls: 0, work: 0 });
+        sum.calls += calls;
+        sum.work += work;
+    }
+    Costs { unit, slack, statements }
+}
+
+/// The query returns each statement's text, calls, work and, if the server has one, its id.
+async fn read_log(session: &mut Session, sql: &str) -> Log {
+    let cost = |row: &Vec<String>| {
+        let (calls, work) = (row[1].parse().unwrap(), row[2].parse().unwrap());
+        let id = row.get(3).cloned().unwrap_or_else(|| fingerprint(&row[0]));
+        (id, Cost { sql: row[0].clone(), calls, work })
+    };
+    session.run(sql).await.iter().map(cost).collect()
+}
+
+struct Cost {
+    sql: String,
+    calls: u64,
+    work: u64,
+}
+
+impl Cost {
+    fn per_call(&self) -> u64 {
+        self.work / self.calls.max(1)
+    }
+}
+
+pub(super) struct Costs {
+    unit: &'static str,
+    /// The growth that is too small to be a scan of the backlog.
+    slack: u64,
+    /// By id.
+    statements: BTreeMap<String, Cost>,
+}
+
+impl Costs {
+    /// Describes the statements that cost clearly more per call than in `baseline`, by id.
+    pub(super) fn above(&self, baseline: &Self) -> BTreeMap<String, String> {
+        let grown = self.statements.iter().filter_map(|(id, cost)| {
+            let before = baseline.statements.get(id).map_or(self.slack, Cost::per_call);
+            let (after, unit) = (cost.per_call(), self.unit);
+            let sql = Vec::from_iter(cost.sql.split_whitespace()).join(" ");
+            // PostgreSQL's idle poll probes two indexes in 64 lanes, unless it finds work sooner.
+            let is_idle_poll = sql.contains("FROM sendoff.pause UNION ALL") && sql.contains("lane");
+            let before = if is_idle_poll { before.max(2 * 64) } else { before };
+            let is_capped = CAPPED.iter().any(|part| sql.contains(part));
+            // A lookup reads up to three times the pages once its index has three levels.
+            (after > 3 * before + self.slack && !is_capped)
+                .then(|| (id.clone(), format!("{before} -> {after} {unit}: {sql:.1000}")))
+        });
+        grown.collect()
+    }
+
+    /// Guards against a meter that counts nothing.
+    pub(super) fn assert_covers(&self, tables: &[&str]) {
+        for table in tables {
+            let name = table.trim_start_matches("sendoff_");
+            let counts = |cost: &Cost| cost.work > 0 && cost.sql.contains(name);
+            assert!(self.statements.values().any(counts), "no work was counted on {table}");
+        }
+    }
+}

@@ -1,0 +1,10 @@
+//! Tests that run whole workers and relays on each SQL database.
+//!
+//! They use the public API. They are unit tests only because SQLite's costs must be counted on the
+//! store's own connections.
+
+mod costs;
+mod database;
+mod running;
+mod statement;
+mod stuck;
