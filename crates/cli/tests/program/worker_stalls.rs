@@ -123,6 +123,28 @@ fn the_open_transaction_of_a_dead_worker_is_named() {
     }
 }
 
+#[test]
+fn a_lock_on_a_delivery_that_waits_for_its_turn_blocks_nothing() {
+    let test = |folder: &Folder| {
+        add_deliveries(folder);
+        folder.sql("UPDATE sendoff_outbox_delivery SET claim = NULL, ready_at = 1 WHERE seq = 1");
+        let _session = session(folder, "DELETE FROM sendoff_outbox_delivery WHERE seq = 2");
+        assert_eq!(blocked_by(folder, ""), [false; 4]);
+    };
+    test(&postgres());
+    test(&Shop::migrated().folder);
+}
+
+#[test]
+fn a_table_lock_blocks_every_subscriber_on_mysql() {
+    let shop = Shop::migrated();
+    add_deliveries(&shop.folder);
+    let _session = session(&shop.folder, "LOCK TABLES sendoff_outbox_outcome READ");
+    // A slow command gives up, and reports the lock as its error.
+    let output = shop.folder.run(&["subscribers"]);
+    assert!(format!("{}{}", output.out, output.err).contains("has locked a table"), "{output:?}");
+}
+
 #[cfg(target_os = "linux")]
 #[test]
 fn a_process_that_keeps_sqlites_write_lock_is_named() {

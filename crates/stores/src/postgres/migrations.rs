@@ -87,7 +87,13 @@ pub(super) const MIGRATIONS: [(u32, &str); 14] = [
             include_str!("migrations/0013_batches.sql"),
         ),
     ),
-    (14, include_str!("migrations/0014_deliveries.sql")),
+    (
+        14,
+        concat!(
+            include_str!("migrations/0014_deliveries.sql"),
+            include_str!("migrations/0014_plans.sql")
+        ),
+    ),
 ];
 
 /// Tables, indexes and sequences in the schema `sendoff`.

@@ -1,6 +1,6 @@
 //! What really happened to each delivery, checked against the guarantees as it happens.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sendoff_core::store::MessageAction;
 use sendoff_core::store::delivery::{Change, DeliveryRow, Release};
@@ -179,6 +179,14 @@ impl Audit {
                 let is_done = self.of(job(row)).is_done;
                 self.forbid(!is_done, job(row), "deleted before it was applied");
             }
+        }
+    }
+
+    /// A worker may stop before it can store a failure on a locked row. That attempt is then not counted.
+    pub(super) fn excuse_unstored(&mut self, locked: &BTreeSet<i64>) {
+        for seq in locked {
+            let record = self.records.iter_mut().flatten().find(|record| record.seq == Some(*seq));
+            record.unwrap().must_count = 0;
         }
     }
 

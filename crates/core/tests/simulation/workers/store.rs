@@ -86,6 +86,7 @@ impl DeliveryStore for Link {
             let (mut exchange, locked) = (exchange.clone(), world.audit().locked.clone());
             let blocked = exchange.updates.extract_if(.., |one| locked.contains(&one.seq));
             let blocked = BTreeSet::from_iter(blocked.map(|one| one.seq));
+            world.audit().excuse_unstored(&blocked);
             for Update { seq, claim, change, .. } in &exchange.updates {
                 let Some(row) = self.claimed(*seq, *claim).await else { continue };
                 self.note(format_args!("stores {:?}: {change:?}", job(&row)));

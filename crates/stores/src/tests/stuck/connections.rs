@@ -15,11 +15,9 @@ use crate::tests::running::{LEASE, Running, within};
 
 const KEYS: [&str; 8] = ["a", "a", "b", "b", "c", "d", RETRIED_KEY, RETRIED_KEY];
 
-/// Each frozen handler keeps one key. The healthy worker has handlers to spare, because a handler
-/// that takes over such a key waits for the frozen transaction.
-const FAULTY_HANDLERS: usize = 2;
-const HEALTHY_HANDLERS: usize = 4;
-
+/// Each frozen handler keeps one key. If the healthy worker took those keys over, all its handlers would
+/// wait for the frozen transactions.
+const HANDLERS: usize = 2;
 /// Long enough for a worker's first sweep, which is the last of its statements to run.
 const SEARCH_TIME: Duration = Duration::from_secs(8);
 const CASES_MAX: usize = 2_000;
@@ -49,10 +47,10 @@ async fn run_case(
     let mut ledger = Ledger::new(database).await;
     let proxy = Proxy::start(database, trigger).await;
     ledger.send(&KEYS).await;
-    let faulty = worker(&proxy.database, FAULTY_HANDLERS).build().unwrap();
+    let faulty = worker(&proxy.database, HANDLERS).build().unwrap();
     let faulty = Running::without_registering(faulty);
     let start_healthy =
-        || Running::without_registering(worker(database, HEALTHY_HANDLERS).build().unwrap());
+        || Running::without_registering(worker(database, HANDLERS).build().unwrap());
     // The faulty worker handles the first messages alone, so that it runs every usual statement.
     let mut healthy = None;
     let sweep = tokio::spawn(sweep_soon(proxy.database.store()));
@@ -74,7 +72,7 @@ async fn run_case(
     ledger.send(&KEYS).await;
     let mut verdict = Ok(());
     if stays_frozen {
-        verdict = ledger.check_other_keys_go_on(FAULTY_HANDLERS).await;
+        verdict = ledger.check_other_keys_go_on(HANDLERS).await;
         proxy.cut();
     }
     let verdict = ledger.check_all_applied_once_in_order().await.and(verdict);
