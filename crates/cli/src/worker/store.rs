@@ -30,8 +30,9 @@ pub(crate) fn open_store(
                 && pool.strip_prefix(given).is_some_and(|rest| rest.starts_with('&'))
         })
     };
-    let url = match pool.as_deref().filter(is_pools) {
-        Some(pool) => resolve_url(pool),
+    let resolved = pool.as_deref().map(resolve_url);
+    let url = match pool.as_deref().filter(is_pools).and(resolved.clone()) {
+        Some(url) => url,
         None => named(configuration)
             .map_err(|error| {
                 error.advice(format!("{ASK_FOR_STORE}; its pool does not show how to connect"))
@@ -39,11 +40,10 @@ pub(crate) fn open_store(
             .to_owned(),
     };
     let mut context = context(false);
-    if let (Some(pool), Some(application)) =
-        (&pool, application.filter(|one| one.start.pool.is_some()))
+    if let (Some(first_url), Some(application)) =
+        (resolved.clone(), application.filter(|one| one.start.pool.is_some()))
     {
-        let login =
-            PoolLogin { first_url: resolve_url(pool), application: Arc::clone(application) };
+        let login = PoolLogin { first_url, application: Arc::clone(application) };
         context.login_source = Some(Arc::new(login));
     }
     let store = Store::open_url(configuration, &url, context).map_err(|error| {
@@ -53,7 +53,7 @@ pub(crate) fn open_store(
         let own = error.what_next().map(|advice| format!("{advice}; ")).unwrap_or_default();
         error.advice(format!("{own}to connect without the pool's URL, {ASK_FOR_STORE}")).into()
     })?;
-    if pool.as_deref().and_then(tls_level) > tls_level(&url) {
+    if resolved.as_deref().and_then(tls_level) > tls_level(&url) {
         tracing::warn!(
             event = "weaker_tls",
             "the store's URL asks for weaker TLS than the application's pool; set its `sslmode`, or leave the store unset to use the pool's settings"
