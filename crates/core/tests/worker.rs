@@ -303,7 +303,7 @@ async fn hung_calls_keep_their_keys_but_stop_others_only_at_the_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn busy_keys_do_not_keep_another_from_its_turn() {
-    let ids = (0..40).flat_map(|n| (0..30).map(move |key| format!("{key}-{n}")));
+    let ids = (0..80).flat_map(|n| (0..60).map(move |key| format!("{key}-{n}")));
     let shop = Shop::with(&Vec::from_iter(ids).join(" ")).await;
     let email = shop.email(async |_, _, _| {
         sleep(SECOND / 10).await;
@@ -312,7 +312,7 @@ async fn busy_keys_do_not_keep_another_from_its_turn() {
     let traffic = async {
         sleep(SECOND / 2).await;
         shop.send("later").await;
-        sleep(SECOND * 2).await;
+        sleep(SECOND * 5).await;
     };
     shop.worker(&email.concurrency(20)).build().unwrap().run(traffic).await;
     assert!(shop.calls().contains("later"), "a key starves");

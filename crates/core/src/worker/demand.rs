@@ -1,4 +1,4 @@
-//! Decides what to claim: enough for the free handlers, and a few milliseconds of work more for quick ones.
+//! Decides what to claim: enough for the free handlers, and a moment's work more for quick ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -15,7 +15,7 @@ use crate::relay::Report;
 use crate::store::delivery::{Change, Claims, DeliveryRow, Exchange, Subscribers, Update};
 
 /// How long results wait for a claim to share their exchange.
-const LINGER: Duration = Duration::from_millis(25);
+const LINGER: Duration = Duration::from_millis(50);
 
 /// Beyond this size of claimed messages, nothing is claimed ahead.
 const BYTES_MAX: usize = 4 << 20;
@@ -25,7 +25,7 @@ const STORE_BACKOFF: Backoff =
 
 /// A line's turn ends after this many deliveries or this time, so that other keys and workers get theirs.
 const TURN_DELIVERIES_MAX: u32 = 16;
-const TURN_LASTS: Duration = Duration::from_millis(500);
+const TURN_LASTS: Duration = Duration::from_secs(1);
 
 pub(super) struct Results {
     setup: Arc<Setup>,

@@ -14,7 +14,7 @@ use crate::relay::Report;
 use crate::time::Timestamp;
 
 /// Quick handlers get deliveries claimed ahead, enough to keep them busy for this long.
-pub(super) const AHEAD: Duration = Duration::from_millis(50);
+pub(super) const AHEAD: Duration = Duration::from_millis(100);
 
 /// The delays between the attempts of a subscriber whose handlers cannot start.
 const UNAVAILABLE: Backoff =
