@@ -17,6 +17,10 @@ WARM_UP = 10
 PLAIN = "plain INSERT"
 COLUMNS = "(id, source, topic, key, headers, body, due_at)"
 JSON_TYPE = """'{"content-type": "application/json"}'"""
+CLAIMED_DELIVERY = (
+    "INSERT INTO sendoff.outbox_delivery (claim, run_at, message_seq, sent_at, size, subscriber, queue, id, source, topic, "
+    "headers, body) VALUES (1, 0, 0, 0, 0, 's', 's', 'm', 'shop', 't', '{}', '')"
+)
 
 
 @dataclass(frozen=True)
@@ -76,6 +80,7 @@ def postgres(data: Path) -> Database:
         lines = [
             "CREATE TABLE sale (id serial PRIMARY KEY, total integer)",
             "CREATE TABLE plain (id uuid PRIMARY KEY, source text, topic text, key text, body jsonb)",
+            CLAIMED_DELIVERY,
             "PREPARE sell AS INSERT INTO sale (total) VALUES (1)",
             f"PREPARE send (integer) AS {send.sql if send else 'SELECT'}",
         ]
@@ -91,6 +96,7 @@ def postgres(data: Path) -> Database:
     insert = f"INSERT INTO sendoff.outbox {COLUMNS} VALUES ({names}, {JSON_TYPE}, {raw}, NULL)"
     batch = f"INSERT INTO sendoff.outbox {COLUMNS} SELECT {names} || n, {JSON_TYPE}, {raw}, NULL FROM generate_series"
     call = "SELECT sendoff.{}('sales.made', 'customer-' || $1, {})".format
+    begin = "SELECT sendoff.delivery_begin(ARRAY['73', '73', encode('$1', 'hex')], 60000)"
     sends = {
         PLAIN: Send(plain),
         "INSERT, as Rust and Python send": Send(insert),
@@ -102,6 +108,8 @@ def postgres(data: Path) -> Database:
         "INSERT, unprepared": Send(insert, is_prepared=False),
         "INSERT of 100": Send(f"{batch}(1, 100) AS n", 100),
         "INSERT of 1,000": Send(f"{batch}(1, 1000) AS n", 1_000),
+        "a handler's delivery_begin": Send(begin, is_prepared=False),
+        "a handler's delivery_check_claim": Send("SELECT sendoff.delivery_check_claim(1, 1)", is_prepared=False),
     }
     return Database(sends, count)
 

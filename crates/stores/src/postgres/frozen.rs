@@ -5,21 +5,23 @@
 
 use std::time::Duration;
 
+use tokio_postgres::Client;
+
 use super::schema_name::SchemaName;
-use super::session::{Session, cell};
 use super::sql;
 
 /// A call that takes this long makes the store look for frozen sessions.
 pub(super) const SUSPECT_AFTER: Duration = Duration::from_secs(1);
 
-pub(super) async fn end_frozen(session: &Session, schema: &SchemaName) {
-    match session.client().simple_query(&sql::end_frozen(schema)).await {
-        Ok(answer) if cell(&answer, 0, 0).is_empty() => {}
-        Ok(answer) => tracing::warn!(
-            event = "frozen_session_ended",
-            pids = cell(&answer, 0, 0),
-            "ended the database session of another relay or worker, which froze while it held a lock"
-        ),
+pub(super) async fn end_frozen(client: &Client, schema: &SchemaName) {
+    match client.query_typed(&sql::end_frozen(schema), &[]).await {
+        Ok(rows) => rows.iter().for_each(|row| {
+            tracing::warn!(
+                event = "frozen_session_ended",
+                pid = row.get::<_, i32>(0),
+                "ended the database session of another relay or worker, which froze while it held a lock"
+            );
+        }),
         Err(error) => tracing::debug!(%error, "failed to look for frozen sessions"),
     }
 }

@@ -396,7 +396,7 @@ async fn probe_when_stalled(connector: Weak<Connector>, activity: Arc<Activity>)
             if let Ok(Ok(session)) = timeout(limit, connector.connect_now(Use::Notifications)).await
             {
                 if has_slow_call {
-                    let _ = timeout(limit, end_frozen(&session, connector.schema())).await;
+                    let _ = timeout(limit, end_frozen(session.client(), connector.schema())).await;
                 }
                 session.close().await;
             }

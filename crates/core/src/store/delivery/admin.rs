@@ -7,7 +7,7 @@ use async_trait::async_trait;
 
 use super::activity::{Period, Running};
 use super::history::{EndedDelivery, HistoryOf};
-use super::lifecycle::DeliveryState;
+use super::row::DeliveryState;
 use super::subscribers::Subscribers;
 use crate::error::Result;
 use crate::store::retention::RetainedMessage;

@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use super::give_up::GiveUp;
 use super::history::EndedDelivery;
-use super::lifecycle::DeliveryState;
 use super::member::{BatchMember, quarantine_error};
-use super::row::DeliveryRow;
-use super::subscribers::{Original, Subscribers};
+use super::row::{DeliveryRow, DeliveryState, MessageNames};
+use super::subscribers::Subscribers;
 use crate::store::pause::PauseScope;
 use crate::time::Timestamp;
 
@@ -54,6 +53,26 @@ pub struct FanOut {
     /// By subscriber, the most new deliveries to claim instead of making them ready. Each must fit its
     /// share of [`Exchange::bytes_max`].
     pub claims_max: BTreeMap<String, usize>,
+}
+
+/// A message in the outbox, for [`super::DeliveryStore::fan_out`].
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Original {
+    /// Its seq.
+    pub seq: i64,
+    /// The store reads them if they are missing. It skips a row with another id.
+    pub names: Option<MessageNames>,
+    /// The failures of a copy, which its delivery starts with.
+    pub failures: Option<Box<Release>>,
+}
+
+impl Original {
+    /// A message that has not failed.
+    #[must_use]
+    pub fn new(seq: i64, names: Option<MessageNames>) -> Self {
+        Self { seq, names, failures: None }
+    }
 }
 
 /// Deliveries to claim.

@@ -15,7 +15,14 @@
 //! in one write. Every other step is a [`Transition`]. A delivery that returns to a line in which it is
 //! not the first is *behind* again. An operator can also discard or withdraw a delivery that is not running.
 //!
-//! [`DeliveryState`] records why the delivery last came back.
+//! Besides its position in that diagram, a delivery has a stored [`DeliveryState`], which operators see:
+//!
+//! | State | Set by |
+//! | --- | --- |
+//! | `Waiting` | The fan-out, and `Requeue` |
+//! | `Retrying` | `Retry`, `Postpone`, `Throttle`, `Excuse` and `Reconnect` |
+//! | `Parked` | `Park` |
+//! | `Quarantined` | `Quarantine` and `Withdraw` |
 
 use std::time::Duration;
 
@@ -23,46 +30,9 @@ use super::exchange::{Change, Release, Update};
 use super::give_up::GiveUp;
 use super::line::Line;
 use super::queue::{Queue, QueueKind};
-use super::row::DeliveryRow;
+use super::row::{DeliveryRow, DeliveryState};
 use crate::store::attempt::FailedAttempt;
 use crate::store::{QUARANTINED_BY_OPERATOR, QuarantineReason};
-
-/// What last happened to a delivery. A claim does not change it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
-pub enum DeliveryState {
-    /// The delivery is new, or was requeued.
-    #[default]
-    Waiting,
-    /// Its last attempt failed, or its handler asked for a later one.
-    Retrying,
-    /// It was set aside, for a pause or for another version of its subscriber.
-    Parked,
-    /// It stays until an operator retries or discards it.
-    Quarantined,
-}
-
-impl DeliveryState {
-    /// Every state.
-    pub const ALL: &[Self] = &[Self::Waiting, Self::Retrying, Self::Parked, Self::Quarantined];
-
-    /// The stored form.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Waiting => "waiting",
-            Self::Retrying => "retrying",
-            Self::Parked => "parked",
-            Self::Quarantined => "quarantined",
-        }
-    }
-
-    /// Parses the stored form. A later version's state reads as waiting.
-    #[must_use]
-    pub fn parse(text: &str) -> Self {
-        Self::ALL.iter().copied().find(|state| state.as_str() == text).unwrap_or_default()
-    }
-}
 
 /// What a worker or an operator does with a delivery.
 pub(crate) enum Transition {

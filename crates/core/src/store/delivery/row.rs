@@ -6,7 +6,6 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::give_up::GiveUp;
-use super::lifecycle::DeliveryState;
 use super::member::BatchMember;
 use super::prefixed;
 
@@ -14,6 +13,43 @@ use crate::error::Result;
 use crate::message::{Headers, Message, StoredMessage, split_subscriber};
 use crate::store::attempt::FailedAttempt;
 use crate::time::Timestamp;
+
+/// What last happened to a delivery. A claim does not change it.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum DeliveryState {
+    /// The delivery is new, or was requeued.
+    #[default]
+    Waiting,
+    /// Its last attempt failed, or its handler asked for a later one.
+    Retrying,
+    /// It was set aside, for a pause or for another version of its subscriber.
+    Parked,
+    /// It stays until an operator retries or discards it.
+    Quarantined,
+}
+
+impl DeliveryState {
+    /// Every state.
+    pub const ALL: &[Self] = &[Self::Waiting, Self::Retrying, Self::Parked, Self::Quarantined];
+
+    /// The stored form.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Waiting => "waiting",
+            Self::Retrying => "retrying",
+            Self::Parked => "parked",
+            Self::Quarantined => "quarantined",
+        }
+    }
+
+    /// Parses the stored form. A later version's state reads as waiting.
+    #[must_use]
+    pub fn parse(text: &str) -> Self {
+        Self::ALL.iter().copied().find(|state| state.as_str() == text).unwrap_or_default()
+    }
+}
 
 /// A message's names, which may be invalid. Start from the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

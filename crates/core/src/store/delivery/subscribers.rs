@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use super::exchange::Release;
 use super::give_up::GiveUp;
 use super::line::Line;
 use super::row::MessageNames;
@@ -99,26 +98,6 @@ impl Subscribers {
 
 fn matches(topics: &[TopicPattern], topic: &str) -> bool {
     !topic.starts_with(RESERVED_PREFIX) && topics.iter().any(|pattern| pattern.matches(topic))
-}
-
-/// A message in the outbox, for [`super::DeliveryStore::fan_out`].
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub struct Original {
-    /// Its seq.
-    pub seq: i64,
-    /// The store reads them if they are missing. It skips a row with another id.
-    pub names: Option<MessageNames>,
-    /// The failures of a copy, which its delivery starts with.
-    pub failures: Option<Box<Release>>,
-}
-
-impl Original {
-    /// A message that has not failed.
-    #[must_use]
-    pub fn new(seq: i64, names: Option<MessageNames>) -> Self {
-        Self { seq, names, failures: None }
-    }
 }
 
 /// A delivery to append.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::lifecycle::DeliveryState;
+use super::row::DeliveryState;
 use super::{DeliveryStore, Queue};
 use crate::error::Result;
 use crate::store::backlog::Backlog;

@@ -13,14 +13,13 @@ pub(in crate::postgres) fn template(shared: &str) -> String {
 /// The commands that follow a write's `BEGIN`. All writers wait for the holder of the lock, so the holder must
 /// not wait long for a row.
 pub(in crate::postgres) fn begin_write(schema: &SchemaName, purpose: Purpose) -> String {
-    let lock = match purpose {
-        Purpose::Chore => "SET LOCAL lock_timeout = 1000".to_owned(),
-        _ => format!(
-            "SELECT pg_advisory_xact_lock({}); SET LOCAL lock_timeout = 200",
-            schema.lock(LOCK)
-        ),
-    };
-    if purpose == Purpose::Durable { lock } else { lock + "; SET LOCAL synchronous_commit = off" }
+    let lock = format!("SELECT pg_advisory_xact_lock({})", schema.lock(LOCK));
+    let commit =
+        if purpose == Purpose::Durable { "" } else { "; SET LOCAL synchronous_commit = off" };
+    match purpose {
+        Purpose::Chore => format!("SET LOCAL lock_timeout = 1000{commit}"),
+        _ => format!("{lock}; SET LOCAL lock_timeout = 200{commit}"),
+    }
 }
 
 /// Fails if the claim is lost, or if the transaction was aborted or has ended, which COMMIT would not report.

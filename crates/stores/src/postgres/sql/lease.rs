@@ -33,7 +33,7 @@ pub(in crate::postgres) fn end_frozen(schema: &SchemaName) -> String {
                         OR l.mode IN ('RowShareLock', 'RowExclusiveLock') AND c.relnamespace = to_regnamespace('sendoff')
                            AND c.relname IN ('lane', 'relay', 'tally', 'item', 'outbox_worker', 'outbox_activity')))
          )
-         SELECT string_agg(pid::text, ', ') FROM frozen WHERE pg_terminate_backend(pid)"
+         SELECT pid FROM frozen WHERE pg_terminate_backend(pid)"
     ))
 }
 

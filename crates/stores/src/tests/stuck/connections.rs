@@ -96,7 +96,7 @@ async fn check_every_point(server: &Server) -> Vec<Verdict> {
             let tried = Arc::clone(&tried);
             let is_new = move |point: &Point| tried.lock().unwrap().insert((fault, point.clone()));
             match Box::pin(run_case(&database, fault, Box::new(is_new), SEARCH_TIME)).await {
-                Some(verdict) => verdict?,
+                Some(verdict) => verdict.inspect_err(|error| println!("{error}"))?,
                 None => return Ok(()),
             }
         }

@@ -106,8 +106,14 @@ impl Shared {
             State::Frozen(_) => return Sent::Nothing,
             State::Forwarding => return Sent::All,
         };
-        let lost_reply = request.has_reply().then_some(Sent::All);
-        for sent in [Sent::Nothing, Sent::AllButOneByte].into_iter().chain(lost_reply) {
+        // A prepared statement of PostgreSQL begins with `Bind`. It has its locks when `Sync` arrives.
+        let places: &[Sent] = match request.name {
+            "Parse" | "Bind" => &[Sent::Nothing],
+            "Sync" => &[Sent::AllButOneByte, Sent::All],
+            _ if request.has_reply() => &[Sent::Nothing, Sent::AllButOneByte, Sent::All],
+            _ => &[],
+        };
+        for &sent in places {
             let point = (request.clone(), sent);
             if trigger(&point) {
                 *state = State::Frozen(point);
