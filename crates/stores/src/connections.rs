@@ -1,8 +1,8 @@
 //! The connections that all calls of a store share.
 //!
 //! Two are enough: one does the work, and one stays free for urgent calls. More are opened while
-//! calls have to wait, and closed when they are little used. A store that makes one call at a time, and
-//! no urgent one, keeps a single connection.
+//! calls have to wait, and closed when they are little used. A store that is little used and makes
+//! no urgent call keeps a single connection.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The connections that are opened without hesitation.
+/// The connections that are opened without hesitation for an urgent call.
 pub(crate) const CONNECTIONS_MIN: usize = 2;
 pub(crate) const CONNECTIONS_DEFAULT: usize = 16;
 
@@ -82,8 +82,8 @@ struct State<S> {
     window: Instant,
     /// How long connections were held since the last trim.
     busy: Duration,
-    /// Since the last trim, a call was urgent or came while another had a connection.
-    needs_second: bool,
+    /// Since the last trim, an urgent call has come.
+    has_urgent: bool,
     trimmer: Option<JoinHandle<()>>,
 }
 
@@ -114,7 +114,7 @@ impl<S> Connections<S> {
             waited: Duration::ZERO,
             window: Instant::now(),
             busy: Duration::ZERO,
-            needs_second: false,
+            has_urgent: false,
             trimmer: None,
         };
         Arc::new(Self { state: Mutex::new(state), changed: Notify::new() })
@@ -224,7 +224,7 @@ impl<S> State<S> {
         if total >= self.max || self.opening >= OPENING_MAX || self.is_capped(priority) {
             return None;
         }
-        let patience = if total < CONNECTIONS_MIN {
+        let patience = if total < CONNECTIONS_MIN && (open == 0 || priority == Priority::Urgent) {
             Duration::ZERO
         } else {
             PATIENCE.saturating_sub(self.waited)
@@ -238,13 +238,10 @@ impl<S> State<S> {
         let busy = std::mem::take(&mut self.busy) * HEADROOM;
         let needed = usize::try_from(busy.as_millis().div_ceil(TRIM_EVERY.as_millis()));
         let keep = needed.unwrap_or(self.max).max(self.working()) + 1;
-        let keep = if std::mem::take(&mut self.needs_second)
-            || self.held(Priority::Urgent) + self.working() > 0
-        {
-            keep.max(CONNECTIONS_MIN)
-        } else {
-            1
-        };
+        let is_quiet = !std::mem::take(&mut self.has_urgent)
+            && keep <= CONNECTIONS_MIN
+            && self.idle.len() == self.open();
+        let keep = if is_quiet { 1 } else { keep.max(CONNECTIONS_MIN) };
         let spare = self.open().saturating_sub(keep);
         self.idle.drain(..spare.min(self.idle.len()));
     }
@@ -272,7 +269,7 @@ impl<'a, S: Pooled> Call<'a, S> {
     fn new(connections: &'a Arc<Connections<S>>, priority: Priority) -> Self {
         let mut state = connections.state();
         state.tickets += 1;
-        state.needs_second |= priority == Priority::Urgent || state.working() > 0;
+        state.has_urgent |= priority == Priority::Urgent;
         let (ticket, since) = (state.tickets, Instant::now());
         Self { connections, priority, ticket, since, is_opening: false, has_queued: false }
     }
@@ -283,8 +280,8 @@ impl<'a, S: Pooled> Call<'a, S> {
         if now >= state.window + WINDOW {
             (state.window, state.waited) = (now, Duration::ZERO);
         }
-        if state.open() < CONNECTIONS_MIN {
-            // Waiting for the first connections is no sign of load.
+        if state.open() == 0 {
+            // Waiting for the first connection is no sign of load.
             self.since = now;
         }
         let mut until = None;

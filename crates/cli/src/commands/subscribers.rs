@@ -89,7 +89,8 @@ async fn list(configuration: &Configuration, store: &Store, format: Format) -> C
     let mut text = if all.is_empty() { "no subscribers".to_owned() } else { rows(&all) };
     if !all.is_empty() && registered.has_targets() {
         text.push_str(&format!(
-            "\nMessages also wait for a relay or worker with a target. If that is gone for good, run\n\
+            "\nThis outbox also has targets, whose messages wait while no relay or worker publishes to them.\n\
+             If the targets are gone for good, run\n\
              `sendoff subscribers remove {}`.",
             Subscribers::RELAYS
         ));

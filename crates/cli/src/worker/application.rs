@@ -191,7 +191,7 @@ impl Handler for Pipe {
         }
         if application.unanswered.is_silent() {
             let error = "the application does not answer; a handler may be blocking its event loop";
-            return Outcome::Failed(PublishError::unreachable(error));
+            return Outcome::Stuck(PublishError::unreachable(error));
         }
         let id = application.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         let answer = application.unanswered.add(id, timeout);

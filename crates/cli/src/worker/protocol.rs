@@ -86,6 +86,7 @@ pub(super) struct Answer {
     detail: Option<String>,
     after_ms: Option<u64>,
     undecodable: Option<bool>,
+    stuck: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -197,6 +198,9 @@ impl Answer {
             ResultKind::Disconnected => PublishError::new(PublishClass::Lost, error),
             ResultKind::Postponed => PublishError::new(PublishClass::Postponed { wait }, error),
             ResultKind::Throttled => PublishError::new(PublishClass::Throttled { wait }, error),
+            ResultKind::Unavailable if self.stuck == Some(true) => {
+                return worker::Outcome::Stuck(PublishError::unreachable(error));
+            }
             ResultKind::Unavailable => PublishError::unreachable(error),
         };
         worker::Outcome::Failed(

@@ -120,6 +120,7 @@ fn the_open_transaction_of_a_dead_worker_is_named() {
             "INSERT INTO sendoff_inbox (consumer, source, id) VALUES ('claimed', 's', 'claimed')";
         let (holder, _client, _input) = session(folder, admit);
         until("it is named", || blocked_by(folder, &holder) == [true, false, false, false]);
+        assert_eq!(run(folder, "subscribers")["subscribers"][0]["waiting"], 1);
     }
 }
 
@@ -223,6 +224,18 @@ fn a_stuck_worker_is_shown_beside_a_healthy_one() {
     assert!(folder.run(&["doctor"]).out.contains("billing is stuck on 1 of"));
     let metrics = text(listening_port(&billing.relay), "/metrics");
     assert!(metrics.contains("sendoff_subscriber_stuck_workers{subscriber=\"billing\"} 1"));
+}
+
+#[test]
+fn an_application_without_a_free_thread_is_stuck_until_a_handler_succeeds() {
+    let folder = Folder::with_store();
+    let mut billing = Application::start(&folder);
+    send(&folder, "a1");
+    let id = billing.next("deliver")["id"].take();
+    billing.write(&json!({ "type": "result", "id": id, "outcome": "unavailable", "stuck": true }));
+    until("it is stuck", || billing_of(&folder)["state"] == "stuck");
+    billing.answer("applied");
+    until("it has recovered", || billing_of(&folder)["state"] == "ok");
 }
 
 #[test]

@@ -22,10 +22,12 @@ impl SubscriberAdmin for MemoryDeliveries {
         let (tables, mut all) = (&state.deliveries, Snapshot { now, ..Snapshot::default() });
         tables.topics.keys().for_each(|(name, topic)| all.subscribers.add(name, topic));
         for row in tables.rows.values() {
+            let lease = row.worker.as_ref().and_then(|worker| tables.workers.get(worker));
+            let has_worker = lease.is_some_and(|(at, lease)| between(*at, now) < *lease);
             *all.counts.entry((row.subscriber.clone(), row.state)).or_default() +=
-                u64::from(row.claim.is_none());
+                u64::from(!has_worker);
             let first = tables.line(row.line, 0).next().unwrap_or(row);
-            if row.claim.is_some() || row.state == DeliveryState::Quarantined {
+            if has_worker || row.state == DeliveryState::Quarantined {
                 continue;
             }
             all.waiting_since.entry(row.subscriber.clone()).or_insert(row.sent_at);

@@ -34,6 +34,8 @@ pub(super) enum AttemptResult {
     Cancelled,
     /// The handler's process died or froze.
     Crashed,
+    /// Like `Unavailable`, because too many earlier handlers hang.
+    Stuck(PublishError),
 }
 
 impl From<Outcome> for AttemptResult {
@@ -43,6 +45,7 @@ impl From<Outcome> for AttemptResult {
             Outcome::Duplicate => return Self::Duplicate,
             Outcome::Cancelled => return Self::Cancelled,
             Outcome::Crashed => return Self::Crashed,
+            Outcome::Stuck(error) => return Self::Stuck(error),
             Outcome::Failed(error) => error,
         };
         match error.class() {

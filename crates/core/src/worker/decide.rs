@@ -82,7 +82,9 @@ pub(super) fn after_handler(setup: &Setup, row: &DeliveryRow, result: &AttemptRe
         AttemptResult::Duplicate => duplicate(setup, row),
         AttemptResult::Cancelled => Transition::Interrupt,
         AttemptResult::Crashed => Transition::Crash { suspicion: suspects::after_crash(row) },
-        AttemptResult::Unavailable(error) => Transition::Excuse(failure(setup, row, error)),
+        AttemptResult::Unavailable(error) | AttemptResult::Stuck(error) => {
+            Transition::Excuse(failure(setup, row, error))
+        }
         AttemptResult::Postponed(error, wait) => Transition::Postpone {
             failure: requested(error),
             wait: *wait,

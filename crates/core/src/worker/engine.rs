@@ -295,7 +295,10 @@ impl Engine {
     fn on_handled(&mut self, id: u64, result: &AttemptResult, now: Instant) {
         let Some(run) = self.slots.end(id, now) else { return };
         self.demand.handler_ended(&run, result, now);
-        if matches!(result, AttemptResult::Throttled(..) | AttemptResult::Unavailable(_)) {
+        if matches!(
+            result,
+            AttemptResult::Throttled(..) | AttemptResult::Unavailable(_) | AttemptResult::Stuck(_)
+        ) {
             self.release_unstarted(|subscriber| subscriber == run.subscriber, now);
         } else if run.jobs.len() > 1 && result.blames_a_message() {
             return self.buffer.split(run.subscriber, run.jobs);

@@ -100,6 +100,9 @@ pub enum Outcome {
     Cancelled,
     /// The process that ran it died or froze.
     Crashed,
+    /// The handler did not start, because too many earlier ones hang. This is treated like `Unreachable`,
+    /// and also shows the subscriber as stuck.
+    Stuck(PublishError),
 }
 
 /// The error of [`Outcome::Failed`] for a handler in this process.

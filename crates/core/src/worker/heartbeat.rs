@@ -14,6 +14,9 @@ use crate::store::delivery::{Attempts, DeliveryRow, Running, RunningDelivery, Wo
 
 const EVERY_MAX: Duration = Duration::from_secs(2);
 
+/// A subscriber counts as stuck for this long after its application said so, unless a handler succeeds.
+const STUCK_FOR: Duration = Duration::from_secs(60);
+
 pub(super) struct Heartbeat {
     setup: Arc<Setup>,
     /// When the next call is due. `None` while a call is running.
@@ -27,6 +30,8 @@ pub(super) struct Heartbeat {
     /// Each subscriber's attempts since the last report. A failed call may have stored its report, so
     /// no attempt is reported twice.
     attempts: BTreeMap<usize, Attempts>,
+    /// By subscriber, when hung handlers last made the application refuse a delivery.
+    refused_at: BTreeMap<usize, Instant>,
 }
 
 impl Heartbeat {
@@ -38,6 +43,7 @@ impl Heartbeat {
             renewed_at: None,
             orphans: BTreeMap::new(),
             attempts: BTreeMap::new(),
+            refused_at: BTreeMap::new(),
         }
     }
 
@@ -46,6 +52,11 @@ impl Heartbeat {
     }
 
     pub(super) fn count(&mut self, run: &Run, result: &AttemptResult, now: Instant) {
+        if matches!(result, AttemptResult::Stuck(_)) {
+            self.refused_at.insert(run.subscriber, now);
+        } else if matches!(result, AttemptResult::Applied) {
+            self.refused_at.remove(&run.subscriber);
+        }
         let (handled, failed) = match result {
             // A give-up handler's successes would hide that its subscriber is failing.
             _ if self.setup.subscribers[run.subscriber].is_for_give_ups() => return,
@@ -68,6 +79,9 @@ impl Heartbeat {
         let mut running = BTreeMap::from_iter(
             (0..self.setup.subscribers.len()).map(|index| (name(index), Running::default())),
         );
+        for (index, at) in &self.refused_at {
+            running.entry(name(*index)).or_default().is_stuck |= now < *at + STUCK_FOR;
+        }
         for run in slots.runs() {
             let own = running.entry(name(run.subscriber)).or_default();
             own.is_stuck |= slots.is_stuck(run.subscriber);

@@ -109,7 +109,7 @@ impl Supply {
                 self.throttled_at = Some(now);
                 self.throttle(now + *wait);
             }
-            AttemptResult::Unavailable(error) => {
+            AttemptResult::Unavailable(error) | AttemptResult::Stuck(error) => {
                 let outage = self.outage.get_or_insert_with(|| {
                     setup.progress.set_outage(&target(), Some(error));
                     setup.emit(&Report::TargetDown { target: target(), error: error.clone() });

@@ -64,6 +64,7 @@ class Delivery(Attempt):
         # The outcome that an error would have now.
         self._failure = "unavailable"
         self._answered = False
+        self._is_stuck = False
 
     def _context(self, message: Message, fields: Mapping[str, Any]) -> Context:
         attempt, why = (fields.get("attempt", 1), fields.get("last_attempt", False)), fields.get("give_up", {})
@@ -79,7 +80,7 @@ class Delivery(Attempt):
         if repeats >= _HANGS_PER_MESSAGE or (repeats and len(own) >= spare):
             self._failure, reason = "failed", "an earlier attempt has timed out and not returned"
         elif len(own) > spare or len(running) >= limits.concurrency + spare:
-            reason = "too many handlers have timed out and not returned; restart the process"
+            self._is_stuck, reason = True, "too many handlers have timed out and not returned; restart the process"
         else:
             return False
         self._answer(TimeoutError(reason), ())
@@ -220,6 +221,7 @@ class Delivery(Attempt):
         return {
             "outcome": outcome,
             "undecodable": isinstance(asked, Reject) and asked._is_undecodable,
+            "stuck": self._is_stuck,
             "error": summary(asked or error),
             "detail": detail(error),
             "stack": stack[:TEXT_MAX],

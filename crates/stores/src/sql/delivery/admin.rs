@@ -137,20 +137,22 @@ fn groups(sql: &Sql) -> String {
     )
 }
 
-/// Returns the number of deliveries, the number of claimed ones, [`Snapshot::waiting_since`] and
+/// Returns the number of deliveries, the number that live workers have claimed, [`Snapshot::waiting_since`] and
 /// [`Snapshot::lagging_since`].
 fn count(sql: &Sql, subscriber: &str, state: DeliveryState, count_max: u32) -> String {
     let (name, stored) = (sql.text(subscriber), sql.text(state.as_str()));
-    let [rows, unclaimed] = ["", "AND f.claim IS NULL"].map(|and| {
+    let lacks_worker = format!("AND (f.claim IS NULL OR {} IS NULL)", read::live_worker(sql, "f"));
+    let [rows, unclaimed] = ["", &lacks_worker].map(|and| {
         sql.in_order("subscriber", &name, "0", &format!("AND f.state = {stored} {and}"))
     });
     format!(
         "SELECT (SELECT count(*) FROM (SELECT 1 AS one FROM {rows} LIMIT {}) c),
-                (SELECT count(CASE WHEN d.subscriber = {name} AND d.state = {stored} THEN 1 END) FROM {} WHERE d.claim IS NOT NULL),
+                (SELECT count(CASE WHEN d.subscriber = {name} AND d.state = {stored} THEN {} END) FROM {} WHERE d.claim IS NOT NULL),
                 (SELECT f.sent_at FROM {unclaimed} LIMIT 1),
                 (SELECT d.sent_at FROM (SELECT f.sent_at, f.line, f.suspicion, f.failures IS NULL AS is_new FROM {unclaimed} LIMIT {}) d
                   WHERE d.is_new AND d.suspicion = 0 AND coalesce({}, 'waiting') = 'waiting' LIMIT 1)",
         sql.count(count_max),
+read::live_worker(sql, "d"),
         sql.deliveries("d", "claim"),
         sql.count(if state == DeliveryState::Waiting { SEARCHED_MAX } else { 0 }),
         first_in_line(sql, "state"),

@@ -154,10 +154,10 @@ pub(super) fn in_seq_order(rows: Vec<Fields>) -> Vec<DeliveryRow> {
     rows
 }
 
-/// The worker that has claimed `d`, if its lease is running.
-pub(super) fn live_worker(sql: &Sql) -> String {
+/// The worker that has claimed the delivery with this alias, if its lease is running.
+pub(super) fn live_worker(sql: &Sql, delivery: &str) -> String {
     format!(
-        "(SELECT w.id FROM sendoff_outbox_worker w WHERE w.id = d.worker AND abs({} - w.seen_at) < w.lease_us)",
+        "(SELECT w.id FROM sendoff_outbox_worker w WHERE w.id = {delivery}.worker AND abs({} - w.seen_at) < w.lease_us)",
         sql.now()
     )
 }
@@ -174,7 +174,8 @@ pub(super) fn claimed(sql: &Sql, claim: i64) -> String {
 }
 
 pub(super) fn own_or_orphaned(sql: &Sql, worker: &str) -> String {
-    let (live, table, worker) = (live_worker(sql), sql.deliveries("d", "claim"), sql.text(worker));
+    let (live, table, worker) =
+        (live_worker(sql, "d"), sql.deliveries("d", "claim"), sql.text(worker));
     format!(
         "{COLUMNS}, {live} FROM {table} WHERE d.claim IS NOT NULL AND coalesce({live}, {worker}) = {worker}"
     )
@@ -228,7 +229,7 @@ pub(super) fn list(sql: &Sql, filter: &DeliveryFilter) -> String {
         .map(|column| if needs_first { first_in_line(sql, column) } else { "NULL".to_owned() });
     format!(
         "{COLUMNS}, {}, {}, NULL, NULL, {}, {} FROM (SELECT f.seq FROM {page} LIMIT {limit}) p {}",
-        live_worker(sql),
+        live_worker(sql, "d"),
         content.join(", "),
         first.join(", "),
         if filter.content_bytes > 0 { "d.error_detail" } else { "NULL" },

@@ -38,6 +38,7 @@ final class Attempt {
     private final AtomicBoolean hasTurn = new AtomicBoolean();
     private final CompletableFuture<Boolean> ended = new CompletableFuture<>();
     private String handledTopic;
+    private boolean isRefused;
     private Thread thread;
     private Connection connection;
     private Throwable completionError;
@@ -255,10 +256,17 @@ final class Attempt {
             result.putAll(Failure.describe(reason));
             result.put("outcome", SendoffException.isRejection(reason) ? "rejected" : failure);
             if (SendoffException.isUndecodable(reason)) result.put("undecodable", true);
+            if (isRefused) result.put("stuck", true);
             // The messages of a failed batch come again, one at a time.
             if (deliveries.size() == 1) report(deliveries.get(0), error);
         }
         relay.send(result);
+    }
+
+    /** Answers without running the handler, because no thread is free. */
+    void refuse() {
+        isRefused = true;
+        answer(new SendoffException("relay", "there is no free thread; earlier handlers may be stuck"));
     }
 
     private void report(Delivery delivery, Throwable error) {

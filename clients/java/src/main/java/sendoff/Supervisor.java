@@ -120,7 +120,7 @@ final class Supervisor {
             });
         } catch (RejectedExecutionException | OutOfMemoryError error) {
             attempts.remove(attempt);
-            attempt.answer(new SendoffException("relay", "there is no free thread; earlier handlers may be stuck"));
+            attempt.refuse();
         }
     }
 

@@ -54,7 +54,7 @@ fn orphaned(sql: &Sql) -> String {
     format!(
         "SELECT seq, subscriber, id FROM {} WHERE claim IS NOT NULL AND {} IS NULL LIMIT {CLAIMED_MAX}",
         sql.deliveries("d", "claim"),
-        live_worker(sql),
+        live_worker(sql, "d"),
     )
 }
 
