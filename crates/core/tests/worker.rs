@@ -303,7 +303,7 @@ async fn hung_calls_keep_their_keys_but_stop_others_only_at_the_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn busy_keys_do_not_keep_another_from_its_turn() {
-    let ids = (0..80).flat_map(|n| (0..60).map(move |key| format!("{key}-{n}")));
+    let ids = (0..17).flat_map(|n| (0..300).map(move |key| format!("{key}-{n}")));
     let shop = Shop::with(&Vec::from_iter(ids).join(" ")).await;
     let email = shop.email(async |_, _, _| {
         sleep(SECOND / 10).await;
@@ -312,10 +312,12 @@ async fn busy_keys_do_not_keep_another_from_its_turn() {
     let traffic = async {
         sleep(SECOND / 2).await;
         shop.send("later").await;
-        sleep(SECOND * 5).await;
+        sleep(SECOND * 9).await;
     };
     shop.worker(&email.concurrency(20)).build().unwrap().run(traffic).await;
-    assert!(shop.calls().contains("later"), "a key starves");
+    let calls = shop.calls();
+    let (before, _) = calls.split_once("later").expect("a key starves");
+    assert!(!before.contains("-16/"), "a key starves while another runs 17 deliveries");
 }
 
 #[tokio::test(start_paused = true)]

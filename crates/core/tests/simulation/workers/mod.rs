@@ -22,6 +22,7 @@ pub(crate) use self::audit::Audit;
 pub(crate) use self::handler::run;
 use crate::broker::BrokerFault;
 use crate::faults::{Fault, Fleet};
+use crate::link::LinkFault;
 use crate::scenario::{Dice, Scenario};
 use crate::seeds::{check_drain, send};
 use crate::trace::{self, note};
@@ -155,6 +156,23 @@ fn an_idle_replica_takes_what_a_busy_one_has_claimed_ahead() {
         (one.replicas, one.targets, one.is_gentle) = (vec![&[0, 1][..]; 2], Targets::None, true);
         one.calls = None;
         (one.concurrency, one.batch_max, one.work, one.odds) = (1, 1, millis(2), 10);
+        assert_eq!(play(seed, &scenario, dice, false).0.first(), None, "seed {seed}");
+    }
+}
+
+/// Few random scenarios lose the reply to a claim while the worker keeps its lease.
+#[test]
+fn a_claim_whose_reply_is_lost_is_returned_without_blame() {
+    for seed in 1..=12 {
+        let mut dice = Dice::new(seed);
+        let mut scenario = draw(&mut dice);
+        (scenario.relays, scenario.setup.link) = (1, crate::scripted::LINK);
+        (scenario.traffic.transactions, scenario.traffic.burst) = (6, 8);
+        scenario.faults =
+            vec![(Duration::ZERO, seconds(60), Fault::Link(0, LinkFault::LosesResponses))];
+        let one = scenario.setup.application.as_mut().unwrap();
+        (one.replicas, one.targets, one.is_gentle) = (vec![&[0, 1][..]], Targets::None, false);
+        one.has_old_version = false;
         assert_eq!(play(seed, &scenario, dice, false).0.first(), None, "seed {seed}");
     }
 }
