@@ -45,8 +45,9 @@ BEGIN
     INSERT INTO sendoff.inbox (consumer, source, id) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING;
     RAISE no_data_found;
 EXCEPTION
-    WHEN no_data_found THEN RETURN false;
     WHEN lock_not_available THEN RETURN true;
+    -- If the inbox refuses the row, no handler has recorded it either. An error would stop every other delivery.
+    WHEN OTHERS THEN RETURN false;
 END $$;
 
 -- Existing roles get the new function without another `roles` command.
@@ -182,7 +183,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (14, 'bd05764e22aaa0c9f82a633283a3f9ea', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (14, 'aed38d84e78016bdabfdd9f9d483d656', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN

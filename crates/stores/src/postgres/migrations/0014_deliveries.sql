@@ -21,8 +21,9 @@ BEGIN
     INSERT INTO sendoff.inbox (consumer, source, id) VALUES ($1, $2, $3) ON CONFLICT DO NOTHING;
     RAISE no_data_found;
 EXCEPTION
-    WHEN no_data_found THEN RETURN false;
     WHEN lock_not_available THEN RETURN true;
+    -- If the inbox refuses the row, no handler has recorded it either. An error would stop every other delivery.
+    WHEN OTHERS THEN RETURN false;
 END $$;
 
 -- Existing roles get the new function without another `roles` command.

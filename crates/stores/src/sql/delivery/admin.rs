@@ -152,7 +152,7 @@ fn count(sql: &Sql, subscriber: &str, state: DeliveryState, count_max: u32) -> S
                 (SELECT d.sent_at FROM (SELECT f.sent_at, f.line, f.suspicion, f.failures IS NULL AS is_new FROM {unclaimed} LIMIT {}) d
                   WHERE d.is_new AND d.suspicion = 0 AND coalesce({}, 'waiting') = 'waiting' LIMIT 1)",
         sql.count(count_max),
-read::live_worker(sql, "d"),
+        read::live_worker(sql, "d"),
         sql.deliveries("d", "claim"),
         sql.count(if state == DeliveryState::Waiting { SEARCHED_MAX } else { 0 }),
         first_in_line(sql, "state"),
