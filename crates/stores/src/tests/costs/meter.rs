@@ -10,7 +10,10 @@ use crate::tests::database::Session;
 use crate::tests::statement::fingerprint;
 
 /// Parts of the statements that search up to a fixed limit, which the small backlog does not reach.
-const CAPPED: [&str; 8] = [
+const CAPPED: [&str; 10] = [
+    // On MySQL, a poll reads up to 16,384 rows past its cursor, and delayed messages are among them.
+    "seq > CAST(ELT(lane + 1,",
+    "SELECT @allocated <=",
     // A sweep checks 1,000 open barriers, on MySQL and on SQLite.
     "FORCE INDEX (by_state) WHERE state = 'open' AND no >",
     "INDEXED BY sendoff_barrier_open WHERE state = 'open' AND sealed",
@@ -129,13 +132,28 @@ impl Costs {
             let sql = Vec::from_iter(cost.sql.split_whitespace()).join(" ");
             // PostgreSQL's idle poll probes two indexes in 64 lanes, unless it finds work sooner.
             let is_idle_poll = sql.contains("FROM sendoff.pause UNION ALL") && sql.contains("lane");
-            let before = if is_idle_poll { before.max(2 * 64) } else { before };
+            // While any message is held, settling probes each lane too.
+            let probes_lanes = is_idle_poll || sql.contains("h.held AND h.lane = l.lane");
+            let before = if probes_lanes { before.max(2 * 64) } else { before };
+            // Timing decides whether a worker claims behind its own delivery. Claiming one takes about 50 pages.
+            let is_refill = unit == "pages" && sql.contains("SELECT a.claim FROM");
+            let before = if is_refill { before.max(50) } else { before };
             let is_capped = CAPPED.iter().any(|part| sql.contains(part));
             // A lookup reads up to three times the pages once its index has three levels.
             (after > 3 * before + self.slack && !is_capped)
                 .then(|| (id.clone(), format!("{before} -> {after} {unit}: {sql:.1000}")))
         });
         grown.collect()
+    }
+
+    /// Keeps the higher cost of each statement.
+    pub(super) fn max(mut self, other: Self) -> Self {
+        for (id, cost) in other.statements {
+            if self.statements.get(&id).is_some_and(|own| own.per_call() < cost.per_call()) {
+                self.statements.insert(id, cost);
+            }
+        }
+        self
     }
 
     /// Guards against a meter that counts nothing.

@@ -82,10 +82,11 @@ async fn check(server: &Server, role: Role, analyzed: Analyzed) -> Vec<String> {
     // The connections cache their plans while the tables are almost empty.
     workload.reconnect().await;
     workload.add_backlog(workload::ROUNDS).await;
-    workload.measure().await;
+    let first = workload.measure().await;
 
     workload.add_backlog(SMALL_BACKLOG).await;
-    let small = workload.measure().await;
+    // A function's first call on a connection also reads the catalog, and a pool may open one at any time.
+    let small = workload.measure().await.max(first);
     small.assert_covers(if role == Role::Worker { &TABLES } else { &TABLES[..2] });
     workload.add_backlog(large).await;
     if analyzed == Analyzed::WhileFull {

@@ -23,6 +23,10 @@ pub(super) const ROUNDS: usize = 6;
 const SWEEP_ROWS: u32 = 5;
 const LIMIT: Duration = Duration::from_secs(200);
 
+/// The topic of a relay's busy keys. A failed publish holds and releases each later message of its key,
+/// so its cost does grow with that key's backlog.
+const NEVER_FAILS: &str = "busy";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     /// The backlog is in the deliveries, their history, the inbox and the barriers.
@@ -53,7 +57,11 @@ impl<'a> Workload<'a> {
 
     /// Adds `size` ready messages, a third of them with one key, and as many delayed messages.
     pub(super) async fn add_backlog(&mut self, size: usize) {
-        let ready = |n| message("backlog", &format!("key-{}", if n % 3 == 0 { 0 } else { n }));
+        let busy_topic = if self.role == Role::Relay { NEVER_FAILS } else { "backlog" };
+        let ready = |n| match n % 3 {
+            0 => message(busy_topic, "key-0"),
+            _ => message("backlog", &format!("key-{n}")),
+        };
         for chunk in Vec::from_iter((0..size).flat_map(|n| [ready(n), delayed()])).chunks(1_000) {
             self.store.admin().send_all(chunk).await.unwrap();
         }
@@ -151,10 +159,11 @@ impl<'a> Workload<'a> {
     /// The window is small, so that the small backlog fills it too.
     async fn run_relay(&mut self) {
         for _ in 0..4 * ROUNDS {
-            self.store.admin().send_all(&[message("backlog", "live")]).await.unwrap();
+            self.store.admin().send_all(&[message(NEVER_FAILS, "live")]).await.unwrap();
         }
         let publisher = Arc::new(MemoryPublisher::new());
-        publisher.next(2, On::Any, Act::Refuse(PublishError::failed("the attempt fails")));
+        let refusal = Act::Refuse(PublishError::failed("the attempt fails"));
+        publisher.next(2, On::Topic("backlog".to_owned()), refusal);
         let settings =
             RelaySettings { window_rows: 4, in_flight_max: 1, settle_rows_max: 1, ..settings() };
         let relay = Relay::builder(self.store.outbox(), publisher.clone()).settings(settings);

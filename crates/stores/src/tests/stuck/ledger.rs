@@ -116,7 +116,15 @@ impl Ledger {
     pub(super) async fn check_all_applied_once_in_order(&mut self) -> Verdict {
         let left = "(SELECT seq FROM sendoff_outbox UNION ALL SELECT seq FROM sendoff_outbox_delivery) AS t";
         if !within(LIMIT, async || self.session.count(left).await == 0).await {
-            return Err(format!("rows were left; waiting keys: {:?}", self.waiting_keys().await));
+            let columns = "seq, ' ', state, ' ready ', coalesce(ready_at, 0), ' claim ', coalesce(claim, 0), ' suspicion ', suspicion";
+            let rows = self
+                .session
+                .run(&format!("SELECT concat({columns}) FROM sendoff_outbox_delivery"))
+                .await;
+            return Err(format!(
+                "keys {:?} still wait, with the deliveries {rows:?}",
+                self.waiting_keys().await
+            ));
         }
         let (applied, sent) = (self.applied().await, &self.sent);
         if applied == *sent { Ok(()) } else { Err(format!("sent {sent:?}, applied {applied:?}")) }

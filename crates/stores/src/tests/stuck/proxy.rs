@@ -73,8 +73,10 @@ impl Proxy {
 
     /// Closes every connection. New connections work.
     pub(super) fn cut(&self) {
+        // The lock covers both steps. A client that reconnected between them would hang for good.
+        let mut state = self.shared.state.lock().unwrap();
         self.shared.cuts.send_replace(());
-        *self.shared.state.lock().unwrap() = State::Forwarding;
+        *state = State::Forwarding;
     }
 }
 
