@@ -2,9 +2,11 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
+
+use tokio::net::TcpSocket;
 
 /// Ports below this one belong to well-known servers.
 const PORT_MIN: u16 = 10_240;
@@ -30,7 +32,7 @@ pub fn free_port() -> io::Result<u16> {
         let port = fastrand::u16(range.clone());
         let address = (Ipv4Addr::LOCALHOST, port);
         if let Ok(reservation) = UdpSocket::bind(address)
-            && TcpListener::bind(address).is_ok()
+            && probe(address.into()).is_ok()
         {
             let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
             reserved.truncate(RESERVED_MAX - 1);
@@ -42,6 +44,14 @@ pub fn free_port() -> io::Result<u16> {
         io::ErrorKind::AddrInUse,
         format!("found no free loopback port from {} to {}", range.start, range.end),
     ))
+}
+
+/// Binds the port without listening. A process that another thread is starting holds a copy of the socket
+/// until its `exec`, and a copy that listened would keep the caller from using the port.
+fn probe(address: SocketAddr) -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(address).map(|()| socket)
 }
 
 /// Returns the ports below the ephemeral range, or else above it, or else all from `PORT_MIN`.
@@ -62,7 +72,7 @@ fn candidates(kernel: &str) -> Range<u16> {
 
 #[cfg(test)]
 mod tests {
-    use super::{candidates, free_port};
+    use super::{candidates, free_port, probe};
 
     #[test]
     fn ports_are_taken_from_outside_the_kernels_own_range() {
@@ -70,6 +80,14 @@ mod tests {
         assert_eq!(candidates("1024\t50000\n"), 50_001..u16::MAX);
         assert_eq!(candidates("1024\t65535\n"), 10_240..u16::MAX);
         assert_eq!(candidates(""), 10_240..32_768);
+    }
+
+    #[test]
+    fn a_probe_finds_a_server_but_never_blocks_one() {
+        let address = ([127, 0, 0, 1], free_port().unwrap()).into();
+        let _inherited = probe(address).unwrap();
+        let _server = std::net::TcpListener::bind(address).unwrap();
+        assert!(probe(address).is_err());
     }
 
     #[test]
