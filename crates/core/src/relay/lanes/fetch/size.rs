@@ -8,6 +8,9 @@ use crate::store::FetchResult;
 
 /// A smaller read is slow for some other reason.
 const BYTES_MIN: usize = 16 << 10;
+/// A read usually asks for far more than the outbox holds, so an eighth of that would time out again.
+/// One that timed out is taken to have had at most this size. Quick reads soon raise the limit.
+const TIMED_OUT_BYTES_MAX: usize = 512 << 10;
 /// About what a row takes on the wire besides its headers and body.
 const ROW_BYTES: usize = 128;
 
@@ -38,7 +41,9 @@ impl FetchSize {
                     self.0.fit(bytes, took, STORE_BUDGET);
                 }
             }
-            Err(error) if error.kind() == ErrorKind::Timeout => self.0.timed_out(bytes_max),
+            Err(error) if error.kind() == ErrorKind::Timeout => {
+                self.0.timed_out(bytes_max.min(TIMED_OUT_BYTES_MAX))
+            }
             Err(_) => {}
         }
     }
