@@ -21,7 +21,8 @@ type attempt[Tx any] struct {
 	run           *run[Tx]
 	subscription  *Subscription[Tx]
 	inTransaction bool
-	calledSeq     atomic.Int64 // The message of the latest call, which is the one that failed a batch.
+	aborted       context.Context // Ends if a message's batch is aborted.
+	calledSeq     atomic.Int64    // The message of the latest call, which is the one that failed a batch.
 
 	// For Complete.
 	mutex       sync.Mutex
@@ -31,9 +32,9 @@ type attempt[Tx any] struct {
 }
 
 // deliver runs an attempt and answers it.
-func (r *run[Tx]) deliver(from *relay, line incoming) {
+func (r *run[Tx]) deliver(aborted context.Context, from *relay, line incoming) {
 	s, first := r.subscriptions[line.Subscriber], line.Messages[0]
-	a := &attempt[Tx]{run: r, subscription: s, inTransaction: s.inTransaction || first.GiveUp != nil,
+	a := &attempt[Tx]{run: r, aborted: aborted, subscription: s, inTransaction: s.inTransaction || first.GiveUp != nil,
 		transaction: transaction[Tx]{Client: r.worker.client, consumer: line.Consumer, messages: line.Messages, hasClaims: true}}
 	if a.dialect != driver.SQLite { // SQLite is always serializable.
 		a.isolation = s.options.Isolation
@@ -155,7 +156,9 @@ func (a *attempt[Tx]) handle() error {
 func (a *attempt[Tx]) call(ctx context.Context, tx Tx, message *claimed) error {
 	a.calledSeq.Store(message.Seq)
 	d := &message.Delivery
-	ctx = context.WithValue(ctx, handledTopic{}, d.Topic)
+	// An abort ends only the handler's context, so the transaction can still commit.
+	ctx, abort := context.WithCancelCause(context.WithValue(ctx, handledTopic{}, d.Topic))
+	defer context.AfterFunc(a.aborted, func() { abort(ErrAborted) })()
 	handler := func(ctx context.Context) error {
 		if a.inTransaction {
 			tx = a.driver.ForHandler(ctx, tx)

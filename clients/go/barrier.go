@@ -20,6 +20,8 @@ const (
 	growCall   = `barrier_change(id => $1::text, action => 'grow', members => ARRAY(SELECT jsonb_array_elements_text(f->'members')))`
 	sealCall   = `barrier_change(id => $1::text, action => 'seal')`
 	cancelCall = `barrier_change(id => $1::text, action => 'cancel')`
+	abortCall  = `barrier_change(id => $1::text, action => 'abort')`
+	topicsCall = `barrier_answered_by($1::text, ARRAY(SELECT jsonb_array_elements_text(f)))`
 )
 
 // Barrier waits for an outcome from each of its members, and then sends one message, the continuation.
@@ -56,7 +58,11 @@ func (b Barrier[Tx]) create(ctx context.Context, tx Tx, members []string, plan P
 			return false, err
 		}
 	}
-	return b.change(ctx, tx, "create", createCall, f)
+	existed, err = b.change(ctx, tx, "create", createCall, f)
+	if topics, ok := f["answered_by"]; ok && b.client.dialect == driver.Postgres && !existed && err == nil {
+		return b.change(ctx, tx, "create", topicsCall, topics)
+	}
+	return existed, err
 }
 
 // Ack records a member's success, with a small JSON result or nil. A member's first outcome counts.
@@ -103,9 +109,15 @@ func (b Barrier[Tx]) Seal(ctx context.Context, tx Tx) error {
 	return err
 }
 
-// Cancel ends the barrier without a continuation.
+// Cancel ends the barrier without a continuation, and skips a batch's members that have not started.
 func (b Barrier[Tx]) Cancel(ctx context.Context, tx Tx) error {
 	_, err := b.change(ctx, tx, "cancel", cancelCall, fields{})
+	return err
+}
+
+// Abort is Cancel, and also ends the contexts of the batch's running handlers, with the cause ErrAborted.
+func (b Barrier[Tx]) Abort(ctx context.Context, tx Tx) error {
+	_, err := b.change(ctx, tx, "abort", abortCall, fields{})
 	return err
 }
 

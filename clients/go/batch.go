@@ -36,18 +36,63 @@ func (b Barrier[Tx]) Add(ctx context.Context, tx Tx, messages []Message) ([]stri
 	return b.sendMembers(ctx, tx, messages, func(ids []string) error { return b.extend(ctx, tx, "add", ids) })
 }
 
-func (b Barrier[Tx]) sendMembers(ctx context.Context, tx Tx, messages []Message, enrol func(ids []string) error) ([]string, error) {
+// AddOnce is Add, but leaves out each message whose id is in use. It returns the ids of the others.
+func (b Barrier[Tx]) AddOnce(ctx context.Context, tx Tx, messages []Message) (ids []string, err error) {
+	members, _, err := b.members(ctx, messages)
+	if err == nil {
+		// On PostgreSQL, a missing batch is refused before a message is written.
+		err = b.extend(ctx, tx, "add", nil)
+	}
+	if err != nil {
+		return nil, err
+	}
+	ctx, end := b.client.traceSend(ctx, members)
+	defer func() { end(err) }()
+	for _, member := range members {
+		if sent, err := b.client.insertOnce(ctx, b.client.driver.Executor(tx), member); err != nil {
+			return nil, err
+		} else if sent {
+			ids = append(ids, member.ID)
+		}
+	}
+	return ids, b.extend(ctx, tx, "add", ids)
+}
+
+func (b Barrier[Tx]) members(ctx context.Context, messages []Message) ([]Message, []string, error) {
 	members, ids, err := b.client.buildAll(ctx, messages)
 	if err = cmp.Or(err, b.checkID(), checkMembers(ids)); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	for _, member := range members {
 		member.Headers[batchHeader] = b.id
 	}
-	if err := enrol(ids); err != nil {
+	return members, ids, nil
+}
+
+func (b Barrier[Tx]) sendMembers(ctx context.Context, tx Tx, messages []Message, enrol func(ids []string) error) ([]string, error) {
+	members, ids, err := b.members(ctx, messages)
+	if err != nil {
 		return nil, err
 	}
-	return ids, b.client.insertTraced(ctx, b.client.driver.Executor(tx), members)
+	// MySQL and SQLite undo only the statement that failed, so the caller could commit a part of a batch.
+	db := b.client.driver.Executor(tx)
+	savepoint := func(verb string) (err error) {
+		if b.client.dialect != driver.Postgres {
+			_, err = db.Exec(ctx, verb+"SAVEPOINT sendoff_batch")
+		}
+		return err
+	}
+	if err := savepoint(""); err != nil {
+		return nil, err
+	}
+	if err = enrol(ids); err == nil {
+		err = b.client.insertTraced(ctx, db, members)
+	}
+	if err != nil {
+		_ = savepoint("ROLLBACK TO ") // The error may have ended the whole transaction.
+		return nil, err
+	}
+	return ids, savepoint("RELEASE ")
 }
 
 func (b Barrier[Tx]) createByCommands(ctx context.Context, tx Tx, ids []string, plan Plan) (existed bool, err error) {

@@ -3,13 +3,15 @@ package sendoff
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"time"
 )
 
 const (
-	membersMax    = 1_000_000
-	stateBytesMax = 256 << 10
-	deadlineMax   = 601_200 * time.Second
+	membersMax      = 1_000_000
+	stateBytesMax   = 256 << 10
+	answerTopicsMax = 100
+	deadlineMax     = 601_200 * time.Second
 )
 
 // Plan says when a barrier ends, and what happens then. By default it waits for all members and sends nothing.
@@ -31,6 +33,15 @@ type Plan struct {
 	Strict bool
 	// Parent is the barrier of which this one becomes a member, named by its id.
 	Parent string
+
+	answeredBy *[]string // A pointer keeps plans comparable.
+}
+
+// AnsweredBy returns a plan that names the topics whose handlers acknowledge the members.
+// The deadline then waits only for earlier messages of those topics.
+func (p Plan) AnsweredBy(topics ...string) Plan {
+	p.answeredBy = &topics
+	return p
 }
 
 // fields is the body of a barrier command.
@@ -53,6 +64,9 @@ func (p Plan) fields(id string, members []string) (fields, error) {
 	if p.ContinueAtDeadline {
 		f["on_deadline"] = "continue"
 	}
+	if p.answeredBy != nil && len(*p.answeredBy) > 0 {
+		f["answered_by"], err = *p.answeredBy, cmp.Or(err, checkPatterns(*p.answeredBy))
+	}
 	if p.AtLeast > 0 {
 		f["at_least"] = p.AtLeast
 	}
@@ -68,6 +82,19 @@ func (p Plan) fields(id string, members []string) (fields, error) {
 		return nil, invalid("the parent must be the id of another barrier")
 	}
 	return f, err
+}
+
+func checkPatterns(topics []string) (err error) {
+	if len(topics) > answerTopicsMax {
+		return invalid("AnsweredBy has more than %d topics", answerTopicsMax)
+	}
+	for _, topic := range topics {
+		if strings.Contains("."+topic, ".>.") {
+			return invalid("> must come last in %q", topic)
+		}
+		err = cmp.Or(err, checkTopic(topic))
+	}
+	return err
 }
 
 func checkMembers(members []string) error {

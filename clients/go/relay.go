@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -31,6 +32,7 @@ type relay struct {
 	process   *os.Process
 	lines     chan outgoing
 	hintedAt  atomic.Int64
+	aborts    sync.Map // The context.CancelFunc of each unanswered delivery, by its id.
 }
 
 // launch starts a relay. The function receive gets the lines that do not concern the process itself.

@@ -63,7 +63,16 @@ func (r *run[Tx]) receive(from *relay, line incoming) {
 	}
 	switch client := r.worker.client; line.Type {
 	case "deliver":
-		answer(r.deliver)
+		aborted, abort := context.WithCancel(context.Background())
+		from.aborts.Store(line.ID, abort)
+		answer(func(from *relay, line incoming) {
+			defer from.aborts.Delete(line.ID)
+			r.deliver(aborted, from, line)
+		})
+	case "abort":
+		if abort, ok := from.aborts.Load(line.ID); ok {
+			abort.(context.CancelFunc)()
+		}
 	case "probe":
 		answer(client.answerProbe)
 	case "credentials":

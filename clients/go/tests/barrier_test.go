@@ -125,3 +125,55 @@ func largeBatch[Tx any](a *app[Tx]) {
 	equal(a.T, a.effects(), []string{"batch"})
 	equal(a.T, len(a.results("batch")), 1100)
 }
+
+func TestARepeatedIDWritesNothingUnlessItIsLeftOut(t *testing.T) {
+	on(t, allDrivers, repeatedMember, repeatedMember)
+}
+
+func repeatedMember[Tx any](a *app[Tx]) {
+	worker, b := a.continued(a.worker(sendoff.WorkerConfig{})), a.client.Barrier
+	sendoff.Subscribe(worker, subscriber(sendoff.Subscriber{}), func(context.Context, Tx, *sendoff.Delivery, string) error { return nil })
+	a.do(func(tx Tx) error {
+		is(a.T, errorOf(b("b").FanOut(a.ctx, tx, jobs("a"), sendoff.Plan{}.AnsweredBy("row.>"))), nil)
+		if a.kind != "postgres" {
+			is(a.T, errorOf(b("b").Add(a.ctx, tx, jobs("c", "a"))), sendoff.ErrDuplicate)
+			is(a.T, errorOf(b("none").FanOut(a.ctx, tx, jobs("c", "a"), sendoff.Plan{})), sendoff.ErrDuplicate)
+		}
+		ids, err := b("b").AddOnce(a.ctx, tx, jobs("a", "b"))
+		equal(a.T, ids, []string{"b"})
+		return err
+	})
+	is(a.T, a.drain(worker), nil)
+	equal(a.T, a.results("b"), []string{"a ok  null", "b ok  null"})
+	table := "sendoff_barrier"
+	if a.kind == "postgres" {
+		table = "sendoff.barrier"
+	}
+	a.await("SELECT coalesce(answered_by, id) FROM "+table, `["row.>"]`)
+}
+
+func TestAnAbortEndsTheContextOfAHandler(t *testing.T) {
+	on(t, mainDrivers, abortedBatch, abortedBatch)
+}
+
+func abortedBatch[Tx any](a *app[Tx]) {
+	worker, b := a.worker(sendoff.WorkerConfig{}), a.client.Barrier("b")
+	abort := func(ctx context.Context) error {
+		err := a.transact(func(tx Tx) error { return b.Abort(a.ctx, tx) })
+		<-ctx.Done()
+		return errors.Join(err, context.Cause(ctx))
+	}
+	if a.kind == "sqlite" { // A handler's transaction would keep the abort out.
+		sendoff.SubscribeWithoutTx(worker, subscriber(sendoff.Subscriber{}), func(ctx context.Context, _ *sendoff.Delivery, _ string) error {
+			cause := abort(ctx).Error()
+			return a.transact(func(tx Tx) error { return a.write(tx, cause) })
+		})
+	} else {
+		sendoff.Subscribe(worker, subscriber(sendoff.Subscriber{}), func(ctx context.Context, tx Tx, _ *sendoff.Delivery, _ string) error {
+			return a.write(tx, abort(ctx).Error())
+		})
+	}
+	a.do(func(tx Tx) error { return errorOf(b.FanOut(a.ctx, tx, jobs("a"), sendoff.Plan{})) })
+	a.start(worker)
+	a.await("SELECT name FROM effects", sendoff.ErrAborted.Error())
+}

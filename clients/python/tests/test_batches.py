@@ -1,5 +1,6 @@
 """Batches, and acknowledging by hand in a handler."""
 
+import json
 import time
 from contextlib import nullcontext
 from datetime import timedelta
@@ -208,3 +209,59 @@ def test_a_deadline_waits_for_answers_that_were_sent_in_time(shop):
     shop.left(0)
     status = barrier.status(shop.store.connection, "b")
     assert (status.reason, status.missing) == ("deadline", 1)
+
+
+@each_driver
+def test_a_repeated_id_writes_nothing_unless_it_is_left_out(shop):
+    api = shop.driver.module.barrier
+
+    async def row(db, message, context):
+        await resolve(api.add_once(db, context.batch, rows(1, 2, 3)))
+        if shop.driver.dialect != "postgres":
+            with pytest.raises(Exception, match="(?i)duplicate|unique"):
+                await resolve(api.add(db, context.batch, rows(4, 1)))
+            with pytest.raises(Exception, match="(?i)duplicate|unique"):
+                await resolve(api.fan_out(db, "none", rows(4, 1)))
+        await shop.write(db, int(message.id))
+
+    shop.subscribe("rows", "row", row)
+    commit(shop, barrier.fan_out, "b", rows(1, 2), answered_by="row.>")
+    shop.run(shop.using(lambda connection: resolve(shop.own.drain(connection))))
+    assert (shop.store.effects(), barrier.status(shop.store.connection, "b").reason) == ([1, 2, 3], "all")
+    [(topics,)] = shop.store.query(f"SELECT answered_by FROM {shop.store.table('barrier')}")
+    assert json.loads(topics) == ["row.>"]
+
+
+@each_database
+def test_drain_runs_a_forwarded_message_of_a_batch_that_is_cancelled_after_its_end(shop):
+    seen = []
+
+    def row(db, message, context):
+        seen.append((message.id, context.batch))
+        if message.id == "1":
+            sendoff.send(db, "row", id="copy", headers=message.headers, delay=timedelta(hours=1))
+
+    shop.own.subscribe("rows", "row", row)
+    shop.own.subscribe("report", "done", lambda db, _: barrier.cancel(db, "b"))
+    members = [*rows(1), *rows(2, delay=timedelta(hours=1))]
+    commit(shop, barrier.fan_out, "b", members, at_least=1, continue_with="done")
+    shop.own.drain(shop.store.connection, advance=timedelta(hours=2))
+    assert seen == [("1", "b"), ("copy", None)]
+
+
+@each_kind
+def test_an_abort_signals_handlers_and_leaves_their_transactions_open(shop):
+    started = []
+
+    async def row(db, message, context):
+        started.append(message.id)
+        await shop.until(context.cancelled.is_set)
+        await shop.write(db, int(message.id), succeeds=message.id == "1")
+
+    shop.subscribe("rows", "row", row, attempts_max=1)
+    commit(shop, barrier.fan_out, "b", [*rows(1, 3, key="k"), *rows(2)])
+    wait(shop.own.start())
+    eventually(lambda: len(started) == 2)
+    commit(shop, barrier.cancel, "b", abort=True)
+    shop.left(0)
+    assert (sorted(started), shop.store.effects()) == (["1", "2"], [1])

@@ -16,6 +16,11 @@ export class Abort {
     this.#controller.abort(reason);
   }
 
+  /** Only tells the handler. Its transaction stays open, and it may still succeed. */
+  signalOnly(reason: Error): void {
+    this.#controller.abort(reason);
+  }
+
   onAbort(listener: (reason: Error) => void): void {
     this.#listeners.push(listener);
   }

@@ -64,9 +64,39 @@ export function* insertOnce(dialect: Dialect, valid: ValidMessage): Operation<bo
     yield* insert(dialect, valid);
     return true;
   } catch (error) {
-    // MySQL undoes only the statement. Prisma gives the number in its text.
-    const { errno, message: text } = Object(error) as { errno?: unknown; message?: string };
-    if (errno === 1062 || text?.includes("Code: `1062`")) return false;
+    // MySQL undoes only the statement.
+    if (isDuplicate(dialect, error)) return false;
+    throw error;
+  }
+}
+
+/** For MySQL and SQLite. Prisma gives MySQL's number in its text. */
+function isDuplicate(dialect: Dialect, error: unknown): boolean {
+  const { errno, message: text = "", cause, original } = Object(error) as { errno?: unknown; message?: string; cause?: unknown; original?: unknown };
+  if (dialect === "mysql") return errno === 1062 || text.includes("Code: `1062`");
+  return [text, String(cause ?? original)].some((one) => one.includes("sendoff_message_key.id"));
+}
+
+/**
+ * After a repeated id, MySQL and SQLite undo only one statement. This then deletes the rows of the earlier statements,
+ * and those of `written`. A savepoint would also undo the caller's concurrent statements.
+ */
+export function* insertAllOrNone(dialect: Dialect, messages: ValidMessage[], written: ValidMessage[] = []): Operation<void> {
+  if (dialect === "postgres") return yield* insertAll(dialect, messages);
+  const done = [written];
+  try {
+    for (const batch of split(dialect, messages)) {
+      yield* insertAll(dialect, batch);
+      done.push(batch);
+    }
+  } catch (error) {
+    if (!isDuplicate(dialect, error)) throw error;
+    const hasKeys = dialect === "sqlite" || (yield* query(HAS_NO_TRIGGER)).length === 0;
+    for (const { id, source } of done.flat()) {
+      const name = [id, source].map((text) => bindText(dialect, text));
+      if (hasKeys) yield* execute(`DELETE FROM sendoff_outbox WHERE ${BY_KEY}`, [...name, ...name]);
+      yield* execute(`DELETE FROM sendoff_${hasKeys ? "message_key" : "outbox"} WHERE id = ? AND source = ?`, name);
+    }
     throw error;
   }
 }

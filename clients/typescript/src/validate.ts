@@ -90,3 +90,9 @@ export function toJson(what: string, value: unknown, depthMax = Infinity): strin
   if (json === undefined) throw invalid(`${what} cannot be converted to JSON; is it circular or a function?`);
   return json;
 }
+
+export function checkPattern(pattern: unknown): string {
+  const text = checkName("a topic pattern", pattern);
+  if (text.split(".").slice(0, -1).includes(">")) throw invalid(`> must come last in ${JSON.stringify(text)}`);
+  return text;
+}

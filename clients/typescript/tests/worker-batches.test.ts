@@ -1,8 +1,9 @@
 // Batches, and acknowledging by hand in a handler.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { describe, test } from "node:test";
-import { barrier, cancel, type Connection, Reject } from "sendoff";
+import { barrier, cancel, type Connection, Reject, send } from "sendoff";
 import { allDrivers, drivers } from "./drivers.ts";
 import { cli, count, until } from "./support.ts";
 import { shop } from "./worker-support.ts";
@@ -52,7 +53,59 @@ describe("batches", { concurrency: 3 }, () => {
     }
   }
 
+  for (const driver of all) {
+    test(`${driver.name}, ${driver.dialect}: a repeated id writes nothing, unless it is left out`, async (t) => {
+      const { worker, client, record, applied } = await shop(t, driver);
+      await client.transaction((tx) => barrier.fanOut(tx, { id: "b", messages: rows("a"), answeredBy: "row.>" }));
+      assert.deepEqual(await client.transaction((tx) => barrier.addOnce(tx, "b", rows("a", "b"))), ["b"]);
+      const long = [...rows("c"), ...Array.from({ length: drivers.includes(driver) ? 5000 : 1 }, () => ({ topic: "row" })), ...rows("a")];
+      const refused = [(tx: Connection) => barrier.add(tx, "b", rows("c", "a")), (tx: Connection) => barrier.fanOut(tx, { id: "c", messages: long })];
+      for (const call of driver.dialect === "postgres" ? [] : refused) {
+        const error = await client.transaction((tx) => {
+          try {
+            return (call(tx) as Promise<unknown>).catch(String);
+          } catch (thrown) {
+            return String(thrown);
+          }
+        });
+        assert.match(String(error), /duplicate|unique/i);
+      }
+      await client.transaction((tx) => barrier.fanOut(tx, { id: "c", messages: rows("c") }));
+      await worker().subscribe("rows", "row", record("rows")).drain();
+      assert.deepEqual(await applied("rows"), ["a", "b", "c"]);
+      for (const id of ["b", "c"]) assert.equal((await barrier.status(client.pool, id))?.reason, "all");
+    });
+  }
+
+  test("an abort signals the handlers, and leaves their transactions open", async (t) => {
+    const { worker, client, record, applied, left } = await shop(t, postgres);
+    await client.transaction((tx) => barrier.fanOut(tx, { id: "b", messages: [...rows("commits", "waits"), { topic: "row", id: "throws" }] }));
+    let started = 0;
+    await worker().subscribe("rows", "row", async (tx, message, { signal }) => {
+      started++;
+      await once(signal, "abort");
+      if (message.id === "throws") signal.throwIfAborted();
+      await record("rows")(tx as Connection, message);
+    }, { attemptsMax: 1 }).start();
+    await until("both have started", async () => started === 2);
+    await client.transaction((tx) => barrier.cancel(tx, "b", { abort: true }));
+    await left(0);
+    assert.deepEqual([started, await applied("rows")], [2, ["commits"]]);
+  });
+
   for (const driver of drivers) {
+    test(`${driver.dialect}: drain runs a forwarded message of a batch that is cancelled after its end`, async (t) => {
+      const { worker, client, record, applied } = await shop(t, driver);
+      const later = { topic: "row", delayMs: 3_600_000 };
+      await client.transaction((tx) => barrier.fanOut(tx, { id: "b", atLeast: 1, continueWith: "done", messages: [...rows("a"), later] }));
+      await client.transaction((tx) => send(tx, { ...later, id: "copy", headers: { "sendoff-batch": "b" } }));
+      await worker()
+        .subscribe("rows", "row", record("rows"))
+        .subscribe("report", "done", (tx) => barrier.cancel(tx as Connection, "b"))
+        .drain(client.pool, { advanceMs: 7_200_000 });
+      assert.deepEqual(await applied("rows"), ["a", "copy"]);
+    });
+
     test(`${driver.dialect}: a long list is whole, and a bad one writes nothing`, async (t) => {
       const { client, db, json, outbox } = await shop(t, driver);
       const fanOut = async (batch: barrier.Batch) => client.transaction((tx) => barrier.fanOut(tx, batch));

@@ -18,6 +18,7 @@ from ._settings import settings
 from ._values import Identifier
 
 _DEADLINE_SECONDS_MAX = 601_200
+_ANSWER_TOPICS_MAX = 100
 MEMBERS_MAX = 1_000_000
 # Longer lists are split, so that each command is small and quickly applied.
 COMMAND_MEMBERS_MAX = 1000
@@ -25,7 +26,7 @@ COMMAND_MEMBERS_MAX = 1000
 # How an argument of PostgreSQL's functions is bound, if not as text.
 _JSON = "CAST(CAST(? AS text) AS jsonb)"
 _CASTS = {
-    "members": f"ARRAY(SELECT jsonb_array_elements_text({_JSON}))",
+    **dict.fromkeys(("members", "topics"), f"ARRAY(SELECT jsonb_array_elements_text({_JSON}))"),
     "state": _JSON,
     "result": _JSON,
     "deadline": "make_interval(secs => CAST(? AS integer))",
@@ -72,6 +73,7 @@ async def create(
     state: Any = None,
     deadline: timedelta | None = None,
     on_deadline: Literal["mark", "continue"] = "mark",
+    answered_by: str | Iterable[str] = (),
     at_least: int | None = None,
     counting: Literal["resolved", "successful"] = "resolved",
     first_failure_ends: bool = False,
@@ -84,7 +86,8 @@ async def create(
 ) -> Created | None:
     """Creates a barrier, which sends a message to `continue_with` once its members are acknowledged.
 
-    It becomes a member of `parent`, named by its id.
+    It becomes a member of `parent`, named by its id. With `answered_by`, its deadline waits only for earlier
+    messages of those topics.
     """
     names = member_names(members)
     if parent is not None and (tenant or _values.name("parent", parent) == _values.name("barrier id", id)):
@@ -99,6 +102,9 @@ async def create(
         raise InvalidInput("counting must be resolved or successful")
     if at_least is not None and (type(at_least) is not int or at_least < 1 or (sealed and at_least > len(names) > 0)):
         raise InvalidInput("at_least must be 1 to the number of members")
+    topics = [_values.pattern(one) for one in ([answered_by] if isinstance(answered_by, str) else answered_by)]
+    if len(topics) > _ANSWER_TOPICS_MAX:
+        raise InvalidInput(f"answered_by has more than {_ANSWER_TOPICS_MAX} topics")
     plan = {
         "members": names,
         "continue_with": None if continue_with is None else _values.topic("continuation topic", continue_with),
@@ -119,9 +125,11 @@ async def create(
         )
         if created.existing and not _nests_existing:
             return created
+        if topics and not created.existing:
+            await _answer(db, "answered_by", id, tenant, topics=topics)
     else:
         created = None
-        await _command(db, "create", id, tenant, _command_id, **plan, deadline_s=seconds)
+        await _command(db, "create", id, tenant, _command_id, **plan, deadline_s=seconds, answered_by=topics or None)
     if parent is not None:
         await extend(db, "nest", parent, member_names([id]))
     return created
@@ -187,9 +195,12 @@ async def seal(connection: Any, /, id: Identifier, *, tenant: str = "") -> Chang
     return await _change(connection, "seal", id, tenant)
 
 
-async def cancel(connection: Any, /, id: Identifier, *, tenant: str = "") -> Changed | None:
-    """Ends a barrier without a continuation."""
-    return await _change(connection, "cancel", id, tenant)
+async def cancel(connection: Any, /, id: Identifier, *, tenant: str = "", abort: bool = False) -> Changed | None:
+    """Ends a barrier without a continuation, and skips a batch's members that have not started.
+
+    With `abort`, the running handlers' `context.cancelled` is set too.
+    """
+    return await _change(connection, "abort" if _flag("abort", abort) else "cancel", id, tenant)
 
 
 async def _change(
@@ -233,6 +244,11 @@ def _given(arguments: dict[str, Any]) -> dict[str, Any]:
 
 
 async def _call(db: Database, reply: type[Reply], function: str, id: Identifier, tenant: str, **rest: Any) -> Reply:
+    result = await _answer(db, function, id, tenant, **rest)
+    return reply(**{field.name: result[field.name] for field in fields(reply)})
+
+
+async def _answer(db: Database, function: str, id: Identifier, tenant: str, **rest: Any) -> Any:
     arguments = _given({"id": _values.name("barrier id", id), "tenant": _values.text("tenant", tenant, 255), **rest})
     casts = {name: _CASTS.get(name, "CAST(? AS text)") for name in arguments}
     listed = ", ".join(f'"{name}" => {cast}' for name, cast in casts.items())
@@ -242,7 +258,7 @@ async def _call(db: Database, reply: type[Reply], function: str, id: Identifier,
     if "refused" in result:
         raise BarrierRefused(f"barrier {arguments['id']!r}: {result['detail']}", result["refused"])
     _hints.announce()
-    return reply(**{field.name: result[field.name] for field in fields(reply)})
+    return result
 
 
 async def _command(

@@ -11,9 +11,9 @@ from ._values import Identifier
 
 # Each takes a tenant and an id.
 _BARRIER = {
-    "mysql": "SELECT b.no, b.state, b.reason, b.epoch, b.sealed, s.state_value, b.parent_id FROM sendoff_barrier b "
+    "mysql": "SELECT b.no, b.state, b.reason, b.epoch, b.sealed, s.state_value FROM sendoff_barrier b "
     "LEFT JOIN sendoff_barrier_state s ON s.barrier = b.no WHERE b.tenant = ? AND b.id = ? ORDER BY b.no DESC LIMIT 1",
-    "sqlite": "SELECT no, state, reason, epoch, sealed, state_value, parent_id FROM sendoff_barrier "
+    "sqlite": "SELECT no, state, reason, epoch, sealed, state_value FROM sendoff_barrier "
     "WHERE tenant = ? AND id = ? AND NOT gone",
 }
 _MEMBER_STATUS = {
@@ -115,7 +115,7 @@ async def find(db: Database, id: Identifier, tenant: str) -> dict[str, Any] | No
     rows = await db.query(_BARRIER[db.dialect], tenant, id)
     if not rows:
         return None
-    no, stage, reason, epoch, sealed, value, parent = map(decode, rows[0])
+    no, stage, reason, epoch, sealed, value = map(decode, rows[0])
     return {
         "no": no,
         "state": stage,
@@ -124,5 +124,4 @@ async def find(db: Database, id: Identifier, tenant: str) -> dict[str, Any] | No
         "sealed": bool(sealed),
         "complete": stage in ("complete", "deadline"),
         "state_value": json.loads(value or "null"),
-        "parent": parent and {"id": parent},
     }

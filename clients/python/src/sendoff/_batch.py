@@ -1,6 +1,7 @@
 """Batches: barriers whose members are messages, which a worker resolves as they end."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
 from hashlib import sha256
 from itertools import islice
@@ -12,7 +13,7 @@ from ._barrier_read import find
 from ._drivers import Database, writable
 from ._errors import BarrierRefused, InvalidInput
 from ._message import BATCH_HEADER, Message
-from ._outbox import build_from, insert, is_duplicate, lock_for_writing
+from ._outbox import build_from, insert, insert_once, is_duplicate, lock_for_writing
 from ._spans import sending
 from ._values import Identifier
 
@@ -28,13 +29,15 @@ async def fan_out(
         raise InvalidInput("a batch cannot have a tenant")
     members, names = _members(id, messages)
     db = await writable(connection)
-    if db.dialect == "postgres":
-        created = await _barrier.create(connection, id, names, **{**options, "strict": True}, _nests_existing=False)
-        _refuse_existing(id, created and created.existing)
-    else:
-        await _create_by_commands(connection, db, id, names, options)
-    with sending(db, members):
-        await insert(db, *members)
+    async with _all_or_nothing(db):
+        if db.dialect == "postgres":
+            strict = {**options, "strict": True}
+            created = await _barrier.create(connection, id, names, **strict, _nests_existing=False)
+            _refuse_existing(id, created and created.existing)
+        else:
+            await _create_by_commands(connection, db, id, names, options)
+        with sending(db, members):
+            await insert(db, *members)
     return names
 
 
@@ -45,16 +48,47 @@ async def add(connection: Any, /, id: Identifier, messages: Iterable[Mapping[str
     """
     members, names = _members(id, messages)
     db = await writable(connection)
-    await _barrier.extend(db, "add", id, names)
-    with sending(db, members):
-        await insert(db, *members)
+    async with _all_or_nothing(db):
+        await _barrier.extend(db, "add", id, names)
+        with sending(db, members):
+            await insert(db, *members)
     return names
+
+
+async def add_once(connection: Any, /, id: Identifier, messages: Iterable[Mapping[str, Any]]) -> list[str]:
+    """Like `add`, but leaves out each message whose id is in use. Returns the ids of the others."""
+    members, _ = _members(id, messages)
+    db = await writable(connection)
+    # On PostgreSQL, a missing batch is refused before a message is written.
+    await _barrier.extend(db, "add", id, [])
+    with sending(db, members):
+        names = [member.id for member in members if await insert_once(db, member)]
+    await _barrier.extend(db, "add", id, names)
+    return names
+
+
+@asynccontextmanager
+async def _all_or_nothing(db: Database) -> AsyncIterator[None]:
+    """MySQL and SQLite undo only the statement that failed, so the caller could commit a part of a batch."""
+    if db.dialect == "postgres":
+        yield
+        return
+    # The write begins SQLite's transaction. Outside one, releasing the savepoint would commit.
+    await lock_for_writing(db)
+    await db.execute("SAVEPOINT sendoff_batch")
+    try:
+        yield
+    except Exception:
+        # The error may have ended the whole transaction.
+        with suppress(Exception):
+            await db.execute("ROLLBACK TO SAVEPOINT sendoff_batch")
+        raise
+    await db.execute("RELEASE SAVEPOINT sendoff_batch")
 
 
 async def _create_by_commands(
     connection: Any, db: Database, id: Identifier, names: list[str], options: dict[str, Any]
 ) -> None:
-    await lock_for_writing(db)
     _refuse_existing(id, await find(db, id, ""))
     first, rest = names[:COMMAND_MEMBERS_MAX], names[COMMAND_MEMBERS_MAX:]
     # The first command may have fewer members than `at_least`.

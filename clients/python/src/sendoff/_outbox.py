@@ -99,10 +99,10 @@ async def send_once(
     message = build(topic, key=key, json=json, body=body, headers=headers, id=id, source=source, due_at=due_at)
     db = await writable(connection)
     with sending(db, [message]):
-        return await _insert_once(db, message)
+        return await insert_once(db, message)
 
 
-async def _insert_once(db: Database, message: Message) -> bool:
+async def insert_once(db: Database, message: Message) -> bool:
     # The other databases undo only the statement that failed.
     needs_savepoint = db.dialect == "postgres"
     if needs_savepoint:

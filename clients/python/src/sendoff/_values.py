@@ -121,3 +121,10 @@ def to_json(what: str, value: object) -> str:
         raise InvalidInput(f"cannot encode the {what} as JSON: {error}") from None
     utf8(what, encoded)
     return encoded
+
+
+def pattern(value: object) -> str:
+    checked = topic("topic pattern", value)
+    if ">" in checked.split(".")[:-1]:
+        raise InvalidInput(f"in the topic pattern {checked!r}, only the last token may be >")
+    return checked

@@ -17,6 +17,7 @@ __all__ = [
     "Status",
     "ack",
     "add",
+    "add_once",
     "cancel",
     "create",
     "fan_out",
@@ -29,6 +30,7 @@ __all__ = [
 
 fan_out = blocking(_batch.fan_out)
 add = blocking(_batch.add)
+add_once = blocking(_batch.add_once)
 create = blocking(_barrier.create)
 ack = blocking(_barrier.ack)
 grow = blocking(_barrier.grow)

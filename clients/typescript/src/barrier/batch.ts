@@ -6,10 +6,10 @@ import type { Dialect } from "../drivers/driver.js";
 import { BarrierRefused, invalid, InvalidInput } from "../errors.js";
 import { BATCH_HEADER, buildCommand, buildMessage, type Message, type ValidMessage } from "../message.js";
 import { execute, type Operation, write } from "../operation.js";
-import { insert, insertAll, insertOnce } from "../outbox.js";
+import { insertAll, insertAllOrNone, insertOnce } from "../outbox.js";
 import { tracedSend } from "../trace.js";
 import { checkOptions, type Identifier } from "../validate.js";
-import { COMMAND_MEMBERS_MAX, creation, extend } from "./change.js";
+import { COMMAND_MEMBERS_MAX, creation, extend, extensions } from "./change.js";
 import { type Address, checkAddress, checkMembers, checkParent, checkPlan, CREATE_OPTIONS, type CreateOptions, MEMBERS_MAX } from "./input.js";
 import { readStatus } from "./read.js";
 
@@ -26,9 +26,12 @@ export function fanOut<C extends Connection>(tx: C, batch: Batch): Returned<C, s
     checkOptions("the batch", batch, ["id", "messages", ...CREATE_OPTIONS]);
     const address = checkAddress(dialect, batch.id, {});
     const [members, names] = toMembers(address, batch.messages);
-    if (dialect !== "postgres") yield* createByCommands(dialect, address, names, batch);
-    else if ((yield* creation(dialect, address, names, { ...batch, strict: true }, { nestsExisting: false }))?.existing) throw exists(address);
-    yield* tracedSend(tx, members, insertAll(dialect, members));
+    if (dialect === "postgres") {
+      if ((yield* creation(dialect, address, names, { ...batch, strict: true }, { nestsExisting: false }))?.existing) throw exists(address);
+      yield* tracedSend(tx, members, insertAll(dialect, members));
+    } else {
+      yield* tracedSend(tx, members, fanOutByCommands(dialect, address, members, batch));
+    }
     return names;
   });
 }
@@ -41,13 +44,31 @@ export function add<C extends Connection>(tx: C, id: Identifier, messages: Itera
   return write(tx, function* (dialect) {
     const address = checkAddress(dialect, id, {});
     const [members, names] = toMembers(address, messages);
-    yield* extend(dialect, "add", address.id, names);
-    yield* tracedSend(tx, members, insertAll(dialect, members));
+    if (dialect === "postgres") yield* extend(dialect, "add", address.id, names);
+    const commands = dialect === "postgres" ? [] : extensions("add", address.id, names);
+    yield* tracedSend(tx, members, insertAllOrNone(dialect, [...commands, ...members]));
     return names;
   });
 }
 
-function* createByCommands(dialect: Dialect, address: Address, names: string[], options: CreateOptions): Operation<void> {
+/** Like `add`, but leaves out each message whose id is in use. Returns the ids of the others. */
+export function addOnce<C extends Connection>(tx: C, id: Identifier, messages: Iterable<Message>): Returned<C, string[]> {
+  return write(tx, function* (dialect) {
+    const address = checkAddress(dialect, id, {});
+    const [members] = toMembers(address, messages);
+    const names: string[] = [];
+    // On PostgreSQL, a missing batch is refused before a message is written.
+    yield* extend(dialect, "add", address.id, []);
+    for (const member of members) {
+      if (yield* tracedSend(tx, [member], insertOnce(dialect, member))) names.push(member.id);
+    }
+    yield* extend(dialect, "add", address.id, names);
+    return names;
+  });
+}
+
+function* fanOutByCommands(dialect: Dialect, address: Address, members: ValidMessage[], options: CreateOptions): Operation<void> {
+  const names = members.map((member) => member.id);
   const [plan, parent] = [checkPlan(names, options), checkParent(address, options)];
   // A transaction that begins with a read cannot wait for the write lock.
   if (dialect === "sqlite") yield* execute("DELETE FROM sendoff_outbox WHERE 0");
@@ -57,10 +78,14 @@ function* createByCommands(dialect: Dialect, address: Address, names: string[], 
   const command = buildCommand("create", address.id, { ...plan, members: names.slice(0, COMMAND_MEMBERS_MAX), ...(sealsLater && { sealed: false }) });
   // Until the relay has applied it, the command's id shows that the barrier exists.
   const id = `batch-${createHash("sha256").update(address.id).digest("hex")}`;
-  if (!(yield* insertOnce(dialect, { ...command, id, source: "sendoff.barrier" }))) throw exists(address);
-  if (parent !== undefined) yield* extend(dialect, "nest", parent, [address.id]);
-  yield* extend(dialect, "add", address.id, names.slice(COMMAND_MEMBERS_MAX));
-  if (sealsLater) yield* insert(dialect, buildCommand("seal", address.id, {}));
+  const create = { ...command, id, source: "sendoff.barrier" };
+  if (!(yield* insertOnce(dialect, create))) throw exists(address);
+  const further = [
+    ...(parent === undefined ? [] : extensions("nest", parent, [address.id])),
+    ...extensions("add", address.id, names.slice(COMMAND_MEMBERS_MAX)),
+    ...(sealsLater ? [buildCommand("seal", address.id, {})] : []),
+  ];
+  yield* insertAllOrNone(dialect, [...further, ...members], [create]);
 }
 
 function exists({ id }: Address): BarrierRefused {

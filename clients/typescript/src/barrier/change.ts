@@ -4,7 +4,7 @@
 import type { Connection, Returned } from "../connection.js";
 import type { Dialect } from "../drivers/driver.js";
 import { BarrierRefused } from "../errors.js";
-import { buildCommand } from "../message.js";
+import { buildCommand, type ValidMessage } from "../message.js";
 import { type Operation, qualified, query, write } from "../operation.js";
 import { insert } from "../outbox.js";
 import type { Identifier } from "../validate.js";
@@ -12,8 +12,10 @@ import {
   ACK_OPTIONS,
   type AckOptions,
   type Address,
+  type CancelOptions,
   checkAck,
   checkAddress,
+  checkChoice,
   checkMembers,
   checkParent,
   checkPlan,
@@ -72,8 +74,9 @@ export function* creation(
   // On PostgreSQL, a missing parent is refused before the child is written.
   if (parent !== undefined) yield* extend(dialect, "add", parent, []);
   const created = yield* dialect === "postgres"
-    ? call<Created>("barrier_create", { ...address, ...plan, strict: options.strict })
+    ? call<Created>("barrier_create", { ...address, ...plan, answered_by: undefined, strict: options.strict })
     : enqueue(dialect, "create", address, plan);
+  if (plan["answered_by"] && created?.existing === false) yield* call("barrier_answered_by", { ...address, topics: plan["answered_by"] });
   if (parent !== undefined && (nestsExisting || !created?.existing)) yield* extend(dialect, "nest", parent, [address.id]);
   return created;
 }
@@ -89,8 +92,12 @@ export function* extend(dialect: Dialect, action: "add" | "nest", id: string, me
       if (!(error instanceof BarrierRefused && ["conflict", "cancelled"].includes(error.code))) throw error;
     }
   }
+  for (const command of extensions(action, id, members)) yield* insert(dialect, command);
+}
+
+export function* extensions(action: "add" | "nest", id: string, members: string[]): Iterable<ValidMessage> {
   for (let start = 0; start < members.length; start += COMMAND_MEMBERS_MAX) {
-    yield* insert(dialect, buildCommand(action, id, { members: members.slice(start, start + COMMAND_MEMBERS_MAX) }));
+    yield buildCommand(action, id, { members: members.slice(start, start + COMMAND_MEMBERS_MAX) });
   }
 }
 
@@ -129,9 +136,13 @@ export function seal<C extends Connection>(tx: C, id: Identifier, options: Scope
   return write(tx, (dialect) => change(dialect, "seal", id, options, {}));
 }
 
-/** Ends a barrier without a continuation. */
-export function cancel<C extends Connection>(tx: C, id: Identifier, options: Scope = {}): Returned<C, Changed | undefined> {
-  return write(tx, (dialect) => change(dialect, "cancel", id, options, {}));
+/** Ends a barrier without a continuation, and skips a batch's members that have not started. */
+export function cancel<C extends Connection>(tx: C, id: Identifier, options: CancelOptions = {}): Returned<C, Changed | undefined> {
+  return write(tx, (dialect) => {
+    const { tenant } = checkAddress(dialect, id, options, ["abort"]);
+    checkChoice("abort", options.abort ?? false, [true, false]);
+    return change(dialect, options.abort ? "abort" : "cancel", id, { tenant }, {});
+  });
 }
 
 function change(dialect: Dialect, action: string, id: Identifier, scope: Scope, fields: Fields): Operation<Changed | undefined> {
@@ -147,6 +158,7 @@ function* enqueue(dialect: Dialect, action: string, { id }: Address, fields: Fie
 /** The arguments that are not text. They are bound as JSON. */
 const ARGUMENTS: Record<string, string> = {
   members: "members => ARRAY(SELECT jsonb_array_elements_text(?::text::jsonb))",
+  topics: "topics => ARRAY(SELECT jsonb_array_elements_text(?::text::jsonb))",
   state: "state => ?::text::jsonb",
   deadline_s: "deadline => make_interval(secs => ?::text::float8)",
   at_least: "at_least => ?::text::bigint",

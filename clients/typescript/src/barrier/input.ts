@@ -6,6 +6,7 @@ import {
   checkName,
   checkNonEmpty,
   checkOptions,
+  checkPattern,
   checkSize,
   checkTopic,
   type Identifier,
@@ -28,6 +29,8 @@ export interface CreateOptions extends Scope {
   deadlineMs?: number | undefined;
   /** Whether the deadline only marks the barrier as overdue (the default) or sends the continuation. */
   onDeadline?: "mark" | "continue" | undefined;
+  /** The topics whose handlers acknowledge the members. The deadline then waits only for their earlier messages. */
+  answeredBy?: string | readonly string[] | undefined;
   /** Complete after this many members instead of all. */
   atLeast?: number | undefined;
   /** Which members count towards `atLeast`. Default `resolved`. */
@@ -39,6 +42,11 @@ export interface CreateOptions extends Scope {
   strict?: boolean | undefined;
   /** The barrier of which this one becomes a member, named by its id. */
   parent?: Identifier | undefined;
+}
+
+export interface CancelOptions extends Scope {
+  /** Also fire the `signal` of the batch's running handlers. Their transactions stay open. */
+  abort?: boolean | undefined;
 }
 
 export interface AckOptions extends Scope {
@@ -61,6 +69,7 @@ export type Fields = Record<string, unknown>;
 export const MEMBERS_MAX = 1_000_000;
 const MEMBER_BYTES_MAX = 1024;
 const STATE_BYTES_MAX = 262_144;
+const ANSWER_TOPICS_MAX = 100;
 const DEADLINE_S_MAX = 601_200;
 
 export const CREATE_OPTIONS = [
@@ -68,6 +77,7 @@ export const CREATE_OPTIONS = [
   "state",
   "deadlineMs",
   "onDeadline",
+  "answeredBy",
   "atLeast",
   "counting",
   "firstFailureEnds",
@@ -123,8 +133,11 @@ export function checkPlan(members: string[], options: CreateOptions): Fields {
     if (!Number.isSafeInteger(atLeast) || atLeast < 1) throw invalid("atLeast must be a whole number from 1");
     if (sealed && members.length > 0 && atLeast > members.length) throw invalid("atLeast exceeds the number of members");
   }
+  const topics = [options.answeredBy ?? []].flat().map(checkPattern);
+  if (topics.length > ANSWER_TOPICS_MAX) throw invalid(`answeredBy has more than ${ANSWER_TOPICS_MAX} topics`);
   return {
     members,
+    ...(topics.length > 0 && { answered_by: topics }),
     continue_with: continueWith,
     state,
     deadline_s: deadlineMs && Math.ceil(deadlineMs / 1000),
@@ -142,6 +155,6 @@ export function checkAck(dialect: Dialect, member: Identifier, { error, ok, resu
   return { member: name, ...toOutcome(dialect, ok, error, result) };
 }
 
-function checkChoice(what: string, value: unknown, choices: unknown[]): void {
+export function checkChoice(what: string, value: unknown, choices: unknown[]): void {
   if (!choices.includes(value)) throw invalid(`${what} must be ${choices.join(" or ")}`);
 }

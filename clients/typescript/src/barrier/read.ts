@@ -24,13 +24,11 @@ export interface MemberResult {
   result: unknown;
 }
 
-const DEPTH_MAX = 16;
-
 const STATUS = {
-  mysql: `SELECT b.state, b.reason, b.epoch, CAST(b.sealed AS SIGNED) AS sealed, s.state_value AS value, b.parent_id
+  mysql: `SELECT b.state, b.reason, b.epoch, CAST(b.sealed AS SIGNED) AS sealed, s.state_value AS value
     FROM sendoff_barrier b LEFT JOIN sendoff_barrier_state s ON s.barrier = b.no
     WHERE b.tenant = '' AND b.id = ? ORDER BY b.no DESC LIMIT 1`,
-  sqlite: `SELECT state, reason, epoch, sealed, state_value AS value, parent_id
+  sqlite: `SELECT state, reason, epoch, sealed, state_value AS value
     FROM sendoff_barrier WHERE tenant = '' AND id = ? AND NOT gone`,
 };
 
@@ -84,22 +82,11 @@ function* existing(dialect: Dialect, address: Address): Operation<Status> {
   return found;
 }
 
-/** Whether a batch or one of its ancestors is cancelled. */
-export function* isBatchCancelled(dialect: Dialect, batch: string): Operation<boolean> {
-  for (let id: string | null = batch, depth = 0; id && depth < DEPTH_MAX; depth++) {
-    const row: Row | undefined = yield* find(dialect, { id, tenant: "" });
-    if (!row) break;
-    if (readText(row["state"]) === "cancelled") return true;
-    id = readText(row["parent_id"]);
-  }
-  return false;
-}
-
 function* find(dialect: Dialect, { id, tenant }: Address): Operation<Row | undefined> {
   const [row] = yield* dialect === "postgres"
     ? query(
         `SELECT s->>'state' AS state, s->>'reason' AS reason, s->>'epoch' AS epoch, (s->'sealed')::boolean::int AS sealed,
-            (s->'state_value')::text AS value, s->'parent'->>'id' AS parent_id
+            (s->'state_value')::text AS value
           FROM ${qualified(dialect, "barrier_status")}(id => ?::text, tenant => ?::text) AS s WHERE s IS NOT NULL`,
         [id, tenant],
       )

@@ -53,6 +53,7 @@ export class Attempt {
     this.#resources = resources;
     this.subscriber = subscriber;
     this.batch = batch;
+    batch.onAbort = () => this.#abort.signalOnly(new SendoffError("cancelled", "the batch was cancelled"));
   }
 
   /** Resolves once its transaction has ended. A handler without one may run on. */

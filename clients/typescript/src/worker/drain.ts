@@ -2,7 +2,6 @@
 
 import { randomUUID } from "node:crypto";
 import { applyOnce, type Work } from "../apply.js";
-import { isBatchCancelled } from "../barrier/read.js";
 import type { Connection } from "../connection.js";
 import { without } from "../drivers/commits.js";
 import { driverFor } from "../drivers/detect.js";
@@ -18,6 +17,7 @@ import { verdictOf } from "../verdict.js";
 import type { GiveUp } from "./context.js";
 import { describe } from "./describe.js";
 import { handle } from "./handle.js";
+import { isBatchCancelled, isListed } from "./membership.js";
 import { givingUp, type Subscriber, takes } from "./subscriber.js";
 
 const ROUNDS_MAX = 1000;
@@ -85,6 +85,8 @@ export async function drain({ connection, subscribers, advanceMs, attempt, runTa
     const { topic } = message;
     const taking = subscribers.filter((one) => takes(one, topic) && !/^(\$sendoff|_subscriber)\./.test(topic));
     if (taking.length === 0) return false;
+    const named = message.headers[BATCH_HEADER];
+    if (named && !(await perform((dialect) => isListed(dialect, named, message.id)))) Reflect.deleteProperty(message.headers, BATCH_HEADER);
     const [batch, errors] = [message.headers[BATCH_HEADER], [] as (string | undefined)[]];
     const isCancelled = batch && (await perform((dialect) => isBatchCancelled(dialect, batch)));
     if (isCancelled) errors.push("cancelled");
@@ -179,7 +181,7 @@ function* runTask(message: SentMessage): Operation<boolean> {
   const { topic, key, body } = message;
   const task = topic === "$sendoff.barrier" ? message.json<Record<string, string | number>>() : {};
   const { tenant = "", barrier, incarnation, epoch, act } = task;
-  if (/^\$sendoff\.barrier\.(add|nest|report)$/.test(topic)) {
+  if (/^\$sendoff\.barrier\.(add|nest|report|abort)$/.test(topic)) {
     yield* call("barrier_apply", "?::text, ?::text, ?::text", [topic, key?.slice("barrier:".length), body]);
   } else if (act === "ascend") {
     // The schema of 0.1.3 lacks the function.

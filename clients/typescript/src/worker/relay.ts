@@ -33,6 +33,8 @@ export interface Batch {
   attempts: { attempt: number; isLastAttempt: boolean }[];
   /** The binary of 0.1.3 sends none. */
   claims: Claim[];
+  /** Called if a message's barrier is cancelled with `abort`. */
+  onAbort?: () => void;
 }
 
 /** What the relay asks of its worker. No method rejects. */
@@ -59,6 +61,7 @@ type Line =
   | { type: "credentials" }
   | { type: "log"; level: Level; message: string; fields: Fields }
   | { type: "error"; error: string }
+  | { type: "abort"; id: number }
   | { type: "deliver"; id: number; subscriber: string; consumer?: string; messages: Delivered[] };
 
 const FINISH_MS = 30_000;
@@ -81,6 +84,7 @@ export class Relay {
   /** Resolves once the process has ended, with an error unless it ended normally. */
   readonly ended: Promise<SendoffError | undefined>;
   readonly #child: ChildProcessByStdio<Writable, Readable, null>;
+  readonly #unanswered = new Map<number, Batch>();
   #error: string | undefined;
   #hintedAt = 0;
 
@@ -120,8 +124,15 @@ export class Relay {
       case "health":
         this.isReady = line.type === "ready" || line.ready;
         return;
-      case "deliver":
-        return this.#answer({ type: "result", id: line.id, ...(await application.deliver(line.subscriber, batchOf(line))) });
+      case "deliver": {
+        const batch = batchOf(line);
+        this.#unanswered.set(line.id, batch);
+        const result = await application.deliver(line.subscriber, batch);
+        this.#unanswered.delete(line.id);
+        return this.#answer({ type: "result", id: line.id, ...result });
+      }
+      case "abort":
+        return this.#unanswered.get(line.id)?.onAbort?.();
       case "probe":
         return this.send({ type: "probe", value: await application.probe(line.sql) });
       case "credentials":

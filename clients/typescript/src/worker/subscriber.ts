@@ -5,7 +5,7 @@ import type { Delivery } from "../delivery.js";
 import { type Driver, type Isolation, ISOLATIONS } from "../drivers/driver.js";
 import { invalid } from "../errors.js";
 import type { Log } from "../log.js";
-import { checkName, checkOptions } from "../validate.js";
+import { checkPattern, checkOptions } from "../validate.js";
 import type { Around, AttemptContext, GiveUpContext } from "./context.js";
 
 export interface SubscribeOptions<Tx = unknown> {
@@ -51,9 +51,7 @@ export function subscriber(driver: Driver, given: Omit<Subscriber, "isolation" |
     throw invalid("a subscriber's name must be 1 to 64 ASCII letters, digits, hyphens and underscores");
   }
   if (topics.length === 0) throw invalid("a subscriber needs a topic");
-  for (const pattern of topics) {
-    if (checkName("a topic pattern", pattern).split(".").slice(0, -1).includes(">")) throw invalid(`> must come last in ${JSON.stringify(pattern)}`);
-  }
+  for (const pattern of topics) checkPattern(pattern);
   checkSubscribeOptions(options);
   const { transaction = true, timeoutMs = TIMEOUT_MS, onGiveUp } = options;
   checkWork({ sync: driver.sync && transaction }, work);

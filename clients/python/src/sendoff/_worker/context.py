@@ -23,6 +23,7 @@ class Context:
     attempt: int = 1
     is_last_attempt: bool = False
     # Set at the timeout, or when the worker stops waiting. A task is also cancelled.
+    # An abort of the message's batch only sets this event, and leaves the transaction open.
     cancelled: threading.Event = field(default_factory=threading.Event, repr=False)
     # For `on_give_up`: why the message was quarantined, its last error, and how many attempts failed.
     reason: str | None = None

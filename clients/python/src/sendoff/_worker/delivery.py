@@ -53,7 +53,7 @@ class Delivery(Attempt):
             Message(one["id"], one["source"], one["topic"], one["key"], one["headers"], b64decode(one["body"]))
             for one in line["messages"]
         ]
-        self._cancelled = threading.Event()
+        self.cancelled = threading.Event()
         self._consumer = line.get("consumer", subscriber.name)
         self._contexts = [self._context(*pair) for pair in zip(self._messages, line["messages"], strict=True)]
         self._spans = [start_span(context, server) for context in self._contexts]
@@ -69,7 +69,7 @@ class Delivery(Attempt):
     def _context(self, message: Message, fields: Mapping[str, Any]) -> Context:
         attempt, why = (fields.get("attempt", 1), fields.get("last_attempt", False)), fields.get("give_up", {})
         give_up = why.get("reason"), why.get("error"), why.get("attempts", 0)
-        return Context(self.subscriber.name, message, *attempt, self._cancelled, *give_up)
+        return Context(self.subscriber.name, message, *attempt, self.cancelled, *give_up)
 
     def is_refused(self, running: Collection["Delivery"], limits: Limits) -> bool:
         """Answers if too many handlers hang. One message leaves room for others, and so does one subscriber."""
@@ -134,7 +134,7 @@ class Delivery(Attempt):
             if self.abandoned or self._answered or time.monotonic() < self.deadline:
                 return False
             self.abandoned = True
-        self._cancelled.set()
+        self.cancelled.set()
         self.session.cut()
         self._time_out(TimeoutError(f"the delivery did not finish within {self.subscriber.timeout:g} s"), frames)
         return True
@@ -151,7 +151,7 @@ class Delivery(Attempt):
             self._end_spans(TimeoutError() if has_timed_out else SendoffError())
         if has_timed_out:
             return False
-        self._cancelled.set()
+        self.cancelled.set()
         self.session.cut()
         first = self._messages[0]
         log.warning(

@@ -8,7 +8,6 @@ from datetime import timedelta
 from typing import Any
 
 from .. import _values
-from .._barrier_read import find
 from .._drivers import Database, Isolation, database, resolve
 from .._errors import InvalidInput, Reject, RetryAfter, SendoffError, verdict
 from .._message import BATCH_HEADER, Message, command, new_id
@@ -16,6 +15,7 @@ from .._once import Attempt, Enter
 from .._outbox import NOW, insert
 from .._testing import outbox
 from .._values import MICROSECOND, RESERVED_PREFIX
+from . import membership
 from .context import Context, isolated, start_span
 from .handling import Handling, Resources
 from .nesting import is_inside_transaction, savepoint
@@ -29,7 +29,6 @@ RunTasks = Callable[[str], object]
 _ROUNDS_MAX = 1000
 _CALLS_MAX = 100_000
 _MEMBER_ATTEMPTS_MAX = 10
-_DEPTH_MAX = 16
 _COPY_PREFIX = "_subscriber."
 
 
@@ -144,7 +143,14 @@ class _Drain(Attempt):
         if not matching:
             return False
         batch = message.headers.get(BATCH_HEADER)
-        is_cancelled = batch and await self._is_cancelled(batch)
+        is_cancelled = False
+        if batch:
+            async with self._step() as db:
+                if await membership.is_listed(db, batch, message.id):
+                    is_cancelled = await membership.is_cancelled(db, batch)
+                else:
+                    headers = {name: value for name, value in message.headers.items() if name != BATCH_HEADER}
+                    batch, message = None, replace(message, headers=headers)
         errors = ["cancelled" if is_cancelled else None]
         for subscriber in [] if is_cancelled else matching:
             attempts_max = subscriber.attempts_max or (_MEMBER_ATTEMPTS_MAX if batch else None)
@@ -156,18 +162,6 @@ class _Drain(Attempt):
             if batch:
                 await insert(db, command("report", batch, members=[message.id], error=next(filter(None, errors), None)))
         return True
-
-    async def _is_cancelled(self, batch: str) -> bool:
-        """Whether the batch or one of its ancestors is cancelled."""
-        async with self._step() as db:
-            for _ in range(_DEPTH_MAX):
-                found = await find(db, batch, "") or {}
-                if found.get("state") == "cancelled":
-                    return True
-                if not found.get("parent"):
-                    break
-                batch = found["parent"]["id"]
-        return False
 
     async def _call(self, subscriber: Subscriber, consumer: str, context: Context) -> str | None:
         """Returns the error of a member that has failed for good, and raises any other."""
@@ -224,7 +218,7 @@ async def _run_task(db: Database, seq: int, message: Message) -> bool:
 
     text, kind = "CAST(? AS text)", message.topic.removeprefix(RESERVED_PREFIX)
     task = json.loads(message.body) if kind == "barrier" else {}
-    if kind in ("barrier.add", "barrier.nest", "barrier.report"):
+    if kind in ("barrier.add", "barrier.nest", "barrier.abort", "barrier.report"):
         batch = (message.key or "").removeprefix("barrier:")
         await call("apply", f"{text}, {text}, {text}", message.topic, batch, message.body.decode())
     elif task.get("act") == "ascend":

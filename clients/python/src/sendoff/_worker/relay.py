@@ -9,6 +9,7 @@ import time
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
+from weakref import WeakValueDictionary
 
 from .. import _hints
 from .._errors import SendoffError
@@ -48,6 +49,8 @@ class Relay:
     ) -> None:
         self._is_healthy = False
         self._program = program
+        # By the id of their delivery, for as long as it is in use.
+        self._signals: WeakValueDictionary[int, threading.Event] = WeakValueDictionary()
         self._pool = pool
         self._subscribers = {subscriber.name: subscriber for subscriber in subscribers}
         self._greeting = {
@@ -164,7 +167,11 @@ class Relay:
                     subscriber = subscriber.giving_up or subscriber
                 send = child.send if self._program.protocol > 1 else partial(_send_without_values, child)
                 delivery = (Delivery if subscriber.transaction else Call)(subscriber, line, send, self._pool.server)
+                self._signals[line["id"]] = delivery.cancelled
                 self._runners[subscriber.transaction].deliver(delivery)
+            case "abort":
+                if signal := self._signals.get(line["id"]):
+                    signal.set()
             case "ready":
                 self._has_started = self._is_healthy = True
                 self._settled.set()

@@ -45,7 +45,7 @@ class Subscriber(Consumer):
         if not re.fullmatch(r"[A-Za-z0-9_-]{1,64}", self.name):
             raise InvalidInput("a subscriber's name must be 1 to 64 ASCII letters, digits, - and _")
         listed = [topics] if isinstance(topics, str) else topics
-        patterns = [_values.topic("topic pattern", pattern) for pattern in listed]
+        patterns = [_values.pattern(pattern) for pattern in listed]
         if not patterns:
             raise InvalidInput("a subscriber needs a topic pattern")
         self._topics = re.compile("|".join(map(_expression, patterns)))
@@ -96,7 +96,4 @@ def _fields(options: Options) -> dict[str, int]:
 
 
 def _expression(pattern: str) -> str:
-    tokens = pattern.split(".")
-    if ">" in tokens[:-1]:
-        raise InvalidInput(f"in the topic pattern {pattern!r}, only the last token may be >")
-    return r"\.".join(_WILDCARDS.get(token) or re.escape(token) for token in tokens)
+    return r"\.".join(_WILDCARDS.get(token) or re.escape(token) for token in pattern.split("."))

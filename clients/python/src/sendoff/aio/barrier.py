@@ -2,6 +2,6 @@
 
 from .._barrier import ack, cancel, create, grow, seal
 from .._barrier_read import results, state, status
-from .._batch import add, fan_out
+from .._batch import add, add_once, fan_out
 
-__all__ = ["ack", "add", "cancel", "create", "fan_out", "grow", "results", "seal", "state", "status"]
+__all__ = ["ack", "add", "add_once", "cancel", "create", "fan_out", "grow", "results", "seal", "state", "status"]

@@ -39,6 +39,8 @@ final class Attempt {
     private final CompletableFuture<Boolean> ended = new CompletableFuture<>();
     private String handledTopic;
     private boolean isRefused;
+    private boolean isInHandler;
+    private boolean isAborted;
     private Thread thread;
     private Connection connection;
     private Throwable completionError;
@@ -106,6 +108,13 @@ final class Attempt {
         if (thread != null) thread.interrupt();
     }
 
+    /** Interrupts the handler if this is that delivery. Its transaction stays open. */
+    synchronized void abortIf(Relay from, long id) {
+        if (from != relay || Json.number(line, "id") != id) return;
+        isAborted = true;
+        if (isInHandler) thread.interrupt();
+    }
+
     synchronized Connection connection() {
         if (connection == null) throw new SendoffException("no_transaction", "this handler has a connection only inside transaction()");
         return connection;
@@ -150,7 +159,19 @@ final class Attempt {
 
     private void call(Delivery delivery) throws Exception {
         handledTopic = delivery.message().topic();
-        worker.call(handler, delivery);
+        setInHandler(true);
+        try {
+            worker.call(handler, delivery);
+        } finally {
+            setInHandler(false);
+        }
+    }
+
+    /** An abort's interrupt must reach the handler, but not the commit. */
+    private synchronized void setInHandler(boolean isInside) {
+        isInHandler = isInside;
+        if (isAborted && isInside) thread.interrupt();
+        else if (isAborted && abandonment == null) Thread.interrupted();
     }
 
     private void callFirst(Delivery delivery) throws Exception {

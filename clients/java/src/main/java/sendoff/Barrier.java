@@ -46,6 +46,11 @@ public final class Barrier {
         return new Batch(sendoff, this, id, messages).add();
     }
 
+    /** Like {@link #add}, but leaves out each message whose id is in use. Returns the ids of the others. */
+    public List<String> addOnce(Collection<Message> messages) {
+        return new Batch(sendoff, this, id, messages).addOnce();
+    }
+
     /** Success and failure both resolve a member, and its first outcome stands. */
     public Optional<Reply> ack(Object member, Outcome outcome) {
         var fields = outcome.fields();
@@ -67,9 +72,14 @@ public final class Barrier {
         return change("seal", Map.of());
     }
 
-    /** Ends the barrier without a continuation. */
+    /** Ends the barrier without a continuation, and skips a batch's members that have not started. */
     public Optional<Reply> cancel() {
         return change("cancel", Map.of());
+    }
+
+    /** Like {@link #cancel}, and also interrupts the batch's running handlers. Their transactions stay open. */
+    public Optional<Reply> abort() {
+        return change("abort", Map.of());
     }
 
     public Optional<Status> status() {
@@ -119,21 +129,24 @@ public final class Barrier {
     Reply call(Database db, String action, Map<String, Object> fields) throws SQLException {
         var arguments = new TreeMap<>(fields);
         arguments.put("id", id);
-        String function = action.equals("create") || action.equals("ack") ? action : "change";
+        Object topics = arguments.remove("answered_by");
+        String function = action.matches("create|ack|answered_by") ? action : "change";
         if (function.equals("create")) arguments.put("strict", true);
         if (function.equals("change")) arguments.put("action", action);
         // Not through barrier_check: a caller who caught its error would commit an aborted transaction.
         String sql = "SELECT r ->> 'refused', r ->> 'detail', COALESCE(r ->> 'duplicate', r ->> 'existing'), r ->> 'complete'"
             + " FROM sendoff.barrier_" + function + arguments.keySet().stream().map(Barrier::parameter).collect(joining(", ", "(", ") r"));
-        return db.query(sql, row -> {
+        Reply reply = db.query(sql, row -> {
             if (row.getString(1) != null) throw new SendoffException(row.getString(1), "barrier " + id + ": " + row.getString(2));
             return new Reply(row.getBoolean(3), row.getBoolean(4));
         }, arguments.values().stream().map(value -> value instanceof String ? value : Json.write(value)).toArray()).get(0);
+        if (topics != null && !reply.duplicate()) call(db, "answered_by", Map.of("topics", topics));
+        return reply;
     }
 
     private static String parameter(String name) {
         return switch (name) {
-            case "members" -> "members => ARRAY(SELECT jsonb_array_elements_text(?::jsonb))";
+            case "members", "topics" -> name + " => ARRAY(SELECT jsonb_array_elements_text(?::jsonb))";
             case "deadline_s" -> "deadline => make_interval(secs => ?::integer)";
             case "at_least" -> "at_least => ?::bigint";
             case "state", "result" -> name + " => ?::jsonb";

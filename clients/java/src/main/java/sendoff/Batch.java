@@ -6,6 +6,7 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
 import java.sql.SQLException;
+import java.util.ArrayList;
 import java.util.Collection;
 import java.util.HexFormat;
 import java.util.List;
@@ -43,20 +44,34 @@ final class Batch {
             // Until the relay has applied it, the command's id shows that the barrier exists.
             var command = List.of(Outbox.command("sendoff.barrier", "create", id, fields).id("batch-" + sha256(id)));
             if (!Outbox.unlessRepeated(db, false, () -> Outbox.insert(db, command))) throw exists();
-            return addByCommands(db, first);
+            return addByCommands(db, names.subList(first, names.size()));
         });
     }
 
     List<String> add() {
-        return sendAfter(db -> {
-            try {
-                // An unsealed one grows at once, or a seal would overtake the command.
-                if (db.isPostgres()) return barrier.call(db, "grow", Map.of("members", names));
-            } catch (SendoffException refusal) {
-                if (!refusal.code().matches("conflict|cancelled")) throw refusal;
+        return sendAfter(db -> extend(db, names));
+    }
+
+    List<String> addOnce() {
+        return sendoff.spans.send(members, () -> sendoff.write(db -> {
+            var added = new ArrayList<String>();
+            extend(db, added); // On PostgreSQL, a missing batch is refused before a message is written.
+            for (Message member : members) {
+                if (Outbox.unlessRepeated(db, db.isPostgres(), () -> Outbox.insert(db, List.of(member)))) added.add(member.id());
             }
-            return addByCommands(db, 0);
-        });
+            extend(db, added);
+            return added;
+        }));
+    }
+
+    private Object extend(Database db, List<String> added) throws SQLException {
+        try {
+            // An unsealed one grows at once, or a seal would overtake the command.
+            if (db.isPostgres()) return barrier.call(db, "grow", Map.of("members", added));
+        } catch (SendoffException refusal) {
+            if (!refusal.code().matches("conflict|cancelled")) throw refusal;
+        }
+        return addByCommands(db, added);
     }
 
     /**
@@ -78,9 +93,9 @@ final class Batch {
         return names;
     }
 
-    private Void addByCommands(Database db, int first) throws SQLException {
-        for (int from = first; from < names.size(); from += COMMAND_MEMBERS_MAX) {
-            var some = names.subList(from, Math.min(names.size(), from + COMMAND_MEMBERS_MAX));
+    private Void addByCommands(Database db, List<String> added) throws SQLException {
+        for (int from = 0; from < added.size(); from += COMMAND_MEMBERS_MAX) {
+            var some = added.subList(from, Math.min(added.size(), from + COMMAND_MEMBERS_MAX));
             Outbox.insert(db, List.of(Outbox.command(sendoff.source(), "add", id, Map.of("members", some))));
         }
         return null;

@@ -1,12 +1,14 @@
 package sendoff;
 
 import java.time.Duration;
+import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
 
 /** The options of a new barrier. Each method changes this plan and returns it. */
 public final class Plan {
     private static final Duration DEADLINE_MAX = Duration.ofHours(167);
+    private static final int ANSWER_TOPICS_MAX = 100;
     final Map<String, Object> options = new TreeMap<>();
 
     /** The topic that gets a message when the barrier completes. */
@@ -29,6 +31,13 @@ public final class Plan {
     /** Sets a deadline at which the barrier continues without its missing members. */
     public Plan continueAfter(Duration wait) {
         return deadline(wait).set("on_deadline", "continue");
+    }
+
+    /** The topics whose handlers acknowledge the members. The deadline then waits only for their earlier messages. */
+    public Plan answeredBy(String... topics) {
+        Check.that(topics.length > 0 && topics.length <= ANSWER_TOPICS_MAX, "answeredBy needs 1 to " + ANSWER_TOPICS_MAX + " topics");
+        for (String topic : topics) Check.that(!("." + Check.topic(topic)).contains(".>."), "> must come last in a topic pattern");
+        return set("answered_by", List.of(topics));
     }
 
     public Plan atLeast(int members) {

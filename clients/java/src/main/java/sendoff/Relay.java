@@ -13,6 +13,7 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.CopyOnWriteArraySet;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.function.Consumer;
+import java.util.function.LongConsumer;
 
 /** One {@code sendoff worker} process, and the lines of docs/reference/worker-protocol.md. */
 final class Relay {
@@ -79,7 +80,7 @@ final class Relay {
     }
 
     /** Reads until the process has ended, and returns why it did. */
-    SendoffException serve(Consumer<Object> deliver, PoolRequests pool) {
+    SendoffException serve(Consumer<Object> deliver, LongConsumer abort, PoolRequests pool) {
         String reason = null;
         RUNNING.add(this);
         try (var output = process.inputReader(UTF_8)) {
@@ -87,6 +88,7 @@ final class Relay {
                 Object line = parse(text);
                 switch (String.valueOf(Json.<Object>field(line, "type"))) {
                     case "deliver" -> deliver.accept(line);
+                    case "abort" -> abort.accept(Json.number(line, "id"));
                     case "ready" -> ready.complete(true);
                     case "health" -> isHealthy = Json.field(line, "ready");
                     case "probe" -> pool.probe(this, Json.field(line, "sql"));

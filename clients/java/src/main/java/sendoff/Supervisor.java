@@ -100,7 +100,8 @@ final class Supervisor {
             if (stopping.isDone()) current.stop();
             current.ready.thenRun(() -> started.complete(null));
             started.completeOnTimeout(null, START_SECONDS, SECONDS);
-            return current.serve(line -> dispatch(new Attempt(worker, current, turns, line)), pool);
+            return current.serve(line -> dispatch(new Attempt(worker, current, turns, line)),
+                id -> attempts.forEach(attempt -> attempt.abortIf(current, id)), pool);
         } catch (RuntimeException error) {
             return error;
         }

@@ -342,6 +342,7 @@ abstract class WorkerSuite extends Fixture {
         subscribe(delivery -> {
             String id = delivery.message().id();
             if (id.equals("0")) delivery.sendoff().barrier(delivery.batch()).add(List.of(message("added")));
+            if (id.equals("added")) assertEquals(List.of("new"), delivery.sendoff().barrier("b").addOnce(List.of(message(0), message("new"))));
             if (id.equals("1")) throw SendoffException.reject("unwanted");
             delivery.setResult("[\"" + id + "\"]");
         });
@@ -361,9 +362,28 @@ abstract class WorkerSuite extends Fixture {
             return null;
         });
         worker.drain();
-        assertEquals(List.of("0 ok [\"0\"]", "1 failed null", "2 ok 7", "3 failed null", "added ok [\"added\"]"),
+        assertEquals(List.of("0 ok [\"0\"]", "1 failed null", "2 ok 7", "3 failed null", "added ok [\"added\"]", "new ok [\"new\"]"),
             seen.stream().map(Barrier.Result.class::cast).map(one -> one.member() + " " + one.status() + " " + one.result()).toList());
         assertTrue(sendoff.barrier("none").status().isEmpty());
+    }
+
+    @Test
+    void anAbortInterruptsAHandlerAndLeavesItsTransactionOpen() throws Exception {
+        subscribe(delivery -> {
+            seen.add(delivery.message().id());
+            if (delivery.batch() == null) return;
+            try {
+                Thread.sleep(DAY.toMillis());
+            } catch (InterruptedException signal) {
+                delivery.sendoff().send(message("committed"));
+                Thread.currentThread().interrupt();
+            }
+        });
+        worker.start();
+        shop.transactional(() -> sendoff.barrier("b").fanOut(List.of(message(1)), new Plan().answeredBy("row.>")));
+        assertEquals("1", next());
+        shop.transactional(() -> sendoff.barrier("b").abort());
+        assertEquals("committed", next());
     }
 
     @Test

@@ -1,0 +1,27 @@
+"""What a drain reads about a message's batch. A worker leaves this to its relay."""
+
+from .._drivers import Database, decode
+
+_DEPTH_MAX = 16
+
+
+def _of_barrier(db: Database, value: str) -> str:
+    return f"(SELECT {value} FROM {db.name('barrier')} WHERE tenant = '' AND id = ? ORDER BY no DESC LIMIT 1)"
+
+
+async def is_listed(db: Database, batch: str, id: str) -> bool:
+    sql = f"SELECT 1 FROM {db.name('barrier_member')} WHERE barrier = {_of_barrier(db, 'no')} AND name = ?"
+    return bool(await db.query(sql, batch, id.encode()))
+
+
+async def is_cancelled(db: Database, batch: str) -> bool:
+    """Whether the batch or one of its ancestors is cancelled."""
+    own = _of_barrier(db, "CASE WHEN state = 'cancelled' OR cancellation IS NOT NULL THEN 1 END")
+    # The schema of 0.1.4 lacks that column, so the name then refers to the outer one.
+    sql = f"SELECT {own} AS own, {_of_barrier(db, 'parent_id')} AS parent FROM (SELECT NULL AS cancellation) fallback"
+    for _ in range(_DEPTH_MAX):
+        [(cancelled, parent)] = await db.query(sql, batch, batch)
+        if cancelled or not parent:
+            return bool(cancelled)
+        batch = decode(parent)
+    return False
