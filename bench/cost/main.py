@@ -30,6 +30,7 @@ class Send:
     sql: str
     messages: int = 1
     is_prepared: bool = True
+    is_guarded: bool = False
 
 
 @dataclass(frozen=True)
@@ -76,11 +77,15 @@ def postgres(data: Path) -> Database:
     finally:
         run(programs / "pg_ctl", "stop", "-D", data, user=user)
 
+    grants = sendoff("roles", "--barrier-commands", "coordinator").replace("\n", " ")
+    guard = next(statement for statement in grants.split(";") if "TRIGGER" in statement)
+
     def count(send: Send | None, transactions: int) -> int:
         lines = [
             "CREATE TABLE sale (id serial PRIMARY KEY, total integer)",
             "CREATE TABLE plain (id uuid PRIMARY KEY, source text, topic text, key text, body jsonb)",
             CLAIMED_DELIVERY,
+            *([guard] if send and send.is_guarded else []),
             "PREPARE sell AS INSERT INTO sale (total) VALUES (1)",
             f"PREPARE send (integer) AS {send.sql if send else 'SELECT'}",
         ]
@@ -101,6 +106,8 @@ def postgres(data: Path) -> Database:
         PLAIN: Send(plain),
         "INSERT, as Rust and Python send": Send(insert),
         "send, as TypeScript sends": Send(call("send", f"{raw}, {JSON_TYPE}")),
+        "INSERT, with guarded barriers": Send(insert, is_guarded=True),
+        "send, with guarded barriers": Send(call("send", f"{raw}, {JSON_TYPE}"), is_guarded=True),
         "send_json": Send(call("send_json", body)),
         "send_json with a header": Send(call("send_json", f"""{body}, '{{"tenant": "acme"}}'""")),
         "emit": Send(call("emit", body)),

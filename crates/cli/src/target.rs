@@ -31,6 +31,14 @@ impl Targets {
     /// If no target is configured, a URL or setting is invalid, or another process has locked a
     /// target file.
     pub(crate) fn open(configuration: &Configuration) -> Result<Self, Failure> {
+        let mut targets = Self::configured(configuration)?;
+        if configuration.text(&settings::RELAY_RESOLVE_MEMBERS) == Some("on-publish") {
+            targets.routes = targets.routes.resolving_members();
+        }
+        Ok(targets)
+    }
+
+    fn configured(configuration: &Configuration) -> Result<Self, Failure> {
         let routes = configuration.routes();
         let Some(to) = configuration.set(&settings::TO) else {
             if routes.targets.is_empty() {

@@ -11,10 +11,12 @@ use sendoff_core::barrier::{
     Reason, Which,
 };
 use sendoff_core::consumer::HandlerError;
+use sendoff_core::inbox::ConsumerName;
 use sendoff_core::memory::MemoryStore;
+use sendoff_core::store::delivery::HistoryOf;
 use sendoff_core::time::Clock;
-use sendoff_core::worker::{Delivery, Subscriber, remove_subscriber};
-use sendoff_core::{Message, Worker};
+use sendoff_core::worker::{self, Delivery, Subscriber, remove_subscriber};
+use sendoff_core::{Message, PublishError, Worker};
 use tokio::time::sleep;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -199,4 +201,121 @@ async fn a_late_list_of_acknowledgements_does_not_fail_its_handler() {
     transaction.commit().await.unwrap();
     shop.run(">", 30).await;
     assert_eq!((shop.reason().await, shop.errors().await), (Some(Reason::All), vec![]));
+}
+
+impl Shop {
+    /// Runs a worker until the batch has ended, and returns how long that took.
+    async fn time_to_end(&self, subscriber: Subscriber) -> Duration {
+        let (id, began) = (Barriers::new().id("b").unwrap(), tokio::time::Instant::now());
+        let mut took = Duration::MAX;
+        let ended = async {
+            while !self.memory.barrier_status(&id).await.unwrap().unwrap().complete {
+                assert!(began.elapsed() < SECOND * 400, "the batch does not end");
+                sleep(SECOND / 10).await;
+            }
+            took = began.elapsed();
+        };
+        self.worker(subscriber).run(ended).await;
+        took
+    }
+
+    fn worker(&self, subscriber: Subscriber) -> Worker {
+        Worker::builder(&self.store)
+            .unwrap()
+            .clock(self.clock.clone())
+            .subscribe(subscriber)
+            .build()
+            .unwrap()
+    }
+}
+
+fn polling() -> Subscriber {
+    let poll = |_, _| async { Err(HandlerError::retry_after(SECOND * 20)) };
+    Subscriber::without_transaction("polls", ["wait"], poll).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unrelated_retry_delays_only_a_barrier_that_it_could_answer() {
+    let other_topic = with_deadline().members(["a"]).answered_by(["answer".parse().unwrap()]);
+    for (plan, outage, seconds) in [
+        (with_deadline(), 0, 5..7),
+        (other_topic, 0, 5..7),
+        (with_deadline().members(["a"]), 0, 305..312),
+        (with_deadline().members(["a"]), 200, 105..112),
+    ] {
+        let member = Message::builder("shop", "wait").build().unwrap();
+        let shop = Shop::with(plan, &[member]).await;
+        shop.store.admin().send_all(&messages("wait-1")).await.unwrap();
+        sleep(SECOND * outage).await;
+        let took = shop.time_to_end(polling()).await;
+        assert!(seconds.contains(&took.as_secs()), "{took:?} is not in {seconds:?}");
+    }
+}
+
+/// A give-up handler that takes three seconds, and then succeeds or fails.
+#[derive(Debug)]
+struct SlowGiveUp(bool);
+
+#[async_trait::async_trait]
+impl worker::Handler for SlowGiveUp {
+    async fn handle(&self, _: &ConsumerName, _: Vec<Delivery>, _: Duration) -> worker::Outcome {
+        sleep(SECOND * 3).await;
+        if self.0 {
+            worker::Outcome::Applied
+        } else {
+            worker::Outcome::Failed(PublishError::failed("no"))
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_waits_for_give_up_handlers_but_not_for_ever() {
+    for (succeeds, seconds) in [(true, 3..10), (false, 30..38)] {
+        let reject = |_, _| async { Err(HandlerError::permanent("never")) };
+        let rows = Subscriber::without_transaction("rows", ["row"], reject).unwrap();
+        let shop = Shop::with(plan(), &messages("row-1")).await;
+        let took =
+            shop.time_to_end(rows.on_give_up_with_handler(Arc::new(SlowGiveUp(succeeds)))).await;
+        assert!(seconds.contains(&took.as_secs()), "{took:?} is not in {seconds:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_abort_signals_a_running_handler() {
+    for (aborts, first) in [(false, "handled"), (true, "skipped")] {
+        let handler = |delivery: Delivery, _| async move {
+            let _ = tokio::time::timeout(SECOND * 6, delivery.aborted()).await;
+            if delivery.is_aborted() { Err(HandlerError::permanent("stopped")) } else { Ok(()) }
+        };
+        let shop = Shop::with(plan(), &messages("row-1 row-2")).await;
+        let cancel = async {
+            sleep(SECOND * 3).await;
+            let mut transaction = shop.memory.begin();
+            Barriers::new().change(&mut transaction, "b", &Change::Cancel).await.unwrap();
+            if aborts {
+                Barriers::new().abort(&mut transaction, "b").await.unwrap();
+            }
+            transaction.commit().await.unwrap();
+            sleep(SECOND * 20).await;
+        };
+        shop.worker(Subscriber::without_transaction("rows", ["row"], handler).unwrap())
+            .run(cancel)
+            .await;
+        let mut ended =
+            shop.memory.deliveries().history(HistoryOf::All, i64::MAX, 9).await.unwrap();
+        ended.sort_by_key(|one| one.seq);
+        let outcomes =
+            Vec::from_iter(ended.iter().map(|one| (one.outcome.as_str(), one.failed_attempts)));
+        assert_eq!(outcomes, [(first, 0), ("skipped", 0)]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_outlasts_an_outage_of_weeks() {
+    for (plan, reason) in [(plan(), Reason::All), (with_deadline(), Reason::Deadline)] {
+        let shop = Shop::with(plan, &messages("ok-1 ok-2")).await;
+        sleep(SECOND * 86_400 * 20).await;
+        shop.run(">", 10).await;
+        assert_eq!(shop.reason().await, Some(reason));
+    }
 }

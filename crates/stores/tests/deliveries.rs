@@ -5,6 +5,7 @@
 
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_conformance::delivery::Subject;
@@ -18,6 +19,20 @@ use sendoff_stores::sqlite::{SqliteOptions, SqliteStore};
 
 use crate::environment::{Direct, Environment, Pooled};
 
+/// The statements that move stored times into the past. `prefix` precedes each table's name.
+fn aging(prefix: &str, by: &str) -> String {
+    let times = [
+        ("barrier", "created_at"),
+        ("barrier", "expires_at"),
+        ("outbox", "due_at"),
+        ("message_key", "sent_at"),
+    ];
+    times
+        .map(|(table, time)| format!("UPDATE {prefix}{table} SET {time} = {time} - {by};"))
+        .concat()
+}
+
+/// Its clock cannot be moved, so core's own tests let the weeks pass.
 struct Memory(Arc<MemoryStore>);
 
 #[async_trait]
@@ -41,6 +56,12 @@ impl Subject for Sqlite {
         Ok(Self(tempfile::tempdir().unwrap()))
     }
 
+    async fn age(&self, by: Duration) -> bool {
+        let connection = rusqlite::Connection::open(self.0.path().join("shop.db")).unwrap();
+        connection.execute_batch(&aging("sendoff_", &by.as_micros().to_string())).unwrap();
+        true
+    }
+
     fn open(&self) -> Result<Store> {
         let options = SqliteOptions { create: true, ..SqliteOptions::default() };
         Ok(Arc::new(SqliteStore::open(&self.0.path().join("shop.db"), options)?).into_store())
@@ -53,6 +74,11 @@ struct MySql(String);
 impl Subject for MySql {
     async fn empty() -> Result<Self> {
         Ok(Self(fresh_mysql_database().unwrap()))
+    }
+
+    async fn age(&self, by: Duration) -> bool {
+        mysql_execute(&self.0, &aging("sendoff_", &by.as_micros().to_string())).unwrap();
+        true
     }
 
     fn open(&self) -> Result<Store> {
@@ -79,12 +105,23 @@ impl<E: Environment> Subject for Postgres<E> {
     }
 
     async fn delay_claims(&self) {
+        let trigger = "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.3); RETURN NEW; END';
+            CREATE TRIGGER slow AFTER UPDATE OF claim ON sendoff.outbox_delivery FOR EACH ROW EXECUTE FUNCTION slow()";
+        self.execute(trigger).await;
+    }
+
+    async fn age(&self, by: Duration) -> bool {
+        self.execute(&aging("sendoff.", &format!("interval '{} s'", by.as_secs()))).await;
+        true
+    }
+}
+
+impl<E: Environment> Postgres<E> {
+    async fn execute(&self, sql: &str) {
         let (client, connection) =
             tokio_postgres::connect(&self.0, tokio_postgres::NoTls).await.unwrap();
         tokio::spawn(connection);
-        let trigger = "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.3); RETURN NEW; END';
-            CREATE TRIGGER slow AFTER UPDATE OF claim ON sendoff.outbox_delivery FOR EACH ROW EXECUTE FUNCTION slow()";
-        client.batch_execute(&E::sql(trigger)).await.unwrap();
+        client.batch_execute(&E::sql(sql)).await.unwrap();
     }
 }
 

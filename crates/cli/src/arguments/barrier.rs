@@ -20,8 +20,16 @@ pub(crate) enum BarrierCommand {
     Results(ResultsArguments),
     /// Explain what a barrier waits for: pending members, rate, estimated finish, near misses
     Why(BarrierArguments),
-    /// Cancel a barrier: send no continuation and reject further acknowledgements
-    Cancel(BarrierArguments),
+    /// End a barrier without a continuation, and skip a batch's members that have not started
+    Cancel {
+        /// The barrier's id
+        id: String,
+        /// Also signal the batch's running handlers
+        #[arg(long)]
+        abort: bool,
+    },
+    /// Run an ended batch's failed members again; it then sends another continuation
+    Retry(BarrierArguments),
     /// Add members to a barrier that was created with --unsealed
     Grow(GrowArguments),
     /// Close the member list; completes the barrier if nothing is pending
@@ -82,6 +90,9 @@ pub(crate) struct CreateArguments {
     /// At the deadline, mark the barrier overdue or continue without the missing members
     #[arg(long, value_name = "ACT", requires = "deadline", value_parser = ["mark", "continue"])]
     pub(crate) on_deadline: Option<String>,
+    /// A topic whose handlers acknowledge members; the deadline then waits for no other topic (repeatable)
+    #[arg(long, value_name = "TOPIC", requires = "deadline")]
+    pub(crate) answered_by: Vec<sendoff::message::TopicPattern>,
     /// JSON passed to the continuation
     #[arg(long, value_name = "JSON")]
     pub(crate) state: Option<String>,

@@ -235,6 +235,9 @@ pub(crate) enum SubscribersCommand {
     Remove {
         /// The subscriber's name
         name: String,
+        /// Do not fail the members of batches that another subscriber has received, as after a rename
+        #[arg(long)]
+        excuse_members: bool,
     },
 }
 

@@ -5,6 +5,9 @@ use clap::Args;
 /// `sendoff roles`.
 #[derive(Debug, Args)]
 pub(crate) struct RolesArguments {
+    /// Whose barrier commands and batch headers count; by default the database keeps its setting
+    #[arg(long, value_name = "ROLE", value_parser = ["coordinator", "writer"])]
+    pub(crate) barrier_commands: Option<String>,
     /// The role that sends
     #[arg(long, value_name = "NAME")]
     pub(crate) writer: Option<String>,

@@ -1,7 +1,7 @@
 //! `sendoff roles`: least-privilege database roles.
 
 use sendoff::Error;
-use sendoff::postgres::{PostgresOptions, PostgresStore, Role, Roles};
+use sendoff::postgres::{BarrierCommands, PostgresOptions, PostgresStore, Role, Roles};
 use serde_json::json;
 
 use crate::arguments::RolesArguments;
@@ -56,5 +56,10 @@ fn roles(arguments: &RolesArguments) -> sendoff::Result<Roles> {
     let named = named.into_iter().filter_map(|(role, name)| Some((role, name.as_deref()?)));
     let roles =
         named.into_iter().try_fold(Roles::none(), |all, (role, name)| all.with(role, name))?;
-    if roles.is_empty() { Roles::usual() } else { Ok(roles) }
+    let roles = if roles.is_empty() { Roles::usual()? } else { roles };
+    Ok(match arguments.barrier_commands.as_deref() {
+        Some("writer") => roles.barrier_commands(BarrierCommands::Writer),
+        Some(_) => roles.barrier_commands(BarrierCommands::Coordinator),
+        None => roles,
+    })
 }

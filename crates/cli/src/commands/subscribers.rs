@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use sendoff::barrier::members::Removal;
 use sendoff::message::SUBSCRIBER_PREFIX;
 use sendoff::server::operations::display::duration_text;
 use sendoff::server::operations::subscribers::{self, Subscriber};
@@ -13,7 +14,7 @@ use super::retention::in_words;
 use crate::arguments::SubscribersCommand;
 use crate::configuration::{Configuration, parse_duration};
 use crate::exit::{CommandResult, Exit};
-use crate::output::{Format, cell, grouped, shown, table};
+use crate::output::{Format, cell, counted, grouped, shown, table};
 use crate::store::Store;
 use crate::{log, stall};
 
@@ -31,7 +32,9 @@ pub(crate) async fn run(
         SubscribersCommand::List => list(configuration, &store, format).await,
         SubscribersCommand::Show { name } => show(configuration, &store, name, format).await,
         SubscribersCommand::Retention { keep } => retention(&store, keep.as_deref(), format).await,
-        SubscribersCommand::Remove { name } => remove(&store, name, format).await,
+        SubscribersCommand::Remove { name, excuse_members } => {
+            remove(&store, name, *excuse_members, format).await
+        }
     }
 }
 
@@ -163,8 +166,10 @@ async fn retention(store: &Store, keep: Option<&str>, format: Format) -> Command
     Ok(Exit::Done)
 }
 
-async fn remove(store: &Store, name: &str, format: Format) -> CommandResult {
-    if !worker::remove_subscriber(store, name).await? {
+async fn remove(store: &Store, name: &str, excuses: bool, format: Format) -> CommandResult {
+    let removal = if excuses { Removal::Excuse } else { Removal::Fail };
+    let (existed, members) = worker::remove_subscriber_with(store, name, removal).await?;
+    if !existed && members.excused == 0 {
         return Err(Subscribers::not_found("removing a subscriber").into());
     }
     log::change("remove_subscriber", json!({ "name": name }), 1);
@@ -176,10 +181,30 @@ async fn remove(store: &Store, name: &str, format: Format) -> CommandResult {
         return Ok(Exit::Done);
     }
     let topics = format!("{SUBSCRIBER_PREFIX}{name}.>");
+    if members.failed > 0 {
+        let advice = match removal {
+            Removal::Excuse => "no other subscriber has received them",
+            _ => {
+                "if it was renamed, repeat this command with --excuse-members, and then run `sendoff barrier retry` for each batch"
+            }
+        };
+        tracing::warn!(
+            "removing {name} has failed {}; {advice}",
+            counted(members.failed, "batch member")
+        );
+    }
+    let excused = if excuses {
+        format!(" and excused {}", counted(members.excused, "batch member"))
+    } else {
+        String::new()
+    };
     let text = format!(
-        "removed {name}; to delete the messages that still wait for it, run \
+        "removed {name}{excused}; to delete the messages that still wait for it, run \
          `sendoff messages discard --subscriber {name}`"
     );
-    format.answer(&json!({ "removed": name, "topics": topics.as_str() }), &text)?;
+    format.answer(
+        &json!({ "removed": name, "topics": topics.as_str(), "members": members }),
+        &text,
+    )?;
     Ok(Exit::Done)
 }

@@ -202,8 +202,17 @@ impl Handler for Pipe {
             consumer: consumer.as_str(),
             messages,
         });
+        // The deliveries of one call share their signal. The answer is still awaited after it.
+        let forward_abort = async {
+            if let Some(first) = deliveries.first() {
+                first.aborted().await;
+                application.output.write(&Outgoing::Abort { id });
+            }
+            std::future::pending().await
+        };
         tokio::select! {
             biased;
+            never = forward_abort => never,
             Ok(answer) = answer => answer.outcome(&application.start, &deliveries),
             phase = application.reaches(Phase::Closed) => {
                 if phase == Phase::Crashed { Outcome::Crashed } else { Outcome::Cancelled }

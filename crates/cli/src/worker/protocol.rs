@@ -117,6 +117,9 @@ pub(super) enum Outgoing<'a> {
         #[serde(skip_serializing_if = "Option::is_none")]
         error: Option<String>,
     },
+    Abort {
+        id: u64,
+    },
     Deliver {
         id: u64,
         subscriber: &'a str,

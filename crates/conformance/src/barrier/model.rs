@@ -95,6 +95,16 @@ impl Model {
         self.is_open
     }
 
+    /// After a reopening, a batch's members whose messages are gone get those messages' outcomes.
+    pub(crate) fn resolve_ended(&mut self, ended: &BTreeMap<String, bool>) {
+        for (name, ok) in ended {
+            self.resolve(name, if *ok { Member::Succeeded } else { Member::Failed });
+        }
+        if !self.has(Member::Pending) {
+            self.evaluate(false);
+        }
+    }
+
     pub(crate) fn run_deadline(&mut self) {
         if self.is_open && self.has_deadline && self.is_overdue {
             self.end(Reason::Deadline);

@@ -33,7 +33,7 @@ impl Client {
             .await
     }
 
-    async fn batch(&self, batch: &str, names: &[&str]) -> Result<()> {
+    pub(super) async fn batch(&self, batch: &str, names: &[&str]) -> Result<()> {
         self.create(batch, names, Policy::all()).await?;
         let messages = names
             .iter()
@@ -57,6 +57,7 @@ impl Client {
         let request = FetchRequest {
             lanes,
             ready: true,
+            waiting: true,
             rows_max: 5_000,
             lane_rows_max: 5_000,
             bytes_max: 64 << 20,
@@ -115,7 +116,7 @@ impl Client {
         Ok(members.filter_map(|one| Some((one.member.to_string(), one.outcome?))).collect())
     }
 
-    async fn complete_all(&self) -> Result<Vec<String>> {
+    pub(super) async fn complete_all(&self) -> Result<Vec<String>> {
         let rows = self.want(ready(5_000)).await?;
         self.claim(&Vec::from_iter(rows.iter().map(|row| (row, Change::Complete)))).await?;
         self.relay().await

@@ -1,8 +1,9 @@
-//! Runs random workers, kills and operators' actions on a batch, and compares it with the barrier's model.
+//! Runs random workers, kills, outages and operators' actions on a batch, and compares it with the barrier's model.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sendoff_core::Result;
+use sendoff_core::barrier::members::{Removal, release};
 use sendoff_core::barrier::{self, BarrierId, Counting, Policy, Reason};
 use sendoff_core::store::delivery::{
     BatchAction, Change, DeliveryRow, DeliveryState, GiveUp, MemberResult, Release, Update, Want,
@@ -10,29 +11,36 @@ use sendoff_core::store::delivery::{
 use sendoff_core::time::Timestamp;
 
 use super::batch::member;
-use super::fixture::{Client, Subject, start};
+use super::fixture::{Client, HOUR, Subject, start};
 use crate::barrier::model::{Member, Model};
 use crate::cases::scaled;
 
-struct Run<'a> {
+struct Run<'a, S> {
+    subject: &'a S,
     client: &'a Client,
     random: fastrand::Rng,
     batch: String,
     model: Model,
     /// What workers believe that they have claimed.
     running: Vec<DeliveryRow>,
+    /// Whether each message that is gone was handled.
+    ended: BTreeMap<String, bool>,
+    /// The messages that the subscriber `billing` has handled.
+    billed: BTreeSet<String>,
+    is_cancelled: bool,
+    has_aged: bool,
     sent: usize,
     continuations: usize,
 }
 
-fn quarantine() -> Change {
+pub(super) fn quarantine() -> Change {
     let mut release = Release::default();
     (release.state, release.reason) = (Some(DeliveryState::Quarantined), Some("attempts".into()));
     release.give_up = Some(GiveUp::default());
     release.into()
 }
 
-impl Run<'_> {
+impl<S: Subject> Run<'_, S> {
     /// The members' deliveries may overtake the commands before them.
     async fn send(&mut self) -> Result<String> {
         let (id, topic) = (
@@ -45,10 +53,67 @@ impl Run<'_> {
             .deliveries
             .fan_out(&self.client.deliveries.subscribers().await?, &[original])
             .await?;
-        if self.model.is_open {
-            self.model.members.insert(id.clone(), Member::Pending);
-        }
         Ok(id)
+    }
+
+    fn list(&mut self, id: String) {
+        let member = match self.model.endings.last().filter(|_| !self.model.is_open) {
+            Some(Reason::All | Reason::Unmet) => return,
+            Some(Reason::FirstFailure) => Member::Missing,
+            _ => Member::Pending,
+        };
+        self.model.members.insert(id, member);
+    }
+
+    fn report(&mut self, id: &str, is_success: bool, is_gone: bool) {
+        if self.model.members.contains_key(id) {
+            self.model.ack(&[(id.to_owned(), is_success)]);
+            if is_gone {
+                self.ended.entry(id.to_owned()).or_insert(is_success);
+            }
+        }
+    }
+
+    /// Returns whether the change was accepted. A relay catches up first.
+    async fn change(&mut self, change: barrier::Change) -> Result<bool> {
+        self.relay().await?;
+        if self.has_aged {
+            self.subject.open()?.outbox().sweep(1_000).await?;
+        }
+        Ok(self
+            .client
+            .store
+            .barriers()?
+            .change_barrier(&BarrierId::new(&self.batch)?, &change)
+            .await?
+            .is_ok())
+    }
+
+    async fn reopen(&mut self) -> Result<()> {
+        let is_accepted = !self.is_cancelled && self.model.reopen(None);
+        assert_eq!(
+            self.change(barrier::Change::Reopen(Vec::new())).await?,
+            is_accepted,
+            "{}",
+            self.batch
+        );
+        if is_accepted {
+            self.model.resolve_ended(&self.ended);
+        }
+        Ok(())
+    }
+
+    /// The subscriber `email` turns out to be an old name of `billing`.
+    async fn rename(&mut self, row: &DeliveryRow) -> Result<()> {
+        let (all, id) = (self.client.all().await?, &row.names.id);
+        // The model takes one report at a time.
+        if all.iter().all(|one| (one.subscriber == "email") == (one.seq == row.seq)) {
+            release(&*self.client.deliveries, "email", Removal::Excuse).await?;
+            if all.iter().filter(|one| one.names.id == *id).count() == 1 {
+                self.report(id, self.billed.contains(id), self.billed.contains(id));
+            }
+        }
+        Ok(())
     }
 
     async fn relay(&mut self) -> Result<()> {
@@ -61,8 +126,7 @@ impl Run<'_> {
         let is_failure = [Change::Discard, quarantine()].contains(&change);
         let before = self.client.all().await?;
         let is_found = before.iter().any(|one| (one.seq, one.claim) == (row.seq, row.claim));
-        if is_success {
-            let member = *row.member.clone().unwrap_or_default();
+        if is_success && let Some(member) = row.member.as_deref().cloned() {
             self.client
                 .deliveries
                 .keep_result(&MemberResult::new(member, &row.subscriber, format!("{id:?}")))
@@ -73,37 +137,45 @@ impl Run<'_> {
             self.client.deliveries.update(&[Update::new(row, change.clone())]).await?;
         }
         let is_last = before.iter().filter(|one| one.names.id == *id).count() == 1;
-        if is_found && (is_failure || is_success && is_last) && self.model.members.contains_key(id)
-        {
-            self.model.ack(&[(id.clone(), is_success)]);
+        if is_found && is_success && row.subscriber == "billing" {
+            self.billed.insert(id.clone());
+        }
+        if is_found && (is_failure || is_success && is_last) {
+            self.report(id, is_success, change != quarantine());
         }
         Ok(())
     }
 
     async fn step(&mut self, row: &DeliveryRow) -> Result<()> {
         self.random.shuffle(&mut self.running);
-        match (self.random.u8(..40), self.running.last().cloned()) {
+        match (self.random.u8(..52), self.running.last().cloned()) {
             (0..3, _) => self.relay().await?,
             // Its worker is taken for dead, but may yet answer.
             (3..7, _) if row.claim.is_some() => self.update(row, Release::default().into()).await?,
             (7..9, _) => self.update(row, Change::Discard).await?,
             (9, _) => self.update(row, quarantine()).await?,
-            (10, _) if self.random.u8(..4) == 0 => {
-                self.relay().await?;
-                let cancelled = self
-                    .client
-                    .store
-                    .barriers()?
-                    .change_barrier(&BarrierId::new(&self.batch)?, &barrier::Change::Cancel)
-                    .await?;
-                assert_eq!(cancelled.is_ok(), self.model.cancel(), "{}", self.batch);
+            (10, _) if self.random.u8(..2) == 0 => {
+                assert!(self.change(barrier::Change::Cancel).await?, "{}", self.batch);
+                self.model.cancel();
+                self.is_cancelled = true;
             }
+            (40..44, _) => self.reopen().await?,
+            // A handler forwards its headers.
+            (44..46, _) if self.sent < 7 => drop(self.send().await?),
+            (46..50, _) if !self.has_aged => self.rename(row).await?,
             _ if row.state == DeliveryState::Quarantined => {
                 self.update(row, Release::requeue().into()).await?
+            }
+            (50.., _)
+                if self.model.is_open
+                    && self.model.members.get(&row.names.id) == Some(&Member::Pending) =>
+            {
+                self.has_aged |= self.subject.age(HOUR * 24 * 8).await
             }
             (11..15, Some(_)) if self.sent < 7 => {
                 let id = self.send().await?;
                 self.client.command(BatchAction::Add, &self.batch, &id).await?;
+                self.list(id);
             }
             (choice @ 15..30, Some(own)) => {
                 self.running.pop();
@@ -116,7 +188,21 @@ impl Run<'_> {
                     from: Timestamp::UNIX_EPOCH,
                     rows_max: 2,
                 };
-                self.running.extend(self.client.want(want).await?);
+                let is_up_to_date = self.random.bool();
+                if is_up_to_date {
+                    self.relay().await?;
+                }
+                for row in self.client.want(want).await? {
+                    let is_listed = self.model.members.contains_key(&row.names.id);
+                    if is_listed || is_up_to_date {
+                        assert_eq!(
+                            (row.member.is_some(), row.is_cancelled),
+                            (is_listed, is_listed && self.is_cancelled),
+                            "{row:?}"
+                        );
+                    }
+                    self.running.push(row);
+                }
             }
         }
         Ok(())
@@ -127,13 +213,13 @@ impl Run<'_> {
         let Self { client, batch, model, .. } = &*self;
         let status = client.store.barriers()?.barrier_status(&BarrierId::new(batch)?).await?;
         assert_eq!(
-            Vec::from_iter(status.and_then(|status| status.reason)),
-            model.endings,
+            status.map(|status| (status.epoch as usize, status.reason)),
+            Some((model.endings.len(), model.endings.last().copied())),
             "{batch}"
         );
         assert_eq!(
             self.continuations,
-            usize::from(model.endings != [Reason::Cancelled]),
+            model.endings.iter().filter(|reason| **reason != Reason::Cancelled).count(),
             "{batch}"
         );
         let outcomes = client.outcomes(batch).await?;
@@ -142,6 +228,7 @@ impl Run<'_> {
             model.names(&[Member::Succeeded, Member::Failed])
         );
         for (id, outcome) in outcomes {
+            assert!(!outcome.is_ok() || self.billed.contains(&id), "{id} was never handled");
             let result = (model.members[&id] == Member::Succeeded).then(|| id.clone());
             assert_eq!(
                 (outcome.is_ok(), outcome.result().map(barrier::Json::to_text)),
@@ -153,9 +240,9 @@ impl Run<'_> {
     }
 }
 
-/// Once every member's message has ended, there is one continuation, and each member has its first outcome.
+/// Once every member's message has ended, the batch has ended too. Each completion has one continuation.
 pub async fn a_batch_continues_once_whatever_happens<S: Subject>() -> Result<()> {
-    let (_subject, client) = start::<S>().await?;
+    let (subject, client) = start::<S>().await?;
     for seed in 0..scaled(12, 200) {
         let policy = match seed % 4 {
             0 => Policy::all().or_first_failure(),
@@ -175,6 +262,11 @@ pub async fn a_batch_continues_once_whatever_happens<S: Subject>() -> Result<()>
             endings: Vec::new(),
         };
         let mut run = Run {
+            subject: &subject,
+            ended: BTreeMap::new(),
+            billed: BTreeSet::new(),
+            is_cancelled: false,
+            has_aged: false,
             client: &client,
             random: fastrand::Rng::with_seed(seed),
             batch,
@@ -184,11 +276,15 @@ pub async fn a_batch_continues_once_whatever_happens<S: Subject>() -> Result<()>
             continuations: 0,
         };
         for _ in names {
-            run.send().await?;
+            let id = run.send().await?;
+            run.list(id);
         }
         while let Some(row) = run.random.choice(client.all().await?) {
             run.step(&row).await?;
         }
+        run.check().await?;
+        // Nothing is left to run, so each member now shows what became of its message.
+        run.reopen().await?;
         run.check().await?;
     }
     Ok(())

@@ -25,6 +25,12 @@ pub trait Subject: Sized + Send + Sync + 'static {
 
     /// Makes each claim wait 300 ms before its commit. A store with one writer need not.
     async fn delay_claims(&self) {}
+
+    /// Lets this much time pass for barriers, delayed messages and message keys, with no process running.
+    /// Returns false if the subject cannot do that. The cases then check only what needs no time.
+    async fn age(&self, _by: Duration) -> bool {
+        false
+    }
 }
 
 /// A worker of the subscriber `billing`, and a relay.

@@ -10,6 +10,7 @@
 
 pub mod admin;
 pub mod batch;
+pub mod batch_life;
 pub mod batch_model;
 pub mod claim;
 pub mod fan_out;
@@ -19,7 +20,7 @@ pub mod model;
 pub use fixture::Subject;
 
 /// The number of cases in the suite.
-pub const CASES: usize = 23;
+pub const CASES: usize = 28;
 
 /// Checks a generated list of cases against the committed count and the source files.
 pub fn check_the_list(listed: &[&str]) {
@@ -29,6 +30,7 @@ pub fn check_the_list(listed: &[&str]) {
         &[
             include_str!("admin.rs"),
             include_str!("batch.rs"),
+            include_str!("batch_life.rs"),
             include_str!("batch_model.rs"),
             include_str!("claim.rs"),
             include_str!("fan_out.rs"),
@@ -55,6 +57,13 @@ macro_rules! delivery_suite {
                 a_message_leaves_its_success_to_its_child
                 a_cancellation_reaches_nested_batches
                 the_backlog_has_only_possible_answers
+            }
+            batch_life {
+                a_batch_lasts_as_long_as_its_delayed_members
+                an_earlier_message_with_its_id_does_not_hold_a_member
+                a_retry_leads_to_a_second_continuation
+                an_ended_batch_can_be_cancelled
+                a_deadline_waits_only_for_possible_answers
             }
             batch_model {
                 a_batch_continues_once_whatever_happens

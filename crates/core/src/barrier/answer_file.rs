@@ -11,6 +11,20 @@ use super::outcome::Outcome;
 use crate::text::{self, FILE_BYTES_MAX};
 
 const FAILURES: [&str; 4] = ["error", "failed", "failure", "rejected"];
+const SUCCESSES: [&str; 12] = [
+    "ok",
+    "success",
+    "successful",
+    "succeeded",
+    "accepted",
+    "approved",
+    "complete",
+    "completed",
+    "done",
+    "processed",
+    "received",
+    "true",
+];
 const FIELDS: [&str; 5] = ["ok", "error", "errors", "result", "run"];
 
 /// Reads the outcome that an acknowledgement file reports, for a [`super::KeySource`].
@@ -62,7 +76,15 @@ fn outcome(fields: &BTreeMap<String, Json>, ascii: &str) -> Result<Outcome, Stri
         None if is_set("error") || is_set("errors") || suggests_failure(ascii) => {
             return Err("it seems to report a failure, but is not a JSON object with ok".to_owned());
         }
-        None => Outcome::ok(),
+        None => {
+            if has_unknown_status(ascii) {
+                tracing::warn!(
+                    event = "probe_status_unknown",
+                    "an answer has an unknown status and counts as a success; give it an `ok` field"
+                );
+            }
+            Outcome::ok()
+        }
     };
     if let Some(error) = field("error") {
         outcome = outcome.with_error(error.to_text());
@@ -80,13 +102,24 @@ fn outcome(fields: &BTreeMap<String, Json>, ascii: &str) -> Result<Outcome, Stri
 
 /// Finds `ok: false` and its usual synonyms in any syntax: nested JSON, YAML, XML, `key=value`.
 fn suggests_failure(ascii: &str) -> bool {
-    let words =
-        || ascii.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
-    words().zip(words().skip(1)).any(|pair| match pair {
+    word_pairs(ascii).any(|pair| match pair {
         ("ok" | "success", value) => value == "false",
         ("status", value) => FAILURES.contains(&value),
         _ => false,
     }) || is_xml_rejection(ascii)
+}
+
+/// Only the first `status` counts, because in XML the second one closes the element.
+fn has_unknown_status(ascii: &str) -> bool {
+    word_pairs(ascii).find(|(name, _)| *name == "status").is_some_and(|(_, value)| {
+        let is_code = value == "code" || value.parse::<u16>().is_ok_and(|code| code / 100 == 2);
+        !is_code && !SUCCESSES.contains(&value)
+    })
+}
+
+fn word_pairs(ascii: &str) -> impl Iterator<Item = (&str, &str)> {
+    let words = ascii.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+    words.clone().zip(words.skip(1))
 }
 
 /// Finds a SOAP fault, or a status element with a failure in an attribute, as in cXML.
@@ -175,6 +208,19 @@ mod tests {
         }
         for end in 1..REJECTION.len() {
             assert!(read(&REJECTION.as_bytes()[..end]).is_err(), "cut at {end}");
+        }
+    }
+
+    #[test]
+    fn only_an_unknown_status_gets_a_warning() {
+        for text in [r#"{"status":"declined"}"#, "<r><status>held</status></r>", "status: 402"] {
+            assert!(
+                super::has_unknown_status(text) && read(text.as_bytes()).unwrap().is_ok(),
+                "{text}"
+            );
+        }
+        for text in [r#"{"status":201}"#, "<r><status>ok</status></r>", "thanks"] {
+            assert!(!super::has_unknown_status(text), "{text}");
         }
     }
 

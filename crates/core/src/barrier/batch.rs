@@ -87,6 +87,34 @@ impl Barriers {
         transaction.append(&commands.unwrap_or_default()).await.map_err(Failed::Driver)
     }
 
+    /// Cancels a batch, and [signals](crate::worker::Delivery::aborted) its running handlers.
+    ///
+    /// # Errors
+    /// As for [`Self::change`].
+    pub async fn abort<D, T: BarrierTransaction<D>>(
+        &self,
+        transaction: &mut T,
+        id: &str,
+    ) -> Result<Changed, Failed<T::Error>> {
+        let command = self.abort_command(id)?;
+        let changed = self.change(transaction, id, &Change::Cancel).await?;
+        transaction.append(&[command]).await.map(|()| changed).map_err(Failed::Driver)
+    }
+
+    /// [`Self::abort`] for blocking drivers.
+    ///
+    /// # Errors
+    /// See [`Self::abort`].
+    pub fn abort_blocking<D, T: BlockingBarrierTransaction<D>>(
+        &self,
+        transaction: &T,
+        id: &str,
+    ) -> Result<Changed, Failed<T::Error>> {
+        let command = self.abort_command(id)?;
+        let changed = self.change_blocking(transaction, id, &Change::Cancel)?;
+        transaction.append(&[command]).map(|()| changed).map_err(Failed::Driver)
+    }
+
     /// [`Self::fan_out`] for blocking drivers.
     ///
     /// # Errors
@@ -135,6 +163,12 @@ impl Barriers {
         let grown = self.change_blocking(transaction, parent, &self.growth(parent, &[child])?);
         let commands = commands(BatchAction::Nest, parent, &[child], grown)?;
         transaction.append(&commands.unwrap_or_default()).map_err(Failed::Driver)
+    }
+
+    fn abort_command<E>(&self, id: &str) -> Result<Message, Failed<E>> {
+        let invalid = |error| Failed::invalid(&error);
+        refuse_tenant(self.id(id).map_err(invalid)?.tenant()).map_err(Failed::Refused)?;
+        BatchCommand::new(BatchAction::Abort, id, Vec::new(), None).message().map_err(invalid)
     }
 
     fn growth<E>(&self, id: &str, names: &[&str]) -> Result<Change, Failed<E>> {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Answer;
-use super::answer::{Ack, AckBatch};
+use super::answer::{Ack, AckBatch, AckedBatch, MemberAnswer};
 use super::json::Json;
 use super::name::{BarrierId, MemberName};
 use super::outcome::Outcome;
@@ -55,6 +55,20 @@ impl BatchCommand {
         Ok(AckBatch::new(BarrierId::new(&self.batch)?, acks).by(Self::CHANNEL))
     }
 
+    /// Those of a report's acknowledgements that a reopening will need: their messages are gone, and their
+    /// members have not succeeded. `None` if there are none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn final_acks(&self, mut batch: AckBatch, acked: &Answer<AckedBatch>) -> Option<AckBatch> {
+        let mut answers = acked.as_ref().ok().filter(|_| self.is_final())?.answers.iter();
+        batch.acks.retain(|one| match answers.next() {
+            Some(MemberAnswer::Duplicate { winner, .. }) => !winner.outcome().is_ok(),
+            Some(MemberAnswer::Refused(refusal)) => refusal.code() == RefusalCode::Conflict,
+            _ => !one.outcome.is_ok(),
+        });
+        (!batch.acks.is_empty()).then_some(batch)
+    }
+
     /// Decides what the relay does with the command after it was applied.
     ///
     /// # Errors
@@ -70,6 +84,14 @@ impl BatchCommand {
                 detail,
             )),
             (RefusalCode::Cancelled, _) => Ok(()),
+            (RefusalCode::Conflict, BatchAction::Add | BatchAction::Nest) => {
+                tracing::warn!(
+                    event = "batch_ended", barrier = self.batch, members = self.members.len(), %refusal,
+                    "the batch had finished before these members or this child were added, as an empty one does \
+                     at once; create it unsealed, and seal it after the last addition"
+                );
+                Ok(())
+            }
             (RefusalCode::Conflict | RefusalCode::Expired, _)
             | (RefusalCode::NotFound, BatchAction::Report) => {
                 tracing::warn!(event = "batch_ended", barrier = self.batch, members = self.members.len(), %refusal, "no barrier waits for these members");

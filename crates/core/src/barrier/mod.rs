@@ -20,6 +20,8 @@ mod failed;
 mod json;
 mod keys;
 pub(crate) mod late;
+#[doc(hidden)]
+pub mod members;
 mod name;
 mod near;
 mod outcome;

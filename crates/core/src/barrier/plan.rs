@@ -10,10 +10,11 @@ use super::name::{BarrierId, MemberName, check, digest};
 use super::policy::Policy;
 use super::refusal::{Refusal, RefusalCode};
 use super::{Answer, LAST_ACK_BEFORE, LIVES, MEMBERS_MAX, STATE_BYTES_MAX};
-use crate::message::Message;
+use crate::message::{Message, TopicPattern};
 
 /// The maximum size of a probe, in bytes.
 const PROBE_BYTES_MAX: usize = 16_384;
+const ANSWER_TOPICS_MAX: usize = 100;
 
 /// The definition of a new barrier. It is always valid: only [`PlanBuilder::build`] can make one.
 ///
@@ -34,6 +35,7 @@ pub struct Plan {
     state: Option<Json>,
     deadline: Option<Duration>,
     on_deadline: OnDeadline,
+    answered_by: Vec<TopicPattern>,
     policy: Policy,
     sealed: bool,
     parent: Option<Parent>,
@@ -94,6 +96,7 @@ impl Plan {
                 state: None,
                 deadline: None,
                 on_deadline: OnDeadline::Mark,
+                answered_by: Vec::new(),
                 policy: Policy::all(),
                 sealed: true,
                 parent: None,
@@ -146,6 +149,12 @@ impl Plan {
     #[must_use]
     pub fn on_deadline(&self) -> OnDeadline {
         self.on_deadline
+    }
+
+    /// The topics that its deadline waits for. Without any, it waits for all topics.
+    #[must_use]
+    pub fn answered_by(&self) -> &[TopicPattern] {
+        &self.answered_by
     }
 
     /// The completion policy.
@@ -239,6 +248,13 @@ impl PlanBuilder {
     /// Sets the action at the deadline.
     pub fn on_deadline(mut self, on_deadline: OnDeadline) -> Self {
         self.plan.on_deadline = on_deadline;
+        self
+    }
+
+    /// Names the topics whose handlers acknowledge the members, at most 100. The deadline then waits only
+    /// for earlier messages of these topics.
+    pub fn answered_by(mut self, topics: impl IntoIterator<Item = TopicPattern>) -> Self {
+        self.plan.answered_by = topics.into_iter().collect();
         self
     }
 
@@ -355,6 +371,9 @@ impl Plan {
             state.check("state")?;
         }
         self.check_deadline()?;
+        if self.answered_by.len() > ANSWER_TOPICS_MAX {
+            return Err(invalid(format!("answered_by has more than {ANSWER_TOPICS_MAX} topics")));
+        }
         if let Some(parent) = &self.parent {
             BarrierId::of_tenant(self.id.tenant(), parent.id.as_str())
                 .map_err(|error| invalid(format!("the parent: {error}")))?;

@@ -6,6 +6,8 @@ use tokio::sync::OwnedMutexGuard;
 
 use crate::barrier::plain::{BarrierCounts, Found, Header};
 use crate::barrier::{BarrierId, EVIDENCE_MAX, Evidence, Json, MemberName};
+use crate::message::TopicPattern;
+use crate::store::delivery::Cancellation;
 
 /// All barriers.
 #[derive(Default)]
@@ -20,6 +22,8 @@ pub(super) struct BarrierTables {
 pub(super) struct StoredBarrier {
     pub(super) header: Header,
     pub(super) state: Option<Json>,
+    pub(super) answered_by: Vec<TopicPattern>,
+    pub(super) cancellation: Option<Cancellation>,
     pub(super) counts: BarrierCounts,
     pub(super) members: BTreeMap<MemberName, Row>,
     pub(super) pending: BTreeSet<MemberName>,
@@ -31,6 +35,7 @@ pub(super) struct StoredBarrier {
 pub(super) struct Row {
     pub(super) group: String,
     pub(super) found: Found,
+    pub(super) final_outcome: Option<String>,
 }
 
 impl Row {
@@ -45,6 +50,7 @@ enum Undo {
     Added(i64, Option<i64>),
     Header(Box<Header>),
     Counts(i64, BarrierCounts),
+    Cancellation(i64, Option<Cancellation>),
     Member(i64, MemberName, Option<Row>),
 }
 
@@ -87,6 +93,8 @@ impl Session {
         let barrier = StoredBarrier {
             header: Header { no, ..header.clone() },
             state: state.cloned(),
+            answered_by: Vec::new(),
+            cancellation: None,
             counts: BarrierCounts::default(),
             members: BTreeMap::new(),
             pending: BTreeSet::new(),
@@ -101,6 +109,19 @@ impl Session {
         if let Some(barrier) = self.tables.barriers.get_mut(&header.no) {
             let before = std::mem::replace(&mut barrier.header, header.clone());
             self.undo.push(Undo::Header(Box::new(before)));
+        }
+    }
+
+    /// Only a new barrier gets these, so undoing its insert undoes this too.
+    pub(super) fn set_answered_by(&mut self, no: i64, topics: &[TopicPattern]) {
+        if let Some(barrier) = self.tables.barriers.get_mut(&no) {
+            barrier.answered_by = topics.to_vec();
+        }
+    }
+
+    pub(super) fn set_cancellation(&mut self, no: i64, how: Cancellation) {
+        if let Some(barrier) = self.tables.barriers.get_mut(&no) {
+            self.undo.push(Undo::Cancellation(no, barrier.cancellation.replace(how)));
         }
     }
 
@@ -130,6 +151,16 @@ impl BarrierTables {
         self.barriers.get(self.ids.get(id)?)
     }
 
+    pub(super) fn batch(&self, id: &str) -> Option<&StoredBarrier> {
+        self.last(&BarrierId::new(id).ok()?)
+    }
+
+    pub(super) fn is_child(&self, id: &str, parent: &str) -> bool {
+        self.batch(id)
+            .and_then(|child| child.header.parent.as_ref())
+            .is_some_and(|own| own.id == parent)
+    }
+
     fn undo(&mut self, undo: Undo) {
         match undo {
             Undo::Added(no, before) => {
@@ -143,6 +174,11 @@ impl BarrierTables {
             Undo::Header(header) => {
                 if let Some(barrier) = self.barriers.get_mut(&header.no) {
                     barrier.header = *header;
+                }
+            }
+            Undo::Cancellation(no, before) => {
+                if let Some(barrier) = self.barriers.get_mut(&no) {
+                    barrier.cancellation = before;
                 }
             }
             Undo::Counts(no, counts) => {

@@ -11,12 +11,13 @@ use super::row::Stored;
 use super::shared::{Shared, later, micros};
 use super::state::{ADDRESS, State};
 use super::tables::{Admission, DeliveryTables};
+use crate::barrier::members::check_claims;
 use crate::error::Result;
 use crate::inbox::ConsumerName;
 use crate::store::delivery::{
     Change, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
-    Exchange, FanOut, GiveUp, MessageNames, NewDelivery, Original, Queues, Release, Subscribers,
-    Update, Want, WorkerReport,
+    EndedDelivery, Exchange, FanOut, GiveUp, MessageNames, NewDelivery, Original, Queues, Release,
+    Subscribers, Update, Want, WorkerReport,
 };
 use crate::store::{FailedAttempt, PauseScope};
 use crate::time::Timestamp;
@@ -85,10 +86,17 @@ impl MemoryDeliveries {
                 row.names.source.clone(),
                 row.names.id.clone(),
             );
-            let is_applied =
-                matches!(state.inbox.admitted.get(&key), Some(Admission::Committed(_)));
+            let (is_applied, is_repeat) = match state.inbox.admitted.get(&key) {
+                Some(Admission::Committed(at)) => (true, tables.is_repeat(row, micros(*at))),
+                _ => (false, false),
+            };
             let behind = tables.behind(row).take(1).count() as u64;
-            rows.push(DeliveryRow { is_applied, behind, ..tables.read(row, usize::MAX, now) });
+            rows.push(DeliveryRow {
+                is_applied,
+                is_repeat,
+                behind,
+                ..tables.read(row, usize::MAX, now)
+            });
         }
         Ok(Claims {
             rows,
@@ -162,7 +170,7 @@ impl DeliveryStore for MemoryDeliveries {
 
     async fn exchange(&self, exchange: &Exchange) -> Result<Claims> {
         let mut claims = self.claim(exchange)?;
-        self.mark_cancelled(&mut claims.rows).await;
+        check_claims(self, &mut claims.rows).await?;
         Ok(claims)
     }
 
@@ -266,8 +274,15 @@ impl State {
             }
             found.push(is_found);
         }
-        for member in updates.iter().filter_map(Update::success) {
-            if !self.deliveries.rows.values().any(|row| row.member.as_deref() == Some(member)) {
+        for (member, sent_at) in
+            updates.iter().filter_map(|one| Some((one.success()?, one.sent_at)))
+        {
+            if !self
+                .deliveries
+                .rows
+                .values()
+                .any(|row| row.member.as_deref() == Some(member) && row.sent_at == sent_at)
+            {
                 self.report(member, None, now);
             }
         }
@@ -279,6 +294,16 @@ impl State {
 impl DeliveryTables {
     pub(super) fn has(&self, source: &str, id: &str) -> bool {
         self.rows.values().any(|row| row.names.id == id && row.names.source == source)
+    }
+
+    fn is_repeat(&self, row: &DeliveryRow, admitted_at: Timestamp) -> bool {
+        admitted_at < row.sent_at
+            || self.outcomes.values().any(|one| {
+                (&one.subscriber, &one.names.source, &one.names.id)
+                    == (&row.subscriber, &row.names.source, &row.names.id)
+                    && one.outcome == EndedDelivery::HANDLED
+                    && one.ended_at >= admitted_at
+            })
     }
 
     fn ready(&self) -> impl Iterator<Item = &DeliveryRow> {
@@ -418,9 +443,11 @@ impl DeliveryTables {
         match change {
             Change::Suspect(suspicion) => row.suspicion = *suspicion,
             Change::Delay(delay) => row.run_at = later(now, *delay),
-            Change::Complete | Change::Duplicate | Change::Discard | Change::Skip => {
-                self.end(*seq, change, now)
-            }
+            Change::Complete
+            | Change::Duplicate
+            | Change::Discard
+            | Change::Waive
+            | Change::Skip => self.end(*seq, change, now),
             Change::Release(change) => {
                 release(row, change, now);
                 change.give_up.iter().for_each(|give_up| self.give_up(*seq, give_up, now));

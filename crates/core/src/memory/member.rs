@@ -9,15 +9,11 @@ use super::delivery::{MemoryDeliveries, between};
 use super::row::{PlainRow, Stored};
 use super::shared::later;
 use super::state::State;
-use crate::barrier::{BarrierId, BarrierState};
 use crate::error::Result;
 use crate::store::delivery::{
-    BatchMember, DeliveryRow, MemberResult, MemberStore, UndeliveredMember,
+    BatchMember, BatchStore, MemberResult, MemberStore, UndeliveredMember,
 };
 use crate::time::Timestamp;
-
-/// How long a claim waits for a transaction that has locked the barriers.
-const LOCK_TIMEOUT: Duration = Duration::from_millis(100);
 
 #[async_trait]
 impl MemberStore for MemoryDeliveries {
@@ -62,6 +58,10 @@ impl MemberStore for MemoryDeliveries {
         Ok(())
     }
 
+    fn batches(&self) -> Option<&dyn BatchStore> {
+        Some(self)
+    }
+
     async fn backlog(&self, within: Duration) -> Result<BTreeMap<String, Timestamp>> {
         let (state, now) = self.lock()?;
         let tables = &state.deliveries;
@@ -88,28 +88,21 @@ impl MemberStore for MemoryDeliveries {
     }
 }
 
-impl MemoryDeliveries {
-    pub(super) async fn mark_cancelled(&self, rows: &mut [DeliveryRow]) {
-        if rows.iter().all(|row| row.member.is_none()) {
-            return;
-        }
-        let Ok(tables) = tokio::time::timeout(LOCK_TIMEOUT, self.0.barriers.lock()).await else {
-            return;
-        };
-        let header = |id: &str| {
-            Some(&tables.barriers.get(tables.ids.get(&BarrierId::new(id).ok()?)?)?.header)
-        };
-        for row in rows {
-            let own = row.member.as_ref().and_then(|member| header(&member.batch));
-            row.is_cancelled =
-                std::iter::successors(own, |child| header(&child.parent.as_ref()?.id))
-                    .take(BatchMember::DEPTH_MAX)
-                    .any(|one| one.state == BarrierState::Cancelled);
-        }
-    }
-}
-
 impl State {
+    /// The messages and deliveries that have a batch's header.
+    pub(super) fn members(&self, with_quarantined: bool) -> impl Iterator<Item = BatchMember> {
+        let messages =
+            self.rows.values().filter(move |row| with_quarantined || row.quarantine.is_none());
+        let deliveries = self
+            .deliveries
+            .rows
+            .values()
+            .filter(move |row| with_quarantined || row.quarantined_at.is_none());
+        messages
+            .filter_map(Stored::member)
+            .chain(deliveries.filter_map(|row| row.member.as_deref().cloned()))
+    }
+
     pub(super) fn report(&mut self, member: &BatchMember, error: Option<&str>, now: Timestamp) {
         if let Ok(message) = member.report(error).message() {
             let plain = PlainRow::of(&message);

@@ -13,6 +13,7 @@ mod admin;
 mod backlog;
 mod barrier;
 mod barrier_tables;
+mod batch;
 mod claim;
 mod delivery;
 mod fetch;

@@ -13,6 +13,7 @@ use super::row::{PlainRow, Stored};
 use super::shared::Shared;
 use super::state::{ADDRESS, Pair, SCHEMA_VERSION, State};
 use super::transaction::MemoryTransaction;
+use crate::barrier::members::renew_for_task;
 use crate::barrier::{KeySource, run_task};
 use crate::error::Result;
 use crate::lane::LANES_DEFAULT;
@@ -304,6 +305,7 @@ impl OutboxStore for MemoryStore {
     }
 
     async fn attend(&self, message: &Message) -> Result<(), PublishError> {
+        renew_for_task(&MemoryDeliveries(Arc::clone(&self.shared)), message).await?;
         match BatchCommand::of(message)? {
             Some(command) => command.conclude(self.apply_batch(&command).await),
             None => run_task(self, message).await,

@@ -46,6 +46,7 @@ pub struct Routes {
     takes_all: Option<usize>,
     /// The topics that are published even if they have a subscriber.
     pub(super) shared: Vec<TopicPattern>,
+    pub(super) resolves_members: bool,
 }
 
 /// A named target and its settings.
@@ -87,6 +88,7 @@ impl Routes {
             rules: vec![(TopicPattern::any(), 0)],
             takes_all: Some(0),
             shared: vec![TopicPattern::any()],
+            resolves_members: false,
         }
     }
 
@@ -100,6 +102,13 @@ impl Routes {
     #[must_use]
     pub fn sharing(self, topics: Vec<TopicPattern>) -> Self {
         Self { shared: topics, ..self }
+    }
+
+    /// Lets a confirmed publish resolve a batch's member that no subscriber takes. Otherwise such a member
+    /// waits for an acknowledgement. This needs lanes, and an outbox that has a subscriber.
+    #[must_use]
+    pub fn resolving_members(self) -> Self {
+        Self { resolves_members: true, ..self }
     }
 
     /// The name of the topic's target, or `None` if no rule matches.
@@ -254,6 +263,7 @@ impl RoutesBuilder {
             .collect::<Result<Vec<_>>>()?;
         let takes_all = rules.first().filter(|(topics, _)| *topics == TopicPattern::any());
         Ok(Routes {
+            resolves_members: false,
             shared: rules.iter().map(|(topics, _)| topics.clone()).collect(),
             takes_all: takes_all.map(|(_, place)| *place),
             targets: targets

@@ -7,15 +7,15 @@ use std::time::Duration;
 use super::deadlines::Deadlines;
 use super::local_worker::LocalWorker;
 use super::route::Routes;
+use crate::barrier::members::give_up;
 use crate::barrier::{InternalTask, TaskKind};
 use crate::error::{Error, Result};
 use crate::message::Message;
 use crate::publisher::{PublishError, Publisher};
-use crate::store::delivery::{DeliveryStore, Listing, Subscribers, TargetsOf, announced};
+use crate::store::delivery::{
+    BatchCommand, DeliveryStore, Listing, Subscribers, TargetsOf, announced,
+};
 use crate::store::{FetchRequest, FetchResult, OutboxStore};
-
-/// The error of a quarantined message that a worker requeues once someone takes it.
-pub(crate) const NO_SUBSCRIBER: &str = "no subscriber or target takes this topic";
 
 /// The address of a worker's relay that has no target.
 pub(crate) const NO_TARGET: &str = "worker:";
@@ -88,6 +88,12 @@ impl Registry {
             && (host.is_none() || task.tenant.is_empty())
         {
             self.deadlines.check(&*store, &all, &task, message).await?;
+        }
+        if let Some(store) = self.store(outbox)
+            && let Some(batches) = store.batches()
+            && let Ok(Some(command)) = BatchCommand::of(message)
+        {
+            give_up::wait(batches, &command).await?;
         }
         match host {
             Some(host) => host.publish(message).await,

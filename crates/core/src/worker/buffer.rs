@@ -25,6 +25,15 @@ pub(super) struct Job {
     pub(super) expires_at: Option<Instant>,
 }
 
+impl Job {
+    /// Whether this time may have passed since the claim. A job with a key may have waited in its line.
+    pub(super) fn may_be_older_than(&self, time: Duration) -> bool {
+        self.row.line.is_some()
+            || suspects::is_suspect(&self.row)
+            || self.expires_at.is_none_or(|at| at + time < Instant::now() + STARTS_WITHIN)
+    }
+}
+
 /// A line whose first delivery this worker has.
 struct ClaimedLine {
     subscriber: usize,

@@ -1,14 +1,18 @@
 //! One call of a subscriber's handler.
 
+use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::attempt::AttemptResult;
 use super::buffer::Job;
+use super::cancellations::KNOWN_WITHIN;
 use super::handler::Delivery;
 use super::setup::Setup;
 use crate::consumer::DeliveryClaim;
@@ -26,7 +30,12 @@ pub(super) fn call(
     jobs: &[Job],
     before: Option<Update>,
 ) -> impl Future<Output = AttemptResult> + use<> {
-    let deliveries = Vec::from_iter(jobs.iter().map(|job| delivery(setup, subscriber, job)));
+    let batches = BTreeSet::from_iter(
+        jobs.iter().filter_map(|job| Some(job.row.member.as_ref()?.batch.clone())),
+    );
+    let has_waited =
+        !batches.is_empty() && jobs.iter().any(|job| job.may_be_older_than(KNOWN_WITHIN));
+    let mut deliveries = Vec::from_iter(jobs.iter().map(|job| delivery(setup, subscriber, job)));
     let setup = Arc::clone(setup);
     setup.progress.begun(jobs.len() as u64);
     async move {
@@ -35,32 +44,51 @@ pub(super) fn call(
         {
             return AttemptResult::Cancelled;
         }
-        let one = &setup.subscribers[subscriber];
-        // A message can be quarantined several times. Each give-up delivery has its own consumer name, so
-        // that the inbox does not take it for a duplicate.
-        let give_up = deliveries.first().filter(|first| first.give_up.is_some());
-        let consumer = give_up.and_then(|first| {
-            ConsumerName::new(format!("{}:{}", one.name, first.claim.seq).as_str()).ok()
-        });
-        let members = deliveries.iter().filter(|one| one.member.is_some());
-        let claims = Vec::from_iter(members.map(|one| one.claim.clone()));
-        let handle = async {
-            one.handler
-                .handle(consumer.as_ref().unwrap_or(&one.name), deliveries, one.timeout)
-                .await
+        let Some(store) = setup.deliveries.batches().filter(|_| !batches.is_empty()) else {
+            return attempt(&setup, subscriber, deliveries).await;
         };
-        match AssertUnwindSafe(handle).catch_unwind().await.map(AttemptResult::from) {
-            Ok(AttemptResult::Disconnected(error)) => {
-                match timeout(PROBE_TIMEOUT, setup.deliveries.queues()).await {
-                    Ok(Ok(_)) => AttemptResult::Disconnected(error),
-                    // The database is down for the worker too, so the message is not to blame.
-                    _ => AttemptResult::Unavailable(PublishError::unreachable(error.detail())),
-                }
-            }
-            Ok(AttemptResult::Applied) => keep_results(&setup, &claims).await,
-            Ok(result) => result,
-            Err(_) => AttemptResult::Failed(PublishError::failed("the handler panicked")),
+        // A member that is released here is skipped at its next claim.
+        if has_waited && setup.cancellations.is_cancelled(store, &batches).await {
+            return AttemptResult::Cancelled;
         }
+        let abort = watch::Sender::new(false);
+        deliveries.iter_mut().for_each(|one| one.abort = Some(abort.subscribe()));
+        let mut running = pin!(attempt(&setup, subscriber, deliveries));
+        tokio::select! {
+            biased;
+            result = &mut running => return result,
+            () = setup.cancellations.aborted(store, &batches) => abort.send_replace(true),
+        };
+        Some(running.await)
+            .filter(|result| !result.blames_a_message())
+            .unwrap_or(AttemptResult::Cancelled)
+    }
+}
+
+async fn attempt(setup: &Setup, subscriber: usize, deliveries: Vec<Delivery>) -> AttemptResult {
+    let one = &setup.subscribers[subscriber];
+    // A message can be quarantined several times. Each give-up delivery has its own consumer name, so
+    // that the inbox does not take it for a duplicate.
+    let give_up = deliveries.first().filter(|first| first.give_up.is_some());
+    let consumer = give_up.and_then(|first| {
+        ConsumerName::new(format!("{}:{}", one.name, first.claim.seq).as_str()).ok()
+    });
+    let members = deliveries.iter().filter(|one| one.member.is_some());
+    let claims = Vec::from_iter(members.map(|one| one.claim.clone()));
+    let handle = async {
+        one.handler.handle(consumer.as_ref().unwrap_or(&one.name), deliveries, one.timeout).await
+    };
+    match AssertUnwindSafe(handle).catch_unwind().await.map(AttemptResult::from) {
+        Ok(AttemptResult::Disconnected(error)) => {
+            match timeout(PROBE_TIMEOUT, setup.deliveries.queues()).await {
+                Ok(Ok(_)) => AttemptResult::Disconnected(error),
+                // The database is down for the worker too, so the message is not to blame.
+                _ => AttemptResult::Unavailable(PublishError::unreachable(error.detail())),
+            }
+        }
+        Ok(AttemptResult::Applied) => keep_results(setup, &claims).await,
+        Ok(result) => result,
+        Err(_) => AttemptResult::Failed(PublishError::failed("the handler panicked")),
     }
 }
 
@@ -92,5 +120,6 @@ fn delivery(setup: &Setup, subscriber: usize, Job { row, message, .. }: &Job) ->
         around: setup.around.clone(),
         completions: Arc::clone(&setup.completions),
         member: row.member.clone(),
+        abort: None,
     }
 }

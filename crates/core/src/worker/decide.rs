@@ -10,13 +10,16 @@ use crate::message::Message;
 use crate::publisher::PublishError;
 use crate::relay::{Hold, Report};
 use crate::store::delivery::{
-    DeliveryRow, DeliveryState, Failure, Order, Quarantine, QueueKind, Subscribers, Transition,
-    prefixed, queue,
+    DeliveryRow, DeliveryState, Failure, Membership, Order, Quarantine, QueueKind, Subscribers,
+    Transition, prefixed, queue,
 };
 use crate::store::{FailedAttempt, PauseScope, QuarantineReason};
 
 /// The wait of a delivery that is left to other workers, so that they do not pass it back and forth.
 pub(super) const PASS_AFTER: Duration = Duration::from_secs(1);
+
+/// About how long the relay takes to apply a command that adds members.
+const LISTED_WITHIN: Duration = Duration::from_millis(200);
 
 /// What to store, and what to report once it is stored.
 pub(super) struct Decision {
@@ -52,6 +55,9 @@ pub(super) fn before_handler(
     let topic = message.topic();
     Err(Box::new(if row.is_applied {
         duplicate(setup, row).into()
+    } else if row.is_cancelled && row.membership == Membership::Undecided {
+        // Only a member may be skipped, and the list is not up to date yet.
+        Transition::Return { wait: LISTED_WITHIN }.into()
     } else if row.is_cancelled {
         Transition::Skip.into()
     } else if let Some(pause) = queue::pause_for(pauses, &row.subscriber, topic, message.key()) {
@@ -79,6 +85,14 @@ pub(super) fn after_handler(setup: &Setup, row: &DeliveryRow, result: &AttemptRe
     };
     Decision::from(match result {
         AttemptResult::Applied => Transition::Complete,
+        // The next claim reads whose record the inbox has, which decides the member's outcome.
+        AttemptResult::Duplicate if row.member.is_some() && row.failures.is_empty() => {
+            Transition::Excuse(failure(
+                setup,
+                row,
+                &PublishError::failed("the inbox has this id already"),
+            ))
+        }
         AttemptResult::Duplicate => duplicate(setup, row),
         AttemptResult::Cancelled => Transition::Interrupt,
         AttemptResult::Crashed => Transition::Crash { suspicion: suspects::after_crash(row) },
@@ -108,7 +122,9 @@ pub(super) fn after_handler(setup: &Setup, row: &DeliveryRow, result: &AttemptRe
 
 fn duplicate(setup: &Setup, row: &DeliveryRow) -> Transition {
     setup.progress.duplicate_delivery();
-    let (transition, cause) = match row.suspicion > 0 || !row.failures.is_empty() {
+    // A stop or a crash of the database can interrupt an attempt without a trace, so a member fails only on proof.
+    let may_have_run = row.member.is_some() || row.suspicion > 0 || !row.failures.is_empty();
+    let (transition, cause) = match may_have_run && !row.is_repeat {
         true => (Transition::Complete, "an interrupted attempt may have committed"),
         false => (Transition::Duplicate, "its id may have been used again"),
     };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use super::values::without_values;
 use crate::barrier::{self, Json};
@@ -58,6 +58,8 @@ pub struct Delivery {
     pub(super) around: Option<Around>,
     pub(super) completions: Arc<Semaphore>,
     pub(super) member: Option<Box<BatchMember>>,
+    /// Only the calls of members have one.
+    pub(super) abort: Option<watch::Receiver<bool>>,
 }
 
 impl Delivery {
@@ -65,6 +67,23 @@ impl Delivery {
     #[must_use]
     pub fn batch(&self) -> Option<&str> {
         self.message.headers().get(barrier::BATCH_HEADER)
+    }
+
+    /// Whether the message's batch was [aborted](barrier::Barriers::abort) during this attempt. If the
+    /// handler then fails, the message is skipped. If it succeeds, its transaction commits as usual.
+    #[must_use]
+    pub fn is_aborted(&self) -> bool {
+        self.abort.as_ref().is_some_and(|signal| *signal.borrow())
+    }
+
+    /// Completes once [`Self::is_aborted`] is true.
+    pub async fn aborted(&self) {
+        if let Some(mut signal) = self.abort.clone()
+            && signal.wait_for(|is_aborted| *is_aborted).await.is_ok()
+        {
+            return;
+        }
+        std::future::pending().await
     }
 
     /// Sets the member's result, which counts if this attempt succeeds. Outside a batch it is dropped.

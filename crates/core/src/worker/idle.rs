@@ -1,8 +1,10 @@
 //! Tells whether subscribers have anything to do now.
 
+use std::time::Duration;
+
 use crate::backend::Store;
 use crate::error::Result;
-use crate::store::delivery::DeliveryFilter;
+use crate::store::delivery::{BatchAction, DeliveryFilter};
 
 const ROWS_MAX: u32 = 10_000;
 
@@ -14,6 +16,12 @@ const ROWS_MAX: u32 = 10_000;
 pub async fn has_work(store: &Store, subscribers: &[String]) -> Result<bool> {
     let (outbox, deliveries) = (store.admin().relay_stats().await?, store.deliveries()?);
     if outbox.due > outbox.retrying + outbox.postponed {
+        return Ok(true);
+    }
+    // A batch's report that waits for a give-up handler counts as postponed.
+    if outbox.postponed > 0
+        && deliveries.backlog(Duration::ZERO).await?.contains_key(BatchAction::Report.topic())
+    {
         return Ok(true);
     }
     let is_own = |owner: &str| subscribers.iter().any(|name| name == owner);

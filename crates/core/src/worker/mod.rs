@@ -8,6 +8,7 @@
 mod attempt;
 mod buffer;
 mod call;
+mod cancellations;
 mod context;
 mod decide;
 mod demand;
@@ -46,7 +47,7 @@ pub use handler::{Delivery, Handler, Outcome};
 pub use idle::has_work;
 pub use in_process::Completion;
 pub use subscriber::Subscriber;
-pub use upgrade::{remove_subscriber, subscribers};
+pub use upgrade::{remove_subscriber, remove_subscriber_with, subscribers};
 pub use values::without_values;
 
 use self::handler::Around;

@@ -2,7 +2,7 @@
 
 use super::setup::Setup;
 use crate::error::Result;
-use crate::relay::subscribers::NO_SUBSCRIBER;
+use crate::store::delivery::NO_SUBSCRIBER;
 use crate::store::delivery::{
     DeliveryFilter, DeliveryRow, DeliveryState, Original, Subscribers, Transition,
 };

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, Semaphore};
 
+use super::cancellations::Cancellations;
 use super::handler::Around;
 use super::subscriber::Subscriber;
 use crate::backend::Store;
@@ -28,6 +29,7 @@ pub(super) struct Setup {
     pub(super) concurrency: usize,
     /// Limits the transactions that complete calls, so that a burst leaves the application some connections.
     pub(super) completions: Arc<Semaphore>,
+    pub(super) cancellations: Cancellations,
     pub(super) around: Option<Around>,
     pub(super) stop_timeout: Duration,
     pub(super) routes: Option<Routes>,
@@ -55,6 +57,7 @@ impl Setup {
             subscribers: Vec::new(),
             concurrency: 4,
             completions: Arc::new(Semaphore::new(0)),
+            cancellations: Cancellations::default(),
             around: None,
             stop_timeout: Duration::from_secs(30),
             routes: None,

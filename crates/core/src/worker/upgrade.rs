@@ -13,9 +13,9 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::members;
 use super::setup::Setup;
 use crate::backend::Store;
+use crate::barrier::members::{self, Released, Removal};
 use crate::error::{Error, Result};
 use crate::message::{TopicPattern, split_subscriber};
 use crate::relay::Hold;
@@ -106,6 +106,19 @@ pub async fn subscribers(store: &Store) -> Result<Subscribers> {
 /// # Errors
 /// As for [`subscribers`].
 pub async fn remove_subscriber(store: &Store, name: &str) -> Result<bool> {
+    Ok(remove_subscriber_with(store, name, Removal::Fail).await?.0)
+}
+
+/// Like [`remove_subscriber`], and also says what became of the members of batches.
+///
+/// # Errors
+/// As for [`subscribers`].
+#[doc(hidden)]
+pub async fn remove_subscriber_with(
+    store: &Store,
+    name: &str,
+    removal: Removal,
+) -> Result<(bool, Released)> {
     let mut removed = subscribers(store).await?;
     removed.topics.retain(|one, _| {
         one == name || (name == Subscribers::RELAYS && one == Subscribers::WORKERS)
@@ -119,8 +132,8 @@ pub async fn remove_subscriber(store: &Store, name: &str) -> Result<bool> {
         }
     }
     store.deliveries()?.register(&removed, Duration::ZERO).await?;
-    members::abandon(&*store.deliveries()?, name).await?;
-    Ok(!removed.topics.is_empty())
+    let released = members::release(&*store.deliveries()?, name, removal).await?;
+    Ok((!removed.topics.is_empty(), released))
 }
 
 pub(super) fn is_old_worker(relay: &LiveRelay) -> bool {

@@ -7,12 +7,12 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use tokio::time::{Instant, sleep};
 
-use super::members::Sweep;
 use super::role::Role;
 use super::setup::Setup;
 use super::undecodable::DeployWatch;
 use super::upgrade::Upgrade;
 use super::{register, requeue};
+use crate::barrier::members::undelivered::Sweep;
 use crate::error::Result;
 use crate::store::delivery::{Peers, Subscribers};
 

@@ -15,7 +15,7 @@ use utoipa::ToSchema;
 use super::access::User;
 use super::failure::{Failure, Result};
 use super::service::Service;
-use crate::operations::barriers::Reconciled;
+use crate::operations::barriers::{self, Reconciled, Retried};
 use crate::operations::messages::{self, Changed as MessagesChanged, Selection};
 use crate::operations::quarantine::{self, Resolution};
 use crate::operations::{display, pauses, resend};
@@ -86,6 +86,8 @@ pub(crate) enum Action {
     Resend(resend::Selection),
     Barrier(BarrierId, Change),
     Reconcile(BarrierId),
+    RetryBatch(BarrierId),
+    AbortBatch(BarrierId),
     Demo(String),
 }
 
@@ -104,6 +106,8 @@ impl Action {
             Self::Barrier(id, Change::Reopen(members)) => ("reopen", barrier(id, json!(members))),
             Self::Barrier(id, _) => ("cancel", barrier(id, Value::Null)),
             Self::Reconcile(id) => ("reconcile", barrier(id, Value::Null)),
+            Self::RetryBatch(id) => ("retry_batch", barrier(id, Value::Null)),
+            Self::AbortBatch(id) => ("abort_batch", barrier(id, Value::Null)),
             Self::Demo(button) => ("demo", json!({ "button": button })),
         };
         (name, display::logged(subject))
@@ -134,6 +138,7 @@ pub(crate) enum Done {
     Resent(Resent),
     Barrier(Changed),
     Reconciled(Reconciled),
+    Retried(Retried),
     Demo { barrier: Option<String> },
 }
 
@@ -147,6 +152,7 @@ impl Done {
             Self::Resent(resent) => resent.sent,
             Self::Barrier(changed) => changed.members,
             Self::Reconciled(found) => found.resolved,
+            Self::Retried(done) => done.requeued,
             Self::Demo { .. } => 0,
         }
     }
@@ -203,6 +209,8 @@ impl Service {
                 let found = self.store()?.barriers()?.reconcile_barrier(id).await??;
                 Done::Reconciled(Reconciled::new(id, &found))
             }
+            Action::RetryBatch(id) => Done::Retried(barriers::retry(self.store()?, id).await??),
+            Action::AbortBatch(id) => Done::Barrier(barriers::abort(self.store()?, id).await??),
             Action::Demo(button) => {
                 let demo = self
                     .config

@@ -1,6 +1,6 @@
 //! Lists and explains barriers. Their state is a payload, so it is left out.
 
-use sendoff_core::barrier::{BarrierId, BarrierState, Outcomes, Page, Refusal, Status};
+use sendoff_core::barrier::{BarrierId, BarrierState, Outcomes, Page, Refusal, Status, Which};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -8,7 +8,7 @@ use super::failure::Result;
 use super::paging::page_size;
 use super::service::Service;
 use crate::operations;
-use crate::operations::why::{self, Explained, MemberMessage};
+use crate::operations::why::{self, Diagnosis, MemberMessage};
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -48,10 +48,10 @@ impl Service {
         Ok((barriers, next_after))
     }
 
-    pub(crate) async fn why(&self, id: &BarrierId) -> Result<Explained> {
-        let found = self.read(why::explain(self.store()?, id)).await?;
+    pub(crate) async fn why(&self, id: &BarrierId) -> Result<Diagnosis> {
+        let found = self.read(why::diagnose(self.store()?, id)).await?;
         let mut found = found.ok_or_else(|| Refusal::not_found(id))?;
-        found.why.status.state_value = None;
+        found.explained.why.status.state_value = None;
         Ok(found)
     }
 
@@ -59,6 +59,16 @@ impl Service {
     pub(crate) async fn may_have_probe(&self, id: &BarrierId) -> Result<bool> {
         let has_probe = self.read(self.store()?.barriers()?.barrier_has_probe(id)).await;
         Ok(!matches!(has_probe, Ok(Some(false))))
+    }
+
+    /// Whether an ended barrier's members are, or were, messages.
+    pub(crate) async fn is_batch(&self, id: &BarrierId) -> Result<bool> {
+        if self.read(why::is_batch(self.store()?, id)).await? {
+            return Ok(true);
+        }
+        let missing =
+            Page { id: id.clone(), which: Which::Missing, after: None, limit: 5, only: None };
+        Ok(!self.member_messages(id, &self.members(&missing).await?).await?.is_empty())
     }
 
     pub(crate) async fn member_messages(

@@ -45,6 +45,9 @@ struct Create {
     #[serde(default)]
     #[schema(value_type = schema::OnDeadline, inline)]
     on_deadline: OnDeadline,
+    /// The topics whose handlers acknowledge the members. The deadline waits only for their earlier messages.
+    #[serde(default)]
+    answered_by: Vec<String>,
     #[schema(value_type = schema::Policy, required = false)]
     policy: Option<Policy>,
     #[serde(default = "default_true")]
@@ -86,7 +89,10 @@ impl Create {
         };
         let id = BarrierId::new(self.id.unwrap_or_default())
             .map_err(|error| invalid(&error.to_string()))?;
-        let mut plan = Plan::builder(id).on_deadline(self.on_deadline);
+        let topics: sendoff_core::Result<Vec<_>> =
+            self.answered_by.iter().map(|topic| topic.parse()).collect();
+        let topics = topics.map_err(|error| invalid(&error.to_string()))?;
+        let mut plan = Plan::builder(id).on_deadline(self.on_deadline).answered_by(topics);
         if let Some(members) = self.members {
             plan = members.add_to(plan);
         }

@@ -60,6 +60,7 @@ fn parse(context: &Context) -> Result<Action> {
         }
         "reopen" => Action::Barrier(barrier()?, Change::Reopen(Vec::new())),
         "cancel" => Action::Barrier(barrier()?, Change::Cancel),
+        "retry-batch" => Action::RetryBatch(barrier()?),
         "demo" => Action::Demo(context.parameter("button")),
         _ => return Err(Failure::new(Code::NoRoute, "there is no such action")),
     })
@@ -75,7 +76,7 @@ fn origin(context: &Context, action: &Action) -> String {
             context.url("/subscribers", &[("name", &context.parameter("name"))])
         }
         Action::Pause(_) | Action::Resume(_) => context.url("/pauses", &[]),
-        Action::Barrier(id, _) | Action::Reconcile(id) => {
+        Action::Barrier(id, _) | Action::Reconcile(id) | Action::RetryBatch(id) => {
             context.url("/barriers", &[("id", id.id()), ("tenant", id.tenant())])
         }
         _ => context.url("", &[]),
@@ -144,6 +145,11 @@ async fn describe(context: &Context, action: &Action) -> Result<Question> {
             scope(&which.scope()?),
             "The paused messages are published in order.",
         ),
+        Action::RetryBatch(id) => (
+            "Retry the failed members",
+            id.to_string(),
+            "Their quarantined messages run again, and the batch then sends another continuation.",
+        ),
         Action::Reconcile(id) => (
             "Run the probe",
             id.to_string(),
@@ -162,7 +168,7 @@ async fn describe(context: &Context, action: &Action) -> Result<Question> {
         Action::Barrier(id, _) => (
             "Cancel the barrier",
             id.to_string(),
-            "It ends without a continuation. This cannot be undone.",
+            "An open barrier ends without a continuation. A batch's members that have not started are skipped. This cannot be undone.",
         ),
         _ => return Err(Failure::invalid("use the buttons on the overview")),
     };

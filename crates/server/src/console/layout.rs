@@ -130,7 +130,7 @@ fn sidebar(context: &Context) -> Markup {
 fn notice(done: &str) -> Option<String> {
     let (action, count) = done.split_once('.')?;
     let (verb, noun) = match action {
-        "requeue" => ("Requeued", "message"),
+        "requeue" | "retry-batch" => ("Requeued", "message"),
         "discard" => ("Discarded", "message"),
         "rerun" => ("Queued", "message"),
         "pause" => ("Added", "pause"),

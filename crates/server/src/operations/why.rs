@@ -1,11 +1,17 @@
 //! Explains what a barrier waits for, with the messages of a batch's pending members.
 
-use sendoff_core::Result;
+use std::collections::BTreeSet;
+
 use sendoff_core::backend::Store;
-use sendoff_core::barrier::{BATCH_HEADER, BarrierId, BarrierState, MemberName, Page, Which, Why};
-use sendoff_core::store::delivery::BatchCommand;
+use sendoff_core::barrier::members::awaited_answer;
+use sendoff_core::barrier::{
+    BATCH_HEADER, BarrierId, BarrierState, DEADLINE_WAIT_MAX, MemberName, OnDeadline, Page, Which,
+    Why,
+};
+use sendoff_core::store::delivery::{BatchCommand, DeliveryStore, GiveUp};
 use sendoff_core::store::{MessageDetails, ParkedFor, Place};
 use sendoff_core::time::Clock;
+use sendoff_core::{ErrorKind, Result};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -23,6 +29,81 @@ pub struct Explained {
     /// It is a batch that has stopped, and some of those members have no message left.
     #[serde(skip)]
     pub lacks_messages: bool,
+}
+
+/// [`Explained`], with what holds the barrier up.
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct Diagnosis {
+    #[serde(flatten)]
+    pub explained: Explained,
+    /// The subscribers in `messages` that no worker runs.
+    pub subscribers_without_worker: BTreeSet<String>,
+    pub deadline_waits_for: Option<AwaitedMessage>,
+}
+
+/// A message that was sent before a barrier's deadline, and may answer the barrier.
+#[derive(Debug, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct AwaitedMessage {
+    pub id: String,
+    pub topic: String,
+    /// Null while the message waits for a relay
+    pub subscriber: Option<String>,
+}
+
+impl Diagnosis {
+    /// One sentence for each cause. The names in it are not escaped.
+    pub fn causes(&self) -> Vec<String> {
+        let subscribers = self.subscribers_without_worker.iter().map(|name| {
+            format!("no worker runs the subscriber {name}; if it was renamed, run `sendoff subscribers remove {name} --excuse-members`")
+        });
+        let deadline = self.deadline_waits_for.iter().map(|AwaitedMessage { id, topic, subscriber }| {
+            let (taker, limit) = (subscriber.as_deref().unwrap_or("a relay"), DEADLINE_WAIT_MAX.as_secs());
+            format!("the deadline waits up to {limit} s for {taker} to handle the earlier message {id} of {topic}, which may be an answer")
+        });
+        subscribers.chain(deadline).collect()
+    }
+
+    async fn find_causes(&mut self, store: &dyn DeliveryStore, id: &BarrierId) -> Result<()> {
+        let Explained { why: Why { status, .. }, messages, .. } = &self.explained;
+        let mut names =
+            BTreeSet::from_iter(messages.iter().filter_map(|one| one.subscriber.clone()));
+        if !names.is_empty() {
+            let workers = store.peers().await?.workers;
+            names.retain(|name| {
+                !name.ends_with(GiveUp::SUFFIX) && workers.values().all(|own| !own.contains(name))
+            });
+            self.subscribers_without_worker = names;
+        }
+        let should_close = status.overdue && status.on_deadline == OnDeadline::Continue;
+        if let Some(deadline) = status.deadline_at.filter(|_| should_close) {
+            let awaited = awaited_answer(store, id, deadline).await?;
+            self.deadline_waits_for = awaited.map(|one| AwaitedMessage {
+                id: one.id,
+                topic: one.topic,
+                subscriber: one.subscriber,
+            });
+        }
+        Ok(())
+    }
+}
+
+pub async fn diagnose(store: &Store, id: &BarrierId) -> Result<Option<Diagnosis>> {
+    let Some(explained) = explain(store, id).await? else { return Ok(None) };
+    let mut diagnosis = Diagnosis {
+        explained,
+        subscribers_without_worker: BTreeSet::new(),
+        deadline_waits_for: None,
+    };
+    // A coordinator's role and a standby can still show the barrier itself.
+    if let Ok(deliveries) = store.deliveries()
+        && let Err(error) = diagnosis.find_causes(&*deliveries, id).await
+        && !matches!(error.kind(), ErrorKind::Denied | ErrorKind::ReadOnly)
+    {
+        return Err(error);
+    }
+    Ok(Some(diagnosis))
 }
 
 /// A pending member's message, or its delivery to one subscriber.
@@ -95,7 +176,7 @@ pub async fn explain(store: &Store, id: &BarrierId) -> Result<Option<Explained>>
     Ok(Some(Explained { why, messages, lacks_messages }))
 }
 
-async fn is_batch(store: &Store, id: &BarrierId) -> Result<bool> {
+pub(crate) async fn is_batch(store: &Store, id: &BarrierId) -> Result<bool> {
     let page = Page { id: id.clone(), which: Which::Resolved, after: None, limit: 20, only: None };
     let resolved = store.barriers()?.barrier_outcomes(&page).await?;
     Ok(resolved
@@ -112,7 +193,7 @@ pub(crate) async fn messages(
     }
     match find(store, id, members).await {
         // The coordinator's role reads barriers, but not messages.
-        Err(error) if error.kind() == sendoff_core::ErrorKind::Denied => Ok(Vec::new()),
+        Err(error) if error.kind() == ErrorKind::Denied => Ok(Vec::new()),
         found => found,
     }
 }

@@ -108,7 +108,10 @@ impl OutboxStore for MySqlStore {
         self.deliveries.sweep(&mut sweep, rows_max).await?;
         sweep.record("inbox", self.sweep_inbox(rows_max).await)?;
         sweep.record("stalled_barriers", self.resume_stalled().await)?;
-        sweep.record("barriers", self.sweep_barriers(rows_max).await)?;
+        sweep.record(
+            "barriers",
+            self.deliveries.sweep_barriers(self.sweep_barriers(rows_max)).await,
+        )?;
         sweep.finish()
     }
 

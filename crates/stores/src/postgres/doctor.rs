@@ -61,6 +61,16 @@ impl PostgresStore {
                 "a data-only restore loads them only from a dump made with --load-via-partition-root",
             ));
         }
+        if let Some(row) = self.read(OPERATION, sql::UNGUARDED_WRITERS, &[]).await?.first() {
+            findings.push(Finding::warning(
+                "barrier-commands",
+                format!(
+                    "{} is no coordinator, but its messages can change any barrier",
+                    row.get::<_, &str>(0)
+                ),
+                "run your `sendoff roles` command again with --barrier-commands coordinator",
+            ));
+        }
         findings.push(self.examine_sequences().await?);
         let age = i64::try_from(whole_micros(limits.old_transaction)).unwrap_or(i64::MAX);
         findings

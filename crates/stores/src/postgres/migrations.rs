@@ -91,7 +91,9 @@ pub(super) const MIGRATIONS: [(u32, &str); 14] = [
         14,
         concat!(
             include_str!("migrations/0014_deliveries.sql"),
-            include_str!("migrations/0014_plans.sql")
+            include_str!("migrations/0014_plans.sql"),
+            include_str!("migrations/0014_batches.sql"),
+            include_str!("migrations/0014_coordinator.sql"),
         ),
     ),
 ];
@@ -267,6 +269,12 @@ pub(super) const FUNCTIONS: &[&str] = &[
     "barrier_extend",
     "barrier_report",
     "barrier_apply",
+    "barrier_name_text",
+    "barrier_is_batch",
+    "barrier_renew",
+    "barrier_answered_by",
+    "barrier_abort",
+    "barrier_guard",
     "barrier_ascend",
 ];
 

@@ -74,7 +74,7 @@ pub use engine::{PostgresEngine, PostgresEnvelopes};
 pub use error::error_kind;
 pub use inbox::{PostgresClaims, PostgresSeen};
 pub use options::{Pooler, PostgresOptions};
-pub use roles::{Role, Roles};
+pub use roles::{BarrierCommands, Role, Roles};
 pub use schema_name::SchemaName;
 pub use sql::INSERT_SQL;
 pub use store::PostgresStore;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use sendoff_core::barrier::members::renew_for_task;
 use sendoff_core::barrier::run_task;
 use sendoff_core::publisher::PublishError;
 use sendoff_core::store::delivery::BatchCommand;
@@ -153,6 +154,7 @@ impl OutboxStore for PostgresStore {
     }
 
     async fn attend(&self, message: &Message) -> std::result::Result<(), PublishError> {
+        renew_for_task(&*self.deliveries, message).await?;
         match BatchCommand::of(message)? {
             Some(command) => command.conclude(self.apply_batch(&command).await),
             None => run_task(self, message).await,

@@ -85,7 +85,20 @@ impl Role {
 /// assert!(grants.contains(r#"GRANT USAGE ON SCHEMA sendoff TO "Shop service";"#));
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Roles(Vec<Named>);
+pub struct Roles {
+    named: Vec<Named>,
+    barrier_commands: Option<BarrierCommands>,
+}
+
+/// Whose barrier commands and batch headers count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum BarrierCommands {
+    /// Those of any role that may send. A new database starts with this.
+    Writer,
+    /// Only those of roles that may change barriers. Other roles' messages become ordinary ones.
+    Coordinator,
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Named {
@@ -118,19 +131,25 @@ impl Roles {
     pub fn with(mut self, role: Role, name: impl Into<String>) -> Result<Self> {
         let plain = name.into();
         let quoted = quoted_name("checking a role name", &plain, BYTES_MAX)?;
-        self.0.push(Named { role, plain, quoted });
+        self.named.push(Named { role, plain, quoted });
         Ok(self)
+    }
+
+    /// Also sets whose barrier commands count. Without this call, the database keeps its setting.
+    #[must_use]
+    pub fn barrier_commands(self, from: BarrierCommands) -> Self {
+        Self { barrier_commands: Some(from), ..self }
     }
 
     /// Returns whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.named.is_empty()
     }
 
     /// Returns the role names, unquoted.
     pub fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(|named| named.plain.as_str())
+        self.named.iter().map(|named| named.plain.as_str())
     }
 
     /// Returns an idempotent `psql` script. It creates missing roles without login, revokes their
@@ -145,19 +164,26 @@ impl Roles {
         let text = |template: &str, word: &str, named: &Named| {
             put(template, &[("sendoff", schema.quoted()), (word, &named.quoted)])
         };
-        let made = self.0.iter().map(|named| {
-            let relays = self.0.iter().any(|it| it.role == Role::Relay && it.plain == named.plain);
+        let made = self.named.iter().map(|named| {
+            let relays =
+                self.named.iter().any(|it| it.role == Role::Relay && it.plain == named.plain);
             text(if relays { sql::RESET_RELAY } else { sql::RESET_ROLE }, "sendoff_role", named)
         });
-        let hosts = self.0.iter().filter(|named| named.role == Role::Host).take(1);
+        let hosts = self.named.iter().filter(|named| named.role == Role::Host).take(1);
         let indexer = hosts.map(|named| text(sql::ROOTS_INDEXER, "sendoff_host", named));
-        let granted =
-            self.0.iter().map(|named| text(named.role.grants(), named.role.usual_name(), named));
+        let granted = self
+            .named
+            .iter()
+            .map(|named| text(named.role.grants(), named.role.usual_name(), named));
         let restrict = ownership::restrict_functions(schema, VERSION);
         let objects = ownership::with_names(sql::OUR_OBJECTS, VERSION);
         let prelude = schema.sql_of(format!("{restrict};\n{objects}"));
+        let guard = self.barrier_commands.map(|from| match from {
+            BarrierCommands::Writer => schema.sql_of(sql::UNGUARD_BARRIERS.to_owned()),
+            BarrierCommands::Coordinator => schema.sql_of(sql::GUARD_BARRIERS.to_owned()),
+        });
         // All revocations precede all grants, because one name can serve several roles.
-        indexer.chain([prelude]).chain(made).chain(granted).collect()
+        indexer.chain([prelude]).chain(made).chain(granted).chain(guard).collect()
     }
 }
 
@@ -178,7 +204,7 @@ impl PostgresStore {
         let mut checkout = self.admin.checkout(OPERATION).await?;
         let rights = Whole::new(schema.sql(sql::ROLES_RIGHTS));
         let statements = roles.statements(schema);
-        let names: Vec<&str> = roles.0.iter().map(|named| named.plain.as_str()).collect();
+        let names: Vec<&str> = roles.named.iter().map(|named| named.plain.as_str()).collect();
         let granted = async {
             let transaction = checkout.transaction().await?;
             let rows = rights.query(transaction.client(), &[&names]).await?;

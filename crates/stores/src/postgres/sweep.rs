@@ -33,14 +33,15 @@ impl PostgresStore {
         }
         self.deliveries.sweep(&mut sweep, rows_max.try_into().unwrap_or(u32::MAX)).await?;
         sweep.record("message_keys", self.sweep_keys(rows_max).await)?;
-        for (job, statement) in [
-            ("failures", sql::action::SWEEP_FAILURES),
-            ("inbox", sql::SWEEP_INBOX),
-            ("barriers", sql::BARRIER_SWEEP),
-        ] {
-            let rows = self.run_job(statement, limit).await;
-            sweep.record(job, rows.map(|rows| rows.first().map_or(0, |row| count(row, 0))))?;
-        }
+        let delete = |statement| async move {
+            self.run_job(statement, limit)
+                .await
+                .map(|rows| rows.first().map_or(0, |row| count(row, 0)))
+        };
+        sweep.record("failures", delete(sql::action::SWEEP_FAILURES).await)?;
+        sweep.record("inbox", delete(sql::SWEEP_INBOX).await)?;
+        sweep
+            .record("barriers", self.deliveries.sweep_barriers(delete(sql::BARRIER_SWEEP)).await)?;
         sweep.record("stalled_barriers", self.barriers.resume_stalled(self).await.map(|()| 0))?;
         sweep.finish()
     }

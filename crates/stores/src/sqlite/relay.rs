@@ -134,7 +134,7 @@ impl OutboxStore for SqliteStore {
     async fn sweep(&self, rows_max: u32) -> Result<u64> {
         let cursor = Arc::clone(&self.sweep_cursor);
         let open = Arc::clone(&self.open_cursor);
-        let jobs: [(&str, Job); 4] = [
+        let jobs: [(&str, Job); 3] = [
             ("message_keys", Box::new(move |session| settle::sweep(session, rows_max, &cursor))),
             (
                 "retained",
@@ -144,7 +144,6 @@ impl OutboxStore for SqliteStore {
                 "stalled_barriers",
                 Box::new(move |session| barrier::sweep::resume_stalled(session, &open).map(|()| 0)),
             ),
-            ("barriers", Box::new(move |session| barrier::sweep::sweep(session, rows_max))),
         ];
         let mut sweep = Sweep::default();
         for (name, job) in jobs {
@@ -154,6 +153,12 @@ impl OutboxStore for SqliteStore {
                 result => sweep.record(name, result)?,
             }
         }
+        let barriers = async {
+            self.writes
+                .run("sweeping the outbox", move |session| barrier::sweep::sweep(session, rows_max))
+                .await
+        };
+        sweep.record("barriers", self.deliveries.sweep_barriers(barriers).await)?;
         self.deliveries.sweep(&mut sweep, rows_max).await?;
         sweep.record("inbox", self.sweep_inbox(rows_max).await)?;
         sweep.finish()

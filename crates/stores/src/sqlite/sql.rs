@@ -124,7 +124,7 @@ pub(super) const NOW: &str = concat!("SELECT ", now!());
 
 // Schema.
 
-pub(super) const MIGRATIONS: [&str; 9] = [
+pub(super) const MIGRATIONS: [&str; 10] = [
     include_str!("migrations/0001_outbox.sql"),
     include_str!("migrations/0002_barrier.sql"),
     concat!(
@@ -138,6 +138,7 @@ pub(super) const MIGRATIONS: [&str; 9] = [
     include_str!("migrations/0007_progress.sql"),
     include_str!("migrations/0008_lease.sql"),
     include_str!("migrations/0009_deliveries.sql"),
+    include_str!("migrations/0010_batches.sql"),
 ];
 
 pub(super) const VERSION_TABLE: &str = "CREATE TABLE IF NOT EXISTS sendoff_schema_version (
@@ -162,7 +163,7 @@ pub(super) const OBJECTS: &str =
     r"SELECT name FROM sqlite_schema WHERE name LIKE 'sendoff\_%' ESCAPE '\'";
 
 /// The objects that the migrations create, in display order.
-pub(super) const OBJECTS_NEEDED: [&str; 68] = [
+pub(super) const OBJECTS_NEEDED: [&str; 69] = [
     "sendoff_schema_version",
     "sendoff_outbox",
     "sendoff_outbox_ready",
@@ -231,6 +232,7 @@ pub(super) const OBJECTS_NEEDED: [&str; 68] = [
     "sendoff_outbox_activity",
     "sendoff_barrier_result",
     "sendoff_outbox_cancel",
+    "sendoff_outbox_command",
 ];
 
 // Fetches.

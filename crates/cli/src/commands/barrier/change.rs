@@ -1,7 +1,7 @@
-//! `sendoff barrier cancel`, `grow`, `seal`, `reopen`, `exclude` and `reconcile`.
+//! `sendoff barrier cancel`, `grow`, `seal`, `reopen`, `retry`, `exclude` and `reconcile`.
 
 use sendoff::barrier::{BarrierId, Change, Changed, MemberAnswer, RefusalCode};
-use sendoff::server::operations::barriers::Reconciled;
+use sendoff::server::operations::barriers::{self, Reconciled};
 
 use super::{member, members, open, or_failure};
 use crate::arguments::{GrowArguments, MemberArguments, ReopenArguments};
@@ -12,11 +12,35 @@ use crate::output::{Format, counted, shown};
 pub(super) async fn cancel(
     configuration: &Configuration,
     id: &BarrierId,
+    aborts: bool,
     format: Format,
 ) -> CommandResult {
-    let operation = "cancelling the barrier";
-    let changed = change(configuration, id, operation, &Change::Cancel).await?;
-    format.answer(&changed, &format!("cancelled barrier {}", shown(&changed.id)))?;
+    let store = open(configuration).await?;
+    let changed = match aborts {
+        true => barriers::abort(&store, id).await,
+        false => store.barriers()?.change_barrier(id, &Change::Cancel).await,
+    };
+    let changed = or_failure(&store, "cancelling the barrier", changed)?;
+    let what =
+        if changed.complete { "the remaining members of the ended batch" } else { "barrier" };
+    format.answer(&changed, &format!("cancelled {what} {}", shown(&changed.id)))?;
+    Ok(Exit::Done)
+}
+
+pub(super) async fn retry(
+    configuration: &Configuration,
+    id: &BarrierId,
+    format: Format,
+) -> CommandResult {
+    let store = open(configuration).await?;
+    let done = or_failure(&store, "retrying the batch", barriers::retry(&store, id).await)?;
+    let text = format!(
+        "reopened {} of batch {}, and requeued {}",
+        counted(done.reopened, "member"),
+        shown(&done.id),
+        counted(done.requeued, "message")
+    );
+    format.answer(&done, &text)?;
     Ok(Exit::Done)
 }
 

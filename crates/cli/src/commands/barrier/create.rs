@@ -38,7 +38,8 @@ pub(super) async fn run(
 
 /// Builds the plan, except for its members.
 fn plan(id: BarrierId, arguments: &CreateArguments) -> Result<PlanBuilder, Failure> {
-    let mut plan = Plan::builder(id).policy(policy(arguments)?);
+    let mut plan =
+        Plan::builder(id).policy(policy(arguments)?).answered_by(arguments.answered_by.clone());
     if let Some(topic) = &arguments.continue_with {
         plan = plan.continue_with(topic);
     }

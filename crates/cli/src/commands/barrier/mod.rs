@@ -54,8 +54,11 @@ pub(crate) async fn run(
         BarrierCommand::Results(results) => {
             self::results::run(configuration, barrier(&results.id)?, results, format).await
         }
-        BarrierCommand::Cancel(which) => {
-            change::cancel(configuration, &barrier(&which.id)?, format).await
+        BarrierCommand::Cancel { id, abort } => {
+            change::cancel(configuration, &barrier(id)?, *abort, format).await
+        }
+        BarrierCommand::Retry(which) => {
+            change::retry(configuration, &barrier(&which.id)?, format).await
         }
         BarrierCommand::Seal(which) => {
             change::seal(configuration, &barrier(&which.id)?, format).await

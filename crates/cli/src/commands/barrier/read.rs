@@ -32,7 +32,7 @@ pub(super) async fn why(
     format: Format,
 ) -> CommandResult {
     let store = open(configuration).await?;
-    let found = why::explain(&store, id).await;
+    let found = why::diagnose(&store, id).await;
     let why = require_found(&store, "explaining the barrier", id, found)?;
     format.answer(&why, &text::why(&why))?;
     Ok(Exit::Done)

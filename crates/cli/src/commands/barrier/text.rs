@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use sendoff::barrier::{Evidence, EvidenceKind, MemberOutcome, Status, Why, invisible_difference};
-use sendoff::server::operations::why::{Explained, MemberMessage};
+use sendoff::server::operations::why::{Diagnosis, Explained, MemberMessage};
 use sendoff::time::Timestamp;
 
 use crate::output::{counted, grouped, plural, shown, table};
@@ -61,10 +61,14 @@ pub(super) fn status(status: &Status) -> String {
 }
 
 /// Formats the status and what the barrier is waiting for.
-pub(super) fn why(Explained { why, messages, lacks_messages }: &Explained) -> String {
+pub(super) fn why(diagnosis: &Diagnosis) -> String {
+    let Explained { why, messages, lacks_messages } = &diagnosis.explained;
     let mut text = status(&why.status);
     let mut field = |name: &str, value: String| text.push_str(&format!("{name:<13}{value}\n"));
     field("why", waits(why));
+    for cause in diagnosis.causes() {
+        field("held up", shown(&cause).to_string());
+    }
     let at = |at: Option<Timestamp>| at.map_or("-".to_owned(), |at| at.to_string());
     if why.status.pending > 0 {
         let rate = why.acks_per_s.map_or("-".to_owned(), |rate| format!("{rate:.1}/s"));

@@ -5,7 +5,6 @@
 //! prefixed names and the message's own names.
 
 mod action;
-mod members;
 mod view;
 
 use std::fmt;
@@ -14,6 +13,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 
+use crate::barrier::members::undelivered;
 use crate::error::Result;
 use crate::message::Message;
 use crate::store::delivery::prefixed::SEQ_OFFSET;
@@ -124,7 +124,7 @@ impl OutboxAdmin for WithDeliveries<dyn OutboxAdmin> {
     }
 
     async fn discard(&self, which: &Which) -> Result<RepairResult> {
-        members::discard(&*self.outbox, &*self.deliveries, which).await?;
+        undelivered::discard(&*self.outbox, &*self.deliveries, which).await?;
         let so_far = self.outbox.discard(which).await?;
         action::repair(&self.view().await?, MessageAction::Discard, which, so_far).await
     }
@@ -135,7 +135,7 @@ impl OutboxAdmin for WithDeliveries<dyn OutboxAdmin> {
         messages: &[MessageRef],
     ) -> Result<ActionResult> {
         // The outbox does not know a delivery's seq, and reports it as gone. `action::act` corrects that.
-        let so_far = members::act(&*self.outbox, &*self.deliveries, action, messages).await?;
+        let so_far = undelivered::act(&*self.outbox, &*self.deliveries, action, messages).await?;
         if messages.iter().all(|one| one.seq <= SEQ_OFFSET) {
             return Ok(so_far);
         }

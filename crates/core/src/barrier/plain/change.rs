@@ -6,7 +6,7 @@ use super::close::{Trigger, end, evaluate, send_task};
 use super::create::later;
 use super::near::{Unknown, refusals};
 use super::task::ack_parent;
-use super::{Header, Members, Resolution, taken};
+use super::{Header, Members, Resolution, ended, taken};
 use crate::barrier::answer::{Change, Changed};
 use crate::barrier::name::{BarrierId, MemberName};
 use crate::barrier::outcome::Outcome;
@@ -16,6 +16,7 @@ use crate::barrier::status::{BarrierState, Reason};
 use crate::barrier::task::TaskKind;
 use crate::barrier::{Answer, LIVES, MEMBERS_MAX};
 use crate::error::Result;
+use crate::store::delivery::Cancellation;
 use crate::time::Timestamp;
 
 /// The error text and channel recorded for an excluded member.
@@ -33,6 +34,13 @@ pub async fn change<M: Members>(
     let now = m.now().await?;
     let mut header = match taken(m, id, now).await? {
         Ok(header) => header,
+        // Several handlers may cancel the same batch, and a retry could not help the later ones.
+        Err(refusal) if refusal.code() == RefusalCode::Cancelled && *change == Change::Cancel => {
+            match m.header(id).await? {
+                Some(header) if m.cancellation(header.no).await?.is_some() => header,
+                _ => return Ok(Err(refusal)),
+            }
+        }
         Err(refusal) => return Ok(Err(refusal)),
     };
     let done = match change {
@@ -119,10 +127,18 @@ async fn cancel<M: Members>(
     header: &mut Header,
     now: Timestamp,
 ) -> Result<Answer<u64>, M::Error> {
-    if header.state != BarrierState::Open {
+    if m.cancellation(header.no).await?.is_some() {
+        return Ok(Ok(0));
+    }
+    // A batch that has ended can still have members to stop. It keeps its reason and its continuation.
+    if header.id.tenant().is_empty() && m.is_batch(header).await? {
+        m.set_cancellation(header.no, Cancellation::Skip).await?;
+    } else if header.state != BarrierState::Open {
         return Ok(conflict(closed(header)));
     }
-    end(m, header, Reason::Cancelled, now).await?;
+    if header.state == BarrierState::Open {
+        end(m, header, Reason::Cancelled, now).await?;
+    }
     Ok(Ok(0))
 }
 
@@ -137,6 +153,12 @@ async fn reopen<M: Members>(
             "the barrier {} is {}; only one that is complete can be reopened",
             header.id,
             header.state.as_str()
+        )));
+    }
+    if m.cancellation(header.no).await?.is_some() {
+        return Ok(Err(Refusal::new(
+            RefusalCode::Cancelled,
+            format!("the batch {} was cancelled", header.id),
         )));
     }
     // The new epoch makes the task for the parent stale, and it may not have run yet.
@@ -168,6 +190,7 @@ async fn reopen<M: Members>(
         send_task(m, header, TaskKind::Deadline, header.deadline_at).await?;
     }
     m.update(header).await?;
+    ended::resolve(m, header, now).await?;
     Ok(Ok(reopened))
 }
 

@@ -65,6 +65,9 @@ pub async fn create<M: Members>(m: &mut M, plan: &Plan) -> Result<Answer<Created
         )));
     }
     header.no = m.insert(&header, plan.state()).await?;
+    if !plan.answered_by().is_empty() {
+        m.set_answered_by(header.no, plan.answered_by()).await?;
+    }
     m.add(header.no, plan.members()).await?;
     let counts = m.tallies(header.no).await?;
     let complete = evaluate(m, &mut header, &counts, Trigger::Other, now).await?;

@@ -1,22 +1,24 @@
-//! Adds messages or a child barrier to a batch.
+//! Adds messages or a child barrier to a batch, or aborts it.
 
-use super::change::grow;
+use super::change::{change, grow};
 use super::task::ack_parent;
 use super::{Header, Members, taken};
-use crate::barrier::Answer;
 use crate::barrier::name::{BarrierId, MemberName};
 use crate::barrier::plan::{Member, Parent};
 use crate::barrier::refusal::{Refusal, RefusalCode};
+use crate::barrier::{Answer, BarrierState, Change, Reason};
 use crate::error::Result;
-use crate::store::delivery::{BatchAction, BatchCommand};
+use crate::store::delivery::{BatchAction, BatchCommand, Cancellation};
 
-/// Applies [`BatchAction::Add`] or [`BatchAction::Nest`]. Commit even after a refusal: the child of a
-/// cancelled barrier is still linked, so that its members are skipped.
+/// Applies any command but a report.
 ///
 /// # Errors
 /// The driver's error. The store must then roll back this call's writes.
 pub async fn extend<M: Members>(m: &mut M, command: &BatchCommand) -> Result<Answer<()>, M::Error> {
     let id = BarrierId::new(&command.batch).map_err(M::unexpected)?;
+    if command.action == BatchAction::Abort {
+        return abort(m, &id).await;
+    }
     let member = |name| Ok(Member { name: MemberName::new(name)?, group: String::new() });
     let members: Vec<_> =
         command.members.iter().map(member).collect::<Result<_>>().map_err(M::unexpected)?;
@@ -33,19 +35,51 @@ pub async fn extend<M: Members>(m: &mut M, command: &BatchCommand) -> Result<Ans
             Some(header) => child = Some(Header { parent, ..header }),
         }
     }
-    let now = m.now().await?;
-    let grown = match taken(m, &id, now).await? {
-        Ok(header) => grow(m, &Header { sealed: false, ..header }, &members).await?.map(drop),
-        Err(refusal) => Err(refusal),
+    let parent = match taken_or_cancelled(m, &id).await? {
+        Ok(header) => header,
+        Err(refusal) => return Ok(Err(refusal)),
     };
-    if let Some(mut child) = child
-        && grown.as_ref().err().is_none_or(|refusal| refusal.code() == RefusalCode::Cancelled)
-        && let Some(parent) = m.header(&id).await?
+    // After an early end, members still run and add others. Those are listed, so that a cancellation stops them.
+    let has_finished = matches!(parent.reason, Some(Reason::All | Reason::Unmet));
+    let state = if has_finished { parent.state } else { BarrierState::Open };
+    if let Err(refusal) =
+        grow(m, &Header { sealed: false, state, ..parent.clone() }, &members).await?
     {
+        return Ok(Err(refusal));
+    }
+    if matches!(parent.reason, Some(Reason::Deadline | Reason::FirstFailure)) {
+        m.give_up(parent.no).await?;
+    }
+    if let Some(mut child) = child {
         child.expires_at = parent.expires_at;
         m.update(&child).await?;
         // It may have ended already.
         ack_parent(m, &child).await?;
     }
-    Ok(grown)
+    Ok(Ok(()))
+}
+
+async fn abort<M: Members>(m: &mut M, id: &BarrierId) -> Result<Answer<()>, M::Error> {
+    if let Err(refusal) = change(m, id, &Change::Cancel).await?
+        && refusal.code() != RefusalCode::Cancelled
+    {
+        return Ok(Err(refusal));
+    }
+    if let Some(header) = m.header(id).await? {
+        m.set_cancellation(header.no, Cancellation::Abort).await?;
+    }
+    Ok(Ok(()))
+}
+
+async fn taken_or_cancelled<M: Members>(
+    m: &mut M,
+    id: &BarrierId,
+) -> Result<Answer<Header>, M::Error> {
+    let now = m.now().await?;
+    Ok(match taken(m, id, now).await? {
+        Err(refusal) if refusal.code() == RefusalCode::Cancelled => {
+            m.header(id).await?.ok_or(refusal)
+        }
+        other => other,
+    })
 }

@@ -14,6 +14,7 @@ mod ack;
 mod change;
 mod close;
 mod create;
+mod ended;
 mod evidence;
 mod extend;
 mod near;
@@ -26,6 +27,8 @@ pub use ack::{ack, ack_found, ack_probed};
 pub use change::{EXCLUDED, change};
 pub use close::repair;
 pub use create::create;
+#[doc(hidden)]
+pub use ended::keep_final;
 pub use evidence::evidence;
 pub use extend::extend;
 pub use status::{readable, status, why};
@@ -42,7 +45,8 @@ use super::refusal::{Refusal, RefusalCode};
 use super::status::{BarrierState, Reason};
 use super::{Answer, LAST_ACK_BEFORE};
 use crate::error::{Error, Result};
-use crate::message::Message;
+use crate::message::{Message, TopicPattern};
+use crate::store::delivery::Cancellation;
 use crate::time::Timestamp;
 
 /// A barrier's stored header. The continuation's state is stored separately, since it may be large
@@ -237,6 +241,57 @@ pub trait Members: Headers {
 
     /// Counts the members resolved after `after`. May scan every member.
     async fn resolved_since(&mut self, no: i64, after: Timestamp) -> Result<u64, Self::Error>;
+
+    // Only a store that supports workers needs the remaining methods.
+
+    /// Stores [`super::Plan::answered_by`].
+    #[doc(hidden)]
+    async fn set_answered_by(
+        &mut self,
+        _no: i64,
+        _topics: &[TopicPattern],
+    ) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
+    /// Whether any of the first thousand members is, or was, a message or a nested batch.
+    #[doc(hidden)]
+    async fn is_batch(&mut self, _header: &Header) -> Result<bool, Self::Error> {
+        Ok(false)
+    }
+
+    /// How a batch was cancelled. A batch that had ended before keeps its state, so only this shows it.
+    #[doc(hidden)]
+    async fn cancellation(&mut self, _no: i64) -> Result<Option<Cancellation>, Self::Error> {
+        Ok(None)
+    }
+
+    /// Stores [`Self::cancellation`].
+    #[doc(hidden)]
+    async fn set_cancellation(&mut self, _no: i64, _how: Cancellation) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
+    /// Stores an encoded final outcome for those of these members that have none.
+    #[doc(hidden)]
+    async fn set_final(
+        &mut self,
+        _no: i64,
+        _names: &[MemberName],
+        _outcome: &str,
+    ) -> Result<(), Self::Error> {
+        Ok(())
+    }
+
+    /// A page of the pending members that have a final outcome, in order and with that outcome.
+    #[doc(hidden)]
+    async fn pending_final(
+        &mut self,
+        _no: i64,
+        _after: Option<&MemberName>,
+    ) -> Result<Vec<(MemberName, String)>, Self::Error> {
+        Ok(Vec::new())
+    }
 }
 
 /// Returns whether the barrier has expired. It does not expire while its continuation is in the

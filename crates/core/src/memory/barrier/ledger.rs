@@ -1,5 +1,6 @@
 //! Data access for the single-writer barrier algorithm, backed by maps.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use crate::barrier::plain::{
@@ -10,8 +11,9 @@ use crate::error::{Error, Result};
 use crate::memory::barrier_tables::{Row, Session, StoredBarrier};
 use crate::memory::state::Pair;
 use crate::memory::transaction::MemoryTransaction;
-use crate::message::Message;
+use crate::message::{Message, TopicPattern};
 use crate::outbox::Transaction;
+use crate::store::delivery::{BatchCommand, Cancellation};
 use crate::time::Timestamp;
 
 /// A transaction during a barrier operation.
@@ -131,6 +133,7 @@ impl Members for Ledger<'_> {
             counts.groups.entry(member.group.clone()).or_default().pending += 1;
             let row = Row {
                 group: member.group.clone(),
+                final_outcome: None,
                 found: Found { resolved: None, missing: false },
             };
             self.session.set_member(no, &member.name, Some(row));
@@ -219,6 +222,59 @@ impl Members for Ledger<'_> {
                 .map(|(name, _)| name.clone())
                 .collect()
         })
+    }
+
+    async fn set_answered_by(&mut self, no: i64, topics: &[TopicPattern]) -> Result<()> {
+        self.session.set_answered_by(no, topics);
+        Ok(())
+    }
+
+    async fn is_batch(&mut self, header: &Header) -> Result<bool> {
+        let (id, state) = (header.id.id(), self.transaction.shared.lock());
+        let messages = BTreeSet::from_iter(
+            state.members(true).filter(|one| one.batch == id).map(|one| one.id),
+        );
+        let mut members = self.barrier(header.no).into_iter().flat_map(|barrier| &barrier.members);
+        Ok(members.any(|(name, row)| {
+            row.final_outcome.is_some()
+                || row
+                    .found
+                    .resolved
+                    .as_ref()
+                    .is_some_and(|(.., channel)| channel == BatchCommand::CHANNEL)
+                || name.as_text().is_some_and(|name| {
+                    messages.contains(name) || self.session.tables().is_child(name, id)
+                })
+        }))
+    }
+
+    async fn cancellation(&mut self, no: i64) -> Result<Option<Cancellation>> {
+        Ok(self.barrier(no).and_then(|barrier| barrier.cancellation))
+    }
+
+    async fn set_cancellation(&mut self, no: i64, how: Cancellation) -> Result<()> {
+        self.session.set_cancellation(no, how);
+        Ok(())
+    }
+
+    async fn set_final(&mut self, no: i64, names: &[MemberName], outcome: &str) -> Result<()> {
+        self.change(no, names, |_, row| {
+            row.final_outcome
+                .is_none()
+                .then(|| Row { final_outcome: Some(outcome.to_owned()), ..row.clone() })
+        });
+        Ok(())
+    }
+
+    async fn pending_final(
+        &mut self,
+        no: i64,
+        after: Option<&MemberName>,
+    ) -> Result<Vec<(MemberName, String)>> {
+        let names = self.names(no, true, after, u32::MAX).await?.into_iter();
+        let outcome =
+            |name: &MemberName| self.barrier(no)?.members.get(name)?.final_outcome.clone();
+        Ok(names.filter_map(|name| outcome(&name).map(|outcome| (name, outcome))).collect())
     }
 
     async fn resolved_since(&mut self, no: i64, after: Timestamp) -> Result<u64> {

@@ -1,7 +1,9 @@
 //! Deletes expired barriers and repairs inconsistent ones.
 
+use crate::barrier::members::Lifetimes;
 use crate::barrier::{BarrierId, BarrierState, plain};
 use crate::error::Result;
+use crate::memory::delivery::MemoryDeliveries;
 use crate::memory::shared::Shared;
 use crate::memory::state::Pair;
 use crate::memory::store::MemoryStore;
@@ -11,6 +13,10 @@ impl MemoryStore {
     /// repairs stuck open barriers. Skips the sweep if a transaction holds the barrier lock.
     /// Returns the number of members deleted.
     pub(in crate::memory) async fn sweep_barriers(&self, rows_max: u32) -> Result<u64> {
+        if Lifetimes::default().before_sweep(&MemoryDeliveries(self.shared.clone())).await.is_err()
+        {
+            return Ok(0);
+        }
         let (swept, stuck) = self.shared.sweep_barriers(rows_max);
         for id in stuck {
             let mut transaction = self.begin();

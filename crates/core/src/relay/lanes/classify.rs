@@ -23,6 +23,9 @@ use crate::relay::run::is_unanswered;
 use crate::relay::suspects::{Failure, REMEMBERED_MAX, Verdict};
 use crate::store::{Outcome, PublishFailure};
 
+/// An internal task bounds its own wait, and a longer backoff would exceed that bound.
+const TASK_BACKOFF_MAX: Duration = Duration::from_secs(5);
+
 /// How long a suspect message is postponed so that others can go first.
 const WAIT_BLAMED: Duration = Duration::from_secs(1);
 /// How long a message is postponed to free space in a crowded window.
@@ -202,7 +205,13 @@ impl Case<'_> {
                 "the target keeps postponing messages; retrying with backoff"
             );
         }
-        Penalty::Postpone(wait.max(self.sink.backoff(*count)))
+        let is_task = self
+            .window
+            .get(seq)
+            .and_then(|entry| entry.message.as_ref())
+            .is_some_and(|message| message.is_reserved());
+        let backoff_max = if is_task { TASK_BACKOFF_MAX } else { Duration::MAX };
+        Penalty::Postpone(wait.max(self.sink.backoff(*count).min(backoff_max)))
     }
 
     fn penalise(&mut self, seq: i64, penalty: Penalty, error: &PublishError) {

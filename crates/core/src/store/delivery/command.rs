@@ -17,6 +17,8 @@ pub enum BatchAction {
     /// Resolves members whose messages have ended.
     #[default]
     Report,
+    /// Cancels the barrier, and signals the running handlers. It has no members.
+    Abort,
 }
 
 impl BatchAction {
@@ -27,13 +29,16 @@ impl BatchAction {
             Self::Add => "$sendoff.barrier.add",
             Self::Nest => "$sendoff.barrier.nest",
             Self::Report => "$sendoff.barrier.report",
+            Self::Abort => "$sendoff.barrier.abort",
         }
     }
 
     /// The action with this topic.
     #[must_use]
     pub fn of(topic: &str) -> Option<Self> {
-        [Self::Add, Self::Nest, Self::Report].into_iter().find(|one| one.topic() == topic)
+        [Self::Add, Self::Nest, Self::Report, Self::Abort]
+            .into_iter()
+            .find(|one| one.topic() == topic)
     }
 }
 
@@ -81,6 +86,7 @@ impl BatchCommand {
     /// [`crate::ErrorKind::Invalid`] if it is malformed.
     pub fn parse(action: BatchAction, key: Option<&str>, body: &[u8]) -> Result<Self> {
         let batch = key.and_then(|key| key.strip_prefix(Self::KEY_PREFIX));
+        let body = if action == BatchAction::Abort { br#"{"members":[]}"# } else { body };
         let is_valid = |one: &Self| {
             one.members.iter().all(|name| is_name(name))
                 && (action != BatchAction::Nest

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::give_up::GiveUp;
 use super::history::EndedDelivery;
-use super::member::{BatchMember, quarantine_error};
+use super::member::{BatchMember, MemberFailure};
 use super::row::{DeliveryRow, DeliveryState, MessageNames};
 use super::subscribers::Subscribers;
 use crate::store::pause::PauseScope;
@@ -140,6 +140,8 @@ pub struct Update {
     pub line: Option<i64>,
     /// Its member.
     pub member: Option<Box<BatchMember>>,
+    /// Its [`DeliveryRow::sent_at`], which tells its message from others with the same source and id.
+    pub sent_at: Timestamp,
     /// The change.
     pub change: Change,
     /// The handler's process has crashed or frozen, so its transaction may still be open. The delivery
@@ -156,6 +158,7 @@ impl Update {
             claim: row.claim,
             line: row.line,
             member: row.member.clone(),
+            sent_at: row.sent_at,
             change,
             may_be_running: false,
         }
@@ -165,21 +168,23 @@ impl Update {
     #[must_use]
     pub fn failure(&self) -> Option<(&BatchMember, String)> {
         let member = self.member.as_deref()?;
-        match &self.change {
-            Change::Discard => Some((member, BatchMember::DISCARDED.to_owned())),
-            Change::Skip => Some((member, BatchMember::CANCELLED.to_owned())),
-            Change::Release(change) => change
-                .give_up
-                .as_ref()
-                .map(|why| (member, quarantine_error(&why.reason, why.error.as_deref()))),
-            _ => None,
-        }
+        let failure = match &self.change {
+            Change::Discard => MemberFailure::Discarded,
+            Change::Skip => MemberFailure::Cancelled,
+            Change::Duplicate => MemberFailure::Duplicate,
+            Change::Release(change) => {
+                let GiveUp { reason, error, .. } = change.give_up.as_ref()?;
+                MemberFailure::Quarantined { reason, error: error.as_deref() }
+            }
+            _ => return None,
+        };
+        Some((member, failure.error()))
     }
 
     /// The member to report as successful if it has no delivery left after all updates.
     #[must_use]
     pub fn success(&self) -> Option<&BatchMember> {
-        self.member.as_deref().filter(|_| self.change.is_success())
+        self.member.as_deref().filter(|_| matches!(self.change, Change::Complete | Change::Waive))
     }
 }
 
@@ -195,6 +200,8 @@ pub enum Change {
     Discard,
     /// Delete it, because its batch is cancelled.
     Skip,
+    /// Delete it without failing its member, because its subscriber was removed.
+    Waive,
     /// End its claim, if it has one.
     Release(Box<Release>),
     /// Keep its claim, and set its suspicion.
@@ -216,7 +223,7 @@ impl Change {
         match self {
             Self::Complete => Some(EndedDelivery::HANDLED),
             Self::Duplicate => Some(EndedDelivery::DUPLICATE),
-            Self::Discard => Some(EndedDelivery::DISCARDED),
+            Self::Discard | Self::Waive => Some(EndedDelivery::DISCARDED),
             Self::Skip => Some(EndedDelivery::SKIPPED),
             Self::Release(_) | Self::Suspect(_) | Self::Delay(_) => None,
         }

@@ -13,7 +13,7 @@
 //!
 //! The store moves a delivery from *behind* to *ready* to *claimed*, and can take several of those steps
 //! in one write. Every other step is a [`Transition`]. A delivery that returns to a line in which it is
-//! not the first is *behind* again. An operator can also discard or withdraw a delivery that is not running.
+//! not the first is *behind* again. An operator can also discard, waive or withdraw a delivery that is not running.
 //!
 //! Besides its position in that diagram, a delivery has a stored [`DeliveryState`], which operators see:
 //!
@@ -44,6 +44,8 @@ pub(crate) enum Transition {
     Skip,
     /// Ends the delivery at an operator's request.
     Discard,
+    /// Like `Discard`, but leaves the member's outcome to the message's other subscribers.
+    Waive,
 
     /// Counts a failed attempt, and allows the next one after a backoff.
     Retry { failure: Failure, wait: Duration, order: Order },
@@ -127,6 +129,7 @@ impl Transition {
             Self::Duplicate => return Change::Duplicate,
             Self::Skip => return Change::Skip,
             Self::Discard => return Change::Discard,
+            Self::Waive => return Change::Waive,
             Self::Retry { failure, wait, order } => {
                 Release { wait, line: order.new_line(row), ..failure.counted(row) }
             }

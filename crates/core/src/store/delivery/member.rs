@@ -10,13 +10,13 @@ use async_trait::async_trait;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::batch::BatchStore;
 use super::command::{BatchAction, BatchCommand, is_name};
 use crate::error::Result;
 use crate::message::Message;
 use crate::time::Timestamp;
 
-/// The header that makes a message a member. Its value is the barrier's id, and the member's name is
-/// the message's id.
+/// The header that names a message's batch. The message is a member if that barrier lists its id.
 pub const BATCH_HEADER: &str = "sendoff-batch";
 
 /// A message in a batch.
@@ -157,14 +157,54 @@ pub trait MemberStore: Send + Sync {
     /// # Errors
     /// Database errors.
     async fn backlog(&self, within: Duration) -> Result<BTreeMap<String, Timestamp>>;
+
+    /// Without this, the header alone makes a message a member, and batches expire like any barrier.
+    #[doc(hidden)]
+    fn batches(&self) -> Option<&dyn BatchStore> {
+        None
+    }
 }
 
-/// A quarantined member's error.
-pub(crate) fn quarantine_error(reason: &str, error: Option<&str>) -> String {
-    // A Rust handler's permanent error begins with its reason.
-    let prefix = format!("{reason}: ");
-    error.map_or_else(
-        || reason.to_owned(),
-        |error| format!("{prefix}{}", error.trim_start_matches(&prefix)),
-    )
+/// Every way in which a member can fail.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum MemberFailure<'a> {
+    Quarantined {
+        reason: &'a str,
+        error: Option<&'a str>,
+    },
+    SubscriberRemoved,
+    Discarded,
+    Cancelled,
+    /// The subscriber has handled another message with the same source and id.
+    Duplicate,
+}
+
+impl MemberFailure<'_> {
+    /// The member's error.
+    pub(crate) fn error(self) -> String {
+        match self {
+            Self::Quarantined { reason, error: None } => reason.to_owned(),
+            Self::Quarantined { reason, error: Some(error) } => {
+                // A Rust handler's permanent error begins with its reason.
+                let prefix = format!("{reason}: ");
+                format!("{prefix}{}", error.trim_start_matches(&prefix))
+            }
+            Self::SubscriberRemoved => "no_route: its subscriber was removed".to_owned(),
+            Self::Discarded => BatchMember::DISCARDED.to_owned(),
+            Self::Cancelled => BatchMember::CANCELLED.to_owned(),
+            Self::Duplicate => "duplicate".to_owned(),
+        }
+    }
+}
+
+impl BatchCommand {
+    /// Whether a report's messages are gone, so that their outcomes can no longer change.
+    /// PostgreSQL's `barrier_apply` has the same list.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_final(&self) -> bool {
+        use MemberFailure::{Cancelled, Discarded, Duplicate};
+        let errors = [Discarded, Cancelled, Duplicate].map(MemberFailure::error);
+        self.error.as_ref().is_none_or(|error| errors.contains(error))
+    }
 }

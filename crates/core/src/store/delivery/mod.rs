@@ -7,6 +7,7 @@
 
 mod activity;
 mod admin;
+mod batch;
 mod command;
 mod exchange;
 mod give_up;
@@ -33,6 +34,8 @@ use async_trait::async_trait;
 
 pub use activity::{Attempts, Period, Running, RunningDelivery, WorkerReport};
 pub use admin::{Snapshot, SubscriberAdmin};
+#[doc(hidden)]
+pub use batch::{BatchBarrier, BatchStore, Cancellation, Membership, PendingMembers, Unhandled};
 pub use command::{BatchAction, BatchCommand};
 pub use exchange::{Change, Claims, Exchange, FanOut, Original, Queues, Release, Update, Want};
 pub use give_up::GiveUp;
@@ -41,12 +44,13 @@ pub(crate) use lifecycle::{Failure, Order, Quarantine, Transition};
 pub(crate) use line::Line;
 pub(crate) use listing::{Listing, TargetsOf};
 pub use location::LocationQuery;
-pub(crate) use member::quarantine_error;
+pub(crate) use member::MemberFailure;
 pub use member::{BATCH_HEADER, BatchMember, MemberResult, MemberStore, UndeliveredMember};
 pub use peers::Peers;
 pub(crate) use queue::{Queue, QueueKind};
 pub use row::{DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, MessageNames};
 pub use status::{SubscriberState, SubscriberStatus};
+pub(crate) use subscribers::NO_SUBSCRIBER;
 pub use subscribers::{NewDelivery, Subscribers};
 pub(crate) use totals::Totals;
 pub use wrapped::announce;

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::batch::Membership;
 use super::give_up::GiveUp;
-use super::member::BatchMember;
+use super::member::{BATCH_HEADER, BatchMember};
 use super::prefixed;
 
 use crate::error::Result;
@@ -123,7 +124,8 @@ pub struct DeliveryRow {
     pub reason: Option<String>,
     /// Set in a give-up delivery.
     pub give_up: Option<GiveUp>,
-    /// Set if the message is in a batch, except in a give-up delivery.
+    /// Set if the message has a batch's header, except in a give-up delivery. In an exchange, the barrier
+    /// must also list the message.
     pub member: Option<Box<BatchMember>>,
     /// When the message was sent or, if that is later, due.
     pub sent_at: Timestamp,
@@ -142,8 +144,12 @@ pub struct DeliveryRow {
     pub ahead: Option<(i64, String, DeliveryState)>,
     /// In an exchange, whether the subscriber's inbox has the message.
     pub is_applied: bool,
+    /// In an exchange, whether that record is certain to come from another message with the same source and id.
+    pub is_repeat: bool,
     /// In an exchange, whether its batch is cancelled, or one that its batch is nested in.
     pub is_cancelled: bool,
+    /// In an exchange, whether the barrier that its header names lists it.
+    pub(crate) membership: Membership,
 }
 
 impl DeliveryRow {
@@ -161,6 +167,10 @@ impl DeliveryRow {
         let headers = match Headers::from_json(&self.headers) {
             // The give-up handler must run even if invalid headers caused the quarantine.
             Err(_) if self.give_up.is_some() => Headers::new(),
+            // Handlers, and the messages that they forward, must not take this message for a member.
+            Ok(all) if self.membership == Membership::Unlisted => {
+                all.iter().filter(|(name, _)| *name != BATCH_HEADER).collect()
+            }
             headers => headers?,
         };
         let (key, body) = (key.as_deref(), self.body.clone());

@@ -8,6 +8,9 @@ use super::row::MessageNames;
 use crate::error::{Error, ErrorKind};
 use crate::message::{RESERVED_PREFIX, TopicPattern};
 
+/// The error of a quarantined message that a worker requeues once someone takes it.
+pub(crate) const NO_SUBSCRIBER: &str = "no subscriber or target takes this topic";
+
 /// The topics of each subscriber.
 ///
 /// Relays are listed too, so that their messages wait for them while only workers are running. Their

@@ -12,7 +12,7 @@ use crate::admin::Result;
 use crate::admin::actions::{Action, Done, PauseSelection, QuarantineSelection, Resent};
 use crate::barriers::IdParameter;
 use crate::openapi::with_problems;
-use crate::operations::barriers::Reconciled;
+use crate::operations::barriers::{Reconciled, Retried};
 use crate::operations::quarantine::Resolution;
 use crate::operations::resend::Selection;
 use crate::problem::Code;
@@ -24,6 +24,8 @@ pub(super) fn routes() -> Routes {
         .routes(routes!(reconcile))
         .routes(routes!(exclude))
         .routes(routes!(reopen))
+        .routes(routes!(retry_batch))
+        .routes(routes!(abort_batch))
         .routes(routes!(cancel));
     let refusals = [Code::Conflict, Code::Cancelled, Code::Expired, Code::UnknownMember];
     let all = Routes::default()
@@ -148,4 +150,24 @@ async fn reopen(call: Call, request: Request) -> Result<Json<Done>> {
 )]
 async fn cancel(call: Call) -> Result<Json<Done>> {
     call.apply(Action::Barrier(call.barrier()?, Change::Cancel)).await
+}
+
+/// Reopen an ended batch, and run its failed members again
+#[utoipa::path(
+    post, path = "/v1/barriers/{id}/retry", operation_id = "retryBatch", tag = "admin",
+    params(IdParameter),
+    responses((status = 200, description = "Success", body = Retried)),
+)]
+async fn retry_batch(call: Call) -> Result<Json<Done>> {
+    call.apply(Action::RetryBatch(call.barrier()?)).await
+}
+
+/// Cancel a batch, and signal its running handlers
+#[utoipa::path(
+    post, path = "/v1/barriers/{id}/abort", operation_id = "abortBatch", tag = "admin",
+    params(IdParameter),
+    responses((status = 200, description = "Success", body = schema::BarrierChanged)),
+)]
+async fn abort_batch(call: Call) -> Result<Json<Done>> {
+    call.apply(Action::AbortBatch(call.barrier()?)).await
 }

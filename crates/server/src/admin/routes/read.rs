@@ -17,7 +17,7 @@ use crate::operations::COUNT_MAX;
 use crate::operations::pauses::is_capped;
 use crate::operations::quarantine::Groups;
 use crate::operations::subscribers::{Subscriber, SubscriberDetails};
-use crate::operations::why::Explained;
+use crate::operations::why::{Diagnosis, Explained};
 
 pub(super) fn routes() -> Routes {
     let routes = Routes::default();
@@ -135,11 +135,16 @@ async fn barriers(call: Call) -> Result<Json<Value>> {
     responses((status = 200, description = "Success", body = schema::Why)),
 )]
 async fn why(call: Call) -> Result<Json<Value>> {
-    let Explained { why, messages, .. } = call.service.why(&call.barrier()?).await?;
+    let Diagnosis {
+        explained: Explained { why, messages, .. },
+        subscribers_without_worker,
+        deadline_waits_for,
+    } = call.service.why(&call.barrier()?).await?;
     Ok(Json(json!({
         "status": StatusWithState::from(why.status), "waiting_for": why.waiting_for,
         "acks_per_s": why.acks_per_s, "estimated_at": why.estimated_at, "evidence": why.evidence,
-        "messages": messages,
+        "messages": messages, "subscribers_without_worker": subscribers_without_worker,
+        "deadline_waits_for": deadline_waits_for,
     })))
 }
 

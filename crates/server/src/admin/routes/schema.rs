@@ -109,6 +109,9 @@ pub(super) struct Why {
     estimated_at: Option<String>,
     evidence: Vec<RejectedAck>,
     messages: Vec<crate::operations::why::MemberMessage>,
+    /// The subscribers in `messages` that no worker runs
+    subscribers_without_worker: Vec<String>,
+    deadline_waits_for: Option<crate::operations::why::AwaitedMessage>,
 }
 
 #[derive(ToSchema)]

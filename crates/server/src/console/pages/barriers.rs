@@ -84,12 +84,15 @@ fn progress(barrier: &Status) -> Markup {
 }
 
 async fn detail(context: &Context, id: BarrierId) -> Result<Markup> {
-    let why = context.service.why(&id).await?.why;
+    let diagnosis = context.service.why(&id).await?;
+    let (causes, why) = (diagnosis.causes(), diagnosis.explained.why);
     let barrier = &why.status;
     let members = members(context, &id, barrier).await?;
     let is_open = barrier.state == BarrierState::Open;
     let can_reconcile =
         is_open && context.is_operator() && context.service.may_have_probe(&id).await?;
+    let is_ended_batch =
+        barrier.complete && context.is_operator() && context.service.is_batch(&id).await?;
     let identity = [("id", id.id()), ("tenant", id.tenant())];
     let facts = facts([
         ("Tenant", (!id.tenant().is_empty()).then(|| name(id.tenant()))),
@@ -97,6 +100,10 @@ async fn detail(context: &Context, id: BarrierId) -> Result<Markup> {
         ("Last acknowledgement", barrier.last_ack_at.map(time)),
         ("Estimated finish", is_open.then(|| or_dash(why.estimated_at.map(time)))),
         ("Deadline", barrier.deadline_at.map(time)),
+        (
+            "Held up",
+            (!causes.is_empty()).then(|| html! { @for cause in &causes { div { (cause) } } }),
+        ),
         ("Ended", barrier.completed_at.map(time)),
         ("Sealed", (!barrier.sealed).then(|| html! { "Not yet" })),
         ("Continuation", barrier.continue_with.as_deref().map(name)),
@@ -109,6 +116,9 @@ async fn detail(context: &Context, id: BarrierId) -> Result<Markup> {
                     @if is_open {
                         @if can_reconcile { (action(context, "reconcile", "Reconcile", &identity)) }
                         (action(context, "cancel", "Cancel", &identity))
+                    } @else if is_ended_batch {
+                        @if barrier.failed + barrier.missing > 0 { (action(context, "retry-batch", "Retry failed members", &identity)) }
+                        @if barrier.pending + barrier.missing > 0 { (action(context, "cancel", "Cancel the rest", &identity)) }
                     } @else if barrier.complete && barrier.failed + barrier.missing > 0 {
                         (action(context, "reopen", "Reopen", &identity))
                     }

@@ -100,7 +100,7 @@ impl DynamoDbStore {
         at_deadline: bool,
     ) -> Result<Answer<AckedBatch>> {
         let take = |acks| self.ack_probed(id, acks);
-        KeyProbe::run(self.keys.as_ref(), id, prefix, at_deadline, take).await
+        Box::pin(KeyProbe::run(self.keys.as_ref(), id, prefix, at_deadline, take)).await
     }
 
     /// Returns whether a deadline has passed on the host that queued the task, but not on this one.

@@ -131,6 +131,13 @@ impl CommandStore for MySqlStore {
         or_busy(done.await)
     }
 
+    async fn keep_final(&self, acks: AckBatch) -> Result<Answer<()>> {
+        let done = self.write_barrier("changing a barrier", &acks, |ledger, acks| {
+            Box::pin(plain::keep_final(ledger, acks))
+        });
+        or_busy(done.await)
+    }
+
     async fn commands(&self, parameters: [Value; 5]) -> Result<Vec<Fields>> {
         let mut values = vec![parameters[0].clone()];
         values.extend(parameters);

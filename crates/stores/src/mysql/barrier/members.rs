@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, HashMap};
 
 use sendoff_core::Result;
-use sendoff_core::barrier::plain::{BarrierCounts, EXCLUDED, Found, Members, Resolution};
+use sendoff_core::barrier::plain::{BarrierCounts, EXCLUDED, Found, Header, Members, Resolution};
 use sendoff_core::barrier::{Member, MemberName};
+use sendoff_core::message::TopicPattern;
+use sendoff_core::store::delivery::Cancellation;
 use sendoff_core::time::Timestamp;
 
 use super::ledger::Ledger;
 use crate::mysql::executor::Executor;
 use crate::mysql::fields::{execute, query, size};
 use crate::mysql::sql::barrier as sql;
-use crate::sql::barrier::rows;
+use crate::mysql::trigger;
+use crate::sql::barrier::{batch, rows};
 use crate::sql::value::{Fields, Value};
 
 /// Limits for one statement. With 1,000 values or more, MariaDB turns an `IN` list into a join.
@@ -189,6 +192,56 @@ impl<E: Executor> Members for Ledger<'_, E> {
         let values = [Value::Integer(no), rows::after(after), Value::Integer(limit.into())];
         let mut rows = query(self.executor, &sql, values).await?;
         rows.iter_mut().map(Fields::name).collect::<Result<_>>().map_err(E::wrap)
+    }
+
+    async fn set_answered_by(&mut self, no: i64, topics: &[TopicPattern]) -> Result<(), E::Error> {
+        execute(self.executor, batch::SET_ANSWERED_BY, batch::answered_by(no, topics))
+            .await
+            .map(drop)
+    }
+
+    async fn is_batch(&mut self, header: &Header) -> Result<bool, E::Error> {
+        let sql = sql::is_batch(trigger::keys(self.executor).await?);
+        Ok(!query(self.executor, sql, batch::is_batch_values(header)).await?.is_empty())
+    }
+
+    async fn cancellation(&mut self, no: i64) -> Result<Option<Cancellation>, E::Error> {
+        query(
+            self.executor,
+            &format!("{} FOR UPDATE", batch::CANCELLATION),
+            vec![Value::Integer(no)],
+        )
+        .await
+        .map(batch::to_cancellation)
+    }
+
+    async fn set_cancellation(&mut self, no: i64, how: Cancellation) -> Result<(), E::Error> {
+        let values = vec![Value::text(how.as_str()), Value::Integer(no)];
+        execute(self.executor, batch::SET_CANCELLATION, values).await.map(drop)
+    }
+
+    async fn set_final(
+        &mut self,
+        no: i64,
+        names: &[MemberName],
+        outcome: &str,
+    ) -> Result<(), E::Error> {
+        for names in names.chunks(STATEMENT_ROWS_MAX) {
+            let mut values = vec![Value::text(outcome), Value::Integer(no)];
+            values.extend(names.iter().map(Value::name));
+            execute(self.executor, &sql::set_final(names.len()), values).await?;
+        }
+        Ok(())
+    }
+
+    async fn pending_final(
+        &mut self,
+        no: i64,
+        after: Option<&MemberName>,
+    ) -> Result<Vec<(MemberName, String)>, E::Error> {
+        let values =
+            [Value::Integer(no), rows::after(after), Value::Integer(self.counts(no).generation)];
+        batch::to_final(query(self.executor, sql::PENDING_FINAL, values).await?).map_err(E::wrap)
     }
 
     async fn resolved_since(&mut self, no: i64, after: Timestamp) -> Result<u64, E::Error> {

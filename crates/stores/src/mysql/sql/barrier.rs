@@ -6,6 +6,7 @@ use sendoff_core::barrier::{Page, Which};
 
 use super::trigger::Keys;
 use super::{IS_OF_KEY, NOW};
+use crate::sql::barrier::batch::select_is_batch;
 use crate::sql::barrier::header::header_columns;
 use crate::sql::barrier::tasks::select_nested;
 
@@ -157,6 +158,26 @@ pub(in crate::mysql) fn overwrite(count: usize) -> String {
         repeated("(?, ?, ?, ?, ?, ?, ?)", count)
     )
 }
+
+/// Never a locking read, which would block senders.
+pub(in crate::mysql) fn is_batch(keys: Keys) -> &'static str {
+    match keys {
+        Keys::Recorded => select_is_batch!("name", "sendoff_message_key", ""),
+        Keys::Outbox => select_is_batch!("name", "sendoff_outbox", ""),
+    }
+}
+
+pub(in crate::mysql) fn set_final(count: usize) -> String {
+    format!(
+        "UPDATE sendoff_barrier_member FORCE INDEX (PRIMARY) SET final_outcome = ?
+          WHERE barrier = ? AND name IN ({}) AND final_outcome IS NULL",
+        repeated("?", count)
+    )
+}
+
+pub(in crate::mysql) const PENDING_FINAL: &str =
+    "SELECT name, final_outcome FROM sendoff_barrier_member FORCE INDEX (PRIMARY)
+      WHERE barrier = ? AND name > ? AND state = ? AND final_outcome IS NOT NULL ORDER BY name LIMIT 1000 FOR UPDATE";
 
 /// Makes failed and missing members pending.
 pub(in crate::mysql) fn reopen_all(generation: i64) -> String {

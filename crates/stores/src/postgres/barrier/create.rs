@@ -1,6 +1,7 @@
 //! Creates barriers.
 
 use sendoff_core::barrier::{Answer, Created, OnDeadline, Plan, Policy};
+use sendoff_core::message::TopicPattern;
 use sendoff_core::time::whole_micros;
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +41,11 @@ pub(super) async fn create<A: Executor>(
     plan: &Plan,
 ) -> Result<Answer<Created>, A::Error> {
     let response: Response = executor.ask(creation(plan)).await?;
+    if response.refused.is_none() && !response.existing && !plan.answered_by().is_empty() {
+        let topics =
+            Param::Texts(Some(plan.answered_by().iter().map(TopicPattern::as_str).collect()));
+        let _: Response = executor.ask(call(sql::BARRIER_ANSWERED_BY, plan.id(), [topics])).await?;
+    }
     Ok(match refusal(response.refused, response.detail, plan.id()) {
         Some(refusal) => Err(refusal),
         None => Ok(Created {

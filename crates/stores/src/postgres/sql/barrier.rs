@@ -13,6 +13,8 @@ pub(in crate::postgres) const BARRIER_UNUSABLE: &str =
     "SELECT sendoff.barrier_unusable($1, $2, $3, $4)::text";
 pub(in crate::postgres) const BARRIER_GROW: &str = "SELECT sendoff.barrier_grow($1, $2, $3, $4)";
 pub(in crate::postgres) const BARRIER_APPLY: &str = "SELECT sendoff.barrier_apply($1, $2, $3)";
+pub(in crate::postgres) const BARRIER_ANSWERED_BY: &str =
+    "SELECT sendoff.barrier_answered_by($2, $3, $1)::text";
 pub(in crate::postgres) const BARRIER_SEAL: &str = "SELECT sendoff.barrier_seal($1, $2)";
 pub(in crate::postgres) const BARRIER_CANCEL: &str = "SELECT sendoff.barrier_cancel($1, $2)";
 pub(in crate::postgres) const BARRIER_REOPEN: &str = "SELECT sendoff.barrier_reopen($1, $2, $3)";

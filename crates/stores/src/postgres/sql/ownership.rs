@@ -39,7 +39,7 @@ macro_rules! public_functions {
 /// No role gets these. They run only from a trigger.
 macro_rules! owner_functions {
     () => {
-        "'record_keys', 'skip_recorded_version'"
+        "'record_keys', 'skip_recorded_version', 'barrier_guard'"
     };
 }
 

@@ -94,6 +94,30 @@ GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox T
     functions!("sendoff_writer", "IN", "'send', 'send_json', 'send_text', 'cancel'")
 );
 
+/// The trigger is the setting, so that it costs nothing while it is off.
+pub(in crate::postgres) const GUARD_BARRIERS: &str = "\
+SET LOCAL lock_timeout = '2s';
+CREATE OR REPLACE TRIGGER outbox_barrier_guard BEFORE INSERT ON sendoff.outbox FOR EACH ROW
+    WHEN (pg_catalog.jsonb_exists(NEW.headers, 'sendoff-batch') OR pg_catalog.starts_with(NEW.topic, '$'))
+    EXECUTE FUNCTION sendoff.barrier_guard();
+";
+
+pub(in crate::postgres) const UNGUARD_BARRIERS: &str = "\
+SET LOCAL lock_timeout = '2s';
+DROP TRIGGER IF EXISTS outbox_barrier_guard ON sendoff.outbox;
+";
+
+/// The roles that may send but not coordinate, unless barriers are guarded against them.
+pub(in crate::postgres) const UNGUARDED_WRITERS: &str = "SELECT DISTINCT a.grantee::regrole::text \
+      FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute t ON t.attrelid = c.oid AND t.attname = 'topic', \
+           aclexplode(c.relacl || t.attacl) AS a, pg_catalog.pg_proc p \
+     WHERE c.oid = to_regclass('sendoff.outbox') AND a.privilege_type = 'INSERT' AND a.grantee <> 0 \
+       AND p.pronamespace = c.relnamespace AND p.proname = 'barrier_seal' \
+       AND NOT has_function_privilege(a.grantee, p.oid, 'EXECUTE') \
+       AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger g \
+                        WHERE g.tgrelid = c.oid AND g.tgname = 'outbox_barrier_guard' AND g.tgenabled IN ('O', 'A')) \
+     ORDER BY 1";
+
 /// Emits, and reads nothing.
 pub(in crate::postgres) const EMITTER: &str = concat!(
     "GRANT USAGE ON SCHEMA sendoff TO sendoff_emitter;\n",
@@ -127,7 +151,7 @@ GRANT SELECT (tenant, id, gone, incarnation, epoch, probe) ON sendoff.barrier TO
             "
     'barrier_create', 'barrier_insert', 'barrier_change', 'barrier_grow', 'barrier_seal',
     'barrier_cancel', 'barrier_reopen', 'barrier_results', 'barrier_state', 'barrier_list',
-    'barrier_page', 'barrier_reasons',",
+    'barrier_page', 'barrier_reasons', 'barrier_abort', 'barrier_answered_by',",
             acking!()
         )
     )
@@ -208,7 +232,8 @@ pub(in crate::postgres) const RELAY: &str = concat!(
     functions!(
         "sendoff_relay",
         except "'send', 'send_json', 'send_text', 'cancel', 'emit', 'emit_bytes', 'resend',
-    'barrier_create', 'barrier_insert', 'barrier_grow', 'barrier_seal', 'barrier_cancel', 'barrier_reopen'"
+    'barrier_create', 'barrier_insert', 'barrier_grow', 'barrier_seal', 'barrier_cancel', 'barrier_reopen',
+    'barrier_abort', 'barrier_answered_by'"
     )
 );
 

@@ -22,6 +22,9 @@ pub(crate) trait CommandStore: BarrierAdmin {
     /// Commits [`sendoff_core::barrier::plain::extend`].
     fn extend(&self, command: &BatchCommand) -> impl Future<Output = Result<Answer<()>>> + Send;
 
+    /// Commits [`sendoff_core::barrier::plain::keep_final`].
+    fn keep_final(&self, acks: AckBatch) -> impl Future<Output = Result<Answer<()>>> + Send;
+
     /// Returns the seq, topic and body of rows that are neither quarantined nor delayed, in order.
     /// The parameters are the key, a topic prefix, the seq to start after, the latest creation time
     /// and the page size.
@@ -83,8 +86,13 @@ pub(super) async fn apply_batch(
     if command.action == BatchAction::Report {
         let (results, done) = store.members().results(command).await?;
         let children = store.members().children(command).await?;
-        let answer = store.ack_members(&command.acks(results, &children)?).await?.map(drop);
-        if !is_busy(&answer) {
+        let acks = command.acks(results, &children)?;
+        let acked = store.ack_members(&acks).await?;
+        let answer = match command.final_acks(acks, &acked) {
+            Some(acks) => store.keep_final(acks).await?,
+            None => acked.map(drop),
+        };
+        if command.is_final() && !is_busy(&answer) {
             store.members().forget_results(&command.batch, done).await?;
         }
         return Ok(answer);

@@ -82,6 +82,7 @@ struct CreateBody {
     state: Option<Json>,
     deadline_s: Option<u64>,
     on_deadline: Option<OnDeadline>,
+    answered_by: Option<Vec<String>>,
     at_least: Option<u64>,
     counting: Option<Counting>,
     first_failure_ends: Option<Flag>,
@@ -96,11 +97,14 @@ impl CreateBody {
         if self.first_failure_ends.is_some_and(Flag::is_set) {
             policy = policy.or_first_failure();
         }
+        let topics = self.answered_by.iter().flatten().map(|topic| topic.parse());
+        let topics: sendoff_core::Result<Vec<_>> = topics.collect();
         // Strict, because the sender cannot be told that an existing barrier differs.
         let mut plan = Plan::builder(id.clone())
             .members(self.members)
             .policy(policy)
             .on_deadline(self.on_deadline.unwrap_or_default())
+            .answered_by(topics.map_err(|error| invalid(error.to_string()))?)
             .strict();
         if let Some(topic) = self.continue_with {
             plan = plan.continue_with(topic);

@@ -1,6 +1,7 @@
 //! Barrier code shared by the SQL stores that run [`sendoff_core::barrier::plain`].
 
 pub(crate) mod apply;
+pub(crate) mod batch;
 mod command;
 pub(crate) mod header;
 pub(crate) mod probe;

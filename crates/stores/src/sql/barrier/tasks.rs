@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::sync::atomic::Ordering::SeqCst;
 
+use sendoff_core::barrier::members::renew_for_task;
 use sendoff_core::barrier::{
     Answer, BarrierId, BarrierState, InternalTask, LIVES, Refusal, RefusalCode, Status, TaskKind,
     run_task,
@@ -45,6 +46,7 @@ pub(crate) use select_nested;
 /// Implements [`sendoff_core::store::OutboxStore::attend`].
 pub(crate) async fn run(store: &impl CommandStore, message: &Message) -> Result<(), PublishError> {
     let retry = |error: sendoff_core::Error| PublishError::failed(error.to_string());
+    renew_for_task(store.members(), message).await?;
     if !message.topic().starts_with(TOPIC_PREFIX) {
         if let Ok(task) = InternalTask::parse(message.body())
             && task.act == TaskKind::Deadline

@@ -1,12 +1,12 @@
-//! The [`MemberStore`] of all three databases, and what claims and reports read about batches.
+//! The [`MemberStore`] of all three databases, and what reports read about batches.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use sendoff_core::Result;
 use sendoff_core::store::delivery::{
-    BatchCommand, BatchMember, DeliveryRow, MemberResult, MemberStore, UndeliveredMember,
+    BatchCommand, BatchMember, BatchStore, MemberResult, MemberStore, UndeliveredMember,
 };
 use sendoff_core::time::Timestamp;
 
@@ -49,7 +49,8 @@ impl MemberStore for Deliveries {
     }
 
     async fn fail(&self, members: &[(BatchMember, String)]) -> Result<()> {
-        self.write(Purpose::Durable, report::undelivered(self.dialect, members)).await.map(drop)
+        let failed = members.iter().map(|(member, error)| (member, Some(error.clone())));
+        self.write(Purpose::Durable, report::undelivered(self.dialect, failed)).await.map(drop)
     }
 
     async fn keep_result(&self, result: &MemberResult) -> Result<()> {
@@ -66,38 +67,16 @@ impl MemberStore for Deliveries {
         self.write(Purpose::Work, vec![keep]).await.map(drop)
     }
 
+    fn batches(&self) -> Option<&dyn BatchStore> {
+        Some(self)
+    }
+
     async fn backlog(&self, within: Duration) -> Result<BTreeMap<String, Timestamp>> {
         let rows = self.query(Purpose::Inspect, |sql| backlog(sql, within)).await?;
         Ok(rows
             .into_iter()
             .map(|mut row| (text(&mut row), time(&mut row).unwrap_or_default()))
             .collect())
-    }
-}
-
-impl Deliveries {
-    pub(super) async fn mark_cancelled(&self, rows: &mut [DeliveryRow]) -> Result<()> {
-        // Each delivery, and the next barrier on the way up from its batch.
-        let mut open = Vec::from_iter(
-            rows.iter_mut().filter_map(|row| Some((row.member.as_ref()?.batch.clone(), row))),
-        );
-        for _ in 0..BatchMember::DEPTH_MAX {
-            if open.is_empty() {
-                break;
-            }
-            let ids = Param::texts(BTreeSet::from_iter(open.iter().map(|(id, _)| id.as_str())));
-            let found = self.query(Purpose::Work, |sql| barriers(sql, ids)).await?.into_iter();
-            let found = BTreeMap::from_iter(
-                found.map(|mut row| (text(&mut row), (text(&mut row), row.lossy_text()))),
-            );
-            open.retain_mut(|(id, row)| {
-                let Some((state, parent)) = found.get(id) else { return false };
-                row.is_cancelled = state == "cancelled";
-                !row.is_cancelled
-                    && parent.as_ref().inspect(|parent| id.clone_from(parent)).is_some()
-            });
-        }
-        Ok(())
     }
 }
 
@@ -163,27 +142,6 @@ impl Deliveries {
         });
         self.write(Purpose::Work, vec![delete]).await.map(drop)
     }
-}
-
-/// Returns each id, state and parent. A command to cancel counts before it is applied, since members may overtake it.
-fn barriers(sql: &Sql, ids: Param) -> String {
-    let latest =
-        if sql.dialect == Dialect::MySql { "ORDER BY b.no DESC LIMIT 1" } else { "AND NOT b.gone" };
-    let [state, parent] = ["state", "parent_id"].map(|column| format!("(SELECT b.{column} FROM sendoff_barrier b WHERE b.tenant = '' AND b.id = v.id {latest})"));
-    let commands = match sql.dialect {
-        Dialect::Postgres => None,
-        Dialect::MySql => Some(
-            "FORCE INDEX (queue) WHERE o.state = 'ready' AND o.place = CRC32(concat('barrier:', v.id)) % 64
-             AND o.`key` = concat('barrier:', v.id)",
-        ),
-        Dialect::Sqlite => Some(
-            "INDEXED BY sendoff_outbox_cancel WHERE o.key = 'barrier:' || v.id AND coalesce(o.quarantined_at, o.due_at) IS NULL",
-        ),
-    };
-    let state = commands.map_or(state.clone(), |commands| {
-        format!("coalesce(nullif({state}, 'open'), (SELECT 'cancelled' FROM sendoff_outbox o {commands} AND o.topic = '$sendoff.barrier.cancel' LIMIT 1))")
-    });
-    format!("SELECT v.id, {state}, {parent} FROM {}", sql.table([("id", ids)]))
 }
 
 fn undelivered(sql: &Sql, seqs: &[i64]) -> String {

@@ -2,6 +2,7 @@
 
 mod activity;
 mod admin;
+mod batch;
 mod claim;
 mod dialect;
 mod exchange;
@@ -23,6 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use sendoff_core::barrier::members::{Lifetimes, check_claims};
 use sendoff_core::store::delivery::{
     Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore, Exchange,
     LocationQuery, Original, Peers, Queues, Subscribers, Update, WorkerReport,
@@ -94,6 +96,7 @@ pub(crate) struct Deliveries {
     swept_to: AtomicI64,
     repaired_to: AtomicI64,
     last_lock: LastLock,
+    lifetimes: Lifetimes,
 }
 
 impl Deliveries {
@@ -111,6 +114,7 @@ impl Deliveries {
             swept_to: 0.into(),
             repaired_to: 0.into(),
             last_lock: LastLock::default(),
+            lifetimes: Lifetimes::default(),
         })
     }
 
@@ -118,6 +122,15 @@ impl Deliveries {
     pub(crate) fn if_subscribed(self: &Arc<Self>) -> Option<Arc<dyn DeliveryStore>> {
         (!self.has_checked.load(SeqCst) || self.has_subscribers.load(SeqCst))
             .then(|| Arc::clone(self) as _)
+    }
+
+    /// Renews the batches that have messages, and only then lets `sweep` delete the expired barriers.
+    pub(crate) async fn sweep_barriers(
+        &self,
+        sweep: impl Future<Output = Result<u64>>,
+    ) -> Result<u64> {
+        self.lifetimes.before_sweep(self).await?;
+        sweep.await
     }
 
     async fn query(
@@ -235,7 +248,7 @@ impl DeliveryStore for Deliveries {
 
     async fn exchange(&self, exchange: &Exchange) -> Result<Claims> {
         let mut claims = self.store_and_claim(exchange, Writer::Worker).await?;
-        self.mark_cancelled(&mut claims.rows).await?;
+        check_claims(self, &mut claims.rows).await?;
         Ok(claims)
     }
 

@@ -11,6 +11,7 @@ use sendoff_core::store::{FailedAttempt, PauseScope};
 use sendoff_core::time::Timestamp;
 
 use super::dialect::{Dialect, Param, Sql};
+use super::history;
 use crate::sql::value::{Fields, Value};
 
 /// MySQL returns numbers as text.
@@ -140,7 +141,9 @@ pub(super) fn to_row(mut fields: Fields) -> DeliveryRow {
     row.worker = from.lossy_text();
     row.headers = from.maybe_bytes().unwrap_or_default();
     row.body = from.maybe_bytes().unwrap_or_default().into();
-    (row.behind, row.is_applied) = (number(from), integer(from).is_some());
+    row.behind = number(from);
+    let is_repeat = integer(from);
+    (row.is_applied, row.is_repeat) = (is_repeat.is_some(), is_repeat == Some(1));
     let first = integer(from).filter(|first| *first != row.seq);
     let (id, state) = (text(from), DeliveryState::parse(&text(from)));
     row.ahead = first.map(|seq| (seq, id, state));
@@ -163,9 +166,17 @@ pub(super) fn live_worker(sql: &Sql, delivery: &str) -> String {
 }
 
 pub(super) fn claimed(sql: &Sql, claim: i64) -> String {
+    // The inbox's record is another message's if it is older than this one, or if a delivery ended with it.
+    let is_repeat = format!(
+        "{at} < d.sent_at OR (SELECT 1 FROM {} AND e.source = d.source AND coalesce(e.subscriber, '') = d.subscriber
+             AND e.outcome = 'handled' AND e.ended_at >= {at} LIMIT 1) = 1",
+        history::with_id(sql, "d.id"),
+        at = sql.time("i.handled_at"),
+    );
     format!(
         "{COLUMNS}, d.worker, d.headers, d.body, (SELECT 1 FROM {} LIMIT 1),
-                (SELECT 1 FROM sendoff_inbox i WHERE i.consumer = d.subscriber AND i.source = d.source AND i.id = d.id)
+                (SELECT CASE WHEN {is_repeat} THEN 1 ELSE 0 END FROM sendoff_inbox i
+                  WHERE i.consumer = d.subscriber AND i.source = d.source AND i.id = d.id)
            FROM {} WHERE d.claim = {}",
         sql.in_order("line", "d.line", "d.seq", ""),
         sql.deliveries("d", "claim"),

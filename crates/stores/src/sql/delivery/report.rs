@@ -27,21 +27,24 @@ pub(super) fn failures(dialect: Dialect, updates: &[Update]) -> Vec<Statement> {
 pub(super) fn successes(dialect: Dialect, updates: &[Update]) -> Vec<Statement> {
     statements(
         dialect,
-        updates.iter().filter_map(|one| Some((one.success()?, None, None))),
+        updates.iter().filter_map(|one| Some((one.success()?, None, Some(one)))),
         |sql| {
-            let others =
-                sql.in_order("id", "v.id", "0", "AND f.source = v.source AND f.give_up IS NULL");
+            let others = sql.in_order(
+                "id",
+                "v.id",
+                "0",
+                "AND f.source = v.source AND f.sent_at = v.sent_at AND f.give_up IS NULL",
+            );
             format!("(SELECT 1 FROM {others} LIMIT 1) IS NULL")
         },
     )
 }
 
-pub(super) fn undelivered(dialect: Dialect, members: &[(BatchMember, String)]) -> Vec<Statement> {
-    statements(
-        dialect,
-        members.iter().map(|(member, error)| (member, Some(error.clone()), None)),
-        |_| "true".to_owned(),
-    )
+pub(super) fn undelivered<'a>(
+    dialect: Dialect,
+    members: impl Iterator<Item = (&'a BatchMember, Option<String>)>,
+) -> Vec<Statement> {
+    statements(dialect, members.map(|(member, error)| (member, error, None)), |_| "true".to_owned())
 }
 
 fn statements<'a>(
@@ -68,6 +71,13 @@ fn statements<'a>(
                         "claim",
                         Param::integers(
                             part.iter().map(|(_, one)| one.and_then(|one| one.claim).unwrap_or(0)),
+                        ),
+                    ),
+                    (
+                        "sent_at",
+                        Param::integers(
+                            part.iter()
+                                .map(|(_, one)| one.map_or(0, |one| one.sent_at.as_microsecond())),
                         ),
                     ),
                 ]);

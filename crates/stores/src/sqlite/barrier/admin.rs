@@ -122,6 +122,11 @@ impl CommandStore for SqliteStore {
         or_busy(done.await)
     }
 
+    async fn keep_final(&self, acks: AckBatch) -> Result<Answer<()>> {
+        let done = self.write_barrier(CHANGING, move |admin| now(plain::keep_final(admin, &acks)));
+        or_busy(done.await)
+    }
+
     async fn commands(&self, parameters: [Value; 5]) -> Result<Vec<Fields>> {
         self.read_barrier(move |admin| now(admin.0.query(on::COMMANDS, parameters.into()))).await
     }

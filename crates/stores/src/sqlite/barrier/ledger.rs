@@ -6,11 +6,13 @@ use sendoff_core::barrier::plain::{
     BarrierCounts, EXCLUDED, Found, GroupCounts, Header, Headers, Members, Resolution,
 };
 use sendoff_core::barrier::{BarrierId, Json, Member, MemberName};
+use sendoff_core::message::TopicPattern;
+use sendoff_core::store::delivery::Cancellation;
 use sendoff_core::time::Timestamp;
 use sendoff_core::{Error, Message, Result};
 
 use super::statements::Statements;
-use crate::sql::barrier::{header, rows};
+use crate::sql::barrier::{batch, header, rows};
 use crate::sql::value::{Fields, Value, corrupt};
 use crate::sqlite::sql::{self, barrier as on};
 
@@ -309,6 +311,43 @@ impl<S: Statements> Members for Ledger<S> {
         let values = vec![Value::Integer(no), rows::after(after), Value::Integer(i64::from(limit))];
         let rows = self.query(sql, values).await?.into_iter();
         rows.map(|mut row| row.name()).collect::<Result<_>>().map_err(S::unexpected)
+    }
+
+    async fn set_answered_by(&mut self, no: i64, topics: &[TopicPattern]) -> Result<(), S::Error> {
+        self.0.execute(batch::SET_ANSWERED_BY, batch::answered_by(no, topics)).await.map(drop)
+    }
+
+    async fn is_batch(&mut self, header: &Header) -> Result<bool, S::Error> {
+        self.is(on::IS_BATCH, batch::is_batch_values(header)).await
+    }
+
+    async fn cancellation(&mut self, no: i64) -> Result<Option<Cancellation>, S::Error> {
+        self.query(batch::CANCELLATION, vec![Value::Integer(no)]).await.map(batch::to_cancellation)
+    }
+
+    async fn set_cancellation(&mut self, no: i64, how: Cancellation) -> Result<(), S::Error> {
+        let values = vec![Value::text(how.as_str()), Value::Integer(no)];
+        self.0.execute(batch::SET_CANCELLATION, values).await.map(drop)
+    }
+
+    async fn set_final(
+        &mut self,
+        no: i64,
+        names: &[MemberName],
+        outcome: &str,
+    ) -> Result<(), S::Error> {
+        let values =
+            vec![Value::text(outcome), Value::Integer(no), Value::Text(hex_list(names.iter()))];
+        self.0.execute(on::SET_FINAL, values).await.map(drop)
+    }
+
+    async fn pending_final(
+        &mut self,
+        no: i64,
+        after: Option<&MemberName>,
+    ) -> Result<Vec<(MemberName, String)>, S::Error> {
+        let values = vec![Value::Integer(no), rows::after(after)];
+        batch::to_final(self.query(on::PENDING_FINAL, values).await?).map_err(S::unexpected)
     }
 
     async fn resolved_since(&mut self, no: i64, after: Timestamp) -> Result<u64, S::Error> {

@@ -3,6 +3,7 @@
 //! Lists of names are passed as one JSON array of hex strings, so the same prepared statement
 //! serves any batch size.
 
+use crate::sql::barrier::batch::select_is_batch;
 use crate::sql::barrier::header::header_columns;
 use crate::sql::barrier::tasks::select_nested;
 
@@ -85,6 +86,17 @@ pub(in crate::sqlite) const FIND: &str =
     "SELECT m.name, m.grp, m.resolved_at, m.outcome, m.channel, m.missing
     FROM json_each(?2) j CROSS JOIN sendoff_barrier_member m
     WHERE m.barrier = ?1 AND m.name = unhex(j.value)";
+
+pub(in crate::sqlite) const IS_BATCH: &str =
+    select_is_batch!("CAST(name AS TEXT)", "sendoff_message_key", "AND NOT b.gone");
+
+pub(in crate::sqlite) const SET_FINAL: &str = "UPDATE sendoff_barrier_member SET final_outcome = ?1
+    WHERE barrier = ?2 AND name IN (SELECT unhex(value) FROM json_each(?3)) AND final_outcome IS NULL";
+
+pub(in crate::sqlite) const PENDING_FINAL: &str =
+    "SELECT name, final_outcome FROM sendoff_barrier_member INDEXED BY sendoff_barrier_member_pending
+    WHERE barrier = ?1 AND name > ?2 AND resolved_at IS NULL AND NOT missing AND final_outcome IS NOT NULL
+    ORDER BY name LIMIT 1000";
 
 /// Each element is an array of name, ok and outcome. Every row conflicts, so nothing is inserted.
 /// `UPDATE FROM` cannot fix its join order, and scans all members if the statistics say there are few.

@@ -1,7 +1,7 @@
 //! Columns that schema versions add to existing tables.
 
 /// The version, an existence check and the `ALTER TABLE`. They run before that version's migration.
-pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 8] = [
+pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 11] = [
     (
         3,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox') WHERE name = 'holds')",
@@ -42,5 +42,20 @@ pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 8] = [
         8,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_relay') WHERE name = 'lease_us')",
         "ALTER TABLE sendoff_relay ADD COLUMN lease_us INTEGER",
+    ),
+    (
+        10,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_barrier') WHERE name = 'cancellation')",
+        "ALTER TABLE sendoff_barrier ADD COLUMN cancellation TEXT",
+    ),
+    (
+        10,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_barrier') WHERE name = 'answered_by')",
+        "ALTER TABLE sendoff_barrier ADD COLUMN answered_by TEXT",
+    ),
+    (
+        10,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_barrier_member') WHERE name = 'final_outcome')",
+        "ALTER TABLE sendoff_barrier_member ADD COLUMN final_outcome TEXT",
     ),
 ];

@@ -10,8 +10,8 @@ use crate::relay::lanes::control::pause::Pauses;
 use crate::relay::lanes::order::{Offer, Offered, Source, Window};
 use crate::relay::lanes::retry::{self, Penalty};
 use crate::relay::lanes::sink::Sink;
-use crate::relay::subscribers::NO_SUBSCRIBER;
 use crate::relay::{Parts, guard};
+use crate::store::delivery::NO_SUBSCRIBER;
 use crate::store::delivery::{MessageNames, Original, Subscribers};
 use crate::store::{Content, Outcome, QuarantineReason, Row};
 

@@ -14,6 +14,7 @@ use super::config::STORE_BACKOFF;
 use super::order::{Decided, Entry, Rewind, Window};
 use super::tables::Tables;
 use super::watermark::Lanes;
+use crate::barrier::members::undelivered;
 use crate::error::{Error, ErrorKind, Result, Retry};
 use crate::relay::Parts;
 use crate::relay::limit::{Limit, STORE_BUDGET};
@@ -297,7 +298,15 @@ async fn write(parts: Arc<Parts>, mut batch: Vec<Decided>, lock_wait: Duration) 
     }
     let (results, reports): (Vec<_>, Vec<_>) =
         batch.into_iter().map(|one| (one.result, one.report)).unzip();
-    let result = parts.store.try_settle(&parts.id, &results, lock_wait).await;
+    let settle = async {
+        if parts.routes.resolves_members
+            && let Some(store) = parts.subscribers.store(&*parts.store)
+        {
+            Box::pin(undelivered::published(&*store, &results)).await?;
+        }
+        parts.store.try_settle(&parts.id, &results, lock_wait).await
+    };
+    let result = settle.await;
     let batch = results.into_iter().zip(reports);
     let batch = batch.map(|(result, report)| Decided { result, report, failure: None }).collect();
     Settlement { batch, took: started.elapsed(), result }

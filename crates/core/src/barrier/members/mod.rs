@@ -1,0 +1,29 @@
+//! The rules for a batch's members, for every store. Only Sendoff's own crates use this module.
+//!
+//! | Rule | Module |
+//! | --- | --- |
+//! | The barrier's list decides who is a member, and a cancellation reaches nested batches | `claims` |
+//! | A report of failures waits for their give-up handlers | `give_up` |
+//! | A message that ends without a delivery still resolves its member | `undelivered` |
+//! | A removed subscriber's members fail, or are excused | `removal` |
+//! | A deadline waits only for messages that could answer its barrier | `deadline` |
+//! | A batch does not expire while it has messages | `lifetime` |
+//! | Failed members can run again | `retry` |
+//!
+//! The write that ends a delivery reports its member: see [`crate::store::delivery::Update`].
+
+mod claims;
+pub(crate) mod deadline;
+mod family;
+pub(crate) mod give_up;
+mod lifetime;
+mod removal;
+mod retry;
+pub(crate) mod undelivered;
+
+pub(crate) use claims::cancellations;
+pub use claims::check_claims;
+pub use deadline::awaited_answer;
+pub use lifetime::{Lifetimes, renew_for_task};
+pub use removal::{Released, Removal, release};
+pub use retry::{Retried, retry};

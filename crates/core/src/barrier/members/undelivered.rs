@@ -1,0 +1,137 @@
+//! Resolves the members whose messages end in the outbox, where no delivery reports them.
+//!
+//! Where nothing can stop a message's removal, the report comes first, so that a crash cannot lose it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::error::Result;
+use crate::store::delivery::{
+    BatchCommand, DeliveryStore, MemberFailure, NO_SUBSCRIBER, UndeliveredMember,
+};
+use crate::store::{
+    ActionOutcome, ActionResult, MessageAction, MessageRef, OutboxAdmin, Outcome, Place,
+    PublishResult, QuarantineReason, Which,
+};
+
+/// How long a member waits for a deploy to bring its subscriber.
+const SUBSCRIBER_GRACE: Duration = Duration::from_secs(300);
+const SWEEP_EVERY: Duration = Duration::from_secs(10);
+
+async fn fail(
+    store: &dyn DeliveryStore,
+    members: Vec<UndeliveredMember>,
+    failure: MemberFailure<'_>,
+) -> Result<()> {
+    let failed = Vec::from_iter(members.into_iter().map(|one| (one.member, failure.error())));
+    store.fail(&failed).await
+}
+
+pub(crate) async fn act(
+    outbox: &dyn OutboxAdmin,
+    store: &dyn DeliveryStore,
+    action: MessageAction,
+    messages: &[MessageRef],
+) -> Result<ActionResult> {
+    let failure = match action {
+        MessageAction::Cancel => MemberFailure::Cancelled,
+        MessageAction::Discard => MemberFailure::Discarded,
+        MessageAction::Quarantine | MessageAction::Retry => {
+            return outbox.try_act(action, messages).await;
+        }
+    };
+    let place = |UndeliveredMember { seq, member, .. }: &UndeliveredMember| {
+        messages
+            .iter()
+            .position(|one| (one.seq, &one.id, &one.source) == (*seq, &member.id, &member.source))
+    };
+    let seqs = Vec::from_iter(messages.iter().map(|one| one.seq));
+    let (certain, mut others): (Vec<_>, _) =
+        store.members(&seqs).await?.into_iter().filter(|one| place(one).is_some()).partition(
+            |one| one.quarantined_for.map_or(one.is_delayed, |_| action == MessageAction::Discard),
+        );
+    fail(store, certain, failure).await?;
+    let result = outbox.try_act(action, messages).await?;
+    others.retain(|one| {
+        place(one).and_then(|at| result.outcomes.get(at)) == Some(&ActionOutcome::Done)
+    });
+    fail(store, others, failure).await.map(|()| result)
+}
+
+/// Precedes the discard of quarantined messages.
+pub(crate) async fn discard(
+    outbox: &dyn OutboxAdmin,
+    store: &dyn DeliveryStore,
+    which: &Which,
+) -> Result<()> {
+    if let Which::Id { id, source } = which {
+        let found = outbox.find(id, source.as_deref()).await?.into_iter();
+        let seqs = Vec::from_iter(
+            found.filter(|one| one.place == Place::Quarantined).filter_map(|one| one.seq),
+        );
+        return fail(store, store.members(&seqs).await?, MemberFailure::Discarded).await;
+    }
+    let mut after = 0;
+    loop {
+        let seqs = store.quarantined_seqs(after, BatchCommand::MEMBERS_MAX).await?;
+        let Some(last) = seqs.last() else { return Ok(()) };
+        after = *last;
+        let mut members = store.members(&seqs).await?;
+        if let Which::Reason(reason) = which {
+            members.retain(|one| one.reason == reason.as_str());
+        }
+        fail(store, members, MemberFailure::Discarded).await?;
+    }
+}
+
+/// Fails the members that are quarantined in the outbox.
+#[derive(Default)]
+pub(crate) struct Sweep {
+    after: i64,
+    began: Option<Instant>,
+    /// When the last whole pass began. That pass has reported every earlier failure.
+    last_began: Option<Instant>,
+}
+
+impl Sweep {
+    /// Reads the next page of the quarantine, unless a pass has ended recently.
+    pub(crate) async fn step(&mut self, store: &dyn DeliveryStore) -> Result<()> {
+        if self.last_began.is_some_and(|at| at.elapsed() < SWEEP_EVERY) {
+            return Ok(());
+        }
+        self.began.get_or_insert_with(Instant::now);
+        let seqs = store.quarantined_seqs(self.after, BatchCommand::MEMBERS_MAX).await?;
+        let found = store.members(&seqs).await?;
+        // The margin covers a quarantine that committed after the last pass had read its page.
+        let within = self.last_began.map_or(Duration::MAX, |at| at.elapsed() + SWEEP_EVERY);
+        let failure = |one: UndeliveredMember| {
+            let (grace, reason) = match one.error.as_deref() {
+                Some(NO_SUBSCRIBER) => (SUBSCRIBER_GRACE, QuarantineReason::NoRoute.as_str()),
+                _ => (Duration::ZERO, one.reason.as_str()),
+            };
+            let error = MemberFailure::Quarantined { reason, error: one.error.as_deref() }.error();
+            (one.quarantined_for?.checked_sub(grace)? < within).then_some((one.member, error))
+        };
+        let failed = Vec::from_iter(found.into_iter().filter_map(failure));
+        store.fail(&failed).await?;
+        match seqs.get(BatchCommand::MEMBERS_MAX - 1) {
+            Some(last) => self.after = *last,
+            None => *self = Self { last_began: self.began, ..Self::default() },
+        }
+        Ok(())
+    }
+}
+
+/// Reports the success of the members that a target has confirmed, and that no subscriber takes.
+pub(crate) async fn published(store: &dyn DeliveryStore, results: &[PublishResult]) -> Result<()> {
+    let Some(batches) = store.batches() else { return Ok(()) };
+    let confirmed = results.iter().filter(|one| matches!(one.outcome, Outcome::Published { .. }));
+    let ids = BTreeMap::from_iter(confirmed.map(|one| (one.seq, one.id.as_deref())));
+    let mut found = store.members(&Vec::from_iter(ids.keys().copied())).await?;
+    // A promoted standby may have given the seq to another message.
+    found.retain(|one| ids.get(&one.seq) == Some(&Some(&one.member.id)));
+    let members = Vec::from_iter(found.into_iter().map(|one| one.member));
+    batches.succeed(&members).await
+}

@@ -1,0 +1,120 @@
+//! The [`BatchStore`] of all three databases.
+
+mod barriers;
+mod messages;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use sendoff_core::Result;
+use sendoff_core::store::delivery::{
+    BatchBarrier, BatchCommand, BatchMember, BatchStore, Membership, PendingMembers, Unhandled,
+};
+use sendoff_core::time::Timestamp;
+
+use super::read::{integer, number, text};
+use super::{Deliveries, Purpose, report};
+
+#[async_trait]
+impl BatchStore for Deliveries {
+    async fn barriers(
+        &self,
+        tenant: &str,
+        ids: &BTreeSet<&str>,
+    ) -> Result<BTreeMap<String, BatchBarrier>> {
+        let mut all = BTreeMap::new();
+        for ids in Vec::from_iter(ids.iter().copied()).chunks(BatchCommand::MEMBERS_MAX) {
+            let rows = self.query(Purpose::Work, |sql| barriers::by_id(sql, tenant, ids)).await?;
+            all.extend(rows.into_iter().map(barriers::to_barrier));
+        }
+        Ok(all)
+    }
+
+    async fn memberships(&self, members: &[&BatchMember]) -> Result<Vec<Membership>> {
+        let mut all = self.listed(members).await?;
+        let unknown = members.iter().zip(&all).filter(|(_, found)| found.is_none());
+        let (batches, mut growing) =
+            (BTreeSet::from_iter(unknown.map(|(one, _)| one.batch.as_str())), BTreeSet::new());
+        if !batches.is_empty() {
+            let mut rows =
+                self.query(Purpose::Work, |sql| barriers::growing(sql, &batches)).await?;
+            growing.extend(rows.iter_mut().map(text));
+            // A command may have been applied between the two reads.
+            all = self.listed(members).await?;
+        }
+        let otherwise = |one: &BatchMember| {
+            if growing.contains(&one.batch) { Membership::Undecided } else { Membership::Unlisted }
+        };
+        Ok(members
+            .iter()
+            .zip(all)
+            .map(|(one, found)| found.unwrap_or_else(|| otherwise(one)))
+            .collect())
+    }
+
+    async fn pending_members(&self, batch: &str) -> Result<PendingMembers> {
+        self.query(Purpose::Inspect, |sql| messages::pending(sql, batch))
+            .await
+            .map(messages::to_pending)
+    }
+
+    async fn unhandled(&self, within: Duration) -> Result<(Timestamp, Vec<Unhandled>)> {
+        self.query(Purpose::Inspect, |sql| messages::unhandled(sql, within))
+            .await
+            .map(messages::to_unhandled)
+    }
+
+    async fn give_ups(&self, ids: &[String]) -> Result<Vec<(Duration, bool)>> {
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut rows = self.query(Purpose::Work, |sql| messages::give_ups(sql, ids)).await?;
+        Ok(rows
+            .iter_mut()
+            .map(|row| (Duration::from_micros(number(row)), text(row) != "waiting"))
+            .collect())
+    }
+
+    async fn shared_deliveries(&self, seqs: &[i64]) -> Result<BTreeSet<i64>> {
+        let mut rows = self.query(Purpose::Inspect, |sql| messages::shared(sql, seqs)).await?;
+        Ok(rows.iter_mut().filter_map(integer).collect())
+    }
+
+    async fn succeed(&self, members: &[BatchMember]) -> Result<()> {
+        let reports = report::undelivered(self.dialect, members.iter().map(|one| (one, None)));
+        self.write(Purpose::Durable, reports).await.map(drop)
+    }
+
+    async fn expiring(&self, within: Duration) -> Result<Vec<(String, bool)>> {
+        let mut rows = self.query(Purpose::Inspect, |sql| barriers::expiring(sql, within)).await?;
+        Ok(rows.iter_mut().map(|row| (text(row), text(row) == "open")).collect())
+    }
+
+    async fn batches_with_messages(&self) -> Result<Vec<String>> {
+        let mut rows = self.query(Purpose::Inspect, messages::batches).await?;
+        Ok(rows.iter_mut().map(text).filter(|id| !id.is_empty()).collect())
+    }
+
+    async fn renew(&self, ids: &BTreeSet<&str>) -> Result<()> {
+        let renew = self.dialect.statement(|sql| barriers::renew(sql, ids));
+        self.write(Purpose::Chore, vec![renew]).await.map(drop)
+    }
+}
+
+impl Deliveries {
+    /// `None` for each message whose id is not on its barrier's list.
+    async fn listed(&self, members: &[&BatchMember]) -> Result<Vec<Option<Membership>>> {
+        let mut all = Vec::new();
+        for members in members.chunks(BatchCommand::MEMBERS_MAX) {
+            let mut rows =
+                self.query(Purpose::Work, |sql| barriers::have_succeeded(sql, members)).await?;
+            // A message with the id of a member that has succeeded is another message.
+            let membership = |has_succeeded| {
+                if has_succeeded == 1 { Membership::Unlisted } else { Membership::Listed }
+            };
+            all.extend(rows.iter_mut().map(|row| integer(row).map(membership)));
+        }
+        Ok(all)
+    }
+}
