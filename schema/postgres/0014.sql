@@ -371,7 +371,7 @@ BEGIN
     IF l_none IS NOT NULL THEN
         RETURN l_none;
     ELSIF h.cancellation IS NOT NULL THEN
-        RETURN sendoff.barrier_refusal('cancelled', 'the batch was cancelled');
+        RETURN sendoff.barrier_refusal('cancelled', 'the batch cannot be reopened');
     ELSIF h.state NOT IN ('complete', 'deadline') THEN
         RETURN sendoff.barrier_refusal('conflict', 'the barrier has not ended: it is ' || h.state);
     END IF;
@@ -446,7 +446,10 @@ DECLARE
     child     sendoff.barrier;
 BEGIN
     IF p_topic LIKE '%.abort' THEN
-        RETURN sendoff.barrier_abort('', p_id);
+        -- Any sender can write this command, so it only strengthens a cancellation.
+        UPDATE sendoff.barrier b SET cancellation = 'abort'
+         WHERE b.tenant = '' AND b.id = p_id AND NOT b.gone AND b.cancellation IS NOT NULL;
+        RETURN '{}';
     ELSIF p_topic LIKE '%.report' THEN
         l_encoded := ARRAY(
             SELECT coalesce((
@@ -592,7 +595,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (14, 'd43f514d6bfd6307f61b2a8eab7fabe3', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (14, '6092d23e5d97fbbb9e8a37eaffb8684f', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN

@@ -57,18 +57,20 @@ describe("batches", { concurrency: 3 }, () => {
     test(`${driver.name}, ${driver.dialect}: a repeated id writes nothing, unless it is left out`, async (t) => {
       const { worker, client, record, applied } = await shop(t, driver);
       await client.transaction((tx) => barrier.fanOut(tx, { id: "b", messages: rows("a"), answeredBy: "row.>" }));
-      assert.deepEqual(await client.transaction((tx) => barrier.addOnce(tx, "b", rows("a", "b"))), ["b"]);
+      let result: unknown;
+      await client.transaction((tx) => (result = barrier.addOnce(tx, "b", rows("a", "b"))));
+      assert.deepEqual(await result, ["b"]);
       const long = [...rows("c"), ...Array.from({ length: drivers.includes(driver) ? 5000 : 1 }, () => ({ topic: "row" })), ...rows("a")];
       const refused = [(tx: Connection) => barrier.add(tx, "b", rows("c", "a")), (tx: Connection) => barrier.fanOut(tx, { id: "c", messages: long })];
       for (const call of driver.dialect === "postgres" ? [] : refused) {
-        const error = await client.transaction((tx) => {
+        await client.transaction((tx) => {
           try {
-            return (call(tx) as Promise<unknown>).catch(String);
+            return (result = (call(tx) as Promise<unknown>).catch(String));
           } catch (thrown) {
-            return String(thrown);
+            return (result = thrown);
           }
         });
-        assert.match(String(error), /duplicate|unique/i);
+        assert.match(String(await result), /duplicate|unique/i);
       }
       await client.transaction((tx) => barrier.fanOut(tx, { id: "c", messages: rows("c") }));
       await worker().subscribe("rows", "row", record("rows")).drain();

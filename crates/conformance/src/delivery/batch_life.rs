@@ -106,6 +106,34 @@ pub async fn a_retry_leads_to_a_second_continuation<S: Subject>() -> Result<()> 
     Ok(())
 }
 
+/// The parent continues only after its child has run again.
+pub async fn a_retry_reaches_a_failed_child<S: Subject>() -> Result<()> {
+    let (_subject, client) = start::<S>().await?;
+    client.create("parent", &["child"], Policy::all()).await?;
+    client.ended_by_failure("child", &["1"]).await?;
+    client.command(BatchAction::Nest, "parent", "child").await?;
+    assert_eq!(client.relay().await?, ["parent"]);
+    let (barriers, admin) = (client.store.barriers()?, client.store.admin());
+    assert!(
+        retry(&*barriers, &*admin, &*client.deliveries, &BarrierId::new("parent")?).await?.is_ok()
+    );
+    assert!(client.relay().await?.is_empty());
+    assert_eq!(client.complete_all().await?, ["child", "parent"]);
+    assert!(client.outcomes("parent").await?["child"].is_ok());
+    Ok(())
+}
+
+/// The command that nests the child still waits in the outbox.
+pub async fn a_new_child_of_a_cancelled_batch_runs_no_member<S: Subject>() -> Result<()> {
+    let (_subject, client) = start::<S>().await?;
+    client.create("parent", &["1"], Policy::all()).await?;
+    assert_eq!(client.refusal("parent", barrier::Change::Cancel).await?, None);
+    client.batch("child", &["2"]).await?;
+    client.command(BatchAction::Nest, "parent", "child").await?;
+    assert!(client.claim(&[]).await?[0].is_cancelled);
+    Ok(())
+}
+
 /// It keeps its reason. A barrier that is no batch still refuses.
 pub async fn an_ended_batch_can_be_cancelled<S: Subject>() -> Result<()> {
     let (_subject, client) = start::<S>().await?;
@@ -114,6 +142,7 @@ pub async fn an_ended_batch_can_be_cancelled<S: Subject>() -> Result<()> {
     for id in ["added", "forwarded"] {
         client.send(member("b", "row.one", id).build()?).await?;
     }
+    assert_eq!(client.refusal("b", barrier::Change::Cancel).await?, None);
     client.command(BatchAction::Abort, "b", "").await?;
     assert!(client.relay().await?.is_empty());
     assert_eq!(client.refusal("b", barrier::Change::Cancel).await?, None);

@@ -20,7 +20,7 @@ pub mod model;
 pub use fixture::Subject;
 
 /// The number of cases in the suite.
-pub const CASES: usize = 28;
+pub const CASES: usize = 30;
 
 /// Checks a generated list of cases against the committed count and the source files.
 pub fn check_the_list(listed: &[&str]) {
@@ -62,6 +62,8 @@ macro_rules! delivery_suite {
                 a_batch_lasts_as_long_as_its_delayed_members
                 an_earlier_message_with_its_id_does_not_hold_a_member
                 a_retry_leads_to_a_second_continuation
+                a_retry_reaches_a_failed_child
+                a_new_child_of_a_cancelled_batch_runs_no_member
                 an_ended_batch_can_be_cancelled
                 a_deadline_waits_only_for_possible_answers
             }

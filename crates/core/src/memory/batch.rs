@@ -69,6 +69,22 @@ impl BatchStore for MemoryDeliveries {
         Ok(members.iter().map(membership).collect())
     }
 
+    async fn nests_near(&self, _delivery: i64) -> Result<Vec<BatchCommand>> {
+        let (state, _) = self.lock()?;
+        let nests =
+            state.rows.values().filter(|row| matches!(command(row), Some((BatchAction::Nest, _))));
+        Ok(nests
+            .filter_map(|row| {
+                BatchCommand::parse(BatchAction::Nest, row.plain.key.as_deref(), &row.plain.body)
+                    .ok()
+            })
+            .collect())
+    }
+
+    async fn expires_in(&self, id: &str) -> Result<Option<Duration>> {
+        Ok(self.barriers("", &BTreeSet::from([id])).await?.get(id).and_then(|one| one.expires_in))
+    }
+
     async fn pending_members(&self, batch: &str) -> Result<PendingMembers> {
         let (tables, (state, _)) = (self.tables().await?, self.lock()?);
         let deliveries = state.deliveries.rows.values().filter_map(|row| row.member.as_deref());

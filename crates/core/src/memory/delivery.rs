@@ -15,9 +15,9 @@ use crate::barrier::members::check_claims;
 use crate::error::Result;
 use crate::inbox::ConsumerName;
 use crate::store::delivery::{
-    Change, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
-    EndedDelivery, Exchange, FanOut, GiveUp, MessageNames, NewDelivery, Original, Queues, Release,
-    Subscribers, Update, Want, WorkerReport,
+    BatchStore, Change, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState,
+    DeliveryStore, EndedDelivery, Exchange, FanOut, GiveUp, MessageNames, NewDelivery, Original,
+    Queues, Release, Subscribers, Update, Want, WorkerReport,
 };
 use crate::store::{FailedAttempt, PauseScope};
 use crate::time::Timestamp;
@@ -156,6 +156,10 @@ impl DeliveryStore for MemoryDeliveries {
         let claimed = tables.rows.values().filter(|row| row.claim.is_some());
         let claimed = claimed.map(|row| tables.read(row, 0, now));
         Ok(claimed.filter(|row| row.worker.as_ref().is_none_or(|owner| owner == worker)).collect())
+    }
+
+    fn batches(&self) -> Option<&dyn BatchStore> {
+        Some(self)
     }
 
     async fn queues(&self) -> Result<Queues> {

@@ -10,9 +10,7 @@ use super::row::{PlainRow, Stored};
 use super::shared::later;
 use super::state::State;
 use crate::error::Result;
-use crate::store::delivery::{
-    BatchMember, BatchStore, MemberResult, MemberStore, UndeliveredMember,
-};
+use crate::store::delivery::{BatchMember, MemberResult, MemberStore, UndeliveredMember};
 use crate::time::Timestamp;
 
 #[async_trait]
@@ -56,10 +54,6 @@ impl MemberStore for MemoryDeliveries {
             .or_default()
             .insert(subscriber, result);
         Ok(())
-    }
-
-    fn batches(&self) -> Option<&dyn BatchStore> {
-        Some(self)
     }
 
     async fn backlog(&self, within: Duration) -> Result<BTreeMap<String, Timestamp>> {

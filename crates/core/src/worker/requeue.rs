@@ -1,6 +1,7 @@
 //! Requeues what was quarantined because nobody took its topic, once someone does.
 
 use super::setup::Setup;
+use crate::barrier::members::check_claims;
 use crate::error::Result;
 use crate::store::delivery::NO_SUBSCRIBER;
 use crate::store::delivery::{
@@ -45,9 +46,12 @@ pub(super) async fn deliveries(
     let mut filter =
         DeliveryFilter { state: Some(DeliveryState::Quarantined), ..DeliveryFilter::first(PAGE) };
     loop {
-        let rows = setup.deliveries.list(&filter).await?;
+        let mut rows = setup.deliveries.list(&filter).await?;
         let Some(last) = rows.last() else { return Ok(()) };
         filter.after = last.seq;
+        if let Some(batches) = setup.deliveries.batches() {
+            check_claims(batches, &mut rows).await?;
+        }
         let updates = rows.iter().filter_map(|row| Some(decide(row)?.of(row)));
         setup.deliveries.update(&Vec::from_iter(updates)).await?;
     }

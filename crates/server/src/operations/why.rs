@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use sendoff_core::backend::Store;
-use sendoff_core::barrier::members::awaited_answer;
+use sendoff_core::barrier::members::{awaited_answer, cancellations};
 use sendoff_core::barrier::{
     BATCH_HEADER, BarrierId, BarrierState, DEADLINE_WAIT_MAX, MemberName, OnDeadline, Page, Which,
     Why,
@@ -39,6 +39,8 @@ pub struct Diagnosis {
     pub explained: Explained,
     /// The subscribers in `messages` that no worker runs.
     pub subscribers_without_worker: BTreeSet<String>,
+    /// The batch or one of its ancestors is cancelled. Its state may not show that.
+    pub skips_members: bool,
     pub deadline_waits_for: Option<AwaitedMessage>,
 }
 
@@ -62,7 +64,10 @@ impl Diagnosis {
             let (taker, limit) = (subscriber.as_deref().unwrap_or("a relay"), DEADLINE_WAIT_MAX.as_secs());
             format!("the deadline waits up to {limit} s for {taker} to handle the earlier message {id} of {topic}, which may be an answer")
         });
-        subscribers.chain(deadline).collect()
+        let is_hidden =
+            self.skips_members && self.explained.why.status.state != BarrierState::Cancelled;
+        let cancelled = is_hidden.then(|| "the batch or its parent is cancelled, so each remaining member is skipped when it is due".to_owned());
+        subscribers.chain(deadline).chain(cancelled).collect()
     }
 
     async fn find_causes(&mut self, store: &dyn DeliveryStore, id: &BarrierId) -> Result<()> {
@@ -75,6 +80,10 @@ impl Diagnosis {
                 !name.ends_with(GiveUp::SUFFIX) && workers.values().all(|own| !own.contains(name))
             });
             self.subscribers_without_worker = names;
+        }
+        if let Some(batches) = store.batches().filter(|_| id.tenant().is_empty()) {
+            self.skips_members =
+                !cancellations(batches, &BTreeSet::from([id.id()])).await?.is_empty();
         }
         let should_close = status.overdue && status.on_deadline == OnDeadline::Continue;
         if let Some(deadline) = status.deadline_at.filter(|_| should_close) {
@@ -94,6 +103,7 @@ pub async fn diagnose(store: &Store, id: &BarrierId) -> Result<Option<Diagnosis>
     let mut diagnosis = Diagnosis {
         explained,
         subscribers_without_worker: BTreeSet::new(),
+        skips_members: false,
         deadline_waits_for: None,
     };
     // A coordinator's role and a standby can still show the barrier itself.

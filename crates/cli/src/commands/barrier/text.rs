@@ -67,7 +67,7 @@ pub(super) fn why(diagnosis: &Diagnosis) -> String {
     let mut field = |name: &str, value: String| text.push_str(&format!("{name:<13}{value}\n"));
     field("why", waits(why));
     for cause in diagnosis.causes() {
-        field("held up", shown(&cause).to_string());
+        field("note", shown(&cause).to_string());
     }
     let at = |at: Option<Timestamp>| at.map_or("-".to_owned(), |at| at.to_string());
     if why.status.pending > 0 {

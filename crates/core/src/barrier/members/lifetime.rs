@@ -4,42 +4,43 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::family::Family;
 use crate::barrier::{InternalTask, LAST_ACK_BEFORE};
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::message::Message;
 use crate::publisher::PublishError;
-use crate::store::delivery::{BatchBarrier, BatchCommand, BatchStore};
+use crate::store::delivery::{BatchCommand, BatchStore};
 
 /// A batch is renewed when it has this long left, so it stays usable through a shorter outage of all relays.
 const RENEW_WITHIN: Duration = Duration::from_secs(3 * 86_400);
-/// Acknowledgements stop before the expiry, and a task must not run into that either.
-const TASKS_RENEW_WITHIN: Duration = LAST_ACK_BEFORE.saturating_add(Duration::from_secs(60));
+/// Acknowledgements stop before the expiry, so a batch with this little time left is renewed at once.
+const URGENT_WITHIN: Duration = LAST_ACK_BEFORE.saturating_add(Duration::from_secs(60));
 
-/// A check that takes longer than this has scanned a large backlog, and is not repeated for a while.
-const CHECK_IS_SLOW: Duration = Duration::from_millis(250);
-const SLOW_CHECKS_EVERY: Duration = Duration::from_secs(1_800);
+/// How often to look for batches that are not urgent yet.
+const RENEW_EVERY: Duration = Duration::from_secs(1_800);
+/// A longer search has scanned a large backlog. Barriers without messages must not cause one at every sweep.
+const SEARCH_IS_SLOW: Duration = Duration::from_millis(250);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A store's periodic check. It remembers when the next one is due.
+/// A store's periodic check. It remembers when its last search began, and how long that took.
 #[derive(Debug, Default)]
-pub struct Lifetimes(Mutex<Option<Instant>>);
+pub struct Lifetimes(Mutex<Option<(Instant, Duration)>>);
 
 impl Lifetimes {
     /// A sweep must not delete expired barriers unless this has just succeeded.
     pub async fn before_sweep(&self, store: &dyn BatchStore) -> Result<()> {
-        let mut next = self.0.lock().await;
-        let began = Instant::now();
-        if *next <= Some(began) {
-            let is_needed = !store.expiring(RENEW_WITHIN).await?.is_empty();
-            if is_needed {
-                renew(store).await?;
-            }
-            *next = (began.elapsed() > CHECK_IS_SLOW).then_some(began + SLOW_CHECKS_EVERY);
-            if !is_needed {
-                return Ok(());
-            }
+        let (mut last, began) = (self.0.lock().await, Instant::now());
+        let recent = last.filter(|(at, _)| at.elapsed() < RENEW_EVERY);
+        let within = if recent.is_some() { URGENT_WITHIN } else { RENEW_WITHIN };
+        if store.expiring(within).await?.is_empty() {
+            *last = recent.or(Some((began, Duration::ZERO)));
+            return Ok(());
+        }
+        if recent.is_none_or(|(_, took)| took < SEARCH_IS_SLOW) {
+            renew(store).await?;
+            *last = Some((began, began.elapsed()));
         }
         for (barrier, _) in
             store.expiring(Duration::ZERO).await?.iter().filter(|(_, is_open)| *is_open)
@@ -67,20 +68,29 @@ pub async fn renew_for_task(store: &dyn BatchStore, task: &Message) -> Result<()
             task.key().and_then(|key| key.strip_prefix(BatchCommand::KEY_PREFIX)).map(str::to_owned)
         }
     };
-    let retry = |error: crate::Error| PublishError::failed(error.to_string());
-    let found = store.barriers("", &BTreeSet::from_iter(id.as_deref())).await.map_err(retry)?;
-    if found.values().any(|one| expires_within(one, TASKS_RENEW_WITHIN)) {
+    let retry = |error: Error| PublishError::failed(error.to_string());
+    if let Some(id) = id
+        && store.expires_in(&id).await.map_err(retry)?.is_some_and(|left| left <= URGENT_WITHIN)
+    {
         renew(store).await.map_err(retry)?;
     }
     Ok(())
 }
 
 async fn renew(store: &dyn BatchStore) -> Result<()> {
-    for batches in store.batches_with_messages().await?.chunks(BatchCommand::MEMBERS_MAX) {
+    let found = timeout(SEARCH_TIMEOUT, store.batches_with_messages()).await;
+    let found = found
+        .map_err(|_| Error::new(ErrorKind::Timeout, "searching for batches with messages"))??;
+    for batches in found.chunks(BatchCommand::MEMBERS_MAX) {
         let ids = batches.iter().map(String::as_str).collect();
         let (family, mut due) = (Family::read(store, &ids).await?, BTreeSet::new());
         for id in ids {
-            if family.upwards(id).next().is_some_and(|(_, own)| expires_within(own, RENEW_WITHIN)) {
+            if family
+                .upwards(id)
+                .next()
+                .and_then(|(_, own)| own.expires_in)
+                .is_some_and(|left| left <= RENEW_WITHIN)
+            {
                 // A child must not outlive its parent.
                 due.extend(family.upwards(id).map(|(id, _)| id));
             }
@@ -90,8 +100,4 @@ async fn renew(store: &dyn BatchStore) -> Result<()> {
         }
     }
     Ok(())
-}
-
-fn expires_within(barrier: &BatchBarrier, time: Duration) -> bool {
-    barrier.expires_in.is_some_and(|left| left <= time)
 }

@@ -21,8 +21,7 @@ mod removal;
 mod retry;
 pub(crate) mod undelivered;
 
-pub(crate) use claims::cancellations;
-pub use claims::check_claims;
+pub use claims::{cancellations, check_claims};
 pub use deadline::awaited_answer;
 pub use lifetime::{Lifetimes, renew_for_task};
 pub use removal::{Released, Removal, release};

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::claims::check_claims;
+use super::claims::{cancellations, check_claims};
 use super::removal::{Removal, release};
 use crate::barrier::{
-    Answer, BarrierAdmin, BarrierId, BarrierState, Change, InternalTask, Refusal, TaskKind,
+    Answer, BarrierAdmin, BarrierId, BarrierState, Change, InternalTask, Page, Refusal,
+    RefusalCode, TaskKind, Which,
 };
 use crate::error::Result;
 use crate::store::delivery::{
@@ -43,20 +44,28 @@ pub async fn retry(
     };
     // This comes first, so that a role without the right to read messages changes nothing.
     let (all, queues) = (store.subscribers().await?, store.queues().await?);
-    let (mut retried, mut family, mut open) =
-        (Retried::default(), BTreeSet::new(), vec![id.clone()]);
-    while let Some(next) = open.pop() {
-        match reopen(barriers, &next).await? {
+    let Some(status) = barriers.barrier_status(id).await? else {
+        return Ok(Err(Refusal::not_found(id)));
+    };
+    if !cancellations(batches, &BTreeSet::from([id.id()])).await?.is_empty() {
+        return Ok(Err(Refusal::new(RefusalCode::Cancelled, "its members would be skipped")));
+    }
+    let tree = match status.complete || status.epoch > 1 {
+        true => unsuccessful_descendants(barriers, batches, id).await?,
+        false => vec![id.clone()],
+    };
+    let (mut retried, mut family) = (Retried::default(), BTreeSet::new());
+    // Children come first, because a child that is reopened reports its old outcome to an open parent.
+    for next in tree.iter().rev() {
+        match reopen(barriers, next).await? {
             Ok(members) => retried.reopened += members,
-            Err(refusal) if next == *id => return Ok(Err(refusal)),
-            Err(_) => {
-                report_to_parent(barriers, &next).await?;
-                continue;
-            }
+            Err(refusal) if next == id => return Ok(Err(refusal)),
+            Err(_) => continue,
         }
-        if family.insert(next.id().to_owned()) {
-            open.extend(pending_children(batches, &next).await?);
-        }
+        family.insert(next.id().to_owned());
+    }
+    for child in tree[1..].iter().rev() {
+        report_to_parent(barriers, child).await?;
     }
     retried.requeued = requeue_deliveries(store, batches, &family).await?
         + requeue_messages(outbox, store, batches, &family).await?;
@@ -91,8 +100,34 @@ async fn report_to_parent(barriers: &dyn BarrierAdmin, child: &BarrierId) -> Res
     barriers.run_errand(&task).await.map(drop)
 }
 
-async fn pending_children(batches: &dyn BatchStore, id: &BarrierId) -> Result<Vec<BarrierId>> {
-    batches.pending_members(id.id()).await?.children.iter().map(BarrierId::new).collect()
+/// Returns the batch, and then each descendant after its parent. A child that has succeeded is left out.
+async fn unsuccessful_descendants(
+    barriers: &dyn BarrierAdmin,
+    batches: &dyn BatchStore,
+    root: &BarrierId,
+) -> Result<Vec<BarrierId>> {
+    let (mut tree, mut open) = (Vec::new(), vec![root.clone()]);
+    while let Some(id) = open.pop() {
+        for which in [Which::Failed, Which::Missing, Which::Pending] {
+            let mut page = Page { id: id.clone(), which, after: None, limit: 1_000, only: None };
+            while let Some(outcomes) = barriers.barrier_outcomes(&page).await? {
+                let names = outcomes.members.iter().filter_map(|one| one.member.as_text());
+                // Each barrier has one parent, so only the root can close a cycle.
+                let names = names
+                    .filter(|name| *name != root.id() && BarrierId::new(*name).is_ok())
+                    .collect();
+                let mut found = batches.barriers("", &names).await?;
+                found.retain(|_, one| one.parent.as_deref() == Some(id.id()));
+                open.extend(found.into_keys().flat_map(BarrierId::new));
+                page.after = outcomes.next_after;
+                if page.after.is_none() {
+                    break;
+                }
+            }
+        }
+        tree.push(id);
+    }
+    Ok(tree)
 }
 
 async fn requeue_deliveries(

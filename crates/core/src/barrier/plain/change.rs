@@ -158,7 +158,7 @@ async fn reopen<M: Members>(
     if m.cancellation(header.no).await?.is_some() {
         return Ok(Err(Refusal::new(
             RefusalCode::Cancelled,
-            format!("the batch {} was cancelled", header.id),
+            format!("the batch {} cannot be reopened", header.id),
         )));
     }
     // The new epoch makes the task for the parent stale, and it may not have run yet.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
+use super::command::BatchCommand;
 use super::member::BatchMember;
 use crate::error::Result;
 use crate::message::TopicPattern;
@@ -112,6 +113,12 @@ pub trait BatchStore: Send + Sync {
 
     /// Returns each message's membership, in the order given.
     async fn memberships(&self, members: &[&BatchMember]) -> Result<Vec<Membership>>;
+
+    /// The waiting commands that nest a batch, and were sent at about the same time as this delivery's message.
+    async fn nests_near(&self, delivery: i64) -> Result<Vec<BatchCommand>>;
+
+    /// Reads only one barrier's [`BatchBarrier::expires_in`].
+    async fn expires_in(&self, id: &str) -> Result<Option<Duration>>;
 
     /// Finds out where a barrier's pending members are. It may scan the outbox.
     async fn pending_members(&self, batch: &str) -> Result<PendingMembers>;

@@ -18,6 +18,7 @@ pub enum BatchAction {
     #[default]
     Report,
     /// Cancels the barrier, and signals the running handlers. It has no members.
+    /// On PostgreSQL, the barrier must be cancelled already.
     Abort,
 }
 

@@ -10,7 +10,6 @@ use async_trait::async_trait;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::batch::BatchStore;
 use super::command::{BatchAction, BatchCommand, is_name};
 use crate::error::Result;
 use crate::message::Message;
@@ -157,12 +156,6 @@ pub trait MemberStore: Send + Sync {
     /// # Errors
     /// Database errors.
     async fn backlog(&self, within: Duration) -> Result<BTreeMap<String, Timestamp>>;
-
-    /// Without this, the header alone makes a message a member, and batches expire like any barrier.
-    #[doc(hidden)]
-    fn batches(&self) -> Option<&dyn BatchStore> {
-        None
-    }
 }
 
 /// Every way in which a member can fail.

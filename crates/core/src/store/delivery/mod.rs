@@ -147,6 +147,12 @@ pub trait DeliveryStore: MemberStore + SubscriberAdmin + fmt::Debug + 'static {
         Ok(Peers { workers: workers.collect(), relays: None })
     }
 
+    /// Without this, the header alone makes a message a member, and batches expire like any barrier.
+    #[doc(hidden)]
+    fn batches(&self) -> Option<&dyn BatchStore> {
+        None
+    }
+
     /// The query that tells whether another connection reaches this store's database, if there is one.
     fn location_query(&self) -> Option<LocationQuery> {
         None

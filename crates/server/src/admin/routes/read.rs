@@ -138,13 +138,14 @@ async fn why(call: Call) -> Result<Json<Value>> {
     let Diagnosis {
         explained: Explained { why, messages, .. },
         subscribers_without_worker,
+        skips_members,
         deadline_waits_for,
     } = call.service.why(&call.barrier()?).await?;
     Ok(Json(json!({
         "status": StatusWithState::from(why.status), "waiting_for": why.waiting_for,
         "acks_per_s": why.acks_per_s, "estimated_at": why.estimated_at, "evidence": why.evidence,
         "messages": messages, "subscribers_without_worker": subscribers_without_worker,
-        "deadline_waits_for": deadline_waits_for,
+        "deadline_waits_for": deadline_waits_for, "skips_members": skips_members,
     })))
 }
 

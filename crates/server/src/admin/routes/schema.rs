@@ -111,6 +111,8 @@ pub(super) struct Why {
     messages: Vec<crate::operations::why::MemberMessage>,
     /// The subscribers in `messages` that no worker runs
     subscribers_without_worker: Vec<String>,
+    /// The batch or one of its ancestors is cancelled
+    skips_members: bool,
     deadline_waits_for: Option<crate::operations::why::AwaitedMessage>,
 }
 

@@ -91,8 +91,10 @@ async fn detail(context: &Context, id: BarrierId) -> Result<Markup> {
     let is_open = barrier.state == BarrierState::Open;
     let can_reconcile =
         is_open && context.is_operator() && context.service.may_have_probe(&id).await?;
-    let is_ended_batch =
-        barrier.complete && context.is_operator() && context.service.is_batch(&id).await?;
+    let is_ended_batch = !diagnosis.skips_members
+        && barrier.complete
+        && context.is_operator()
+        && context.service.is_batch(&id).await?;
     let identity = [("id", id.id()), ("tenant", id.tenant())];
     let facts = facts([
         ("Tenant", (!id.tenant().is_empty()).then(|| name(id.tenant()))),
@@ -100,10 +102,7 @@ async fn detail(context: &Context, id: BarrierId) -> Result<Markup> {
         ("Last acknowledgement", barrier.last_ack_at.map(time)),
         ("Estimated finish", is_open.then(|| or_dash(why.estimated_at.map(time)))),
         ("Deadline", barrier.deadline_at.map(time)),
-        (
-            "Held up",
-            (!causes.is_empty()).then(|| html! { @for cause in &causes { div { (cause) } } }),
-        ),
+        ("Note", (!causes.is_empty()).then(|| html! { @for cause in &causes { div { (cause) } } })),
         ("Ended", barrier.completed_at.map(time)),
         ("Sealed", (!barrier.sealed).then(|| html! { "Not yet" })),
         ("Continuation", barrier.continue_with.as_deref().map(name)),
@@ -119,7 +118,7 @@ async fn detail(context: &Context, id: BarrierId) -> Result<Markup> {
                     } @else if is_ended_batch {
                         @if barrier.failed + barrier.missing > 0 { (action(context, "retry-batch", "Retry failed members", &identity)) }
                         @if barrier.pending + barrier.missing > 0 { (action(context, "cancel", "Cancel the rest", &identity)) }
-                    } @else if barrier.complete && barrier.failed + barrier.missing > 0 {
+                    } @else if barrier.complete && !diagnosis.skips_members && barrier.failed + barrier.missing > 0 {
                         (action(context, "reopen", "Reopen", &identity))
                     }
                 }

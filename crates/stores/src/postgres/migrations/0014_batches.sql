@@ -219,7 +219,7 @@ BEGIN
     IF l_none IS NOT NULL THEN
         RETURN l_none;
     ELSIF h.cancellation IS NOT NULL THEN
-        RETURN sendoff.barrier_refusal('cancelled', 'the batch was cancelled');
+        RETURN sendoff.barrier_refusal('cancelled', 'the batch cannot be reopened');
     ELSIF h.state NOT IN ('complete', 'deadline') THEN
         RETURN sendoff.barrier_refusal('conflict', 'the barrier has not ended: it is ' || h.state);
     END IF;
@@ -294,7 +294,10 @@ DECLARE
     child     sendoff.barrier;
 BEGIN
     IF p_topic LIKE '%.abort' THEN
-        RETURN sendoff.barrier_abort('', p_id);
+        -- Any sender can write this command, so it only strengthens a cancellation.
+        UPDATE sendoff.barrier b SET cancellation = 'abort'
+         WHERE b.tenant = '' AND b.id = p_id AND NOT b.gone AND b.cancellation IS NOT NULL;
+        RETURN '{}';
     ELSIF p_topic LIKE '%.report' THEN
         l_encoded := ARRAY(
             SELECT coalesce((

@@ -214,6 +214,11 @@ impl Sql {
         }
     }
 
+    /// The text after `FROM` that reads the outcomes `e` of one id. Further conditions may follow it.
+    pub(super) fn outcomes_of(&self, id: &str) -> String {
+        format!("{} WHERE e.id = {id}", self.indexed("sendoff_outbox_outcome", "e", "id"))
+    }
+
     /// Ends a subquery that must be evaluated once, instead of being merged into the query around it.
     pub(super) fn fence(&self) -> &'static str {
         match self.dialect {

@@ -21,11 +21,6 @@ pub(super) fn retention() -> String {
     )
 }
 
-/// The text after `FROM` that reads the outcomes `e` of one id. Further conditions may follow it.
-pub(super) fn with_id(sql: &Sql, id: &str) -> String {
-    format!("{} WHERE e.id = {id}", sql.indexed(TABLE, "e", "id"))
-}
-
 pub(super) fn set_retention(sql: &Sql, time: Duration) -> String {
     format!(
         "INSERT INTO {TABLE}_retention VALUES (1, {0}) {1} keep_us = {0}",

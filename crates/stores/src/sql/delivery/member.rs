@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sendoff_core::Result;
 use sendoff_core::store::delivery::{
-    BatchCommand, BatchMember, BatchStore, MemberResult, MemberStore, UndeliveredMember,
+    BatchCommand, BatchMember, MemberResult, MemberStore, UndeliveredMember,
 };
 use sendoff_core::time::Timestamp;
 
@@ -65,10 +65,6 @@ impl MemberStore for Deliveries {
             }
         });
         self.write(Purpose::Work, vec![keep]).await.map(drop)
-    }
-
-    fn batches(&self) -> Option<&dyn BatchStore> {
-        Some(self)
     }
 
     async fn backlog(&self, within: Duration) -> Result<BTreeMap<String, Timestamp>> {

@@ -26,8 +26,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sendoff_core::barrier::members::{Lifetimes, check_claims};
 use sendoff_core::store::delivery::{
-    Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore, Exchange,
-    LocationQuery, Original, Peers, Queues, Subscribers, Update, WorkerReport,
+    BatchStore, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
+    Exchange, LocationQuery, Original, Peers, Queues, Subscribers, Update, WorkerReport,
 };
 use sendoff_core::{Error, ErrorKind, Result};
 
@@ -240,6 +240,10 @@ impl DeliveryStore for Deliveries {
         let mut rows =
             self.query(Purpose::Work, |sql| location::query(sql.dialect).sql.to_owned()).await?;
         Ok(rows.first_mut().map(read::text).unwrap_or_default())
+    }
+
+    fn batches(&self) -> Option<&dyn BatchStore> {
+        Some(self)
     }
 
     async fn queues(&self) -> Result<Queues> {

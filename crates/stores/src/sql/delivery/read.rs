@@ -11,7 +11,6 @@ use sendoff_core::store::{FailedAttempt, PauseScope};
 use sendoff_core::time::Timestamp;
 
 use super::dialect::{Dialect, Param, Sql};
-use super::history;
 use crate::sql::value::{Fields, Value};
 
 /// MySQL returns numbers as text.
@@ -170,7 +169,7 @@ pub(super) fn claimed(sql: &Sql, claim: i64) -> String {
     let is_repeat = format!(
         "{at} < d.sent_at OR (SELECT 1 FROM {} AND e.source = d.source AND coalesce(e.subscriber, '') = d.subscriber
              AND e.outcome = 'handled' AND e.ended_at >= {at} LIMIT 1) = 1",
-        history::with_id(sql, "d.id"),
+        sql.outcomes_of("d.id"),
         at = sql.time("i.handled_at"),
     );
     format!(

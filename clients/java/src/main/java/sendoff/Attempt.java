@@ -171,7 +171,7 @@ final class Attempt {
     private synchronized void setInHandler(boolean isInside) {
         isInHandler = isInside;
         if (isAborted && isInside) thread.interrupt();
-        else if (isAborted && abandonment == null) Thread.interrupted();
+        if (isAborted && !isInside && abandonment == null) Thread.interrupted();
     }
 
     private void callFirst(Delivery delivery) throws Exception {

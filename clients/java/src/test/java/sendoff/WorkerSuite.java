@@ -342,7 +342,8 @@ abstract class WorkerSuite extends Fixture {
         subscribe(delivery -> {
             String id = delivery.message().id();
             if (id.equals("0")) delivery.sendoff().barrier(delivery.batch()).add(List.of(message("added")));
-            if (id.equals("added")) assertEquals(List.of("new"), delivery.sendoff().barrier("b").addOnce(List.of(message(0), message("new"))));
+            var found = List.of(message("added"), message("new"));
+            if (id.equals("added")) assertEquals(List.of("new"), delivery.sendoff().barrier("b").addOnce(found));
             if (id.equals("1")) throw SendoffException.reject("unwanted");
             delivery.setResult("[\"" + id + "\"]");
         });

@@ -76,7 +76,7 @@ pub(super) fn by_id(sql: &Sql, tenant: &str, ids: &[&str]) -> String {
     let [parent, answered_by, expires_in, mut cancellation] = [
         "b.parent_id",
         "b.answered_by",
-        &format!("CASE WHEN {IS_UNFINISHED} THEN {} - {} END", sql.time("b.expires_at"), sql.now()),
+        &time_left(sql),
         &format!("coalesce(b.cancellation, CASE WHEN b.state = 'cancelled' THEN '{skip}' END)"),
     ]
     .map(|value| value_of(sql, value, &tenant, "v.id"));
@@ -98,10 +98,21 @@ pub(super) fn to_barrier(mut row: Fields) -> (String, BatchBarrier) {
     barrier.parent = row.lossy_text();
     let topics: Vec<String> = serde_json::from_str(&text(&mut row)).unwrap_or_default();
     barrier.answered_by = topics.iter().filter_map(|topic| topic.parse().ok()).collect();
-    barrier.expires_in =
-        integer(&mut row).map(|micros| Duration::from_micros(micros.try_into().unwrap_or(0)));
+    barrier.expires_in = to_time_left(&mut row);
     barrier.cancellation = row.lossy_text().as_deref().map(Cancellation::parse);
     (id, barrier)
+}
+
+pub(super) fn expiry(sql: &Sql, id: &str) -> String {
+    format!("SELECT {}", value_of(sql, &time_left(sql), "''", &sql.text(id)))
+}
+
+fn time_left(sql: &Sql) -> String {
+    format!("CASE WHEN {IS_UNFINISHED} THEN {} - {} END", sql.time("b.expires_at"), sql.now())
+}
+
+pub(super) fn to_time_left(row: &mut Fields) -> Option<Duration> {
+    integer(row).map(|micros| Duration::from_micros(micros.try_into().unwrap_or(0)))
 }
 
 /// Returns 1 or 0 for each member in order, and null if it is not listed.

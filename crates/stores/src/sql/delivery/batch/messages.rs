@@ -5,14 +5,14 @@
 use std::time::Duration;
 
 use sendoff_core::store::delivery::{
-    BATCH_HEADER, BatchCommand, BatchMember, PendingMembers, Unhandled,
+    BATCH_HEADER, BatchAction, BatchCommand, BatchMember, PendingMembers, Unhandled,
 };
 use sendoff_core::time::Timestamp;
 
 use super::barriers::{has_command, member_value, value_of};
 use crate::sql::delivery::dialect::{Dialect, Param, Sql};
+use crate::sql::delivery::fan_out;
 use crate::sql::delivery::read::{MAY_BE_MEMBER, integer, number, text, time};
-use crate::sql::delivery::{fan_out, history};
 use crate::sql::value::Fields;
 
 /// The batch that stored headers name. Only PostgreSQL has checked that they are JSON.
@@ -73,7 +73,7 @@ pub(super) fn pending(sql: &Sql, batch: &str) -> String {
             value_of(sql, "b.parent_id", "''", id),
             sql.in_order("id", id, "0", &format!("AND {} = {batch}", batch_in(sql, "f.headers"))),
             has_command(sql, &batch, &["report"]),
-            history::with_id(sql, id),
+            sql.outcomes_of(id),
         )
     };
     format!(
@@ -157,6 +157,20 @@ pub(super) fn to_unhandled(rows: Vec<Fields>) -> (Timestamp, Vec<Unhandled>) {
     (now, all)
 }
 
+/// Returns each key and body. A transaction's rows are close together, so a range of seqs needs no further index.
+pub(super) fn nests_near(sql: &Sql, delivery: i64) -> String {
+    let own = format!(
+        "(SELECT d.message_seq FROM {} WHERE d.seq = {})",
+        sql.deliveries("d", "seq"),
+        sql.integer(delivery)
+    );
+    format!(
+        "SELECT o.`key`, o.body FROM {} WHERE o.seq BETWEEN {own} - 1000 AND {own} + 200 AND o.topic = {} AND o.quarantined_at IS NULL",
+        fan_out::outbox(sql),
+        sql.text(BatchAction::Nest.topic()),
+    )
+}
+
 /// Returns each age and state.
 pub(super) fn give_ups(sql: &Sql, ids: &[String]) -> String {
     format!(
@@ -177,7 +191,7 @@ pub(super) fn shared(sql: &Sql, seqs: &[i64]) -> String {
         sql.deliveries("d", "seq"),
         sql.is_in(Param::integers(seqs.iter().copied())),
         sql.in_order("id", "d.id", "0", "AND f.message_seq = d.message_seq AND f.seq <> d.seq AND f.give_up IS NULL"),
-        history::with_id(sql, "d.id"),
+        sql.outcomes_of("d.id"),
         sql.time("i.handled_at"),
     )
 }

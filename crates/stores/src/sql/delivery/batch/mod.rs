@@ -9,7 +9,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use sendoff_core::Result;
 use sendoff_core::store::delivery::{
-    BatchBarrier, BatchCommand, BatchMember, BatchStore, Membership, PendingMembers, Unhandled,
+    BatchAction, BatchBarrier, BatchCommand, BatchMember, BatchStore, Membership, PendingMembers,
+    Unhandled,
 };
 use sendoff_core::time::Timestamp;
 
@@ -53,6 +54,21 @@ impl BatchStore for Deliveries {
             .collect())
     }
 
+    async fn nests_near(&self, delivery: i64) -> Result<Vec<BatchCommand>> {
+        let mut rows = self.query(Purpose::Work, |sql| messages::nests_near(sql, delivery)).await?;
+        Ok(rows
+            .iter_mut()
+            .filter_map(|row| {
+                BatchCommand::parse(BatchAction::Nest, Some(&text(row)), &row.maybe_bytes()?).ok()
+            })
+            .collect())
+    }
+
+    async fn expires_in(&self, id: &str) -> Result<Option<Duration>> {
+        let mut rows = self.query(Purpose::Work, |sql| barriers::expiry(sql, id)).await?;
+        Ok(rows.first_mut().and_then(barriers::to_time_left))
+    }
+
     async fn pending_members(&self, batch: &str) -> Result<PendingMembers> {
         self.query(Purpose::Inspect, |sql| messages::pending(sql, batch))
             .await
@@ -87,7 +103,7 @@ impl BatchStore for Deliveries {
     }
 
     async fn expiring(&self, within: Duration) -> Result<Vec<(String, bool)>> {
-        let mut rows = self.query(Purpose::Inspect, |sql| barriers::expiring(sql, within)).await?;
+        let mut rows = self.query(Purpose::Work, |sql| barriers::expiring(sql, within)).await?;
         Ok(rows.iter_mut().map(|row| (text(row), text(row) == "open")).collect())
     }
 
