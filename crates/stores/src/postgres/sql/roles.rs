@@ -95,10 +95,10 @@ GRANT INSERT (id, source, topic, key, headers, body, due_at) ON sendoff.outbox T
 );
 
 /// The trigger is the setting, so that it costs nothing while it is off.
+/// A `WHEN` clause would cost more than it saves, because PostgreSQL parses it again for every statement.
 pub(in crate::postgres) const GUARD_BARRIERS: &str = "\
 SET LOCAL lock_timeout = '2s';
 CREATE OR REPLACE TRIGGER outbox_barrier_guard BEFORE INSERT ON sendoff.outbox FOR EACH ROW
-    WHEN (pg_catalog.jsonb_exists(NEW.headers, 'sendoff-batch') OR pg_catalog.starts_with(NEW.topic, '$'))
     EXECUTE FUNCTION sendoff.barrier_guard();
 ";
 
