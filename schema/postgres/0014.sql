@@ -505,13 +505,18 @@ $$;
 
 -- `sendoff roles --barrier-commands coordinator` creates the trigger outbox_barrier_guard with this function.
 -- It turns the commands and members of any other role into ordinary messages.
+-- Every name is qualified, because setting the search path would add to the cost of every send.
 CREATE OR REPLACE FUNCTION sendoff.barrier_guard() RETURNS trigger
-    LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+    LANGUAGE plpgsql
 AS $$
 BEGIN
-    IF NOT has_function_privilege(format('%I.barrier_seal(text, text)', TG_TABLE_SCHEMA), 'EXECUTE') THEN
-        NEW.headers := CASE jsonb_typeof(NEW.headers) WHEN 'object' THEN NEW.headers - 'sendoff-batch' ELSE '{}' END;
-        NEW.topic := CASE WHEN starts_with(NEW.topic, '$sendoff.barrier') THEN substr(NEW.topic, 2) ELSE NEW.topic END;
+    IF pg_catalog.jsonb_exists(NEW.headers, 'sendoff-batch') OR pg_catalog.starts_with(NEW.topic, '$sendoff.barrier') THEN
+        IF NOT pg_catalog.has_function_privilege(
+                pg_catalog.format('%I.barrier_seal(pg_catalog.text, pg_catalog.text)', TG_TABLE_SCHEMA), 'EXECUTE') THEN
+            NEW.headers := NEW.headers OPERATOR(pg_catalog.-) 'sendoff-batch'::pg_catalog.text;
+            NEW.topic := CASE WHEN pg_catalog.starts_with(NEW.topic, '$sendoff.barrier')
+                              THEN pg_catalog.substr(NEW.topic, 2) ELSE NEW.topic END;
+        END IF;
     END IF;
     RETURN NEW;
 END
@@ -595,7 +600,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (14, '6092d23e5d97fbbb9e8a37eaffb8684f', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (14, 'f31753cc0639a84686583a05dde39db3', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN

@@ -1,6 +1,7 @@
 """Batches as an operator meets them: retries, renamed subscribers, roles and targets."""
 
 import json
+import re
 import subprocess
 import time
 from datetime import timedelta
@@ -134,3 +135,15 @@ def test_only_a_coordinator_changes_a_guarded_barrier(shop):
     shop.left(1)
     assert [name for name, status in errors(shop.store.connection, "b").items() if status != "ok"] == ["c", "d"]
     assert sorted(topics) == ["row"] * 4 + ["sendoff.barrier.report"]
+
+
+@on_postgres
+def test_a_relay_that_cannot_read_barriers_still_runs_their_tasks(shop):
+    role = f"role_{uuid4().hex}"
+    shop.store.run("roles", "--relay", role, "--apply")
+    shop.store.query(f"ALTER ROLE {role} LOGIN; REVOKE SELECT ON sendoff.barrier FROM {role}")
+    commit(shop, barrier.fan_out, "b", rows(1, delay=timedelta(hours=1)))
+    commit(shop, sendoff.cancel, 1)
+    *command, url = shop.store.command("worker", "--run-tasks")
+    subprocess.run([*command, re.sub("//[^@]*@", f"//{role}@", url)], check=True, timeout=60)
+    assert errors(shop.store.connection, "b") == {"1": "cancelled"}

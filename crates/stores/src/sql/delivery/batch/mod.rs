@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sendoff_core::Result;
 use sendoff_core::store::delivery::{
     BatchAction, BatchBarrier, BatchCommand, BatchMember, BatchStore, Membership, PendingMembers,
     Unhandled,
 };
 use sendoff_core::time::Timestamp;
+use sendoff_core::{Error, ErrorKind, Result};
 
 use super::read::{integer, number, text};
 use super::{Deliveries, Purpose, report};
@@ -65,7 +65,10 @@ impl BatchStore for Deliveries {
     }
 
     async fn expires_in(&self, id: &str) -> Result<Option<Duration>> {
-        let mut rows = self.query(Purpose::Work, |sql| barriers::expiry(sql, id)).await?;
+        let mut rows = self
+            .query(Purpose::Work, |sql| barriers::expiry(sql, id))
+            .await
+            .or_else(none_if_denied)?;
         Ok(rows.first_mut().and_then(barriers::to_time_left))
     }
 
@@ -103,7 +106,10 @@ impl BatchStore for Deliveries {
     }
 
     async fn expiring(&self, within: Duration) -> Result<Vec<(String, bool)>> {
-        let mut rows = self.query(Purpose::Work, |sql| barriers::expiring(sql, within)).await?;
+        let mut rows = self
+            .query(Purpose::Work, |sql| barriers::expiring(sql, within))
+            .await
+            .or_else(none_if_denied)?;
         Ok(rows.iter_mut().map(|row| (text(row), text(row) == "open")).collect())
     }
 
@@ -133,4 +139,10 @@ impl Deliveries {
         }
         Ok(all)
     }
+}
+
+/// A relay with grants by hand may only be able to call the barrier functions. It cannot renew batches, but
+/// must still run tasks and sweeps.
+fn none_if_denied<T>(error: Error) -> Result<Vec<T>> {
+    if error.kind() == ErrorKind::Denied { Ok(Vec::new()) } else { Err(error) }
 }
