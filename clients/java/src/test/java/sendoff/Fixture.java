@@ -42,6 +42,7 @@ abstract class Fixture {
         + "org.springframework.boot.hibernate.autoconfigure.HibernateJpaAutoConfiguration"; // Boot 4
     final Manager manager;
     final boolean isPostgres;
+    final boolean hasPooler;
     final String outbox;
     final String url;
     final URI store;
@@ -57,11 +58,12 @@ abstract class Fixture {
         this.manager = manager;
         this.tool = tool;
         isPostgres = driver.equals("postgresql");
+        hasPooler = server.equals("PGBOUNCER");
         outbox = isPostgres ? "sendoff.outbox" : "sendoff_outbox";
         var address = URI.create(System.getenv("SENDOFF_TEST_" + server + "_URL"));
         store = address.resolve("/" + database);
         url = "jdbc:" + driver + "://" + store.getHost() + ":" + store.getPort() + store.getPath() + "?user="
-            + store.getUserInfo().replaceFirst(":", "&password=") + (server.equals("PGBOUNCER") ? "&prepareThreshold=0" : "")
+            + store.getUserInfo().replaceFirst(":", "&password=") + (hasPooler ? "&prepareThreshold=0" : "")
             + (driver.equals("mariadb") ? "&sslMode=disable" : ""); // Version 4 requires TLS by default.
         admin = new JdbcTemplate(new DriverManagerDataSource(url.replace(store.getPath(), address.getPath())));
     }

@@ -188,7 +188,8 @@ class HandlerCase {
                 try (var other = pool.getConnection()) {
                     idle = session(new JdbcTemplate(new SingleConnectionDataSource(other, true)));
                 }
-                endSession(idle);
+                // A pooler may already have given that session to another case.
+                if (!fixture.hasPooler) endSession(idle);
                 endSession(session(jdbc));
             }
             case "rollback" -> {
