@@ -10,7 +10,9 @@ use crate::tests::database::Session;
 use crate::tests::statement::fingerprint;
 
 /// Parts of the statements that search up to a fixed limit, which the small backlog does not reach.
-const CAPPED: [&str; 10] = [
+const CAPPED: [&str; 11] = [
+    // A claim of batch members looks for nesting commands in a range of 1,201 seqs.
+    "o.seq BETWEEN (SELECT d.message_seq",
     // On MySQL, a poll reads up to 16,384 rows past its cursor, and delayed messages are among them.
     "seq > CAST(ELT(lane + 1,",
     "SELECT @allocated <=",
