@@ -55,7 +55,7 @@ impl Code {
             Self::NoCallback => (404, "Callback not found"),
             Self::NoRoute => (404, "Route not found"),
             Self::MethodNotAllowed => (405, "Method not allowed"),
-            Self::Conflict => (409, "Conflict with the barrier's state"),
+            Self::Conflict => (409, "Conflict with the current state"),
             Self::Cancelled => (409, "Barrier cancelled"),
             Self::Expired => (410, "Barrier expired"),
             Self::TooLarge => (413, "Size limit exceeded"),

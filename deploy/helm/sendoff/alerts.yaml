@@ -82,9 +82,15 @@ groups:
         expr: >-
           max by (subscriber) (sendoff_subscriber_lag_seconds{job="sendoff"}) > 300
           unless on (subscriber) sendoff_subscriber_state{job="sendoff", state=~"removed|paused|no_worker|blocked|stuck"} > 0
+          unless on (subscriber) sendoff_schedule_overdue_seconds{job="sendoff"} > 300
         for: 2m
         labels: { severity: warning }
         annotations: { summary: "Subscriber {{ $labels.subscriber }} is {{ $value | humanizeDuration }} behind" }
+      - alert: ScheduleIsOverdue
+        expr: max by (subscriber) (sendoff_schedule_overdue_seconds{job="sendoff"}) > 300
+        for: 2m
+        labels: { severity: warning }
+        annotations: { summary: "A tick of schedule {{ $labels.subscriber }} is {{ $value | humanizeDuration }} overdue" }
       - alert: MessageKeepsFailing
         expr: max(sendoff_stalled{job="sendoff", cause="publish"}) > 0
         labels: { severity: warning }

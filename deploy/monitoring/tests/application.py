@@ -1,4 +1,7 @@
-"""A worker with the subscribers that its arguments name. All but `audit` obey each body until `fixed` exists."""
+"""A worker with the subscribers that its arguments name.
+
+`report` is a schedule, and `audit` accepts everything. The others obey each body until `fixed` exists.
+"""
 
 import sqlite3
 import sys
@@ -36,6 +39,9 @@ if __name__ == "__main__":
     concurrency, *names = sys.argv[1:]
     worker = sendoff.Worker(lambda: sqlite3.connect("shop.db", timeout=60, check_same_thread=False))
     for name in names:
+        if name == "report":
+            worker.schedule(name, lambda _pool, _tick: None, every=timedelta(days=1), transaction=False)
+            continue
         handler = obey if name != "audit" else lambda _pool, _message: None
         worker.subscribe(
             name, "orders", handler, transaction=False, concurrency=int(concurrency), timeout=timedelta(hours=1)

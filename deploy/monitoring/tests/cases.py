@@ -279,6 +279,35 @@ def retired_subscriber(outbox: Outbox) -> Steps:
     outbox.sendoff("messages discard --subscriber mail --yes")
 
 
+def miss_ticks(outbox: Outbox) -> None:
+    """Leaves the daily schedule `report` as if its only worker had stopped two days ago."""
+    outbox.worker("audit")
+    stop(outbox.worker("report", scraped=False))
+    micros = 2 * 86_400 * 10**6
+    outbox.sql(f"UPDATE sendoff_outbox_schedule SET next_at = next_at - {micros}, since = since - {micros}")
+
+
+@fires()
+def punctual_schedule(outbox: Outbox) -> Steps:
+    outbox.worker("report")
+    outbox.sendoff("subscribers run report")
+    yield
+
+
+@fires()
+def paused_schedule(outbox: Outbox) -> Steps:
+    miss_ticks(outbox)
+    outbox.sendoff("pause --subscriber report")
+    yield
+
+
+@fires("ScheduleIsOverdue:report", "SubscriberHasNoWorker:report")
+def overdue_schedule(outbox: Outbox) -> Steps:
+    miss_ticks(outbox)
+    yield
+    outbox.worker("report")
+
+
 # Workers beside a relay.
 
 

@@ -66,7 +66,7 @@ pub(crate) enum MessagesCommand {
 #[command(next_help_heading = "Filters")]
 pub(crate) struct FilterArguments {
     /// ready, delayed, retrying, held, postponed, paused or quarantined; `list` also takes published,
-    /// and for deliveries running, ended, handled, duplicate, discarded or skipped
+    /// and for deliveries running, ended, handled, duplicate, discarded, skipped or superseded
     #[arg(long)]
     pub(crate) state: Option<String>,
     /// Only topics that match: orders.placed, orders.*, orders.>

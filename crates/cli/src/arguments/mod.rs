@@ -213,6 +213,9 @@ pub(crate) struct WorkerArguments {
     /// Only apply the barrier commands and deadlines that are due, and exit; for tests
     #[arg(long)]
     pub(crate) run_tasks: bool,
+    /// Only print the message of a schedule's tick, and exit; for tests
+    #[arg(long, value_name = "JSON", conflicts_with = "run_tasks")]
+    pub(crate) print_tick: Option<String>,
 }
 
 /// `sendoff subscribers`.
@@ -220,9 +223,14 @@ pub(crate) struct WorkerArguments {
 pub(crate) enum SubscribersCommand {
     /// List the subscribers with their backlogs, rates and failures (the default)
     List,
-    /// Show a subscriber's topics, workers, running deliveries and errors
+    /// Show a subscriber's topics or schedule, workers, running deliveries and errors
     Show {
         /// The subscriber's name
+        name: String,
+    },
+    /// Run a schedule now
+    Run {
+        /// The schedule's name
         name: String,
     },
     /// Show or set how long the outcomes of deliveries are kept

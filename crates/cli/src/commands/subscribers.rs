@@ -1,4 +1,4 @@
-//! `sendoff subscribers`: shows how the subscribers are doing, or removes one.
+//! `sendoff subscribers`: shows how the subscribers are doing, runs a schedule, or removes one.
 
 use std::time::Duration;
 
@@ -31,6 +31,7 @@ pub(crate) async fn run(
     match command.unwrap_or(&SubscribersCommand::List) {
         SubscribersCommand::List => list(configuration, &store, format).await,
         SubscribersCommand::Show { name } => show(configuration, &store, name, format).await,
+        SubscribersCommand::Run { name } => run_now(&store, name, format).await,
         SubscribersCommand::Retention { keep } => retention(&store, keep.as_deref(), format).await,
         SubscribersCommand::Remove { name, excuse_members } => {
             remove(&store, name, *excuse_members, format).await
@@ -86,10 +87,27 @@ fn rows(all: &[Subscriber]) -> String {
     text
 }
 
+/// A row for each schedule, if there is any.
+fn schedules(all: &[Subscriber]) -> Option<String> {
+    let rows = Vec::from_iter(all.iter().filter_map(|one| {
+        let schedule = one.schedule.as_ref()?;
+        Some(vec![
+            one.name.clone(),
+            schedule.definition.clone(),
+            cell(schedule.last_at.map(|at| format!("{at:.0}")).as_deref()),
+            format!("{:.0}", schedule.next_at),
+            cell(schedule.overdue_text().as_deref()),
+        ])
+    }));
+    let headings = ["name", "schedule", "last tick", "next tick", "overdue"];
+    (!rows.is_empty()).then(|| table(&headings, &rows))
+}
+
 async fn list(configuration: &Configuration, store: &Store, format: Format) -> CommandResult {
     let (registered, all) = read(configuration, store).await?;
     let all = Vec::from_iter(all.iter().map(Subscriber::from));
     let mut text = if all.is_empty() { "no subscribers".to_owned() } else { rows(&all) };
+    text.extend(schedules(&all).map(|schedules| format!("\n{schedules}")));
     if !all.is_empty() && registered.has_targets() {
         text.push_str(&format!(
             "\nThis outbox also has targets, whose messages wait while no relay or worker publishes to them.\n\
@@ -119,10 +137,9 @@ async fn show(
     .await?;
     let [topics, hosts] =
         [&details.subscriber.topics, &details.hosts].map(|all| shown(&all.join(", ")));
-    let mut parts = vec![
-        rows(std::slice::from_ref(&details.subscriber)),
-        format!("topics  {topics}\nhosts   {hosts}\n"),
-    ];
+    let only = std::slice::from_ref(&details.subscriber);
+    let trigger = schedules(only).unwrap_or_else(|| format!("topics  {topics}"));
+    let mut parts = vec![rows(only), trigger, format!("hosts   {hosts}\n")];
     let running = details.running.iter().map(|one| {
         vec![
             one.id.clone(),
@@ -142,6 +159,14 @@ async fn show(
         parts.extend((!rows.is_empty()).then(|| table(headings, &rows)));
     }
     format.answer(&details, &parts.join("\n"))?;
+    Ok(Exit::Done)
+}
+
+async fn run_now(store: &Store, name: &str, format: Format) -> CommandResult {
+    let tick = subscribers::run_now(store, name).await.map_err(|error| store.explain(error))?;
+    log::change("run_schedule", json!({ "name": name }), 1);
+    let text = format!("queued a tick; to follow it, run `sendoff messages show {}`", tick.id);
+    format.answer(&tick, &text)?;
     Ok(Exit::Done)
 }
 

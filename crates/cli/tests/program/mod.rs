@@ -108,5 +108,6 @@ mod worker_features;
 mod worker_on_call;
 mod worker_pool;
 mod worker_protocol;
+mod worker_schedules;
 mod worker_sharing;
 mod worker_stalls;

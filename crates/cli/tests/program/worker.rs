@@ -176,11 +176,11 @@ fn any_text_passes_the_pipes() {
 fn a_bad_start_gets_one_error_line() {
     let folder = Folder::with_store();
     let mut newer = start(&json!({}));
-    newer["protocol"] = 3.into();
+    newer["protocol"] = 4.into();
     for (line, expected) in [
         ("{\"secret\n".to_owned(), "malformed"),
         (json!({ "type": "stop" }).to_string(), "the first line"),
-        (newer.to_string(), "protocol 3"),
+        (newer.to_string(), "protocol 4"),
         (start(&json!({ "name": "a.b" })).to_string(), "name must be"),
         (start(&json!({ "topics": [] })).to_string(), "needs a topic"),
         (start(&json!({ "batch_max": 101 })).to_string(), "batch_max"),

@@ -13,6 +13,7 @@ mod last;
 mod library;
 mod outages;
 mod outgoing;
+mod position;
 mod records;
 mod replaced;
 mod requests;

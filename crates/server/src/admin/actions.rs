@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use sendoff_core::ErrorKind;
 use sendoff_core::barrier::{BarrierId, Change, Changed};
 use sendoff_core::inbox::{ConsumerName, WhichDelivery};
 use sendoff_core::store::{MessageAction, PauseScope, RepairResult, Resend};
@@ -18,6 +19,7 @@ use super::service::Service;
 use crate::operations::barriers::{self, Reconciled, Retried};
 use crate::operations::messages::{self, Changed as MessagesChanged, Selection};
 use crate::operations::quarantine::{self, Resolution};
+use crate::operations::subscribers::{self, QueuedTick};
 use crate::operations::{display, pauses, resend};
 use crate::problem::Code;
 
@@ -88,6 +90,7 @@ pub(crate) enum Action {
     Reconcile(BarrierId),
     RetryBatch(BarrierId),
     AbortBatch(BarrierId),
+    RunSchedule(String),
     Demo(String),
 }
 
@@ -108,6 +111,7 @@ impl Action {
             Self::Reconcile(id) => ("reconcile", barrier(id, Value::Null)),
             Self::RetryBatch(id) => ("retry_batch", barrier(id, Value::Null)),
             Self::AbortBatch(id) => ("abort_batch", barrier(id, Value::Null)),
+            Self::RunSchedule(name) => ("run_schedule", json!({ "name": name })),
             Self::Demo(button) => ("demo", json!({ "button": button })),
         };
         (name, display::logged(subject))
@@ -139,6 +143,7 @@ pub(crate) enum Done {
     Barrier(Changed),
     Reconciled(Reconciled),
     Retried(Retried),
+    Tick(QueuedTick),
     Demo { barrier: Option<String> },
 }
 
@@ -153,6 +158,7 @@ impl Done {
             Self::Barrier(changed) => changed.members,
             Self::Reconciled(found) => found.resolved,
             Self::Retried(done) => done.requeued,
+            Self::Tick(_) => 1,
             Self::Demo { .. } => 0,
         }
     }
@@ -211,6 +217,7 @@ impl Service {
             }
             Action::RetryBatch(id) => Done::Retried(barriers::retry(self.store()?, id).await??),
             Action::AbortBatch(id) => Done::Barrier(barriers::abort(self.store()?, id).await??),
+            Action::RunSchedule(name) => Done::Tick(self.run_schedule(name).await?),
             Action::Demo(button) => {
                 let demo = self
                     .config
@@ -219,6 +226,14 @@ impl Service {
                     .ok_or_else(|| Failure::invalid("this is not a demo"))?;
                 Done::Demo { barrier: demo.press(button).await? }
             }
+        })
+    }
+
+    async fn run_schedule(&self, name: &str) -> Result<QueuedTick> {
+        subscribers::run_now(self.store()?, name).await.map_err(|error| match error.kind() {
+            // A tick is running. The usual 503 would invite a proxy to repeat the request.
+            ErrorKind::Conflict => Failure::new(Code::Conflict, error.to_string()),
+            _ => Failure::from(error),
         })
     }
 

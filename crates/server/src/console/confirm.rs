@@ -61,6 +61,7 @@ fn parse(context: &Context) -> Result<Action> {
         "reopen" => Action::Barrier(barrier()?, Change::Reopen(Vec::new())),
         "cancel" => Action::Barrier(barrier()?, Change::Cancel),
         "retry-batch" => Action::RetryBatch(barrier()?),
+        "run-schedule" => Action::RunSchedule(context.parameter("name")),
         "demo" => Action::Demo(context.parameter("button")),
         _ => return Err(Failure::new(Code::NoRoute, "there is no such action")),
     })
@@ -72,6 +73,7 @@ fn origin(context: &Context, action: &Action) -> String {
         Action::Resolve(_, selection) if selection.consumer.is_some() => context.url("/inbox", &[]),
         Action::Resolve(..) => context.url("/quarantine", &[]),
         Action::Resend(_) => context.url("/messages", &[("id", &context.parameter("id"))]),
+        Action::RunSchedule(name) => context.url("/subscribers", &[("name", name.as_str())]),
         _ if is_of_subscriber(context) => {
             context.url("/subscribers", &[("name", &context.parameter("name"))])
         }
@@ -144,6 +146,11 @@ async fn describe(context: &Context, action: &Action) -> Result<Question> {
             "Resume publishing",
             scope(&which.scope()?),
             "The paused messages are published in order.",
+        ),
+        Action::RunSchedule(name) => (
+            "Run the schedule now",
+            name.clone(),
+            "A tick for the present time replaces any waiting one. Later ticks come as scheduled.",
         ),
         Action::RetryBatch(id) => (
             "Retry the failed members",

@@ -133,6 +133,7 @@ fn notice(done: &str) -> Option<String> {
         "requeue" | "retry-batch" => ("Requeued", "message"),
         "discard" => ("Discarded", "message"),
         "rerun" => ("Queued", "message"),
+        "run-schedule" => ("Queued", "tick"),
         "pause" => ("Added", "pause"),
         "resume" => ("Ended", "pause"),
         "reconcile" => ("The probe found", "acknowledgement"),

@@ -2,7 +2,7 @@
 
 use sendoff_core::consumer::ConsumerStatus;
 use sendoff_core::relay::{RelayCounters, Timings};
-use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus};
+use sendoff_core::store::delivery::{ScheduleStatus, SubscriberState, SubscriberStatus};
 use sendoff_core::store::{AgeFrom, SlotStatus, StallCause};
 
 use super::exposition::{Kind, Metric, Page};
@@ -200,6 +200,20 @@ const OF_SUBSCRIBER: [OfSubscriber; 13] = [
 const SUBSCRIBER_STATE: Metric =
     gauge("sendoff_subscriber_state", "1 for its current state, else 0.");
 
+type OfSchedule = (Metric, fn(&ScheduleStatus) -> Option<f64>);
+
+const OF_SCHEDULE: [OfSchedule; 3] = [
+    (gauge("sendoff_schedule_overdue_seconds", "How long a due tick has waited to start."), |s| {
+        Some(s.overdue.as_secs_f64())
+    }),
+    (gauge("sendoff_schedule_last_tick_timestamp_seconds", "Unix time of the last tick."), |s| {
+        s.last_at.map(|at| at.as_duration().as_secs_f64())
+    }),
+    (gauge("sendoff_schedule_next_tick_timestamp_seconds", "Unix time of the next tick."), |s| {
+        Some(s.next_at.as_duration().as_secs_f64())
+    }),
+];
+
 type OfSlot = (Metric, fn(&SlotStatus) -> f64);
 
 const OF_SLOT: [OfSlot; 4] = [
@@ -347,6 +361,14 @@ pub(super) fn subscribers(page: &mut Page, all: &[SubscriberStatus]) {
         page.head(metric);
         for one in all {
             page.value(metric, &[("subscriber", &one.name)], of(one));
+        }
+    }
+    for (metric, of) in &OF_SCHEDULE {
+        page.head(metric);
+        for one in all {
+            if let Some(value) = one.schedule.as_ref().and_then(*of) {
+                page.value(metric, &[("subscriber", &one.name)], value);
+            }
         }
     }
 }

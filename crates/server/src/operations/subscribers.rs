@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use sendoff_core::backend::Store;
 use sendoff_core::store::RelayId;
-use sendoff_core::store::delivery::{SubscriberStatus, Subscribers};
+use sendoff_core::store::delivery::{ScheduleStatus, SubscriberStatus, Subscribers};
 use sendoff_core::time::Timestamp;
-use sendoff_core::{ErrorKind as Kind, Result};
+use sendoff_core::{Error, ErrorKind as Kind, Result, worker};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -19,6 +19,8 @@ use super::errors::{self, ErrorKind};
 pub struct Subscriber {
     pub name: String,
     pub topics: Vec<String>,
+    /// Null unless it runs on a schedule.
+    pub schedule: Option<Schedule>,
     /// `blocked`, `stuck`, `failing`, `no_worker`, `behind`, `removed`, `throttled`, `paused`,
     /// `partly_paused` or `ok`.
     pub state: &'static str,
@@ -50,6 +52,7 @@ impl From<&SubscriberStatus> for Subscriber {
         Self {
             name: one.name.clone(),
             topics: one.topics.iter().map(ToString::to_string).collect(),
+            schedule: one.schedule.as_ref().map(Schedule::from),
             state: one.state().as_str(),
             detail: one.detail(),
             throttled_until: one.throttled_until,
@@ -92,6 +95,50 @@ impl Subscriber {
                 .map(duration_text),
         ]
     }
+}
+
+/// When a subscriber runs.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Schedule {
+    /// The cron expression and its zone, or the interval.
+    pub definition: String,
+    /// The time of the latest tick, which may still be waiting. Null before the first.
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub last_at: Option<Timestamp>,
+    #[schema(value_type = String, format = DateTime)]
+    pub next_at: Timestamp,
+    /// How long a due tick has waited to start.
+    pub overdue_ms: u64,
+}
+
+impl From<&ScheduleStatus> for Schedule {
+    fn from(one: &ScheduleStatus) -> Self {
+        Self {
+            definition: one.definition.clone(),
+            last_at: one.last_at,
+            next_at: one.next_at,
+            overdue_ms: one.overdue.as_millis().try_into().unwrap_or(u64::MAX),
+        }
+    }
+}
+
+impl Schedule {
+    /// How long it is overdue, for people. Every tick takes a moment to start, which is left out.
+    pub fn overdue_text(&self) -> Option<String> {
+        (self.overdue_ms >= 1_000).then(|| duration_text(Duration::from_millis(self.overdue_ms)))
+    }
+}
+
+/// A tick that an operator asked for.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct QueuedTick {
+    /// The id of its message.
+    pub id: String,
+    #[schema(value_type = String, format = DateTime)]
+    pub at: Timestamp,
+    /// The start of the period that it covers.
+    #[schema(value_type = String, format = DateTime)]
+    pub since: Timestamp,
 }
 
 /// A subscriber with its running deliveries and its errors.
@@ -140,6 +187,16 @@ pub fn named<'a>(all: &'a [SubscriberStatus], name: &str) -> Result<&'a Subscrib
     all.iter()
         .find(|one| one.name == name)
         .ok_or_else(|| Subscribers::not_found("looking for a subscriber"))
+}
+
+/// Queues a tick of a schedule for the present instant.
+pub async fn run_now(store: &Store, name: &str) -> Result<QueuedTick> {
+    // PostgreSQL rejects a NUL in text, which would look like a failure of the store.
+    if name.contains('\0') {
+        return Err(Error::invalid("running a schedule", "its name contains a NUL character"));
+    }
+    let tick = worker::run_now(store, name).await?;
+    Ok(QueuedTick { id: tick.id(name), at: tick.at, since: tick.since })
 }
 
 pub async fn details(store: &Store, status: &SubscriberStatus) -> Result<SubscriberDetails> {

@@ -317,6 +317,7 @@ mod tests {
         Acks = { url = "folder:buckets/Acks", events = false }
         [tenant.acme.schedule]
         nightly = "0 3 * * *"
+        weekly = { cron = "0 4 * * MON", zone = "Europe/Oslo", make_up = true }
     "#;
 
     #[tokio::test]
@@ -330,6 +331,20 @@ mod tests {
         assert!(beside("host.db").is_file());
         assert!(beside("buckets/In").is_dir() && beside("buckets/Acks").is_dir());
         assert_eq!(residents[0].scripts, beside("scripts"));
+    }
+
+    #[tokio::test]
+    async fn a_schedule_takes_its_options_from_a_table() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("host.toml");
+        std::fs::write(&path, WHOLE).unwrap();
+        let file = HostFile::read(&path).unwrap();
+        let residents = file.residents(&mut Resources::default()).await.unwrap();
+        let weekly: sendoff::script::host::Cron = "0 4 * * MON".parse().unwrap();
+        assert_eq!(
+            residents[0].schedules[1].1,
+            weekly.in_zone("Europe/Oslo").unwrap().make_up(true)
+        );
     }
 
     #[tokio::test]
@@ -393,6 +408,8 @@ mod tests {
             ("sqlite:host.db", "dynamodb://eu-central-1", "the table name is missing"),
             ("folder:buckets/In", "s3://x", "buckets.In"),
             ("0 3 * * *", "0 25 * * *", "schedule.nightly"),
+            ("Europe/Oslo", "Europe/Olso", "schedule.weekly"),
+            ("make_up", "makeup", "zone and make_up"),
             ("[queue]", "[http]\ntokens = [\"short\"]\n[queue]", "http.tokens"),
             ("[queue]", "[http]\nconnections = 0\n[queue]", "http.connections"),
             ("queue = true", "queue = true\ncallback_tokens = [\"0123456789abcdef\"]", "[http]"),

@@ -7,6 +7,7 @@ mod outgoing;
 mod resources;
 #[cfg(feature = "s3")]
 mod s3;
+mod schedule;
 mod secrets;
 mod server;
 mod tenant;

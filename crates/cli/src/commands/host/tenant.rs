@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use sendoff::script::host::{Cron, Resident};
+use sendoff::script::host::Resident;
 use sendoff::script::{Limits, Tenant, check_allowed_host, check_name};
 use serde::Deserialize;
 
 use super::callbacks::Callbacks;
 use super::listen::Tokens;
 use super::resources::{BucketEntry, Resources, check_disjoint};
+use super::schedule::ScheduleEntry;
 use super::secrets::SecretSources;
 
 #[derive(Debug, Deserialize)]
@@ -29,7 +30,7 @@ pub(super) struct TenantTable {
     #[serde(default)]
     http: Http,
     #[serde(default)]
-    schedule: BTreeMap<String, String>,
+    schedule: BTreeMap<String, ScheduleEntry>,
     #[serde(default)]
     pub(super) secrets: SecretSources,
     #[serde(default)]
@@ -106,8 +107,8 @@ impl TenantTable {
             watched.extend(opened.map(|folder| (bucket.clone(), folder)));
         }
         let mut schedules = Vec::new();
-        for (script, cron) in &self.schedule {
-            let cron = check_name("script", script).and_then(|()| cron.parse::<Cron>());
+        for (script, entry) in &self.schedule {
+            let cron = check_name("script", script).and_then(|()| entry.cron());
             schedules.push((script.clone(), cron.map_err(|e| format!("schedule.{script}: {e}"))?));
         }
         Ok(Resident { tenant, scripts: folder.join(&self.scripts), watched, schedules })

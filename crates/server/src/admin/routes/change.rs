@@ -15,6 +15,7 @@ use crate::openapi::with_problems;
 use crate::operations::barriers::{Reconciled, Retried};
 use crate::operations::quarantine::Resolution;
 use crate::operations::resend::Selection;
+use crate::operations::subscribers::QueuedTick;
 use crate::problem::Code;
 use crate::schema::{Name, Names};
 
@@ -27,12 +28,14 @@ pub(super) fn routes() -> Routes {
         .routes(routes!(retry_batch))
         .routes(routes!(abort_batch))
         .routes(routes!(cancel));
+    let schedules = Routes::default().routes(routes!(run_schedule));
     let refusals = [Code::Conflict, Code::Cancelled, Code::Expired, Code::UnknownMember];
     let all = Routes::default()
         .routes(routes!(pause))
         .routes(routes!(resume))
         .routes(routes!(resend))
         .merge(with_problems(quarantine, &[Code::CountChanged]))
+        .merge(with_problems(schedules, &[Code::Conflict]))
         .merge(with_problems(barriers, &refusals));
     with_problems(all, &[Code::ReadOnly, Code::DiskFull])
 }
@@ -106,6 +109,17 @@ async fn resume(call: Call, request: Request) -> Result<Json<Done>> {
 async fn resend(call: Call, request: Request) -> Result<Json<Done>> {
     let which = call.body(request, r#"{"from":"2h","topic":"orders.>"}"#).await?;
     call.apply(Action::Resend(which)).await
+}
+
+/// Run a schedule now
+#[utoipa::path(
+    post, path = "/v1/subscribers/{name}/run", operation_id = "runSchedule", tag = "admin",
+    params(("name" = String, Path, description = "The schedule's name")),
+    responses((status = 200, description = "Success", body = QueuedTick)),
+)]
+async fn run_schedule(call: Call) -> Result<Json<Done>> {
+    let name = crate::url::segments(call.uri.path()).into_iter().nth_back(1).unwrap_or_default();
+    call.apply(Action::RunSchedule(String::from_utf8_lossy(&name).into_owned())).await
 }
 
 /// Run a barrier's probe to find lost acknowledgements

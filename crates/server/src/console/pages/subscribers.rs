@@ -22,7 +22,7 @@ use crate::operations::display::{counted, duration_text, grouped};
 use crate::operations::errors::GROUPED_MAX;
 use crate::operations::health::Health;
 use crate::operations::messages::{ENDED, RUNNING};
-use crate::operations::subscribers::{Subscriber, SubscriberDetails};
+use crate::operations::subscribers::{Schedule, Subscriber, SubscriberDetails};
 
 /// For each table of a subscriber's page.
 const ROWS_MAX: usize = 20;
@@ -112,7 +112,38 @@ pub(super) fn list(context: &Context, mut all: Vec<SubscriberStatus>) -> Markup 
             header { h2 { "Subscribers" } span.muted { "Over all workers. Rate, failures and handler time cover the last minute." } }
             (table(headings, rows, none))
         }
+        (schedules(context, &all))
     }
+}
+
+/// One row for each schedule, if there is any.
+fn schedules(context: &Context, all: &[SubscriberStatus]) -> Markup {
+    let rows = Vec::from_iter(all.iter().filter_map(|one| {
+        let schedule = Schedule::from(one.schedule.as_ref()?);
+        Some([
+            subscriber_link(context, &one.name, &one.name),
+            name(&schedule.definition),
+            or_dash(schedule.last_at.map(time)),
+            time(schedule.next_at),
+            figure(schedule.overdue_text()),
+            run_button(context, &one.name),
+        ])
+    }));
+    let headings = ["Subscriber", "Schedule", "Last tick", "Next tick", "Overdue", "Actions"];
+    html! {
+        div.stack #schedules data-live {
+            @if !rows.is_empty() {
+                section.card {
+                    header { h2 { "Schedules" } }
+                    (table(headings, rows.into_iter(), html! {}))
+                }
+            }
+        }
+    }
+}
+
+fn run_button(context: &Context, subscriber: &str) -> Markup {
+    action(context, "run-schedule", "Run now", &[("name", subscriber)])
 }
 
 fn figure(text: Option<String>) -> Markup {
@@ -163,6 +194,11 @@ fn summary(context: &Context, one: &SubscriberStatus, details: &SubscriberDetail
         (counts(context, one), details.subscriber.figures());
     let mut hosts = details.hosts.clone();
     hosts.dedup();
+    let schedule = details.subscriber.schedule.as_ref();
+    let trigger = match schedule {
+        Some(schedule) => schedule.definition.clone(),
+        None => details.subscriber.topics.join(", "),
+    };
     let facts = facts([
         (
             "Workers",
@@ -175,14 +211,18 @@ fn summary(context: &Context, one: &SubscriberStatus, details: &SubscriberDetail
         ("Retrying", Some(retrying)),
         ("Quarantined", Some(quarantined)),
         ("Oldest wait", Some(figure(wait))),
+        ("Last tick", schedule.map(|schedule| or_dash(schedule.last_at.map(time)))),
+        ("Next tick", schedule.map(|schedule| time(schedule.next_at))),
+        ("Overdue", schedule.map(|schedule| figure(schedule.overdue_text()))),
     ]);
     html! {
         header {
             h2 { (name(&one.name)) }
             (state(one))
-            span.muted { (name(&details.subscriber.topics.join(", "))) }
+            span.muted { (name(&trigger)) }
             div.actions {
                 a.button href=(url(context, "/messages", &one.name, Some(ENDED))) { "History" }
+                @if schedule.is_some() { (run_button(context, &one.name)) }
                 (action(context, toggle, label, &[("kind", "subscriber"), ("name", &one.name)]))
             }
         }

@@ -22,7 +22,7 @@ pub struct Outcome {
     pub topic: String,
     pub key: Option<String>,
     pub subscriber: String,
-    /// `handled`, `duplicate`, `discarded` or `skipped`.
+    /// `handled`, `duplicate`, `discarded`, `skipped` or `superseded`.
     pub outcome: String,
     /// Since it was last requeued, including the one that succeeded.
     pub attempts: u32,
@@ -70,6 +70,7 @@ impl Outcome {
                 "The subscriber had handled a message with this source and id before.".to_owned()
             }
             EndedDelivery::SKIPPED => "Its batch was cancelled.".to_owned(),
+            EndedDelivery::SUPERSEDED => "A newer message or tick replaced it.".to_owned(),
             _ => String::new(),
         }
     }

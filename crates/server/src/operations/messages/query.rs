@@ -30,7 +30,7 @@ pub struct MessageQuery {
     /// `ready`, `delayed` (or `due_later`), `retrying`, `held`, `postponed`, `paused`,
     /// `quarantined`, `running` for claimed deliveries, or `published` for retained messages.
     /// For `outcomes`: `ended`, `handled`,
-    /// `duplicate`, `discarded` or `skipped`
+    /// `duplicate`, `discarded`, `skipped` or `superseded`
     pub state: Option<String>,
     /// Only topics that match this pattern, such as `orders.*`
     pub topic: Option<String>,

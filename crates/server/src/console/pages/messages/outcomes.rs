@@ -15,10 +15,12 @@ use crate::operations::display::{handler_of, own_name};
 use crate::operations::messages::{ENDED, Messages, Outcome};
 
 fn outcome(one: &Outcome) -> Markup {
-    badge(
-        if one.outcome == EndedDelivery::HANDLED { "good" } else { "warn" },
-        &capitalised(&one.outcome),
-    )
+    let tone = match one.outcome.as_str() {
+        EndedDelivery::HANDLED => "good",
+        EndedDelivery::SUPERSEDED => "",
+        _ => "warn",
+    };
+    badge(tone, &capitalised(&one.outcome))
 }
 
 pub(super) fn list(context: &Context, filter: &Filter, page: &Messages, pager: &Markup) -> Markup {

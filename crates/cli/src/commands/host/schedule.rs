@@ -1,0 +1,34 @@
+//! An entry of `[tenant.NAME.schedule]` in `host.toml`.
+
+use sendoff::script::host::Cron;
+use serde::Deserialize;
+
+#[derive(Debug, Deserialize)]
+#[serde(untagged, deny_unknown_fields)]
+#[serde(
+    expecting = "expected a cron expression, or a table with cron and optionally zone and make_up"
+)]
+pub(super) enum ScheduleEntry {
+    Expression(String),
+    Table {
+        cron: String,
+        zone: Option<String>,
+        #[serde(default)]
+        make_up: bool,
+    },
+}
+
+impl ScheduleEntry {
+    pub(super) fn cron(&self) -> Result<Cron, sendoff::Error> {
+        match self {
+            Self::Expression(cron) => cron.parse(),
+            Self::Table { cron, zone, make_up } => {
+                let cron = cron.parse::<Cron>()?.make_up(*make_up);
+                match zone {
+                    Some(zone) => cron.in_zone(zone),
+                    None => Ok(cron),
+                }
+            }
+        }
+    }
+}
