@@ -55,6 +55,34 @@ export function surviveLostConnections(pool: PgPool): void {
   pool.on?.("connect", ignoreErrors);
 }
 
+/** Sequelize listens only after an `await`. That is too late for an error that arrives in one packet with the end of the login. */
+export function surviveLostLogins(manager: { lib?: { Client?: new () => NodeJS.EventEmitter } }): void {
+  const { lib } = manager;
+  if (!lib?.Client || heard.has(manager)) return;
+  heard.add(manager);
+  const Client = new Proxy(lib.Client, { construct: (...given) => Reflect.construct(...given).on("error", () => {}) });
+  // The rest of the application shares the module, so it stays as it is.
+  manager.lib = Object.create(lib, { Client: { value: Client } });
+}
+
+export interface PrismaPg {
+  externalPool?: PgPool | null;
+  connect(): Promise<{ underlyingDriver?(): PgPool }>;
+}
+
+/** Prisma also listens only after an `await`. A pool that it has already made is out of reach. */
+export function protectPrismaPool(factory: PrismaPg): void {
+  if (heard.has(factory) || factory.externalPool === undefined) return;
+  heard.add(factory);
+  if (factory.externalPool) surviveLostConnections(factory.externalPool);
+  const connect = factory.connect.bind(factory);
+  factory.connect = async () => {
+    const adapter = await connect();
+    if (adapter.underlyingDriver) surviveLostConnections(adapter.underlyingDriver());
+    return adapter;
+  };
+}
+
 export function pgPool(pool: PgPool): AsyncDriver {
   surviveLostConnections(pool);
   return {

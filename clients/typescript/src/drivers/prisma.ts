@@ -1,10 +1,11 @@
 import { setImmediate } from "node:timers/promises";
 import { type AsyncDriver, type Dialect, nativeSql, type Row, type Supervision, type Transact, type Value } from "./driver.js";
+import { type PrismaPg, protectPrismaPool } from "./pg.js";
 
 type Limits = Record<"maxWait" | "timeout", number>;
 
 export interface Prisma {
-  _engineConfig?: { transactionOptions?: Limits };
+  _engineConfig?: { transactionOptions?: Limits; adapter?: PrismaPg };
   _activeProvider: string;
   /** A transaction does not have this. */
   $connect?: unknown;
@@ -21,6 +22,8 @@ const LIMIT_MS = 1_800_000;
 export function prisma(db: Prisma): AsyncDriver | undefined {
   const dialect = DIALECTS[db["_activeProvider"]];
   if (!dialect) return undefined;
+  const factory = db["_engineConfig"]?.adapter;
+  if (dialect === "postgres" && factory) protectPrismaPool(factory);
   const inTransaction = db.$connect === undefined;
   const transaction: Transact = (work, supervision) => db.$transaction(work, { ...limits(db, supervision?.limitMs), ...isolationOption(supervision) });
   return {

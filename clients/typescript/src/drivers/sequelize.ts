@@ -4,11 +4,14 @@ import { invalid, transactionEnded } from "../errors.js";
 import type { OwnAdapter } from "./adapter.js";
 import { without } from "./commits.js";
 import type { Dialect, Driver, Supervision } from "./driver.js";
+import { surviveLostLogins } from "./pg.js";
 import { sessionOf } from "./session.js";
 
 export interface Sequelize {
   getDialect(): string;
   connectionManager: {
+    /** The driver's module. */
+    lib?: object;
     config: { pool?: { max?: number } };
     getConnection(options: { type: "write" }): Promise<unknown>;
     releaseConnection(connection: unknown): unknown;
@@ -39,6 +42,7 @@ function dialectOf(db: Sequelize): Dialect {
 
 export function sequelize(db: Sequelize, driverFor: (connection: unknown) => Driver): OwnAdapter {
   const pool = db.connectionManager;
+  if (dialectOf(db) === "postgres") surviveLostLogins(pool);
   return {
     dialect: dialectOf(db),
     async execute(statement) {
