@@ -1,9 +1,10 @@
-//! A worker with a quick subscriber and a slow one that holds no transaction, on any of the three
+//! A worker with a quick subscriber, a slow one that holds no transaction, and a yearly report, on any of the three
 //! databases. Run several, and kill or replace them: each handler's row is written once.
 //!
 //! ```sh
 //! sendoff send --topic orders.placed --key ada 0
 //! sendoff send --topic videos.uploaded 300    # takes this many seconds
+//! sendoff subscribers run report
 //! ```
 
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use sendoff::backend::Options;
 use sendoff::consumer::{HandlerError, Step};
+use sendoff::schedule::Schedule;
 use sendoff::worker::Subscriber;
 use sendoff::{Message, Worker, mysql, postgres, sqlite};
 use sqlx::{Executor, Pool, query};
@@ -30,6 +32,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let step = step(&url).await?;
     let billing = Subscriber::new("billing", ["orders.>"], step.clone())?;
+    let new_year = Schedule::cron("0 3 2 JAN *")?.in_zone("Europe/Oslo")?;
+    let report = Subscriber::scheduled("report", new_year, step.clone())?;
     let video =
         Subscriber::without_transaction("video", ["videos.>"], move |delivery, completion| {
             let step = step.clone();
@@ -40,6 +44,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         })?;
     let worker = Worker::builder(&store)?
         .subscribe(billing)
+        .subscribe(report)
         .subscribe(video.concurrency(100).timeout(LONGEST).attempts_max(12))
         .concurrency(if url.starts_with("sqlite:") { 1 } else { 4 })
         .stop_timeout(LONGEST)

@@ -8,6 +8,7 @@
 mod amqp;
 mod barrier;
 mod constraint;
+mod cron;
 mod debezium;
 mod delivery;
 mod documents;
@@ -44,6 +45,7 @@ pub const TARGETS: &[Target] = &[
     barrier::OUTCOME,
     barrier::NAMES,
     constraint::CONSTRAINT,
+    cron::CRON,
     debezium::CONNECTOR,
     debezium::PAYLOAD,
     delivery::LINE,

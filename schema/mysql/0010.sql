@@ -29,7 +29,16 @@ EXECUTE sendoff_statement;
 -- end of statement
 DEALLOCATE PREPARE sendoff_statement;
 -- end of statement
-INSERT INTO sendoff_schema_version VALUES (10, x'61376565306230353833303433353464', IF(EXISTS (SELECT 1 FROM information_schema.statistics
+CREATE TABLE IF NOT EXISTS sendoff_outbox_schedule (
+    name       VARBINARY(64) NOT NULL PRIMARY KEY,
+    definition BLOB NOT NULL,
+    next_at    BIGINT NOT NULL,
+    last_at    BIGINT,
+    since      BIGINT NOT NULL,
+    version    BIGINT NOT NULL
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC;
+-- end of statement
+INSERT INTO sendoff_schema_version VALUES (10, x'64396338323533613134623333316637', IF(EXISTS (SELECT 1 FROM information_schema.statistics
     WHERE table_schema = DATABASE() AND table_name = 'sendoff_outbox'
       AND index_name = 'sendoff_unique_id'), 4, 1), TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)))
          ON DUPLICATE KEY UPDATE usable_from = IF(EXISTS (SELECT 1 FROM information_schema.statistics

@@ -566,6 +566,34 @@ BEGIN
             ELSE 'GRANT EXECUTE ON FUNCTION sendoff.barrier_renew, sendoff.barrier_name_text, sendoff.barrier_is_batch TO %s' END, g.grantee);
     END LOOP;
 END $$;
+-- The position of each schedule. Times are microseconds since 1970.
+CREATE TABLE IF NOT EXISTS sendoff.outbox_schedule (
+    name       text COLLATE "C" NOT NULL PRIMARY KEY,
+    definition text NOT NULL,
+    next_at    bigint NOT NULL,
+    -- The period of the last tick.
+    last_at    bigint,
+    since      bigint NOT NULL,
+    -- A write must name the version that it has read, so only one worker makes each tick.
+    version    bigint NOT NULL
+) WITH (fillfactor = 50);
+
+-- Existing roles get the table without another `roles` command. A role that may delete deliveries may make ticks.
+DO $$
+DECLARE
+    g record;
+BEGIN
+    FOR g IN
+        SELECT a.grantee::regrole AS grantee, a.privilege_type FROM pg_catalog.pg_class c, aclexplode(c.relacl) AS a
+         WHERE c.relnamespace = to_regnamespace('sendoff') AND c.relname = 'outbox_delivery' AND a.grantee <> 0
+    LOOP
+        IF g.privilege_type = 'SELECT' THEN
+            EXECUTE format('GRANT SELECT ON sendoff.outbox_schedule TO %s', g.grantee);
+        ELSIF g.privilege_type = 'DELETE' THEN
+            EXECUTE format('GRANT INSERT, UPDATE, DELETE ON sendoff.outbox_schedule TO %s', g.grantee);
+        END IF;
+    END LOOP;
+END $$;
 
 DO $$ DECLARE f regprocedure; who text; BEGIN
     FOR f, who IN SELECT p.oid, coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC')
@@ -600,7 +628,7 @@ DO $$ DECLARE f regprocedure; who text; BEGIN
 END $$;
 PERFORM set_config('standard_conforming_strings', caller_strings, true);
 END;
-INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (14, 'f31753cc0639a84686583a05dde39db3', 2);
+INSERT INTO sendoff.schema_version (version, checksum, usable_from) VALUES (14, '5b7e9a3c791bbf42f59cadb41e024524', 2);
 PERFORM set_config('lock_timeout', caller_lock_timeout, true);
 RETURN;
 EXCEPTION WHEN lock_not_available THEN

@@ -7,7 +7,16 @@ ALTER TABLE sendoff_barrier_member ADD COLUMN final_outcome TEXT;
 -- end of statement
 CREATE INDEX IF NOT EXISTS sendoff_outbox_command ON sendoff_outbox (key, topic) WHERE topic < '$sendoff.barrier/';
 -- end of statement
-INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (10, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, 'b3da682b97bb595e');
+CREATE TABLE IF NOT EXISTS sendoff_outbox_schedule (
+    name       TEXT NOT NULL PRIMARY KEY,
+    definition TEXT NOT NULL,
+    next_at    INTEGER NOT NULL,
+    last_at    INTEGER,
+    since      INTEGER NOT NULL,
+    version    INTEGER NOT NULL
+) WITHOUT ROWID;
+-- end of statement
+INSERT OR IGNORE INTO sendoff_schema_version (version, applied_at, checksum) VALUES (10, CAST(round((julianday('now') - 2440587.5) * 86400000.0) AS INTEGER) * 1000, 'f91bf1c866b13f38');
 -- end of statement
 UPDATE sendoff_schema_version SET usable_from = 2 WHERE version = 10;
 -- end of statement

@@ -8,6 +8,7 @@
 //! | send a [`Message`] | [`Outbox`] |
 //! | publish committed messages | [`Relay`] |
 //! | run your own handlers on them | [`Worker`] |
+//! | run a handler at set times | [`schedule`] |
 //! | apply a received message once | [`Inbox`], [`Consumer`] |
 //! | continue after a set of tasks has finished | [`barrier::Barriers`] |
 //! | commit a handler's reads and writes atomically | [`step`] |
@@ -35,6 +36,7 @@ pub mod platform;
 pub mod publisher;
 pub mod reactor;
 pub mod relay;
+pub mod schedule;
 pub mod step;
 pub mod store;
 #[doc(hidden)]

@@ -9,6 +9,7 @@ use tokio::sync::Notify;
 
 use self::trace::SendSpan;
 use crate::message::{Limits, Message, MessageBuilder};
+use crate::store::OutboxAdmin;
 
 /// Sends messages on behalf of one source (a service).
 ///
@@ -65,6 +66,22 @@ impl Outbox {
     ) -> Result<(), T::Error> {
         let span = SendSpan::begin(messages);
         span.end(transaction.append(messages).await)
+    }
+
+    /// Sends a message in a transaction of its own, for code that has none. Pass `&*store.admin()`.
+    ///
+    /// The message is sent even if the caller's other writes are rolled back.
+    ///
+    /// # Errors
+    /// Database errors. Sending the same source and id twice is [`crate::ErrorKind::Duplicate`].
+    pub async fn send_in_own_transaction(
+        &self,
+        store: &dyn OutboxAdmin,
+        message: &Message,
+    ) -> crate::Result<()> {
+        let messages = std::slice::from_ref(message);
+        let span = SendSpan::begin(messages);
+        span.end(store.send_all(messages).await)
     }
 
     /// [`Outbox::send`] for blocking drivers such as rusqlite.

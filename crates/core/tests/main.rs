@@ -1,12 +1,15 @@
 //! Integration tests, in one binary to keep link time down.
 
 mod batches;
+mod coalescing;
 mod consumer;
 mod crashing_receiver;
+mod cron;
 mod feed;
 mod memory;
 mod reactor;
 mod relay;
+mod schedules;
 mod subscriber_states;
 #[cfg(feature = "opentelemetry")]
 mod tracing;

@@ -16,12 +16,13 @@ use sendoff_core::worker::{Completion, Delivery, Handler, Outcome, Subscriber, W
 use sendoff_core::{Message, Worker};
 use tokio::time::{Instant, sleep};
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone)]
 pub(crate) struct Shop {
     pub(crate) store: Store,
-    clock: Clock,
+    pub(crate) memory: Arc<MemoryStore>,
+    pub(crate) clock: Clock,
     calls: Arc<Mutex<Vec<(Instant, Delivery)>>>,
     commits: Arc<Mutex<Vec<String>>>,
 }
@@ -33,12 +34,12 @@ impl Shop {
         let memory = Arc::new(MemoryStore::with_clock(clock.clone()));
         let store = Store::new(memory.clone()).with_deliveries(memory.deliveries());
         store.admin().migrate().await.unwrap();
-        let shop = Self { store, clock, calls: Arc::default(), commits: Arc::default() };
+        let shop = Self { store, memory, clock, calls: Arc::default(), commits: Arc::default() };
         shop.send(ids).await;
         shop
     }
 
-    async fn send(&self, ids: &str) {
+    pub(crate) async fn send(&self, ids: &str) {
         for id in ids.split_whitespace() {
             let message =
                 Message::builder("shop", "orders.placed").id(id).key(id.split('-').next().unwrap());
@@ -61,7 +62,7 @@ impl Shop {
         Subscriber::without_transaction("email", ["orders.>"], recorded).unwrap()
     }
 
-    fn worker(&self, subscriber: &Subscriber) -> WorkerBuilder {
+    pub(crate) fn worker(&self, subscriber: &Subscriber) -> WorkerBuilder {
         Worker::builder(&self.store)
             .unwrap()
             .clock(self.clock.clone())
@@ -74,7 +75,7 @@ impl Shop {
     }
 
     /// Each call's id and attempt, with `!` for the last.
-    fn calls(&self) -> String {
+    pub(crate) fn calls(&self) -> String {
         let show = |(_, one): &(_, Delivery)| {
             format!(
                 "{}/{}{}",
@@ -86,7 +87,7 @@ impl Shop {
         Vec::from_iter(self.calls.lock().unwrap().iter().map(show)).join(" ")
     }
 
-    fn seconds_between(&self, first: usize, second: usize) -> u64 {
+    pub(crate) fn seconds_between(&self, first: usize, second: usize) -> u64 {
         let calls = self.calls.lock().unwrap();
         (calls[second].0 - calls[first].0).as_secs()
     }

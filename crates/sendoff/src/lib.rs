@@ -90,7 +90,8 @@ pub use sendoff_core::{
     Relay, Result, Wake, Worker,
 };
 pub use sendoff_core::{
-    barrier, consumer, error, inbox, memory, message, outbox, reactor, relay, time, worker,
+    barrier, consumer, error, inbox, memory, message, outbox, reactor, relay, schedule, time,
+    worker,
 };
 
 /// Re-exports modules that need a feature, and names the feature in their summaries.

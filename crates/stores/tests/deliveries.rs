@@ -48,7 +48,7 @@ impl Subject for Memory {
     }
 }
 
-struct Sqlite(tempfile::TempDir);
+pub(crate) struct Sqlite(tempfile::TempDir);
 
 #[async_trait]
 impl Subject for Sqlite {
@@ -68,7 +68,7 @@ impl Subject for Sqlite {
     }
 }
 
-struct MySql(String);
+pub(crate) struct MySql(String);
 
 #[async_trait]
 impl Subject for MySql {
@@ -92,7 +92,7 @@ impl Subject for MySql {
     }
 }
 
-struct Postgres<E>(String, PhantomData<E>);
+pub(crate) struct Postgres<E>(String, PhantomData<E>);
 
 #[async_trait]
 impl<E: Environment> Subject for Postgres<E> {

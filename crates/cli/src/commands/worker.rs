@@ -31,6 +31,10 @@ pub(crate) async fn run(
     arguments: &WorkerArguments,
 ) -> CommandResult {
     let parent = parent_id();
+    if let Some(json) = &arguments.print_tick {
+        worker::print_tick(json)?;
+        return Ok(Exit::Done);
+    }
     if arguments.run_tasks {
         log::stray_variables(configuration);
         let store = open_store(configuration, None)?;
@@ -69,6 +73,9 @@ async fn serve(
     // The application decides how long a stop waits for its handlers.
     let mut builder =
         Worker::builder(&store)?.stop_timeout(Duration::MAX).concurrency(start.concurrency);
+    if start.is_for_test() {
+        builder = builder.without_timers();
+    }
     let mut targets = Vec::new();
     for subscription in &start.subscribers {
         builder = builder.subscribe(application.subscriber(subscription)?);

@@ -1,5 +1,6 @@
 //! The parent process: writes deliveries to it, and matches its answers to them.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::Duration;
@@ -14,6 +15,7 @@ use super::hints;
 use super::output::Output;
 use super::protocol::{self, Delivered, Incoming, Outgoing, Start, Subscription};
 use super::question::Question;
+use super::schedule::TestTick;
 use super::unanswered::Unanswered;
 use crate::log;
 
@@ -34,8 +36,9 @@ pub(crate) struct Application {
     phase: watch::Sender<Phase>,
     unanswered: Unanswered,
     last_id: AtomicU64,
-    /// A permit for each `drain` line that has no answer yet.
-    pub(super) drains: Semaphore,
+    /// The `drain` lines that have no answer yet, and a permit for each.
+    drains: Mutex<VecDeque<Option<TestTick>>>,
+    drain_permits: Semaphore,
     /// How the application broke the protocol.
     violation: Mutex<Option<Error>>,
     pub(super) output: Output,
@@ -52,7 +55,8 @@ impl Application {
             phase,
             unanswered: Unanswered::default(),
             last_id: 0.into(),
-            drains: Semaphore::new(0),
+            drains: Mutex::default(),
+            drain_permits: Semaphore::new(0),
             violation: Mutex::default(),
             output: Output::start(),
             probe: Question::default(),
@@ -75,7 +79,25 @@ impl Application {
         let handler = pipe(of.batch_max.unwrap_or(1), of.transaction.unwrap_or(true));
         let [first, max] =
             [of.backoff_first_ms, of.backoff_max_ms].map(|ms| ms.map(Duration::from_millis));
-        let mut one = Subscriber::with_handler(&of.name, &of.topics, handler)?;
+        let mut one = match &of.schedule {
+            None => Subscriber::with_handler(&of.name, &of.topics, handler)?,
+            Some(times) if of.topics.is_empty() => {
+                Subscriber::scheduled_with_handler(&of.name, times.parse(&of.name)?, handler)?
+            }
+            Some(_) => {
+                return Err(Error::invalid(
+                    "checking a subscriber",
+                    format!("{:?} has both topics and a schedule", of.name),
+                ));
+            }
+        };
+        if of.latest == Some(true) {
+            one = one.latest();
+        }
+        if of.continue_after_give_up == Some(true) {
+            one = one.continue_after_give_up();
+        }
+        one = one.wait(Duration::from_millis(of.wait_ms.unwrap_or(0)));
         one = one.timeout(Duration::from_millis(of.timeout_ms));
         one = of.attempts_max.into_iter().fold(one, Subscriber::attempts_max);
         one = of.concurrency.into_iter().fold(one, Subscriber::concurrency);
@@ -93,7 +115,10 @@ impl Application {
                 Ok(Some(Incoming::Credentials { url })) => self.credentials.answer(url),
                 // One waiting hint is enough.
                 Ok(Some(Incoming::Sent)) => hints.try_send(()).unwrap_or_default(),
-                Ok(Some(Incoming::Drain)) => self.drains.add_permits(1),
+                Ok(Some(Incoming::Drain { tick })) => {
+                    self.drains.lock().unwrap_or_else(PoisonError::into_inner).push_back(tick);
+                    self.drain_permits.add_permits(1);
+                }
                 Ok(Some(Incoming::Stop)) => self.stop(),
                 Ok(Some(Incoming::Start(_) | Incoming::Unknown)) => {}
                 Ok(None) => return self.close(),
@@ -135,6 +160,12 @@ impl Application {
     /// Fails if the application has broken the protocol.
     pub(crate) fn check(&self) -> Result<()> {
         self.violation.lock().unwrap_or_else(PoisonError::into_inner).take().map_or(Ok(()), Err)
+    }
+
+    /// Waits for a `drain` line, and returns its tick.
+    pub(super) async fn next_drain(&self) -> Option<TestTick> {
+        self.drain_permits.acquire().await.ok()?.forget();
+        self.drains.lock().unwrap_or_else(PoisonError::into_inner).pop_front()?
     }
 
     /// How many deliveries the application has been given.

@@ -1,12 +1,14 @@
-//! Tells an application's test when nothing is left to do.
+//! Serves an application's tests: runs their ticks, and tells them when nothing is left to do.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use sendoff::backend::Store;
-use sendoff::worker::has_work;
+use sendoff::worker::{has_work, run_tick};
+use sendoff::{Error, Result};
 
-use super::protocol::Outgoing;
+use super::protocol::{self, Content, Outgoing};
+use super::schedule::TestTick;
 use super::{Application, Probe};
 
 const CHECK_EVERY: Duration = Duration::from_millis(20);
@@ -18,9 +20,9 @@ pub(crate) async fn answer_drains(
     names: Vec<String>,
     probe: Probe,
 ) {
-    while let Ok(request) = application.drains.acquire().await {
-        request.forget();
-        if let Err(error) = probe.check().await {
+    loop {
+        let tick = application.next_drain().await;
+        if let Err(error) = prepare(&application, &store, &probe, tick).await {
             application.output.write(&Outgoing::Drained { error: Some(error.to_string()) });
             continue;
         }
@@ -37,4 +39,25 @@ pub(crate) async fn answer_drains(
         }
         application.output.write(&Outgoing::Drained { error: None });
     }
+}
+
+async fn prepare(
+    application: &Application,
+    store: &Store,
+    probe: &Probe,
+    tick: Option<TestTick>,
+) -> Result<()> {
+    probe.check().await?;
+    let Some(tick) = tick else { return Ok(()) };
+    let subscriber = application.start.subscribers.iter().find(|one| one.name == tick.name);
+    run_tick(store, &tick.name, tick.of(subscriber.and_then(|one| one.schedule.as_ref()))?).await
+}
+
+/// Prints a tick's message, for a client whose tests run handlers without a worker.
+pub(crate) fn print_tick(json: &str) -> Result<()> {
+    let invalid = |what: String| Error::invalid("printing a tick", what);
+    let tick: TestTick = serde_json::from_str(json).map_err(|error| invalid(error.to_string()))?;
+    let message = tick.of(tick.schedule.as_ref())?.test_message(&tick.name)?;
+    protocol::write(&Outgoing::Tick(Content::of(&message)).line())
+        .map_err(|error| invalid(error.to_string()))
 }

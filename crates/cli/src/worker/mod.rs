@@ -8,13 +8,14 @@ mod output;
 mod probe;
 mod protocol;
 mod question;
+mod schedule;
 mod store;
 mod tasks;
 mod text;
 mod unanswered;
 
 pub(crate) use application::{Application, Phase};
-pub(crate) use drain::answer_drains;
+pub(crate) use drain::{answer_drains, print_tick};
 pub(crate) use health::report_health;
 pub(crate) use probe::Probe;
 pub(crate) use protocol::{read_start, report_to_parent};

@@ -8,13 +8,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use sendoff::publisher::PublishClass;
 use sendoff::worker::{self, Delivery, GiveUp};
-use sendoff::{Error, PublishError, Result};
+use sendoff::{Error, Message, PublishError, Result};
 use serde::{Deserialize, Serialize};
 
+use super::schedule::{TestTick, Times};
 use super::text;
 use crate::log::Record;
 
-const VERSION: u64 = 2;
+const VERSION: u64 = 3;
 const OPERATION: &str = "reading from the application";
 
 /// It has no `Debug`, since it may hold a password.
@@ -33,7 +34,9 @@ pub(super) enum Incoming {
         url: Option<String>,
     },
     Sent,
-    Drain,
+    Drain {
+        tick: Option<TestTick>,
+    },
     Stop,
     #[serde(other)]
     Unknown,
@@ -75,6 +78,10 @@ pub(crate) struct Subscription {
     pub(super) backoff_first_ms: Option<u64>,
     pub(super) backoff_max_ms: Option<u64>,
     pub(super) give_up: Option<bool>,
+    pub(super) schedule: Option<Times>,
+    pub(super) latest: Option<bool>,
+    pub(super) wait_ms: Option<u64>,
+    pub(super) continue_after_give_up: Option<bool>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -113,6 +120,7 @@ pub(super) enum Outgoing<'a> {
     },
     Credentials,
     Log(Record),
+    Tick(Content<'a>),
     Drained {
         #[serde(skip_serializing_if = "Option::is_none")]
         error: Option<String>,
@@ -132,13 +140,32 @@ pub(super) enum Outgoing<'a> {
 }
 
 #[derive(Serialize)]
-pub(super) struct Delivered<'a> {
+pub(super) struct Content<'a> {
     id: &'a str,
     source: &'a str,
     topic: &'a str,
     key: Option<&'a str>,
     headers: BTreeMap<&'a str, &'a str>,
     body: String,
+}
+
+impl<'a> Content<'a> {
+    pub(super) fn of(message: &'a Message) -> Self {
+        Self {
+            id: message.id(),
+            source: message.source(),
+            topic: message.topic(),
+            key: message.key(),
+            headers: message.headers().iter().collect(),
+            body: STANDARD.encode(message.body()),
+        }
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct Delivered<'a> {
+    #[serde(flatten)]
+    content: Content<'a>,
     seq: i64,
     claim: i64,
     attempt: u32,
@@ -151,12 +178,7 @@ impl<'a> Delivered<'a> {
     pub(super) fn of(delivery: &'a Delivery) -> Self {
         let Delivery { message, claim, .. } = delivery;
         Self {
-            id: message.id(),
-            source: message.source(),
-            topic: message.topic(),
-            key: message.key(),
-            headers: message.headers().iter().collect(),
-            body: STANDARD.encode(message.body()),
+            content: Content::of(message),
             seq: claim.seq,
             claim: claim.token,
             attempt: delivery.attempt,
@@ -239,6 +261,12 @@ pub(crate) fn read_start() -> Result<Start> {
         let (asked, own) = (&start["protocol"], env!("CARGO_PKG_VERSION"));
         return Err(refuse(format!("it needs protocol {asked}, and sendoff {own} has {VERSION}"))
             .advice("install the same version of the client and of sendoff-cli"));
+    }
+    // Reading each subscriber first lets the error name it.
+    for one in start["subscribers"].as_array().into_iter().flatten() {
+        Subscription::deserialize(one).map_err(|error| {
+            refuse(error.to_string()).subject(format!("subscriber {}", one["name"]))
+        })?;
     }
     Start::deserialize(start).map_err(|error| refuse(error.to_string()))
 }

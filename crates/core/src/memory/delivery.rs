@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::row::Stored;
-use super::shared::{Shared, later, micros};
+use super::lines::{is_free, names, size};
+use super::shared::{Shared, micros};
 use super::state::{ADDRESS, State};
-use super::tables::{Admission, DeliveryTables};
-use crate::barrier::members::check_claims;
+use super::tables::Admission;
+use crate::barrier::members::ClaimCheck;
 use crate::error::Result;
 use crate::inbox::ConsumerName;
+use crate::store::PauseScope;
 use crate::store::delivery::{
-    BatchStore, Change, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState,
-    DeliveryStore, EndedDelivery, Exchange, FanOut, GiveUp, MessageNames, NewDelivery, Original,
-    Queues, Release, Subscribers, Update, Want, WorkerReport,
+    BatchStore, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
+    Exchange, FanOut, Follower, Followers, Original, Queues, ScheduleStore, Subscribers, Update,
+    WorkerReport,
 };
-use crate::store::{FailedAttempt, PauseScope};
 use crate::time::Timestamp;
 
 pub(super) struct MemoryDeliveries(pub(super) Arc<Shared>);
@@ -81,20 +81,15 @@ impl MemoryDeliveries {
         }
         let (tables, mut rows) = (&state.deliveries, Vec::new());
         for row in seqs.iter().map(|seq| &tables.rows[seq]) {
-            let key = (
-                ConsumerName::new(&row.subscriber)?,
-                row.names.source.clone(),
-                row.names.id.clone(),
-            );
-            let (is_applied, is_repeat) = match state.inbox.admitted.get(&key) {
-                Some(Admission::Committed(at)) => (true, tables.is_repeat(row, micros(*at))),
-                _ => (false, false),
-            };
+            let (is_applied, is_repeat) = state
+                .applied_at(row)
+                .map_or((false, false), |at| (true, tables.is_repeat(row, at)));
             let behind = tables.behind(row).take(1).count() as u64;
             rows.push(DeliveryRow {
                 is_applied,
                 is_repeat,
                 behind,
+                age: now.duration_since(row.sent_at).try_into().ok(),
                 ..tables.read(row, usize::MAX, now)
             });
         }
@@ -162,6 +157,15 @@ impl DeliveryStore for MemoryDeliveries {
         Some(self)
     }
 
+    fn schedules(&self) -> Option<&dyn ScheduleStore> {
+        Some(self)
+    }
+
+    async fn followers(&self, of: &[(i64, i64)], rows_max: usize) -> Result<Vec<Followers>> {
+        let state = self.lock()?.0;
+        Ok(of.iter().map(|(line, seq)| state.followers(*line, *seq, rows_max)).collect())
+    }
+
     async fn queues(&self) -> Result<Queues> {
         let ((state, now), mut first) = (self.lock()?, BTreeMap::new());
         for row in state.deliveries.ready() {
@@ -174,7 +178,7 @@ impl DeliveryStore for MemoryDeliveries {
 
     async fn exchange(&self, exchange: &Exchange) -> Result<Claims> {
         let mut claims = self.claim(exchange)?;
-        check_claims(self, &mut claims.rows).await?;
+        ClaimCheck::default().run(self, &mut claims.rows).await?;
         Ok(claims)
     }
 
@@ -222,7 +226,8 @@ impl DeliveryStore for MemoryDeliveries {
                 let is_postponed = row.state == DeliveryState::Retrying
                     && (row.attempts == 0
                         || row.failures.first().is_some_and(|last| last.is_requested));
-                let since = if is_postponed { row.run_at } else { row.sent_at };
+                let is_early = row.state == DeliveryState::Waiting && row.run_at > now;
+                let since = if is_postponed || is_early { row.run_at } else { row.sent_at };
                 group.oldest = group.oldest.max(Some(between(since, now)));
             }
         }
@@ -232,12 +237,6 @@ impl DeliveryStore for MemoryDeliveries {
 
 pub(super) fn between(start: Timestamp, end: Timestamp) -> Duration {
     end.duration_since(start).try_into().unwrap_or_default()
-}
-
-fn names(Stored { plain, .. }: &Stored, prefix_bytes: usize) -> MessageNames {
-    let own = |name: &String| name[prefix_bytes..].to_owned();
-    let (source, topic, key) = (own(&plain.source), own(&plain.topic), plain.key.as_ref().map(own));
-    MessageNames { id: plain.id.clone(), source, topic, key }
 }
 
 impl State {
@@ -263,6 +262,31 @@ impl State {
             }
         }
         takers
+    }
+
+    /// When the subscriber's inbox recorded the delivery's message.
+    pub(super) fn applied_at(&self, row: &DeliveryRow) -> Option<Timestamp> {
+        let key = (
+            ConsumerName::new(&row.subscriber).ok()?,
+            row.names.source.clone(),
+            row.names.id.clone(),
+        );
+        let Admission::Committed(at) = self.inbox.admitted.get(&key)? else { return None };
+        Some(micros(*at))
+    }
+
+    fn followers(&self, line: i64, seq: i64, rows_max: usize) -> Followers {
+        let behind = || self.deliveries.line(Some(line), seq);
+        let rows = behind().take(rows_max).map(|row| Follower {
+            seq: row.seq,
+            topic: row.names.topic.clone(),
+            size: size(row),
+            is_fresh: is_free(row)
+                && row.failures.is_empty()
+                && row.member.is_none()
+                && self.applied_at(row).is_none(),
+        });
+        Followers { rows: rows.collect(), last_seq: behind().last().map_or(0, |row| row.seq) }
     }
 
     fn pause_scopes(&self) -> Vec<PauseScope> {
@@ -293,198 +317,4 @@ impl State {
         updates.iter().for_each(|update| self.deliveries.promote(update.seq, update.line, now));
         found
     }
-}
-
-impl DeliveryTables {
-    pub(super) fn has(&self, source: &str, id: &str) -> bool {
-        self.rows.values().any(|row| row.names.id == id && row.names.source == source)
-    }
-
-    fn is_repeat(&self, row: &DeliveryRow, admitted_at: Timestamp) -> bool {
-        admitted_at < row.sent_at
-            || self.outcomes.values().any(|one| {
-                (&one.subscriber, &one.names.source, &one.names.id)
-                    == (&row.subscriber, &row.names.source, &row.names.id)
-                    && one.outcome == EndedDelivery::HANDLED
-                    && one.ended_at >= admitted_at
-            })
-    }
-
-    fn ready(&self) -> impl Iterator<Item = &DeliveryRow> {
-        self.ready.iter().map(|seq| &self.rows[seq])
-    }
-
-    pub(super) fn line(&self, line: Option<i64>, after: i64) -> impl Iterator<Item = &DeliveryRow> {
-        let rest = move |line| self.lines.range((line, after + 1)..=(line, i64::MAX));
-        line.into_iter().flat_map(rest).map(|(_, seq)| &self.rows[seq])
-    }
-
-    fn behind(&self, row: &DeliveryRow) -> impl Iterator<Item = &DeliveryRow> {
-        self.line(row.line, row.seq)
-    }
-
-    fn held_by(&self, row: &DeliveryRow, count_max: u32) -> u64 {
-        let is_waiting = |row: &&DeliveryRow| row.state == DeliveryState::Waiting;
-        let first = self
-            .line(row.line, 0)
-            .next()
-            .filter(|first| first.seq == row.seq && !is_waiting(first));
-        first
-            .into_iter()
-            .flat_map(|first| self.behind(first))
-            .filter(is_waiting)
-            .take(count_max as usize)
-            .count() as u64
-    }
-
-    fn read(&self, row: &DeliveryRow, content_bytes: usize, now: Timestamp) -> DeliveryRow {
-        let mut row = row.clone();
-        let is_live =
-            |(at, lease): &(Timestamp, Duration)| now.duration_since(*at).unsigned_abs() < *lease;
-        row.worker.take_if(|worker| !self.workers.get(worker).is_some_and(is_live));
-        row.headers.truncate(content_bytes);
-        row.body.truncate(content_bytes);
-        row
-    }
-
-    pub(super) fn append(
-        &mut self,
-        message: &Stored,
-        new: NewDelivery<'_>,
-        failures: Option<&Release>,
-        now: Timestamp,
-    ) {
-        self.seq_last += 1;
-        let (seq, line) = (self.seq_last, new.line);
-        let row = DeliveryRow {
-            seq,
-            line,
-            subscriber: new.subscriber.to_owned(),
-            queue: new.subscriber.to_owned(),
-            sent_at: message.due_since(),
-            member: message.member().map(Box::new),
-            names: names(message, new.prefix_bytes),
-            body_bytes: message.plain.body.len() as u64,
-            headers: message.plain.headers.clone().into_bytes(),
-            body: message.plain.body.clone(),
-            ..DeliveryRow::default()
-        };
-        self.fanned_out.insert(message.seq);
-        self.rows.insert(seq, row);
-        self.lines.extend(line.map(|line| (line, seq)));
-        if let Some(failures) = failures {
-            self.apply(&Update::new(&self.rows[&seq], failures.clone().into()), now);
-        }
-        self.promote(seq, line, now);
-    }
-
-    fn give_up(&mut self, seq: i64, give_up: &GiveUp, now: Timestamp) {
-        let DeliveryRow { subscriber, names, body_bytes, headers, body, .. } =
-            self.rows[&seq].clone();
-        let queue = GiveUp::subscriber_for(&subscriber);
-        if self.topics.contains_key(&(subscriber, GiveUp::TOPIC.to_owned())) {
-            self.seq_last += 1;
-            let (seq, subscriber, give_up) = (self.seq_last, queue.clone(), Some(give_up.clone()));
-            let row = DeliveryRow {
-                seq,
-                subscriber,
-                queue,
-                give_up,
-                sent_at: now,
-                names,
-                body_bytes,
-                headers,
-                body,
-                ..DeliveryRow::default()
-            };
-            self.rows.insert(seq, row);
-            self.promote(seq, None, now);
-        }
-    }
-
-    /// Makes the first delivery of the line ready, and this one if it has no line.
-    fn promote(&mut self, seq: i64, line: Option<i64>, now: Timestamp) {
-        let alone = self.rows.get(&seq).filter(|row| row.line.is_none());
-        let free = alone.into_iter().chain(self.line(line, 0).next()).filter(|row| is_free(row));
-        for seq in Vec::from_iter(free.map(|row| row.seq)) {
-            if self.ready.insert(seq) {
-                self.rows.entry(seq).and_modify(|row| row.run_at = row.run_at.max(now));
-            }
-        }
-    }
-
-    fn claim(&mut self, seq: i64, exchange: &Exchange) {
-        self.ready.remove(&seq);
-        self.rows.entry(seq).and_modify(|row| {
-            (row.claim, row.worker) = (Some(exchange.claim), Some(exchange.worker.clone()))
-        });
-    }
-
-    fn wanted(&self, want: &Want, now: Timestamp) -> Vec<i64> {
-        match want {
-            Want::Ready { queue, from, rows_max } => {
-                let due = self
-                    .ready()
-                    .filter(|row| row.queue == *queue && (*from..=now).contains(&row.run_at));
-                let due: BTreeSet<_> = due.map(|row| (row.run_at, row.seq)).collect();
-                due.into_iter().take(*rows_max).map(|(_, seq)| seq).collect()
-            }
-            Want::Behind { line, seq, claim, rows_max } => {
-                let is_claimed = self.rows.get(seq).is_some_and(|row| row.claim == Some(*claim));
-                let next = self.line(is_claimed.then_some(*line), *seq).take(*rows_max);
-                next.take_while(|row| is_free(row) && row.run_at <= now)
-                    .map(|row| row.seq)
-                    .collect()
-            }
-        }
-    }
-
-    fn apply(&mut self, Update { seq, claim, change, .. }: &Update, now: Timestamp) -> bool {
-        let Some(row) = self.rows.get_mut(seq).filter(|row| row.claim == *claim) else {
-            return false;
-        };
-        row.line.map(|line| self.lines.remove(&(line, *seq)));
-        match change {
-            Change::Suspect(suspicion) => row.suspicion = *suspicion,
-            Change::Delay(delay) => row.run_at = later(now, *delay),
-            Change::Complete
-            | Change::Duplicate
-            | Change::Discard
-            | Change::Waive
-            | Change::Skip => self.end(*seq, change, now),
-            Change::Release(change) => {
-                release(row, change, now);
-                change.give_up.iter().for_each(|give_up| self.give_up(*seq, give_up, now));
-            }
-        }
-        self.ready.remove(seq);
-        self.lines.extend(self.rows.get(seq).and_then(|row| Some((row.line?, *seq))));
-        true
-    }
-}
-
-fn size(row: &DeliveryRow) -> usize {
-    row.body.len() + row.headers.len()
-}
-
-fn is_free(row: &DeliveryRow) -> bool {
-    row.claim.is_none() && row.state != DeliveryState::Quarantined
-}
-
-fn release(row: &mut DeliveryRow, change: &Release, now: Timestamp) {
-    (row.claim, row.worker) = (None, None);
-    row.run_at = later(now, change.wait).max(if change.hastens { now } else { row.run_at });
-    if let Some(state) = change.state {
-        (row.state, row.reason) = (state, change.reason.clone());
-        row.quarantined_at = (state == DeliveryState::Quarantined).then_some(now);
-    }
-    change.queue.as_ref().inspect(|queue| row.queue.clone_from(queue));
-    row.line = change.line.unwrap_or(row.line);
-    row.attempts = change.attempts.unwrap_or(row.attempts);
-    row.disconnects = change.disconnects.unwrap_or(row.disconnects);
-    row.suspicion = change.suspicion.unwrap_or(row.suspicion);
-    change.failures.as_ref().inspect(|json| row.failures = FailedAttempt::parse_list(json));
-    row.stack = change.stack.clone().or(row.stack.take()).filter(|stack| !stack.is_empty());
-    row.error_detail =
-        change.error_detail.clone().or(row.error_detail.take()).filter(|text| !text.is_empty());
 }

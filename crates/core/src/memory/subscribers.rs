@@ -32,6 +32,7 @@ impl SubscriberAdmin for MemoryDeliveries {
             }
             all.waiting_since.entry(row.subscriber.clone()).or_insert(row.sent_at);
             if [row.state, first.state] == [DeliveryState::Waiting; 2]
+                && first.run_at <= now
                 && row.suspicion == 0
                 && row.failures.is_empty()
             {

@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::row::Stored;
 use crate::inbox::{ConsumerName, INBOX_KEEP_DEFAULT};
 use crate::message::Message;
-use crate::store::delivery::{DeliveryRow, EndedDelivery, Period, Running};
+use crate::store::delivery::{DeliveryRow, EndedDelivery, Period, Running, ScheduleRow};
 use crate::store::{QuarantineReason, RetainedCursor, Retention};
 use crate::time::Timestamp;
 
@@ -98,6 +98,7 @@ pub(super) struct DeliveryTables {
     /// By seq.
     pub(super) outcomes: BTreeMap<i64, EndedDelivery>,
     pub(super) outcomes_kept_for: Option<Duration>,
+    pub(super) schedules: BTreeMap<String, ScheduleRow>,
     /// By barrier and member, and then by subscriber.
     pub(super) results: BTreeMap<(String, String), BTreeMap<String, String>>,
     pub(super) seq_last: i64,

@@ -9,11 +9,13 @@ use super::{suspects, undecodable};
 use crate::message::Message;
 use crate::publisher::PublishError;
 use crate::relay::{Hold, Report};
+use crate::schedule::Tick;
 use crate::store::delivery::{
-    DeliveryRow, DeliveryState, Failure, Membership, Order, Quarantine, QueueKind, Subscribers,
-    Transition, prefixed, queue,
+    DeliveryRow, DeliveryState, Failure, Line, Membership, Order, Quarantine, QueueKind,
+    Subscribers, Transition, prefixed, queue,
 };
 use crate::store::{FailedAttempt, PauseScope, QuarantineReason};
+use crate::time::whole_micros;
 
 /// The wait of a delivery that is left to other workers, so that they do not pass it back and forth.
 pub(super) const PASS_AFTER: Duration = Duration::from_secs(1);
@@ -67,14 +69,36 @@ pub(super) fn before_handler(
             QuarantineReason::Permanent,
             "the process kept dying while it handled this message",
         )
+    } else if let Some(line) = line_to_rejoin(subscriber, row) {
+        Transition::Rejoin(line).into()
     } else if subscriber.takes(topic) {
         return Ok(message);
-    } else if registry.takes(&row.subscriber, topic) {
+    } else if registry.takes(&row.subscriber, topic)
+        || (topic == Tick::TOPIC && registry.is_scheduled(&row.subscriber))
+    {
         let wait = if row.state == DeliveryState::Parked { PASS_AFTER } else { Duration::ZERO };
         park(QueueKind::for_versions_other_than(&subscriber.topics), wait)
     } else {
         quarantine(QuarantineReason::NoRoute, "its subscriber no longer takes this topic")
     }))
+}
+
+/// A requeued delivery that had let its key go on must not run beside the key's other deliveries.
+fn line_to_rejoin(subscriber: &Subscriber, row: &DeliveryRow) -> Option<Line> {
+    let has_left = subscriber.continues_after_give_up && row.line.is_none() && row.member.is_none();
+    row.names.key.as_ref().filter(|_| has_left).map(|key| Line::of(&row.subscriber, key))
+}
+
+/// How much longer the first delivery of a line waits for further messages.
+pub(super) fn rest_of_window(
+    setup: &Setup,
+    subscriber: &Subscriber,
+    row: &DeliveryRow,
+) -> Option<Duration> {
+    let rest =
+        subscriber.wait.checked_sub(row.age?).filter(|rest| setup.has_timers && !rest.is_zero())?;
+    // Deliveries with equal waits share a statement.
+    Some(Duration::from_micros(whole_micros(rest).next_multiple_of(10_000)))
 }
 
 pub(super) fn after_handler(setup: &Setup, row: &DeliveryRow, result: &AttemptResult) -> Decision {
@@ -166,8 +190,8 @@ fn quarantine(
     setup.progress.quarantined(1);
     let order = if reason == QuarantineReason::NoRoute {
         Order::DroppedTopic
-    } else if row.member.is_some() {
-        // Later members may have the same key, and their batch could not finish while they wait.
+    } else if row.member.is_some() || setup.continues_after_give_up(&row.subscriber) {
+        // A member frees its key, because its batch could not finish while later members wait.
         Order::FreesKey
     } else {
         order(setup, row)
@@ -199,8 +223,9 @@ fn failure(setup: &Setup, row: &DeliveryRow, error: &PublishError) -> Failure {
 }
 
 fn order(setup: &Setup, row: &DeliveryRow) -> Order {
-    let holds =
-        row.line.is_some() && setup.policy(&row.subscriber, &row.names.topic).hold != Hold::None;
+    let holds = row.line.is_some()
+        && (setup.continues_after_give_up(&row.subscriber)
+            || setup.policy(&row.subscriber, &row.names.topic).hold != Hold::None);
     if holds { Order::HoldsKey } else { Order::FreesKey }
 }
 

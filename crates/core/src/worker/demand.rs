@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::attempt::AttemptResult;
 use super::buffer::Buffer;
+use super::coalesce::Coalescer;
 use super::poll::Polled;
 use super::results::Results;
 use super::setup::Setup;
@@ -101,6 +102,7 @@ impl Demand {
         &mut self,
         slots: &Slots,
         buffer: &mut Buffer,
+        coalescer: &Coalescer,
         results: &Results,
         offered: Option<FanOut>,
         now: Instant,
@@ -116,7 +118,8 @@ impl Demand {
                 .is_some_and(|new| new_deliveries(new, subscribers[index].name.as_str()) > 0)
         };
         let has_work = Vec::from_iter(self.supplies.iter().enumerate().map(|(index, supply)| {
-            supply.may_claim(now) && (!supply.due.is_empty() || is_offered(index))
+            supply.may_claim(now)
+                && (!supply.due.is_empty() || is_offered(index) || coalescer.len(index) > 0)
         }));
         let free = slots.free_for(|index| has_work[index]);
         let ahead = if results.has_room() {
@@ -129,12 +132,15 @@ impl Demand {
         let busiest = claiming_ahead.map(|index| slots.of(index)).max();
         let (mut claims_max, mut takes_offer) = (BTreeMap::new(), false);
         for (index, (one, supply)) in subscribers.iter().zip(&mut self.supplies).enumerate() {
-            let (running, buffered, per_call) =
-                (slots.of(index), buffer.len(index), one.handler.batch_max());
+            let (running, buffered, per_call) = (
+                slots.of(index),
+                buffer.len(index) + coalescer.len(index),
+                one.handler.batch_max(),
+            );
             let rows_ahead = (ahead[index] * per_call).min(AHEAD_ROWS_MAX);
             // Only transactions get several deliveries of a line at once. A call leaves no inbox record, so
             // a crash would repeat the call after its successor.
-            if buffered * 2 < rows_ahead && one.holds_transaction() {
+            if buffered * 2 < rows_ahead && one.holds_transaction() && !one.is_latest {
                 plan.wants.extend(buffer.refills(
                     index,
                     self.setup.concurrency,

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::attempt::AttemptResult;
 use super::buffer::{Buffer, STARTS_WITHIN};
+use super::coalesce::{Coalescer, Head, Outdated};
 use super::decide::{self, Decision, PASS_AFTER};
 use super::demand::Demand;
 use super::heartbeat::Heartbeat;
@@ -23,7 +24,7 @@ use super::slow::SlowHandlers;
 use super::suspects;
 use crate::error::Result;
 use crate::relay::local_worker::{Arrival, Offer};
-use crate::store::delivery::{DeliveryRow, Exchange, Subscribers, Transition};
+use crate::store::delivery::{DeliveryRow, Exchange, Followers, Subscribers, Transition};
 use crate::store::{AgeFrom, PauseScope};
 
 /// How long a stopping worker tries to store its last results. Its claims then expire.
@@ -36,6 +37,7 @@ const TURN_RETRY: Duration = Duration::from_millis(25);
 enum Event {
     Exchanged(Box<Exchanged>),
     Polled(Result<Polled>),
+    Followed(Result<Vec<Followers>>),
     Beat(Result<Vec<DeliveryRow>>),
 }
 
@@ -47,6 +49,7 @@ struct Engine {
     poller: Poller,
     demand: Demand,
     buffer: Buffer,
+    coalescer: Coalescer,
     slots: Slots,
     slow: SlowHandlers,
     results: Results,
@@ -102,6 +105,7 @@ impl Engine {
             poller: Poller::new(setup, now),
             demand: Demand::new(setup),
             buffer: Buffer::new(setup.subscribers.len()),
+            coalescer: Coalescer::default(),
             slots: Slots::new(setup),
             slow: SlowHandlers::new(setup),
             results: Results::new(setup, now),
@@ -135,6 +139,9 @@ impl Engine {
                 now,
             );
         }
+        self.calls.extend(
+            self.coalescer.begin_read(&self.setup).map(|read| read.map(Event::Followed).boxed()),
+        );
         let periodic = self.beat_and_poll(now);
         let is_ready = self.heartbeat.is_working() && !self.results.is_failing();
         self.setup.readiness.set(is_ready && self.setup.relay_readiness.is_ready());
@@ -147,11 +154,21 @@ impl Engine {
     /// Starts an exchange if there is something to claim, or if results have waited long enough.
     fn exchange(&mut self, may_claim: bool, now: Instant) {
         let (offered, done) = self.offer.take().map(|offer| (offer.fan_out, offer.done)).unzip();
-        let plan = match may_claim {
-            true => self.demand.plan(&self.slots, &mut self.buffer, &self.results, offered, now),
-            false => Exchange::default(),
+        let superseding = self.supersede(now);
+        let is_due = superseding.is_some() || self.results.is_due(now);
+        let plan = match superseding {
+            _ if !may_claim => Exchange::default(),
+            Some(plan) => plan,
+            None => self.demand.plan(
+                &self.slots,
+                &mut self.buffer,
+                &self.coalescer,
+                &self.results,
+                offered,
+                now,
+            ),
         };
-        if !plan.claims() && !self.results.is_due(now) {
+        if !plan.claims() && !is_due {
             return;
         }
         self.buffer.begin_exchange();
@@ -166,6 +183,20 @@ impl Engine {
             Event::Exchanged(call.into())
         });
         self.calls.push(call.boxed());
+    }
+
+    /// Queues the results of the coalescer's round, if one is ready. Returns the claims that go with them.
+    fn supersede(&mut self, now: Instant) -> Option<Exchange> {
+        let (lines, plan) = self.coalescer.begin_exchange()?;
+        for Outdated { head: Head { subscriber, row, .. }, behind, .. } in lines {
+            let next = self.finish(subscriber, &row, Transition::Supersede.into(), now);
+            self.admit(subscriber, next, now);
+            for seq in behind {
+                let unclaimed = DeliveryRow { seq, line: row.line, ..DeliveryRow::default() };
+                self.results.add(&unclaimed, Transition::Supersede, now);
+            }
+        }
+        Some(plan)
     }
 
     /// Starts the heartbeat and the poll if they are due. Returns when to check again.
@@ -278,7 +309,19 @@ impl Engine {
         while let Some(row) = first {
             let own = &self.setup.subscribers[subscriber];
             match decide::before_handler(&self.setup, own, &row, &self.pauses, &self.registry) {
-                Ok(message) => return self.buffer.push(subscriber, row, message, now),
+                Ok(message) if !own.coalesces(&row) => {
+                    return self.buffer.push(subscriber, row, message, now);
+                }
+                Ok(message) => match decide::rest_of_window(&self.setup, own, &row) {
+                    Some(wait) if !self.coalescer.has_chosen(&row) => {
+                        first =
+                            self.finish(subscriber, &row, Transition::Return { wait }.into(), now)
+                    }
+                    _ if self.coalescer.may_be_outdated(&row) => {
+                        return self.coalescer.add(subscriber, row, message);
+                    }
+                    _ => return self.buffer.push(subscriber, row, message, now),
+                },
                 Err(decision) => first = self.finish(subscriber, &row, *decision, now),
             }
             self.demand.skipped(subscriber);
@@ -319,7 +362,19 @@ impl Engine {
 
     fn on_event(&mut self, event: Event, now: Instant) -> Result<()> {
         match event {
-            Event::Exchanged(call) => self.on_exchanged(*call, now)?,
+            Event::Exchanged(call) => {
+                let result = self.on_exchanged(*call, now);
+                self.coalescer.end_exchange();
+                result?;
+            }
+            Event::Followed(result) => {
+                // If the read has failed, running the first delivery is still correct.
+                let found =
+                    result.map_err(|error| self.setup.store_failed(error)).unwrap_or_default();
+                for Head { subscriber, row, message, .. } in self.coalescer.end_read(found) {
+                    self.buffer.push(subscriber, row, message, now);
+                }
+            }
             Event::Polled(result) => {
                 let polled = result.inspect_err(|_| self.poller.failed(now))?;
                 let (is_news, due_in) = self.demand.polled(&polled, now);

@@ -9,6 +9,7 @@ mod attempt;
 mod buffer;
 mod call;
 mod cancellations;
+mod coalesce;
 mod context;
 mod decide;
 mod demand;
@@ -30,6 +31,7 @@ mod slow;
 mod subscriber;
 mod supply;
 mod suspects;
+mod ticks;
 #[cfg(feature = "opentelemetry")]
 mod trace;
 mod undecodable;
@@ -47,6 +49,7 @@ pub use handler::{Delivery, Handler, Outcome};
 pub use idle::has_work;
 pub use in_process::Completion;
 pub use subscriber::Subscriber;
+pub use ticks::{run_now, run_tick};
 pub use upgrade::{remove_subscriber, remove_subscriber_with, subscribers};
 pub use values::without_values;
 
@@ -136,8 +139,9 @@ impl Worker {
     pub async fn run(self, stop: impl Future<Output = ()> + Send) -> RelayCounters {
         let (setup, stop) = (&self.0, stop.shared());
         let (to_engine, arrivals) = tokio::sync::mpsc::channel(16);
+        let ticks = Box::pin(ticks::run(setup, to_engine.clone(), stop.clone()));
         let relay = Box::pin(relay::run(setup, to_engine, stop.clone()));
-        tokio::join!(relay, Box::pin(engine::run(setup, arrivals, stop)));
+        tokio::join!(ticks, relay, Box::pin(engine::run(setup, arrivals, stop)));
         setup.progress.tally()
     }
 }
@@ -198,6 +202,12 @@ impl WorkerBuilder {
         self
     }
 
+    /// For tests: schedules get only the ticks of [`run_tick`], and [`Subscriber::wait`] is ignored.
+    pub fn without_timers(mut self) -> Self {
+        self.0.has_timers = false;
+        self
+    }
+
     /// Replaces the clock, for tests.
     pub fn clock(mut self, clock: Clock) -> Self {
         self.0.clock = clock;
@@ -217,6 +227,10 @@ impl WorkerBuilder {
                 "a worker needs subscribers, each with its own name"
             } else if !(1..=1_000).contains(&setup.concurrency) {
                 "concurrency must be between 1 and 1,000"
+            } else if setup.deliveries.schedules().is_none()
+                && setup.subscribers.iter().any(|one| one.schedule.is_some())
+            {
+                "this store does not support schedules"
             } else if setup.settings.hold == Hold::All {
                 "subscribers keep order per key, so `hold` cannot be `all`"
             } else {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::setup::Setup;
+use super::ticks::Ticker;
 use super::upgrade;
 use crate::error::Result;
 use crate::relay::Routes;
@@ -15,6 +16,9 @@ pub(super) async fn at_start(setup: &Setup) -> Result<()> {
     upgrade::refuse_old_relays(&relays)?;
     guess_relays(setup, &relays, &mut setup.deliveries.subscribers().await?).await?;
     renew(setup, Duration::MAX).await?;
+    if let Some(mut ticker) = Ticker::new(setup) {
+        ticker.check().await?;
+    }
     upgrade::register(setup).await
 }
 

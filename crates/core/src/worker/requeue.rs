@@ -1,7 +1,7 @@
 //! Requeues what was quarantined because nobody took its topic, once someone does.
 
 use super::setup::Setup;
-use crate::barrier::members::check_claims;
+use crate::barrier::members::check_membership;
 use crate::error::Result;
 use crate::store::delivery::NO_SUBSCRIBER;
 use crate::store::delivery::{
@@ -50,7 +50,7 @@ pub(super) async fn deliveries(
         let Some(last) = rows.last() else { return Ok(()) };
         filter.after = last.seq;
         if let Some(batches) = setup.deliveries.batches() {
-            check_claims(batches, &mut rows).await?;
+            check_membership(batches, &mut rows).await?;
         }
         let updates = rows.iter().filter_map(|row| Some(decide(row)?.of(row)));
         setup.deliveries.update(&Vec::from_iter(updates)).await?;

@@ -12,6 +12,7 @@ use super::setup::Setup;
 use crate::backoff::Backoff;
 use crate::error::Result;
 use crate::relay::Report;
+use crate::schedule::Tick;
 use crate::store::delivery::{Change, Claims, DeliveryRow, Exchange, Subscribers, Update};
 
 /// How long results wait for a claim to share their exchange.
@@ -30,7 +31,8 @@ const TURN_LASTS: Duration = Duration::from_secs(1);
 pub(super) struct Results {
     setup: Arc<Setup>,
     /// The claims that this worker will end, by seq and token. The value is `None` for a claim that a
-    /// heartbeat found: a dead worker's, or one whose reply was lost.
+    /// heartbeat found: a dead worker's, or one whose reply was lost. It is also `None` for an unclaimed
+    /// delivery that is being superseded.
     open: BTreeMap<(i64, Option<i64>), Option<OwnClaim>>,
     /// The size of all open claims.
     bytes: usize,
@@ -50,6 +52,7 @@ pub(super) struct Results {
 struct OwnClaim {
     bytes: usize,
     turn: Turn,
+    is_tick: bool,
 }
 
 /// The deliveries of one line that a worker claims in a row, each with the completion of the one before.
@@ -201,7 +204,7 @@ impl Results {
             // JavaScript's numbers are exact up to 2^53.
             claim: *self.running.insert(fastrand::i64(1..1 << 53)),
             updates: sent.iter().map(|one| one.update.clone()).collect(),
-            bytes_max: BYTES_MAX / kinds.max(1),
+            bytes_max: plan.bytes_max.max(BYTES_MAX / kinds.max(1)),
             ..plan
         };
         let (setup, continuing) = (Arc::clone(&self.setup), std::mem::take(&mut self.continuing));
@@ -239,7 +242,8 @@ impl Results {
             };
             let bytes = row.body.len() + row.headers.len();
             self.bytes += bytes;
-            self.open.insert((row.seq, row.claim), Some(OwnClaim { bytes, turn }));
+            let is_tick = row.names.topic == Tick::TOPIC;
+            self.open.insert((row.seq, row.claim), Some(OwnClaim { bytes, turn, is_tick }));
         }
         self.setup.progress.read(claims.rows.len() as u64);
         stored.iter().filter_map(|update| self.close(update)).min()
@@ -260,10 +264,16 @@ impl Results {
         let wait = match change {
             Change::Suspect(_) | Change::Delay(_) => return None,
             Change::Release(release) => Some(release.wait),
+            Change::Rejoin(_) => Some(Duration::ZERO),
             _ => None,
         };
         self.setup.progress.settled(change.is_success().into());
-        self.bytes -= self.open.remove(&(*seq, *claim)).flatten().map_or(0, |own| own.bytes);
+        if let Some(own) = self.open.remove(&(*seq, *claim)).flatten() {
+            self.bytes -= own.bytes;
+            if own.is_tick {
+                self.setup.tick_ended.notify_one();
+            }
+        }
         wait
     }
 }

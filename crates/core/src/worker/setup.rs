@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::{Mutex, Notify, Semaphore};
 
 use super::cancellations::Cancellations;
 use super::handler::Around;
@@ -35,6 +35,10 @@ pub(super) struct Setup {
     pub(super) routes: Option<Routes>,
     pub(super) settings: RelaySettings,
     pub(super) wake: Wake,
+    /// False in tests, which want no ticks by the clock and no windows.
+    pub(super) has_timers: bool,
+    /// Tells the ticker that an attempt of a tick has ended, so the next tick may be made.
+    pub(super) tick_ended: Notify,
     /// The fewest live workers that run any one of this worker's subscribers.
     pub(super) replicas: AtomicUsize,
     /// An idle worker holds this during each store call, so that one connection serves all its calls.
@@ -63,6 +67,8 @@ impl Setup {
             routes: None,
             settings: RelaySettings::default(),
             wake: Wake::new(),
+            has_timers: true,
+            tick_ended: Notify::new(),
             replicas: AtomicUsize::new(1),
             idle_turn: Arc::default(),
             report: Arc::new(|report| tracing::warn!("{report:?}")),
@@ -83,6 +89,12 @@ impl Setup {
 
     pub(super) fn index_of(&self, name: &str) -> Option<usize> {
         self.subscribers.iter().position(|one| one.name.as_str() == name)
+    }
+
+    /// Whether the subscriber's keys wait for a retry, but not for a quarantined delivery.
+    pub(super) fn continues_after_give_up(&self, subscriber: &str) -> bool {
+        self.index_of(subscriber)
+            .is_some_and(|index| self.subscribers[index].continues_after_give_up)
     }
 
     /// The retry policy of a delivery. An override may name the topic with or without the subscriber's prefix.

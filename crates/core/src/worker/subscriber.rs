@@ -13,7 +13,9 @@ use crate::error::{Error, Result};
 use crate::inbox::ConsumerName;
 use crate::message::TopicPattern;
 use crate::relay::Policy;
-use crate::store::delivery::GiveUp;
+use crate::schedule::{Schedule, Tick};
+use crate::store::delivery::{DeliveryRow, GiveUp};
+use crate::time::Timestamp;
 
 /// The defaults of a handler without a transaction, which usually calls another service.
 const CALL_BACKOFF: Backoff =
@@ -24,7 +26,9 @@ const CALLS_MAX: usize = 100;
 /// Retries must last this long to outlast a service's restart.
 const RETRIES_LAST: Duration = Duration::from_secs(30);
 
-/// A name, topics and a handler. The name identifies it in the database, so keep it across deploys.
+const WAIT_MAX: Duration = Duration::from_secs(86_400);
+
+/// A name, a handler, and topics or a schedule. The name identifies it in the database, so keep it across deploys.
 #[derive(Debug, Clone)]
 #[must_use = "a subscriber does nothing until a worker runs it"]
 pub struct Subscriber {
@@ -34,6 +38,10 @@ pub struct Subscriber {
     pub(super) timeout: Duration,
     pub(super) on_give_up: Option<Arc<dyn Handler>>,
     pub(super) isolation: Option<Isolation>,
+    pub(super) schedule: Option<Schedule>,
+    pub(super) is_latest: bool,
+    pub(super) wait: Duration,
+    pub(super) continues_after_give_up: bool,
     /// If this subscriber takes give-up deliveries, the subscriber whose quarantines they tell of.
     gives_up_for: Option<ConsumerName>,
     concurrency: Option<usize>,
@@ -93,6 +101,53 @@ impl Subscriber {
         Self::with_defaults(name, topics.collect::<Result<_>>()?, handler)
     }
 
+    /// A subscriber that gets a [`Tick`] at each time of the schedule, instead of messages.
+    ///
+    /// Each tick runs on one worker, and runs never overlap. After a long run or an outage, only the latest tick runs.
+    ///
+    /// # Errors
+    /// As for [`Self::new`], and for a schedule whose date never comes.
+    pub fn scheduled(name: &str, schedule: Schedule, step: Arc<dyn Step>) -> Result<Self> {
+        Self::new(name, [Tick::TOPIC], step)?.with_schedule(schedule)
+    }
+
+    /// Like [`Self::scheduled`], with a handler that [holds no connection](Self::without_transaction).
+    ///
+    /// # Errors
+    /// As for [`Self::scheduled`].
+    pub fn scheduled_without_transaction<F>(
+        name: &str,
+        schedule: Schedule,
+        handler: impl Fn(Delivery, Completion) -> F + Send + Sync + 'static,
+    ) -> Result<Self>
+    where
+        F: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        Self::without_transaction(name, [Tick::TOPIC], handler)?.with_schedule(schedule)
+    }
+
+    /// Like [`Self::scheduled`], with a handler that runs the transactions itself.
+    ///
+    /// # Errors
+    /// As for [`Self::scheduled`].
+    pub fn scheduled_with_handler(
+        name: &str,
+        schedule: Schedule,
+        handler: Arc<dyn Handler>,
+    ) -> Result<Self> {
+        Self::with_handler(name, [Tick::TOPIC], handler)?.with_schedule(schedule)
+    }
+
+    fn with_schedule(self, schedule: Schedule) -> Result<Self> {
+        if schedule.next_after(Timestamp::UNIX_EPOCH).is_none() {
+            return Err(invalid(
+                self.name.as_str(),
+                &format!("the date of the schedule {schedule} never comes"),
+            ));
+        }
+        Ok(Self { schedule: Some(schedule), ..self.continue_after_give_up() })
+    }
+
     fn with_defaults(
         name: &str,
         topics: Vec<TopicPattern>,
@@ -105,6 +160,10 @@ impl Subscriber {
             timeout: Duration::from_secs(60),
             on_give_up: None,
             isolation: None,
+            schedule: None,
+            is_latest: false,
+            wait: Duration::ZERO,
+            continues_after_give_up: false,
             gives_up_for: None,
             concurrency: None,
             attempts_max: None,
@@ -148,6 +207,26 @@ impl Subscriber {
     /// Sets the longest wait, up to a day. The default is the worker's setting, or an hour without a transaction.
     pub fn backoff_max(self, wait: Duration) -> Self {
         Self { backoff_max: Some(wait), ..self }
+    }
+
+    /// Lets a key's later messages run once a message is quarantined. They still wait for its retries.
+    /// If an operator retries the message, it runs after those that are waiting.
+    pub fn continue_after_give_up(self) -> Self {
+        Self { continues_after_give_up: true, ..self }
+    }
+
+    /// Skips each waiting message that is directly followed by one with the same key and topic. A message that
+    /// arrives during a run causes one more run. This implies [`Self::continue_after_give_up`].
+    ///
+    /// Messages without a key, and members of a batch, always run.
+    pub fn latest(self) -> Self {
+        Self { is_latest: true, ..self.continue_after_give_up() }
+    }
+
+    /// With [`Self::latest`], runs a key only once its oldest waiting message has this age, up to a day.
+    /// Later messages do not extend the wait.
+    pub fn wait(self, wait: Duration) -> Self {
+        Self { wait, ..self }
     }
 
     /// Runs a step once each time that a delivery is quarantined, also after a crash. [`Delivery::current`] says why.
@@ -244,6 +323,10 @@ impl Subscriber {
             "concurrency must be between 1 and 1,000"
         } else if self.policy(base).backoff.check().is_err() {
             "backoff_first must be at least 1 ms, and backoff_max between that and a day"
+        } else if self.is_latest && self.schedule.is_some() {
+            "a schedule always runs its latest tick, so it cannot have the option latest"
+        } else if self.wait > WAIT_MAX || (!self.is_latest && !self.wait.is_zero()) {
+            "the wait (wait_ms) needs the option latest, and must be at most a day"
         } else if self.attempts_max == Some(0) {
             "the limit on attempts must be at least 1"
         } else {
@@ -253,7 +336,15 @@ impl Subscriber {
     }
 
     pub(super) fn takes(&self, topic: &str) -> bool {
+        if topic == Tick::TOPIC {
+            return self.schedule.is_some() || self.is_for_give_ups();
+        }
         self.topics.iter().any(|pattern| pattern.matches(topic))
+    }
+
+    /// Whether a newer message may supersede this delivery.
+    pub(super) fn coalesces(&self, row: &DeliveryRow) -> bool {
+        self.is_latest && row.line.is_some() && row.member.is_none()
     }
 }
 

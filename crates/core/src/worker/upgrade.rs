@@ -123,6 +123,10 @@ pub async fn remove_subscriber_with(
     removed.topics.retain(|one, _| {
         one == name || (name == Subscribers::RELAYS && one == Subscribers::WORKERS)
     });
+    if let Some(schedules) = store.deliveries()?.schedules().filter(|_| removed.is_scheduled(name))
+    {
+        schedules.remove_schedule(name).await?;
+    }
     removed.topics.values_mut().for_each(Vec::clear);
     if let Ok(items) = store.items() {
         for (key, value) in items.list_items(SUBSCRIBERS).await? {
@@ -171,6 +175,7 @@ pub(super) async fn register(setup: &Setup) -> Result<()> {
     let (Ok(items), own) = (setup.store.items(), setup.own()) else { return Ok(()) };
     let own = BTreeMap::from_iter(
         own.iter()
+            .filter(|(name, _)| !own.is_scheduled(name))
             .map(|(name, topics)| (name, Vec::from_iter(topics.iter().map(TopicPattern::as_str)))),
     );
     let all = json!(own).to_string();

@@ -50,6 +50,7 @@ const CORE_RANKS: &[(&str, u8)] = &[
     ("lane", 0),
     ("message", 1),
     ("backoff", 1),
+    ("schedule", 1),
     ("store", 2),
     ("publisher", 2),
     ("outbox", 3),

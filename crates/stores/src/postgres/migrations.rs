@@ -94,6 +94,7 @@ pub(super) const MIGRATIONS: [(u32, &str); 14] = [
             include_str!("migrations/0014_plans.sql"),
             include_str!("migrations/0014_batches.sql"),
             include_str!("migrations/0014_coordinator.sql"),
+            include_str!("migrations/0014_schedules.sql"),
         ),
     ),
 ];
@@ -166,6 +167,7 @@ pub(super) const RELATIONS: &[&str] = &[
     "outbox_subscriber",
     "outbox_worker",
     "outbox_fanned_out",
+    "outbox_schedule",
     "outbox_delivery",
     "outbox_delivery_seq_seq",
     "outbox_delivery_ready",

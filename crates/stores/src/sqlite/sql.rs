@@ -138,7 +138,11 @@ pub(super) const MIGRATIONS: [&str; 10] = [
     include_str!("migrations/0007_progress.sql"),
     include_str!("migrations/0008_lease.sql"),
     include_str!("migrations/0009_deliveries.sql"),
-    include_str!("migrations/0010_batches.sql"),
+    concat!(
+        include_str!("migrations/0010_batches.sql"),
+        "\n",
+        include_str!("migrations/0010_schedules.sql")
+    ),
 ];
 
 pub(super) const VERSION_TABLE: &str = "CREATE TABLE IF NOT EXISTS sendoff_schema_version (
@@ -163,7 +167,7 @@ pub(super) const OBJECTS: &str =
     r"SELECT name FROM sqlite_schema WHERE name LIKE 'sendoff\_%' ESCAPE '\'";
 
 /// The objects that the migrations create, in display order.
-pub(super) const OBJECTS_NEEDED: [&str; 69] = [
+pub(super) const OBJECTS_NEEDED: [&str; 70] = [
     "sendoff_schema_version",
     "sendoff_outbox",
     "sendoff_outbox_ready",
@@ -215,6 +219,7 @@ pub(super) const OBJECTS_NEEDED: [&str; 69] = [
     "sendoff_outbox_subscriber",
     "sendoff_outbox_worker",
     "sendoff_outbox_fanned_out",
+    "sendoff_outbox_schedule",
     "sendoff_outbox_delivery",
     "sendoff_outbox_delivery_ready",
     "sendoff_outbox_delivery_line",

@@ -1,30 +1,89 @@
 //! Decides which claimed deliveries are members, and which of those are cancelled.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::family::Family;
 use crate::error::Result;
-use crate::store::delivery::{BatchStore, Cancellation, DeliveryRow, Membership};
+use crate::store::delivery::{BatchCommand, BatchStore, Cancellation, DeliveryRow, Membership};
 
-/// Makes ordinary deliveries of those that their barriers do not list, and marks the cancelled members.
-pub async fn check_claims(store: &dyn BatchStore, rows: &mut [DeliveryRow]) -> Result<()> {
-    let members = Vec::from_iter(rows.iter().filter_map(|row| row.member.as_deref()));
-    let Some(newest) = rows.iter().rfind(|row| row.member.is_some()) else { return Ok(()) };
-    let memberships = store.memberships(&members).await?;
-    // A new child's first members can overtake the command that links it to its parent.
-    let nests = store.nests_near(newest.seq).await?;
-    let batches =
-        members.iter().map(|one| &*one.batch).chain(nests.iter().map(|one| &*one.batch)).collect();
-    let mut cancelled = BTreeSet::from_iter(cancellations(store, &batches).await?.into_keys());
-    for nest in nests {
-        if cancelled.contains(&nest.batch) {
-            cancelled.extend(nest.members);
+/// How long a batch is remembered as having no waiting command that nests it.
+const SETTLED_FOR: Duration = Duration::from_secs(1);
+
+/// Checks the claims of one store.
+#[derive(Debug, Default)]
+pub struct ClaimCheck {
+    /// When each batch was found to have no such command. The command is sent with the batch's first members,
+    /// so the search need not be repeated for every claim.
+    settled: Mutex<BTreeMap<String, Instant>>,
+}
+
+impl ClaimCheck {
+    /// Makes ordinary deliveries of those that their barriers do not list, and marks the cancelled members.
+    pub async fn run(&self, store: &dyn BatchStore, rows: &mut [DeliveryRow]) -> Result<()> {
+        check_membership(store, rows).await?;
+        let members = Vec::from_iter(
+            rows.iter().filter_map(|row| Some((row.seq, &*row.member.as_ref()?.batch))),
+        );
+        if members.is_empty() {
+            return Ok(());
         }
+        let nests = self.waiting_nests(store, &members).await?;
+        let batches = members
+            .iter()
+            .map(|(_, batch)| *batch)
+            .chain(nests.iter().map(|one| &*one.batch))
+            .collect();
+        let mut cancelled = BTreeSet::from_iter(cancellations(store, &batches).await?.into_keys());
+        for nest in nests {
+            if cancelled.contains(&nest.batch) {
+                cancelled.extend(nest.members);
+            }
+        }
+        for row in rows {
+            row.is_cancelled =
+                row.member.as_ref().is_some_and(|one| cancelled.contains(&one.batch));
+        }
+        Ok(())
     }
+
+    /// A new child's first members can overtake the command that links it to its parent.
+    async fn waiting_nests(
+        &self,
+        store: &dyn BatchStore,
+        members: &[(i64, &str)],
+    ) -> Result<Vec<BatchCommand>> {
+        let settled = || self.settled.lock().unwrap_or_else(PoisonError::into_inner);
+        settled().retain(|_, at| at.elapsed() < SETTLED_FOR);
+        let Some(&(seq, batch)) =
+            members.iter().rfind(|(_, batch)| !settled().contains_key(*batch))
+        else {
+            return Ok(Vec::new());
+        };
+        let nests = store.nests_near(seq).await?;
+        if nests.is_empty() {
+            settled().insert(batch.to_owned(), Instant::now());
+        }
+        Ok(nests)
+    }
+}
+
+/// Makes ordinary deliveries of those that their barriers do not list.
+pub(crate) async fn check_membership(
+    store: &dyn BatchStore,
+    rows: &mut [DeliveryRow],
+) -> Result<()> {
+    let members = Vec::from_iter(rows.iter().filter_map(|row| row.member.as_deref()));
+    if members.is_empty() {
+        return Ok(());
+    }
+    let memberships = store.memberships(&members).await?;
     for (row, membership) in rows.iter_mut().filter(|row| row.member.is_some()).zip(memberships) {
         row.membership = membership;
         row.member.take_if(|_| membership == Membership::Unlisted);
-        row.is_cancelled = row.member.as_ref().is_some_and(|one| cancelled.contains(&one.batch));
     }
     Ok(())
 }

@@ -21,7 +21,8 @@ mod removal;
 mod retry;
 pub(crate) mod undelivered;
 
-pub use claims::{cancellations, check_claims};
+pub(crate) use claims::check_membership;
+pub use claims::{ClaimCheck, cancellations};
 pub use deadline::awaited_answer;
 pub use lifetime::{Lifetimes, renew_for_task};
 pub use removal::{Released, Removal, release};

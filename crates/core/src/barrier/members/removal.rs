@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::claims::check_claims;
+use super::claims::check_membership;
 use crate::error::Result;
 use crate::store::delivery::{DeliveryFilter, DeliveryStore, MemberFailure, Transition};
 
@@ -46,7 +46,7 @@ pub async fn release(
         page.after = last.seq;
         let mut shared = BTreeSet::new();
         if let Some(batches) = store.batches() {
-            check_claims(batches, &mut rows).await?;
+            check_membership(batches, &mut rows).await?;
             if removal == Removal::Excuse {
                 let seqs = Vec::from_iter(rows.iter().map(|row| row.seq));
                 shared = batches.shared_deliveries(&seqs).await?;

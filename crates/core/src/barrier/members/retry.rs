@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::claims::{cancellations, check_claims};
+use super::claims::{cancellations, check_membership};
 use super::removal::{Removal, release};
 use crate::barrier::{
     Answer, BarrierAdmin, BarrierId, BarrierState, Change, InternalTask, Page, Refusal,
@@ -142,7 +142,7 @@ async fn requeue_deliveries(
         let mut rows = store.list(&page).await?;
         let Some(last) = rows.last() else { return Ok(requeued) };
         page.after = last.seq;
-        check_claims(batches, &mut rows).await?;
+        check_membership(batches, &mut rows).await?;
         rows.retain(|row| row.member.as_ref().is_some_and(|one| family.contains(&one.batch)));
         let updates =
             Vec::from_iter(rows.iter().map(|row| Transition::Requeue { latest: None }.of(row)));

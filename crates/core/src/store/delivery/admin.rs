@@ -73,7 +73,7 @@ pub struct Snapshot {
     pub counts: BTreeMap<(String, DeliveryState), u64>,
     /// By subscriber, the send time of the oldest delivery that is neither claimed nor quarantined.
     pub waiting_since: BTreeMap<String, Timestamp>,
-    /// By subscriber, the send time of the oldest unclaimed delivery that has never run and is not held.
+    /// By subscriber, the send time of the oldest unclaimed delivery that has never run, is due and is not held.
     pub lagging_since: BTreeMap<String, Timestamp>,
     /// The running handlers of each live worker, by worker id and then by subscriber.
     pub workers: BTreeMap<String, BTreeMap<String, Running>>,

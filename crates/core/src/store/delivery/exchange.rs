@@ -208,6 +208,10 @@ pub enum Change {
     Suspect(u32),
     /// Keep its claim, and allow no further one for this long.
     Delay(Duration),
+    /// Delete it, because a later delivery of its line stands in for it.
+    Supersede,
+    /// Replace it with an unclaimed copy at the end of this line.
+    Rejoin(i64),
 }
 
 impl Change {
@@ -225,7 +229,8 @@ impl Change {
             Self::Duplicate => Some(EndedDelivery::DUPLICATE),
             Self::Discard | Self::Waive => Some(EndedDelivery::DISCARDED),
             Self::Skip => Some(EndedDelivery::SKIPPED),
-            Self::Release(_) | Self::Suspect(_) | Self::Delay(_) => None,
+            Self::Supersede => Some(EndedDelivery::SUPERSEDED),
+            Self::Release(_) | Self::Suspect(_) | Self::Delay(_) | Self::Rejoin(_) => None,
         }
     }
 }

@@ -38,8 +38,11 @@ impl EndedDelivery {
     pub const DISCARDED: &str = "discarded";
     /// Its batch was cancelled.
     pub const SKIPPED: &str = "skipped";
+    /// A newer message or tick replaced it.
+    pub const SUPERSEDED: &str = "superseded";
     /// Every outcome.
-    pub const OUTCOMES: &[&str] = &[Self::HANDLED, Self::DUPLICATE, Self::DISCARDED, Self::SKIPPED];
+    pub const OUTCOMES: &[&str] =
+        &[Self::HANDLED, Self::DUPLICATE, Self::DISCARDED, Self::SKIPPED, Self::SUPERSEDED];
     /// How long outcomes are kept by default.
     pub const KEPT_FOR: Duration = Duration::from_secs(86_400);
 }

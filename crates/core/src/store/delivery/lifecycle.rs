@@ -1,7 +1,7 @@
 //! Every state of a delivery, and every transition.
 //!
 //! ```text
-//!             earlier deliveries end         a worker claims it          Complete, Duplicate, Skip
+//!             earlier deliveries end         a worker claims it          Complete, Duplicate, Skip, Supersede
 //! fan-out ──► behind ──────────────► ready ───────────────────► claimed ─────────────────────────► ended
 //!                                    ▲   ▲                       │   │
 //!                                    │   └───────────────────────┘   │ Quarantine
@@ -14,6 +14,7 @@
 //! The store moves a delivery from *behind* to *ready* to *claimed*, and can take several of those steps
 //! in one write. Every other step is a [`Transition`]. A delivery that returns to a line in which it is
 //! not the first is *behind* again. An operator can also discard, waive or withdraw a delivery that is not running.
+//! `Supersede` also ends deliveries that are *behind*, and ticks that are *ready*. `Rejoin` leads from *claimed* to *behind*.
 //!
 //! Besides its position in that diagram, a delivery has a stored [`DeliveryState`], which operators see:
 //!
@@ -42,6 +43,8 @@ pub(crate) enum Transition {
     Duplicate,
     /// Ends the delivery, because its batch is cancelled.
     Skip,
+    /// Ends the delivery, because a newer one stands in for it.
+    Supersede,
     /// Ends the delivery at an operator's request.
     Discard,
     /// Like `Discard`, but leaves the member's outcome to the message's other subscribers.
@@ -73,6 +76,9 @@ pub(crate) enum Transition {
     Withdraw,
     /// Gives a quarantined delivery a fresh start. `latest` replaces the record of its latest failure.
     Requeue { latest: Option<FailedAttempt> },
+
+    /// Moves a requeued delivery to the end of the line that it left when it was quarantined.
+    Rejoin(Line),
 
     /// Ends the delivery's wait. A claimed delivery keeps its claim.
     Hasten,
@@ -118,7 +124,8 @@ impl Transition {
     /// The request that makes a store apply this transition.
     pub(crate) fn of(self, row: &DeliveryRow) -> Update {
         let may_be_running = matches!(self, Self::Crash { .. });
-        Update { may_be_running, ..Update::new(row, self.change(row)) }
+        let line = if let Self::Rejoin(line) = self { Some(line.0) } else { row.line };
+        Update { may_be_running, line, ..Update::new(row, self.change(row)) }
     }
 
     fn change(self, row: &DeliveryRow) -> Change {
@@ -128,6 +135,8 @@ impl Transition {
             Self::Complete => return Change::Complete,
             Self::Duplicate => return Change::Duplicate,
             Self::Skip => return Change::Skip,
+            Self::Supersede => return Change::Supersede,
+            Self::Rejoin(line) => return Change::Rejoin(line.0),
             Self::Discard => return Change::Discard,
             Self::Waive => return Change::Waive,
             Self::Retry { failure, wait, order } => {

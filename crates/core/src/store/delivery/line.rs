@@ -13,6 +13,11 @@ impl Line {
         Self(prefixed::hash(&prefixed::key(subscriber, key)) & !Self::DROPPED_TOPIC)
     }
 
+    /// A tick's key is the name of its schedule.
+    pub(crate) fn of_schedule(name: &str) -> Self {
+        Self::of(name, name)
+    }
+
     /// The key's second line, for topics that the subscriber no longer takes. Those deliveries stay in
     /// order there, in case the deploy is rolled back.
     pub(crate) fn for_dropped_topic(self) -> Self {

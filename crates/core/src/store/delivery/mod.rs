@@ -10,6 +10,7 @@ mod admin;
 mod batch;
 mod command;
 mod exchange;
+mod followers;
 mod give_up;
 mod history;
 mod lifecycle;
@@ -21,6 +22,7 @@ mod peers;
 pub(crate) mod prefixed;
 pub(crate) mod queue;
 mod row;
+mod schedule;
 mod status;
 mod subscribers;
 mod totals;
@@ -38,6 +40,8 @@ pub use admin::{Snapshot, SubscriberAdmin};
 pub use batch::{BatchBarrier, BatchStore, Cancellation, Membership, PendingMembers, Unhandled};
 pub use command::{BatchAction, BatchCommand};
 pub use exchange::{Change, Claims, Exchange, FanOut, Original, Queues, Release, Update, Want};
+#[doc(hidden)]
+pub use followers::{Follower, Followers};
 pub use give_up::GiveUp;
 pub use history::{EndedDelivery, HistoryOf};
 pub(crate) use lifecycle::{Failure, Order, Quarantine, Transition};
@@ -49,6 +53,9 @@ pub use member::{BATCH_HEADER, BatchMember, MemberResult, MemberStore, Undeliver
 pub use peers::Peers;
 pub(crate) use queue::{Queue, QueueKind};
 pub use row::{DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, MessageNames};
+pub use schedule::ScheduleStatus;
+#[doc(hidden)]
+pub use schedule::{NewTick, ScheduleChange, ScheduleRow, ScheduleState, ScheduleStore};
 pub use status::{SubscriberState, SubscriberStatus};
 pub(crate) use subscribers::NO_SUBSCRIBER;
 pub use subscribers::{NewDelivery, Subscribers};
@@ -151,6 +158,18 @@ pub trait DeliveryStore: MemberStore + SubscriberAdmin + fmt::Debug + 'static {
     #[doc(hidden)]
     fn batches(&self) -> Option<&dyn BatchStore> {
         None
+    }
+
+    /// Without this, a worker with a schedule refuses to start.
+    #[doc(hidden)]
+    fn schedules(&self) -> Option<&dyn ScheduleStore> {
+        None
+    }
+
+    /// Reads up to `rows_max` deliveries behind each line and seq, in the order given. Without this, nothing is coalesced.
+    #[doc(hidden)]
+    async fn followers(&self, _of: &[(i64, i64)], _rows_max: usize) -> Result<Vec<Followers>> {
+        Ok(Vec::new())
     }
 
     /// The query that tells whether another connection reaches this store's database, if there is one.

@@ -146,6 +146,8 @@ pub struct DeliveryRow {
     pub is_applied: bool,
     /// In an exchange, whether that record is certain to come from another message with the same source and id.
     pub is_repeat: bool,
+    /// In an exchange, the time since [`Self::sent_at`], unless the clock was set back.
+    pub age: Option<Duration>,
     /// In an exchange, whether its batch is cancelled, or one that its batch is nested in.
     pub is_cancelled: bool,
     /// In an exchange, whether the barrier that its header names lists it.

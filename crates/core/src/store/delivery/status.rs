@@ -7,7 +7,9 @@ use std::time::Duration;
 use super::activity::{Attempts, Period, Running};
 use super::admin::Snapshot;
 use super::exchange::Queues;
+use super::line::Line;
 use super::row::DeliveryFilter;
+use super::schedule::{ScheduleRow, ScheduleState, ScheduleStatus};
 use super::{DeliveryState, DeliveryStore, GiveUp};
 use crate::error::{ErrorKind, Result};
 use crate::message::TopicPattern;
@@ -129,6 +131,8 @@ pub struct SubscriberStatus {
     pub throttled_for: Duration,
     /// The lock that blocks it. Only [`Self::add_locks`] sets this.
     pub lock: Option<Stall>,
+    /// Its schedule, if it has one.
+    pub schedule: Option<ScheduleStatus>,
     /// An operator's pause that holds some of its deliveries.
     held_by: Option<PauseScope>,
     failures_in_a_row: u64,
@@ -164,12 +168,36 @@ impl SubscriberStatus {
         let queues = if all.is_empty() { Queues::default() } else { store.queues().await? };
         let all = all.into_iter().map(|(name, one)| one.complete(name, snapshot, &queues));
         let mut all = Vec::from_iter(all);
+        Self::add_schedules(&mut all, store, snapshot).await?;
         for one in all.iter_mut().filter(|one| one.is_one_message()) {
             let (subscriber, state) = (Some(one.name.clone()), Some(DeliveryState::Retrying));
             let filter = DeliveryFilter { subscriber, state, ..DeliveryFilter::first(1) };
             one.failing_id = store.list(&filter).await?.pop().map(|row| row.names.id);
         }
         Ok(all)
+    }
+
+    async fn add_schedules(
+        all: &mut [Self],
+        store: &dyn DeliveryStore,
+        snapshot: &Snapshot,
+    ) -> Result<()> {
+        let scheduled = all.iter().filter(|one| snapshot.subscribers.is_scheduled(&one.name));
+        let lines =
+            Vec::from_iter(scheduled.map(|one| (&*one.name, Line::of_schedule(&one.name).0)));
+        let Some(store) = store.schedules().filter(|_| !lines.is_empty()) else { return Ok(()) };
+        for ScheduleState { now, row, pending } in store.read_schedules(&lines).await? {
+            let ScheduleRow { name, definition, next_at, last_at, version, .. } = row;
+            let Some(one) = all.iter_mut().find(|one| version != 0 && one.name == name) else {
+                continue;
+            };
+            let is_running = pending.is_some_and(|tick| tick.worker.is_some());
+            if !is_running && !one.is_paused && one.throttled_until.is_none() {
+                one.lag = one.lag.max(now.duration_since(next_at).try_into().unwrap_or_default());
+            }
+            one.schedule = Some(ScheduleStatus { definition, last_at, next_at, overdue: one.lag });
+        }
+        Ok(())
     }
 
     /// Gives each subscriber the [lock](OutboxStore::delivery_locks) that blocks it. It finds none on a
@@ -299,6 +327,7 @@ impl SubscriberStatus {
     /// Whether a single message explains the failures. The alert rules do not page for one message.
     fn is_one_message(&self) -> bool {
         self.state() == SubscriberState::Failing
+            && self.schedule.is_none()
             && self.retrying <= 1
             && self.quarantined < FAILURES_IN_A_ROW
             && self.waiting <= 10
@@ -316,6 +345,7 @@ impl SubscriberStatus {
             ),
             SubscriberState::Failing => "keeps failing".to_owned(),
             SubscriberState::NoWorker => "has no worker".to_owned(),
+            SubscriberState::Behind if self.schedule.is_some() => "has an overdue tick".to_owned(),
             SubscriberState::Behind => "is behind".to_owned(),
             SubscriberState::Removed => "was removed, and has messages left".to_owned(),
             SubscriberState::Throttled => {

@@ -7,6 +7,7 @@ use super::line::Line;
 use super::row::MessageNames;
 use crate::error::{Error, ErrorKind};
 use crate::message::{RESERVED_PREFIX, TopicPattern};
+use crate::schedule::Tick;
 
 /// The error of a quarantined message that a worker requeues once someone takes it.
 pub(crate) const NO_SUBSCRIBER: &str = "no subscriber or target takes this topic";
@@ -68,6 +69,12 @@ impl Subscribers {
     #[must_use]
     pub fn takes(&self, name: &str, topic: &str) -> bool {
         self.topics.get(name).is_some_and(|topics| matches(topics, topic))
+    }
+
+    pub(crate) fn is_scheduled(&self, name: &str) -> bool {
+        self.topics
+            .get(name)
+            .is_some_and(|topics| topics.iter().any(|one| one.as_str() == Tick::TOPIC))
     }
 
     /// Whether a relay or worker with a target has used the outbox beside the subscribers.

@@ -16,7 +16,11 @@ pub(in crate::mysql) const MIGRATIONS: &[&str] = &[
     include_str!("../migrations/0007_lease.sql"),
     include_str!("../migrations/0008_items.sql"),
     include_str!("../migrations/0009_deliveries.sql"),
-    include_str!("../migrations/0010_batches.sql"),
+    concat!(
+        include_str!("../migrations/0010_batches.sql"),
+        "\n",
+        include_str!("../migrations/0010_schedules.sql")
+    ),
 ];
 
 pub(in crate::mysql) const VERSION_TABLE: &str =

@@ -244,6 +244,8 @@ macro_rules! delivering {
             "GRANT INSERT, DELETE, UPDATE (line, run_at, ready_at, claim, attempts, disconnects, suspicion, quarantined_at,
     queue, state, worker, quarantine_reason, failures, stack, error_detail) ON sendoff.outbox_delivery TO ",
             $role,
+            ";\nGRANT INSERT, UPDATE, DELETE ON sendoff.outbox_schedule TO ",
+            $role,
             ";\nGRANT INSERT ON sendoff.outbox_outcome TO ",
             $role,
             ";\n"

@@ -253,6 +253,11 @@ impl Sql {
         }
     }
 
+    /// Deletes the deliveries `d`. `rows` has their table and a `WHERE` clause.
+    pub(super) fn delete(&self, rows: &str) -> String {
+        format!("DELETE {} FROM {rows}", if self.dialect == Dialect::MySql { "d" } else { "" })
+    }
+
     /// Updates the deliveries `d` whose `seq` a query returns. It waits for no other row's lock.
     pub(super) fn update(&self, seqs: &str, set: &str) -> String {
         let table = self.deliveries("d", "seq");

@@ -44,10 +44,10 @@ pub(super) fn end(
             )
         })];
     }
-    let alias = if dialect == Dialect::MySql { "d" } else { "" };
+
     vec![
         dialect.statement(|sql| record(sql, outcome, &rows(sql))),
-        dialect.statement(|sql| format!("DELETE {alias} FROM {}", rows(sql))),
+        dialect.statement(|sql| sql.delete(&rows(sql))),
     ]
 }
 

@@ -7,12 +7,14 @@ mod claim;
 mod dialect;
 mod exchange;
 mod fan_out;
+mod followers;
 mod history;
 mod location;
 mod locked;
 mod member;
 mod read;
 mod report;
+mod schedule;
 mod sweep;
 mod workers;
 mod write;
@@ -24,10 +26,11 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sendoff_core::barrier::members::{Lifetimes, check_claims};
+use sendoff_core::barrier::members::{ClaimCheck, Lifetimes};
 use sendoff_core::store::delivery::{
     BatchStore, Claims, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore,
-    Exchange, LocationQuery, Original, Peers, Queues, Subscribers, Update, WorkerReport,
+    Exchange, Followers, LocationQuery, Original, Peers, Queues, ScheduleStore, Subscribers,
+    Update, WorkerReport,
 };
 use sendoff_core::{Error, ErrorKind, Result};
 
@@ -97,6 +100,7 @@ pub(crate) struct Deliveries {
     repaired_to: AtomicI64,
     last_lock: LastLock,
     lifetimes: Lifetimes,
+    claim_check: ClaimCheck,
 }
 
 impl Deliveries {
@@ -115,6 +119,7 @@ impl Deliveries {
             repaired_to: 0.into(),
             last_lock: LastLock::default(),
             lifetimes: Lifetimes::default(),
+            claim_check: ClaimCheck::default(),
         })
     }
 
@@ -147,7 +152,7 @@ impl Deliveries {
     }
 
     /// Commands may read a standby. Relays and workers, which have seen the subscribers, must not.
-    async fn query_anywhere(&self, text: fn(&Sql) -> String) -> Result<Vec<Fields>> {
+    async fn query_anywhere(&self, text: impl Fn(&Sql) -> String + Copy) -> Result<Vec<Fields>> {
         match self.query(Purpose::Work, text).await {
             Err(error)
                 if error.kind() == ErrorKind::ReadOnly && !self.has_subscribers.load(SeqCst) =>
@@ -246,13 +251,25 @@ impl DeliveryStore for Deliveries {
         Some(self)
     }
 
+    fn schedules(&self) -> Option<&dyn ScheduleStore> {
+        Some(self)
+    }
+
+    async fn followers(&self, of: &[(i64, i64)], rows_max: usize) -> Result<Vec<Followers>> {
+        let queries = of.iter().map(|&(line, seq)| {
+            self.dialect.statement(|sql| followers::query(sql, line, seq, rows_max))
+        });
+        let lines = self.database.read(Purpose::Work, queries.collect()).await?;
+        Ok(lines.into_iter().map(followers::to_followers).collect())
+    }
+
     async fn queues(&self) -> Result<Queues> {
         self.query_anywhere(read::queues).await.map(read::to_queues)
     }
 
     async fn exchange(&self, exchange: &Exchange) -> Result<Claims> {
         let mut claims = self.store_and_claim(exchange, Writer::Worker).await?;
-        check_claims(self, &mut claims.rows).await?;
+        self.claim_check.run(self, &mut claims.rows).await?;
         Ok(claims)
     }
 

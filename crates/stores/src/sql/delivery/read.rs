@@ -113,8 +113,8 @@ pub(super) fn to_queues(rows: Vec<Fields>) -> Queues {
 /// A rough test to write after stored headers. Headers may be invalid JSON, so only Rust parses them.
 pub(super) const MAY_BE_MEMBER: &str = "LIKE '%sendoff-batch%'";
 
-/// The start of every query for [`to_row`]. The worker, the content and what follows are optional.
-const COLUMNS: &str = "SELECT d.seq, d.subscriber, d.queue, d.line, d.state, d.run_at, d.claim, d.attempts,
+/// The first columns of every query for [`to_row`]. The worker, the content and what follows are optional.
+pub(super) const COLUMNS: &str = "d.seq, d.subscriber, d.queue, d.line, d.state, d.run_at, d.claim, d.attempts,
     d.disconnects, d.suspicion, d.failures, d.stack, d.give_up, d.quarantined_at, d.quarantine_reason, d.sent_at,
     d.id, d.source, d.topic, d.`key`, d.size - octet_length(d.headers),
     CASE WHEN d.give_up IS NULL AND d.headers LIKE '%sendoff-batch%' THEN d.headers END";
@@ -147,6 +147,7 @@ pub(super) fn to_row(mut fields: Fields) -> DeliveryRow {
     let (id, state) = (text(from), DeliveryState::parse(&text(from)));
     row.ahead = first.map(|seq| (seq, id, state));
     row.error_detail = from.lossy_text().filter(|text| !text.is_empty());
+    row.age = integer(from).and_then(|micros| micros.try_into().ok()).map(Duration::from_micros);
     row
 }
 
@@ -164,6 +165,13 @@ pub(super) fn live_worker(sql: &Sql, delivery: &str) -> String {
     )
 }
 
+/// 1 if the subscriber's inbox has the message of the delivery with this alias, and otherwise null.
+pub(super) fn in_inbox(delivery: &str) -> String {
+    format!(
+        "(SELECT 1 FROM sendoff_inbox i WHERE i.consumer = {delivery}.subscriber AND i.source = {delivery}.source AND i.id = {delivery}.id)"
+    )
+}
+
 pub(super) fn claimed(sql: &Sql, claim: i64) -> String {
     // The inbox's record is another message's if it is older than this one, or if a delivery ended with it.
     let is_repeat = format!(
@@ -173,11 +181,13 @@ pub(super) fn claimed(sql: &Sql, claim: i64) -> String {
         at = sql.time("i.handled_at"),
     );
     format!(
-        "{COLUMNS}, d.worker, d.headers, d.body, (SELECT 1 FROM {} LIMIT 1),
+        "SELECT {COLUMNS}, d.worker, d.headers, d.body, (SELECT 1 FROM {} LIMIT 1),
                 (SELECT CASE WHEN {is_repeat} THEN 1 ELSE 0 END FROM sendoff_inbox i
-                  WHERE i.consumer = d.subscriber AND i.source = d.source AND i.id = d.id)
+                  WHERE i.consumer = d.subscriber AND i.source = d.source AND i.id = d.id),
+                NULL, NULL, NULL, NULL, {} - d.sent_at
            FROM {} WHERE d.claim = {}",
         sql.in_order("line", "d.line", "d.seq", ""),
+        sql.now(),
         sql.deliveries("d", "claim"),
         sql.integer(claim),
     )
@@ -187,7 +197,7 @@ pub(super) fn own_or_orphaned(sql: &Sql, worker: &str) -> String {
     let (live, table, worker) =
         (live_worker(sql, "d"), sql.deliveries("d", "claim"), sql.text(worker));
     format!(
-        "{COLUMNS}, {live} FROM {table} WHERE d.claim IS NOT NULL AND coalesce({live}, {worker}) = {worker}"
+        "SELECT {COLUMNS}, {live} FROM {table} WHERE d.claim IS NOT NULL AND coalesce({live}, {worker}) = {worker}"
     )
 }
 
@@ -238,7 +248,7 @@ pub(super) fn list(sql: &Sql, filter: &DeliveryFilter) -> String {
     let first = ["seq", "id", "state"]
         .map(|column| if needs_first { first_in_line(sql, column) } else { "NULL".to_owned() });
     format!(
-        "{COLUMNS}, {}, {}, NULL, NULL, {}, {} FROM (SELECT f.seq FROM {page} LIMIT {limit}) p {}",
+        "SELECT {COLUMNS}, {}, {}, NULL, NULL, {}, {} FROM (SELECT f.seq FROM {page} LIMIT {limit}) p {}",
         live_worker(sql, "d"),
         content.join(", "),
         first.join(", "),
@@ -299,6 +309,7 @@ pub(super) fn counts(sql: &Sql, count_max: u32) -> String {
             "SELECT {GROUP}, '{kind}', count(*), {now} - min(sent_at), min(seq) FROM (
                 SELECT {of}.state, {of}.queue, {of}.quarantine_reason, {of}.seq,
                        CASE WHEN {of}.state = 'retrying' AND ({of}.attempts = 0 OR {of}.failures {WAS_REQUESTED})
+                              OR {of}.state = 'waiting' AND {of}.run_at > {now}
                             THEN {of}.run_at ELSE {of}.sent_at END AS sent_at
                   FROM {from} LIMIT {limit}
              ) c GROUP BY {GROUP}"

@@ -52,6 +52,10 @@ pub(super) fn change(dialect: Dialect, updates: &[&Update]) -> Result<Vec<Statem
         Change::Delay(delay) => {
             set(&|sql| format!("run_at = {} + {}", sql.now(), sql.micros(*delay)))
         }
+        Change::Rejoin(line) => vec![
+            dialect.statement(|sql| rejoin(sql, *line, &rows(sql))),
+            dialect.statement(|sql| sql.delete(&rows(sql))),
+        ],
         _ => return Err(unsupported()),
     })
 }
@@ -70,6 +74,16 @@ fn give_up(sql: &Sql, why: &GiveUp, rows: &str) -> String {
            FROM {rows} AND (SELECT 1 FROM sendoff_outbox_subscriber s WHERE s.name = d.subscriber AND s.topic = {}) = 1",
         sql.text(serde_json::json!(why).to_string().as_str()),
         sql.text(GiveUp::TOPIC),
+    )
+}
+
+/// Copies the `rows` to the end of a line. A copy counts as having failed, so it supersedes no newer message.
+fn rejoin(sql: &Sql, line: i64, rows: &str) -> String {
+    const KEPT: &str = "subscriber, queue, state, run_at, sent_at, attempts, disconnects, suspicion, stack, error_detail,
+        message_seq, id, source, topic, `key`, size, headers, body";
+    format!(
+        "INSERT INTO sendoff_outbox_delivery (line, failures, {KEPT}) SELECT {}, coalesce(failures, '[]'), {KEPT} FROM {rows} ORDER BY d.seq",
+        sql.integer(line)
     )
 }
 

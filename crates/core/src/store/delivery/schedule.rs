@@ -1,0 +1,94 @@
+//! What a store keeps of schedules. The rules are in `worker::ticks`.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+
+use super::row::DeliveryRow;
+use crate::error::Result;
+use crate::message::Message;
+use crate::time::Timestamp;
+
+/// A schedule, as operators see it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ScheduleStatus {
+    /// Its cron expression and zone, or its interval.
+    pub definition: String,
+    /// The time of the last tick that was made.
+    pub last_at: Option<Timestamp>,
+    /// The time of the next tick.
+    pub next_at: Timestamp,
+    /// How long a due tick has not started. Waiting for a pause, or for a run within its timeout, does not count.
+    pub overdue: Duration,
+}
+
+/// A schedule's stored position. Start from the default.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ScheduleRow {
+    /// The subscriber's name.
+    pub name: String,
+    /// For display. Each worker follows the definition in its own code.
+    pub definition: String,
+    /// The first time for which no tick was made.
+    pub next_at: Timestamp,
+    /// The last tick's `at`.
+    pub last_at: Option<Timestamp>,
+    /// The last tick's `since`, or else the one that the first tick will have.
+    pub since: Timestamp,
+    /// Each write stores a new random number. It is 0 for a row that does not exist.
+    pub version: i64,
+}
+
+/// A schedule and its deliveries, as of one instant. Start from the default.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct ScheduleState {
+    /// The database's time.
+    pub now: Timestamp,
+    /// The position.
+    pub row: ScheduleRow,
+    /// The first delivery of the schedule's line, with [`DeliveryRow::is_applied`] and without its content.
+    pub pending: Option<DeliveryRow>,
+}
+
+/// One atomic change of a schedule.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct ScheduleChange {
+    /// The version that the stored row must have.
+    pub expected_version: i64,
+    /// The new row.
+    pub row: ScheduleRow,
+    /// The tick to append to the schedule's line.
+    pub tick: Option<NewTick>,
+}
+
+/// The delivery of a tick.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct NewTick {
+    /// Its message, which is never in the outbox.
+    pub message: Message,
+    /// Its line.
+    pub line: i64,
+    /// Its [`DeliveryRow::sent_at`].
+    pub sent_at: Timestamp,
+    /// The tick that it supersedes. That delivery must still be ready with the same `run_at`, which shows that it
+    /// has not run since it was read.
+    pub replaces: Option<DeliveryRow>,
+}
+
+/// Each call can fail with a database error, and is safe to repeat.
+#[async_trait]
+pub trait ScheduleStore: Send + Sync {
+    /// Returns a state for each name and line, in any order. The list must not be empty.
+    async fn read_schedules(&self, schedules: &[(&str, i64)]) -> Result<Vec<ScheduleState>>;
+
+    /// Makes the change durably if its conditions hold, and returns whether they did.
+    async fn change_schedule(&self, change: &ScheduleChange) -> Result<bool>;
+
+    /// Deletes a schedule's position.
+    async fn remove_schedule(&self, name: &str) -> Result<()>;
+}

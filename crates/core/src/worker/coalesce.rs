@@ -1,0 +1,130 @@
+//! Finds the newest of a key's waiting messages, for subscribers that want only the [latest](super::Subscriber::latest).
+//!
+//! The worker keeps its claim on the line's first delivery, and reads what follows. One exchange then ends the
+//! superseded deliveries, and claims the one that remains. A long line takes several such rounds. Messages that
+//! arrive after the first round do not add a round, so a busy key cannot starve.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use super::setup::Setup;
+use crate::error::Result;
+use crate::message::Message;
+use crate::store::delivery::{DeliveryRow, Exchange, Followers};
+
+/// The most lines and deliveries in one round. Other workers wait for its write.
+const LINES_MAX: usize = 16;
+const ROWS_MAX: usize = 1_000;
+
+/// The claimed first delivery of a line.
+pub(super) struct Head {
+    pub(super) subscriber: usize,
+    pub(super) row: DeliveryRow,
+    pub(super) message: Message,
+    /// The seq at which the line ended in its first round.
+    until: Option<i64>,
+}
+
+/// A line that has deliveries to supersede.
+pub(super) struct Outdated {
+    pub(super) head: Head,
+    /// The seqs of the superseded deliveries behind the head.
+    pub(super) behind: Vec<i64>,
+    /// The size of the delivery that remains.
+    size: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Coalescer {
+    waiting: VecDeque<Head>,
+    reading: Vec<Head>,
+    outdated: Vec<Outdated>,
+    /// The lines whose remaining delivery the running exchange claims, each with its [`Head::until`].
+    claiming: BTreeMap<i64, i64>,
+}
+
+impl Coalescer {
+    /// How many of the subscriber's lines will need a handler shortly.
+    pub(super) fn len(&self, subscriber: usize) -> usize {
+        let heads = self
+            .waiting
+            .iter()
+            .chain(&self.reading)
+            .chain(self.outdated.iter().map(|one| &one.head));
+        heads.filter(|one| one.subscriber == subscriber).count()
+    }
+
+    /// Whether this delivery was claimed in the place of superseded ones.
+    pub(super) fn has_chosen(&self, row: &DeliveryRow) -> bool {
+        self.until(row).is_some()
+    }
+
+    fn until(&self, row: &DeliveryRow) -> Option<i64> {
+        self.claiming.get(&row.line?).copied()
+    }
+
+    pub(super) fn may_be_outdated(&self, row: &DeliveryRow) -> bool {
+        row.behind > 0 && self.until(row).is_none_or(|until| row.seq < until)
+    }
+
+    pub(super) fn add(&mut self, subscriber: usize, row: DeliveryRow, message: Message) {
+        self.waiting.push_back(Head { subscriber, until: self.until(&row), row, message });
+    }
+
+    /// Starts a round, if a line waits for one and the last round is over.
+    pub(super) fn begin_read(
+        &mut self,
+        setup: &Setup,
+    ) -> Option<impl Future<Output = Result<Vec<Followers>>> + use<>> {
+        if self.waiting.is_empty()
+            || !self.reading.is_empty()
+            || !self.outdated.is_empty()
+            || !self.claiming.is_empty()
+        {
+            return None;
+        }
+        self.reading.extend(self.waiting.drain(..self.waiting.len().min(LINES_MAX)));
+        let heads =
+            Vec::from_iter(self.reading.iter().map(|one| (one.row.line.unwrap_or(0), one.row.seq)));
+        let store = Arc::clone(&setup.deliveries);
+        Some(async move { store.followers(&heads, ROWS_MAX / heads.len()).await })
+    }
+
+    /// Returns the heads that nothing supersedes.
+    pub(super) fn end_read(&mut self, found: Vec<Followers>) -> Vec<Head> {
+        let (mut found, mut current) = (found.into_iter(), Vec::new());
+        for mut head in self.reading.drain(..) {
+            let Followers { rows, last_seq } = found.next().unwrap_or_default();
+            let alike = rows
+                .iter()
+                .take_while(|one| one.is_fresh && one.topic == head.row.names.topic)
+                .count();
+            if let Some((newest, older)) = rows[..alike].split_last() {
+                head.until.get_or_insert(last_seq);
+                let behind = older.iter().map(|one| one.seq).collect();
+                self.outdated.push(Outdated { head, behind, size: newest.size });
+            } else {
+                current.push(head);
+            }
+        }
+        current
+    }
+
+    /// Returns the deliveries to end, and the claims that the same exchange must make.
+    pub(super) fn begin_exchange(&mut self) -> Option<(Vec<Outdated>, Exchange)> {
+        let largest = self.outdated.iter().map(|one| one.size).max()?;
+        self.claiming
+            .extend(self.outdated.iter().filter_map(|one| one.head.row.line.zip(one.head.until)));
+        let plan = Exchange {
+            successors: self.claiming.keys().copied().collect(),
+            // A delivery that did not fit would start over, and a key with large messages could starve.
+            bytes_max: largest.saturating_mul(self.claiming.len()),
+            ..Exchange::default()
+        };
+        Some((std::mem::take(&mut self.outdated), plan))
+    }
+
+    pub(super) fn end_exchange(&mut self) {
+        self.claiming.clear();
+    }
+}

@@ -1,0 +1,80 @@
+//! Cron expressions, intervals and time zones.
+
+#![allow(clippy::unwrap_used, reason = "an unexpected error fails the test")]
+
+use std::time::Duration;
+
+use sendoff_core::schedule::Schedule;
+use sendoff_core::time::Timestamp;
+
+/// Checks the ticks after `start`, forwards and backwards.
+fn check(schedule: &Schedule, start: Timestamp, expected: &[Timestamp]) {
+    let found = std::iter::successors(Some(start), |at| schedule.next_after(*at)).skip(1);
+    assert_eq!(Vec::from_iter(found.take(expected.len())), expected, "{schedule}");
+    for pair in expected.windows(2) {
+        assert_eq!(schedule.latest(pair[1]), Some(pair[1]), "{schedule}");
+        assert_eq!(schedule.tick_at(pair[1]).since, pair[0], "{schedule}");
+    }
+}
+
+#[test]
+fn an_independent_implementation_finds_the_same_times() {
+    let cases = Vec::from_iter(include_str!("expected.txt").lines());
+    assert_eq!(cases.len(), 300);
+    for case in cases {
+        let [cron, zone, start, minutes] = Vec::from_iter(case.split('|')).try_into().unwrap();
+        let start: Timestamp = start.parse().unwrap();
+        let times = minutes
+            .split(' ')
+            .map(|one| start + Duration::from_secs(60) * one.parse::<u32>().unwrap());
+        check(&Schedule::cron(cron).unwrap().in_zone(zone).unwrap(), start, &Vec::from_iter(times));
+    }
+}
+
+#[test]
+fn ticks_follow_the_calendar() {
+    // The times are in UTC, and the first is the start.
+    for (cron, zone, times) in [
+        ("30 2 * * *", "Europe/Oslo", "2025-03-29T01:30 2025-03-30T01:00 2025-03-31T00:30"),
+        ("30 2 * * *", "Europe/Oslo", "2025-03-30T00:59:59.5 2025-03-30T01:00"),
+        ("30 2 * * *", "Europe/Oslo", "2025-10-25T00:30 2025-10-26T00:30 2025-10-27T01:30"),
+        ("30 * * * *", "Europe/Oslo", "2025-10-26T00:00 2025-10-26T00:30 2025-10-26T01:30"),
+        ("15 2 * * *", "Australia/Lord_Howe", "2024-10-05T00:00 2024-10-05T15:30 2024-10-06T15:15"),
+        ("30 23 * * SAT", "America/Nuuk", "2024-03-30T00:00 2024-03-31T01:00"),
+        ("0 12 30 * *", "Pacific/Apia", "2011-12-01T00:00 2011-12-30T10:00"),
+        ("0 0 29 2 */7", "UTC", "2089-01-01T00:00 2128-02-29T00:00"),
+        ("0 0 13 * 5", "UTC", "2026-12-05T00:00 2026-12-11T00:00 2026-12-13T00:00"),
+        ("0 0 * * SAT-SUN", "UTC", "2026-12-05T00:00 2026-12-06T00:00 2026-12-12T00:00"),
+        ("0 0 * * 1/2", "UTC", "2026-12-05T00:00 2026-12-06T00:00"),
+        ("1/4294967295\u{a0}* * * *", "UTC", "2026-12-01T13:01 2026-12-01T14:01"),
+        ("@monthly", "UTC", "2026-12-01T00:00 2027-01-01T00:00"),
+    ] {
+        let times = Vec::from_iter(times.split(' ').map(|at| format!("{at}Z").parse().unwrap()));
+        check(&Schedule::cron(cron).unwrap().in_zone(zone).unwrap(), times[0], &times[1..]);
+    }
+}
+
+#[test]
+fn invalid_schedules_are_refused() {
+    for cron in [
+        "",
+        "* * * *",
+        "0 0 3 * * *",
+        "60 * * * *",
+        "* 24 * * *",
+        "* * 0 * *",
+        "5-1 * * * *",
+        "*/0 * * * *",
+        "MON * * * *",
+        "@reboot",
+    ] {
+        assert!(Schedule::cron(cron).is_err(), "{cron}");
+    }
+    for zone in ["", "Oslo", "+01:00", "../zoneinfo/UTC"] {
+        assert!(Schedule::cron("@daily").unwrap().in_zone(zone).is_err(), "{zone}");
+    }
+    let year = 366 * 86_400_000;
+    let is_valid =
+        [999, 1_000, year, year + 1].map(|ms| Schedule::every(Duration::from_millis(ms)).is_ok());
+    assert_eq!(is_valid, [false, true, true, false]);
+}
