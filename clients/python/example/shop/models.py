@@ -1,4 +1,4 @@
-"""Invoices, receipts and shipments have no unique constraint: only the inbox prevents duplicates."""
+"""Invoices, receipts, shipments and reports have no unique constraint: only the inbox prevents duplicates."""
 
 from django.db import models
 
@@ -10,6 +10,7 @@ class Batch(models.Model):
 class Order(models.Model):
     batch = models.ForeignKey(Batch, on_delete=models.CASCADE)
     item = models.TextField()
+    placed_at = models.DateTimeField(auto_now_add=True)
 
 
 class Invoice(models.Model):
@@ -24,3 +25,9 @@ class Shipment(models.Model):
     batch = models.ForeignKey(Batch, on_delete=models.CASCADE)
     address = models.TextField()
     invoices = models.JSONField()
+
+
+class Report(models.Model):
+    since = models.DateTimeField()
+    until = models.DateTimeField()
+    orders = models.IntegerField()

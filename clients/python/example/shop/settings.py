@@ -24,5 +24,6 @@ INSTALLED_APPS = ["sendoff.django", "shop"]
 ROOT_URLCONF = "shop.views"
 WSGI_APPLICATION = "shop.wsgi.application"
 ALLOWED_HOSTS = ["127.0.0.1", "localhost"]
+USE_TZ = True
 DEBUG = True
 SECRET_KEY = "only an example"

@@ -1,4 +1,4 @@
-"""Handles the messages that follow from an order. The worker finds this module by its name."""
+"""Handles the messages that follow from an order, and writes a report. The worker finds this module by its name."""
 
 import os
 from datetime import timedelta
@@ -6,10 +6,10 @@ from typing import Any
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
-from sendoff import Context, Message, RetryAfter, barrier
+from sendoff import Context, Message, RetryAfter, Tick, barrier
 from sendoff.django import worker
 
-from .models import Invoice, Receipt, Shipment
+from .models import Invoice, Order, Receipt, Report, Shipment
 
 
 @worker.subscribe("billing", "orders.placed")
@@ -24,6 +24,12 @@ def ship(connection: Any, message: Message) -> None:
     batch = message.json()["barrier"]
     invoices = [member.result for member in barrier.results(connection, batch)]
     Shipment.objects.create(batch_id=batch, address=barrier.state(connection, batch), invoices=invoices)
+
+
+@worker.schedule("report", cron="0 3 * * MON-FRI", zone="Europe/Oslo")
+def report(_: Any, tick: Tick) -> None:
+    orders = Order.objects.filter(placed_at__gte=tick.since, placed_at__lt=tick.at)
+    Report.objects.create(since=tick.since, until=tick.at, orders=orders.count())
 
 
 def mail_receipt(_: Any, message: Message, context: Context) -> None:

@@ -1,10 +1,12 @@
 """How an application tests its messaging. Run with `manage.py test shop`."""
 
+from datetime import datetime, timezone
+
 from django.test import TransactionTestCase
 
 from sendoff.django import worker
 
-from .models import Invoice, Shipment
+from .models import Invoice, Order, Report, Shipment
 
 
 # On MySQL and SQLite, barriers need committed data. On PostgreSQL, a TestCase would do.
@@ -17,3 +19,12 @@ class ShopTest(TransactionTestCase):
         shipment = Shipment.objects.get()
         self.assertEqual(shipment.address, "1 Quay Street")
         self.assertCountEqual(shipment.invoices, Invoice.objects.values_list("pk", flat=True))
+
+    def test_the_report_on_monday_covers_the_weekend(self) -> None:
+        self.client.post(
+            "/batches/weekend", {"address": "1 Quay Street", "items": ["tent", "boat"]}, "application/json"
+        )
+        Order.objects.filter(item="tent").update(placed_at=datetime(2024, 1, 6, tzinfo=timezone.utc))
+
+        worker.run_tick("report", at=datetime(2024, 1, 8, 2, tzinfo=timezone.utc))
+        self.assertEqual(Report.objects.get().orders, 1)

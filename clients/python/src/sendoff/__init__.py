@@ -5,11 +5,13 @@ from ._drivers import Isolation, blocking
 from ._errors import BarrierRefused, InvalidDelivery, InvalidInput, NotInTransaction, Reject, RetryAfter, SendoffError
 from ._handler import handler
 from ._message import Message
+from ._own_transaction import send_in_own_transaction
 from ._schema import schema
 from ._settings import configure
 from ._webhook import verify
 from ._worker.blocking import Worker
 from ._worker.context import Context
+from ._worker.tick import Tick
 
 __all__ = [
     "BarrierRefused",
@@ -22,6 +24,7 @@ __all__ = [
     "Reject",
     "RetryAfter",
     "SendoffError",
+    "Tick",
     "Worker",
     "admit",
     "aio",
@@ -33,6 +36,7 @@ __all__ = [
     "schema",
     "send",
     "send_all",
+    "send_in_own_transaction",
     "send_once",
     "verify",
 ]

@@ -210,7 +210,10 @@ class Database:
 
     async def require_transaction(self) -> None:
         if not await self.in_transaction():
-            raise NotInTransaction(f"the connection is in autocommit mode and outside a transaction; {self.advice}")
+            raise NotInTransaction(
+                f"the connection is in autocommit mode and outside a transaction; {self.advice}, "
+                "or use send_in_own_transaction for a message that stands alone"
+            )
         self.writing = True
 
     @asynccontextmanager
@@ -416,7 +419,7 @@ class _SqlAlchemy(Database):
                 yield
                 own = getattr(self.bound, "sync_connection", self.bound)
                 # A connection that the session was given belongs to a caller's transaction.
-                if begun and (others := set(begun) - {own, session.bind, *_binds(session)}):
+                if begun and (others := set(begun) - {own, session.bind, *session_binds(session)}):
                     await self._call_sync(lambda: self._commit_first(others))
 
     @asynccontextmanager
@@ -484,7 +487,7 @@ async def session_connection(session: Any) -> Any:
 
     with suppress(UnboundExecutionError):
         return await resolve(session.connection())
-    binds = _binds(getattr(session, "sync_session", session))
+    binds = session_binds(getattr(session, "sync_session", session))
     if len(binds) != 1:
         raise InvalidInput(
             "the session is not bound to exactly one database; "
@@ -493,7 +496,7 @@ async def session_connection(session: Any) -> Any:
     return await resolve(session.connection(bind_arguments={"bind": binds.pop()}))
 
 
-def _binds(session: Any) -> set[Any]:
+def session_binds(session: Any) -> set[Any]:
     # The attribute is private before SQLAlchemy 2.1.
     return set((getattr(session, "binds", None) or getattr(session, "_Session__binds", {})).values())
 

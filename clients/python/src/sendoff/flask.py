@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any
 
 from flask import has_app_context
@@ -24,6 +24,13 @@ class Worker(blocking.Worker):
     def drain(self, connection: Any = None, /, *, advance: timedelta | None = None, attempt: int = 1) -> int:
         with self._session() as session:
             return super().drain(session if connection is None else connection, advance=advance, attempt=attempt)
+
+    def run_tick(
+        self, name: str, connection: Any = None, /, *, at: datetime, since: datetime | None = None, attempt: int = 1
+    ) -> int:
+        with self._session() as session:
+            connection = session if connection is None else connection
+            return super().run_tick(name, connection, at=at, since=since, attempt=attempt)
 
     def _release_connection(self) -> bool:
         return not self._db.session().in_transaction()

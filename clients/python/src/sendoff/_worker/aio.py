@@ -1,15 +1,17 @@
 """The worker for asynchronous connections."""
 
 import asyncio
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
 from .. import _values
+from .._message import Message
 from .._once import entering_async
 from .base import STOP_TIMEOUT, BaseWorker
 from .drain import drain, using
 from .handling import Resources
 from .signals import on_signal
+from .subscriber import Subscriber
 from .tasks import Tasks
 from .turns import Turns
 
@@ -69,6 +71,17 @@ class Worker(BaseWorker):
 
     async def drain(self, connection: Any, /, *, advance: timedelta | None = None, attempt: int = 1) -> int:
         """The asynchronous version of `sendoff.Worker.drain`."""
+        return await self._drain(connection, advance, attempt)
+
+    async def run_tick(
+        self, name: str, connection: Any, /, *, at: datetime, since: datetime | None = None, attempt: int = 1
+    ) -> int:
+        """The asynchronous version of `sendoff.Worker.run_tick`."""
+        return await self._drain(connection, None, attempt, await asyncio.to_thread(self._tick, name, at, since))
+
+    async def _drain(
+        self, connection: Any, advance: timedelta | None, attempt: int, tick: tuple[Subscriber, Message] | None = None
+    ) -> int:
         resources = Resources(using(connection), self._test_pool, self.around, is_async=True)
         return await drain(
             connection,
@@ -78,6 +91,7 @@ class Worker(BaseWorker):
             attempt,
             self._drained_store,
             lambda url: asyncio.to_thread(self._run_tasks, url),
+            tick,
         )
 
     async def __aenter__(self) -> "Self":

@@ -1,16 +1,15 @@
 """What the worker with threads and the worker with tasks share."""
 
-import json
 import os
-import subprocess
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, nullcontext
-from datetime import timedelta
+from datetime import datetime, timedelta, tzinfo
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from .._calls import check_runs
 from .._drivers import Database
-from .._errors import InvalidInput, SendoffError
+from .._errors import InvalidInput
+from .._message import Message
 from .._settings import settings
 from . import binary as _binary
 from . import pools, urls
@@ -19,6 +18,7 @@ from .handling import Around, Resources
 from .pool_link import PoolLink
 from .relay import Relay, Runners
 from .subscriber import Handler, Options, Subscriber
+from .tick import Timing, make_tick, timing
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
 Function = TypeVar("Function", bound=Handler)
 
 STOP_TIMEOUT = timedelta(seconds=30)
-_TASKS_SECONDS_MAX = 30
 
 
 class BaseWorker:
@@ -85,13 +84,61 @@ class BaseWorker:
         A third parameter gets the `Context`. With `transaction=False`, the handler gets the pool instead of a
         connection, and each message is delivered at least once.
         """
+        return self._add(name, topics, handler, options)
 
+    @overload
+    def schedule(
+        self,
+        name: str,
+        *,
+        cron: str | None = None,
+        zone: str | tzinfo | None = None,
+        every: timedelta | None = None,
+        **options: "Unpack[Options]",
+    ) -> Callable[[Function], Function]: ...
+
+    @overload
+    def schedule(
+        self,
+        name: str,
+        handler: Function,
+        *,
+        cron: str | None = None,
+        zone: str | tzinfo | None = None,
+        every: timedelta | None = None,
+        **options: "Unpack[Options]",
+    ) -> Function: ...
+
+    def schedule(
+        self,
+        name: str,
+        handler: Handler | None = None,
+        *,
+        cron: str | None = None,
+        zone: str | tzinfo | None = None,
+        every: timedelta | None = None,
+        **options: "Unpack[Options]",
+    ) -> Any:
+        """Has `handler(connection, tick)` apply each tick once, across all workers. Without `handler`, a decorator.
+
+        Give `cron`, whose `zone` defaults to UTC, or `every`. The rest is as for `subscribe`.
+        """
+        return self._add(name, [], handler, options, timing(cron, zone, every))
+
+    def _add(
+        self,
+        name: str,
+        topics: str | Iterable[str],
+        handler: Handler | None,
+        options: Options,
+        schedule: Timing | None = None,
+    ) -> Any:
         def add(handler: Function) -> Function:
             if self.running:
                 raise InvalidInput("the worker is running; subscribe before you start it")
             if any(other.name == name for other in self._subscribers):
                 raise InvalidInput(f"there is already a subscriber named {name}")
-            self._subscribers.append(Subscriber(name, topics, handler, options, self._adopt))
+            self._subscribers.append(Subscriber(name, topics, handler, options, self._adopt, schedule))
             return handler
 
         return add if handler is None else add(handler)
@@ -113,7 +160,8 @@ class BaseWorker:
 
     def _program(self) -> _binary.Program:
         has_new_options = any(subscriber.has_new_options for subscriber in self._subscribers)
-        return _binary.find(self.binary, (0, 1, 4 if has_new_options else 3))
+        uses = (f'subscriber "{one.name}" uses {one.new_feature}' for one in self._subscribers if one.new_feature)
+        return _binary.find(self.binary, (0, 1, 4 if has_new_options else 3), next(uses, None))
 
     async def _pool_url(self, calls_hooks: bool = True) -> str | None:
         return await urls.of_pool(pools.owner(self._pool), calls_hooks)
@@ -158,14 +206,10 @@ class BaseWorker:
         return await drained_store(db, [self._store(), await self._pool_url(calls_hooks=False)])
 
     def _run_tasks(self, store: str) -> None:
-        command = [self._program().path, "worker", "--run-tasks"]
-        try:
-            subprocess.check_output(
-                command, stdin=subprocess.DEVNULL, env=self._environment(store), timeout=_TASKS_SECONDS_MAX
-            )
-        except subprocess.TimeoutExpired:
-            raise SendoffError(f"barrier commands were not applied within {_TASKS_SECONDS_MAX} s", "relay") from None
-        except subprocess.CalledProcessError as failure:
-            lines = [json.loads(line) for line in failure.output.splitlines() if line.startswith(b"{")]
-            reason = next((line["error"] for line in lines if line.get("type") == "error"), "see standard error")
-            raise SendoffError(f"cannot apply barrier commands: {reason}", "relay") from None
+        _binary.run_worker(self._program(), ["--run-tasks"], "apply barrier commands", self._environment(store))
+
+    def _tick(self, name: str, at: datetime, since: datetime | None) -> tuple[Subscriber, Message]:
+        for subscriber in self._subscribers:
+            if subscriber.name == name and subscriber.schedule is not None:
+                return subscriber, make_tick(self._program(), name, subscriber.schedule, at, since)
+        raise InvalidInput(f"there is no schedule named {name}")

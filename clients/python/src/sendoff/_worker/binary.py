@@ -1,19 +1,21 @@
 """Finds the `sendoff` binary, and prepares its environment."""
 
+import json
 import os
 import platform
 import re
 import shutil
 import subprocess
 import sysconfig
-from collections.abc import Mapping
-from typing import NamedTuple
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
 
 from .._errors import SendoffError
 
 Path = str | os.PathLike[str]
 
 _VERSION_SECONDS_MAX = 10
+_RUN_SECONDS_MAX = 30
 _ADVICE = "install the sendoff-cli package of this client's version, or set SENDOFF_BINARY"
 
 
@@ -22,7 +24,8 @@ class Program(NamedTuple):
     protocol: int
 
 
-def find(given: Path | None, version_min: tuple[int, ...]) -> Program:
+def find(given: Path | None, version_min: tuple[int, ...], new_feature: str | None = None) -> Program:
+    """`new_feature` says which subscriber needs protocol 3, and why."""
     named = os.fspath(given or os.environ.get("SENDOFF_BINARY", ""))
     if named:
         path = shutil.which(named)
@@ -41,9 +44,36 @@ def find(given: Path | None, version_min: tuple[int, ...]) -> Program:
     except (OSError, subprocess.SubprocessError) as error:
         raise SendoffError(f"cannot run {path} ({error}); {_ADVICE}", "binary") from None
     match = re.match(rb"sendoff (\d+)\.(\d+)\.(\d+)", printed)
-    if match is None or (version := tuple(map(int, match.groups()))) < version_min:
+    version = tuple(map(int, match.groups())) if match else ()
+    if new_feature and version < (0, 1, 5):
+        raise SendoffError(f"{new_feature}, which needs sendoff 0.1.5 or later; {_ADVICE}", "binary")
+    if version < version_min:
         raise SendoffError(f"{path} is not sendoff {'.'.join(map(str, version_min))} or later; {_ADVICE}", "binary")
-    return Program(os.path.abspath(path), protocol=2 if version >= (0, 1, 4) else 1)
+    return Program(os.path.abspath(path), protocol=3 if new_feature else 2 if version >= (0, 1, 4) else 1)
+
+
+def run_worker(
+    program: Program, options: Sequence[str], purpose: str, variables: Mapping[str, str] | None = None
+) -> dict[str, Any]:
+    """Runs a `sendoff worker` that ends by itself, and returns its lines by their type."""
+    command = [program.path, "worker", *options]
+    try:
+        done = subprocess.run(
+            command,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            env=variables,
+            timeout=_RUN_SECONDS_MAX,
+            check=False,
+        )
+    except subprocess.TimeoutExpired:
+        raise SendoffError(f"cannot {purpose} within {_RUN_SECONDS_MAX} s", "relay") from None
+    parsed = (json.loads(line) for line in done.stdout.splitlines() if line.startswith(b"{"))
+    lines = {line.get("type"): line for line in parsed}
+    if done.returncode:
+        reason = lines["error"]["error"] if "error" in lines else "see standard error"
+        raise SendoffError(f"cannot {purpose}: {reason}", "relay")
+    return lines
 
 
 def environment(variables: Mapping[str, Path | None]) -> dict[str, str]:

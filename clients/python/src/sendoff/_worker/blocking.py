@@ -6,13 +6,14 @@ import queue
 import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
 from .. import _values
 from .._drivers import check_synchronous, run
 from .._errors import InvalidInput
 from .._log import log
+from .._message import Message
 from .._once import entering
 from . import forks, pools
 from .base import STOP_TIMEOUT, BaseWorker
@@ -20,7 +21,7 @@ from .drain import drain, using
 from .handling import Resources
 from .handover import Handover
 from .signals import on_signal
-from .subscriber import Handler
+from .subscriber import Handler, Subscriber
 from .threads import Threads
 from .turns import EndTurn, Turns
 
@@ -89,10 +90,23 @@ class Worker(BaseWorker):
         `advance` lets that much time pass for delays and deadlines. Handlers see `attempt`, and if the last one
         fails, `on_give_up` runs. Returns the number of calls.
         """
+        return self._drain(connection, advance, attempt)
+
+    def run_tick(
+        self, name: str, connection: Any, /, *, at: datetime, since: datetime | None = None, attempt: int = 1
+    ) -> int:
+        """For tests: runs one tick of the named schedule on this connection, and then drains as `drain` does."""
+        return self._drain(connection, None, attempt, self._tick(name, at, since))
+
+    def _drain(
+        self, connection: Any, advance: timedelta | None, attempt: int, tick: tuple[Subscriber, Message] | None = None
+    ) -> int:
         check_synchronous(connection)
         resources = Resources(using(connection), self._test_pool, self.around, is_async=False)
         return run(
-            drain(connection, resources, self._subscribers, advance, attempt, self._drained_store, self._run_tasks)
+            drain(
+                connection, resources, self._subscribers, advance, attempt, self._drained_store, self._run_tasks, tick
+            )
         )
 
     def __enter__(self) -> "Self":

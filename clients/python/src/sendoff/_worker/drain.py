@@ -18,6 +18,7 @@ from .._values import MICROSECOND, RESERVED_PREFIX
 from . import membership
 from .context import Context, isolated, start_span
 from .handling import Handling, Resources
+from .latest import superseded
 from .nesting import is_inside_transaction, savepoint
 from .subscriber import Subscriber
 from .summary import summary
@@ -47,11 +48,14 @@ async def drain(
     attempt: int,
     find_store: FindStore,
     run_tasks: RunTasks,
+    tick: tuple[Subscriber, Message] | None = None,
 ) -> int:
     left = 0 if advance is None else _values.duration("advance", advance) // MICROSECOND
     if left < 0:
         raise InvalidInput("advance must not be negative")
     state = _Drain(connection, resources, attempt, await is_inside_transaction(connection), find_store, run_tasks)
+    if tick:
+        await state.run_tick(*tick)
     rounds = 0
     while rounds < _ROUNDS_MAX and state.calls <= _CALLS_MAX:
         # Before the round, or a message that comes due just after it would be in neither.
@@ -112,14 +116,23 @@ class _Drain(Attempt):
         async with self._begin(db):
             yield db
 
+    async def run_tick(self, subscriber: Subscriber, message: Message) -> None:
+        is_last = subscriber.attempts_max is not None and self._attempt >= subscriber.attempts_max
+        # Under the schedule's own name, the inbox would keep a test from running the same time twice.
+        consumer = f"{subscriber.name}:{new_id()}"
+        await self._call(subscriber, consumer, Context(subscriber.name, message, self._attempt, is_last))
+
     async def round(self, subscribers: Sequence[Subscriber]) -> bool:
         """Handles what is due, and returns whether anything happened."""
         async with self._step() as db:
             due = await outbox(db, f"quarantined_at IS NULL AND (due_at IS NULL OR due_at <= {NOW[db.dialect]})")
         progressed = await self._run_barrier_tasks(due)
-        for seq, message in due.items():
-            if not message.topic.startswith((RESERVED_PREFIX, _COPY_PREFIX)):
-                progressed |= await self._handle(seq, message, subscribers)
+        waiting = {seq: one for seq, one in due.items() if not one.topic.startswith((RESERVED_PREFIX, _COPY_PREFIX))}
+        skipped = {subscriber: set(superseded(subscriber, waiting)) for subscriber in subscribers}
+        for seq, message in waiting.items():
+            if matching := [subscriber for subscriber in subscribers if subscriber.matches(message.topic)]:
+                await self._handle(seq, message, [one for one in matching if seq not in skipped[one]])
+                progressed = True
         return progressed
 
     async def until_next_due(self, microseconds_max: int) -> int:
@@ -138,10 +151,7 @@ class _Drain(Attempt):
                     f"UPDATE {db.name(table)} SET {column} = {column} - {amount} WHERE {column} > {NOW[db.dialect]}"
                 )
 
-    async def _handle(self, seq: int, message: Message, subscribers: Sequence[Subscriber]) -> bool:
-        matching = [subscriber for subscriber in subscribers if subscriber.matches(message.topic)]
-        if not matching:
-            return False
+    async def _handle(self, seq: int, message: Message, subscribers: Sequence[Subscriber]) -> None:
         batch = message.headers.get(BATCH_HEADER)
         is_cancelled = False
         if batch:
@@ -152,7 +162,7 @@ class _Drain(Attempt):
                     headers = {name: value for name, value in message.headers.items() if name != BATCH_HEADER}
                     batch, message = None, replace(message, headers=headers)
         errors = ["cancelled" if is_cancelled else None]
-        for subscriber in [] if is_cancelled else matching:
+        for subscriber in [] if is_cancelled else subscribers:
             attempts_max = subscriber.attempts_max or (_MEMBER_ATTEMPTS_MAX if batch else None)
             is_last = attempts_max is not None and self._attempt >= attempts_max
             context = Context(subscriber.name, replace(message, due_at=None), self._attempt, is_last)
@@ -161,7 +171,6 @@ class _Drain(Attempt):
             await _delete(db, seq)
             if batch:
                 await insert(db, command("report", batch, members=[message.id], error=next(filter(None, errors), None)))
-        return True
 
     async def _call(self, subscriber: Subscriber, consumer: str, context: Context) -> str | None:
         """Returns the error of a member that has failed for good, and raises any other."""

@@ -16,6 +16,7 @@ from .._once import Attempt, Enter, StrictStack
 from .._spans import Span
 from .context import Context, Work, current, isolated
 from .subscriber import Subscriber
+from .tick import decode_tick
 from .turns import EndTurn
 
 # Returns a context manager, which may be asynchronous in `sendoff.aio`.
@@ -89,7 +90,8 @@ class Handling:
     async def _call(self, db: Any, message: Message) -> None:
         context = self._context(message)
         [span] = (span for span, one in zip(self.spans, self.contexts, strict=True) if one is context)
-        handler = partial(call, self.subscriber.handler, db, message, is_async=self.resources.is_async)
+        given = message if self.subscriber.schedule is None else decode_tick(message)
+        handler = partial(call, self.subscriber.handler, db, given, is_async=self.resources.is_async)
         async with StrictStack() as stack:
             stack.enter_context(span.active())
             stack.callback(current.reset, current.set(context))

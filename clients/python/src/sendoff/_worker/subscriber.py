@@ -10,6 +10,7 @@ from .._drivers import Isolation
 from .._errors import InvalidInput
 from .._once import Consumer
 from .parameters import Parameters
+from .tick import Timing
 
 Handler = Callable[..., object]
 
@@ -29,6 +30,9 @@ class Options(TypedDict, total=False):
     backoff_first: timedelta | None
     backoff_max: timedelta | None
     on_give_up: Handler | None
+    continue_after_give_up: bool
+    latest: bool
+    wait: timedelta | None
 
 
 class Subscriber(Consumer):
@@ -39,6 +43,7 @@ class Subscriber(Consumer):
         handler: Handler,
         options: Options,
         adopt: Callable[[Handler], Handler],
+        schedule: Timing | None = None,
     ) -> None:
         self.handler = adopt(handler)
         super().__init__(name, self.handler)
@@ -46,11 +51,13 @@ class Subscriber(Consumer):
             raise InvalidInput("a subscriber's name must be 1 to 64 ASCII letters, digits, - and _")
         listed = [topics] if isinstance(topics, str) else topics
         patterns = [_values.pattern(pattern) for pattern in listed]
-        if not patterns:
+        if not patterns and schedule is None:
             raise InvalidInput("a subscriber needs a topic pattern")
         self._topics = re.compile("|".join(map(_expression, patterns)))
-        fields = _fields(options)
-        self.registration = {"name": self.name, "topics": patterns, **fields}
+        fields, newer = _fields(options), _fields_of_protocol_3(options, schedule)
+        self.registration = {"name": self.name, "topics": patterns, **fields, **newer}
+        self.schedule = schedule
+        self.new_feature = next((field.removesuffix("_ms") for field in newer), None)
         self.transaction = options.get("transaction", True)
         self.timeout = fields["timeout_ms"] / 1000
         self.attempts_max = fields.get("attempts_max")
@@ -60,7 +67,7 @@ class Subscriber(Consumer):
         self.parameters = Parameters(name, handler, self.transaction)
         inherited = Options(isolation=self.isolation)
         on_give_up = options.get("on_give_up")
-        self.giving_up = Subscriber(name, patterns, on_give_up, inherited, adopt) if on_give_up else None
+        self.giving_up = Subscriber(name, patterns, on_give_up, inherited, adopt, schedule) if on_give_up else None
 
     def matches(self, topic: str) -> bool:
         return self._topics.fullmatch(topic) is not None
@@ -93,6 +100,18 @@ def _fields(options: Options) -> dict[str, int]:
             raise InvalidInput("on_give_up must be a function")
         fields["give_up"] = True
     return fields
+
+
+def _fields_of_protocol_3(options: Options, schedule: Timing | None) -> dict[str, object]:
+    """Returns only those in use, so that other workers still run on an older binary. The binary checks them."""
+    wait = options.get("wait")
+    fields = {
+        "schedule": schedule,
+        "latest": options.get("latest"),
+        "wait_ms": None if wait is None else _values.duration("wait", wait) // _MILLISECOND,
+        "continue_after_give_up": options.get("continue_after_give_up"),
+    }
+    return {name: value for name, value in fields.items() if value is not None and value is not False}
 
 
 def _expression(pattern: str) -> str:

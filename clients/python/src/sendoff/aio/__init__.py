@@ -3,8 +3,20 @@
 from .._handler import async_handler as handler
 from .._inbox import admit
 from .._outbox import cancel, send, send_all, send_once
+from .._own_transaction import async_send_in_own_transaction as send_in_own_transaction
 from .._schema import migrate
 from .._worker.aio import Worker
 from . import barrier
 
-__all__ = ["Worker", "admit", "barrier", "cancel", "handler", "migrate", "send", "send_all", "send_once"]
+__all__ = [
+    "Worker",
+    "admit",
+    "barrier",
+    "cancel",
+    "handler",
+    "migrate",
+    "send",
+    "send_all",
+    "send_in_own_transaction",
+    "send_once",
+]

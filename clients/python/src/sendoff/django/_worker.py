@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS, close_old_connections, connections, reset_queries
@@ -35,6 +35,14 @@ class Worker(blocking.Worker):
             return super().drain(
                 connections[self.using] if connection is None else connection, advance=advance, attempt=attempt
             )
+
+    def run_tick(
+        self, name: str, connection: Any = None, /, *, at: datetime, since: datetime | None = None, attempt: int = 1
+    ) -> int:
+        autodiscover_modules("subscribers")
+        connection = connections[self.using] if connection is None else connection
+        with locale_restored():
+            return super().run_tick(name, connection, at=at, since=since, attempt=attempt)
 
     def _adopt(self, handler: Handler) -> Handler:
         checked = super()._adopt(handler)

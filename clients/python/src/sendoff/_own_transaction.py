@@ -1,0 +1,65 @@
+"""Sends for code that has no transaction."""
+
+import asyncio
+from collections.abc import Mapping
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, Any, TypedDict
+
+from ._drivers import database, run
+from ._errors import SendoffError
+from ._once import StrictStack
+from ._outbox import build_from, insert
+from ._own_connection import own_connection
+from ._spans import sending
+from ._values import Identifier
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+_WAIT_SECONDS_MAX = 30
+_LIMIT_LOCK_WAITS = (
+    f"SELECT set_config('lock_timeout', '{_WAIT_SECONDS_MAX}s', true) WHERE current_setting('lock_timeout') = '0'"
+)
+
+
+class SendOptions(TypedDict, total=False):
+    key: Identifier | None
+    json: Any
+    body: bytes | str | None
+    headers: Mapping[str, str] | None
+    id: Identifier | None
+    source: str | None
+    due_at: datetime | None
+    delay: timedelta | None
+
+
+def send_in_own_transaction(pool: Any, /, topic: str, **options: "Unpack[SendOptions]") -> str:
+    """Begins a transaction, sends a message and commits. Returns the message's id.
+
+    `pool` is what a `Worker` takes, or Django's connection. The message does not roll back with your other writes.
+    """
+    return run(_send(pool, topic, options, is_async=False))
+
+
+async def async_send_in_own_transaction(pool: Any, /, topic: str, **options: "Unpack[SendOptions]") -> str:
+    """The asynchronous version of `sendoff.send_in_own_transaction`."""
+    try:
+        # The pools of asyncpg and aiomysql would wait for the caller's connection forever.
+        return await asyncio.wait_for(_send(pool, topic, options, is_async=True), _WAIT_SECONDS_MAX)
+    except asyncio.TimeoutError as error:
+        raise SendoffError(
+            "send_in_own_transaction timed out; if the caller holds a connection or a transaction, use send", "busy"
+        ) from error
+
+
+async def _send(pool: Any, topic: str, options: SendOptions, is_async: bool) -> str:
+    message = build_from({"topic": topic, **options})
+    async with StrictStack() as stack:
+        db = await database(await own_connection(pool, stack, is_async))
+        with sending(db, [message]):
+            async with db.transaction():
+                if db.dialect == "postgres" and options.get("id") is not None:
+                    # The caller's open transaction may have sent the same id. The other databases limit that wait.
+                    await db.query(_LIMIT_LOCK_WAITS)
+                await insert(db, message)
+    return message.id

@@ -1,0 +1,156 @@
+"""Schedules, `latest` and `continue_after_give_up`, in a worker and in a drain."""
+
+import os
+from contextlib import nullcontext
+from datetime import datetime, timedelta, timezone
+from zoneinfo import ZoneInfo
+
+import drivers
+import pytest
+from applications import DRIVERS
+from drivers import add_effect, resolve, subscribe, wait
+from processes import eventually
+
+import sendoff
+from sendoff import Tick
+from sendoff._drivers import run
+from sendoff.testing import sent
+
+SECOND = timedelta(seconds=1)
+MONDAY = datetime(2027, 1, 4, 2, tzinfo=timezone.utc)
+FRIDAY = MONDAY - timedelta(days=3)
+WEEKDAYS = {"cron": "0 3 * * MON-FRI", "zone": ZoneInfo("Europe/Oslo")}
+# One of each database, and of each kind of worker.
+NAMES = ["sqlite3", "pymysql", "asyncpg", "django-postgres"] if drivers.FULL else ["sqlite3"]
+
+on_sqlite = pytest.mark.parametrize("driver", [drivers.PLAIN[2]], ids=["sqlite3"])
+on_each_kind = pytest.mark.parametrize(
+    "driver", [one for one in DRIVERS if one.name in NAMES], ids=lambda one: one.name
+)
+
+
+@pytest.fixture
+def worker(driver, store):
+    return driver.module.Worker(pytest.fail, store=store.url)
+
+
+def test_run_tick_runs_one_tick_and_what_it_sent(driver, connect, store, worker):
+    connection, ticks = connect(autocommit=True), []
+
+    async def report(connection, tick):
+        ticks.append(tick)
+        await resolve(driver.module.send(connection, "reports"))
+
+    worker.schedule("report", report if driver.is_async else lambda *given: run(report(*given)), **WEEKDAYS)
+    subscribe(worker, "mail", ">", lambda connection, _: add_effect(driver, connection, 1))
+    assert wait(worker.drain(connection, advance=timedelta(days=7))) == 0
+    assert wait(worker.run_tick("report", connection, at=MONDAY.astimezone(WEEKDAYS["zone"]))) == 2
+    assert wait(worker.run_tick("report", connection, at=MONDAY, since=MONDAY - SECOND)) == 2
+    assert (ticks, store.effects()) == ([Tick(MONDAY, FRIDAY), Tick(MONDAY, MONDAY - SECOND)], [1, 1])
+
+
+@on_sqlite
+def test_a_failed_tick_rolls_back_and_is_given_up(connection, store, worker, spans):
+    seen = []
+    worker.around = lambda context: nullcontext(seen.append((context.message.key, context.reason)))
+
+    @worker.schedule("report", every=SECOND, attempts_max=2, on_give_up=lambda _, tick: seen.append(tick))
+    def report(connection, tick):
+        connection.execute("INSERT INTO effects VALUES (1)")
+        raise KeyError
+
+    with pytest.raises(KeyError):
+        worker.run_tick("report", connection, at=MONDAY, attempt=2)
+    assert seen == [("report", None), ("report", "attempts"), Tick(MONDAY, MONDAY - SECOND)]
+    assert (store.effects(), len(spans())) == ([], 2)
+
+
+@drivers.slow
+@on_sqlite
+def test_a_tick_with_flask(store):
+    from flask import Flask
+    from flask_sqlalchemy import SQLAlchemy
+
+    from sendoff.flask import Worker
+
+    app = Flask("shop")
+    app.config["SQLALCHEMY_DATABASE_URI"] = store.url.replace(":", ":///", 1)
+    db = SQLAlchemy(app)
+    worker = Worker(app, db)
+    worker.schedule(
+        "poll", lambda *_: sendoff.send_in_own_transaction(db.session, "t"), every=SECOND, transaction=False
+    )
+    assert worker.run_tick("poll", at=MONDAY) == len(sent(store.connection)) == 1
+
+
+@on_each_kind
+def test_a_worker_ticks_coalesces_and_continues(shop):
+    ticks, calls = [], []
+
+    async def poll(_, tick, context):
+        await shop.complete(context, 1)
+        ticks.append(tick)
+
+    async def note(_, message, context):
+        calls.append(context.subscriber + message.id)
+        if message.id == "1":
+            raise sendoff.Reject("no address")
+
+    shop.own.schedule("poll", shop.handler(poll), every=SECOND, transaction=False)
+    shop.subscribe("search", "t", note, latest=True)
+    shop.subscribe("held", "t", note, latest=True, wait=timedelta(minutes=10))
+    shop.subscribe("mail", "t", note, continue_after_give_up=True)
+    shop.send("t", 1, 2, 3, key="k")
+    wait(shop.own.start())
+    eventually(lambda: len(ticks) >= 2 and len(calls) >= 4)
+    wait(shop.own.stop())
+    assert sorted(calls) == ["mail1", "mail2", "mail3", "search3"]
+    assert [tick.since for tick in ticks[1:]] == [tick.at for tick in ticks[:-1]]
+    assert len(shop.store.effects()) == len(ticks)
+
+
+@on_sqlite
+def test_a_drain_skips_only_what_is_superseded(connection, worker):
+    latest, every = [], []
+    worker.subscribe("search", ["a", "b"], lambda _, one: latest.append(int(one.id)), latest=True, wait=60 * SECOND)
+    worker.subscribe("audit", ["a", "c"], lambda _, one: every.append(int(one.id)))
+    lines = [("a", "k"), ("c", "k"), ("a", "other"), ("a", "k"), ("b", "k"), ("b", "k"), ("a", None), ("a", None)]
+    with connection:
+        sendoff.send_all(connection, [{"id": n, "topic": topic, "key": key} for n, (topic, key) in enumerate(lines)])
+        sendoff.barrier.fan_out(connection, "batch", [{"id": 8, "topic": "b", "key": "k"}])
+        sendoff.send(connection, "b", id=9, key="k")
+        sendoff.send(connection, "b", id=10, key="k", delay=timedelta(days=1))
+    worker.drain(connection)
+    assert (latest, every) == ([2, 3, 5, 6, 7, 8, 9], [0, 1, 2, 3, 6, 7])
+    assert [message.id for message in sent(connection)] == ["10"]
+
+
+@on_sqlite
+def test_mistakes_are_refused_by_name(connection, worker):
+    worker.schedule("report", lambda *_: None, cron="0 3 * * *", zone="Europe/Olso")
+    for call in (worker.start, lambda: worker.run_tick("report", connection, at=MONDAY)):
+        with pytest.raises(sendoff.SendoffError, match="Europe/Olso"):
+            call()
+    with pytest.raises(sendoff.InvalidInput, match="no schedule named other"):
+        worker.run_tick("other", connection, at=MONDAY)
+    with pytest.raises(sendoff.InvalidInput, match="time zone"):
+        worker.run_tick("report", connection, at=MONDAY.replace(tzinfo=None))
+    with pytest.raises(sendoff.InvalidInput, match="every must be a timedelta"):
+        worker.schedule("poll", every=5)
+
+
+@on_sqlite
+@pytest.mark.parametrize("feature", ["schedule", "latest", "wait", "continue_after_give_up"])
+def test_an_old_binary_is_refused_by_name(worker, tmp_path, feature):
+    old = tmp_path / "sendoff"
+    old.write_text("#!/bin/sh\necho sendoff 0.1.4\n")
+    old.chmod(0o755)
+    worker.binary = os.environ.get("SENDOFF_TEST_RELEASED_BINARY", old)
+    worker.subscribe("plain", "t", lambda *_: None, latest=False, wait=None, continue_after_give_up=False)
+    assert worker._program().protocol == 2
+    if feature == "schedule":
+        worker.schedule("new", lambda *_: None, every=SECOND)
+    else:
+        worker.subscribe("new", "t", lambda *_: None, **{feature: SECOND if feature == "wait" else True})
+    with pytest.raises(sendoff.SendoffError, match=f'subscriber "new" uses {feature}, which needs sendoff 0.1.5'):
+        wait(worker.start())
