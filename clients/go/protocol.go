@@ -31,6 +31,7 @@ type outgoing struct {
 	Error       string          `json:"error,omitempty"`
 	Detail      string          `json:"detail,omitempty"`
 	Stack       string          `json:"stack,omitempty"`
+	Tick        *namedTick      `json:"tick,omitempty"`
 
 	isEnd bool // Marks the end of the relay's input, and is not written.
 }
@@ -40,4 +41,10 @@ type poolDescription struct {
 	Dialect   string `json:"dialect"`
 	Schema    string `json:"schema,omitempty"`
 	MustMatch bool   `json:"must_match,omitempty"`
+}
+
+// namedTick is the tick that a line `drain` asks for.
+type namedTick struct {
+	Name string `json:"name"`
+	Tick
 }

@@ -25,7 +25,7 @@ type relay struct {
 	ctx       context.Context
 	ready     chan struct{}
 	isHealthy atomic.Bool
-	mismatch  atomic.Pointer[string] // The error of the latest line `drained`.
+	refusal   atomic.Pointer[string] // The error of the latest line `drained`.
 	drained   atomic.Int64           // Counts the lines `drained`,
 	progress  chan struct{}          // and tells of each.
 	drains    int64                  // Counts the lines `drain`.
@@ -59,14 +59,14 @@ func launch(ctx context.Context, p program, start outgoing, receive func(*relay,
 	r.send(start)
 	go r.write(input)
 	go func() {
-		reported := r.read(output, receive)
+		reported := r.read(output, start.Subscribers, receive)
 		end(fmt.Errorf("the relay ended: %w", cmp.Or(reported, command.Wait(), errors.New("it was stopped"))))
 	}()
 	return r, nil
 }
 
 // read returns the relay's own error, if it wrote one. It drops the incomplete last line of a killed relay.
-func (r *relay) read(output io.Reader, receive func(*relay, incoming)) (reported error) {
+func (r *relay) read(output io.Reader, subscribers []registration, receive func(*relay, incoming)) (reported error) {
 	reader := bufio.NewReaderSize(output, 64<<10)
 	for {
 		text, err := reader.ReadBytes('\n')
@@ -86,9 +86,9 @@ func (r *relay) read(output io.Reader, receive func(*relay, incoming)) (reported
 		case "health":
 			r.isHealthy.Store(line.Ready)
 		case "error":
-			reported = errors.New(line.Error)
+			reported = relayError(line.Error, subscribers)
 		case "drained":
-			r.mismatch.Store(&line.Error)
+			r.refusal.Store(&line.Error)
 			r.drained.Add(1)
 			offer(r.progress, struct{}{})
 		default:

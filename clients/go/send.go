@@ -25,6 +25,28 @@ func (c *Client[Tx]) Send(ctx context.Context, tx Tx, message Message) (string, 
 	return ids[0], nil
 }
 
+// SendInOwnTransaction is Send for code that has no transaction. It takes a connection from the pool, sends and commits.
+// The message does not roll back with the caller's other writes. The call gives up after 30 seconds.
+func (c *Client[Tx]) SendInOwnTransaction(ctx context.Context, message Message) (string, error) {
+	built, err := c.build(ctx, message)
+	if err != nil {
+		return "", err
+	}
+	// The caller itself may hold the pool's last connection, or a lock that the send needs.
+	ctx, cancel := context.WithTimeout(ctx, poolTime)
+	defer cancel()
+	ctx, end := c.traceSend(ctx, []Message{built})
+	err = c.apart(ctx, func(db driver.Executor) error { return c.insert(ctx, db, built) })
+	end(err)
+	switch {
+	case err == nil:
+		return built.ID, nil
+	case errors.Is(ctx.Err(), context.DeadlineExceeded) || strings.Contains(err.Error(), "database is locked"):
+		return "", fmt.Errorf("sendoff: SendInOwnTransaction timed out; if the caller holds a transaction, use Send: %w", err)
+	}
+	return "", err
+}
+
 // SendAll sends the messages in order, in one statement if they fit, and returns their ids.
 func (c *Client[Tx]) SendAll(ctx context.Context, tx Tx, messages []Message) ([]string, error) {
 	built, ids, err := c.buildAll(ctx, messages)

@@ -12,7 +12,8 @@ import (
 
 const defaultTimeout = time.Minute
 
-// Subscriber needs a Name, which identifies it in the database, and Topics. The relay checks it when the worker starts.
+// Subscriber needs a Name, which identifies it in the database, and Topics unless it is a schedule.
+// The relay checks it when the worker starts.
 type Subscriber struct {
 	Name string
 	// Topics are patterns, in which * matches one token and a final > one or more.
@@ -29,6 +30,12 @@ type Subscriber struct {
 	BatchMax int
 	// Isolation is the level of its transactions, including those of Complete and OnGiveUp. The default is the pool's.
 	Isolation sql.IsolationLevel
+	// Latest skips a waiting message if the next one of its key has the same topic.
+	Latest bool
+	// Wait holds an idle key's first message this long, so that later ones can supersede it. It needs Latest.
+	Wait time.Duration
+	// ContinueAfterGiveUp lets a key's later messages run after one is quarantined.
+	ContinueAfterGiveUp bool
 }
 
 // Subscription is a subscriber with its handlers.
@@ -36,6 +43,7 @@ type Subscription[Tx any] struct {
 	worker        *Worker[Tx]
 	options       Subscriber
 	inTransaction bool
+	schedule      *scheduleFields
 	handle        func(context.Context, Tx, *Delivery) error
 	giveUp        func(context.Context, Tx, *Delivery, GiveUp) error
 }
@@ -96,12 +104,18 @@ type registration struct {
 	AttemptsMax  int      `json:"attempts_max,omitempty"`
 	Concurrency  int      `json:"concurrency,omitempty"`
 	BatchMax     int      `json:"batch_max,omitempty"`
+
+	Schedule            *scheduleFields `json:"schedule,omitempty"`
+	Latest              bool            `json:"latest,omitempty"`
+	Wait                int64           `json:"wait_ms,omitempty"`
+	ContinueAfterGiveUp bool            `json:"continue_after_give_up,omitempty"`
 }
 
 func (s *Subscription[Tx]) registration() registration {
 	o := s.options
 	return registration{o.Name, append([]string{}, o.Topics...), s.inTransaction, s.giveUp != nil, s.timeout().Milliseconds(),
-		o.BackoffFirst.Milliseconds(), o.BackoffMax.Milliseconds(), o.AttemptsMax, o.Concurrency, o.BatchMax}
+		o.BackoffFirst.Milliseconds(), o.BackoffMax.Milliseconds(), o.AttemptsMax, o.Concurrency, o.BatchMax,
+		s.schedule, o.Latest, o.Wait.Milliseconds(), o.ContinueAfterGiveUp}
 }
 
 func (s *Subscription[Tx]) timeout() time.Duration { return cmp.Or(s.options.Timeout, defaultTimeout) }

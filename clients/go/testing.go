@@ -17,7 +17,29 @@ import (
 // Drain is for tests. It runs the subscribers until no committed message is left for them now, or returns a handler's
 // first error. If the worker is not running, Drain starts and stops it.
 // It fails if the relay and the pool reach different outboxes.
-func (w *Worker[Tx]) Drain(ctx context.Context) (err error) {
+func (w *Worker[Tx]) Drain(ctx context.Context) error { return w.drain(ctx, nil) }
+
+// RunTick is for tests. It runs one tick of the named schedule without waiting for its time, and then drains as Drain does.
+// The tick's Since is optional.
+func (w *Worker[Tx]) RunTick(ctx context.Context, name string, tick Tick) error {
+	tick = Tick{At: tick.At.UTC(), Since: tick.Since.UTC()}
+	if _, err := json.Marshal(tick); err != nil || tick.At.IsZero() {
+		return invalid("a tick needs At, and its times must be in the years 1 to 9999")
+	}
+	// A relay without schedules may be too old to know of ticks, and would ignore this one.
+	if !w.hasSchedule(name) {
+		return invalid("there is no schedule named %q", name)
+	}
+	return w.drain(ctx, &namedTick{name, tick})
+}
+
+func (w *Worker[Tx]) hasSchedule(name string) bool {
+	w.mutex.Lock()
+	defer w.mutex.Unlock()
+	return slices.ContainsFunc(w.subscriptions, func(s *Subscription[Tx]) bool { return s.options.Name == name && s.schedule != nil })
+}
+
+func (w *Worker[Tx]) drain(ctx context.Context, tick *namedTick) (err error) {
 	w.draining.Lock()
 	defer w.draining.Unlock()
 	failures := make(chan error, 1)
@@ -30,7 +52,7 @@ func (w *Worker[Tx]) Drain(ctx context.Context) (err error) {
 	}
 	current := r.current.Load()
 	current.drains++
-	current.send(outgoing{Type: "drain"})
+	current.send(outgoing{Type: "drain", Tick: tick})
 	for current.drained.Load() < current.drains || len(failures) > 0 {
 		select {
 		case <-current.progress:
@@ -42,8 +64,8 @@ func (w *Worker[Tx]) Drain(ctx context.Context) (err error) {
 			return ctx.Err()
 		}
 	}
-	if mismatch := *current.mismatch.Load(); mismatch != "" {
-		return fmt.Errorf("sendoff: %s", mismatch)
+	if refusal := *current.refusal.Load(); refusal != "" {
+		return fmt.Errorf("sendoff: %s", refusal)
 	}
 	return nil
 }

@@ -64,9 +64,7 @@ func (t *transaction[Tx]) runOn(ctx context.Context, session driver.Session[Tx],
 	keep := context.AfterFunc(ctx, session.Abort)
 	defer func() {
 		if keep() {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTime)
-			defer cancel()
-			t.lost.Store(session.Release(ctx))
+			t.lost.Store(releaseSession(ctx, session))
 		}
 	}()
 	opening, closing := t.postgresStatements(ctx)
@@ -106,13 +104,20 @@ func (t *transaction[Tx]) runOn(ctx context.Context, session driver.Session[Tx],
 	return err
 }
 
+// releaseSession rolls back even if ctx has ended.
+func releaseSession[Tx any](ctx context.Context, session driver.Session[Tx]) (lost bool) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTime)
+	defer cancel()
+	return session.Release(ctx)
+}
+
 // apart runs the client's own statements in a transaction that has no handler.
 func (c *Client[Tx]) apart(ctx context.Context, work func(driver.Executor) error) error {
 	session, err := c.driver.Acquire(ctx)
 	if err != nil {
 		return err
 	}
-	defer session.Release(ctx)
+	defer releaseSession(ctx, session)
 	isolation := sql.LevelDefault
 	if c.dialect == driver.Postgres {
 		isolation = sql.LevelReadCommitted // A serializable read could fail the handlers' transactions.

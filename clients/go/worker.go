@@ -49,7 +49,7 @@ type Worker[Tx any] struct {
 	draining      sync.Mutex
 }
 
-// NewWorker returns a worker without subscribers. Add them with Subscribe and SubscribeWithoutTx.
+// NewWorker returns a worker without subscribers. Add them with Subscribe, Schedule and their variants.
 func NewWorker[Tx any](client *Client[Tx], config WorkerConfig) *Worker[Tx] {
 	return &Worker[Tx]{client: client, config: config}
 }
@@ -149,7 +149,7 @@ func (w *Worker[Tx]) newRun(ctx context.Context, failures chan error) (*run[Tx],
 	if concurrency < 1 || concurrency > 1 && pool.Size > 0 && concurrency >= pool.Size {
 		return nil, invalid("Concurrency must be positive, and below the pool's size")
 	}
-	start := outgoing{Type: "start", Protocol: 2, Concurrency: concurrency, Subscribers: []registration{},
+	start := outgoing{Type: "start", Concurrency: concurrency, Subscribers: []registration{},
 		Pool: w.client.describePool(), Log: w.client.config.Logger != nil}
 	start.Pool.MustMatch = failures != nil // Only Drain collects failures.
 	for _, s := range w.subscriptions {
@@ -158,6 +158,7 @@ func (w *Worker[Tx]) newRun(ctx context.Context, failures chan error) (*run[Tx],
 		}
 		start.Subscribers = append(start.Subscribers, s.registration())
 	}
+	start.Protocol = protocolFor(start.Subscribers)
 	p := w.client.program(w.config.Binary, map[string]string{
 		"STORE": w.config.Store, "TO": w.config.To, "RELAY_LISTEN": w.config.Listen, "CONFIG": w.config.ConfigFile})
 	p.poolURL = pool.URL

@@ -43,6 +43,14 @@ func work(ctx context.Context, client *sendoff.Client[pgx.Tx]) error {
 		})
 	})
 
+	nightly := sendoff.Timing{Cron: "0 3 * * MON-FRI", Zone: "Europe/Oslo"}
+	sendoff.Schedule(worker, sendoff.Subscriber{Name: "report"}, nightly,
+		func(ctx context.Context, tx pgx.Tx, d *sendoff.Delivery, tick sendoff.Tick) error {
+			_, err := tx.Exec(ctx, `INSERT INTO reports SELECT $1::timestamptz, $2::timestamptz, count(*)
+				FROM orders WHERE placed_at >= $1 AND placed_at < $2`, tick.Since, tick.At)
+			return err
+		})
+
 	return worker.Run(ctx)
 }
 

@@ -75,7 +75,7 @@ func (gormDriver) Executor(tx *gorm.DB) driver.Executor {
 	case gorm.TxCommitter:
 		return driver.SQL{On: tx.Statement.ConnPool}
 	}
-	return refusal{fmt.Errorf("%w: the *gorm.DB is not a transaction; pass the one from Transaction or Begin", sendoff.ErrInvalid)}
+	return refusal{fmt.Errorf("%w: the *gorm.DB is not a transaction; pass the one from Transaction or Begin, or use SendInOwnTransaction", sendoff.ErrInvalid)}
 }
 
 // refusal fails every statement.

@@ -67,7 +67,7 @@ func (d connDriver) Pool(context.Context) (driver.Pool, error) {
 
 func (d connDriver) Acquire(context.Context) (driver.Session[pgx.Tx], error) {
 	if d.conn.PgConn().TxStatus() != idle {
-		return nil, errors.New("sendoff: the connection is in another transaction, so the handler cannot commit")
+		return nil, errors.New("sendoff: the connection is in another transaction, so this call cannot commit its own")
 	}
 	return newSession(d.conn, nil), nil
 }

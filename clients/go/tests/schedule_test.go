@@ -1,0 +1,113 @@
+package tests
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"gorm.io/gorm"
+
+	"sendoff"
+)
+
+var (
+	weekdays = sendoff.Timing{Cron: "0 3 * * MON-FRI", Zone: "Europe/Oslo"}
+	monday   = time.Date(2027, 1, 4, 2, 0, 0, 0, time.UTC)
+	friday   = monday.AddDate(0, 0, -3)
+)
+
+func ignoreTick(context.Context, *sendoff.Delivery, sendoff.Tick) error { return nil }
+
+func TestRunTickRunsOneTickAndWhatItSent(t *testing.T) { on(t, mainDrivers, runsTick, runsTick) }
+
+func TestRunTickWithGORM(t *testing.T) {
+	onlyInFull(t)
+	each(t, gormDrivers, func(d *database) { runsTick(withGORM(d, &gorm.Config{})) })
+}
+
+func runsTick[Tx any](a *app[Tx]) {
+	worker, ticks := a.recorder(sendoff.WorkerConfig{}), make(chan sendoff.Tick, 10)
+	sendoff.Schedule(worker, sendoff.Subscriber{Name: "report"}, weekdays, func(ctx context.Context, tx Tx, d *sendoff.Delivery, tick sendoff.Tick) error {
+		ticks <- tick
+		return errorOf(a.client.Send(ctx, tx, sendoff.Message{Topic: "jobs", JSON: d.Key}))
+	})
+	is(a.T, worker.RunTick(a.ctx, "report", sendoff.Tick{At: monday.In(time.FixedZone("", 3600))}), nil)
+	equal(a.T, receive(a.T, ticks), sendoff.Tick{At: monday, Since: friday})
+	again := sendoff.Tick{At: monday, Since: monday.Add(-time.Hour)}
+	is(a.T, worker.RunTick(a.ctx, "report", again), nil)
+	equal(a.T, a.effects(), []string{"report", "report"})
+	equal(a.T, receive(a.T, ticks), again)
+
+	is(a.T, worker.RunTick(a.ctx, "test", again), sendoff.ErrInvalid)
+	is(a.T, worker.RunTick(a.ctx, "report", sendoff.Tick{}), sendoff.ErrInvalid)
+	is(a.T, worker.RunTick(a.ctx, "report", sendoff.Tick{At: monday.AddDate(9000, 0, 0)}), sendoff.ErrInvalid)
+}
+
+func TestAScheduleGoesOnAfterATickIsGivenUp(t *testing.T) { on(t, mainDrivers, ticksOn, ticksOn) }
+
+func ticksOn[Tx any](a *app[Tx]) {
+	worker, ticks, givenUp := a.worker(sendoff.WorkerConfig{}), make(chan sendoff.Tick, 200), make(chan sendoff.Tick, 200)
+	sendoff.ScheduleWithoutTx(worker, sendoff.Subscriber{Name: "poll"}, sendoff.Timing{Every: time.Second},
+		func(_ context.Context, _ *sendoff.Delivery, tick sendoff.Tick) error {
+			ticks <- tick
+			return sendoff.Reject(nil)
+		}).OnGiveUp(func(_ context.Context, _ Tx, d *sendoff.Delivery, _ sendoff.GiveUp) error {
+		var tick sendoff.Tick
+		err := d.Decode(&tick)
+		givenUp <- tick
+		return err
+	})
+	a.start(worker)
+	first := receive(a.T, ticks)
+	equal(a.T, receive(a.T, givenUp), first)
+	equal(a.T, receive(a.T, ticks).Since, first.At)
+}
+
+func TestLatestAndContinueAfterGiveUp(t *testing.T) {
+	a := onPgx(t)
+	worker, topics := a.worker(sendoff.WorkerConfig{}), []string{"jobs"}
+	handler := func(_ context.Context, tx pgx.Tx, d *sendoff.Delivery, n int) error {
+		if d.Subscriber == "mail" && n == 0 {
+			return sendoff.Reject(errors.New("no address"))
+		}
+		return a.write(tx, fmt.Sprint(d.Subscriber, n))
+	}
+	sendoff.Subscribe(worker, sendoff.Subscriber{Name: "search", Topics: topics, Latest: true}, handler)
+	sendoff.Subscribe(worker, sendoff.Subscriber{Name: "held", Topics: topics, Latest: true, Wait: 10 * time.Minute}, handler)
+	sendoff.Subscribe(worker, sendoff.Subscriber{Name: "mail", Topics: topics, ContinueAfterGiveUp: true}, handler)
+	for n := range 3 {
+		must(a.client.SendInOwnTransaction(a.ctx, sendoff.Message{Topic: "jobs", Key: "k", JSON: n}))
+	}
+	a.start(worker)
+	a.await("SELECT name FROM effects ORDER BY name", "mail1", "mail2", "search2")
+}
+
+func TestABadScheduleOrAnOldBinaryIsRefusedByName(t *testing.T) {
+	a := onPgx(t)
+	worker := a.worker(sendoff.WorkerConfig{})
+	sendoff.ScheduleWithoutTx(worker, sendoff.Subscriber{Name: "report"}, sendoff.Timing{Cron: "0 3 * * *", Zone: "Europe/Olso"}, ignoreTick)
+	err := worker.Start(a.ctx)
+	contains(t, err, "report")
+	contains(t, err, "Europe/Olso")
+
+	old := sendoff.WorkerConfig{Binary: os.Getenv("SENDOFF_TEST_RELEASED_BINARY")}
+	if old.Binary == "" {
+		old.Binary = script(t, `head -n 1 | grep -q '"protocol":3' &&
+			echo '{"type":"error","error":"it needs protocol 3, and sendoff 0.1.4 has 2"}'`)
+	}
+	worker = a.recorder(old)
+	sendoff.ScheduleWithoutTx(worker, sendoff.Subscriber{Name: "report"}, weekdays, ignoreTick)
+	contains(t, worker.Start(a.ctx), `subscriber "report" uses Schedule, which needs sendoff 0.1.5 or later`)
+	for feature, s := range map[string]sendoff.Subscriber{"Latest": {Latest: true}, "Wait": {Wait: time.Second}, "ContinueAfterGiveUp": {ContinueAfterGiveUp: true}} {
+		worker = a.worker(old)
+		sendoff.SubscribeWithoutTx(worker, subscriber(s), ignoreTick)
+		contains(t, a.drain(worker), `subscriber "test" uses `+feature+",")
+	}
+
+	worker = a.recorder(sendoff.WorkerConfig{Binary: script(t, `head -n 1 | grep -q '"protocol":2' && exit 42`)})
+	contains(t, worker.Start(a.ctx), "exit status 42")
+}
