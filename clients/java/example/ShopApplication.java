@@ -10,9 +10,14 @@ import org.springframework.web.bind.annotation.RestController;
 import sendoff.Delivery;
 import sendoff.Sendoff;
 import sendoff.SendoffException;
+import sendoff.Tick;
 import sendoff.spring.SendoffListener;
+import sendoff.spring.SendoffSchedule;
 
-/** Takes orders, bills each one once and mails its receipt. `clients/java/test shop` runs it through a database restart and a kill. */
+/**
+ * Takes orders, bills each one once, mails its receipt and reports the revenue.
+ * `clients/java/test shop` runs it through a database restart and a kill.
+ */
 @SpringBootApplication
 @RestController
 public class ShopApplication {
@@ -54,5 +59,11 @@ public class ShopApplication {
         // A crash can repeat this call, so give a real mailer the message's id as an idempotency key.
         System.out.println("mailed the receipt of order " + order.id());
         delivery.transaction(() -> jdbc.update("INSERT INTO receipts VALUES (?)", order.id()));
+    }
+
+    @SendoffSchedule(name = "report", every = "${shop.report-every:1m}")
+    public void report(Tick tick) {
+        long cents = jdbc.queryForObject("SELECT cents FROM revenue", long.class);
+        jdbc.update("INSERT INTO reports VALUES (?, ?, ?)", tick.since().toEpochMilli(), tick.at().toEpochMilli(), cents);
     }
 }

@@ -4,6 +4,7 @@ import static sendoff.Json.field;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.time.Instant;
 import java.util.Base64;
 
 /** One message, as a worker's handler gets it. Use it only on the handler's thread. */
@@ -25,6 +26,13 @@ public final class Delivery {
 
     public Message message() {
         return message;
+    }
+
+    /** The tick, or null if the subscriber is not a schedule. */
+    public Tick tick() {
+        if (!owner.subscriber.isSchedule()) return null;
+        Object body = Json.read(message.text());
+        return new Tick(Instant.parse(field(body, "at")), Instant.parse(field(body, "since")));
     }
 
     public String subscriber() {

@@ -12,7 +12,9 @@ record JdbcTransactions(Connection connection) implements Transactions {
 
     @Override
     public <T> T write(Call<Connection, T> call) throws SQLException {
-        if (connection.getAutoCommit()) throw new SendoffException("no_transaction", "call setAutoCommit(false) first");
+        if (connection.getAutoCommit()) {
+            throw new SendoffException("no_transaction", "call setAutoCommit(false) first; to send alone, use sendInOwnTransaction");
+        }
         return call.on(connection);
     }
 

@@ -21,6 +21,12 @@ record Pool(Object source) {
         return pool;
     }
 
+    /** Looks behind the proxy with which Spring hands out the current transaction's connection. */
+    static DataSource outsideTransaction(DataSource dataSource) {
+        var pool = new Pool(dataSource);
+        return pool.is("TransactionAwareDataSourceProxy") ? (DataSource) pool.get("getTargetDataSource") : dataSource;
+    }
+
     int concurrency(Integer given) {
         int size = Stream.of("getMaximumPoolSize", "getMaxPoolSize", "getMaxTotal", "getMaxActive").map(this::get)
             .mapToInt(value -> value instanceof Integer number ? number : 0).max().orElse(0);

@@ -6,6 +6,9 @@ import javax.sql.DataSource;
 
 /** Gives each of a plain worker's threads a transaction of its own. */
 record PoolTransactions(DataSource dataSource, ThreadLocal<Connection> current) implements Transactions {
+    private static final String ACTIVE_TRANSACTION = "25001";
+    private static final ThreadLocal<Integer> SECONDS_MAX = ThreadLocal.withInitial(() -> 0);
+
     @Override
     public <T> T read(Call<Connection, T> call) throws SQLException {
         if (isOpen()) return call.on(current.get());
@@ -16,7 +19,10 @@ record PoolTransactions(DataSource dataSource, ThreadLocal<Connection> current) 
 
     @Override
     public <T> T write(Call<Connection, T> call) throws SQLException {
-        if (!isOpen()) throw new SendoffException("no_transaction", "call this on the handler's thread, inside its transaction");
+        if (!isOpen()) {
+            throw new SendoffException("no_transaction",
+                "call this on the handler's thread, inside its transaction; to send alone, use sendInOwnTransaction");
+        }
         return new JdbcTransactions(current.get()).write(call);
     }
 
@@ -28,6 +34,40 @@ record PoolTransactions(DataSource dataSource, ThreadLocal<Connection> current) 
     @Override
     public <T, E extends Exception> T atomically(Subscriber.Isolation level, Work<T, E> work) throws E {
         return withConnection(() -> new JdbcTransactions(current.get()).atomically(level, work));
+    }
+
+    @Override
+    public <T, E extends Exception> T separately(Work<T, E> write, int secondsMax) throws E {
+        Check.that(!isOpen(), "sendInOwnTransaction cannot run inside the handler's transaction; use send");
+        SECONDS_MAX.set(secondsMax);
+        try {
+            return withConnection(() -> {
+                Check.that(!Database.unchecked(this::hasUncommittedWork),
+                    "sendInOwnTransaction got a connection that is already in a transaction; pass the pool itself, or use send");
+                return new JdbcTransactions(current.get()).atomically(write);
+            });
+        } finally {
+            SECONDS_MAX.remove();
+        }
+    }
+
+    @Override
+    public int secondsLeft() {
+        return SECONDS_MAX.get();
+    }
+
+    /** A data source may hand out its caller's connection. Many pools also turn auto-commit off, so only the server can tell. */
+    private boolean hasUncommittedWork() throws SQLException {
+        if (current.get().getAutoCommit()) return false;
+        var db = Database.of(this, current.get(), "sendoff");
+        if (db.isPostgres()) return db.query("SELECT txid_current_if_assigned() IS NOT NULL", row -> row.getBoolean(1)).get(0);
+        try {
+            db.update("SET TRANSACTION READ WRITE");
+            return false;
+        } catch (SQLException error) {
+            if (!ACTIVE_TRANSACTION.equals(error.getSQLState())) throw error;
+            return true;
+        }
     }
 
     private <T, E extends Exception> T withConnection(Work<T, E> work) throws E {

@@ -64,10 +64,10 @@ final class Relay {
     }
 
     /** Completes with the relay's error, or with null. */
-    CompletableFuture<SendoffException> drain() {
+    CompletableFuture<SendoffException> drain(Map<String, Object> request) {
         var drained = new CompletableFuture<SendoffException>();
         drains.add(drained);
-        send(Map.of("type", "drain"));
+        send(request);
         return drained;
     }
 
@@ -80,7 +80,7 @@ final class Relay {
     }
 
     /** Reads until the process has ended, and returns why it did. */
-    SendoffException serve(Consumer<Object> deliver, LongConsumer abort, PoolRequests pool) {
+    SendoffException serve(Consumer<Object> deliver, LongConsumer abort, PoolRequests pool, Protocol protocol) {
         String reason = null;
         RUNNING.add(this);
         try (var output = process.inputReader(UTF_8)) {
@@ -98,7 +98,7 @@ final class Relay {
                         String error = Json.field(line, "error");
                         drains.remove().complete(error == null ? null : Binary.error("relay", error));
                     }
-                    case "error" -> reason = Json.field(line, "error");
+                    case "error" -> reason = protocol.explain(Json.field(line, "error"));
                     default -> { }
                 }
             }

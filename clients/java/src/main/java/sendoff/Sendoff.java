@@ -9,11 +9,14 @@ import java.util.Map;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Function;
 import java.util.function.Supplier;
+import javax.sql.DataSource;
 import sendoff.Transactions.Call;
 
 /** The outbox, inbox and barriers, in the application's transaction. Spring Boot provides a thread-safe bean. */
 public final class Sendoff {
     static final Log LOG = new Log(System.getLogger("sendoff"));
+    /** A send waits for an uncommitted message with the same id. If that is the caller's, the database sees no deadlock. */
+    private static final int OWN_TRANSACTION_SECONDS = 10;
     final Transactions transactions;
     final String schema;
     final Spans spans;
@@ -77,6 +80,24 @@ public final class Sendoff {
         if (message.id() == null) return sendAll(List.of(message)).get(0);
         if (!sendOnce(message)) throw new SendoffException("duplicate", "the source has already used the id " + message.id());
         return message.id();
+    }
+
+    /**
+     * For code that has no transaction: begins one, sends and commits. The message is not tied to any other write.
+     * Inside a transaction on Sendoff's database it throws {@code invalid}, because {@link #send} belongs there.
+     */
+    public String sendInOwnTransaction(Message message) {
+        return transactions.separately(() -> send(message), OWN_TRANSACTION_SECONDS);
+    }
+
+    /** For plain JDBC: sends and commits on another connection of the pool. Under Spring, use the bean instead. */
+    public static String sendInOwnTransaction(DataSource dataSource, String source, Message message) {
+        return sendInOwnTransaction(dataSource, source, "sendoff", message);
+    }
+
+    public static String sendInOwnTransaction(DataSource dataSource, String source, String schema, Message message) {
+        var transactions = new PoolTransactions(Pool.outsideTransaction(dataSource), new ThreadLocal<>());
+        return new Sendoff(transactions, source, schema).sendInOwnTransaction(message);
     }
 
     /** Sends an object as JSON. The key may be null. */

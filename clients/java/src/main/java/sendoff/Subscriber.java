@@ -77,6 +77,21 @@ public final class Subscriber {
         return set("batch_max", value);
     }
 
+    /** Runs only the newest of a key's waiting messages of one topic. The handler should read the current state, not the body. */
+    public Subscriber latest() {
+        return set("latest", true);
+    }
+
+    /** With {@link #latest}, holds an idle key for this long after its first message. Later messages do not extend the wait. */
+    public Subscriber waitFor(Duration value) {
+        return set("wait_ms", value.toMillis());
+    }
+
+    /** Lets a key's later messages run while one of its messages is quarantined. */
+    public Subscriber continueAfterGiveUp() {
+        return set("continue_after_give_up", true);
+    }
+
     /** Is applied once for each quarantine, in a transaction of its own. See {@link Delivery#giveUp}. */
     public Subscriber onGiveUp(Worker.Handler value) {
         return onGiveUp(value, null);
@@ -87,6 +102,14 @@ public final class Subscriber {
         onGiveUp = value;
         giveUpIsolation = level;
         return set("give_up", value != null);
+    }
+
+    Subscriber schedule(Schedule value) {
+        return set("schedule", value.fields);
+    }
+
+    boolean isSchedule() {
+        return options.containsKey("schedule");
     }
 
     private Subscriber set(String name, Object value) {

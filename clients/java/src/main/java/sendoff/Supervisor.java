@@ -22,6 +22,7 @@ final class Supervisor {
     /** For each subscriber's handlers that ignore their timeout. It exceeds the 100 hung calls that the relay allows. */
     private static final int SPARE_THREADS = 128;
     private final Worker worker;
+    private final Protocol protocol;
     private final Map<String, Object> start;
     private final Semaphore turns;
     private final int concurrency;
@@ -40,8 +41,10 @@ final class Supervisor {
         this.concurrency = concurrency;
         this.isForDrain = isForDrain;
         pool = new PoolRequests(worker);
+        protocol = Protocol.neededBy(worker.subscribers.values());
         var subscribers = worker.subscribers.values().stream().map(subscriber -> subscriber.options).toList();
-        start = new HashMap<>(Map.of("type", "start", "protocol", 2, "concurrency", concurrency, "log", true, "subscribers", subscribers));
+        start = new HashMap<>(Map.of("type", "start", "protocol", protocol.version(), "concurrency", concurrency, "log", true,
+            "subscribers", subscribers));
         turns = new Semaphore(concurrency, true);
     }
 
@@ -101,7 +104,7 @@ final class Supervisor {
             current.ready.thenRun(() -> started.complete(null));
             started.completeOnTimeout(null, START_SECONDS, SECONDS);
             return current.serve(line -> dispatch(new Attempt(worker, current, turns, line)),
-                id -> attempts.forEach(attempt -> attempt.abortIf(current, id)), pool);
+                id -> attempts.forEach(attempt -> attempt.abortIf(current, id)), pool, protocol);
         } catch (RuntimeException error) {
             return error;
         }

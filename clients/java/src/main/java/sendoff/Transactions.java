@@ -29,6 +29,11 @@ public interface Transactions {
         throw new SendoffException("invalid", getClass().getName() + " cannot set an isolation level");
     }
 
+    /** Runs one write and commits it, apart from any transaction of the caller. Throws {@code invalid} if it cannot. */
+    default <T, E extends Exception> T separately(Work<T, E> write, int secondsMax) throws E {
+        throw new SendoffException("invalid", "sendInOwnTransaction needs a DataSource or Spring's bean, not a single connection");
+    }
+
     /** Runs a cleanup in a transaction of its own once the current one has committed. Returns false if that is not supported. */
     default boolean afterCommit(Call<Connection, ?> cleanup) {
         return false;

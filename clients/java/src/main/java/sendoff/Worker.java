@@ -3,6 +3,7 @@ package sendoff;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
@@ -36,6 +37,12 @@ public final class Worker implements AutoCloseable {
     @FunctionalInterface
     public interface Handler {
         void apply(Delivery delivery) throws Exception;
+    }
+
+    /** Has the same outcomes as a {@link Handler}. */
+    @FunctionalInterface
+    public interface TickHandler {
+        void apply(Delivery delivery, Tick tick) throws Exception;
     }
 
     @FunctionalInterface
@@ -75,6 +82,11 @@ public final class Worker implements AutoCloseable {
         var added = new Subscriber(Check.name("subscriber's name", name), topics, handler);
         Check.that(subscribers.putIfAbsent(name, added) == null, "two subscribers are called " + name + "; give one several topics");
         return added;
+    }
+
+    /** Calls the handler for each tick, in a transaction in which it is applied once across all replicas. */
+    public Subscriber schedule(String name, Schedule schedule, TickHandler handler) {
+        return subscribe(name, List.of(), delivery -> handler.apply(delivery, delivery.tick())).schedule(schedule);
     }
 
     /** How many handlers hold a transaction at once. The default is half of the pool, and at most 8. */
@@ -174,6 +186,24 @@ public final class Worker implements AutoCloseable {
      * A worker that is not running is started for the call, and then stopped.
      */
     public void drain(Duration limit) throws Exception {
+        drain(Map.of("type", "drain"), limit);
+    }
+
+    /** For tests: runs one tick of a schedule as if it were due at that time, and then drains for up to a minute. */
+    public void runTick(String name, Instant at) throws Exception {
+        runTick(name, at, null);
+    }
+
+    /** Also sets {@link Tick#since}. With null, the relay chooses it. */
+    public void runTick(String name, Instant at, Instant since) throws Exception {
+        // A worker without schedules may have an older relay, which would ignore the tick.
+        Check.that(subscribers.containsKey(name) && subscribers.get(name).isSchedule(), "the worker has no schedule called " + name);
+        var tick = new HashMap<>(Map.of("name", name, "at", at.toString()));
+        if (since != null) tick.put("since", since.toString());
+        drain(Map.of("type", "drain", "tick", tick), DRAIN_WAIT);
+    }
+
+    private void drain(Map<String, Object> request, Duration limit) throws Exception {
         Check.that(!sendoff.transactions.isOpen(), "drain sees only committed messages, so it cannot run inside a transaction;"
             + " remove @Transactional from the test, or commit first");
         boolean wasRunning = supervisor != null;
@@ -181,7 +211,7 @@ public final class Worker implements AutoCloseable {
         try {
             Relay relay = supervisor.relay();
             var late = new SendoffException("timeout", "the worker has not drained in " + limit.toMillis() + " ms; see the relay's log");
-            Object first = CompletableFuture.anyOf(firstError.get(), relay.drain(), relay.ended)
+            Object first = CompletableFuture.anyOf(firstError.get(), relay.drain(request), relay.ended)
                 .completeOnTimeout(late, limit.toMillis(), MILLISECONDS).get();
             if (first != null) firstError.set(new CompletableFuture<>());
             rethrow((Throwable) first);

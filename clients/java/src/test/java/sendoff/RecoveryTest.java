@@ -108,7 +108,7 @@ class RecoveryTest {
             .filter(entry -> !new File(entry).getName().matches(UNUSED)).forEach(path::add);
         Path log = folder.resolve(port + ".log");
         var command = new ProcessBuilder(System.getProperty("java.home") + "/bin/java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
-            "-cp", String.join(File.pathSeparator, path), "shop.ShopApplication", "--server.port=" + port,
+            "-cp", String.join(File.pathSeparator, path), "shop.ShopApplication", "--server.port=" + port, "--shop.report-every=1s",
             "--spring.datasource.url=" + server.url, "--spring.datasource.username=root", "--sendoff.worker.binary=" + Fixture.BINARY);
         command.environment().keySet().removeIf(name -> name.startsWith("SENDOFF_"));
         shop = command.redirectErrorStream(true).redirectOutput(log.toFile()).start();
@@ -144,5 +144,15 @@ class RecoveryTest {
             assertEquals(expected, jdbc.queryForList("SELECT order_id FROM " + table + " ORDER BY order_id", Integer.class), table);
         }
         assertEquals(IntStream.range(0, orders).map(id -> id % 10).sum(), jdbc.queryForObject("SELECT cents FROM revenue", int.class));
+        assertReports(jdbc);
+    }
+
+    /** Each report begins where the previous one ended, so no tick was lost or applied twice. */
+    private static void assertReports(JdbcTemplate jdbc) throws InterruptedException {
+        Fixture.await(() -> !jdbc.queryForList("SELECT 1 FROM reports JOIN revenue ON total_cents = cents").isEmpty());
+        var reports = jdbc.queryForList("SELECT since_ms, at_ms FROM reports ORDER BY at_ms");
+        for (int index = 1; index < reports.size(); index++) {
+            assertEquals(reports.get(index - 1).get("at_ms"), reports.get(index).get("since_ms"), reports::toString);
+        }
     }
 }

@@ -3,9 +3,11 @@ package sendoff.spring;
 import static java.lang.System.Logger.Level.DEBUG;
 
 import java.io.IOException;
+import java.lang.annotation.Annotation;
 import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.stream.Stream;
 import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.aop.framework.autoproxy.AutoProxyUtils;
 import org.springframework.aop.scope.ScopedProxyUtils;
@@ -17,13 +19,24 @@ import org.springframework.core.type.classreading.SimpleMetadataReaderFactory;
 import org.springframework.util.ClassUtils;
 import sendoff.SendoffException;
 
-/** A bean's method that has {@link SendoffListener}. */
-record DeclaredListener(String bean, Class<?> type, Method method, SendoffListener options) {
-    private static final MethodIntrospector.MetadataLookup<SendoffListener> ANNOTATED =
-        method -> AnnotatedElementUtils.findMergedAnnotation(method, SendoffListener.class);
-
+/** A bean's method that has {@link SendoffListener} or {@link SendoffSchedule}. */
+record DeclaredListener(String bean, Class<?> type, Method method, Annotation options) {
     /** Looks at types, so that it finds lazy beans too. */
     static List<DeclaredListener> findAll(ConfigurableListableBeanFactory beans) {
+        return Stream.of(SendoffListener.class, SendoffSchedule.class).flatMap(kind -> findAll(beans, kind).stream()).toList();
+    }
+
+    boolean isSchedule() {
+        return options instanceof SendoffSchedule;
+    }
+
+    /** The annotation's name, for errors. */
+    String label() {
+        return "@" + options.annotationType().getSimpleName();
+    }
+
+    private static List<DeclaredListener> findAll(ConfigurableListableBeanFactory beans, Class<? extends Annotation> kind) {
+        MethodIntrospector.MetadataLookup<Annotation> annotated = method -> AnnotatedElementUtils.findMergedAnnotation(method, kind);
         var found = new ArrayList<DeclaredListener>();
         for (String name : beans.getBeanNamesForType(Object.class)) {
             Class<?> target = null;
@@ -31,11 +44,11 @@ record DeclaredListener(String bean, Class<?> type, Method method, SendoffListen
                 target = ScopedProxyUtils.isScopedTarget(name) ? null : targetClass(beans, name);
                 if (target == null) continue;
                 Class<?> type = ClassUtils.getUserClass(target);
-                MethodIntrospector.selectMethods(type, ANNOTATED)
+                MethodIntrospector.selectMethods(type, annotated)
                     .forEach((method, options) -> found.add(new DeclaredListener(name, type, method, options)));
             } catch (RuntimeException | LinkageError error) {
-                if (target != null && hasListenerInClassFile(ClassUtils.getUserClass(target))) {
-                    throw new SendoffException("invalid", "@SendoffListener on " + target.getName() + ": " + error);
+                if (target != null && isInClassFile(kind, ClassUtils.getUserClass(target))) {
+                    throw new SendoffException("invalid", "@" + kind.getSimpleName() + " on " + target.getName() + ": " + error);
                 }
                 // As for @EventListener: a library's bean may mention classes that are not there.
                 System.getLogger("sendoff").log(DEBUG, "cannot look for listeners in the bean " + name, error);
@@ -50,10 +63,10 @@ record DeclaredListener(String bean, Class<?> type, Method method, SendoffListen
         return AopUtils.isAopProxy(made) ? AopProxyUtils.ultimateTargetClass(made) : AutoProxyUtils.determineTargetClass(beans, name);
     }
 
-    private static boolean hasListenerInClassFile(Class<?> type) {
+    private static boolean isInClassFile(Class<? extends Annotation> kind, Class<?> type) {
         try {
             return new SimpleMetadataReaderFactory(type.getClassLoader()).getMetadataReader(type.getName()).getAnnotationMetadata()
-                .hasAnnotatedMethods(SendoffListener.class.getName());
+                .hasAnnotatedMethods(kind.getName());
         } catch (IOException noClassFile) {
             return false;
         }

@@ -14,17 +14,21 @@ import org.springframework.util.Assert;
 import sendoff.Delivery;
 import sendoff.Message;
 import sendoff.SendoffException;
+import sendoff.Tick;
 
 /** Makes the arguments of a listener's method from a delivery. */
 final class ListenerArguments {
     private final List<Function<Delivery, Object>> arguments = new ArrayList<>();
 
-    ListenerArguments(Class<?> beanType, Method method, Jackson jackson) {
-        long bodies = Stream.of(method.getParameterTypes()).filter(type -> type != Delivery.class && type != Message.class).count();
-        Assert.state(bodies <= 1, "it can take only one body, beside a Delivery and a Message");
+    ListenerArguments(DeclaredListener found, Method method, Jackson jackson) {
+        var bodies = Stream.of(method.getParameterTypes()).filter(type -> type != Delivery.class && type != Message.class).toList();
+        Assert.state(!found.isSchedule() || bodies.isEmpty() || bodies.equals(List.of(Tick.class)),
+            "it can take only a Tick, a Delivery and a Message");
+        Assert.state(bodies.size() <= 1, "it can take only one body, beside a Delivery and a Message");
         for (int index = 0; index < method.getParameterCount(); index++) {
             var parameter = new MethodParameter(method, index);
-            arguments.add(argument(GenericTypeResolver.resolveType(parameter.getGenericParameterType(), beanType), parameter, jackson));
+            Type type = GenericTypeResolver.resolveType(parameter.getGenericParameterType(), found.type());
+            arguments.add(found.isSchedule() && type == Tick.class ? Delivery::tick : argument(type, parameter, jackson));
         }
     }
 

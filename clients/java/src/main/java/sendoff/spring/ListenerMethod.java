@@ -37,7 +37,9 @@ final class ListenerMethod implements Worker.Handler {
     private final Isolation isolation;
 
     /** The method's own {@code @Transactional} overrides the subscriber's isolation level. */
-    ListenerMethod(Object bean, Class<?> type, Method method, boolean hasTransaction, Isolation level, ApplicationContext context) {
+    ListenerMethod(Object bean, DeclaredListener found, Method method, boolean hasTransaction, Isolation level,
+            ApplicationContext context) {
+        Class<?> type = found.type();
         // Each of these would let a message count as done apart from its work.
         Assert.state(method.getReturnType() == void.class, "it must return void");
         Assert.state(!AnnotatedElementUtils.hasAnnotation(method, Async.class) && !AnnotatedElementUtils.hasAnnotation(type, Async.class),
@@ -49,13 +51,13 @@ final class ListenerMethod implements Worker.Handler {
         this.bean = bean;
         invocable = AopUtils.selectInvocableMethod(method, bean.getClass());
         ReflectionUtils.makeAccessible(invocable);
-        arguments = new ListenerArguments(type, method, new Jackson(context));
+        arguments = new ListenerArguments(found, method, new Jackson(context));
         boolean joins = hasTransaction && declared != null;
         if (joins && namesAnotherManager(declared, context)) {
             joins = false;
             warn(method, "names another transaction manager, so its writes commit apart from the inbox and can be repeated");
         }
-        if (joins && declared.getTimeout() > 0) warn(method, "has a timeout that is ignored; set the timeout of @SendoffListener");
+        if (joins && declared.getTimeout() > 0) warn(method, "has a timeout that is ignored; set the timeout of " + found.label());
         int own = joins ? declared.getIsolationLevel() : TransactionDefinition.ISOLATION_DEFAULT;
         isolation = isolationOf(own).orElse(level);
     }

@@ -1,11 +1,8 @@
 package sendoff.spring;
 
-import java.lang.reflect.Method;
 import java.time.Duration;
-import java.util.Arrays;
 import java.util.HashSet;
 import java.util.Set;
-import java.util.function.Consumer;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.context.event.ApplicationReadyEvent;
@@ -17,13 +14,10 @@ import org.springframework.context.event.EventListener;
 import org.springframework.core.Ordered;
 import org.springframework.core.annotation.Order;
 import org.springframework.core.env.Environment;
-import org.springframework.util.Assert;
-import org.springframework.util.ReflectionUtils;
 import sendoff.SendoffException;
-import sendoff.Subscriber;
 import sendoff.Worker;
 
-/** Subscribes the beans' listeners, and runs the worker with the application. Without listeners it does nothing. */
+/** Subscribes the beans' listeners and schedules, and runs the worker with the application. Without any, it does nothing. */
 final class Listeners implements SmartInitializingSingleton, SmartLifecycle {
     private static final String NAME = "sendoffListeners";
     /** Below the web server's, so that no request sends before the subscribers are registered. */
@@ -53,9 +47,9 @@ final class Listeners implements SmartInitializingSingleton, SmartLifecycle {
             dependOn(found.bean(), dependencies);
             dependOn("sendoffWorker", dependencies);
             try {
-                subscribe(bean, found);
+                new Subscriptions(worker, context).add(bean, found);
             } catch (IllegalStateException | IllegalArgumentException | SendoffException error) {
-                throw new SendoffException("invalid", "@SendoffListener on " + found.type().getName() + "." + found.method().getName()
+                throw new SendoffException("invalid", found.label() + " on " + found.type().getName() + "." + found.method().getName()
                     + ": " + error.getMessage());
             }
         }
@@ -115,29 +109,5 @@ final class Listeners implements SmartInitializingSingleton, SmartLifecycle {
         if (!visited.add(name)) return;
         beans.registerDependentBean(name, NAME);
         for (String dependency : beans.getDependenciesForBean(name)) dependOn(dependency, visited);
-    }
-
-    private void subscribe(Object bean, DeclaredListener found) {
-        SendoffListener given = found.options();
-        var level = ListenerMethod.isolationOf(given.isolation().value()).orElse(null);
-        var handler = new ListenerMethod(bean, found.type(), found.method(), given.transaction(), level, context);
-        Subscriber subscriber = worker.subscribe(settings.resolveRequiredPlaceholders(given.name()),
-            Arrays.stream(given.topics()).map(settings::resolveRequiredPlaceholders).toList(), handler).isolation(handler.isolation());
-        if (!given.transaction()) subscriber.withoutTransaction();
-        if (given.concurrency() != 0) subscriber.concurrency(given.concurrency());
-        if (given.attemptsMax() != 0) subscriber.attemptsMax(given.attemptsMax());
-        if (given.batchMax() != 0) subscriber.batchMax(given.batchMax());
-        duration(given.timeout(), subscriber::timeout);
-        duration(given.backoffFirst(), subscriber::backoffFirst);
-        duration(given.backoffMax(), subscriber::backoffMax);
-        if (given.onGiveUp().isEmpty()) return;
-        Method[] named = ReflectionUtils.getUniqueDeclaredMethods(found.type(), each -> each.getName().equals(given.onGiveUp()));
-        Assert.state(named.length == 1, "onGiveUp must name exactly one method of the bean");
-        var giveUp = new ListenerMethod(bean, found.type(), named[0], true, handler.isolation(), context);
-        subscriber.onGiveUp(giveUp, giveUp.isolation());
-    }
-
-    private void duration(String text, Consumer<Duration> option) {
-        if (!text.isEmpty()) option.accept(DurationStyle.detectAndParse(settings.resolveRequiredPlaceholders(text)));
     }
 }

@@ -38,6 +38,15 @@ public @interface SendoffListener {
 
     String backoffMax() default "";
 
+    /** Runs only the newest of a key's waiting messages of one topic. */
+    boolean latest() default false;
+
+    /** With {@link #latest}, holds an idle key for this long after its first message. */
+    String waitFor() default "";
+
+    /** Lets a key's later messages run while one of its messages is quarantined. */
+    boolean continueAfterGiveUp() default false;
+
     /** The name of another method of the bean, which takes the same kinds of parameters. A body that does not decode is null. */
     String onGiveUp() default "";
 }

@@ -12,7 +12,7 @@ import org.springframework.core.env.Environment;
 import sendoff.Sendoff;
 import sendoff.Worker;
 
-/** Runs the methods that have {@link SendoffListener}. Test slices leave this out. */
+/** Runs the methods that have {@link SendoffListener} or {@link SendoffSchedule}. Test slices leave this out. */
 @AutoConfiguration(after = SendoffAutoConfiguration.class)
 public class SendoffWorkerAutoConfiguration {
     /** It is lazy and has no condition, so that a listener without a Sendoff bean fails the start, and nothing else does. */

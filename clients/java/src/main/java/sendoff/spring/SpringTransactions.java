@@ -109,6 +109,19 @@ public final class SpringTransactions implements Transactions {
     }
 
     @Override
+    public <T, E extends Exception> T separately(Work<T, E> write, int secondsMax) throws E {
+        if (finished.contains(holder())) return write.run(); // It commits alone, on the finished transaction's connection.
+        // Callers that each hold a connection and wait for a second one can exhaust the pool.
+        if (isOpen() && holder() != null && !isAfterCompletion()) {
+            throw new SendoffException("invalid",
+                "sendInOwnTransaction cannot run inside a transaction; call it afterwards, or use send in a read-write transaction");
+        }
+        var definition = new DefaultTransactionDefinition(TransactionDefinition.PROPAGATION_REQUIRES_NEW);
+        definition.setTimeout(secondsMax);
+        return run(definition, write);
+    }
+
+    @Override
     public boolean afterCommit(Call<Connection, ?> cleanup) {
         requireWritable().cleanups.add(cleanup);
         return true;
@@ -228,7 +241,7 @@ public final class SpringTransactions implements Transactions {
         if (mark != null) return mark;
         throw new SendoffException("no_transaction", "the innermost transaction must be open, read-write and on Sendoff's database;"
             + " add @Transactional, use a plain @EventListener for events,"
-            + " or move this call out of another manager's nested transaction, such as Kafka's");
+            + " or move this call out of another manager's nested transaction, such as Kafka's; to send alone, use sendInOwnTransaction");
     }
 
     /** Recognizes the listener that the constructor adds. */

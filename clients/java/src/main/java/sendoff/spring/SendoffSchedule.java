@@ -1,0 +1,51 @@
+package sendoff.spring;
+
+import java.lang.annotation.Documented;
+import java.lang.annotation.ElementType;
+import java.lang.annotation.Retention;
+import java.lang.annotation.RetentionPolicy;
+import java.lang.annotation.Target;
+import org.springframework.transaction.annotation.Isolation;
+
+/**
+ * Runs a bean's method on a schedule, in one replica at a time. It returns void, and takes any of a {@link sendoff.Tick}, a
+ * {@link sendoff.Delivery} and a {@link sendoff.Message}. Set either {@link #cron} or {@link #every}.
+ * Strings may have placeholders, and durations are written like {@code 30s}. See {@link sendoff.Subscriber} for the options.
+ */
+@Documented
+@Retention(RetentionPolicy.RUNTIME)
+@Target(ElementType.METHOD)
+public @interface SendoffSchedule {
+    /** Identifies the schedule in the database, so keep it across deploys. */
+    String name();
+
+    /** Five fields, such as {@code 0 3 * * MON-FRI}. Unlike in {@code @Scheduled}, there is none for seconds. */
+    String cron() default "";
+
+    /** The zone of {@link #cron}, such as {@code Europe/Oslo}. The default is UTC, not the JVM's zone. */
+    String zone() default "";
+
+    /** An interval of a second or more. */
+    String every() default "";
+
+    boolean transaction() default true;
+
+    /** A level in the method's {@code @Transactional} overrides this one. */
+    Isolation isolation() default Isolation.DEFAULT;
+
+    /** Ticks never overlap, whatever this is. */
+    int concurrency() default 0;
+
+    int attemptsMax() default 0;
+
+    int batchMax() default 0;
+
+    String timeout() default "";
+
+    String backoffFirst() default "";
+
+    String backoffMax() default "";
+
+    /** The name of another method of the bean, which takes the same kinds of parameters. */
+    String onGiveUp() default "";
+}
