@@ -92,3 +92,25 @@ async fn a_key_can_wait_for_retries_and_go_on_after_giving_up() {
     shop.run(&taking(&shop, 0).attempts_max(2).continue_after_give_up(), 20).await;
     assert_eq!(shop.calls(), "a-fails/1 a-fails/2! a-1/1 a-2/1");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_option_frees_a_key_that_is_blocked_already() {
+    let shop = Shop::with("a-bad a-1").await;
+    shop.run(&taking(&shop, 0), 3).await;
+    assert_eq!(shop.calls(), "a-bad/1");
+    shop.run(&taking(&shop, 0).continue_after_give_up(), 3).await;
+    assert_eq!(shop.calls(), "a-bad/1 a-1/1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_key_whose_failures_are_superseded_is_failing() {
+    let shop = Shop::with("").await;
+    let hanging = taking(&shop, 60).latest().timeout(SECOND * 6).backoff_first(SECOND / 100);
+    join!(shop.run(&hanging, 30), async {
+        for n in 1..30 {
+            send_at(&shop, 1, &format!("a-{n}")).await;
+        }
+        let all = SubscriberStatus::read(&*shop.store.deliveries().unwrap(), 10).await.unwrap();
+        assert_eq!((all[0].state(), all[0].retrying), (SubscriberState::Failing, 0));
+    });
+}

@@ -212,3 +212,14 @@ async fn a_test_gets_only_the_ticks_that_it_asks_for() {
     worker.run(sleep(SECOND * 15)).await;
     assert_eq!(report.done(), "490..500");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_schedule_whose_failed_ticks_are_replaced_at_once_is_failing() {
+    let report = Report::new().await;
+    let hanging = report.working(2, |_, _| Ok(60)).timeout(SECOND * 6);
+    join!(report.shop.run(&hanging, 31), async {
+        sleep(SECOND * 30).await;
+        let status = report.status().await;
+        assert_eq!((status.state(), status.retrying), (SubscriberState::Failing, 0));
+    });
+}

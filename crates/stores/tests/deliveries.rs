@@ -48,7 +48,7 @@ impl Subject for Memory {
     }
 }
 
-pub(crate) struct Sqlite(tempfile::TempDir);
+pub(crate) struct Sqlite(pub(crate) tempfile::TempDir);
 
 #[async_trait]
 impl Subject for Sqlite {
@@ -68,7 +68,7 @@ impl Subject for Sqlite {
     }
 }
 
-pub(crate) struct MySql(String);
+pub(crate) struct MySql(pub(crate) String);
 
 #[async_trait]
 impl Subject for MySql {
@@ -117,7 +117,7 @@ impl<E: Environment> Subject for Postgres<E> {
 }
 
 impl<E: Environment> Postgres<E> {
-    async fn execute(&self, sql: &str) {
+    pub(crate) async fn execute(&self, sql: &str) {
         let (client, connection) =
             tokio_postgres::connect(&self.0, tokio_postgres::NoTls).await.unwrap();
         tokio::spawn(connection);

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use sendoff_conformance::delivery::Subject;
+use sendoff_conformance::servers::mysql_execute;
 use sendoff_core::backend::Store;
 use sendoff_core::consumer::HandlerError;
 use sendoff_core::schedule::{Schedule, Tick};
-use sendoff_core::step::{Handled, Step};
 use sendoff_core::store::Which;
 use sendoff_core::store::delivery::{HistoryOf, Original, SubscriberStatus};
 use sendoff_core::worker::{Subscriber, has_work, remove_subscriber, run_now};
@@ -19,9 +19,34 @@ use sendoff_core::{ErrorKind, Outbox, Worker};
 use tokio::time::{sleep, timeout};
 
 use crate::deliveries::{MySql, Postgres, Sqlite};
-use crate::environment::{Direct, Pooled};
+use crate::environment::{Direct, Environment, Pooled};
 
-async fn migrated<S: Subject>() -> (S, Store) {
+trait Database: Subject {
+    async fn run(&self, sql: &str);
+}
+
+impl Database for Sqlite {
+    async fn run(&self, sql: &str) {
+        rusqlite::Connection::open(self.0.path().join("shop.db"))
+            .unwrap()
+            .execute_batch(sql)
+            .unwrap();
+    }
+}
+
+impl Database for MySql {
+    async fn run(&self, sql: &str) {
+        mysql_execute(&self.0, sql).unwrap();
+    }
+}
+
+impl<E: Environment> Database for Postgres<E> {
+    async fn run(&self, sql: &str) {
+        self.execute(&sql.replace("sendoff_", "sendoff.")).await;
+    }
+}
+
+async fn migrated<S: Database>() -> (S, Store) {
     let subject = S::empty().await.unwrap();
     let store = subject.open().unwrap();
     store.admin().migrate().await.unwrap();
@@ -46,14 +71,8 @@ async fn until<F: Future<Output = bool>>(condition: impl Fn() -> F) {
 }
 
 /// Records a message in the inbox, as a handler does whose worker then dies.
-async fn mark_applied(store: &Store, subscriber: &str, source: &str, id: &str) {
-    let handled = Handled { consumer: subscriber.into(), source: source.into(), id: id.into() };
-    store
-        .scripts()
-        .unwrap()
-        .commit(&Step { handled: Some(handled), ..Step::default() })
-        .await
-        .unwrap();
+async fn mark_applied(database: &impl Database, subscriber: &str, source: &str, id: &str) {
+    database.run(&format!("INSERT INTO sendoff_inbox (consumer, source, id) VALUES ('{subscriber}', '{source}', '{id}')")).await;
 }
 
 async fn ended(store: &Store, subscriber: &str, outcome: &str) -> Vec<String> {
@@ -70,7 +89,7 @@ async fn ended(store: &Store, subscriber: &str, outcome: &str) -> Vec<String> {
     ids
 }
 
-async fn replicas_share_ticks<S: Subject>() {
+async fn replicas_share_ticks<S: Database>() {
     let ((subject, store), calls) = (migrated::<S>().await, Arc::new(Mutex::new(Vec::new())));
     let (recorded, schedule) = (calls.clone(), Schedule::every(Duration::from_secs(1)).unwrap());
     let report =
@@ -93,15 +112,15 @@ async fn replicas_share_ticks<S: Subject>() {
     let tick = run_now(&store, "report").await.unwrap();
     let status = SubscriberStatus::read(&*store.deliveries().unwrap(), 10).await.unwrap().remove(0);
     assert_eq!((status.waiting, status.schedule.unwrap().last_at), (1, Some(tick.at)));
-    mark_applied(&store, "report", Tick::SOURCE, &tick.id("report")).await;
+    mark_applied(&subject, "report", Tick::SOURCE, &tick.id("report")).await;
     let refusal = async || run_now(&store, "report").await.unwrap_err().kind();
     assert_eq!(refusal().await, ErrorKind::Conflict, "an applied tick must not be replaced");
     remove_subscriber(&store, "report").await.unwrap();
     assert_eq!(refusal().await, ErrorKind::NotFound);
 }
 
-async fn only_plain_repeats_are_superseded<S: Subject>() {
-    let (_subject, store) = migrated::<S>().await;
+async fn only_plain_repeats_are_superseded<S: Database>() {
+    let (subject, store) = migrated::<S>().await;
     let subscriber = |name, bad: &'static str| {
         let handler = move |delivery: sendoff_core::worker::Delivery, _| {
             std::future::ready(if delivery.message.id() == bad {
@@ -130,7 +149,7 @@ async fn only_plain_repeats_are_superseded<S: Subject>() {
             .await
             .unwrap();
     }
-    mark_applied(&store, "search", "shop", "b2").await;
+    mark_applied(&subject, "search", "shop", "b2").await;
     let names = ["search", "audit"].map(String::from);
     let has_handled = async |name, count| ended(&store, name, "handled").await.len() >= count;
     first

@@ -73,12 +73,14 @@ impl Schedule {
             return Err(Error::invalid(OPERATION, "an interval has no time zone")
                 .advice("use a cron expression"));
         };
-        let zone = TimeZone::get(name).or_else(|_| TimeZoneDatabase::bundled().get(name)).map_err(
-            |_| {
+        let zone = TimeZone::get(name)
+            .or_else(|_| TimeZoneDatabase::bundled().get(name))
+            .ok()
+            .filter(|zone| !zone.is_unknown())
+            .ok_or_else(|| {
                 Error::invalid(OPERATION, format!("the time zone {name:?} is unknown"))
                     .advice("use an IANA name, such as Europe/Oslo")
-            },
-        )?;
+            })?;
         Ok(Self(Times::Cron(expression, zone)))
     }
 

@@ -374,6 +374,8 @@ impl Engine {
                 for Head { subscriber, row, message, .. } in self.coalescer.end_read(found) {
                     self.buffer.push(subscriber, row, message, now);
                 }
+                // A handler may have paused its subscriber during the read.
+                self.release_unstarted(|_| false, now);
             }
             Event::Polled(result) => {
                 let polled = result.inspect_err(|_| self.poller.failed(now))?;

@@ -1,4 +1,4 @@
-//! Requeues what was quarantined because nobody took its topic, once someone does.
+//! Looks at the quarantine again after a deploy. A topic may have found a subscriber, and a subscriber may now let its keys go on.
 
 use super::setup::Setup;
 use crate::barrier::members::check_membership;
@@ -12,12 +12,16 @@ use crate::store::{MessageFilter, QuarantineReason, Which};
 const PAGE: u32 = 500;
 
 pub(super) async fn unwanted(setup: &Setup, all: &Subscribers) -> Result<()> {
-    let is_wanted_again = |row: &DeliveryRow| {
-        row.reason.as_deref() == Some(QuarantineReason::NoRoute.as_str())
-            && all.takes(&row.subscriber, &row.names.topic)
+    let reconsider = |row: &DeliveryRow| {
+        if row.reason.as_deref() == Some(QuarantineReason::NoRoute.as_str()) {
+            return all
+                .takes(&row.subscriber, &row.names.topic)
+                .then_some(Transition::Requeue { latest: None });
+        }
+        (row.line.is_some() && setup.continues_after_give_up(&row.subscriber))
+            .then_some(Transition::FreeKey)
     };
-    deliveries(setup, &|row| is_wanted_again(row).then_some(Transition::Requeue { latest: None }))
-        .await?;
+    deliveries(setup, &reconsider).await?;
     let (admin, mut filter) = (setup.store.outbox_admin(), MessageFilter::default());
     (filter.quarantined, filter.error, filter.rows_max) =
         (true, Some(NO_SUBSCRIBER.to_owned()), PAGE);

@@ -70,7 +70,7 @@ fn invalid_schedules_are_refused() {
     ] {
         assert!(Schedule::cron(cron).is_err(), "{cron}");
     }
-    for zone in ["", "Oslo", "+01:00", "../zoneinfo/UTC"] {
+    for zone in ["", "Oslo", "Etc/Unknown", "+01:00", "../zoneinfo/UTC"] {
         assert!(Schedule::cron("@daily").unwrap().in_zone(zone).is_err(), "{zone}");
     }
     let year = 366 * 86_400_000;

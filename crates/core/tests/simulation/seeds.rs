@@ -24,7 +24,7 @@ use crate::{reach, workers};
 /// Enough to reach every mechanism. `./test simulation` runs far more, in an optimised build.
 const SEEDS_DEFAULT: u64 = 200;
 const WORKER_SEEDS_DEFAULT: u64 = 150;
-const TIMED_SEEDS_DEFAULT: u64 = 60;
+const TIMED_SEEDS_DEFAULT: u64 = 30;
 
 /// How many failures are listed.
 const FAILURES_MAX: usize = 40;

@@ -118,9 +118,7 @@ class _Drain(Attempt):
 
     async def run_tick(self, subscriber: Subscriber, message: Message) -> None:
         is_last = subscriber.attempts_max is not None and self._attempt >= subscriber.attempts_max
-        # Under the schedule's own name, the inbox would keep a test from running the same time twice.
-        consumer = f"{subscriber.name}:{new_id()}"
-        await self._call(subscriber, consumer, Context(subscriber.name, message, self._attempt, is_last))
+        await self._call(subscriber, subscriber.name, Context(subscriber.name, message, self._attempt, is_last))
 
     async def round(self, subscribers: Sequence[Subscriber]) -> bool:
         """Handles what is due, and returns whether anything happened."""

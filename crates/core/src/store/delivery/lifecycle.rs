@@ -74,6 +74,8 @@ pub(crate) enum Transition {
     Quarantine(Quarantine),
     /// Quarantines the delivery at an operator's request, and lets its key go on.
     Withdraw,
+    /// Lets the key of a quarantined delivery go on.
+    FreeKey,
     /// Gives a quarantined delivery a fresh start. `latest` replaces the record of its latest failure.
     Requeue { latest: Option<FailedAttempt> },
 
@@ -173,6 +175,7 @@ impl Transition {
                 line: Order::FreesKey.new_line(row),
                 ..unchanged
             },
+            Self::FreeKey => Release { line: Order::FreesKey.new_line(row), ..unchanged },
             Self::Requeue { latest } => {
                 let earlier = row.failures.get(1..).unwrap_or_default();
                 Release {

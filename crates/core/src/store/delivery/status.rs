@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::activity::{Attempts, Period, Running};
 use super::admin::Snapshot;
 use super::exchange::Queues;
+use super::history::{EndedDelivery, HistoryOf};
 use super::line::Line;
 use super::row::DeliveryFilter;
 use super::schedule::{ScheduleRow, ScheduleState, ScheduleStatus};
@@ -28,7 +29,7 @@ const BEHIND_AFTER: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SubscriberState {
-    /// Its latest attempts have all failed, and their deliveries remain.
+    /// Its latest attempts have all failed, and their deliveries remain or were superseded.
     Failing,
     /// No live worker runs it.
     NoWorker,
@@ -136,6 +137,8 @@ pub struct SubscriberStatus {
     /// An operator's pause that holds some of its deliveries.
     held_by: Option<PauseScope>,
     failures_in_a_row: u64,
+    /// Newer ticks or messages replace its failed deliveries, so none stays to be counted as retrying.
+    replaces_failures: bool,
     failing_for: Duration,
     is_paused: bool,
 }
@@ -169,6 +172,12 @@ impl SubscriberStatus {
         let all = all.into_iter().map(|(name, one)| one.complete(name, snapshot, &queues));
         let mut all = Vec::from_iter(all);
         Self::add_schedules(&mut all, store, snapshot).await?;
+        for one in all.iter_mut().filter(|one| {
+            one.failures_in_a_row >= FAILURES_IN_A_ROW && one.waiting + one.running() > 0
+        }) {
+            one.replaces_failures =
+                one.schedule.is_some() || was_last_superseded(store, &one.name).await?;
+        }
         for one in all.iter_mut().filter(|one| one.is_one_message()) {
             let (subscriber, state) = (Some(one.name.clone()), Some(DeliveryState::Retrying));
             let filter = DeliveryFilter { subscriber, state, ..DeliveryFilter::first(1) };
@@ -296,6 +305,7 @@ impl SubscriberStatus {
     pub fn state(&self) -> SubscriberState {
         let mut running = self.workers.values().flat_map(|one| &one.oldest);
         let has_failures = self.retrying > 0
+            || self.replaces_failures
             || self.quarantined >= FAILURES_IN_A_ROW
             || running.any(|one| one.attempt > 1);
         if self.topics.is_empty() {
@@ -370,6 +380,10 @@ impl SubscriberStatus {
                 "restart the application, and give the handler's own calls a timeout; \
                  `sendoff subscribers show {name}` lists the calls and their hosts"
             ),
+            SubscriberState::Failing if self.replaces_failures => format!(
+                "fix the cause of its errors; \
+                 `sendoff messages list --subscriber {name} --state superseded` lists the runs that were replaced"
+            ),
             SubscriberState::Failing => "fix the cause of its errors, then retry or discard its messages".to_owned(),
             SubscriberState::NoWorker => format!(
                 "start the application that runs it; if it is gone for good, run \
@@ -409,4 +423,9 @@ impl SubscriberStatus {
             _ => Duration::ZERO,
         }
     }
+}
+
+async fn was_last_superseded(store: &dyn DeliveryStore, subscriber: &str) -> Result<bool> {
+    let last = store.history(HistoryOf::Subscriber(subscriber), i64::MAX, 1).await?.pop();
+    Ok(last.is_some_and(|one| one.outcome == EndedDelivery::SUPERSEDED))
 }

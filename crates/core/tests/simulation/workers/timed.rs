@@ -167,7 +167,12 @@ impl Model {
             };
             transaction.commit().await?;
             let mut audit = world.audit();
-            if row.ahead.is_some() || row.line.is_some() != message.key().is_some() {
+            // A transaction may start before its predecessor's result is stored.
+            let is_applied =
+                |id: &str| audit.timed.ticks.iter().any(|tick| tick.id("report") == id);
+            if row.ahead.as_ref().is_some_and(|(_, id, _)| !is_applied(id))
+                || row.line.is_some() != message.key().is_some()
+            {
                 audit.violations.push(format!("ran out of turn: {row:?}"));
             }
             audit.timed.ticks.extend(Tick::of(message));

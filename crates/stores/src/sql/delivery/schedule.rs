@@ -8,7 +8,7 @@ use sendoff_core::store::delivery::{
 
 use super::dialect::{Dialect, Param, Sql};
 use super::read::{self, number, text, time};
-use super::{Deliveries, Purpose, claim, history, locked};
+use super::{Deliveries, Purpose, claim, history};
 use crate::sql::value::Fields;
 
 #[async_trait]
@@ -25,11 +25,14 @@ impl ScheduleStore for Deliveries {
     async fn change_schedule(&self, change: &ScheduleChange) -> Result<bool> {
         let (dialect, row) = (self.dialect, &change.row);
         let replaced = change.tick.as_ref().and_then(|tick| tick.replaces.as_ref());
-        let mut statements =
-            Vec::from_iter(locked::fail_if_locked(dialect, |sql| position(sql, &row.name)));
-        statements.extend(
-            replaced.and_then(|old| locked::fail_if_locked(dialect, |sql| delivery(sql, old))),
-        );
+        let mut statements = Vec::new();
+        // Every worker retries a locked schedule. If each waited for the row, together they would keep the writers' lock.
+        if dialect != Dialect::Sqlite {
+            let lock = |rows| format!("SELECT 1 FROM {rows} FOR UPDATE NOWAIT");
+            statements.push(dialect.statement(|sql| lock(position(sql, &row.name))));
+            statements
+                .extend(replaced.map(|old| dialect.statement(|sql| lock(delivery(sql, old)))));
+        }
         let deciding = statements.len();
         statements.push(dialect.statement(|sql| store(sql, change, replaced)));
         // The further statements do nothing unless the row has its new version.

@@ -33,12 +33,7 @@ public @interface SendoffSchedule {
     /** A level in the method's {@code @Transactional} overrides this one. */
     Isolation isolation() default Isolation.DEFAULT;
 
-    /** Ticks never overlap, whatever this is. */
-    int concurrency() default 0;
-
     int attemptsMax() default 0;
-
-    int batchMax() default 0;
 
     String timeout() default "";
 

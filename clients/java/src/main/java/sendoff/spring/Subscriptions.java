@@ -27,9 +27,7 @@ record Subscriptions(Worker worker, ApplicationContext context) {
             : listen((SendoffListener) found.options(), handler);
         subscriber.isolation(handler.isolation());
         if (!hasTransaction) subscriber.withoutTransaction();
-        count(given.getInt("concurrency"), subscriber::concurrency);
         count(given.getInt("attemptsMax"), subscriber::attemptsMax);
-        count(given.getInt("batchMax"), subscriber::batchMax);
         duration(given.getString("timeout"), subscriber::timeout);
         duration(given.getString("backoffFirst"), subscriber::backoffFirst);
         duration(given.getString("backoffMax"), subscriber::backoffMax);
@@ -43,6 +41,8 @@ record Subscriptions(Worker worker, ApplicationContext context) {
 
     private Subscriber listen(SendoffListener given, Worker.Handler handler) {
         Subscriber subscriber = worker.subscribe(resolve(given.name()), Arrays.stream(given.topics()).map(this::resolve).toList(), handler);
+        count(given.concurrency(), subscriber::concurrency);
+        count(given.batchMax(), subscriber::batchMax);
         if (given.latest()) subscriber.latest();
         if (given.continueAfterGiveUp()) subscriber.continueAfterGiveUp();
         duration(given.waitFor(), subscriber::waitFor);
