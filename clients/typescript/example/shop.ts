@@ -1,4 +1,4 @@
-// A shop that invoices each order of a batch, and ships the batch once all are invoiced.
+// A shop that invoices each order of a batch, and ships the batch once all are invoiced. It reports its orders every night.
 // Run it with `DATABASE_URL=postgres://... node shop.ts`, and post a batch to /batches. With MAIL_URL, it also mails receipts.
 
 import { createServer, type IncomingMessage } from "node:http";
@@ -15,12 +15,13 @@ interface Batch {
 
 const pool = new Pool({ connectionString: process.env["DATABASE_URL"] });
 
-// Invoices, receipts and shipments have no unique constraints: only the inbox prevents duplicates.
+// Invoices, receipts, reports and shipments have no unique constraints: only the inbox prevents duplicates.
 await pool.query(`
   CREATE TABLE IF NOT EXISTS batches (batch text PRIMARY KEY);
-  CREATE TABLE IF NOT EXISTS orders (id serial PRIMARY KEY, batch text, item text);
+  CREATE TABLE IF NOT EXISTS orders (id serial PRIMARY KEY, batch text, item text, placed_at timestamptz DEFAULT now());
   CREATE TABLE IF NOT EXISTS invoices (order_id integer);
   CREATE TABLE IF NOT EXISTS receipts (order_id integer);
+  CREATE TABLE IF NOT EXISTS reports (since timestamptz, until timestamptz, orders integer);
   CREATE TABLE IF NOT EXISTS shipments (batch text, address text, items integer)`);
 await sendoff.migrate(pool);
 
@@ -57,6 +58,11 @@ worker.subscribe("shipping", "batches.done", async (tx, message) => {
   const address = await sendoff.barrier.state(tx, batch);
   const results = await sendoff.barrier.results(tx, batch);
   await tx.query("INSERT INTO shipments VALUES ($1, $2, $3)", [batch, address, results.length]);
+});
+
+// After an outage, one report covers all the nights that were missed.
+worker.schedule("report", { cron: "0 3 * * *", zone: "Europe/Oslo" }, async (tx, { since, at }) => {
+  await tx.query("INSERT INTO reports SELECT $1, $2, count(*) FROM orders WHERE placed_at >= $1 AND placed_at < $2", [since, at]);
 });
 
 const mailUrl = process.env["MAIL_URL"];

@@ -21,11 +21,12 @@ export function run<C extends Connection, T>(connection: C, start: (dialect: Dia
 }
 
 /** Runs an operation that must be part of the caller's transaction. On PostgreSQL its statements must suit `guarded`. */
-export function write<C extends Connection, T>(tx: C, start: (dialect: Dialect) => Operation<T>): Returned<C, T> {
+export function write<C extends Connection, T>(tx: C, start: (dialect: Dialect) => Operation<T>, advice?: string): Returned<C, T> {
   return run(tx, function* (dialect) {
     const driver = driverFor(tx);
     if (driver.inTransaction() === false) {
-      throw new NotInTransaction("this call needs an open transaction; it has ended, was not begun, or this is a pool");
+      const reason = "this call needs an open transaction; it has ended, was not begun, or this is a pool";
+      throw new NotInTransaction(advice ? `${reason}; ${advice}` : reason);
     }
     const operation = start(dialect);
     let step = operation.next();

@@ -31,7 +31,7 @@ export function send<C extends Connection>(tx: C, message: Message): Returned<C,
     const valid = buildMessage(message);
     yield* tracedSend(tx, [valid], insert(dialect, valid));
     return valid.id;
-  });
+  }, "to send without other writes, use sendInOwnTransaction");
 }
 
 /** Sends the messages in order, in one statement if they fit, and returns their ids. */

@@ -21,7 +21,7 @@ export interface Adapter<Tx extends object = object> {
 }
 
 /** The library's own adapters take part in supervision. */
-export type OwnAdapter = Omit<Adapter, "transaction"> & { transaction?: Transact | undefined };
+export type OwnAdapter = Omit<Adapter, "transaction"> & Pick<AsyncDriver, "transaction" | "borrow">;
 
 /** Nothing is known of an application's handles, so a handler that can be abandoned gets a fenced one. */
 export function custom(adapter: Adapter): AsyncDriver {
@@ -34,7 +34,7 @@ export function custom(adapter: Adapter): AsyncDriver {
     return isMysql && supervision?.isolation ? adapter.transaction!(fenced, supervision.isolation) : adapter.transaction!(fenced);
   };
   const ignoresIsolation = isMysql && adapter.transaction?.length === 1;
-  return { ...adapted(adapter as OwnAdapter), ignoresIsolation, transaction: adapter.transaction && transaction };
+  return { ...adapted(adapter as OwnAdapter), ignoresIsolation, borrow: undefined, transaction: adapter.transaction && transaction };
 }
 
 export function adapted(adapter: OwnAdapter): AsyncDriver {
@@ -51,5 +51,6 @@ export function adapted(adapter: OwnAdapter): AsyncDriver {
     execute: (statement) =>
       statement.needsTransaction && dialect === "postgres" && !inTransaction() ? guarded(execute, statement) : execute(statement),
     transaction: adapter.transaction,
+    borrow: adapter.borrow,
   };
 }

@@ -73,6 +73,8 @@ export interface AsyncDriver extends Common {
   execute(statement: Statement): Promise<Result>;
   /** Only pools have this: concurrent transactions cannot share a connection. */
   transaction?: Transact | undefined;
+  /** Lends the synchronous connection below a driver that would mix concurrent transactions. It waits for those of handlers. */
+  borrow?: (<T>(work: (connection: object) => Promise<T>) => Promise<T>) | undefined;
 }
 
 export type Driver = SyncDriver | AsyncDriver;

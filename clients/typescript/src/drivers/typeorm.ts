@@ -64,7 +64,9 @@ export function dataSource(db: DataSource, driverFor: (connection: unknown) => D
       const runner = db.createQueryRunner();
       return queryRunner(runner, driverFor).execute(statement).finally(() => runner.release());
     },
-    transaction: (work, supervision) => (dialect === "sqlite" ? inTurn : onOwnRunner)(db, work, supervision),
+    transaction: (work, supervision) =>
+      dialect === "sqlite" ? inTurn(db, (runner) => transact(runner, () => onSharedRunner(runner, work), supervision)) : onOwnRunner(db, work, supervision),
+    borrow: dialect === "sqlite" ? (work) => inTurn(db, async (runner) => work((await runner.connect()) as object)) : undefined,
     poolSize: dialect === "sqlite" ? 1 : pool ? driverFor(pool).poolSize : undefined,
   };
 }
@@ -104,11 +106,11 @@ async function onOwnRunner<T>(db: DataSource, work: (tx: object) => Promise<T>, 
 const turns = shared("typeorm", new WeakMap<DataSource, Promise<unknown>>());
 
 /** On SQLite TypeORM has one connection, and would make a concurrent transaction a savepoint of the first. */
-function inTurn<T>(db: DataSource, work: (tx: object) => Promise<T>, supervision?: Supervision): Promise<T> {
+function inTurn<T>(db: DataSource, work: (runner: QueryRunner) => Promise<T>): Promise<T> {
   const result = Promise.resolve(turns.get(db)).then(() => {
     const runner = db.createQueryRunner();
     if (runner.isTransactionActive) throw invalid("the connection is in another transaction, so this one could not commit");
-    return transact(runner, () => onSharedRunner(runner, work), supervision);
+    return work(runner);
   });
   turns.set(db, result.catch(() => {}));
   return result;

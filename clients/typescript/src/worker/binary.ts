@@ -4,14 +4,18 @@ import { execFile } from "node:child_process";
 import { createRequire } from "node:module";
 import { resolve } from "node:path";
 import { promisify } from "node:util";
-import { SendoffError } from "../errors.js";
+import { invalid, SendoffError } from "../errors.js";
+import { hasNewOptions, protocol3Feature, type Subscriber } from "./subscriber.js";
 
 export interface Binary {
   path: string;
-  protocol: 1 | 2;
+  /** The one to speak with it. */
+  protocol: 1 | 2 | 3;
 }
 
-export async function findBinary(given: string | undefined, versionMin: string): Promise<Binary> {
+export async function findBinary(given: string | undefined, subscribers: Subscriber[]): Promise<Binary> {
+  const demanding = subscribers.find(protocol3Feature);
+  const versionMin = demanding ? "0.1.5" : subscribers.some(hasNewOptions) ? "0.1.4" : "0.1.3";
   const advice = `install sendoff-cli ${versionMin} or later, or set SENDOFF_BINARY`;
   // Some package managers install both of Linux's. The static one runs with any C library.
   const binary = given ?? (process.env["SENDOFF_BINARY"] || packaged(`${process.platform}musl`) || packaged(process.platform) || "sendoff");
@@ -25,9 +29,11 @@ export async function findBinary(given: string | undefined, versionMin: string):
   });
   const version = /^sendoff (\d+\.\d+\.\d+)/.exec(stdout)?.[1];
   if (!version || version.localeCompare(versionMin, "en", { numeric: true }) < 0) {
-    throw new SendoffError("binary", `the program ${name} is ${version ? `version ${version}` : "not Sendoff"}; ${advice}`);
+    const found = `the program ${name} is ${version ? `version ${version}` : "not Sendoff"}`;
+    if (!version || !demanding) throw new SendoffError("binary", `${found}; ${advice}`);
+    throw invalid(`subscriber "${demanding.name}" uses ${protocol3Feature(demanding)}, which needs sendoff ${versionMin} or later; ${found}`);
   }
-  return { path: binary, protocol: version === "0.1.3" ? 1 : 2 };
+  return { path: binary, protocol: demanding ? 3 : version === "0.1.3" ? 1 : 2 };
 }
 
 function isPackaged(): boolean {

@@ -29,7 +29,7 @@ interface DatabaseError extends Partial<Record<"name" | "code" | "message" | "sq
   cause?: { originalMessage?: string };
 }
 
-/** `isFiltered` says that the relay will remove quoted values from `error`, as it does in protocol 2. */
+/** `isFiltered` says that the relay will remove quoted values from `error`, as it does from protocol 2. */
 export function describe(thrown: unknown, isFiltered = false): Pick<Result, "error" | "detail" | "stack"> {
   try {
     const { stack, message } = Object(thrown) as Error;

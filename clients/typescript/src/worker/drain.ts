@@ -3,6 +3,7 @@
 import { randomUUID } from "node:crypto";
 import { applyOnce, type Work } from "../apply.js";
 import type { Connection } from "../connection.js";
+import type { Delivery } from "../delivery.js";
 import { without } from "../drivers/commits.js";
 import { driverFor } from "../drivers/detect.js";
 import { type Dialect, type Driver, setIsolation, type Supervision } from "../drivers/driver.js";
@@ -17,6 +18,7 @@ import { verdictOf } from "../verdict.js";
 import type { GiveUp } from "./context.js";
 import { describe } from "./describe.js";
 import { handle } from "./handle.js";
+import { superseded } from "./latest.js";
 import { isBatchCancelled, isListed } from "./membership.js";
 import { givingUp, type Subscriber, takes } from "./subscriber.js";
 
@@ -36,12 +38,14 @@ export interface Drain {
   subscribers: Subscriber[];
   advanceMs: number;
   attempt: number;
+  /** Runs first. */
+  tick: [Subscriber, Delivery] | undefined;
   /** Has the binary apply the barrier commands and deadlines of MySQL and SQLite. */
   runTasks(): Promise<void>;
 }
 
 /** Returns the number of handler calls. */
-export async function drain({ connection, subscribers, advanceMs, attempt, runTasks }: Drain): Promise<number> {
+export async function drain({ connection, subscribers, advanceMs, attempt, tick, runTasks }: Drain): Promise<number> {
   const driver = driverFor(connection);
   const isPool = Boolean(driver.transaction) && driver.inTransaction() !== true;
   const isNested = !isPool && driver.inTransaction() !== false;
@@ -50,10 +54,11 @@ export async function drain({ connection, subscribers, advanceMs, attempt, runTa
   let calls = 0;
 
   /** Returns the error of a member that has failed for good, and throws any other. */
-  async function call(one: Subscriber, message: SentMessage, giveUp?: GiveUp): Promise<string | undefined> {
+  async function call(one: Subscriber, message: Delivery, giveUp?: GiveUp): Promise<string | undefined> {
     const isMember = Boolean(message.headers[BATCH_HEADER]);
     const isLastAttempt = attempt >= (one.options.attemptsMax ?? (isMember ? MEMBER_ATTEMPTS_MAX : Infinity));
-    const consumer = giveUp ? `${one.name}:give-up:${randomUUID()}` : one.name;
+    // The inbox must not keep a test from running the same tick again.
+    const consumer = giveUp || one.schedule ? `${one.name}:${giveUp ? "give-up" : "tick"}:${randomUUID()}` : one.name;
     let hasCommitted = false;
     try {
       await handle({
@@ -81,7 +86,7 @@ export async function drain({ connection, subscribers, advanceMs, attempt, runTa
     return undefined;
   }
 
-  async function deliver(message: SentMessage): Promise<boolean> {
+  async function deliver(message: SentMessage, skipped: Map<Subscriber, Set<Delivery>>): Promise<boolean> {
     const { topic } = message;
     const taking = subscribers.filter((one) => takes(one, topic) && !/^(\$sendoff|_subscriber)\./.test(topic));
     if (taking.length === 0) return false;
@@ -90,7 +95,7 @@ export async function drain({ connection, subscribers, advanceMs, attempt, runTa
     const [batch, errors] = [message.headers[BATCH_HEADER], [] as (string | undefined)[]];
     const isCancelled = batch && (await perform((dialect) => isBatchCancelled(dialect, batch)));
     if (isCancelled) errors.push("cancelled");
-    for (const one of isCancelled ? [] : taking) errors.push(await call(one, message));
+    for (const one of isCancelled ? [] : taking) if (!skipped.get(one)?.has(message)) errors.push(await call(one, message));
     if (batch) await perform((dialect) => insert(dialect, buildCommand("report", batch, { members: [message.id], error: errors.find(Boolean) })));
     await perform((dialect) => remove(dialect, message));
     return true;
@@ -108,10 +113,12 @@ export async function drain({ connection, subscribers, advanceMs, attempt, runTa
       await runTasks();
       isBusy = true;
     }
-    for (const message of due) isBusy = (await deliver(message)) || isBusy;
+    const skipped = new Map(subscribers.map((one) => [one, superseded(one, due)]));
+    for (const message of due) isBusy = (await deliver(message, skipped)) || isBusy;
     return isBusy;
   }
 
+  if (tick) await call(...tick);
   for (let rounds = 0, leftMs = advanceMs; rounds < ROUNDS_MAX && calls < CALLS_MAX; rounds++) {
     // Before the round, or a message that comes due just after it would be in neither.
     const stepMs = leftMs && Math.min(leftMs, await perform(untilNextDue));

@@ -14,10 +14,11 @@ import { Attempt, type Resources } from "./attempt.js";
 import { findBinary } from "./binary.js";
 import type { Around, AttemptContext, CallContext } from "./context.js";
 import { describe } from "./describe.js";
-import { drain } from "./drain.js";
+import { type Drain, drain } from "./drain.js";
 import { type Batch, type Program, Relay, type Result } from "./relay.js";
+import { makeTick, type Schedule, scheduleFields, type Tick, type TickTimes } from "./schedule.js";
 import { poolUrl } from "./store.js";
-import { checkCount, givingUp, hasNewOptions, type Options, registration, type SubscribeOptions, type Subscriber, subscriber } from "./subscriber.js";
+import { checkCount, givingUp, type Options, registration, type SubscribeOptions, type Subscriber, subscriber } from "./subscriber.js";
 import { runTasks } from "./tasks.js";
 import { Turns } from "./turns.js";
 
@@ -47,6 +48,11 @@ export interface DrainOptions {
   advanceMs?: number | undefined;
   /** The attempt that handlers see. Default 1. If the last one fails, `onGiveUp` runs. */
   attempt?: number | undefined;
+}
+
+export interface RunTickOptions extends TickTimes, DrainOptions {
+  /** As for `drain`. Default: the worker's pool. */
+  connection?: Connection | undefined;
 }
 
 const OPTIONS = ["store", "concurrency", "to", "listen", "config", "binary", "around", "logger", "onError"];
@@ -107,9 +113,34 @@ export class Worker<D extends Connection = Connection> {
     options?: SubscribeOptions<TransactionOf<D>> & { transaction?: true | undefined },
   ): this;
   subscribe(name: string, topics: string | readonly string[], work: unknown, options: Options = {}): this {
+    return this.#add({ name, topics: [topics].flat(), work: work as Subscriber["work"], options });
+  }
+
+  /** Calls `work` with the pool for each tick, and holds no connection. A tick is delivered at least once. */
+  schedule(
+    name: string,
+    schedule: Schedule,
+    work: (db: D, tick: Tick, context: CallContext<TransactionOf<D>>) => unknown,
+    options: SubscribeOptions<TransactionOf<D>, Tick> & { transaction: false },
+  ): this;
+  /**
+   * Calls `work` in a transaction for each tick, which is applied once across all replicas. Runs never overlap.
+   * After a long run or an outage, only the latest tick runs.
+   */
+  schedule(
+    name: string,
+    schedule: Schedule,
+    work: (tx: TransactionOf<D>, tick: Tick, context: AttemptContext) => D extends SyncConnection ? undefined | void : unknown,
+    options?: SubscribeOptions<TransactionOf<D>, Tick> & { transaction?: true | undefined },
+  ): this;
+  schedule(name: string, schedule: Schedule, work: unknown, options: Options = {}): this {
+    return this.#add({ name, topics: [], schedule: scheduleFields(schedule), work: work as Subscriber["work"], options });
+  }
+
+  #add(given: Pick<Subscriber, "name" | "topics" | "schedule" | "work" | "options">): this {
     if (this.#run) throw invalid("subscribe before starting the worker");
-    const { around } = this.#options;
-    const added = subscriber(this.#resources.driver, { name, topics: [topics].flat(), work: work as Subscriber["work"], options, around, log: this.#log });
+    const { name } = given;
+    const added = subscriber(this.#resources.driver, { ...given, around: this.#options.around, log: this.#log });
     if (this.#subscribers.has(name)) throw invalid(`two subscribers are called ${name}; give one several topics instead`);
     this.#subscribers.set(name, added);
     return this;
@@ -156,8 +187,22 @@ export class Worker<D extends Connection = Connection> {
    */
   async drain(connection: Connection = this.#resources.database, options: DrainOptions = {}): Promise<number> {
     checkOptions("the options", options, ["advanceMs", "attempt"]);
+    return this.#drain(connection, options);
+  }
+
+  /** For tests: runs one tick of a schedule, and then drains. Returns the number of calls, including the tick's. */
+  async runTick(name: string, options: RunTickOptions): Promise<number> {
+    checkOptions("the options", options, ["at", "since", "connection", "advanceMs", "attempt"]);
+    const one = this.#subscribers.get(name);
+    if (!one?.schedule) throw invalid(`the worker has no schedule called ${JSON.stringify(name)}`);
+    const tick = await makeTick(await this.#program(), name, one.schedule, options);
+    return this.#drain(options.connection ?? this.#resources.database, options, [one, tick]);
+  }
+
+  #drain(connection: Connection, options: DrainOptions, tick?: Drain["tick"]): Promise<number> {
     return drain({
       connection,
+      tick,
       subscribers: [...this.#subscribers.values()],
       advanceMs: checkCount("advanceMs", options.advanceMs ?? 0, 1e12, 0),
       attempt: checkCount("attempt", options.attempt ?? 1, 2 ** 31 - 1),
@@ -171,7 +216,7 @@ export class Worker<D extends Connection = Connection> {
     const env: NodeJS.ProcessEnv = { ...process.env };
     for (const [name, value] of Object.entries(given)) if (value !== undefined) env[name] = value;
     if (this.#resources.driver.dialect === "postgres") env["SENDOFF_POSTGRES_SCHEMA"] = settings.schema;
-    return { binary: await findBinary(binary, [...this.#subscribers.values()].some(hasNewOptions) ? "0.1.4" : "0.1.3"), env };
+    return { binary: await findBinary(binary, [...this.#subscribers.values()]), env };
   }
 
   /** The relay may have a store of its own, so a password function that fails is only logged. */
@@ -254,7 +299,7 @@ export class Worker<D extends Connection = Connection> {
     const { cause, ...result } = outcome;
     // A postponement is no failure. The messages of a failed batch come again, one at a time.
     if (result.after_ms === undefined && batch.deliveries.length === 1) void this.#report(cause, context);
-    return result.outcome === "applied" ? result : { ...result, ...describe(cause, relay.protocol === 2) };
+    return result.outcome === "applied" ? result : { ...result, ...describe(cause, relay.protocol >= 2) };
   }
 
   /** A relay that was restarted does not know of its predecessor's deliveries. Returns what to call at the attempt's end. */

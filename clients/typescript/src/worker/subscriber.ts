@@ -7,8 +7,9 @@ import { invalid } from "../errors.js";
 import type { Log } from "../log.js";
 import { checkPattern, checkOptions } from "../validate.js";
 import type { Around, AttemptContext, GiveUpContext } from "./context.js";
+import { onTicks } from "./schedule.js";
 
-export interface SubscribeOptions<Tx = unknown> {
+export interface SubscribeOptions<Tx = unknown, M = Delivery> {
   /** Quarantine a message after this many failures. Default: retry without limit. */
   attemptsMax?: number | undefined;
   /** The wait after the first failure, which then doubles. Default: the relay's setting, or 5 s without a transaction. */
@@ -23,15 +24,23 @@ export interface SubscribeOptions<Tx = unknown> {
   batchMax?: number | undefined;
   /** The level of its transactions, including that of `onGiveUp`. Default: the pool's. SQLite is always serializable. */
   isolation?: Isolation | undefined;
+  /** Skips a waiting message if the next one of its key has the same topic. The handler should read the current state. */
+  latest?: boolean | undefined;
+  /** With `latest`, holds an idle key for this long after its first message. Later messages do not extend the wait. */
+  waitMs?: number | undefined;
+  /** Lets a key go on after one of its messages is quarantined. */
+  continueAfterGiveUp?: boolean | undefined;
   /** Runs in a transaction of its own, once each time that a message is quarantined. */
-  onGiveUp?: ((tx: Tx, message: Delivery, context: GiveUpContext) => unknown) | undefined;
+  onGiveUp?: ((tx: Tx, message: M, context: GiveUpContext) => unknown) | undefined;
 }
 
-export type Options = SubscribeOptions<never> & { transaction?: boolean | undefined };
+export type Options = SubscribeOptions<never, never> & { transaction?: boolean | undefined };
 
 export interface Subscriber {
   name: string;
   topics: string[];
+  /** Instead of topics, as the protocol has it. */
+  schedule?: object;
   work: (db: object, delivery: Delivery, context: AttemptContext) => unknown;
   around: Around | undefined;
   log: Log;
@@ -44,13 +53,15 @@ export interface Subscriber {
 export const TRANSACTION_MS_MAX = 1_800_000;
 const TIMEOUT_MS = 60_000;
 const DAY_MS = 86_400_000;
+/** The binary checks their values. */
+const PROTOCOL_3_OPTIONS = ["latest", "waitMs", "continueAfterGiveUp"] as const;
 
 export function subscriber(driver: Driver, given: Omit<Subscriber, "isolation" | "transaction" | "timeoutMs">): Subscriber {
-  const { name, topics, work, options } = given;
+  const { name, topics, schedule, work, options } = given;
   if (typeof name !== "string" || !/^[\w-]{1,64}$/.test(name)) {
     throw invalid("a subscriber's name must be 1 to 64 ASCII letters, digits, hyphens and underscores");
   }
-  if (topics.length === 0) throw invalid("a subscriber needs a topic");
+  if (topics.length === 0 && !schedule) throw invalid("a subscriber needs a topic");
   for (const pattern of topics) checkPattern(pattern);
   checkSubscribeOptions(options);
   const { transaction = true, timeoutMs = TIMEOUT_MS, onGiveUp } = options;
@@ -58,12 +69,12 @@ export function subscriber(driver: Driver, given: Omit<Subscriber, "isolation" |
   if (onGiveUp) checkWork(driver, onGiveUp);
   const isolation = driver.dialect === "sqlite" ? undefined : options.isolation;
   if (isolation && driver.ignoresIsolation) throw invalid(`subscriber ${name} sets isolation, so the adapter's transaction must take it as its second parameter`);
-  return { ...given, options: { ...options }, isolation, transaction, timeoutMs };
+  return { ...given, work: schedule ? onTicks(work) : work, options: { ...options }, isolation, transaction, timeoutMs };
 }
 
 function checkSubscribeOptions(options: Options): void {
   const limits = { attemptsMax: 2 ** 31 - 1, timeoutMs: DAY_MS, batchMax: 100, concurrency: 1000, backoffFirstMs: DAY_MS, backoffMaxMs: DAY_MS };
-  checkOptions("the subscriber's options", options, [...Object.keys(limits), "transaction", "isolation", "onGiveUp"]);
+  checkOptions("the subscriber's options", options, [...Object.keys(limits), "transaction", "isolation", "onGiveUp", ...PROTOCOL_3_OPTIONS]);
   const { transaction = true, batchMax = 1, backoffFirstMs = 1, backoffMaxMs = DAY_MS, isolation, onGiveUp } = options;
   if (typeof transaction !== "boolean") throw invalid("transaction must be true or false");
   if (transaction) limits.timeoutMs = TRANSACTION_MS_MAX;
@@ -77,7 +88,7 @@ function checkSubscribeOptions(options: Options): void {
 }
 
 /** Its entry in the line `start`. */
-export function registration({ name, topics, transaction, timeoutMs, options }: Subscriber): object {
+export function registration({ name, topics, schedule, transaction, timeoutMs, options }: Subscriber): object {
   return {
     name,
     topics,
@@ -89,7 +100,16 @@ export function registration({ name, topics, transaction, timeoutMs, options }: 
     backoff_first_ms: options.backoffFirstMs,
     backoff_max_ms: options.backoffMaxMs,
     give_up: Boolean(options.onGiveUp),
+    schedule,
+    latest: options.latest || undefined,
+    wait_ms: options.waitMs,
+    continue_after_give_up: options.continueAfterGiveUp || undefined,
   };
+}
+
+/** Names the first thing that it uses and that the binary of 0.1.4 would ignore. */
+export function protocol3Feature({ schedule, options }: Subscriber): string | undefined {
+  return schedule ? "schedule" : PROTOCOL_3_OPTIONS.find((name) => (options[name] ?? false) !== false);
 }
 
 /** Whether it has an option that the binary of 0.1.3 would ignore. */
@@ -99,7 +119,8 @@ export function hasNewOptions({ transaction, options }: Subscriber): boolean {
 
 /** The same subscriber, with `onGiveUp` as its handler. */
 export function givingUp(one: Subscriber): Subscriber {
-  return { ...one, work: one.options.onGiveUp as Subscriber["work"], transaction: true, timeoutMs: TIMEOUT_MS };
+  const work = one.options.onGiveUp as Subscriber["work"];
+  return { ...one, work: one.schedule ? onTicks(work) : work, transaction: true, timeoutMs: TIMEOUT_MS };
 }
 
 export function checkCount(what: string, value: number, max: number, min = 1): number {

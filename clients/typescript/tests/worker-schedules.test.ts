@@ -1,0 +1,120 @@
+// Schedules, and the other options of protocol 3.
+
+import assert from "node:assert/strict";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { describe, test } from "node:test";
+import { barrier, Reject, send, sendInOwnTransaction, type Tick } from "sendoff";
+import { allDrivers, drivers, relayDrivers } from "./drivers.ts";
+import { count, isFull, until } from "./support.ts";
+import { exporter } from "./tracing.ts";
+import { folder, shop } from "./worker-support.ts";
+
+const [postgres, , sqlite] = drivers;
+const everyDriver = isFull ? await allDrivers() : [sqlite];
+const EVERY_SECOND = { everyMs: 1000 };
+const WEEKDAYS = { cron: "0 3 * * MON-FRI", zone: "Europe/Oslo" };
+const [FRIDAY, MONDAY] = [new Date("2027-01-01T02:00Z"), new Date("2027-01-04T02:00Z")];
+const ignore = () => {};
+
+describe("with a relay", { concurrency: 3 }, () => {
+  for (const driver of relayDrivers) {
+    test(`${driver.name}: ticks follow each other, also in a call and after a give-up`, async (t) => {
+      const { worker, record, applied } = await shop(t, driver);
+      const seen: Record<string, Tick[]> = { report: [], poll: [], broken: [] };
+      const wrapped = new Set<string>();
+      const running = worker({ around: (run, { subscriber }) => (wrapped.add(subscriber), run()) })
+        .schedule("report", EVERY_SECOND, (tx, tick) => (seen["report"].push(tick), record("report")(tx, tick)))
+        .schedule("poll", EVERY_SECOND, (_, tick, { transaction }) => (seen["poll"].push(tick), transaction((tx) => record("poll")(tx, tick))), { transaction: false })
+        .schedule("broken", EVERY_SECOND, () => assert.fail(new Reject()), { onGiveUp: (tx, tick) => (seen["broken"].push(tick), record("broken")(tx, tick)) });
+      await running.start();
+      await until("each has ticked twice", () => Object.values(seen).every((ticks) => ticks.length >= 2));
+      await running.stop();
+      for (const [name, ticks] of Object.entries(seen)) {
+        const [first, second] = ticks;
+        assert.deepEqual([first.key, first.at.getMilliseconds(), second.since, wrapped.has(name)], [name, 0, first.at, true]);
+        assert.deepEqual(await applied(name), ticks.map(({ id }) => id));
+        assert.ok(exporter.getFinishedSpans().some(({ attributes }) => attributes["messaging.message.id"] === first.id));
+      }
+    });
+
+    test(`${driver.name}: latest waits and runs the newest, and continueAfterGiveUp frees the key`, async (t) => {
+      const { worker, client, record, applied, send: sendNow } = await shop(t, driver);
+      let ranAt = 0;
+      await worker()
+        .subscribe("search", "changed", record("search", () => (ranAt = Date.now())), { latest: true, waitMs: 1000 })
+        .subscribe("mail", ">", record("mail", ({ id }) => assert.notEqual(id, "a")), { attemptsMax: 1, continueAfterGiveUp: true })
+        .start();
+      const sentAt = Date.now();
+      await sendNow(...["a", "b", "c"].map((id) => ({ topic: "changed", key: "k", id })));
+      await sendInOwnTransaction(client.pool, { topic: "other", key: "k", id: "d" });
+      await until("both are done", async () => (await applied("search")).includes("c") && (await applied("mail")).includes("d"));
+      assert.deepEqual([await applied("search"), await applied("mail")], [["c"], ["b", "c", "d"]]);
+      assert.ok(ranAt - sentAt >= 1000);
+    });
+  }
+
+  test("bad values are refused by name", async (t) => {
+    const { worker } = await shop(t, sqlite);
+    const lost = worker().schedule("report", { ...WEEKDAYS, zone: "Europe/Atlantis" }, ignore);
+    await assert.rejects(lost.start(), /report.*Atlantis/);
+    await assert.rejects(lost.runTick("report", { at: MONDAY }), { code: "invalid", message: /Atlantis/ });
+    await assert.rejects(lost.runTick("report", { at: MONDAY, since: new Date("never") }), /valid Dates/);
+    await assert.rejects(lost.runTick("absent", { at: MONDAY }), /no schedule.*absent/);
+    await assert.rejects(worker().subscribe("search", "t", ignore, { waitMs: 5 }).start(), /search.*latest/);
+    assert.throws(() => worker().schedule("report", { ...WEEKDAYS, timezone: "UTC" } as never, ignore), /timezone/);
+    assert.throws(() => worker().schedule("report", WEEKDAYS, async () => {}), /must not be async/);
+  });
+
+  test("an older binary is refused by the feature's name", async (t) => {
+    const { worker } = await shop(t, sqlite);
+    const binary = join(folder(t), "sendoff");
+    const refusal = (feature: string) => ({ code: "invalid", message: new RegExp(`^subscriber "s" uses ${feature}, which needs sendoff 0.1.5 or later`) });
+    for (const version of ["0.1.3", "0.1.4"]) {
+      writeFileSync(binary, `#!/bin/sh\necho sendoff ${version}\n`, { mode: 0o755 });
+      const scheduled = worker({ binary }).schedule("s", WEEKDAYS, ignore, { transaction: false });
+      await assert.rejects(scheduled.start(), refusal("schedule"));
+      await assert.rejects(scheduled.runTick("s", { at: MONDAY }), refusal("schedule"));
+      for (const options of [{ latest: true }, { waitMs: 0 }, { continueAfterGiveUp: true }]) {
+        await assert.rejects(worker({ binary }).subscribe("s", "t", ignore, options).start(), refusal(Object.keys(options)[0]));
+      }
+    }
+  });
+});
+
+describe("without a relay", () => {
+  for (const driver of everyDriver) {
+    test(`${driver.name} on ${driver.dialect}: runTick runs a tick, even twice, and drains what it sent`, async (t) => {
+      const { worker, record, applied } = await shop(t, driver);
+      const seen: Date[][] = [];
+      const testing = worker()
+        .schedule("report", WEEKDAYS, (tx, { at, since }) => (seen.push([since, at]), send(tx, { topic: "reported" }) as never))
+        .subscribe("mail", ">", record("mail"));
+      assert.equal(await testing.drain(), 0);
+      assert.equal(await testing.runTick("report", { at: MONDAY }), 2);
+      assert.equal(await testing.runTick("report", { at: MONDAY, since: new Date(0) }), 2);
+      assert.deepEqual(seen, [[FRIDAY, MONDAY], [new Date(0), MONDAY]]);
+      assert.equal((await applied("mail")).length, 2);
+    });
+  }
+
+  test("runTick throws the handler's error, and gives up inside the test's transaction", async (t) => {
+    const { worker, client, db, record } = await shop(t, postgres);
+    const givenUp: Date[] = [];
+    const testing = worker().schedule("report", WEEKDAYS, () => assert.fail("broken"), {
+      attemptsMax: 2,
+      onGiveUp: (tx, tick) => (givenUp.push(tick.at), record("report")(tx, tick)),
+    });
+    await assert.rejects(async () => client.transaction((connection) => testing.runTick("report", { at: MONDAY, attempt: 2, connection })), /broken/);
+    assert.deepEqual([givenUp, await count(db, "effects")], [[MONDAY], 0]);
+  });
+
+  test("drain skips a message only if the subscriber's next one of that key has its topic", async (t) => {
+    const { worker, client, record, applied, send: sendNow } = await shop(t, postgres);
+    await sendNow(...["p.changed", "other", "p.changed", "p.deleted", "p.changed"].map((topic, id) => ({ topic, id, key: "k" })));
+    await client.transaction((tx) => barrier.fanOut(tx, { id: "b", continueWith: "done", messages: [{ topic: "p.changed", id: 5, key: "k" }] }));
+    await sendNow(...["k", "j", undefined, undefined].map((key, n) => ({ topic: "p.changed", id: 6 + n, key })));
+    await worker().subscribe("search", "p.*", record("search"), { latest: true, waitMs: 60_000 }).subscribe("audit", "p.*", record("audit")).drain();
+    assert.deepEqual([(await applied("search")).join(""), (await applied("audit")).join("")], ["23456789", "023456789"]);
+  });
+});
