@@ -23,7 +23,7 @@ async function peakConnections(admin: pg.Pool, database: string, seconds: number
   return peak;
 }
 
-async function statements(admin: pg.Pool, database: string): Promise<number> {
+export async function statements(admin: pg.Pool, database: string): Promise<number> {
   const sum = "SELECT sum(calls)::int AS n FROM pg_stat_statements JOIN pg_database d ON d.oid = dbid WHERE datname = $1";
   return (await admin.query(sum, [database])).rows[0].n;
 }

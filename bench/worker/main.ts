@@ -6,14 +6,15 @@ import { parseArgs } from "node:util";
 import pg from "pg";
 import { printIdle } from "./idle.ts";
 import { type Figures, meter } from "./meter.ts";
-import { printRuns, printTargets, type Runs } from "./report.ts";
+import { printRuns, printTargets, printVerdicts, type Runs } from "./report.ts";
 import type { Plan } from "./round.ts";
+import { measureSchedules, printSchedules, scheduleVerdicts } from "./schedules.ts";
 import { GO_SIDES, SIDES } from "./sides.ts";
 import { isNeeded, type Series } from "./targets.ts";
 import { TRAFFIC, type Traffic, WORKLOADS } from "./workloads.ts";
 
 const [flag, text] = [{ type: "boolean" }, { type: "string" }] as const;
-const options = { quick: flag, json: flag, idle: flag, targets: flag, only: text, rounds: text, traffic: text, rate: text };
+const options = { quick: flag, json: flag, idle: flag, schedules: flag, targets: flag, only: text, rounds: text, traffic: text, rate: text };
 const { values, positionals } = parseArgs({ options, allowPositionals: true });
 const rounds = Number(values.rounds ?? (values.quick ? 1 : 5));
 const traffics = (values.traffic?.split(",") ?? TRAFFIC) as Traffic[];
@@ -57,7 +58,7 @@ async function measure(traffic: Traffic, workload: string, name: string): Promis
 }
 
 const results = new Map<Series, Figures[]>();
-for (const workload of workloads) {
+for (const workload of values.schedules ? [] : workloads) {
   for (const traffic of traffics) {
     const names = sidesOf(traffic, workload);
     const runs: Runs = new Map(names.map((name) => [name, []]));
@@ -71,6 +72,10 @@ for (const workload of workloads) {
     if (runs.size > 0 && !values.json) printRuns(traffic, workload, runs);
   }
 }
+const isNarrowed = positionals.length > 0 || values.only || values.traffic;
+const schedules = values.schedules || !isNarrowed ? await measureSchedules(admin, url, rounds, values.quick) : [];
+if (schedules.length > 0 && !values.json) printSchedules(schedules);
 await admin.end();
-if (values.json) console.log(JSON.stringify({ worker: Object.fromEntries(results) }));
-else printTargets(results);
+if (values.json) console.log(JSON.stringify({ worker: Object.fromEntries(results), schedules }));
+else if (values.schedules) printVerdicts(scheduleVerdicts(schedules));
+else printTargets(results, scheduleVerdicts(schedules));

@@ -10,11 +10,11 @@ export type Runs = Map<string, Figures[]>;
 
 export type Verdict = [title: string, measured: number[], bound: Bound];
 
-function median(numbers: number[]): number {
+export function median(numbers: number[]): number {
   return numbers.toSorted((a, b) => a - b)[numbers.length >> 1];
 }
 
-function summary(numbers: number[], digits: number): string {
+export function summary(numbers: number[], digits: number): string {
   if (!numbers.some(Boolean)) return "";
   const [middle, low, high] = [median(numbers), Math.min(...numbers), Math.max(...numbers)].map((number) => number.toFixed(digits));
   return numbers.length > 1 ? `${middle} (${low}–${high})` : middle;
@@ -59,12 +59,12 @@ export function printVerdicts(verdicts: Verdict[]): void {
   printTable(["", "measured", "target", "result"], rows);
 }
 
-export function printTargets(results: Map<Series, Figures[]>): void {
+export function printTargets(results: Map<Series, Figures[]>, more: Verdict[]): void {
   const verdicts = TARGETS.map(({ title, figure, of, to, bound }): Verdict => {
     const [own, ...others] = [of, ...to].map((series) => results.get(series));
     return [title, own && others.every((rounds) => rounds !== undefined) ? ratios(own, others, figure) : [], bound];
   });
   const peaks = [...results].filter(([series]) => / sendoff(?!-other)/.test(series)).flatMap(([, rounds]) => rounds.map((run) => run.child_mib));
-  printVerdicts([...verdicts, ["The child's peak in MiB", peaks.length > 0 ? [Math.max(...peaks)] : [], CHILD_MIB]]);
+  printVerdicts([...verdicts, ...more, ["The child's peak in MiB", peaks.length > 0 ? [Math.max(...peaks)] : [], CHILD_MIB]]);
   console.log("Other targets: to the baseline, a rate of 0.9 and a p50 of 1.1; beside a million deliveries, a rate of 0.8; the static binary, a rate of 0.9.");
 }

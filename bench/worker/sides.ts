@@ -25,7 +25,8 @@ export interface Side {
 
 type Open = (pool: pg.Pool, url: string) => Promise<Side>;
 
-const [TRANSACTIONS, CALLS] = [8, 100];
+const TRANSACTIONS = 8;
+export const CALLS = 100;
 
 export async function transaction(pool: pg.Pool, work: (tx: pg.PoolClient) => unknown): Promise<void> {
   const tx = await pool.connect();
