@@ -57,8 +57,7 @@ export async function drain({ connection, subscribers, advanceMs, attempt, tick,
   async function call(one: Subscriber, message: Delivery, giveUp?: GiveUp): Promise<string | undefined> {
     const isMember = Boolean(message.headers[BATCH_HEADER]);
     const isLastAttempt = attempt >= (one.options.attemptsMax ?? (isMember ? MEMBER_ATTEMPTS_MAX : Infinity));
-    // The inbox must not keep a test from running the same tick again.
-    const consumer = giveUp || one.schedule ? `${one.name}:${giveUp ? "give-up" : "tick"}:${randomUUID()}` : one.name;
+    const consumer = giveUp ? `${one.name}:give-up:${randomUUID()}` : one.name;
     let hasCommitted = false;
     try {
       await handle({
