@@ -42,7 +42,9 @@ impl Database for MySql {
 
 impl<E: Environment> Database for Postgres<E> {
     async fn run(&self, sql: &str) {
-        self.execute(&sql.replace("sendoff_", "sendoff.")).await;
+        // An environment renames the schema wherever it appears, which would also change a tick's source.
+        self.execute(&sql.replace("'sendoff.", "'sendoff' || '.").replace("sendoff_", "sendoff."))
+            .await;
     }
 }
 

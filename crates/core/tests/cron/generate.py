@@ -1,7 +1,7 @@
 """Prints expected.txt: random expressions, with the times that cronsim 2.9 finds for them."""
 
 import random
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from itertools import islice
 from zoneinfo import ZoneInfo
 
@@ -37,7 +37,7 @@ def main() -> None:
         # cronsim follows elapsed time if the minute or hour starts with a star. Sendoff does only for every hour.
         if fields[1] != "*":
             fields[:2] = fields[0].replace("*", "0-59"), fields[1].replace("*", "0-23")
-        found = {at.astimezone(timezone.utc) for at in islice(CronSim(" ".join(fields), start), 10)}
+        found = {at.astimezone(UTC) for at in islice(CronSim(" ".join(fields), start), 10)}
         minutes = [str(int(at.timestamp() - start.timestamp()) // 60) for at in sorted(found) if at.year < 2026]
         cases[expression] = f"{zone}|{start.isoformat()}|{' '.join(minutes)}"
     for expression, rest in cases.items():
