@@ -76,3 +76,27 @@ pub async fn a_wide_fan_out_keeps_the_given_order<S: Subject>() -> Result<()> {
     assert_eq!(ids(&rows), "a1 a2 a3 a4");
     Ok(())
 }
+
+/// A store may read its queues in pages. Each queue here grows past a page of held deliveries, and then of ready ones.
+pub async fn a_long_queue_hides_no_other_queue<S: Subject>() -> Result<()> {
+    let (_subject, client) = start::<S>().await?;
+    let all = subscribers(&[("audit", ">"), ("billing", ">"), ("mail", ">")]);
+    let mut first_seen = None;
+    for (key, numbers) in
+        [("a", 0..1), ("a", 1..63), ("a", 63..64), ("a", 64..65), ("a", 65..66), ("", 0..66)]
+    {
+        let mut originals = Vec::new();
+        for number in numbers {
+            originals.push(client.send(message(&format!("{key}{number}"))?).await?);
+        }
+        client.deliveries.fan_out(&all, &originals).await?;
+        let ready = client.deliveries.queues().await?.ready;
+        assert_eq!(
+            Vec::from_iter(ready.iter().map(|(name, ..)| name)),
+            ["audit", "billing", "mail"]
+        );
+        let times = Vec::from_iter(ready.iter().map(|(_, at, _)| *at));
+        assert_eq!(first_seen.get_or_insert_with(|| times.clone()), &times);
+    }
+    Ok(())
+}

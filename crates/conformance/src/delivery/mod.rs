@@ -20,7 +20,7 @@ pub mod model;
 pub use fixture::Subject;
 
 /// The number of cases in the suite.
-pub const CASES: usize = 30;
+pub const CASES: usize = 31;
 
 /// Checks a generated list of cases against the committed count and the source files.
 pub fn check_the_list(listed: &[&str]) {
@@ -84,6 +84,7 @@ macro_rules! delivery_suite {
                 each_matching_subscriber_gets_the_whole_message
                 a_message_is_fanned_out_once
                 a_wide_fan_out_keeps_the_given_order
+                a_long_queue_hides_no_other_queue
             }
             model {
                 random_calls_match_the_reference

@@ -7,7 +7,7 @@ use sendoff_core::store::delivery::{Claims, Exchange, Update};
 use sendoff_core::{ErrorKind, Result};
 
 use super::dialect::{Dialect, Param, Statement};
-use super::{Deliveries, Purpose, claim, fan_out, locked, read, report, write};
+use super::{Deliveries, Purpose, claim, fan_out, locked, queues, read, report, write};
 
 /// Who stores the updates.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -78,12 +78,12 @@ impl Deliveries {
             (self.write(purpose, statements).await?, Vec::new())
         } else {
             let rows = dialect.statement(|sql| read::claimed(sql, exchange.claim));
-            let pauses = dialect.statement(|_| read::PAUSES.to_owned());
+            let pauses = dialect.statement(|_| queues::PAUSES.to_owned());
             self.database.claim(purpose, statements, claims_from, vec![rows, pauses]).await?
         };
         let unmatched = groups.into_iter().filter(|(place, _)| counts[*place] == 0);
         claims.lost = unmatched.flat_map(|(_, seqs)| seqs).collect();
-        claims.pauses = read::to_queues(results.pop().unwrap_or_default()).pauses;
+        claims.pauses = queues::Page::parse(results.pop().unwrap_or_default()).pauses;
         claims.rows = read::in_seq_order(results.pop().unwrap_or_default());
         Ok(claims)
     }

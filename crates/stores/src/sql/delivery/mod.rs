@@ -12,6 +12,7 @@ mod history;
 mod location;
 mod locked;
 mod member;
+mod queues;
 mod read;
 mod report;
 mod schedule;
@@ -264,7 +265,7 @@ impl DeliveryStore for Deliveries {
     }
 
     async fn queues(&self) -> Result<Queues> {
-        self.query_anywhere(read::queues).await.map(read::to_queues)
+        self.read_queues().await
     }
 
     async fn exchange(&self, exchange: &Exchange) -> Result<Claims> {

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use sendoff_core::store::FailedAttempt;
 use sendoff_core::store::delivery::{
     BatchMember, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, GiveUp, MessageNames,
-    Queues, Subscribers,
+    Subscribers,
 };
-use sendoff_core::store::{FailedAttempt, PauseScope};
 use sendoff_core::time::Timestamp;
 
 use super::dialect::{Dialect, Param, Sql};
@@ -71,43 +71,6 @@ pub(super) fn to_subscribers(rows: Vec<Fields>) -> Subscribers {
         }
     }
     all
-}
-
-pub(super) const PAUSES: &str = "SELECT kind, name, 0, 0 FROM sendoff_pause";
-
-/// Skips from each queue's first delivery to the next queue's, and returns the pauses too.
-pub(super) fn queues(sql: &Sql) -> String {
-    let (ready, now) = (sql.deliveries("f", "ready"), sql.now());
-    let first = |column: &str, of: &str| {
-        format!(
-            "(SELECT {column} FROM {ready} WHERE ready_at IS NOT NULL AND {of} ORDER BY queue, ready_at LIMIT 1)"
-        )
-    };
-    let queues = match sql.dialect {
-        Dialect::MySql => format!("SELECT queue, min(ready_at) AS at FROM {ready} GROUP BY queue"),
-        Dialect::Postgres | Dialect::Sqlite => format!(
-            "WITH RECURSIVE q (name) AS (SELECT {} UNION ALL SELECT {} FROM q WHERE name IS NOT NULL)
-             SELECT name AS queue, {} AS at FROM q LIMIT 1000000",
-            first("queue", "true"),
-            first("queue", "queue > q.name"),
-            first("ready_at", "queue = q.name"),
-        ),
-    };
-    format!(
-        "SELECT '', queue, at, at - {now} FROM ({queues}) q WHERE at IS NOT NULL UNION ALL {PAUSES}"
-    )
-}
-
-pub(super) fn to_queues(rows: Vec<Fields>) -> Queues {
-    let mut queues = Queues::default();
-    for mut row in rows {
-        let (kind, name, at) = (text(&mut row), text(&mut row), time(&mut row).unwrap_or_default());
-        match kind.as_str() {
-            "" => queues.ready.push((name, at, Duration::from_micros(number(&mut row)))),
-            kind => queues.pauses.extend(PauseScope::parse(kind, &name)),
-        }
-    }
-    queues
 }
 
 /// A rough test to write after stored headers. Headers may be invalid JSON, so only Rust parses them.
