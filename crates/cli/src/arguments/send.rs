@@ -32,6 +32,9 @@ pub(crate) struct SendArguments {
     /// Send each line of stdin as a message, without its line feed
     #[arg(long)]
     pub(crate) lines: bool,
+    /// With --lines: read UTF-8 or UTF-16 text with any line endings, and skip blank lines
+    #[arg(long, requires = "lines", conflicts_with_all = ["body", "body_file"])]
+    pub(crate) text: bool,
     /// With --lines: messages per transaction
     #[arg(long, value_name = "N", default_value_t = 1_000, requires = "lines",
           value_parser = clap::value_parser!(u32).range(1..))]

@@ -2,6 +2,7 @@
 
 mod body;
 mod due;
+mod line_reader;
 mod lines;
 
 use sendoff::{Error, ErrorKind, Headers, Message, Outbox, Result};
@@ -93,7 +94,7 @@ pub(crate) async fn run(
         checked => checked?,
     }
     if arguments.lines {
-        return lines::send(&store, envelope, arguments.per_transaction, format).await;
+        return lines::send(&store, envelope, arguments, format).await;
     }
     let body = body::read(arguments, envelope.body_bytes_max)?;
     let message = envelope.message(body)?;

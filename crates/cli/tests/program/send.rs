@@ -103,6 +103,40 @@ fn each_line_is_a_message_in_transactions_of_the_given_size() {
 }
 
 #[test]
+fn an_ordinary_text_file_gets_a_warning_unless_it_is_read_as_text() {
+    let (raw, text) = (Folder::with_store(), Folder::with_store());
+    let send = ["send", "--topic", "t", "--key", "k", "--lines", "--text"];
+    let utf16 =
+        Vec::from_iter("\u{feff}crêpe\r\n pan \r\n".encode_utf16().flat_map(u16::to_le_bytes));
+    let files = [
+        ("\u{feff}crêpe\n pan \n".as_bytes(), "line 1 starts with a byte order mark"),
+        (&utf16[..], "line 1 looks like UTF-16"),
+        ("crêpe\r pan \r".as_bytes(), "line 1 has a carriage return"),
+        ("crêpe\r\n pan ".as_bytes(), "line 1 has a carriage return"),
+        ("crêpe\n\n pan \n \n".as_bytes(), "line 2 is blank"),
+    ];
+    for (file, warning) in files {
+        let log = raw.feed(&send[..6], file).ok().err;
+        assert!(log.contains(warning) && log.matches("--text").count() == 1, "{log}");
+        assert_eq!(text.feed(&send, file).ok().err, "");
+    }
+    assert_eq!(raw.feed(&send[..6], "crêpe\n pan \n".as_bytes()).ok().err, "");
+    let bodies = Vec::from_iter(drain(&text).iter().map(|line| line["body"].clone()));
+    assert_eq!(bodies, ["crêpe", " pan "].repeat(files.len()));
+}
+
+#[test]
+fn text_in_another_encoding_is_refused_with_line_numbers_that_count_blank_lines() {
+    let folder = Folder::with_store();
+    let send = ["send", "--topic", "t", "--lines", "--text", "--per-transaction", "2", "--json"];
+    let output = folder.feed(&send, b"a\n\nb\n\ncr\xeape\n");
+    let error = output.error().to_string();
+    assert!(error.contains("(line 5)") && error.contains("continue with line 4"), "{error}");
+    assert_eq!(output.code, 2);
+    assert_eq!(status(&folder)["pending"], 2);
+}
+
+#[test]
 fn lines_that_fail_half_way_say_what_is_committed() {
     let folder = Folder::with_store();
     let mut lines = "x\n".repeat(1_499);

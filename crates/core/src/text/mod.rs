@@ -1,6 +1,6 @@
 //! Reads user-supplied text in common encodings, and formats text for display. Not a stable API.
 //!
-//! Message bodies never pass through here.
+//! Message bodies are converted only if the user asks for that.
 
 mod count;
 mod encoding;

@@ -3,13 +3,15 @@
 //! Memory is bounded: one batch is written while the next is read, and a batch ends early at
 //! [`BATCH_BYTES_MAX`].
 
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead};
 
 use sendoff::{Error, ErrorKind, Message, Result};
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::Envelope;
+use super::line_reader::LineReader;
+use crate::arguments::SendArguments;
 use crate::exit::{CommandResult, Exit, Failure};
 use crate::output::{Format, counted};
 use crate::stop::Stop;
@@ -22,46 +24,42 @@ const BATCH_BYTES_MAX: usize = 16 << 20;
 pub(super) async fn send(
     store: &Store,
     envelope: Envelope,
-    per_transaction: u32,
+    arguments: &SendArguments,
     format: Format,
 ) -> CommandResult {
     let (give, mut take) = mpsc::channel(1);
-    let rows_max = usize::try_from(per_transaction).unwrap_or(usize::MAX);
+    let rows_max = usize::try_from(arguments.per_transaction).unwrap_or(usize::MAX);
+    let is_text = arguments.text;
     // A detached thread, because a read from a terminal cannot be interrupted.
     std::thread::spawn(move || {
-        let mut reader = Reader { from: io::stdin().lock(), envelope, lines: 0 };
-        loop {
-            let batch = reader.batch(rows_max, BATCH_BYTES_MAX);
-            let last = !matches!(&batch, Ok(batch) if !batch.is_empty());
-            if give.blocking_send(batch).is_err() || last {
-                return;
-            }
+        if let Err(error) = read_batches(&envelope, is_text, rows_max, &give) {
+            // The receiver is gone only if the command has already failed.
+            let _ = give.blocking_send(Err(error));
         }
     });
     let stop = Stop::listen()?;
-    let (mut sent, mut transactions) = (0_u64, 0_u64);
+    let (mut sent, mut transactions, mut lines_done) = (0_u64, 0_u64, 0_u64);
     loop {
         // Stop only between transactions.
         let batch = tokio::select! {
             biased;
-            () = stop.asked() => return Err(Failure::with_exit(Exit::GaveUp, stopped(sent))),
+            () = stop.asked() => return Err(Failure::with_exit(Exit::GaveUp, stopped(lines_done))),
             batch = take.recv() => batch,
         };
         let Some(batch) = batch else { break };
-        let batch = batch.map_err(|error| after(sent, error))?;
-        if batch.is_empty() {
-            break;
-        }
-        let count = u64::try_from(batch.len()).unwrap_or(u64::MAX);
-        store.admin().send_all(&batch).await.map_err(|error| {
+        let batch = batch.map_err(|error| after(lines_done, error))?;
+        store.admin().send_all(&batch.messages).await.map_err(|error| {
             let error = store.explain(error);
             match error.kind() {
                 // The commit may have completed before the connection was lost.
-                ErrorKind::Timeout | ErrorKind::Unreachable => in_doubt(sent, count, error),
-                _ => after(sent, error),
+                ErrorKind::Timeout | ErrorKind::Unreachable => {
+                    in_doubt(lines_done + 1, batch.last_line, error)
+                }
+                _ => after(lines_done, error),
             }
         })?;
-        sent += count;
+        sent += u64::try_from(batch.messages.len()).unwrap_or(u64::MAX);
+        lines_done = batch.last_line;
         transactions += 1;
     }
     format.answer(
@@ -71,20 +69,26 @@ pub(super) async fn send(
     Ok(Exit::Done)
 }
 
-fn stopped(sent: u64) -> Error {
-    with_progress(sent, Error::new(ErrorKind::Unexpected, "sending lines").detail("it was stopped"))
+fn stopped(lines_done: u64) -> Error {
+    with_progress(
+        lines_done,
+        Error::new(ErrorKind::Unexpected, "sending lines").detail("it was stopped"),
+    )
 }
 
 /// Adds to an error how much was committed before it.
-fn after(sent: u64, error: Error) -> Failure {
-    with_progress(sent, error).into()
+fn after(lines_done: u64, error: Error) -> Failure {
+    with_progress(lines_done, error).into()
 }
 
-fn with_progress(sent: u64, error: Error) -> Error {
-    let next = match sent {
+fn with_progress(lines_done: u64, error: Error) -> Error {
+    let next = match lines_done {
         0 => "nothing was sent".to_owned(),
         1 => "the first line is committed, continue with line 2".to_owned(),
-        _ => format!("the first {sent} lines are committed, continue with line {}", sent + 1),
+        _ => format!(
+            "the first {lines_done} lines are committed, continue with line {}",
+            lines_done + 1
+        ),
     };
     let next = match error.what_next() {
         Some(what) => format!("{what}; {next}"),
@@ -94,8 +98,7 @@ fn with_progress(sent: u64, error: Error) -> Error {
 }
 
 /// Builds the failure for a batch whose commit has an unknown outcome.
-fn in_doubt(sent: u64, count: u64, error: Error) -> Failure {
-    let (first, last) = (sent + 1, sent + count);
+fn in_doubt(first: u64, last: u64, error: Error) -> Failure {
     let next = format!(
         "the lines before line {first} are committed, and lines {first} to {last} may be: \
          `sendoff messages tail` shows the last ones; continue after them"
@@ -103,52 +106,50 @@ fn in_doubt(sent: u64, count: u64, error: Error) -> Failure {
     error.advice(next).into()
 }
 
-struct Reader<R> {
-    from: R,
-    envelope: Envelope,
-    lines: u64,
+#[derive(Default)]
+struct Batch {
+    messages: Vec<Message>,
+    /// The line of the last message. Skipped lines count too.
+    last_line: u64,
 }
 
-impl<R: BufRead> Reader<R> {
-    /// Reads the next batch of messages, which is empty at the end of the input.
-    fn batch(&mut self, rows_max: usize, bytes_max: usize) -> Result<Vec<Message>> {
-        let mut batch = Vec::new();
-        let mut bytes = 0;
-        while batch.len() < rows_max && bytes < bytes_max {
-            let Some(line) = self.line()? else { break };
-            let message = self.envelope.message(line)?;
-            bytes += message.size_bytes();
-            batch.push(message);
+/// Passes on batches until the input ends or the receiver is gone.
+fn read_batches(
+    envelope: &Envelope,
+    is_text: bool,
+    rows_max: usize,
+    to: &mpsc::Sender<Result<Batch>>,
+) -> Result<()> {
+    let (from, bytes_max) = (io::stdin().lock(), envelope.body_bytes_max);
+    let mut reader = if is_text {
+        LineReader::text(from, bytes_max)?
+    } else {
+        LineReader::bytes(from, bytes_max)
+    };
+    loop {
+        let batch = read_batch(&mut reader, envelope, rows_max, BATCH_BYTES_MAX)?;
+        if batch.messages.is_empty() || to.blocking_send(Ok(batch)).is_err() {
+            return Ok(());
         }
-        Ok(batch)
     }
+}
 
-    /// Reads the next line without its line feed. The last line need not have one.
-    fn line(&mut self) -> Result<Option<Vec<u8>>> {
-        const OPERATION: &str = "reading a line";
-        let limit = self.envelope.body_bytes_max;
-        let mut line = Vec::new();
-        let bound = u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1);
-        let number = self.lines + 1;
-        (&mut self.from).take(bound).read_until(b'\n', &mut line).map_err(|error| {
-            Error::new(ErrorKind::Unexpected, OPERATION)
-                .subject(format!("standard input (line {number})"))
-                .caused_by(error)
-        })?;
-        if line.is_empty() {
-            return Ok(None);
-        }
-        self.lines = number;
-        if line.last() == Some(&b'\n') {
-            line.pop();
-        } else if line.len() > limit {
-            return Err(Error::new(ErrorKind::TooLarge, OPERATION)
-                .subject(format!("standard input (line {number})"))
-                .detail(format!("it has more than {limit} bytes, the limit"))
-                .advice("raise --body-bytes-max if the target accepts that size"));
-        }
-        Ok(Some(line))
+/// Reads the next batch, which is empty at the end of the input.
+fn read_batch(
+    reader: &mut LineReader<impl BufRead>,
+    envelope: &Envelope,
+    rows_max: usize,
+    bytes_max: usize,
+) -> Result<Batch> {
+    let (mut batch, mut bytes) = (Batch::default(), 0);
+    while batch.messages.len() < rows_max && bytes < bytes_max {
+        let Some(line) = reader.read()? else { break };
+        let message = envelope.message(line)?;
+        bytes += message.size_bytes();
+        batch.messages.push(message);
+        batch.last_line = reader.number();
     }
+    Ok(batch)
 }
 
 #[cfg(test)]
@@ -157,51 +158,23 @@ mod tests {
 
     use super::*;
 
-    fn reader(input: &[u8], body_bytes_max: usize) -> Reader<&[u8]> {
-        Reader {
-            from: input,
-            envelope: Envelope {
-                outbox: Outbox::new("test"),
-                topic: "t".into(),
-                key: None,
-                id: None,
-                headers: Headers::new(),
-                due_at: None,
-                body_bytes_max,
-            },
-            lines: 0,
-        }
-    }
-
-    fn bodies(input: &[u8]) -> Vec<Vec<u8>> {
-        let mut reader = reader(input, 100);
-        std::iter::from_fn(|| reader.line().unwrap()).collect()
-    }
-
-    #[test]
-    fn an_empty_line_is_a_message_and_the_line_feed_is_not_part_of_one() {
-        assert_eq!(bodies(b"a\n\nb\r\n"), [b"a".to_vec(), b"".to_vec(), b"b\r".to_vec()]);
-        assert_eq!(bodies(b"a\nlast"), [b"a".to_vec(), b"last".to_vec()]);
-        assert_eq!(bodies(b"\n"), [b"".to_vec()]);
-        assert!(bodies(b"").is_empty());
-    }
-
-    #[test]
-    fn a_line_at_the_limit_passes_and_one_over_it_is_refused_with_its_number() {
-        let mut reader = reader(b"12345\n123456\n", 5);
-        assert_eq!(reader.line().unwrap().unwrap(), b"12345");
-        let error = reader.line().unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::TooLarge);
-        assert!(error.to_string().contains("line 2"), "{error}");
-    }
-
     #[test]
     fn a_batch_ends_at_its_rows_and_at_its_bytes() {
-        let mut reader = reader(b"a\nb\nc\n", 5);
-        assert_eq!(reader.batch(2, 1_000).unwrap().len(), 2);
-        assert_eq!(reader.batch(2, 1_000).unwrap().len(), 1);
-        assert!(reader.batch(2, 1_000).unwrap().is_empty());
-        let mut reader = self::reader(b"a\nb\nc\n", 5);
-        assert_eq!(reader.batch(10, 1).unwrap().len(), 1);
+        let envelope = Envelope {
+            outbox: Outbox::new("test"),
+            topic: "t".into(),
+            key: None,
+            id: None,
+            headers: Headers::new(),
+            due_at: None,
+            body_bytes_max: 5,
+        };
+        let mut reader = LineReader::bytes(&b"a\nb\nc\nd\n"[..], 5);
+        for (rows_max, bytes_max, expected) in
+            [(10, 1, 1), (2, 1_000, 2), (2, 1_000, 1), (2, 1_000, 0)]
+        {
+            let batch = read_batch(&mut reader, &envelope, rows_max, bytes_max).unwrap();
+            assert_eq!(batch.messages.len(), expected);
+        }
     }
 }
