@@ -87,3 +87,8 @@ impl Default for Clock {
 pub fn whole_micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
+
+/// The time from `start` to `end`, or zero if `end` is earlier.
+pub(crate) fn between(start: Timestamp, end: Timestamp) -> Duration {
+    end.duration_since(start).try_into().unwrap_or_default()
+}

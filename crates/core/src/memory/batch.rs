@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use tokio::sync::MutexGuard;
 
 use super::barrier_tables::{BarrierTables, StoredBarrier};
-use super::delivery::{MemoryDeliveries, between};
+use super::delivery::MemoryDeliveries;
 use super::row::Stored;
 use super::shared::later;
 use super::state::State;
@@ -17,7 +17,7 @@ use crate::store::delivery::{
     BatchAction, BatchBarrier, BatchCommand, BatchMember, BatchStore, Cancellation, DeliveryRow,
     DeliveryState, EndedDelivery, Membership, PendingMembers, Unhandled,
 };
-use crate::time::Timestamp;
+use crate::time::{Timestamp, between};
 
 /// How long a call waits for a transaction that has locked the barriers.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(100);

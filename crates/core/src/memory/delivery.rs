@@ -20,7 +20,7 @@ use crate::store::delivery::{
     Exchange, FanOut, Follower, Followers, Original, Queues, ScheduleStore, Subscribers, Update,
     WorkerReport,
 };
-use crate::time::Timestamp;
+use crate::time::{Timestamp, between};
 
 pub(super) struct MemoryDeliveries(pub(super) Arc<Shared>);
 
@@ -233,10 +233,6 @@ impl DeliveryStore for MemoryDeliveries {
         }
         Ok(groups.into_values().collect())
     }
-}
-
-pub(super) fn between(start: Timestamp, end: Timestamp) -> Duration {
-    end.duration_since(start).try_into().unwrap_or_default()
 }
 
 impl State {

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::delivery::{MemoryDeliveries, between};
+use super::delivery::MemoryDeliveries;
 use super::row::{PlainRow, Stored};
 use super::shared::later;
 use super::state::State;
 use crate::error::Result;
 use crate::store::delivery::{BatchMember, MemberResult, MemberStore, UndeliveredMember};
-use crate::time::Timestamp;
+use crate::time::{Timestamp, between};
 
 #[async_trait]
 impl MemberStore for MemoryDeliveries {

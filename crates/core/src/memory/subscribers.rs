@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::delivery::{MemoryDeliveries, between};
+use super::delivery::MemoryDeliveries;
 use super::tables::DeliveryTables;
 use crate::error::Result;
 use crate::inbox::ConsumerName;
@@ -13,7 +13,7 @@ use crate::store::delivery::{
     Change, DeliveryRow, DeliveryState, EndedDelivery, HistoryOf, NewDelivery, Period, Snapshot,
     SubscriberAdmin, WorkerReport,
 };
-use crate::time::Timestamp;
+use crate::time::{Timestamp, between};
 
 #[async_trait]
 impl SubscriberAdmin for MemoryDeliveries {

@@ -59,6 +59,7 @@ impl Tick {
     ///
     /// # Errors
     /// [`crate::ErrorKind::Invalid`] for an invalid name.
+    #[doc(hidden)]
     pub fn test_message(&self, name: &str) -> Result<Message> {
         self.with_id(name, &format!("{}/{}", self.id(name), uuid::Uuid::now_v7()))
     }

@@ -9,7 +9,6 @@ use super::{suspects, undecodable};
 use crate::message::Message;
 use crate::publisher::PublishError;
 use crate::relay::{Hold, Report};
-use crate::schedule::Tick;
 use crate::store::delivery::{
     DeliveryRow, DeliveryState, Failure, Line, Membership, Order, Quarantine, QueueKind,
     Subscribers, Transition, prefixed, queue,
@@ -73,9 +72,7 @@ pub(super) fn before_handler(
         Transition::Rejoin(line).into()
     } else if subscriber.takes(topic) {
         return Ok(message);
-    } else if registry.takes(&row.subscriber, topic)
-        || (topic == Tick::TOPIC && registry.is_scheduled(&row.subscriber))
-    {
+    } else if registry.handles(&row.subscriber, topic) {
         let wait = if row.state == DeliveryState::Parked { PASS_AFTER } else { Duration::ZERO };
         park(QueueKind::for_versions_other_than(&subscriber.topics), wait)
     } else {

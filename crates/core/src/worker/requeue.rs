@@ -15,7 +15,7 @@ pub(super) async fn unwanted(setup: &Setup, all: &Subscribers) -> Result<()> {
     let reconsider = |row: &DeliveryRow| {
         if row.reason.as_deref() == Some(QuarantineReason::NoRoute.as_str()) {
             return all
-                .takes(&row.subscriber, &row.names.topic)
+                .handles(&row.subscriber, &row.names.topic)
                 .then_some(Transition::Requeue { latest: None });
         }
         (row.line.is_some() && setup.continues_after_give_up(&row.subscriber))

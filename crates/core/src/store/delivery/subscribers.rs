@@ -71,6 +71,11 @@ impl Subscribers {
         self.topics.get(name).is_some_and(|topics| matches(topics, topic))
     }
 
+    /// Whether some worker of this subscriber handles the topic, as a message or as a tick.
+    pub(crate) fn handles(&self, name: &str, topic: &str) -> bool {
+        self.takes(name, topic) || (topic == Tick::TOPIC && self.is_scheduled(name))
+    }
+
     pub(crate) fn is_scheduled(&self, name: &str) -> bool {
         self.topics
             .get(name)

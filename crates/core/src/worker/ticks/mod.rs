@@ -19,6 +19,7 @@ use super::setup::Setup;
 use crate::error::{ErrorKind, Result};
 use crate::relay::local_worker::Arrival;
 use crate::store::delivery::{Line, ScheduleStore};
+use crate::time::between;
 
 /// One query reads all schedules this often, in case a clock has jumped.
 const REFRESH_EVERY: Duration = Duration::from_secs(10);
@@ -115,7 +116,7 @@ impl<'a> Ticker<'a> {
                     Err(error) => return Err(error),
                 }
             }
-            let due_in = rules::time_between(state.now, plan.next_at);
+            let due_in = between(state.now, plan.next_at);
             timer.is_waiting = due_in.is_zero();
             if !timer.is_waiting {
                 timer.check_at = read_at + due_in.min(REFRESH_EVERY * 2);

@@ -8,7 +8,7 @@ use crate::store::delivery::{
     DeliveryRow, DeliveryState, Line, NewTick, Queue, QueueKind, ScheduleChange, ScheduleRow,
     ScheduleState,
 };
-use crate::time::Timestamp;
+use crate::time::{Timestamp, between};
 
 /// If the clock is set back by less than this, the schedule waits for it. Beyond this, the schedule starts anew.
 const CLOCK_CORRECTION: Duration = Duration::from_secs(3_600);
@@ -36,7 +36,7 @@ impl<'a> Position<'a> {
         let next_after = |time| schedule.next_after(time).unwrap_or(Timestamp::MAX);
         let latest = || schedule.latest(now).unwrap_or(now);
         let mut row = ScheduleRow { definition: schedule.to_string(), ..state.row.clone() };
-        let is_corrected = time_between(now, covered_until(&row)) > CLOCK_CORRECTION;
+        let is_corrected = between(now, covered_until(&row)) > CLOCK_CORRECTION;
         if is_corrected {
             tracing::warn!(
                 event = "schedule_reset",
@@ -103,8 +103,4 @@ pub(super) fn change(row: ScheduleRow, tick: Option<NewTick>) -> ScheduleChange 
         row: ScheduleRow { version: fastrand::i64(1..), ..row },
         tick,
     }
-}
-
-pub(super) fn time_between(start: Timestamp, end: Timestamp) -> Duration {
-    end.duration_since(start).try_into().unwrap_or_default()
 }
