@@ -12,8 +12,9 @@ use sendoff::{Error, PublishError, Result, Wake};
 use tokio::sync::{Semaphore, watch};
 
 use super::hints;
+use super::input::{self, Incoming};
 use super::output::Output;
-use super::protocol::{self, Delivered, Incoming, Outgoing, Start, Subscription};
+use super::protocol::{Delivered, Outgoing, Start, Subscription};
 use super::question::Question;
 use super::schedule::TestTick;
 use super::unanswered::Unanswered;
@@ -108,7 +109,7 @@ impl Application {
 
     fn read(&self, hints: &mpsc::SyncSender<()>) {
         loop {
-            match protocol::read() {
+            match input::read() {
                 Ok(Some(Incoming::Result(answer))) => self.unanswered.answer(answer),
                 Ok(Some(Incoming::Overdue { id })) => self.unanswered.mark_overdue(id),
                 Ok(Some(Incoming::Probe { value })) => self.probe.answer(value),
@@ -120,7 +121,7 @@ impl Application {
                     self.drain_permits.add_permits(1);
                 }
                 Ok(Some(Incoming::Stop)) => self.stop(),
-                Ok(Some(Incoming::Start(_) | Incoming::Unknown)) => {}
+                Ok(Some(Incoming::Unknown)) => {}
                 Ok(None) => return self.close(),
                 Err(error) => {
                     tracing::error!(event = "worker_lost", %error, "the application broke the protocol");

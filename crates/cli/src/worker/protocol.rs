@@ -8,39 +8,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use sendoff::publisher::PublishClass;
 use sendoff::worker::{self, Delivery, GiveUp};
-use sendoff::{Error, Message, PublishError, Result};
+use sendoff::{Error, Message, PublishError};
 use serde::{Deserialize, Serialize};
 
-use super::schedule::{TestTick, Times};
-use super::text;
+use super::schedule::Times;
 use crate::log::Record;
-
-const VERSION: u64 = 3;
-const OPERATION: &str = "reading from the application";
-
-/// It has no `Debug`, since it may hold a password.
-#[derive(Deserialize)]
-#[serde(tag = "type", rename_all = "snake_case")]
-pub(super) enum Incoming {
-    Start(serde_json::Value),
-    Result(Answer),
-    Overdue {
-        id: u64,
-    },
-    Probe {
-        value: Option<String>,
-    },
-    Credentials {
-        url: Option<String>,
-    },
-    Sent,
-    Drain {
-        tick: Option<TestTick>,
-    },
-    Stop,
-    #[serde(other)]
-    Unknown,
-}
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Start {
@@ -91,7 +63,7 @@ pub(super) struct Answer {
     error: Option<String>,
     stack: Option<String>,
     detail: Option<String>,
-    after_ms: Option<u64>,
+    after_ms: Option<f64>,
     undecodable: Option<bool>,
     stuck: Option<bool>,
 }
@@ -211,7 +183,9 @@ impl Answer {
             worker::without_values(error, deliveries.iter().map(|one| &one.message.body()[..]))
         });
         let error = cleaned.as_deref().unwrap_or(error);
-        let wait = Duration::from_millis(self.after_ms.unwrap_or(1_000));
+        // A wait that was computed from a date may be fractional or negative.
+        let seconds = self.after_ms.map_or(1.0, |ms| ms.max(0.0) / 1_000.0);
+        let wait = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
         let failure = match self.outcome {
             ResultKind::Applied => return worker::Outcome::Applied,
             ResultKind::Failed => PublishError::failed(error),
@@ -234,41 +208,6 @@ impl Answer {
                 .with_full_text(self.detail.as_deref().unwrap_or_default()),
         )
     }
-}
-
-/// Blocks until the next line. Returns `None` at the end of the input.
-pub(super) fn read() -> Result<Option<Incoming>> {
-    let line = text::read_line(std::io::stdin().lock())
-        .map_err(|_| Error::invalid(OPERATION, "a line is longer than 1 MiB"))?;
-    // The parser's own text could quote the line.
-    line.as_deref().map(serde_json::from_str).transpose().map_err(|error| {
-        let what = if error.is_data() {
-            "a line lacks a field, or has an invalid value".to_owned()
-        } else {
-            format!("a line is malformed at column {}", error.column())
-        };
-        Error::invalid(OPERATION, what)
-    })
-}
-
-/// Blocks until the first line, and checks its version.
-pub(crate) fn read_start() -> Result<Start> {
-    let refuse = |what: String| Error::invalid(OPERATION, what);
-    let Some(Incoming::Start(start)) = read()? else {
-        return Err(refuse("the first line must have the type `start`".to_owned()));
-    };
-    if !start["protocol"].as_u64().is_some_and(|asked| (1..=VERSION).contains(&asked)) {
-        let (asked, own) = (&start["protocol"], env!("CARGO_PKG_VERSION"));
-        return Err(refuse(format!("it needs protocol {asked}, and sendoff {own} has {VERSION}"))
-            .advice("install the same version of the client and of sendoff-cli"));
-    }
-    // Reading each subscriber first lets the error name it.
-    for one in start["subscribers"].as_array().into_iter().flatten() {
-        Subscription::deserialize(one).map_err(|error| {
-            refuse(error.to_string()).subject(format!("subscriber {}", one["name"]))
-        })?;
-    }
-    Start::deserialize(start).map_err(|error| refuse(error.to_string()))
 }
 
 pub(super) fn write(line: &[u8]) -> std::io::Result<()> {

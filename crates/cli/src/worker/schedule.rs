@@ -25,7 +25,7 @@ impl Times {
         };
         schedule
             .and_then(|one| self.zone.as_deref().into_iter().try_fold(one, Schedule::in_zone))
-            .map_err(|error| error.subject(format!("schedule {name:?}")))
+            .map_err(|error| error.subject(format!("subscriber {name:?}")))
     }
 }
 

@@ -1,9 +1,9 @@
 //! The consumer's main loop: receives deliveries, runs handlers and responds to the broker.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -32,12 +32,16 @@ const RETURN_DELAY_MAX: Duration = Duration::from_secs(2);
 /// The timeout for each broker or store call during shutdown.
 const RELEASE_WITHIN: Duration = Duration::from_secs(2);
 
-pub(super) async fn run(
+/// The boxes let this crate compile the loop once. Otherwise each caller would compile its own copy.
+pub(super) fn run(
     parts: Parts,
-    stop: impl Future<Output = ()> + Send,
-) -> Result<ConsumerCounters> {
+    stop: BoxFuture<'_, ()>,
+) -> BoxFuture<'_, Result<ConsumerCounters>> {
+    Box::pin(run_loop(parts, stop))
+}
+
+async fn run_loop(parts: Parts, mut stop: BoxFuture<'_, ()>) -> Result<ConsumerCounters> {
     let mut engine = Engine::new(parts);
-    let mut stop = std::pin::pin!(stop);
     let checked = tokio::select! {
         checked = engine.check() => checked,
         () = &mut stop => return Ok(engine.counters),

@@ -144,8 +144,7 @@ impl Consumer {
     /// records; see [`ConsumerSettings::accept_short_retention`]. This is checked once both are
     /// reachable.
     pub async fn run(self, stop: impl Future<Output = ()> + Send) -> Result<ConsumerCounters> {
-        // Box the large future. It is created only once.
-        Box::pin(engine::run(self.parts, stop)).await
+        engine::run(self.parts, Box::pin(stop)).await
     }
 }
 

@@ -178,7 +178,7 @@ impl Relay {
     /// Failures go to the report hook and never end the relay. Dropping the future is as safe as a
     /// crash: the leases expire, and unsettled messages may be delivered again with the same id.
     pub async fn run(self, stop: impl Future<Output = ()> + Send) -> RelayCounters {
-        lanes::run(self.parts, stop).await
+        lanes::run(self.parts, Box::pin(stop)).await
     }
 
     /// Runs until the store has no due messages or `stop` completes.
@@ -198,8 +198,7 @@ impl Relay {
         let is_drained = Box::new(|stats: &Stats| stats.due == 0);
         let ending = once::Ending { counts, progress, detector: self.parts.detector(), is_drained };
         let store = Arc::clone(&self.parts.store);
-        let once =
-            once::run_once(ending, stop, |stop| Box::pin(lanes::run(self.parts, stop))).await?;
+        let once = once::run_once(ending, stop, |stop| lanes::run(self.parts, stop)).await?;
         if once.end != OnceEnd::GaveUp {
             final_sweep(|rows_max| store.sweep(rows_max)).await;
         }

@@ -111,7 +111,7 @@ impl Receiver {
         F: Future<Output = Result<(), PublishError>> + Send + 'static,
     {
         self.parts.routes = Routes::single(handled_by(handler));
-        lanes::run(self.parts, stop).await
+        lanes::run(self.parts, Box::pin(stop)).await
     }
 }
 

@@ -43,6 +43,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 
 pub use context::in_context;
 pub use handler::{Delivery, Handler, Outcome};
@@ -137,6 +138,15 @@ impl Worker {
     /// Failures go to the report hook and never end the worker. Dropping the future is as safe as a
     /// crash: other workers take over its deliveries once its lease has expired.
     pub async fn run(self, stop: impl Future<Output = ()> + Send) -> RelayCounters {
+        self.run_boxed(Box::pin(stop)).await
+    }
+
+    /// The boxes let this crate compile the loops once. Otherwise each caller would compile its own copy.
+    fn run_boxed(self, stop: BoxFuture<'_, ()>) -> BoxFuture<'_, RelayCounters> {
+        Box::pin(self.run_loops(stop))
+    }
+
+    async fn run_loops(self, stop: BoxFuture<'_, ()>) -> RelayCounters {
         let (setup, stop) = (&self.0, stop.shared());
         let (to_engine, arrivals) = tokio::sync::mpsc::channel(16);
         let ticks = Box::pin(ticks::run(setup, to_engine.clone(), stop.clone()));

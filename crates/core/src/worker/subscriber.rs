@@ -349,5 +349,5 @@ impl Subscriber {
 }
 
 fn invalid(name: &str, what: &str) -> Error {
-    Error::invalid("checking a subscriber", what).subject(format!("subscriber {name:?}"))
+    Error::invalid("checking the definition", what).subject(format!("subscriber {name:?}"))
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
@@ -66,7 +67,13 @@ struct Engine {
 }
 
 /// Runs until `stop` completes and all work is settled or cancelled.
-pub(crate) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send) -> RelayCounters {
+///
+/// The boxes let this crate compile the loop once. Otherwise each caller would compile its own copy.
+pub(crate) fn run(parts: Parts, stop: BoxFuture<'_, ()>) -> BoxFuture<'_, RelayCounters> {
+    Box::pin(run_loop(parts, stop))
+}
+
+async fn run_loop(mut parts: Parts, stop: BoxFuture<'_, ()>) -> RelayCounters {
     let readiness = parts.readiness.clone();
     let _receiving = readiness.receiving();
     let _watchdog = Watchdog::spawn(

@@ -166,7 +166,7 @@ impl RowLockRelay {
     /// Failures go to the report hook and never end the relay. Dropping the future is as safe as a
     /// crash.
     pub async fn run(self, stop: impl Future<Output = ()> + Send) -> RelayCounters {
-        pass::run(self.parts, stop).await
+        pass::run(self.parts, Box::pin(stop)).await
     }
 
     /// Runs with a closure as the publisher. `Ok` confirms the message.
@@ -180,7 +180,7 @@ impl RowLockRelay {
         F: Future<Output = Result<(), PublishError>> + Send + 'static,
     {
         self.parts.routes = Routes::single(handled_by(handler));
-        pass::run(self.parts, stop).await
+        pass::run(self.parts, Box::pin(stop)).await
     }
 
     /// Runs until the store has no due messages or `stop` completes. While a pause exists, runs
@@ -226,8 +226,7 @@ impl RowLockRelay {
         };
         // The final sweep would run without holding the gate.
         let store = self.parts.gate.is_none().then(|| Arc::clone(&self.parts.store));
-        let once =
-            once::run_once(ending, stop, |stop| Box::pin(pass::run(self.parts, stop))).await?;
+        let once = once::run_once(ending, stop, |stop| pass::run(self.parts, stop)).await?;
         if let Some(store) = store.filter(|_| once.end != OnceEnd::GaveUp) {
             final_sweep(|rows_max| store.sweep(rows_max)).await;
         }

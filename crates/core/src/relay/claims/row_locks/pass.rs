@@ -1,11 +1,12 @@
 //! Schedules passes. A pass repeats the claim cycle until no row is left or something fails.
 
-use std::future::{Future, pending};
+use std::future::pending;
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 
 use super::Parts;
@@ -67,7 +68,13 @@ struct Scheduler<'a> {
 }
 
 /// Runs passes until `stop` completes, then one more if a drain is configured.
-pub(super) async fn run(mut parts: Parts, stop: impl Future<Output = ()> + Send) -> RelayCounters {
+///
+/// The boxes let this crate compile the loop once. Otherwise each caller would compile its own copy.
+pub(super) fn run(parts: Parts, stop: BoxFuture<'_, ()>) -> BoxFuture<'_, RelayCounters> {
+    Box::pin(run_loop(parts, stop))
+}
+
+async fn run_loop(mut parts: Parts, stop: BoxFuture<'_, ()>) -> RelayCounters {
     let _receiving = parts.readiness.receiving();
     let _watchdog = Watchdog::spawn(
         parts.detector(),
