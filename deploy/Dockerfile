@@ -1,7 +1,9 @@
 # The context is a folder with the Linux tarball of one release: docker build -f deploy/Dockerfile -t sendoff dist
 FROM debian:12-slim AS unpack
-COPY sendoff-*-unknown-linux-gnu.tar.gz /dist/
+COPY sendoff-*-unknown-linux-*.tar.gz /dist/
+# A build for another processor has only the static binary.
 RUN set -- /dist/sendoff-*-"$(uname -m)"-unknown-linux-gnu.tar.gz \
+    && if [ ! -f "$1" ]; then set -- /dist/sendoff-*-"$(uname -m)"-unknown-linux-musl.tar.gz; fi \
     && if [ $# -ne 1 ] || [ ! -f "$1" ]; then echo "expected one tarball for $(uname -m), found:" /dist/* >&2; exit 1; fi \
     && mkdir /sendoff \
     && tar --extract --file "$1" --directory /sendoff --strip-components 1 --no-same-owner

@@ -11,10 +11,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
-ARCH = platform.machine().replace("arm64", "aarch64")
+HOST_ARCH = platform.machine().replace("arm64", "aarch64")
 IS_LINUX = sys.platform == "linux"
-GNU, MUSL, MACOS = (f"{ARCH}-{system}" for system in ("unknown-linux-gnu", "unknown-linux-musl", "apple-darwin"))
-TARGETS = (GNU, MUSL) if IS_LINUX else (MACOS,)
+GNU, MUSL, MACOS = "unknown-linux-gnu", "unknown-linux-musl", "apple-darwin"
+# Each processor, and its name in readelf's output.
+ARCHS = {"x86_64": "X86-64", "aarch64": "AArch64"}
 OLDEST_GLIBC = (2, 17)
 OLDEST_MACOS = "11.0"
 GLIBC_LIBRARIES = re.compile(r"(lib(c|m|dl|rt|pthread|util)|ld-linux-[\w-]+)\.so\.\d")
@@ -27,12 +28,34 @@ class PackagingError(Exception):
 
 
 @dataclass(frozen=True)
+class Target:
+    arch: str
+    system: str
+
+    def __str__(self) -> str:
+        return f"{self.arch}-{self.system}"
+
+
+@dataclass(frozen=True)
 class Binary:
     path: Path
     version: str
-    target: str
+    target: Target
     # The oldest glibc it runs on, such as "2.17", if it needs one.
     glibc: str | None = None
+
+    def run(self, *arguments: str | Path) -> str:
+        return output(*emulator(self.target.arch), self.path, *arguments)
+
+
+def targets(arch: str) -> list[Target]:
+    """Another processor gets only the static binary, because its emulator has no C library."""
+    systems = [MACOS] if not IS_LINUX else [GNU, MUSL] if arch == HOST_ARCH else [MUSL]
+    return [Target(arch, system) for system in systems]
+
+
+def emulator(arch: str) -> list[str]:
+    return [] if arch == HOST_ARCH else [f"qemu-{arch}"]
 
 
 def output(*command: str | Path, env: dict[str, str] | None = None) -> str:
@@ -43,39 +66,46 @@ def dotted(version: tuple[int, ...]) -> str:
     return ".".join(map(str, version))
 
 
-def build(target: str) -> Path:
+def build(target: Target) -> Path:
     env = PORTABLE | {"LIBZ_SYS_STATIC": "1"}
-    if target == MUSL and shutil.which("rustup"):
-        output("rustup", "--quiet", "target", "add", target)
+    if target.system == MUSL and shutil.which("rustup"):
+        output("rustup", "--quiet", "target", "add", str(target))
     if IS_LINUX:
-        command = ["zigbuild", "--target", f"{target}.{dotted(OLDEST_GLIBC)}" if target == GNU else target]
+        command = ["zigbuild", "--target", f"{target}.{dotted(OLDEST_GLIBC)}" if target.system == GNU else str(target)]
         # Zig emits debug info by default.
         env |= {"CFLAGS": "-g0", "CXXFLAGS": "-g0"}
-        if ARCH == "aarch64":
+        if target.arch == "aarch64":
             # jemalloc aborts on pages larger than it was built for, and some Arm kernels use 64 KiB.
             env["JEMALLOC_SYS_WITH_LG_PAGE"] = "16"
     else:
-        command = ["build", "--target", target]
+        command = ["build", "--target", str(target)]
         env |= {"MACOSX_DEPLOYMENT_TARGET": OLDEST_MACOS, "CARGO_PROFILE_RELEASE_STRIP": "symbols"}
     output("cargo", *command, "--release", "--locked", "--package", "sendoff-cli", env=env)
     metadata = json.loads(output("cargo", "metadata", "--format-version", "1", "--no-deps"))
-    return Path(metadata["target_directory"], target, "release", "sendoff")
+    return Path(metadata["target_directory"], str(target), "release", "sendoff")
 
 
 def inspect(path: Path) -> Binary:
-    """Refuses a binary that needs more than the system's base libraries."""
-    version = output(path, "--version").split()[1]
+    target, glibc = requirements(path)
+    return Binary(path, output(*emulator(target.arch), path, "--version").split()[1], target, glibc)
+
+
+def requirements(path: Path) -> tuple[Target, str | None]:
+    """Returns the target and the oldest glibc. Refuses a binary that needs more than the system's base libraries."""
     if not IS_LINUX:
         libraries = re.findall(r"^\t(\S+)", output("otool", "-L", path), re.MULTILINE)
         refuse(path, [name for name in libraries if not name.startswith(("/usr/lib/", "/System/"))])
-        return Binary(path, version, MACOS)
-    elf = output("readelf", "--wide", "--dynamic", "--version-info", path, env={"LC_ALL": "C"})
+        return Target(HOST_ARCH, MACOS), None
+    elf = output("readelf", "--wide", "--file-header", "--dynamic", "--version-info", path, env={"LC_ALL": "C"})
+    arch = next((arch for arch, name in ARCHS.items() if re.search(rf"Machine:.*{name}", elf)), None)
+    if arch is None:
+        raise PackagingError(f"{path} is not a program for {' or '.join(ARCHS)}")
     libraries = re.findall(r"\(NEEDED\).*\[(.+)\]", elf)
     if not libraries:
-        return Binary(path, version, MUSL)
+        return Target(arch, MUSL), None
     refuse(path, [name for name in libraries if not GLIBC_LIBRARIES.fullmatch(name)])
     needed = [(int(major), int(minor)) for major, minor in re.findall(r"GLIBC_(\d+)\.(\d+)", elf)]
-    return Binary(path, version, GNU, dotted(max([OLDEST_GLIBC, *needed])))
+    return Target(arch, GNU), dotted(max([OLDEST_GLIBC, *needed]))
 
 
 def refuse(path: Path, libraries: list[str]) -> None:

@@ -7,10 +7,23 @@ import shutil
 import sys
 import tarfile
 import zipfile
+from dataclasses import replace
 from pathlib import Path
 
 import notices
-from binary import ARCH, GNU, MACOS, MUSL, OLDEST_MACOS, ROOT, Binary, output
+from binary import (
+    GNU,
+    HOST_ARCH,
+    MACOS,
+    MUSL,
+    OLDEST_GLIBC,
+    OLDEST_MACOS,
+    ROOT,
+    Binary,
+    Target,
+    dotted,
+    output,
+)
 
 SUMMARY = "Transactional outbox relay, HTTP API and admin tools"
 LICENCE = "MIT OR Apache-2.0"
@@ -36,13 +49,22 @@ def pack(binary: Binary, work: Path, out: Path, *, for_registry: bool) -> None:
     os.umask(0o022)
     files = gather(binary, work / f"sendoff-{binary.version}-{binary.target}")
     tarball(files, out / f"{files.name}.tar.gz")
-    if binary.target == GNU:
-        deb(binary, files, work / "deb", out)
-    else:
+    if binary.target.system != GNU:
         jar(binary, files, out)
-    wheel(binary, files, work / "wheel", out)
-    npm_platform(binary, files, work / "npm-platform", out)
+    for labelled in labels(binary):
+        stage = work / labelled.target.system
+        if labelled.target.system == GNU:
+            deb(labelled, files, stage / "deb", out)
+        wheel(labelled, files, stage / "wheel", out)
+        npm_platform(labelled, files, stage / "npm-platform", out)
     npm_launcher(binary, files, work / "npm-launcher", out, for_registry=for_registry)
+
+
+def labels(binary: Binary) -> list[Binary]:
+    """pip and npm choose a package by the system's C library, so a cross-built static binary is offered for glibc too."""
+    if binary.target.arch == HOST_ARCH or binary.target.system != MUSL:
+        return [binary]
+    return [binary, replace(binary, target=Target(binary.target.arch, GNU), glibc=dotted(OLDEST_GLIBC))]
 
 
 def write(path: Path, content: str | bytes, *, executable: bool = False) -> None:
@@ -62,8 +84,8 @@ def gather(binary: Binary, files: Path) -> Path:
         copy(ROOT / name, files / Path(name).name)
     write(files / "LICENSE-THIRD-PARTY", notices.collect(binary.target))
     for shell, (name, _) in COMPLETIONS.items():
-        write(files / "completions" / name, output(binary.path, "completions", shell))
-    output(binary.path, "man", files / "man")
+        write(files / "completions" / name, binary.run("completions", shell))
+    binary.run("man", files / "man")
     return files
 
 
@@ -90,7 +112,7 @@ def deb(binary: Binary, files: Path, stage: Path, out: Path) -> None:
         write(share / f"man/man1/{page.name}.gz", gzip.compress(page.read_bytes(), mtime=0))
 
     size_kib = sum(file.stat().st_size for file in stage.rglob("*")) // 1024
-    arch = {"x86_64": "amd64", "aarch64": "arm64"}[ARCH]
+    arch = {"x86_64": "amd64", "aarch64": "arm64"}[binary.target.arch]
     control = (source / "control").read_text()
     # A tilde sorts a pre-release before its release.
     version = binary.version.replace("-", "~")
@@ -104,11 +126,12 @@ def deb(binary: Binary, files: Path, stage: Path, out: Path) -> None:
 
 def wheel(binary: Binary, files: Path, stage: Path, out: Path) -> None:
     """The binary itself is the wheel's script, so no Python process stands in front of it."""
+    arch = binary.target.arch
     platform = {
-        GNU: f"manylinux_{binary.glibc}_{ARCH}",
-        MUSL: f"musllinux_1_2_{ARCH}",
-        MACOS: f"macosx_{OLDEST_MACOS}_{ARCH.replace('aarch64', 'arm64')}",
-    }[binary.target]
+        GNU: f"manylinux_{binary.glibc}_{arch}",
+        MUSL: f"musllinux_1_2_{arch}",
+        MACOS: f"macosx_{OLDEST_MACOS}_{arch.replace('aarch64', 'arm64')}",
+    }[binary.target.system]
     # Python writes 1.0.0-rc.1 as 1.0.0rc.1.
     version = binary.version.replace("-", "")
     info = stage / f"sendoff_cli-{version}.dist-info"
@@ -131,7 +154,8 @@ def wheel(binary: Binary, files: Path, stage: Path, out: Path) -> None:
 
 def jar(binary: Binary, files: Path, out: Path) -> None:
     """Linux has one jar, with the static binary. Platforms have os-maven-plugin's names."""
-    platform = f"{'osx' if binary.target == MACOS else 'linux'}-{ARCH.replace('aarch64', 'aarch_64')}"
+    arch = binary.target.arch
+    platform = f"{'osx' if binary.target.system == MACOS else 'linux'}-{arch.replace('aarch64', 'aarch_64')}"
     with zipfile.ZipFile(out / f"sendoff-cli-{binary.version}-{platform}.jar", "w", zipfile.ZIP_DEFLATED) as archive:
         archive.writestr("META-INF/MANIFEST.MF", "Manifest-Version: 1.0\n")
         # `mvn install:install-file` reads the coordinates from it.
@@ -142,14 +166,14 @@ def jar(binary: Binary, files: Path, out: Path) -> None:
 
 
 def npm_platform(binary: Binary, files: Path, stage: Path, out: Path) -> None:
-    cpu = {"x86_64": "x64", "aarch64": "arm64"}[ARCH]
+    cpu = {"x86_64": "x64", "aarch64": "arm64"}[binary.target.arch]
     for name in ("sendoff", *LICENCE_FILES):
         copy(files / name, stage / name, executable=name == "sendoff")
-    system = "linuxmusl" if binary.target == MUSL else sys.platform
+    system = "linuxmusl" if binary.target.system == MUSL else sys.platform
     fields: dict[str, object] = {"name": f"sendoff-cli-{system}-{cpu}", "os": [sys.platform], "cpu": [cpu]}
     # Yarn would otherwise be free to keep the binary in a zip file.
     fields["preferUnplugged"] = True
-    if binary.target != MACOS:
+    if binary.target.system != MACOS:
         fields["libc"] = ["glibc" if binary.glibc else "musl"]
     npm_pack(binary, fields, stage, out)
 

@@ -1,4 +1,4 @@
-"""Builds the release packages for this machine's platform."""
+"""Builds the release packages."""
 
 import argparse
 import hashlib
@@ -20,6 +20,12 @@ def parse_arguments() -> argparse.Namespace:
     parser.add_argument("parts", nargs="*", metavar="cli|clients", help="what to build (default: both)")
     parser.add_argument("--out", type=Path, default=binary.ROOT / "dist", metavar="DIR", help="default: dist")
     parser.add_argument(
+        "--arch",
+        choices=binary.ARCHS,
+        default=binary.HOST_ARCH,
+        help="the processor (default: this machine's); another one needs Linux and qemu-user",
+    )
+    parser.add_argument(
         "--binary",
         type=Path,
         action="append",
@@ -34,6 +40,8 @@ def parse_arguments() -> argparse.Namespace:
     arguments = parser.parse_args()
     if not set(arguments.parts) <= set(PARTS):
         parser.error("the parts are cli and clients")
+    if arguments.arch != binary.HOST_ARCH and not binary.IS_LINUX:
+        parser.error("only Linux can build for another processor")
     arguments.parts = arguments.parts or PARTS
     return arguments
 
@@ -46,6 +54,7 @@ def require_programs(arguments: argparse.Namespace) -> None:
     if "cli" in arguments.parts:
         needed += ["cargo"] if arguments.binary else ["cargo", "cc", "cmake", "make", "perl"]
         needed += ["dpkg-deb", "readelf"] if sys.platform == "linux" else []
+        needed += binary.emulator(arguments.arch)
     if missing := [name for name in needed if not shutil.which(name)]:
         raise binary.PackagingError(f"install these programs first: {', '.join(missing)}")
 
@@ -67,9 +76,9 @@ def main() -> None:
     out.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as work:
         if "cli" in arguments.parts:
-            for path in arguments.binary or map(binary.build, binary.TARGETS):
+            for path in arguments.binary or map(binary.build, binary.targets(arguments.arch)):
                 program = binary.inspect(path.resolve())
-                formats.pack(program, Path(work, program.target), out, for_registry=arguments.for_registry)
+                formats.pack(program, Path(work, str(program.target)), out, for_registry=arguments.for_registry)
         if "clients" in arguments.parts:
             clients.pack(Path(work), out)
     write_checksums(out)

@@ -6,17 +6,17 @@ import re
 from collections import defaultdict
 from pathlib import Path
 
-from binary import MUSL, PORTABLE, output
+from binary import MUSL, PORTABLE, Target, output
 
 LICENCE_FILE = re.compile(r"(licen[cs]es?|copying|notice)([.-].*)?(?<!\.rs)", re.IGNORECASE)
 
 
-def collect(target: str) -> str:
-    cargo_metadata = ["cargo", "metadata", "--locked", "--format-version", "1", "--filter-platform", target]
+def collect(target: Target) -> str:
+    cargo_metadata = ["cargo", "metadata", "--locked", "--format-version", "1", "--filter-platform", str(target)]
     packages = json.loads(output(*cargo_metadata, env=PORTABLE))["packages"]
     # Build dependencies count, because crates such as openssl-src hold C code that is linked in.
     cargo_tree = ["cargo", "tree", "--locked", "--package", "sendoff-cli", "--edges", "no-dev", "--prefix", "none"]
-    used = {tuple(line.split()[:2]) for line in output(*cargo_tree, "--target", target, env=PORTABLE).splitlines()}
+    used = {tuple(line.split()[:2]) for line in output(*cargo_tree, "--target", str(target), env=PORTABLE).splitlines()}
 
     index = []
     users_by_text: defaultdict[str, set[str]] = defaultdict(set)
@@ -28,7 +28,7 @@ def collect(target: str) -> str:
         for file in sorted(Path(package["manifest_path"]).parent.rglob("*")):
             if LICENCE_FILE.fullmatch(file.name) and file.is_file():
                 users_by_text[file.read_text("utf-8", "replace").strip()].add(name)
-    if target == MUSL:
+    if target.system == MUSL:
         musl = importlib.metadata.distribution("ziglang").locate_file("ziglang/lib/libc/musl/COPYRIGHT")
         users_by_text[Path(str(musl)).read_text("utf-8").strip()].add("musl")
     texts = [f"==== {', '.join(sorted(users))} ====\n\n{text}\n" for text, users in users_by_text.items()]

@@ -256,13 +256,17 @@ missing_packaging_packages() {
     has systemd-analyze || echo systemd
 }
 
+missing_emulator_packages() { has qemu-aarch64 || echo qemu-user; }
+
 need_package_tests() {
     local folder=$SENDOFF_TEST_TOOLS/glibc-2.17 platform=64
     need_packages node
     need_packages packaging
     need_python_tools packages pytest==9.2.0 auditwheel==6.8.2
+    has micromamba || die "install micromamba, which provides the Node.js and the old glibc that the packages are tested on"
+    [ -x "$SENDOFF_TEST_TOOLS/node-22/bin/node" ] ||
+        install_with "Node.js 22" micromamba create -y -p "$SENDOFF_TEST_TOOLS/node-22" -c conda-forge nodejs=22.22.3
     [ ! -d "$folder" ] || return 0
-    has micromamba || die "install micromamba, which provides the old glibc that the packages are tested on"
     [ "$(uname -m)" = x86_64 ] || platform=$(uname -m)
     install_with "glibc 2.17" micromamba create -y -p "$folder" -c conda-forge "sysroot_linux-$platform=2.17"
 }

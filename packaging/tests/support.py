@@ -1,6 +1,7 @@
 """Finds the packages and runs programs."""
 
 import os
+import re
 import subprocess
 import time
 from collections.abc import Callable
@@ -30,3 +31,11 @@ def wait_until(condition: Callable[[], object]) -> None:
     while not condition():
         assert time.monotonic() < deadline, "timed out"
         time.sleep(0.1)
+
+
+def save_readme_program(name: str) -> str:
+    """Saves a program in the working folder, exactly as the README prints it. Returns the output that the README shows."""
+    readme = (Path(__file__).parents[2] / "README.md").read_text()
+    program, output = re.search(rf"file={name}\n(.*?)```.*?```text output\n(.*?)```", readme, re.DOTALL).groups()
+    Path(name).write_text(program)
+    return output
