@@ -94,6 +94,7 @@ mod send;
 mod settle;
 mod sql;
 mod stall;
+mod statistics;
 mod step;
 mod step_store;
 mod store;

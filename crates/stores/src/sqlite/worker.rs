@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::error::{Failure, is_busy, is_fatal};
 use super::file::{DatabaseFile, Role};
+use super::statistics::Statistics;
 use super::thread::Thread;
 use super::{schema, sql};
 use group_commit::Write;
@@ -52,7 +53,12 @@ impl Worker {
     /// Starts the thread. The connection is opened by the first job.
     pub(super) fn start(name: &str, file: &Arc<DatabaseFile>, role: Role) -> Result<Self> {
         let (jobs, mut queue) = mpsc::channel::<Job>(JOBS_MAX);
-        let mut state = WorkerState { file: Arc::clone(file), role, open: None };
+        let mut state = WorkerState {
+            file: Arc::clone(file),
+            role,
+            open: None,
+            statistics: Statistics::default(),
+        };
         let mut thread = Thread::spawn(name, &file.address, move || {
             let mut next = None;
             while let Some(job) = next.take().or_else(|| queue.blocking_recv()) {
@@ -130,6 +136,7 @@ struct WorkerState {
     file: Arc<DatabaseFile>,
     role: Role,
     open: Option<(Connection, FileId)>,
+    statistics: Statistics,
 }
 
 impl WorkerState {
@@ -163,8 +170,12 @@ impl WorkerState {
         }
         let open = match self.open.take() {
             Some(open) => open,
-            None => self.file.connect(self.role)?,
+            None => {
+                self.statistics = Statistics::default();
+                self.file.connect(self.role)?
+            }
         };
+        self.statistics.ignore(&open.0, self.file.options.busy_timeout)?;
         Ok((&self.open.insert(open).0, &self.file))
     }
 

@@ -16,7 +16,7 @@ macro_rules! is_pending {
 
 /// Takes the write lock without changing anything. Otherwise a transaction that reads first fails
 /// at once with `SQLITE_BUSY_SNAPSHOT` when it writes after another one has committed.
-pub(in crate::sqlite) const LOCK: &str = "DELETE FROM sendoff_barrier WHERE no < 0";
+pub(in crate::sqlite) const LOCK: &str = "DELETE FROM sendoff_barrier WHERE no = -1";
 
 pub(in crate::sqlite) const BEGIN_CALL: &str = "SAVEPOINT sendoff_barrier";
 pub(in crate::sqlite) const END_CALL: &str = "RELEASE sendoff_barrier";

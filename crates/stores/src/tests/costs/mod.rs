@@ -35,6 +35,8 @@ enum Analyzed {
     WhileNew,
     /// The tables were filled, emptied and vacuumed, so their indexes still have many pages.
     WhileEmptied,
+    /// The tables had a few rows, so every index looks selective.
+    WhileSmall,
     WhileFull,
 }
 
@@ -76,7 +78,10 @@ async fn check(server: &Server, role: Role, analyzed: Analyzed) -> Vec<String> {
             session.run(&format!("DELETE FROM {table}")).await;
         }
     }
-    if matches!(analyzed, Analyzed::WhileNew | Analyzed::WhileEmptied) {
+    if analyzed == Analyzed::WhileSmall {
+        workload.add_backlog(1).await;
+    }
+    if matches!(analyzed, Analyzed::WhileNew | Analyzed::WhileEmptied | Analyzed::WhileSmall) {
         analyze(&mut session).await;
     }
     // The connections cache their plans while the tables are almost empty.
@@ -103,10 +108,12 @@ async fn check(server: &Server, role: Role, analyzed: Analyzed) -> Vec<String> {
 }
 
 async fn check_all(server: &Server) {
-    use Analyzed::{Never, WhileEmptied, WhileFull, WhileNew};
+    use Analyzed::{Never, WhileEmptied, WhileFull, WhileNew, WhileSmall};
     let mut failures = Vec::new();
     for role in scaled(vec![Role::Worker], vec![Role::Worker, Role::Relay]) {
-        for analyzed in scaled(vec![WhileEmptied], vec![Never, WhileNew, WhileEmptied, WhileFull]) {
+        for analyzed in
+            scaled(vec![WhileEmptied], vec![Never, WhileNew, WhileEmptied, WhileSmall, WhileFull])
+        {
             failures.extend(Box::pin(check(server, role, analyzed)).await);
         }
     }
