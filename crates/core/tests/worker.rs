@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -319,6 +320,39 @@ async fn busy_keys_do_not_keep_another_from_its_turn() {
     let calls = shop.calls();
     let (before, _) = calls.split_once("later").expect("a key starves");
     assert!(!before.contains("-16/"), "a key starves while another runs 17 deliveries");
+}
+
+#[derive(Debug)]
+struct Sleeper(Duration, Arc<AtomicUsize>);
+
+#[async_trait::async_trait]
+impl Step for Sleeper {
+    async fn handle(&self, _: &ConsumerName, _: &Message) -> Result<Handled, StepError> {
+        sleep(self.0).await;
+        self.1.fetch_add(1, Relaxed);
+        Ok(Handled::First)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quick_subscriber_is_not_held_to_the_pace_of_slow_ones() {
+    for (places, slow) in [(1, 1), (4, 4), (4, 8)] {
+        let shop = Shop::with(&Vec::from_iter((0..300).map(|key| key.to_string())).join(" ")).await;
+        let counts = Vec::from_iter((0..=slow).map(|_| Arc::new(AtomicUsize::new(0))));
+        let subscriber = |n: usize, ms: u64| {
+            let step = Sleeper(Duration::from_millis(ms), Arc::clone(&counts[n]));
+            Subscriber::new(&format!("s{n}"), ["orders.>"], Arc::new(step)).unwrap()
+        };
+        let quick = shop.worker(&subscriber(0, 50)).concurrency(places);
+        let all =
+            (1..=slow).fold(quick, |all, n| all.subscribe(subscriber(n, 1_900 + 70 * n as u64)));
+        all.build().unwrap().run(sleep(SECOND * 30)).await;
+        let counts = Vec::from_iter(counts.iter().map(|count| count.load(Relaxed)));
+        assert!(
+            counts[1..].iter().all(|slow| *slow >= 5 && counts[0] >= 5 * slow),
+            "{places} places: {counts:?}"
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -17,6 +17,9 @@ use crate::store::delivery::{DeliveryRow, Transition};
 /// A call that is still running this long after its timeout counts as hung.
 const HUNG_AFTER: Duration = Duration::from_secs(2);
 
+/// The most handler time that a subscriber yields to each other one, so that a long handler still gets its turns.
+const LEAD_MAX: Duration = Duration::from_secs(1);
+
 /// One call of a handler.
 pub(super) struct Run {
     pub(super) subscriber: usize,
@@ -40,6 +43,8 @@ struct Share {
     hung: usize,
     /// The id of the run that started last.
     latest: u64,
+    /// How much more time its transactions have had than those of the subscriber that started last.
+    lead: Duration,
 }
 
 pub(super) struct Slots {
@@ -109,7 +114,8 @@ impl Slots {
         (self.setup.concurrency - used, idle.min(self.setup.concurrency.div_ceil(4)))
     }
 
-    /// Picks the waiting subscriber with the fewest running handlers. Subscribers with as many take turns.
+    /// Picks the waiting subscriber with the fewest running handlers. Subscribers with as many share the time,
+    /// so a quick one runs many times for each turn of a slow one.
     fn next_with(&self, shares: &[Share], is_waiting: impl Fn(usize) -> bool) -> Option<usize> {
         let (free, reserved) = self.transactions(shares);
         let may_start = |index: &usize| {
@@ -120,7 +126,7 @@ impl Slots {
         };
         (0..shares.len())
             .filter(may_start)
-            .min_by_key(|index| (shares[*index].runs, shares[*index].latest))
+            .min_by_key(|index| (shares[*index].runs, shares[*index].lead, shares[*index].latest))
     }
 
     /// How many of the free slots each of the waiting subscribers would get.
@@ -154,6 +160,8 @@ impl Slots {
         let (id, subscriber) = (self.last, run.subscriber);
         self.shares[subscriber].runs += 1;
         self.shares[subscriber].latest = id;
+        let lead = self.shares[subscriber].lead;
+        self.shares.iter_mut().for_each(|share| share.lead = share.lead.saturating_sub(lead));
         let suspect = run.jobs.first().map(|job| &job.row).filter(|row| suspects::is_suspect(row));
         self.alone = suspect.filter(|_| self.runs.is_empty()).map(|_| id);
         let suspicion =
@@ -166,7 +174,13 @@ impl Slots {
 
     pub(super) fn end(&mut self, id: u64, now: Instant) -> Option<Run> {
         let run = self.runs.remove(&id)?;
-        self.shares[run.subscriber].runs -= 1;
+        let share = &mut self.shares[run.subscriber];
+        share.runs -= 1;
+        if self.setup.subscribers[run.subscriber].holds_transaction() {
+            // Even an instant handler must use up its turn.
+            let took = (now - run.started_at).max(Duration::from_millis(1));
+            share.lead = (share.lead + took).min(LEAD_MAX);
+        }
         if run.is_hung(&self.setup, now) {
             self.count_hung(now);
         }
