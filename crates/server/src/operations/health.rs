@@ -146,7 +146,12 @@ impl Conditions {
             let summary = match name.as_str() {
                 WORKER => "Messages wait for a relay".to_owned(),
                 _ if self.subscribers.iter().any(|one| one.name == *name) => {
-                    format!("Subscriber {name} cannot start its handlers")
+                    let summary = format!("Subscriber {name} cannot start its handlers");
+                    return Some(Health {
+advice: Some("Check the application's connection pool, and restart the application if its handlers hang.".to_owned()),
+subscriber: Some(name.clone()),
+..Health::of_stall(summary, &stall)
+});
                 }
                 _ => format!("Target {name} is down"),
             };
