@@ -18,6 +18,7 @@ mod configuration;
 mod confirm;
 #[cfg(feature = "demo")]
 mod demo;
+mod encoding;
 mod exit;
 mod http;
 mod layout;

@@ -125,6 +125,11 @@ fn lines(from: impl BufRead, subject: &str) -> Result<Vec<Vec<u8>>, Failure> {
             }
             _ => {}
         }
+        if !warned && let Some(why) = str::from_utf8(&name).ok().and_then(crate::encoding::mistake)
+        {
+            warned = true;
+            tracing::warn!("{} {why}; save the file as UTF-8", place());
+        }
         names.push(name);
         numbers.push(lines.number());
     }

@@ -5,6 +5,8 @@ use std::io::{self, BufRead, Read};
 use sendoff::text::{self, BYTE_ORDER_MARK, Line, Lines};
 use sendoff::{Error, ErrorKind, Result};
 
+use crate::encoding;
+
 pub(super) struct LineReader<R> {
     input: Input<R>,
     bytes_max: usize,
@@ -48,12 +50,13 @@ impl<R: BufRead> LineReader<R> {
             Some(Line::TooLong) => Err(at_line(number, ErrorKind::TooLarge)
                 .detail(format!("it has more than {} bytes, the limit", self.bytes_max))
                 .advice("raise --body-bytes-max if the target accepts that size")),
-            Some(Line::Text(body))
-                if is_text && (body.contains(&0) || str::from_utf8(&body).is_err()) =>
-            {
-                Err(at_line(number, ErrorKind::Invalid)
-                    .detail("it is not UTF-8 text")
-                    .advice("save the file as UTF-8"))
+            Some(Line::Text(body)) if is_text => {
+                match str::from_utf8(&body).map_or(Some("is not UTF-8"), encoding::mistake) {
+                    Some(why) => Err(at_line(number, ErrorKind::Invalid)
+                        .detail(format!("it {why}"))
+                        .advice("save the file as UTF-8")),
+                    None => Ok(Some(body)),
+                }
             }
             Some(Line::Text(body)) => Ok(Some(body)),
         }

@@ -113,7 +113,7 @@ fn listed(state: Place, count: u64) -> String {
 fn relays(stats: &Stats) -> String {
     match stats.relays {
         0 if stats.pending > 0 => {
-            "0  nothing is published until `sendoff relay` runs (row locks are not counted)"
+            "0  nothing is published until a worker or `sendoff relay` runs (row locks are not counted)"
                 .to_owned()
         }
         count => {
