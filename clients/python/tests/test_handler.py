@@ -223,6 +223,25 @@ def test_the_django_view(connection):
 
 if drivers.FULL:
 
+    def test_an_asyncpg_pool_survives_a_connection_that_is_being_terminated(stores):
+        import asyncpg
+
+        url = stores["postgres"].url
+
+        async def use():
+            pool = await asyncpg.create_pool(url, min_size=1, max_size=1)
+            try:
+                # The server's last error has arrived, but the end of its stream has not.
+                error = b"SFATAL\0C57P01\0Mterminating\0\0"
+                pool._holders[0]._con._protocol.data_received(b"E" + (len(error) + 4).to_bytes(4, "big") + error)
+                with pytest.raises(asyncpg.InternalClientError):
+                    await sendoff.aio.send_in_own_transaction(pool, "orders")
+                assert await pool.fetchval("SELECT 1") == 1
+            finally:
+                pool.terminate()
+
+        asyncio.run(asyncio.wait_for(use(), 30))
+
     def test_an_asyncpg_pool(stores):
         import asyncpg
 

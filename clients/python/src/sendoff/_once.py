@@ -11,7 +11,7 @@ from . import _values
 from ._calls import Apply, call, check_runs
 from ._claims import Claims, check_claims
 from ._commits import defer_commits
-from ._drivers import Database, check_synchronous, database, resolve, writable
+from ._drivers import Database, check_synchronous, database, package_names, resolve, writable
 from ._errors import InvalidInput
 from ._guard import guard
 from ._inbox import record
@@ -54,11 +54,22 @@ def entering_async(connect: Callable[[], Any]) -> Enter:
         if not hasattr(opened, "__aenter__"):
             opened = await resolve(opened)
         if hasattr(opened, "__aenter__"):
-            return await stack.enter_async_context(opened)
+            connection = await stack.enter_async_context(opened)
+            if "asyncpg" in package_names(connection):
+                stack.callback(_free_if_closed, connection)
+            return connection
         stack.push_async_callback(lambda: resolve(opened.close()))
         return opened
 
     return enter
+
+
+def _free_if_closed(connection: Any) -> None:
+    """After a protocol error, older versions of asyncpg close a connection but never free its place in the pool."""
+    # Any call fails if the pool has already taken the connection back.
+    with suppress(Exception):
+        if connection.is_closed():
+            connection.terminate()
 
 
 class Attempt:
