@@ -68,6 +68,7 @@ pub(super) mod columns;
 pub(super) mod global_order;
 pub(super) mod roots;
 pub(super) mod sequence;
+pub(super) mod statistics;
 
 /// The columns of a fetch. Bodies and headers up to 4 KiB are included. For larger ones only the
 /// size is read, from the record header, and [`CONTENT`] reads them once they are known to fit.

@@ -8,8 +8,7 @@ use std::time::Duration;
 use rusqlite::{Connection, Result, Transaction, TransactionBehavior};
 
 use super::error::is_busy;
-
-const OURS: &str = "tbl GLOB 'sendoff_*'";
+use super::sql::statistics as sql;
 
 /// Belongs to one connection.
 #[derive(Debug, Default)]
@@ -48,11 +47,11 @@ impl Statistics {
 
 fn reload_without_ours(connection: &Connection) -> Result<()> {
     let mut deletes = String::new();
-    for table in ["sqlite_stat1", "sqlite_stat4"] {
-        if connection.prepare("SELECT 1 FROM sqlite_schema WHERE name = ?1")?.exists([table])?
-            && connection.prepare(&format!("SELECT 1 FROM {table} WHERE {OURS}"))?.exists([])?
+    for table in sql::TABLES {
+        if connection.prepare(sql::TABLE_EXISTS)?.exists([table])?
+            && connection.prepare(&sql::find_ours(table))?.exists([])?
         {
-            deletes += &format!("DELETE FROM {table} WHERE {OURS};");
+            deletes += &sql::delete_ours(table);
         }
     }
     if deletes.is_empty() {
@@ -64,9 +63,8 @@ fn reload_without_ours(connection: &Connection) -> Result<()> {
     // The connection keeps what it has loaded after the rollback, so the file does not change.
     let reloaded =
         Transaction::new_unchecked(connection, TransactionBehavior::Immediate).and_then(|tx| {
-            tx.execute_batch(&format!(
-                "{deletes} PRAGMA writable_schema = RESET; SELECT 1 FROM sqlite_schema WHERE false"
-            ))?;
+            tx.execute_batch(&deletes)?;
+            tx.execute_batch(sql::RELOAD)?;
             tx.rollback()
         });
     connection.pragma_update(None, "query_only", is_query_only)?;

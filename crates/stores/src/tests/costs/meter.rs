@@ -10,7 +10,7 @@ use crate::tests::database::Session;
 use crate::tests::statement::fingerprint;
 
 /// Parts of the statements that search up to a fixed limit, which the small backlog does not reach.
-const CAPPED: [&str; 11] = [
+const CAPPED: [&str; 12] = [
     // A claim of batch members looks for nesting commands in a range of 1,201 seqs.
     "o.seq BETWEEN (SELECT d.message_seq",
     // On MySQL, a poll reads up to 16,384 rows past its cursor, and delayed messages are among them.
@@ -28,6 +28,8 @@ const CAPPED: [&str; 11] = [
     "SELECT seq, CAST(key AS BLOB) FROM sendoff_outbox INDEXED BY sendoff_outbox_ready",
     // A snapshot searches 1,000 deliveries for the oldest one that has not failed.
     "AS is_new FROM",
+    // A periodic sweep checks one page of deliveries for a key that has no ready one.
+    "THEN d.line END",
 ];
 
 /// Costs, each with an id of its statement.
