@@ -148,10 +148,10 @@ impl Conditions {
                 _ if self.subscribers.iter().any(|one| one.name == *name) => {
                     let summary = format!("Subscriber {name} cannot start its handlers");
                     return Some(Health {
-advice: Some("Check the application's connection pool, and restart the application if its handlers hang.".to_owned()),
-subscriber: Some(name.clone()),
-..Health::of_stall(summary, &stall)
-});
+                        advice: Some("Check the application's connection pool, and restart the application if its handlers hang.".to_owned()),
+                        subscriber: Some(name.clone()),
+                        ..Health::of_stall(summary, &stall)
+                    });
                 }
                 _ => format!("Target {name} is down"),
             };
