@@ -52,6 +52,8 @@ pub(crate) fn read_start() -> Result<Start> {
         Some(line) if kind(&line).map_err(|error| without_values(&error))? == "start" => line,
         _ => return Err(Error::invalid(OPERATION, "the first line must have the type `start`")),
     };
+    // A repeated key keeps its last value. A line that is too deep for `Value` is read as it is.
+    let line = serde_json::from_str::<Value>(&line).map_or(line, |start| start.to_string());
     // This line holds only options, so an error may quote it.
     let refuse = |error: ParseError| Error::invalid(OPERATION, without_position(&error));
     let asked = parse::<Version>(&line).map_err(refuse)?.protocol;

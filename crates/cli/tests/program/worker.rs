@@ -181,6 +181,7 @@ fn a_bad_start_gets_one_error_line() {
         ("{\"secret\n".to_owned(), "malformed"),
         (json!({ "type": "stop" }).to_string(), "the first line"),
         (newer.to_string(), "protocol 4"),
+        (r#"{"type": "start", "protocol": 2, "protocol": 4}"#.to_owned(), "protocol 4"),
         (format!("\n \r\n{newer}"), "protocol 4"),
         (start(&json!({ "batch_max": 1.5 })).to_string(), "batch_max: invalid type"),
         (start(&json!({ "name": "a.b" })).to_string(), "name must be"),
