@@ -127,6 +127,10 @@ fn kind(line: &str) -> Result<String, ParseError> {
 }
 
 fn parse<'a, T: Deserialize<'a>>(json: &'a str) -> Result<T, ParseError> {
+    // Tracking the path allocates for every key, so it is done only to explain a failure.
+    if let Ok(value) = serde_json::from_str(json) {
+        return Ok(value);
+    }
     let mut reader = serde_json::Deserializer::from_str(json);
     let mut track = serde_path_to_error::Track::new();
     T::deserialize(serde_path_to_error::Deserializer::new(&mut reader, &mut track))
