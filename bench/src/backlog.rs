@@ -1,6 +1,6 @@
 //! Fills a table and drains it with `sendoff relay --once`, as a user would.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
@@ -82,7 +82,7 @@ impl Backlog {
             Source::Outbox(_) => "",
             Source::OrderedDebezium => "layout.name = 'debezium'\nlayout.order = 'no'",
         };
-        let run = relay_once(layout, arguments).await?;
+        let run = relay_once(&program()?, layout, arguments).await?;
         let count = format!("SELECT count(*) FROM {}", self.table());
         let left: i64 = env.admin().query_one(&count, &[]).await.during("counting rows")?.get(0);
         let published = self.messages - left.unsigned_abs();
@@ -111,12 +111,16 @@ impl RelayRun {
 }
 
 /// Runs `sendoff relay --once` with a configuration file of these `settings`.
-pub(crate) async fn relay_once(settings: &str, arguments: &[&str]) -> Result<RelayRun> {
+pub(crate) async fn relay_once(
+    program: &Path,
+    settings: &str,
+    arguments: &[&str],
+) -> Result<RelayRun> {
     let folder = tempfile::tempdir().during("creating a folder")?;
     let (config, log) = (folder.path().join("sendoff.toml"), folder.path().join("log"));
     std::fs::write(&config, settings).during("writing the configuration")?;
     let begun = Instant::now();
-    let mut relay = Command::new(program()?)
+    let mut relay = Command::new(program)
         .args(["relay", "--once"])
         .args(arguments)
         .env("SENDOFF_CONFIG", config)

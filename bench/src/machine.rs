@@ -117,6 +117,16 @@ pub(crate) fn family_us(pid: u32) -> f64 {
             ticks += stat.own_ticks;
         }
     }
+    ticks_to_us(ticks)
+}
+
+/// The CPU time of this process's children that have exited.
+pub(crate) fn ended_children_us() -> f64 {
+    let stat = fs::read_to_string("/proc/self/stat").ok().and_then(|text| Stat::parse(&text));
+    ticks_to_us(stat.map_or(0, |stat| stat.ended_children_ticks))
+}
+
+fn ticks_to_us(ticks: u64) -> f64 {
     to_f64(ticks) * 1e6 / to_f64(rustix::param::clock_ticks_per_second())
 }
 

@@ -83,7 +83,9 @@ enum Name {
     Debezium,
     /// Half of full speed for half an hour (--quick: half a minute), with sizes before and after.
     Soak,
-    /// All of them but the soak, one after the other.
+    /// The binary beside the one in OTHER_BINARY, from PostgreSQL to JetStream.
+    Builds,
+    /// All of them but the last two, one after the other.
     All,
 }
 
@@ -102,8 +104,15 @@ impl Name {
             (Self::Mysql, "mysql"),
             (Self::Debezium, "debezium"),
             (Self::Soak, "soak"),
+            (Self::Builds, "builds"),
         ];
-        let wanted = |name| if self == Self::All { name != Self::Soak } else { name == self };
+        let wanted = |name| {
+            if self == Self::All {
+                !matches!(name, Self::Soak | Self::Builds)
+            } else {
+                name == self
+            }
+        };
         all.into_iter().filter(|(name, _)| wanted(*name)).collect()
     }
 }
@@ -196,6 +205,7 @@ async fn measure_one(env: &Environment, name: Name, budget: &Budget) -> Result<A
         Name::Mysql => Box::pin(measure::mysql::measure(env, budget)).await,
         Name::Debezium => Box::pin(measure::debezium::measure(env, budget)).await,
         Name::Soak => measure::soak::measure(env, budget).await,
+        Name::Builds => measure::builds::measure(env, budget).await,
         Name::All => Err(Failure::new("all of them are not one measurement")),
     }
 }

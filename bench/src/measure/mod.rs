@@ -4,6 +4,7 @@
 
 pub(crate) mod barrier;
 pub(crate) mod brokers;
+pub(crate) mod builds;
 pub(crate) mod console;
 pub(crate) mod debezium;
 pub(crate) mod idle;

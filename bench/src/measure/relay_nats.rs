@@ -10,7 +10,7 @@ use crate::measure::{Answer, Budget};
 use crate::statistics::{ratio, tenth};
 use crate::workload::Keys;
 
-const KEYS: u32 = 10_000;
+pub(super) const KEYS: u32 = 10_000;
 
 /// Runs the benchmark.
 ///

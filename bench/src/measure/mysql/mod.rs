@@ -6,7 +6,7 @@ mod throughput;
 
 use serde_json::{Map, json};
 
-use crate::backlog::relay_once;
+use crate::backlog::{program, relay_once};
 use crate::environment::Environment;
 use crate::failure::{Failure, Result};
 use crate::measure::{Answer, Budget, log_progress};
@@ -68,7 +68,7 @@ pub(crate) async fn measure(env: &Environment, budget: &Budget) -> Result<Answer
 async fn peak_mib(env: &Environment, database: &mut Database, max_wait: &str) -> Result<f64> {
     let stream = env.fresh_stream().await?;
     let arguments = ["--store", &database.url, "--to", &stream.address, "--max-wait", max_wait];
-    let run = relay_once("", &arguments).await?;
+    let run = relay_once(&program()?, "", &arguments).await?;
     if env.stream_messages().await? == 0 || !(run.status.success() || run.gave_up()) {
         return Err(Failure::new(format!("the relay failed ({}): {}", run.status, run.log)));
     }
