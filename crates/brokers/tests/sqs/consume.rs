@@ -185,6 +185,31 @@ async fn a_fifo_group_delivers_one_message_at_a_time() {
     assert_eq!(body(&fixture.next(TIMEOUT).await.unwrap()), b"1");
 }
 
+/// The tests of key order rely on the emulator to behave as SQS does here.
+#[tokio::test]
+async fn a_waiting_poll_gets_no_message_of_a_group_that_is_in_flight() {
+    let client = Client::new(amazon().await.config());
+    let name = format!("brokers-{:016x}.fifo", fastrand::u64(..));
+    let made =
+        client.create_queue().queue_name(&name).attributes(QueueAttributeName::FifoQueue, "true");
+    let url = made.send().await.unwrap().queue_url().unwrap().to_owned();
+    let receive = client.receive_message().queue_url(&url).visibility_timeout(600);
+    let polls = [(); 2].map(|()| tokio::spawn(receive.clone().wait_time_seconds(2).send()));
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    for id in ["first", "second"] {
+        let send = client.send_message().queue_url(&url).message_body(id);
+        send.message_group_id("group").message_deduplication_id(id).send().await.unwrap();
+    }
+    let mut received = Vec::new();
+    for poll in polls {
+        received.extend(poll.await.unwrap().unwrap().messages.unwrap_or_default());
+    }
+    // On a slow machine, both polls may end before the first send.
+    received.extend(receive.send().await.unwrap().messages.unwrap_or_default());
+    let bodies: Vec<_> = received.iter().map(|message| message.body().unwrap()).collect();
+    assert_eq!(bodies, ["first"]);
+}
+
 #[tokio::test]
 async fn the_error_names_a_missing_queue() {
     let missing = subscription(&amazon().await, "nobody-made-it", Duration::from_secs(30));

@@ -18,6 +18,13 @@ use super::port::free_port;
 use super::process::Process;
 use super::program::{Account, moto_server};
 
+/// Python imports `sitecustomize` at its start.
+const PATCHES: [(&str, &str); 3] = [
+    ("sitecustomize.py", "import moto_tuning, moto_sqs"),
+    ("moto_tuning.py", include_str!("moto_tuning.py")),
+    ("moto_sqs.py", include_str!("moto_sqs.py")),
+];
+
 /// A private moto on a loopback port. Dropping it stops it and discards its data.
 #[derive(Debug)]
 pub struct Moto {
@@ -51,7 +58,9 @@ impl Moto {
     pub fn start_with(config: MotoConfig) -> io::Result<Self> {
         let program = moto_server()?;
         let folder = Folder::new(&Account::Own)?;
-        fs::write(folder.path().join("sitecustomize.py"), include_str!("moto_tuning.py"))?;
+        for (name, source) in PATCHES {
+            fs::write(folder.path().join(name), source)?;
+        }
         let inherited = std::env::var_os("PYTHONPATH");
         let modules = std::iter::once(folder.path().to_owned())
             .chain(inherited.iter().flat_map(std::env::split_paths));

@@ -1,4 +1,4 @@
-"""Removes repeated work from moto's DynamoDB. Python loads this file as `sitecustomize`.
+"""Removes repeated work from moto's DynamoDB.
 
 Validation, conditions and responses remain moto's own. To test against an unmodified moto, set
 SENDOFF_TEST_AWS_URL.
