@@ -8,7 +8,7 @@ use sendoff_core::store::{Ask, LeaseRequest, OutboxAdmin, OutboxStore, RelayId};
 use sendoff_core::{Message, Outbox, PublishError};
 
 use crate::postgres::fixture::{TIMEOUT, connect, eventually, message, migrated, open};
-use crate::postgres::running::{drained, relay};
+use crate::postgres::running::{drained, relay, relay_with_long_timeout};
 
 /// Counts this database's sessions that are idle in a transaction.
 const OPEN: &str = "SELECT count(*) FROM pg_stat_activity \
@@ -55,22 +55,22 @@ async fn publishing_holds_no_transaction_or_row_lock() {
     let ids: Vec<String> = (0..20).map(|n| n.to_string()).collect();
     let messages: Vec<Message> = ids.iter().map(|id| message(id, id)).collect();
     store.send_all(&messages).await.unwrap();
-    let relays = relay(open(&url), &target);
+    let relays = relay_with_long_timeout(open(&url), &target);
     eventually("all are asked for", || async { (target.tally().in_flight == 20).then_some(()) })
         .await;
     let mut client = connect(&url).await;
-    let mut checks = 0;
-    // The relay keeps fetching, leasing and sweeping, but leaves no transaction idle.
-    eventually("many moments without a transaction", || {
-        checks += 1;
-        let client = &client;
-        async move {
+    // The relay keeps leasing and sweeping, in short transactions that are idle between statements.
+    // A transaction that waited for the target would be idle until the publishes end.
+    for _ in 0..20 {
+        eventually("a moment without a transaction", || async {
             let open: i64 = client.query_one(OPEN, &[]).await.unwrap().get(0);
-            assert_eq!(open, 0, "a transaction waits for the target");
-            (checks > 100).then_some(())
-        }
-    })
-    .await;
+            (open == 0).then_some(())
+        })
+        .await;
+        tokio::time::sleep(Duration::from_millis(25)).await;
+    }
+    let tally = target.tally();
+    assert_eq!((tally.begun, tally.in_flight), (20, 20), "the first publishes still hang");
     let transaction = client.transaction().await.unwrap();
     let every = "SELECT seq FROM sendoff.outbox FOR UPDATE NOWAIT";
     assert_eq!(transaction.query(every, &[]).await.unwrap().len(), 20, "none is locked");

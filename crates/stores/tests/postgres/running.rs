@@ -11,7 +11,7 @@ use sendoff_stores::postgres::PostgresStore;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use crate::postgres::fixture::eventually;
+use crate::postgres::fixture::{TIMEOUT, eventually};
 
 /// A running relay, and the store failures that it reported.
 pub(crate) struct Running {
@@ -31,14 +31,23 @@ pub(crate) fn relay_with(
     target: &MemoryPublisher,
     lease: Duration,
 ) -> Running {
+    start(store, target, RelaySettings { lease, ..RelaySettings::default() })
+}
+
+/// A relay whose publishes can hang for longer than a test waits.
+pub(crate) fn relay_with_long_timeout(store: PostgresStore, target: &MemoryPublisher) -> Running {
+    let (lease, publish_timeout) = (10 * TIMEOUT, 2 * TIMEOUT);
+    start(store, target, RelaySettings { lease, publish_timeout, ..RelaySettings::default() })
+}
+
+fn start(store: PostgresStore, target: &MemoryPublisher, settings: RelaySettings) -> Running {
     let failures: Arc<Mutex<Vec<(ErrorKind, String)>>> = Arc::default();
     let recorded = Arc::clone(&failures);
     let relay = Relay::builder(Arc::new(store), Arc::new(target.clone()))
         .settings(RelaySettings {
-            lease,
             poll: Duration::from_millis(20),
             backoff: Backoff { first: Duration::from_millis(20), max: Duration::from_millis(80) },
-            ..RelaySettings::default()
+            ..settings
         })
         .report(move |report| {
             if let Report::StoreFailed(error) = report {
