@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rustix::time::{ClockId, clock_gettime};
 
 use crate::failure::{During, Result};
-use crate::statistics::{Cpu, median, to_f64};
+use crate::statistics::{Cpu, median, range, to_f64};
 
 /// Measures sequential durable page writes per second, which bounds the commit rate without group
 /// commit.
@@ -58,13 +58,8 @@ impl DiskProbe {
 
     /// The minimum, median and maximum of the samples.
     pub(crate) fn per_s(&self) -> DiskRate {
-        let extreme =
-            |pick: fn(f64, f64) -> f64| self.samples.iter().copied().reduce(pick).unwrap_or(0.0);
-        DiskRate {
-            slowest: extreme(f64::min),
-            median: median(self.samples.clone()).round(),
-            fastest: extreme(f64::max),
-        }
+        let [slowest, fastest] = range(self.samples.iter().copied());
+        DiskRate { slowest, median: median(self.samples.clone()).round(), fastest }
     }
 }
 

@@ -69,10 +69,11 @@ impl Series {
     /// The medians.
     pub(crate) fn summary(&self) -> Summary {
         let of = |f: &dyn Fn(&Run) -> f64| median(self.0.iter().map(f).collect());
+        let [slowest_per_s, fastest_per_s] = range(self.0.iter().map(Run::rate)).map(f64::round);
         Summary {
             per_s: of(&Run::rate).round(),
-            slowest_per_s: self.extreme(f64::min),
-            fastest_per_s: self.extreme(f64::max),
+            slowest_per_s,
+            fastest_per_s,
             cpu_us: CpuEach {
                 client: tenth(of(&|run| run.each(run.cpu.client_us))),
                 postgres: tenth(of(&|run| run.each(run.cpu.postgres_us))),
@@ -83,10 +84,6 @@ impl Series {
             count: self.0.iter().map(|run| run.count).max().unwrap_or(0),
             runs: self.len(),
         }
-    }
-
-    fn extreme(&self, pick: fn(f64, f64) -> f64) -> f64 {
-        self.0.iter().map(Run::rate).reduce(pick).unwrap_or(0.0).round()
     }
 }
 
@@ -130,6 +127,11 @@ pub(crate) fn median(mut values: Vec<f64>) -> f64 {
         length if length % 2 == 1 => values[middle],
         _ => f64::midpoint(values[middle - 1], values[middle]),
     }
+}
+
+/// The lowest and the highest value; zeros for none.
+pub(crate) fn range(values: impl Iterator<Item = f64> + Clone) -> [f64; 2] {
+    [values.clone().reduce(f64::min), values.reduce(f64::max)].map(Option::unwrap_or_default)
 }
 
 /// The nearest-rank percentile, or 0 if there are no values.

@@ -14,7 +14,7 @@ use crate::environment::Environment;
 use crate::failure::{During, Failure, Result};
 use crate::machine;
 use crate::measure::{Answer, Budget, log_progress, relay_nats};
-use crate::statistics::{Run, median, ratio, to_f64};
+use crate::statistics::{Run, median, range, ratio, to_f64};
 use crate::table::Table;
 use crate::workload::{Keys, Workload};
 
@@ -67,7 +67,11 @@ fn answer(runs: &[Vec<Run>; 2]) -> Answer {
     let mut table = Table::new(&["figure", "this binary", "the other", "ratio"]);
     let mut json = Map::new();
     let relay_us: fn(&Run) -> f64 = |run| run.cpu.client_us / to_f64(run.count);
-    for (name, figure, decimals) in [("relay_us", relay_us, 1), ("per_s", Run::rate, 0)] {
+    // NATS does the same work for both binaries, so its CPU time shows how fast the machine was.
+    let to_nats: fn(&Run) -> f64 = |run| run.cpu.client_us / run.cpu.nats_us;
+    let figures =
+        [("relay_us", relay_us, 1), ("relay_to_nats_cpu", to_nats, 2), ("per_s", Run::rate, 0)];
+    for (name, figure, decimals) in figures {
         let [this, other] = runs.each_ref().map(|runs| runs.iter().map(figure).collect::<Vec<_>>());
         let ratios: Vec<f64> = this.iter().zip(&other).map(|(a, b)| ratio(*a, *b)).collect();
         table.row(vec![
@@ -83,7 +87,6 @@ fn answer(runs: &[Vec<Run>; 2]) -> Answer {
 }
 
 fn median_and_range(values: &[f64], decimals: usize) -> String {
-    let low = values.iter().copied().fold(f64::INFINITY, f64::min);
-    let high = values.iter().copied().fold(0.0, f64::max);
+    let [low, high] = range(values.iter().copied());
     format!("{:.decimals$} ({low:.decimals$} - {high:.decimals$})", median(values.to_vec()))
 }

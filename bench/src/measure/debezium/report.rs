@@ -8,7 +8,7 @@ use serde_json::{Map, json};
 
 use super::pipeline::{Figures, Kind};
 use crate::measure::{Answer, log_progress};
-use crate::statistics::{median, ratio, tenth};
+use crate::statistics::{median, range, ratio, tenth};
 use crate::table::{Table, thousands};
 
 /// The work, Sendoff's kind, the figure, and the bound on its ratio to Debezium's: a minimum for a
@@ -59,8 +59,7 @@ impl Report {
         for (&(work, kind), turns) in &self.0 {
             let (name, rates) =
                 (format!("{work}_{}", kind.name()), self.values(work, kind, "per_s"));
-            let extreme = |pick| thousands(rates.iter().copied().reduce(pick).unwrap_or(0.0));
-            let range = [f64::min as fn(f64, f64) -> f64, f64::max].map(extreme).join(" - ");
+            let range = range(rates.iter().copied()).map(thousands).join(" - ");
             let mut row = vec![name.clone(), thousands(median(rates.clone())), range];
             let cpu = |figure| tenth(median(self.values(work, kind, figure))).to_string();
             row.extend(["postgres_us", "relay_us", "kafka_us"].map(cpu));
