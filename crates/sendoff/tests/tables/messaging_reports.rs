@@ -115,7 +115,7 @@ async fn nothing_is_claimed_while_somebody_holds_the_gate(db: Database) {
     if db.is_postgres() {
         let open = "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() \
                     AND state = 'idle in transaction'";
-        until("no transaction waits for the gate", || async { db.read(open).await == "0" }).await;
+        assert_eq!(db.read(open).await, "0");
     }
     drop(held);
     until("it is published", || async { table.counts().await.0 == 0 }).await;
