@@ -13,11 +13,15 @@ pub(super) struct Environment {
     pub(super) unknown_vars: Vec<String>,
 }
 
-/// Variables that Sendoff reads but that are not settings.
-const OTHERS: [&str; 4] =
-    ["SENDOFF_BINARY", "SENDOFF_CONFIG", "SENDOFF_HOST_TOKENS", "SENDOFF_POOL_URL"];
-/// Clients set this for every store, but it is a setting only in a build with PostgreSQL.
-const CLIENT_SCHEMA: &str = "SENDOFF_POSTGRES_SCHEMA";
+/// Known variables that are not settings.
+const OTHERS: [&str; 5] = [
+    "SENDOFF_BINARY",
+    "SENDOFF_CONFIG",
+    "SENDOFF_HOST_TOKENS",
+    "SENDOFF_POOL_URL",
+    // Clients set this for every store, but it is a setting only in a build with PostgreSQL.
+    "SENDOFF_POSTGRES_SCHEMA",
+];
 /// The prefix of the test suite's variables.
 const TESTS: &str = "SENDOFF_TEST_";
 
@@ -32,7 +36,7 @@ pub(super) fn read() -> Result<Environment> {
             continue;
         };
         let Some(setting) = settings::ALL.iter().find(|setting| setting.variable() == name) else {
-            if !OTHERS.contains(&name) && name != CLIENT_SCHEMA && !name.starts_with(TESTS) {
+            if !OTHERS.contains(&name) && !name.starts_with(TESTS) {
                 environment.unknown_vars.push(name.to_owned());
             }
             continue;
