@@ -66,6 +66,15 @@ impl Fixture {
     }
 }
 
+/// Returns the new queue's name and URL.
+async fn create_fifo_queue(client: &Client) -> (String, String) {
+    let name = format!("brokers-{:016x}.fifo", fastrand::u64(..));
+    let made =
+        client.create_queue().queue_name(&name).attributes(QueueAttributeName::FifoQueue, "true");
+    let url = made.send().await.unwrap().queue_url().unwrap().to_owned();
+    (name, url)
+}
+
 fn body(delivery: &Delivery) -> &[u8] {
     match &delivery.content {
         DeliveryContent::Message(message) => message.body(),
@@ -161,10 +170,7 @@ async fn acknowledges_more_messages_than_fit_in_one_batch() {
 async fn a_fifo_group_delivers_one_message_at_a_time() {
     let amazon = amazon().await;
     let client = Client::new(amazon.config());
-    let name = format!("brokers-{:016x}.fifo", fastrand::u64(..));
-    let made =
-        client.create_queue().queue_name(&name).attributes(QueueAttributeName::FifoQueue, "true");
-    let url = made.send().await.unwrap().queue_url().unwrap().to_owned();
+    let (name, url) = create_fifo_queue(&client).await;
     let subscription = subscription(&amazon, &name, Duration::from_secs(600));
     for n in 0..4 {
         let send = client.send_message().queue_url(&url).message_body(n.to_string());
@@ -189,10 +195,7 @@ async fn a_fifo_group_delivers_one_message_at_a_time() {
 #[tokio::test]
 async fn a_waiting_poll_gets_no_message_of_a_group_that_is_in_flight() {
     let client = Client::new(amazon().await.config());
-    let name = format!("brokers-{:016x}.fifo", fastrand::u64(..));
-    let made =
-        client.create_queue().queue_name(&name).attributes(QueueAttributeName::FifoQueue, "true");
-    let url = made.send().await.unwrap().queue_url().unwrap().to_owned();
+    let (_, url) = create_fifo_queue(&client).await;
     let receive = client.receive_message().queue_url(&url).visibility_timeout(600);
     let polls = [(); 2].map(|()| tokio::spawn(receive.clone().wait_time_seconds(2).send()));
     tokio::time::sleep(Duration::from_millis(500)).await;
