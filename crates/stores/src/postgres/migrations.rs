@@ -1,13 +1,13 @@
 //! The migrations, and the objects that they create.
 
 /// The version that this program needs.
-pub(super) const VERSION: u32 = 14;
+pub(super) const VERSION: u32 = 15;
 
 /// The oldest schema version whose programs can use [`VERSION`].
 pub(super) const USABLE_FROM: u32 = 2;
 
 /// Every migration is idempotent.
-pub(super) const MIGRATIONS: [(u32, &str); 14] = [
+pub(super) const MIGRATIONS: [(u32, &str); 15] = [
     (1, include_str!("migrations/0001_outbox.sql")),
     (
         2,
@@ -97,6 +97,7 @@ pub(super) const MIGRATIONS: [(u32, &str); 14] = [
             include_str!("migrations/0014_schedules.sql"),
         ),
     ),
+    (15, include_str!("migrations/0015_schedules.sql")),
 ];
 
 /// Tables, indexes and sequences in the schema `sendoff`.

@@ -125,7 +125,7 @@ pub(super) const NOW: &str = concat!("SELECT ", now!());
 
 // Schema.
 
-pub(super) const MIGRATIONS: [&str; 10] = [
+pub(super) const MIGRATIONS: [&str; 11] = [
     include_str!("migrations/0001_outbox.sql"),
     include_str!("migrations/0002_barrier.sql"),
     concat!(
@@ -144,6 +144,7 @@ pub(super) const MIGRATIONS: [&str; 10] = [
         "\n",
         include_str!("migrations/0010_schedules.sql")
     ),
+    include_str!("migrations/0011_schedules.sql"),
 ];
 
 pub(super) const VERSION_TABLE: &str = "CREATE TABLE IF NOT EXISTS sendoff_schema_version (

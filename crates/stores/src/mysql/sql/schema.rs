@@ -21,6 +21,7 @@ pub(in crate::mysql) const MIGRATIONS: &[&str] = &[
         "\n",
         include_str!("../migrations/0010_schedules.sql")
     ),
+    include_str!("../migrations/0011_schedules.sql"),
 ];
 
 pub(in crate::mysql) const VERSION_TABLE: &str =

@@ -1,7 +1,7 @@
 //! Columns that schema versions add to existing tables.
 
 /// The version, an existence check and the `ALTER TABLE`. They run before that version's migration.
-pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 11] = [
+pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 15] = [
     (
         3,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox') WHERE name = 'holds')",
@@ -57,5 +57,25 @@ pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 11] = [
         10,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_barrier_member') WHERE name = 'final_outcome')",
         "ALTER TABLE sendoff_barrier_member ADD COLUMN final_outcome TEXT",
+    ),
+    (
+        11,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_schedule') WHERE name = 'succeeded_at')",
+        "ALTER TABLE sendoff_outbox_schedule ADD COLUMN succeeded_at INTEGER",
+    ),
+    (
+        11,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_schedule') WHERE name = 'failed_at')",
+        "ALTER TABLE sendoff_outbox_schedule ADD COLUMN failed_at INTEGER",
+    ),
+    (
+        11,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_schedule') WHERE name = 'gave_up_at')",
+        "ALTER TABLE sendoff_outbox_schedule ADD COLUMN gave_up_at INTEGER",
+    ),
+    (
+        11,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_schedule') WHERE name = 'last_error')",
+        "ALTER TABLE sendoff_outbox_schedule ADD COLUMN last_error TEXT",
     ),
 ];

@@ -1,0 +1,2 @@
+-- Version 11 adds succeeded_at, failed_at, gave_up_at and last_error to sendoff_outbox_schedule before this runs.
+-- They hold a schedule's latest results, which outlive its ticks and their outcomes. A success clears the last three.
