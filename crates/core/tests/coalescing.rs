@@ -3,8 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
 use sendoff_core::consumer::HandlerError;
-use sendoff_core::store::Which;
 use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus};
+use sendoff_core::store::{MessageAction, MessageRef, Which};
 use sendoff_core::worker::Subscriber;
 use tokio::join;
 use tokio::time::sleep;
@@ -113,4 +113,57 @@ async fn a_busy_key_whose_failures_are_superseded_is_failing() {
         let all = SubscriberStatus::read(&*shop.store.deliveries().unwrap(), 10).await.unwrap();
         assert_eq!((all[0].state(), all[0].retrying), (SubscriberState::Failing, 0));
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_key_keeps_its_backoff_and_age() {
+    let shop = Shop::with("").await;
+    let failing = shop.email(async |_, _, _| Err(HandlerError::retry("down"))).latest();
+
+    join!(shop.run(&failing, 300), async {
+        for n in 1..300 {
+            send_at(&shop, 1, &format!("a-{n}")).await;
+        }
+    });
+
+    let calls = shop.calls();
+    assert!((6..=7).contains(&calls.split(' ').count()), "{calls}");
+    assert!(calls.split(' ').all(|call| call.ends_with("/1")), "{calls}");
+    assert!(shop.store.admin().stats().await.unwrap().oldest_due_ms > Some(290_000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn operators_see_a_window_and_can_end_it() {
+    for id in ["a-1", "a-2"] {
+        let shop = Shop::with("a-1 a-2").await;
+        let latest = taking(&shop, 0).latest().wait(SECOND * 90);
+        let admin = shop.store.admin();
+
+        join!(shop.run(&latest, 10), async {
+            sleep(SECOND * 5).await;
+            let status = admin.find(id, None).await.unwrap().pop().unwrap();
+            let details = admin.details(status.seq.unwrap()).await.unwrap().unwrap();
+            assert_eq!(details.waits_for(&[], None).as_str(), "window");
+            admin.try_act(MessageAction::Retry, &[MessageRef::of(&status).unwrap()]).await.unwrap();
+        });
+        assert_eq!(shop.calls(), "a-2/1");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_requeue_keeps_the_send_order_across_pages() {
+    for count in [200, 201] {
+        let ids = Vec::from_iter((0..count).map(|n| format!("a-{n}")));
+        let shop = Shop::with(&ids.join(" ")).await;
+        let rejecting = shop
+            .email(async |_, _, _| Err(HandlerError::permanent("bad")))
+            .continue_after_give_up();
+        shop.run(&rejecting, 30).await;
+
+        for which in [Which::Id { id: "a-0".to_owned(), source: None }, Which::All] {
+            shop.store.admin().requeue(&which).await.unwrap();
+            shop.run(&rejecting, 30).await;
+        }
+        assert_eq!(shop.calls(), format!("{0}/1 a-0/1 {0}/1", ids.join("/1 ")));
+    }
 }

@@ -3,15 +3,19 @@
 #![allow(clippy::unwrap_used, reason = "an unexpected error fails the test")]
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use sendoff_core::ErrorKind;
 use sendoff_core::consumer::HandlerError;
+use sendoff_core::inbox::ConsumerName;
 use sendoff_core::schedule::{Schedule, Tick};
 use sendoff_core::store::delivery::{SubscriberState, SubscriberStatus};
 use sendoff_core::store::{PauseAdmin, PauseScope, Which};
 use sendoff_core::time::Timestamp;
-use sendoff_core::worker::{Subscriber, remove_subscriber, run_now, run_tick};
+use sendoff_core::worker::{
+    Delivery, Handler, Outcome, Subscriber, remove_subscriber, run_now, run_tick,
+};
 use tokio::join;
 use tokio::time::sleep;
 
@@ -222,4 +226,155 @@ async fn a_schedule_whose_failed_ticks_are_replaced_at_once_is_failing() {
         let status = report.status().await;
         assert_eq!((status.state(), status.retrying), (SubscriberState::Failing, 0));
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cap_works_off_an_outage_in_steps() {
+    for (cap, expected) in [
+        (1, "0..10 10..20 20..30 30..40 40..50"),
+        (19, "0..10 10..20 20..30 30..40 40..50"),
+        (20, "0..20 20..40 40..50"),
+        (50, "0..50"),
+    ] {
+        let report = Report::new().await;
+        let capped = report.every(10).period_max(SECOND * cap);
+        report.run(&capped, 1).await;
+        sleep(SECOND * 50).await;
+
+        report.run(&capped, 3).await;
+        assert_eq!(report.done(), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_grown_period_is_reported_and_a_new_cap_splits_it() {
+    let report = Report::new().await;
+    let failing = report.working(10, |_, _| Err(HandlerError::retry("too much")));
+    let failing = failing.backoff_first(SECOND * 100);
+    join!(report.run(&failing, 52), async {
+        sleep(SECOND * 51).await;
+        assert!(report.status().await.problem().unwrap().advice.contains("period_max"));
+    });
+
+    report.run(&report.every(10).period_max(SECOND * 20), 3).await;
+    assert_eq!(report.done(), "0..20 20..40 40..50");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tick_at_its_cap_is_retried_at_each_time_until_it_gives_up() {
+    let report = Report::new().await;
+    let picky =
+        report.working(10, |at, _| if at <= 20 { Err(HandlerError::retry("down")) } else { Ok(0) });
+    let picky = picky.period_max(SECOND * 20).backoff_first(SECOND * 600).attempts_max(2);
+
+    report.run(&picky, 35).await;
+    assert_eq!((report.done().as_str(), report.status().await.quarantined), ("20..30", 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quarantined_tick_is_failing_until_a_run_succeeds() {
+    let report = Report::new().await;
+    let picky = report
+        .working(100, |at, _| if at == 200 { Err(HandlerError::permanent("bad")) } else { Ok(0) });
+
+    join!(report.shop.run(&picky, 310), async {
+        sleep(SECOND * 5).await;
+        for expected in ["ok succeeded 100", "failing quarantined 100", "ok succeeded 300"] {
+            sleep(SECOND * 100).await;
+            let status = report.status().await;
+            let results = status.schedule.clone().unwrap().results;
+            let success = results.succeeded_at.unwrap().duration_since(report.start).as_secs();
+            let (result, _) = results.last().unwrap();
+            assert_eq!(format!("{} {result} {success}", status.state().as_str()), expected);
+        }
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_without_ticks_runs_only_those_of_an_operator() {
+    let report = Report::new().await;
+    let worker = report.shop.worker(&report.every(10)).without_ticks().build().unwrap();
+
+    join!(worker.run(sleep(SECOND * 45)), async {
+        sleep(SECOND * 25).await;
+        run_now(&report.shop.store, "report").await.unwrap();
+    });
+    assert_eq!(report.done(), "0..25");
+}
+
+/// A transactional handler in another process, which ignores its timeout.
+#[derive(Debug)]
+struct Remote {
+    takes: Duration,
+    outcome: Outcome,
+    calls: Mutex<usize>,
+}
+
+impl Remote {
+    fn new(seconds: u32, outcome: Outcome) -> Arc<Self> {
+        Arc::new(Self { takes: SECOND * seconds, outcome, calls: Mutex::default() })
+    }
+
+    fn schedule(self: &Arc<Self>, name: &str) -> Subscriber {
+        let times = Schedule::every(SECOND * 10).unwrap();
+        Subscriber::scheduled_with_handler(name, times, self.clone()).unwrap()
+    }
+
+    fn calls(&self) -> usize {
+        *self.calls.lock().unwrap()
+    }
+}
+
+#[async_trait::async_trait]
+impl Handler for Remote {
+    async fn handle(&self, _: &ConsumerName, _: Vec<Delivery>, _: Duration) -> Outcome {
+        *self.calls.lock().unwrap() += 1;
+        sleep(self.takes).await;
+        self.outcome.clone()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_period_that_kills_its_process_is_quarantined() {
+    let report = Report::new().await;
+    let crashing = Remote::new(3, Outcome::Crashed);
+
+    while report.shop.store.admin().stats().await.unwrap().quarantined == 0 {
+        assert!(crashing.calls() <= 4);
+        let worker = report.shop.worker(&crashing.schedule("report")).build().unwrap();
+        worker.register().await.unwrap();
+        worker.run(sleep(SECOND)).await;
+        sleep(SECOND * 10).await;
+    }
+
+    let quarantined = report.shop.store.admin().quarantined(0, 1).await.unwrap();
+    assert!(
+        quarantined[0].id.ends_with("00:00:50.000Z"),
+        "only a period that has run is quarantined"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_and_hung_schedules_leave_room_for_messages() {
+    for (schedules, timeout, started, state) in
+        [(4, 600, 3, SubscriberState::Ok), (1, 2, 1, SubscriberState::Stuck)]
+    {
+        let report = Report::new().await;
+        let slow = Remote::new(500, Outcome::Applied);
+        let quick = Remote::new(0, Outcome::Applied);
+        let payments = Subscriber::with_handler("payments", [">"], quick.clone()).unwrap();
+        let mut worker = report.shop.worker(&payments).concurrency(schedules);
+        for number in 0..schedules {
+            worker = worker
+                .subscribe(slow.schedule(&format!("report-{number}")).timeout(SECOND * timeout));
+        }
+
+        join!(worker.build().unwrap().run(sleep(SECOND * 40)), async {
+            sleep(SECOND * 30).await;
+            report.shop.send("a-1").await;
+            sleep(SECOND * 2).await;
+            assert_eq!((slow.calls(), quick.calls()), (started, 1));
+            assert_eq!(report.status().await.state(), state);
+        });
+    }
 }

@@ -15,6 +15,7 @@ mod postgres_barrier;
 mod postgres_conformance;
 mod postgres_inbox;
 mod postgres_step;
+mod replacements;
 mod schedules;
 mod sqlite;
 mod sqlite_barrier;

@@ -21,7 +21,7 @@ use tokio::time::{sleep, timeout};
 use crate::deliveries::{MySql, Postgres, Sqlite};
 use crate::environment::{Direct, Environment, Pooled};
 
-trait Database: Subject {
+pub(crate) trait Database: Subject {
     async fn run(&self, sql: &str);
 }
 
@@ -48,14 +48,14 @@ impl<E: Environment> Database for Postgres<E> {
     }
 }
 
-async fn migrated<S: Database>() -> (S, Store) {
+pub(crate) async fn migrated<S: Database>() -> (S, Store) {
     let subject = S::empty().await.unwrap();
     let store = subject.open().unwrap();
     store.admin().migrate().await.unwrap();
     (subject, store)
 }
 
-fn worker(store: &Store, subscribers: &[Subscriber]) -> Worker {
+pub(crate) fn worker(store: &Store, subscribers: &[Subscriber]) -> Worker {
     subscribers
         .iter()
         .fold(Worker::builder(store).unwrap(), |all, one| all.subscribe(one.clone()))
@@ -63,7 +63,7 @@ fn worker(store: &Store, subscribers: &[Subscriber]) -> Worker {
         .unwrap()
 }
 
-async fn until<F: Future<Output = bool>>(condition: impl Fn() -> F) {
+pub(crate) async fn until<F: Future<Output = bool>>(condition: impl Fn() -> F) {
     let wait = async {
         while !condition().await {
             sleep(Duration::from_millis(50)).await;
@@ -77,7 +77,7 @@ async fn mark_applied(database: &impl Database, subscriber: &str, source: &str, 
     database.run(&format!("INSERT INTO sendoff_inbox (consumer, source, id) VALUES ('{subscriber}', '{source}', '{id}')")).await;
 }
 
-async fn ended(store: &Store, subscriber: &str, outcome: &str) -> Vec<String> {
+pub(crate) async fn ended(store: &Store, subscriber: &str, outcome: &str) -> Vec<String> {
     let all = store
         .deliveries()
         .unwrap()
@@ -156,21 +156,21 @@ async fn only_plain_repeats_are_superseded<S: Database>() {
     let has_handled = async |name, count| ended(&store, name, "handled").await.len() >= count;
     first
         .run(until(|| async {
-            has_handled("search", 7).await
+            has_handled("search", 6).await
                 && has_handled("audit", 12).await
                 && !has_work(&store, &names).await.unwrap()
         }))
         .await;
-    assert_eq!(ended(&store, "search", "superseded").await, ["a1", "a2", "a5"]);
+    assert_eq!(ended(&store, "search", "superseded").await, ["a1", "a2", "a5", "c1"]);
     assert_eq!(ended(&store, "audit", "handled").await, ids);
 
     assert_eq!(store.admin().requeue(&Which::All).await.unwrap().messages, 1);
     worker(&store, &[subscriber("search", "").latest()])
-        .run(until(|| has_handled("search", 8)))
+        .run(until(|| has_handled("search", 7)))
         .await;
     assert_eq!(
         ended(&store, "search", "handled").await,
-        ["a3", "a4", "a6", "b1", "c1", "c2", "n1", "n2"]
+        ["a3", "a4", "a6", "b1", "c2", "n1", "n2"]
     );
 }
 

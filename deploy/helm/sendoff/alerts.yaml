@@ -91,6 +91,14 @@ groups:
         for: 2m
         labels: { severity: warning }
         annotations: { summary: "A tick of schedule {{ $labels.subscriber }} is {{ $value | humanizeDuration }} overdue" }
+      - alert: ScheduleFails
+        # A schedule whose runs time out alternates between the two states.
+        expr: >-
+          max by (subscriber) (sendoff_subscriber_state{job="sendoff", state=~"failing|stuck"}) > 0
+          and on (subscriber) sendoff_schedule_last_run_failed{job="sendoff"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations: { summary: "Schedule {{ $labels.subscriber }} keeps failing" }
       - alert: MessageKeepsFailing
         expr: max(sendoff_stalled{job="sendoff", cause="publish"}) > 0
         labels: { severity: warning }

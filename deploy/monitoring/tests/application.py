@@ -12,6 +12,11 @@ from pathlib import Path
 import sendoff
 
 
+def report(_pool: object, _tick: sendoff.Tick) -> None:
+    if Path("report-fails").exists():
+        raise sendoff.Reject("the token has expired")
+
+
 def obey(_pool: object, message: sendoff.Message) -> None:
     fixed = Path("fixed").exists
     match b"" if fixed() else message.body:
@@ -40,7 +45,7 @@ if __name__ == "__main__":
     worker = sendoff.Worker(lambda: sqlite3.connect("shop.db", timeout=60, check_same_thread=False))
     for name in names:
         if name == "report":
-            worker.schedule(name, lambda _pool, _tick: None, every=timedelta(days=1), transaction=False)
+            worker.schedule(name, report, every=timedelta(days=1), transaction=False)
             continue
         handler = obey if name != "audit" else lambda _pool, _message: None
         worker.subscribe(

@@ -308,6 +308,16 @@ def overdue_schedule(outbox: Outbox) -> Steps:
     outbox.worker("report")
 
 
+@fires("ScheduleFails:report", "OutboxQuarantine")
+def failing_schedule(outbox: Outbox) -> Steps:
+    (outbox.folder / "report-fails").touch()
+    outbox.worker("report")
+    outbox.sendoff("subscribers run report")
+    yield
+    (outbox.folder / "report-fails").unlink()
+    outbox.sendoff("messages retry --subscriber report --state quarantined --yes")
+
+
 # Workers beside a relay.
 
 

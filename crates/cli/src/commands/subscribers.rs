@@ -97,10 +97,23 @@ fn schedules(all: &[Subscriber]) -> Option<String> {
             cell(schedule.last_at.map(|at| format!("{at:.0}")).as_deref()),
             format!("{:.0}", schedule.next_at),
             cell(schedule.overdue_text().as_deref()),
+            cell(schedule.last_result),
+            cell(schedule.last_success_at.map(|at| format!("{at:.0}")).as_deref()),
         ])
     }));
-    let headings = ["name", "schedule", "last tick", "next tick", "overdue"];
-    (!rows.is_empty()).then(|| table(&headings, &rows))
+    let headings =
+        ["name", "schedule", "last tick", "next tick", "overdue", "last result", "last success"];
+    let mut text = (!rows.is_empty()).then(|| table(&headings, &rows))?;
+
+    for subscriber in all {
+        if let Some(error) =
+            subscriber.schedule.as_ref().and_then(|schedule| schedule.last_error.as_ref())
+        {
+            text +=
+                &format!("the last run of {} failed: {}\n", shown(&subscriber.name), shown(error));
+        }
+    }
+    Some(text)
 }
 
 async fn list(configuration: &Configuration, store: &Store, format: Format) -> CommandResult {

@@ -76,6 +76,9 @@ async fn serve(
     if start.is_for_test() {
         builder = builder.without_timers();
     }
+    if configuration.text(&settings::RELAY_SCHEDULES) == Some("off") {
+        builder = builder.without_ticks();
+    }
     let mut targets = Vec::new();
     for subscription in &start.subscribers {
         builder = builder.subscribe(application.subscriber(subscription)?);

@@ -67,6 +67,8 @@ settings! { RELAY:
     RELAY_DRAIN = Setting::new("relay.drain", Kind::Duration)
         .default("0s").flag("drain", "DURATION")
         .help("How long to keep fetching new messages after a stop signal");
+    RELAY_SCHEDULES = Setting::new("relay.schedules", Kind::Word(&["on", "off"]))
+        .default("on").help("Whether a worker makes the ticks of its schedules");
     RELAY_CANCEL_AFTER = Setting::new("relay.cancel_after", Kind::Duration)
         .default("10s").flag("cancel-after", "DURATION")
         .help("When to cancel in-flight publishes after a stop signal; longer than the drain");

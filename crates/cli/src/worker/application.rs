@@ -78,9 +78,8 @@ impl Application {
             })
         };
         let handler = pipe(of.batch_max.unwrap_or(1), of.transaction.unwrap_or(true));
-        let [first, max] =
-            [of.backoff_first_ms, of.backoff_max_ms].map(|ms| ms.map(Duration::from_millis));
-        let mut one = match &of.schedule {
+
+        let mut subscriber = match &of.schedule {
             None => Subscriber::with_handler(&of.name, &of.topics, handler)?,
             Some(times) if of.topics.is_empty() => {
                 Subscriber::scheduled_with_handler(&of.name, times.parse(&of.name)?, handler)?
@@ -92,19 +91,11 @@ impl Application {
                 ));
             }
         };
-        if of.latest == Some(true) {
-            one = one.latest();
+
+        if of.give_up == Some(true) {
+            subscriber = subscriber.on_give_up_with_handler(pipe(1, true));
         }
-        if of.continue_after_give_up == Some(true) {
-            one = one.continue_after_give_up();
-        }
-        one = one.wait(Duration::from_millis(of.wait_ms.unwrap_or(0)));
-        one = one.timeout(Duration::from_millis(of.timeout_ms));
-        one = of.attempts_max.into_iter().fold(one, Subscriber::attempts_max);
-        one = of.concurrency.into_iter().fold(one, Subscriber::concurrency);
-        one = first.into_iter().fold(one, Subscriber::backoff_first);
-        one = max.into_iter().fold(one, Subscriber::backoff_max);
-        Ok(if of.give_up == Some(true) { one.on_give_up_with_handler(pipe(1, true)) } else { one })
+        Ok(of.configure(subscriber))
     }
 
     fn read(&self, hints: &mpsc::SyncSender<()>) {
@@ -233,6 +224,7 @@ impl Handler for Pipe {
             subscriber: &self.subscriber,
             consumer: consumer.as_str(),
             messages,
+            exclusive: deliveries.iter().any(Delivery::is_tick),
         });
         // The deliveries of one call share their signal. The answer is still awaited after it.
         let forward_abort = async {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use sendoff::publisher::PublishClass;
-use sendoff::worker::{self, Delivery, GiveUp};
+use sendoff::worker::{self, Delivery, GiveUp, Subscriber};
 use sendoff::{Error, Message, PublishError};
 use serde::{Deserialize, Serialize};
 
@@ -51,9 +51,44 @@ pub(crate) struct Subscription {
     pub(super) backoff_max_ms: Option<u64>,
     pub(super) give_up: Option<bool>,
     pub(super) schedule: Option<Times>,
+    pub(super) period_max_ms: Option<u64>,
     pub(super) latest: Option<bool>,
     pub(super) wait_ms: Option<u64>,
     pub(super) continue_after_give_up: Option<bool>,
+}
+
+impl Subscription {
+    /// Applies the options that do not concern the handlers.
+    pub(super) fn configure(&self, mut subscriber: Subscriber) -> Subscriber {
+        subscriber = subscriber.timeout(Duration::from_millis(self.timeout_ms));
+        if let Some(limit) = self.concurrency {
+            subscriber = subscriber.concurrency(limit);
+        }
+
+        if let Some(limit) = self.attempts_max {
+            subscriber = subscriber.attempts_max(limit);
+        }
+        if let Some(ms) = self.backoff_first_ms {
+            subscriber = subscriber.backoff_first(Duration::from_millis(ms));
+        }
+        if let Some(ms) = self.backoff_max_ms {
+            subscriber = subscriber.backoff_max(Duration::from_millis(ms));
+        }
+        if self.continue_after_give_up == Some(true) {
+            subscriber = subscriber.continue_after_give_up();
+        }
+
+        if self.latest == Some(true) {
+            subscriber = subscriber.latest();
+        }
+        if let Some(ms) = self.wait_ms {
+            subscriber = subscriber.wait(Duration::from_millis(ms));
+        }
+        if let Some(ms) = self.period_max_ms {
+            subscriber = subscriber.period_max(Duration::from_millis(ms));
+        }
+        subscriber
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -105,6 +140,8 @@ pub(super) enum Outgoing<'a> {
         subscriber: &'a str,
         consumer: &'a str,
         messages: Vec<Delivered<'a>>,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        exclusive: bool,
     },
     Error {
         error: String,

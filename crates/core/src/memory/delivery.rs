@@ -89,7 +89,6 @@ impl MemoryDeliveries {
                 is_applied,
                 is_repeat,
                 behind,
-                age: now.duration_since(row.sent_at).try_into().ok(),
                 ..tables.read(row, usize::MAX, now)
             });
         }
@@ -224,10 +223,10 @@ impl DeliveryStore for MemoryDeliveries {
             group.behind += tables.held_by(row, count_max);
             if is_ready || row.state == DeliveryState::Retrying {
                 let is_postponed = row.state == DeliveryState::Retrying
-                    && (row.attempts == 0
+                    && (row.failures_in_a_row() == 0
                         || row.failures.first().is_some_and(|last| last.is_requested));
                 let is_early = row.state == DeliveryState::Waiting && row.run_at > now;
-                let since = if is_postponed || is_early { row.run_at } else { row.sent_at };
+                let since = if is_postponed || is_early { row.run_at } else { row.waiting_since() };
                 group.oldest = group.oldest.max(Some(between(since, now)));
             }
         }
@@ -277,9 +276,10 @@ impl State {
             seq: row.seq,
             topic: row.names.topic.clone(),
             size: size(row),
+            member: row.member.as_deref().cloned(),
             is_fresh: is_free(row)
                 && row.failures.is_empty()
-                && row.member.is_none()
+                && row.first_seq.is_none()
                 && self.applied_at(row).is_none(),
         });
         Followers { rows: rows.collect(), last_seq: behind().last().map_or(0, |row| row.seq) }

@@ -32,7 +32,11 @@ impl DeliveryTables {
         self.ready.iter().map(|seq| &self.rows[seq])
     }
 
-    pub(super) fn line(&self, line: Option<i64>, after: i64) -> impl Iterator<Item = &DeliveryRow> {
+    pub(super) fn line(
+        &self,
+        line: Option<i64>,
+        after: i64,
+    ) -> impl DoubleEndedIterator<Item = &DeliveryRow> {
         let rest = move |line| self.lines.range((line, after + 1)..=(line, i64::MAX));
         line.into_iter().flat_map(rest).map(|(_, seq)| &self.rows[seq])
     }
@@ -65,6 +69,7 @@ impl DeliveryTables {
         let is_live =
             |(at, lease): &(Timestamp, Duration)| now.duration_since(*at).unsigned_abs() < *lease;
         row.worker.take_if(|worker| !self.workers.get(worker).is_some_and(is_live));
+        row.age = now.duration_since(row.waiting_since()).try_into().ok();
         row.headers.truncate(content_bytes);
         row.body.truncate(content_bytes);
         row
@@ -171,12 +176,38 @@ impl DeliveryTables {
         }
     }
 
-    pub(super) fn apply(
-        &mut self,
-        Update { seq, claim, change, .. }: &Update,
-        now: Timestamp,
-    ) -> bool {
-        let Some(row) = self.rows.get_mut(seq).filter(|row| row.claim == *claim) else {
+    /// Marks a delivery as overtaken if it would rejoin this line behind a newer one.
+    fn compare_with_last(&mut self, seq: i64, line: i64) {
+        let Some(last) = self.line(Some(line), 0).next_back() else { return };
+        let newest_seq = if last.is_overtaken { i64::MAX } else { last.original_seq() };
+
+        self.rows.entry(seq).and_modify(|row| row.is_overtaken |= newest_seq > row.original_seq());
+    }
+
+    fn overtake(&mut self, line: i64, newer_seq: i64) {
+        let quarantined = self.line(Some(line), 0).filter(|row| {
+            row.state == DeliveryState::Quarantined && row.original_seq() < newer_seq
+        });
+
+        for seq in Vec::from_iter(quarantined.map(|row| row.seq)) {
+            self.lines.remove(&(line, seq));
+            self.rows.entry(seq).and_modify(|row| {
+                row.line = None;
+                row.is_overtaken = true;
+            });
+        }
+    }
+
+    pub(super) fn apply(&mut self, update: &Update, now: Timestamp) -> bool {
+        let Update { seq, change, .. } = update;
+        if let Some((line, newer_seq)) = update.overtakes {
+            self.overtake(line, newer_seq);
+        }
+        if let Some(line) = change.rejoins() {
+            self.compare_with_last(*seq, line);
+        }
+
+        let Some(row) = self.rows.get_mut(seq).filter(|row| is_as_expected(row, update)) else {
             return false;
         };
         row.line.map(|line| self.lines.remove(&(line, *seq)));
@@ -189,21 +220,36 @@ impl DeliveryTables {
             | Change::Waive
             | Change::Supersede
             | Change::Skip => self.end(*seq, change, now),
-            Change::Rejoin(line) => {
-                let copy =
-                    DeliveryRow { line: Some(*line), claim: None, worker: None, ..row.clone() };
-                self.rows.remove(seq);
-                self.push(copy, now);
-            }
+            Change::Rejoin(_) => {}
             Change::Release(change) => {
                 release(row, change, now);
                 change.give_up.iter().for_each(|give_up| self.give_up(*seq, give_up, now));
             }
         }
+
+        if let Some(line) = change.rejoins()
+            && let Some(row) = self.rows.remove(seq)
+        {
+            let first_seq = Some(row.original_seq());
+            self.push(
+                DeliveryRow { line: Some(line), first_seq, claim: None, worker: None, ..row },
+                now,
+            );
+        }
+        if let Some((schedule, result)) = update.tick_result.as_deref() {
+            self.record_tick(schedule, result, now);
+        }
+
         self.ready.remove(seq);
         self.lines.extend(self.rows.get(seq).and_then(|row| Some((row.line?, *seq))));
         true
     }
+}
+
+fn is_as_expected(row: &DeliveryRow, update: &Update) -> bool {
+    row.claim == update.claim
+        && update.state.is_none_or(|state| state == row.state)
+        && !(update.unless_overtaken && row.is_overtaken)
 }
 
 pub(super) fn size(row: &DeliveryRow) -> usize {
@@ -214,7 +260,7 @@ pub(super) fn is_free(row: &DeliveryRow) -> bool {
     row.claim.is_none() && row.state != DeliveryState::Quarantined
 }
 
-fn release(row: &mut DeliveryRow, change: &Release, now: Timestamp) {
+pub(super) fn release(row: &mut DeliveryRow, change: &Release, now: Timestamp) {
     (row.claim, row.worker) = (None, None);
     row.run_at = later(now, change.wait).max(if change.hastens { now } else { row.run_at });
     if let Some(state) = change.state {
@@ -226,6 +272,8 @@ fn release(row: &mut DeliveryRow, change: &Release, now: Timestamp) {
     row.attempts = change.attempts.unwrap_or(row.attempts);
     row.disconnects = change.disconnects.unwrap_or(row.disconnects);
     row.suspicion = change.suspicion.unwrap_or(row.suspicion);
+    row.is_overtaken |= change.marks_overtaken;
+    row.inherited = change.inherited.unwrap_or(row.inherited);
     change.failures.as_ref().inspect(|json| row.failures = FailedAttempt::parse_list(json));
     row.stack = change.stack.clone().or(row.stack.take()).filter(|stack| !stack.is_empty());
     row.error_detail =

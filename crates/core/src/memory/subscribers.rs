@@ -30,7 +30,7 @@ impl SubscriberAdmin for MemoryDeliveries {
             if has_worker || row.state == DeliveryState::Quarantined {
                 continue;
             }
-            all.waiting_since.entry(row.subscriber.clone()).or_insert(row.sent_at);
+            all.waiting_since.entry(row.subscriber.clone()).or_insert(row.waiting_since());
             if [row.state, first.state] == [DeliveryState::Waiting; 2]
                 && first.run_at <= now
                 && row.suspicion == 0
@@ -112,6 +112,9 @@ impl SubscriberAdmin for MemoryDeliveries {
                     None,
                     now,
                 );
+                // An old message that runs again must not supersede a newer one.
+                let seq = state.deliveries.seq_last;
+                state.deliveries.rows.entry(seq).and_modify(|row| row.first_seq = Some(seq));
                 made += 1;
             }
         }

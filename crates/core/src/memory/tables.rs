@@ -8,7 +8,9 @@ use uuid::Uuid;
 use super::row::Stored;
 use crate::inbox::{ConsumerName, INBOX_KEEP_DEFAULT};
 use crate::message::Message;
-use crate::store::delivery::{DeliveryRow, EndedDelivery, Period, Running, ScheduleRow};
+use crate::store::delivery::{
+    DeliveryRow, EndedDelivery, Period, Running, ScheduleResults, ScheduleRow,
+};
 use crate::store::{QuarantineReason, RetainedCursor, Retention};
 use crate::time::Timestamp;
 
@@ -99,6 +101,7 @@ pub(super) struct DeliveryTables {
     pub(super) outcomes: BTreeMap<i64, EndedDelivery>,
     pub(super) outcomes_kept_for: Option<Duration>,
     pub(super) schedules: BTreeMap<String, ScheduleRow>,
+    pub(super) schedule_results: BTreeMap<String, ScheduleResults>,
     /// By barrier and member, and then by subscriber.
     pub(super) results: BTreeMap<(String, String), BTreeMap<String, String>>,
     pub(super) seq_last: i64,

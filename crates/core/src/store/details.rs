@@ -37,6 +37,8 @@ pub struct MessageDetails {
     pub subscriber: Option<String>,
     /// The whole text of a handler's latest error, with its causes. Treat it like a body.
     pub error_detail: Option<String>,
+    /// A window or throttle that the delivery waits for.
+    pub(crate) timer: Option<WaitsFor>,
 }
 
 impl MessageDetails {
@@ -57,6 +59,7 @@ impl MessageDetails {
             headers: Vec::new(),
             subscriber: None,
             error_detail: None,
+            timer: None,
         }
     }
 
@@ -95,6 +98,9 @@ impl MessageDetails {
         if let Some(pause) = pauses.iter().find(|pause| self.is_paused_by(pause)) {
             let (name, reason) = (pause.name.clone(), pause.reason.clone());
             return WaitsFor::Pause { kind: pause.kind, name, reason };
+        }
+        if let Some(timer) = &self.timer {
+            return timer.clone();
         }
         let ahead = self.ahead.as_ref();
         if let Some(id) = ahead.map(|ahead| &ahead.id).or(status.held_behind.as_ref()) {
@@ -188,6 +194,10 @@ pub enum WaitsFor {
     Worker(String),
     /// The end of its handler, at this worker.
     Handler(String),
+    /// The end of its key's wait for further updates.
+    Window(Timestamp),
+    /// The end of the pause that one of its subscriber's handlers asked for.
+    Throttle(Timestamp),
 }
 
 impl WaitsFor {
@@ -208,6 +218,8 @@ impl WaitsFor {
             Self::Relay(_) => "relay",
             Self::Worker(_) => "worker",
             Self::Handler(_) => "handler",
+            Self::Window(_) => "window",
+            Self::Throttle(_) => "throttle",
         }
     }
 }
@@ -239,6 +251,10 @@ impl fmt::Display for WaitsFor {
             Self::Relay(id) => write!(f, "Waiting for its turn at relay {id}, or in flight."),
             Self::Worker(name) => write!(f, "Waiting for a worker with a free handler for {name}."),
             Self::Handler(id) => write!(f, "Running on {}.", RelayId::host_of(id)),
+            Self::Window(at) => write!(f, "Waiting for further updates of its key, until {at:.0}."),
+            Self::Throttle(at) => {
+                write!(f, "Waiting for its subscriber, which has paused itself until {at:.0}.")
+            }
         }
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::setup::Setup;
 use crate::error::Result;
 use crate::message::Message;
-use crate::store::delivery::{DeliveryRow, Exchange, Followers};
+use crate::store::delivery::{DeliveryRow, DeliveryStore, Exchange, Followers, Membership};
 
 /// The most lines and deliveries in one round. Other workers wait for its write.
 const LINES_MAX: usize = 16;
@@ -30,6 +30,8 @@ pub(super) struct Outdated {
     pub(super) head: Head,
     /// The seqs of the superseded deliveries behind the head.
     pub(super) behind: Vec<i64>,
+    /// The seq of the delivery that remains.
+    pub(super) newest: i64,
     /// The size of the delivery that remains.
     size: usize,
 }
@@ -87,7 +89,7 @@ impl Coalescer {
         let heads =
             Vec::from_iter(self.reading.iter().map(|one| (one.row.line.unwrap_or(0), one.row.seq)));
         let store = Arc::clone(&setup.deliveries);
-        Some(async move { store.followers(&heads, ROWS_MAX / heads.len()).await })
+        Some(async move { read_followers(&*store, &heads).await })
     }
 
     /// Returns the heads that nothing supersedes.
@@ -102,7 +104,12 @@ impl Coalescer {
             if let Some((newest, older)) = rows[..alike].split_last() {
                 head.until.get_or_insert(last_seq);
                 let behind = older.iter().map(|one| one.seq).collect();
-                self.outdated.push(Outdated { head, behind, size: newest.size });
+                self.outdated.push(Outdated {
+                    head,
+                    behind,
+                    newest: newest.seq,
+                    size: newest.size,
+                });
             } else {
                 current.push(head);
             }
@@ -127,4 +134,23 @@ impl Coalescer {
     pub(super) fn end_exchange(&mut self) {
         self.claiming.clear();
     }
+}
+
+/// A batch's member always runs, so it is not fresh. A message that only has a batch's header can be.
+async fn read_followers(store: &dyn DeliveryStore, heads: &[(i64, i64)]) -> Result<Vec<Followers>> {
+    let mut lines = store.followers(heads, ROWS_MAX / heads.len()).await?;
+
+    let followers = lines.iter().flat_map(|line| &line.rows);
+    let members = Vec::from_iter(followers.filter_map(|follower| follower.member.as_ref()));
+    let mut memberships = match store.batches() {
+        Some(batches) if !members.is_empty() => batches.memberships(&members).await?.into_iter(),
+        _ => Vec::new().into_iter(),
+    };
+
+    for follower in lines.iter_mut().flat_map(|line| &mut line.rows) {
+        if follower.member.is_some() {
+            follower.is_fresh &= memberships.next() == Some(Membership::Unlisted);
+        }
+    }
+    Ok(lines)
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 use super::attempt::AttemptResult;
 use super::setup::Setup;
 use super::subscriber::Subscriber;
-use super::{suspects, undecodable};
+use super::{suspects, ticks, undecodable};
 use crate::message::Message;
 use crate::publisher::PublishError;
 use crate::relay::{Hold, Report};
 use crate::store::delivery::{
     DeliveryRow, DeliveryState, Failure, Line, Membership, Order, Quarantine, QueueKind,
-    Subscribers, Transition, prefixed, queue,
+    Subscribers, Transition, Turn, prefixed, queue,
 };
 use crate::store::{FailedAttempt, PauseScope, QuarantineReason};
 use crate::time::whole_micros;
@@ -68,7 +68,7 @@ pub(super) fn before_handler(
             QuarantineReason::Permanent,
             "the process kept dying while it handled this message",
         )
-    } else if let Some(line) = line_to_rejoin(subscriber, row) {
+    } else if let Some(line) = line_to_rejoin(setup, row) {
         Transition::Rejoin(line).into()
     } else if subscriber.takes(topic) {
         return Ok(message);
@@ -80,10 +80,22 @@ pub(super) fn before_handler(
     }))
 }
 
-/// A requeued delivery that had let its key go on must not run beside the key's other deliveries.
-fn line_to_rejoin(subscriber: &Subscriber, row: &DeliveryRow) -> Option<Line> {
-    let has_left = subscriber.continues_after_give_up && row.line.is_none() && row.member.is_none();
-    row.names.key.as_ref().filter(|_| has_left).map(|key| Line::of(&row.subscriber, key))
+/// Version 0.1.5 requeues a delivery outside its line, where it could run beside another of its key.
+fn line_to_rejoin(setup: &Setup, row: &DeliveryRow) -> Option<Line> {
+    let Turn::OutOfLine(line) = row.turn() else { return None };
+
+    // A store that was written before schedules existed may not know this change.
+    let is_supported =
+        setup.deliveries.schedules().is_some() || setup.continues_after_give_up(&row.subscriber);
+    (is_supported && keeps_order(setup, row)).then_some(line)
+}
+
+/// Whether the update that supersedes this one has anything to inherit. Most have not, which saves a write.
+pub(super) fn leaves_inheritance(subscriber: &Subscriber, row: &DeliveryRow) -> bool {
+    row.failures_in_a_row() > 0
+        || row.suspicion > 0
+        || row.disconnects > 0
+        || !subscriber.wait.is_zero()
 }
 
 /// How much longer the first delivery of a line waits for further messages.
@@ -92,8 +104,13 @@ pub(super) fn rest_of_window(
     subscriber: &Subscriber,
     row: &DeliveryRow,
 ) -> Option<Duration> {
-    let rest =
-        subscriber.wait.checked_sub(row.age?).filter(|rest| setup.has_timers && !rest.is_zero())?;
+    let has_waited = row.queue_kind() == QueueKind::Window;
+    let is_retried = !row.failures.is_empty() || row.first_seq.is_some();
+    if has_waited || is_retried || !setup.has_timers {
+        return None;
+    }
+
+    let rest = subscriber.wait.checked_sub(row.age?).filter(|rest| !rest.is_zero())?;
     // Deliveries with equal waits share a statement.
     Some(Duration::from_micros(whole_micros(rest).next_multiple_of(10_000)))
 }
@@ -105,7 +122,7 @@ pub(super) fn after_handler(setup: &Setup, row: &DeliveryRow, result: &AttemptRe
         failure
     };
     Decision::from(match result {
-        AttemptResult::Applied => Transition::Complete,
+        AttemptResult::Applied => complete(setup, row),
         // The next claim reads whose record the inbox has, which decides the member's outcome.
         AttemptResult::Duplicate if row.member.is_some() && row.failures.is_empty() => {
             Transition::Excuse(failure(
@@ -141,12 +158,18 @@ pub(super) fn after_handler(setup: &Setup, row: &DeliveryRow, result: &AttemptRe
     })
 }
 
+fn complete(setup: &Setup, row: &DeliveryRow) -> Transition {
+    Transition::Complete { overtakes: setup.is_latest(&row.subscriber) }
+}
+
 fn duplicate(setup: &Setup, row: &DeliveryRow) -> Transition {
     setup.progress.duplicate_delivery();
-    // A stop or a crash of the database can interrupt an attempt without a trace, so a member fails only on proof.
-    let may_have_run = row.member.is_some() || row.suspicion > 0 || !row.failures.is_empty();
+    // A stop or a crash of the database can interrupt an attempt without a trace, so a record that the
+    // claim found in the inbox counts as another message's only on proof.
+    let may_have_run =
+        row.is_applied || row.member.is_some() || row.suspicion > 0 || !row.failures.is_empty();
     let (transition, cause) = match may_have_run && !row.is_repeat {
-        true => (Transition::Complete, "an interrupted attempt may have committed"),
+        true => (complete(setup, row), "an interrupted attempt may have committed"),
         false => (Transition::Duplicate, "its id may have been used again"),
     };
     tracing::warn!(
@@ -166,9 +189,14 @@ fn failed(setup: &Setup, row: &DeliveryRow, error: &PublishError) -> Decision {
     }
     setup.progress.failed(1);
     let backoff = setup.policy(&row.subscriber, &row.names.topic).backoff;
-    let (wait, order) =
-        (backoff.wait_with_jitter(row.attempts.saturating_add(1)), order(setup, row));
-    let (seq, holds) = (row.seq + prefixed::SEQ_OFFSET, reported_hold(order));
+    let mut wait = backoff.wait_with_jitter(row.failures_in_a_row().saturating_add(1));
+    if let Some(wait_max) = ticks::backoff_max(setup, row) {
+        wait = wait.min(wait_max);
+    }
+
+    let order = order(setup, row);
+    let seq = row.seq + prefixed::SEQ_OFFSET;
+    let holds = reported_hold(order);
     let report = shown(row)
         .map(|message| Report::PublishFailed { seq, message, error: error.clone(), holds }.into());
     Decision {
@@ -185,8 +213,9 @@ fn quarantine(
     counts_attempt: bool,
 ) -> Decision {
     setup.progress.quarantined(1);
-    let order = if reason == QuarantineReason::NoRoute {
-        Order::DroppedTopic
+    let may_be_overtaken = error.is_undecodable && setup.is_latest(&row.subscriber);
+    let order = if reason == QuarantineReason::NoRoute || may_be_overtaken {
+        Order::StepsAside
     } else if row.member.is_some() || setup.continues_after_give_up(&row.subscriber) {
         // A member frees its key, because its batch could not finish while later members wait.
         Order::FreesKey
@@ -219,11 +248,14 @@ fn failure(setup: &Setup, row: &DeliveryRow, error: &PublishError) -> Failure {
     }
 }
 
+/// Whether the later deliveries of the key wait for this one's retries.
+fn keeps_order(setup: &Setup, row: &DeliveryRow) -> bool {
+    setup.continues_after_give_up(&row.subscriber)
+        || setup.policy(&row.subscriber, &row.names.topic).hold != Hold::None
+}
+
 fn order(setup: &Setup, row: &DeliveryRow) -> Order {
-    let holds = row.line.is_some()
-        && (setup.continues_after_give_up(&row.subscriber)
-            || setup.policy(&row.subscriber, &row.names.topic).hold != Hold::None);
-    if holds { Order::HoldsKey } else { Order::FreesKey }
+    if row.line.is_some() && keeps_order(setup, row) { Order::HoldsKey } else { Order::FreesKey }
 }
 
 fn reported_hold(order: Order) -> Hold {

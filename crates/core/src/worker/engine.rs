@@ -82,6 +82,9 @@ pub(super) async fn run(
             Some((id, result)) = engine.handlers.next() => engine.on_handled(id, &result, Instant::now()),
             () = sleep_until(deadline) => {}
         }
+        if cfg!(debug_assertions) {
+            engine.assert_invariants();
+        }
         // Handlers and stores that never wait must not starve the relay, which shares this task.
         tokio::task::coop::consume_budget().await;
     }
@@ -114,6 +117,16 @@ impl Engine {
             registry: Subscribers::default(),
             next_expiry: now,
             cancel_at: None,
+        }
+    }
+
+    fn assert_invariants(&self) {
+        self.slots.assert_invariants();
+        self.results.assert_invariants();
+        assert_eq!(self.handlers.len(), self.slots.len(), "each handler has a slot");
+
+        for job in self.slots.runs().flat_map(|run| &run.jobs) {
+            assert!(self.results.knows(&job.row), "{:?} runs without a claim", job.row);
         }
     }
 
@@ -188,12 +201,18 @@ impl Engine {
     /// Queues the results of the coalescer's round, if one is ready. Returns the claims that go with them.
     fn supersede(&mut self, now: Instant) -> Option<Exchange> {
         let (lines, plan) = self.coalescer.begin_exchange()?;
-        for Outdated { head: Head { subscriber, row, .. }, behind, .. } in lines {
+        for Outdated { head: Head { subscriber, row, .. }, behind, newest, .. } in lines {
             let next = self.finish(subscriber, &row, Transition::Supersede.into(), now);
             self.admit(subscriber, next, now);
+
+            let line = row.line;
+            let unclaimed = |seq| DeliveryRow { seq, line, ..DeliveryRow::default() };
             for seq in behind {
-                let unclaimed = DeliveryRow { seq, line: row.line, ..DeliveryRow::default() };
-                self.results.add(&unclaimed, Transition::Supersede, now);
+                self.results.add(&unclaimed(seq), Transition::Supersede, now);
+            }
+
+            if decide::leaves_inheritance(&self.setup.subscribers[subscriber], &row) {
+                self.results.add(&unclaimed(newest), Transition::Inherit(row.into()), now);
             }
         }
         Some(plan)
@@ -315,7 +334,7 @@ impl Engine {
                 Ok(message) => match decide::rest_of_window(&self.setup, own, &row) {
                     Some(wait) if !self.coalescer.has_chosen(&row) => {
                         first =
-                            self.finish(subscriber, &row, Transition::Return { wait }.into(), now)
+                            self.finish(subscriber, &row, Transition::Gather { wait }.into(), now)
                     }
                     _ if self.coalescer.may_be_outdated(&row) => {
                         return self.coalescer.add(subscriber, row, message);

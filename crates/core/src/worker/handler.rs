@@ -13,6 +13,7 @@ use crate::consumer::{DeliveryClaim, HandlerError, Handling};
 use crate::inbox::ConsumerName;
 use crate::message::Message;
 use crate::publisher::{PublishClass, PublishError};
+use crate::schedule::Tick;
 use crate::store::delivery::{BatchMember, GiveUp, MemberResult};
 
 /// Runs a subscriber's transactions. Applications use a driver's step instead; this is for
@@ -67,6 +68,13 @@ impl Delivery {
     #[must_use]
     pub fn batch(&self) -> Option<&str> {
         self.message.headers().get(barrier::BATCH_HEADER)
+    }
+
+    /// Whether this is a run of a schedule. No other run starts until [`Handler::handle`] has returned, so that
+    /// method should wait for a handler that outlasts its timeout.
+    #[must_use]
+    pub fn is_tick(&self) -> bool {
+        self.message.topic() == Tick::TOPIC && self.give_up.is_none()
     }
 
     /// Whether the message's batch was [aborted](barrier::Barriers::abort) during this attempt. If the

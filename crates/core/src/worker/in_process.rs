@@ -152,7 +152,9 @@ impl Handler for InProcess {
             claim.begin();
         }
         // A call's effects cannot be rolled back, so its key waits until the handler has really returned.
-        let ends_within = if self.holds_transaction { ENDS_WITHIN } else { Duration::MAX };
+        // A schedule waits too, because it promises one run at a time.
+        let ends_within =
+            if self.holds_transaction && !delivery.is_tick() { ENDS_WITHIN } else { Duration::MAX };
         let attempt = context::run(delivery.clone(), handler.boxed());
         #[cfg(feature = "opentelemetry")]
         let span = super::trace::begin(&delivery);

@@ -24,6 +24,7 @@ mod register;
 mod relay;
 mod requeue;
 mod results;
+mod revive;
 mod role;
 mod setup;
 mod slots;
@@ -215,6 +216,12 @@ impl WorkerBuilder {
     /// For tests: schedules get only the ticks of [`run_tick`], and [`Subscriber::wait`] is ignored.
     pub fn without_timers(mut self) -> Self {
         self.0.has_timers = false;
+        self.without_ticks()
+    }
+
+    /// Makes no ticks by the clock, as for a staging copy of production. The ticks of [`run_now`] still run.
+    pub fn without_ticks(mut self) -> Self {
+        self.0.makes_ticks = false;
         self
     }
 

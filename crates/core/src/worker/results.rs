@@ -12,7 +12,6 @@ use super::setup::Setup;
 use crate::backoff::Backoff;
 use crate::error::Result;
 use crate::relay::Report;
-use crate::schedule::Tick;
 use crate::store::delivery::{Change, Claims, DeliveryRow, Exchange, Subscribers, Update};
 
 /// How long results wait for a claim to share their exchange.
@@ -32,7 +31,7 @@ pub(super) struct Results {
     setup: Arc<Setup>,
     /// The claims that this worker will end, by seq and token. The value is `None` for a claim that a
     /// heartbeat found: a dead worker's, or one whose reply was lost. It is also `None` for an unclaimed
-    /// delivery that is being superseded.
+    /// delivery that is being superseded, or that inherits.
     open: BTreeMap<(i64, Option<i64>), Option<OwnClaim>>,
     /// The size of all open claims.
     bytes: usize,
@@ -135,6 +134,11 @@ impl Results {
     /// Whether this worker will end the row's claim. A claim whose reply was lost is unknown.
     pub(super) fn knows(&self, row: &DeliveryRow) -> bool {
         row.claim == self.running || self.open.contains_key(&(row.seq, row.claim))
+    }
+
+    pub(super) fn assert_invariants(&self) {
+        let claimed_bytes: usize = self.open.values().flatten().map(|claim| claim.bytes).sum();
+        assert_eq!(claimed_bytes, self.bytes, "the size is that of the open claims");
     }
 
     /// Queues a result. Returns whether it ends the delivery.
@@ -242,7 +246,7 @@ impl Results {
             };
             let bytes = row.body.len() + row.headers.len();
             self.bytes += bytes;
-            let is_tick = row.names.topic == Tick::TOPIC;
+            let is_tick = row.is_tick();
             self.open.insert((row.seq, row.claim), Some(OwnClaim { bytes, turn, is_tick }));
         }
         self.setup.progress.read(claims.rows.len() as u64);

@@ -35,8 +35,10 @@ pub(super) struct Setup {
     pub(super) routes: Option<Routes>,
     pub(super) settings: RelaySettings,
     pub(super) wake: Wake,
-    /// False in tests, which want no ticks by the clock and no windows.
+    /// False in tests, which want no windows.
     pub(super) has_timers: bool,
+    /// False if schedules get only the ticks that someone asks for.
+    pub(super) makes_ticks: bool,
     /// Tells the ticker that an attempt of a tick has ended, so the next tick may be made.
     pub(super) tick_ended: Notify,
     /// The fewest live workers that run any one of this worker's subscribers.
@@ -68,6 +70,7 @@ impl Setup {
             settings: RelaySettings::default(),
             wake: Wake::new(),
             has_timers: true,
+            makes_ticks: true,
             tick_ended: Notify::new(),
             replicas: AtomicUsize::new(1),
             idle_turn: Arc::default(),
@@ -91,10 +94,17 @@ impl Setup {
         self.subscribers.iter().position(|one| one.name.as_str() == name)
     }
 
+    pub(super) fn subscriber(&self, name: &str) -> Option<&Subscriber> {
+        self.index_of(name).map(|index| &self.subscribers[index])
+    }
+
+    pub(super) fn is_latest(&self, subscriber: &str) -> bool {
+        self.subscriber(subscriber).is_some_and(|subscriber| subscriber.is_latest)
+    }
+
     /// Whether the subscriber's keys wait for a retry, but not for a quarantined delivery.
     pub(super) fn continues_after_give_up(&self, subscriber: &str) -> bool {
-        self.index_of(subscriber)
-            .is_some_and(|index| self.subscribers[index].continues_after_give_up)
+        self.subscriber(subscriber).is_some_and(|subscriber| subscriber.continues_after_give_up)
     }
 
     /// The retry policy of a delivery. An override may name the topic with or without the subscriber's prefix.

@@ -1,6 +1,6 @@
 //! The running handlers, and their limits: each subscriber's own, and the transactions that all share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use super::attempt::AttemptResult;
 use super::buffer::Job;
 use super::call::call;
 use super::setup::Setup;
+use super::subscriber::Subscriber;
 use super::suspects;
 use crate::store::delivery::{DeliveryRow, Transition};
 
@@ -28,10 +29,11 @@ pub(super) struct Run {
 }
 
 impl Run {
-    /// A transaction is rolled back at its timeout, so only a handler without one can hang.
+    /// A transaction is rolled back at its timeout, which ends the run unless it is a tick.
     pub(super) fn is_hung(&self, setup: &Setup, now: Instant) -> bool {
         let subscriber = &setup.subscribers[self.subscriber];
-        !subscriber.holds_transaction() && now >= self.started_at + subscriber.timeout + HUNG_AFTER
+        let can_hang = !subscriber.holds_transaction() || subscriber.schedule.is_some();
+        can_hang && now >= self.started_at + subscriber.timeout + HUNG_AFTER
     }
 }
 
@@ -45,6 +47,16 @@ struct Share {
     latest: u64,
     /// How much more time its transactions have had than those of the subscriber that started last.
     lead: Duration,
+}
+
+/// How the worker's transactions are used.
+#[derive(Default)]
+struct Transactions {
+    free: usize,
+    running_ticks: usize,
+    idle_schedules: usize,
+    /// The subscribers that take messages and have no transaction.
+    idle_subscribers: usize,
 }
 
 pub(super) struct Slots {
@@ -79,7 +91,9 @@ impl Slots {
 
     /// Whether hung calls fill all the subscriber's places.
     pub(super) fn is_stuck(&self, subscriber: usize) -> bool {
-        self.shares[subscriber].hung >= self.limit(subscriber)
+        let is_schedule = self.setup.subscribers[subscriber].schedule.is_some();
+        let places = if is_schedule { 1 } else { self.limit(subscriber) };
+        self.shares[subscriber].hung >= places
     }
 
     pub(super) fn count_hung(&mut self, now: Instant) {
@@ -102,27 +116,59 @@ impl Slots {
     pub(super) fn has_room(&self, subscriber: usize) -> bool {
         let one = &self.setup.subscribers[subscriber];
         self.of(subscriber) < self.limit(subscriber)
-            && (!one.holds_transaction() || self.transactions(&self.shares).0 > 0)
+            && (!one.holds_transaction() || self.transactions(&self.shares).free > 0)
     }
 
-    /// How many transactions are free, and how many are kept for the subscribers that have none.
-    fn transactions(&self, shares: &[Share]) -> (usize, usize) {
-        let sharing =
-            self.setup.subscribers.iter().zip(shares).filter(|(one, _)| one.holds_transaction());
-        let used: usize = sharing.clone().map(|(_, share)| share.runs).sum();
-        let idle = sharing.filter(|(one, share)| share.runs == 0 && !one.is_for_give_ups()).count();
-        (self.setup.concurrency - used, idle.min(self.setup.concurrency.div_ceil(4)))
+    fn transactions(&self, shares: &[Share]) -> Transactions {
+        let mut transactions =
+            Transactions { free: self.setup.concurrency, ..Transactions::default() };
+
+        for (subscriber, share) in self.setup.subscribers.iter().zip(shares) {
+            if !subscriber.holds_transaction() {
+                continue;
+            }
+
+            // A hung tick's transaction was rolled back at its timeout.
+            let used = share.runs - share.hung;
+            transactions.free -= used;
+            if subscriber.schedule.is_some() {
+                transactions.running_ticks += used;
+                transactions.idle_schedules += usize::from(share.runs == 0);
+            } else if !subscriber.is_for_give_ups() {
+                transactions.idle_subscribers += usize::from(share.runs == 0);
+            }
+        }
+        transactions
+    }
+
+    /// How many of the free transactions a subscriber with this many runs must leave to idle ones.
+    fn kept_from(
+        &self,
+        subscriber: &Subscriber,
+        runs: usize,
+        transactions: &Transactions,
+    ) -> usize {
+        let idle = if runs > 0 {
+            transactions.idle_subscribers + transactions.idle_schedules
+        } else if subscriber.schedule.is_some() && transactions.running_ticks > 0 {
+            // Schedules often share a time, so together they count as one busy subscriber.
+            transactions.idle_subscribers
+        } else {
+            0
+        };
+        idle.min(self.setup.concurrency.div_ceil(4))
     }
 
     /// Picks the waiting subscriber with the fewest running handlers. Subscribers with as many share the time,
     /// so a quick one runs many times for each turn of a slow one.
     fn next_with(&self, shares: &[Share], is_waiting: impl Fn(usize) -> bool) -> Option<usize> {
-        let (free, reserved) = self.transactions(shares);
+        let transactions = self.transactions(shares);
         let may_start = |index: &usize| {
             let (one, runs) = (&self.setup.subscribers[*index], shares[*index].runs);
             is_waiting(*index)
                 && runs < self.limit(*index)
-                && (!one.holds_transaction() || free > reserved * usize::from(runs > 0))
+                && (!one.holds_transaction()
+                    || transactions.free > self.kept_from(one, runs, &transactions))
         };
         (0..shares.len())
             .filter(may_start)
@@ -185,6 +231,17 @@ impl Slots {
             self.count_hung(now);
         }
         Some(run)
+    }
+
+    pub(super) fn assert_invariants(&self) {
+        let counted_runs: usize = self.shares.iter().map(|share| share.runs).sum();
+        assert_eq!(counted_runs, self.runs.len(), "the shares count every run");
+        assert!(self.shares.iter().all(|share| share.hung <= share.runs), "a hung run is running");
+
+        let mut lines = BTreeSet::new();
+        for Job { row, .. } in self.runs().flat_map(|run| &run.jobs) {
+            assert!(row.line.is_none_or(|line| lines.insert(line)), "{row:?} runs beside its key");
+        }
     }
 
     pub(super) fn ids(&self) -> Vec<u64> {

@@ -11,36 +11,46 @@ use super::slots::Slots;
 const LONG_TRANSACTION: Duration = Duration::from_secs(2);
 const REPEAT_EVERY: Duration = Duration::from_secs(60);
 
-/// When each subscriber was last reported.
-pub(super) struct SlowHandlers(Vec<Option<Instant>>);
+/// What has been reported, by subscriber.
+pub(super) struct SlowHandlers(Vec<Reported>);
+
+#[derive(Clone, Default)]
+struct Reported {
+    long_transaction: bool,
+    overdue_at: Option<Instant>,
+}
 
 impl SlowHandlers {
     pub(super) fn new(setup: &Setup) -> Self {
-        Self(vec![None; setup.subscribers.len()])
+        Self(vec![Reported::default(); setup.subscribers.len()])
     }
 
     pub(super) fn report(&mut self, setup: &Setup, slots: &Slots, now: Instant) {
         for run in slots.runs() {
-            let (one, last, age) = (
-                &setup.subscribers[run.subscriber],
-                &mut self.0[run.subscriber],
-                now - run.started_at,
-            );
-            let (subscriber, id) =
-                (one.name.as_str(), run.jobs.first().map(|job| job.message.id()));
-            if one.holds_transaction() && age >= LONG_TRANSACTION && last.is_none() {
-                *last = Some(now);
+            let subscriber = &setup.subscribers[run.subscriber];
+            let reported = &mut self.0[run.subscriber];
+            let age = now - run.started_at;
+
+            if subscriber.holds_transaction()
+                && age >= LONG_TRANSACTION
+                && !reported.long_transaction
+            {
+                reported.long_transaction = true;
                 tracing::warn!(
                     event = "long_transaction",
-                    subscriber,
+                    subscriber = subscriber.name.as_str(),
                     "a handler has held its transaction for seconds; if it waits for another service, subscribe with `transaction: false`"
                 );
-            } else if run.is_hung(setup, now) && last.is_none_or(|at| now >= at + REPEAT_EVERY) {
-                *last = Some(now);
+            }
+
+            if run.is_hung(setup, now)
+                && reported.overdue_at.is_none_or(|at| now >= at + REPEAT_EVERY)
+            {
+                reported.overdue_at = Some(now);
                 tracing::error!(
                     event = "handler_overdue",
-                    subscriber,
-                    id,
+                    subscriber = subscriber.name.as_str(),
+                    id = run.jobs.first().map(|job| job.message.id()),
                     seconds = age.as_secs(),
                     "a handler has timed out and is still running; its key waits until it returns or this process ends"
                 );

@@ -39,6 +39,7 @@ pub struct Subscriber {
     pub(super) on_give_up: Option<Arc<dyn Handler>>,
     pub(super) isolation: Option<Isolation>,
     pub(super) schedule: Option<Schedule>,
+    pub(super) period_max: Option<Duration>,
     pub(super) is_latest: bool,
     pub(super) wait: Duration,
     pub(super) continues_after_give_up: bool,
@@ -161,6 +162,7 @@ impl Subscriber {
             on_give_up: None,
             isolation: None,
             schedule: None,
+            period_max: None,
             is_latest: false,
             wait: Duration::ZERO,
             continues_after_give_up: false,
@@ -227,6 +229,12 @@ impl Subscriber {
     /// Later messages do not extend the wait.
     pub fn wait(self, wait: Duration) -> Self {
         Self { wait, ..self }
+    }
+
+    /// Caps the period of a schedule's ticks, so that an outage is worked off in steps. The cap is at least a
+    /// second. A tick always reaches the schedule's next time, even if that exceeds the cap.
+    pub fn period_max(self, period: Duration) -> Self {
+        Self { period_max: Some(period), ..self }
     }
 
     /// Runs a step once each time that a delivery is quarantined, also after a crash. [`Delivery::current`] says why.
@@ -327,6 +335,8 @@ impl Subscriber {
             "a schedule always runs its latest tick, so it cannot have the option latest"
         } else if self.wait > WAIT_MAX || (!self.is_latest && !self.wait.is_zero()) {
             "the wait (wait_ms) needs the option latest, and must be at most a day"
+        } else if self.period_max.is_some_and(|max| self.schedule.is_none() || max.as_secs() == 0) {
+            "the longest period (period_max_ms) needs a schedule, and must be at least a second"
         } else if self.attempts_max == Some(0) {
             "the limit on attempts must be at least 1"
         } else {

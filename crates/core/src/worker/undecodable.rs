@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::requeue;
+use super::revive;
 use super::setup::Setup;
 use crate::error::Result;
 use crate::store::delivery::{DeliveryRow, Transition};
@@ -47,15 +47,13 @@ impl DeployWatch {
         {
             return Ok(());
         }
-        let is_own = |row: &DeliveryRow| setup.index_of(&row.subscriber).is_some();
-        requeue::deliveries(setup, &|row| another_try(row, &workers).filter(|_| is_own(row)))
-            .await?;
+        revive::search(setup, &|row| another_try(setup, row, &workers)).await?;
         self.searched = Some((Instant::now(), workers));
         Ok(())
     }
 }
 
-fn another_try(row: &DeliveryRow, workers: &BTreeSet<String>) -> Option<Transition> {
+fn another_try(setup: &Setup, row: &DeliveryRow, workers: &BTreeSet<String>) -> Option<Transition> {
     let latest = row.failures.first()?;
     let Undecodable { worker, requeues } = latest.undecodable.as_deref()?;
     // A batch has already counted its member as failed, and a member does not block its key.
@@ -66,5 +64,5 @@ fn another_try(row: &DeliveryRow, workers: &BTreeSet<String>) -> Option<Transiti
         return None;
     }
     let undecodable = Some(Box::new(Undecodable { worker: None, requeues: requeues + 1 }));
-    Some(Transition::Requeue { latest: Some(FailedAttempt { undecodable, ..latest.clone() }) })
+    revive::transition(setup, row, Some(FailedAttempt { undecodable, ..latest.clone() }))
 }

@@ -202,7 +202,7 @@ const SUBSCRIBER_STATE: Metric =
 
 type OfSchedule = (Metric, fn(&ScheduleStatus) -> Option<f64>);
 
-const OF_SCHEDULE: [OfSchedule; 3] = [
+const OF_SCHEDULE: [OfSchedule; 5] = [
     (gauge("sendoff_schedule_overdue_seconds", "How long a due tick has waited to start."), |s| {
         Some(s.overdue.as_secs_f64())
     }),
@@ -211,6 +211,16 @@ const OF_SCHEDULE: [OfSchedule; 3] = [
     }),
     (gauge("sendoff_schedule_next_tick_timestamp_seconds", "Unix time of the next tick."), |s| {
         Some(s.next_at.as_duration().as_secs_f64())
+    }),
+    (
+        gauge(
+            "sendoff_schedule_last_success_timestamp_seconds",
+            "Unix time of the last successful run.",
+        ),
+        |s| s.results.succeeded_at.map(|at| at.as_duration().as_secs_f64()),
+    ),
+    (gauge("sendoff_schedule_last_run_failed", "1 if the last run failed, else 0."), |s| {
+        Some(s.results.failed_at.is_some().into())
     }),
 ];
 

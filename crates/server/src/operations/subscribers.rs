@@ -109,15 +109,29 @@ pub struct Schedule {
     pub next_at: Timestamp,
     /// How long a due tick has waited to start.
     pub overdue_ms: u64,
+    /// `succeeded`, `failed` or `quarantined`. Null before the first run has ended.
+    pub last_result: Option<&'static str>,
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub last_result_at: Option<Timestamp>,
+    /// The error of the last run, if it failed.
+    pub last_error: Option<String>,
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub last_success_at: Option<Timestamp>,
 }
 
 impl From<&ScheduleStatus> for Schedule {
     fn from(one: &ScheduleStatus) -> Self {
+        let (last_result, last_result_at) = one.results.last().unzip();
+
         Self {
             definition: one.definition.clone(),
             last_at: one.last_at,
             next_at: one.next_at,
             overdue_ms: one.overdue.as_millis().try_into().unwrap_or(u64::MAX),
+            last_result,
+            last_result_at,
+            last_error: one.results.error.clone(),
+            last_success_at: one.results.succeeded_at,
         }
     }
 }

@@ -41,6 +41,16 @@ impl Value {
     pub(crate) fn count(count: u64) -> Self {
         Self::Integer(i64::try_from(count).unwrap_or(i64::MAX))
     }
+
+    /// Any value as bytes, with numbers in decimal.
+    pub(crate) fn into_bytes(self) -> Option<Vec<u8>> {
+        match self {
+            Self::Null => None,
+            Self::Integer(number) => Some(number.to_string().into_bytes()),
+            Self::Text(text) => Some(text.into_bytes()),
+            Self::Blob(bytes) => Some(bytes),
+        }
+    }
 }
 
 /// A row, read from left to right.
@@ -95,12 +105,7 @@ impl Fields {
 
     /// Any value as bytes, with numbers in decimal.
     pub(crate) fn maybe_bytes(&mut self) -> Option<Vec<u8>> {
-        match self.value() {
-            Value::Null => None,
-            Value::Integer(number) => Some(number.to_string().into_bytes()),
-            Value::Text(text) => Some(text.into_bytes()),
-            Value::Blob(bytes) => Some(bytes),
-        }
+        self.value().into_bytes()
     }
 
     /// Any value as text, with invalid UTF-8 replaced.

@@ -1,11 +1,13 @@
 //! Operators' actions on deliveries.
 
-use super::view::{View, own_seqs};
+use super::view::{HELD_MAX, View, own_seqs};
 use crate::error::Result;
-use crate::store::delivery::{DeliveryFilter, DeliveryRow, DeliveryState, Transition, Update};
+use crate::store::delivery::{
+    DeliveryFilter, DeliveryRow, DeliveryState, SendOrder, Stage, Transition, Update, Wait,
+};
 use crate::store::{
-    ActionOutcome, ActionRequest, ActionResult, ListedMessage, MessageAction, MessageRef, Place,
-    RepairResult, Which,
+    ActionOutcome, ActionRequest, ActionResult, MessageAction, MessageRef, Place, RepairResult,
+    Which,
 };
 
 /// Small enough that workers hardly notice the wait.
@@ -18,7 +20,7 @@ fn plan(action: MessageAction, row: &DeliveryRow, place: Place) -> (Option<Updat
         (MessageAction::Quarantine, Place::Quarantined) => return (None, ActionOutcome::Unchanged),
         (MessageAction::Retry, Place::Held) => return (None, ActionOutcome::Held),
         (MessageAction::Retry, Place::Paused) => return (None, ActionOutcome::Paused),
-        (MessageAction::Retry, Place::Quarantined) => Transition::Requeue { latest: None },
+        (MessageAction::Retry, Place::Quarantined) => Transition::Requeue,
         (MessageAction::Retry, _) => Transition::Hasten,
         _ if row.worker.is_some() => {
             return (
@@ -56,6 +58,15 @@ async fn apply(
     Ok(result)
 }
 
+/// A key's window is stored with its first delivery, so retrying a later one must end that delivery's wait.
+async fn end_windows(view: &View<'_>, retried: &[DeliveryRow]) -> Result<()> {
+    let first_seqs = retried.iter().filter_map(|row| row.ahead.as_ref()).map(|(seq, ..)| *seq);
+    let mut first_rows = view.by_seqs(first_seqs.collect(), 0).await?;
+
+    first_rows.retain(|row| matches!(row.stage(), Stage::Queued(Wait::Window(_))));
+    apply(view, MessageAction::Retry, &first_rows).await.map(drop)
+}
+
 /// Replaces the outcomes of those messages that are deliveries.
 pub(super) async fn act(
     view: &View<'_>,
@@ -65,6 +76,7 @@ pub(super) async fn act(
 ) -> Result<ActionResult> {
     let (mut rows, mut places) =
         (view.by_seqs(own_seqs(messages.iter().map(|one| one.seq)), 0).await?, Vec::new());
+    rows.sort_by_key(DeliveryRow::original_seq);
     rows.retain(|row| {
         let own = MessageRef::of(&view.listed(row).status);
         messages
@@ -74,6 +86,9 @@ pub(super) async fn act(
             .is_some()
     });
     let own = apply(view, action, &rows).await?;
+    if action == MessageAction::Retry {
+        end_windows(view, &rows).await?;
+    }
     places
         .into_iter()
         .zip(own.outcomes)
@@ -89,30 +104,33 @@ pub(super) async fn repair(
     which: &Which,
     mut result: RepairResult,
 ) -> Result<RepairResult> {
-    let state = DeliveryState::Quarantined;
-    let mut change = async |mut rows: Vec<DeliveryRow>| {
-        rows.retain(|row| match which {
-            Which::Reason(reason) => row.reason.as_deref() == Some(reason.as_str()),
-            Which::Id { .. } | Which::All => row.state == state,
-        });
+    let mut selected = select(view, which).await?;
+
+    while let Some(rows) = selected.next_page(view.store, HELD_MAX).await? {
         let done = apply(view, action, &rows).await?;
         result.messages += done.count(ActionOutcome::Done);
         result.released += done.released;
-        Ok(result)
-    };
-    if let Which::Id { id, source } = which {
-        return change(view.find(id, source.as_deref()).await?).await;
     }
-    let mut page = DeliveryFilter {
-        state: Some(state),
-        behind_max: ListedMessage::HELD_MAX,
-        ..DeliveryFilter::first(PAGE)
-    };
+    Ok(result)
+}
+
+async fn select(view: &View<'_>, which: &Which) -> Result<SendOrder> {
+    let mut selected = SendOrder::default();
+    if let Which::Id { id, source } = which {
+        selected.add(&view.find(id, source.as_deref()).await?);
+        return Ok(selected);
+    }
+
+    let mut page =
+        DeliveryFilter { state: Some(DeliveryState::Quarantined), ..DeliveryFilter::first(PAGE) };
     loop {
-        let rows = view.store.list(&page).await?;
-        let next = rows.get(PAGE as usize - 1).map(|last| last.seq);
-        let result = change(rows).await?;
-        let Some(next) = next else { return Ok(result) };
-        page.after = next;
+        let mut rows = view.store.list(&page).await?;
+        let Some(last) = rows.last() else { return Ok(selected) };
+        page.after = last.seq;
+
+        if let Which::Reason(reason) = which {
+            rows.retain(|row| row.reason.as_deref() == Some(reason.as_str()));
+        }
+        selected.add(&rows);
     }
 }

@@ -6,22 +6,22 @@ use crate::error::Result;
 use crate::message::{Headers, split_subscriber};
 use crate::store::delivery::prefixed::{self, SEQ_OFFSET};
 use crate::store::delivery::{
-    DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore, Queue, queue,
+    DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore, Queue, Queues, Stage, Wait, queue,
 };
 use crate::store::{
     Holder, ListedMessage, MessageCounts, MessageDetails, MessageFilter, MessagePage,
-    MessageStatus, ParkedFor, PauseScope, Place, QuarantinedMessage, SCAN_STEP,
+    MessageStatus, ParkedFor, Place, QuarantinedMessage, SCAN_STEP, WaitsFor,
 };
 
 /// How many deliveries of each state are searched for those that hold back the most.
 const HOLDERS_SEARCHED: u32 = 200;
 
 /// The most deliveries that are counted behind one holder.
-const HELD_MAX: u32 = 10_000;
+pub(super) const HELD_MAX: u32 = 10_000;
 
 pub(super) struct View<'a> {
     pub(super) store: &'a dyn DeliveryStore,
-    pauses: Vec<PauseScope>,
+    queues: Queues,
 }
 
 /// Picks the deliveries from the seqs of a listing, and returns their stored seqs.
@@ -31,7 +31,7 @@ pub(super) fn own_seqs(seqs: impl Iterator<Item = i64>) -> Vec<i64> {
 
 impl<'a> View<'a> {
     pub(super) async fn new(store: &'a dyn DeliveryStore) -> Result<Self> {
-        Ok(Self { store, pauses: store.queues().await?.pauses })
+        Ok(Self { store, queues: store.queues().await? })
     }
 
     pub(super) fn place(&self, row: &DeliveryRow) -> Place {
@@ -39,7 +39,9 @@ impl<'a> View<'a> {
             (DeliveryState::Waiting, None | Some((.., DeliveryState::Waiting))) => Place::Ready,
             (DeliveryState::Waiting, _) => Place::Held,
             (DeliveryState::Retrying, _) => Place::Retrying,
-            (DeliveryState::Parked, _) if Queue::parse(&row.queue).is_paused(&self.pauses) => {
+            (DeliveryState::Parked, _)
+                if Queue::parse(&row.queue).is_paused(&self.queues.pauses) =>
+            {
                 Place::Paused
             }
             (DeliveryState::Parked, _) => Place::Postponed,
@@ -217,7 +219,7 @@ impl<'a> View<'a> {
         };
         let ahead = self.by_seqs(row.ahead.iter().map(|(seq, ..)| *seq).collect(), 0).await?;
         let pause = queue::pause_for(
-            &self.pauses,
+            &self.queues.pauses,
             &row.subscriber,
             &row.names.topic,
             row.names.key.as_deref(),
@@ -225,11 +227,31 @@ impl<'a> View<'a> {
         let mut details = MessageDetails::new(self.listed(&row));
         details.ahead = ahead.first().map(|ahead| self.listed(ahead).status);
         details.parked_for = pause.cloned().map(ParkedFor::Pause);
+        details.timer = self.timer(ahead.first().unwrap_or(&row));
         details.set_headers(&row.headers);
         (details.quarantined_at, details.attempts, details.response) =
             (row.quarantined_at, row.failures, row.stack);
         (details.subscriber, details.error_detail) = (Some(row.subscriber), row.error_detail);
         Ok(Some(details))
+    }
+
+    /// The window or throttle that keeps the first delivery of a line from starting.
+    fn timer(&self, first: &DeliveryRow) -> Option<WaitsFor> {
+        let throttles = self
+            .queues
+            .heads()
+            .filter(|head| head.queue.subscriber == first.subscriber && head.throttles());
+        let throttled_until = throttles.map(|head| head.due_at).max();
+
+        match (first.stage(), throttled_until) {
+            (Stage::Queued(Wait::Handler | Wait::Window(_)), Some(until)) => {
+                Some(WaitsFor::Throttle(until))
+            }
+            (Stage::Queued(Wait::Window(until)), None) if !first.is_due() => {
+                Some(WaitsFor::Window(until))
+            }
+            _ => None,
+        }
     }
 
     pub(super) async fn quarantined(

@@ -12,7 +12,8 @@ use crate::barrier::{
 };
 use crate::error::Result;
 use crate::store::delivery::{
-    BatchCommand, BatchStore, DeliveryFilter, DeliveryState, DeliveryStore, Membership, Transition,
+    BatchCommand, BatchStore, DeliveryFilter, DeliveryState, DeliveryStore, Membership, SendOrder,
+    Transition,
 };
 use crate::store::{ActionOutcome, MessageAction, MessageRef, OutboxAdmin};
 
@@ -137,17 +138,22 @@ async fn requeue_deliveries(
 ) -> Result<u64> {
     let mut page =
         DeliveryFilter { state: Some(DeliveryState::Quarantined), ..DeliveryFilter::first(PAGE) };
-    let mut requeued = 0;
+    let mut members = SendOrder::default();
     loop {
         let mut rows = store.list(&page).await?;
-        let Some(last) = rows.last() else { return Ok(requeued) };
+        let Some(last) = rows.last() else { break };
         page.after = last.seq;
         check_membership(batches, &mut rows).await?;
         rows.retain(|row| row.member.as_ref().is_some_and(|one| family.contains(&one.batch)));
-        let updates =
-            Vec::from_iter(rows.iter().map(|row| Transition::Requeue { latest: None }.of(row)));
+        members.add(&rows);
+    }
+
+    let mut requeued = 0;
+    while let Some(rows) = members.next_page(store, 0).await? {
+        let updates = Vec::from_iter(rows.iter().map(|row| Transition::Requeue.of(row)));
         requeued += store.update(&updates).await?.into_iter().map(u64::from).sum::<u64>();
     }
+    Ok(requeued)
 }
 
 async fn requeue_messages(

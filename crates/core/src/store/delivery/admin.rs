@@ -70,6 +70,7 @@ pub struct Snapshot {
     /// The registered subscribers.
     pub subscribers: Subscribers,
     /// The deliveries that are not claimed, by subscriber and state. Here and below, a dead worker's claim does not count.
+    /// A state whose deliveries are all claimed has the count 0.
     pub counts: BTreeMap<(String, DeliveryState), u64>,
     /// By subscriber, the send time of the oldest delivery that is neither claimed nor quarantined.
     pub waiting_since: BTreeMap<String, Timestamp>,

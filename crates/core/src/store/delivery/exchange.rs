@@ -8,7 +8,8 @@ use std::time::Duration;
 use super::give_up::GiveUp;
 use super::history::EndedDelivery;
 use super::member::{BatchMember, MemberFailure};
-use super::row::{DeliveryRow, DeliveryState, MessageNames};
+use super::row::{DeliveryRow, DeliveryState, Inherited, MessageNames};
+use super::schedule::TickResult;
 use super::subscribers::Subscribers;
 use crate::store::pause::PauseScope;
 use crate::time::Timestamp;
@@ -147,6 +148,18 @@ pub struct Update {
     /// The handler's process has crashed or frozen, so its transaction may still be open. The delivery
     /// counts as locked until that transaction ends, because another handler could only wait for it.
     pub may_be_running: bool,
+    /// The state that it must have. Otherwise it is left alone.
+    #[doc(hidden)]
+    pub state: Option<DeliveryState>,
+    /// Leaves it alone if it [is overtaken](DeliveryRow::is_overtaken), or would be by rejoining its line.
+    #[doc(hidden)]
+    pub unless_overtaken: bool,
+    /// The quarantined deliveries of this line that precede this seq leave the line, and are marked as overtaken.
+    #[doc(hidden)]
+    pub overtakes: Option<(i64, i64)>,
+    /// For a tick, its schedule and the result to record there.
+    #[doc(hidden)]
+    pub tick_result: Option<Box<(String, TickResult)>>,
 }
 
 impl Update {
@@ -161,6 +174,10 @@ impl Update {
             sent_at: row.sent_at,
             change,
             may_be_running: false,
+            state: None,
+            unless_overtaken: false,
+            overtakes: None,
+            tick_result: None,
         }
     }
 
@@ -221,6 +238,17 @@ impl Change {
         matches!(self, Self::Complete | Self::Duplicate)
     }
 
+    /// The line at whose end an unclaimed copy replaces the delivery.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rejoins(&self) -> Option<i64> {
+        match self {
+            Self::Rejoin(line) => Some(*line),
+            Self::Release(release) => release.rejoins,
+            _ => None,
+        }
+    }
+
     /// The outcome to record, if it deletes the delivery.
     #[must_use]
     pub fn outcome(&self) -> Option<&'static str> {
@@ -265,6 +293,15 @@ pub struct Release {
     pub stack: Option<String>,
     /// The new [`DeliveryRow::error_detail`], which is empty for none.
     pub error_detail: Option<String>,
+    /// The new [`DeliveryRow::inherited`].
+    #[doc(hidden)]
+    pub inherited: Option<Inherited>,
+    /// Sets [`DeliveryRow::is_overtaken`].
+    #[doc(hidden)]
+    pub marks_overtaken: bool,
+    /// Afterwards, moves an unclaimed delivery as [`Change::Rejoin`] does.
+    #[doc(hidden)]
+    pub rejoins: Option<i64>,
 }
 
 impl Release {
@@ -278,6 +315,7 @@ impl Release {
             attempts,
             disconnects,
             suspicion,
+            inherited: Some(Inherited::default()),
             ..Self::default()
         }
     }

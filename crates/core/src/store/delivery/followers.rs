@@ -1,5 +1,7 @@
 //! What a worker needs to know of the deliveries behind one that it has claimed, in order to coalesce them.
 
+use super::member::BatchMember;
+
 /// The deliveries behind one delivery. Start from the default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -20,7 +22,9 @@ pub struct Follower {
     pub topic: String,
     /// The size of its headers and body.
     pub size: usize,
-    /// Whether it can stand in for earlier deliveries. It must be unclaimed, never have failed, have no batch's
-    /// header, and not be in the inbox. Any other delivery may be skipped, or be older than it seems.
+    /// Whether it can stand in for earlier deliveries. It must be unclaimed, never have failed or been requeued,
+    /// and not be in the inbox. Any other delivery may be skipped, or be older than it seems.
     pub is_fresh: bool,
+    /// Set if it has a batch's header. It then stands in for others only if that batch does not list it.
+    pub member: Option<BatchMember>,
 }

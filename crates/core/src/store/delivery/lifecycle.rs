@@ -7,23 +7,16 @@
 //!                                    │   └───────────────────────┘   │ Quarantine
 //!                                    │    Retry, Postpone, Throttle, │
 //!                                    │    Excuse, Reconnect, Park,   │
-//!                                    │    Return, Interrupt, Crash   ▼
+//!                                    │    Return, Interrupt, Crash,  │
+//!                                    │    Gather, Rejoin             ▼
 //!                                    └──────── Requeue ──────── quarantined
 //! ```
 //!
 //! The store moves a delivery from *behind* to *ready* to *claimed*, and can take several of those steps
 //! in one write. Every other step is a [`Transition`]. A delivery that returns to a line in which it is
 //! not the first is *behind* again. An operator can also discard, waive or withdraw a delivery that is not running.
-//! `Supersede` also ends deliveries that are *behind*, and ticks that are *ready*. `Rejoin` leads from *claimed* to *behind*.
 //!
-//! Besides its position in that diagram, a delivery has a stored [`DeliveryState`], which operators see:
-//!
-//! | State | Set by |
-//! | --- | --- |
-//! | `Waiting` | The fan-out, and `Requeue` |
-//! | `Retrying` | `Retry`, `Postpone`, `Throttle`, `Excuse` and `Reconnect` |
-//! | `Parked` | `Park` |
-//! | `Quarantined` | `Quarantine` and `Withdraw` |
+//! [`Transition::starts_from`] has the stages that allow each transition, and [`Transition::change`] has its result.
 
 use std::time::Duration;
 
@@ -31,14 +24,17 @@ use super::exchange::{Change, Release, Update};
 use super::give_up::GiveUp;
 use super::line::Line;
 use super::queue::{Queue, QueueKind};
-use super::row::{DeliveryRow, DeliveryState};
+use super::row::{DeliveryRow, DeliveryState, Inherited};
+use super::schedule::TickResult;
+use super::stage::{Stage, Turn};
 use crate::store::attempt::FailedAttempt;
 use crate::store::{QUARANTINED_BY_OPERATOR, QuarantineReason};
 
 /// What a worker or an operator does with a delivery.
 pub(crate) enum Transition {
-    /// Ends the delivery, because its handler succeeded.
-    Complete,
+    /// Ends the delivery, because its handler succeeded. If it `overtakes`, no deploy requeues the key's
+    /// quarantined deliveries afterwards.
+    Complete { overtakes: bool },
     /// Ends the delivery, because the subscriber has handled the message before.
     Duplicate,
     /// Ends the delivery, because its batch is cancelled.
@@ -63,6 +59,8 @@ pub(crate) enum Transition {
 
     /// Sets the delivery aside in another queue, without calling its handler.
     Park { queue: QueueKind, wait: Duration },
+    /// Waits for further updates of the key, without calling the handler.
+    Gather { wait: Duration },
     /// Gives up the claim of a delivery that has not started.
     Return { wait: Duration },
     /// Gives up the claim of a delivery whose handler was cancelled, without suspecting the delivery.
@@ -75,11 +73,17 @@ pub(crate) enum Transition {
     /// Quarantines the delivery at an operator's request, and lets its key go on.
     Withdraw,
     /// Lets the key of a quarantined delivery go on.
-    FreeKey,
-    /// Gives a quarantined delivery a fresh start. `latest` replaces the record of its latest failure.
-    Requeue { latest: Option<FailedAttempt> },
+    FreeKey(Order),
+    /// Leaves a quarantined delivery to operators, because a newer update of its key may have run.
+    Overtake,
+    /// Gives a quarantined delivery a fresh start. If its key went on, it goes to the end of its line.
+    Requeue,
+    /// Like `Requeue`, after a deploy. `latest` replaces the record of its latest failure.
+    Revive { latest: Option<FailedAttempt>, unless_overtaken: bool },
 
-    /// Moves a requeued delivery to the end of the line that it left when it was quarantined.
+    /// Gives a delivery the crashes, backoff and age of this one, which it supersedes.
+    Inherit(Box<DeliveryRow>),
+    /// Moves a delivery to the end of its line, if an earlier version requeued it outside that line.
     Rejoin(Line),
 
     /// Ends the delivery's wait. A claimed delivery keeps its claim.
@@ -115,8 +119,8 @@ pub(crate) enum Order {
     HoldsKey,
     /// The delivery leaves its line, so the later deliveries overtake it.
     FreesKey,
-    /// The delivery moves to [another line](Line::for_dropped_topic), so the later deliveries overtake it.
-    DroppedTopic,
+    /// The delivery moves to [another line](Line::aside), so the later deliveries overtake it.
+    StepsAside,
 }
 
 impl Transition {
@@ -125,92 +129,223 @@ impl Transition {
 
     /// The request that makes a store apply this transition.
     pub(crate) fn of(self, row: &DeliveryRow) -> Update {
-        let may_be_running = matches!(self, Self::Crash { .. });
-        let line = if let Self::Rejoin(line) = self { Some(line.0) } else { row.line };
-        Update { may_be_running, line, ..Update::new(row, self.change(row)) }
+        debug_assert!(self.starts_from(row.stage()), "an illegal transition of {row:?}");
+
+        // A claim shows that nobody else has changed the row. Without one, the store must check the state.
+        let checks_state = row.claim.is_none()
+            && matches!(
+                self,
+                Self::Supersede
+                    | Self::Inherit(_)
+                    | Self::FreeKey(_)
+                    | Self::Overtake
+                    | Self::Requeue
+                    | Self::Revive { .. }
+            );
+        let overtakes = match self {
+            Self::Complete { overtakes: true } => {
+                row.line.map(|line| (Line(line).aside().0, row.original_seq()))
+            }
+            _ => None,
+        };
+        let line = match self {
+            Self::Rejoin(line) => row.line.or(Some(line.0)),
+            _ => row.line,
+        };
+
+        Update {
+            line,
+            overtakes,
+            state: checks_state.then_some(row.state),
+            may_be_running: matches!(self, Self::Crash { .. }),
+            unless_overtaken: matches!(self, Self::Revive { unless_overtaken: true, .. }),
+            tick_result: self
+                .tick_result(row)
+                .map(|result| (row.subscriber.clone(), result).into()),
+            ..Update::new(row, self.change(row))
+        }
+    }
+
+    fn starts_from(&self, stage: Stage) -> bool {
+        match self {
+            Self::Complete { .. }
+            | Self::Duplicate
+            | Self::Skip
+            | Self::Retry { .. }
+            | Self::Postpone { .. }
+            | Self::Throttle { .. }
+            | Self::Excuse(_)
+            | Self::Reconnect(_)
+            | Self::Park { .. }
+            | Self::Gather { .. }
+            | Self::Return { .. }
+            | Self::Interrupt
+            | Self::Crash { .. }
+            | Self::Quarantine(_)
+            | Self::Rejoin(_)
+            | Self::Reserve(_)
+            | Self::Suspect(_) => stage == Stage::Claimed,
+            Self::Inherit(_) => matches!(stage, Stage::Queued(_)),
+            Self::Supersede | Self::Withdraw | Self::Hasten => stage != Stage::Quarantined,
+            Self::FreeKey(_) | Self::Overtake | Self::Requeue | Self::Revive { .. } => {
+                stage == Stage::Quarantined
+            }
+            Self::Discard | Self::Waive => true,
+        }
     }
 
     fn change(self, row: &DeliveryRow) -> Change {
-        let unchanged = Release::default();
-        let queue = |kind| Some(Queue { subscriber: &row.subscriber, kind }.to_string());
-        Change::from(match self {
-            Self::Complete => return Change::Complete,
-            Self::Duplicate => return Change::Duplicate,
-            Self::Skip => return Change::Skip,
-            Self::Supersede => return Change::Supersede,
-            Self::Rejoin(line) => return Change::Rejoin(line.0),
-            Self::Discard => return Change::Discard,
-            Self::Waive => return Change::Waive,
+        use DeliveryState::{Parked, Retrying, Waiting};
+        use Order::HoldsKey;
+        use QueueKind::{Main, Window};
+
+        let to = |state, queue, order| moved(row, state, queue, order);
+        let in_place = Release::default();
+
+        match self {
+            Self::Complete { .. } => Change::Complete,
+            Self::Duplicate => Change::Duplicate,
+            Self::Skip => Change::Skip,
+            Self::Supersede => Change::Supersede,
+            Self::Discard => Change::Discard,
+            Self::Waive => Change::Waive,
+
             Self::Retry { failure, wait, order } => {
-                Release { wait, line: order.new_line(row), ..failure.counted(row) }
+                failure.counted(row, Release { wait, ..to(Retrying, Main, order) }).into()
             }
             Self::Postpone { failure, wait, order } => {
-                Release { wait, line: order.new_line(row), ..failure.uncounted(row) }
+                failure.uncounted(row, Release { wait, ..to(Retrying, Main, order) }).into()
             }
             Self::Throttle { failure, wait } => {
-                let (kind, wait) = QueueKind::throttled(failure.attempt.at, wait);
-                Release { wait, queue: queue(kind), ..failure.uncounted(row) }
+                let (queue, wait) = QueueKind::throttled(failure.attempt.at, wait);
+                failure.uncounted(row, Release { wait, ..to(Retrying, queue, HoldsKey) }).into()
             }
-            Self::Excuse(failure) => failure.uncounted(row),
-            Self::Reconnect(failure) => Release { disconnects: Some(1), ..failure.uncounted(row) },
-            Self::Park { queue: kind, wait } => Release {
-                state: Some(DeliveryState::Parked),
-                queue: queue(kind),
-                wait,
-                ..unchanged
-            },
-            Self::Return { wait } => Release { wait, ..unchanged },
-            Self::Interrupt => Release { suspicion: Some(row.suspicion), ..unchanged },
-            Self::Crash { suspicion } => Release { suspicion, ..unchanged },
-            Self::Quarantine(quarantine) => quarantine.release(row),
-            Self::Withdraw => Release {
-                state: Some(DeliveryState::Quarantined),
-                reason: Some(QUARANTINED_BY_OPERATOR.to_owned()),
-                give_up: Some(GiveUp {
-                    reason: QUARANTINED_BY_OPERATOR.to_owned(),
-                    error: row.failures.first().map(|failure| failure.error.clone()),
-                    attempts: row.attempts,
-                }),
-                queue: queue(QueueKind::Main),
-                line: Order::FreesKey.new_line(row),
-                ..unchanged
-            },
-            Self::FreeKey => Release { line: Order::FreesKey.new_line(row), ..unchanged },
-            Self::Requeue { latest } => {
+            Self::Excuse(failure) => failure.uncounted(row, to(Retrying, Main, HoldsKey)).into(),
+            Self::Reconnect(failure) => {
+                let release = Release { disconnects: Some(1), ..to(Retrying, Main, HoldsKey) };
+                failure.uncounted(row, release).into()
+            }
+
+            Self::Park { queue, wait } => Release { wait, ..to(Parked, queue, HoldsKey) }.into(),
+            Self::Gather { wait } => Release { wait, ..to(Waiting, Window, HoldsKey) }.into(),
+            Self::Return { wait } => Release { wait, ..in_place }.into(),
+            Self::Interrupt => Release { suspicion: Some(row.suspicion), ..in_place }.into(),
+            Self::Crash { suspicion } => Release { suspicion, ..in_place }.into(),
+
+            Self::Quarantine(quarantine) => quarantine.release(row).into(),
+            Self::Withdraw => withdrawn(row).into(),
+            Self::FreeKey(order) => Release { line: order.new_line(row), ..in_place }.into(),
+            Self::Overtake => Release { marks_overtaken: true, ..in_place }.into(),
+            Self::Requeue => requeued(row).into(),
+            Self::Revive { latest, .. } => {
                 let earlier = row.failures.get(1..).unwrap_or_default();
-                Release {
-                    failures: latest.map(|one| one.prepend_to(earlier)),
-                    ..Release::requeue()
-                }
+                let failures = latest.map(|failure| failure.prepend_to(earlier));
+                Release { failures, ..requeued(row) }.into()
             }
-            Self::Hasten if row.claim.is_some() => return Change::Delay(Duration::ZERO),
-            Self::Hasten => Release { hastens: true, ..unchanged },
-            Self::Reserve(time) => return Change::Delay(time),
-            Self::Suspect(suspicion) => return Change::Suspect(suspicion),
-        })
+
+            Self::Inherit(predecessor) => inheritance(&predecessor).into(),
+            Self::Rejoin(line) => Change::Rejoin(line.0),
+
+            Self::Hasten if row.stage() == Stage::Claimed => Change::Delay(Duration::ZERO),
+            Self::Hasten => Release { hastens: true, ..in_place }.into(),
+            Self::Reserve(time) => Change::Delay(time),
+            Self::Suspect(suspicion) => Change::Suspect(suspicion),
+        }
     }
+
+    fn tick_result(&self, row: &DeliveryRow) -> Option<TickResult> {
+        if !row.is_tick() {
+            return None;
+        }
+
+        let error = match self {
+            Self::Complete { .. } => None,
+            Self::Retry { failure, .. }
+            | Self::Excuse(failure)
+            | Self::Reconnect(failure)
+            | Self::Quarantine(Quarantine { failure, .. }) => Some(failure.attempt.error.clone()),
+            Self::Crash { .. } => Some("its process died or froze".to_owned()),
+            _ => return None,
+        };
+        Some(TickResult { error, gives_up: matches!(self, Self::Quarantine(_)) })
+    }
+}
+
+/// Sets the state, queue and line together, so that none is left over from an earlier transition.
+fn moved(row: &DeliveryRow, state: DeliveryState, kind: QueueKind, order: Order) -> Release {
+    Release {
+        state: Some(state),
+        queue: Some(Queue { subscriber: &row.subscriber, kind }.to_string()),
+        line: order.new_line(row),
+        ..Release::default()
+    }
+}
+
+fn withdrawn(row: &DeliveryRow) -> Release {
+    let give_up = GiveUp {
+        reason: QUARANTINED_BY_OPERATOR.to_owned(),
+        error: row.failures.first().map(|failure| failure.error.clone()),
+        attempts: row.attempts,
+    };
+
+    Release {
+        reason: Some(give_up.reason.clone()),
+        give_up: Some(give_up),
+        ..moved(row, DeliveryState::Quarantined, QueueKind::Main, Order::FreesKey)
+    }
+}
+
+fn requeued(row: &DeliveryRow) -> Release {
+    let rejoins = match row.turn() {
+        Turn::OutOfLine(line) => Some(line.0),
+        Turn::InLine(_) | Turn::Unordered => None,
+    };
+
+    Release { rejoins, queue: Some(row.subscriber.clone()), ..Release::requeue() }
+}
+
+/// What a new tick or a newer update takes over. Its own attempts start at 1, and it does not wait.
+pub(super) fn inheritance(predecessor: &DeliveryRow) -> Release {
+    let failures = predecessor.failures_in_a_row();
+    // A wait that an operator or the handler asked for is not an age to alert on.
+    let has_age = failures > 0 || predecessor.state == DeliveryState::Waiting;
+    let since = has_age.then(|| predecessor.waiting_since());
+    let mut release = Release {
+        suspicion: Some(predecessor.suspicion),
+        disconnects: Some(predecessor.disconnects),
+        inherited: Some(Inherited { failures, since }),
+        ..Release::default()
+    };
+
+    // Operators must go on seeing that the work fails, and why.
+    if failures > 0
+        && let Some(last) = predecessor.failures.first()
+    {
+        release.state = Some(DeliveryState::Retrying);
+        release.failures = Some(last.prepend_to(&[]));
+        release.stack.clone_from(&predecessor.stack);
+    }
+    release
 }
 
 impl Failure {
     /// The process survived the attempt, so this undoes any [`Transition::Suspect`].
-    fn uncounted(self, row: &DeliveryRow) -> Release {
+    fn uncounted(self, row: &DeliveryRow, release: Release) -> Release {
         Release {
-            state: Some(DeliveryState::Retrying),
-            queue: Some(row.subscriber.clone()),
             suspicion: Some(row.suspicion),
             failures: Some(self.attempt.prepend_to(&row.failures)),
             stack: Some(self.stack),
             error_detail: Some(self.full_text),
-            ..Release::default()
+            ..release
         }
     }
 
     /// A handler that ran to its failure has shown that the delivery does not kill its process.
-    fn counted(self, row: &DeliveryRow) -> Release {
+    fn counted(self, row: &DeliveryRow, release: Release) -> Release {
         Release {
             attempts: Some(row.attempts.saturating_add(1)),
             suspicion: Some(0),
-            ..self.uncounted(row)
+            ..self.uncounted(row, release)
         }
     }
 }
@@ -218,16 +353,18 @@ impl Failure {
 impl Quarantine {
     fn release(self, row: &DeliveryRow) -> Release {
         let Self { failure, reason, order, counts_attempt, runs_give_up } = self;
-        let (reason, error) = (reason.as_str().to_owned(), Some(failure.attempt.error.clone()));
-        let failed = if counts_attempt { failure.counted(row) } else { failure.uncounted(row) };
-        let attempts = failed.attempts.unwrap_or(row.attempts);
-        Release {
-            state: Some(DeliveryState::Quarantined),
-            reason: Some(reason.clone()),
-            give_up: runs_give_up.then_some(GiveUp { reason, error, attempts }),
-            line: order.new_line(row),
-            ..failed
-        }
+        let give_up = GiveUp {
+            reason: reason.as_str().to_owned(),
+            error: Some(failure.attempt.error.clone()),
+            attempts: row.attempts.saturating_add(counts_attempt.into()),
+        };
+        let release = Release {
+            reason: Some(give_up.reason.clone()),
+            give_up: runs_give_up.then_some(give_up),
+            ..moved(row, DeliveryState::Quarantined, QueueKind::Main, order)
+        };
+
+        if counts_attempt { failure.counted(row, release) } else { failure.uncounted(row, release) }
     }
 }
 
@@ -237,7 +374,7 @@ impl Order {
         match self {
             Self::HoldsKey => None,
             Self::FreesKey => Some(None),
-            Self::DroppedTopic => Some(row.line.map(|line| Line(line).for_dropped_topic().0)),
+            Self::StepsAside => Some(row.line.map(|line| Line(line).aside().0)),
         }
     }
 }

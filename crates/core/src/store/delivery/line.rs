@@ -7,10 +7,10 @@ use super::prefixed;
 pub(crate) struct Line(pub(crate) i64);
 
 impl Line {
-    const DROPPED_TOPIC: i64 = 1;
+    const ASIDE: i64 = 1;
 
     pub(crate) fn of(subscriber: &str, key: &str) -> Self {
-        Self(prefixed::hash(&prefixed::key(subscriber, key)) & !Self::DROPPED_TOPIC)
+        Self(prefixed::hash(&prefixed::key(subscriber, key)) & !Self::ASIDE)
     }
 
     /// A tick's key is the name of its schedule.
@@ -18,9 +18,13 @@ impl Line {
         Self::of(name, name)
     }
 
-    /// The key's second line, for topics that the subscriber no longer takes. Those deliveries stay in
-    /// order there, in case the deploy is rolled back.
-    pub(crate) fn for_dropped_topic(self) -> Self {
-        Self(self.0 | Self::DROPPED_TOPIC)
+    /// The key's second line, for quarantined deliveries that a deploy may requeue. They block nothing there,
+    /// but the write that ends a newer delivery can still find them.
+    pub(crate) fn aside(self) -> Self {
+        Self(self.0 | Self::ASIDE)
+    }
+
+    pub(crate) fn is_aside(self) -> bool {
+        self == self.aside()
     }
 }

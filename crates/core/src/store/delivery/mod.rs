@@ -23,6 +23,8 @@ pub(crate) mod prefixed;
 pub(crate) mod queue;
 mod row;
 mod schedule;
+mod send_order;
+mod stage;
 mod status;
 mod subscribers;
 mod totals;
@@ -52,10 +54,16 @@ pub(crate) use member::MemberFailure;
 pub use member::{BATCH_HEADER, BatchMember, MemberResult, MemberStore, UndeliveredMember};
 pub use peers::Peers;
 pub(crate) use queue::{Queue, QueueKind};
-pub use row::{DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, MessageNames};
-pub use schedule::ScheduleStatus;
 #[doc(hidden)]
-pub use schedule::{NewTick, ScheduleChange, ScheduleRow, ScheduleState, ScheduleStore};
+pub use row::Inherited;
+pub use row::{DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, MessageNames};
+#[doc(hidden)]
+pub use schedule::{
+    NewTick, ScheduleChange, ScheduleRow, ScheduleState, ScheduleStore, TickResult,
+};
+pub use schedule::{ScheduleResults, ScheduleStatus};
+pub(crate) use send_order::SendOrder;
+pub(crate) use stage::{Stage, Turn, Wait};
 pub use status::{SubscriberState, SubscriberStatus};
 pub(crate) use subscribers::NO_SUBSCRIBER;
 pub use subscribers::{NewDelivery, Subscribers};

@@ -22,6 +22,8 @@ pub(crate) struct Queue<'a> {
 pub(crate) enum QueueKind {
     /// They wait for a free handler, or for their backoff.
     Main,
+    /// They wait for further updates of their keys. Once claimed from here, they do not wait again.
+    Window,
     /// They wait for the end of an operator's pause, which may have ended already.
     Paused(PauseScope),
     /// Their handlers asked that the whole subscriber wait until this queue is due.
@@ -47,6 +49,7 @@ impl QueueKind {
 
     fn parse(text: &str) -> Option<Self> {
         Some(match text.split_once(':') {
+            None if text == "window" => Self::Window,
             Some(("throttle", until)) => Self::Throttled { until_ms: until.parse().ok()? },
             Some(("topics", hash)) => {
                 Self::OtherVersions { topics_hash: u64::from_str_radix(hash, 16).ok()? }
@@ -85,6 +88,7 @@ impl fmt::Display for Queue<'_> {
         f.write_str(self.subscriber)?;
         match &self.kind {
             QueueKind::Main => Ok(()),
+            QueueKind::Window => f.write_str(" window"),
             QueueKind::Paused(scope) => write!(f, " {}", ParkedFor::Pause(scope.clone()).mark()),
             QueueKind::Throttled { until_ms } => write!(f, " throttle:{until_ms}"),
             QueueKind::OtherVersions { topics_hash } => write!(f, " topics:{topics_hash:x}"),
@@ -145,6 +149,7 @@ mod tests {
     fn stored_names_keep_their_released_form() {
         for (name, kind) in [
             ("billing", QueueKind::Main),
+            ("billing window", QueueKind::Window),
             ("billing:give-up throttle:1700", QueueKind::Throttled { until_ms: 1_700 }),
             ("billing topics:ffffffffffffffff", QueueKind::OtherVersions { topics_hash: u64::MAX }),
         ] {

@@ -10,8 +10,9 @@ use super::give_up::GiveUp;
 use super::member::{BATCH_HEADER, BatchMember};
 use super::prefixed;
 
-use crate::error::Result;
+use crate::error::{Error, ErrorKind, Result};
 use crate::message::{Headers, Message, StoredMessage, split_subscriber};
+use crate::schedule::Tick;
 use crate::store::attempt::FailedAttempt;
 use crate::time::Timestamp;
 
@@ -86,6 +87,16 @@ impl MessageNames {
     }
 }
 
+/// What a delivery has taken over from those that it superseded. Start from the default.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Inherited {
+    /// Their failed attempts, which lengthen its backoff but do not count as its own.
+    pub failures: u32,
+    /// When the oldest of them was sent.
+    pub since: Option<Timestamp>,
+}
+
 /// A stored delivery. Start from the default.
 #[derive(Clone, Default)]
 #[non_exhaustive]
@@ -146,10 +157,22 @@ pub struct DeliveryRow {
     pub is_applied: bool,
     /// In an exchange, whether that record is certain to come from another message with the same source and id.
     pub is_repeat: bool,
-    /// In an exchange, the time since [`Self::sent_at`], unless the clock was set back.
+    /// In an exchange or a list, how long it and those that it superseded have waited, unless the clock was set back.
     pub age: Option<Duration>,
     /// In an exchange, whether its batch is cancelled, or one that its batch is nested in.
     pub is_cancelled: bool,
+    /// What it has taken over from the deliveries that it superseded.
+    #[doc(hidden)]
+    pub inherited: Inherited,
+    /// The seq that it had at first, if it has rejoined its line since.
+    #[doc(hidden)]
+    pub first_seq: Option<i64>,
+    /// A newer delivery of its key went ahead while it was quarantined.
+    #[doc(hidden)]
+    pub is_overtaken: bool,
+    /// The first column that could not be decoded. Such a delivery can be listed and discarded, but not run.
+    #[doc(hidden)]
+    pub invalid_column: Option<&'static str>,
     /// In an exchange, whether the barrier that its header names lists it.
     pub(crate) membership: Membership,
 }
@@ -160,11 +183,35 @@ impl DeliveryRow {
         GiveUp::owner(&self.subscriber)
     }
 
+    /// Its place in the order in which the deliveries were made.
+    pub(crate) fn original_seq(&self) -> i64 {
+        self.first_seq.unwrap_or(self.seq)
+    }
+
+    /// The failed attempts that decide its backoff.
+    pub(crate) fn failures_in_a_row(&self) -> u32 {
+        self.attempts.saturating_add(self.inherited.failures)
+    }
+
+    /// The start of the age that alerts use.
+    pub(crate) fn waiting_since(&self) -> Timestamp {
+        self.inherited.since.unwrap_or(self.sent_at)
+    }
+
+    pub(crate) fn is_tick(&self) -> bool {
+        self.names.topic == Tick::TOPIC && self.give_up.is_none()
+    }
+
     /// Decodes the message.
     ///
     /// # Errors
     /// If another program stored an invalid message.
     pub fn message(&self) -> Result<Message> {
+        if let Some(column) = self.invalid_column {
+            return Err(Error::new(ErrorKind::Corrupt, "decoding a delivery")
+                .detail(format!("its column {column} has an invalid value")));
+        }
+
         let MessageNames { id, source, topic, key } = &self.names;
         let headers = match Headers::from_json(&self.headers) {
             // The give-up handler must run even if invalid headers caused the quarantine.

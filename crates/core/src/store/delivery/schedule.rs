@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
+use super::exchange::Release;
+use super::lifecycle;
 use super::row::DeliveryRow;
 use crate::error::Result;
 use crate::message::Message;
@@ -21,6 +23,44 @@ pub struct ScheduleStatus {
     pub next_at: Timestamp,
     /// How long a due tick has not started. Waiting for a pause, or for a run within its timeout, does not count.
     pub overdue: Duration,
+    /// How its latest runs ended.
+    pub results: ScheduleResults,
+}
+
+/// How a schedule's latest runs ended, however long ago. Start from the default.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ScheduleResults {
+    /// When a run last succeeded. A success clears the other fields.
+    pub succeeded_at: Option<Timestamp>,
+    /// When a run last failed.
+    pub failed_at: Option<Timestamp>,
+    /// When a worker last quarantined a tick.
+    pub gave_up_at: Option<Timestamp>,
+    /// The error of the last failure.
+    pub error: Option<String>,
+}
+
+impl ScheduleResults {
+    /// `succeeded`, `failed` or `quarantined`, and when that was. `None` before the first run has ended.
+    #[must_use]
+    pub fn last(&self) -> Option<(&'static str, Timestamp)> {
+        match self.failed_at {
+            Some(at) if self.gave_up_at == Some(at) => Some(("quarantined", at)),
+            Some(at) => Some(("failed", at)),
+            None => Some(("succeeded", self.succeeded_at?)),
+        }
+    }
+}
+
+/// How one attempt of a tick ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TickResult {
+    /// `None` for a success.
+    pub error: Option<String>,
+    /// The failure quarantines the tick.
+    pub gives_up: bool,
 }
 
 /// A schedule's stored position. Start from the default.
@@ -51,6 +91,8 @@ pub struct ScheduleState {
     pub row: ScheduleRow,
     /// The first delivery of the schedule's line, with [`DeliveryRow::is_applied`] and without its content.
     pub pending: Option<DeliveryRow>,
+    /// How its latest runs ended.
+    pub results: ScheduleResults,
 }
 
 /// One atomic change of a schedule.
@@ -78,6 +120,14 @@ pub struct NewTick {
     /// The tick that it supersedes. That delivery must still be ready with the same `run_at`, which shows that it
     /// has not run since it was read.
     pub replaces: Option<DeliveryRow>,
+}
+
+impl NewTick {
+    /// The change that gives the new delivery what it inherits from the one that it replaces.
+    #[must_use]
+    pub fn inheritance(&self) -> Option<Release> {
+        self.replaces.as_ref().map(lifecycle::inheritance)
+    }
 }
 
 /// Each call can fail with a database error, and is safe to repeat.

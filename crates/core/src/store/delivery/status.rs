@@ -7,9 +7,8 @@ use std::time::Duration;
 use super::activity::{Attempts, Period, Running};
 use super::admin::Snapshot;
 use super::exchange::Queues;
-use super::history::{EndedDelivery, HistoryOf};
 use super::line::Line;
-use super::row::DeliveryFilter;
+use super::row::{DeliveryFilter, DeliveryRow};
 use super::schedule::{ScheduleRow, ScheduleState, ScheduleStatus};
 use super::{DeliveryState, DeliveryStore, GiveUp};
 use crate::error::{ErrorKind, Result};
@@ -18,7 +17,7 @@ use crate::store::OutboxStore;
 use crate::store::pause::PauseScope;
 use crate::store::stall::{Stall, StallCause};
 use crate::text::counted;
-use crate::time::Timestamp;
+use crate::time::{Timestamp, between};
 
 const FAILURES_IN_A_ROW: u64 = 3;
 /// Longer than two heartbeats, so that other workers have reported their successes.
@@ -29,7 +28,8 @@ const BEHIND_AFTER: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SubscriberState {
-    /// Its latest attempts have all failed, and their deliveries remain or were superseded.
+    /// Its latest attempts have all failed, and their deliveries remain. A schedule is also failing
+    /// from the quarantine of a tick until its next success.
     Failing,
     /// No live worker runs it.
     NoWorker,
@@ -137,8 +137,10 @@ pub struct SubscriberStatus {
     /// An operator's pause that holds some of its deliveries.
     held_by: Option<PauseScope>,
     failures_in_a_row: u64,
-    /// Newer ticks or messages replace its failed deliveries, so none stays to be counted as retrying.
-    replaces_failures: bool,
+    /// Unlike `retrying`, this includes the deliveries whose next attempt is running.
+    has_retries: bool,
+    /// Its present tick has taken over the period of a failed one.
+    has_grown_period: bool,
     failing_for: Duration,
     is_paused: bool,
 }
@@ -167,17 +169,12 @@ impl SubscriberStatus {
                 DeliveryState::Retrying => &mut one.retrying,
                 DeliveryState::Quarantined => &mut one.quarantined,
             } += count;
+            one.has_retries |= *state == DeliveryState::Retrying;
         }
         let queues = if all.is_empty() { Queues::default() } else { store.queues().await? };
         let all = all.into_iter().map(|(name, one)| one.complete(name, snapshot, &queues));
         let mut all = Vec::from_iter(all);
         Self::add_schedules(&mut all, store, snapshot).await?;
-        for one in all.iter_mut().filter(|one| {
-            one.failures_in_a_row >= FAILURES_IN_A_ROW && one.waiting + one.running() > 0
-        }) {
-            one.replaces_failures =
-                one.schedule.is_some() || was_last_superseded(store, &one.name).await?;
-        }
         for one in all.iter_mut().filter(|one| one.is_one_message()) {
             let (subscriber, state) = (Some(one.name.clone()), Some(DeliveryState::Retrying));
             let filter = DeliveryFilter { subscriber, state, ..DeliveryFilter::first(1) };
@@ -195,18 +192,33 @@ impl SubscriberStatus {
         let lines =
             Vec::from_iter(scheduled.map(|one| (&*one.name, Line::of_schedule(&one.name).0)));
         let Some(store) = store.schedules().filter(|_| !lines.is_empty()) else { return Ok(()) };
-        for ScheduleState { now, row, pending } in store.read_schedules(&lines).await? {
-            let ScheduleRow { name, definition, next_at, last_at, version, .. } = row;
-            let Some(one) = all.iter_mut().find(|one| version != 0 && one.name == name) else {
-                continue;
-            };
-            let is_running = pending.is_some_and(|tick| tick.worker.is_some());
-            if !is_running && !one.is_paused && one.throttled_until.is_none() {
-                one.lag = one.lag.max(now.duration_since(next_at).try_into().unwrap_or_default());
+
+        for state in store.read_schedules(&lines).await? {
+            if state.row.version != 0
+                && let Some(status) = all.iter_mut().find(|status| status.name == state.row.name)
+            {
+                status.set_schedule(state);
             }
-            one.schedule = Some(ScheduleStatus { definition, last_at, next_at, overdue: one.lag });
         }
         Ok(())
+    }
+
+    fn set_schedule(&mut self, ScheduleState { now, row, pending, results }: ScheduleState) {
+        let ScheduleRow { definition, next_at, last_at, .. } = row;
+        self.has_grown_period = pending.as_ref().is_some_and(|tick| tick.inherited.failures > 0);
+
+        let is_running = pending.as_ref().is_some_and(|tick| tick.worker.is_some());
+        if !is_running && !self.is_paused && self.throttled_until.is_none() {
+            // The snapshot's lag leaves out a tick that has inherited a failure or a crash.
+            let is_untried_heir = |tick: &DeliveryRow| {
+                tick.inherited.since.is_some() && tick.is_untried() && tick.run_at <= now
+            };
+            let due_at = pending.filter(is_untried_heir).map_or(next_at, |tick| tick.sent_at);
+            self.lag = self.lag.max(between(due_at.min(next_at), now));
+        }
+
+        self.schedule =
+            Some(ScheduleStatus { definition, last_at, next_at, overdue: self.lag, results });
     }
 
     /// Gives each subscriber the [lock](OutboxStore::delivery_locks) that blocks it. It finds none on a
@@ -300,14 +312,31 @@ impl SubscriberStatus {
         self.workers.values().filter(|one| one.is_stuck).count()
     }
 
+    /// Whether its attempts keep failing, and it has deliveries left that show it.
+    fn keeps_failing(&self) -> bool {
+        let mut running = self.workers.values().flat_map(|worker| &worker.oldest);
+        let has_failures = self.has_retries
+            || self.quarantined >= FAILURES_IN_A_ROW
+            || running.any(|delivery| delivery.attempt > 1)
+            || (self.schedule.is_some() && self.waiting + self.running() > 0);
+
+        has_failures
+            && self.failures_in_a_row >= FAILURES_IN_A_ROW
+            && self.failing_for >= FAILING_AFTER
+    }
+
+    /// A schedule may not run again for a month, so it fails even while it has no tick.
+    fn has_failed_schedule(&self) -> bool {
+        self.schedule.as_ref().is_some_and(|ScheduleStatus { results, .. }| {
+            let has_streak =
+                self.failures_in_a_row >= FAILURES_IN_A_ROW && self.failing_for >= FAILING_AFTER;
+            results.gave_up_at.is_some() || (results.failed_at.is_some() && has_streak)
+        })
+    }
+
     /// Its state.
     #[must_use]
     pub fn state(&self) -> SubscriberState {
-        let mut running = self.workers.values().flat_map(|one| &one.oldest);
-        let has_failures = self.retrying > 0
-            || self.replaces_failures
-            || self.quarantined >= FAILURES_IN_A_ROW
-            || running.any(|one| one.attempt > 1);
         if self.topics.is_empty() {
             SubscriberState::Removed
         } else if self.is_paused {
@@ -318,10 +347,7 @@ impl SubscriberStatus {
             SubscriberState::NoWorker
         } else if self.stuck_workers() > 0 {
             SubscriberState::Stuck
-        } else if has_failures
-            && self.failures_in_a_row >= FAILURES_IN_A_ROW
-            && self.failing_for >= FAILING_AFTER
-        {
+        } else if self.keeps_failing() || self.has_failed_schedule() {
             SubscriberState::Failing
         } else if self.throttled_until.is_some() {
             SubscriberState::Throttled
@@ -348,6 +374,9 @@ impl SubscriberStatus {
     pub fn detail(&self) -> Option<String> {
         let detail = match self.state() {
             SubscriberState::Blocked => format!("is blocked: {}", self.lock.as_ref()?.detail),
+            SubscriberState::Stuck if self.schedule.is_some() => {
+                "is stuck: its next tick waits for a handler that is past its timeout".to_owned()
+            }
             SubscriberState::Stuck => format!(
                 "is stuck on {} of {}: calls that are past their timeout leave no room for more",
                 self.stuck_workers(),
@@ -380,9 +409,12 @@ impl SubscriberStatus {
                 "restart the application, and give the handler's own calls a timeout; \
                  `sendoff subscribers show {name}` lists the calls and their hosts"
             ),
-            SubscriberState::Failing if self.replaces_failures => format!(
-                "fix the cause of its errors; \
-                 `sendoff messages list --subscriber {name} --state superseded` lists the runs that were replaced"
+            SubscriberState::Failing if self.has_grown_period => {
+                "fix the cause of its errors; its period has grown with each failed tick, so if a run has \
+                 too much to do, cap the period with the schedule's option period_max (periodMaxMs)".to_owned()
+            }
+            SubscriberState::Failing if self.schedule.is_some() => format!(
+                "fix the cause of its errors, then retry its failed ticks or run `sendoff subscribers run {name}`"
             ),
             SubscriberState::Failing => "fix the cause of its errors, then retry or discard its messages".to_owned(),
             SubscriberState::NoWorker => format!(
@@ -417,15 +449,10 @@ impl SubscriberStatus {
     pub fn stalled_for(&self) -> Duration {
         match self.state() {
             SubscriberState::Blocked => Duration::MAX,
-            SubscriberState::Failing => self.failing_for,
+            SubscriberState::Failing if self.keeps_failing() => self.failing_for,
             SubscriberState::NoWorker => self.lag,
             SubscriberState::Stuck if self.stuck_workers() == self.workers.len() => self.lag,
             _ => Duration::ZERO,
         }
     }
-}
-
-async fn was_last_superseded(store: &dyn DeliveryStore, subscriber: &str) -> Result<bool> {
-    let last = store.history(HistoryOf::Subscriber(subscriber), i64::MAX, 1).await?.pop();
-    Ok(last.is_some_and(|one| one.outcome == EndedDelivery::SUPERSEDED))
 }

@@ -18,7 +18,8 @@ use self::rules::Position;
 use super::setup::Setup;
 use crate::error::{ErrorKind, Result};
 use crate::relay::local_worker::Arrival;
-use crate::store::delivery::{Line, ScheduleStore};
+use crate::schedule::Tick;
+use crate::store::delivery::{DeliveryRow, Line, ScheduleStore};
 use crate::time::between;
 
 /// One query reads all schedules this often, in case a clock has jumped.
@@ -41,6 +42,20 @@ pub(super) async fn run(
     }
 }
 
+/// No new tick replaces one whose period has reached its cap. That tick is retried at the next scheduled time
+/// instead, so this returns how long it is until then.
+pub(super) fn backoff_max(setup: &Setup, row: &DeliveryRow) -> Option<Duration> {
+    let subscriber = setup.subscriber(&row.subscriber)?;
+    let schedule = subscriber.schedule.as_ref()?;
+    let tick = Tick::of(&row.message().ok()?).ok()?;
+    if tick.at < rules::period_end_max(schedule, tick.since, subscriber.period_max?)? {
+        return None;
+    }
+
+    let now = setup.clock.now();
+    Some(between(now, schedule.next_after(now)?))
+}
+
 struct Timer<'a> {
     position: Position<'a>,
     check_at: Instant,
@@ -60,7 +75,7 @@ impl<'a> Ticker<'a> {
     pub(super) fn new(setup: &'a Setup) -> Option<Self> {
         let now = Instant::now();
         let timers = BTreeMap::from_iter(setup.subscribers.iter().filter_map(|one| {
-            let position = Position::new(one.schedule.as_ref()?);
+            let position = Position::new(one.schedule.as_ref()?, one.period_max);
             Some((one.name.as_str(), Timer { position, check_at: now, is_waiting: false }))
         }));
         let store = setup.deliveries.schedules().filter(|_| !timers.is_empty())?;
@@ -102,7 +117,7 @@ impl<'a> Ticker<'a> {
         fastrand::shuffle(&mut states);
         for state in states {
             let Some(timer) = self.timers.get_mut(state.row.name.as_str()) else { continue };
-            let plan = timer.position.plan(&state, self.setup.has_timers)?;
+            let plan = timer.position.plan(&state, self.setup.makes_ticks)?;
             if let Some(change) = plan.change {
                 match self.store.change_schedule(&change).await {
                     Ok(true) => ticked.extend(change.tick.map(|_| change.row.name)),
@@ -116,7 +131,11 @@ impl<'a> Ticker<'a> {
                     Err(error) => return Err(error),
                 }
             }
-            let due_in = between(state.now, plan.next_at);
+            let due_in = if self.setup.makes_ticks {
+                between(state.now, plan.next_at)
+            } else {
+                Duration::MAX
+            };
             timer.is_waiting = due_in.is_zero();
             if !timer.is_waiting {
                 timer.check_at = read_at + due_in.min(REFRESH_EVERY * 2);

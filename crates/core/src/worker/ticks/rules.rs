@@ -5,19 +5,24 @@ use std::time::Duration;
 use crate::error::Result;
 use crate::schedule::{Schedule, Tick, just_before};
 use crate::store::delivery::{
-    DeliveryRow, DeliveryState, Line, NewTick, Queue, QueueKind, ScheduleChange, ScheduleRow,
-    ScheduleState,
+    Line, NewTick, ScheduleChange, ScheduleRow, ScheduleState, Stage, Wait,
 };
 use crate::time::{Timestamp, between};
+use crate::worker::suspects;
 
 /// If the clock is set back by less than this, the schedule waits for it. Beyond this, the schedule starts anew.
 const CLOCK_CORRECTION: Duration = Duration::from_secs(3_600);
 
+/// The least time between two warnings of a growing period.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
 /// One worker's view of a schedule. During a deploy, other workers may have another definition.
 pub(super) struct Position<'a> {
     schedule: &'a Schedule,
+    period_max: Option<Duration>,
     /// This definition's times count only after this instant.
     counts_after: Option<Timestamp>,
+    warned_at: Option<Timestamp>,
 }
 
 pub(super) struct Plan {
@@ -27,15 +32,31 @@ pub(super) struct Plan {
 }
 
 impl<'a> Position<'a> {
-    pub(super) fn new(schedule: &'a Schedule) -> Self {
-        Self { schedule, counts_after: None }
+    pub(super) fn new(schedule: &'a Schedule, period_max: Option<Duration>) -> Self {
+        Self { schedule, period_max, counts_after: None, warned_at: None }
     }
 
     pub(super) fn plan(&mut self, state: &ScheduleState, makes_ticks: bool) -> Result<Plan> {
-        let (now, schedule) = (state.now, self.schedule);
-        let next_after = |time| schedule.next_after(time).unwrap_or(Timestamp::MAX);
-        let latest = || schedule.latest(now).unwrap_or(now);
-        let mut row = ScheduleRow { definition: schedule.to_string(), ..state.row.clone() };
+        let mut row = self.with_own_definition(state);
+
+        let mut tick = None;
+        if makes_ticks
+            && !is_busy(state)
+            && let Some(at) = self.due_time(&row, state)
+        {
+            tick = Some(advance(&mut row, state, at)?);
+            row.next_at = self.next_after(at);
+            self.warn_of_growth(&row, state);
+        }
+
+        Ok(Plan { next_at: row.next_at, change: (row != state.row).then(|| change(row, tick)) })
+    }
+
+    /// The stored row, with this worker's definition and its first time that has no tick.
+    fn with_own_definition(&mut self, state: &ScheduleState) -> ScheduleRow {
+        let now = state.now;
+        let mut row = ScheduleRow { definition: self.schedule.to_string(), ..state.row.clone() };
+
         let is_corrected = between(now, covered_until(&row)) > CLOCK_CORRECTION;
         if is_corrected {
             tracing::warn!(
@@ -45,36 +66,99 @@ impl<'a> Position<'a> {
             );
         }
         if row.version == 0 || is_corrected {
-            (row.last_at, row.since, self.counts_after) = (None, latest(), Some(now));
+            row.last_at = None;
+            row.since = self.schedule.latest(now).unwrap_or(now);
+            self.counts_after = Some(now);
+        } else if row.definition == state.row.definition {
+            // A cap can move the position back, to times before this worker's start.
+            self.counts_after = self.counts_after.min(Some(just_before(row.next_at)));
         }
+
         // A changed definition counts from now, unless the stored one has missed a tick.
         let counts_after = self.counts_after.unwrap_or(just_before(row.next_at)).min(now);
         self.counts_after = Some(counts_after);
-        row.next_at = next_after(counts_after.max(covered_until(&row)));
+        row.next_at = self.next_after(counts_after.max(covered_until(&row)));
+        row
+    }
 
-        let mut tick = None;
-        if makes_ticks && row.next_at <= now && !is_busy(state) {
-            tick = Some(advance(&mut row, state, latest())?);
-            row.next_at = next_after(now);
+    /// The `at` of the tick to make now, if there is one.
+    fn due_time(&self, row: &ScheduleRow, state: &ScheduleState) -> Option<Timestamp> {
+        let since = period_start(row, state);
+        let covered = covered_until(row);
+        let end_max = self.period_max.and_then(|max| period_end_max(self.schedule, since, max));
+        let end_max = end_max.unwrap_or(Timestamp::MAX);
+
+        // The pending tick was made without the cap, so a shorter one replaces it.
+        if covered > end_max && Some(between(since, covered)) > self.period_max {
+            return Some(end_max);
         }
-        Ok(Plan { next_at: row.next_at, change: (row != state.row).then(|| change(row, tick)) })
+        if row.next_at > state.now || covered >= end_max {
+            return None;
+        }
+        Some(self.schedule.latest(state.now).unwrap_or(state.now).min(end_max))
+    }
+
+    fn next_after(&self, time: Timestamp) -> Timestamp {
+        self.schedule.next_after(time).unwrap_or(Timestamp::MAX)
+    }
+
+    /// Warns once a second failed tick in a row has been replaced.
+    fn warn_of_growth(&mut self, row: &ScheduleRow, state: &ScheduleState) {
+        let keeps_growing = self.period_max.is_none()
+            && state
+                .pending
+                .as_ref()
+                .is_some_and(|old| old.attempts > 0 && old.inherited.failures > 0);
+        if !keeps_growing || self.warned_at.is_some_and(|at| between(at, state.now) < WARN_EVERY) {
+            return;
+        }
+
+        self.warned_at = Some(state.now);
+        tracing::warn!(
+            event = "schedule_period_grows",
+            subscriber = row.name,
+            seconds = between(row.since, covered_until(row)).as_secs(),
+            "each tick fails and leaves a longer period to the next; if a run has too much to do, \
+             cap the period with the schedule's option period_max (periodMaxMs)"
+        );
     }
 }
 
-/// Where the next tick's period begins.
+/// The last scheduled time within the cap, or else the first one after `since`.
+pub(super) fn period_end_max(
+    schedule: &Schedule,
+    since: Timestamp,
+    period_max: Duration,
+) -> Option<Timestamp> {
+    let within_cap = schedule.latest(since.checked_add(period_max).ok()?)?;
+    Some(within_cap.max(schedule.next_after(since)?))
+}
+
+/// A new tick takes over the period of a pending one.
+fn period_start(row: &ScheduleRow, state: &ScheduleState) -> Timestamp {
+    if state.pending.is_some() { row.since } else { covered_until(row) }
+}
+
+/// Where the last tick's period ends.
 pub(super) fn covered_until(row: &ScheduleRow) -> Timestamp {
     row.last_at.unwrap_or(row.since)
 }
 
 /// Whether the schedule has a tick that a new one must not replace.
-pub(super) fn is_busy(ScheduleState { now, row, pending }: &ScheduleState) -> bool {
-    pending.as_ref().is_some_and(|one| {
-        let is_throttled = one.run_at > *now
-            && matches!(Queue::parse(&one.queue).kind, QueueKind::Throttled { .. });
-        // The period of an older tick, which an operator has retried, cannot be joined to the next one.
-        let is_older = one.names.id != Tick::new(covered_until(row), row.since).id(&row.name);
-        one.claim.is_some() || one.is_applied || is_throttled || is_older
-    })
+pub(super) fn is_busy(ScheduleState { now, row, pending, .. }: &ScheduleState) -> bool {
+    let Some(pending) = pending else { return false };
+    let is_held = match pending.stage() {
+        Stage::Claimed | Stage::Quarantined => true,
+        Stage::Queued(Wait::Throttle(until)) => until > *now,
+        Stage::Queued(_) => false,
+    };
+
+    // The period of an older tick, which an operator has retried, cannot be joined to the next one.
+    let is_older = pending.names.id != Tick::new(covered_until(row), row.since).id(&row.name);
+    // Its next claim ends or quarantines it, without running the handler.
+    let is_finished = pending.is_applied || suspects::is_fatal(pending);
+
+    is_held || is_older || is_finished
 }
 
 /// Moves the row to a new tick, which takes over the period of a pending one. The schedule must not be busy.
@@ -84,11 +168,14 @@ pub(super) fn advance(
     at: Timestamp,
 ) -> Result<NewTick> {
     let replaces = state.pending.clone();
-    let tick = Tick::new(at, if replaces.is_some() { row.since } else { covered_until(row) });
-    (row.last_at, row.since) = (Some(tick.at), tick.since);
+    let tick = Tick::new(at, period_start(row, state));
+    row.last_at = Some(tick.at);
+    row.since = tick.since;
+
     // If no tick ever gets a handler, the wait must keep growing, so that an alert fires.
-    let is_unstarted = |one: &&DeliveryRow| one.state == DeliveryState::Waiting;
-    let sent_at = replaces.as_ref().filter(is_unstarted).map_or(state.now, |one| one.sent_at);
+    let untried = replaces.as_ref().filter(|old| old.is_untried());
+    let sent_at = untried.map_or(state.now, |old| old.sent_at);
+
     Ok(NewTick {
         message: tick.message(&row.name)?,
         line: Line::of_schedule(&row.name).0,

@@ -116,6 +116,13 @@ pub(super) fn list(context: &Context, mut all: Vec<SubscriberStatus>) -> Markup 
     }
 }
 
+fn last_result(schedule: &Schedule) -> Markup {
+    html! {
+        (or_dash(schedule.last_result.map(name)))
+        @if let Some(error) = &schedule.last_error { small.clamp { (name(error)) } }
+    }
+}
+
 /// One row for each schedule, if there is any.
 fn schedules(context: &Context, all: &[SubscriberStatus]) -> Markup {
     let rows = Vec::from_iter(all.iter().filter_map(|one| {
@@ -126,10 +133,21 @@ fn schedules(context: &Context, all: &[SubscriberStatus]) -> Markup {
             or_dash(schedule.last_at.map(time)),
             time(schedule.next_at),
             figure(schedule.overdue_text()),
+            or_dash(schedule.last_result.map(name)),
+            or_dash(schedule.last_success_at.map(time)),
             run_button(context, &one.name),
         ])
     }));
-    let headings = ["Subscriber", "Schedule", "Last tick", "Next tick", "Overdue", "Actions"];
+    let headings = [
+        "Subscriber",
+        "Schedule",
+        "Last tick",
+        "Next tick",
+        "Overdue",
+        "Last result",
+        "Last success",
+        "Actions",
+    ];
     html! {
         div.stack #schedules data-live {
             @if !rows.is_empty() {
@@ -214,6 +232,8 @@ fn summary(context: &Context, one: &SubscriberStatus, details: &SubscriberDetail
         ("Last tick", schedule.map(|schedule| or_dash(schedule.last_at.map(time)))),
         ("Next tick", schedule.map(|schedule| time(schedule.next_at))),
         ("Overdue", schedule.map(|schedule| figure(schedule.overdue_text()))),
+        ("Last result", schedule.map(last_result)),
+        ("Last success", schedule.map(|schedule| or_dash(schedule.last_success_at.map(time)))),
     ]);
     html! {
         header {

@@ -1,3 +1,13 @@
+-- first_seq: the seq that a delivery had before it was moved to the end of its line.
+-- inherited_failures, inherited_since: the failed attempts and the oldest send time of the deliveries that it superseded.
+-- overtaken: 1 if a newer delivery of its key went ahead while it was quarantined.
+SET @sendoff_sql = IF(EXISTS (SELECT 1 FROM information_schema.columns
+    WHERE table_schema = DATABASE() AND table_name = 'sendoff_outbox_delivery' AND column_name = 'first_seq'),
+    'DO 0', 'ALTER TABLE sendoff_outbox_delivery ADD COLUMN first_seq BIGINT, ADD COLUMN inherited_failures BIGINT, ADD COLUMN inherited_since BIGINT, ADD COLUMN overtaken BIGINT');
+PREPARE sendoff_statement FROM @sendoff_sql;
+EXECUTE sendoff_statement;
+DEALLOCATE PREPARE sendoff_statement;
+
 -- A schedule's latest results, which outlive its ticks and their outcomes. A success clears the other three columns.
 SET @sendoff_sql = IF(EXISTS (SELECT 1 FROM information_schema.columns
     WHERE table_schema = DATABASE() AND table_name = 'sendoff_outbox_schedule' AND column_name = 'succeeded_at'),

@@ -148,7 +148,7 @@ fn count(sql: &Sql, subscriber: &str, state: DeliveryState, count_max: u32) -> S
     format!(
         "SELECT (SELECT count(*) FROM (SELECT 1 AS one FROM {rows} LIMIT {}) c),
                 (SELECT count(CASE WHEN d.subscriber = {name} AND d.state = {stored} THEN {} END) FROM {} WHERE d.claim IS NOT NULL),
-                (SELECT f.sent_at FROM {unclaimed} LIMIT 1),
+                (SELECT coalesce(f.inherited_since, f.sent_at) FROM {unclaimed} LIMIT 1),
                 (SELECT d.sent_at FROM (SELECT f.sent_at, f.run_at, f.line, f.suspicion, f.failures IS NULL AS is_new FROM {unclaimed} LIMIT {}) d
                   WHERE d.is_new AND d.suspicion = 0 AND coalesce({}, 'waiting') = 'waiting' AND coalesce({}, d.run_at) <= {} LIMIT 1)",
         sql.count(count_max),

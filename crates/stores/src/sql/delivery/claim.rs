@@ -78,7 +78,8 @@ pub(super) fn promote_after(
     updates: &[&Update],
     successors: &BTreeSet<i64>,
 ) -> Vec<Statement> {
-    let lines = updates.iter().filter_map(|one| one.line).filter(|line| !successors.contains(line));
+    let lines = updates.iter().flat_map(|update| [update.line, update.change.rejoins()]);
+    let lines = lines.flatten().filter(|line| !successors.contains(line));
     let mut statements = Vec::from_iter(promote_lines(dialect, lines));
     let has_no_line = |one: &Update| matches!(&one.change, Change::Release(change) if change.line.unwrap_or(one.line).is_none());
     let alone = Vec::from_iter(updates.iter().filter(|one| has_no_line(one)).map(|one| one.seq));

@@ -7,7 +7,10 @@ use sendoff_core::store::delivery::{Claims, Exchange, Update};
 use sendoff_core::{ErrorKind, Result};
 
 use super::dialect::{Dialect, Param, Statement};
-use super::{Deliveries, Purpose, claim, fan_out, locked, queues, read, report, write};
+use super::{
+    Deliveries, Purpose, claim, fan_out, locked, overtaken, queues, read, report, row, schedule,
+    write,
+};
 
 /// Who stores the updates.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -84,7 +87,7 @@ impl Deliveries {
         let unmatched = groups.into_iter().filter(|(place, _)| counts[*place] == 0);
         claims.lost = unmatched.flat_map(|(_, seqs)| seqs).collect();
         claims.pauses = queues::Page::parse(results.pop().unwrap_or_default()).pauses;
-        claims.rows = read::in_seq_order(results.pop().unwrap_or_default());
+        claims.rows = row::in_seq_order(results.pop().unwrap_or_default());
         Ok(claims)
     }
 }
@@ -99,11 +102,16 @@ fn add_updates(
     let (mut updates, mut groups) = (Vec::from_iter(&exchange.updates), Vec::new());
     if writer == Writer::Worker {
         // The sort is stable, and an outcome is the last change of its delivery.
-        updates.sort_by_key(|one| one.change.outcome());
+        updates.sort_by_key(|update| {
+            (update.change.outcome(), update.change.outcome().and(update.state))
+        });
     }
     statements.extend(report::failures(dialect, &exchange.updates));
+    statements
+        .extend(exchange.updates.iter().filter_map(|update| schedule::record(dialect, update)));
+    statements.extend(overtaken::by_results(dialect, &exchange.updates));
     let shares =
-        |one: &&Update, next: &&Update| writer == Writer::Worker && one.change == next.change;
+        |one: &&Update, next: &&Update| writer == Writer::Worker && write::are_alike(one, next);
     for alike in updates.chunk_by(shares) {
         statements.extend(write::change(dialect, alike)?);
         groups.push((statements.len() - 1, alike.iter().map(|one| one.seq).collect()));

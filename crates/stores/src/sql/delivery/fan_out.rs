@@ -211,7 +211,14 @@ fn insert(sql: &Sql, rows: &[NewRow<'_>], exchange: &Exchange) -> String {
             sql.int()
         )
     });
-    let copy = copy(sql, "v.subscriber", "v.line", &start, &sql.time(SENT_AT), &names.join(", "));
+    let copy = copy(
+        sql,
+        "v.subscriber",
+        "v.line",
+        &format!("{start}, NULL"),
+        &sql.time(SENT_AT),
+        &names.join(", "),
+    );
     format!("{copy} FROM {table} {} ORDER BY v.n", unseen(sql))
 }
 
@@ -228,7 +235,7 @@ fn size(sql: &Sql) -> String {
 }
 
 /// An `INSERT` up to its `FROM`, which makes a delivery of each message `o`. `start` has the values of
-/// `ready_at`, `claim` and `worker`. `names` has the source, topic and key.
+/// `ready_at`, `claim`, `worker` and `failures`. `names` has the source, topic and key.
 fn copy(
     sql: &Sql,
     subscriber: &str,
@@ -238,7 +245,7 @@ fn copy(
     names: &str,
 ) -> String {
     format!(
-        "INSERT INTO sendoff_outbox_delivery (subscriber, queue, line, run_at, ready_at, claim, worker, message_seq, sent_at,
+        "INSERT INTO sendoff_outbox_delivery (subscriber, queue, line, run_at, ready_at, claim, worker, failures, message_seq, sent_at,
                 id, source, topic, `key`, size, headers, body)
          SELECT {subscriber}, {subscriber}, {line}, {}, {start}, o.seq, {sent_at}, o.id, {names}, {}, {}, {}",
         sql.now(), size(sql), headers(sql), body(sql),
@@ -279,7 +286,8 @@ pub(super) fn redeliver(
     };
     let insert = |sql: &Sql| {
         let (name, line) = (sql.text(subscriber), sql.integer(line));
-        let start = format!("CASE WHEN {line} IS NULL THEN {} END, NULL, NULL", sql.now());
+        // With a list of failures, even an empty one, the old message supersedes no newer one.
+        let start = format!("CASE WHEN {line} IS NULL THEN {} END, NULL, NULL, '[]'", sql.now());
         let copy = copy(sql, &name, &line, &start, sql.now(), "o.source, o.topic, o.key");
         format!("{copy} FROM {}", kept(sql))
     };

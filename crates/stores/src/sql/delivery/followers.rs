@@ -1,37 +1,47 @@
 //! The query on the deliveries behind a claimed one.
 
-use sendoff_core::store::delivery::{Follower, Followers};
+use sendoff_core::store::delivery::{BatchMember, Follower, Followers};
 
-use super::dialect::{Dialect, Sql};
+use super::dialect::Sql;
 use super::read::{MAY_BE_MEMBER, in_inbox, integer, number, text};
 use crate::sql::value::Fields;
 
+/// Bounds the size of a read. A delivery that may be a member and has longer headers is not fresh.
+const HEADERS_BYTES_MAX: usize = 4_096;
+
 pub(super) fn query(sql: &Sql, line: i64, after: i64, rows_max: usize) -> String {
-    let (line, after) = (sql.integer(line), sql.integer(after));
-    let last = match sql.dialect {
-        // As in `Sql::in_order`.
-        Dialect::Postgres => format!("l.line BETWEEN {line} AND {line} ORDER BY l.line DESC,"),
-        Dialect::MySql | Dialect::Sqlite => format!("l.line = {line} ORDER BY"),
-    };
+    let line = sql.integer(line);
+    let may_be_member = format!("f.headers {MAY_BE_MEMBER}");
+    let is_short = format!("octet_length(f.headers) <= {HEADERS_BYTES_MAX}");
+
     format!(
         "SELECT f.seq, f.topic, f.size,
-                CASE WHEN coalesce(f.claim, f.quarantined_at, {}) IS NULL AND f.failures IS NULL AND f.headers NOT {MAY_BE_MEMBER} THEN 1 END,
-                (SELECT l.seq FROM {} WHERE {last} l.seq DESC LIMIT 1)
+                CASE WHEN coalesce(f.claim, f.quarantined_at, {}) IS NULL AND f.failures IS NULL AND ({is_short} OR NOT ({may_be_member})) THEN 1 END,
+                {}, f.source, f.id, CASE WHEN {is_short} AND {may_be_member} THEN f.headers END
            FROM {} LIMIT {}",
         in_inbox("f"),
-        sql.deliveries("l", "line"),
-        sql.in_order("line", &line, &after, ""),
+        sql.last_in_line("l.seq", &line),
+        sql.in_order("line", &line, &sql.integer(after), ""),
         sql.count(rows_max),
     )
 }
 
 pub(super) fn to_followers(rows: Vec<Fields>) -> Followers {
-    let mut all = Followers::default();
+    let mut followers = Followers::default();
+
     for mut fields in rows {
-        let (mut one, row) = (Follower::default(), &mut fields);
-        (one.seq, one.topic, one.size) = (number(row), text(row), number(row));
-        (one.is_fresh, all.last_seq) = (integer(row).is_some(), number(row));
-        all.rows.push(one);
+        let mut follower = Follower::default();
+        follower.seq = number(&mut fields);
+        follower.topic = text(&mut fields);
+        follower.size = number(&mut fields);
+        follower.is_fresh = integer(&mut fields).is_some();
+        followers.last_seq = number(&mut fields);
+
+        let source = text(&mut fields);
+        let id = text(&mut fields);
+        follower.member =
+            fields.maybe_bytes().and_then(|headers| BatchMember::of(&source, &id, &headers));
+        followers.rows.push(follower);
     }
-    all
+    followers
 }

@@ -12,9 +12,11 @@ mod history;
 mod location;
 mod locked;
 mod member;
+mod overtaken;
 mod queues;
 mod read;
 mod report;
+mod row;
 mod schedule;
 mod sweep;
 mod workers;
@@ -231,7 +233,7 @@ impl DeliveryStore for Deliveries {
         self.add_attempts(report).await;
         self.query(Purpose::Work, |sql| read::own_or_orphaned(sql, worker))
             .await
-            .map(read::in_seq_order)
+            .map(row::in_seq_order)
     }
 
     async fn peers(&self) -> Result<Peers> {
@@ -290,7 +292,7 @@ impl DeliveryStore for Deliveries {
 
     async fn list(&self, filter: &DeliveryFilter) -> Result<Vec<DeliveryRow>> {
         let mut rows =
-            read::in_seq_order(self.query(Purpose::Inspect, |sql| read::list(sql, filter)).await?);
+            row::in_seq_order(self.query(Purpose::Inspect, |sql| read::list(sql, filter)).await?);
         let holds = |row: &&mut DeliveryRow| {
             row.line.is_some() && row.ahead.is_none() && row.state != DeliveryState::Waiting
         };

@@ -3,23 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sendoff_core::store::FailedAttempt;
 use sendoff_core::store::delivery::{
-    BatchMember, DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, GiveUp, MessageNames,
-    Subscribers,
+    DeliveryCount, DeliveryFilter, DeliveryRow, DeliveryState, GiveUp, MessageNames, Subscribers,
 };
 use sendoff_core::time::Timestamp;
 
 use super::dialect::{Dialect, Param, Sql};
-use crate::sql::value::{Fields, Value};
+use super::row;
+use crate::sql::value::Fields;
 
-/// MySQL returns numbers as text.
-pub(super) fn integer(row: &mut Fields) -> Option<i64> {
-    match row.value() {
-        Value::Integer(number) => Some(number),
-        Value::Blob(digits) => str::from_utf8(&digits).ok()?.parse().ok(),
-        Value::Text(_) | Value::Null => None,
-    }
+pub(super) fn integer(fields: &mut Fields) -> Option<i64> {
+    row::number(fields.value())
 }
 
 pub(super) fn number<T: TryFrom<i64> + Default>(row: &mut Fields) -> T {
@@ -76,50 +70,6 @@ pub(super) fn to_subscribers(rows: Vec<Fields>) -> Subscribers {
 /// A rough test to write after stored headers. Headers may be invalid JSON, so only Rust parses them.
 pub(super) const MAY_BE_MEMBER: &str = "LIKE '%sendoff-batch%'";
 
-/// The first columns of every query for [`to_row`]. The worker, the content and what follows are optional.
-pub(super) const COLUMNS: &str = "d.seq, d.subscriber, d.queue, d.line, d.state, d.run_at, d.claim, d.attempts,
-    d.disconnects, d.suspicion, d.failures, d.stack, d.give_up, d.quarantined_at, d.quarantine_reason, d.sent_at,
-    d.id, d.source, d.topic, d.`key`, d.size - octet_length(d.headers),
-    CASE WHEN d.give_up IS NULL AND d.headers LIKE '%sendoff-batch%' THEN d.headers END";
-
-pub(super) fn to_row(mut fields: Fields) -> DeliveryRow {
-    let (mut row, from) = (DeliveryRow::default(), &mut fields);
-    (row.seq, row.subscriber, row.queue, row.line) =
-        (number(from), text(from), text(from), integer(from));
-    row.state = DeliveryState::parse(&text(from));
-    (row.run_at, row.claim) = (time(from).unwrap_or_default(), integer(from));
-    (row.attempts, row.disconnects, row.suspicion) = (number(from), number(from), number(from));
-    row.failures =
-        from.lossy_text().map(|json| FailedAttempt::parse_list(&json)).unwrap_or_default();
-    row.stack = from.lossy_text().filter(|stack| !stack.is_empty());
-    row.give_up = from.lossy_text().map(|json| serde_json::from_str(&json).unwrap_or_default());
-    (row.quarantined_at, row.reason) = (time(from), from.lossy_text());
-    (row.sent_at, row.names) = (time(from).unwrap_or_default(), names(from));
-    row.body_bytes = number(from);
-    row.member = from
-        .maybe_bytes()
-        .and_then(|headers| BatchMember::of(&row.names.source, &row.names.id, &headers))
-        .map(Box::new);
-    row.worker = from.lossy_text();
-    row.headers = from.maybe_bytes().unwrap_or_default();
-    row.body = from.maybe_bytes().unwrap_or_default().into();
-    row.behind = number(from);
-    let is_repeat = integer(from);
-    (row.is_applied, row.is_repeat) = (is_repeat.is_some(), is_repeat == Some(1));
-    let first = integer(from).filter(|first| *first != row.seq);
-    let (id, state) = (text(from), DeliveryState::parse(&text(from)));
-    row.ahead = first.map(|seq| (seq, id, state));
-    row.error_detail = from.lossy_text().filter(|text| !text.is_empty());
-    row.age = integer(from).and_then(|micros| micros.try_into().ok()).map(Duration::from_micros);
-    row
-}
-
-pub(super) fn in_seq_order(rows: Vec<Fields>) -> Vec<DeliveryRow> {
-    let mut rows = Vec::from_iter(rows.into_iter().map(to_row));
-    rows.sort_unstable_by_key(|row| row.seq);
-    rows
-}
-
 /// The worker that has claimed the delivery with this alias, if its lease is running.
 pub(super) fn live_worker(sql: &Sql, delivery: &str) -> String {
     format!(
@@ -143,14 +93,22 @@ pub(super) fn claimed(sql: &Sql, claim: i64) -> String {
         sql.outcomes_of("d.id"),
         at = sql.time("i.handled_at"),
     );
+    let is_repeat = format!(
+        "(SELECT CASE WHEN {is_repeat} THEN 1 ELSE 0 END FROM sendoff_inbox i
+           WHERE i.consumer = d.subscriber AND i.source = d.source AND i.id = d.id)"
+    );
+    let behind = format!("(SELECT 1 FROM {} LIMIT 1)", sql.in_order("line", "d.line", "d.seq", ""));
+
+    let columns = row::select(&[
+        ("headers", "d.headers"),
+        ("body", "d.body"),
+        ("worker", "d.worker"),
+        ("behind", &behind),
+        ("is_repeat", &is_repeat),
+        ("now", sql.now()),
+    ]);
     format!(
-        "SELECT {COLUMNS}, d.worker, d.headers, d.body, (SELECT 1 FROM {} LIMIT 1),
-                (SELECT CASE WHEN {is_repeat} THEN 1 ELSE 0 END FROM sendoff_inbox i
-                  WHERE i.consumer = d.subscriber AND i.source = d.source AND i.id = d.id),
-                NULL, NULL, NULL, NULL, {} - d.sent_at
-           FROM {} WHERE d.claim = {}",
-        sql.in_order("line", "d.line", "d.seq", ""),
-        sql.now(),
+        "SELECT {columns} FROM {} WHERE d.claim = {}",
         sql.deliveries("d", "claim"),
         sql.integer(claim),
     )
@@ -159,8 +117,9 @@ pub(super) fn claimed(sql: &Sql, claim: i64) -> String {
 pub(super) fn own_or_orphaned(sql: &Sql, worker: &str) -> String {
     let (live, table, worker) =
         (live_worker(sql, "d"), sql.deliveries("d", "claim"), sql.text(worker));
+    let columns = row::select(&[("worker", &live)]);
     format!(
-        "SELECT {COLUMNS}, {live} FROM {table} WHERE d.claim IS NOT NULL AND coalesce({live}, {worker}) = {worker}"
+        "SELECT {columns} FROM {table} WHERE d.claim IS NOT NULL AND coalesce({live}, {worker}) = {worker}"
     )
 }
 
@@ -202,22 +161,30 @@ pub(super) fn list(sql: &Sql, filter: &DeliveryFilter) -> String {
         (.., Some(state)) if filter.seqs.is_empty() => sql.in_order("state", &state, &after, &and),
         _ => format!("{} WHERE f.seq > {after} {and} ORDER BY f.seq", sql.deliveries("f", "seq")),
     };
-    let content = ["headers", "body"].map(|column| match filter.content_bytes.min(1 << 30) {
-        0 => "NULL".to_owned(),
-        bytes => format!("substr(d.{column}, 1, {}{})", sql.count(bytes), sql.int()),
-    });
-    let needs_first =
-        filter.behind_max > 0 || filter.state.is_none_or(|state| state == DeliveryState::Waiting);
-    let first = ["seq", "id", "state"]
-        .map(|column| if needs_first { first_in_line(sql, column) } else { "NULL".to_owned() });
     format!(
-        "SELECT {COLUMNS}, {}, {}, NULL, NULL, {}, {} FROM (SELECT f.seq FROM {page} LIMIT {limit}) p {}",
-        live_worker(sql, "d"),
-        content.join(", "),
-        first.join(", "),
-        if filter.content_bytes > 0 { "d.error_detail" } else { "NULL" },
+        "SELECT {} FROM (SELECT f.seq FROM {page} LIMIT {limit}) p {}",
+        listed_columns(sql, filter),
         sql.join(&sql.deliveries("d", "seq"), "d", "d.seq = p.seq"),
     )
+}
+
+fn listed_columns(sql: &Sql, filter: &DeliveryFilter) -> String {
+    let mut columns = vec![("worker", live_worker(sql, "d")), ("now", sql.now().to_owned())];
+
+    if filter.content_bytes > 0 {
+        let bytes = sql.count(filter.content_bytes.min(1 << 30)) + sql.int();
+        columns.push(("headers", format!("substr(d.headers, 1, {bytes})")));
+        columns.push(("body", format!("substr(d.body, 1, {bytes})")));
+        columns.push(("error_detail", "d.error_detail".to_owned()));
+    }
+
+    if filter.behind_max > 0 || filter.state.is_none_or(|state| state == DeliveryState::Waiting) {
+        columns.push(("head_seq", first_in_line(sql, "seq")));
+        columns.push(("head_id", first_in_line(sql, "id")));
+        columns.push(("head_state", first_in_line(sql, "state")));
+    }
+
+    row::select(&Vec::from_iter(columns.iter().map(|(name, expression)| (*name, &**expression))))
 }
 
 /// Merges the first deliveries of each name and state.
@@ -271,9 +238,9 @@ pub(super) fn counts(sql: &Sql, count_max: u32) -> String {
         format!(
             "SELECT {GROUP}, '{kind}', count(*), {now} - min(sent_at), min(seq) FROM (
                 SELECT {of}.state, {of}.queue, {of}.quarantine_reason, {of}.seq,
-                       CASE WHEN {of}.state = 'retrying' AND ({of}.attempts = 0 OR {of}.failures {WAS_REQUESTED})
+                       CASE WHEN {of}.state = 'retrying' AND ({of}.attempts + coalesce({of}.inherited_failures, 0) = 0 OR {of}.failures {WAS_REQUESTED})
                               OR {of}.state = 'waiting' AND {of}.run_at > {now}
-                            THEN {of}.run_at ELSE {of}.sent_at END AS sent_at
+                            THEN {of}.run_at ELSE coalesce({of}.inherited_since, {of}.sent_at) END AS sent_at
                   FROM {from} LIMIT {limit}
              ) c GROUP BY {GROUP}"
         )
@@ -288,7 +255,7 @@ pub(super) fn counts(sql: &Sql, count_max: u32) -> String {
         parts.push(count("all", "f", &rows));
         if *state != DeliveryState::Waiting {
             let first = format!(
-                "(SELECT * FROM (SELECT {GROUP}, sent_at, run_at, attempts, '' AS failures, seq, line FROM {rows} LIMIT {limit}) d
+                "(SELECT * FROM (SELECT {GROUP}, sent_at, run_at, attempts, inherited_failures, inherited_since, '' AS failures, seq, line FROM {rows} LIMIT {limit}) d
                    WHERE d.seq = {} LIMIT {limit}) h",
                 first_in_line(sql, "seq")
             );

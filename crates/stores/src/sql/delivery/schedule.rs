@@ -3,12 +3,13 @@
 use async_trait::async_trait;
 use sendoff_core::Result;
 use sendoff_core::store::delivery::{
-    DeliveryRow, EndedDelivery, NewTick, ScheduleChange, ScheduleRow, ScheduleState, ScheduleStore,
+    DeliveryRow, EndedDelivery, NewTick, Release, ScheduleChange, ScheduleRow, ScheduleState,
+    ScheduleStore, Update,
 };
 
-use super::dialect::{Dialect, Param, Sql};
+use super::dialect::{Dialect, Param, Sql, Statement};
 use super::read::{self, number, text, time};
-use super::{Deliveries, Purpose, claim, history};
+use super::{Deliveries, Purpose, claim, history, row, write};
 use crate::sql::value::Fields;
 
 #[async_trait]
@@ -48,6 +49,9 @@ impl ScheduleStore for Deliveries {
         }
         if let Some(tick) = &change.tick {
             statements.push(dialect.statement(|sql| append(sql, row, tick)));
+            if let Some(inheritance) = tick.inheritance() {
+                statements.push(dialect.statement(|sql| inherit(sql, row, tick, &inheritance)));
+            }
             statements.extend(claim::promote_lines(dialect, [tick.line].into_iter()));
         }
         Ok(self.write(Purpose::Durable, statements).await?[deciding] > 0)
@@ -81,13 +85,13 @@ fn states(sql: &Sql, schedules: &[(&str, i64)]) -> String {
         Dialect::MySql | Dialect::Sqlite => format!("{table} ON d.seq = w.seq"),
     };
     format!(
-        "SELECT {}, w.name, s.definition, s.next_at, s.last_at, s.since, s.version, {}, {}, {}
+        "SELECT {}, w.name, s.definition, s.next_at, s.last_at, s.since, s.version,
+                s.succeeded_at, s.failed_at, s.gave_up_at, s.last_error, {}, {}
            FROM (SELECT v.name, (SELECT f.seq FROM {} LIMIT 1) AS seq FROM {wanted} {}) w
            LEFT JOIN sendoff_outbox_schedule s ON s.name = w.name LEFT JOIN {first}",
         sql.now(),
         read::in_inbox("d"),
-        read::COLUMNS,
-        read::live_worker(sql, "d"),
+        row::select(&[("worker", &read::live_worker(sql, "d"))]),
         sql.in_order("line", "v.line", "0", ""),
         sql.fence(),
     )
@@ -101,8 +105,14 @@ fn to_state(mut fields: Fields) -> ScheduleState {
         (text(from), text(from), time(from).unwrap_or_default());
     (row.last_at, row.since, row.version) =
         (time(from), time(from).unwrap_or_default(), number(from));
+
+    state.results.succeeded_at = time(from);
+    state.results.failed_at = time(from);
+    state.results.gave_up_at = time(from);
+    state.results.error = from.lossy_text();
+
     let is_applied = read::integer(from).is_some();
-    let mut first = read::to_row(fields);
+    let mut first = row::decode(fields);
     first.is_applied = is_applied;
     state.pending = first.line.is_some().then_some(first);
     state
@@ -161,4 +171,42 @@ fn append(
         position(sql, &row.name),
         sql.integer(row.version),
     )
+}
+
+/// Changes the tick that was just appended, unless the schedule's change was refused.
+fn inherit(sql: &Sql, row: &ScheduleRow, tick: &NewTick, inheritance: &Release) -> String {
+    let appended = format!(
+        "SELECT {} AS seq FROM {} AND version = {}",
+        sql.last_in_line("l.seq", &sql.integer(tick.line)),
+        position(sql, &row.name),
+        sql.integer(row.version),
+    );
+    sql.update(&appended, &write::release(sql, inheritance))
+}
+
+/// Records a tick's result with its schedule. It must run before the update, which ends the claim.
+///
+/// It skips a schedule that another session has locked, because waiting would stop every subscriber.
+pub(super) fn record(dialect: Dialect, update: &Update) -> Option<Statement> {
+    let (name, result) = update.tick_result.as_deref()?;
+
+    Some(dialect.statement(|sql| {
+        let now = sql.now();
+        let times = match (&result.error, result.gives_up) {
+            (None, _) => format!("succeeded_at = {now}, failed_at = NULL, gave_up_at = NULL"),
+            (Some(_), false) => format!("failed_at = {now}"),
+            (Some(_), true) => format!("failed_at = {now}, gave_up_at = {now}"),
+        };
+        let unlocked_name = sql.value_of(&format!(
+            "SELECT name FROM {} AND (SELECT d.claim FROM {} WHERE d.seq = {}) = {} {}",
+            position(sql, name),
+            sql.deliveries("d", "seq"),
+            sql.integer(update.seq),
+            sql.integer(update.claim),
+            sql.skip_locked(),
+        ));
+
+        let error = sql.text(result.error.as_deref());
+        format!("UPDATE sendoff_outbox_schedule SET {times}, last_error = {error} WHERE name = {unlocked_name}")
+    }))
 }

@@ -4,7 +4,7 @@ use sendoff_core::Result;
 use sendoff_core::store::delivery::{Change, DeliveryState, GiveUp, Release, Update};
 
 use super::dialect::{Dialect, Param, Sql, Statement};
-use super::{history, unsupported};
+use super::{history, overtaken, unsupported};
 
 /// Whether `d` is one of these deliveries, and still has the claim that its update expects.
 fn is_among(sql: &Sql, updates: &[&Update]) -> String {
@@ -21,43 +21,77 @@ fn is_among(sql: &Sql, updates: &[&Update]) -> String {
     format!("d.seq {} AND ((d.seq, coalesce(d.claim, 0)) IN ({pairs})) IS TRUE", sql.is_in(seqs()))
 }
 
+/// Whether two updates can share their statements.
+pub(super) fn are_alike(first: &Update, second: &Update) -> bool {
+    first.change == second.change
+        && first.state == second.state
+        && first.unless_overtaken == second.unless_overtaken
+}
+
+/// Whether `d` meets every condition of these updates, and has this state.
+fn is_expected(sql: &Sql, updates: &[&Update], state: Option<DeliveryState>) -> String {
+    let mut condition = is_among(sql, updates);
+    if let Some(state) = state {
+        // Written so that the index of states cannot serve it.
+        condition += &format!(" AND coalesce(d.state, '') = {}", sql.text(state.as_str()));
+    }
+    if updates[0].unless_overtaken {
+        condition += " AND d.overtaken IS NULL";
+    }
+    condition
+}
+
 /// Applies the change that the updates share. The last statement's count is that of the changed deliveries.
 pub(super) fn change(dialect: Dialect, updates: &[&Update]) -> Result<Vec<Statement>> {
-    let rows =
-        |sql: &Sql| format!("{} WHERE {}", sql.deliveries("d", "seq"), is_among(sql, updates));
-    let set = |set: &dyn Fn(&Sql) -> String| {
-        let update = |sql: &Sql| {
-            format!(
-                "UPDATE {} SET {} WHERE {}",
-                sql.deliveries("d", "seq"),
-                set(sql),
-                is_among(sql, updates)
-            )
-        };
-        vec![dialect.statement(update)]
+    let Update { change, state, .. } = updates[0];
+    let rows_in = |sql: &Sql, state| {
+        format!("{} WHERE {}", sql.deliveries("d", "seq"), is_expected(sql, updates, state))
     };
-    let change = &updates[0].change;
+    let rows = |sql: &Sql| rows_in(sql, *state);
+    let set = |assignments: &dyn Fn(&Sql) -> String| {
+        dialect.statement(|sql| {
+            let table = sql.deliveries("d", "seq");
+            format!(
+                "UPDATE {table} SET {} WHERE {}",
+                assignments(sql),
+                is_expected(sql, updates, *state)
+            )
+        })
+    };
+
     if let Some(outcome) = change.outcome() {
         return Ok(history::end(dialect, outcome, rows));
     }
-    Ok(match change {
+
+    let mut statements = Vec::new();
+    if let Some(line) = change.rejoins() {
+        statements.push(dialect.statement(|sql| overtaken::by_line(sql, line, &rows(sql))));
+    }
+
+    let mut new_state = *state;
+    match change {
         Change::Release(change) => {
-            let copy = change
-                .give_up
-                .iter()
-                .map(|why| dialect.statement(|sql| give_up(sql, why, &rows(sql))));
-            copy.chain(set(&|sql| release(sql, change))).collect()
+            if let Some(why) = &change.give_up {
+                statements.push(dialect.statement(|sql| give_up(sql, why, &rows(sql))));
+            }
+            statements.push(set(&|sql| release(sql, change)));
+            new_state = change.state;
         }
-        Change::Suspect(suspicion) => set(&|sql| format!("suspicion = {}", sql.count(*suspicion))),
+        Change::Suspect(suspicion) => {
+            statements.push(set(&|sql| format!("suspicion = {}", sql.count(*suspicion))))
+        }
         Change::Delay(delay) => {
-            set(&|sql| format!("run_at = {} + {}", sql.now(), sql.micros(*delay)))
+            statements.push(set(&|sql| format!("run_at = {} + {}", sql.now(), sql.micros(*delay))))
         }
-        Change::Rejoin(line) => vec![
-            dialect.statement(|sql| rejoin(sql, *line, &rows(sql))),
-            dialect.statement(|sql| sql.delete(&rows(sql))),
-        ],
+        Change::Rejoin(_) => {}
         _ => return Err(unsupported()),
-    })
+    }
+
+    if let Some(line) = change.rejoins() {
+        statements.push(dialect.statement(|sql| rejoin(sql, line, &rows_in(sql, new_state))));
+        statements.push(dialect.statement(|sql| sql.delete(&rows_in(sql, new_state))));
+    }
+    Ok(statements)
 }
 
 /// Makes a give-up delivery for each of the `rows` whose subscriber has a give-up handler.
@@ -80,9 +114,10 @@ fn give_up(sql: &Sql, why: &GiveUp, rows: &str) -> String {
 /// Copies the `rows` to the end of a line. A copy counts as having failed, so it supersedes no newer message.
 fn rejoin(sql: &Sql, line: i64, rows: &str) -> String {
     const KEPT: &str = "subscriber, queue, state, run_at, sent_at, attempts, disconnects, suspicion, stack, error_detail,
-        message_seq, id, source, topic, `key`, size, headers, body";
+        overtaken, message_seq, id, source, topic, `key`, size, headers, body";
     format!(
-        "INSERT INTO sendoff_outbox_delivery (line, failures, {KEPT}) SELECT {}, coalesce(failures, '[]'), {KEPT} FROM {rows} ORDER BY d.seq",
+        "INSERT INTO sendoff_outbox_delivery (line, first_seq, failures, {KEPT})
+         SELECT {}, coalesce(first_seq, seq), coalesce(failures, '[]'), {KEPT} FROM {rows} ORDER BY d.seq",
         sql.integer(line)
     )
 }
@@ -96,7 +131,7 @@ pub(super) fn release(sql: &Sql, change: &Release) -> String {
     let [reason, queue, failures, stack, detail] =
         [&change.reason, &change.queue, &change.failures, &change.stack, &change.error_detail]
             .map(|text| sql.text(text.as_deref()));
-    format!(
+    let mut assignments = format!(
         "claim = NULL, worker = NULL, ready_at = NULL, run_at = {}({}, {now} + {}), line = {},
          state = coalesce({state}, state), queue = coalesce({queue}, queue),
          quarantined_at = CASE WHEN {state} IS NULL THEN quarantined_at WHEN {state} = 'quarantined' THEN {now} END,
@@ -109,5 +144,15 @@ pub(super) fn release(sql: &Sql, change: &Release) -> String {
         if change.hastens { "0" } else { "run_at" },
         sql.micros(change.wait),
         change.line.map_or_else(|| "line".to_owned(), |line| sql.integer(line)),
-    )
+    );
+
+    if let Some(inherited) = change.inherited {
+        let failures = sql.count(inherited.failures);
+        let since = sql.integer(inherited.since.map(|since| since.as_microsecond()));
+        assignments += &format!(", inherited_failures = {failures}, inherited_since = {since}");
+    }
+    if change.marks_overtaken {
+        assignments += ", overtaken = 1";
+    }
+    assignments
 }

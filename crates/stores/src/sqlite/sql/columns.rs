@@ -1,7 +1,7 @@
 //! Columns that schema versions add to existing tables.
 
 /// The version, an existence check and the `ALTER TABLE`. They run before that version's migration.
-pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 15] = [
+pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 19] = [
     (
         3,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox') WHERE name = 'holds')",
@@ -77,5 +77,25 @@ pub(in crate::sqlite) const ADDED: [(u32, &str, &str); 15] = [
         11,
         "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_schedule') WHERE name = 'last_error')",
         "ALTER TABLE sendoff_outbox_schedule ADD COLUMN last_error TEXT",
+    ),
+    (
+        11,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_delivery') WHERE name = 'first_seq')",
+        "ALTER TABLE sendoff_outbox_delivery ADD COLUMN first_seq INTEGER",
+    ),
+    (
+        11,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_delivery') WHERE name = 'inherited_failures')",
+        "ALTER TABLE sendoff_outbox_delivery ADD COLUMN inherited_failures INTEGER",
+    ),
+    (
+        11,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_delivery') WHERE name = 'inherited_since')",
+        "ALTER TABLE sendoff_outbox_delivery ADD COLUMN inherited_since INTEGER",
+    ),
+    (
+        11,
+        "SELECT EXISTS (SELECT 1 FROM pragma_table_info('sendoff_outbox_delivery') WHERE name = 'overtaken')",
+        "ALTER TABLE sendoff_outbox_delivery ADD COLUMN overtaken INTEGER",
     ),
 ];

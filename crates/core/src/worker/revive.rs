@@ -1,0 +1,107 @@
+//! Requeues the quarantined deliveries that a deploy may have repaired.
+
+use std::cmp::Ordering;
+
+use super::setup::Setup;
+use crate::barrier::members::check_membership;
+use crate::error::Result;
+use crate::store::delivery::{
+    DeliveryFilter, DeliveryRow, DeliveryState, DeliveryStore, EndedDelivery, HistoryOf, Order,
+    SendOrder, Subscribers, Transition, Turn,
+};
+use crate::store::{FailedAttempt, QuarantineReason};
+
+const PAGE: u32 = 500;
+/// How many of a key's newest outcomes are searched for a newer update.
+const OUTCOMES_SEARCHED: u32 = 200;
+
+/// A subscriber may take a dropped topic again, or may now let its keys go on.
+pub(super) async fn after_new_options(setup: &Setup, registry: &Subscribers) -> Result<()> {
+    let decide = |row: &DeliveryRow| {
+        if row.reason.as_deref() == Some(QuarantineReason::NoRoute.as_str()) {
+            let is_taken = registry.handles(&row.subscriber, &row.names.topic);
+            return if is_taken { transition(setup, row, None) } else { None };
+        }
+
+        let holds_key = matches!(row.turn(), Turn::InLine(_));
+        let order =
+            if setup.is_latest(&row.subscriber) { Order::StepsAside } else { Order::FreesKey };
+        (holds_key && setup.continues_after_give_up(&row.subscriber))
+            .then_some(Transition::FreeKey(order))
+    };
+    search(setup, &decide).await
+}
+
+/// With `latest`, only an operator may run an update after a newer one.
+pub(super) fn transition(
+    setup: &Setup,
+    row: &DeliveryRow,
+    latest: Option<FailedAttempt>,
+) -> Option<Transition> {
+    let unless_overtaken = setup.is_latest(&row.subscriber) && row.member.is_none();
+    if unless_overtaken && row.is_overtaken {
+        return None;
+    }
+    Some(Transition::Revive { latest, unless_overtaken })
+}
+
+/// Offers each quarantined delivery of this worker's subscribers to `decide`, and stores the transitions.
+pub(super) async fn search(
+    setup: &Setup,
+    decide: &(dyn Fn(&DeliveryRow) -> Option<Transition> + Sync),
+) -> Result<()> {
+    let store = &*setup.deliveries;
+    let mut selected = SendOrder::default();
+    let mut page =
+        DeliveryFilter { state: Some(DeliveryState::Quarantined), ..DeliveryFilter::first(PAGE) };
+    loop {
+        let rows = store.list(&page).await?;
+        let Some(last) = rows.last() else { break };
+        page.after = last.seq;
+        selected.add(own(setup, rows).await?.iter().filter(|row| decide(row).is_some()));
+    }
+
+    while let Some(rows) = selected.next_page(store, 0).await? {
+        let mut updates = Vec::new();
+        for row in own(setup, rows).await? {
+            let Some(transition) = decide(&row) else { continue };
+            let is_outdated =
+                matches!(transition, Transition::Revive { unless_overtaken: true, .. })
+                    && may_be_overtaken(store, &row).await?;
+            updates.push(if is_outdated { Transition::Overtake } else { transition }.of(&row));
+        }
+        store.update(&updates).await?;
+    }
+    Ok(())
+}
+
+/// Keeps the deliveries whose subscribers' options this worker knows, and finds the members among them.
+async fn own(setup: &Setup, mut rows: Vec<DeliveryRow>) -> Result<Vec<DeliveryRow>> {
+    rows.retain(|row| setup.subscriber(&row.subscriber).is_some());
+    if let Some(batches) = setup.deliveries.batches() {
+        check_membership(batches, &mut rows).await?;
+    }
+    Ok(rows)
+}
+
+/// Workers of 0.1.5, and those without `latest`, do not mark what they overtake. Only their outcomes show it.
+async fn may_be_overtaken(store: &dyn DeliveryStore, row: &DeliveryRow) -> Result<bool> {
+    let (Some(key), Turn::OutOfLine(_)) = (&row.names.key, row.turn()) else { return Ok(false) };
+
+    // No worker can mark a delivery that has no line, so its outcomes must still be complete.
+    if row.line.is_none() && row.age >= Some(store.history_retention(None).await?) {
+        return Ok(true);
+    }
+
+    let is_newer = |ended: &EndedDelivery| match ended.sent_at.cmp(&row.sent_at) {
+        // Messages of one transaction can share their time. An older one ends later only if it was requeued.
+        Ordering::Equal => Some(ended.ended_at) > row.quarantined_at && ended.last_error.is_none(),
+        order => order.is_gt(),
+    };
+    let outcomes = store.history(HistoryOf::Key(key), i64::MAX, OUTCOMES_SEARCHED).await?;
+    Ok(outcomes.iter().any(|ended| {
+        ended.subscriber == row.subscriber
+            && ended.outcome == EndedDelivery::HANDLED
+            && is_newer(ended)
+    }))
+}

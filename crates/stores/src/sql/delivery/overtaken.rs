@@ -1,0 +1,40 @@
+//! The statements that mark deliveries as overtaken, so that no deploy runs them after a newer update.
+
+use sendoff_core::store::delivery::Update;
+
+use super::dialect::{Dialect, Param, Sql, Statement};
+
+/// Marks the quarantined deliveries that these updates overtake, except locked ones. The marked deliveries
+/// leave their line, so the next update of the key does not read them again.
+pub(super) fn by_results(dialect: Dialect, updates: &[Update]) -> Option<Statement> {
+    let (lines, seqs): (Vec<_>, Vec<_>) =
+        updates.iter().filter_map(|update| update.overtakes).unzip();
+    if lines.is_empty() {
+        return None;
+    }
+
+    Some(dialect.statement(|sql| {
+        let overtaken = format!(
+            "SELECT f.seq FROM {} {} WHERE f.quarantined_at IS NOT NULL AND coalesce(f.first_seq, f.seq) < v.seq AND NOT ({})",
+            sql.table([("line", Param::integers(lines)), ("seq", Param::integers(seqs))]),
+            sql.join(&sql.deliveries("f", "line"), "f", "f.line = v.line"),
+            sql.is_locked("f.seq"),
+        );
+        sql.update(&overtaken, "overtaken = 1, line = NULL")
+    }))
+}
+
+/// Marks those of the `rows` that would rejoin this line behind a newer delivery. The line's last delivery is
+/// either its newest one, or has been marked itself.
+pub(super) fn by_line(sql: &Sql, line: i64, rows: &str) -> String {
+    let newest_seq = format!(
+        "CASE WHEN l.overtaken IS NULL THEN coalesce(l.first_seq, l.seq) ELSE {} END",
+        i64::MAX
+    );
+    let newest_seq = sql.last_in_line(&newest_seq, &sql.integer(line));
+
+    sql.update(
+        &format!("SELECT d.seq FROM {rows} AND coalesce(d.first_seq, d.seq) < {newest_seq}"),
+        "overtaken = 1",
+    )
+}

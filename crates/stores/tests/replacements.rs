@@ -1,0 +1,230 @@
+//! What each database keeps when a delivery is replaced, requeued or damaged.
+
+#![cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+#![expect(clippy::unwrap_used, reason = "an unexpected error fails the test")]
+
+use std::future::ready;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use sendoff_core::Message;
+use sendoff_core::backend::Store;
+use sendoff_core::consumer::HandlerError;
+use sendoff_core::schedule::Schedule;
+use sendoff_core::store::Which;
+use sendoff_core::store::delivery::{
+    DeliveryFilter, DeliveryRow, DeliveryState, Original, SubscriberStatus,
+};
+use sendoff_core::worker::{Subscriber, run_now};
+
+use crate::deliveries::{MySql, Postgres, Sqlite};
+use crate::environment::Direct;
+use crate::schedules::{Database, migrated, until, worker};
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// The subscriber `search`, and the ids that it has handled.
+struct Search {
+    store: Store,
+    handled: Arc<Mutex<Vec<String>>>,
+}
+
+impl Search {
+    /// Makes a delivery for each id, whose first letter is its key.
+    async fn with(store: Store, ids: &str) -> Self {
+        let search = Self { store, handled: Arc::default() };
+        worker(&search.store, &[search.failing(|_| None)]).register().await.unwrap();
+        search.send(ids).await;
+        search
+    }
+
+    async fn send(&self, ids: &str) {
+        let deliveries = self.store.deliveries().unwrap();
+        let subscribers = deliveries.subscribers().await.unwrap();
+
+        for id in ids.split(' ') {
+            let message = Message::builder("shop", "changed").id(id).key(&id[..1]).build().unwrap();
+            self.store.admin().send_all(&[message]).await.unwrap();
+            let seq = self.store.admin().find(id, None).await.unwrap()[0].seq.unwrap();
+            deliveries.fan_out(&subscribers, &[Original::new(seq, None)]).await.unwrap();
+        }
+    }
+
+    fn failing(&self, error: fn(&str) -> Option<HandlerError>) -> Subscriber {
+        let handled = Arc::clone(&self.handled);
+        let subscriber = Subscriber::without_transaction("search", [">"], move |delivery, _| {
+            let id = delivery.message.id();
+            if let Some(error) = error(id) {
+                return ready(Err(error));
+            }
+            handled.lock().unwrap().push(id.to_owned());
+            ready(Ok(()))
+        });
+        subscriber.unwrap()
+    }
+
+    /// Runs a worker until this many deliveries are left, all of them quarantined.
+    async fn leave(&self, quarantined: usize, subscriber: Subscriber) {
+        run_until(&self.store, subscriber, |rows| are_quarantined(rows, quarantined)).await;
+    }
+
+    fn handled(&self) -> String {
+        self.handled.lock().unwrap().join(" ")
+    }
+}
+
+fn are_quarantined(rows: &[DeliveryRow], count: usize) -> bool {
+    rows.len() == count && rows.iter().all(|row| row.state == DeliveryState::Quarantined)
+}
+
+async fn rows(store: &Store) -> Vec<DeliveryRow> {
+    store.deliveries().unwrap().list(&DeliveryFilter::first(100)).await.unwrap()
+}
+
+async fn run_until(
+    store: &Store,
+    subscriber: Subscriber,
+    is_done: impl Fn(&[DeliveryRow]) -> bool + Sync,
+) {
+    worker(store, &[subscriber]).run(until(|| async { is_done(&rows(store).await) })).await;
+}
+
+async fn requeued_deliveries_keep_their_send_order<S: Database>() {
+    let (_database, store) = migrated::<S>().await;
+    let search = Search::with(store, "a1 a2 a3").await;
+    let rejecting =
+        search.failing(|_| Some(HandlerError::permanent("bad"))).continue_after_give_up();
+    search.leave(3, rejecting.clone()).await;
+
+    let first = Which::Id { id: "a1".to_owned(), source: None };
+    search.store.admin().requeue(&first).await.unwrap();
+    search.leave(3, rejecting).await;
+
+    search.send("a4").await;
+    assert_eq!(search.store.admin().requeue(&Which::All).await.unwrap().messages, 3);
+    search.leave(0, search.failing(|_| None)).await;
+    assert_eq!(search.handled(), "a4 a1 a2 a3");
+}
+
+async fn a_deploy_requeues_no_overtaken_update<S: Database>() {
+    let (_database, store) = migrated::<S>().await;
+    store.deliveries().unwrap().history_retention(Some(Duration::ZERO)).await.unwrap();
+    let search = Search::with(store, "a1 b1 c1").await;
+    let old = search.failing(|id| id.ends_with('1').then(|| HandlerError::undecodable("new")));
+    let overtake = async {
+        until(|| async { are_quarantined(&rows(&search.store).await, 3) }).await;
+        let newer = Message::builder("shop", "changed").id("a2").key("a").build().unwrap();
+        search.store.admin().send_all(&[newer]).await.unwrap();
+        until(|| ready(search.handled() == "a2")).await;
+    };
+    worker(&search.store, &[old.latest()]).run(overtake).await;
+
+    // This update is still waiting when the deploy looks at its key.
+    search.send("b2").await;
+    let new = search.failing(|id| (id == "b2").then(|| HandlerError::retry_after(HOUR)));
+    run_until(&search.store, new.latest(), |rows| rows.len() <= 3).await;
+
+    assert_eq!(search.handled(), "a2 c1");
+    let left = rows(&search.store).await;
+    let quarantined = left.iter().filter(|row| row.state == DeliveryState::Quarantined);
+    assert_eq!(Vec::from_iter(quarantined.map(|row| &row.names.id)), ["a1", "b1"]);
+}
+
+async fn an_update_inherits_backoff_and_age<S: Database>() {
+    let (database, store) = migrated::<S>().await;
+    let search = Search::with(store, "a1 a2 a3").await;
+    database.run("UPDATE sendoff_outbox_delivery SET attempts = 20, sent_at = sent_at - 7200000000 WHERE id = 'a1'").await;
+
+    let failing = search.failing(|_| Some(HandlerError::retry("down"))).latest();
+    run_until(&search.store, failing, |rows| rows.len() == 1 && rows[0].attempts == 1).await;
+
+    let deliveries = search.store.deliveries().unwrap();
+    let (.., due_in) = deliveries.queues().await.unwrap().ready[0];
+    assert!(due_in > HOUR / 3, "{due_in:?}");
+    assert!(deliveries.count(10).await.unwrap()[0].oldest > Some(HOUR));
+    assert!(SubscriberStatus::read(&*deliveries, 10).await.unwrap()[0].oldest_wait > HOUR);
+}
+
+async fn a_schedule_keeps_its_crashes_and_results<S: Database>() {
+    let (database, store) = migrated::<S>().await;
+    let report = |result: fn() -> Result<(), HandlerError>| {
+        let leap_days = Schedule::cron("0 0 29 2 *").unwrap();
+        Subscriber::scheduled_without_transaction("report", leap_days, move |_, _| ready(result()))
+            .unwrap()
+    };
+    let results = async || {
+        let mut all = SubscriberStatus::read(&*store.deliveries().unwrap(), 10).await.unwrap();
+        all.remove(0).schedule.unwrap().results
+    };
+    worker(&store, &[report(|| Ok(()))]).register().await.unwrap();
+    assert_eq!(results().await.last(), None);
+
+    run_now(&store, "report").await.unwrap();
+    database.run("UPDATE sendoff_outbox_delivery SET suspicion = 5").await;
+    let tick = run_now(&store, "report").await.unwrap();
+    let heir = rows(&store).await.remove(0);
+    assert_eq!((heir.names.id, heir.suspicion), (tick.id("report"), 5));
+
+    let rejecting = report(|| Err(HandlerError::permanent("no bank")));
+    run_until(&store, rejecting, |rows| rows[0].state == DeliveryState::Quarantined).await;
+    let failed = results().await;
+    assert_eq!((failed.last().unwrap().0, failed.succeeded_at), ("quarantined", None));
+    assert!(failed.error.unwrap().contains("no bank"));
+
+    store.admin().requeue(&Which::All).await.unwrap();
+    run_until(&store, report(|| Ok(())), <[_]>::is_empty).await;
+    let repaired = results().await;
+    assert_eq!((repaired.last().unwrap().0, repaired.error), ("succeeded", None));
+}
+
+async fn an_invalid_row_stops_only_itself<S: Database>() {
+    let (database, store) = migrated::<S>().await;
+    let search = Search::with(store, "a1 b1 c1 d1").await;
+    let damage = [("a1", "attempts", "-1"), ("b1", "state", "'wating'"), ("c1", "give_up", "'{'")];
+    for (id, column, value) in damage {
+        database
+            .run(&format!(
+                "UPDATE sendoff_outbox_delivery SET {column} = {value} WHERE id = '{id}'"
+            ))
+            .await;
+    }
+
+    search.leave(3, search.failing(|_| None)).await;
+
+    assert_eq!(search.handled(), "d1");
+    for (row, (_, column, _)) in rows(&search.store).await.iter().zip(damage) {
+        assert_eq!(row.reason.as_deref(), Some("undecodable"));
+        assert!(row.failures[0].error.contains(column), "{:?}", row.failures);
+    }
+}
+
+macro_rules! on_each_database {
+    ($($case:ident),*) => {$(
+        mod $case {
+            use super::*;
+
+            #[tokio::test]
+            async fn sqlite() {
+                Box::pin($case::<Sqlite>()).await;
+            }
+
+            #[tokio::test]
+            async fn mysql() {
+                Box::pin($case::<MySql>()).await;
+            }
+
+            #[tokio::test]
+            async fn postgres() {
+                Box::pin($case::<Postgres<Direct>>()).await;
+            }
+        }
+    )*};
+}
+
+on_each_database!(
+    requeued_deliveries_keep_their_send_order,
+    a_deploy_requeues_no_overtaken_update,
+    an_update_inherits_backoff_and_age,
+    a_schedule_keeps_its_crashes_and_results,
+    an_invalid_row_stops_only_itself
+);
